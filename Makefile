@@ -37,9 +37,11 @@ check: lint test ## what to run before a push
 # Packages whose goroutines share memory. hashicorp/raft is left out, because it has races of its own.
 RACE := ./client ./internal/bound ./internal/gateway ./internal/replica ./internal/server ./internal/supervise ./lease ./transport
 
+# -cpu 1, because Go 1.26 gives all timers of a synctest bubble one race context: two threads that start
+# expired timers at the same moment crash the detector. It finds races by missing synchronization, also on one thread.
 .PHONY: race
 race: ## look for data races (needs gcc); the test left out measures memory, which the detector takes too
-	CGO_ENABLED=1 $(GO) test -race -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
+	CGO_ENABLED=1 $(GO) test -race -cpu 1 -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
 
 .PHONY: promises
 promises: ## check that data, programs and clients of every release keep working (needs the history, and python3-grpcio)
