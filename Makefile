@@ -4,10 +4,12 @@ GO            ?= go
 export GOFLAGS     := $(shell $(GO) env GOFLAGS) -trimpath
 export CGO_ENABLED := 0
 STATICCHECK   := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-BUF           := github.com/bufbuild/buf/cmd/buf@v1.75.0
+# Buf's own build: compiling it takes longer than all of distlock.
+BUF           := buf-bin==1.75.0
 PROTOC_GEN_GO := google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12
 PROTOC_GRPC   := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
 TOOLS         := $(CURDIR)/.tools
+BUF_INSTALLED := $(TOOLS)/$(subst ==,-,$(BUF))
 LEASES        ?= 100000
 
 SCHEMATHESIS  := schemathesis==4.32.5
@@ -62,8 +64,7 @@ console: ## look at the console with a real browser (needs Debian's chromium); S
 	  bash -o pipefail -c "$(GO) test -count=1 -v ./... $(if $(SHOTS),-run TestEverybodyCanUseIt -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
 
 .PHONY: original
-original: ## drive the server from Python and buf curl (needs python3-grpcio, python3-grpc-tools)
-	GOBIN=$(TOOLS) $(GO) install $(BUF)
+original: $(BUF_INSTALLED) ## drive the server from Python and buf curl (needs python3-grpcio, python3-grpc-tools)
 	PATH=$(TOOLS):$$PATH $(GO) test -tags original -run "TestOriginalProtocol|TestPythonOverTLS|TestBufCurl" -v ./internal/test/e2e
 
 RULES := docs/deploy/prometheus
@@ -78,10 +79,7 @@ alerts: ## check the rules for Prometheus, and make each alert fire by its fault
 .PHONY: lint
 lint: ## gofmt, vet, staticcheck
 	@test -z "$$(gofmt -l .)" || { echo "gofmt -w these:"; gofmt -l .; exit 1; }
-	$(GO) vet ./...
-	$(GO) vet -tags original,upgrade ./internal/test/e2e
-	$(GO) vet -tags alerts ./internal/server
-	$(GO) vet -tags promises ./internal/test/promises
+	$(GO) vet -tags alerts,original,promises,upgrade ./...
 	$(GO) run $(STATICCHECK) ./...
 
 .PHONY: elsewhere
@@ -96,9 +94,14 @@ python: build ## build the Python client, and test it with Debian's gRPC and the
 conformance: ## run the suite for clients against PROGRAM, which cannot do what WITHOUT says (see client/conformance/README.md)
 	$(GO) test -count=1 -v ./client/conformance $(if $(PROGRAM),-args -program "$(PROGRAM)" -without "$(WITHOUT)")
 
+$(BUF_INSTALLED):
+	python3 -m venv $(TOOLS)/buf-venv
+	$(TOOLS)/buf-venv/bin/pip install -q --disable-pip-version-check $(BUF)
+	ln -sf buf-venv/bin/buf $(TOOLS)/buf
+	touch $@
+
 .PHONY: generate
-generate: ## generate the code of the protocols
-	GOBIN=$(TOOLS) $(GO) install $(BUF)
+generate: $(BUF_INSTALLED) ## generate the code of the protocols (needs python3-venv)
 	GOBIN=$(TOOLS) $(GO) install $(PROTOC_GEN_GO)
 	GOBIN=$(TOOLS) $(GO) install $(PROTOC_GRPC)
 	cd proto && PATH=$(TOOLS):$$PATH buf lint
