@@ -10,8 +10,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -430,11 +428,15 @@ func renew(address string) error {
 	return nil
 }
 
-// attacked has a client take a lock and give it back while a new server is attacked, and
-// returns how long each takes: alone, in the first seconds, when a client's address may do
-// some work for nothing, and from then on. The attackers are a process that gets only idle
-// processor time: on a network they would have processors of their own.
-func attacked(t testing.TB, srv *server, kind attackKind, cycles int, first time.Duration) (spans [3][]time.Duration, most int) {
+// attackResult is what a client that acquires and releases one lock at a time notices of an attack.
+type attackResult struct {
+	alone, attacked float64 // pairs per second
+	memory          int     // the server's peak, in MiB
+}
+
+// runAttack measures for at least span before and during an attack. The attackers are a process
+// that gets only idle processor time, because on a network they would have their own processors.
+func runAttack(t *testing.T, srv *server, kind attackKind, span time.Duration) (r attackResult) {
 	t.Helper()
 	quiet := srv.client()
 	lists(t, t.Context(), quiet)
@@ -442,23 +444,20 @@ func attacked(t testing.TB, srv *server, kind attackKind, cycles int, first time
 	if err != nil {
 		t.Fatal(err)
 	}
-	measure := func() (took []time.Duration) {
-		for range cycles {
-			began := time.Now()
+	throughput := func(span time.Duration) float64 {
+		began, pairs := time.Now(), 0
+		for ; pairs < 100 || time.Since(began) < span; pairs++ {
 			lock, err := quiet.Acquire(t.Context(), "quiet")
+			if err == nil {
+				err = lock.Release(t.Context())
+			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			took = append(took, time.Since(began))
-			if err := lock.Release(t.Context()); err != nil {
-				t.Fatal(err)
-			}
 		}
-		slices.Sort(took)
-		return took
+		return float64(pairs) / time.Since(began).Seconds()
 	}
-	measure()
-	spans[0] = measure()
+	r.alone = throughput(span / 4)
 	peak := srv.peak()
 	cmd := exec.Command("chrt", "--idle", "0", os.Args[0], srv.address, kind.name)
 	cmd.Env = append(os.Environ(), attackEnv+"=1")
@@ -468,50 +467,31 @@ func attacked(t testing.TB, srv *server, kind attackKind, cycles int, first time
 	}
 	defer cmd.Wait()
 	defer cmd.Process.Kill()
-	for until := time.Now().Add(first); time.Now().Before(until); {
-		spans[1] = append(spans[1], measure()...)
-	}
-	slices.Sort(spans[1])
-	spans[2] = measure()
+	r.attacked = throughput(span)
 	if err := held.Release(t.Context()); err != nil && explore.Long() { // on a slow machine nobody may have renewed it
 		t.Errorf("the lease of another client: %v", err)
 	}
-	return spans, peak() >> 20
+	r.memory = peak() >> 20
+	return r
 }
 
 // TestAttacks attacks servers in the ways that one peer can, with messages that cost it
-// almost nothing. Another client is served, and the server's memory has a bound. Each kind is
-// a seed; a plain `go test` plays the first.
+// almost nothing. Another client keeps half its throughput, and the server's memory is
+// bounded. Each kind is a seed; a plain `go test` plays the first, and checks no figure.
+// The test is not parallel, because it measures.
 func TestAttacks(t *testing.T) {
-	seeds, first := 1, time.Duration(0)
+	seeds, span := 1, time.Duration(0)
 	if explore.Long() {
-		seeds, first = len(attackKinds), 3*time.Second
+		seeds, span = len(attackKinds), 4*time.Second
 	}
-	playSeeds(t, seeds, func(t *testing.T, seed uint64) {
+	for seed := range explore.Seeds(t, seeds) {
 		kind := attackKinds[(seed-1)%uint64(len(attackKinds))]
-		srv := startServer(t, "--data-dir", t.TempDir())
-		_, most := attacked(t, srv, kind, 100, first)
-		t.Logf("%s: the server took %d MiB", kind.name, most)
-		if explore.Long() && most > 700 {
-			t.Error("that is too much")
-		}
-	})
-}
-
-// BenchmarkAttacks reports what another client notices of each attack. Where this process has
-// one processor, the server has the first one for itself, as on a machine of its own.
-func BenchmarkAttacks(b *testing.B) {
-	for _, kind := range attackKinds {
-		b.Run(kind.name, func(b *testing.B) {
-			srv := &server{t: b, address: freeAddress(b), args: []string{"--in-memory"}}
-			if runtime.NumCPU() == 1 {
-				srv.wrap = []string{"taskset", "-c", "0", "chrt", "--other", "0", "nice", "-n", "-20"}
+		t.Run(kind.name, func(t *testing.T) {
+			r := runAttack(t, startServer(t, "--data-dir", t.TempDir()), kind, span)
+			t.Logf("%s: another client kept %.2f of %.0f pairs a second; the server took %d MiB", kind.name, r.attacked/r.alone, r.alone, r.memory)
+			if explore.Long() && (r.attacked < r.alone/2 || r.memory > 700) {
+				t.Error("want at least 0.50, and at most 700 MiB")
 			}
-			spans, most := attacked(b, srv.started(), kind, 2000, 4*time.Second)
-			for i, when := range []string{"alone", "first", "then"} {
-				reportSpans(b, when, spans[i])
-			}
-			b.ReportMetric(float64(most), "MiB")
 		})
 	}
 }
