@@ -3,7 +3,6 @@ package transport
 import (
 	"bufio"
 	"context"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -15,42 +14,16 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// clusterID is the id of this cluster. Once it is settled it does not change
-// and is not looked up again: answers to renewals carry it.
-type clusterID struct {
-	node  func() Node
-	known atomic.Pointer[string]
-}
-
-// get returns the id: "" where nothing is kept on disk, and on a follower of a
-// new cluster that has not learned it yet. Only in the second case can it still
-// change: settled is false.
-func (c *clusterID) get() (id string, settled bool) {
-	if id := c.known.Load(); id != nil {
-		return *id, true
-	}
-	n := c.node()
-	if settled = n.ClusterID != "" || n.InMemory; settled {
-		c.known.Store(&n.ClusterID)
-	}
-	return n.ClusterID, settled
-}
-
 type clusterService struct {
 	pb.UnimplementedClusterServiceServer
-	gate     *gate
-	m        Manager
-	node     func() Node
-	health   func(digestIndex uint64) *pb.HealthResponse
-	cluster  Cluster
-	work     workers
-	backups  bound.Count // under way
-	observer Observer
+	cfg     *Config
+	work    workers
+	backups bound.Count // in progress
 }
 
 // Status is answered by each node, leader or not, from its own state.
 func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
-	st, node := s.m.Status(), s.node()
+	st, node := s.cfg.Manager.Status(), s.cfg.Node()
 	out := &pb.StatusResponse{
 		Version: node.Version, NodeId: node.ID, ClusterId: node.ClusterID, Term: st.Term, Revision: st.Revision,
 		LastToken: st.LastToken, Leases: int64(st.Leases), Locks: int64(st.Locks), Waiters: int64(st.Waiters),
@@ -70,13 +43,13 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 			out.Restored.GraceRemaining = durationpb.New(st.Grace.Round(time.Millisecond))
 		}
 	}
-	if s.cluster == nil {
+	if s.cfg.Cluster == nil {
 		out.Leader = node.ID
-		out.Members = []*pb.Member{{Id: node.ID, ClientAddress: node.ClientAddress, Role: lease.RoleVoter, Leader: true, Healthy: true, Version: node.Version, Policy: s.gate.Policy().Hash()}}
+		out.Members = []*pb.Member{{Id: node.ID, ClientAddress: node.ClientAddress, Role: lease.RoleVoter, Leader: true, Healthy: true, Version: node.Version, Policy: callerOf(ctx).gate.Policy().Hash()}}
 		return out, nil
 	}
 	var list []lease.Member
-	s.work.yield(ctx, func() { list, out.Leader, out.Term = s.cluster.Members(ctx) })
+	s.work.yield(func() { list, out.Leader, out.Term = s.cfg.Cluster.Members(ctx) })
 	for _, m := range list {
 		out.Members = append(out.Members, &pb.Member{
 			Id: m.ID, ClientAddress: m.ClientAddress, PeerAddress: m.PeerAddress, Role: m.Role, Leader: m.Leader,
@@ -88,22 +61,20 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 
 // Health is answered by each node of itself.
 func (s *clusterService) Health(ctx context.Context, r *pb.HealthRequest) (out *pb.HealthResponse, err error) {
-	if _, err := s.administers(ctx); err != nil {
+	c := callerOf(ctx)
+	if err := c.auditRefusal(c.mayAdminister()); err != nil {
 		return nil, err
 	}
-	if s.health == nil {
+	if s.cfg.Health == nil {
 		return s.UnimplementedClusterServiceServer.Health(ctx, r)
 	}
-	s.work.yield(ctx, func() { out = s.health(r.GetDigestIndex()) })
+	s.work.yield(func() { out = s.cfg.Health(r.GetDigestIndex()) })
 	return out, nil
 }
 
 // WhoAmI is answered by each node, by its own policy.
 func (s *clusterService) WhoAmI(ctx context.Context, _ *pb.WhoAmIRequest) (*pb.WhoAmIResponse, error) {
-	c, err := s.gate.callerOf(ctx)
-	if err != nil || c.member {
-		return nil, err
-	}
+	c := callerOf(ctx)
 	out := &pb.WhoAmIResponse{Principal: c.principal}
 	for verb, name := range auth.VerbNames() {
 		for _, p := range c.rights.Allowed(auth.Verb(verb)) {
@@ -113,33 +84,20 @@ func (s *clusterService) WhoAmI(ctx context.Context, _ *pb.WhoAmIRequest) (*pb.W
 	return out, nil
 }
 
-// administers checks the right to what any node does for operators by itself: so
-// this one judges.
-func (s *clusterService) administers(ctx context.Context) (caller, error) {
-	c, err := s.gate.callerOf(ctx)
-	if err == nil {
-		err = c.check(auth.Admin, "")
-	}
-	if err != nil {
-		s.gate.refused(ctx, c, err)
-	}
-	return c, err
-}
-
 // change makes the change of the members that a request is for. Meanwhile it gives
 // its worker back.
 func (s *clusterService) change(ctx context.Context, req any, fn func(Cluster) error) (err error) {
-	c, err := s.gate.allows(ctx, auth.Admin)
-	if err != nil {
+	c := callerOf(ctx)
+	if err := c.refuseAsLeader(c.mayAdminister()); err != nil {
 		return err
 	}
-	if s.cluster == nil {
+	if s.cfg.Cluster == nil {
 		return &lease.MemberError{Msg: "a server that keeps nothing on disk is alone; start it without --in-memory"}
 	}
-	s.work.yield(ctx, func() { err = fn(s.cluster) })
+	s.work.yield(func() { err = fn(s.cfg.Cluster) })
 	if !notLeading(err) {
 		note, member := changes(req)
-		s.gate.administered(ctx, c, note, member, err)
+		c.auditAdmin(note, member, err)
 	}
 	return err
 }
@@ -190,39 +148,32 @@ const (
 	// maxBackups bounds the backups under way: each keeps the state of its
 	// beginning in memory until its client has read everything.
 	maxBackups = 2
-	// backup is the note of one in the audit.
-	backup = "backup"
+	backupNote = "backup"
 )
 
 func (s *clusterService) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupServer) (err error) {
-	c, err := s.administers(stream.Context())
-	if err != nil {
+	c := callerOf(stream.Context())
+	if err := c.auditRefusal(c.mayAdminister()); err != nil {
 		return err
 	}
-	defer func() { s.gate.administered(stream.Context(), c, backup, "", err) }()
-	if s.cluster == nil {
+	defer func() { c.auditAdmin(backupNote, "", err) }()
+	if s.cfg.Cluster == nil {
 		return &lease.MemberError{Msg: "a server that keeps nothing on disk has nothing to back up"}
 	}
 	if !s.backups.Enter(maxBackups) {
 		return &lease.ExhaustedError{What: "backups at once", Max: maxBackups}
 	}
 	defer s.backups.Leave()
-	ctx, stop := s.gate.attended.attend(stream.Context(), func() error {
-		c, err := s.gate.callerOf(stream.Context())
-		if err == nil {
-			err = c.check(auth.Admin, "")
-		}
-		return err
-	})
+	ctx, stop := c.monitor(stream.Context(), (*caller).mayAdminister)
 	defer stop()
 	w := bufio.NewWriterSize(chunks{ctx, stream}, backupChunk)
-	if err := s.cluster.Backup(w); err != nil {
-		return forfeited(ctx, err)
+	if err := s.cfg.Cluster.Backup(w); err != nil {
+		return accessLost(ctx, err)
 	}
 	if err := w.Flush(); err != nil {
-		return forfeited(ctx, err)
+		return accessLost(ctx, err)
 	}
-	s.observer.BackedUp()
+	s.cfg.Observer.BackedUp()
 	return nil
 }
 
@@ -234,10 +185,7 @@ type chunks struct {
 
 // Write implements io.Writer. The message has been encoded when it returns.
 func (c chunks) Write(p []byte) (int, error) {
-	if err := forfeited(c.ctx, nil); err != nil {
-		return 0, err
-	}
-	if err := sendingOf(c.ctx).reserve(c.ctx, int64(len(p))); err != nil {
+	if err := accessLost(c.ctx, nil); err != nil {
 		return 0, err
 	}
 	if err := c.stream.Send(&pb.BackupResponse{Chunk: p}); err != nil {

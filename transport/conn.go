@@ -1,172 +1,162 @@
 package transport
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
 
 	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/proto/wire"
+	"github.com/distlock/distlock/transport/limits"
 )
 
-// conn is a connection of a client, or of another member, with all that the
-// server keeps for it. A call finds its connection by connOf.
+// conn is a connection from a client or another member, with all that the server
+// keeps for it.
 type conn struct {
 	net.Conn
-	remote connAddr
+	server   *Server
+	remote   net.Addr
+	limited  *limits.Conn // the same as Conn; nil for a member
+	peer     bool         // from another member
+	inMemory bool         // made by Dial
+	closed   atomic.Bool  // gRPC closes a lost connection before it cancels the calls on it
 
-	leaf     *x509.Certificate // the client's, verified; nil for none
-	identity auth.Identity     // who the connection's beginning says its client is
-	unknown  error             // why that is refused
+	leaf        *x509.Certificate // the client's verified certificate, or nil
+	identity    auth.Identity     // of calls without a token
+	identityErr error
 
-	peer   bool        // of another member
-	within bool        // made by Dial
-	closed atomic.Bool // gRPC closes a lost connection before it cancels the calls on it
-	box    *outbox     // answers that wait to be read
-
-	share *lease.Share // of all Multiplex streams
-	mu    sync.Mutex
-	ports map[*lease.Port]struct{} // of the open streams
-
-	calls    *calls
-	streams  *streams // calls under way, and what is kept of their requests
-	received received
-	sent     sent
-	ahead    ahead
-	headers  atomic.Int64 // bytes of large headers of calls under way
-	handled  atomic.Int64 // calls whose request has come and that are not answered
-	busy     atomic.Int64 // unary calls being worked on
-	cut      atomic.Bool  // closed because of too much of the above
-	renewals *ownRenewals
-	// forwarded counts the calls that this node forwards to the leader, by lane.
-	forwarded [lanes]atomic.Int64
-	idle      time.Time // since when it has too many idle calls; owned by calls.look
-
-	account // see pace.go
-	taker   // see turns.go
+	share     *lease.Share        // of all its Multiplex streams
+	streams   atomic.Int64        // open Multiplex streams
+	forwarded [lanes]atomic.Int64 // calls being forwarded to the leader
 }
 
-// connAddr is the address that gRPC shows to calls for their client.
+// operationBytes is about the memory of an operation in flight on a stream.
+const operationBytes = 512
+
+// handshake turns an accepted connection into a conn.
+func (s *Server) handshake(raw net.Conn) (net.Conn, error) {
+	c := &conn{server: s, remote: raw.RemoteAddr(), share: lease.NewShare(maxConnWaits, maxConnOperations)}
+	secured := raw
+	var state *tls.ConnectionState
+	switch raw := raw.(type) {
+	case peerConn: // the replica has done the handshake
+		c.Conn, c.peer = bufferedConn{raw, bufio.NewReader(raw)}, true
+		return c, nil
+	case dialedConn:
+		c.inMemory, state = true, raw.state
+	default:
+		var err error
+		if secured, state, err = s.cfg.Security.handshake(raw); err != nil {
+			s.HandshakeFailed(c.remote, err)
+			return nil, err
+		}
+		s.connections.Add(1)
+	}
+	s.gate.identify(c, state)
+	held := func() int64 { return operationBytes * int64(c.share.UnderWay()) }
+	c.limited = s.limiter.Wrap(secured, func() { raw.Close() }, held, wire.Pool)
+	c.Conn = c.limited
+	if visit, ok := raw.(interface{ Used(func() bool) }); ok { // see bound.ListenFairly
+		visit.Used(func() bool { return c.limited.Calls() > 0 })
+	}
+	return c, nil
+}
+
+// connAddr carries a conn through gRPC, as the client's address.
 type connAddr struct {
 	net.Addr
-	of *conn
+	conn *conn
 }
 
-// connOf returns the connection of a call, nil outside of Serve.
+// RemoteAddr implements net.Conn.
+func (c *conn) RemoteAddr() net.Addr { return connAddr{c.remote, c} }
+
+// connOf returns the connection in a context that gRPC has made for it.
 func connOf(ctx context.Context) *conn {
-	if p, ok := peer.FromContext(ctx); ok {
-		if a, ok := p.Addr.(connAddr); ok {
-			return a.of
-		}
+	p, _ := peer.FromContext(ctx)
+	return p.Addr.(connAddr).conn
+}
+
+// Close implements net.Conn.
+func (c *conn) Close() error {
+	if !c.closed.Swap(true) && !c.peer && !c.inMemory {
+		c.server.connections.Add(-1)
 	}
-	return nil
+	return c.Conn.Close()
 }
 
-// boxOf returns the outbox of a call's connection, nil outside of Serve.
-func boxOf(ctx context.Context) *outbox {
-	if c := connOf(ctx); c != nil {
-		return c.box
+// pace counts work for the client, and may wait so that other clients get their turn.
+func (c *conn) pace(units int) {
+	if c.limited != nil {
+		c.limited.Pace(units)
 	}
-	return nil
 }
 
-// endOf says why a call's context ended: its own error, or ErrDetached.
-func endOf(ctx context.Context) error {
-	if c := connOf(ctx); c != nil && !c.cancels() {
-		return lease.ErrDetached
-	}
-	return ctx.Err()
-}
+// clientCancelled reports whether a call that has ended without a response was cancelled
+// by its client, as far as the server can tell. A member sends Abandon instead.
+func (c *conn) clientCancelled() bool { return !c.peer && !c.inMemory && !c.closed.Load() }
 
-// cancels reports whether a call that has ended without an answer was cancelled
-// by its client, as far as the server can tell. A member abandons what its
-// client cancels.
-func (c *conn) cancels() bool { return !c.peer && !c.within && !c.closed.Load() }
+// peerListener marks the connections of other members.
+type peerListener struct{ net.Listener }
 
-// listener says where accepted connections come from. Each becomes a conn when
-// it has begun, see beginning.
-type listener struct {
-	net.Listener
-	peer bool // of other members
-}
+type peerConn struct{ net.Conn }
 
 // Accept implements net.Listener.
-func (l listener) Accept() (net.Conn, error) {
+func (l peerListener) Accept() (net.Conn, error) {
 	raw, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return accepted{raw, l.peer}, nil
+	return peerConn{raw}, nil
 }
 
-// open makes a conn of a connection that has begun.
-func (s *Server) open(begun secured, peer bool) *conn {
-	c := &conn{Conn: begun.Conn, peer: peer, share: lease.NewShare(maxWaits, maxOnConn), ports: make(map[*lease.Port]struct{}), calls: s.calls, taker: taker{turns: s.turns}, streams: newStreams(s.calls), renewals: newOwnRenewals()}
-	_, c.within = begun.raw.(within)
-	c.received, c.sent = newReceived(c.streams), sent{streams: c.streams}
-	if !c.peer {
-		c.calls.open(c)
-		c.openAccount(s.sources, begun.RemoteAddr())
-	}
-	c.remote = connAddr{begun.RemoteAddr(), c}
-	c.box = s.unread.open(c.remote.String(), func() { begun.raw.Close() })
-	if c.peer {
-		c.box.most = forwardedAnswers * s.unread.each
-	}
-	if a, ok := begun.raw.(accepted); ok {
-		if visit, ok := a.Conn.(interface{ Used(func() bool) }); ok { // see bound.ListenFairly
-			visit.Used(func() bool { return c.streams.count() > 0 })
-		}
-	}
-	if !peer {
-		s.gate.begins(c, leafOf(begun.state))
-	}
-	if s.seen != nil {
-		s.seen(c)
-	}
-	return c
-}
-
-// leafOf returns the client's certificate, verified; nil for none.
-func leafOf(state *tls.ConnectionState) *x509.Certificate {
-	if state == nil || len(state.PeerCertificates) == 0 {
-		return nil
-	}
-	return state.PeerCertificates[0]
-}
-
-// newPort returns a port for one more stream: the nth stream of a connection
-// gets 1/n of what a single stream gets.
-func (c *conn) newPort(m Manager) *lease.Port {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	port := m.NewPort(max(maxUnderWay/(len(c.ports)+1), leastUnderWay), c.share)
-	c.ports[port] = struct{}{}
-	return port
-}
-
-// forget removes the port of a stream that has ended.
-func (c *conn) forget(port *lease.Port) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.ports, port)
+// dialedConn is the server's end of a connection that Dial has made.
+type dialedConn struct {
+	net.Conn
+	from  net.Addr
+	state *tls.ConnectionState
 }
 
 // RemoteAddr implements net.Conn.
-func (c *conn) RemoteAddr() net.Addr { return c.remote }
+func (d dialedConn) RemoteAddr() net.Addr { return d.from }
 
-// Close implements net.Conn.
-func (c *conn) Close() error {
-	if !c.closed.Swap(true) && c.source != nil {
-		c.calls.close(c)
-		c.closeAccount()
-	}
-	c.box.close()
-	return c.Conn.Close()
+// Dial returns an in-memory connection for the calls of a client that speaks another
+// protocol. The client has connected from an address, with TLS unless state is nil. It is
+// authenticated, authorized and limited as if it had made this connection itself, but
+// none of its calls counts as cancelled. Dial blocks until Serve runs.
+func (s *Server) Dial(from net.Addr, state *tls.ConnectionState) net.Conn {
+	client, server := net.Pipe()
+	s.inMemory.Put(dialedConn{server, from, state})
+	return client
+}
+
+// refuseFor is how long a connection beyond MaxConnections stays open.
+const refuseFor = time.Second
+
+// newRefuser returns a server for connections beyond MaxConnections. It rejects every
+// call, so that their clients learn the reason.
+func (s *Server) newRefuser() *grpc.Server {
+	security := s.cfg.Security
+	security.Began = nil
+	return grpc.NewServer(
+		grpc.Creds(handshaker(func(raw net.Conn) (net.Conn, error) {
+			secured, _, err := security.handshake(raw)
+			return secured, err
+		})),
+		grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
+			return s.refuse(&lease.ExhaustedError{What: "connections", Max: s.cfg.MaxConnections})
+		}),
+		grpc.ConnectionTimeout(refuseFor), grpc.MaxConcurrentStreams(8), grpc.MaxHeaderListSize(maxHeaderBytes),
+		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10),
+		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: refuseFor, MaxConnectionAgeGrace: refuseFor}),
+	)
 }

@@ -88,6 +88,17 @@ var codeOf = map[string]codes.Code{
 	auth.CertificateUnnamed:                 codes.Unauthenticated,
 }
 
+// Status converts an error of the manager to the status that the API returns for it.
+func Status(err error) error { return toStatus(err) }
+
+// asStatus is toStatus, but keeps an error that is already a status.
+func asStatus(err error) error {
+	if _, ok := status.FromError(err); ok {
+		return err
+	}
+	return toStatus(err)
+}
+
 // toStatus turns any error of the manager into a status with an ErrorInfo and,
 // where the error is about a lock or lease, a Problem.
 func toStatus(err error) error {

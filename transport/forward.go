@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -43,14 +44,14 @@ type forwarder struct {
 	// leaderless bounds how long a call waits for a leader. After that the client
 	// may find another node that reaches the leader.
 	leaderless time.Duration
-	background sync.WaitGroup // goroutines of named
-	named      named
+	background sync.WaitGroup // goroutines of waits
+	waits      proxyWaits
 	forwarded  [lanes]bound.Count
 }
 
 func newForwarder(cluster Cluster, m Manager, gate *gate, stopping context.Context, work workers, leaderless time.Duration) *forwarder {
 	f := &forwarder{cluster: cluster, m: m, gate: gate, stopping: stopping, work: work, leaderless: leaderless}
-	f.named.f = f
+	f.waits.f = f
 	return f
 }
 
@@ -70,20 +71,16 @@ const (
 const maxForwarded, mostForwarded = 8000, 9500
 
 // enter counts a call on a lane, if there is room for it.
-func (f *forwarder) enter(ctx context.Context, lane int) (leave func(), ok bool) {
-	under, c := &f.forwarded[lane], connOf(ctx)
-	if c == nil {
-		return under.Leave, under.Enter(maxForwarded)
+func (f *forwarder) enter(c *conn, lane int) (leave func(), ok bool) {
+	all, own := &f.forwarded[lane], &c.forwarded[lane]
+	n := own.Add(1)
+	if all.Enter(maxForwarded) || n <= c.server.limiter.Share(maxForwarded) && all.Enter(mostForwarded) {
+		return func() {
+			own.Add(-1)
+			all.Leave()
+		}, true
 	}
-	own := c.forwarded[lane].Add(1)
-	leave = func() {
-		c.forwarded[lane].Add(-1)
-		under.Leave()
-	}
-	if under.Enter(maxForwarded) || own <= max(c.calls.part(maxForwarded), 1) && under.Enter(mostForwarded) {
-		return leave, true
-	}
-	c.forwarded[lane].Add(-1)
+	own.Add(-1)
 	return nil, false
 }
 
@@ -105,27 +102,21 @@ const betweenTries = 15 * time.Millisecond
 // unary tries the call here first, which is all when this node leads. As long
 // as the answer is that another node leads, it asks the leader.
 func (f *forwarder) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (_ any, err error) {
-	if a := connOf(ctx); f.cluster == nil || a != nil && a.peer || open(info.FullMethod) {
+	c := callerOf(ctx)
+	if f.cluster == nil || c.call.conn.peer {
 		return handler(ctx, req)
 	}
-	work := f.work
-	if renews(req) {
-		work = nil
-	}
+	work, principal := f.work.forRequest(req), c.principal
 	again := false // a leader's answer was lost, and the request was sent again
 	waited := false
-	principal, err := f.gate.principalOf(ctx)
-	if err != nil {
-		return nil, err
-	}
 	acquire := f.name(req)
 	if acquire != nil {
 		defer func() {
 			if err != nil && (again || !definite(err) || waited && notLeading(err)) {
-				f.named.settle(acquire, principal)
+				f.waits.settle(acquire, principal)
 			}
 		}()
-		defer f.named.keep(acquire, principal)()
+		defer f.waits.keep(acquire, principal)()
 	}
 	defer func() {
 		if again && undone(err) {
@@ -135,7 +126,7 @@ func (f *forwarder) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 	unheard := false // a leader that an attempt has reached did not answer it
 	defer func() {
 		if unheard && !shows(req, err) {
-			f.unheard(ctx, info.FullMethod, req)
+			auditUnanswered(ctx, info.FullMethod, req)
 		}
 	}()
 	began := time.Now()
@@ -144,7 +135,7 @@ func (f *forwarder) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 	until := time.Now().Add(f.leaderless)
 	lane := laneOf(req)
 	if notLeading(err) {
-		if leave, ok := f.enter(ctx, lane); ok {
+		if leave, ok := f.enter(c.call.conn, lane); ok {
 			defer leave()
 		} else {
 			return nil, &lease.ExhaustedError{What: "calls that this node forwards to the leader", Max: maxForwarded}
@@ -153,11 +144,11 @@ func (f *forwarder) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 	for notLeading(err) && time.Now().Before(until) {
 		var conn grpc.ClientConnInterface
 		var known error
-		if what := ignoredByFirst(req); what != "" && !f.gate.at(secondLevel) { // the leader may run the first build
+		if what := ignoredByFirst(req); what != "" && !f.gate.reached(secondLevel) { // the leader may run the first build
 			err = &lease.LevelError{What: what, Level: machine.Level(f.gate.level.Load()), Needs: secondLevel}
 			break
 		}
-		work.yield(ctx, func() {
+		work.yield(func() {
 			wait, cancel := context.WithDeadline(ctx, until)
 			defer cancel()
 			defer context.AfterFunc(f.stopping, cancel)()
@@ -186,11 +177,16 @@ func (f *forwarder) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 			return nil, lease.ErrStopping
 		case known != nil:
 			return nil, err // there is no leader
-		case conn == nil:
+		case conn == nil: // this node leads now, and the call may have waited long
+			fresh, expired := f.gate.authenticate(c.call)
+			if expired != nil {
+				return nil, c.auditRefusal(expired)
+			}
+			*c = fresh
 			resp, err = handler(ctx, req)
 		}
 		if notLeading(err) {
-			work.yield(ctx, func() {
+			work.yield(func() {
 				select {
 				case <-time.After(betweenTries):
 				case <-ctx.Done():
@@ -397,11 +393,11 @@ func repeatable(req any) bool {
 // so that a later call of the same request is left alone. It reports whether the
 // call reached the leader and was not answered: the leader may have executed it.
 func (f *forwarder) send(ctx, led context.Context, conn grpc.ClientConnInterface, principal, method string, req any) (_ any, unheard bool, _ error) {
-	resp, err := answerOf(method)
+	resp, err := newResponse(method)
 	if err != nil {
 		return nil, false, err
 	}
-	out, cancel := context.WithCancelCause(metadata.AppendToOutgoingContext(forwardedFor(context.WithoutCancel(ctx), principal), fromKey, from(ctx)))
+	out, cancel := context.WithCancelCause(metadata.AppendToOutgoingContext(forwardedFor(context.WithoutCancel(ctx), principal), fromKey, callerOf(ctx).from()))
 	defer cancel(nil)
 	for _, end := range []struct {
 		ctx   context.Context
@@ -418,7 +414,7 @@ func (f *forwarder) send(ctx, led context.Context, conn grpc.ClientConnInterface
 		number = strconv.FormatUint(rand.Uint64()|1<<63, 10)
 	}
 	var reached peer.Peer // nobody, where there was no connection
-	err = conn.Invoke(numbered(out, number), method, req, resp, grpc.ForceCodecV2(forwarding{encoding.GetCodecV2("proto")}), grpc.Peer(&reached))
+	err = conn.Invoke(numbered(out, number), method, req, resp, grpc.ForceCodecV2(forwarding{wire.Proto}), grpc.Peer(&reached))
 	if err == nil {
 		return resp, false, nil
 	}
@@ -431,7 +427,7 @@ func (f *forwarder) send(ctx, led context.Context, conn grpc.ClientConnInterface
 		}
 		return nil, unheard, lease.ErrStopping
 	case errors.Is(cause, context.Canceled):
-		if a := connOf(ctx); number != "" && (a == nil || a.cancels()) {
+		if number != "" && callOf(ctx).conn.clientCancelled() {
 			f.abandon(conn, acquire, principal, number)
 		}
 		return nil, unheard, ctx.Err()
@@ -460,15 +456,12 @@ func shows(req any, err error) bool {
 	return err == nil
 }
 
-// unheard records what a call that the leader has not answered may have done to
-// others, or to the cluster: a leader that was lost has no audit of it.
-func (f *forwarder) unheard(ctx context.Context, method string, req any) {
-	c, err := f.gate.callerOf(ctx)
-	if err != nil {
-		return
-	}
-	if note, member := changes(req); note != "" && c.may(auth.Admin, "") {
-		f.gate.administered(ctx, c, note, member, lease.ErrOutcomeUnknown)
+// auditUnanswered records what a call without a response may have done to other clients or
+// to the cluster, because a lost leader has no audit of it.
+func auditUnanswered(ctx context.Context, method string, req any) {
+	c := callerOf(ctx)
+	if note, member := changes(req); note != "" && c.rights.May(auth.Admin, "") {
+		c.auditAdmin(note, member, lease.ErrOutcomeUnknown)
 		return
 	}
 	op, err := new(operations).of(ctx, req)
@@ -481,7 +474,7 @@ func (f *forwarder) unheard(ctx context.Context, method string, req any) {
 	if err != nil || c.endsOwn(op) {
 		return
 	}
-	f.gate.did(ctx, c, op, &lease.Reply{Err: lease.ErrOutcomeUnknown})
+	c.auditOutcome(op, &lease.Reply{Err: lease.ErrOutcomeUnknown})
 }
 
 // errOlderLeader says that the leader does not know a call: the cluster is being
@@ -502,27 +495,23 @@ func (forwarding) Marshal(v any) (mem.BufferSlice, error) {
 	return wire.Slice(buf), nil
 }
 
-// callKey is the metadata with which a member numbers the calls of clients that do
+// callNumberKey is the metadata with which a member numbers the calls of clients that do
 // not count their attempts.
-const callKey = "distlock-call"
+const callNumberKey = "distlock-call"
 
 func numbered(ctx context.Context, number string) context.Context {
 	if number == "" {
 		return ctx
 	}
-	return metadata.AppendToOutgoingContext(ctx, callKey, number)
+	return metadata.AppendToOutgoingContext(ctx, callNumberKey, number)
 }
 
-// calledBy returns the number that a member gave a call; 0 for none.
-func calledBy(ctx context.Context) uint64 {
-	if a := connOf(ctx); a == nil || !a.peer {
-		return 0
+// callNumber returns the number that a member gave a call; 0 for none.
+func callNumber(ctx context.Context) (n uint64) {
+	if c := callOf(ctx); c.conn.peer {
+		n, _ = strconv.ParseUint(c.header(callNumberKey), 10, 64)
 	}
-	for _, v := range metadata.ValueFromIncomingContext(ctx, callKey) {
-		n, _ := strconv.ParseUint(v, 10, 64)
-		return n
-	}
-	return 0
+	return n
 }
 
 // abandon ends a wait at the leader after the client has cancelled it.
@@ -532,28 +521,14 @@ func (f *forwarder) abandon(conn grpc.ClientConnInterface, r *pb.AcquireRequest,
 	pb.NewLockServiceClient(conn).Abandon(numbered(ctx, number), &pb.AbandonRequest{LeaseId: r.GetLeaseId(), RequestId: r.GetRequestId()})
 }
 
-// answerOf returns an empty answer of a method, by its full name.
-func answerOf(method string) (proto.Message, error) {
-	service, name := splitMethod(method)
-	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(service))
-	if err == nil {
-		if s, ok := d.(protoreflect.ServiceDescriptor); ok {
-			if m := s.Methods().ByName(protoreflect.Name(name)); m != nil {
-				t, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName())
-				if err == nil {
-					return t.New().Interface(), nil
-				}
-			}
+// newResponse returns an empty response for a method such as "/distlock.v1.LockService/Get".
+func newResponse(method string) (proto.Message, error) {
+	name := protoreflect.FullName(strings.ReplaceAll(method[1:], "/", "."))
+	d, _ := protoregistry.GlobalFiles.FindDescriptorByName(name)
+	if m, ok := d.(protoreflect.MethodDescriptor); ok {
+		if t, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName()); err == nil {
+			return t.New().Interface(), nil
 		}
 	}
 	return nil, status.Errorf(codes.Unimplemented, "unknown method %s", method)
-}
-
-func splitMethod(full string) (service, method string) {
-	for i := len(full) - 1; i > 0; i-- {
-		if full[i] == '/' {
-			return full[1:i], full[i+1:]
-		}
-	}
-	return "", full
 }

@@ -19,6 +19,11 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
+// anonymous forwards a call of an anonymous client, on a connection of its own.
+func (f *forwarder) anonymous(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	return f.unary(f.gate.as(ctx, callOn(&conn{}, "")), req, info, handler)
+}
+
 // forgetful is both the leader and the connection to it; its first answer is
 // lost.
 type forgetful struct {
@@ -60,12 +65,12 @@ func TestARepeatThatTheClientKnowsNothingOf(t *testing.T) {
 		leader := &forgetful{}
 		f := newForwarder(leader, nil, newGate(Access{}, nil), context.Background(), nil, time.Minute)
 		here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
-		_, err := f.unary(context.Background(), &pb.AcquireRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, here)
+		_, err := f.anonymous(context.Background(), &pb.AcquireRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, here)
 		if got := reasonOf(asStatus(err)); got != ReasonOutcomeUnknown || leader.calls != 2 {
 			t.Errorf("%d calls, %q: %v", leader.calls, got, err)
 		}
 		// The answer to a first attempt is passed on as it is.
-		_, err = f.unary(context.Background(), &pb.AcquireRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, here)
+		_, err = f.anonymous(context.Background(), &pb.AcquireRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, here)
 		if got := reasonOf(asStatus(err)); got != string(machine.ReasonRequestEnded) {
 			t.Errorf("%q: %v", got, err)
 		}
@@ -95,7 +100,7 @@ func TestALostAnswerLeavesDoubt(t *testing.T) {
 			if _, ok := leader.(*last); ok {
 				req, method = &pb.GrantRequest{RequestId: 7}, pb.LeaseService_Grant_FullMethodName
 			}
-			_, err := f.unary(context.Background(), req, &grpc.UnaryServerInfo{FullMethod: method}, here)
+			_, err := f.anonymous(context.Background(), req, &grpc.UnaryServerInfo{FullMethod: method}, here)
 			if got := reasonOf(asStatus(err)); got != ReasonOutcomeUnknown {
 				t.Errorf("%s: %q: %v", method, got, err)
 			}
@@ -117,7 +122,7 @@ func TestARefusedRepeatLeavesDoubt(t *testing.T) {
 			{&lease.Refusal{Reason: machine.ReasonExhausted, Field: "leases", Limit: 1}, ReasonExhausted}, // it has looked
 		} {
 			f := newForwarder(&forgetful{why: c.why}, nil, newGate(Access{}, nil), t.Context(), nil, time.Minute)
-			_, err := f.unary(t.Context(), &pb.GrantRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LeaseService_Grant_FullMethodName}, elsewhere)
+			_, err := f.anonymous(t.Context(), &pb.GrantRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LeaseService_Grant_FullMethodName}, elsewhere)
 			if got := reasonOf(asStatus(err)); got != c.want {
 				t.Errorf("%v: %q: %v", c.why, got, err)
 			}
@@ -151,7 +156,7 @@ func TestAMemberThatStopsLeavesDoubt(t *testing.T) {
 		} {
 			stopping, stop := context.WithCancel(t.Context())
 			f := newForwarder(&outlasting{stop: stop}, nil, newGate(Access{}, nil), stopping, nil, time.Minute)
-			_, err := f.unary(t.Context(), req, &grpc.UnaryServerInfo{FullMethod: method}, elsewhere)
+			_, err := f.anonymous(t.Context(), req, &grpc.UnaryServerInfo{FullMethod: method}, elsewhere)
 			if got := reasonOf(asStatus(err)); got != ReasonOutcomeUnknown {
 				t.Errorf("%s: %q: %v", method, got, err)
 			}
@@ -178,7 +183,7 @@ func TestAnOlderLeaderIsNoBug(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newForwarder(older{}, nil, newGate(Access{}, nil), context.Background(), nil, time.Second)
 		here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
-		_, err := f.unary(context.Background(), &pb.RecallRequest{Name: "a"}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Recall_FullMethodName}, here)
+		_, err := f.anonymous(context.Background(), &pb.RecallRequest{Name: "a"}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Recall_FullMethodName}, here)
 		if s := asStatus(err); status.Code(s) != codes.Unimplemented || reasonOf(s) != "UNIMPLEMENTED" {
 			t.Errorf("%q: %v", reasonOf(s), s)
 		}
@@ -197,7 +202,7 @@ func TestNothingNewIsForwardedToTheFirstBuild(t *testing.T) {
 			for _, below := range []int{levelPrincipals - 1, 0} {
 				f := newForwarder(older{}, nil, newGate(Access{}, &judge{below: below}), context.Background(), nil, time.Second)
 				here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
-				_, err := f.unary(context.Background(), req, &grpc.UnaryServerInfo{FullMethod: method}, here)
+				_, err := f.anonymous(context.Background(), req, &grpc.UnaryServerInfo{FullMethod: method}, here)
 				var low *lease.LevelError
 				if sent := !errors.As(err, &low); sent != (below == 0) {
 					t.Errorf("%s at level %d: %v", method, levelPrincipals-below, err)
@@ -244,8 +249,9 @@ func TestForwardedWaitsAreBounded(t *testing.T) {
 		leader := &queueing{}
 		f := newForwarder(leader, nil, newGate(Access{}, nil), context.Background(), nil, time.Second)
 		here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
+		client := callOn(&conn{}, "").conn
 		ask := func(ctx context.Context, method string, req any) error {
-			_, err := f.unary(ctx, req, &grpc.UnaryServerInfo{FullMethod: method}, here)
+			_, err := f.unary(f.gate.as(ctx, &call{conn: client}), req, &grpc.UnaryServerInfo{FullMethod: method}, here)
 			return err
 		}
 		wait := func(ctx context.Context, id uint64) error {

@@ -158,9 +158,9 @@ func FuzzRequests(f *testing.F) {
 		f.Add(uint8(method), marshal(f, r))
 	}
 	m := running(f)
-	d := door{m: m, gate: newGate(Access{}, m)}
-	locks, leases, orig := &lockService{door: d}, &leaseService{door: d, cluster: &clusterID{node: func() Node { return Node{} }}}, &originalService{door: d}
-	ctx := context.Background()
+	d := executor{m: m}
+	locks, leases, orig := &lockService{executor: d}, &leaseService{executor: d, cluster: &clusterID{node: func() Node { return Node{} }}}, &originalService{executor: d}
+	ctx := newGate(Access{}, m).as(context.Background(), callOn(&conn{}, ""))
 	f.Fuzz(func(t *testing.T, method uint8, data []byte) {
 		answeredAny(t, []func() error{
 			func() error { return try(ctx, data, &pb.ReleaseRequest{}, locks.Release) },

@@ -7,17 +7,15 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// Observer is told what the server does, for metrics. Its methods may be called
-// from any goroutine, and must return at once.
+// Observer receives metrics. Its methods may be called from any goroutine, and must not block.
 type Observer interface {
-	// Answered is told how long n requests took, each from its coming to its
-	// answer: a client's call, or operations on a stream, by the method that does the
-	// same. It is not told of calls that may wait for a lock, nor of operations that
-	// did.
+	// Answered reports that n requests each took a time from arrival to response. Operations
+	// on a stream count under the equivalent unary method. Calls that may wait for a lock,
+	// and operations that did, are not reported.
 	Answered(method string, took time.Duration, n int)
-	// Operated is told how many operations of a kind were answered on a stream.
+	// Operated reports that n operations of a kind were answered on a stream.
 	Operated(operation string, n int)
-	// BackedUp is told that a client was sent a whole backup.
+	// BackedUp reports that a complete backup was sent.
 	BackedUp()
 }
 
@@ -26,14 +24,6 @@ type unobserved struct{}
 func (unobserved) Answered(string, time.Duration, int) {}
 func (unobserved) Operated(string, int)                {}
 func (unobserved) BackedUp()                           {}
-
-// answered tells the observer of a call.
-func (c *calls) answered(method string, req any, asked time.Time) {
-	if r, ok := req.(*pb.AcquireRequest); ok && (r.GetWait() != nil || r.GetWaitForever()) {
-		return
-	}
-	c.observer.Answered(method, time.Since(asked), 1)
-}
 
 // carried are the operations of streams, as the API names them, each with the method
 // that does the same. What is refused before it is tried has none.
@@ -50,9 +40,9 @@ var carried = [...]struct{ name, method string }{
 	lease.OpRecall:       {"recall", pb.LockService_Recall_FullMethodName},
 }
 
-// tell tells the observer of replies, of which there may be thousands: once for
-// all that took equally long, as those of one message mostly do.
-func tell(to Observer, replies []lease.Reply) {
+// observeReplies reports replies, with one call for each run that took equally long. There may
+// be thousands, and those of one message mostly do.
+func observeReplies(to Observer, replies []lease.Reply) {
 	var all [len(carried)]struct {
 		answered, alike int
 		took            time.Duration // of those alike
@@ -82,17 +72,4 @@ func tell(to Observer, replies []lease.Reply) {
 			to.Operated(carried[op].name, of.answered)
 		}
 	}
-}
-
-// Load is what clients have of a server at a moment.
-type Load struct {
-	Connections, Calls int
-	Watches            int // open ones
-}
-
-// Load returns it; its cost does not depend on the numbers.
-func (s *Server) Load() Load {
-	s.calls.mu.Lock()
-	defer s.calls.mu.Unlock()
-	return Load{Connections: s.calls.remote, Calls: int(s.calls.under.Load()), Watches: int(s.watches.Load())}
 }

@@ -22,12 +22,12 @@ import (
 // declared locks of the same machine.
 type originalService struct {
 	original.UnimplementedDistlockServer
-	door
+	executor
 }
 
-// do is ask, with the original's name for a lock's name.
+// do is execute, with the original's name for a lock's name.
 func (s *originalService) do(ctx context.Context, op lease.Operation) (lease.Reply, error) {
-	reply, err := s.ask(ctx, op)
+	reply, err := s.execute(ctx, op)
 	var invalid *lease.InvalidError
 	if errors.As(err, &invalid) && invalid.Field == "name" {
 		err = &lease.InvalidError{Field: "key", Msg: invalid.Msg}
@@ -112,11 +112,8 @@ func (s *originalService) ListLocks(ctx context.Context, _ *original.EmptyReques
 		*original.Lock
 		created uint64
 	}
-	if err := s.gate.asks(ctx); err != nil {
-		return nil, err
-	}
-	c, err := s.lists(ctx, "", false)
-	if err != nil {
+	c := callerOf(ctx)
+	if err := c.mayList("", false); err != nil {
 		return nil, err
 	}
 	view, err := s.m.View(ctx)
@@ -124,16 +121,16 @@ func (s *originalService) ListLocks(ctx context.Context, _ *original.EmptyReques
 		return nil, err
 	}
 	var all []made
-	for from, more := c.next(auth.Read, ""); more; letOthers(ctx) {
+	for from, more := c.rights.Next(auth.Read, ""); more; yieldToOthers(ctx) {
 		var list []lease.LockInfo
 		list, more = view.Locks("", from, piece)
 		for _, k := range list {
-			if from = after(k.Name); k.Declared && c.may(auth.Read, k.Name) {
+			if from = after(k.Name); k.Declared && c.rights.May(auth.Read, k.Name) {
 				all = append(all, made{originalLock(k), k.Created})
 			}
 		}
 		if more {
-			from, more = c.next(auth.Read, from) // past what the caller may not read
+			from, more = c.rights.Next(auth.Read, from) // past what the caller may not read
 		}
 	}
 	// In the order of creation, as the original's; they come by name.

@@ -1,38 +1,50 @@
-// Package transport is the gRPC server: it validates, converts, and maps
-// errors. The manager decides what locks mean.
+// Package transport is the gRPC server. It checks sizes, authenticates, authorizes,
+// converts, and maps errors. The manager decides what locks mean.
 //
-// It is internal to the server and no API: names may change at any time.
+// A unary call takes this path:
+//
+//	conn.go      accepts the connection: TLS, then package limits
+//	codec.go     decodes the request and checks its size
+//	call.go      admits the call and authenticates its caller, once
+//	forward.go   retries at the leader if this node does not lead
+//	services.go  converts the request to an operation, and asks the manager
+//	authz.go     checks the operation against the policy
+//	redact.go    removes from the response what the caller may not read
+//
+// The Go client sends the same operations in batches on one stream; multiplex.go
+// replaces forward.go and services.go for it.
+//
+// The server trusts other members completely: it neither limits their connections
+// nor checks the principals that they forward.
+//
+// The package is internal to the server and no API: names may change at any time.
 // Programs that use distlock import client, fence, or proto.
 package transport
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"io"
 	"math"
 	"net"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/distlock/distlock/internal/bound"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/wire"
+	"github.com/distlock/distlock/transport/limits"
 )
 
 // Manager is the part of the lease manager that the transport uses. Errors are
@@ -102,10 +114,10 @@ type Config struct {
 	// with INVALID_ARGUMENT; one of more than four times the bound is refused by
 	// gRPC itself.
 	MaxMessageBytes int
-	// Refused is told the reason of each request answered with an error; may be
-	// nil. It must not block.
+	// Refused is called with the reason of each request that is answered with an
+	// error; may be nil. It must not block.
 	Refused func(reason string)
-	// Observer is told of the rest; may be nil.
+	// Observer receives the other metrics; may be nil.
 	Observer Observer
 	// MaxStreams bounds the calls under way on one connection; 0 is 10,000.
 	MaxStreams uint32
@@ -121,32 +133,42 @@ type Config struct {
 
 // Server is the gRPC server with all services.
 type Server struct {
+	cfg      Config
 	grpc     *grpc.Server
 	health   *health.Server
-	forward  *forwarder
-	most     int           // connections of clients, 0 for no bound
-	refusing *refusing     // answers connections for which there is no room
-	within   *bound.Handed // connections of Dial
-	unread   *unread
-	sources  *sources
-	turns    *turns
-	calls    *calls
-	keeping  sync.Once
-	seen     func(*conn) // for tests: gets each connection
-	security Security
 	gate     *gate
-	watches  atomic.Int64    // open
+	cluster  *clusterID
+	work     workers
+	forward  *forwarder
+	limiter  *limits.Limiter
+	inMemory *bound.Handed // accepts the connections of Dial
+
+	connections atomic.Int64 // of clients, without those of Dial
+	watches     atomic.Int64
+
 	stopping context.Context // ends when Stop begins
 	stop     context.CancelFunc
 }
 
-// readTimes is how many times its bound a request may be long and still be
-// read, so that the answer can say what is wrong.
-const readTimes = 4
+const (
+	// oversizeFactor is how many times too long a request may be and still be read,
+	// so that the response can say what is wrong.
+	oversizeFactor = 4
+	// streamWindow is how much of a call a client may send before the server reads
+	// it. gRPC raises it for a large message.
+	streamWindow = 64 << 10
 
-// streamWindow is how much of a call a client may send before the server reads
-// it; of a large message gRPC lets it send all.
-const streamWindow = 64 << 10
+	defaultMaxStreams = 10_000
+	maxRequestBytes   = 32 << 20  // buffered for one connection
+	maxBufferedBytes  = 256 << 20 // for all connections, with responses
+	readTimeout       = 30 * time.Second
+)
+
+// Reasons under which metrics count connections that exceeded a limit.
+const (
+	ReasonSlowReader  = string(limits.SlowReader)
+	ReasonSilentCalls = string(limits.SilentCalls)
+)
 
 // NewServer returns a server. Serve starts it.
 func NewServer(cfg Config) *Server {
@@ -159,54 +181,58 @@ func NewServer(cfg Config) *Server {
 	if cfg.Observer == nil {
 		cfg.Observer = unobserved{}
 	}
-	if cfg.MaxStreams == 0 {
-		cfg.MaxStreams = maxCalls
-	}
-	work, calls := newWorkers(cfg.Workers), &calls{
-		most: int64(cmp.Or(cfg.MaxCalls, math.MaxInt)), each: max(maxEach, 2*readTimes*int64(cfg.MaxMessageBytes)), inAll: maxKept,
-		conns: make(map[*conn]struct{}), refused: cfg.Refused, logger: cfg.Logger, observer: cfg.Observer,
-	}
-	stopping, stop := context.WithCancel(context.Background())
-	gate, cluster := newGate(cfg.Access, cfg.Manager), &clusterID{node: cfg.Node}
-	gate.cluster = cluster
-	forward := newForwarder(cfg.Cluster, cfg.Manager, gate, stopping, work, cmp.Or(cfg.Leaderless, time.Second))
-	forward.alone = cfg.Alone
-	admit := newRenewals().enter
 	s := &Server{
-		stopping: stopping, stop: stop, forward: forward, security: cfg.Security, gate: gate,
-		most: cfg.MaxConnections, refusing: newRefusing(cfg.MaxConnections, cfg.Refused, cfg.Security), unread: newUnread(cfg.Logger, cfg.Refused, func(now time.Time) { calls.look(now); gate.attended.look(now) }), sources: newSources(), turns: newTurns(stopping.Done()), calls: calls,
-		health: health.NewServer(), within: bound.NewHanded(&net.TCPAddr{}),
+		cfg: cfg, health: health.NewServer(), gate: newGate(cfg.Access, cfg.Manager), cluster: &clusterID{node: cfg.Node},
+		work: newWorkers(cfg.Workers), inMemory: bound.NewHanded(&net.TCPAddr{}),
 	}
+	s.stopping, s.stop = context.WithCancel(context.Background())
+	s.forward = newForwarder(cfg.Cluster, cfg.Manager, s.gate, s.stopping, s.work, cmp.Or(cfg.Leaderless, time.Second))
+	s.forward.alone = cfg.Alone
+	requestBytes := max(maxRequestBytes, 2*oversizeFactor*int64(cfg.MaxMessageBytes))
+	s.limiter = limits.New(limits.Config{
+		Calls: int64(cmp.Or(cfg.MaxCalls, math.MaxInt32)), RequestBytes: requestBytes, TotalBytes: max(maxBufferedBytes, 2*requestBytes),
+		ReadTimeout: readTimeout, Closed: s.reportEviction,
+	})
 	s.grpc = grpc.NewServer(
-		grpc.Creds(beginning{s: s}),
-		grpc.ForceServerCodecV2(codec{encoding.GetCodecV2("proto"), cfg.MaxMessageBytes}),
-		grpc.MaxRecvMsgSize(readTimes*cfg.MaxMessageBytes),
+		grpc.Creds(handshaker(s.handshake)),
+		grpc.ForceServerCodecV2(codec{wire.Proto, cfg.MaxMessageBytes}),
+		grpc.MaxRecvMsgSize(oversizeFactor*cfg.MaxMessageBytes),
 		grpc.WaitForHandlers(true),
-		grpc.NumStreamWorkers(64), // a call's goroutine has a stack that is grown already
-		grpc.MaxConcurrentStreams(cfg.MaxStreams),
-		grpc.InTapHandle(calls.tap),
-		grpc.ReadBufferSize(readBuffer), // kept by idle connections too
-		// Windows of a fixed size: otherwise gRPC measures with a ping each way
-		// for every message, and lets a connection fill up to 16 MiB.
+		grpc.NumStreamWorkers(64), // their stacks are already grown
+		grpc.MaxConcurrentStreams(cmp.Or(cfg.MaxStreams, defaultMaxStreams)),
+		grpc.ReadBufferSize(0), // each conn has its own buffer
+		// With dynamic windows, gRPC sends a ping each way for every message, and lets a
+		// connection buffer up to 16 MiB.
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(512<<10),
-		grpc.MaxHeaderListSize(16<<10),
+		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.ConnectionTimeout(20*time.Second),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
-		grpc.ChainUnaryInterceptor(calls.unary, unary(cfg.Logger, work, cfg.Refused), gate.unary, forward.unary),
-		grpc.ChainStreamInterceptor(calls.stream, streaming(cfg.Logger, stopping), gate.stream),
+		grpc.InTapHandle(startCall),
+		grpc.UnaryInterceptor(s.interceptUnary),
+		grpc.StreamInterceptor(s.interceptStream),
 	)
-	d := door{cfg.Manager, work, gate}
-	s.grpc.RegisterService(decoding(&pb.LockService_ServiceDesc, admit), &lockService{door: d, watches: &s.watches})
-	s.grpc.RegisterService(decoding(&pb.LeaseService_ServiceDesc, admit), &leaseService{door: d, cluster: cluster})
-	s.grpc.RegisterService(&pb.StreamService_ServiceDesc, &streamService{gate: gate, m: cfg.Manager, work: newWorkers(cfg.Workers), logger: cfg.Logger, refused: cfg.Refused, observer: cfg.Observer, cluster: cluster})
-	s.grpc.RegisterService(decoding(&pb.ClusterService_ServiceDesc, admit), &clusterService{gate: gate, m: cfg.Manager, node: cfg.Node, health: cfg.Health, cluster: cfg.Cluster, work: work, observer: cfg.Observer})
-	s.grpc.RegisterService(decoding(&original.Distlock_ServiceDesc, admit), &originalService{door: d})
+	e := executor{cfg.Manager, s.work}
+	s.grpc.RegisterService(withEnvelopes(&pb.LockService_ServiceDesc), &lockService{executor: e, watches: &s.watches})
+	s.grpc.RegisterService(withEnvelopes(&pb.LeaseService_ServiceDesc), &leaseService{executor: e, cluster: s.cluster})
+	s.grpc.RegisterService(withEnvelopes(&pb.ClusterService_ServiceDesc), &clusterService{cfg: &s.cfg, work: s.work})
+	s.grpc.RegisterService(withEnvelopes(&original.Distlock_ServiceDesc), &originalService{executor: e})
+	s.grpc.RegisterService(&pb.StreamService_ServiceDesc, &streamService{cfg: &s.cfg, work: newWorkers(cfg.Workers), cluster: s.cluster})
 	healthpb.RegisterHealthServer(s.grpc, s.health)
 	reflection.Register(s.grpc)
 	s.SetServing(false)
 	return s
+}
+
+func (s *Server) reportEviction(c *limits.Conn, why limits.Reason) {
+	from := zap.Stringer("from", c.RemoteAddr())
+	if why == limits.SlowReader {
+		s.cfg.Logger.Warn("cutting a connection: its client does not read the answers", from)
+	} else {
+		s.cfg.Logger.Warn("cutting a connection: its client begins calls, and does not go on with them or read the answers", from)
+	}
+	s.cfg.Refused(string(why))
 }
 
 // SetServing sets what the health service answers, for the server as a whole
@@ -224,36 +250,30 @@ func (s *Server) SetServing(serving bool) {
 	}
 }
 
-// Serve accepts connections of clients until Stop; it returns nil then. Those of
-// Dial it accepts too.
+// Serve accepts client connections, from l and from Dial. It returns nil after Stop.
 func (s *Server) Serve(l net.Listener) error {
-	s.keeping.Do(s.begin)
-	defer s.serveWithin()()
-	if s.most > 0 {
-		l, _ = bound.ListenFairly(l, s.most, s.refusing.conns.Put)
-		refused := make(chan struct{})
-		go func() {
-			defer close(refused)
-			s.refusing.server.Serve(s.refusing.conns)
-		}()
-		defer func() {
-			s.refusing.server.Stop()
-			<-refused
-		}()
+	var background sync.WaitGroup
+	defer background.Wait()
+	done := make(chan struct{})
+	defer close(done)
+	background.Go(func() { s.limiter.Run(done) })
+	defer s.inMemory.Close()
+	background.Go(func() { s.grpc.Serve(s.inMemory) })
+	if s.cfg.MaxConnections > 0 {
+		overflow, refuser := bound.NewHanded(&net.TCPAddr{}), s.newRefuser()
+		defer refuser.Stop()
+		background.Go(func() { refuser.Serve(overflow) })
+		l, _ = bound.ListenFairly(l, s.cfg.MaxConnections, overflow.Put)
 	}
-	return s.grpc.Serve(listener{l, false})
+	return s.grpc.Serve(l)
 }
 
 // ServePeers is Serve for connections on which other members forward calls of
 // their clients.
-func (s *Server) ServePeers(l net.Listener) error {
-	s.keeping.Do(s.begin)
-	return s.grpc.Serve(listener{l, true})
-}
+func (s *Server) ServePeers(l net.Listener) error { return s.grpc.Serve(peerListener{l}) }
 
-// Stop ends the streams, which do not end by themselves, lets calls under way
-// finish for as long as ctx allows, then cuts them. After it returns no handler
-// runs.
+// Stop ends the streams, lets other calls finish for as long as ctx allows, and then
+// cancels them. After it returns, no handler runs.
 func (s *Server) Stop(ctx context.Context) {
 	s.health.Shutdown()
 	s.stop()
@@ -269,176 +289,29 @@ func (s *Server) Stop(ctx context.Context) {
 		<-done
 	}
 	s.forward.background.Wait()
-	s.keeping.Do(func() {}) // if it has not begun, it never does
-	s.unread.end()
-	s.turns.end()
 }
 
-func (s *Server) begin() {
-	s.unread.begin()
-	s.turns.begin()
-}
-
-// unary maps errors, keeps a panic in one call from ending the server, and
-// keeps the bound of workers.
-func unary(logger *zap.Logger, work workers, refused func(string)) grpc.UnaryServerInterceptor {
-	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
-		defer rescue(logger, info.FullMethod, &err)
-		if info.FullMethod == healthpb.Health_Check_FullMethodName {
-			return handler(ctx, req) // a busy server is healthy all the same
-		}
-		if err := checkText(req); err != nil {
-			refused(string(machine.ReasonInvalid))
-			return nil, toStatus(err)
-		}
-		work := work
-		if renews(req) {
-			work = nil
-		}
-		out := &sending{box: boxOf(ctx)}
-		defer out.done()
-		for bytes := mayTake(req); ; {
-			if bytes > 0 {
-				again := rest(ctx)
-				err := out.reserve(ctx, bytes)
-				if conn := connOf(ctx); conn != nil {
-					conn.awaitOwn()
-				}
-				again()
-				if err != nil {
-					return nil, toStatus(err)
-				}
-			}
-			fits := true
-			resp, err := worked(ctx, req, work, refused, func(ctx context.Context, req any) (any, error) {
-				resp, err := handler(ctx, req)
-				if err != nil {
-					return nil, err
-				}
-				if m, ok := resp.(proto.Message); ok && bytes > 0 {
-					if n := int64(proto.Size(m)); n > bytes && n > smallAnswer && !out.grow(n) {
-						bytes, fits = n, false // answered again when there is room
-						return nil, nil
-					}
-				}
-				return out.encode(resp, bytes > 0)
-			})
-			if fits {
-				return resp, err
-			}
-		}
-	}
-}
-
-func worked(ctx context.Context, req any, work workers, refused func(string), handler grpc.UnaryHandler) (any, error) {
-	if err := work.enter(ctx); err != nil {
-		return nil, toStatus(err)
-	}
-	defer work.leave()
-	if ctx.Err() != nil { // its turn came too late
-		return nil, toStatus(ctx.Err())
-	}
-	resp, err := handler(ctx, req)
-	if err != nil {
-		err = asStatus(err)
-		refused(reasonOf(err))
-		return nil, err
-	}
-	return resp, nil
-}
-
-// streaming does the same for streams, and ends them when the server stops.
-// Streams occupy no worker: they wait nearly all of the time.
-func streaming(logger *zap.Logger, stopping context.Context) grpc.StreamServerInterceptor {
-	return func(srv any, in grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
-		defer rescue(logger, info.FullMethod, &err)
-		ctx, cancel := context.WithCancelCause(in.Context())
-		defer cancel(nil)
-		defer context.AfterFunc(stopping, func() { cancel(lease.ErrStopping) })()
-		out := &sending{box: boxOf(in.Context())}
-		defer out.done()
-		call, _ := ctx.Value(begunKey{}).(*begun)
-		err = handler(srv, &stream{in, context.WithValue(ctx, sendingKey{}, out), out, call})
-		switch {
-		case err == nil:
-			return nil
-		case errors.Is(context.Cause(ctx), lease.ErrStopping):
-			return toStatus(lease.ErrStopping)
-		}
-		return asStatus(err)
-	}
-}
-
-// asStatus keeps an error that is a status already (the original's, gRPC's
-// own).
-func asStatus(err error) error {
-	if _, ok := status.FromError(err); ok {
+// Ready returns nil if this node can get a lock granted right now, which the leader
+// confirms. Otherwise it returns the reason.
+func (s *Server) Ready(ctx context.Context) error {
+	if err := s.gate.checkLevel(); err != nil {
 		return err
 	}
-	return toStatus(err)
-}
-
-func rescue(logger *zap.Logger, method string, err *error) {
-	if p := recover(); p != nil {
-		logger.Error("a call panicked", zap.String("method", method), zap.Any("panic", p), zap.ByteString("stack", debug.Stack()))
-		*err = status.Error(codes.Internal, "the server failed to handle the call; its log says more")
+	probe := &lease.CheckTokenRequest{Name: "any", Token: 1}
+	if s.cfg.Cluster == nil {
+		_, err := s.cfg.Manager.Do(ctx, probe)
+		return err
 	}
+	return s.forward.atLeader(ctx, probe, func(leader grpc.ClientConnInterface) error {
+		_, err := pb.NewLockServiceClient(leader).CheckToken(AsMember(ctx), &pb.CheckTokenRequest{Name: probe.Name, Token: uint64(probe.Token)})
+		return err
+	})
 }
 
-// workers bounds how many requests are worked on at once. nil sets no bound:
-// renewals use it, and go before everything else. Streams have their own
-// workers, because they carry renewals too.
-type workers chan struct{}
+// Load is what clients are using at one moment.
+type Load struct{ Connections, Calls, Watches int }
 
-func renews(req any) bool {
-	_, ok := req.(*pb.KeepAliveRequest)
-	return ok
-}
-
-func newWorkers(n int) workers {
-	if n <= 0 {
-		return nil
-	}
-	return make(workers, n)
-}
-
-func (w workers) enter(ctx context.Context) error {
-	if w == nil {
-		return nil
-	}
-	select {
-	case w <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (w workers) leave() {
-	if w != nil {
-		<-w
-	}
-}
-
-// yield gives the worker back while fn waits for the manager, in a queue or for
-// the log. Afterwards it takes a worker again to finish the request.
-func (w workers) yield(ctx context.Context, fn func()) {
-	defer rest(ctx)()
-	w.leave()
-	defer func() {
-		if w != nil {
-			w <- struct{}{} // not bounded by a context: leave follows in any case
-		}
-	}()
-	fn()
-}
-
-// detachable returns a context that ends with ctx. Its cause is ErrDetached
-// when ctx ended because the client's connection was lost and not because the
-// client cancelled the call, as far as the server can tell. It matters only to
-// clients that do not count their attempts.
-func detachable(ctx context.Context) (context.Context, context.CancelFunc) {
-	out, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() { cancel(endOf(ctx)) })
-	return out, func() { stop(); cancel(nil) }
+// Load returns the current load in constant time.
+func (s *Server) Load() Load {
+	return Load{Connections: int(s.connections.Load()), Calls: s.limiter.Calls(), Watches: int(s.watches.Load())}
 }

@@ -1,12 +1,12 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -15,56 +15,51 @@ import (
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/transport/limits"
 )
 
 const (
 	defaultPage = 100
 	maxPage     = 1000
 
-	// softLimit is about how large an answer may grow: clients accept 4 MiB
-	// of one message unless told otherwise.
-	softLimit = 1 << 17
+	// maxPageBytes is about how large a page may grow. Clients accept 4 MiB by default.
+	maxPageBytes = 128 << 10
 )
 
-// door is how services call the manager.
-type door struct {
+// executor runs the operations of unary calls.
+type executor struct {
 	m    Manager
 	work workers
-	gate *gate
 }
 
-// do executes a request. It gives the worker back while it waits.
-func (d door) do(ctx context.Context, req any) (r lease.Reply, err error) {
+// do converts a request and executes it.
+func (e executor) do(ctx context.Context, req any) (lease.Reply, error) {
 	op, err := new(operations).of(ctx, req)
 	if err != nil {
 		return lease.Reply{}, err
 	}
-	return d.ask(ctx, op)
+	return e.execute(ctx, op)
 }
 
-func (d door) ask(ctx context.Context, op lease.Operation) (r lease.Reply, err error) {
-	c, err := d.gate.enter(ctx, op)
-	if err == nil {
-		err = c.checkNames(op)
-	}
-	if err == nil {
-		d.work.yield(ctx, func() { r, err = d.m.Do(ctx, op) })
+// execute authorizes an operation, runs it, and audits and redacts the reply. It frees the
+// worker while it waits for the manager.
+func (e executor) execute(ctx context.Context, op lease.Operation) (r lease.Reply, err error) {
+	c := callerOf(ctx)
+	if err = c.submit(op); err == nil {
+		e.work.yield(func() { r, err = e.m.Do(ctx, op) })
 	} else if _, ok := err.(*lease.Refusal); !ok {
 		return lease.Reply{}, err
 	}
 	r.Err = err
-	if err != nil {
-		d.gate.refused(ctx, c, err)
-	}
-	d.gate.did(ctx, c, op, &r)
-	d.gate.refusedLeases(ctx, c, r.KeptAlive)
-	c.hide(&r)
+	c.auditOwnership(&r)
+	c.auditOutcome(op, &r)
+	c.redact(&r)
 	return r, r.Err
 }
 
 type lockService struct {
 	pb.UnimplementedLockServiceServer
-	door
+	executor
 	watches *atomic.Int64 // open
 }
 
@@ -74,13 +69,22 @@ func (s *lockService) Acquire(ctx context.Context, r *pb.AcquireRequest) (*pb.Ac
 		return nil, err
 	}
 	acquire := op.(*lease.AcquireRequest)
-	acquire.Call = calledBy(ctx)
-	if c := connOf(ctx); c != nil {
-		acquire.Forwarded = c.peer
-	}
-	ctx, stop := detachable(ctx)
-	defer stop()
-	reply, err := s.ask(ctx, op)
+	acquire.Call = callNumber(ctx)
+	conn := callOf(ctx).conn
+	acquire.Forwarded = conn.peer
+	// For clients that do not count their attempts, a lost connection detaches the request,
+	// and a cancellation undoes it.
+	call := ctx
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(call))
+	defer cancel(nil)
+	defer context.AfterFunc(call, func() {
+		if conn.clientCancelled() {
+			cancel(call.Err())
+		} else {
+			cancel(lease.ErrDetached)
+		}
+	})()
+	reply, err := s.execute(ctx, op)
 	if err != nil {
 		return nil, err
 	}
@@ -97,8 +101,8 @@ func (s *lockService) Abandon(ctx context.Context, r *pb.AbandonRequest) (*pb.Ab
 	if err != nil {
 		return nil, err
 	}
-	op.(*lease.AbandonRequest).Call = calledBy(ctx)
-	_, err = s.ask(ctx, op)
+	op.(*lease.AbandonRequest).Call = callNumber(ctx)
+	_, err = s.execute(ctx, op)
 	return &pb.AbandonResponse{}, err
 }
 
@@ -109,12 +113,13 @@ func (s *lockService) Get(ctx context.Context, r *pb.GetRequest) (*pb.GetRespons
 	switch {
 	case err != nil:
 	case stale:
-		if err = s.gate.readsOne(ctx, r.GetName()); err == nil {
+		c := callerOf(ctx)
+		if err = c.auditRefusal(c.has(permission{verbs: needsRead, name: r.GetName()})); err == nil {
 			info, revision, err = s.m.StaleLock(r.GetName())
 		}
 	default:
 		var reply lease.Reply
-		if reply, err = s.ask(ctx, &lease.LockRequest{Name: r.GetName()}); err == nil {
+		if reply, err = s.execute(ctx, &lease.LockRequest{Name: r.GetName()}); err == nil {
 			info, revision = *reply.Lock, reply.Revision
 		}
 	}
@@ -125,10 +130,8 @@ func (s *lockService) Get(ctx context.Context, r *pb.GetRequest) (*pb.GetRespons
 }
 
 func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResponse, error) {
+	c := callerOf(ctx)
 	size, from, err := page(r.GetPageSize(), r.GetPageToken())
-	if err == nil {
-		err = s.gate.asks(ctx)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -136,8 +139,7 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.lists(ctx, r.GetPrefix(), stale)
-	if err != nil {
+	if err := c.mayList(r.GetPrefix(), stale); err != nil {
 		return nil, err
 	}
 	view, err := s.view(ctx, stale)
@@ -149,8 +151,8 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 	for bytes, pieces := 0, 1; ; pieces++ {
 		list, more := view.Locks(r.GetPrefix(), from, min(piece, size-len(out.Locks)+1))
 		for i, lock := range list {
-			if c.may(auth.Read, lock.Name) && wanted.on(ctx, view, lock.Name) {
-				if len(out.Locks) == size || bytes > softLimit {
+			if c.rights.May(auth.Read, lock.Name) && wanted.on(ctx, view, lock.Name) {
+				if len(out.Locks) == size || bytes > maxPageBytes {
 					out.NextPageToken = pageToken(lock.Name)
 					return out, view.Confirm(ctx, nil)
 				}
@@ -167,14 +169,14 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 		}
 		// On to the next name that the caller may read. A page token tells where
 		// the next page begins, so it must not have another.
-		if from, more = c.next(auth.Read, after(list[len(list)-1].Name)); !more || !strings.HasPrefix(from, r.GetPrefix()) {
+		if from, more = c.rights.Next(auth.Read, after(list[len(list)-1].Name)); !more || !strings.HasPrefix(from, r.GetPrefix()) {
 			return out, view.Confirm(ctx, nil)
 		}
 		if pieces == maxPieces || wanted.looked > maxLooks {
 			out.NextPageToken = pageToken(from)
 			return out, view.Confirm(ctx, nil)
 		}
-		letOthers(ctx)
+		yieldToOthers(ctx)
 	}
 }
 
@@ -204,7 +206,7 @@ func (w *wanted) on(ctx context.Context, view lease.View, name string) (found bo
 	}
 	view.EachParty(name, func(p machine.Party) bool {
 		if w.looked++; w.looked%looksAtOnce == 0 {
-			letOthers(ctx)
+			yieldToOthers(ctx)
 		}
 		found = (w.owner == "" || w.owner == p.Owner) && (w.principal == "" || w.principal == p.Principal)
 		return !found
@@ -212,32 +214,27 @@ func (w *wanted) on(ctx context.Context, view lease.View, name string) (found bo
 	return found
 }
 
-// letOthers waits until others have had their turn, if the caller asks for much.
-func letOthers(ctx context.Context) {
-	if c := connOf(ctx); c != nil {
-		c.awaitOwn()
-	}
-}
+// yieldToOthers lets other requests run between the pieces of a large listing.
+func yieldToOthers(ctx context.Context) { callOf(ctx).conn.pace(limits.TurnSize) }
 
-// lists checks the right to list the locks whose names begin with a prefix, before any of
-// them is looked at.
-func (d door) lists(ctx context.Context, prefix string, stale bool) (caller, error) {
+// mayList checks the right to list locks by prefix, before any of them is read.
+func (c *caller) mayList(prefix string, stale bool) error {
+	if err := c.countRequest(); err != nil {
+		return err
+	}
+	err := c.rights.CheckAny(auth.Read, prefix)
 	if stale { // this node answers
-		return d.gate.reads(ctx, auth.Read, prefix)
+		return c.auditRefusal(err)
 	}
-	c, err := d.gate.callerOf(ctx)
-	if err == nil {
-		err = c.checkAny(auth.Read, prefix)
-	}
-	return c, d.gate.judged(ctx, c, err)
+	return c.refuseAsLeader(err)
 }
 
 // view returns the state that a list shows.
-func (d door) view(ctx context.Context, stale bool) (lease.View, error) {
+func (e executor) view(ctx context.Context, stale bool) (lease.View, error) {
 	if stale {
-		return d.m.StaleView(), nil
+		return e.m.StaleView(), nil
 	}
-	return d.m.View(ctx)
+	return e.m.View(ctx)
 }
 
 // after returns the first text after a name, in order.
@@ -298,10 +295,11 @@ func (s *lockService) Recall(ctx context.Context, r *pb.RecallRequest) (*pb.Reca
 // Watch sends events as they come. A slow reader holds up only itself: gRPC's
 // flow control blocks Send, and the watcher keeps only a position.
 func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServer) (err error) {
-	c, err := s.gate.mayWatch(stream.Context(), r.GetPrefix())
-	defer func() { s.gate.refused(stream.Context(), c, err) }()
-	if err == nil {
-		err = s.gate.asks(stream.Context())
+	c := callerOf(stream.Context())
+	defer func() { c.auditRefusal(err) }()
+	mayWatch := func(c *caller) error { return c.rights.CheckAny(auth.Watch, r.GetPrefix()) }
+	if err = mayWatch(c); err == nil {
+		err = c.countRequest()
 	}
 	if err != nil {
 		return err
@@ -317,25 +315,24 @@ func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServe
 	s.watches.Add(1)
 	defer s.watches.Add(-1)
 	out := &pb.WatchResponse{Revision: from - 1}
-	ctx, stop := s.gate.attended.attend(stream.Context(), func() error {
-		_, err := s.gate.mayWatch(stream.Context(), r.GetPrefix())
-		return err
-	})
+	ctx, stop := c.monitor(stream.Context(), mayWatch)
 	defer stop()
-	wanted := func(name string) bool { return strings.HasPrefix(name, r.GetPrefix()) && c.may(auth.Watch, name) }
+	wanted := func(name string) bool {
+		return strings.HasPrefix(name, r.GetPrefix()) && c.rights.May(auth.Watch, name)
+	}
 	for {
 		if err := stream.Send(out); err != nil {
 			return err
 		}
 		if err := w.Ready(ctx); err != nil {
-			return forfeited(ctx, err)
-		}
-		if err := sendingOf(stream.Context()).reserve(stream.Context(), smallAnswer); err != nil { // until then the watcher keeps only a position
-			return err
+			return accessLost(ctx, err)
 		}
 		events, revision, err := w.Next(stream.Context())
-		if err == nil { // the policy, and what the caller has shown, may have changed
-			c, err = s.gate.mayWatch(stream.Context(), r.GetPrefix())
+		if err == nil {
+			err = c.refresh()
+		}
+		if err == nil {
+			err = mayWatch(c)
 		}
 		if err != nil {
 			return err
@@ -348,7 +345,7 @@ func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServe
 			for _, p := range out.Events[first:] {
 				bytes += proto.Size(p)
 			}
-			if out.Revision = e.Revision; bytes < smallAnswer {
+			if out.Revision = e.Revision; bytes < messageBytes {
 				continue
 			}
 			if err := stream.Send(out); err != nil {
@@ -362,7 +359,7 @@ func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServe
 
 type leaseService struct {
 	pb.UnimplementedLeaseServiceServer
-	door
+	executor
 	cluster *clusterID
 }
 
@@ -375,18 +372,13 @@ func (s *leaseService) Grant(ctx context.Context, r *pb.GrantRequest) (*pb.Grant
 }
 
 func (s *leaseService) KeepAlive(ctx context.Context, r *pb.KeepAliveRequest) (*pb.KeepAliveResponse, error) {
-	began := time.Now()                                 // of the process
-	reply, err := door{m: s.m, gate: s.gate}.do(ctx, r) // it needs no worker
+	reply, err := executor{m: s.m}.do(ctx, r) // it has no worker
 	if err != nil {
 		return nil, err
 	}
 	kept, err := keptAlive(reply.KeptAlive)
 	if err == nil {
 		kept.ClusterId, _ = s.cluster.get()
-	}
-	if conn := connOf(ctx); conn != nil {
-		conn.renewed(reply.KeptAlive, creditEach)
-		conn.renewals.worked(reply.KeptAlive, time.Since(began))
 	}
 	return kept, err
 }
@@ -397,61 +389,46 @@ func (s *leaseService) Revoke(ctx context.Context, r *pb.RevokeRequest) (*pb.Rev
 }
 
 func (s *leaseService) Get(ctx context.Context, r *pb.GetLeaseRequest) (*pb.GetLeaseResponse, error) {
-	var info lease.LeaseInfo
+	c, id := callerOf(ctx), lease.ID(r.GetLeaseId())
 	stale, err := isStale(r.GetConsistency())
-	if err == nil {
-		err = s.hidden(ctx, lease.ID(r.GetLeaseId()), stale)
+	if err != nil {
+		return nil, err
 	}
-	switch {
-	case err != nil:
-	case stale:
-		var c caller
-		if c, err = s.gate.callerOf(ctx); err == nil {
-			err = c.paced()
-		}
-		if err == nil {
-			info, err = s.m.StaleLease(lease.ID(r.GetLeaseId()))
-			reply := lease.Reply{Shown: &info, Err: err}
-			if c.hide(&reply); reply.Err == nil {
-				info = *reply.Shown
-			}
-			err = reply.Err
-		}
+	var reply lease.Reply
+	switch hidden := s.isHidden(c, id, stale); {
+	case !hidden && !stale:
+		reply, err = s.execute(ctx, &lease.LeaseRequest{Lease: id})
+	case hidden:
+		err = cmp.Or(c.countRequest(), error(leaseNotFound(id)))
 	default:
-		var reply lease.Reply
-		if reply, err = s.ask(ctx, &lease.LeaseRequest{Lease: lease.ID(r.GetLeaseId())}); err == nil {
-			info = *reply.Shown
+		if err = c.countRequest(); err == nil {
+			reply.Shown = new(lease.LeaseInfo)
+			*reply.Shown, reply.Err = s.m.StaleLease(id)
+			c.redact(&reply)
+			err = reply.Err
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &pb.GetLeaseResponse{Lease: leaseInfo(info)}, nil
+	return &pb.GetLeaseResponse{Lease: leaseInfo(*reply.Shown)}, nil
 }
 
-// hidden refuses a lease of which the caller may see nothing, before its holds are looked at.
-func (s *leaseService) hidden(ctx context.Context, id lease.ID, stale bool) error {
-	c, err := s.gate.callerOf(ctx)
-	if err != nil {
-		return err
-	}
+// isHidden reports whether the caller may see nothing of a lease, without reading its holds.
+func (s *leaseService) isHidden(c *caller, id lease.ID, stale bool) bool {
 	only := c.seesOnly()
 	if only == "" || !stale && !s.m.Status().Leader {
-		return nil
+		return false
 	}
-	if of, live := s.m.PrincipalOf(id); !live || of == only {
-		return nil
-	}
-	if err := c.paced(); err != nil {
-		return err
-	}
-	return c.notSeen(id)
+	owner, live := s.m.PrincipalOf(id)
+	return live && owner != only
 }
 
 func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.ListLeasesResponse, error) {
+	c := callerOf(ctx)
 	size, token, err := page(r.GetPageSize(), r.GetPageToken())
 	if err == nil {
-		err = s.gate.asks(ctx)
+		err = c.countRequest()
 	}
 	if err != nil {
 		return nil, err
@@ -470,10 +447,6 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.gate.callerOf(ctx)
-	if err != nil {
-		return nil, err
-	}
 	var list []lease.LeaseInfo
 	more := true
 	for more && len(list) < size {
@@ -481,7 +454,7 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 		if next, more = view.Leases(lease.ID(after), c.seesOnly(), min(piece, size-len(list))); len(next) > 0 {
 			list, after = append(list, next...), uint64(next[len(next)-1].ID)
 		}
-		letOthers(ctx)
+		yieldToOthers(ctx)
 	}
 	if err := view.Confirm(ctx, list); err != nil {
 		return nil, err
@@ -489,14 +462,14 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 	out := &pb.ListLeasesResponse{}
 	for i, bytes := 0, 0; i < len(list); i++ {
 		if i%piece == piece-1 {
-			letOthers(ctx)
+			yieldToOthers(ctx)
 		}
-		if !c.trim(&list[i]) {
+		if !c.redactLease(&list[i]) {
 			continue
 		}
 		info := leaseInfo(list[i])
 		out.Leases = append(out.Leases, info)
-		if bytes += proto.Size(info); bytes > softLimit && i+1 < len(list) {
+		if bytes += proto.Size(info); bytes > maxPageBytes && i+1 < len(list) {
 			list, more = list[:i+1], true
 		}
 	}

@@ -86,7 +86,7 @@ func hasLong(data []byte) bool {
 // names cannot be told apart from one of others. Locks of older versions may have them, so
 // a request that waits or holds already is repeated as it is, and all other operations
 // take any name.
-func (c caller) checkNames(op lease.Operation) error {
+func (c *caller) checkNames(op lease.Operation) error {
 	switch op := op.(type) {
 	case *lease.AcquireRequest:
 		for _, name := range op.Names {

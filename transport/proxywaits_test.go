@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/distlock/distlock/lease"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/transport/limits"
 )
 
 // loaded is a leader where acquisitions wait. It counts the renewals of waits and
@@ -65,7 +65,7 @@ func TestNamedWaitsAreRenewedTogether(t *testing.T) {
 		const many = 1000
 		for range many {
 			waits.Go(func() {
-				f.unary(ctx, &pb.AcquireRequest{Ttl: durationpb.New(300 * time.Millisecond), WaitForever: true},
+				f.anonymous(ctx, &pb.AcquireRequest{Ttl: durationpb.New(300 * time.Millisecond), WaitForever: true},
 					&grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, elsewhere)
 			})
 		}
@@ -77,9 +77,9 @@ func TestNamedWaitsAreRenewedTogether(t *testing.T) {
 		waits.Wait()
 		soonTrue(t, "each wait is abandoned", func() bool { return leader.abandoned.Load() == many })
 		soonTrue(t, "nothing is renewed any more", func() bool {
-			f.named.mu.Lock()
-			defer f.named.mu.Unlock()
-			return len(f.named.waits) == 0 && f.named.giving == 0
+			f.waits.mu.Lock()
+			defer f.waits.mu.Unlock()
+			return len(f.waits.waits) == 0 && f.waits.giving == 0
 		})
 		stop()
 		f.background.Wait()
@@ -94,20 +94,20 @@ func TestWhatIsToBeAbandonedIsBounded(t *testing.T) {
 		stopping, stop := context.WithCancel(context.Background())
 		f := newForwarder(leader, nil, newGate(Access{}, nil), stopping, nil, time.Minute)
 		for i := range uint64(mostSettled + settlers + 1000) {
-			f.named.settle(&pb.AcquireRequest{RequestId: i + 1}, "")
+			f.waits.settle(&pb.AcquireRequest{RequestId: i + 1}, "")
 		}
 		soonTrue(t, "some are being abandoned", func() bool { return leader.abandoning.Load() == settlers })
-		f.named.mu.Lock()
-		kept := len(f.named.ended)
-		f.named.mu.Unlock()
+		f.waits.mu.Lock()
+		kept := len(f.waits.ended)
+		f.waits.mu.Unlock()
 		if kept > mostSettled {
 			t.Errorf("%d are kept, more than %d", kept, mostSettled)
 		}
 		close(leader.answers)
 		soonTrue(t, "all that were kept are abandoned", func() bool {
-			f.named.mu.Lock()
-			defer f.named.mu.Unlock()
-			return f.named.giving == 0
+			f.waits.mu.Lock()
+			defer f.waits.mu.Unlock()
+			return f.waits.giving == 0
 		})
 		if n := leader.abandoned.Load(); n < mostSettled {
 			t.Errorf("%d were abandoned", n)
@@ -122,22 +122,20 @@ func TestWhatIsToBeAbandonedIsBounded(t *testing.T) {
 func TestEachConnectionHasItsPartOfALane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newForwarder(&queueing{}, nil, newGate(Access{}, nil), context.Background(), nil, time.Second)
-		calls := &calls{conns: make(map[*conn]struct{})}
-		one, other := &conn{calls: calls}, &conn{calls: calls}
-		calls.open(one)
-		calls.open(other)
-		in := func(c *conn) context.Context {
-			return peer.NewContext(t.Context(), &peer.Peer{Addr: connAddr{of: c}})
+		s := &Server{limiter: limits.New(limits.Config{})}
+		one, other := &conn{server: s}, &conn{server: s}
+		for range 2 {
+			s.limiter.Wrap(nil, nil, nil, nil)
 		}
 		for range maxForwarded {
-			if _, ok := f.enter(in(one), laneKeep); !ok {
+			if _, ok := f.enter(one, laneKeep); !ok {
 				t.Fatal("there is no room before the bound")
 			}
 		}
-		if _, ok := f.enter(in(one), laneKeep); ok {
+		if _, ok := f.enter(one, laneKeep); ok {
 			t.Error("there is room beyond the bound")
 		}
-		leave, ok := f.enter(in(other), laneKeep)
+		leave, ok := f.enter(other, laneKeep)
 		if !ok {
 			t.Fatal("one client has shut out another")
 		}

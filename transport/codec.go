@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/proto/wire"
 )
 
 // gRPC answers a request that it cannot decode with INTERNAL, before any
@@ -23,9 +24,8 @@ import (
 
 // envelope carries a message to the codec and an error back.
 type envelope struct {
-	msg   any
-	err   error
-	admit func(bytes int) error // may wait before the message is decoded; may be nil
+	msg any
+	err error
 }
 
 // codec is gRPC's own for protobuf, for requests of at most max bytes.
@@ -53,11 +53,6 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 		return c.CodecV2.Unmarshal(data, v)
 	}
 	n := data.Len()
-	if n <= c.max && e.admit != nil {
-		if e.err = e.admit(n); e.err != nil {
-			return nil
-		}
-	}
 	if n > c.max {
 		e.err = &lease.InvalidError{Field: "request", Msg: fmt.Sprintf("must be at most %d bytes, and is %d", c.max, n)}
 	} else if to, ok := e.msg.(encoded); ok {
@@ -110,43 +105,33 @@ func brokenText(d protoreflect.MessageDescriptor, data []byte) string {
 	return ""
 }
 
-// decoding returns a service whose unary methods decode through an envelope,
-// each when admit lets it. Streams do the same in stream.RecvMsg.
-func decoding(desc *grpc.ServiceDesc, admit func(ctx context.Context, msg any, bytes int) (leave func(), err error)) *grpc.ServiceDesc {
+// receive decodes a request through an envelope.
+func receive(decode func(any) error, msg any) error {
+	e := envelope{msg: msg}
+	if err := decode(&e); err != nil {
+		return err
+	}
+	return e.err
+}
+
+// withEnvelopes returns a service whose unary methods decode through an envelope.
+func withEnvelopes(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
 	out := *desc
-	out.Methods = make([]grpc.MethodDesc, len(desc.Methods))
+	out.Methods = slices.Clone(desc.Methods)
 	for i, m := range desc.Methods {
-		handler := m.Handler
-		m.Handler = func(srv any, ctx context.Context, dec func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
-			leave := func() {}
-			defer func() { leave() }()
-			resp, err := handler(srv, ctx, func(msg any) error {
-				e := envelope{msg: msg, admit: func(bytes int) (err error) {
-					leave, err = admit(ctx, msg, bytes)
-					return err
-				}}
-				if err := dec(&e); err != nil {
-					return err
-				}
-				return e.err
-			}, interceptor)
-			if err != nil {
-				return nil, asStatus(err)
-			}
-			return resp, nil
+		out.Methods[i].Handler = func(srv any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+			return m.Handler(srv, ctx, func(msg any) error { return asStatus(receive(decode, msg)) }, interceptor)
 		}
-		out.Methods[i] = m
 	}
 	return &out
 }
 
-// stream is a server's stream that decodes through an envelope, ends with ctx,
-// and counts answers that wait to be read.
+// stream is a server stream that decodes through an envelope, ends with ctx, and reports
+// its messages to the connection's limits.
 type stream struct {
 	grpc.ServerStream
 	ctx  context.Context
-	out  *sending
-	call *begun // nil for a call of another member
+	call *call
 }
 
 // Context implements grpc.ServerStream.
@@ -154,36 +139,61 @@ func (s *stream) Context() context.Context { return s.ctx }
 
 // RecvMsg implements grpc.ServerStream.
 func (s *stream) RecvMsg(msg any) error {
-	e := envelope{msg: msg}
-	if err := s.ServerStream.RecvMsg(&e); err != nil {
+	if err := receive(s.ServerStream.RecvMsg, msg); err != nil {
 		return err
 	}
-	if s.call != nil {
-		n := int64(-1)
-		if to, ok := msg.(encoded); ok {
-			n = int64(messageHeader + len(*to.bytes))
-			s.call.conn.credit(framesOfItem)
-		}
-		s.call.took(n)
+	if to, ok := msg.(encoded); ok {
+		s.call.limited.Consumed(len(*to.bytes))
+		return nil
 	}
-	if e.err != nil {
-		return e.err
-	}
+	s.call.limited.Consumed(proto.Size(msg.(proto.Message)))
 	return checkText(msg)
 }
 
-// messageHeader is the size of the header before each gRPC message.
-const messageHeader = 5
-
 // SendMsg implements grpc.ServerStream.
 func (s *stream) SendMsg(msg any) error {
-	if err := s.out.turn(s.ServerStream.Context()); err != nil {
-		return err
-	}
-	out, err := s.out.encode(msg, true)
-	s.out.done()
+	out, err := s.call.conn.prepare(msg)
 	if err != nil {
 		return err
 	}
 	return s.ServerStream.SendMsg(out)
+}
+
+// outgoing is an encoded response, which the codec passes to gRPC as it is.
+type outgoing struct{ bytes mem.BufferSlice }
+
+// prepare encodes a response if necessary, and counts it until the client has read it.
+func (c *conn) prepare(msg any) (out outgoing, err error) {
+	e, ok := msg.(encoded)
+	if !ok {
+		if e.bytes, err = encode(msg); err != nil {
+			return out, err
+		}
+	}
+	if c.limited == nil {
+		return outgoing{wire.Slice(e.bytes)}, nil
+	}
+	return outgoing{c.limited.Track(e.bytes)}, nil
+}
+
+const (
+	// The pool has no buffers between largestPooled and hugePooled.
+	largestPooled, hugePooled = 32 << 10, 1 << 20
+	// messageBytes is where a stream ends a message, so that one more answer fits into largestPooled.
+	messageBytes = 24 << 10
+)
+
+// encode encodes a message, in a pooled buffer if there is one of about the right size.
+func encode(msg any) (buf *[]byte, err error) {
+	m, ok := msg.(proto.Message)
+	if !ok {
+		return nil, fmt.Errorf("%T is not a message", msg)
+	}
+	if n := max(proto.Size(m), wire.SmallBuffer); n <= largestPooled || n > hugePooled/2 {
+		buf = wire.Buffer(n)
+	} else {
+		buf = new(make([]byte, 0, n))
+	}
+	*buf, err = proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(*buf, m)
+	return buf, err
 }

@@ -14,21 +14,21 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// named looks after the requests that this node has named for clients without
-// request ids: it keeps their waits alive at the leader, and abandons those that
+// proxyWaits acts for clients that send no request ID, and whose requests this node
+// has given one: it keeps their waits alive at the leader, and abandons those that
 // have ended without an answer. Its goroutines end when there is nothing more to
 // do, or the server stops.
-type named struct {
+type proxyWaits struct {
 	f *forwarder
 
 	mu     sync.Mutex
-	waits  map[together]map[uint64]struct{} // request ids
-	ended  []settlement                     // to be abandoned, in order
-	giving int                              // goroutines that abandon
+	waits  map[renewalGroup]map[uint64]struct{} // request ids
+	ended  []settlement                         // to be abandoned, in order
+	giving int                                  // goroutines that abandon
 }
 
-// together are waits that are renewed together.
-type together struct {
+// renewalGroup identifies waits that are renewed together.
+type renewalGroup struct {
 	class     int // of their TTL
 	principal string
 }
@@ -47,16 +47,16 @@ const (
 
 // keep keeps a wait alive, until stop is called. A renewal that is on its way
 // then does no harm: it gives the lease its full TTL from its receipt once more.
-func (n *named) keep(r *pb.AcquireRequest, principal string) (stop func()) {
+func (n *proxyWaits) keep(r *pb.AcquireRequest, principal string) (stop func()) {
 	every := r.GetTtl().AsDuration() / 3 // often enough for a lease that nobody relies on yet
 	if r.GetLeaseId() != 0 || every <= 0 || !r.GetWaitForever() && r.GetWait().AsDuration() <= every {
 		return func() {}
 	}
-	id, with := r.GetRequestId(), together{bits.Len64(uint64(every)) - 1, principal}
+	id, with := r.GetRequestId(), renewalGroup{bits.Len64(uint64(every)) - 1, principal}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.waits == nil {
-		n.waits = make(map[together]map[uint64]struct{})
+		n.waits = make(map[renewalGroup]map[uint64]struct{})
 	}
 	ids := n.waits[with]
 	if ids == nil {
@@ -74,7 +74,7 @@ func (n *named) keep(r *pb.AcquireRequest, principal string) (stop func()) {
 
 // renew renews waits together, as often as the shortest TTL among them needs,
 // until there are none.
-func (n *named) renew(with together) {
+func (n *proxyWaits) renew(with renewalGroup) {
 	every := time.Duration(1) << with.class
 	next := time.NewTicker(every)
 	defer next.Stop()
@@ -113,7 +113,7 @@ func (n *named) renew(with together) {
 const leastRenewal = time.Second
 
 // settle abandons a request, soon.
-func (n *named) settle(r *pb.AcquireRequest, principal string) {
+func (n *proxyWaits) settle(r *pb.AcquireRequest, principal string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(n.ended) >= mostSettled {
@@ -127,7 +127,7 @@ func (n *named) settle(r *pb.AcquireRequest, principal string) {
 }
 
 // abandon abandons one request after the other, until there are none.
-func (n *named) abandon() {
+func (n *proxyWaits) abandon() {
 	for {
 		n.mu.Lock()
 		if len(n.ended) == 0 {

@@ -41,7 +41,7 @@ func TestTheAuditHasWhatMayBeDone(t *testing.T) {
 		force := func() lease.Operation { return &lease.ForceReleaseRequest{Name: "a", By: "ticket"} }
 		single := func(op lease.Operation, err error) func(*gate) {
 			return func(g *gate) {
-				door{m: &failing{judge{leads: true}, err}, gate: g}.ask(on(&conn{peer: true}, "token:op"), op)
+				executor{m: &failing{judge{leads: true}, err}}.execute(g.as(t.Context(), callOn(&conn{peer: true}, "token:op")), op)
 			}
 		}
 		forwarded := func(method string, req any) func(*gate) {
@@ -60,10 +60,10 @@ func TestTheAuditHasWhatMayBeDone(t *testing.T) {
 			"forwarded":          {forwarded(pb.LockService_ForceRelease_FullMethodName, &pb.ForceReleaseRequest{Name: "a"}), []string{line}},
 			"forwarded deletion": {forwarded(original.Distlock_DeleteLock_FullMethodName, &original.Lock{Key: "a"}), []string{line, strings.Replace(line, "force", "declare", 1)}},
 			"on a stream": {func(g *gate) {
-				c, _ := g.callerOf(on(&conn{peer: true}, "token:op"))
-				var done deeds
-				done.add(7, c.deed(context.Background(), force()))
-				done.answered(g.Audit, &lease.Reply{Tag: 7, Err: unknown})
+				c, _ := g.authenticate(callOn(&conn{peer: true}, "token:op"))
+				done := pendingBreaks{audit: g.Audit}
+				done.add(7, c.breakEvent(force()))
+				done.resolve(&lease.Reply{Tag: 7, Err: unknown})
 			}, []string{line}},
 		} {
 			audited(t, what, c.ask, c.want...)
@@ -100,7 +100,7 @@ func audited(t *testing.T, what string, ask func(*gate), lines ...string) {
 // forwards makes a call of an operator at a member that does not lead.
 func forwards(g *gate, to Cluster, method string, req any) {
 	f := newForwarder(to, nil, g, context.Background(), nil, time.Minute)
-	f.unary(on(&conn{identity: auth.Identity{Principal: "token:op"}}, ""), req, &grpc.UnaryServerInfo{FullMethod: method}, elsewhere)
+	f.unary(g.as(context.Background(), callOn(&conn{identity: auth.Identity{Principal: "token:op"}}, "")), req, &grpc.UnaryServerInfo{FullMethod: method}, elsewhere)
 }
 
 // dying is a leader that dies when it is asked for something, and the connection to
@@ -153,7 +153,7 @@ func TestWhatReachedNobodyIsNotInDoubt(t *testing.T) {
 		dead := &dying{conn: dial(t, "127.0.0.1:1")}
 		defer dead.conn.Close()
 		f := newForwarder(dead, nil, newGate(Access{}, nil), context.Background(), nil, time.Minute)
-		_, err := f.unary(context.Background(), &pb.ForceReleaseRequest{Name: "a"}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_ForceRelease_FullMethodName}, elsewhere)
+		_, err := f.anonymous(context.Background(), &pb.ForceReleaseRequest{Name: "a"}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_ForceRelease_FullMethodName}, elsewhere)
 		if !notLeading(err) || errors.Is(err, lease.ErrOutcomeUnknown) || dead.tries < 2 {
 			t.Errorf("after %d tries: %v", dead.tries, err)
 		}
@@ -229,10 +229,10 @@ func TestAChangeOfMembersMayBeDone(t *testing.T) {
 		}{
 			{"add", fmt.Errorf("%w: the leadership was lost", lease.ErrOutcomeUnknown), `"outcome":"allowed","reason":"OUTCOME_UNKNOWN"`},
 			{"add", &lease.MemberError{Msg: "it does not answer"}, `"outcome":"failed","reason":"it does not answer"`},
-			{backup, context.Canceled, `"outcome":"failed","reason":"context canceled"`},
+			{backupNote, context.Canceled, `"outcome":"failed","reason":"context canceled"`},
 		} {
 			audited(t, c.what, func(g *gate) {
-				g.administered(context.Background(), caller{principal: "token:op"}, c.what, "n4", c.err)
+				callerOf(g.as(t.Context(), callOn(&conn{peer: true}, "token:op"))).auditAdmin(c.what, "n4", c.err)
 			}, c.want)
 		}
 	})
@@ -244,13 +244,13 @@ func TestAServerThatStopsBreaksNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		op := &lease.ForceReleaseRequest{Name: "a"}
 		audited(t, "a single call", func(g *gate) {
-			door{m: &failing{judge{leads: true}, lease.ErrStopping}, gate: g}.ask(on(&conn{peer: true}, "token:op"), op)
+			executor{m: &failing{judge{leads: true}, lease.ErrStopping}}.execute(g.as(t.Context(), callOn(&conn{peer: true}, "token:op")), op)
 		})
 		audited(t, "on a stream", func(g *gate) {
-			c, _ := g.callerOf(on(&conn{peer: true}, "token:op"))
-			var done deeds
-			done.add(7, c.deed(context.Background(), op))
-			done.answered(g.Audit, &lease.Reply{Tag: 7, Err: lease.ErrStopping})
+			c, _ := g.authenticate(callOn(&conn{peer: true}, "token:op"))
+			done := pendingBreaks{audit: g.Audit}
+			done.add(7, c.breakEvent(op))
+			done.resolve(&lease.Reply{Tag: 7, Err: lease.ErrStopping})
 		})
 	})
 }

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
 
 	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
+	"github.com/distlock/distlock/transport/limits"
 )
 
 // judge is a manager that leads or not. An anonymous client holds a/x and r/1
@@ -66,14 +66,31 @@ bindings:
   - {role: r, principals: ["token:ron"]}
 `
 
-// on is the context of a call on a connection of a client or a member.
-func on(c *conn, principal string) context.Context {
-	ctx := peer.NewContext(context.Background(), &peer.Peer{Addr: connAddr{&net.TCPAddr{}, c}})
-	c.remote = connAddr{&net.TCPAddr{}, c}
-	if principal != "" {
-		ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(principalKey, principal))
+// callOn returns a call on a connection of a client or a member, which claims a principal.
+func callOn(c *conn, principal string) *call {
+	c.remote, c.server = &net.TCPAddr{}, &Server{limiter: limits.New(limits.Config{})}
+	if principal == "" {
+		return &call{conn: c}
 	}
-	return ctx
+	return &call{conn: c, headers: metadata.Pairs(principalKey, principal)}
+}
+
+// as returns ctx with an authenticated call.
+func (g *gate) as(ctx context.Context, c *call) context.Context {
+	var err error
+	if c.caller, err = g.authenticate(c); err != nil {
+		panic(err)
+	}
+	return context.WithValue(ctx, callKey{}, c)
+}
+
+// submit authenticates a call and authorizes its operation.
+func (g *gate) submit(c *call, op lease.Operation) error {
+	by, err := g.authenticate(c)
+	if err != nil {
+		return err
+	}
+	return by.submit(op)
 }
 
 // TestTheLeaderJudges: a node that does not lead sends what it would refuse to
@@ -83,18 +100,18 @@ func TestTheLeaderJudges(t *testing.T) {
 	acquire := func() lease.Operation { return &lease.AcquireRequest{Names: []string{"a/x"}} }
 	for _, row := range []struct {
 		name  string
-		ctx   context.Context
+		call  *call
 		leads bool
 		want  string
 	}{
-		{"a member for ann", on(member, "token:ann"), true, ""},
-		{"a member for bob", on(member, "token:bob"), true, "token:bob"},
-		{"a member of an older build", on(member, ""), true, "anonymous"},
-		{"a client that says that it is ann", on(client, "token:ann"), true, "anonymous"},
-		{"a client that says that it is a member", on(client, asMember), true, "anonymous"},
-		{"a follower asked by anonymous", on(client, ""), false, "leader:1"},
+		{"a member for ann", callOn(member, "token:ann"), true, ""},
+		{"a member for bob", callOn(member, "token:bob"), true, "token:bob"},
+		{"a member of an older build", callOn(member, ""), true, "anonymous"},
+		{"a client that says that it is ann", callOn(client, "token:ann"), true, "anonymous"},
+		{"a client that says that it is a member", callOn(client, asMember), true, "anonymous"},
+		{"a follower asked by anonymous", callOn(client, ""), false, "leader:1"},
 	} {
-		_, err := gateOf(t, row.leads, annsPolicy).enter(row.ctx, acquire())
+		err := gateOf(t, row.leads, annsPolicy).submit(row.call, acquire())
 		if (err == nil) != (row.want == "") || err != nil && !strings.Contains(err.Error(), row.want) {
 			t.Errorf("%s: %v", row.name, err)
 		}
@@ -102,7 +119,7 @@ func TestTheLeaderJudges(t *testing.T) {
 			t.Errorf("%s: %v", row.name, err)
 		}
 	}
-	if _, err := gateOf(t, true, annsPolicy).allows(on(member, asMember), auth.Admin); err != nil {
+	if c, err := gateOf(t, true, annsPolicy).authenticate(callOn(member, asMember)); err != nil || c.mayAdminister() != nil {
 		t.Errorf("a member's own call: %v", err)
 	}
 }
@@ -138,7 +155,7 @@ bindings:
 		{func() lease.Operation { return &lease.AbandonRequest{Lease: 1, EndLease: true} }, true},
 	} {
 		for who, ok := range map[string]bool{auth.Anonymous: true, "token:all": false, "token:one": false, "token:both": row.ends} {
-			_, err := g.enter(on(&conn{peer: true}, who), row.op())
+			err := g.submit(callOn(&conn{peer: true}, who), row.op())
 			var refusal *lease.Refusal
 			if (err == nil) != ok || err != nil && (!errors.As(err, &refusal) || refusal.Reason != machine.ReasonNotOwner) {
 				t.Errorf("%+v by %s: %v", row.op(), who, err)
@@ -146,11 +163,11 @@ bindings:
 		}
 	}
 	// Who asks with a clock that is not the lock's is told that, and not whose it is.
-	if _, err := g.enter(on(&conn{peer: true}, "token:all"), &lease.ReleaseClockRequest{Name: "r/1", Clock: 7}); err != nil {
+	if err := g.submit(callOn(&conn{peer: true}, "token:all"), &lease.ReleaseClockRequest{Name: "r/1", Clock: 7}); err != nil {
 		t.Errorf("with another clock: %v", err)
 	}
 	free := newGate(Access{}, &judge{leads: true})
-	if _, err := free.enter(on(&conn{peer: true}, "cert:ann"), &lease.RevokeLeaseRequest{Lease: 1}); err != nil {
+	if err := free.submit(callOn(&conn{peer: true}, "cert:ann"), &lease.RevokeLeaseRequest{Lease: 1}); err != nil {
 		t.Errorf("without a policy: %v", err)
 	}
 }
@@ -161,9 +178,9 @@ func TestBelowTheLevelOfPrincipals(t *testing.T) {
 	g := gateOf(t, true, annsPolicy)
 	j := g.m.(*judge)
 	j.below = 1
-	ctx := on(&conn{peer: true}, "token:ann")
+	ctx := callOn(&conn{peer: true}, "token:ann")
 	acquire := func() error {
-		_, err := g.enter(ctx, &lease.AcquireRequest{Names: []string{"a/x"}})
+		err := g.submit(ctx, &lease.AcquireRequest{Names: []string{"a/x"}})
 		return err
 	}
 	var low *levelError
@@ -175,7 +192,7 @@ func TestBelowTheLevelOfPrincipals(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	free := newGate(Access{}, &judge{leads: true, below: 1})
-	if _, err := free.enter(ctx, &lease.AcquireRequest{Names: []string{"a/x"}}); err != nil {
+	if err := free.submit(ctx, &lease.AcquireRequest{Names: []string{"a/x"}}); err != nil {
 		t.Errorf("without a policy: %v", err)
 	}
 }
@@ -184,12 +201,12 @@ func TestBelowTheLevelOfPrincipals(t *testing.T) {
 func TestACertificateEnds(t *testing.T) {
 	g := newGate(Access{}, &judge{leads: true})
 	c := &conn{identity: auth.Identity{Principal: "cert:ann", Expires: time.Now().Add(time.Hour)}}
-	if by, err := g.callerOf(on(c, "")); err != nil || by.principal != "cert:ann" {
+	if by, err := g.authenticate(callOn(c, "")); err != nil || by.principal != "cert:ann" {
 		t.Errorf("%+v, %v", by, err)
 	}
 	c.identity.Expires = time.Now().Add(-time.Second)
 	var unknown *auth.AuthError
-	if _, err := g.callerOf(on(c, "")); !errors.As(err, &unknown) || unknown.Reason != auth.CertificateExpired {
+	if _, err := g.authenticate(callOn(c, "")); !errors.As(err, &unknown) || unknown.Reason != auth.CertificateExpired {
 		t.Errorf("%v", err)
 	}
 }
@@ -197,14 +214,14 @@ func TestACertificateEnds(t *testing.T) {
 // TestACircleIsHidden where it goes through locks that may not be read.
 func TestACircleIsHidden(t *testing.T) {
 	g := gateOf(t, true, annsPolicy)
-	c, err := g.callerOf(on(&conn{peer: true}, "token:ann"))
+	c, err := g.authenticate(callOn(&conn{peer: true}, "token:ann"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	r := lease.Reply{Err: &lease.Refusal{Reason: machine.ReasonDeadlock, Name: "r/x", Circle: []machine.Link{
 		{Actor: "mine", Name: "r/x", Lease: 1}, {Actor: "secret", Name: "a/secret", Lease: 2}, {Actor: "mine", Name: "r/x"},
 	}}}
-	c.hide(&r)
+	c.redact(&r)
 	var refusal *lease.Refusal
 	if !errors.As(r.Err, &refusal) || strings.Contains(r.Err.Error(), "secret") || refusal.Circle[1] != (machine.Link{}) || refusal.Circle[0].Name != "r/x" {
 		t.Errorf("%v", r.Err)
@@ -216,7 +233,7 @@ func TestACircleIsHidden(t *testing.T) {
 		{Obstacle: machine.Obstacle{Name: "a/x", HolderCount: 1, Holders: []machine.Holder{{Owner: "secret"}}, Ahead: []machine.Waiter{{Owner: "secret"}}}},
 		{Obstacle: machine.Obstacle{Name: "r/x", Holders: []machine.Holder{{Owner: "shown"}}}},
 	}}}}
-	c.hide(&timeout)
+	c.redact(&timeout)
 	var out *lease.WaitTimeoutError
 	if !errors.As(timeout.Err, &out) || out.Explain.Obstacles[0].Holders != nil || out.Explain.Obstacles[0].Ahead != nil || out.Explain.Obstacles[0].HolderCount != 1 || len(out.Explain.Obstacles[1].Holders) != 1 {
 		t.Errorf("%+v", timeout.Err)
@@ -226,10 +243,10 @@ func TestACircleIsHidden(t *testing.T) {
 // TestTheGateCostsNoMemory for a caller that is known.
 func TestTheGateCostsNoMemory(t *testing.T) {
 	g := gateOf(t, true, annsPolicy)
-	own := on(&conn{identity: auth.Identity{Principal: "token:ann"}}, "")
+	own := callOn(&conn{identity: auth.Identity{Principal: "token:ann"}}, "")
 	op := &lease.AcquireRequest{Names: []string{"a/x"}}
 	if n := testing.AllocsPerRun(100, func() {
-		if _, err := g.enter(own, op); err != nil {
+		if err := g.submit(own, op); err != nil {
 			t.Error(err)
 		}
 	}); n > 0 {
@@ -244,11 +261,11 @@ func BenchmarkGate(b *testing.B) {
 		b.Fatal(err)
 	}
 	g := newGate(Access{Policy: func() *auth.Policy { return p }}, &judge{leads: true})
-	ctx := on(&conn{identity: auth.Identity{Principal: "cert:ann", Expires: time.Now().Add(time.Hour)}}, "")
+	ctx := callOn(&conn{identity: auth.Identity{Principal: "cert:ann", Expires: time.Now().Add(time.Hour)}}, "")
 	op := &lease.AcquireRequest{Names: []string{"a/x"}}
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := g.enter(ctx, op); err != nil {
+		if err := g.submit(ctx, op); err != nil {
 			b.Fatal(err)
 		}
 	}

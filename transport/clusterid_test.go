@@ -92,11 +92,9 @@ func TestACallForAnotherClusterIsRefused(t *testing.T) {
 // TestAForwardedCallIsNotCheckedAgain: the member that was asked has done that.
 func TestAForwardedCallIsNotCheckedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(Access{}, &member{state: lease.Status{Leader: true}})
-		g.cluster = &clusterID{node: func() Node { return Node{ClusterID: "here"} }}
+		id := &clusterID{node: func() Node { return Node{ClusterID: "here"} }}
 		for _, peer := range []bool{false, true} {
-			ctx := metadata.NewIncomingContext(on(&conn{peer: peer}, ""), metadata.Pairs(wire.ClusterKey, "there"))
-			_, err := g.meant(ctx)
+			err := id.check(&call{conn: &conn{peer: peer}, headers: metadata.Pairs(wire.ClusterKey, "there")}, &member{state: lease.Status{Leader: true}})
 			var other *otherClusterError
 			if errors.As(err, &other) == peer {
 				t.Errorf("from a member %v: %v", peer, err)

@@ -1,0 +1,190 @@
+package transport
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// auditRefusal records err if it denies access, and returns it.
+func (c *caller) auditRefusal(err error) error {
+	e := auth.Event{Principal: c.principal, Outcome: auth.Denied}
+	if denied, ok := errors.AsType[*auth.DeniedError](err); ok {
+		e.Verb, e.Name, e.Reason = denied.Verb, denied.Name, ReasonDenied
+	} else if unknown, ok := errors.AsType[*auth.AuthError](err); ok {
+		e.Principal, e.Reason = unknown.Principal, unknown.Reason
+	} else if r := notOwner(err); r != nil {
+		e.Name, e.Lease, e.Reason = r.Name, uint64(r.Lease), string(r.Reason)
+	} else {
+		return err
+	}
+	e.From = c.from()
+	c.gate.Audit.Record(e)
+	return err
+}
+
+func notOwner(err error) *lease.Refusal {
+	if r, ok := errors.AsType[*lease.Refusal](err); ok && r.Reason == machine.ReasonNotOwner {
+		return r
+	}
+	return nil
+}
+
+// auditOwnership records a reply that refuses the use of another principal's lease. A
+// renewal may name 10,000 of them, and is recorded once.
+func (c *caller) auditOwnership(reply *lease.Reply) {
+	r := notOwner(reply.Err)
+	if kept := reply.KeptAlive; kept != nil && kept.Gone > 0 {
+		for i := 0; r == nil && i < len(kept.Leases); i++ {
+			r = notOwner(kept.Leases[i].Err)
+		}
+	}
+	if r != nil {
+		c.auditRefusal(r)
+	}
+}
+
+// mayBreak reports whether an operation could end the hold of another principal. Without
+// a policy, ordinary releases are not audited.
+func (c *caller) mayBreak(op lease.Operation) bool {
+	switch op.(type) {
+	case *lease.ForceReleaseRequest, *lease.RevokeLeaseRequest, *lease.RecallRequest, *lease.UndeclareRequest:
+		return len(c.forceable()) > 0 || c.principal == auth.Anonymous // who may end the holds of other anonymous clients
+	case *lease.ReleaseRequest, *lease.AbandonRequest, *lease.ReleaseClockRequest:
+		return !c.unrestricted && len(c.forceable()) > 0
+	}
+	return false
+}
+
+// breakEvent returns the audit event for an operation, should it break a hold.
+func (c *caller) breakEvent(op lease.Operation) auth.Event {
+	e := auth.Event{Principal: c.principal, Verb: auth.Force.String(), Outcome: auth.Done, From: c.from()}
+	switch op := op.(type) {
+	case *lease.ForceReleaseRequest:
+		e.Name, e.Note = op.Name, op.By
+	case *lease.RevokeLeaseRequest:
+		e.Lease, e.Note = uint64(op.Lease), op.By
+	case *lease.RecallRequest:
+		e.Name, e.Note = op.Name, op.By
+	case *lease.ReleaseRequest:
+		e.Name, e.Lease = op.Name, uint64(op.Lease)
+	case *lease.AbandonRequest:
+		e.Lease = uint64(op.Lease)
+	case *lease.ReleaseClockRequest:
+		e.Name = op.Name
+	case *lease.UndeclareRequest:
+		e.Name = op.Name
+	}
+	return e
+}
+
+// auditOutcome records that an operation has broken a hold or deleted a declared lock, or
+// may have.
+func (c *caller) auditOutcome(op lease.Operation, r *lease.Reply) {
+	if r.Broke || r.Err != nil && c.mayBreak(op) {
+		recordBreak(c.gate.Audit, c.breakEvent(op), r)
+	}
+	if _, ok := op.(*lease.UndeclareRequest); ok {
+		e := c.breakEvent(op)
+		if e.Verb = auth.Declare.String(); r.Err == nil || markUnknown(&e, r.Err) {
+			c.gate.Audit.Record(e)
+		}
+	}
+}
+
+// recordBreak records e with all locks that holders have lost by it, or with an unknown outcome.
+func recordBreak(a *auth.Audit, e auth.Event, r *lease.Reply) {
+	e.Names = slices.Compact(slices.Sorted(slices.Values(r.BrokenLocks)))
+	if r.Broke || markUnknown(&e, r.Err) {
+		a.Record(e)
+	}
+}
+
+// markUnknown reports whether err leaves the outcome open, and if so notes that in e. A
+// stopping server refuses new work before trying it.
+func markUnknown(e *auth.Event, err error) bool {
+	if err == nil || definite(err) || errors.Is(err, lease.ErrStopping) && !errors.Is(err, lease.ErrOutcomeUnknown) {
+		return false
+	}
+	e.Outcome, e.Reason = auth.Allowed, ReasonOutcomeUnknown
+	return true
+}
+
+// endsOwn reports whether an operation only ends the caller's own holds, as far as this
+// node knows. Most releases do.
+func (c *caller) endsOwn(op lease.Operation) bool {
+	var id lease.ID
+	switch op := op.(type) {
+	case *lease.ReleaseRequest:
+		id = op.Lease
+	case *lease.AbandonRequest:
+		if id = op.Lease; id == 0 {
+			return true
+		}
+	}
+	if id == 0 {
+		return false
+	}
+	info, err := c.gate.m.StaleLease(id)
+	if gone, ok := errors.AsType[*lease.Refusal](err); ok && gone.Ended != nil {
+		return gone.Ended.Principal == c.principal
+	}
+	return err == nil && info.Principal == c.principal
+}
+
+// auditAdmin records a membership change or a backup. An incomplete backup has failed,
+// whatever the error.
+func (c *caller) auditAdmin(note, member string, err error) {
+	e := auth.Event{Principal: c.principal, Verb: auth.Admin.String(), Member: member, Outcome: auth.Done, From: c.from(), Note: note}
+	if err != nil && (note == backupNote || !markUnknown(&e, err)) {
+		e.Outcome, e.Reason = auth.Failed, short(err.Error())
+	}
+	c.gate.Audit.Record(e)
+}
+
+// pendingBreaks holds the audit events of a stream's operations that may break a hold.
+// The stream's reader adds them, and its writer records them.
+type pendingBreaks struct {
+	audit  *auth.Audit
+	mu     sync.Mutex
+	events map[uint64]auth.Event // by operation ID
+	any    atomic.Bool           // events is not empty
+}
+
+func (p *pendingBreaks) add(id uint64, e auth.Event) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.events == nil {
+		p.events = make(map[uint64]auth.Event)
+	}
+	p.events[id] = e
+	p.any.Store(true)
+}
+
+// resolve records the event of the operation that r answers, if there is one.
+func (p *pendingBreaks) resolve(r *lease.Reply) {
+	if !p.any.Load() {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if e, ok := p.events[r.Tag]; ok {
+		delete(p.events, r.Tag)
+		p.any.Store(len(p.events) > 0)
+		recordBreak(p.audit, e, r)
+	}
+}
+
+// close records the remaining events with an unknown outcome, when the stream has ended.
+func (p *pendingBreaks) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, e := range p.events {
+		recordBreak(p.audit, e, &lease.Reply{Err: lease.ErrOutcomeUnknown})
+	}
+}

@@ -1,0 +1,205 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"math"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// Access says who may do what. The zero value lets everybody do everything, as
+// anonymous or under the name in their certificate.
+type Access struct {
+	// Authenticator identifies callers; nil for auth.Standard without tokens.
+	Authenticator auth.Authenticator
+	// Policy returns the current policy; nil for none.
+	Policy func() *auth.Policy
+	// Audit records refusals and what operators do; may be nil.
+	Audit *auth.Audit
+}
+
+// gate identifies callers. A call is authenticated on the node where it arrives, and
+// authorized on the node that executes it: a member forwards it with its principal.
+type gate struct {
+	Access
+	m          Manager
+	principals atomic.Pointer[principalCache]
+	level      atomic.Uint32 // the last one that the manager has reported
+}
+
+func newGate(a Access, m Manager) *gate {
+	if a.Authenticator == nil {
+		a.Authenticator = auth.NewStandard(nil, clockwork.NewRealClock())
+	}
+	if a.Policy == nil {
+		a.Policy = func() *auth.Policy { return nil }
+	}
+	return &gate{Access: a, m: m}
+}
+
+// reached reports whether the cluster has reached a level. Levels only rise.
+func (g *gate) reached(level machine.Level) bool {
+	if g.level.Load() < uint32(level) {
+		g.level.Store(uint32(g.m.Status().Level))
+	}
+	return g.level.Load() >= uint32(level)
+}
+
+// Headers of calls between members.
+const (
+	principalKey = "distlock-principal" // the client's principal, or asMember
+	fromKey      = "distlock-from"      // the client's address
+	asMember     = "member:"
+)
+
+// AsMember marks an outgoing call as a member's own, which may do everything.
+func AsMember(ctx context.Context) context.Context { return forwardedFor(ctx, asMember) }
+
+func forwardedFor(ctx context.Context, principal string) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, principalKey, principal)
+}
+
+// caller is who makes a call, with their rights at the time of authentication.
+type caller struct {
+	gate      *gate
+	call      *call
+	principal string
+	rights    *auth.Rights
+	// unrestricted is true without a policy, and for a member's own calls.
+	unrestricted bool
+}
+
+// authenticate returns who makes a call. After an *auth.AuthError, the caller can only be audited.
+func (g *gate) authenticate(call *call) (caller, error) {
+	principal, err := g.principalOf(call)
+	if err != nil {
+		return caller{gate: g, call: call}, err
+	}
+	policy := g.Policy()
+	if principal == asMember {
+		policy = nil
+	}
+	return caller{gate: g, call: call, principal: principal, rights: policy.Of(principal), unrestricted: policy == nil}, nil
+}
+
+// refresh authenticates again, because credentials expire and policies change during a long call.
+func (c *caller) refresh() (err error) {
+	*c, err = c.gate.authenticate(c.call)
+	return err
+}
+
+// identify authenticates a new connection by its certificate, if it has one.
+func (g *gate) identify(c *conn, state *tls.ConnectionState) {
+	if state != nil && len(state.PeerCertificates) > 0 {
+		c.leaf = state.PeerCertificates[0]
+	}
+	c.identity, c.identityErr = g.Authenticator.Authenticate(auth.Credentials{Certificate: c.leaf})
+}
+
+func (g *gate) principalOf(call *call) (string, error) {
+	c := call.conn
+	if c.peer {
+		if values := call.headers[principalKey]; len(values) > 0 {
+			return values[0], nil
+		}
+		return auth.Anonymous, nil // a build that knows no principals
+	}
+	token, err := bearerToken(call.headers["authorization"])
+	if err != nil {
+		return "", err
+	}
+	if token != "" {
+		identity, err := g.Authenticator.Authenticate(auth.Credentials{Token: token, Certificate: c.leaf})
+		return identity.Principal, err
+	}
+	// Uses the process's clock, as TLS does.
+	if ends := c.identity.Expires; c.identityErr == nil && !ends.IsZero() && time.Now().After(ends) {
+		return "", &auth.AuthError{Reason: auth.CertificateExpired, Principal: c.identity.Principal, Message: "the certificate that this connection began with has ended: connect anew with another"}
+	}
+	return c.identity.Principal, c.identityErr
+}
+
+// bearerToken returns the token in the authorization headers, or "". Other schemes are
+// meant for a proxy, and ignored.
+func bearerToken(values []string) (token string, err error) {
+	for _, v := range values {
+		scheme, rest, ok := strings.Cut(v, " ")
+		if ok && !strings.EqualFold(scheme, "Bearer") {
+			continue
+		}
+		if token != "" || rest == "" {
+			return "", &auth.AuthError{Reason: auth.TokenUnknown, Message: "the header authorization must be Bearer and a token"}
+		}
+		token = rest
+	}
+	return token, nil
+}
+
+// from returns the address of the client.
+func (c *caller) from() string {
+	if from := c.call.header(fromKey); c.call.conn.peer && from != "" {
+		return from
+	}
+	return c.call.conn.remote.String()
+}
+
+// recheckEvery is how long a silent stream may outlive its caller's credentials or rights.
+const recheckEvery = 2 * time.Second
+
+// monitor returns a context that ends soon after the caller's credentials expire or
+// permitted fails, with that error as its cause. Call stop when the stream has ended.
+func (c caller) monitor(ctx context.Context, permitted func(*caller) error) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var timer *time.Timer
+	timer = time.AfterFunc(math.MaxInt64, func() {
+		err := c.refresh()
+		if err == nil {
+			err = permitted(&c)
+		}
+		if err != nil {
+			cancel(err)
+		} else if ctx.Err() == nil {
+			timer.Reset(recheckEvery)
+		}
+	})
+	timer.Reset(recheckEvery) // only now may the function use timer
+	return ctx, func() {
+		cancel(nil)
+		timer.Stop()
+	}
+}
+
+// accessLost returns the cause with which monitor has ended ctx, or else err.
+func accessLost(ctx context.Context, err error) error {
+	var unknown *auth.AuthError
+	var denied *auth.DeniedError
+	if cause := context.Cause(ctx); errors.As(cause, &unknown) || errors.As(cause, &denied) {
+		return cause
+	}
+	return err
+}
+
+// Admits checks an HTTP request for a page outside the API. Its credentials must be valid,
+// and an admin page needs the verb admin in this node's policy. The error is a status.
+func (s *Server) Admits(r *http.Request, admin bool) error {
+	at, _ := netip.ParseAddrPort(r.RemoteAddr)
+	conn := &conn{remote: net.TCPAddrFromAddrPort(at)}
+	s.gate.identify(conn, r.TLS)
+	c, err := s.gate.authenticate(&call{conn: conn, headers: metadata.MD{"authorization": r.Header.Values("Authorization")}})
+	if err == nil && admin {
+		err = c.mayAdminister()
+	}
+	return toStatus(c.auditRefusal(err))
+}

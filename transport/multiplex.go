@@ -1,0 +1,379 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"strconv"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/lease"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/wire"
+	"github.com/distlock/distlock/transport/limits"
+)
+
+const (
+	// maxStreamOperations bounds a stream's unanswered operations and unsent responses. At
+	// the bound, the server stops reading the stream. Waits do not count, because a release
+	// must get past them. The nth stream of a connection gets 1/n of the bound.
+	maxStreamOperations = 8192
+	minStreamOperations = 16
+	// maxConnWaits bounds the waiting acquisitions on all streams of a connection, and
+	// maxConnOperations its other operations. A message is always accepted as a whole.
+	maxConnWaits, maxConnOperations = 65_536, 16_384
+	// maxOperations bounds one message.
+	maxOperations = 8192
+)
+
+type streamService struct {
+	pb.UnimplementedStreamServiceServer
+	cfg     *Config
+	work    workers
+	cluster *clusterID
+}
+
+type multiplexStream = grpc.BidiStreamingServer[pb.MultiplexRequest, pb.MultiplexResponse]
+
+// Multiplex carries many operations. Its own goroutine writes, another one reads, and both
+// end with the call. They meet in the manager's port, so no operation needs a goroutine.
+func (s *streamService) Multiplex(stream multiplexStream) (err error) {
+	call := callOf(stream.Context())
+	ctx, stop := call.caller.monitor(stream.Context(), func(*caller) error { return nil })
+	defer stop()
+	defer func() {
+		if _, ok := errors.AsType[*auth.AuthError](err); ok {
+			call.caller.auditRefusal(err)
+		}
+	}()
+	nth := int(call.conn.streams.Add(1))
+	defer call.conn.streams.Add(-1)
+	port := s.cfg.Manager.NewPort(max(maxStreamOperations/nth, minStreamOperations), call.conn.share)
+	defer func() { port.Close(call.ctx.Err() != nil && !call.conn.clientCancelled()) }()
+	breaks := &pendingBreaks{audit: s.cfg.Access.Audit}
+	defer breaks.close()
+
+	r := reader{streamService: s, stream: stream, port: port, caller: call.caller, breaks: breaks}
+	w := writer{cfg: s.cfg, stream: stream, port: port, caller: call.caller, breaks: breaks, cluster: s.cluster}
+	read := make(chan error, 1)
+	go func() { read <- r.run(ctx) }()
+	var end error
+	for draining, done := false, ctx.Done(); !draining || !port.Idle(); {
+		select {
+		case <-port.Ready():
+			if err := cmp.Or(w.flush(), port.Err()); err != nil {
+				return err
+			}
+		case err := <-read:
+			if !errors.Is(err, io.EOF) && ctx.Err() == nil {
+				return err
+			}
+			draining = true // no more requests: answer those in flight
+		case <-done:
+			if err := accessLost(ctx, nil); err != nil {
+				return err
+			}
+			// The server is stopping. The manager answers all waiters, and refuses new work.
+			draining, done, end = true, nil, context.Cause(ctx)
+		case <-call.ctx.Done():
+			return call.ctx.Err()
+		}
+	}
+	return end
+}
+
+// reader submits the operations of a stream to its port. It reuses its buffers.
+type reader struct {
+	*streamService
+	stream  multiplexStream
+	port    *lease.Port
+	caller  caller
+	breaks  *pendingBreaks
+	data    []byte
+	decoder wire.Operations
+	ops     operations
+}
+
+// maxIdleBuffer bounds the buffer that a stream keeps between messages.
+const maxIdleBuffer = 16 << 10
+
+// run reads messages until the stream ends.
+func (r *reader) run(ctx context.Context) (err error) {
+	defer recoverCall(r.cfg.Logger, pb.StreamService_Multiplex_FullMethodName, &err)
+	for {
+		if cap(r.data) > maxIdleBuffer {
+			r.data = nil
+		}
+		if err := r.port.Room(ctx); err != nil {
+			return err
+		}
+		if err := r.stream.RecvMsg(encoded{&r.data}); err != nil {
+			return err
+		}
+		batch, err := r.decode(ctx)
+		if err != nil {
+			return err
+		}
+		r.submit(batch)
+	}
+}
+
+// submit passes a batch to the port, in pieces if the client has to take turns.
+func (r *reader) submit(batch *lease.Batch) {
+	conn := r.caller.call.conn
+	if conn.limited != nil {
+		conn.limited.Started(batch.Len() + conn.share.UnderWay())
+	}
+	if conn.limited == nil || !conn.limited.Paced() {
+		r.port.Submit(batch)
+		return
+	}
+	for part := range batch.Parts(limits.TurnSize) {
+		r.port.Submit(part)
+		conn.pace(min(max(batch.Len(), 1), limits.TurnSize))
+	}
+}
+
+// decode returns the operations of the message in r.data.
+func (r *reader) decode(ctx context.Context) (*lease.Batch, error) {
+	if err := r.work.enter(ctx); err != nil {
+		return nil, err
+	}
+	defer r.work.leave()
+	if err := r.caller.refresh(); err != nil {
+		return nil, err
+	}
+	n, err := r.decoder.Reset(r.data)
+	if err != nil {
+		return nil, undecodable(&pb.MultiplexRequest{}, r.data)
+	}
+	if n > maxOperations {
+		return nil, &lease.InvalidError{Field: "operations", Msg: "must be at most " + strconv.Itoa(maxOperations) + ", not " + strconv.Itoa(n)}
+	}
+	batch, long := r.port.Batch(n), hasLong(r.data)
+	err = r.decoder.Each(func(op *pb.Operation) error { return r.add(ctx, batch, op, long) })
+	if _, invalid := errors.AsType[*lease.InvalidError](err); err != nil && !invalid {
+		err = undecodable(&pb.MultiplexRequest{}, r.data)
+	}
+	return batch, err
+}
+
+// add adds an operation to a batch, which does not retain it. long says that its text
+// may exceed a limit.
+func (r *reader) add(ctx context.Context, b *lease.Batch, in *pb.Operation, long bool) error {
+	id := in.GetId()
+	if id == 0 {
+		return &lease.InvalidError{Field: "id", Msg: "must be above 0"}
+	}
+	if c, ok := in.GetCall().(*pb.Operation_Cancel); ok {
+		b.Cancel(c.Cancel.GetId())
+		return nil
+	}
+	req := requestOf(in)
+	var op lease.Operation
+	var err error
+	if long {
+		err = checkText(req)
+	}
+	if err == nil {
+		op, err = r.ops.of(ctx, req)
+	}
+	if err == nil {
+		err = r.caller.submit(op)
+	}
+	if err != nil {
+		b.Refuse(id, err)
+		return nil
+	}
+	if r.caller.mayBreak(op) {
+		r.breaks.add(id, r.caller.breakEvent(op))
+	}
+	b.Add(id, op)
+	return nil
+}
+
+// requestOf returns the request in an operation.
+func requestOf(op *pb.Operation) any {
+	switch c := op.GetCall().(type) {
+	case *pb.Operation_Acquire:
+		return c.Acquire
+	case *pb.Operation_Release:
+		return c.Release
+	case *pb.Operation_Abandon:
+		return c.Abandon
+	case *pb.Operation_CheckToken:
+		return c.CheckToken
+	case *pb.Operation_ForceRelease:
+		return c.ForceRelease
+	case *pb.Operation_Grant:
+		return c.Grant
+	case *pb.Operation_KeepAlive:
+		return c.KeepAlive
+	case *pb.Operation_Revoke:
+		return c.Revoke
+	case *pb.Operation_SetMetadata:
+		return c.SetMetadata
+	case *pb.Operation_Recall:
+		return c.Recall
+	}
+	return nil
+}
+
+// writer sends a port's replies, losses and recalls. It reuses its buffers.
+type writer struct {
+	cfg     *Config
+	stream  multiplexStream
+	port    *lease.Port
+	caller  caller
+	breaks  *pendingBreaks
+	cluster *clusterID // nil once the ID has been sent
+	replies []lease.Reply
+	losses  []lease.Loss
+	grant   wire.Granted
+	done    pb.Answer // of a release
+}
+
+// flush sends everything that the port has. It blocks while the client does not read.
+func (w *writer) flush() (err error) {
+	w.replies, w.losses = w.port.Take(w.replies, w.losses)
+	recalls := w.port.Recalls()
+	if len(w.replies)+len(w.losses)+len(recalls) == 0 {
+		return nil
+	}
+	observeReplies(w.cfg.Observer, w.replies)
+	if err := w.caller.refresh(); err != nil {
+		return err
+	}
+	out, sent := bufferFor(len(w.replies)+len(w.losses)+len(recalls)), 0
+	if w.cluster != nil {
+		id, settled := w.cluster.get()
+		if *out = wire.AppendCluster(*out, id); settled {
+			w.cluster = nil
+		}
+	}
+	for i := range w.replies {
+		r := &w.replies[i]
+		w.breaks.resolve(r)
+		if r.Err != nil || r.KeptAlive != nil { // other replies have nothing to audit or redact
+			w.caller.auditOwnership(r)
+			w.caller.redact(r)
+		}
+		answer := w.answer(r)
+		if f := answer.GetFailure(); f != nil {
+			w.cfg.Refused(f.GetReason())
+			w.caller.call.conn.pace(1)
+		}
+		if *out, err = wire.AppendAnswer(*out, answer); err != nil {
+			return err
+		}
+		if len(*out) > messageBytes {
+			if err := w.send(out, w.replies[sent:i+1]); err != nil {
+				return err
+			}
+			out, sent = bufferFor(len(w.replies)-i), i+1
+		}
+	}
+	for _, l := range w.losses {
+		*out, err = wire.AppendLoss(*out, &pb.Loss{
+			LeaseId: uint64(l.Lease), Token: uint64(l.Token), Cause: pb.EndCause(l.Cause), By: l.By, ByPrincipal: l.ByPrincipal,
+			Reason: l.Reason,
+		})
+		if err != nil {
+			return err
+		}
+	}
+	for _, r := range recalls {
+		if *out, err = wire.AppendRecall(*out, recall(r.Recalled, r.Lease, r.Token, 0)); err != nil {
+			return err
+		}
+	}
+	if len(*out) == 0 {
+		return nil
+	}
+	return w.send(out, w.replies[sent:])
+}
+
+// bufferFor returns a buffer for a number of answers, or for a full message.
+func bufferFor(answers int) *[]byte {
+	const answerBytes = 64
+	return wire.Buffer(min(max(wire.SmallBuffer, answerBytes*answers), largestPooled))
+}
+
+func (w *writer) send(out *[]byte, replies []lease.Reply) error {
+	if err := w.stream.SendMsg(encoded{out}); err != nil {
+		return err
+	}
+	w.port.Sent(replies)
+	return nil
+}
+
+// answer returns an answer that is valid until the next call.
+func (w *writer) answer(r *lease.Reply) *pb.Answer {
+	if r.Hold != nil && r.Err == nil {
+		w.grant.Reset()
+		fill(&w.grant, r.Hold, r.TTL)
+		w.grant.Answer.Id = r.Tag
+		return &w.grant.Answer
+	}
+	if r.Op == lease.OpRelease && r.Err == nil {
+		w.done.Id, w.done.Result = r.Tag, released
+		return &w.done
+	}
+	return answer(r)
+}
+
+// Answers that say only "done" are all the same.
+var (
+	released      = &pb.Answer_Release{Release: &pb.ReleaseResponse{}}
+	abandoned     = &pb.Answer_Abandon{Abandon: &pb.AbandonResponse{}}
+	forceReleased = &pb.Answer_ForceRelease{ForceRelease: &pb.ForceReleaseResponse{}}
+	recalled      = &pb.Answer_Recall{Recall: &pb.RecallResponse{}}
+	revoked       = &pb.Answer_Revoke{Revoke: &pb.RevokeResponse{}}
+)
+
+func answer(r *lease.Reply) *pb.Answer {
+	out := &pb.Answer{Id: r.Tag}
+	if r.Err != nil {
+		out.Result = &pb.Answer_Failure{Failure: failure(r.Err)}
+		return out
+	}
+	switch r.Op {
+	case lease.OpRelease:
+		out.Result = released
+	case lease.OpAbandon:
+		out.Result = abandoned
+	case lease.OpForceRelease:
+		out.Result = forceReleased
+	case lease.OpRevokeLease:
+		out.Result = revoked
+	case lease.OpRecall:
+		out.Result = recalled
+	case lease.OpSetMetadata:
+		out.Result = &pb.Answer_SetMetadata{SetMetadata: &pb.SetMetadataResponse{Revision: r.Revision}}
+	case lease.OpGrantLease:
+		out.Result = &pb.Answer_Grant{Grant: &pb.GrantResponse{LeaseId: uint64(r.Lease), Ttl: durationpb.New(r.TTL)}}
+	case lease.OpCheckToken:
+		out.Result = &pb.Answer_CheckToken{CheckToken: tokenCheck(*r.Check)}
+	case lease.OpKeepAlive:
+		kept, err := keptAlive(r.KeptAlive)
+		if err != nil {
+			out.Result = &pb.Answer_Failure{Failure: failure(err)}
+			break
+		}
+		out.Result = &pb.Answer_KeepAlive{KeepAlive: kept}
+	}
+	return out
+}
+
+// failure is like toStatus, as a message.
+func failure(err error) *pb.Failure {
+	info, problem := details(err)
+	return &pb.Failure{
+		Code: int32(codeOf[info.GetReason()]), Message: short(err.Error()), Reason: info.GetReason(),
+		Metadata: info.GetMetadata(), Problem: problem,
+	}
+}

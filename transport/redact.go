@@ -1,0 +1,171 @@
+package transport
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// Responses are redacted: a caller never sees the holders and waiters of a lock that it may
+// not read, or such a lock in a deadlock or in another principal's lease. Counts stay.
+
+// redact removes from a reply what its caller may not read.
+func (c *caller) redact(r *lease.Reply) {
+	if c.unrestricted {
+		return
+	}
+	if r.Err != nil {
+		if r.Op == lease.OpRelease {
+			r.Err = c.redactHandOver(r.Err)
+		}
+		r.Err = c.redactError(r.Err)
+	}
+	if r.Shown != nil && r.Err == nil {
+		if info := *r.Shown; c.redactLease(&info) {
+			r.Shown = &info
+		} else {
+			r.Shown, r.Err = nil, leaseNotFound(info.ID)
+		}
+	}
+	if r.KeptAlive != nil {
+		for i := range r.KeptAlive.Leases {
+			if k := &r.KeptAlive.Leases[i]; k.Err != nil {
+				k.Err = c.redactError(k.Err)
+			}
+		}
+	}
+}
+
+func (c *caller) redactError(err error) error {
+	var held *lease.HeldError
+	var timeout *lease.WaitTimeoutError
+	var refusal *lease.Refusal
+	switch {
+	case errors.As(err, &held):
+		return &lease.HeldError{Refusal: c.redactRefusal(held.Refusal), Explain: c.redactExplanation(held.Explain)}
+	case errors.As(err, &timeout):
+		return &lease.WaitTimeoutError{Waited: timeout.Waited, Explain: c.redactExplanation(timeout.Explain)}
+	case errors.As(err, &refusal):
+		return c.redactRefusal(refusal)
+	}
+	return err
+}
+
+func (c *caller) redactRefusal(r *lease.Refusal) *lease.Refusal {
+	out := *r
+	if e := r.Ended; e != nil && e.Principal != "" && e.Principal != c.principal && !c.rights.May(auth.Read, r.Name) { // without a name: everything
+		if r.Reason == machine.ReasonLeaseEnded {
+			return leaseNotFound(r.Lease)
+		}
+		out.Ended = nil
+	}
+	if r.Name != "" && !c.rights.May(auth.Read, r.Name) {
+		if r.Reason == machine.ReasonNotOwner {
+			out.Lease = 0
+			// A caller that may neither read nor acquire a lock must not learn whether it is
+			// held. A caller that may break some locks does learn that a hold has others.
+			if r.Field == "" && !c.rights.May(auth.Acquire, r.Name) {
+				out.Reason = machine.ReasonNotHeld
+			}
+		}
+		// Of a token that was its own, the caller learns whether another one came after it.
+		own := r.Ended != nil && r.Ended.Principal == c.principal
+		out.Current, out.Last, out.GrantedSince = 0, 0, r.GrantedSince && own
+	}
+	out.Explain = slices.Clone(r.Explain)
+	for i := range out.Explain {
+		c.redactObstacle(&out.Explain[i])
+	}
+	out.Circle = slices.Clone(r.Circle)
+	for i, l := range out.Circle {
+		switch {
+		case i == 0: // the request itself, and at the end its own actor
+		case i == len(out.Circle)-1:
+			out.Circle[i].Lease = 0
+		case !c.rights.May(auth.Read, l.Name):
+			out.Circle[i] = machine.Link{}
+		}
+	}
+	return &out
+}
+
+// redactHandOver redacts a refused hand-over, which lists what else the other client waits
+// for. It removes all details if the caller may not read one of them.
+func (c *caller) redactHandOver(err error) error {
+	var r *lease.Refusal
+	if !errors.As(err, &r) || r.Reason != machine.ReasonLockHeld && r.Reason != machine.ReasonDeadlock {
+		return err
+	}
+	names := []string{r.Name}
+	for _, o := range r.Explain {
+		names = append(names, o.Name)
+	}
+	for _, l := range r.Circle[:max(len(r.Circle)-1, 0)] { // the last link is the first one's actor
+		names = append(names, l.Name)
+	}
+	for _, name := range names {
+		if !c.rights.May(auth.Read, name) {
+			return &lease.Refusal{Reason: r.Reason, Lease: r.Lease}
+		}
+	}
+	return err
+}
+
+func (c *caller) redactExplanation(e lease.Explanation) lease.Explanation {
+	out := lease.Explanation{Obstacles: slices.Clone(e.Obstacles)}
+	for i := range out.Obstacles {
+		c.redactObstacle(&out.Obstacles[i].Obstacle)
+	}
+	return out
+}
+
+func (c *caller) redactObstacle(o *machine.Obstacle) {
+	if !c.rights.May(auth.Read, o.Name) {
+		o.Holders, o.Ahead, o.Delays = nil, nil, make([]machine.Delay, len(o.Delays))
+	}
+}
+
+// redactLease removes from another principal's lease the locks that the caller may not
+// read, and reports whether any are left. A lease without locks is visible to callers
+// that may read or break every lock.
+func (c *caller) redactLease(info *lease.LeaseInfo) bool {
+	if c.unrestricted || info.Principal == c.principal && c.principal != auth.Anonymous {
+		return true
+	}
+	if len(info.Holds)+len(info.Waits) == 0 {
+		return c.rights.May(auth.Read, "") || c.rights.May(auth.Force, "")
+	}
+	info.Holds = slices.Clone(info.Holds)
+	for i, h := range info.Holds {
+		h.Locks = slices.DeleteFunc(slices.Clone(h.Locks), func(l machine.HeldLock) bool { return !c.rights.May(auth.Read, l.Name) })
+		info.Holds[i] = h
+	}
+	info.Holds = slices.DeleteFunc(info.Holds, func(h machine.Hold) bool { return len(h.Locks) == 0 })
+	info.Waits = slices.Clone(info.Waits)
+	for i, w := range info.Waits {
+		w.Names = slices.DeleteFunc(slices.Clone(w.Names), func(name string) bool { return !c.rights.May(auth.Read, name) })
+		info.Waits[i] = w
+	}
+	info.Waits = slices.DeleteFunc(info.Waits, func(w machine.Wait) bool { return len(w.Names) == 0 })
+	return len(info.Holds)+len(info.Waits) > 0
+}
+
+// seesOnly returns the principal whose leases are all that the caller may see; "" if it may
+// see some of others.
+func (c *caller) seesOnly() string {
+	switch {
+	case c.unrestricted || c.rights.Any(auth.Read, "") || c.rights.May(auth.Force, ""):
+		return ""
+	case c.principal == auth.Anonymous: // see redactLease
+		return "nobody"
+	}
+	return c.principal
+}
+
+// leaseNotFound is also the answer for a lease that the caller may not see.
+func leaseNotFound(id lease.ID) *lease.Refusal {
+	return &lease.Refusal{Reason: machine.ReasonLeaseNotFound, Lease: id}
+}

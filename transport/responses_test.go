@@ -1,0 +1,179 @@
+package transport
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock/internal/test/http2test"
+	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/lease/machine"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/transport/limits"
+)
+
+// large returns a manager with a list of about 1 MiB, and a count of its lists.
+func large() (*manager, *atomic.Int64) {
+	var asked atomic.Int64
+	list := make([]lease.LockInfo, 250)
+	for i := range list {
+		list[i] = lease.LockInfo{Lock: machine.Lock{Name: fmt.Sprint("lock/", i), Holders: []machine.Holder{{
+			Token: 1, Metadata: []machine.Meta{{Key: "pad", Value: strings.Repeat("x", 4000)}},
+		}}}}
+	}
+	return &manager{
+		locks: func(_ context.Context, _ string, limit int) ([]lease.LockInfo, bool, error) {
+			asked.Add(1)
+			return list[:min(limit, len(list))], false, nil
+		},
+		keep: func(ids []lease.ID) ([]lease.KeepAlive, error) { return make([]lease.KeepAlive, 5*len(ids)), nil },
+	}, &asked
+}
+
+// soonTrue lets time pass until ok.
+func soonTrue(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for until := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
+		if time.Now().After(until) {
+			t.Fatalf("%s: not within a minute", what)
+		}
+	}
+}
+
+// TestAnswersThatNobodyReadsAreBounded: while a client does not read its lists,
+// further lists for it wait. A renewal does not wait, and once the client
+// reads, everything is answered.
+func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, asked := large()
+		r := serve(t, Config{Manager: m, Workers: 5})
+		l := r.byHand(t, http2test.Lazy())
+		const calls = 200
+		var ids []uint32
+		for range calls {
+			ids = append(ids, l.Call(pb.LockService_List_FullMethodName, &pb.ListRequest{PageSize: 1000}))
+		}
+		const most = 4 << 20 / maxPageBytes
+		synctest.Wait()
+		for range 20 {
+			if _, err := r.locks().List(soon(t), &pb.ListRequest{}); err != nil {
+				t.Fatalf("another client: %v", err)
+			}
+		}
+		if n := asked.Load() - 20; n > most {
+			t.Errorf("%d lists were made of which none was read", n)
+		}
+		many := &pb.KeepAliveRequest{}
+		for i := range 1000 {
+			many.LeaseIds = append(many.LeaseIds, uint64(i+1))
+		}
+		id := l.Call(pb.LeaseService_KeepAlive_FullMethodName, many)
+		l.Open(id, 1<<20)
+		if n := l.Ended(id); n < 1000 {
+			t.Errorf("a renewal was answered with %d bytes", n)
+		}
+		l.Open(0, 1<<30)
+		for _, id := range ids {
+			l.Open(id, 4<<20)
+		}
+		got := make(map[uint32]int)
+		for ended := 0; ended < calls; {
+			id, n, end := l.Next()
+			if got[id] += n; end {
+				ended++
+			}
+		}
+		for _, id := range ids {
+			if got[id] < maxPageBytes/2 {
+				t.Errorf("a list has %d bytes", got[id])
+			}
+		}
+		if n := asked.Load() - 20; n != calls {
+			t.Errorf("%d lists of %d", n, calls)
+		}
+		r.isIdle(t)
+	})
+}
+
+// TestUnreadRenewalsAreBounded: while a client does not read the response to a large renewal,
+// its next one waits. Other clients renew meanwhile.
+func TestUnreadRenewalsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var renewals atomic.Int64
+		r := serve(t, Config{Manager: &manager{keep: func(ids []lease.ID) ([]lease.KeepAlive, error) {
+			renewals.Add(1)
+			return make([]lease.KeepAlive, len(ids)), nil
+		}}})
+		largest := &pb.KeepAliveRequest{LeaseIds: make([]uint64, maxKeepAlive)}
+		l := r.byHand(t, http2test.Lazy())
+		for range 20 {
+			l.Call(pb.LeaseService_KeepAlive_FullMethodName, largest)
+		}
+		synctest.Wait()
+		if n := renewals.Load(); n != 1 {
+			t.Errorf("%d renewals were made, and none was read", n)
+		}
+		for range 3 {
+			if _, err := r.leases().KeepAlive(soon(t), largest); err != nil {
+				t.Errorf("another client: %v", err)
+			}
+		}
+		l.Close()
+		r.isIdle(t)
+	})
+}
+
+// TestSlowReaderIsClosed: a connection is closed when its client reads nothing for
+// readTimeout, and not while it reads a little.
+func TestSlowReaderIsClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _ := large()
+		var evicted atomic.Int64
+		r := serve(t, Config{Manager: m, Refused: func(reason string) {
+			if reason == ReasonSlowReader {
+				evicted.Add(1)
+			}
+		}})
+		l := r.byHand(t, http2test.Lazy())
+		id := l.Call(pb.LockService_List_FullMethodName, &pb.ListRequest{PageSize: 1000})
+		for range 10 {
+			time.Sleep(readTimeout / 2)
+			l.Open(id, 10)
+		}
+		if evicted.Load() != 0 {
+			t.Error("a client that reads was disconnected")
+		}
+		time.Sleep(readTimeout + 2*time.Second)
+		if n := evicted.Load(); n != 1 {
+			t.Errorf("%d connections were closed", n)
+		}
+		r.isIdle(t)
+	})
+}
+
+// TestUnreadResponsesOfAllConnectionsAreBounded: when memory runs out, the connections with
+// the most unread responses are closed at once, and others are served.
+func TestUnreadResponsesOfAllConnectionsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const total = 8 << 20
+		m, _ := large()
+		r, evicted := serveLimited(t, Config{Manager: m}, limits.Config{TotalBytes: total})
+		for range 4 {
+			l := r.byHand(t, http2test.Lazy())
+			for range 25 {
+				l.Call(pb.LockService_List_FullMethodName, &pb.ListRequest{PageSize: 1000})
+			}
+			synctest.Wait()
+		}
+		if len(evicted) != 2 || <-evicted != limits.SlowReader || r.limiter.Bytes() > total {
+			t.Errorf("%d connections were closed, and %d bytes are buffered", len(evicted), r.limiter.Bytes())
+		}
+		if _, err := r.locks().List(soon(t), &pb.ListRequest{}); err != nil {
+			t.Errorf("another client: %v", err)
+		}
+	})
+}

@@ -1,0 +1,121 @@
+package transport
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http2"
+	"google.golang.org/grpc/credentials"
+
+	"github.com/distlock/distlock/internal/auth"
+)
+
+// Security configures TLS for client connections.
+type Security struct {
+	// TLS returns the configuration for a new connection; nil disables TLS. It is
+	// called for each connection, so that certificates can change.
+	TLS func() *tls.Config
+	// Plaintext accepts connections without TLS too, on the same port.
+	Plaintext bool
+	// Began is notified of each connection and whether it uses TLS; may be nil. It
+	// must not block.
+	Began func(secured bool)
+}
+
+// tlsRecordHandshake is the first byte of a TLS connection (RFC 8446, 5.1). HTTP/2 begins
+// with a P.
+const tlsRecordHandshake = 22
+
+// handshake performs the TLS handshake, if the connection has one; otherwise state is
+// nil. The caller sets a deadline on raw, and closes it after an error.
+func (s Security) handshake(raw net.Conn) (conn net.Conn, state *tls.ConnectionState, err error) {
+	conn, useTLS := raw, s.TLS != nil
+	if useTLS && s.Plaintext {
+		buffer := bufio.NewReaderSize(raw, 16)
+		first, err := buffer.Peek(1)
+		if err != nil {
+			return nil, nil, err
+		}
+		conn, useTLS = bufferedConn{raw, buffer}, first[0] == tlsRecordHandshake
+	}
+	if useTLS {
+		secured := tls.Server(conn, s.TLS())
+		if err := secured.Handshake(); err != nil {
+			explainFailure(raw, err)
+			return nil, nil, err
+		}
+		conn, state = secured, new(secured.ConnectionState())
+		if state.NegotiatedProtocol != "h2" {
+			return nil, nil, errors.New("the client does not offer HTTP/2 (ALPN h2)")
+		}
+	}
+	if s.Began != nil {
+		s.Began(useTLS)
+	}
+	return conn, state, nil
+}
+
+// explainFailure lets a client learn why its handshake failed. A plaintext client gets an
+// HTTP/2 GOAWAY before any settings, so that it sends no request.
+func explainFailure(raw net.Conn, err error) {
+	var plain tls.RecordHeaderError
+	if errors.As(err, &plain) && bytes.HasPrefix(plain.RecordHeader[:], []byte(http2.ClientPreface[:3])) {
+		http2.NewFramer(raw, nil).WriteGoAway(0, http2.ErrCodeInadequateSecurity, []byte("this server wants TLS"))
+	}
+	// Closing with unread bytes would reset the connection before the client has read the reason.
+	raw.SetReadDeadline(time.Now().Add(500 * time.Millisecond))
+	io.CopyN(io.Discard, raw, 64<<10)
+}
+
+// HandshakeFailed audits a client whose certificate was missing or rejected, on this port
+// or on another one for the same clients.
+func (s *Server) HandshakeFailed(from net.Addr, err error) {
+	var invalid *tls.CertificateVerificationError
+	if errors.As(err, &invalid) || strings.Contains(err.Error(), "client didn't provide a certificate") { // which has no type
+		s.gate.Audit.Record(auth.Event{Outcome: auth.Denied, Reason: err.Error(), From: from.String()})
+	}
+}
+
+// bufferedConn is a connection that is read through a buffer.
+type bufferedConn struct {
+	net.Conn
+	buffer *bufio.Reader
+}
+
+// Read implements net.Conn.
+func (b bufferedConn) Read(p []byte) (int, error) { return b.buffer.Read(p) }
+
+// handshaker adapts a function to gRPC's server credentials.
+type handshaker func(raw net.Conn) (net.Conn, error)
+
+// ServerHandshake implements credentials.TransportCredentials.
+func (h handshaker) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, err := h(raw)
+	if err != nil {
+		raw.Close()
+	}
+	return conn, nil, err
+}
+
+// ClientHandshake implements credentials.TransportCredentials.
+func (handshaker) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return nil, nil, errors.New("these are server credentials")
+}
+
+// Info implements credentials.TransportCredentials.
+func (handshaker) Info() credentials.ProtocolInfo {
+	return credentials.ProtocolInfo{SecurityProtocol: "distlock"}
+}
+
+// Clone implements credentials.TransportCredentials.
+func (h handshaker) Clone() credentials.TransportCredentials { return h }
+
+// OverrideServerName implements credentials.TransportCredentials.
+func (handshaker) OverrideServerName(string) error { return nil }
