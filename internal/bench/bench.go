@@ -1,21 +1,26 @@
-// Package bench is the load generator of `distlock bench`: it drives a server
-// in one of several ways, and a bare gRPC echo of its own for comparison. It
-// reports rates, latencies and the server's use of CPU and memory meanwhile.
+// Package bench is the load generator of `distlock bench`. It reports rates,
+// latencies, and the server's CPU and memory use.
+//
+// Run turns a Config into contenders (a bare gRPC echo, the server, Redis, etcd)
+// and measures them in turns: a pool of workers repeats the contender's operation,
+// and the workers' histograms are merged into a Result. The pipelined, keepalive
+// and expiry modes use the same pool, but bypass the client: each of their workers
+// drives one raw stream.
 package bench
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
 	"slices"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/distlock/distlock/client"
 )
@@ -104,6 +109,7 @@ type Result struct {
 
 	all  *hdrhistogram.Histogram // of the latencies
 	each []int64                 // the operations of each worker
+	end  usage                   // the server's, when the measurement ended
 }
 
 // Run measures. The results are the echoes, if asked for, and the mode's
@@ -112,7 +118,9 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 	if cfg.Progress == nil {
 		cfg.Progress = io.Discard
 	}
-	b := &bench{Config: cfg, run: strconv.FormatUint(rand.Uint64N(1<<40), 36)}
+	ctx, abort := context.WithCancel(ctx)
+	defer abort()
+	b := &bench{Config: cfg, run: strconv.FormatUint(rand.Uint64N(1<<40), 36), abort: abort}
 	c, err := client.New([]string{cfg.Endpoint}, cfg.Options...)
 	if err != nil {
 		return nil, err
@@ -123,12 +131,15 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 	}
 	var list []contender
 	if len(cfg.Echo) > 0 {
-		echoes, done, err := b.echoes(ctx)
+		address, metrics, stop, err := b.startEcho(ctx)
 		if err != nil {
 			return nil, err
 		}
-		defer done()
-		list = echoes
+		defer stop()
+		defer abort() // kills the echo, so that stop cannot hang
+		if list, err = b.echoes(ctx, address, metrics); err != nil {
+			return nil, err
+		}
 	}
 	echoes := len(list)
 	locks := (cfg.Mode == Uncontended || cfg.Mode == Handoff) && cfg.Pipeline == 0
@@ -182,7 +193,8 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 
 type bench struct {
 	Config
-	run string // makes the names of this run unique
+	run   string             // makes the names of this run unique
+	abort context.CancelFunc // ends the run's context, and so all calls and streams
 }
 
 func (b *bench) name(worker int) string { return fmt.Sprintf("bench/%s/%d", b.run, worker) }
@@ -195,27 +207,31 @@ func (b *bench) lock(worker int) string {
 	return b.name(worker)
 }
 
-// clients returns one client per connection.
-func (b *bench) clients() ([]*client.Client, func(), error) {
-	var list []*client.Client
-	closeAll := func() {
-		for _, c := range list {
-			c.Close()
-		}
+// newClient returns a client of the server.
+func (b *bench) newClient() (*client.Client, error) {
+	opts := b.Options
+	if b.Unary {
+		opts = append(slices.Clone(opts), client.WithUnary())
 	}
+	return client.New([]string{b.Endpoint}, opts...)
+}
+
+// connect returns b.Connections plaintext gRPC connections, which close when ctx ends.
+func (b *bench) connect(ctx context.Context, address string, opts ...grpc.DialOption) ([]*grpc.ClientConn, error) {
+	opts = append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if b.Dial != nil {
+		opts = append(opts, grpc.WithContextDialer(b.Dial))
+	}
+	var conns []*grpc.ClientConn
 	for range b.Connections {
-		var opts []client.Option
-		if b.Unary {
-			opts = append(opts, client.WithUnary())
-		}
-		c, err := client.New([]string{b.Endpoint}, append(slices.Clone(b.Options), opts...)...)
+		conn, err := grpc.NewClient("passthrough:///"+address, opts...)
 		if err != nil {
-			closeAll()
-			return nil, nil, err
+			return nil, err
 		}
-		list = append(list, c)
+		context.AfterFunc(ctx, func() { conn.Close() })
+		conns = append(conns, conn)
 	}
-	return list, closeAll, nil
+	return conns, nil
 }
 
 // what is the result's name for the server's own locks.
@@ -275,6 +291,7 @@ func (b *bench) inTurns(ctx context.Context, list []contender) ([]Result, error)
 	return results, nil
 }
 
+// turn repeats a contender's operation on every worker for b.Duration.
 func (b *bench) turn(ctx context.Context, c contender) (Result, error) {
 	op, done, err := c.open(ctx)
 	if err != nil {
@@ -283,8 +300,21 @@ func (b *bench) turn(ctx context.Context, c contender) (Result, error) {
 	defer done()
 	one := *b
 	one.Metrics = c.metrics
-	r, err := one.measure(ctx, c.what, op)
-	r.Peer = c.peer
+	r, err := one.measure(ctx, c.what, b.Workers, func(w *worker) error {
+		for !w.stop.Load() {
+			at := time.Now()
+			if err := op(ctx, w.index); err != nil {
+				return err
+			}
+			w.record(time.Since(at))
+			w.count.Add(1)
+		}
+		return nil
+	})
+	if err == nil && r.Operations == 0 {
+		err = fmt.Errorf("no operation ended within %v", b.Duration)
+	}
+	r.Workers, r.Peer = b.Workers, c.peer
 	return r, err
 }
 
@@ -298,7 +328,7 @@ func (r *Result) add(next Result) {
 		r.each[i] += n
 	}
 	r.all.Merge(next.all)
-	r.latencies(r.all)
+	r.summarize()
 	r.Operations, r.Seconds = r.Operations+next.Operations, r.Seconds+next.Seconds
 	r.PerSecond = float64(r.Operations) / r.Seconds
 	r.ServerCPUSeconds += next.ServerCPUSeconds
@@ -306,132 +336,34 @@ func (r *Result) add(next Result) {
 	r.ServerResidentBytes, r.ServerHeapBytes = next.ServerResidentBytes, next.ServerHeapBytes
 }
 
-// distlock has each worker take a lock of the server and give it back.
+// summarize sets the latency fields from the histogram.
+func (r *Result) summarize() {
+	r.MeanMicros = r.all.Mean()
+	r.P50Micros, r.P90Micros = r.all.ValueAtQuantile(50), r.all.ValueAtQuantile(90)
+	r.P99Micros, r.P999Micros, r.MaxMicros = r.all.ValueAtQuantile(99), r.all.ValueAtQuantile(99.9), r.all.Max()
+}
+
+// distlock acquires and releases locks on the server, with one client per connection.
 func (b *bench) distlock(context.Context) (operation, func(), error) {
-	clients, done, err := b.clients()
+	var clients []*client.Client
+	done := func() {
+		for _, c := range clients {
+			c.Close()
+		}
+	}
+	for range b.Connections {
+		c, err := b.newClient()
+		if err != nil {
+			done()
+			return nil, nil, err
+		}
+		clients = append(clients, c)
+	}
 	return func(ctx context.Context, worker int) error {
 		lock, err := clients[worker%len(clients)].Acquire(ctx, b.lock(worker))
 		if err != nil {
 			return err
 		}
 		return lock.Release(ctx)
-	}, done, err
-}
-
-// histogram counts microseconds up to ten minutes, to three digits.
-func histogram() *hdrhistogram.Histogram { return hdrhistogram.New(1, 10*60*1e6, 3) }
-
-func (r *Result) latencies(h *hdrhistogram.Histogram) {
-	r.MeanMicros = h.Mean()
-	r.P50Micros, r.P90Micros = h.ValueAtQuantile(50), h.ValueAtQuantile(90)
-	r.P99Micros, r.P999Micros, r.MaxMicros = h.ValueAtQuantile(99), h.ValueAtQuantile(99.9), h.Max()
-}
-
-func record(h *hdrhistogram.Histogram, d time.Duration) { h.RecordValue(max(d.Microseconds(), 1)) }
-
-// measure repeats op on every worker until the time is up.
-func (b *bench) measure(ctx context.Context, what string, op operation) (Result, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var stop atomic.Bool
-	counts := make([]counter, b.Workers)
-	ended := make(chan workerEnd, b.Workers)
-	before := b.server(ctx)
-	begin := time.Now()
-	for w := range b.Workers {
-		go func() {
-			h := histogram()
-			var err error
-			for !stop.Load() && err == nil {
-				at := time.Now()
-				if err = op(ctx, w); err == nil {
-					record(h, time.Since(at))
-					counts[w].n.Add(1)
-				}
-			}
-			ended <- workerEnd{h, err}
-		}()
-	}
-	total := func() (n int64) {
-		for i := range counts {
-			n += counts[i].n.Load()
-		}
-		return n
-	}
-	failed := b.watch(ctx, what, total, nil, ended)
-	after := b.server(ctx)
-	took, operations := time.Since(begin), total()
-	stop.Store(true)
-	all, err := histogram(), failed.err
-	n := b.Workers
-	if failed.h != nil {
-		n--
-		cancel() // the others stop at once
-	}
-	for range n {
-		e := <-ended
-		all.Merge(e.h)
-		if err == nil {
-			err = e.err
-		}
-	}
-	if err == nil && operations == 0 {
-		err = fmt.Errorf("no operation ended within %v", b.Duration)
-	}
-	r := Result{What: what, Workers: b.Workers, Connections: b.Connections, all: all}
-	for i := range counts {
-		r.each = append(r.each, counts[i].n.Load())
-	}
-	r.rate(operations, took)
-	r.latencies(all)
-	r.used(before, after)
-	return r, err
-}
-
-type counter struct {
-	n atomic.Int64
-	_ [56]byte // a cache line each
-}
-
-type workerEnd struct {
-	h   *hdrhistogram.Histogram
-	err error
-}
-
-func (r *Result) rate(n int64, took time.Duration) {
-	r.Operations, r.Seconds, r.PerSecond = n, took.Seconds(), float64(n)/took.Seconds()
-}
-
-// patience is how much longer than asked a measurement goes on when its first
-// operation has not ended.
-const patience = 20 * time.Second
-
-// watch reports the progress every second until the time is up, ctx ends, done
-// is closed, or a worker has failed; then it returns that worker's end.
-func (b *bench) watch(ctx context.Context, what string, total func() int64, done <-chan struct{}, ended <-chan workerEnd) workerEnd {
-	end := time.NewTimer(b.Duration)
-	defer end.Stop()
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	begin, last := time.Now(), int64(0)
-	for {
-		select {
-		case <-tick.C:
-			n := total()
-			fmt.Fprintf(b.Progress, "%-28s %4.0fs  %10d done  %9d/s\n", what, time.Since(begin).Seconds(), n, n-last)
-			last = n
-		case e := <-ended:
-			return e
-		case <-end.C:
-			if total() == 0 && time.Since(begin) < b.Duration+patience { // a slow machine with a short time
-				end.Reset(10 * time.Millisecond)
-				continue
-			}
-			return workerEnd{}
-		case <-done:
-			return workerEnd{}
-		case <-ctx.Done():
-			return workerEnd{err: errors.Join(ctx.Err(), errors.New("interrupted"))}
-		}
-	}
+	}, done, nil
 }

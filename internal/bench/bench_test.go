@@ -86,6 +86,7 @@ func modes(t *testing.T) {
 		"pipelined":   func(c *Config) { c.Mode, c.Pipeline = Uncontended, 40 },
 		"handoff":     func(c *Config) { c.Mode = Handoff },
 		"keepalive":   func(c *Config) { c.Mode = KeepAlive },
+		"one lease":   func(c *Config) { c.Mode, c.Leases = KeepAlive, 1 }, // two connections have none
 		"expiry":      func(c *Config) { c.Mode = Expiry },
 	} {
 		cfg := base

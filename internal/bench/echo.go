@@ -11,7 +11,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -98,37 +97,23 @@ func (b *bench) startEcho(ctx context.Context) (address, metrics string, end fun
 	return address, "http://" + metrics, end, nil
 }
 
-// echoes starts the echo for pairs of bare echoes, as an acquisition and its
-// release are a pair: with unary calls, and on one stream per connection, shared
-// by its callers.
-func (b *bench) echoes(ctx context.Context) (pairs []contender, done func(), err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	address, metrics, end, err := b.startEcho(ctx)
-	if err != nil {
-		cancel()
-		return nil, nil, err
-	}
-	done = func() {
-		cancel()
-		end()
-	}
-	if b.Metrics == "" { // there is nothing to compare its own with
+// echoes returns two contenders whose operation is a pair of echoes, like an acquire
+// and its release: one makes unary calls, the other shares a stream per connection.
+func (b *bench) echoes(ctx context.Context, address, metrics string) ([]contender, error) {
+	if b.Metrics == "" { // there is nothing to compare the echo's usage with
 		metrics = ""
+	}
+	conns, err := b.connect(ctx, address)
+	if err != nil {
+		return nil, err
 	}
 	var calls []pb.LockServiceClient
 	var streams []*echoStream
-	for range b.Connections {
-		conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		if err != nil {
-			done()
-			return nil, nil, err
-		}
-		context.AfterFunc(ctx, func() { conn.Close() })
+	for _, conn := range conns {
 		calls = append(calls, pb.NewLockServiceClient(conn))
 		rpc, err := pb.NewStreamServiceClient(conn).Multiplex(ctx)
 		if err != nil {
-			done()
-			return nil, nil, err
+			return nil, err
 		}
 		e := &echoStream{waits: make(map[uint64]chan struct{}), wake: make(chan struct{}, 1)}
 		go e.send(ctx, rpc)
@@ -154,7 +139,7 @@ func (b *bench) echoes(ctx context.Context) (pairs []contender, done func(), err
 		pair("stream", func(ctx context.Context, worker int, r *pb.ReleaseRequest) error {
 			return streams[worker%len(streams)].do(ctx, r)
 		}),
-	}, done, nil
+	}, nil
 }
 
 // echoStream batches the calls of many callers, like the client.
@@ -186,7 +171,7 @@ func (e *echoStream) do(ctx context.Context, r *pb.ReleaseRequest) error {
 	}
 }
 
-func (e *echoStream) send(ctx context.Context, rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]) {
+func (e *echoStream) send(ctx context.Context, rpc multiplexClient) {
 	for {
 		select {
 		case <-e.wake:
@@ -203,7 +188,7 @@ func (e *echoStream) send(ctx context.Context, rpc grpc.BidiStreamingClient[pb.M
 	}
 }
 
-func (e *echoStream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]) {
+func (e *echoStream) receive(rpc multiplexClient) {
 	for {
 		msg, err := rpc.Recv()
 		if err != nil {

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -29,12 +28,11 @@ func (b *bench) etcd(ctx context.Context, address string) (operation, func(), er
 		return nil, nil, err
 	}
 	probe.Close()
-	conns := make([]*grpc.ClientConn, b.Connections)
-	for i := range conns {
-		if conns[i], err = grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: b.Timeout, Timeout: b.Timeout})); err != nil {
-			return nil, nil, err
-		}
+	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx)) // leases are revoked after ctx has ended
+	conns, err := b.connect(connected, address, grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: b.Timeout, Timeout: b.Timeout}))
+	if err != nil {
+		disconnect()
+		return nil, nil, err
 	}
 	leases := make([]uint64, b.Workers)
 	each := func(ctx context.Context, do func(ctx context.Context, worker int) error) error {
@@ -63,9 +61,7 @@ func (b *bench) etcd(ctx context.Context, address string) (operation, func(), er
 			_, err := callEtcd(ctx, conns[worker%len(conns)], "/etcdserverpb.Lease/LeaseRevoke", number(1, leases[worker]))
 			return err
 		})
-		for _, conn := range conns {
-			conn.Close()
-		}
+		disconnect()
 	}
 	ttl := uint64((b.Duration + patience + client.DefaultTTL) / time.Second) // outlasts the turn, without a renewal
 	if err := each(ctx, func(ctx context.Context, worker int) error {

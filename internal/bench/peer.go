@@ -29,47 +29,39 @@ func ParsePeer(text string) (Peer, error) {
 	return Peer{}, errors.New("it must be redis://HOST:PORT or etcd://HOST:PORT, without a password or a path")
 }
 
-// PeerError is why a peer cannot be measured.
-type PeerError struct {
-	Peer Peer
-	Err  error
-}
-
-func (e *PeerError) Error() string { return fmt.Sprintf("%s: %v", e.Peer, e.Err) }
-func (e *PeerError) Unwrap() error { return e.Err }
-
-// peer makes a contender of a peer, once a lock was taken there and given back.
+// peer returns the contender for a peer, after a trial acquire and release.
 func (b *bench) peer(ctx context.Context, p Peer) (contender, error) {
-	contend := func(b *bench) contender {
-		what, open := "etcd", b.etcd
-		if p.Kind == "redis" {
-			what, open = "Redis", b.redis
-		}
-		return contender{what: what, peer: p.String(), open: func(ctx context.Context) (operation, func(), error) {
-			op, done, err := open(ctx, p.Address)
-			if err != nil {
-				return nil, nil, &PeerError{p, err}
-			}
-			return func(ctx context.Context, worker int) error {
-				if err := op(ctx, worker); err != nil {
-					return &PeerError{p, err}
-				}
-				return nil
-			}, done, nil
-		}}
-	}
 	one := *b
 	one.Workers, one.Connections = 1, 1
-	op, done, err := contend(&one).open(ctx)
+	op, done, err := one.openPeer(ctx, p)
 	if err != nil {
 		return contender{}, err
 	}
 	defer done()
-	c := contend(b)
+	what := "etcd"
 	if p.Kind == "redis" {
-		c.what += b.fsyncs(ctx, p.Address)
+		what = "Redis" + b.fsyncs(ctx, p.Address)
 	}
-	return c, op(ctx, 0)
+	open := func(ctx context.Context) (operation, func(), error) { return b.openPeer(ctx, p) }
+	return contender{what: what, peer: p.String(), open: open}, op(ctx, 0)
+}
+
+// openPeer is contender.open for a peer. All errors name the peer.
+func (b *bench) openPeer(ctx context.Context, p Peer) (operation, func(), error) {
+	open := b.etcd
+	if p.Kind == "redis" {
+		open = b.redis
+	}
+	op, done, err := open(ctx, p.Address)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", p, err)
+	}
+	return func(ctx context.Context, worker int) error {
+		if err := op(ctx, worker); err != nil {
+			return fmt.Errorf("%s: %w", p, err)
+		}
+		return nil
+	}, done, nil
 }
 
 // reach connects to a peer.

@@ -6,13 +6,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -21,36 +18,20 @@ import (
 
 type multiplexClient = grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]
 
-// streams opens one stream per connection, without the client.
-func (b *bench) streams(ctx context.Context) ([]multiplexClient, func(), error) {
-	ctx, cancel := context.WithCancel(ctx)
-	var conns []*grpc.ClientConn
-	done := func() {
-		cancel()
-		for _, conn := range conns {
-			conn.Close()
-		}
+// streams opens one raw stream per connection. They close when ctx ends.
+func (b *bench) streams(ctx context.Context) ([]multiplexClient, error) {
+	conns, err := b.connect(ctx, b.Endpoint)
+	if err != nil {
+		return nil, err
 	}
-	opts := []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}
-	if b.Dial != nil {
-		opts = append(opts, grpc.WithContextDialer(b.Dial))
-	}
-	var list []multiplexClient
-	for range b.Connections {
-		conn, err := grpc.NewClient("passthrough:///"+b.Endpoint, opts...)
+	streams := make([]multiplexClient, len(conns))
+	for i, conn := range conns {
+		streams[i], err = pb.NewStreamServiceClient(conn).Multiplex(ctx, grpc.ForceCodecV2(wire.Codec{CodecV2: wire.Proto})) // like the client
 		if err != nil {
-			done()
-			return nil, nil, err
+			return nil, err
 		}
-		conns = append(conns, conn)
-		rpc, err := pb.NewStreamServiceClient(conn).Multiplex(ctx, grpc.ForceCodecV2(wire.Codec{CodecV2: wire.Proto})) // like the client
-		if err != nil {
-			done()
-			return nil, nil, err
-		}
-		list = append(list, rpc)
 	}
-	return list, done, nil
+	return streams, nil
 }
 
 // share is how many of n belong to one of the connections.
@@ -65,48 +46,19 @@ func failure(f *pb.Failure) error { return errors.New(f.GetMessage()) }
 // the next operation of that lock, and after the answers of one message it
 // sends one message.
 func (b *bench) pipelined(ctx context.Context) ([]Result, error) {
-	streams, done, err := b.streams(ctx)
+	streams, err := b.streams(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer done()
-	var pairs atomic.Int64
-	var stop atomic.Bool
-	what := "acquire+release, pipelined"
-	ended := make(chan workerEnd, len(streams))
-	before := b.server(ctx)
-	begin := time.Now()
-	for i, rpc := range streams {
-		go func() {
-			h := histogram()
-			ended <- workerEnd{h, b.pipe(rpc, i, b.share(b.Pipeline, i), h, &pairs, &stop)}
-		}()
-	}
-	failed := b.watch(ctx, what, pairs.Load, nil, ended)
-	after := b.server(ctx)
-	took, n := time.Since(begin), pairs.Load()
-	stop.Store(true)
-	if failed.err != nil {
-		return nil, failed.err
-	}
-	all := histogram()
-	for range streams {
-		e := <-ended
-		if e.err != nil {
-			return nil, e.err
-		}
-		all.Merge(e.h)
-	}
-	r := Result{What: what, Workers: b.Pipeline, Connections: b.Connections}
-	r.rate(n, took)
-	r.latencies(all)
-	r.used(before, after)
-	return []Result{r}, nil
+	r, err := b.measure(ctx, "acquire+release, pipelined", len(streams), func(w *worker) error { return b.pipe(w, streams[w.index]) })
+	r.Workers = b.Pipeline
+	return []Result{r}, err
 }
 
-// pipe drives one stream with depth locks of its own, until stop; then it gives
-// back what it holds.
-func (b *bench) pipe(rpc multiplexClient, connection, depth int, h *hdrhistogram.Histogram, pairs *atomic.Int64, stop *atomic.Bool) error {
+// pipe drives one stream with its share of the locks until the worker is stopped,
+// and then releases the locks that it holds.
+func (b *bench) pipe(w *worker, rpc multiplexClient) error {
+	connection, depth := w.index, b.share(b.Pipeline, w.index)
 	// A lock has one operation under way at a time, and Send no longer uses a
 	// message when it returns: so the operations are made only once.
 	type slot struct {
@@ -159,8 +111,8 @@ func (b *bench) pipe(rpc multiplexClient, connection, depth int, h *hdrhistogram
 				out = append(out, s.release)
 			case *pb.Answer_Release:
 				released++
-				record(h, now.Sub(s.asked))
-				if stop.Load() {
+				w.record(now.Sub(s.asked))
+				if w.stop.Load() {
 					open--
 				} else {
 					out = append(out, acquire(s, now))
@@ -169,73 +121,63 @@ func (b *bench) pipe(rpc multiplexClient, connection, depth int, h *hdrhistogram
 				return failure(r.Failure)
 			}
 		}
-		pairs.Add(int64(released))
+		w.count.Add(int64(released))
 	}
 }
 
-// made are the leases of one connection.
-type made struct {
-	rpc    multiplexClient
-	ids    []uint64
-	asked  []time.Time
-	heard  []time.Time
-	tokens []uint64
+// leaseSet holds the leases of one stream.
+type leaseSet struct {
+	rpc       multiplexClient
+	ids       []uint64
+	requested []time.Time
+	granted   []time.Time
 }
 
-// make makes the leases, each with a lock, in messages of 500.
-func (b *bench) make(ctx context.Context, streams []multiplexClient, ttl func(i int) time.Duration) ([]*made, error) {
-	list := make([]*made, len(streams))
-	errs := make([]error, len(streams))
-	var count atomic.Int64
-	var group sync.WaitGroup
-	for c, rpc := range streams {
-		group.Add(1)
-		go func() {
-			defer group.Done()
-			n := b.share(b.Leases, c)
-			m := &made{rpc: rpc, ids: make([]uint64, n), asked: make([]time.Time, n), heard: make([]time.Time, n), tokens: make([]uint64, n)}
-			list[c] = m
-			renewed := time.Now()
-			for at := 0; at < n && errs[c] == nil; at += 500 {
-				errs[c] = m.chunk(b, c, at, min(at+500, n), ttl, &count)
-				// The first leases must live until the last one is made.
-				if b.Mode == KeepAlive && errs[c] == nil && time.Since(renewed) > b.Every/4 {
-					renewed = time.Now()
-					for ids := range slices.Chunk(m.ids[:min(at+500, n)], 10_000) {
-						if _, err := m.ask(1, ids); err != nil {
-							errs[c] = err
-						}
+// createLeases creates b.Leases leases with one lock each, in messages of 500.
+func (b *bench) createLeases(ctx context.Context, streams []multiplexClient, ttl func(i int) time.Duration) ([]*leaseSet, error) {
+	sets := make([]*leaseSet, len(streams))
+	p := startPool(len(streams), func(w *worker) error {
+		n := b.share(b.Leases, w.index)
+		s := &leaseSet{rpc: streams[w.index], ids: make([]uint64, n), requested: make([]time.Time, n), granted: make([]time.Time, n)}
+		sets[w.index] = s
+		renewed := time.Now()
+		for from := 0; from < n; from += 500 {
+			to := min(from+500, n)
+			if err := b.acquireRange(w, s, from, to, ttl); err != nil {
+				return err
+			}
+			// The first leases must live until the last one is created.
+			if b.Mode == KeepAlive && time.Since(renewed) > b.Every/4 {
+				renewed = time.Now()
+				for ids := range slices.Chunk(s.ids[:to], 10_000) {
+					if _, err := s.renew(1, ids); err != nil {
+						return err
 					}
 				}
 			}
-		}()
-	}
-	finished := make(chan struct{})
-	go func() { group.Wait(); close(finished) }()
-	patient := *b
-	patient.Duration = time.Hour
-	e := patient.watch(ctx, "making leases", count.Load, finished, nil)
-	if e.err != nil {
-		return nil, e.err
-	}
-	return list, errors.Join(errs...)
+		}
+		return nil
+	})
+	_, err := b.finish(p, "", b.watch(ctx, p, "making leases", time.Hour))
+	return sets, err
 }
 
-func (m *made) chunk(b *bench, connection, from, to int, ttl func(int) time.Duration, count *atomic.Int64) error {
+// acquireRange creates the leases s.ids[from:to] with one message.
+func (b *bench) acquireRange(w *worker, s *leaseSet, from, to int, ttl func(int) time.Duration) error {
 	msg := &pb.MultiplexRequest{}
 	now := time.Now()
 	for i := from; i < to; i++ {
-		m.asked[i] = now
+		s.requested[i] = now
 		msg.Operations = append(msg.Operations, &pb.Operation{Id: uint64(i + 1), Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{
-			Names: []string{b.name(connection*10_000_000 + i)}, Ttl: durationpb.New(ttl(i)), Owner: "bench",
+			Names: []string{b.name(w.index*10_000_000 + i)}, Ttl: durationpb.New(ttl(i)), Owner: "bench",
 			RequestId: rand.Uint64N(1<<63-1) + 1, Attempt: 1,
 		}}})
 	}
-	if err := m.rpc.Send(msg); err != nil {
+	if err := s.rpc.Send(msg); err != nil {
 		return err
 	}
 	for n := from; n < to; {
-		in, err := m.rpc.Recv()
+		in, err := s.rpc.Recv()
 		if err != nil {
 			return err
 		}
@@ -244,11 +186,10 @@ func (m *made) chunk(b *bench, connection, from, to int, ttl func(int) time.Dura
 			if f := a.GetFailure(); f != nil {
 				return failure(f)
 			}
-			i := int(a.GetId()) - 1
-			g := a.GetAcquire().GetHold()
-			m.ids[i], m.tokens[i], m.heard[i] = g.GetLeaseId(), g.GetToken(), now
+			i := a.GetId() - 1
+			s.ids[i], s.granted[i] = a.GetAcquire().GetHold().GetLeaseId(), now
 			n++
-			count.Add(1)
+			w.count.Add(1)
 		}
 	}
 	return nil
@@ -257,89 +198,53 @@ func (m *made) chunk(b *bench, connection, from, to int, ttl func(int) time.Dura
 // keepAlive renews each lease every Every; leases due at the same time share
 // messages. Meanwhile one client takes and gives back locks.
 func (b *bench) keepAlive(ctx context.Context) ([]Result, error) {
-	streams, done, err := b.streams(ctx)
+	streams, err := b.streams(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer done()
 	b.collect(ctx)
 	empty := b.server(ctx)
-	leases, err := b.make(ctx, streams, func(int) time.Duration { return b.TTL })
+	sets, err := b.createLeases(ctx, streams, func(int) time.Duration { return b.TTL })
 	if err != nil {
 		return nil, err
 	}
-	var renewed, lost atomic.Int64
-	var stop atomic.Bool
-	ended := make(chan workerEnd, len(streams))
-	full := b.server(ctx)
-	begin := time.Now()
-	for _, m := range leases {
-		go func() {
-			h := histogram()
-			ended <- workerEnd{h, m.renew(b.Every, h, &renewed, &lost, &stop)}
-		}()
+	var lost atomic.Int64
+	probe := startPool(1, func(w *worker) error { return b.probe(ctx, w) }) // too few grants to affect the renewals
+	r, err := b.measure(ctx, "renewals", len(sets), func(w *worker) error { return sets[w.index].renewEvery(w, b.Every, &lost) })
+	beside, err := b.finish(probe, "acquire+release beside it", err)
+	if err != nil {
+		return nil, err
 	}
-	// Grants beside the renewals, too few to matter.
-	probes := make(chan workerEnd, 1)
-	go func() {
-		h := histogram()
-		probes <- workerEnd{h, b.probe(ctx, h, &stop)}
-	}()
-	failed := b.watch(ctx, "renewals", renewed.Load, nil, ended)
-	after := b.server(ctx)
-	took, n := time.Since(begin), renewed.Load()
-	stop.Store(true)
-	if failed.err != nil {
-		return nil, failed.err
-	}
-	all := histogram()
-	for range streams {
-		e := <-ended
-		if e.err != nil {
-			return nil, e.err
-		}
-		all.Merge(e.h)
-	}
-	r := Result{What: fmt.Sprintf("renewals of %d leases", b.Leases), Connections: b.Connections}
-	r.rate(n, took)
-	r.latencies(all)
-	r.used(full, after)
-	p := <-probes
-	if p.err != nil {
-		return nil, p.err
-	}
-	if empty.known && after.known {
-		r.ServerResidentBytesPerLease = (after.resident - empty.resident) / float64(b.Leases)
-	}
-	b.collect(ctx)
-	r.ServerHeapBytesPerLease = heapOf(b.Leases, empty, after, b.server(ctx))
-	beside := Result{What: "acquire+release beside it", Workers: 1, Connections: 1}
-	beside.rate(p.h.TotalCount(), took)
-	beside.latencies(p.h)
 	if lost.Load() > 0 {
 		return nil, fmt.Errorf("%d leases were lost although they were renewed", lost.Load())
 	}
+	r.What = fmt.Sprintf("renewals of %d leases", b.Leases)
+	beside.Workers, beside.Connections = 1, 1
+	if empty.known && r.end.known {
+		r.ServerResidentBytesPerLease = (r.end.resident - empty.resident) / float64(b.Leases)
+	}
+	b.collect(ctx)
+	r.ServerHeapBytesPerLease = heapOf(b.Leases, empty, r.end, b.server(ctx))
 	return []Result{r, beside}, nil
 }
 
 // probe acquires and releases a lock, five times a second.
-func (b *bench) probe(ctx context.Context, h *hdrhistogram.Histogram, stop *atomic.Bool) error {
-	one := *b
-	one.Connections = 1
-	clients, done, err := one.clients()
+func (b *bench) probe(ctx context.Context, w *worker) error {
+	c, err := b.newClient()
 	if err != nil {
 		return err
 	}
-	defer done()
+	defer c.Close()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
-	for !stop.Load() {
+	for !w.stop.Load() {
 		at := time.Now()
-		lock, err := clients[0].Acquire(ctx, b.name(-2))
+		lock, err := c.Acquire(ctx, b.name(-2))
 		if err != nil {
 			return err
 		}
-		record(h, time.Since(at))
+		w.record(time.Since(at))
+		w.count.Add(1)
 		if err := lock.Release(ctx); err != nil {
 			return err
 		}
@@ -348,44 +253,44 @@ func (b *bench) probe(ctx context.Context, h *hdrhistogram.Histogram, stop *atom
 	return nil
 }
 
-// renew renews all leases in time, in messages of the leases that are due
+// renewEvery renews all leases in time, in messages of the leases that are due
 // within a tenth of a second.
-func (m *made) renew(every time.Duration, h *hdrhistogram.Histogram, renewed, lost *atomic.Int64, stop *atomic.Bool) error {
+func (s *leaseSet) renewEvery(w *worker, every time.Duration, lost *atomic.Int64) error {
 	const beat = 100 * time.Millisecond
 	tick := time.NewTicker(beat)
 	defer tick.Stop()
-	per := max(int(int64(len(m.ids))*int64(beat)/int64(every)), 1)
-	for at, id := 0, uint64(1); !stop.Load(); id++ {
+	per := max(int(int64(len(s.ids))*int64(beat)/int64(every)), 1)
+	for at, id := 0, uint64(1); !w.stop.Load(); id++ {
 		ids := make([]uint64, 0, per)
-		for range min(per, len(m.ids)) {
-			ids = append(ids, m.ids[at])
-			at = (at + 1) % len(m.ids)
+		for range min(per, len(s.ids)) {
+			ids = append(ids, s.ids[at])
+			at = (at + 1) % len(s.ids)
 		}
 		if len(ids) == 0 {
 			return nil
 		}
 		asked := time.Now()
-		gone, err := m.ask(id, ids)
+		gone, err := s.renew(id, ids)
 		if err != nil {
 			return err
 		}
-		record(h, time.Since(asked))
+		w.record(time.Since(asked))
 		lost.Add(gone)
-		renewed.Add(int64(len(ids)))
+		w.count.Add(int64(len(ids)))
 		<-tick.C
 	}
 	return nil
 }
 
-// ask renews leases, in one message, and returns how many are gone.
-func (m *made) ask(id uint64, ids []uint64) (gone int64, err error) {
-	if err := m.rpc.Send(&pb.MultiplexRequest{Operations: []*pb.Operation{
+// renew renews leases, in one message, and returns how many are gone.
+func (s *leaseSet) renew(id uint64, ids []uint64) (gone int64, err error) {
+	if err := s.rpc.Send(&pb.MultiplexRequest{Operations: []*pb.Operation{
 		{Id: id, Call: &pb.Operation_KeepAlive{KeepAlive: &pb.KeepAliveRequest{LeaseIds: ids}}},
 	}}); err != nil {
 		return 0, err
 	}
 	for {
-		in, err := m.rpc.Recv()
+		in, err := s.rpc.Recv()
 		if err != nil {
 			return 0, err
 		}
@@ -407,84 +312,61 @@ func (m *made) ask(id uint64, ids []uint64) (gone int64, err error) {
 // when the client received the grant, plus the TTL, to when it received the
 // loss.
 func (b *bench) expiry(ctx context.Context) ([]Result, error) {
-	streams, done, err := b.streams(ctx)
+	streams, err := b.streams(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer done()
+	// createLeases discards the losses that arrive while it runs, so the TTLs are
+	// extended by how long it may take.
+	stretch := time.Duration(b.Leases/20_000) * time.Second
 	ttls := make([]time.Duration, b.Leases/b.Connections+1)
 	for i := range ttls {
-		ttls[i] = 2*time.Second + rand.N(3*time.Second)
+		ttls[i] = stretch + 2*time.Second + rand.N(3*time.Second)
 	}
 	before := b.server(ctx)
 	begin := time.Now()
-	// Losses of leases that end while others are being made come in answers that
-	// make skips. So the TTLs are stretched by how long that may take.
-	stretch := time.Duration(b.Leases/20_000) * time.Second
-	leases, err := b.make(ctx, streams, func(i int) time.Duration { return ttls[i] + stretch })
+	sets, err := b.createLeases(ctx, streams, func(i int) time.Duration { return ttls[i] })
 	if err != nil {
 		return nil, err
 	}
-	var ends, early atomic.Int64
-	h := histogram()
-	var mu sync.Mutex
-	errs := make(chan error, len(leases))
-	for _, m := range leases {
-		go func() {
-			at := make(map[uint64]int, len(m.ids))
-			for i, id := range m.ids {
-				at[id] = i
-			}
-			for len(at) > 0 {
-				in, err := m.rpc.Recv()
-				if err != nil {
-					errs <- err
-					return
-				}
-				now := time.Now()
-				mu.Lock()
-				for _, l := range in.GetLosses() {
-					i, ok := at[l.GetLeaseId()]
-					if !ok || l.GetToken() != 0 {
-						continue
-					}
-					delete(at, l.GetLeaseId())
-					ends.Add(1)
-					ttl := ttls[i] + stretch
-					if now.Sub(m.asked[i]) < ttl {
-						early.Add(1)
-					}
-					record(h, now.Sub(m.heard[i])-ttl)
-				}
-				mu.Unlock()
-			}
-			errs <- nil
-		}()
+	var early atomic.Int64
+	p := startPool(len(sets), func(w *worker) error { return sets[w.index].awaitExpiry(w, ttls, &early) })
+	err = b.watch(ctx, p, "ends", stretch+5*time.Second+time.Minute)
+	if left := int64(b.Leases) - p.total(); err == nil && left > 0 {
+		err = fmt.Errorf("%d of %d leases have not ended", left, b.Leases)
 	}
-	finished := make(chan struct{})
-	var failed error
-	go func() {
-		for range leases {
-			failed = errors.Join(failed, <-errs)
-		}
-		close(finished)
-	}()
-	patient := *b
-	patient.Duration = stretch + 5*time.Second + time.Minute
-	if e := patient.watch(ctx, "ends", ends.Load, finished, nil); e.err != nil {
-		return nil, e.err
-	}
-	select {
-	case <-finished:
-	default:
-		return nil, fmt.Errorf("%d of %d leases have not ended", int64(b.Leases)-ends.Load(), b.Leases)
-	}
-	if failed != nil {
-		return nil, failed
-	}
-	r := Result{What: fmt.Sprintf("lag of %d expiries", b.Leases), Connections: b.Connections, Early: early.Load()}
-	r.rate(ends.Load(), time.Since(begin))
-	r.latencies(h)
+	p.begin = begin // the rate includes the creation of the leases
+	r, err := b.finish(p, fmt.Sprintf("lag of %d expiries", b.Leases), err)
+	r.Early = early.Load()
 	r.used(before, b.server(ctx))
-	return []Result{r}, nil
+	return []Result{r}, err
+}
+
+// awaitExpiry records how late the loss of each lease arrives, and counts those that
+// arrive early.
+func (s *leaseSet) awaitExpiry(w *worker, ttls []time.Duration, early *atomic.Int64) error {
+	pending := make(map[uint64]int, len(s.ids))
+	for i, id := range s.ids {
+		pending[id] = i
+	}
+	for len(pending) > 0 {
+		in, err := s.rpc.Recv()
+		if err != nil {
+			return err
+		}
+		now := time.Now()
+		for _, l := range in.GetLosses() {
+			i, ok := pending[l.GetLeaseId()]
+			if !ok || l.GetToken() != 0 {
+				continue
+			}
+			delete(pending, l.GetLeaseId())
+			if now.Sub(s.requested[i]) < ttls[i] {
+				early.Add(1)
+			}
+			w.record(now.Sub(s.granted[i]) - ttls[i])
+			w.count.Add(1)
+		}
+	}
+	return nil
 }

@@ -90,6 +90,7 @@ func (u *usage) read(metrics io.Reader) {
 }
 
 func (r *Result) used(before, after usage) {
+	r.end = after
 	if !before.known || !after.known {
 		return
 	}
