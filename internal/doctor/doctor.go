@@ -1,6 +1,9 @@
-// Package doctor examines a cluster from the machine where it runs: Examine asks
-// each server and each member at once, and judge says in words what is wrong and
-// what to do. Whatever hangs, it ends in time.
+// Package doctor diagnoses a cluster from the machine where it runs.
+//
+// Examine probes the endpoints, then the members that they report, all concurrently,
+// and records one Server per client port and one Peer per peer port. Report.judge turns
+// these into Findings, each of which says what is wrong and what to do. The examination
+// ends within Config.Within even if a server hangs.
 package doctor
 
 import (
@@ -132,9 +135,7 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 	r := &Report{Members: []client.Member{}}
 	// A member that knows no leader needs a second to say so.
 	atOnce := max(cfg.Within/4, min(cfg.Within/2, 2*time.Second))
-	within(ctx, atOnce, func(ctx context.Context) {
-		each(cfg.Endpoints, func(address string) *Server { return x.server(ctx, address) }, &r.Servers)
-	})
+	r.Servers, _ = x.probe(ctx, atOnce, cfg.Endpoints, nil)
 	for _, s := range r.Servers {
 		s.Endpoint = true
 	}
@@ -147,17 +148,9 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 			others = append(others, m.ClientAddress)
 		}
 	}
-	within(ctx, atOnce, func(ctx context.Context) {
-		var group sync.WaitGroup
-		var more []*Server
-		group.Go(func() {
-			each(others, func(address string) *Server { return x.server(ctx, address) }, &more)
-		})
-		each(slices.DeleteFunc(slices.Clone(r.Members), func(m client.Member) bool { return m.PeerAddress == "" }),
-			func(m client.Member) *Peer { return x.peer(ctx, m.ID, m.PeerAddress) }, &r.Peers)
-		group.Wait()
-		r.Servers = append(r.Servers, more...)
-	})
+	peered := slices.DeleteFunc(slices.Clone(r.Members), func(m client.Member) bool { return m.PeerAddress == "" })
+	servers, peers := x.probe(ctx, atOnce, others, peered)
+	r.Servers, r.Peers = append(r.Servers, servers...), peers
 	r.meet()
 	x.again(ctx, r)
 	r.meet()
@@ -165,30 +158,27 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 	return r, nil
 }
 
-func within(ctx context.Context, d time.Duration, do func(context.Context)) {
-	ctx, cancel := context.WithTimeout(ctx, d)
+// probe examines client addresses and the members' peer ports concurrently.
+func (x *examiner) probe(ctx context.Context, timeout time.Duration, addresses []string, members []client.Member) ([]*Server, []*Peer) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	do(ctx)
-}
-
-// each does something for all at once, and keeps the order.
-func each[A, B any](list []A, do func(A) B, out *[]B) {
-	*out = make([]B, len(list))
+	servers, peers := make([]*Server, len(addresses)), make([]*Peer, len(members))
 	var group sync.WaitGroup
-	for i, a := range list {
-		group.Go(func() { (*out)[i] = do(a) })
+	for i, address := range addresses {
+		group.Go(func() { servers[i] = x.server(ctx, address) })
+	}
+	for i, m := range members {
+		group.Go(func() { peers[i] = x.peer(ctx, m.ID, m.PeerAddress) })
 	}
 	group.Wait()
+	return servers, peers
 }
 
 // meet takes the members from the server that knows most.
 func (r *Report) meet() {
 	var best *client.Status
 	for _, s := range r.Servers {
-		if s.Status == nil {
-			continue
-		}
-		if best == nil || s.Status.NewerThan(*best) {
+		if s.Status != nil && (best == nil || s.Status.NewerThan(*best)) {
 			best = s.Status
 		}
 	}

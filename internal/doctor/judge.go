@@ -96,13 +96,14 @@ func (r *Report) judge(now time.Time) {
 	})
 }
 
-// member returns what the others know of a member.
-func (r *Report) member(node string) (client.Member, bool) {
-	i := slices.IndexFunc(r.Members, func(m client.Member) bool { return m.ID == node })
-	if i < 0 {
-		return client.Member{}, false
+// member returns what the cluster knows about a member; the zero value if it is unknown.
+func (r *Report) member(node string) client.Member {
+	for _, m := range r.Members {
+		if m.ID == node {
+			return m
+		}
 	}
-	return r.Members[i], true
+	return client.Member{}
 }
 
 // of returns whose an address for clients is: its own, if it is no single member's.
@@ -174,7 +175,7 @@ func (r *Report) judgeServer(s *Server, now time.Time) {
 		if s.Trouble == Unresolved {
 			says, do = fmt.Sprintf("the name %s has no address here: %s", hostOf(s.Address), s.Why), "correct the name, or this machine's DNS"
 		}
-		switch m, _ := r.member(about); {
+		switch m := r.member(about); {
 		case elsewhere: // an endpoint is this member
 			r.say(Hint, about, check, "clients are sent there when it leads: start it with an --advertise-address that they reach", "%s", says)
 		case m.Healthy:
@@ -255,7 +256,7 @@ func (r *Report) judgeNames(s *Server, about string) {
 		r.say(Hint, about, "proxy", "add "+hostOf(s.Address)+" to NO_PROXY for clients in other languages: distlock's own use no proxy",
 			"by the environment, gRPC reaches %s through the proxy %s", s.Address, s.Proxy)
 	}
-	m, _ := r.member(about)
+	m := r.member(about)
 	switch advertised := m.ClientAddress == s.Address; {
 	case len(s.Nodes) > 1 && advertised:
 		r.say(Wrong, about, "names", aProxy, "%s is one address of several members: %s answer there", s.Address, strings.Join(s.Nodes, " and "))
@@ -296,7 +297,7 @@ const peerName = "distlock://peer/"
 
 func (r *Report) judgePeer(p *Peer, now time.Time) {
 	const check = "peers"
-	m, _ := r.member(p.Node)
+	m := r.member(p.Node)
 	for _, s := range r.Servers {
 		if p.Trouble != "" && r.of(s) == p.Node && s.Trouble == p.Trouble { // said with that
 			return
@@ -480,37 +481,25 @@ func (r *Report) judgeMembers(servers map[string]*Server) {
 	}
 }
 
+// byMember has one value for each member that reports one.
+type byMember map[string]string
+
+// same returns the value that all members share ("" if there are none) and true, or
+// else a list of the members with their values.
+func (values byMember) same() (string, bool) {
+	var list, distinct []string
+	for _, node := range slices.Sorted(maps.Keys(values)) {
+		value := cmp.Or(values[node], "none")
+		list, distinct = append(list, node+" "+value), append(distinct, value)
+	}
+	if distinct = slices.Compact(distinct); len(distinct) < 2 {
+		return cmp.Or(distinct...), true
+	}
+	return strings.Join(list, ", "), false
+}
+
 // judgeTogether compares what members say.
 func (r *Report) judgeTogether(servers map[string]*Server) {
-	// same returns the value that all have, "" when nobody tells, or else who has which.
-	same := func(value func(node string) (string, bool)) (string, bool) {
-		var list []string
-		different, one := make(map[string]bool), ""
-		nodes := slices.Sorted(maps.Keys(servers))
-		for _, m := range r.Members {
-			if !slices.Contains(nodes, m.ID) {
-				nodes = append(nodes, m.ID)
-			}
-		}
-		slices.Sort(nodes)
-		for _, node := range nodes {
-			if v, ok := value(node); ok {
-				one = cmp.Or(v, "none")
-				different[one] = true
-				list = append(list, node+" "+one)
-			}
-		}
-		if len(different) < 2 {
-			return one, true
-		}
-		return strings.Join(list, ", "), false
-	}
-	ofMember := func(value func(client.Member) string) func(string) (string, bool) {
-		return func(node string) (string, bool) {
-			m, _ := r.member(node)
-			return value(m), m.Version != ""
-		}
-	}
 	for _, node := range slices.Sorted(maps.Keys(servers)) {
 		if s := servers[node].Status; s.Restored != nil && s.Restored.GraceRemaining > 0 {
 			r.say(Hint, Cluster, "restored", "wait, or free single locks: distlock lock release NAME --force",
@@ -518,23 +507,27 @@ func (r *Report) judgeTogether(servers map[string]*Server) {
 			break
 		}
 	}
+	versions, policies, issuers := byMember{}, byMember{}, byMember{}
+	for _, m := range r.Members {
+		if m.Version != "" { // it answers
+			versions[m.ID], policies[m.ID] = m.Version, m.Policy
+		}
+		if p := r.peerOf(m.ID); p != nil && p.Shown != nil {
+			issuers[m.ID] = p.Shown.Issuer
+		}
+	}
 	const everywhere = "the same everywhere: %s"
-	if list, ok := same(ofMember(func(m client.Member) string { return m.Version })); !ok {
+	if list, ok := versions.same(); !ok {
 		r.say(Hint, Cluster, "version", "finish the upgrade: the members behave as the oldest one", "the members run different versions: %s", list)
 	} else if list != "" {
 		r.say(Fine, Cluster, "version", "", everywhere, list)
 	}
-	if list, ok := same(ofMember(func(m client.Member) string { return m.Policy })); !ok {
+	if list, ok := policies.same(); !ok {
 		r.say(Wrong, Cluster, "policy", "give all members the same file", "the members have different policies: %s", list)
 	} else if list != "" {
 		r.say(Fine, Cluster, "policy", "", everywhere, list)
 	}
-	if list, ok := same(func(node string) (string, bool) {
-		if p := r.peerOf(node); p != nil && p.Shown != nil {
-			return p.Shown.Issuer, true
-		}
-		return "", false
-	}); !ok {
+	if list, ok := issuers.same(); !ok {
 		r.say(Hint, Cluster, "peer certificate", "each --peer-ca must have all of them, as while the authority is replaced", "the members' certificates are of different authorities: %s", list)
 	}
 	clusters, answers := make(map[string]bool), []string(nil)
@@ -548,24 +541,21 @@ func (r *Report) judgeTogether(servers map[string]*Server) {
 		r.say(Wrong, Cluster, "cluster", "give --endpoints of one cluster only: what is locked in one is free in the other", "several clusters answer: %s", strings.Join(answers, ", "))
 		return // what follows would compare them
 	}
-	if list, ok := same(func(node string) (string, bool) {
-		if s := servers[node]; s != nil && !s.hangs() { // what it says is old
-			return s.Status.Leader, true
+	leaders, digests := byMember{}, byMember{}
+	byStart := make(map[[2]uint64]bool)
+	for node, s := range servers {
+		if !s.hangs() { // otherwise its status is out of date
+			leaders[node] = s.Status.Leader
 		}
-		return "", false
-	}); !ok {
+		if h := s.Health; h != nil && h.Digest != "" {
+			digests[node] = h.Digest
+			byStart[[2]uint64{h.DigestBegun, h.DigestIndex}] = true
+		}
+	}
+	if list, ok := leaders.same(); !ok {
 		r.say(Wrong, Cluster, "leader", "look again in a moment; if it stays so, the members do not all reach each other", "the members name different leaders: %s", list)
 	}
-	byStart := make(map[[2]uint64]bool)
-	digest := func(node string) (string, bool) {
-		s := servers[node]
-		if s == nil || s.Health == nil || s.Health.Digest == "" {
-			return "", false
-		}
-		byStart[[2]uint64{s.Health.DigestBegun, s.Health.DigestIndex}] = true
-		return s.Health.Digest, true
-	}
-	switch list, ok := same(digest); {
+	switch list, ok := digests.same(); {
 	case len(byStart) != 1: // nothing to compare
 	case !ok:
 		r.say(Wrong, Cluster, "state", "a disk or memory is damaged, or this is a bug: the member that differs from most stops by itself; replace it", "the members differ in what they hold: %s", list)

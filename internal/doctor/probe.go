@@ -42,10 +42,9 @@ const connections = 4
 
 // server examines an address of the port for clients.
 func (x *examiner) server(ctx context.Context, address string) *Server {
-	s := &Server{Address: address, Proxy: proxyFor(address), Hosts: []string{}, Nodes: []string{}}
-	host := hostOf(address)
+	s := &Server{Address: address, Proxy: proxyFor(address), Nodes: []string{}}
 	var err error
-	if s.Hosts, err = resolve(ctx, host); err != nil {
+	if s.Hosts, err = resolve(ctx, hostOf(address)); err != nil {
 		s.Trouble, s.Why = Unresolved, why(err)
 		return s
 	}
@@ -57,7 +56,7 @@ func (x *examiner) server(ctx context.Context, address string) *Server {
 		return s
 	}
 	// The port speaks HTTP/2: what does it say?
-	var mu sync.Mutex
+	var mu sync.Mutex // guards s.Nodes; only the first connection sets the other fields
 	var group sync.WaitGroup
 	for i := range connections {
 		group.Go(func() {
@@ -67,36 +66,37 @@ func (x *examiner) server(ctx context.Context, address string) *Server {
 				defer c.Close()
 				status, err = c.Admin().Status(ctx)
 			}
-			var health client.Health
-			unseen, took, ahead := Trouble(""), time.Duration(0), time.Duration(0)
-			if i == 0 && err == nil {
-				asked := time.Now()
-				var refused error
-				health, refused = c.Admin().Health(ctx, 0)
-				answered := time.Now()
-				unseen, took = troubleOf(refused), answered.Sub(asked)
-				ahead = aheadOf(health.Time, asked, answered)
+			if err != nil {
+				if i == 0 {
+					s.Trouble, s.Why = troubleOf(err), why(err)
+				}
+				return
+			}
+			if i == 0 {
+				s.Status = &status
+				s.readHealth(ctx, c)
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if err == nil && !slices.Contains(s.Nodes, status.NodeID) {
-				s.Nodes = append(s.Nodes, status.NodeID)
-			}
-			switch {
-			case i > 0:
-			case err != nil:
-				s.Trouble, s.Why = troubleOf(err), why(err)
-			default:
-				s.Status, s.Unseen, s.Took = &status, unseen, brief(took)
-				if unseen == "" {
-					s.Health, s.ahead, s.Ahead = &health, ahead, ahead.String()
-				}
-			}
+			s.Nodes = append(s.Nodes, status.NodeID)
 		})
 	}
 	group.Wait()
 	slices.Sort(s.Nodes)
+	s.Nodes = slices.Compact(s.Nodes)
 	return s
+}
+
+// readHealth records the server's health, response time and clock offset.
+func (s *Server) readHealth(ctx context.Context, c *client.Client) {
+	asked := time.Now()
+	health, err := c.Admin().Health(ctx, 0)
+	answered := time.Now()
+	s.Unseen, s.Took = troubleOf(err), brief(answered.Sub(asked))
+	if err == nil {
+		s.ahead = aheadOf(health.Time, asked, answered)
+		s.Health, s.Ahead = &health, s.ahead.String()
+	}
 }
 
 // aheadOf returns by how much a clock is ahead at least, that was read between two
@@ -113,9 +113,9 @@ func (x *examiner) dialer(hosts []string, n int) func(context.Context, string) (
 			return x.cfg.Dial(ctx, "tcp", address)
 		}
 		for i := range hosts {
-			within(ctx, time.Second, func(ctx context.Context) {
-				conn, err = x.cfg.Dial(ctx, "tcp", net.JoinHostPort(hosts[(n+i)%len(hosts)], port))
-			})
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			conn, err = x.cfg.Dial(ctx, "tcp", net.JoinHostPort(hosts[(n+i)%len(hosts)], port))
+			cancel()
 			if err == nil {
 				break
 			}
@@ -147,15 +147,15 @@ func proxyFor(address string) string {
 
 // begins connects to a port for clients as they do, and finds out what it speaks.
 func (x *examiner) begins(ctx context.Context, address string, s *Server) (Trouble, string) {
-	conn, trouble, said := x.connect(ctx, address)
-	if conn == nil {
-		return trouble, said
+	conn, err := x.connect(ctx, address)
+	if err != nil {
+		return Unreachable, why(err)
 	}
 	defer conn.Close()
 	if x.cfg.TLS == nil {
 		trouble, said := speaks(conn)
 		if trouble == WantsTLS || trouble == NotHTTP2 {
-			if again, _, _ := x.connect(ctx, address); again != nil {
+			if again, err := x.connect(ctx, address); err == nil {
 				if s.Shown, _ = shownOn(ctx, again, address); s.Shown != nil {
 					trouble = WantsTLS
 				}
@@ -205,17 +205,13 @@ func shownOn(ctx context.Context, conn net.Conn, address string) (*Shown, error)
 	return describe(secure.ConnectionState().PeerCertificates[0]), nil
 }
 
-// connect returns a connection that ends with the context's time, or why there is
-// none.
-func (x *examiner) connect(ctx context.Context, address string) (net.Conn, Trouble, string) {
+// connect returns a connection that has the context's deadline.
+func (x *examiner) connect(ctx context.Context, address string) (net.Conn, error) {
 	conn, err := x.cfg.Dial(ctx, "tcp", address)
-	if err != nil {
-		return nil, Unreachable, why(err)
-	}
-	if until, ok := ctx.Deadline(); ok {
+	if until, ok := ctx.Deadline(); ok && err == nil {
 		conn.SetDeadline(until)
 	}
-	return conn, "", ""
+	return conn, err
 }
 
 // speaks begins HTTP/2 on a connection, and says what answers if that does not.
@@ -281,14 +277,15 @@ func describe(c *x509.Certificate) *Shown {
 // peer examines a member's port for other members. It says nothing there but the
 // beginning of TLS, which the port takes for a stranger's mistake and forgets.
 func (x *examiner) peer(ctx context.Context, node, address string) *Peer {
-	p := &Peer{Node: node, Address: address, Hosts: []string{}}
+	p := &Peer{Node: node, Address: address}
 	var err error
 	if p.Hosts, err = resolve(ctx, hostOf(address)); err != nil {
 		p.Trouble, p.Why = Unresolved, why(err)
 		return p
 	}
-	conn, trouble, said := x.connect(ctx, address)
-	if p.Trouble, p.Why = trouble, said; conn == nil {
+	conn, err := x.connect(ctx, address)
+	if err != nil {
+		p.Trouble, p.Why = Unreachable, why(err)
 		return p
 	}
 	if p.Shown, err = shownOn(ctx, conn, address); err != nil && troubleWith(err) == Silent {
