@@ -5,6 +5,11 @@
 // client is authenticated, judged and bounded like any other. Of a request's
 // headers only the token goes on, and the cluster that it is for.
 //
+// A request arrives at a Port, passes the browser checks of Own, and reaches api,
+// which decodes it (Unmarshal, fromQuery), makes the gRPC call on the connection's
+// link, and encodes the response (Marshal) or the error (Fail). A room limits how many
+// large bodies are buffered at once.
+//
 // The annotations in the .proto files say which call has which path, and the
 // descriptors how its messages look: a new method with one answer needs no code
 // here.

@@ -81,61 +81,57 @@ func (w *writer) string(s string) {
 	w.out.Truncate(w.out.Len() - 1) // the end of the line
 }
 
-// list writes the items of a list or an object.
-func (w *writer) list(begin, end byte, items func(next func())) {
-	w.out.WriteByte(begin)
-	first := true
-	items(func() {
-		if !first {
-			w.out.WriteByte(',')
-		}
-		first = false
-	})
-	w.out.WriteByte(end)
+// separate writes the comma before any item of a list or object but the first.
+func (w *writer) separate() {
+	if last := w.out.Bytes()[w.out.Len()-1]; last != '{' && last != '[' {
+		w.out.WriteByte(',')
+	}
+}
+
+// key starts a member of an object.
+func (w *writer) key(name string) {
+	w.separate()
+	w.string(name)
+	w.out.WriteByte(':')
 }
 
 func (w *writer) message(m protoreflect.Message) {
-	w.list('{', '}', func(next func()) {
-		fields := m.Descriptor().Fields()
-		for i := range fields.Len() {
-			f := fields.Get(i)
-			v := m.Get(f)
-			if f.Message() != nil && !f.IsList() && !f.IsMap() {
-				if d, ok := v.Message().Interface().(*durationpb.Duration); !m.Has(f) || ok && d.AsDuration() == 0 {
-					continue
-				}
-			}
-			next()
-			w.string(f.JSONName())
-			w.out.WriteByte(':')
-			switch {
-			case f.IsMap():
-				w.list('{', '}', func(next func()) {
-					var keys []string
-					v.Map().Range(func(key protoreflect.MapKey, _ protoreflect.Value) bool {
-						keys = append(keys, key.String())
-						return true
-					})
-					slices.Sort(keys)
-					for _, key := range keys {
-						next()
-						w.string(key)
-						w.out.WriteByte(':')
-						w.one(f.MapValue(), v.Map().Get(protoreflect.ValueOfString(key).MapKey()))
-					}
-				})
-			case f.IsList():
-				w.list('[', ']', func(next func()) {
-					for i := range v.List().Len() {
-						next()
-						w.one(f, v.List().Get(i))
-					}
-				})
-			default:
-				w.one(f, v)
+	w.out.WriteByte('{')
+	fields := m.Descriptor().Fields()
+	for i := range fields.Len() {
+		f := fields.Get(i)
+		v := m.Get(f)
+		if f.Message() != nil && !f.IsList() && !f.IsMap() {
+			if d, ok := v.Message().Interface().(*durationpb.Duration); !m.Has(f) || ok && d.AsDuration() == 0 {
+				continue
 			}
 		}
-	})
+		w.key(f.JSONName())
+		switch {
+		case f.IsMap():
+			var keys []string
+			for key := range v.Map().Range {
+				keys = append(keys, key.String())
+			}
+			slices.Sort(keys)
+			w.out.WriteByte('{')
+			for _, key := range keys {
+				w.key(key)
+				w.one(f.MapValue(), v.Map().Get(protoreflect.ValueOfString(key).MapKey()))
+			}
+			w.out.WriteByte('}')
+		case f.IsList():
+			w.out.WriteByte('[')
+			for i := range v.List().Len() {
+				w.separate()
+				w.one(f, v.List().Get(i))
+			}
+			w.out.WriteByte(']')
+		default:
+			w.one(f, v)
+		}
+	}
+	w.out.WriteByte('}')
 }
 
 func (w *writer) one(f protoreflect.FieldDescriptor, v protoreflect.Value) {
@@ -400,15 +396,16 @@ func parse(field string, f protoreflect.FieldDescriptor, text string) (none prot
 		return protoreflect.ValueOfMessage(timestamppb.New(at).ProtoReflect()), nil
 	case f.Enum() != nil:
 		words := wordsOf(f.Enum())
-		for i, w := range words {
-			if w == text {
-				return protoreflect.ValueOfEnum(f.Enum().Values().Get(i + 1).Number()), nil
-			}
+		if i := slices.Index(words, text); i >= 0 {
+			return protoreflect.ValueOfEnum(f.Enum().Values().Get(i + 1).Number()), nil
 		}
 		return none, wrong(field, "must be %s, and is %.40q", strings.Join(words, " or "), text)
 	}
-	whole := func(bits int) string {
-		return fmt.Sprintf("must be a whole number of at most %d bits, and is %.40q", bits, text)
+	integer := func(v protoreflect.Value, bits int, err error) (protoreflect.Value, error) {
+		if err != nil {
+			return none, wrong(field, "must be a whole number of at most %d bits, and is %.40q", bits, text)
+		}
+		return v, nil
 	}
 	bits := maxNumber
 	if isID(f) {
@@ -424,22 +421,13 @@ func parse(field string, f protoreflect.FieldDescriptor, text string) (none prot
 		return protoreflect.ValueOfBool(text == "true"), nil
 	case protoreflect.Uint64Kind:
 		n, err := strconv.ParseUint(text, 10, bits)
-		if err != nil {
-			return none, wrong(field, "%s", whole(bits))
-		}
-		return protoreflect.ValueOfUint64(n), nil
+		return integer(protoreflect.ValueOfUint64(n), bits, err)
 	case protoreflect.Uint32Kind:
 		n, err := strconv.ParseUint(text, 10, 32)
-		if err != nil {
-			return none, wrong(field, "%s", whole(32))
-		}
-		return protoreflect.ValueOfUint32(uint32(n)), nil
+		return integer(protoreflect.ValueOfUint32(uint32(n)), 32, err)
 	case protoreflect.Int32Kind:
 		n, err := strconv.ParseInt(text, 10, 32)
-		if err != nil {
-			return none, wrong(field, "%s", whole(31))
-		}
-		return protoreflect.ValueOfInt32(int32(n)), nil
+		return integer(protoreflect.ValueOfInt32(int32(n)), 31, err)
 	}
 	return none, wrong(field, "cannot be set")
 }

@@ -37,8 +37,7 @@ func Document() []byte {
 			answers[strconv.Itoa(status)] = object{"$ref": "#/components/responses/Failure"}
 		}
 		call["responses"] = answers
-		verb := map[string]string{http.MethodGet: "get", http.MethodPost: "post"}[m.verb]
-		paths[m.path] = object{verb: call}
+		paths[m.path] = object{strings.ToLower(m.verb): call}
 	}
 	text, err := json.MarshalIndent(object{
 		"openapi": "3.0.3",
