@@ -297,19 +297,15 @@ func (a *Audit) write() {
 		case <-a.wake:
 			a.turn()
 		case <-a.stop:
-			for { // nothing is put any more
-				select {
-				case e := <-a.queue:
-					a.batch(e)
-				default:
-					a.turn()
-					a.warn()
-					if a.file != nil {
-						a.file.Close()
-					}
-					return
-				}
+			for len(a.queue) > 0 { // nothing is queued any more
+				a.batch(<-a.queue)
 			}
+			a.turn()
+			a.warn()
+			if a.file != nil {
+				a.file.Close()
+			}
+			return
 		}
 		a.warn()
 	}
@@ -356,14 +352,9 @@ func (a *Audit) batch(e Event) {
 	}
 	to := json.NewEncoder(&lines)
 	to.SetEscapeHTML(false)
-	to.Encode(e) // strings, numbers and a time: it cannot fail
-	for more := true; more && lines.Len() < auditBatch; {
-		select {
-		case e := <-a.queue:
-			to.Encode(e)
-		default:
-			more = false
-		}
+	to.Encode(e)                                       // strings, numbers and a time: it cannot fail
+	for len(a.queue) > 0 && lines.Len() < auditBatch { // only this goroutine receives
+		to.Encode(<-a.queue)
 	}
 	text := escape.JSON(lines.Bytes())
 	n, err := a.sink.Write(text)

@@ -1,9 +1,9 @@
-// Package auth says who a caller is, what they may do, and what is recorded of it.
+// Package auth authenticates callers, authorizes their requests, and audits them.
 //
-// An Authenticator turns the credentials of a connection or call into an Identity.
-// A Policy gives the Rights of its principal. An Audit records what was allowed,
-// refused and done. The package knows no protocol: the transport brings the
-// credentials and translates the errors.
+// An Authenticator turns the Credentials of a connection or call into an Identity.
+// A Policy maps its principal to Rights. An Audit records what was allowed, denied
+// and done. The package knows no protocol: the transport verifies certificate chains,
+// supplies the credentials and translates the errors.
 //
 // A principal is a string with a namespace: "cert:" and a name from a verified client
 // certificate, "token:" and the name of a token, or Anonymous.
@@ -214,28 +214,15 @@ func CheckPrincipal(s string) error {
 	return err
 }
 
-// principalPattern matches one principal, or all that begin with a text.
-type principalPattern struct {
-	text   string
-	prefix bool
-}
-
-func (p principalPattern) matches(principal string) bool {
-	if p.prefix {
-		return strings.HasPrefix(principal, p.text)
-	}
-	return principal == p.text
-}
-
 // spiffeScheme begins every SPIFFE ID.
 const spiffeScheme = "spiffe://"
 
 // parsePrincipal reads a principal of a policy: exact, or the beginning of some and a
 // star. What could match nobody, or others than meant, is an error.
-func parsePrincipal(s string) (principalPattern, error) {
+func parsePrincipal(s string) (Pattern, error) {
 	text, star := strings.CutSuffix(s, "*")
-	wrong := func(format string, args ...any) (principalPattern, error) {
-		return principalPattern{}, fmt.Errorf("principal %q %s", s, fmt.Sprintf(format, args...))
+	wrong := func(format string, args ...any) (Pattern, error) {
+		return Pattern{}, fmt.Errorf("principal %q %s", s, fmt.Sprintf(format, args...))
 	}
 	cert, isCert := strings.CutPrefix(text, certPrefix)
 	token, isToken := strings.CutPrefix(text, tokenPrefix)
@@ -266,7 +253,7 @@ func parsePrincipal(s string) (principalPattern, error) {
 	case isCert && !isDNSName(cert):
 		return wrong("is no certificate's: it needs a SPIFFE ID or a DNS name after \"cert:\"")
 	}
-	return principalPattern{text, star}, nil
+	return Pattern{text, star}, nil
 }
 
 // FileError is a mistake in a file that a person wrote.

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -70,7 +71,7 @@ func (r reader) role(key, n *yaml.Node) error {
 		return err
 	}
 	rules := f["rules"]
-	if rules == nil || rules.Kind == yaml.SequenceNode && len(rules.Content) == 0 {
+	if isEmpty(rules) {
 		return wrong(key, "role %s has no rules: give it some, or leave it out", name)
 	}
 	into := &role{name: name}
@@ -110,7 +111,7 @@ func ruleOf(n *yaml.Node) (of Pattern, allow []string, err error) {
 	if err != nil {
 		return of, nil, err
 	}
-	if f["allow"] == nil || f["allow"].Kind == yaml.SequenceNode && len(f["allow"].Content) == 0 {
+	if isEmpty(f["allow"]) {
 		return of, nil, wrong(n, "a rule without a verb allows nothing: allow some of %s", strings.Join(verbNames[:], ", "))
 	}
 	err = eachItem(f["allow"], "allow", func(n *yaml.Node) error {
@@ -160,8 +161,8 @@ func (r reader) binding(n *yaml.Node) error {
 	return nil
 }
 
-func principals(of, n *yaml.Node, what string) (list []principalPattern, err error) {
-	if n == nil || n.Kind == yaml.SequenceNode && len(n.Content) == 0 {
+func principals(of, n *yaml.Node, what string) (list []Pattern, err error) {
+	if isEmpty(n) {
 		return nil, wrong(of, `%s needs principals, for example ["cert:alice", "token:ci"]`, what)
 	}
 	err = eachItem(n, "principals", func(n *yaml.Node) error {
@@ -188,17 +189,14 @@ func (r reader) capsOf(n *yaml.Node) error {
 	if c.principals, err = principals(n, f["principals"], "an entry of caps"); err != nil {
 		return err
 	}
-	for name, to := range map[string]*time.Duration{"max-ttl": &c.caps.MaxTTL, "max-lock-delay": &c.caps.MaxLockDelay} {
-		if err := duration(f[name], name, to); err != nil {
-			return err
-		}
-	}
-	for name, to := range map[string]*int{
-		"max-leases": &c.caps.MaxLeases, "max-waiters": &c.caps.MaxWaiters, "requests-per-second": &c.caps.RequestsPerSecond,
-	} {
-		if err := count(f[name], name, to); err != nil {
-			return err
-		}
+	if err := cmp.Or(
+		duration(f, "max-ttl", &c.caps.MaxTTL),
+		duration(f, "max-lock-delay", &c.caps.MaxLockDelay),
+		count(f, "max-leases", &c.caps.MaxLeases),
+		count(f, "max-waiters", &c.caps.MaxWaiters),
+		count(f, "requests-per-second", &c.caps.RequestsPerSecond),
+	); err != nil {
+		return err
 	}
 	r.p.caps = append(r.p.caps, c)
 	return nil
@@ -207,7 +205,8 @@ func (r reader) capsOf(n *yaml.Node) error {
 // aDuration is the form of a duration: Go knows more of them.
 var aDuration = regexp.MustCompile(`^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$`)
 
-func duration(n *yaml.Node, name string, to *time.Duration) error {
+func duration(f map[string]*yaml.Node, name string, to *time.Duration) error {
+	n := f[name]
 	if n == nil {
 		return nil
 	}
@@ -222,7 +221,8 @@ func duration(n *yaml.Node, name string, to *time.Duration) error {
 // maxCount bounds a cap.
 const maxCount = 1_000_000_000
 
-func count(n *yaml.Node, name string, to *int) error {
+func count(f map[string]*yaml.Node, name string, to *int) error {
+	n := f[name]
 	if n == nil {
 		return nil
 	}
@@ -232,6 +232,11 @@ func count(n *yaml.Node, name string, to *int) error {
 	}
 	*to = i
 	return nil
+}
+
+// isEmpty reports whether a list is missing or has no items.
+func isEmpty(n *yaml.Node) bool {
+	return n == nil || n.Kind == yaml.SequenceNode && len(n.Content) == 0
 }
 
 // fields reads a mapping with some of the keys that are known.

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -47,8 +48,8 @@ func ParseVerb(text string) (Verb, error) {
 // Operator is the built-in role that may do everything.
 const Operator = "operator"
 
-// Pattern is one name, or all names that begin with a text: Prefix with an empty Name is
-// every name.
+// Pattern matches lock names or principals: one exactly, or all with a prefix. An empty
+// prefix matches everything.
 type Pattern struct {
 	Name   string
 	Prefix bool
@@ -92,11 +93,11 @@ type role struct {
 
 type binding struct {
 	role       *role
-	principals []principalPattern
+	principals []Pattern
 }
 
 type capsOf struct {
-	principals []principalPattern
+	principals []Pattern
 	caps       Caps
 }
 
@@ -125,11 +126,15 @@ func Load(path string) (*Policy, error) {
 		return nil, fmt.Errorf("policy: %w", err)
 	}
 	p, err := Parse(text)
-	var mistake *FileError
-	if errors.As(err, &mistake) {
+	return p, inFile(path, err)
+}
+
+// inFile adds the path to a *FileError.
+func inFile(path string, err error) error {
+	if mistake, ok := errors.AsType[*FileError](err); ok {
 		mistake.File = path
 	}
-	return p, err
+	return err
 }
 
 // Hash tells policies apart: the first 12 hexadecimal digits of the SHA-256 of the
@@ -209,8 +214,8 @@ func (p *Policy) Of(principal string) *Rights {
 	return r
 }
 
-func matchesAny(patterns []principalPattern, principal string) bool {
-	return slices.ContainsFunc(patterns, func(p principalPattern) bool { return p.matches(principal) })
+func matchesAny(patterns []Pattern, principal string) bool {
+	return slices.ContainsFunc(patterns, func(p Pattern) bool { return p.Matches(principal) })
 }
 
 // Rights are what one principal may do. They never change; safe for concurrent use.
@@ -226,94 +231,68 @@ type grants struct {
 	verbs [verbs]patterns
 }
 
-// patterns are the names of one verb's rules.
-type patterns struct {
-	exact map[string]struct{}
-	// prefixes are sorted, and none begins with another: the only one that can match a
-	// name is the last that is not after it.
-	prefixes []string
-	all      []Pattern // both, by name
-}
+// patterns are the names for which one verb is allowed. They are sorted by name and none
+// covers another, so only the last one that is not after a name can match it.
+type patterns []Pattern
 
 func newGrants(roles []*role) *grants {
 	g := &grants{roles: roles}
 	for v := range g.verbs {
-		var names, prefixes []string
+		isPrefix := make(map[string]bool) // by name; a prefix covers the equal exact name
 		for _, role := range roles {
 			for _, r := range role.rules {
-				switch {
-				case !r.allow[v]:
-				case r.pattern.Prefix:
-					prefixes = append(prefixes, r.pattern.Name)
-				default:
-					names = append(names, r.pattern.Name)
+				if r.allow[v] {
+					isPrefix[r.pattern.Name] = isPrefix[r.pattern.Name] || r.pattern.Prefix
 				}
 			}
 		}
-		p := &g.verbs[v]
-		slices.Sort(prefixes)
-		for _, prefix := range prefixes {
-			if !p.covers(prefix) {
-				p.prefixes = append(p.prefixes, prefix)
-				p.all = append(p.all, Pattern{prefix, true})
+		for _, name := range slices.Sorted(maps.Keys(isPrefix)) {
+			if _, covered := g.verbs[v].search(name); !covered {
+				g.verbs[v] = append(g.verbs[v], Pattern{name, isPrefix[name]})
 			}
 		}
-		slices.Sort(names)
-		p.exact = make(map[string]struct{})
-		for _, name := range slices.Compact(names) {
-			if !p.covers(name) {
-				p.exact[name] = struct{}{}
-				p.all = append(p.all, Pattern{name, false})
-			}
-		}
-		slices.SortFunc(p.all, func(a, b Pattern) int { return strings.Compare(a.Name, b.Name) })
 	}
 	return g
 }
 
-// covers reports whether a name begins with one of the prefixes.
-func (p *patterns) covers(name string) bool {
-	i, found := slices.BinarySearch(p.prefixes, name)
-	return found || i > 0 && strings.HasPrefix(name, p.prefixes[i-1])
+// search returns the index of the first pattern that is not before name, and whether
+// any pattern matches name.
+func (p patterns) search(name string) (i int, matched bool) {
+	i, found := slices.BinarySearchFunc(p, name, func(p Pattern, name string) int { return strings.Compare(p.Name, name) })
+	return i, found || i > 0 && p[i-1].Matches(name)
 }
 
 // May reports whether a rule allows the verb for a name. The name of Admin is "". It
 // does not allocate.
 func (r *Rights) May(verb Verb, name string) bool {
-	p := &r.verbs[verb]
-	if p.covers(name) {
-		return true
-	}
-	_, ok := p.exact[name]
-	return ok
+	_, allowed := r.verbs[verb].search(name)
+	return allowed
 }
 
 // Any reports whether a rule allows the verb for any name that begins with a prefix:
 // whether a list or a watch of the prefix makes sense. Its names are for May to filter.
 func (r *Rights) Any(verb Verb, prefix string) bool {
-	return slices.ContainsFunc(r.verbs[verb].all, func(p Pattern) bool {
-		return strings.HasPrefix(p.Name, prefix) || p.Prefix && strings.HasPrefix(prefix, p.Name)
-	})
+	next, ok := r.Next(verb, prefix)
+	return ok && strings.HasPrefix(next, prefix)
 }
 
 // Next returns the first text, from the given one on, that is an allowed name or
 // the beginning of some; false for none. A list goes on there, past the names that
 // it may not show.
 func (r *Rights) Next(verb Verb, from string) (string, bool) {
-	p := &r.verbs[verb]
-	if p.covers(from) {
+	p := r.verbs[verb]
+	switch i, allowed := p.search(from); {
+	case allowed:
 		return from, true
+	case i < len(p):
+		return p[i].Name, true
 	}
-	i, _ := slices.BinarySearchFunc(p.all, from, func(p Pattern, from string) int { return strings.Compare(p.Name, from) })
-	if i == len(p.all) {
-		return "", false
-	}
-	return p.all[i].Name, true
+	return "", false
 }
 
 // Allowed returns the names for which a verb is allowed. It does not allocate: do not
 // change them.
-func (r *Rights) Allowed(verb Verb) []Pattern { return r.verbs[verb].all }
+func (r *Rights) Allowed(verb Verb) []Pattern { return r.verbs[verb] }
 
 // Caps returns the principal's caps.
 func (r *Rights) Caps() Caps { return r.caps }

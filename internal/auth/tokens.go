@@ -108,11 +108,7 @@ func readTokens(path string) ([]TokenEntry, []byte, error) {
 		return nil, nil, fmt.Errorf("tokens: %w", err)
 	}
 	list, err := ParseTokens(text)
-	var mistake *FileError
-	if errors.As(err, &mistake) {
-		mistake.File = path
-	}
-	return list, text, err
+	return list, text, inFile(path, err)
 }
 
 // ReadTokens reads a token file.
