@@ -45,16 +45,21 @@ func (d directory) there(files ...string) (found []string) {
 func (d directory) lock() (unlock func(), err error) {
 	f, err := os.Open(d.name)
 	if err != nil {
-		if errors.Is(err, os.ErrNotExist) {
-			return nil, wrong(ErrMissing, "%s is not there", d.name)
-		}
-		return nil, fmt.Errorf("%s cannot be read: %w", d.name, cause(err))
+		return nil, d.unreadable(err)
 	}
 	if err := flock(f); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("%s cannot be locked: %w", d.name, err)
 	}
 	return func() { f.Close() }, nil
+}
+
+// unreadable explains a failure to open the directory.
+func (d directory) unreadable(err error) error {
+	if errors.Is(err, os.ErrNotExist) {
+		return wrong(ErrMissing, "%s is not there", d.name)
+	}
+	return fmt.Errorf("%s cannot be read: %w", d.name, cause(err))
 }
 
 // do is one step on the disk.
@@ -254,10 +259,8 @@ func (d directory) certificates() ([]string, error) {
 // ending returns the files with an ending, by name.
 func (d directory) ending(with string) (files []string, err error) {
 	entries, err := os.ReadDir(d.name)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, wrong(ErrMissing, "%s is not there", d.name)
-	} else if err != nil {
-		return nil, fmt.Errorf("%s cannot be read: %w", d.name, cause(err))
+	if err != nil {
+		return nil, d.unreadable(err)
 	}
 	for _, e := range entries {
 		if name := e.Name(); strings.HasSuffix(name, with) && !strings.HasPrefix(name, ".") && !e.IsDir() {
@@ -400,10 +403,7 @@ func readKey(path string, how func(string) ([]byte, error)) (crypto.Signer, erro
 }
 
 func pemCert(der []byte) []byte { return encode("CERTIFICATE", der) }
-func pemKey(der []byte) []byte  { return encode("PRIVATE KEY", der) }
 
 func encode(kind string, der []byte) []byte {
-	var b bytes.Buffer
-	pem.Encode(&b, &pem.Block{Type: kind, Bytes: der}) // a buffer takes all
-	return b.Bytes()
+	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }

@@ -7,6 +7,10 @@
 // browsers and by BoringSSL, which gRPC for Python is built on. They are written
 // as PKCS #8, readable by their owner only.
 //
+// Init, Rotate and Retire manage an authority. The methods of Authority check a
+// request, sign it, and let directory replace the files in a crash-safe order. There
+// is no revocation: a certificate is trusted until it expires or its authority is retired.
+//
 // All functions may be called concurrently, also by several processes: a
 // command that writes holds a lock on the directory, where the system has one.
 package pki
@@ -17,8 +21,6 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -106,11 +108,11 @@ func (o Options) now() time.Time {
 	return o.Now()
 }
 
-func (o Options) ttl(otherwise time.Duration) (time.Duration, error) {
+func (o Options) checkTTL() error {
 	if o.TTL != 0 && (o.TTL < MinTTL || o.TTL > MaxTTL) {
-		return 0, wrong(ErrInvalid, "a certificate is valid for 1m to 36500d, and not for %v", o.TTL)
+		return wrong(ErrInvalid, "a certificate is valid for 1m to 36500d, and not for %v", o.TTL)
 	}
-	return cmp.Or(o.TTL, otherwise), nil
+	return nil
 }
 
 // base is the name of the authority's files without their endings.
@@ -141,7 +143,7 @@ type Authority struct {
 // Where there is one already, the error is ErrExists, unless Options.Force moves
 // it aside: what it has signed is not trusted any more then.
 func Init(dir string, o Options) (Written, error) {
-	if _, err := o.ttl(AuthorityTTL); err != nil {
+	if err := o.checkTTL(); err != nil {
 		return Written{}, err
 	}
 	if err := makeDir(dir); err != nil {
@@ -166,7 +168,7 @@ func (d directory) initAuthority(o Options) (Written, error) {
 		return Written{}, err
 	}
 	w := d.written(o, until)
-	if err := d.stagePair(o.base(), key, pemCert(cert)); err != nil {
+	if err := d.stagePair(o.base(), key, cert); err != nil {
 		return Written{}, err
 	}
 	// The certificate first: a key alone harms nobody.
@@ -196,7 +198,7 @@ func (d directory) written(o Options, until time.Time) Written {
 // by the new one, and ca.crt has both, the new one first, so that certificates
 // of either are trusted until Retire. The old key is moved aside.
 func Rotate(dir string, o Options) (Written, error) {
-	if _, err := o.ttl(AuthorityTTL); err != nil {
+	if err := o.checkTTL(); err != nil {
 		return Written{}, err
 	}
 	d := directory{dir, o.step}
@@ -209,11 +211,10 @@ func Rotate(dir string, o Options) (Written, error) {
 	if err != nil {
 		return Written{}, err
 	}
-	cert, key, until, err := newAuthority(o)
+	bundle, key, until, err := newAuthority(o)
 	if err != nil {
 		return Written{}, err
 	}
-	bundle := pemCert(cert)
 	for _, c := range old.bundle {
 		if o.now().Before(c.NotAfter) {
 			bundle = append(bundle, pemCert(c.Raw)...)
@@ -266,7 +267,7 @@ func Retire(dir string, o Options) (Written, error) {
 // Open opens a directory that has an authority, as Init makes it or from
 // elsewhere: ca.crt and ca.key, or peer-ca.crt and peer-ca.key.
 func Open(dir string, o Options) (*Authority, error) {
-	if _, err := o.ttl(LeafTTL); err != nil {
+	if err := o.checkTTL(); err != nil {
 		return nil, err
 	}
 	d := directory{dir, o.step}
@@ -366,7 +367,7 @@ func (a *Authority) leaf(q request) (Written, error) {
 	if err != nil {
 		return Written{}, err
 	}
-	if err := a.dir.stagePair(q.base, key, pemCert(cert)); err != nil {
+	if err := a.dir.stagePair(q.base, key, cert); err != nil {
 		return Written{}, err
 	}
 	return w, a.dir.placePair(q.base)
@@ -411,64 +412,35 @@ func (a *Authority) replaces(q *request) error {
 func (q *request) addHosts() error {
 	for _, host := range q.hosts {
 		if ip, err := netip.ParseAddr(host); err == nil && ip.Zone() == "" && !ip.IsUnspecified() {
-			q.ips = append(q.ips, net.IP(ip.Unmap().AsSlice()))
+			if ip := net.IP(ip.Unmap().AsSlice()); !slices.ContainsFunc(q.ips, ip.Equal) {
+				q.ips = append(q.ips, ip)
+			}
 			continue
 		}
 		host = strings.ToLower(host)
 		if err := checkHost(host); err != nil {
 			return err
 		}
-		q.dns = append(q.dns, host)
+		if !slices.Contains(q.dns, host) {
+			q.dns = append(q.dns, host)
+		}
 	}
-	q.dns = unique(q.dns, func(a, b string) bool { return a == b })
-	q.ips = unique(q.ips, net.IP.Equal)
 	return nil
 }
 
-func unique[T any](in []T, same func(a, b T) bool) (out []T) {
-	for _, x := range in {
-		if !slices.ContainsFunc(out, func(y T) bool { return same(x, y) }) {
-			out = append(out, x)
-		}
-	}
-	return out
+// newAuthority returns a self-signed certificate and its key, in PEM, and its expiry.
+func newAuthority(o Options) (cert, key []byte, until time.Time, err error) {
+	t := template(o.now(), cmp.Or(o.TTL, AuthorityTTL))
+	// The name is unique, so that the old and new authority of a rotation are not confused.
+	t.Subject.CommonName = fmt.Sprintf("distlock %s %x", o.base(), t.SerialNumber.FillBytes(make([]byte, serialBytes))[:4])
+	t.IsCA, t.MaxPathLenZero = true, true
+	t.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
+	cert, key, err = issue(t, nil)
+	return cert, key, t.NotAfter.UTC().Truncate(time.Second), err
 }
 
-// newAuthority returns a certificate that signs itself, its key in PEM, and when
-// it ends.
-func newAuthority(o Options) (cert, keyPEM []byte, until time.Time, err error) {
-	ttl, err := o.ttl(AuthorityTTL)
-	if err != nil {
-		return nil, nil, until, err
-	}
-	key, keyPEM, err := newKey()
-	if err != nil {
-		return nil, nil, until, err
-	}
-	serial, err := newSerial()
-	if err != nil {
-		return nil, nil, until, err
-	}
-	// Each authority has a name of its own, so that after a rotation nobody
-	// takes one for the other.
-	name := "distlock ca "
-	if o.Peers {
-		name = "distlock peer-ca "
-	}
-	name += hex.EncodeToString(serial.FillBytes(make([]byte, 16))[:4])
-	now := o.now()
-	t := &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{CommonName: name},
-		NotBefore: now.Add(-backdated), NotAfter: now.Add(ttl),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
-		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
-	}
-	cert, err = x509.CreateCertificate(rand.Reader, t, t, key.Public(), key)
-	return cert, keyPEM, t.NotAfter.UTC().Truncate(time.Second), err
-}
-
-// sign makes a certificate, its key in PEM, and completes w.
-func (s *signer) sign(q request, o Options, w *Written) (cert, keyPEM []byte, err error) {
+// sign returns a leaf certificate and its key, in PEM, and sets w.Until and w.Cut.
+func (s *signer) sign(q request, o Options, w *Written) (cert, key []byte, err error) {
 	now := o.now()
 	switch {
 	case !now.Before(s.cert.NotAfter):
@@ -476,34 +448,47 @@ func (s *signer) sign(q request, o Options, w *Written) (cert, keyPEM []byte, er
 	case now.Before(s.cert.NotBefore):
 		return nil, nil, wrong(ErrExpired, "%s is not valid before %s: is the clock right?", s.file, s.cert.NotBefore.UTC().Format(time.RFC3339))
 	}
-	ttl, err := o.ttl(LeafTTL)
-	if err != nil {
-		return nil, nil, err
+	t := template(now, cmp.Or(o.TTL, LeafTTL))
+	if t.NotAfter.After(s.cert.NotAfter) {
+		t.NotAfter, w.Cut = s.cert.NotAfter, true
 	}
+	w.Until = t.NotAfter.UTC().Truncate(time.Second)
+	t.Subject.CommonName, t.DNSNames, t.IPAddresses = commonName(q), q.dns, q.ips
+	t.KeyUsage, t.ExtKeyUsage = x509.KeyUsageDigitalSignature, q.usage
+	if q.uri != nil {
+		t.URIs = []*url.URL{q.uri}
+	}
+	return issue(t, s)
+}
+
+const serialBytes = 16
+
+// template returns the fields that all certificates share, with a random serial number.
+func template(now time.Time, ttl time.Duration) *x509.Certificate {
+	serial := new(big.Int)
+	for serial.Sign() == 0 {
+		var random [serialBytes]byte
+		rand.Read(random[:]) // never fails
+		serial.SetBytes(random[:])
+	}
+	return &x509.Certificate{
+		SerialNumber: serial, BasicConstraintsValid: true,
+		NotBefore: now.Add(-backdated), NotAfter: now.Add(ttl),
+	}
+}
+
+// issue creates a key and a certificate for it, both in PEM. If by is nil, the
+// certificate is self-signed.
+func issue(t *x509.Certificate, by *signer) (certPEM, keyPEM []byte, err error) {
 	key, keyPEM, err := newKey()
 	if err != nil {
 		return nil, nil, err
 	}
-	serial, err := newSerial()
-	if err != nil {
-		return nil, nil, err
+	if by == nil {
+		by = &signer{cert: t, key: key}
 	}
-	until := now.Add(ttl)
-	if until.After(s.cert.NotAfter) {
-		until, w.Cut = s.cert.NotAfter, true
-	}
-	w.Until = until.UTC().Truncate(time.Second)
-	t := &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{CommonName: commonName(q)},
-		NotBefore: now.Add(-backdated), NotAfter: until,
-		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: q.usage,
-		DNSNames: q.dns, IPAddresses: q.ips,
-	}
-	if q.uri != nil {
-		t.URIs = []*url.URL{q.uri}
-	}
-	cert, err = x509.CreateCertificate(rand.Reader, t, s.cert, key.Public(), s.key)
-	return cert, keyPEM, err
+	der, err := x509.CreateCertificate(rand.Reader, t, by.cert, key.Public(), by.key)
+	return pemCert(der), keyPEM, err
 }
 
 // commonName is for people: programs read the other names. It has at most 64
@@ -525,17 +510,7 @@ func newKey() (*ecdsa.PrivateKey, []byte, error) {
 		return nil, nil, err
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
-	return key, pemKey(der), err
-}
-
-// newSerial returns 128 random bits.
-func newSerial() (*big.Int, error) {
-	for {
-		n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 128))
-		if err != nil || n.Sign() > 0 {
-			return n, err
-		}
-	}
+	return key, encode("PRIVATE KEY", der), err
 }
 
 // makeDir makes a directory, unless there is one.
