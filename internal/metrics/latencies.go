@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -38,10 +39,7 @@ func (l *latencies) add(label string, took time.Duration, n int) {
 		of = &latency{}
 		l.by[label] = of
 	}
-	bucket := 0
-	for bucket < len(latencyBounds) && took > latencyBounds[bucket] {
-		bucket++
-	}
+	bucket, _ := slices.BinarySearch(latencyBounds[:], took)
 	of.buckets[bucket] += uint64(n)
 	of.sum += took * time.Duration(n)
 }

@@ -1,6 +1,8 @@
-// Package metrics reports a server's state to Prometheus. Other packages tell
-// it what happens through their own small interfaces and functions; it knows
-// none of these packages.
+// Package metrics exports a server's state to Prometheus.
+//
+// Events (a grant, a commit, a refusal) arrive through the methods of Metrics, which
+// satisfies the observer interfaces of other packages without importing them. Current
+// values (leases, members, disk space) are read from one Status per scrape.
 package metrics
 
 import (
@@ -12,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
@@ -95,24 +98,32 @@ type Config struct {
 // New returns metrics.
 func New(cfg Config) *Metrics {
 	fast := prometheus.ExponentialBuckets(50e-6, 2, 16) // 50 µs to 1.6 s
+	registry := prometheus.NewRegistry()
+	auto := promauto.With(registry)
+	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
+		return auto.NewCounterVec(prometheus.CounterOpts{Name: "distlock_" + name, Help: help}, labels)
+	}
+	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
+		return auto.NewHistogram(prometheus.HistogramOpts{Name: "distlock_" + name, Help: help, Buckets: buckets})
+	}
 	m := &Metrics{
-		registry:   prometheus.NewRegistry(),
-		grants:     counter("grants_total", "Acquisitions granted, at once or after a wait."),
+		registry:   registry,
+		grants:     counter("grants_total", "Acquisitions granted, at once or after a wait.").WithLabelValues(),
 		waits:      histogram("wait_seconds", "How long grants that had to wait did.", prometheus.ExponentialBuckets(1e-3, 4, 12)),
 		expiries:   histogram("expiry_lag_seconds", "How long after their deadlines leases ended that nobody renewed.", prometheus.ExponentialBuckets(1e-3, 2, 14)),
 		batches:    histogram("batch_commands", "Commands in one entry of the log.", prometheus.ExponentialBuckets(1, 2, 13)),
 		commits:    histogram("commit_seconds", "From the proposal of a batch to its being applied.", fast),
 		syncs:      histogram("fsync_seconds", "Time to write and sync entries to the log on disk.", fast),
 		turns:      histogram("loop_seconds", "How long one turn of the manager's loop takes, which everything waits for.", prometheus.ExponentialBuckets(10e-6, 4, 10)),
-		lost:       prometheus.NewCounterVec(prometheus.CounterOpts{Name: "distlock_lost_total", Help: "Leases and holds that ended and were not released, by cause."}, []string{"what", "cause"}),
+		lost:       counter("lost_total", "Leases and holds that ended and were not released, by cause.", "what", "cause"),
 		calls:      newLatencies(desc("call_seconds", "From the request to the answer of clients' calls, and of the same operations on streams, that wait for no lock.", "method")),
-		operations: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "distlock_operations_total", Help: "Operations answered on streams, by what they are."}, []string{"operation"}),
-		refusals:   prometheus.NewCounterVec(prometheus.CounterOpts{Name: "distlock_refused_total", Help: "Requests refused, by reason."}, []string{"reason"}),
-		begun:      prometheus.NewCounterVec(prometheus.CounterOpts{Name: "distlock_connections_total", Help: "Connections of clients that have begun, by TLS or plaintext."}, []string{"by"}),
-		expiry:     prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_certificate_expiry_timestamp_seconds", Help: "When this node's certificate ends, by whom it is shown to."}, []string{"to"}),
-		reloads:    prometheus.NewCounterVec(prometheus.CounterOpts{Name: "distlock_reloads_total", Help: "Files read again, by what they are and whether that failed."}, []string{"what", "outcome"}),
-		reloaded:   prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_last_reload_successful", Help: "0 while files are wrong and the server goes on with what they said before."}, []string{"what"}),
-		backup:     prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_last_backup_timestamp_seconds", Help: "When this node last sent a whole backup, since its start."}, nil),
+		operations: counter("operations_total", "Operations answered on streams, by what they are.", "operation"),
+		refusals:   counter("refused_total", "Requests refused, by reason.", "reason"),
+		begun:      counter("connections_total", "Connections of clients that have begun, by TLS or plaintext.", "by"),
+		expiry:     auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_certificate_expiry_timestamp_seconds", Help: "When this node's certificate ends, by whom it is shown to."}, []string{"to"}),
+		reloads:    counter("reloads_total", "Files read again, by what they are and whether that failed.", "what", "outcome"),
+		reloaded:   auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_last_reload_successful", Help: "0 while files are wrong and the server goes on with what they said before."}, []string{"what"}),
+		backup:     auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_last_backup_timestamp_seconds", Help: "When this node last sent a whole backup, since its start."}, nil),
 	}
 	for _, cause := range cfg.Causes {
 		m.lost.WithLabelValues("lease", cause)
@@ -124,61 +135,70 @@ func New(cfg Config) *Metrics {
 	for _, reason := range cfg.Reasons {
 		m.refusals.WithLabelValues(reason)
 	}
-	m.registry.MustRegister(m.grants, m.waits, m.expiries, m.batches, m.commits, m.syncs, m.turns, m.lost, m.calls, m.operations,
-		m.refusals, m.begun, m.expiry, m.reloads, m.reloaded, m.backup,
+	registry.MustRegister(m.calls, statusCollector(cfg.Status),
 		collectors.NewGoCollector(collectors.WithGoCollectorRuntimeMetrics(collectors.GoRuntimeMetricsRule{Matcher: regexp.MustCompile("^/gc/heap/live:bytes$")})),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		&scraped{status: cfg.Status, list: all},
 	)
-	build := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_build_info", Help: "1, with the version."}, []string{"version"})
+	build := auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_build_info", Help: "1, with the version."}, []string{"version"})
 	build.WithLabelValues(cfg.Version).Set(1)
-	m.registry.MustRegister(build)
 	return m
 }
 
-// all are the metrics that are read from Status. What is not known is left out.
-var all = []metric{
-	gauge(desc("leader", "1 while this node leads."), func(s *Status) float64 { return truth(s.Leader) }),
-	gauge(desc("term", "Term of the leadership: it rises with each election."), func(s *Status) float64 { return float64(s.Term) }),
-	gauge(desc("revision", "Revision of the store."), func(s *Status) float64 { return float64(s.Revision) }),
-	gauge(desc("last_token", "Highest fencing token granted."), func(s *Status) float64 { return float64(s.LastToken) }),
-	gauge(desc("leases", "Live leases."), func(s *Status) float64 { return float64(s.Leases) }),
-	gauge(desc("locks", "Locks that exist: held, waited for, delayed or declared."), func(s *Status) float64 { return float64(s.Locks) }),
-	gauge(desc("holds", "Acquisitions that hold their locks."), func(s *Status) float64 { return float64(s.Holds) }),
-	gauge(desc("waiters", "Acquisitions in queues."), func(s *Status) float64 { return float64(s.Waiters) }),
-	gauge(desc("oldest_waiter_seconds", "How long the acquisition has waited that asked this leader before all others that wait."), func(s *Status) float64 { return s.OldestWait.Seconds() }),
-	gauge(desc("watches", "Open watches."), func(s *Status) float64 { return float64(s.Watches) }),
-	gauge(desc("watches_behind", "Open watches that have not been sent everything yet."), func(s *Status) float64 { return float64(s.Behind) }),
-	gauge(desc("differing_members", "Members whose state is not that of most voters, as this node knows."), func(s *Status) float64 { return float64(s.Differing) }),
-	gauge(desc("pending_commands", "Commands that wait for the next batch."), func(s *Status) float64 { return float64(s.Pending) }),
-	gauge(desc("write_under_way_seconds", "How long the write to the disk under way has taken; 0 for none."), func(s *Status) float64 { return s.Writing.Seconds() }),
-	count(desc("failed_snapshots_total", "Snapshots that could not be written."), func(s *Status) float64 { return float64(s.FailedSnapshots) }),
-	count(desc("audit_lost_total", "Events that the audit lacks, because they could not be written."), func(s *Status) float64 { return float64(s.LostAudit) }),
-	{desc("member_up", "1 for a member that answers the leader, which alone knows.", "member"), prometheus.GaugeValue, func(s *Status, add add) {
-		for _, m := range s.Members {
-			add(truth(m.Answers), m.ID)
+// statusCollector exports one Status per scrape, without the values that are unknown.
+type statusCollector func() Status
+
+// Describe implements prometheus.Collector. The set of metrics varies between
+// scrapes, so it describes none.
+func (statusCollector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (status statusCollector) Collect(out chan<- prometheus.Metric) {
+	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+	count := func(d *prometheus.Desc, value float64) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, value)
+	}
+	s := status()
+	gauge(desc("leader", "1 while this node leads."), truth(s.Leader))
+	gauge(desc("term", "Term of the leadership: it rises with each election."), float64(s.Term))
+	gauge(desc("revision", "Revision of the store."), float64(s.Revision))
+	gauge(desc("last_token", "Highest fencing token granted."), float64(s.LastToken))
+	gauge(desc("leases", "Live leases."), float64(s.Leases))
+	gauge(desc("locks", "Locks that exist: held, waited for, delayed or declared."), float64(s.Locks))
+	gauge(desc("holds", "Acquisitions that hold their locks."), float64(s.Holds))
+	gauge(desc("waiters", "Acquisitions in queues."), float64(s.Waiters))
+	gauge(desc("oldest_waiter_seconds", "How long the acquisition has waited that asked this leader before all others that wait."), s.OldestWait.Seconds())
+	gauge(desc("watches", "Open watches."), float64(s.Watches))
+	gauge(desc("watches_behind", "Open watches that have not been sent everything yet."), float64(s.Behind))
+	gauge(desc("differing_members", "Members whose state is not that of most voters, as this node knows."), float64(s.Differing))
+	gauge(desc("pending_commands", "Commands that wait for the next batch."), float64(s.Pending))
+	gauge(desc("write_under_way_seconds", "How long the write to the disk under way has taken; 0 for none."), s.Writing.Seconds())
+	count(desc("failed_snapshots_total", "Snapshots that could not be written."), float64(s.FailedSnapshots))
+	count(desc("audit_lost_total", "Events that the audit lacks, because they could not be written."), float64(s.LostAudit))
+	for _, m := range s.Members {
+		gauge(desc("member_up", "1 for a member that answers the leader, which alone knows.", "member"), truth(m.Answers), m.ID)
+		gauge(desc("member_lag_entries", "Entries of the log that a member has not got, as the leader knows.", "member"), float64(m.Lag), m.ID)
+	}
+	for _, l := range s.Limits {
+		if l.Most > 0 {
+			gauge(desc("limit_used_ratio", "How much of a limit is used, from 0 to 1.", "limit"), float64(l.Used)/float64(l.Most), l.Of)
 		}
-	}},
-	{desc("member_lag_entries", "Entries of the log that a member has not got, as the leader knows.", "member"), prometheus.GaugeValue, func(s *Status, add add) {
-		for _, m := range s.Members {
-			add(float64(m.Lag), m.ID)
-		}
-	}},
-	{desc("limit_used_ratio", "How much of a limit is used, from 0 to 1.", "limit"), prometheus.GaugeValue, func(s *Status, add add) {
-		for _, l := range s.Limits {
-			if l.Most > 0 {
-				add(float64(l.Used)/float64(l.Most), l.Of)
-			}
-		}
-	}},
-	ofData(desc("log_bytes", "Size of the log's files, with the space reserved in them."), func(d *Data) (float64, bool) { return float64(d.Log), true }),
-	ofData(desc("snapshot_bytes", "Size of the snapshots' files."), func(d *Data) (float64, bool) { return float64(d.Snapshots), true }),
-	ofData(desc("snapshot_timestamp_seconds", "When the newest snapshot was written."), func(d *Data) (float64, bool) {
-		return float64(d.SnapshotAt.Unix()), !d.SnapshotAt.IsZero()
-	}),
-	ofData(desc("snapshot_lag_entries", "Entries of the log that are in no snapshot."), func(d *Data) (float64, bool) { return float64(d.Behind), true }),
-	ofData(desc("disk_free_bytes", "What is free for this server in the file system of the data directory."), func(d *Data) (float64, bool) { return float64(d.Free), d.Size > 0 }),
-	ofData(desc("disk_size_bytes", "Size of that file system."), func(d *Data) (float64, bool) { return float64(d.Size), d.Size > 0 }),
+	}
+	d := s.Data
+	if d == nil {
+		return
+	}
+	gauge(desc("log_bytes", "Size of the log's files, with the space reserved in them."), float64(d.Log))
+	gauge(desc("snapshot_bytes", "Size of the snapshots' files."), float64(d.Snapshots))
+	gauge(desc("snapshot_lag_entries", "Entries of the log that are in no snapshot."), float64(d.Behind))
+	if !d.SnapshotAt.IsZero() {
+		gauge(desc("snapshot_timestamp_seconds", "When the newest snapshot was written."), float64(d.SnapshotAt.Unix()))
+	}
+	if d.Size > 0 {
+		gauge(desc("disk_free_bytes", "What is free for this server in the file system of the data directory."), float64(d.Free))
+		gauge(desc("disk_size_bytes", "Size of that file system."), float64(d.Size))
+	}
 }
 
 func truth(is bool) float64 {
@@ -188,72 +208,11 @@ func truth(is bool) float64 {
 	return 0
 }
 
-func counter(name, help string) prometheus.Counter {
-	return prometheus.NewCounter(prometheus.CounterOpts{Name: "distlock_" + name, Help: help})
-}
-
-func histogram(name, help string, buckets []float64) prometheus.Histogram {
-	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: "distlock_" + name, Help: help, Buckets: buckets})
-}
-
 func desc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("distlock_"+name, help, labels, nil)
 }
 
-// metric is read from a Status.
-type metric struct {
-	desc *prometheus.Desc
-	kind prometheus.ValueType
-	read func(*Status, add)
-}
-
-// add adds a value for some labels.
-type add func(value float64, labels ...string)
-
-func gauge(desc *prometheus.Desc, of func(*Status) float64) metric {
-	return metric{desc, prometheus.GaugeValue, func(s *Status, add add) { add(of(s)) }}
-}
-
-// count is for what rises from 0 at each start.
-func count(desc *prometheus.Desc, of func(*Status) float64) metric {
-	return metric{desc, prometheus.CounterValue, func(s *Status, add add) { add(of(s)) }}
-}
-
-func ofData(desc *prometheus.Desc, of func(*Data) (value float64, known bool)) metric {
-	return metric{desc, prometheus.GaugeValue, func(s *Status, add add) {
-		if s.Data == nil {
-			return
-		}
-		if value, known := of(s.Data); known {
-			add(value)
-		}
-	}}
-}
-
-// scraped reads one Status for all of them.
-type scraped struct {
-	status func() Status
-	list   []metric
-}
-
-// Describe implements prometheus.Collector.
-func (g *scraped) Describe(out chan<- *prometheus.Desc) {
-	for _, k := range g.list {
-		out <- k.desc
-	}
-}
-
-// Collect implements prometheus.Collector.
-func (g *scraped) Collect(out chan<- prometheus.Metric) {
-	s := g.status()
-	for _, k := range g.list {
-		k.read(&s, func(value float64, labels ...string) {
-			out <- prometheus.MustNewConstMetric(k.desc, k.kind, value, labels...)
-		})
-	}
-}
-
-// Granted is told of each grant, and how long its call waited: 0 if it did not.
+// Granted records each grant, and how long its call waited: 0 if it did not.
 func (m *Metrics) Granted(waited time.Duration) {
 	m.grants.Inc()
 	if waited > 0 {
@@ -261,10 +220,10 @@ func (m *Metrics) Granted(waited time.Duration) {
 	}
 }
 
-// Expired is told of each lease that ended because nobody renewed it.
+// Expired records each lease that ended because nobody renewed it.
 func (m *Metrics) Expired(lag time.Duration) { m.expiries.Observe(lag.Seconds()) }
 
-// Lost is told of each lease and each hold that ended and was not released.
+// Lost records each lease and each hold that ended and was not released.
 func (m *Metrics) Lost(hold bool, cause string) {
 	what := "lease"
 	if hold {
@@ -273,39 +232,39 @@ func (m *Metrics) Lost(hold bool, cause string) {
 	m.lost.WithLabelValues(what, cause).Inc()
 }
 
-// Turned is told of each turn of the manager's loop.
+// Turned records each turn of the manager's loop.
 func (m *Metrics) Turned(took time.Duration) { m.turns.Observe(took.Seconds()) }
 
-// Answered is told of n calls, or operations on a stream, that took equally long and
+// Answered records n calls, or operations on a stream, that took equally long and
 // waited for no lock.
 func (m *Metrics) Answered(method string, took time.Duration, n int) {
 	m.calls.add(strings.TrimPrefix(method, "/"), took, n)
 }
 
-// Operated is told of operations answered on a stream.
+// Operated records operations answered on a stream.
 func (m *Metrics) Operated(operation string, n int) {
 	m.operations.WithLabelValues(operation).Add(float64(n))
 }
 
-// BackedUp is told of each backup that a client was sent.
+// BackedUp records each backup that a client was sent.
 func (m *Metrics) BackedUp() { m.backup.WithLabelValues().SetToCurrentTime() }
 
-// Committed is told of each batch once it is applied.
+// Committed records each batch once it is applied.
 func (m *Metrics) Committed(commands int, took time.Duration) {
 	m.batches.Observe(float64(commands))
 	m.commits.Observe(took.Seconds())
 }
 
-// Synced is told of each write to the log.
+// Synced records each write to the log.
 func (m *Metrics) Synced(took time.Duration) { m.syncs.Observe(took.Seconds()) }
 
-// Refused is told of each request that is answered with an error.
+// Refused records each request that is answered with an error.
 func (m *Metrics) Refused(reason string) { m.refusals.WithLabelValues(reason).Inc() }
 
 // How connections begin.
 const plaintext, tls = "plaintext", "tls"
 
-// Began is told of each connection of a client once it has begun.
+// Began records each connection of a client once it has begun.
 func (m *Metrics) Began(secured bool) {
 	by := plaintext
 	if secured {
@@ -317,7 +276,7 @@ func (m *Metrics) Began(secured bool) {
 // Outcomes of a reload.
 const done, failed = "done", "failed"
 
-// Reloaded is told of each time that files were read again.
+// Reloaded records each time that files were read again.
 func (m *Metrics) Reloaded(what string, err error) {
 	outcome := done
 	if err != nil {
@@ -327,7 +286,7 @@ func (m *Metrics) Reloaded(what string, err error) {
 	m.reloaded.WithLabelValues(what).Set(truth(err == nil))
 }
 
-// Loaded is told at the start of files that may be read again.
+// Loaded registers reloadable files at startup.
 func (m *Metrics) Loaded(what string) {
 	m.reloaded.WithLabelValues(what).Set(1)
 	for _, outcome := range []string{done, failed} { // an increase from nothing is not seen
@@ -335,8 +294,7 @@ func (m *Metrics) Loaded(what string) {
 	}
 }
 
-// Certificate is told when the certificate ends that is shown to clients, or to
-// members.
+// Certificate records the expiry of the certificate for clients or for members.
 func (m *Metrics) Certificate(to string, ends time.Time) {
 	m.expiry.WithLabelValues(to).Set(float64(ends.Unix()))
 }
