@@ -1,4 +1,5 @@
-// Package flock locks open files, and tells whose they are and where. A lock ends with its process at the latest.
+// Package flock locks open files, and reports a file's owner, file system and mounts.
+// A lock ends with its process at the latest.
 package flock
 
 import "os"

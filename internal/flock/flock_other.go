@@ -4,7 +4,10 @@ package flock
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 )
 
 func try(*os.File) (bool, error) { return false, errors.ErrUnsupported }
+
+func stat(fs.FileInfo) fileIDs { return fileIDs{} }

@@ -4,6 +4,7 @@ package flock
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"syscall"
 )
@@ -20,4 +21,11 @@ func try(f *os.File) (bool, error) {
 			return false, err
 		}
 	}
+}
+
+func stat(info fs.FileInfo) fileIDs {
+	if s, ok := info.Sys().(*syscall.Stat_t); ok {
+		return fileIDs{int(s.Uid), int(s.Gid), uint64(s.Dev), true}
+	}
+	return fileIDs{}
 }

@@ -5,15 +5,22 @@ import (
 	"path/filepath"
 )
 
+// fileIDs are the numbers that Unix systems keep for a file.
+type fileIDs struct {
+	uid, gid int
+	device   uint64
+	known    bool
+}
+
 // Owner returns the user id of a file's owner; false where files have none.
-func Owner(info fs.FileInfo) (uid int, ok bool) { return owner(info) }
+func Owner(info fs.FileInfo) (uid int, ok bool) { return stat(info).uid, stat(info).known }
 
 // Group returns the id of a file's group, 0 where files have none.
-func Group(info fs.FileInfo) int { return group(info) }
+func Group(info fs.FileInfo) int { return stat(info).gid }
 
 // Device returns the number of the file system that a file is on, 0 where it is
 // not known.
-func Device(info fs.FileInfo) uint64 { return device(info) }
+func Device(info fs.FileInfo) uint64 { return stat(info).device }
 
 // Remote returns the kind of the file system that path is on, if other machines
 // share it or it is known to lock badly; "" for local ones, and where it is not
@@ -45,7 +52,7 @@ func otherDevices(dir string) (below []string) {
 		if err != nil {
 			return nil
 		}
-		on[path] = device(info)
+		on[path] = Device(info)
 		if path != dir && on[path] != on[filepath.Dir(path)] {
 			below = append(below, path)
 			return fs.SkipDir
