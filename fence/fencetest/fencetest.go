@@ -170,6 +170,9 @@ var checks = []struct {
 // exclusive is the pass of an exclusive lock's grant.
 func exclusive(token fence.Token) fence.Pass { return fence.Pass{Token: token, Floor: token} }
 
+// shared is the pass of a shared lock's grant.
+func shared(token, floor fence.Token) fence.Pass { return fence.Pass{Token: token, Floor: floor} }
+
 // script runs steps in order on one resource and stops at the first failure.
 type script struct {
 	ctx      context.Context
@@ -314,22 +317,21 @@ func invalidPass(ctx context.Context, s Subject) error {
 // sharedFloors is a semaphore of three, one of whose holders is replaced: the
 // other two go on beside the new one.
 func sharedFloors(ctx context.Context, s Subject) error {
-	pass := func(token, floor fence.Token) fence.Pass { return fence.Pass{Token: token, Floor: floor} }
 	return on(ctx, s, "r").
-		write(pass(3, 3), "a").write(pass(4, 3), "b").write(pass(5, 3), "c").
+		write(shared(3, 3), "a").write(shared(4, 3), "b").write(shared(5, 3), "c").
 		// Any order is right while all three hold.
-		write(pass(3, 3), "d").write(pass(5, 3), "e").write(pass(4, 3), "f").reads("abcdef").
+		write(shared(3, 3), "d").write(shared(5, 3), "e").write(shared(4, 3), "f").reads("abcdef").
 		// 3 is lost; when 6 is granted the lowest live token is 4.
-		write(pass(6, 4), "g").refused(pass(3, 3), 4).reads("abcdefg").
-		write(pass(4, 3), "h").write(pass(5, 3), "i").write(pass(6, 4), "j").reads("abcdefghij").
-		raise(pass(7, 6)).refused(pass(5, 3), 6).write(pass(6, 4), "k").reads("abcdefghijk").err
+		write(shared(6, 4), "g").refused(shared(3, 3), 4).reads("abcdefg").
+		write(shared(4, 3), "h").write(shared(5, 3), "i").write(shared(6, 4), "j").reads("abcdefghij").
+		raise(shared(7, 6)).refused(shared(5, 3), 6).write(shared(6, 4), "k").reads("abcdefghijk").err
 }
 
 func floorNeverFalls(ctx context.Context, s Subject) error {
 	return on(ctx, s, "r").write(exclusive(7), "a").
 		// A pass with an older floor may write, and may not lower the floor.
-		write(fence.Pass{Token: 9, Floor: 2}, "b").refused(exclusive(6), 7).
-		raise(fence.Pass{Token: 9, Floor: 2}).refused(exclusive(6), 7).reads("ab").err
+		write(shared(9, 2), "b").refused(exclusive(6), 7).
+		raise(shared(9, 2)).refused(exclusive(6), 7).reads("ab").err
 }
 
 func resourcesApart(ctx context.Context, s Subject) error {
@@ -375,7 +377,7 @@ func failedWrite(ctx context.Context, s Subject) error {
 	switch {
 	case err == nil:
 		return errors.New("a write that failed returned no error")
-	case errors.As(err, new(*fence.StaleError)), errors.Is(err, fence.ErrInvalidPass):
+	case isStale(err), errors.Is(err, fence.ErrInvalidPass):
 		return fmt.Errorf("a write that failed was told as a refusal: %w", err)
 	}
 	switch text, err := s.Read(ctx, "r"); {
@@ -482,42 +484,58 @@ func races(ctx context.Context, s Subject, n int, race func(context.Context, Sub
 
 func raceName(round int64) string { return "race/" + strconv.FormatInt(round, 10) }
 
-// history returns the tokens of the writes to the resource, in order. Each
-// race writes its token with a dot.
-func history(ctx context.Context, s Subject, resource string) ([]fence.Token, error) {
+// concurrently calls do(0) to do(n-1) at the same moment, started in random order, and
+// returns their errors by index.
+func concurrently(n int, do func(i int) error) []error {
+	errs := make([]error, n)
+	start := make(chan struct{})
+	var group sync.WaitGroup
+	for _, i := range rand.Perm(n) {
+		group.Go(func() {
+			<-start
+			errs[i] = do(i)
+		})
+	}
+	close(start)
+	group.Wait()
+	return errs
+}
+
+func isStale(err error) bool { return errors.As(err, new(*fence.StaleError)) }
+
+// raceWrites writes with all passes at once, and returns the tokens in the order in which
+// their writes were applied. Only a token below safe may be refused. An acknowledged
+// write must be applied exactly once, and a refused write never.
+func raceWrites(ctx context.Context, s Subject, resource string, safe fence.Token, passes ...fence.Pass) ([]fence.Token, error) {
+	errs := concurrently(len(passes), func(i int) error { return s.Write(ctx, resource, passes[i], passes[i].Token.String()+".") })
+	for i, err := range errs {
+		if err != nil && (!isStale(err) || passes[i].Token >= safe) {
+			return nil, fmt.Errorf("token %d: %w", passes[i].Token, err)
+		}
+	}
 	text, err := s.Read(ctx, resource)
 	if err != nil {
 		return nil, err
 	}
 	var tokens []fence.Token
+	applied := make(map[fence.Token]int)
 	for _, field := range strings.FieldsFunc(text, func(r rune) bool { return r == '.' }) {
 		n, err := strconv.ParseUint(field, 10, 64)
 		if err != nil {
 			return nil, fmt.Errorf("the text is %.80q, which no writes make", text)
 		}
 		tokens = append(tokens, fence.Token(n))
+		applied[fence.Token(n)]++
+	}
+	for i, pass := range passes {
+		switch n := applied[pass.Token]; {
+		case errs[i] == nil && n != 1:
+			return nil, fmt.Errorf("the write of token %d was acknowledged, and happened %d times: %v", pass.Token, n, tokens)
+		case errs[i] != nil && n != 0:
+			return nil, fmt.Errorf("the write of token %d was refused, and happened: %v", pass.Token, tokens)
+		}
 	}
 	return tokens, nil
-}
-
-// happened checks that each acknowledged write has happened once, and each
-// refused one never.
-func happened(tokens []fence.Token, acknowledged map[fence.Token]bool) error {
-	for token, ok := range acknowledged {
-		n := 0
-		for _, t := range tokens {
-			if t == token {
-				n++
-			}
-		}
-		switch {
-		case ok && n != 1:
-			return fmt.Errorf("the write of token %d was acknowledged, and happened %d times: %v", token, n, tokens)
-		case !ok && n != 0:
-			return fmt.Errorf("the write of token %d was refused, and happened: %v", token, tokens)
-		}
-	}
-	return nil
 }
 
 // writers is how many take part in a race.
@@ -528,45 +546,16 @@ const writers = 4
 // token, which is never refused. They have the highest tokens that there are,
 // where stores have the least room for them.
 func race(ctx context.Context, s Subject, resource string) error {
-	var (
-		mu           sync.Mutex
-		acknowledged = map[fence.Token]bool{}
-		errs         []error
-		group        sync.WaitGroup
-	)
-	start := make(chan struct{})
-	for _, n := range rand.Perm(writers) {
-		token := fence.MaxToken - fence.Token(n)
-		group.Go(func() {
-			<-start
-			err := s.Write(ctx, resource, exclusive(token), token.String()+".")
-			mu.Lock()
-			defer mu.Unlock()
-			acknowledged[token] = err == nil
-			var stale *fence.StaleError
-			switch {
-			case err == nil:
-			case !errors.As(err, &stale):
-				errs = append(errs, fmt.Errorf("token %d: %w", token, err))
-			case token == fence.MaxToken:
-				errs = append(errs, fmt.Errorf("the highest token was turned away: %w", err))
-			}
-		})
+	var passes []fence.Pass
+	for n := range fence.Token(writers) {
+		passes = append(passes, exclusive(fence.MaxToken-n))
 	}
-	close(start)
-	group.Wait()
-	if len(errs) > 0 {
-		return errors.Join(errs...)
-	}
-	tokens, err := history(ctx, s, resource)
+	tokens, err := raceWrites(ctx, s, resource, fence.MaxToken, passes...)
 	if err != nil {
 		return err
 	}
 	if !slices.IsSorted(tokens) {
 		return fmt.Errorf("a lower token wrote after a higher one: %v", tokens)
-	}
-	if err := happened(tokens, acknowledged); err != nil {
-		return err
 	}
 	return on(ctx, s, resource).refused(exclusive(fence.MaxToken-1), fence.MaxToken).err
 }
@@ -574,52 +563,22 @@ func race(ctx context.Context, s Subject, resource string) error {
 // raceShared is a semaphore of three, held by 3, 4 and 5, where 6 replaces 3.
 // All write at once: only 3 may be turned away, and only by 6.
 func raceShared(ctx context.Context, s Subject, resource string) error {
-	var (
-		mu           sync.Mutex
-		acknowledged = map[fence.Token]bool{}
-		errs         []error
-		group        sync.WaitGroup
-	)
-	start := make(chan struct{})
-	for _, pass := range []fence.Pass{{Token: 3, Floor: 3}, {Token: 4, Floor: 3}, {Token: 5, Floor: 3}, {Token: 6, Floor: 4}} {
-		group.Go(func() {
-			<-start
-			err := s.Write(ctx, resource, pass, pass.Token.String()+".")
-			mu.Lock()
-			defer mu.Unlock()
-			acknowledged[pass.Token] = err == nil
-			var stale *fence.StaleError
-			if err != nil && (pass.Token != 3 || !errors.As(err, &stale)) {
-				errs = append(errs, fmt.Errorf("token %d: %w", pass.Token, err))
-			}
-		})
-	}
-	close(start)
-	group.Wait()
-	if len(errs) > 0 {
-		return errors.Join(errs...)
-	}
-	tokens, err := history(ctx, s, resource)
+	tokens, err := raceWrites(ctx, s, resource, 4, shared(3, 3), shared(4, 3), shared(5, 3), shared(6, 4))
 	if err != nil {
-		return err
-	}
-	if err := happened(tokens, acknowledged); err != nil {
 		return err
 	}
 	if i := slices.Index(tokens, 3); i > slices.Index(tokens, 6) {
 		return fmt.Errorf("token 3 wrote after its replacement, 6: %v", tokens)
 	}
-	return on(ctx, s, resource).refused(fence.Pass{Token: 3, Floor: 3}, 4).
-		write(fence.Pass{Token: 5, Floor: 3}, "5.").write(fence.Pass{Token: 4, Floor: 3}, "4.").err
+	return on(ctx, s, resource).refused(shared(3, 3), 4).
+		write(shared(5, 3), "5.").write(shared(4, 3), "4.").err
 }
 
 // raceRaise lets 2 raise the floor and then read, while 1 writes: what 2 has
 // read is still there when both are done, and what 2 writes then stays.
 func raceRaise(ctx context.Context, s Subject, resource string) error {
-	var (
-		late  error
-		group sync.WaitGroup
-	)
+	var late error
+	var group sync.WaitGroup
 	start := make(chan struct{})
 	group.Go(func() {
 		<-start
@@ -629,13 +588,12 @@ func raceRaise(ctx context.Context, s Subject, resource string) error {
 	c := on(ctx, s, resource).raise(exclusive(2))
 	read, err := s.Read(ctx, resource)
 	group.Wait()
-	var stale *fence.StaleError
 	switch {
 	case c.err != nil:
 		return c.err
 	case err != nil:
 		return err
-	case late != nil && !errors.As(late, &stale):
+	case late != nil && !isStale(late):
 		return late
 	}
 	if c.reads(read); c.err != nil {
@@ -648,22 +606,16 @@ func raceRaise(ctx context.Context, s Subject, resource string) error {
 // the floor is then that of the last.
 func raceLateRaise(ctx context.Context, s Subject, resource string) error {
 	resource += "/late" // the others are taken
-	errs := make([]error, writers)
-	var group sync.WaitGroup
-	start := make(chan struct{})
-	for _, n := range rand.Perm(writers) {
-		token := fence.Token(n + 1)
-		group.Go(func() {
-			<-start
-			if token == writers {
-				errs[n] = s.Write(ctx, resource, exclusive(token), "mine")
-			} else if err := s.Raise(ctx, resource, exclusive(token)); !errors.As(err, new(*fence.StaleError)) {
-				errs[n] = err
-			}
-		})
-	}
-	close(start)
-	group.Wait()
+	errs := concurrently(writers, func(i int) error {
+		token := fence.Token(i + 1)
+		if token == writers {
+			return s.Write(ctx, resource, exclusive(token), "mine")
+		}
+		if err := s.Raise(ctx, resource, exclusive(token)); !isStale(err) {
+			return err
+		}
+		return nil
+	})
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}

@@ -171,12 +171,8 @@ func (g *Guard) Path(resource string) string { return filepath.Join(g.root, file
 // is the context's cause.
 func (g *Guard) Write(ctx context.Context, resource string, pass fence.Pass, content Content) error {
 	var d *draft
-	err := g.locked(ctx, resource, func(e *entry) error {
-		if _, err := fence.Next(resource, e.floor, pass); err != nil {
-			return err
-		}
-		var err error
-		d, err = e.begin()
+	err := g.locked(ctx, resource, func(e *entry) (err error) {
+		d, err = e.begin(resource, pass)
 		return err
 	})
 	if err != nil {
@@ -196,10 +192,7 @@ func (g *Guard) Write(ctx context.Context, resource string, pass fence.Pass, con
 // exist.
 func (g *Guard) Update(ctx context.Context, resource string, pass fence.Pass, change func(old, path string) error) error {
 	return g.locked(ctx, resource, func(e *entry) error {
-		if _, err := fence.Next(resource, e.floor, pass); err != nil {
-			return err
-		}
-		d, err := e.begin()
+		d, err := e.begin(resource, pass)
 		if err != nil {
 			return err
 		}
@@ -220,9 +213,12 @@ type draft struct {
 	keep   bool     // the token file may name it; or, in tests, its process has died
 }
 
-// begin makes a draft, and removes those of processes that have died. Drafts of
-// a resource are made and removed by others only while it is locked.
-func (e *entry) begin() (*draft, error) {
+// begin checks the pass, removes the drafts of dead processes, and makes a new one.
+// Drafts of a resource are made and removed by others only while it is locked.
+func (e *entry) begin(resource string, pass fence.Pass) (*draft, error) {
+	if _, err := fence.Next(resource, e.floor, pass); err != nil {
+		return nil, err
+	}
 	making := e.guard.making
 	all, err := os.ReadDir(making)
 	if err != nil {

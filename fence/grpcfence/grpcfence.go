@@ -156,18 +156,7 @@ func (r *refusal) Unwrap() []error            { return []error{r.status, r.guard
 // server names. A name that is too long for a status is left out; then it is
 // resource, whose pass the call sent, if that is so long.
 func ErrorFrom(err error, resource string) error {
-	if err == nil {
-		return nil
-	}
-	s, ok := status.FromError(err)
-	if !ok {
-		return err
-	}
-	for _, d := range s.Details() {
-		info, ok := d.(*errdetails.ErrorInfo)
-		if !ok || info.GetDomain() != Domain {
-			continue
-		}
+	for _, info := range errorInfos(err) {
 		switch info.GetReason() {
 		case ReasonStale:
 			token, err1 := strconv.ParseUint(info.GetMetadata()["token"], 10, 64)
@@ -183,6 +172,19 @@ func ErrorFrom(err error, resource string) error {
 		}
 	}
 	return err
+}
+
+// errorInfos returns the details of Domain in a status error.
+func errorInfos(err error) (infos []*errdetails.ErrorInfo) {
+	if err == nil {
+		return nil
+	}
+	for _, d := range status.Convert(err).Details() {
+		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == Domain {
+			infos = append(infos, info)
+		}
+	}
+	return infos
 }
 
 // Interceptor runs before a server's handlers and lets a write through only
@@ -382,16 +384,10 @@ func ofHandler(err error, c *carried) error {
 // refusesAPass reports whether an error is the status of a refusal, which the
 // handler has from a service behind it.
 func refusesAPass(err error) bool {
-	s, ok := status.FromError(err)
-	if !ok {
-		return false
-	}
-	for _, d := range s.Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == Domain {
-			switch info.GetReason() {
-			case ReasonStale, ReasonPassRequired, ReasonInvalidPass, ReasonAnotherResource, ReasonMayNotRaise:
-				return true
-			}
+	for _, info := range errorInfos(err) {
+		switch info.GetReason() {
+		case ReasonStale, ReasonPassRequired, ReasonInvalidPass, ReasonAnotherResource, ReasonMayNotRaise:
+			return true
 		}
 	}
 	return false

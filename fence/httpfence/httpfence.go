@@ -270,24 +270,23 @@ func (m Middleware) Wrap(next http.Handler) http.Handler {
 			return
 		}
 		r = r.WithContext(context.WithValue(r.Context(), key{}, carried{resource, pass}))
-		switch {
-		case safe(r):
-			if err := m.Raise(r, resource, pass); err != nil {
-				refuse(w, err, "the guard has failed")
-				return
-			}
-			w.Header().Set(HeaderToken, pass.Token.String())
-			// The handler must not take away what tells caches, and the client, that
-			// a guard has answered.
-			p := protected{w, func(h http.Header) {
-				h.Set("Cache-Control", "no-store")
-				h.Set(HeaderToken, pass.Token.String())
-			}}
-			next.ServeHTTP(p, r)
-			p.protect(w.Header()) // the answer of a handler that has written nothing
-		default:
+		if !safe(r) {
 			m.write(w, r, next, resource, pass)
+			return
 		}
+		if err := m.Raise(r, resource, pass); err != nil {
+			refuse(w, err, "the guard has failed")
+			return
+		}
+		// The handler must not remove the headers that tell caches and the client that
+		// a guard has answered.
+		protect := func(h http.Header) {
+			h.Set("Cache-Control", "no-store")
+			h.Set(HeaderToken, pass.Token.String())
+		}
+		w.Header().Set(HeaderToken, pass.Token.String())
+		next.ServeHTTP(protected{w, protect}, r)
+		protect(w.Header()) // in case the handler has written nothing
 	})
 }
 
@@ -347,16 +346,14 @@ func (m Middleware) write(w http.ResponseWriter, r *http.Request, next http.Hand
 	end()
 	switch {
 	case answer.abandoned:
-		(&problem{Type: "about:blank", Title: http.StatusText(http.StatusInternalServerError), Status: http.StatusInternalServerError,
-			Detail: "http.TimeoutHandler is inside the guard, and may have abandoned a handler that still writes"}).write(w)
+		serverError(http.StatusInternalServerError, "http.TimeoutHandler is inside the guard, and may have abandoned a handler that still writes").write(w)
 	case err == nil || errors.Is(err, failed):
 		answer.header.Set(HeaderToken, pass.Token.String())
 		answer.send(w)
 	case began:
 		refuse(w, err, "the guard has failed after the write had begun, and it is open whether it has happened: read before you write again")
 	case ctx.Err() != nil && errors.Is(err, context.Cause(ctx)):
-		(&problem{Type: "about:blank", Title: http.StatusText(http.StatusServiceUnavailable), Status: http.StatusServiceUnavailable,
-			Detail: "it was not the write's turn in time"}).write(w)
+		serverError(http.StatusServiceUnavailable, "it was not the write's turn in time").write(w)
 	default:
 		refuse(w, err, "the guard has failed")
 	}
@@ -472,8 +469,7 @@ func WriteError(w http.ResponseWriter, err error) bool {
 // refuse answers an error of a guard. Its text may reveal too much.
 func refuse(w http.ResponseWriter, err error, detail string) {
 	if !WriteError(w, err) {
-		(&problem{Type: "about:blank", Title: http.StatusText(http.StatusInternalServerError), Status: http.StatusInternalServerError,
-			Detail: detail}).write(w)
+		serverError(http.StatusInternalServerError, detail).write(w)
 	}
 }
 
@@ -580,6 +576,10 @@ type problem struct {
 	Resource string      `json:"resource,omitempty"`
 	Token    fence.Token `json:"token,omitempty"`
 	Stored   fence.Token `json:"stored,omitempty"`
+}
+
+func serverError(status int, detail string) *problem {
+	return &problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Detail: detail}
 }
 
 func invalid(detail string) *problem {
