@@ -250,8 +250,8 @@ var mutants = []mutant{
 
 	// Who may do what.
 	{"a prefix compared without its end",
-		"strings.HasPrefix(name, p.prefixes[i-1])",
-		"strings.HasPrefix(name, strings.TrimRight(p.prefixes[i-1], \"/\"))", "auth"},
+		"p[i-1].Matches(name)",
+		"p[i-1].Prefix && strings.HasPrefix(name, strings.TrimRight(p[i-1].Name, \"/\"))", "auth"},
 	{"a bad policy allows everything",
 		"\tif err := r.policy(content); err != nil {\n\t\treturn nil, err\n",
 		"\tif err := r.policy(content); err != nil {\n\t\treturn nil, nil\n", "auth"},
