@@ -144,7 +144,10 @@ func (f *serveFlags) run(cmd *cobra.Command) error {
 	}
 	ctx, end := context.WithCancel(cmd.Context())
 	defer end()
-	go tuneGC(ctx, s.Tidy)
+	if os.Getenv("GOGC") == "" {
+		setGCPercent()
+		go releaseIdleMemory(s.Tidy)
+	}
 	go onHangup(ctx, hangups, s.Reload)
 	go onHangup(ctx, others, func() { f.tellChange(cmd.Flags(), f.Logger) })
 	return s.Run(ctx)

@@ -10,7 +10,7 @@ func TestGCPercent(t *testing.T) {
 	}
 }
 
-func TestGivesBack(t *testing.T) {
+func TestWorthReleasing(t *testing.T) {
 	for _, c := range []struct {
 		live, made, lately uint64 // MiB
 		want               bool
@@ -24,7 +24,7 @@ func TestGivesBack(t *testing.T) {
 		{400, 90000, 160, false},  // many renewals
 		{400, 90000, 5000, false}, // under load
 	} {
-		if got := givesBack(c.live<<20, c.made<<20, c.lately<<20); got != c.want {
+		if got := worthReleasing(c.live<<20, c.made<<20, c.lately<<20); got != c.want {
 			t.Errorf("%d MiB live, %d made, %d of them lately: %v", c.live, c.made, c.lately, got)
 		}
 	}
