@@ -5,10 +5,9 @@ import (
 	"os/signal"
 	"runtime"
 	"syscall"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/distlock/distlock/internal/supervise/early"
 )
 
 // forwarded are the signals that are meant for the command when the supervisor
@@ -56,9 +55,13 @@ func stopSelf(sig syscall.Signal) {
 	signal.Ignore(sig)
 }
 
-// setDefault gives a signal the kernel's default action. signal.Reset leaves what
-// was set before, or Go's handler, which prints a trace for SIGQUIT.
-func setDefault(sig syscall.Signal) { early.Set(sig, early.Action{}) }
+// setDefault gives a signal the kernel's default action. signal.Reset would leave the
+// previous action, or Go's handler, which prints a trace for SIGQUIT.
+func setDefault(sig syscall.Signal) {
+	var action [16]uint64 // all zeros is the default on every architecture
+	const sigsetSize = 8
+	syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&action)), 0, sigsetSize, 0, 0)
+}
 
 // Die ends this process by a signal, so that whoever waits for it sees what a
 // shell has to see: an interrupted script ends only when its command died of the

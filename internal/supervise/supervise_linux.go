@@ -16,8 +16,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/distlock/distlock/internal/supervise/early"
 )
 
 // Supervisor has taken this process's signals over. A program has one at most.
@@ -39,7 +37,6 @@ func New() (*Supervisor, error) {
 	}
 	s := &Supervisor{signals: make(chan os.Signal, 16), exits: make(chan os.Signal, 1), minder: make(chan struct{}), witness: witness{group: syscall.Getpgrp()}}
 	signal.Notify(s.signals, heard()...)
-	early.Caught()
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a reader of our warnings may go
 	signal.Notify(s.exits, syscall.SIGCHLD)
 	go func() {
