@@ -52,7 +52,7 @@ func TestClearingForks(t *testing.T) {
 				}
 			}
 			done, left, _, _ := c.pass(false, x.lost)
-			end(pid)
+			killAndWait(pid)
 			if done {
 				t.Errorf("%s: the clearing gave up on %q", name, left)
 				break
@@ -64,7 +64,7 @@ func TestClearingForks(t *testing.T) {
 // TestDescendantWithoutMainThread: a process whose main thread has exited is alive.
 func TestDescendantWithoutMainThread(t *testing.T) {
 	pid := startChild(t, headlessEnv+"=1", "/proc/self/exe")
-	defer end(pid)
+	defer killAndWait(pid)
 	for stat := ""; !strings.Contains(stat, ") Z "); {
 		text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 		if err != nil {

@@ -61,7 +61,7 @@ func guardMain(args []string) int {
 	syscall.CloseOnExec(in)
 	// Caught, and not acted on: the supervisor passes signals on. Ignored ones
 	// would be ignored by the command too.
-	signal.Notify(make(chan os.Signal, 1), append(heard(), syscall.SIGPIPE)...)
+	signal.Notify(make(chan os.Signal, 1), append(catchable(), syscall.SIGPIPE)...)
 	exits := make(chan os.Signal, 1)
 	signal.Notify(exits, syscall.SIGCHLD)
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
@@ -78,8 +78,8 @@ func guardMain(args []string) int {
 		return 1
 	}
 	unix.FcntlInt(uintptr(begin[0]), unix.F_SETFD, 0)
-	own := []string{beginCommand, strconv.Itoa(begin[0]), args[1], args[2]}
-	g.pid, err = startSelf(append(own, args[4:]...), os.Environ(), &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL})
+	own := []string{os.Args[0], beginCommand, strconv.Itoa(begin[0]), args[1], args[2]}
+	g.pid, err = startSelf(append(own, args[4:]...), os.Environ(), stdio, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL})
 	if err != nil {
 		g.say("error %d\n", errno(err))
 		return 0
@@ -109,7 +109,7 @@ func beginMain(args []string) int {
 	}
 	syscall.CloseOnExec(in)
 	syscall.CloseOnExec(out)
-	for _, sig := range heard() {
+	for _, sig := range catchable() {
 		setDefault(sig.(syscall.Signal))
 	}
 	if err := syscall.Setpgid(0, group); err != nil {

@@ -26,10 +26,10 @@ func ignoreStops() {
 	}
 }
 
-// heard is the forwarded signals that are not ignored. Go's runtime has replaced
+// catchable is the forwarded signals that are not ignored. Go's runtime has replaced
 // most dispositions before main: what it tells is HUP and INT, and a shell that
 // ignores INT for a command in the background ignores QUIT with it.
-func heard() []os.Signal {
+func catchable() []os.Signal {
 	var found []os.Signal
 	for _, sig := range forwarded {
 		of := sig

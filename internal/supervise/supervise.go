@@ -14,15 +14,14 @@
 // group too: it tells whether a signal that the supervisor got was sent to the
 // whole group, and thus to the command already, or has to be passed on.
 //
-// It needs Linux. The guard is this same program, started anew, and so is the
-// command until it begins: whoever imports this package may be one, and then does
-// not reach main.
+// It needs Linux. The guard, the witness and the command before its exec are this
+// program, started again: any program that imports this package can be one of them,
+// and then does not reach main.
 package supervise
 
 import (
 	"errors"
 	"fmt"
-	"os"
 	"syscall"
 	"time"
 )
@@ -76,23 +75,3 @@ func (e *StartError) Unwrap() error { return e.Err }
 // a twentieth before it.
 func untilTerm(left, ttl time.Duration) time.Duration { return left - ttl/4 }
 func untilKill(left, ttl time.Duration) time.Duration { return left - ttl/20 }
-
-// These are the first arguments of the helpers.
-const (
-	guardCommand = "__guard"
-	beginCommand = "__begin" // the command, before it is that
-)
-
-// A helper is this program from the start to here: the packages that a lock's
-// client needs are initialized later, which takes several milliseconds.
-func init() {
-	if len(os.Args) < 2 {
-		return
-	}
-	switch os.Args[1] {
-	case guardCommand:
-		os.Exit(guardMain(os.Args[2:]))
-	case beginCommand:
-		os.Exit(beginMain(os.Args[2:]))
-	}
-}

@@ -4,14 +4,11 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -22,7 +19,7 @@ import (
 type Supervisor struct {
 	signals chan os.Signal
 	exits   chan os.Signal
-	minder  chan struct{} // closed when the goroutine that reaps has ended
+	reaped  chan struct{} // closed when the goroutine that reaps has ended
 	witness witness
 }
 
@@ -35,29 +32,30 @@ func New() (*Supervisor, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return nil, fmt.Errorf("this process cannot become a subreaper: %w", err)
 	}
-	s := &Supervisor{signals: make(chan os.Signal, 16), exits: make(chan os.Signal, 1), minder: make(chan struct{}), witness: witness{group: syscall.Getpgrp()}}
-	signal.Notify(s.signals, heard()...)
+	s := &Supervisor{signals: make(chan os.Signal, 16), exits: make(chan os.Signal, 1), reaped: make(chan struct{}), witness: witness{group: syscall.Getpgrp()}}
+	signal.Notify(s.signals, catchable()...)
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a reader of our warnings may go
 	signal.Notify(s.exits, syscall.SIGCHLD)
 	go func() {
-		defer close(s.minder)
+		defer close(s.reaped)
 		for range s.exits {
-			s.mind()
+			s.reapChildren()
 		}
 	}()
 	return s, nil
 }
 
-// mind reaps. A helper that was stopped goes on: a guard would neither tell that
-// the command has ended nor pass signals on. A witness that was killed is replaced.
-func (s *Supervisor) mind() {
+// reapChildren reaps, and keeps the helpers running: a stopped guard would neither report the
+// command's exit nor pass signals on. It must not wait for a helper.
+func (s *Supervisor) reapChildren() {
 	ended, _ := reap()
 	for _, e := range ended {
 		switch {
 		case e.status.Stopped():
+			s.witness.noteStop(e.pid)
 			syscall.Kill(e.pid, syscall.SIGCONT)
 		case !e.status.Continued():
-			s.witness.died(e.pid)
+			go s.witness.replace(e.pid)
 		}
 	}
 }
@@ -67,7 +65,7 @@ func (s *Supervisor) Close() {
 	signal.Stop(s.signals)
 	signal.Stop(s.exits)
 	close(s.exits)
-	<-s.minder
+	<-s.reaped
 }
 
 // Signals are what this process got. Until the command runs they are for this
@@ -79,16 +77,14 @@ type Process struct {
 	command  Command
 	terminal terminal
 	witness  *witness
-	guard    int // a descriptor of the guard
-	pid      int // the command's
+	guard    int         // a pidfd; -1 without one
+	pipes    helperPipes // to the guard
+	pid      int         // the command's
 	events   chan Event
 	begun    chan struct{} // closed when the command is about to run
 	done     chan struct{}
 	result   Result
 	err      error
-
-	mu sync.Mutex // of to
-	to int        // the guard's pipe; -1 when closed
 
 	deadline deadlineFile
 }
@@ -96,7 +92,7 @@ type Process struct {
 // Start starts a command. Its errors are of this machine: whether the command
 // itself could be started is Wait's.
 func (s *Supervisor) Start(c Command) (*Process, error) {
-	p := &Process{command: c, terminal: openTerminal(), witness: &s.witness,
+	p := &Process{command: c, terminal: openTerminal(), witness: &s.witness, guard: -1,
 		events: make(chan Event, 16), begun: make(chan struct{}), done: make(chan struct{})}
 	s.witness.mu.Lock()
 	err := s.witness.start()
@@ -110,21 +106,24 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 	} else {
 		p.deadline.remove()
 	}
-	args := []string{strconv.Itoa(s.witness.group), c.TTL.String(), c.Path}
-	guard, err := startGuard(append(args, c.Args...), env, &p.guard)
+	p.pipes, err = startHelper(func(in, out int) error {
+		unix.Close(p.guard) // of an earlier attempt
+		p.guard = -1
+		argv := []string{os.Args[0], guardCommand, strconv.Itoa(in), strconv.Itoa(out), strconv.Itoa(s.witness.group), c.TTL.String(), c.Path}
+		_, err := startSelf(append(argv, c.Args...), env, stdio, &syscall.SysProcAttr{Setpgid: true, PidFD: &p.guard})
+		return err
+	})
 	if err != nil {
+		unix.Close(p.guard)
 		s.witness.close()
 		p.deadline.remove()
 		return nil, &StartError{c.Path, err}
 	}
-	p.to = int(guard.to)
-	unix.SetNonblock(p.to, true)            // a guard that was stopped holds up nobody
-	unix.SetNonblock(int(guard.from), true) // for os.NewFile
 	// The command stops with its group, and this process when it has: some
 	// programs put the terminal in order first, or do not stop.
 	ignoreStops()
 	p.Renewed()
-	go p.listen(os.NewFile(uintptr(guard.from), "from the guard"))
+	go p.listen()
 	select {
 	case <-p.begun:
 	case <-p.done:
@@ -170,12 +169,11 @@ func (p *Process) Kill() {
 // guardGrace is what a guard has to kill.
 const guardGrace = 500 * time.Millisecond
 
-// send writes a line to the guard; one that does not read misses it.
+// send writes a line to the guard. It drops the line if the pipe is full, where File.Write
+// would wait for a stopped guard.
 func (p *Process) send(format string, n int64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.to >= 0 {
-		unix.Write(p.to, fmt.Appendf(nil, format, n))
+	if conn, err := p.pipes.to.SyscallConn(); err == nil {
+		conn.Control(func(fd uintptr) { unix.Write(int(fd), fmt.Appendf(nil, format, n)) })
 	}
 }
 
@@ -209,11 +207,10 @@ func (p *Process) Wait() (Result, error) {
 }
 
 // listen reads what the guard says until it has ended.
-func (p *Process) listen(from *os.File) {
+func (p *Process) listen() {
 	defer close(p.done)
-	defer from.Close()
 	said := false
-	for lines := bufio.NewScanner(from); lines.Scan(); {
+	for lines := bufio.NewScanner(p.pipes.from); lines.Scan(); {
 		what, rest, _ := strings.Cut(lines.Text(), " ")
 		switch what {
 		case "born":
@@ -242,10 +239,7 @@ func (p *Process) listen(from *os.File) {
 			p.err, said = &StartError{p.command.Path, syscall.Errno(n)}, true
 		}
 	}
-	p.mu.Lock()
-	unix.Close(p.to)
-	p.to = -1
-	p.mu.Unlock()
+	p.pipes.closePipes()
 	p.witness.close()
 	if !said {
 		// Killed, and the kernel has killed the command for that: what that had
@@ -270,77 +264,6 @@ func (p *Process) clear() []string {
 		}
 		time.Sleep(pause)
 	}
-}
-
-// pipes makes two pipes: theirs is what a child reads from and writes to, ours
-// what this process does, at the same places. A child inherits descriptors by
-// number, so that those the user has opened stay where they are.
-func pipes() (theirs, ours [2]int, err error) {
-	var down, up [2]int
-	if err := unix.Pipe2(down[:], unix.O_CLOEXEC); err != nil {
-		return theirs, ours, err
-	}
-	if err := unix.Pipe2(up[:], unix.O_CLOEXEC); err != nil {
-		closeAll(down[:])
-		return theirs, ours, err
-	}
-	theirs, ours = [2]int{down[0], up[1]}, [2]int{up[0], down[1]}
-	for _, fd := range theirs {
-		unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0)
-	}
-	return theirs, ours, nil
-}
-
-func closeAll(fds []int) {
-	for _, fd := range fds {
-		unix.Close(fd)
-	}
-}
-
-// ready is the first that a guard writes.
-const ready = "ready\n"
-
-// guardPipes are this process's ends.
-type guardPipes struct{ from, to pipe }
-
-// startGuard starts the guard in a process group of its own, and returns when it
-// is ready. A signal to this process's group may kill it before it has left that:
-// it is then started again.
-func startGuard(args, env []string, pidfd *int) (guardPipes, error) {
-	for tries := 1; ; tries++ {
-		theirs, ours, err := pipes()
-		if err != nil {
-			return guardPipes{}, err
-		}
-		all := append([]string{guardCommand, strconv.Itoa(theirs[0]), strconv.Itoa(theirs[1])}, args...)
-		_, err = startSelf(all, env, &syscall.SysProcAttr{Setpgid: true, PidFD: pidfd})
-		closeAll(theirs[:])
-		g := guardPipes{from: pipe(ours[0]), to: pipe(ours[1])}
-		if err == nil {
-			if _, err = io.ReadFull(g.from, make([]byte, len(ready))); err == nil {
-				return g, nil
-			}
-			unix.Close(*pidfd)
-		}
-		closeAll(ours[:])
-		if tries == 10 || err != io.EOF {
-			return guardPipes{}, fmt.Errorf("its supervision does not start: %w", err)
-		}
-	}
-}
-
-// startSelf starts the file that runs, though another may be at its path by now.
-func startSelf(args, env []string, sys *syscall.SysProcAttr) (pid int, err error) {
-	attr := &syscall.ProcAttr{Env: env, Files: []uintptr{0, 1, 2}, Sys: sys}
-	args = append([]string{os.Args[0]}, args...)
-	pid, err = syscall.ForkExec("/proc/self/exe", args, attr)
-	if err == syscall.ENOENT { // no /proc
-		if self, pathErr := os.Executable(); pathErr == nil {
-			pid, err = syscall.ForkExec(self, args, attr)
-		}
-	}
-	runtime.KeepAlive(attr)
-	return pid, err
 }
 
 // onTerminal tells whether this process has one, and so a shell that may wait for

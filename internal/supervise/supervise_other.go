@@ -47,9 +47,6 @@ func (p *Process) Suspend(syscall.Signal) {}
 // Wait returns at once.
 func (p *Process) Wait() (Result, error) { return Result{}, ErrUnsupported }
 
-func guardMain([]string) int { return 1 }
-func beginMain([]string) int { return 1 }
-
 // Die ends this process as if by a signal.
 func Die(sig syscall.Signal) {
 	if p, err := os.FindProcess(os.Getpid()); err == nil && p.Signal(sig) == nil {

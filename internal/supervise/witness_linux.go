@@ -1,191 +1,105 @@
 package supervise
 
 import (
-	"bytes"
-	"encoding/binary"
+	"bufio"
 	"os"
-	"runtime"
-	"strconv"
+	"os/signal"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
-
-	"golang.org/x/sys/unix"
 )
 
-// witness is a process in this one's group that gets what the group gets. A
-// group's newest process gets a signal first: when this process has one that was
-// sent to the group, it waits in the witness already.
-type witness struct {
-	group int
+// witnessName is the witness's process name and command line. It is not the program's name,
+// so that `pkill distlock` does not look like a signal to the whole group.
+const witnessName = "lock-witness"
 
-	mu        sync.Mutex
-	pid       int // 0 without one
-	ask, from pipe
-	owed      int    // questions without an answer yet
-	answers   bool   // it has answered
-	seen      uint64 // signals that the group got, and that this process has not handled
+// witnessMain is the witness process. It answers each byte on standard input with the signals
+// received since the last answer, one byte each, and a zero byte. It exits with the supervisor.
+//
+// The kernel delivers a signal to the main thread, which runs this function, so a signal that
+// precedes a question is in its answer. Only the second of two simultaneous signals may go to
+// another thread, and be reported too late.
+func witnessMain() int {
+	received, barrier := make(chan os.Signal, 64), make(chan os.Signal, 1)
+	signal.Notify(received, catchable()...)
+	ignoreStops()
+	name := []byte(witnessName + "\x00")
+	syscall.RawSyscall(syscall.SYS_PRCTL, syscall.PR_SET_NAME, uintptr(unsafe.Pointer(&name[0])), 0)
+	for answer := []byte(ready); ; answer = append(answer, 0) {
+		os.Stdout.Write(answer)
+		if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
+			return 0
+		}
+		signal.Notify(barrier, syscall.SIGTERM)
+		signal.Stop(barrier) // waits until the runtime has passed on all signals that it has caught
+		for answer = nil; len(received) > 0; {
+			answer = append(answer, byte((<-received).(syscall.Signal)))
+		}
+	}
 }
 
-// witnessName is what ps shows.
-const witnessName = "lock-witness"
+// witness is the supervisor's handle of the witness process. The kernel signals the newest
+// process of a group first, so the witness has a signal to the group before the supervisor has.
+type witness struct {
+	group int // the supervisor's; 0 if it is in another PID namespace
+
+	// The reaper uses these without mu, whose holder may be waiting for a stopped witness.
+	pid       atomic.Int64  // 0 without a process
+	seen      atomic.Uint64 // signals to the group that groupGot has not reported yet
+	continued atomic.Bool   // the next SIGCONT is the supervisor's, not the group's
+
+	mu sync.Mutex
+	helperPipes
+}
 
 func bit(sig syscall.Signal) uint64 { return 1 << (sig - 1) }
 
-// start starts the witness, or another for one that was killed. mu is locked.
-func (w *witness) start() error {
-	w.pid, w.owed, w.answers = 0, 0, false
-	var signals unix.Sigset_t
-	width := int(unsafe.Sizeof(signals.Val[0])) * 8
-	for _, sig := range forwarded {
-		signals.Val[int(sig-1)/width] |= 1 << (int(sig-1) % width)
-	}
-	came, err := unix.Signalfd(-1, &signals, unix.SFD_NONBLOCK|unix.SFD_CLOEXEC)
-	if err != nil {
+// start starts the process. The caller holds mu.
+func (w *witness) start() (err error) {
+	var pid int
+	w.helperPipes, err = startHelper(func(in, out int) (err error) {
+		// Standard error is not writable: until it catches SIGQUIT, it would print a trace there.
+		files := []uintptr{uintptr(in), uintptr(out), uintptr(in)}
+		pid, err = startSelf([]string{witnessName}, os.Environ(), files, &syscall.SysProcAttr{Setpgid: w.group == 0})
 		return err
+	})
+	if err == nil {
+		w.pid.Store(int64(pid))
 	}
-	defer unix.Close(came)
-	theirs, ours, err := pipes()
-	if err != nil {
-		return err
-	}
-	defer closeAll(theirs[:])
-	x := &watching{in: theirs[0], out: theirs[1], came: came, parent: os.Getpid(), ownGroup: w.group == 0}
-	copy(x.name[:], witnessName)
-	x.args = arguments()
-	files, _ := os.ReadDir("/proc/self/fd")
-	for _, file := range files {
-		fd, _ := strconv.Atoi(file.Name())
-		x.files = max(x.files, fd+100) // others may be opened meanwhile
-	}
-
-	// All its signals wait from the beginning.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	var all, before unix.Sigset_t
-	for i := range all.Val {
-		all.Val[i]--
-	}
-	unix.PthreadSigmask(unix.SIG_SETMASK, &all, &before)
-	pid, errno := x.fork()
-	unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
-	if errno != 0 {
-		closeAll(ours[:])
-		return errno
-	}
-	w.pid, w.from, w.ask = int(pid), pipe(ours[0]), pipe(ours[1])
-	unix.SetNonblock(ours[0], true)
-	return nil
+	return err
 }
 
-// arguments is the memory that ps shows as this process's command.
-func arguments() []byte {
-	text, _ := os.ReadFile("/proc/self/stat")
-	fields := bytes.Fields(text[bytes.LastIndexByte(text, ')')+1:])
-	if len(fields) < 47 {
-		return nil
-	}
-	from, _ := strconv.ParseUint(string(fields[45]), 10, 64)
-	to, _ := strconv.ParseUint(string(fields[46]), 10, 64)
-	at := uintptr(from)
-	return unsafe.Slice(*(**byte)(unsafe.Pointer(&at)), max(to, from)-from)
-}
-
-// watching is all that the witness knows.
-type watching struct {
-	in, out, came int
-	files         int // descriptors are below
-	parent        int
-	ownGroup      bool // the parent's is of another PID namespace
-	args          []byte
-	name          [16]byte
-	one           [1]byte
-	seen          uint64
-	info          unix.SignalfdSiginfo
-}
-
-// fork makes the witness, which never returns: it answers each byte with the set
-// of signals that have come since the last, and ends with its parent, whose end
-// of the pipe closes. A program of Go's cannot do that, as its runtime lets no
-// signal wait that may end it. So the witness is a fork without the runtime: as in
-// syscall.ForkExec, nothing but raw system calls may follow.
-//
-//go:norace
-//go:nocheckptr
-//go:nosplit
-//go:noinline
-func (x *watching) fork() (pid uintptr, errno syscall.Errno) {
-	flags, stack := uintptr(syscall.SIGCHLD), uintptr(0)
-	if runtime.GOARCH == "s390x" { // has them the other way round
-		flags, stack = stack, flags
-	}
-	pid, _, errno = syscall.RawSyscall6(syscall.SYS_CLONE, flags, stack, 0, 0, 0, 0)
-	if pid != 0 || errno != 0 {
-		return pid, errno
-	}
-	if x.ownGroup {
-		syscall.RawSyscall(syscall.SYS_SETPGID, 0, 0, 0)
-	}
-	// Who signals processes by their name or command means the parent alone.
-	syscall.RawSyscall(syscall.SYS_PRCTL, unix.PR_SET_NAME, uintptr(unsafe.Pointer(&x.name)), 0)
-	for i := range x.args {
-		x.args[i] = 0
-		if i < len(x.name) {
-			x.args[i] = x.name[i]
-		}
-	}
-	for fd := 0; fd < x.files; fd++ {
-		if fd != x.in && fd != x.out && fd != x.came {
-			syscall.RawSyscall(syscall.SYS_CLOSE, uintptr(fd), 0, 0)
-		}
-	}
-	for {
-		if n, _, _ := syscall.RawSyscall(syscall.SYS_READ, uintptr(x.in), uintptr(unsafe.Pointer(&x.one)), 1); n != 1 {
-			syscall.RawSyscall(syscall.SYS_EXIT_GROUP, 0, 0, 0)
-		}
-		for x.seen = 0; ; {
-			n, _, _ := syscall.RawSyscall(syscall.SYS_READ, uintptr(x.came), uintptr(unsafe.Pointer(&x.info)), unsafe.Sizeof(x.info))
-			if n != unsafe.Sizeof(x.info) {
-				break
-			}
-			if x.info.Signo == uint32(syscall.SIGCONT) && int(x.info.Pid) == x.parent { // see mind: the group had been stopped
-				x.info.Signo = uint32(syscall.SIGSTOP)
-			}
-			x.seen |= 1 << (x.info.Signo - 1)
-		}
-		syscall.RawSyscall(syscall.SYS_WRITE, uintptr(x.out), uintptr(unsafe.Pointer(&x.seen)), 8)
+// noteStop is called before the supervisor continues a stopped child. Only SIGSTOP stops the witness.
+func (w *witness) noteStop(pid int) {
+	if w.pid.Load() == int64(pid) {
+		w.seen.Or(bit(syscall.SIGSTOP))
+		w.continued.Store(true)
 	}
 }
 
-// died is told of each child that has ended. A witness that never answered is not
-// replaced: the next would do no better.
-func (w *witness) died(pid int) {
+// replace starts a new witness if the child that has exited was the witness.
+func (w *witness) replace(pid int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.pid != pid {
-		return
-	}
-	closeAll([]int{int(w.ask), int(w.from)})
-	w.pid = 0
-	if w.answers {
-		w.start()
-		w.drain()
+	if w.pid.CompareAndSwap(int64(pid), 0) {
+		w.closePipes()
+		w.start() // without a witness, every signal is forwarded
 	}
 }
 
 func (w *witness) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.pid != 0 {
-		closeAll([]int{int(w.ask), int(w.from)})
-		end(w.pid)
+	if pid := w.pid.Swap(0); pid != 0 {
+		w.closePipes()
+		killAndWait(int(pid))
 	}
-	w.pid = 0
 }
 
-// end ends a helper, and leaves no zombie to whoever reaps orphans here.
-func end(pid int) {
+// killAndWait ends a child without leaving a zombie to another reaper.
+func killAndWait(pid int) {
 	syscall.Kill(pid, syscall.SIGKILL)
 	for {
 		if _, err := syscall.Wait4(pid, nil, syscall.WALL, nil); err != syscall.EINTR {
@@ -194,57 +108,35 @@ func end(pid int) {
 	}
 }
 
-// forget leaves out what the group has got until now.
+// forget discards the signals that the group has received so far.
 func (w *witness) forget() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.drain()
-	w.seen = 0
+	w.collect()
+	w.seen.Store(0)
 }
 
-// groupGot tells whether a signal that this process got was sent to its whole
-// group.
+// groupGot reports whether a signal that this process received was sent to its whole group.
 func (w *witness) groupGot(sig syscall.Signal) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.drain()
-	got := w.seen&bit(sig) != 0
-	w.seen &^= bit(sig)
-	return got
+	w.collect()
+	return w.seen.And(^bit(sig))&bit(sig) != 0
 }
 
-// drain adds the signals that the group has got since the last time to seen. mu
-// is locked.
-func (w *witness) drain() {
-	if w.pid == 0 {
+// collect asks the witness for new signals and adds them to seen.
+func (w *witness) collect() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	pid := int(w.pid.Load())
+	if pid == 0 {
 		return
 	}
-	if _, err := unix.Write(int(w.ask), []byte{1}); err != nil {
-		return
+	w.to.Write([]byte{1})
+	w.from.SetReadDeadline(time.Now().Add(10 * time.Second))
+	answer, err := bufio.NewReader(w.from).ReadBytes(0)
+	if os.IsTimeout(err) { // a late answer would be taken for the next one
+		syscall.Kill(pid, syscall.SIGKILL)
 	}
-	w.owed++
-	// Somebody may stop the witness: its late answer is then read with the next. On a busy
-	// machine it only takes longer.
-	began := bootNow()
-	for until, answer := began+time.Second, make([]byte, 8); w.owed > 0; {
-		switch n, err := w.from.Read(answer); {
-		case err == unix.EAGAIN:
-			left := until - bootNow()
-			if left <= 0 {
-				if p, ok := readProcess(w.pid); !ok || p.stopped || until > began+10*time.Second {
-					return
-				}
-				until += time.Second
-				continue
-			}
-			// Any signal to this process ends the call early.
-			unix.Poll([]unix.PollFd{{Fd: int32(w.from), Events: unix.POLLIN}}, int(left/time.Millisecond)+1)
-		case err != nil || n != len(answer):
-			return
-		default:
-			w.owed--
-			w.answers = true
-			w.seen |= binary.NativeEndian.Uint64(answer)
+	for _, b := range answer {
+		if sig := syscall.Signal(b); sig != 0 && (sig != syscall.SIGCONT || !w.continued.Swap(false)) {
+			w.seen.Or(bit(sig))
 		}
 	}
 }

@@ -21,7 +21,6 @@ func TestWitnessAmongSignals(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.close()
-	w.forget() // it is in its group once it answers
 
 	end := make(chan struct{})
 	var storm sync.WaitGroup
@@ -44,7 +43,7 @@ func TestWitnessAmongSignals(t *testing.T) {
 		}
 	})
 	for i := range 2000 {
-		syscall.Kill(-w.pid, syscall.SIGWINCH)
+		syscall.Kill(-int(w.pid.Load()), syscall.SIGWINCH)
 		if !w.groupGot(syscall.SIGWINCH) {
 			t.Fatalf("signal %d was not seen", i)
 		}

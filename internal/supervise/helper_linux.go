@@ -1,0 +1,111 @@
+package supervise
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// The first arguments of the helpers.
+const (
+	guardCommand = "__guard"
+	beginCommand = "__begin" // the command's process before its exec
+)
+
+// init turns this process into a helper if it was started as one. That saves the several
+// milliseconds that the packages of the lock client take to initialize.
+func init() {
+	switch {
+	case len(os.Args) == 1 && os.Args[0] == witnessName:
+		os.Exit(witnessMain())
+	case len(os.Args) > 1 && os.Args[1] == guardCommand:
+		os.Exit(guardMain(os.Args[2:]))
+	case len(os.Args) > 1 && os.Args[1] == beginCommand:
+		os.Exit(beginMain(os.Args[2:]))
+	}
+}
+
+// ready is what a helper writes once it has taken over its signals.
+const ready = "ready\n"
+
+// helperPipes are the supervisor's ends of the pipes to a helper.
+type helperPipes struct{ from, to *os.File }
+
+func (h helperPipes) closePipes() {
+	h.from.Close()
+	h.to.Close()
+}
+
+// starting keeps one helper from inheriting the pipes of another.
+var starting sync.Mutex
+
+// startHelper calls start with the helper's ends of two pipes, and waits until the helper is
+// ready. It tries again if the helper dies first, as a signal to the process group can cause.
+func startHelper(start func(in, out int) error) (helperPipes, error) {
+	starting.Lock()
+	defer starting.Unlock()
+	for tries := 1; ; tries++ {
+		theirs, ours, err := pipes()
+		if err != nil {
+			return helperPipes{}, err
+		}
+		unix.SetNonblock(ours[0], true) // for Go's poller
+		unix.SetNonblock(ours[1], true)
+		h := helperPipes{os.NewFile(uintptr(ours[0]), "from a helper"), os.NewFile(uintptr(ours[1]), "to a helper")}
+		err = start(theirs[0], theirs[1])
+		closeAll(theirs[:])
+		if err == nil {
+			if _, err = io.ReadFull(h.from, make([]byte, len(ready))); err == nil {
+				return h, nil
+			}
+		}
+		h.closePipes()
+		if tries == 10 || err != io.EOF {
+			return helperPipes{}, fmt.Errorf("its supervision does not start: %w", err)
+		}
+	}
+}
+
+// stdio are the standard streams, for startSelf.
+var stdio = []uintptr{0, 1, 2}
+
+// startSelf starts the running executable, even if another file is at its path by now.
+func startSelf(argv, env []string, files []uintptr, sys *syscall.SysProcAttr) (pid int, err error) {
+	attr := &syscall.ProcAttr{Env: env, Files: files, Sys: sys}
+	pid, err = syscall.ForkExec("/proc/self/exe", argv, attr)
+	if err == syscall.ENOENT { // no /proc
+		if self, pathErr := os.Executable(); pathErr == nil {
+			return syscall.ForkExec(self, argv, attr)
+		}
+	}
+	return pid, err
+}
+
+// pipes makes two pipes: theirs is what a child reads from and writes to, ours
+// what this process does, at the same places. A child inherits descriptors by
+// number, so that those the user has opened stay where they are.
+func pipes() (theirs, ours [2]int, err error) {
+	var down, up [2]int
+	if err := unix.Pipe2(down[:], unix.O_CLOEXEC); err != nil {
+		return theirs, ours, err
+	}
+	if err := unix.Pipe2(up[:], unix.O_CLOEXEC); err != nil {
+		closeAll(down[:])
+		return theirs, ours, err
+	}
+	theirs, ours = [2]int{down[0], up[1]}, [2]int{up[0], down[1]}
+	for _, fd := range theirs {
+		unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0)
+	}
+	return theirs, ours, nil
+}
+
+func closeAll(fds []int) {
+	for _, fd := range fds {
+		unix.Close(fd)
+	}
+}
