@@ -133,8 +133,10 @@ func shellWord(word string) string {
 	if plainName.MatchString(word) {
 		return word
 	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	return shellQuote(word)
 }
+
+func shellQuote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
 
 // advise adds to an error what to do.
 func (c *certs) advise(err error) error {

@@ -23,7 +23,7 @@ func everyFlag(t *testing.T, least int, lines func(f *pflag.Flag) [][]string) {
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			for _, line := range lines(f) {
 				args := append(strings.Fields(cmd.CommandPath())[1:], line...)
-				cmd.SetContext(context.WithValue(context.Background(), words{}, args))
+				cmd.SetContext(context.WithValue(context.Background(), commandLineKey{}, args))
 				root.SetArgs(args)
 				if err := root.Execute(); err == nil || exitCode(err) != exitUsage || !strings.Contains(err.Error(), "--"+f.Name) {
 					t.Errorf("%q: %v", args, err)

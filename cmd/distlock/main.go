@@ -93,7 +93,7 @@ func run(args []string) (int, syscall.Signal) {
 	root, out := rootCommand(), &output{file: os.Stdout}
 	root.SetArgs(args)
 	root.SetOut(out)
-	err := root.ExecuteContext(context.WithValue(ctx, words{}, args))
+	err := root.ExecuteContext(context.WithValue(ctx, commandLineKey{}, args))
 	if err == nil {
 		err = out.err()
 	}
@@ -219,7 +219,8 @@ flags: see 'distlock serve --help'.`
 		}
 		return fromEnvironment(cmd)
 	}
-	installFlags(root)
+	root.Flags().Bool("install-completion", false, "install completion for this shell")
+	root.Flags().Bool("show-completion", false, "print its completion script")
 	serve := serveCommand("serve")
 	serve.Short = "Run the server"
 	help := root.HelpFunc()
@@ -233,7 +234,6 @@ flags: see 'distlock serve --help'.`
 	})
 	root.AddCommand(serve, runCommand(), lockCommand(), leaseCommand(), clusterCommand(), doctorCommand(), certCommand(), policyCommand(), tokenCommand(), configCommand(), benchCommand(),
 		versionCommand(), completionCommand())
-	completeArguments(root)
 	return root
 }
 
@@ -250,8 +250,7 @@ func checkEmpty(cmd *cobra.Command, args []string) error {
 	// the command line is parsed again.
 	line := pflag.NewFlagSet("", pflag.ContinueOnError)
 	line.AddFlagSet(cmd.Flags())
-	given, _ := cmd.Context().Value(words{}).([]string)
-	if err := line.ParseAll(given, func(f *pflag.Flag, text string) error { return checkText(f, "--"+f.Name, text) }); err != nil {
+	if err := line.ParseAll(commandLine(cmd), func(f *pflag.Flag, text string) error { return checkText(f, "--"+f.Name, text) }); err != nil {
 		return err
 	}
 	use, _, runs := strings.Cut(cmd.Use, " -- ")
@@ -442,4 +441,12 @@ func group(use, short string, commands ...*cobra.Command) *cobra.Command {
 	}}
 	cmd.AddCommand(commands...)
 	return cmd
+}
+
+// commandLineKey is the context key of the program's arguments, which cobra does not expose.
+type commandLineKey struct{}
+
+func commandLine(cmd *cobra.Command) []string {
+	args, _ := cmd.Context().Value(commandLineKey{}).([]string)
+	return args
 }

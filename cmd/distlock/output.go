@@ -39,6 +39,7 @@ func (r *remote) add(cmd *cobra.Command) *cobra.Command {
 	durationVar(flags, &r.timeout, "timeout", "", 10*time.Second, "time for a server to answer")
 	hasVariable(flags, "endpoints", "timeout")
 	r.access.add(cmd)
+	cmd.ValidArgsFunction = r.completeArgs
 	return cmd
 }
 

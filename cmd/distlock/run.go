@@ -76,7 +76,7 @@ there.`,
 				f.wait = 0
 			}
 			if cmd.Flags().Changed("replace") {
-				words, _ := cmd.Context().Value(words{}).([]string)
+				words := commandLine(cmd)
 				words = words[:max(len(words)-len(n.argv), 0)]
 				at := slices.Index(words, "--replace") + 1
 				switch {

@@ -116,8 +116,11 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 }
 
 func (f *serveFlags) run(cmd *cobra.Command) error {
-	if done, err := completionFlags(cmd); done || err != nil {
-		return err
+	if show, _ := cmd.Flags().GetBool("show-completion"); show {
+		return writeCompletionScript(cmd.OutOrStdout(), cmd.Root(), runningShell())
+	}
+	if install, _ := cmd.Flags().GetBool("install-completion"); install {
+		return installCompletion(cmd, runningShell())
 	}
 	if f.showVersion {
 		fmt.Fprintln(cmd.OutOrStdout(), "distlock "+versionString())

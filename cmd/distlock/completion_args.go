@@ -1,0 +1,68 @@
+package main
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distlock/distlock/client"
+)
+
+// maxCompletions limits how many names TAB offers.
+const maxCompletions = 200
+
+// plainName matches names that every shell and completion script treats as plain text. TAB
+// offers no others, because any client can choose a lock name.
+var plainName = regexp.MustCompile(`^[\pL\pN_./@%+,=:-]+$`)
+
+// completeArgs completes the lock names, lease IDs or member IDs that cmd.Use asks for. It
+// completes nothing unless a server answers within a second.
+func (r *remote) completeArgs(cmd *cobra.Command, args []string, prefix string) (found []cobra.Completion, _ cobra.ShellCompDirective) {
+	const noFiles = cobra.ShellCompDirectiveNoFileComp
+	param := append(strings.Fields(cmd.Use), "")[1]
+	kind := strings.Trim(param, "[].")
+	switch {
+	case kind == "FILE", kind == "MODE", cmd.Name() == "add", cmd.Name() == "run" && slices.Contains(commandLine(cmd), "--"):
+		return nil, cobra.ShellCompDirectiveDefault // no server knows these
+	case kind == "", len(args) > 0 && !strings.HasSuffix(param, "..."), fromEnvironment(cmd) != nil:
+		return nil, noFiles
+	}
+	c, err := r.access.client(r.endpoints, client.WithCallTimeout(time.Second))
+	if err != nil {
+		return nil, noFiles
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(cmd.Context(), time.Second)
+	defer cancel()
+	offer := func(name string) (more bool) {
+		if strings.HasPrefix(name, prefix) && !strings.HasPrefix(name, "-") && plainName.MatchString(name) && !slices.Contains(args, name) {
+			found = append(found, name)
+		}
+		return len(found) < maxCompletions
+	}
+	switch {
+	case kind != "ID":
+		for k, err := range c.List(ctx, prefix, client.Stale()) {
+			if err != nil || !offer(k.Name) {
+				break
+			}
+		}
+	case cmd.Parent().Name() == "lease":
+		for l, err := range c.Admin().Leases(ctx, client.Stale()) {
+			if err != nil || !offer(strconv.FormatUint(l.ID, 10)) {
+				break
+			}
+		}
+	default:
+		status, _ := c.Admin().Status(ctx)
+		for _, m := range status.Members {
+			offer(m.ID)
+		}
+	}
+	return found, noFiles
+}

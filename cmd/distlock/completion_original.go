@@ -1,0 +1,91 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// originalCompletion answers the completion scripts that the Python tool installed (see Typer
+// and Click), which run the program with _DISTLOCK_COMPLETE set to request. It returns the exit
+// code. An unknown request fails silently: TAB must never start a server.
+func originalCompletion(request string, out io.Writer) int {
+	action, shell, _ := strings.Cut(request, "_")
+	if (action == "source" || action == "show") && writeCompletionScript(out, rootCommand(), shell) == nil {
+		return 0
+	}
+	typed := typedWords(shell)
+	if action != "complete" || len(typed) < 2 {
+		return exitFailed
+	}
+	var offers strings.Builder
+	for _, c := range completions(typed[1:]) {
+		value, help, _ := strings.Cut(c, "\t")
+		if !plainName.MatchString(value) || !strings.HasPrefix(value, typed[len(typed)-1]) {
+			continue
+		}
+		switch shell {
+		case "bash":
+			c = value
+		case "powershell", "pwsh":
+			c = value + ":::" + cmp.Or(help, " ")
+		case "zsh":
+			c = `"` + zshEscaper.Replace(value) + `":"` + zshEscaper.Replace(help) + `"`
+		}
+		offers.WriteString(c + "\n")
+	}
+	switch {
+	case shell == "zsh" && offers.Len() == 0:
+		fmt.Fprintln(out, "_files")
+	case shell == "zsh":
+		fmt.Fprintf(out, "_arguments '*: :((%s))'\n", strings.TrimSpace(offers.String()))
+	case shell != "fish" || os.Getenv("_TYPER_COMPLETE_FISH_ACTION") != "is-args":
+		io.WriteString(out, offers.String())
+	case offers.Len() == 0: // fish only asks whether there are any
+		return exitFailed
+	}
+	return 0
+}
+
+// zshEscaper makes text safe for the script for zsh, which evaluates the answer.
+var zshEscaper = strings.NewReplacer(":", `\\:`, `"`, "", "'", "", "`", "", "$", "", `\`, "", "(", "", ")", "")
+
+// typedWords returns the command line up to the word being completed, which may be empty.
+func typedWords(shell string) []string {
+	switch shell {
+	case "bash":
+		words := append(strings.Fields(os.Getenv("COMP_WORDS")), "")
+		if at, err := strconv.Atoi(os.Getenv("COMP_CWORD")); err == nil && at >= 0 && at < len(words) {
+			return words[:at+1]
+		}
+	case "zsh", "fish", "powershell", "pwsh":
+		line := os.Getenv("_TYPER_COMPLETE_ARGS")
+		if !strings.HasSuffix(line, " ") && strings.Contains(strings.TrimSpace(line), " ") {
+			return strings.Fields(line)
+		}
+		return append(strings.Fields(line), "")
+	}
+	return nil
+}
+
+// completions are cobra's for the words after the program's name, each with its
+// help after a tab.
+func completions(typed []string) []string {
+	var b bytes.Buffer
+	root := rootCommand()
+	root.SetArgs(append([]string{cobra.ShellCompRequestCmd}, typed...))
+	root.SetOut(&b)
+	root.SetErr(io.Discard)
+	if root.ExecuteContext(context.WithValue(context.Background(), commandLineKey{}, typed)) != nil {
+		return nil
+	}
+	lines := strings.Split(strings.TrimRight(b.String(), "\n"), "\n")
+	return lines[:len(lines)-1] // the last is the directive
+}
