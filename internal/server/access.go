@@ -4,7 +4,6 @@ import (
 	"sync/atomic"
 
 	"github.com/distlock/distlock/internal/auth"
-	"github.com/distlock/distlock/transport"
 )
 
 // access is who may do what, and what is recorded of it.
@@ -45,11 +44,6 @@ func (a *access) open(cfg *Config) (list []*reloaded, faults []error) {
 		faults = append(faults, err)
 	}
 	return list, faults
-}
-
-// transport is what the transport asks.
-func (a *access) transport(cfg *Config) transport.Access {
-	return transport.Access{Authenticator: auth.NewStandard(a.tokens, cfg.Clock), Policy: a.policy.Load, Audit: a.audit}
 }
 
 func (a *access) recordReload(name string, err error) {

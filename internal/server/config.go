@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -130,19 +131,11 @@ func wrong(format string, args ...any) error { return &FieldError{fmt.Sprintf(fo
 // Error uses the field names of Config.
 func (e *FieldError) Error() string { return e.Named(func(field string) string { return field }) }
 
-// Named is the message with other names for the fields, for example the flags'.
+var fieldName = regexp.MustCompile(`\{[A-Z]\w*\}`)
+
+// Named returns the message with other names for the fields, such as their flags.
 func (e *FieldError) Named(name func(field string) string) string {
-	var out strings.Builder
-	for rest := e.msg; ; {
-		before, after, found := strings.Cut(rest, "{")
-		out.WriteString(before)
-		if !found {
-			return out.String()
-		}
-		var field string
-		field, rest, _ = strings.Cut(after, "}")
-		out.WriteString(name(field))
-	}
+	return fieldName.ReplaceAllStringFunc(e.msg, func(field string) string { return name(strings.Trim(field, "{}")) })
 }
 
 // normalize sets the defaults and checks every field. It returns what is wrong,

@@ -14,11 +14,6 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// health is what operators ask about a server beside its state.
-type health struct {
-	syncs latest
-}
-
 // latest has the latest durations of something that one goroutine does. Others
 // may read it at any time.
 type latest struct {
@@ -68,7 +63,7 @@ func (s *Server) tellHealth(digestIndex uint64) *pb.HealthResponse {
 	}
 	if d := s.data.Load(); d != nil && d.Size > 0 {
 		out.Disk = &pb.Disk{FreeBytes: d.Free, TotalBytes: d.Size}
-		if took := s.health.syncs.sorted(); len(took) > 0 {
+		if took := s.syncs.sorted(); len(took) > 0 {
 			out.Disk.Syncs = uint32(len(took))
 			out.Disk.SyncMedian, out.Disk.SyncP99 = durationpb.New(took[len(took)/2]), durationpb.New(took[len(took)*99/100])
 		}

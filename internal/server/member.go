@@ -19,24 +19,9 @@ import (
 	"github.com/distlock/distlock/transport"
 )
 
-// member is a server that leads when the other members elect it, and otherwise
-// forwards to the leader.
-type member struct{ *Server }
-
-func (s member) start(all *parts, stopping, loop context.Context) {
-	all.start(s.serve)
-	all.start(func() error { return s.transport.ServePeers(s.replica.Forwarded()) })
-	all.start(func() error { s.tellWhetherServing(stopping, loop); return nil })
-	all.start(func() error { return s.join(loop) })
-}
-
-func (s member) fields() []zap.Field {
-	return []zap.Field{zap.String("node", s.replica.NodeID()), zap.String("peerAddress", s.cfg.PeerAddress)}
-}
-
 // handOver hands the leadership over, if this node has it. It gives up when ctx
 // ends.
-func (s member) handOver(ctx context.Context) {
+func (s *Server) handOver(ctx context.Context) {
 	done := make(chan error, 1)
 	go func() {
 		_, err := s.replica.TransferLeadership("")
@@ -63,7 +48,7 @@ const betweenDenials = time.Minute
 // itself added as a learner, and asks to become a voter once it has caught up.
 // It ends when that is done, or with ctx; it fails when the cluster refuses for
 // good.
-func (s member) join(ctx context.Context) error {
+func (s *Server) join(ctx context.Context) error {
 	said, added := "", false
 	news := func(text string) bool { // a reason is logged once
 		was := said
@@ -100,12 +85,7 @@ func (s member) join(ctx context.Context) error {
 			}
 		case role == "":
 		case role == lease.RoleLearner && s.cfg.Join != "" && !s.cfg.Learner:
-			if err := s.askLeader(ctx, func(c pb.ClusterServiceClient) error {
-				_, err := c.PromoteMember(transport.AsMember(ctx), &pb.PromoteMemberRequest{Id: s.replica.MemberID()})
-				return err
-			}); err == nil {
-				s.cfg.Logger.Info("joined as a voter", zap.String("cluster", s.replica.ClusterID()))
-			}
+			s.askForVote(ctx)
 		default:
 			return nil
 		}
@@ -142,7 +122,7 @@ func hungUp(text string) bool {
 }
 
 // askToJoin asks the member that the flags name to add this node.
-func (s member) askToJoin(ctx context.Context) error {
+func (s *Server) askToJoin(ctx context.Context) error {
 	conn, err := grpc.NewClient("passthrough:///"+s.cfg.Join, grpc.WithTransportCredentials(s.secure.asClient()), grpc.WithDisableServiceConfig(),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return s.cfg.Dial(ctx, "tcp", address) }))
 	if err != nil {
@@ -160,11 +140,13 @@ func (s member) askToJoin(ctx context.Context) error {
 	return s.replica.Joined(resp.GetClusterId())
 }
 
-// askLeader makes a call at the leader, if another node leads.
-func (s member) askLeader(ctx context.Context, call func(pb.ClusterServiceClient) error) error {
+// askForVote asks the leader to promote this learner, which it does once the learner has caught up.
+func (s *Server) askForVote(ctx context.Context) {
 	conn, _, err := s.replica.Leader(ctx, 0)
-	if err != nil || conn == nil { // when this node leads, the replica does it
-		return err
+	if err == nil && conn != nil { // nil: this node leads
+		_, err = pb.NewClusterServiceClient(conn).PromoteMember(transport.AsMember(ctx), &pb.PromoteMemberRequest{Id: s.replica.MemberID()})
 	}
-	return call(pb.NewClusterServiceClient(conn))
+	if err == nil {
+		s.cfg.Logger.Info("joined as a voter", zap.String("cluster", s.replica.ClusterID()))
+	}
 }

@@ -38,10 +38,9 @@ type Server struct {
 	transport *transport.Server
 	started   time.Time
 	files     files
-	kind      kind
 	secure    secure
 	access    access
-	health    health
+	syncs     latest // durations of disk syncs
 
 	reloaded []*reloaded
 
@@ -136,8 +135,7 @@ func (s *Server) listen() error {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("%s is in use: another server listens there; choose another with --port", address)
 	case err != nil:
-		var op *net.OpError
-		if errors.As(err, &op) { // drop what op repeats
+		if op, ok := errors.AsType[*net.OpError](err); ok { // drop what op repeats
 			err = op.Err
 		}
 		return fmt.Errorf("cannot listen on %s: %w", address, err)
@@ -177,77 +175,71 @@ func (s *Server) chooseDataDir() (err error) {
 	return nil
 }
 
-func (s *Server) open() error {
-	var base uint64
+// openLog opens the log: in memory, or a replica in the data directory.
+func (s *Server) openLog() error {
 	if s.cfg.InMemory {
-		// Nothing remembers the counters: the clock makes them rise all the same.
-		base = uint64(max(s.cfg.Clock.Now().UnixMicro(), 0))
-	}
-	s.store = lease.NewStore(base)
-	synced := s.health.syncs.add
-	var refused func(string)
-	var observer lease.Observer
-	if s.metrics != nil {
-		refused, observer = s.metrics.Refused, s.metrics
-		synced = func(took time.Duration) { s.health.syncs.add(took); s.metrics.Synced(took) }
-	}
-	if s.cfg.InMemory {
+		// Nothing stores the counters, so they start at the time to keep rising across restarts.
+		s.store = lease.NewStore(uint64(max(s.cfg.Clock.Now().UnixMicro(), 0)))
 		s.log = lease.NewMemoryLog(s.store)
-	} else {
-		if err := s.chooseDataDir(); err != nil {
-			return err
-		}
-		r, err := replica.Open(replica.Config{
-			MaxStrangers: s.files.strangers, Dir: s.cfg.DataDir, Store: s.store, Logger: s.cfg.Logger, Version: s.cfg.Version, SnapshotBytes: s.cfg.SnapshotBytes,
-			NodeID: s.cfg.NodeID, PeerAddress: s.cfg.PeerAddress, PeerListen: s.cfg.PeerListen,
-			InitialCluster: s.cfg.InitialCluster, Moved: s.cfg.Moved, Join: s.cfg.Join != "", PeerTLS: s.secure.peers.source(),
-			ElectionTimeout: s.cfg.ElectionTimeout, ClientAddress: s.clientAddress(), Synced: synced,
-			Policy: func() string { return s.access.policy.Load().Hash() }, WrapLog: s.cfg.wrapLog,
-			Listen: s.cfg.Listen, Dial: s.cfg.Dial,
-		})
-		if err != nil {
-			return err
-		}
-		s.secure.member = r
-		if s.secure.peers.source() != nil {
-			if err := s.secure.peers.fits(s.secure.peers.read.Load()); err != nil {
-				return errors.Join(fmt.Errorf("the certificates for members: %w", err), r.Close())
-			}
-		}
-		if err := r.ForeignPeers(); err != nil {
-			return errors.Join(err, r.Close())
-		}
-		s.log, s.replica = r, r
+		return nil
 	}
-	manager, err := lease.New(lease.Config{
-		Clock: s.cfg.Clock, Log: s.log, Store: s.store, Bounds: s.cfg.Bounds, Logger: s.cfg.Logger,
-		Observer: observer,
+	if err := s.chooseDataDir(); err != nil {
+		return err
+	}
+	s.store = lease.NewStore(0)
+	synced := s.syncs.add
+	if s.metrics != nil {
+		synced = func(took time.Duration) { s.syncs.add(took); s.metrics.Synced(took) }
+	}
+	r, err := replica.Open(replica.Config{
+		MaxStrangers: s.files.strangers, Dir: s.cfg.DataDir, Store: s.store, Logger: s.cfg.Logger, Version: s.cfg.Version, SnapshotBytes: s.cfg.SnapshotBytes,
+		NodeID: s.cfg.NodeID, PeerAddress: s.cfg.PeerAddress, PeerListen: s.cfg.PeerListen,
+		InitialCluster: s.cfg.InitialCluster, Moved: s.cfg.Moved, Join: s.cfg.Join != "", PeerTLS: s.secure.peers.source(),
+		ElectionTimeout: s.cfg.ElectionTimeout, ClientAddress: s.clientAddress(), Synced: synced,
+		Policy: func() string { return s.access.policy.Load().Hash() }, WrapLog: s.cfg.wrapLog,
+		Listen: s.cfg.Listen, Dial: s.cfg.Dial,
 	})
 	if err != nil {
+		return err
+	}
+	s.secure.member = r
+	if s.secure.peers.source() != nil {
+		if err := s.secure.peers.fits(s.secure.peers.read.Load()); err != nil {
+			return errors.Join(fmt.Errorf("the certificates for members: %w", err), r.Close())
+		}
+	}
+	if err := r.ForeignPeers(); err != nil {
+		return errors.Join(err, r.Close())
+	}
+	s.log, s.replica = r, r
+	return nil
+}
+
+// open opens the log, and builds the manager and the transport on it.
+func (s *Server) open() (err error) {
+	if err := s.openLog(); err != nil {
+		return err
+	}
+	leases := lease.Config{Clock: s.cfg.Clock, Log: s.log, Store: s.store, Bounds: s.cfg.Bounds, Logger: s.cfg.Logger}
+	config := transport.Config{
+		Node: s.node, Health: s.tellHealth, Logger: s.cfg.Logger,
+		MaxConnections: s.mostConnections(), MaxCalls: s.cfg.MaxCalls, Workers: s.cfg.MaxWorkers, MaxMessageBytes: s.cfg.MaxMessageBytes,
+		Access:   transport.Access{Authenticator: auth.NewStandard(s.access.tokens, s.cfg.Clock), Policy: s.access.policy.Load, Audit: s.access.audit},
+		Security: transport.Security{TLS: s.secure.clients.source(), Plaintext: s.cfg.TLSMode == tlsModeOptional},
+	}
+	if s.metrics != nil {
+		leases.Observer, config.Observer = s.metrics, s.metrics
+		config.Refused, config.Security.Began = s.metrics.Refused, s.metrics.Began
+	}
+	if s.manager, err = lease.New(leases); err != nil {
 		return errors.Join(err, s.log.Close())
 	}
-	s.manager = manager
-	config := transport.Config{
-		Manager: manager, Node: s.node, Health: s.tellHealth, Logger: s.cfg.Logger,
-		MaxConnections: s.mostConnections(), MaxCalls: s.cfg.MaxCalls, Workers: s.cfg.MaxWorkers, MaxMessageBytes: s.cfg.MaxMessageBytes, Refused: refused,
-	}
-	if s.metrics != nil {
-		config.Observer = s.metrics
-	}
-	config.Access = s.access.transport(&s.cfg)
-	config.Security = transport.Security{TLS: s.secure.clients.source(), Plaintext: s.cfg.TLSMode == tlsModeOptional}
-	if s.metrics != nil {
-		config.Security.Began = s.metrics.Began
-	}
+	config.Manager = s.manager
 	if s.replica != nil {
-		config.Cluster, config.Alone = s.replica, s.cfg.PeerAddress == ""
+		config.Cluster, config.Alone = s.replica, !s.isMember()
 		config.Leaderless = max(time.Second, 5*s.cfg.ElectionTimeout)
 	}
 	s.transport = transport.NewServer(config)
-	s.kind = lone{s}
-	if s.cfg.PeerAddress != "" {
-		s.kind = member{s}
-	}
 	return nil
 }
 
@@ -303,28 +295,28 @@ func (s *Server) closeLog(bounded context.Context) error {
 
 const leastClose = 500 * time.Millisecond
 
-// kind is a lone server or a member of a cluster: what differs between the two.
-type kind interface {
-	// start starts the parts that serve; they end with loop. When stopping has
-	// ended, this node must no longer report to clients that it serves.
-	start(all *parts, stopping, loop context.Context)
-	// handOver hands the leadership to another member, if there is one.
-	handOver(context.Context)
-	// fields are for the first line of the server's log.
-	fields() []zap.Field
-}
+// isMember reports whether this server belongs to a cluster. A single server leads as soon as
+// it has read its log.
+func (s *Server) isMember() bool { return s.cfg.PeerAddress != "" }
 
-// lone is a server that leads as soon as it has read its log.
-type lone struct{ *Server }
-
-func (s lone) start(all *parts, stopping, loop context.Context) {
+// startServing starts the parts that serve clients and members. They end with loop. Once
+// stopping has ended, the health service no longer reports that this node serves.
+func (s *Server) startServing(all *parts, stopping, loop context.Context) {
+	reportHealth := func() error { s.tellWhetherServing(stopping, loop); return nil }
+	if s.isMember() {
+		all.start(s.serve)
+		all.start(func() error { return s.transport.ServePeers(s.replica.Forwarded()) })
+		all.start(reportHealth)
+		all.start(func() error { return s.join(loop) })
+		return
+	}
 	all.start(func() error {
 		// Calls that arrive before the log leads wait in the listen queue.
 		select {
 		case <-s.manager.Ready():
 			s.transport.SetServing(true)
 			if s.replica != nil {
-				all.start(func() error { s.tellWhetherServing(stopping, loop); return nil })
+				all.start(reportHealth)
 			}
 		case <-loop.Done():
 		}
@@ -359,10 +351,6 @@ func (s *Server) tellWhetherServing(stopping, loop context.Context) {
 	}
 }
 
-func (lone) handOver(context.Context) {}
-
-func (lone) fields() []zap.Field { return nil }
-
 // Addr returns the address the server listens on.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
@@ -388,7 +376,7 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 		return err
 	})
-	s.kind.start(all, stopping, loop)
+	s.startServing(all, stopping, loop)
 	all.start(func() error { s.keepLooking(loop); return nil })
 	var readers sync.WaitGroup
 	for _, r := range s.reloaded {
@@ -414,7 +402,9 @@ func (s *Server) Run(ctx context.Context) error {
 	s.transport.SetServing(false)
 	if err == nil {
 		s.cfg.Logger.Info("stopping: calls under way may finish", zap.Duration("within", s.cfg.DrainTimeout))
-		s.kind.handOver(bounded)
+		if s.isMember() {
+			s.handOver(bounded)
+		}
 		s.manager.Drain()
 	}
 	s.transport.Stop(bounded)
@@ -480,7 +470,9 @@ func (s *Server) announce() {
 	}
 	fields := []zap.Field{zap.Stringer("address", s.Addr()), zap.String("dataDir", dir),
 		zap.String("durability", durability), zap.String("version", s.cfg.Version)}
-	fields = append(fields, s.kind.fields()...)
+	if s.isMember() {
+		fields = append(fields, zap.String("node", s.replica.NodeID()), zap.String("peerAddress", s.cfg.PeerAddress))
+	}
 	reached := !onLoopback(s.Addr().String())
 	if s.http.Listener != nil {
 		fields = append(fields, zap.Stringer("http", s.HTTPAddr()))
