@@ -44,8 +44,7 @@ func (a *access) client(endpoints []string, opts ...client.Option) (*client.Clie
 		return nil, usage("--tls-cert and --tls-key belong together")
 	}
 	c, err := client.New(endpoints, append(a.options(), opts...)...)
-	var e *client.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*client.Error](err); ok {
 		switch e.Field {
 		case "tls", "tls_cert":
 			return nil, usage("--tls-ca, --tls-cert and --tls-key: %s", e.Message)

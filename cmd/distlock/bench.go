@@ -105,7 +105,7 @@ func benchCommand() *cobra.Command {
 			return bench.ServeEcho(cmd.Context(), cmd.InOrStdin(), cmd.OutOrStdout())
 		},
 	})
-	return r.addOutput(cmd)
+	return r.addOutput(cmd, basicFormats)
 }
 
 func benchTable(w io.Writer, results []bench.Result) {

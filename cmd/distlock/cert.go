@@ -1,12 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -65,17 +65,21 @@ func (l *lifetime) Type() string { return "duration" }
 // certs are the flags of commands that make certificates.
 type certs struct {
 	dir string
-	ttl lifetime
 	pki.Options
 	hosts []string
 }
 
 func (c *certs) add(cmd *cobra.Command, ttl time.Duration) *cobra.Command {
-	c.ttl = lifetime(ttl)
-	flags := cmd.Flags()
-	flags.Var(&c.ttl, "ttl", "how long it is valid, as in 90d or 1y")
+	c.TTL = ttl
+	cmd.Flags().Var((*lifetime)(&c.TTL), "ttl", "how long it is valid, as in 90d or 1y")
 	c.addDir(cmd)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if c.TTL == 0 {
+			return usage("--ttl must be above 0")
+		}
+		return nil
+	}
 	return cmd
 }
 
@@ -95,23 +99,9 @@ func (c *certs) addLeaf(cmd *cobra.Command, hosts string) *cobra.Command {
 	return c.add(cmd, pki.LeafTTL)
 }
 
-// options are those of package pki.
-func (c *certs) options() (pki.Options, error) {
-	if c.ttl == 0 {
-		return c.Options, usage("--ttl must be above 0")
-	}
-	o := c.Options
-	o.TTL = time.Duration(c.ttl)
-	return o, nil
-}
-
 // leaf makes a certificate with an authority of the directory.
 func (c *certs) leaf(do func(*pki.Authority) (pki.Written, error)) (pki.Written, error) {
-	o, err := c.options()
-	if err != nil {
-		return pki.Written{}, err
-	}
-	a, err := pki.Open(c.dir, o)
+	a, err := pki.Open(c.dir, c.Options)
 	if err != nil {
 		return pki.Written{}, c.advise(err)
 	}
@@ -195,10 +185,6 @@ more, and its files are kept under other names.`,
   distlock cert init --rotate
   distlock cert init --retire`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			o, err := c.options()
-			if err != nil {
-				return err
-			}
 			var given []string
 			for _, name := range []string{"rotate", "retire", "force"} {
 				if on, _ := cmd.Flags().GetBool(name); on {
@@ -216,16 +202,17 @@ more, and its files are kept under other names.`,
 				peer, next = " --peer", "peer NODE --host HOST"
 			}
 			var w pki.Written
+			var err error
 			next = c.here(next)
 			switch {
 			case rotate:
-				w, err = pki.Rotate(c.dir, o)
+				w, err = pki.Rotate(c.dir, c.Options)
 				next = fmt.Sprintf("copy %s to all who use it, then renew each certificate with --renew", w.Cert)
 			case retire:
-				w, err = pki.Retire(c.dir, o)
+				w, err = pki.Retire(c.dir, c.Options)
 				next = fmt.Sprintf("copy %s to all who use it", w.Cert)
 			default:
-				w, err = pki.Init(c.dir, o)
+				w, err = pki.Init(c.dir, c.Options)
 			}
 			switch {
 			case errors.Is(err, pki.ErrExists):
@@ -327,11 +314,8 @@ name, or a SPIFFE ID; the files have the last part of that as their name.`,
 	}, "")
 }
 
-// certStates are the states that are nothing to worry about.
-var certStates = []pki.State{pki.StateValid, pki.StateNotYet}
-
 func certShowCommand() *cobra.Command {
-	r := &remote{formats: []string{"table", "wide", "json", "yaml"}}
+	var p printer
 	c := &certs{}
 	cmd := &cobra.Command{
 		Use: "show [FILE]", Short: "Show what certificates are, and how long they are valid", Args: atMostOne("FILE"),
@@ -344,7 +328,7 @@ missing beside its key.`,
   distlock cert show pki/server.crt
   distlock cert show -o json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := r.checkFormat(); err != nil {
+			if err := p.checkFormat(); err != nil {
 				return err
 			}
 			var infos []pki.Info
@@ -361,26 +345,14 @@ missing beside its key.`,
 			if err != nil {
 				return c.advise(err)
 			}
-			out := cmd.OutOrStdout()
-			if len(args) > 0 && r.output == "table" {
-				text := &screen{to: out}
+			if len(args) == 0 || p.output != "table" {
+				return cmp.Or(certListing.write(&p, cmd.OutOrStdout(), infallible(infos)), certTrouble(infos))
+			}
+			return cmp.Or(p.print(cmd.OutOrStdout(), infos, func(w io.Writer) {
 				for _, i := range infos {
-					showCert(text, i)
+					showCert(w, i)
 				}
-				_, err = out.Write(text.Bytes())
-			} else {
-				err = r.list(out, certListing, func(yield func(entry, error) bool) {
-					for _, i := range infos {
-						if !yield(entry{i, i.File, func(wide bool) []string { return certRow(i, wide) }}, nil) {
-							return
-						}
-					}
-				})
-			}
-			if err != nil {
-				return err
-			}
-			return certTrouble(infos)
+			}), certTrouble(infos))
 		},
 	}
 	cmd.ValidArgsFunction = func(_ *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
@@ -390,25 +362,25 @@ missing beside its key.`,
 		return []cobra.Completion{"crt", "pem"}, cobra.ShellCompDirectiveFilterFileExt
 	}
 	c.addDir(cmd)
-	return r.addFormat(cmd)
+	return p.addFormat(cmd, wideFormats)
 }
 
 // certTrouble is an error that names the certificates that cannot be used.
 func certTrouble(infos []pki.Info) error {
 	var bad []string
 	for _, i := range infos {
-		if !slices.Contains(certStates, i.State) {
+		if i.State != pki.StateValid && i.State != pki.StateNotYet {
 			bad = append(bad, fmt.Sprintf("%s: %s", printable(i.File), i.State))
 		}
 	}
 	if len(bad) == 0 {
 		return nil
 	}
-	return &exitError{code: exitFailed, err: errors.New(strings.Join(bad, "; "))}
+	return errors.New(strings.Join(bad, "; "))
 }
 
-var certListing = listing{
-	key: "certificates", none: "no certificates",
+var certListing = listing[pki.Info]{
+	key: "certificates", row: certRow,
 	columns: []column{{"FILE", 12}, {"KIND", 0}, {"NAMES", 12}, {"DAYS", 0}, {"STATE", 0}},
 	wide: []column{{"FILE", 12}, {"KIND", 0}, {"NAMES", 12}, {"DAYS", 0}, {"STATE", 0}, {"FROM", 0}, {"UNTIL", 0},
 		{"ISSUER", 8}, {"KEY", 8}, {"FINGERPRINT", 16}},

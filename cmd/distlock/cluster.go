@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/fence"
@@ -109,7 +108,7 @@ Exit codes: 0 every member is up; 1 there is no leader, or no server answers;
 			switch {
 			case err != nil:
 			case s.Leader == "":
-				return &exitError{code: exitFailed, err: errors.New("there is no leader")}
+				return errors.New("there is no leader")
 			case len(down) > 0:
 				return &exitError{code: exitDegraded, err: fmt.Errorf("not up: %s", strings.Join(down, ", "))}
 			case len(different) > 1:
@@ -117,7 +116,7 @@ Exit codes: 0 every member is up; 1 there is no leader, or no server answers;
 			}
 			return err
 		}),
-	})
+	}, basicFormats)
 }
 
 func clusterMembersCommand() *cobra.Command {
@@ -139,7 +138,7 @@ which data directory it has: a name with another one is another member.`,
 				columns(w, append(slices.Clip(memberColumns), column{"DISK", 0}), rows)
 			})
 		}),
-	})
+	}, basicFormats)
 }
 
 // change is a command that makes one change and says so.
@@ -194,19 +193,11 @@ func clusterRemoveCommand() *cobra.Command {
 }
 
 func clusterTransferCommand() *cobra.Command {
-	return change("transfer [ID]", "Make another voter lead", "  distlock cluster transfer n2", func(cmd *cobra.Command, args []string) error {
-		if len(args) > 1 {
-			return usage("%s takes at most one ID, and was given %d arguments", cmd.CommandPath(), len(args))
-		}
-		return nil
-	}, func(ctx context.Context, c *client.Client, args []string) (string, error) {
-		id := ""
-		if len(args) == 1 {
-			id = args[0]
-		}
-		leader, err := c.Admin().TransferLeadership(ctx, id)
-		return leader + " leads", err
-	})
+	return change("transfer [ID]", "Make another voter lead", "  distlock cluster transfer n2", atMostOne("ID"),
+		func(ctx context.Context, c *client.Client, args []string) (string, error) {
+			leader, err := c.Admin().TransferLeadership(ctx, optionalArg(args))
+			return leader + " leads", err
+		})
 }
 
 func clusterBackupCommand() *cobra.Command {
@@ -332,7 +323,6 @@ func streamBackup(to io.Writer, from func(io.Writer) error) (info server.BackupI
 
 func clusterRestoreCommand() *cobra.Command {
 	var cfg server.RestoreConfig
-	var above uint64
 	cmd := &cobra.Command{
 		Use: "restore FILE", Short: "Make a data directory of a backup: a history of its own", Args: exactly("FILE"),
 		Long: `Make a data directory of a backup, for a server to start on. FILE may be "-",
@@ -353,12 +343,9 @@ would grant the same locks. The others join it with empty directories and --join
 			if dir, set := os.LookupEnv("DISTLOCK_DATA_DIR"); set && dir == "" && !cmd.Flags().Changed("data-dir") { // as the server does
 				return usage("DISTLOCK_DATA_DIR is empty: say with --data-dir into which directory to restore")
 			}
-			var err error
-			if cfg.Above, err = tokenAbove(above); err != nil {
-				return err
-			}
 			f := os.Stdin
 			if args[0] != "-" {
+				var err error
 				if f, err = os.Open(args[0]); err != nil {
 					return err
 				}
@@ -375,41 +362,39 @@ would grant the same locks. The others join it with empty directories and --join
 			if err != nil {
 				return fmt.Errorf("%s was not restored: %w", args[0], err)
 			}
-			sayMoved(cmd.OutOrStdout(), cfg.Dir, res)
-			fmt.Fprintf(cmd.OutOrStdout(), "restored %s into %s: cluster %s, tokens above %d, %s ended\n", args[0], cfg.Dir, res.NewClusterID, res.TokensAbove, counted(int(res.Leases), "lease"))
-			sayGrace(cmd.OutOrStdout(), res)
+			showRestored(cmd.OutOrStdout(), cfg.Dir, res, fmt.Sprintf("restored %s into %s: cluster %s, tokens above %d", args[0], cfg.Dir, res.NewClusterID, res.TokensAbove))
 			fmt.Fprintln(cmd.OutOrStdout(), "it is a server alone: to add others, start them with empty directories and --join, not with this backup")
 			return nil
 		},
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&cfg.Dir, "data-dir", "distlock-data", "directory to make")
-	aboveFlag(flags, &above)
 	flags.BoolVar(&cfg.Force, "force", false, "move aside what the directory has")
-	holdersStoppedFlag(flags, &cfg.HoldersStopped)
 	flags.StringVar(&cfg.NodeID, "node-id", "n1", "name of the node")
+	return addRestoreFlags(cmd, &cfg)
+}
+
+// addRestoreFlags adds the flags that restore and recover share.
+func addRestoreFlags(cmd *cobra.Command, cfg *server.RestoreConfig) *cobra.Command {
+	flags := cmd.Flags()
+	flags.Uint64Var((*uint64)(&cfg.Above), "above", 0, "every new token is above it")
+	flags.BoolVar(&cfg.HoldersStopped, "holders-stopped", false, "grant locks at once: all clients that held locks of the old cluster are stopped")
 	flags.StringVar(&cfg.PeerAddress, "peer-address", "", "HOST:PORT where other members will reach it")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if cfg.Above > fence.MaxToken {
+			return usage("--above must be at most %d, and is %d", fence.MaxToken, cfg.Above)
+		}
+		return nil
+	}
 	return cmd
 }
 
-func aboveFlag(flags *pflag.FlagSet, above *uint64) {
-	flags.Uint64Var(above, "above", 0, "every new token is above it")
-}
-
-func tokenAbove(above uint64) (fence.Token, error) {
-	if above > uint64(fence.MaxToken) {
-		return 0, usage("--above must be at most %d, and is %d", fence.MaxToken, above)
-	}
-	return fence.Token(above), nil
-}
-
-func sayMoved(out io.Writer, dir string, res server.RestoreResult) {
+// showRestored writes a summary, and what the operator must know about the new cluster.
+func showRestored(out io.Writer, dir string, res server.RestoreResult, summary string) {
 	if res.MovedTo != "" {
 		fmt.Fprintf(out, "what %s had is now in %s\n", dir, res.MovedTo)
 	}
-}
-
-func sayGrace(out io.Writer, res server.RestoreResult) {
+	fmt.Fprintf(out, "%s, %s ended\n", summary, counted(int(res.Leases), "lease"))
 	if res.Grace > 0 {
 		fmt.Fprintf(out, "it grants no lock until %s after its first start, because clients of the old cluster may still hold locks: "+
 			"distlock lock release NAME --force frees one earlier, and --holders-stopped skips the wait\n", short(res.Grace))
@@ -427,13 +412,8 @@ func sayGrace(out io.Writer, res server.RestoreResult) {
 	}
 }
 
-func holdersStoppedFlag(flags *pflag.FlagSet, stopped *bool) {
-	flags.BoolVar(stopped, "holders-stopped", false, "grant locks at once: all clients that held locks of the old cluster are stopped")
-}
-
 func clusterRecoverCommand() *cobra.Command {
 	var cfg server.RestoreConfig
-	var above uint64
 	cmd := &cobra.Command{
 		Use: "recover --data-dir DIR", Short: "Make a lone survivor's data directory a cluster of its own", Args: noArgs,
 		Long: `Make the data directory of a member a cluster of its own, with that one member:
@@ -451,26 +431,16 @@ are stopped and --holders-stopped says so.`,
 			if cfg.Dir == "" {
 				return usage("--data-dir must say which directory to recover")
 			}
-			var err error
-			if cfg.Above, err = tokenAbove(above); err != nil {
-				return err
-			}
 			cfg.Now = time.Now()
 			private()
 			res, err := server.Recover(cfg)
 			if err != nil {
 				return fmt.Errorf("%s was not recovered: %w", cfg.Dir, err)
 			}
-			sayMoved(cmd.OutOrStdout(), cfg.Dir, res)
-			fmt.Fprintf(cmd.OutOrStdout(), "%s is node %s of cluster %s, alone: tokens above %d, %s ended\n", cfg.Dir, res.NodeID, res.NewClusterID, res.TokensAbove, counted(int(res.Leases), "lease"))
-			sayGrace(cmd.OutOrStdout(), res)
+			showRestored(cmd.OutOrStdout(), cfg.Dir, res, fmt.Sprintf("%s is node %s of cluster %s, alone: tokens above %d", cfg.Dir, res.NodeID, res.NewClusterID, res.TokensAbove))
 			return nil
 		},
 	}
-	flags := cmd.Flags()
-	flags.StringVar(&cfg.Dir, "data-dir", "", "directory of the survivor")
-	aboveFlag(flags, &above)
-	holdersStoppedFlag(flags, &cfg.HoldersStopped)
-	flags.StringVar(&cfg.PeerAddress, "peer-address", "", "HOST:PORT where other members will reach it")
-	return cmd
+	cmd.Flags().StringVar(&cfg.Dir, "data-dir", "", "directory of the survivor")
+	return addRestoreFlags(cmd, &cfg)
 }

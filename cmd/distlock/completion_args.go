@@ -66,3 +66,7 @@ func (r *remote) completeArgs(cmd *cobra.Command, args []string, prefix string) 
 	}
 	return found, noFiles
 }
+
+func completeFlag(cmd *cobra.Command, flag string, values ...string) {
+	cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
+}

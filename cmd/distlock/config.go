@@ -62,8 +62,7 @@ func (c *configFile) read(flags *pflag.FlagSet) (wrong faults) {
 	}
 	c.lines, c.names = make(map[string]int), make(map[string]string)
 	tell := func(err error) {
-		var mistake *userfile.FileError
-		if errors.As(err, &mistake) {
+		if mistake, ok := errors.AsType[*userfile.FileError](err); ok {
 			mistake.File = c.path
 		}
 		wrong = append(wrong, err)
@@ -237,8 +236,7 @@ func (c *configFile) locate(wrong []error) (list faults) {
 }
 
 func lineOf(err error) int {
-	var mistake *userfile.FileError
-	if errors.As(err, &mistake) {
+	if mistake, ok := errors.AsType[*userfile.FileError](err); ok {
 		return mistake.Line
 	}
 	return 0
@@ -247,8 +245,7 @@ func lineOf(err error) int {
 // located is a mistake with its line, if it comes from the file: the message names the
 // flag, or the file that the flag names.
 func (c *configFile) located(err error) error {
-	var field *server.FieldError
-	if errors.As(err, &field) {
+	if field, ok := errors.AsType[*server.FieldError](err); ok {
 		err = usage("%s", field.Named(flagOf))
 	}
 	code, text := exitCode(err), err.Error()
@@ -350,7 +347,7 @@ Nothing is changed, and no server is started or asked.`,
 }
 
 func configShowCommand() *cobra.Command {
-	var r remote
+	var p printer
 	var all bool
 	f := &serveFlags{}
 	cmd := &cobra.Command{
@@ -362,7 +359,7 @@ With -o yaml it is a configuration file that has the same effect.`,
 		Example: `  distlock config show --config distlock.yaml
   DISTLOCK_MAX_LEASES=5000 distlock config show --port 6000 -o yaml`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := r.checkFormat(); err != nil {
+			if err := p.checkFormat(); err != nil {
 				return err
 			}
 			flags := cmd.Flags()
@@ -375,19 +372,19 @@ With -o yaml it is a configuration file that has the same effect.`,
 				switch {
 				case !flag.Changed && !all:
 				case flag.Name == "data-dir" && f.InMemory: // is not used
-				case flag.Name == "http-address" && !flag.Changed && r.output != "table": // given, it would have to be free
+				case flag.Name == "http-address" && !flag.Changed && p.output != "table": // given, it would have to be free
 				default:
 					value, text := valueOf(flag), flag.Value.String()
 					if list, ok := value.([]string); ok {
 						text = strings.Join(list, ",")
 					}
-					if text != "" || r.output == "json" && !namesFile(flag) { // a configuration file has no empty settings
+					if text != "" || p.output == "json" && !namesFile(flag) { // a configuration file has no empty settings
 						values[flag.Name] = value
 					}
 					rows = append(rows, []string{flag.Name, dash(text), sourceOf(flag)})
 				}
 			})
-			return r.print(cmd.OutOrStdout(), values, func(w io.Writer) {
+			return p.print(cmd.OutOrStdout(), values, func(w io.Writer) {
 				if len(rows) == 0 {
 					fmt.Fprintln(w, "all settings have their defaults: --all shows them")
 					return
@@ -396,7 +393,7 @@ With -o yaml it is a configuration file that has the same effect.`,
 			})
 		},
 	}
-	r.addFormat(cmd)
+	p.addFormat(cmd, basicFormats)
 	cmd.Flags().BoolVar(&all, "all", false, "defaults too")
 	f.addFile(cmd.Flags())
 	f.add(cmd.Flags())

@@ -14,7 +14,7 @@ import (
 )
 
 func doctorCommand() *cobra.Command {
-	r := &remote{formats: []string{"table", "wide", "json", "yaml"}}
+	r := &remote{}
 	cmd := r.addOutput(&cobra.Command{
 		Use: "doctor", Short: "Find out what is wrong with a cluster, and what to do", Args: noArgs,
 		Long: `Find out what is wrong with a cluster, and what to do: ask each endpoint, and
@@ -57,7 +57,7 @@ Exit codes: 0 nothing is wrong; 1 there is no leader, or no server answers;
 			}
 			return err
 		},
-	})
+	}, wideFormats)
 	cmd.Flags().Lookup("timeout").Usage = "time for all questions together"
 	return cmd
 }

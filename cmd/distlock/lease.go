@@ -20,13 +20,15 @@ func leaseCommand() *cobra.Command {
 		leaseGrantCommand(), leaseKeepaliveCommand(), leaseGetCommand(), leaseLsCommand(), leaseRevokeCommand())
 }
 
-// leaseID reads an ID argument.
-func leaseID(text string) (uint64, error) {
-	id, err := strconv.ParseUint(text, 10, 64)
-	if err != nil || id == 0 {
-		return 0, usage("%q is not the id of a lease: 'distlock lease ls' shows them", text)
-	}
-	return id, nil
+// runWithLease is remote.run for a command whose argument is a lease ID.
+func (r *remote) runWithLease(do func(*cobra.Command, *client.Client, uint64) error) func(*cobra.Command, []string) error {
+	return r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
+		id, err := strconv.ParseUint(args[0], 10, 64)
+		if err != nil || id == 0 {
+			return usage("%q is not the id of a lease: 'distlock lease ls' shows them", args[0])
+		}
+		return do(cmd, c, id)
+	})
 }
 
 func leaseGrantCommand() *cobra.Command {
@@ -48,7 +50,7 @@ func leaseGrantCommand() *cobra.Command {
 				opts = append(opts, client.Owner(owner))
 			}
 			outliveReaders() // otherwise the lease would be kept, and nobody would know its id
-			ctx, ended := untilSignal(cmd.Context(), hangup, syscall.SIGQUIT)
+			ctx, ended := untilSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
 			asking, cancel := context.WithCancel(context.WithoutCancel(ctx))
 			defer cancel()
 			// Who is interrupted waits a moment for the id, to end the lease.
@@ -65,7 +67,7 @@ func leaseGrantCommand() *cobra.Command {
 	durationVar(cmd.Flags(), &ttl, "ttl", "", client.DefaultTTL, "time to live")
 	cmd.Flags().StringVar(&owner, "owner", "", "whose lease it is (default host:pid)")
 	metadataFlag(cmd.Flags(), &pairs, "shown with the lease")
-	return r.addOutput(cmd)
+	return r.addOutput(cmd, basicFormats)
 }
 
 func leaseKeepaliveCommand() *cobra.Command {
@@ -75,20 +77,16 @@ func leaseKeepaliveCommand() *cobra.Command {
 		Use: "keepalive ID", Short: "Renew a lease until interrupted", Args: exactly("ID"),
 		Example: `  distlock lease keepalive 7
   distlock lease keepalive 7 --once`,
-		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			id, err := leaseID(args[0])
-			if err != nil {
-				return err
-			}
-			var lives time.Time
+		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
+			var expiry time.Time
 			written := make(chan error, 1) // the last line: the lease does not wait for who reads them
 			written <- nil
 			for {
-				ttl, err := keepAlive(cmd.Context(), c, id, lives)
+				ttl, err := keepAlive(cmd.Context(), c, id, expiry)
 				if err != nil {
 					return err
 				}
-				lives = time.Now().Add(ttl)
+				expiry = time.Now().Add(ttl)
 				select {
 				case err := <-written:
 					if err != nil {
@@ -115,9 +113,8 @@ func leaseKeepaliveCommand() *cobra.Command {
 	return r.add(cmd)
 }
 
-// keepAlive renews a lease, and does not give up while the lease may live: the
-// end of the last TTL, the zero time if it has not been renewed yet.
-func keepAlive(ctx context.Context, c *client.Client, id uint64, lives time.Time) (time.Duration, error) {
+// keepAlive renews a lease, and retries until expiry, which is zero before the first renewal.
+func keepAlive(ctx context.Context, c *client.Client, id uint64, expiry time.Time) (time.Duration, error) {
 	for {
 		ttls, err := c.Admin().KeepAlive(ctx, id)
 		switch {
@@ -125,7 +122,7 @@ func keepAlive(ctx context.Context, c *client.Client, id uint64, lives time.Time
 			return ttls[0], nil
 		case ctx.Err() != nil:
 			return 0, ctx.Err()
-		case !errors.Is(err, client.ErrUnavailable) || !time.Now().Before(lives):
+		case !errors.Is(err, client.ErrUnavailable) || !time.Now().Before(expiry):
 			return 0, err
 		}
 	}
@@ -135,11 +132,7 @@ func leaseGetCommand() *cobra.Command {
 	r := &remote{}
 	return r.addRead(&cobra.Command{
 		Use: "get ID", Short: "Show one lease with what is held under it", Args: exactly("ID"),
-		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			id, err := leaseID(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
 			l, err := c.Admin().Lease(cmd.Context(), id, r.read()...)
 			if err != nil {
 				return err
@@ -165,15 +158,11 @@ func leaseGetCommand() *cobra.Command {
 				if len(rows) > 0 {
 					columns(w, []column{{}, {"TOKEN", 0}, {"FOR", 0}, {"LOCK", 12}}, rows)
 				}
-				if more := l.HoldCount - len(l.Holds); more > 0 {
-					fmt.Fprintf(w, "and %d more held\n", more)
-				}
-				if more := l.WaitingCount - len(l.WaitingFor); more > 0 {
-					fmt.Fprintf(w, "and %d more waited for\n", more)
-				}
+				showMore(w, l.HoldCount-len(l.Holds), "held")
+				showMore(w, l.WaitingCount-len(l.WaitingFor), "waited for")
 			})
 		}),
-	})
+	}, basicFormats)
 }
 
 func leaseLsCommand() *cobra.Command {
@@ -182,27 +171,19 @@ func leaseLsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ls", Short: "List leases", Args: noArgs,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
-			return r.list(cmd.OutOrStdout(), leaseListing, func(yield func(entry, error) bool) {
-				for l, err := range c.Admin().Leases(cmd.Context(), r.read()...) {
-					if err == nil && (owner != "" && l.Owner != owner || principal != "" && l.Principal != principal) {
-						continue
-					}
-					if !yield(entry{l, strconv.FormatUint(l.ID, 10), func(wide bool) []string { return r.leaseRow(l, wide) }}, err) {
-						return
-					}
-				}
-			})
+			return listing[client.LeaseInfo]{
+				key: "leases", row: r.leaseRow, name: func(l client.LeaseInfo) string { return strconv.FormatUint(l.ID, 10) },
+				columns: []column{{"ID", 0}, {"TTL", 0}, {"LEFT", 0}, {"OWNER", 8}, {"HOLDS", 12}},
+				wide:    []column{{"ID", 0}, {"TTL", 0}, {"LEFT", 0}, {"FOR", 0}, {"OWNER", 8}, {"PRINCIPAL", 8}, {"HOLDS", 12}, {"WAITS FOR", 12}, {"METADATA", 8}},
+				skip: func(l client.LeaseInfo) bool {
+					return owner != "" && l.Owner != owner || principal != "" && l.Principal != principal
+				},
+			}.write(&r.printer, cmd.OutOrStdout(), c.Admin().Leases(cmd.Context(), r.read()...))
 		}),
 	}
 	cmd.Flags().StringVar(&owner, "owner", "", "only those of this owner")
 	cmd.Flags().StringVar(&principal, "principal", "", "only those of this principal, such as cert:billing")
-	return r.addList(cmd)
-}
-
-var leaseListing = listing{
-	key: "leases", none: "no leases",
-	columns: []column{{"ID", 0}, {"TTL", 0}, {"LEFT", 0}, {"OWNER", 8}, {"HOLDS", 12}},
-	wide:    []column{{"ID", 0}, {"TTL", 0}, {"LEFT", 0}, {"FOR", 0}, {"OWNER", 8}, {"PRINCIPAL", 8}, {"HOLDS", 12}, {"WAITS FOR", 12}, {"METADATA", 8}},
+	return r.addRead(cmd, listFormats)
 }
 
 func (r *remote) leaseRow(l client.LeaseInfo, wide bool) []string {
@@ -230,11 +211,7 @@ func leaseRevokeCommand() *cobra.Command {
 	var by string
 	cmd := &cobra.Command{
 		Use: "revoke ID", Short: "End a lease; what is held under it is lost", Args: exactly("ID"),
-		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			id, err := leaseID(args[0])
-			if err != nil {
-				return err
-			}
+		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
 			if err := c.Admin().Revoke(cmd.Context(), id, by); err != nil {
 				return err
 			}

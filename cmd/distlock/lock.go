@@ -2,10 +2,12 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
 	"os"
 	"slices"
@@ -174,7 +176,7 @@ unless 'distlock lease keepalive' renews its lease.`,
 			// Neither a reader that has gone nor a terminal that is closed may leave a lock
 			// or a waiter that nobody knows of.
 			outliveReaders()
-			ctx, ended := untilSignal(cmd.Context(), hangup, syscall.SIGQUIT)
+			ctx, ended := untilSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
 			asking, cancel := context.WithTimeout(ctx, f.within(cmd.Flags(), r.timeout))
 			defer cancel()
 			lock, err := c.AcquireAll(asking, names, opts...)
@@ -201,7 +203,7 @@ unless 'distlock lease keepalive' renews its lease.`,
 	}
 	f.add(cmd.Flags(), client.DefaultTTL)
 	cmd.Flags().Uint64Var(&f.leaseID, "lease", 0, "hold it under this lease, in place of one of its own")
-	return r.addOutput(cmd)
+	return r.addOutput(cmd, basicFormats)
 }
 
 func needNames(cmd *cobra.Command, args []string) error {
@@ -213,8 +215,8 @@ func needNames(cmd *cobra.Command, args []string) error {
 
 // notAcquired adds to a refusal what the request waited for.
 func notAcquired(err error) error {
-	var e *client.Error
-	if !errors.As(err, &e) || !errors.Is(err, client.ErrNotAcquired) || len(e.Obstacles) == 0 {
+	e, ok := errors.AsType[*client.Error](err)
+	if !ok || !errors.Is(err, client.ErrNotAcquired) || len(e.Obstacles) == 0 {
 		return err
 	}
 	o := e.Obstacles[0]
@@ -225,6 +227,9 @@ func notAcquired(err error) error {
 	return &exitError{code: exitNotAcquired, err: errors.New(text)}
 }
 
+const graceText = "not granted for %s more, because the cluster was restored and clients of the old cluster may still hold it"
+
+// obstacle says why a lock is not granted.
 func obstacle(o client.Obstacle) string {
 	text := "free, and others are ahead in its queue"
 	switch {
@@ -251,7 +256,7 @@ func obstacle(o client.Obstacle) string {
 	case o.HolderCount > 0:
 		text = "held by somebody whom you may not see"
 	case o.Grace:
-		text = fmt.Sprintf("not granted for %s more, because the cluster was restored and clients of the old cluster may still hold it", short(o.DelayRemaining))
+		text = fmt.Sprintf(graceText, short(o.DelayRemaining))
 	case o.DelayRemaining > 0:
 		text = fmt.Sprintf("delayed for %s more, because its holder was lost", short(o.DelayRemaining))
 	}
@@ -288,39 +293,26 @@ func releaseCommand() *cobra.Command {
 			case by != "" && !force && !ask:
 				return usage("--by goes with --ask and --force")
 			}
+			ctx, out, name := cmd.Context(), cmd.OutOrStdout(), args[0]
 			if ask {
-				err := c.Recall(cmd.Context(), args[0], client.RecallRequest{Token: fence.Token(token), Within: within, Reason: reason, By: by})
+				err := c.Recall(ctx, name, client.RecallRequest{Token: fence.Token(token), Within: within, Reason: reason, By: by})
 				if err == nil {
-					fmt.Fprintf(cmd.OutOrStdout(), "asked for %s%s\n", printable(args[0]), untilGiven(cmd.Context(), c, args[0]))
+					fmt.Fprintf(out, "asked for %s%s\n", printable(name), untilGiven(ctx, c, name))
 				}
 				return err
 			}
-			if !force {
-				err := c.Admin().Release(cmd.Context(), args[0], fence.Token(token))
-				if err == nil {
-					fmt.Fprintf(cmd.OutOrStdout(), "released %s\n", printable(args[0]))
-				}
-				return err
+			var err error
+			released := args
+			if force {
+				released, err = forceRelease(ctx, c, name, fence.Token(token), by, yes)
+			} else {
+				err = c.Admin().Release(ctx, name, fence.Token(token))
 			}
-			// A hold on several locks ends as a whole.
-			names, owners, tokens, all, err := alsoFreed(cmd.Context(), c, args[0], fence.Token(token))
 			if err != nil {
 				return err
 			}
-			if (len(names) > 1 || !all) && !yes {
-				what := "this breaks holds that may have other locks too"
-				if all {
-					what = fmt.Sprintf("this breaks the hold of %s on %s", strings.Join(owners, ", "), namesOf(names))
-				}
-				if err := confirm(cmd.Context(), what); err != nil {
-					return err
-				}
-			}
-			if err := forceRelease(cmd.Context(), c, args[0], tokens, by); err != nil {
-				return err
-			}
-			for _, name := range names {
-				fmt.Fprintf(cmd.OutOrStdout(), "released %s\n", printable(name))
+			for _, name := range released {
+				fmt.Fprintf(out, "released %s\n", printable(name))
 			}
 			return nil
 		}),
@@ -357,70 +349,85 @@ func untilGiven(ctx context.Context, c *client.Client, name string) string {
 	return fmt.Sprintf(": given back within %s", short(left))
 }
 
-// forceRelease breaks holds of a lock. It fails if none of them was left.
-func forceRelease(ctx context.Context, c *client.Client, name string, tokens []fence.Token, by string) error {
-	var over error
-	broken := false
-	for _, t := range tokens {
-		switch err := c.Admin().ForceRelease(ctx, name, t, by); {
-		case err == nil:
-			broken = true
-		case errors.Is(err, client.ErrNotHeld):
-			over = err
-		default:
-			return err
-		}
-	}
-	if broken {
-		return nil
-	}
-	return over
-}
-
-// alsoFreed returns the names of all locks that breaking a lock's hold with a
-// token, or all its holds when token is 0, sets free, and whose they are. all is false
-// if there may be others: a server lists only some of a lock's or a lease's holds.
-// tokens are those to break, so that nobody is hit who has come since; 0 is whoever
-// holds the lock, where the list does not say.
-func alsoFreed(ctx context.Context, c *client.Client, name string, token fence.Token) (names, owners []string, tokens []fence.Token, all bool, err error) {
-	names = []string{name}
-	k, err := c.Get(ctx, name)
-	if errors.Is(err, client.ErrDenied) { // who may break a lock need not be allowed to read it
-		return names, nil, []fence.Token{token}, true, nil
+// forceRelease breaks the hold with a token, or all holds of the lock if token is 0, and returns
+// the locks that this frees. A hold on several locks ends as a whole, so it asks first, unless
+// confirmed. It fails if none of the holds was left.
+func forceRelease(ctx context.Context, c *client.Client, name string, token fence.Token, by string, confirmed bool) ([]string, error) {
+	plan, err := planBreak(ctx, c, name, token)
+	switch {
+	case err != nil || confirmed:
+	case plan.partial:
+		err = confirm(ctx, "this breaks holds that may have other locks too")
+	case len(plan.names) > 1:
+		err = confirm(ctx, fmt.Sprintf("this breaks the hold of %s on %s", strings.Join(plan.owners, ", "), namesOf(plan.names)))
 	}
 	if err != nil {
-		return nil, nil, nil, false, err
+		return nil, err
 	}
-	all = k.HolderCount == len(k.Holders) || token != 0 && slices.ContainsFunc(k.Holders, func(h client.Holder) bool { return h.Token == token })
+	broken := false
+	for _, t := range plan.tokens {
+		if err = c.Admin().ForceRelease(ctx, name, t, by); err != nil && !errors.Is(err, client.ErrNotHeld) {
+			return nil, err
+		}
+		broken = broken || err == nil
+	}
+	if !broken {
+		return nil, err
+	}
+	return plan.names, nil
+}
+
+// breakPlan is what forceRelease is about to do.
+type breakPlan struct {
+	// tokens are the holds to break, so that a later holder is spared. 0 stands for all holders,
+	// where the server does not list them.
+	tokens  []fence.Token
+	names   []string // of the locks that become free
+	owners  []string // of the holds that have several locks
+	partial bool     // names may be incomplete: a server lists only some holds of a lock or lease
+}
+
+func planBreak(ctx context.Context, c *client.Client, name string, token fence.Token) (breakPlan, error) {
+	plan := breakPlan{tokens: []fence.Token{token}, names: []string{name}}
+	k, err := c.Get(ctx, name)
+	if errors.Is(err, client.ErrDenied) { // breaking a lock needs no permission to read it
+		return plan, nil
+	}
+	if err != nil {
+		return plan, err
+	}
+	var listed []fence.Token
 	for _, h := range k.Holders {
 		if token != 0 && h.Token != token {
 			continue
 		}
-		tokens = append(tokens, h.Token)
+		listed = append(listed, h.Token)
 		l, err := c.Admin().Lease(ctx, h.LeaseID)
 		if errors.Is(err, client.ErrLeaseGone) {
 			continue
 		}
 		if err != nil {
-			return nil, nil, nil, false, err
+			return plan, err
 		}
-		all = all && (l.HoldCount == len(l.Holds) || slices.ContainsFunc(l.Holds, func(x client.Hold) bool { return x.Token == h.Token }))
-		for _, hold := range l.Holds {
-			if hold.Token != h.Token || len(hold.Locks) < 2 {
-				continue
-			}
-			owners = append(owners, printable(dash(h.Owner)))
-			for _, lock := range hold.Locks {
-				if !slices.Contains(names, lock.Name) {
-					names = append(names, lock.Name)
+		at := slices.IndexFunc(l.Holds, func(hold client.Hold) bool { return hold.Token == h.Token })
+		switch {
+		case at < 0:
+			plan.partial = plan.partial || l.HoldCount != len(l.Holds)
+		case len(l.Holds[at].Locks) > 1:
+			plan.owners = append(plan.owners, printable(dash(h.Owner)))
+			for _, other := range l.Holds[at].Names() {
+				if !slices.Contains(plan.names, other) {
+					plan.names = append(plan.names, other)
 				}
 			}
 		}
 	}
-	if token != 0 || len(tokens) == 0 || len(tokens) < k.HolderCount {
-		tokens = []fence.Token{token}
+	if k.HolderCount != len(k.Holders) && (token == 0 || listed == nil) {
+		plan.partial = true
+	} else if listed != nil {
+		plan.tokens = listed
 	}
-	return names, owners, tokens, all, nil
+	return plan, nil
 }
 
 // namesOf is a list of names for a sentence.
@@ -450,7 +457,7 @@ func confirm(ctx context.Context, what string) error {
 	select {
 	case answer := <-answers:
 		if answer != "y" && answer != "yes" {
-			return &exitError{code: exitFailed, err: errors.New("nothing was released")}
+			return errors.New("nothing was released")
 		}
 		return ctx.Err()
 	case <-ctx.Done():
@@ -471,7 +478,7 @@ func getCommand() *cobra.Command {
 			}
 			return r.print(cmd.OutOrStdout(), k, func(w io.Writer) { showLock(w, k) })
 		}),
-	})
+	}, basicFormats)
 }
 
 func showLock(w io.Writer, k client.LockInfo) {
@@ -483,7 +490,7 @@ func showLock(w io.Writer, k client.LockInfo) {
 			state += fmt.Sprintf(", %d of at most %d", k.Permits, k.Limit)
 		}
 	case k.Grace:
-		state = fmt.Sprintf("not granted for %s more, because the cluster was restored and clients of the old cluster may still hold it", short(k.DelayRemaining))
+		state = fmt.Sprintf(graceText, short(k.DelayRemaining))
 	case k.DelayRemaining > 0:
 		state = fmt.Sprintf("delayed for %s more", short(k.DelayRemaining))
 	}
@@ -519,12 +526,8 @@ func showLock(w io.Writer, k client.LockInfo) {
 			fmt.Fprintf(w, "token %d was handed over by token %d\n", h.Token, h.HandedOverBy)
 		}
 	}
-	if more := k.HolderCount - len(k.Holders); more > 0 {
-		fmt.Fprintf(w, "and %d more holding\n", more)
-	}
-	if more := k.WaiterCount - len(k.Waiters); more > 0 {
-		fmt.Fprintf(w, "and %d more waiting\n", more)
-	}
+	showMore(w, k.HolderCount-len(k.Holders), "holding")
+	showMore(w, k.WaiterCount-len(k.Waiters), "waiting")
 }
 
 // shownAs is a principal that says something: not that of whoever shows nothing.
@@ -548,36 +551,25 @@ func lsCommand() *cobra.Command {
 			if mode != "" && mode != "exclusive" && mode != "shared" && mode != "free" {
 				return usage("--mode must be exclusive, shared or free, and is %q", mode)
 			}
-			prefix := ""
-			if len(args) > 0 {
-				prefix = args[0]
+			opts := []client.ListOption{client.Owner(owner), client.Principal(principal)}
+			if r.stale() {
+				opts = append(opts, client.Stale())
 			}
-			return r.list(cmd.OutOrStdout(), lockListing, func(yield func(entry, error) bool) {
-				of := []client.ListOption{client.Owner(owner), client.Principal(principal)}
-				if r.stale() {
-					of = append(of, client.Stale())
-				}
-				for k, err := range c.List(cmd.Context(), prefix, of...) {
-					if err == nil && (mode != "" && mode != modeOf(k) || waiting && k.WaiterCount == 0) {
-						continue
-					}
-					if !yield(entry{k, k.Name, func(wide bool) []string { return lockRow(k, wide) }}, err) {
-						return
-					}
-				}
-			})
+			list := lockListing
+			list.skip = func(k client.LockInfo) bool { return mode != "" && mode != modeOf(k) || waiting && k.WaiterCount == 0 }
+			return list.write(&r.printer, cmd.OutOrStdout(), c.List(cmd.Context(), optionalArg(args), opts...))
 		}),
 	}
 	cmd.Flags().StringVar(&owner, "owner", "", "only those that this owner holds or waits for")
 	cmd.Flags().StringVar(&principal, "principal", "", "only those that somebody holds or waits for who was found to be this one, such as cert:billing")
 	cmd.Flags().StringVar(&mode, "mode", "", "only those held so: exclusive, shared, or free")
 	cmd.Flags().BoolVar(&waiting, "waiting", false, "only those that somebody waits for")
-	cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions([]string{"exclusive", "shared", "free"}, cobra.ShellCompDirectiveNoFileComp))
-	return r.addList(cmd)
+	completeFlag(cmd, "mode", "exclusive", "shared", "free")
+	return r.addRead(cmd, listFormats)
 }
 
-var lockListing = listing{
-	key: "locks", none: "no locks",
+var lockListing = listing[client.LockInfo]{
+	key: "locks", row: lockRow, name: func(k client.LockInfo) string { return k.Name },
 	columns: []column{{"NAME", 12}, {"TOKEN", 0}, {"FOR", 0}, {"WAITING", 0}, {"OWNER", 8}},
 	wide: []column{{"NAME", 12}, {"MODE", 0}, {"TOKEN", 0}, {"LEASE", 0}, {"FOR", 0}, {"HOLDERS", 0}, {"WAITING", 0},
 		{"OWNER", 8}, {"PRINCIPAL", 8}, {"METADATA", 8}},
@@ -639,7 +631,7 @@ func checkCommand() *cobra.Command {
 		}),
 	}
 	cmd.Flags().Uint64Var(&token, "token", 0, "the token in question")
-	return r.addOutput(cmd)
+	return r.addOutput(cmd, basicFormats)
 }
 
 func watchCommand() *cobra.Command {
@@ -649,27 +641,11 @@ func watchCommand() *cobra.Command {
 		Use: "watch [PREFIX]", Short: "Print what happens to locks, as it happens", Args: atMostOne("PREFIX"),
 		Example: `  distlock lock watch orders/`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			go endWithReader(os.Stdout)
-			prefix := ""
-			if len(args) > 0 {
-				prefix = args[0]
-			}
-			for e, err := range c.Watch(cmd.Context(), prefix, from) {
-				if err := cmd.Context().Err(); err != nil {
-					return err
-				}
-				if err != nil {
-					return err
-				}
-				if err := r.print(cmd.OutOrStdout(), e, func(w io.Writer) { showEvent(w, e) }); err != nil {
-					return err
-				}
-			}
-			return nil
+			return printStream(cmd, &r.printer, c.Watch(cmd.Context(), optionalArg(args), from), showEvent)
 		}),
 	}
 	cmd.Flags().Uint64Var(&from, "from", 0, "first revision wanted; 0 for from now on")
-	return r.addOutput(cmd)
+	return r.addOutput(cmd, basicFormats)
 }
 
 // recalledBy says who asks for a lock, and why.
@@ -691,18 +667,9 @@ What changes very fast is left out; nothing is older than the line before. It
 goes on over reconnects and changes of the cluster's leader.`,
 		Example: `  distlock lock observe scheduler`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			go endWithReader(os.Stdout)
-			for h, err := range c.Observe(cmd.Context(), args[0]) {
-				if err != nil {
-					return err
-				}
-				if err := r.print(cmd.OutOrStdout(), h, func(w io.Writer) { showHolder(w, h) }); err != nil {
-					return err
-				}
-			}
-			return nil
+			return printStream(cmd, &r.printer, c.Observe(cmd.Context(), args[0]), showHolder)
 		}),
-	})
+	}, basicFormats)
 }
 
 func showHolder(w io.Writer, h client.Holder) {
@@ -738,4 +705,18 @@ func showEvent(w io.Writer, e client.Event) {
 		fmt.Fprintf(w, ", handed over by token %d", e.HandedOverBy)
 	}
 	fmt.Fprintln(w)
+}
+
+// printStream prints values as they arrive, until the command is interrupted or its reader exits.
+func printStream[T any](cmd *cobra.Command, p *printer, values iter.Seq2[T, error], show func(io.Writer, T)) error {
+	go endWithReader(os.Stdout)
+	for v, err := range values {
+		if err := cmp.Or(cmd.Context().Err(), err); err != nil {
+			return err
+		}
+		if err := p.print(cmd.OutOrStdout(), v, func(w io.Writer) { show(w, v) }); err != nil {
+			return err
+		}
+	}
+	return nil
 }

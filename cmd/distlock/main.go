@@ -103,8 +103,8 @@ func run(args []string) (int, syscall.Signal) {
 	if sig := interrupted(); sig != 0 && errors.Is(err, context.Canceled) {
 		return 128 + int(sig), sig
 	}
-	var all faults
-	if !errors.As(err, &all) {
+	all, ok := errors.AsType[faults](err)
+	if !ok {
 		all = faults{err}
 	}
 	var lines []string
@@ -116,8 +116,7 @@ func run(args []string) (int, syscall.Signal) {
 	if len(lines) > 0 {
 		messages.say(strings.Join(lines, "\ndistlock: "))
 	}
-	var exit *exitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exitError](err); ok {
 		return exit.code, exit.signal
 	}
 	return exitCode(err), 0
@@ -204,8 +203,7 @@ flags: see 'distlock serve --help'.`
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 81"))
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		var wrong *pflag.InvalidValueError
-		if errors.As(err, &wrong) {
+		if wrong, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 			return usage("%s%s", strings.TrimSuffix(err.Error(), wrong.Unwrap().Error()), inWords(wrong))
 		}
 		if before := cmd.Flags().Args(); cmd.HasSubCommands() && len(before) > 0 { // the flag is of the command that was meant
@@ -342,8 +340,7 @@ func take(flags *pflag.FlagSet, value func(*pflag.Flag) (text, from string)) err
 			return
 		}
 		if err := flags.Set(f.Name, text); err != nil {
-			var wrong *pflag.InvalidValueError
-			if errors.As(err, &wrong) {
+			if wrong, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 				err = errors.New(inWords(wrong))
 			}
 			failed = usage("%s=%q: %w", from, text, err)
@@ -450,3 +447,6 @@ func commandLine(cmd *cobra.Command) []string {
 	args, _ := cmd.Context().Value(commandLineKey{}).([]string)
 	return args
 }
+
+// optionalArg returns the argument that atMostOne allows, or "".
+func optionalArg(args []string) string { return append(args, "")[0] }

@@ -14,7 +14,6 @@ func private() {}
 const (
 	windowChanged = syscall.Signal(0xfe)
 	continued     = syscall.Signal(0xff)
-	hangup        = syscall.SIGHUP
 )
 
 func signalByName(string) (syscall.Signal, bool) { return 0, false }

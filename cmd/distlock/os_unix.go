@@ -20,7 +20,6 @@ func private() { syscall.Umask(0o077) }
 const (
 	windowChanged = syscall.SIGWINCH
 	continued     = syscall.SIGCONT
-	hangup        = syscall.SIGHUP
 )
 
 // signalByName knows SIGUSR1.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,18 +21,31 @@ import (
 	"github.com/distlock/distlock/internal/escape"
 )
 
-// remote are the flags of commands that talk to a server.
+// remote has the flags of commands that talk to a server.
 type remote struct {
+	printer
 	endpoints   []string
 	access      access
 	timeout     time.Duration
-	output      string
-	formats     []string // that output may be
-	null        bool     // names end with a zero byte
 	consistency string
 	flags       *pflag.FlagSet
 }
 
+// printer writes a command's result in the format of --output.
+type printer struct {
+	output  string
+	formats []string // allowed for output
+	null    bool     // names end with a zero byte
+}
+
+// The formats that commands offer.
+var (
+	basicFormats = []string{"table", "json", "yaml"}
+	wideFormats  = []string{"table", "wide", "json", "yaml"}
+	listFormats  = []string{"table", "wide", "name", "json", "jsonl", "yaml"}
+)
+
+// add adds the flags that say which server to ask, and how.
 func (r *remote) add(cmd *cobra.Command) *cobra.Command {
 	flags := cmd.Flags()
 	r.flags = flags
@@ -43,37 +57,32 @@ func (r *remote) add(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
-func (r *remote) addOutput(cmd *cobra.Command) *cobra.Command { return r.add(r.addFormat(cmd)) }
+// addOutput is add for a command that has --output.
+func (r *remote) addOutput(cmd *cobra.Command, formats []string) *cobra.Command {
+	return r.add(r.addFormat(cmd, formats))
+}
 
-// addFormat adds --output alone, for a command that asks no server.
-func (r *remote) addFormat(cmd *cobra.Command) *cobra.Command {
-	if r.formats == nil {
-		r.formats = []string{"table", "json", "yaml"}
-	}
-	cmd.Flags().StringVarP(&r.output, "output", "o", "table", oneOf(r.formats))
-	cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(r.formats, cobra.ShellCompDirectiveNoFileComp))
+// addFormat adds --output.
+func (p *printer) addFormat(cmd *cobra.Command, formats []string) *cobra.Command {
+	p.formats = formats
+	cmd.Flags().StringVarP(&p.output, "output", "o", "table", oneOf(formats))
+	completeFlag(cmd, "output", formats...)
 	hasVariable(cmd.Flags(), "output")
-	if slices.Contains(r.formats, "name") {
-		cmd.Flags().BoolVarP(&r.null, "null", "0", false, "with -o name: a zero byte after each, for xargs -0")
+	if slices.Contains(formats, "name") {
+		cmd.Flags().BoolVarP(&p.null, "null", "0", false, "with -o name: a zero byte after each, for xargs -0")
 	}
 	return cmd
 }
 
 // checkFormat refuses a format that is not there.
-func (r *remote) checkFormat() error {
-	if r.output != "" && !slices.Contains(r.formats, r.output) {
-		return usage("--output must be %s, and is %q", oneOf(r.formats), r.output)
+func (p *printer) checkFormat() error {
+	if p.output != "" && !slices.Contains(p.formats, p.output) {
+		return usage("--output must be %s, and is %q", oneOf(p.formats), p.output)
 	}
-	if r.null && r.output != "name" {
+	if p.null && p.output != "name" {
 		return usage("--null goes with -o name")
 	}
 	return nil
-}
-
-// addList is for a command that lists.
-func (r *remote) addList(cmd *cobra.Command) *cobra.Command {
-	r.formats = []string{"table", "wide", "name", "json", "jsonl", "yaml"}
-	return r.addRead(cmd)
 }
 
 // oneOf is "a, b or c".
@@ -83,11 +92,11 @@ func oneOf(words []string) string {
 }
 
 // addRead adds the flags of a command that reads.
-func (r *remote) addRead(cmd *cobra.Command) *cobra.Command {
+func (r *remote) addRead(cmd *cobra.Command, formats []string) *cobra.Command {
 	cmd.Flags().StringVar(&r.consistency, "consistency", "linearizable", "linearizable, or stale: what the server asked has")
-	cmd.RegisterFlagCompletionFunc("consistency", cobra.FixedCompletions([]string{"linearizable", "stale"}, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "consistency", "linearizable", "stale")
 	hasVariable(cmd.Flags(), "consistency")
-	return r.addOutput(cmd)
+	return r.addOutput(cmd, formats)
 }
 
 // read is how to read, as the flags say.
@@ -160,8 +169,8 @@ func (r *remote) run(do func(*cobra.Command, *client.Client, []string) error) fu
 }
 
 // print writes v as JSON or YAML, or calls table.
-func (r *remote) print(w io.Writer, v any, table func(w io.Writer)) error {
-	switch r.output {
+func (p *printer) print(w io.Writer, v any, table func(w io.Writer)) error {
+	switch p.output {
 	case "json":
 		return writeJSON(w, v)
 	case "yaml":
@@ -229,12 +238,7 @@ func short(d time.Duration) string {
 
 func ago(t time.Time) string { return short(time.Since(t)) }
 
-func dash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func dash(s string) string { return cmp.Or(s, "-") }
 
 func modeName(shared bool) string {
 	if shared {
@@ -249,4 +253,11 @@ func counted(n int, what string) string {
 		what += "s"
 	}
 	return strconv.Itoa(n) + " " + what
+}
+
+// showMore says how many items a server has left out of a list, if any.
+func showMore(w io.Writer, n int, what string) {
+	if n > 0 {
+		fmt.Fprintf(w, "and %d more %s\n", n, what)
+	}
 }

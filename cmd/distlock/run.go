@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -170,10 +172,9 @@ type runner struct {
 	warn, recall syscall.Signal
 
 	signals <-chan os.Signal
-	process *supervise.Process           // nil until the command runs
-	started chan struct{}                // closed when process is set
-	refused atomic.Pointer[client.Error] // why the server last refused to know this client
-	settled bool                         // the lock has been given back, as far as that was possible, or is left to expire
+	process atomic.Pointer[supervise.Process] // nil until the command runs
+	refused atomic.Pointer[client.Error]      // why the server last refused to know this client
+	settled bool                              // the lock has been given back, as far as that was possible, or is left to expire
 }
 
 // run is ended by ctx until the lock is acquired: a signal may have come before
@@ -189,7 +190,7 @@ func (r *runner) run(ctx context.Context) error {
 	}
 	defer s.Close()
 	lastWords = time.Second
-	r.signals, r.started = s.Signals(), make(chan struct{})
+	r.signals = s.Signals()
 	c, err := r.dial(client.WithOnWarning(r.warned))
 	if err != nil {
 		return err
@@ -204,12 +205,13 @@ func (r *runner) run(ctx context.Context) error {
 		return err
 	}
 	granted := time.Now()
-	if r.process, err = s.Start(supervise.Command{Path: path, Args: r.argv, Env: environment(lock), TTL: lock.TTL(), Left: lock.Remaining}); err != nil {
+	process, err := s.Start(supervise.Command{Path: path, Args: r.argv, Env: environment(lock), TTL: lock.TTL(), Left: lock.Remaining})
+	if err != nil {
 		return r.notStarted(lock, err)
 	}
-	close(r.started)
-	r.process.Renewed() // there may have been a renewal meanwhile
-	result, err := r.attend(lock)
+	r.process.Store(process)
+	process.Renewed() // there may have been a renewal meanwhile
+	result, err := r.attend(lock, process)
 	if err != nil {
 		return r.notStarted(lock, err)
 	}
@@ -222,39 +224,32 @@ func (r *runner) run(ctx context.Context) error {
 }
 
 // attend does what signals and the lock's loss ask for until the command has ended.
-func (r *runner) attend(lock *client.Lock) (supervise.Result, error) {
-	var result supervise.Result
-	var err error
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		result, err = r.process.Wait()
-	}()
+func (r *runner) attend(lock *client.Lock, process *supervise.Process) (supervise.Result, error) {
 	lost, recalled := lock.Done(), lock.Recalled()
 	for {
 		select {
 		case sig := <-r.signals:
-			r.process.Forward(sig)
+			process.Forward(sig)
 		case <-lost:
 			// Whoever broke it may have granted it already: no grace.
-			r.process.Kill()
+			process.Kill()
 			lost = nil
 		case <-recalled:
 			recall, _ := lock.Recall()
 			say("%s asked for by %s: its command has %s to end", locksAre(lock), recalledBy(recall), short(recall.Remaining))
-			r.process.Signal(r.recall)
+			process.Signal(r.recall)
 			recalled = nil
-		case e := <-r.process.Events():
+		case e := <-process.Events():
 			switch {
 			case e.Stopped != 0:
 				say("suspended; %s lost in %s unless this goes on", locksAre(lock), short(lock.Remaining()))
 				messages.settle(100 * time.Millisecond) // before the shell's prompt, if that is possible
-				r.process.Suspend(e.Stopped)
+				process.Suspend(e.Stopped)
 			case e.Slow != "":
 				say("waits for %s to die, which has been killed", e.Slow)
 			}
-		case <-ended:
-			return result, err
+		case <-process.Done():
+			return process.Wait()
 		}
 	}
 }
@@ -379,102 +374,85 @@ func expiresIn(lock *client.Lock) string { return short(lock.Remaining() + lock.
 // harmless are signals that end nothing.
 func harmless(sig os.Signal) bool { return sig == windowChanged || sig == continued }
 
-// acquire waits for the lock, and says so; a signal ends the wait.
+// acquire waits for the lock, and says what it waits for. A signal ends the wait.
 func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client.Lock, error) {
-	ctx, cancel := context.WithCancel(context.Background())
-	if r.within > 0 {
-		ctx, cancel = context.WithTimeout(context.Background(), r.within)
-	}
+	ctx, cancel := context.WithCancel(interrupted)
 	defer cancel()
-	type result struct {
-		lock *client.Lock
-		err  error
-	}
-	got := make(chan result, 1)
-	go func() {
-		if err := r.insideItself(ctx, c); err != nil {
-			got <- result{nil, err}
-			return
-		}
-		lock, err := c.AcquireAll(ctx, r.names, append(r.opts, client.OnRenew(r.renewed))...)
-		got <- result{lock, err}
-	}()
-	told, silence := make(chan struct{}), context.CancelFunc(cancel)
-	go func() {
-		defer close(told)
-		if !r.nonblock {
-			r.sayWaiting(ctx, c)
-		}
-	}()
-	defer func() { // nothing is said after the wait
-		silence()
-		<-told
-	}()
-	end := func() {
+	var background sync.WaitGroup
+	var signaled error
+	background.Go(func() {
+		signaled = r.awaitSignal(ctx)
 		cancel()
-		if res := <-got; res.err == nil { // granted in the race
-			r.release(res.lock, 3*time.Second)
-		}
+	})
+	asking := ctx
+	if r.within > 0 {
+		var stop context.CancelFunc
+		asking, stop = context.WithTimeout(ctx, r.within)
+		defer stop()
 	}
+	if !r.nonblock {
+		background.Go(func() { r.sayWaiting(asking, c) })
+	}
+	var lock *client.Lock
+	err := r.insideItself(asking, c)
+	if err == nil {
+		lock, err = c.AcquireAll(asking, r.names, append(r.opts, client.OnRenew(r.renewed))...)
+	}
+	cancel()
+	background.Wait()
+	if cause := cmp.Or(signaled, interrupted.Err()); cause != nil {
+		if err == nil { // granted in the race
+			r.release(lock, 3*time.Second)
+		}
+		return nil, cause
+	}
+	if err = notAcquired(err); exitCode(err) == exitNotAcquired {
+		if r.conflictCode == 0 && !attended() {
+			err = nil
+		}
+		return nil, &exitError{code: r.conflictCode, err: err}
+	}
+	return lock, err
+}
+
+// awaitSignal returns the exit for the first signal that ends a run, or nil when ctx ends.
+func (r *runner) awaitSignal(ctx context.Context) error {
 	for {
 		select {
-		case res := <-got:
-			if res.err == nil {
-				return res.lock, nil
+		case sig := <-r.signals:
+			if !harmless(sig) {
+				return endedBy(sig.(syscall.Signal), context.Canceled)
 			}
-			err := notAcquired(res.err)
-			if code := exitCode(err); code == exitNotAcquired {
-				if r.conflictCode == 0 && !attended() {
-					err = nil
-				}
-				err = &exitError{code: r.conflictCode, err: err}
-			}
-			return nil, err
-		case s := <-r.signals:
-			if harmless(s) {
-				continue
-			}
-			end()
-			sig, _ := s.(syscall.Signal)
-			return nil, &exitError{code: 128 + int(sig), signal: sig}
-		case <-interrupted.Done():
-			end()
-			return nil, interrupted.Err()
+		case <-ctx.Done():
+			return nil
 		}
 	}
 }
 
 // renewed and warned are called by the client, from goroutines of its own.
 func (r *runner) renewed(time.Time) {
-	select {
-	case <-r.started:
-		r.process.Renewed()
-	default:
+	if process := r.process.Load(); process != nil {
+		process.Renewed()
 	}
 }
 
 func (r *runner) warned(w client.Warning) {
-	var other *client.ClusterError
-	switch {
-	case w.LeaseID != 0:
-		var refused *client.Error
-		if errors.As(w.Err, &refused) && errors.Is(refused, client.ErrUnauthenticated) {
-			r.refused.Store(refused)
+	if w.LeaseID == 0 {
+		if other, ok := errors.AsType[*client.ClusterError](w.Err); ok {
+			say("%s", other)
+		} else {
+			sayNoServer(w)
 		}
-	case errors.As(w.Err, &other):
-		say("%s", other)
-		return
-	default:
-		sayNoServer(w)
 		return
 	}
-	select {
-	case <-r.started:
+	if refused, ok := errors.AsType[*client.Error](w.Err); ok && errors.Is(refused, client.ErrUnauthenticated) {
+		r.refused.Store(refused)
+	}
+	if process := r.process.Load(); process != nil {
 		say("no renewal for half the TTL; the command ends if this lasts")
 		if r.warn != 0 {
-			r.process.Signal(r.warn)
+			process.Signal(r.warn)
 		}
-	default:
 	}
 }
 
@@ -487,35 +465,31 @@ func (r *runner) release(lock *client.Lock, within time.Duration) error {
 
 // notStarted gives back the lock of a command that could not be started.
 func (r *runner) notStarted(lock *client.Lock, err error) error {
-	code := exitCannotRun
-	if errors.Is(err, fs.ErrNotExist) {
-		code = exitNoCommand
-	}
+	code := startExitCode(err)
 	if releaseErr := r.release(lock, 3*time.Second); releaseErr != nil {
 		err = fmt.Errorf("%w; and the lock was not released: %w", err, releaseErr)
 	}
 	return &exitError{code: code, err: err}
 }
 
-// lookUp finds a program before the lock is waited for.
+// startExitCode returns a shell's exit code for a command that cannot be started.
+func startExitCode(err error) int {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, exec.ErrNotFound) {
+		return exitNoCommand
+	}
+	return exitCannotRun
+}
+
+// lookUp finds a program, before the lock is waited for.
 func lookUp(name string) (string, error) {
 	path, err := exec.LookPath(name)
 	if err == nil {
 		return path, nil
 	}
-	code := exitCannotRun
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, exec.ErrNotFound) {
-		code = exitNoCommand
+	for errors.Unwrap(err) != nil { // the wrappers repeat the name
+		err = errors.Unwrap(err)
 	}
-	var e *exec.Error
-	if errors.As(err, &e) {
-		err = e.Err
-	}
-	var path2 *fs.PathError
-	if errors.As(err, &path2) {
-		err = path2.Err
-	}
-	return "", &exitError{code: code, err: &supervise.StartError{Path: name, Err: err}}
+	return "", &exitError{code: startExitCode(err), err: &supervise.StartError{Path: name, Err: err}}
 }
 
 // heldVariable has the locks that a command runs under, those of all runs around
@@ -542,7 +516,7 @@ func (r *runner) insideItself(ctx context.Context, c *client.Client) error {
 		}
 		for _, h := range k.Holders { // of another cluster's lock with this name the numbers are others
 			if h.LeaseID == lease && uint64(h.Token) == token && !(h.Shared && r.shared) {
-				return &exitError{code: exitFailed, err: fmt.Errorf("this would wait for itself: lock %q is held by a 'distlock run' that this command runs in, with token %s", name, h.Token)}
+				return fmt.Errorf("this would wait for itself: lock %q is held by a 'distlock run' that this command runs in, with token %s", name, h.Token)
 			}
 		}
 	}

@@ -1,15 +1,16 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/signal"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -110,9 +111,9 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 	flags.StringVar(&f.logFormat, "log-format", "console", "console or json")
 	flags.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 	flags.VisitAll(func(flag *pflag.Flag) { hasVariable(flags, flag.Name) })
-	for _, name := range []string{"tls-cert", "tls-key"} { // a client in the same environment has others
-		flags.SetAnnotation(name, variable, []string{"DISTLOCK_SERVER_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))})
-	}
+	// A client in the same environment has another certificate.
+	flags.SetAnnotation("tls-cert", variable, []string{"DISTLOCK_SERVER_TLS_CERT"})
+	flags.SetAnnotation("tls-key", variable, []string{"DISTLOCK_SERVER_TLS_KEY"})
 }
 
 func (f *serveFlags) run(cmd *cobra.Command) error {
@@ -126,11 +127,9 @@ func (f *serveFlags) run(cmd *cobra.Command) error {
 		fmt.Fprintln(cmd.OutOrStdout(), "distlock "+versionString())
 		return nil
 	}
-	hangups, others := make(chan os.Signal, 1), make(chan os.Signal, 1) // before anything is read that may have changed since
-	for _, c := range []chan os.Signal{hangups, others} {
-		signal.Notify(c, hangup) // which ends no server: a terminal that is closed, say
-		defer signal.Stop(c)
-	}
+	// SIGHUP never ends a server. Catch it before reading files that may change.
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
 	lastWords = time.Second
 	if faults := f.settle(cmd.Flags()); faults != nil {
 		return faults
@@ -145,15 +144,17 @@ func (f *serveFlags) run(cmd *cobra.Command) error {
 		}
 		return f.file.located(err)
 	}
-	ctx, end := context.WithCancel(cmd.Context())
-	defer end()
 	if os.Getenv("GOGC") == "" {
 		setGCPercent()
 		go releaseIdleMemory(s.Tidy)
 	}
-	go onHangup(ctx, hangups, s.Reload)
-	go onHangup(ctx, others, func() { f.tellChange(cmd.Flags(), f.Logger) })
-	return s.Run(ctx)
+	go func() {
+		for range hangups {
+			go f.tellChange(cmd.Flags(), f.Logger) // its file system may hang
+			s.Reload()
+		}
+	}()
+	return s.Run(cmd.Context())
 }
 
 // settle makes the server's Config of what flags, variables and the configuration file
@@ -173,22 +174,13 @@ func (f *serveFlags) settle(flags *pflag.FlagSet) faults {
 	if f.HTTPOptional = !flags.Changed("http-address"); f.httpAddress != "none" {
 		f.HTTPAddress = f.httpAddress
 	}
-	const peer = "ID=HOST:PORT"
-	for _, list := range []struct {
-		flag, form string
-		given      []string
-		to         *map[string]string
-	}{{"initial-cluster", peer, f.initialCluster, &f.InitialCluster}, {"moved", peer, f.moved, &f.Moved}, {"tls-trust-domain", "NAME=FILE", f.trustDomain, &f.TLSTrustDomain}} {
-		named, err := byName(list.flag, list.form, list.given)
-		if *list.to = named; err != nil {
-			wrong = append(wrong, err)
-		}
-	}
-	logger, err := newLogger(f.logFormat, f.logLevel)
-	if err != nil {
-		wrong = append(wrong, err)
-	}
-	f.Logger, f.Version = logger, versionString()
+	var errs [4]error
+	f.InitialCluster, errs[0] = byName("initial-cluster", "ID=HOST:PORT", f.initialCluster)
+	f.Moved, errs[1] = byName("moved", "ID=HOST:PORT", f.moved)
+	f.TLSTrustDomain, errs[2] = byName("tls-trust-domain", "NAME=FILE", f.trustDomain)
+	f.Logger, errs[3] = newLogger(f.logFormat, f.logLevel)
+	wrong = append(wrong, slices.DeleteFunc(errs[:], func(err error) bool { return err == nil })...)
+	f.Version = versionString()
 	return f.file.locate(wrong)
 }
 
@@ -215,16 +207,12 @@ func (f *serveFlags) zeros(flags *pflag.FlagSet) (wrong faults) {
 	return wrong
 }
 
-// flagOf is the flag of a field of a server's Config.
+// wordBreak matches where a word ends in a name such as TLSClientCA.
+var wordBreak = regexp.MustCompile(`([a-z])([A-Z])|([A-Z])([A-Z][a-z])`)
+
+// flagOf returns the flag for a field of server.Config.
 func flagOf(field string) string {
-	var flag strings.Builder
-	for i, r := range field {
-		if i > 0 && unicode.IsUpper(r) && (unicode.IsLower(rune(field[i-1])) || i+1 < len(field) && unicode.IsLower(rune(field[i+1]))) {
-			flag.WriteByte('-')
-		}
-		flag.WriteRune(unicode.ToLower(r))
-	}
-	return "--" + flag.String()
+	return "--" + strings.ToLower(wordBreak.ReplaceAllString(field, "$1$3-$2$4"))
 }
 
 // byName reads a flag with one value for each name.
@@ -243,18 +231,6 @@ func byName(flag, form string, given []string) (values map[string]string, err er
 		values[name] = value
 	}
 	return values, nil
-}
-
-// onHangup does something each time that the process gets SIGHUP, until ctx ends.
-func onHangup(ctx context.Context, hangups <-chan os.Signal, do func()) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-hangups:
-			do()
-		}
-	}
 }
 
 func newLogger(format, level string) (*zap.Logger, error) {

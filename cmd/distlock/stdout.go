@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -18,7 +20,7 @@ type output struct {
 func (o *output) Write(p []byte) (int, error) {
 	n, err := o.file.Write(p)
 	if err != nil {
-		err = fmt.Errorf("standard output cannot be written: %w", cause(err))
+		err = fmt.Errorf("standard output cannot be written: %w", cmp.Or(errors.Unwrap(err), err)) // without its path
 		o.failed.CompareAndSwap(nil, &err)
 	}
 	return n, err
@@ -29,14 +31,6 @@ func (o *output) err() error {
 		return *err
 	}
 	return nil
-}
-
-// cause leaves out the path of an error, which says nothing to the user.
-func cause(err error) error {
-	if path, ok := err.(*os.PathError); ok {
-		return path.Err
-	}
-	return err
 }
 
 // widthOf is the width of a terminal in columns; 0 for what is none, and takes

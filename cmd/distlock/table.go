@@ -128,108 +128,98 @@ func printable(s string) string { return escape.Value(s) }
 // splitsLines reports whether some program ends a line or a text at a character.
 func splitsLines(r rune) bool { return unicode.IsControl(r) || r == '\u2028' || r == '\u2029' }
 
-// entry is one element of a listing.
-type entry struct {
-	value any // as JSON
-	name  string
-	cells func(wide bool) []string
-}
-
-// listing says how a list is written.
-type listing struct {
-	key           string // of the list in JSON
-	none          string // for an empty table
+// listing describes how to write a list of T.
+type listing[T any] struct {
+	key           string // of the list in JSON; also what an empty table has none of
 	columns, wide []column
+	name          func(T) string
+	row           func(item T, wide bool) []string
+	skip          func(T) bool // nil to list all
 }
 
-// write writes a list in the format asked for, as it comes.
-func (r *remote) list(w io.Writer, of listing, entries iter.Seq2[entry, error]) error {
-	var one func(entry) error
-	end := func() error { return nil }
-	count, left := 0, 0
-	switch r.output {
-	case "json":
-		if _, err := fmt.Fprintf(w, "{%q:[", of.key); err != nil {
-			return err
-		}
-		one = func(e entry) error {
-			var b bytes.Buffer
-			if count > 0 {
-				b.WriteByte(',')
+// infallible adapts a slice for listing.write.
+func infallible[T any](items []T) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		for _, item := range items {
+			if !yield(item, nil) {
+				return
 			}
-			if err := writeJSON(&b, e.value); err != nil {
-				return err
-			}
-			_, err := w.Write(bytes.TrimSuffix(b.Bytes(), []byte("\n")))
-			return err
-		}
-		end = func() error {
-			_, err := io.WriteString(w, "]}\n")
-			return err
-		}
-	case "jsonl":
-		one = func(e entry) error { return writeJSON(w, e.value) }
-	case "yaml":
-		one = func(e entry) error {
-			if count == 0 {
-				if _, err := fmt.Fprintf(w, "%s:\n", of.key); err != nil {
-					return err
-				}
-			}
-			return writeYAML(w, []any{e.value})
-		}
-		end = func() (err error) {
-			if count == 0 {
-				_, err = fmt.Fprintf(w, "%s: []\n", of.key)
-			}
-			return err
-		}
-	case "name":
-		// Programs get exact names, and none that they could take for several or for another.
-		after, splits, why := "\n", splitsLines, "a control character left out: --null ends names with a zero byte instead of a newline"
-		if r.null {
-			after, splits, why = "\x00", func(r rune) bool { return r == 0 }, "a zero byte left out: no command accepts them as an argument, and -o json shows them"
-		}
-		one = func(e entry) error {
-			name := e.name
-			if !r.null && widthOf(w) > 0 {
-				name = printable(name)
-			} else if strings.ContainsFunc(name, splits) {
-				left++
-				return nil
-			}
-			_, err := io.WriteString(w, name+after)
-			return err
-		}
-		end = func() error {
-			if left == 0 {
-				return nil
-			}
-			return fmt.Errorf("%s with %s", counted(left, "name"), why)
-		}
-	default:
-		wide := r.output == "wide"
-		t := &table{w: w, columns: of.columns}
-		if wide {
-			t.columns = of.wide
-		}
-		one = func(e entry) error { return t.row(e.cells(wide)) }
-		end = func() error {
-			if count == 0 {
-				_, err := fmt.Fprintln(w, of.none)
-				return err
-			}
-			return t.flush()
 		}
 	}
-	for e, err := range entries {
+}
+
+// write writes items in p's format, each as it arrives.
+func (l listing[T]) write(p *printer, w io.Writer, items iter.Seq2[T, error]) error {
+	t := &table{w: w, columns: l.columns}
+	switch p.output {
+	case "wide":
+		t.columns = l.wide
+	case "json":
+		if _, err := fmt.Fprintf(w, "{%q:[", l.key); err != nil {
+			return err
+		}
+	}
+	// Programs get exact names, except those that they could mistake for several.
+	terminator, splits, why := "\n", splitsLines, "a control character left out: --null ends names with a zero byte instead of a newline"
+	if p.null {
+		terminator, splits, why = "\x00", func(r rune) bool { return r == 0 }, "a zero byte left out: no command accepts them as an argument, and -o json shows them"
+	}
+	count, omitted := 0, 0
+	for item, err := range items {
 		if err != nil {
 			return err
 		}
-		if err := one(e); err != nil {
+		if l.skip != nil && l.skip(item) {
+			continue
+		}
+		var text bytes.Buffer
+		switch p.output {
+		case "json":
+			if count > 0 {
+				text.WriteByte(',')
+			}
+			if err = writeJSON(&text, item); err == nil {
+				text.Truncate(text.Len() - len("\n"))
+			}
+		case "jsonl":
+			err = writeJSON(&text, item)
+		case "yaml":
+			if count == 0 {
+				text.WriteString(l.key + ":\n")
+			}
+			err = writeYAML(&text, []T{item})
+		case "name":
+			switch name := l.name(item); {
+			case !p.null && widthOf(w) > 0:
+				text.WriteString(printable(name) + terminator)
+			case strings.ContainsFunc(name, splits):
+				omitted++
+			default:
+				text.WriteString(name + terminator)
+			}
+		default:
+			err = t.row(l.row(item, p.output == "wide"))
+		}
+		if err == nil {
+			_, err = text.WriteTo(w)
+		}
+		if err != nil {
 			return err
 		}
 		count++
 	}
-	return end()
+	var err error
+	switch isTable := p.output == "table" || p.output == "wide"; {
+	case omitted > 0:
+		err = fmt.Errorf("%s with %s", counted(omitted, "name"), why)
+	case p.output == "json":
+		_, err = io.WriteString(w, "]}\n")
+	case p.output == "yaml" && count == 0:
+		_, err = fmt.Fprintf(w, "%s: []\n", l.key)
+	case isTable && count == 0:
+		_, err = fmt.Fprintln(w, "no", l.key)
+	case isTable:
+		err = t.flush()
+	}
+	return err
 }

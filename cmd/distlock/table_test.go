@@ -17,13 +17,9 @@ func TestNamesForScripts(t *testing.T) {
 		{false, "plain\n a  b \n-x\né\u200b\u202e\n", "5 names with a control character left out"},
 		{true, strings.Join(names[:len(names)-1], "\x00") + "\x00", "1 name with a zero byte left out"},
 	} {
-		r := &remote{output: "name", null: c.null}
+		p := &printer{output: "name", null: c.null}
 		var out bytes.Buffer
-		err := r.list(&out, listing{}, func(yield func(entry, error) bool) {
-			for _, name := range names {
-				yield(entry{name: name}, nil)
-			}
-		})
+		err := listing[string]{name: func(s string) string { return s }}.write(p, &out, infallible(names))
 		if out.String() != c.want || err == nil || !strings.HasPrefix(err.Error(), c.left) {
 			t.Errorf("--null=%t: %q, %v", c.null, &out, err)
 		}

@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/hex"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,18 +15,17 @@ func tokenCommand() *cobra.Command {
 		tokenNewCommand(), tokenLsCommand(), tokenRevokeCommand())
 }
 
-// tokensFlag adds the flag that names the token file.
+// tokensFlag adds the required flag that names the token file.
 func tokensFlag(cmd *cobra.Command, to *string) {
 	cmd.Flags().StringVar(to, "tokens", "", "the server's `FILE` of tokens")
 	cmd.MarkFlagFilename("tokens")
 	hasVariable(cmd.Flags(), "tokens")
-}
-
-func needTokens(path string) error {
-	if path == "" {
-		return usage("--tokens is needed: the file that the server knows its tokens from")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if *to == "" {
+			return usage("--tokens is needed: the file that the server knows its tokens from")
+		}
+		return nil
 	}
-	return nil
 }
 
 func tokenNewCommand() *cobra.Command {
@@ -46,8 +44,6 @@ work until 'distlock token revoke NAME --old'.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var expires time.Time
 			switch {
-			case needTokens(path) != nil:
-				return needTokens(path)
 			case !auth.IsName(args[0]):
 				return usage("a token's NAME has letters, digits, '-', '_' and '.', at most 128, and is %.200q", args[0])
 			case cmd.Flags().Changed("ttl") && ttl < lifetime(time.Second):
@@ -72,71 +68,56 @@ work until 'distlock token revoke NAME --old'.`,
 
 // tokenView is a line of a token file, as JSON.
 type tokenView struct {
-	Name    string     `json:"name"`
-	SHA256  string     `json:"sha256"`
-	Expires *time.Time `json:"expires,omitempty"`
-	Expired bool       `json:"expired,omitempty"`
+	Name    string    `json:"name"`
+	SHA256  string    `json:"sha256"`
+	Expires time.Time `json:"expires,omitzero"`
+	Expired bool      `json:"expired,omitempty"`
 }
 
-var tokenListing = listing{
-	key: "tokens", none: "no tokens",
+var tokenListing = listing[tokenView]{
+	key: "tokens", row: tokenRow, name: func(v tokenView) string { return v.Name },
 	columns: []column{{"NAME", 12}, {"SHA256", 0}, {"EXPIRES", 0}},
 	wide:    []column{{"NAME", 12}, {"SHA256", 0}, {"EXPIRES", 0}},
 }
 
 func tokenLsCommand() *cobra.Command {
-	r := &remote{formats: []string{"table", "wide", "name", "json", "jsonl", "yaml"}}
+	var p printer
 	var path string
 	cmd := &cobra.Command{
 		Use: "ls", Short: "List the tokens of a file", Args: noArgs,
 		Long: `List the tokens of a file: their names, hashes, and when they expire. The
 tokens themselves are nowhere.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := needTokens(path); err != nil {
-				return err
-			}
-			if err := r.checkFormat(); err != nil {
+			if err := p.checkFormat(); err != nil {
 				return err
 			}
 			list, err := auth.ReadTokens(path)
 			if err != nil {
 				return err
 			}
-			out := &screen{to: cmd.OutOrStdout()}
-			err = r.list(out, tokenListing, func(yield func(entry, error) bool) {
-				for _, e := range list {
-					if !yield(tokenEntry(e, time.Now()), nil) {
-						return
-					}
-				}
-			})
-			if err != nil {
-				return err
+			var views []tokenView
+			for _, e := range list {
+				views = append(views, tokenView{e.Name, hex.EncodeToString(e.Hash[:]), e.Expires.UTC(), e.Expired(time.Now())})
 			}
-			_, err = io.Copy(cmd.OutOrStdout(), out)
-			return err
+			return tokenListing.write(&p, cmd.OutOrStdout(), infallible(views))
 		},
 	}
 	tokensFlag(cmd, &path)
-	return r.addFormat(cmd)
+	return p.addFormat(cmd, listFormats)
 }
 
-func tokenEntry(e auth.TokenEntry, now time.Time) entry {
-	v := tokenView{Name: e.Name, SHA256: hex.EncodeToString(e.Hash[:]), Expired: e.Expired(now)}
+func tokenRow(v tokenView, wide bool) []string {
 	expires := "never"
-	if !e.Expires.IsZero() {
-		utc := e.Expires.UTC()
-		v.Expires, expires = &utc, utc.Format(time.RFC3339)
+	if !v.Expires.IsZero() {
+		expires = v.Expires.Format(time.RFC3339)
 	}
 	if v.Expired {
 		expires += " (expired)"
 	}
-	return entry{v, v.Name, func(wide bool) []string {
-		if wide {
-			return []string{v.Name, v.SHA256, expires}
-		}
-		return []string{v.Name, v.SHA256[:12], expires}
-	}}
+	if wide {
+		return []string{v.Name, v.SHA256, expires}
+	}
+	return []string{v.Name, v.SHA256[:12], expires}
 }
 
 func tokenRevokeCommand() *cobra.Command {
@@ -149,9 +130,6 @@ file again.`,
 		Example: `  distlock token revoke ci --tokens tokens
   distlock token revoke ci --tokens tokens --old     after a rotation`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := needTokens(path); err != nil {
-				return err
-			}
 			n, err := auth.RevokeToken(path, args[0], old)
 			if err != nil {
 				return err

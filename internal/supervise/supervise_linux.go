@@ -199,6 +199,9 @@ func (p *Process) Suspend(sig syscall.Signal) {
 	stopSelf(sig)
 }
 
+// Done is closed when Wait no longer blocks.
+func (p *Process) Done() <-chan struct{} { return p.done }
+
 // Wait returns once the command and all its descendants are dead, but those that
 // Left names. Its error is a *StartError.
 func (p *Process) Wait() (Result, error) {

@@ -44,6 +44,9 @@ func (p *Process) Events() <-chan Event { return nil }
 // Suspend does nothing.
 func (p *Process) Suspend(syscall.Signal) {}
 
+// Done is never closed.
+func (p *Process) Done() <-chan struct{} { return nil }
+
 // Wait returns at once.
 func (p *Process) Wait() (Result, error) { return Result{}, ErrUnsupported }
 
