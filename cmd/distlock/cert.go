@@ -27,41 +27,6 @@ func certCommand() *cobra.Command {
 	return cmd
 }
 
-// lifetime is a duration that may be in days and years: 90d, 1y.
-type lifetime time.Duration
-
-const day = 24 * time.Hour
-
-// Set implements pflag.Value.
-func (l *lifetime) Set(text string) error {
-	for unit, of := range map[string]time.Duration{"d": day, "y": 365 * day} {
-		if n, err := strconv.ParseUint(strings.TrimSuffix(text, unit), 10, 32); err == nil && strings.HasSuffix(text, unit) {
-			if n > uint64(pki.MaxTTL/of) {
-				return fmt.Errorf("at most %dd are possible", pki.MaxTTL/day)
-			}
-			*l = lifetime(time.Duration(n) * of)
-			return nil
-		}
-	}
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		return errors.New("it is a number with a unit, as in 90d, 1y or 12h")
-	}
-	*l = lifetime(d)
-	return nil
-}
-
-// String implements pflag.Value.
-func (l *lifetime) String() string {
-	if d := time.Duration(*l); d == 0 || d%day != 0 {
-		return d.String()
-	}
-	return fmt.Sprintf("%dd", time.Duration(*l)/day)
-}
-
-// Type implements pflag.Value.
-func (l *lifetime) Type() string { return "duration" }
-
 // certs are the flags of commands that make certificates.
 type certs struct {
 	dir string

@@ -2,10 +2,17 @@ package main
 
 import (
 	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/distlock/distlock/internal/pki"
 )
 
 // durationFlag is a duration that may also be a number of seconds, as flock(1)
@@ -56,3 +63,115 @@ func inWords(err *pflag.InvalidValueError) string {
 	}
 	return "it must be a whole number"
 }
+
+// hasVariable marks the flags that may come from the environment: those of the server,
+// and those that say which server to ask and how. What a command does comes from its
+// line alone, whatever else set a variable of that name: `run` for its command,
+// Kubernetes for a Service, a shell of hours ago.
+func hasVariable(flags *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		flags.SetAnnotation(name, variable, []string{"DISTLOCK_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))})
+	}
+}
+
+const variable = "variable"
+
+// exclusive are pairs of flags of which one alone has a meaning: a flag that is given is
+// not held against what the environment says for the other.
+var exclusive = [][2]string{
+	{"in-memory", "data-dir"}, {"in-memory", "peer-address"}, {"in-memory", "peer-listen"},
+	{"in-memory", "initial-cluster"}, {"in-memory", "moved"}, {"in-memory", "join"}, {"initial-cluster", "join"},
+	{"in-memory", "peer-cert"}, {"in-memory", "peer-key"}, {"in-memory", "peer-ca"},
+	{"data-dir", "endpoints"}, // of cluster backup
+}
+
+// excluded reports whether one of the flags given excludes a flag.
+func excluded(flag string, given map[string]bool) bool {
+	return slices.ContainsFunc(exclusive, func(pair [2]string) bool {
+		return pair[0] == flag && given[pair[1]] || pair[1] == flag && given[pair[0]]
+	})
+}
+
+// source is where a flag's value comes from, if not from the command line.
+const source = "source"
+
+// take gives flags that were not given their values from elsewhere: a function that says
+// the value of a flag, if there is one, and where it comes from.
+func take(flags *pflag.FlagSet, value func(*pflag.Flag) (text, from string)) error {
+	var failed error
+	given, excluding := make(map[string]bool), make(map[string]bool)
+	flags.Visit(func(f *pflag.Flag) {
+		given[f.Name] = true
+		excluding[f.Name] = f.Value.String() != f.DefValue // --in-memory=false excludes nothing
+	})
+	flags.VisitAll(func(f *pflag.Flag) {
+		if given[f.Name] || failed != nil || excluded(f.Name, excluding) {
+			return
+		}
+		text, from := value(f)
+		if from == "" {
+			return
+		}
+		if err := flags.Set(f.Name, text); err != nil {
+			if wrong, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+				err = errors.New(inWords(wrong))
+			}
+			failed = usage("%s=%q: %w", from, text, err)
+		} else {
+			failed = checkText(f, from, text)
+		}
+		flags.SetAnnotation(f.Name, source, []string{from})
+	})
+	return failed
+}
+
+// fromEnvironment takes flags that were not given from their variables. An empty variable
+// counts as unset, except where the default would be other locks.
+func fromEnvironment(cmd *cobra.Command) error {
+	return take(cmd.Flags(), func(f *pflag.Flag) (value, from string) {
+		name := f.Annotations[variable]
+		if len(name) == 0 {
+			return "", ""
+		}
+		value, set := os.LookupEnv(name[0])
+		if value == "" && !(set && (f.Name == "endpoints" || f.Name == "data-dir")) || f.Name == "port" && strings.Contains(value, "://") { // Kubernetes makes that for a Service named distlock
+			return "", ""
+		}
+		return value, name[0]
+	})
+}
+
+// lifetime is a duration that may be in days and years: 90d, 1y.
+type lifetime time.Duration
+
+const day = 24 * time.Hour
+
+// Set implements pflag.Value.
+func (l *lifetime) Set(text string) error {
+	for unit, of := range map[string]time.Duration{"d": day, "y": 365 * day} {
+		if n, err := strconv.ParseUint(strings.TrimSuffix(text, unit), 10, 32); err == nil && strings.HasSuffix(text, unit) {
+			if n > uint64(pki.MaxTTL/of) {
+				return fmt.Errorf("at most %dd are possible", pki.MaxTTL/day)
+			}
+			*l = lifetime(time.Duration(n) * of)
+			return nil
+		}
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		return errors.New("it is a number with a unit, as in 90d, 1y or 12h")
+	}
+	*l = lifetime(d)
+	return nil
+}
+
+// String implements pflag.Value.
+func (l *lifetime) String() string {
+	if d := time.Duration(*l); d == 0 || d%day != 0 {
+		return d.String()
+	}
+	return fmt.Sprintf("%dd", time.Duration(*l)/day)
+}
+
+// Type implements pflag.Value.
+func (l *lifetime) Type() string { return "duration" }

@@ -3,11 +3,12 @@ package main
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,21 +16,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
-	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/escape"
 )
-
-// remote has the flags of commands that talk to a server.
-type remote struct {
-	printer
-	endpoints   []string
-	access      access
-	timeout     time.Duration
-	consistency string
-	flags       *pflag.FlagSet
-}
 
 // printer writes a command's result in the format of --output.
 type printer struct {
@@ -44,23 +33,6 @@ var (
 	wideFormats  = []string{"table", "wide", "json", "yaml"}
 	listFormats  = []string{"table", "wide", "name", "json", "jsonl", "yaml"}
 )
-
-// add adds the flags that say which server to ask, and how.
-func (r *remote) add(cmd *cobra.Command) *cobra.Command {
-	flags := cmd.Flags()
-	r.flags = flags
-	flags.StringSliceVar(&r.endpoints, "endpoints", []string{client.DefaultEndpoint}, "servers, host:port each")
-	durationVar(flags, &r.timeout, "timeout", "", 10*time.Second, "time for a server to answer")
-	hasVariable(flags, "endpoints", "timeout")
-	r.access.add(cmd)
-	cmd.ValidArgsFunction = r.completeArgs
-	return cmd
-}
-
-// addOutput is add for a command that has --output.
-func (r *remote) addOutput(cmd *cobra.Command, formats []string) *cobra.Command {
-	return r.add(r.addFormat(cmd, formats))
-}
 
 // addFormat adds --output.
 func (p *printer) addFormat(cmd *cobra.Command, formats []string) *cobra.Command {
@@ -91,83 +63,6 @@ func oneOf(words []string) string {
 	return strings.Join(words[:last], ", ") + " or " + words[last]
 }
 
-// addRead adds the flags of a command that reads.
-func (r *remote) addRead(cmd *cobra.Command, formats []string) *cobra.Command {
-	cmd.Flags().StringVar(&r.consistency, "consistency", "linearizable", "linearizable, or stale: what the server asked has")
-	completeFlag(cmd, "consistency", "linearizable", "stale")
-	hasVariable(cmd.Flags(), "consistency")
-	return r.addOutput(cmd, formats)
-}
-
-// read is how to read, as the flags say.
-func (r *remote) read() []client.ReadOption {
-	if r.stale() {
-		return []client.ReadOption{client.Stale()}
-	}
-	return nil
-}
-
-func (r *remote) stale() bool { return r.consistency == "stale" }
-
-// left is the time left of a lease, which only the leader knows.
-func (r *remote) left(d time.Duration) string {
-	if r.stale() {
-		return "-"
-	}
-	return short(d)
-}
-
-func (r *remote) dial(opts ...client.Option) (*client.Client, error) {
-	switch err := r.checkFormat(); {
-	case err != nil:
-		return nil, err
-	case r.consistency != "" && r.consistency != "linearizable" && r.consistency != "stale":
-		return nil, usage("--consistency must be linearizable or stale, and is %q", r.consistency)
-	case r.timeout <= 0:
-		return nil, usage("--timeout must be above 0, and is %v", r.timeout)
-	}
-	common := []client.Option{client.WithCallTimeout(r.timeout), client.WithOnWarning(sayNoServer)}
-	if !r.waits() {
-		common = append(common, client.WithNoServerTimeout(time.Second))
-	}
-	return r.access.client(r.endpoints, append(common, opts...)...)
-}
-
-// waits reports whether the command line says to wait, for a lock or a server.
-func (r *remote) waits() bool {
-	wait, nonblock := r.flags.Lookup("wait"), r.flags.Lookup("nonblock")
-	switch {
-	case r.flags.Changed("timeout"):
-		return true
-	case wait != nil && wait.Changed:
-		return wait.Value.String() != "0"
-	}
-	return nonblock != nil && !nonblock.Changed
-}
-
-// sayNoServer tells that a command goes on to look for a server, at most once in
-// a while.
-func sayNoServer(w client.Warning) {
-	now := time.Now()
-	if at := lastSaid.Load(); w.LeaseID == 0 && errors.Is(w.Err, client.ErrUnavailable) && now.Unix()-at >= 10 && lastSaid.CompareAndSwap(at, now.Unix()) {
-		say("waits for a server: %s", strings.TrimPrefix(strings.TrimPrefix(line(w.Err), "no server answered in time: "), "no server at "))
-	}
-}
-
-var lastSaid atomic.Int64 // Unix time
-
-// run is a command's RunE with a client that lasts as long.
-func (r *remote) run(do func(*cobra.Command, *client.Client, []string) error) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, args []string) error {
-		c, err := r.dial()
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		return do(cmd, c, args)
-	}
-}
-
 // print writes v as JSON or YAML, or calls table.
 func (p *printer) print(w io.Writer, v any, table func(w io.Writer)) error {
 	switch p.output {
@@ -180,27 +75,6 @@ func (p *printer) print(w io.Writer, v any, table func(w io.Writer)) error {
 	table(text)
 	_, err := w.Write(text.Bytes())
 	return err
-}
-
-// tell is print for what somebody was given and could not find again, such as a token.
-// It is given back unless it was told before ctx has ended: perhaps nobody reads.
-func (r *remote) tell(ctx context.Context, w io.Writer, v any, table func(w io.Writer), what string, giveBack func(context.Context) error) error {
-	told := make(chan error, 1)
-	err := ctx.Err()
-	if err == nil {
-		go func() { told <- r.print(w, v, table) }()
-		select {
-		case err = <-told:
-		case <-ctx.Done():
-			err = ctx.Err()
-		}
-	}
-	if err == nil {
-		return nil
-	}
-	within, cancel := context.WithTimeout(context.Background(), r.timeout)
-	defer cancel()
-	return fmt.Errorf("%w; the %s was not kept", errors.Join(err, giveBack(within)), what)
 }
 
 // screen gathers what is written at once, and is as wide as where it goes.
@@ -260,4 +134,69 @@ func showMore(w io.Writer, n int, what string) {
 	if n > 0 {
 		fmt.Fprintf(w, "and %d more %s\n", n, what)
 	}
+}
+
+// output is standard output. It remembers the first error: a command that could
+// not say what it did has failed.
+type output struct {
+	file   *os.File
+	failed atomic.Pointer[error]
+}
+
+// Write implements io.Writer.
+func (o *output) Write(p []byte) (int, error) {
+	n, err := o.file.Write(p)
+	if err != nil {
+		err = fmt.Errorf("standard output cannot be written: %w", cmp.Or(errors.Unwrap(err), err)) // without its path
+		o.failed.CompareAndSwap(nil, &err)
+	}
+	return n, err
+}
+
+func (o *output) err() error {
+	if err := o.failed.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// widthOf is the width of a terminal in columns; 0 for what is none, and takes
+// any line.
+func widthOf(w io.Writer) int {
+	switch w := w.(type) {
+	case *output:
+		return terminalWidth(w.file)
+	case *screen:
+		return widthOf(w.to)
+	}
+	return 0
+}
+
+// printable is a value as people see it: different values look different.
+func printable(s string) string { return escape.Value(s) }
+
+// namesOf is a list of names for a sentence.
+func namesOf(names []string) string {
+	var quoted []string
+	for _, name := range names[:min(len(names), 10)] {
+		quoted = append(quoted, strconv.Quote(name))
+	}
+	if more := len(names) - len(quoted); more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(quoted, ", "), more)
+	}
+	return strings.Join(quoted, ", ")
+}
+
+// printStream prints values as they arrive, until the command is interrupted or its reader exits.
+func printStream[T any](cmd *cobra.Command, p *printer, values iter.Seq2[T, error], show func(io.Writer, T)) error {
+	go endWithReader(os.Stdout)
+	for v, err := range values {
+		if err := cmp.Or(cmd.Context().Err(), err); err != nil {
+			return err
+		}
+		if err := p.print(cmd.OutOrStdout(), v, func(w io.Writer) { show(w, v) }); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -15,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/userfile"
 )
 
 type serveFlags struct {
@@ -233,25 +234,45 @@ func byName(flag, form string, given []string) (values map[string]string, err er
 	return values, nil
 }
 
-func newLogger(format, level string) (*zap.Logger, error) {
-	l, ok := map[string]zapcore.Level{"debug": zap.DebugLevel, "info": zap.InfoLevel, "warn": zap.WarnLevel, "error": zap.ErrorLevel}[level]
-	if !ok {
-		return nil, usage("--log-level must be debug, info, warn or error, and is %q", level)
+// tellChange says that the file has changed since it was read, which changes nothing yet,
+// and whether the server would start with it. flags are those that f was settled with.
+func (f *serveFlags) tellChange(flags *pflag.FlagSet, logger *zap.Logger) {
+	if f.file.path == "" {
+		return
 	}
-	cfg := zap.NewProductionEncoderConfig()
-	cfg.EncodeTime = zapcore.RFC3339TimeEncoder
-	cfg.EncodeDuration = zapcore.StringDurationEncoder
-	encoder := zapcore.NewJSONEncoder(cfg)
-	switch format {
-	case "json":
-	case "console":
-		cfg.EncodeLevel = zapcore.CapitalLevelEncoder
-		cfg.ConsoleSeparator = " "
-		encoder = zapcore.NewConsoleEncoder(cfg)
-	default:
-		return nil, usage("--log-format must be console or json, and is %q", format)
+	if text, err := userfile.Read(f.file.path); err == nil && bytes.Equal(text, f.file.text) {
+		return
 	}
-	to := &logged{}
-	to.logger = zap.New(zapcore.NewCore(encoder, to, l))
-	return to.logger, nil
+	if wrong := f.again(flags); wrong != nil {
+		logger.Warn("the configuration file is wrong: the server would not start again", zap.Error(wrong))
+		return
+	}
+	logger.Warn("the configuration file has changed: a restart makes it count", zap.String("file", f.file.path))
+}
+
+// again returns what a start with the same flags and variables would refuse now.
+func (f *serveFlags) again(flags *pflag.FlagSet) faults {
+	next, same := &serveFlags{}, pflag.NewFlagSet("", pflag.ContinueOnError)
+	next.addFile(same)
+	next.add(same)
+	flags.Visit(func(flag *pflag.Flag) {
+		if same.Lookup(flag.Name) == nil || f.file.has(flag.Name) {
+			return
+		}
+		text := flag.Value.String()
+		if list, ok := flag.Value.(pflag.SliceValue); ok {
+			text = asList(list.GetSlice())
+		}
+		same.Set(flag.Name, text) // which it was already
+		same.SetAnnotation(flag.Name, source, flag.Annotations[source])
+	})
+	return next.check(same)
+}
+
+// check returns what a start would refuse, as far as that can be seen without one.
+func (f *serveFlags) check(flags *pflag.FlagSet) faults {
+	if wrong := f.settle(flags); wrong != nil {
+		return wrong
+	}
+	return f.file.locate(server.Check(f.Config))
 }

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 
+	"go.uber.org/zap"
+
 	"github.com/distlock/distlock/internal/replica"
 )
 
@@ -83,6 +85,27 @@ func take(dir string, port int) error {
 	}
 	if err := os.Link(f.Name(), filepath.Join(dir, replica.PortFile)); !errors.Is(err, os.ErrExist) {
 		return err
+	}
+	return nil
+}
+
+// chooseDataDir sets the data directory of a server that was told of none.
+func (s *Server) chooseDataDir() (err error) {
+	if s.cfg.DataDir != "" {
+		if filepath.Clean(s.cfg.DataDir) == defaultDataDir && !exists(defaultDataDir) {
+			// Told of the usual directory, and makes it: no other server takes it.
+			if err = os.MkdirAll(defaultDataDir, 0o700); err == nil {
+				err = take(defaultDataDir, s.cfg.Port)
+			}
+		}
+		return err
+	}
+	if s.cfg.DataDir, err = dataDirOf(defaultDataDir, s.cfg.Port); err != nil {
+		return fmt.Errorf("data directory %s: %w", defaultDataDir, err)
+	}
+	if s.cfg.DataDir != defaultDataDir && !exists(s.cfg.DataDir) {
+		s.cfg.Logger.Warn("a data directory is made for this port, as a server on another port has the usual one; --data-dir chooses",
+			zap.String("dataDir", s.cfg.DataDir), zap.String("usual", defaultDataDir))
 	}
 	return nil
 }

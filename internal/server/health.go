@@ -2,15 +2,19 @@ package server
 
 import (
 	"context"
+	"errors"
 	"os"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/distlock/distlock/internal/metrics"
+	"github.com/distlock/distlock/lease"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -85,4 +89,72 @@ func (s *Server) tellHealth(digestIndex uint64) *pb.HealthResponse {
 	}
 	out.Time = timestamppb.New(s.cfg.Clock.Now()) // last: little passes before the client has it
 	return out
+}
+
+// readyWithin is how long a leader may take to confirm that it leads, and a disk
+// to write.
+const readyWithin = time.Second
+
+// ready returns nil if this node can have a lock granted now, and otherwise why
+// not. Many questions at once are one. The disk of a node that does not lead need
+// not write: the others are enough.
+func (s *Server) ready(ctx context.Context) error {
+	if s.draining.Load() {
+		return lease.ErrStopping
+	}
+	if err := s.log.Err(); err != nil {
+		return err
+	}
+	answer := s.asked.DoChan("", func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.Background(), readyWithin)
+		defer cancel()
+		err := s.transport.Ready(ctx)
+		switch code := status.Code(err); {
+		case errors.Is(err, context.DeadlineExceeded), errors.Is(err, lease.ErrNotLeader), code == codes.DeadlineExceeded, code == codes.Unavailable:
+			err = errors.New("no leader answers")
+		}
+		leads := s.manager.Status().Leader
+		if s.replica != nil && (leads || err != nil && s.replica.Hangs()) {
+			if hangs := s.replica.Writes(ctx); hangs != nil {
+				err = hangs
+			}
+		}
+		if s.replica != nil && leads && err == nil {
+			err = s.replica.Commits(ctx)
+		}
+		return nil, err
+	})
+	select {
+	case r := <-answer:
+		return r.Err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// lookEvery is how often the health service looks whether the disk hangs.
+const lookEvery = 250 * time.Millisecond
+
+// tellWhetherServing makes the health service report that this node serves while
+// a leader is known, and not while it leads itself and its disk hangs, until the
+// node is to stop; it ends with loop.
+func (s *Server) tellWhetherServing(stopping, loop context.Context) {
+	look := time.NewTicker(lookEvery) // at the disk, which has no other clock
+	defer look.Stop()
+	for stopping.Err() == nil {
+		leader, led, err := s.replica.Leader(loop, 0)
+		if err != nil {
+			s.transport.SetServing(false)
+			return
+		}
+		s.transport.SetServing(stopping.Err() == nil && (leader != nil || !s.replica.Hangs()))
+		select {
+		case <-led.Done():
+			s.transport.SetServing(false)
+		case <-look.C:
+		case <-stopping.Done():
+		case <-loop.Done():
+			return
+		}
+	}
 }

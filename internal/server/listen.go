@@ -2,8 +2,10 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"strconv"
 	"sync"
 	"syscall"
@@ -86,4 +88,59 @@ func (p *pair) accept(l net.Listener) {
 func (p *pair) Close() error {
 	p.end.Do(func() { close(p.closed) })
 	return errors.Join(p.Listener.Close(), p.second.Close())
+}
+
+func (s *Server) listen() error {
+	if s.listener != nil {
+		return nil
+	}
+	host := s.cfg.Address
+	if len(host) > 1 && host[0] == '[' && host[len(host)-1] == ']' {
+		host = host[1 : len(host)-1]
+	}
+	address := net.JoinHostPort(host, strconv.Itoa(s.cfg.Port))
+	if host == "::" {
+		host = "" // the same, and also works without IPv6
+	}
+	l, err := s.listenOn(net.JoinHostPort(host, strconv.Itoa(s.cfg.Port)))
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		return fmt.Errorf("%s is in use: another server listens there; choose another with --port", address)
+	case err != nil:
+		if op, ok := errors.AsType[*net.OpError](err); ok { // drop what op repeats
+			err = op.Err
+		}
+		return fmt.Errorf("cannot listen on %s: %w", address, err)
+	}
+	s.listener = l
+	return nil
+}
+
+func (s *Server) closeListeners() error {
+	err := s.listener.Close()
+	for _, w := range []*web{&s.http, &s.scraped} {
+		if w.Listener != nil {
+			err = errors.Join(err, w.Close())
+		}
+	}
+	return err
+}
+
+// clientAddress returns where clients reach this server.
+func (s *Server) clientAddress() string {
+	if s.cfg.AdvertiseAddress != "" {
+		return s.cfg.AdvertiseAddress
+	}
+	host, port, err := net.SplitHostPort(s.Addr().String())
+	if err != nil {
+		return s.Addr().String()
+	}
+	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() { // nobody can connect to that
+		if peer, _, err := net.SplitHostPort(s.cfg.PeerAddress); err == nil {
+			host = peer
+		} else if name, err := os.Hostname(); err == nil {
+			host = name
+		}
+	}
+	return net.JoinHostPort(host, port)
 }

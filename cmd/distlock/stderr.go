@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 
 	"github.com/distlock/distlock/internal/escape"
 )
@@ -90,4 +91,27 @@ func (l *logged) Write(line []byte) (int, error) {
 func (l *logged) Sync() error {
 	messages.settle(time.Second)
 	return nil
+}
+
+func newLogger(format, level string) (*zap.Logger, error) {
+	l, ok := map[string]zapcore.Level{"debug": zap.DebugLevel, "info": zap.InfoLevel, "warn": zap.WarnLevel, "error": zap.ErrorLevel}[level]
+	if !ok {
+		return nil, usage("--log-level must be debug, info, warn or error, and is %q", level)
+	}
+	cfg := zap.NewProductionEncoderConfig()
+	cfg.EncodeTime = zapcore.RFC3339TimeEncoder
+	cfg.EncodeDuration = zapcore.StringDurationEncoder
+	encoder := zapcore.NewJSONEncoder(cfg)
+	switch format {
+	case "json":
+	case "console":
+		cfg.EncodeLevel = zapcore.CapitalLevelEncoder
+		cfg.ConsoleSeparator = " "
+		encoder = zapcore.NewConsoleEncoder(cfg)
+	default:
+		return nil, usage("--log-format must be console or json, and is %q", format)
+	}
+	to := &logged{}
+	to.logger = zap.New(zapcore.NewCore(encoder, to, l))
+	return to.logger, nil
 }

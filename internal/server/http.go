@@ -2,18 +2,14 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"net"
 	"net/http"
 	"strings"
 	"sync"
-	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/distlock/distlock/internal/bound"
 	"github.com/distlock/distlock/internal/console"
@@ -143,47 +139,6 @@ func (s *Server) admitted(admin bool, next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
-}
-
-// readyWithin is how long a leader may take to confirm that it leads, and a disk
-// to write.
-const readyWithin = time.Second
-
-// ready returns nil if this node can have a lock granted now, and otherwise why
-// not. Many questions at once are one. The disk of a node that does not lead need
-// not write: the others are enough.
-func (s *Server) ready(ctx context.Context) error {
-	if s.draining.Load() {
-		return lease.ErrStopping
-	}
-	if err := s.log.Err(); err != nil {
-		return err
-	}
-	answer := s.asked.DoChan("", func() (any, error) {
-		ctx, cancel := context.WithTimeout(context.Background(), readyWithin)
-		defer cancel()
-		err := s.transport.Ready(ctx)
-		switch code := status.Code(err); {
-		case errors.Is(err, context.DeadlineExceeded), errors.Is(err, lease.ErrNotLeader), code == codes.DeadlineExceeded, code == codes.Unavailable:
-			err = errors.New("no leader answers")
-		}
-		leads := s.manager.Status().Leader
-		if s.replica != nil && (leads || err != nil && s.replica.Hangs()) {
-			if hangs := s.replica.Writes(ctx); hangs != nil {
-				err = hangs
-			}
-		}
-		if s.replica != nil && leads && err == nil {
-			err = s.replica.Commits(ctx)
-		}
-		return nil, err
-	})
-	select {
-	case r := <-answer:
-		return r.Err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // complaints takes what net/http has to say: a panic is a fault, and everything

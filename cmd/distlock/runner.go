@@ -1,0 +1,285 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/supervise"
+)
+
+// runner is one `distlock run`.
+type runner struct {
+	*remote
+	names        []string
+	argv         []string
+	opts         []client.AcquireOption
+	shared       bool
+	limit        uint32
+	replaces     bool
+	nonblock     bool
+	within       time.Duration // for the acquisition; 0 for no bound
+	holdAtLeast  time.Duration
+	conflictCode int
+	warn, recall syscall.Signal
+
+	signals <-chan os.Signal
+	process atomic.Pointer[supervise.Process] // nil until the command runs
+	refused atomic.Pointer[client.Error]      // why the server last refused to know this client
+	settled bool                              // the lock has been given back, as far as that was possible, or is left to expire
+}
+
+// run is ended by ctx until the lock is acquired: a signal may have come before
+// they were taken over.
+func (r *runner) run(ctx context.Context) error {
+	path, err := lookUp(r.argv[0])
+	if err != nil {
+		return err
+	}
+	s, err := supervise.New()
+	if err != nil {
+		return fmt.Errorf("distlock run: %w", err)
+	}
+	defer s.Close()
+	lastWords = time.Second
+	r.signals = s.Signals()
+	c, err := r.dial(client.WithOnWarning(r.warned))
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if !r.settled { // closing would give the lock back
+			c.Close()
+		}
+	}()
+	lock, err := r.acquire(ctx, c)
+	if err != nil {
+		return err
+	}
+	granted := time.Now()
+	process, err := s.Start(supervise.Command{Path: path, Args: r.argv, Env: environment(lock), TTL: lock.TTL(), Left: lock.Remaining})
+	if err != nil {
+		return r.notStarted(lock, err)
+	}
+	r.process.Store(process)
+	process.Renewed() // there may have been a renewal meanwhile
+	result, err := r.attend(lock, process)
+	if err != nil {
+		return r.notStarted(lock, err)
+	}
+	err = r.end(lock, result, granted)
+	if recall, _ := lock.Recall(); r.replaces && recall.ToLeaseID != 0 {
+		// A supervisor must not start it again: it would replace its successor.
+		return &exitError{code: exitReplaced, err: err}
+	}
+	return err
+}
+
+// attend does what signals and the lock's loss ask for until the command has ended.
+func (r *runner) attend(lock *client.Lock, process *supervise.Process) (supervise.Result, error) {
+	lost, recalled := lock.Done(), lock.Recalled()
+	for {
+		select {
+		case sig := <-r.signals:
+			process.Forward(sig)
+		case <-lost:
+			// Whoever broke it may have granted it already: no grace.
+			process.Kill()
+			lost = nil
+		case <-recalled:
+			recall, _ := lock.Recall()
+			say("%s asked for by %s: its command has %s to end", locksAre(lock), recalledBy(recall), short(recall.Remaining))
+			process.Signal(r.recall)
+			recalled = nil
+		case e := <-process.Events():
+			switch {
+			case e.Stopped != 0:
+				say("suspended; %s lost in %s unless this goes on", locksAre(lock), short(lock.Remaining()))
+				messages.settle(100 * time.Millisecond) // before the shell's prompt, if that is possible
+				process.Suspend(e.Stopped)
+			case e.Slow != "":
+				say("waits for %s to die, which has been killed", e.Slow)
+			}
+		case <-process.Done():
+			return process.Wait()
+		}
+	}
+}
+
+// end gives the lock back, if that is right, and says how the command ended.
+func (r *runner) end(lock *client.Lock, result supervise.Result, granted time.Time) error {
+	if len(result.Left) > 0 {
+		r.settled = true
+		return &exitError{code: exitLost, err: fmt.Errorf("not permitted to kill %s: %s not released, and expires in %s",
+			strings.Join(result.Left, ", "), locksAre(lock), expiresIn(lock))}
+	}
+	cause := lock.Err()
+	recall, recalled := lock.Recall()
+	if cause != nil || result.Killed {
+		// Something that it did may still be under way: so the lock is not given back,
+		// but ends as lost, and its lock-delay applies.
+		r.settled = true
+		if cause == nil {
+			cause = lostBecause(lock)
+		}
+		return r.stopped(cause)
+	}
+	endangered := result.Asked && !recalled // otherwise it was asked before, and has ended in time
+	if !endangered && !r.hold(lock, granted) {
+		return r.exit(result)
+	}
+	within := 3 * time.Second
+	switch {
+	case endangered: // most likely no server answers, and the lock ends soon by itself
+		within = 500 * time.Millisecond
+	case recall.ToLeaseID != 0: // they would wait for the whole TTL, and others might come first
+		within = r.timeout
+	}
+	err := r.release(lock, within)
+	var lost *client.LostError
+	switch {
+	case endangered && (errors.As(err, &lost) || errors.Is(err, client.ErrNotHeld)):
+		return r.stopped(err)
+	case endangered:
+		return r.stopped(lostBecause(lock))
+	case err != nil:
+		say("the command ended, and the lock was not released: %s", line(err))
+	}
+	return r.exit(result)
+}
+
+// stopped is the end of a command that ended because its lock did.
+func (r *runner) stopped(cause error) error {
+	var lost *client.LostError
+	if refused := r.refused.Load(); refused != nil && errors.As(cause, &lost) && lost.Cause == client.CauseUnreachable {
+		why, renew := refused.Message, "renew the certificate"
+		if r.access.tokenFile != "" {
+			renew = "write a new token to " + r.access.tokenFile
+		}
+		if refused.Reason == auth.TokenUnknown { // though the server knew it when it granted the lock
+			why = "its token was revoked"
+		}
+		cause = fmt.Errorf("lock %q lost: %s: %s, and run this again", r.names[0], why, renew)
+	}
+	return &exitError{code: exitLost, err: fmt.Errorf("%w; the command was stopped", cause)}
+}
+
+// lostBecause says why a lock is about to be lost.
+func lostBecause(lock *client.Lock) *client.LostError {
+	lost := &client.LostError{Cause: client.CauseUnreachable, Names: lock.Names(), LeaseID: lock.LeaseID(), Token: lock.Token()}
+	if r, ok := lock.Recall(); ok {
+		lost.Cause, lost.By, lost.ByPrincipal, lost.Reason = client.CauseRecalled, r.By, r.ByPrincipal, r.Reason
+	}
+	return lost
+}
+
+func (r *runner) exit(result supervise.Result) error {
+	switch {
+	case result.GuardDied:
+		return &exitError{code: exitLost, err: errors.New("the command's guard was killed, and the command for that")}
+	case result.Code != 0:
+		return &exitError{code: result.Code, signal: result.Signal}
+	}
+	return nil
+}
+
+// attended reports whether standard error is a terminal. Elsewhere a run that is right has
+// nothing to say: cron would send a mail.
+func attended() bool { return terminalWidth(os.Stderr) > 0 }
+
+// hold waits until the lock has been held for as long as it should; false when a
+// signal ended that, and the lock is left to expire.
+func (r *runner) hold(lock *client.Lock, granted time.Time) bool {
+	left := time.Until(granted.Add(r.holdAtLeast))
+	if left <= 0 {
+		return true
+	}
+	if attended() {
+		say("the command ended; %s held for %s more", locksAre(lock), short(left))
+	}
+	timer := time.NewTimer(left)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+			return true
+		case <-lock.Done():
+			say("%s", line(lock.Err()))
+			return false
+		case <-lock.Recalled():
+			return true
+		case sig := <-r.signals:
+			if harmless(sig) {
+				continue
+			}
+			r.settled = true
+			say("%s not released, and expires in %s", locksAre(lock), expiresIn(lock))
+			return false
+		}
+	}
+}
+
+// expiresIn is when the server frees a lock that nobody renews, a sixth of the TTL after
+// its client has stopped relying on it.
+func expiresIn(lock *client.Lock) string { return short(lock.Remaining() + lock.TTL()/6) }
+
+// harmless are signals that end nothing.
+func harmless(sig os.Signal) bool { return sig == windowChanged || sig == continued }
+
+// renewed and warned are called by the client, from goroutines of its own.
+func (r *runner) renewed(time.Time) {
+	if process := r.process.Load(); process != nil {
+		process.Renewed()
+	}
+}
+
+func (r *runner) warned(w client.Warning) {
+	if w.LeaseID == 0 {
+		if other, ok := errors.AsType[*client.ClusterError](w.Err); ok {
+			say("%s", other)
+		} else {
+			sayNoServer(w)
+		}
+		return
+	}
+	if refused, ok := errors.AsType[*client.Error](w.Err); ok && errors.Is(refused, client.ErrUnauthenticated) {
+		r.refused.Store(refused)
+	}
+	if process := r.process.Load(); process != nil {
+		say("no renewal for half the TTL; the command ends if this lasts")
+		if r.warn != 0 {
+			process.Signal(r.warn)
+		}
+	}
+}
+
+func (r *runner) release(lock *client.Lock, within time.Duration) error {
+	r.settled = true
+	ctx, cancel := context.WithTimeout(context.Background(), min(r.timeout, within))
+	defer cancel()
+	return lock.GiveBack(ctx)
+}
+
+// notStarted gives back the lock of a command that could not be started.
+func (r *runner) notStarted(lock *client.Lock, err error) error {
+	code := startExitCode(err)
+	if releaseErr := r.release(lock, 3*time.Second); releaseErr != nil {
+		err = fmt.Errorf("%w; and the lock was not released: %w", err, releaseErr)
+	}
+	return &exitError{code: code, err: err}
+}
+
+// locksAre is the subject of a sentence about a lock.
+func locksAre(lock *client.Lock) string {
+	if names := lock.Names(); len(names) > 1 {
+		return fmt.Sprintf("the locks %s are", namesOf(names))
+	}
+	return fmt.Sprintf("lock %q is", lock.Name())
+}

@@ -1,0 +1,192 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/distlock/distlock/internal/replica"
+)
+
+// Run serves until ctx ends, then drains and returns nil. When the log fails it
+// returns why. In every case the log is closed and the port free when it
+// returns.
+func (s *Server) Run(ctx context.Context) error {
+	s.announce()
+	loop, stopLoop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopLoop()
+	stopping, stop := context.WithCancel(ctx) // ends when this node no longer reports that it serves
+	defer stop()
+
+	all := &parts{failed: make(chan error, 1)}
+	s.startWeb()
+	all.start(func() error {
+		err := s.manager.Run(loop)
+		if err == nil && loop.Err() == nil {
+			err = errors.New("the log was closed")
+		}
+		return err
+	})
+	s.startServing(all, stopping, loop)
+	all.start(func() error { s.keepLooking(loop); return nil })
+	var readers sync.WaitGroup
+	for _, r := range s.reloaded {
+		readers.Go(func() { s.attend(loop, r) })
+	}
+	if s.replica != nil {
+		readers.Go(func() { s.measure(loop) })
+	}
+
+	var err error
+	select {
+	case <-ctx.Done():
+	case err = <-all.failed:
+	}
+	empty := errors.Is(err, replica.ErrDirectoryGone) && s.replica.Alone()
+	if empty { // a supervisor would start it again without its directory, and it would grant the same locks
+		<-ctx.Done()
+	}
+	stop()
+	s.draining.Store(true)
+	bounded, cancel := context.WithTimeout(context.Background(), s.cfg.DrainTimeout)
+	defer cancel()
+	s.transport.SetServing(false)
+	if err == nil {
+		s.cfg.Logger.Info("stopping: calls under way may finish", zap.Duration("within", s.cfg.DrainTimeout))
+		if s.isMember() {
+			s.handOver(bounded)
+		}
+		s.manager.Drain()
+	}
+	s.transport.Stop(bounded)
+	answers, cut := context.WithTimeout(context.Background(), leastClose) // by HTTP, while the rest ends
+	defer cut()
+	stopLoop()
+	all.group.Wait()
+	s.listener.Close()
+	if closeErr := s.closeLog(bounded); closeErr != nil && err == nil {
+		err = closeErr
+	}
+	if auditErr := s.access.audit.Close(bounded); auditErr != nil {
+		s.cfg.Logger.Warn("the audit may lack its last lines", zap.Error(auditErr))
+	}
+	s.leave(&readers)
+	s.stopWeb(answers)
+	if empty { // it has ended as it was told, and the log has the error
+		err = nil
+	}
+	if err == nil {
+		s.cfg.Logger.Info("stopped")
+	}
+	return err
+}
+
+// startServing starts the parts that serve clients and members. They end with loop. Once
+// stopping has ended, the health service no longer reports that this node serves.
+func (s *Server) startServing(all *parts, stopping, loop context.Context) {
+	reportHealth := func() error { s.tellWhetherServing(stopping, loop); return nil }
+	if s.isMember() {
+		all.start(s.serve)
+		all.start(func() error { return s.transport.ServePeers(s.replica.Forwarded()) })
+		all.start(reportHealth)
+		all.start(func() error { return s.join(loop) })
+		return
+	}
+	all.start(func() error {
+		// Calls that arrive before the log leads wait in the listen queue.
+		select {
+		case <-s.manager.Ready():
+			s.transport.SetServing(true)
+			if s.replica != nil {
+				all.start(reportHealth)
+			}
+		case <-loop.Done():
+		}
+		return s.serve()
+	})
+}
+
+// serve serves clients until the transport stops.
+func (s *Server) serve() error {
+	if err := s.transport.Serve(s.listener); err != nil {
+		return fmt.Errorf("serving on %s ended: %w", s.Addr(), err)
+	}
+	return nil
+}
+
+// closeLog closes the log. It waits for a hanging disk as long as the drain
+// lasts, and at least leastClose.
+func (s *Server) closeLog(bounded context.Context) error {
+	if s.replica == nil {
+		return s.log.Close()
+	}
+	deadline, _ := bounded.Deadline()
+	return s.replica.CloseWithin(max(time.Until(deadline), leastClose))
+}
+
+const leastClose = 500 * time.Millisecond
+
+// leave waits until files are no longer read, but not for a file system that
+// hangs: that reading ends with the process.
+func (s *Server) leave(readers *sync.WaitGroup) {
+	done := make(chan struct{})
+	go func() { readers.Wait(); close(done) }()
+	select {
+	case <-done:
+	case <-time.After(leastClose):
+	}
+}
+
+// parts run side by side, each on its own goroutine.
+type parts struct {
+	group  sync.WaitGroup
+	failed chan error // buffered, one: the first error
+}
+
+// start runs a part. run returns nil when it was told to end or its work is
+// done; an error ends all parts.
+func (p *parts) start(run func() error) {
+	p.group.Go(func() {
+		if err := run(); err != nil {
+			select {
+			case p.failed <- err:
+			default:
+			}
+		}
+	})
+}
+
+// announce logs what this server serves and where.
+func (s *Server) announce() {
+	durability, dir := "every acknowledged change is synced to disk", s.cfg.DataDir
+	if s.cfg.InMemory {
+		durability, dir = "in memory: a restart forgets everything but the order of tokens", ""
+	} else if whole, err := filepath.Abs(dir); err == nil {
+		dir = whole
+	}
+	fields := []zap.Field{zap.Stringer("address", s.Addr()), zap.String("dataDir", dir),
+		zap.String("durability", durability), zap.String("version", s.cfg.Version)}
+	if s.isMember() {
+		fields = append(fields, zap.String("node", s.replica.NodeID()), zap.String("peerAddress", s.cfg.PeerAddress))
+	}
+	reached := !onLoopback(s.Addr().String())
+	if s.http.Listener != nil {
+		fields = append(fields, zap.Stringer("http", s.HTTPAddr()))
+		reached = reached || !onLoopback(s.HTTPAddr().String())
+	}
+	if s.scraped.Listener != nil {
+		fields = append(fields, zap.Stringer("metrics", s.MetricsAddr()))
+	}
+	s.cfg.Logger.Info("distlock serves", fields...)
+	if s.noHTTP != nil {
+		s.cfg.Logger.Warn("nothing is served by HTTP: the usual address is not free; --http-address chooses another, or none", zap.Error(s.noHTTP))
+	}
+	if s.secure.clients.source() == nil && reached {
+		s.cfg.Logger.Warn("everybody who reaches this address can take and break locks: see --tls-cert, or --address 127.0.0.1")
+	}
+}

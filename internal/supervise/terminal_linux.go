@@ -1,0 +1,62 @@
+package supervise
+
+import (
+	"os"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// onTerminal tells whether this process has one, and so a shell that may wait for
+// its group.
+func onTerminal() bool {
+	file, err := os.OpenFile("/dev/tty", os.O_RDWR|syscall.O_NOCTTY, 0)
+	if err == nil {
+		file.Close()
+	}
+	return err == nil
+}
+
+// shellWaits tells whether somebody could continue this process's group. In any other
+// group Ctrl-Z does nothing; the command's has a parent outside, the guard, and is stopped.
+func shellWaits() bool {
+	group := syscall.Getpgrp()
+	session, _ := unix.Getsid(0)
+	for pid := os.Getppid(); ; {
+		p, ok := readProcess(pid)
+		if !ok || p.group != group {
+			return ok && p.session == session
+		}
+		pid = p.parent
+	}
+}
+
+// terminal is the controlling one, if this process is in its foreground.
+type terminal struct {
+	file *os.File
+}
+
+func openTerminal() terminal {
+	file, err := os.OpenFile("/dev/tty", os.O_RDWR|syscall.O_NOCTTY, 0)
+	if err != nil {
+		return terminal{}
+	}
+	if group, err := unix.IoctlGetInt(int(file.Fd()), unix.TIOCGPGRP); err != nil || group != syscall.Getpgrp() {
+		file.Close()
+		return terminal{}
+	}
+	return terminal{file}
+}
+
+// restore gives the foreground back to this process's group if it is a dead
+// group's: a shell that the command had started, say, and that was killed.
+func (t terminal) restore(own int) {
+	if t.file == nil {
+		return
+	}
+	defer t.file.Close()
+	group, err := unix.IoctlGetInt(int(t.file.Fd()), unix.TIOCGPGRP)
+	if err == nil && group != own && syscall.Kill(-group, 0) == syscall.ESRCH {
+		unix.IoctlSetPointerInt(int(t.file.Fd()), unix.TIOCSPGRP, own)
+	}
+}
