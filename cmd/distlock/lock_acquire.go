@@ -81,6 +81,8 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 	return opts, nil
 }
 
+func (f *acquireFlags) isShared() bool { return f.shared || f.limit > 0 }
+
 // within is the time for an acquisition that does not wait for ever: its wait and
 // the time of the answer, or what a server has to answer if that is longer. Who bounds the wait does not want
 // to wait for a server either, unless --timeout says so.

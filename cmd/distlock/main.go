@@ -36,7 +36,7 @@ func main() {
 	}
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // the client's warnings are for programs; commands have their own
 	code, sig := run(os.Args[1:])
-	messages.settle(lastWords)
+	flushStderr(lastWords)
 	if sig != 0 {
 		supervise.Die(sig)
 	}
@@ -63,14 +63,14 @@ func run(args []string) (int, syscall.Signal) {
 	if !ok {
 		all = faults{err}
 	}
-	var lines []string
+	var report strings.Builder
 	for _, err := range all {
 		if text := line(err); text != "" {
-			lines = append(lines, text)
+			report.WriteString("distlock: " + text + "\n")
 		}
 	}
-	if len(lines) > 0 {
-		messages.say(strings.Join(lines, "\ndistlock: "))
+	if report.Len() > 0 {
+		queueStderr(report.String())
 	}
 	if exit, ok := errors.AsType[*exitError](err); ok {
 		return exit.code, exit.signal

@@ -15,13 +15,6 @@ import (
 // directory holds the names of everything that is locked, and by whom.
 func private() { syscall.Umask(0o077) }
 
-// windowChanged comes when a terminal's window has another size, continued when
-// a shell continues a suspended job.
-const (
-	windowChanged = syscall.SIGWINCH
-	continued     = syscall.SIGCONT
-)
-
 // signalByName knows SIGUSR1.
 func signalByName(name string) (syscall.Signal, bool) {
 	sig := unix.SignalNum(name)

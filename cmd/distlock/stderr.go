@@ -12,59 +12,55 @@ import (
 	"github.com/distlock/distlock/internal/escape"
 )
 
-// messages are on their way to standard error. A goroutine of its own writes them:
-// whoever speaks may have leases to keep or a command to end, and a terminal that
-// Ctrl-S holds, or a full pipe, takes nothing.
-var messages = make(mail, 1000)
-
-type mail chan message
+// stderrQueue holds text for standard error, which one goroutine writes. Callers must not block
+// on Ctrl-S or a full pipe: they may have leases to renew or a command to end.
+var stderrQueue = make(chan message, 1000)
 
 type message struct {
 	text    string
-	written chan struct{} // closed when all before it is written, if not nil
+	written chan struct{} // if not nil, closed once all earlier messages are written
 }
 
-func init() { go messages.write() }
-
-func (m mail) write() {
-	for x := range m {
-		if x.written != nil {
-			close(x.written)
-			continue
+func init() {
+	go func() {
+		for m := range stderrQueue {
+			if m.written != nil {
+				close(m.written)
+			} else {
+				os.Stderr.WriteString(m.text)
+			}
 		}
-		os.Stderr.WriteString(x.text)
-	}
+	}()
 }
 
-// say tells what the user should know and may miss.
-func say(format string, args ...any) { messages.say(escape.Text(fmt.Sprintf(format, args...))) }
+// say prints a notice on standard error, or drops it if that is blocked.
+func say(format string, args ...any) {
+	queueStderr("distlock: " + escape.Text(fmt.Sprintf(format, args...)) + "\n")
+}
 
-func (m mail) say(text string) { m.send("distlock: " + text + "\n") }
-
-// send does not block: what nobody reads is dropped.
-func (m mail) send(text string) bool {
+// queueStderr never blocks. It reports false if it has dropped the text.
+func queueStderr(text string) bool {
 	select {
-	case m <- message{text: text}:
+	case stderrQueue <- message{text: text}:
 		return true
 	default:
 		return false
 	}
 }
 
-// settle returns when everything is written, or when that takes longer; 0 is no bound.
-func (m mail) settle(within time.Duration) {
+// flushStderr waits until the queue is written, at most for timeout unless that is 0.
+func flushStderr(timeout time.Duration) {
 	var over <-chan time.Time
-	if within > 0 {
-		over = time.After(within)
+	if timeout > 0 {
+		over = time.After(timeout)
 	}
 	written := make(chan struct{})
 	select {
-	case m <- message{written: written}:
-	case <-over:
-		return
-	}
-	select {
-	case <-written:
+	case stderrQueue <- message{written: written}:
+		select {
+		case <-written:
+		case <-over:
+		}
 	case <-over:
 	}
 }
@@ -80,7 +76,7 @@ type logged struct {
 }
 
 func (l *logged) Write(line []byte) (int, error) {
-	if !messages.send(string(escape.JSON(line))) { // all values in it are JSON, in both formats
+	if !queueStderr(string(escape.JSON(line))) { // all values in it are JSON, in both formats
 		l.lost.Add(1)
 	} else if lost := l.lost.Swap(0); lost > 0 {
 		l.logger.Warn("lines of this log were lost: nobody read them in time", zap.Int64("lines", lost))
@@ -89,7 +85,7 @@ func (l *logged) Write(line []byte) (int, error) {
 }
 
 func (l *logged) Sync() error {
-	messages.settle(time.Second)
+	flushStderr(time.Second)
 	return nil
 }
 

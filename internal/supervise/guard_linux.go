@@ -207,7 +207,12 @@ func (g *guard) watch(exits <-chan os.Signal) {
 				for _, p := range left {
 					g.say("left %s\n", p)
 				}
-				g.say("exit %d %d %t %t\n", exitCode(g.status), signalOf(g.status), g.termed, g.killed)
+				code, sig := g.status.ExitStatus(), 0
+				if g.status.Signaled() {
+					sig = int(g.status.Signal())
+					code = 128 + sig // as a shell reports it
+				}
+				g.say("exit %d %d %t %t\n", code, sig, g.termed, g.killed)
 				return
 			}
 			next = pause
@@ -286,17 +291,8 @@ func (g *guard) obey(line string) {
 	}
 }
 
-// exitCode is what a shell makes of a status.
-func exitCode(status syscall.WaitStatus) int {
-	if status.Signaled() {
-		return 128 + int(status.Signal())
-	}
-	return status.ExitStatus()
-}
+// The guard sends SIGTERM a quarter of the TTL before the deadline, and SIGKILL
+// a twentieth before it.
+func untilTerm(left, ttl time.Duration) time.Duration { return left - ttl/4 }
 
-func signalOf(status syscall.WaitStatus) int {
-	if status.Signaled() {
-		return int(status.Signal())
-	}
-	return 0
-}
+func untilKill(left, ttl time.Duration) time.Duration { return left - ttl/20 }

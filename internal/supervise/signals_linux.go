@@ -17,14 +17,8 @@ var forwarded = []syscall.Signal{
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT,
 }
 
-// stops are the signals by which a terminal stops a process group.
-var stops = []syscall.Signal{syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU}
-
-func ignoreStops() {
-	for _, sig := range stops {
-		signal.Ignore(sig)
-	}
-}
+// ignoreStops ignores the signals by which a terminal stops a process group.
+func ignoreStops() { signal.Ignore(syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU) }
 
 // catchable is the forwarded signals that are not ignored. Go's runtime has replaced
 // most dispositions before main: what it tells is HUP and INT, and a shell that

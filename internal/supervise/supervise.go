@@ -20,14 +20,10 @@
 package supervise
 
 import (
-	"errors"
 	"fmt"
 	"syscall"
 	"time"
 )
-
-// ErrUnsupported is New's error on systems other than Linux.
-var ErrUnsupported = errors.New("it needs Linux")
 
 // DeadlineFile is the variable that names a file with the lease's present
 // deadline, in RFC 3339, to the command.
@@ -70,8 +66,3 @@ type StartError struct {
 
 func (e *StartError) Error() string { return fmt.Sprintf("cannot run %s: %v", e.Path, e.Err) }
 func (e *StartError) Unwrap() error { return e.Err }
-
-// The guard sends SIGTERM a quarter of the TTL before the deadline, and SIGKILL
-// a twentieth before it.
-func untilTerm(left, ttl time.Duration) time.Duration { return left - ttl/4 }
-func untilKill(left, ttl time.Duration) time.Duration { return left - ttl/20 }

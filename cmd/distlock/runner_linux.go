@@ -4,7 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"os/exec"
+	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -15,30 +19,19 @@ import (
 	"github.com/distlock/distlock/internal/supervise"
 )
 
-// runner is one `distlock run`.
+// runner is the state of one `distlock run`.
 type runner struct {
-	*remote
-	names        []string
-	argv         []string
-	opts         []client.AcquireOption
-	shared       bool
-	limit        uint32
-	replaces     bool
-	nonblock     bool
-	within       time.Duration // for the acquisition; 0 for no bound
-	holdAtLeast  time.Duration
-	conflictCode int
-	warn, recall syscall.Signal
-
+	*runOptions
 	signals <-chan os.Signal
 	process atomic.Pointer[supervise.Process] // nil until the command runs
-	refused atomic.Pointer[client.Error]      // why the server last refused to know this client
-	settled bool                              // the lock has been given back, as far as that was possible, or is left to expire
+	refused atomic.Pointer[client.Error]      // why the server last refused to authenticate this client
+	settled bool                              // the lock was released as far as possible, or is left to expire
 }
 
-// run is ended by ctx until the lock is acquired: a signal may have come before
-// they were taken over.
-func (r *runner) run(ctx context.Context) error {
+// run acquires the lock, runs the command and releases the lock. ctx only ends the wait for the
+// lock: it stands for a signal that came before the supervisor took the signals over.
+func (o *runOptions) run(ctx context.Context) error {
+	r := &runner{runOptions: o}
 	path, err := lookUp(r.argv[0])
 	if err != nil {
 		return err
@@ -75,7 +68,7 @@ func (r *runner) run(ctx context.Context) error {
 		return r.notStarted(lock, err)
 	}
 	err = r.end(lock, result, granted)
-	if recall, _ := lock.Recall(); r.replaces && recall.ToLeaseID != 0 {
+	if recall, _ := lock.Recall(); r.replace > 0 && recall.ToLeaseID != 0 {
 		// A supervisor must not start it again: it would replace its successor.
 		return &exitError{code: exitReplaced, err: err}
 	}
@@ -102,7 +95,7 @@ func (r *runner) attend(lock *client.Lock, process *supervise.Process) (supervis
 			switch {
 			case e.Stopped != 0:
 				say("suspended; %s lost in %s unless this goes on", locksAre(lock), short(lock.Remaining()))
-				messages.settle(100 * time.Millisecond) // before the shell's prompt, if that is possible
+				flushStderr(100 * time.Millisecond) // before the shell's prompt, if that is possible
 				process.Suspend(e.Stopped)
 			case e.Slow != "":
 				say("waits for %s to die, which has been killed", e.Slow)
@@ -231,7 +224,7 @@ func (r *runner) hold(lock *client.Lock, granted time.Time) bool {
 func expiresIn(lock *client.Lock) string { return short(lock.Remaining() + lock.TTL()/6) }
 
 // harmless are signals that end nothing.
-func harmless(sig os.Signal) bool { return sig == windowChanged || sig == continued }
+func harmless(sig os.Signal) bool { return sig == syscall.SIGWINCH || sig == syscall.SIGCONT }
 
 // renewed and warned are called by the client, from goroutines of its own.
 func (r *runner) renewed(time.Time) {
@@ -282,4 +275,59 @@ func locksAre(lock *client.Lock) string {
 		return fmt.Sprintf("the locks %s are", namesOf(names))
 	}
 	return fmt.Sprintf("lock %q is", lock.Name())
+}
+
+// Exit codes of a command that cannot be run, as a shell has them.
+const (
+	exitCannotRun = 126
+	exitNoCommand = 127
+)
+
+// startExitCode returns a shell's exit code for a command that cannot be started.
+func startExitCode(err error) int {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, exec.ErrNotFound) {
+		return exitNoCommand
+	}
+	return exitCannotRun
+}
+
+// lookUp finds a program, before the lock is waited for.
+func lookUp(name string) (string, error) {
+	path, err := exec.LookPath(name)
+	if err == nil {
+		return path, nil
+	}
+	for errors.Unwrap(err) != nil { // the wrappers repeat the name
+		err = errors.Unwrap(err)
+	}
+	return "", &exitError{code: startExitCode(err), err: &supervise.StartError{Path: name, Err: err}}
+}
+
+// environment is what the command finds set.
+func environment(lock *client.Lock) []string {
+	var floors []string
+	held := os.Getenv(heldVariable)
+	for _, name := range lock.Names() {
+		pass, _ := lock.PassFor(name)
+		floors = append(floors, pass.Floor.String())
+		held += fmt.Sprintf("%d %d %q\n", lock.LeaseID(), lock.Token(), name)
+	}
+	set := map[string]string{
+		"DISTLOCK_NAME":     lock.Name(),
+		"DISTLOCK_NAMES":    strings.Join(lock.Names(), "\n"),
+		"DISTLOCK_TOKEN":    lock.Token().String(),
+		"DISTLOCK_FLOOR":    lock.Pass().Floor.String(),
+		"DISTLOCK_FLOORS":   strings.Join(floors, "\n"),
+		"DISTLOCK_LEASE_ID": strconv.FormatUint(lock.LeaseID(), 10),
+		"DISTLOCK_DEADLINE": lock.Deadline().Format(time.RFC3339Nano),
+		heldVariable:        held,
+	}
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool { // those of an outer run
+		name, _, _ := strings.Cut(v, "=")
+		return set[name] != "" || name == supervise.DeadlineFile
+	})
+	for name, value := range set {
+		env = append(env, name+"="+value)
+	}
+	return env
 }

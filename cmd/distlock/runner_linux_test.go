@@ -46,7 +46,7 @@ func TestEndOfRun(t *testing.T) {
 					}
 					<-lock.Recalled()
 				}
-				r := &runner{remote: &remote{timeout: time.Second}}
+				r := &runner{runOptions: &runOptions{remote: remote{timeout: time.Second}}}
 				err = r.end(lock, x.result, time.Now())
 				var exit *exitError
 				if !errors.As(err, &exit) || exit.code != x.code || exit.signal != x.signal {

@@ -89,13 +89,13 @@ func (r *runner) insideItself(ctx context.Context, c *client.Client) error {
 		if err != nil {
 			return nil // acquiring says so
 		}
-		if k.HolderCount > len(k.Holders) && !r.shared { // so many share it: this one may not be listed
+		if k.HolderCount > len(k.Holders) && !r.request.isShared() { // so many share it: this one may not be listed
 			if check, err := c.CheckToken(ctx, name, fence.Token(token)); err == nil && check.Live {
 				k.Holders = append(k.Holders, client.Holder{LeaseID: lease, Token: fence.Token(token), Shared: true})
 			}
 		}
 		for _, h := range k.Holders { // of another cluster's lock with this name the numbers are others
-			if h.LeaseID == lease && uint64(h.Token) == token && !(h.Shared && r.shared) {
+			if h.LeaseID == lease && uint64(h.Token) == token && !(h.Shared && r.request.isShared()) {
 				return fmt.Errorf("this would wait for itself: lock %q is held by a 'distlock run' that this command runs in, with token %s", name, h.Token)
 			}
 		}
@@ -117,7 +117,7 @@ func (r *runner) sayWaiting(ctx context.Context, c *client.Client) {
 			return
 		case <-time.After(pause):
 		}
-		if text, err := r.waitsFor(ctx, c, r.replaces && pause == patience); err == nil && text != "" {
+		if text, err := r.waitsFor(ctx, c, r.replace > 0 && pause == patience); err == nil && text != "" {
 			say("waits for %s", text)
 			return
 		}
@@ -137,8 +137,8 @@ func (r *runner) waitsFor(ctx context.Context, c *client.Client, asked bool) (st
 		if err != nil {
 			return "", err
 		}
-		if r.shared && len(k.Holders) > 0 && k.Holders[0].Shared && k.Limit != r.limit { // it is not in the queue
-			return fmt.Sprintf("those who share lock %q with limit %s, and not %s", name, limitName(k.Limit), limitName(r.limit)), nil
+		if r.request.isShared() && len(k.Holders) > 0 && k.Holders[0].Shared && k.Limit != r.request.limit { // it is not in the queue
+			return fmt.Sprintf("those who share lock %q with limit %s, and not %s", name, limitName(k.Limit), limitName(r.request.limit)), nil
 		}
 		// If nobody waits, this command does not either: it may be the holder, and the
 		// answer was lost.
