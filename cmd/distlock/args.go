@@ -22,8 +22,8 @@ func noArgs(cmd *cobra.Command, args []string) error {
 	return usage("%s takes no argument, and was given %q", cmd.CommandPath(), args[0])
 }
 
-// suggestion returns the command that was probably meant by a word after cmd: one of that name
-// elsewhere, preferably for locks, or one with a similar name; "" for none.
+// suggestion returns the command that a mistyped word probably means: one of that name in another
+// group, preferably lock, or one with a similar name. It returns "" for none.
 func suggestion(cmd *cobra.Command, word string) string {
 	if usual := map[string]string{"list": "ls", "show": "get", "unlock": "release"}[word]; usual != "" {
 		word = usual
@@ -46,7 +46,7 @@ func suggestion(cmd *cobra.Command, word string) string {
 	return ""
 }
 
-// exactly is cobra.ExactArgs with our words.
+// exactly is cobra.ExactArgs with a message that names the arguments.
 func exactly(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == len(names) {
@@ -112,9 +112,8 @@ func checkEmpty(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// checkText refuses the text that a flag was set to if it, or an element of a list, is
-// empty, or if it is a path that a shell should have expanded. from is where the text comes
-// from.
+// checkText refuses a flag value that is empty, has an empty element, or is a path that a shell
+// should have expanded. from names the source of the value.
 func checkText(f *pflag.Flag, from, text string) error {
 	if text == "" {
 		return usage(emptyText, from)

@@ -30,7 +30,7 @@ output, which is "-".`,
 			"  distlock cluster backup saved --data-dir distlock-data",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			from := func(to io.Writer) error {
-				private()
+				restrictUmask()
 				_, err := server.BackupDirectory(dir, to, versionString(), time.Now())
 				return err
 			}
@@ -54,8 +54,8 @@ output, which is "-".`,
 	return cmd
 }
 
-// backup writes a backup to where FILE says, and returns where to say so: not
-// into a backup that may go on elsewhere.
+// backup writes a backup to file. It also returns where to print the summary, which must not end
+// up in a streamed backup.
 func backup(cmd *cobra.Command, file string, from func(io.Writer) error) (info server.BackupInfo, said io.Writer, err error) {
 	said = cmd.OutOrStdout()
 	if file == "-" {
@@ -124,7 +124,7 @@ func streamBackup(to io.Writer, from func(io.Writer) error) (info server.BackupI
 	go func() {
 		var err error
 		info, err = server.CheckBackup(in)
-		in.CloseWithError(err) // whoever writes on is told
+		in.CloseWithError(err) // fails further writes
 		checked <- err
 	}()
 	err = from(io.MultiWriter(to, out))
@@ -168,7 +168,7 @@ would grant the same locks. The others join it with empty directories and --join
 				return usage("FILE is -, and standard input is a terminal: pipe a backup into it")
 			}
 			cfg.From, cfg.Now = f, time.Now()
-			private()
+			restrictUmask()
 			if several, _ := filepath.Glob("distlock-data-*"); len(several) > 0 && !cmd.Flags().Changed("data-dir") {
 				return usage("servers on several ports have data here: say with --data-dir into which directory, distlock-data or %s", several[0])
 			}
@@ -208,7 +208,7 @@ are stopped and --holders-stopped says so.`,
 				return usage("--data-dir must say which directory to recover")
 			}
 			cfg.Now = time.Now()
-			private()
+			restrictUmask()
 			res, err := server.Recover(cfg)
 			if err != nil {
 				return fmt.Errorf("%s was not recovered: %w", cfg.Dir, err)

@@ -137,8 +137,8 @@ which data directory it has: a name with another one is another member.`,
 	}, basicFormats)
 }
 
-// change is a command that makes one change and says so.
-func change(use, short, example string, args cobra.PositionalArgs, do func(context.Context, *client.Client, []string) (string, error)) *cobra.Command {
+// memberCommand returns a command that makes one change to the cluster and prints the result.
+func memberCommand(use, short, example string, args cobra.PositionalArgs, do func(context.Context, *client.Client, []string) (string, error)) *cobra.Command {
 	r := &remote{}
 	return r.add(&cobra.Command{
 		Use: use, Short: short, Example: example, Args: args,
@@ -153,7 +153,7 @@ func change(use, short, example string, args cobra.PositionalArgs, do func(conte
 }
 
 func clusterAddCommand() *cobra.Command {
-	return change("add ID PEER-ADDRESS", "Add a node that waits as a learner, or tell where a member is now",
+	return memberCommand("add ID PEER-ADDRESS", "Add a node that waits as a learner, or tell where a member is now",
 		"  distlock cluster add n2 10.0.0.2:50052", exactly("ID", "PEER-ADDRESS"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			if _, _, err := net.SplitHostPort(args[1]); err != nil {
@@ -164,14 +164,14 @@ func clusterAddCommand() *cobra.Command {
 }
 
 func clusterPromoteCommand() *cobra.Command {
-	return change("promote ID", "Give a learner that has caught up its vote", "  distlock cluster promote n2", exactly("ID"),
+	return memberCommand("promote ID", "Give a learner that has caught up its vote", "  distlock cluster promote n2", exactly("ID"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			return args[0] + " is a voter", c.Admin().PromoteMember(ctx, args[0])
 		})
 }
 
 func clusterRemoveCommand() *cobra.Command {
-	return change("remove ID", "Take a node out; it stops serving", "  distlock cluster remove n2", exactly("ID"),
+	return memberCommand("remove ID", "Take a node out; it stops serving", "  distlock cluster remove n2", exactly("ID"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			s, err := c.Admin().Status(ctx)
 			if err != nil {
@@ -189,7 +189,7 @@ func clusterRemoveCommand() *cobra.Command {
 }
 
 func clusterTransferCommand() *cobra.Command {
-	return change("transfer [ID]", "Make another voter lead", "  distlock cluster transfer n2", atMostOne("ID"),
+	return memberCommand("transfer [ID]", "Make another voter lead", "  distlock cluster transfer n2", atMostOne("ID"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			leader, err := c.Admin().TransferLeadership(ctx, optionalArg(args))
 			return leader + " leads", err

@@ -56,7 +56,7 @@ With -o yaml it is a configuration file that has the same effect.`,
 				return err
 			}
 			flags := cmd.Flags()
-			if wrong := f.settle(flags); wrong != nil {
+			if wrong := f.resolve(flags); wrong != nil {
 				return wrong
 			}
 			values, rows := make(map[string]any), [][]string(nil)
@@ -109,7 +109,7 @@ func valueOf(flag *pflag.Flag) any {
 
 // sourceOf says where a flag's value comes from.
 func sourceOf(flag *pflag.Flag) string {
-	switch from := flag.Annotations[source]; {
+	switch from := flag.Annotations[sourceAnnotation]; {
 	case from != nil:
 		return from[0]
 	case flag.Changed:

@@ -86,7 +86,7 @@ func settled(t *testing.T, args ...string) (server.Config, error) {
 	if err := flags.Parse(args); err != nil {
 		t.Fatal(err)
 	}
-	err := errors.Join(f.settle(flags)...)
+	err := errors.Join(f.resolve(flags)...)
 	f.Logger = nil // which is new each time
 	if len(f.HTTPHost) == 0 {
 		f.HTTPHost = nil
@@ -167,7 +167,7 @@ func TestAChangedFileIsTold(t *testing.T) {
 	if err := flags.Parse([]string{"--config", path, "--in-memory", "--max-ttl", "1m", "--http-host", `a,"b"`}); err != nil {
 		t.Fatal(err)
 	}
-	if wrong := f.settle(flags); wrong != nil {
+	if wrong := f.resolve(flags); wrong != nil {
 		t.Fatal(wrong)
 	}
 	for _, step := range []struct {
@@ -185,7 +185,7 @@ func TestAChangedFileIsTold(t *testing.T) {
 		if err := step.do(); err != nil {
 			t.Fatal(err)
 		}
-		f.tellChange(flags, zap.New(core))
+		f.reportConfigChange(flags, zap.New(core))
 		told, why := "", ""
 		for _, l := range logs.TakeAll() {
 			told += l.Message

@@ -30,7 +30,7 @@ type configFile struct {
 
 func (f *serveFlags) addFile(flags *pflag.FlagSet) {
 	flags.StringVar(&f.file.path, "config", "", "`FILE` with settings; flags and variables win")
-	hasVariable(flags, "config")
+	bindEnv(flags, "config")
 }
 
 // settings are the flags that a configuration file may have, with their defaults.
@@ -40,24 +40,24 @@ func settings() *pflag.FlagSet {
 	return flags
 }
 
-// mostTold bounds the mistakes that are told of a file.
-const mostTold = 100
+// maxReportedErrors limits how many errors are reported for one file.
+const maxReportedErrors = 100
 
 // read reads the file, and gives flags that neither the command line nor the environment
 // set their values. It returns all that is wrong in the file.
-func (c *configFile) read(flags *pflag.FlagSet) (wrong faults) {
+func (c *configFile) read(flags *pflag.FlagSet) (wrong errorList) {
 	if c.path == "" {
 		return nil
 	}
 	var err error
 	if c.text, err = userfile.ReadWhole(c.path); err != nil {
-		return faults{fmt.Errorf("configuration: %w", err)}
+		return errorList{fmt.Errorf("configuration: %w", err)}
 	}
 	if len(c.text) == 0 { // on a full disk, say; a server with its defaults is open to everybody
-		return faults{fmt.Errorf("configuration: %s is empty: a file without settings has a comment", c.path)}
+		return errorList{fmt.Errorf("configuration: %s is empty: a file without settings has a comment", c.path)}
 	}
 	c.lines, c.names = make(map[string]int), make(map[string]string)
-	tell := func(err error) {
+	report := func(err error) {
 		if mistake, ok := errors.AsType[*userfile.FileError](err); ok {
 			mistake.File = c.path
 		}
@@ -66,30 +66,30 @@ func (c *configFile) read(flags *pflag.FlagSet) (wrong faults) {
 	content, err := yamlfile.Parse(c.text, "a configuration")
 	switch {
 	case err != nil:
-		tell(err)
+		report(err)
 		return wrong
 	case content == nil: // comments alone, say
 		return nil
 	}
 	known, values, lines := settings(), make(map[string]string), make(map[string]int)
 	for pair, err := range yamlfile.Pairs(content, "a configuration") {
-		if len(wrong) == mostTold {
+		if len(wrong) == maxReportedErrors {
 			return append(wrong, fmt.Errorf("%s has more mistakes: is it another file?", c.path))
 		}
 		if err != nil {
-			tell(err)
+			report(err)
 			continue
 		}
 		flag := known.Lookup(pair.Key.Value)
 		if flag == nil {
-			tell(unknown(pair.Key, known))
+			report(unknownKeyError(pair.Key, known))
 			continue
 		}
-		if isEmpty(pair.Value) && !namesFile(flag) && listsAll(content) {
+		if isEmpty(pair.Value) && !namesFile(flag) && listsAllSettings(content) {
 			continue
 		}
 		if values[flag.Name], err = settingOf(known, flag, pair.Value); err != nil {
-			tell(err)
+			report(err)
 		}
 		lines[flag.Name] = pair.Key.Line
 	}
@@ -97,7 +97,7 @@ func (c *configFile) read(flags *pflag.FlagSet) (wrong faults) {
 		return wrong
 	}
 	c.keys = len(lines)
-	err = take(flags, func(flag *pflag.Flag) (value, from string) {
+	err = fillFlags(flags, func(flag *pflag.Flag) (value, from string) {
 		line := lines[flag.Name]
 		if line == 0 {
 			return "", ""
@@ -109,7 +109,7 @@ func (c *configFile) read(flags *pflag.FlagSet) (wrong faults) {
 		return values[flag.Name], fmt.Sprintf("%s:%d", c.path, line)
 	})
 	if err != nil {
-		return faults{err}
+		return errorList{err}
 	}
 	return nil
 }
@@ -119,8 +119,8 @@ func (c *configFile) has(keys ...string) bool {
 	return !slices.ContainsFunc(keys, func(key string) bool { return c.lines[key] == 0 })
 }
 
-// unknown says which key may be meant by one that is not there.
-func unknown(key *yaml.Node, known *pflag.FlagSet) error {
+// unknownKeyError suggests a similar key for an unknown one.
+func unknownKeyError(key *yaml.Node, known *pflag.FlagSet) error {
 	typed := strings.ReplaceAll(strings.ToLower(key.Value), "_", "-")
 	typed = strings.TrimPrefix(strings.TrimLeft(typed, "-"), "distlock-")
 	names := &cobra.Command{} // which knows how far words are apart
@@ -140,9 +140,9 @@ func isEmpty(n *yaml.Node) bool {
 	return n.Kind == yaml.ScalarNode && n.Value == "" || n.Kind == yaml.SequenceNode && len(n.Content) == 0
 }
 
-// listsAll reports whether a file lists all settings, as `config show --all -o yaml` of earlier
+// listsAllSettings reports whether a file lists all settings, as `config show --all -o yaml` of earlier
 // builds and -o json write them: "" and [] are defaults there. The names are those of such settings.
-func listsAll(content *yaml.Node) bool {
+func listsAllSettings(content *yaml.Node) bool {
 	for _, name := range []string{"advertise-address", "join", "metrics-address", "moved", "node-id", "peer-address", "peer-listen", "tls-client-auth", "tls-mode"} {
 		if !slices.ContainsFunc(content.Content, func(n *yaml.Node) bool { return n.Value == name }) {
 			return false
@@ -151,10 +151,11 @@ func listsAll(content *yaml.Node) bool {
 	return true
 }
 
-// wholeNumber is how everybody writes one: YAML and Go have others, and read 010 as 8.
+// wholeNumber matches only decimal numbers: YAML and Go read 010 as 8.
 var wholeNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)$`)
 
-// settingOf is a value as the text that its flag takes. It sets the flag.
+// settingOf converts a YAML value to the text that its flag takes, and validates it by setting the
+// flag.
 func settingOf(flags *pflag.FlagSet, flag *pflag.Flag, n *yaml.Node) (text string, err error) {
 	if isEmpty(n) {
 		return "", &exitError{code: exitUsage, err: yamlfile.Wrong(n, emptyText, flag.Name)}
@@ -222,8 +223,8 @@ func asList(list []string) string {
 // flagName finds flags in messages.
 var flagName = regexp.MustCompile(`--([a-z][a-z-]*[a-z])`)
 
-// locate gives mistakes their lines, and puts them in that order.
-func (c *configFile) locate(wrong []error) (list faults) {
+// locate adds line numbers to errors, and sorts by them.
+func (c *configFile) locate(wrong []error) (list errorList) {
 	for _, err := range wrong {
 		list = append(list, c.located(err))
 	}
@@ -238,8 +239,8 @@ func lineOf(err error) int {
 	return 0
 }
 
-// located is a mistake with its line, if it comes from the file: the message names the
-// flag, or the file that the flag names.
+// located adds the line number to an error that names a setting from the file, or a file that such
+// a setting names.
 func (c *configFile) located(err error) error {
 	if field, ok := errors.AsType[*server.FieldError](err); ok {
 		err = usage("%s", field.Named(flagOf))

@@ -25,8 +25,8 @@ const (
 	exitPermanent   = 78 // EX_CONFIG
 )
 
-// exitError is an error with an exit code of its own; a nil err says nothing.
-// With a signal this process ends by it, so that a shell sees what happened.
+// exitError is an error with its own exit code. A nil err prints nothing. If signal is set, the
+// process dies of it, so that a shell sees what happened.
 type exitError struct {
 	code   int
 	err    error
@@ -42,18 +42,19 @@ func (e *exitError) Error() string {
 
 func (e *exitError) Unwrap() error { return e.err }
 
-// faults are mistakes that are told together, a line each. The first has the exit code.
-type faults []error
+// errorList holds errors that are reported together, one per line. The first decides the exit
+// code.
+type errorList []error
 
-func (f faults) Error() string { return errors.Join(f...).Error() }
+func (f errorList) Error() string { return errors.Join(f...).Error() }
 
-func (f faults) Unwrap() []error { return f }
+func (f errorList) Unwrap() []error { return f }
 
 func usage(format string, args ...any) error {
 	return &exitError{code: exitUsage, err: fmt.Errorf(format, args...)}
 }
 
-// exitCode is an error's.
+// exitCode maps an error to an exit code.
 func exitCode(err error) int {
 	var exit *exitError
 	var e *client.Error
@@ -63,8 +64,8 @@ func exitCode(err error) int {
 		return exit.code
 	case errors.As(err, &wrong):
 		return exitUsage
-	case errors.As(err, &e) && e.Reason == "LIMIT_DISAGREES": // a matter of what others have asked for
-	case errors.Is(err, client.ErrUnavailable): // of a lock, too: nobody has said that it is not free
+	case errors.As(err, &e) && e.Reason == "LIMIT_DISAGREES": // depends on other clients' requests
+	case errors.Is(err, client.ErrUnavailable): // also when acquiring: the lock may be free
 	case errors.Is(err, client.ErrNotAcquired):
 		return exitNotAcquired
 	case errors.Is(err, client.ErrInvalid):
@@ -75,8 +76,8 @@ func exitCode(err error) int {
 
 var lineBreaks = regexp.MustCompile(`\s*\n\s*`)
 
-// line is an error in one line.
-func line(err error) string {
+// errorLine formats an error as one escaped line.
+func errorLine(err error) string {
 	text := escape.Text(lineBreaks.ReplaceAllString(strings.TrimSpace(err.Error()), " "))
 	if errors.Is(err, context.DeadlineExceeded) && text == context.DeadlineExceeded.Error() {
 		return "no server answered in time"
@@ -84,13 +85,13 @@ func line(err error) string {
 	return text
 }
 
-// untilSignal returns a context that one of the signals ends, and which one did; the
-// next ends the process.
+// untilSignal returns a context that the first of the signals cancels, and a function that says
+// which signal it was. A second signal ends the process.
 func untilSignal(parent context.Context, list ...os.Signal) (context.Context, func() syscall.Signal) {
 	ctx, cancel := context.WithCancel(parent)
 	signals := make(chan os.Signal, 1)
 	for _, sig := range list {
-		if !signal.Ignored(sig) { // by nohup, say, or a shell for its background
+		if !signal.Ignored(sig) { // by nohup, or by a shell for a background job
 			signal.Notify(signals, sig)
 		}
 	}
@@ -107,15 +108,14 @@ func untilSignal(parent context.Context, list ...os.Signal) (context.Context, fu
 	return ctx, func() syscall.Signal { return syscall.Signal(got.Load()) }
 }
 
-// endedBy is a command's error, or the end by the signal that has caused it; 0 for none.
-func endedBy(sig syscall.Signal, err error) error {
+// exitBySignal replaces an error with death by the signal that caused it, unless sig is 0.
+func exitBySignal(sig syscall.Signal, err error) error {
 	if err == nil || sig == 0 {
 		return err
 	}
 	return &exitError{code: 128 + int(sig), signal: sig}
 }
 
-// outliveReaders keeps this process from ending, as most do, when it writes to its
-// standard output or error and their reader has gone. The signal is not ignored:
-// commands that are started would ignore it too.
-func outliveReaders() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
+// catchSIGPIPE keeps this process alive when the reader of its output has gone. It does not ignore
+// the signal, because child processes would inherit that.
+func catchSIGPIPE() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }

@@ -46,9 +46,8 @@ func (d *durationFlag) Set(text string) error {
 	return nil
 }
 
-// inWords says what a flag's value must be, where the library has only an error
-// of Go's for it.
-func inWords(err *pflag.InvalidValueError) string {
+// expectedValue says what a flag's value must be, where pflag has only a parser's error.
+func expectedValue(err *pflag.InvalidValueError) string {
 	cause := err.Unwrap().Error()
 	kind := err.GetFlag().Value.Type()
 	switch {
@@ -64,20 +63,19 @@ func inWords(err *pflag.InvalidValueError) string {
 	return "it must be a whole number"
 }
 
-// hasVariable marks the flags that may come from the environment: those of the server,
-// and those that say which server to ask and how. What a command does comes from its
-// line alone, whatever else set a variable of that name: `run` for its command,
-// Kubernetes for a Service, a shell of hours ago.
-func hasVariable(flags *pflag.FlagSet, names ...string) {
+// bindEnv lets flags take their values from the environment. Only server settings and connection
+// flags may: `run`, Kubernetes or an old shell may have set other DISTLOCK_ variables, which must
+// not change what a command does.
+func bindEnv(flags *pflag.FlagSet, names ...string) {
 	for _, name := range names {
-		flags.SetAnnotation(name, variable, []string{"DISTLOCK_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))})
+		flags.SetAnnotation(name, envAnnotation, []string{"DISTLOCK_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))})
 	}
 }
 
-const variable = "variable"
+const envAnnotation = "variable"
 
-// exclusive are pairs of flags of which one alone has a meaning: a flag that is given is
-// not held against what the environment says for the other.
+// exclusive lists pairs of flags that exclude each other. If one is given, the environment and the
+// configuration file are ignored for the other.
 var exclusive = [][2]string{
 	{"in-memory", "data-dir"}, {"in-memory", "peer-address"}, {"in-memory", "peer-listen"},
 	{"in-memory", "initial-cluster"}, {"in-memory", "moved"}, {"in-memory", "join"}, {"initial-cluster", "join"},
@@ -92,12 +90,12 @@ func excluded(flag string, given map[string]bool) bool {
 	})
 }
 
-// source is where a flag's value comes from, if not from the command line.
-const source = "source"
+// sourceAnnotation is where a flag's value comes from, if not from the command line.
+const sourceAnnotation = "source"
 
-// take gives flags that were not given their values from elsewhere: a function that says
-// the value of a flag, if there is one, and where it comes from.
-func take(flags *pflag.FlagSet, value func(*pflag.Flag) (text, from string)) error {
+// fillFlags sets the flags that were not given. value returns a flag's text and its source, or no
+// source to leave the flag alone.
+func fillFlags(flags *pflag.FlagSet, value func(*pflag.Flag) (text, from string)) error {
 	var failed error
 	given, excluding := make(map[string]bool), make(map[string]bool)
 	flags.Visit(func(f *pflag.Flag) {
@@ -114,22 +112,22 @@ func take(flags *pflag.FlagSet, value func(*pflag.Flag) (text, from string)) err
 		}
 		if err := flags.Set(f.Name, text); err != nil {
 			if wrong, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-				err = errors.New(inWords(wrong))
+				err = errors.New(expectedValue(wrong))
 			}
 			failed = usage("%s=%q: %w", from, text, err)
 		} else {
 			failed = checkText(f, from, text)
 		}
-		flags.SetAnnotation(f.Name, source, []string{from})
+		flags.SetAnnotation(f.Name, sourceAnnotation, []string{from})
 	})
 	return failed
 }
 
-// fromEnvironment takes flags that were not given from their variables. An empty variable
-// counts as unset, except where the default would be other locks.
+// fromEnvironment fills flags from their variables. An empty variable counts as unset, except
+// where the default would select different locks.
 func fromEnvironment(cmd *cobra.Command) error {
-	return take(cmd.Flags(), func(f *pflag.Flag) (value, from string) {
-		name := f.Annotations[variable]
+	return fillFlags(cmd.Flags(), func(f *pflag.Flag) (value, from string) {
+		name := f.Annotations[envAnnotation]
 		if len(name) == 0 {
 			return "", ""
 		}

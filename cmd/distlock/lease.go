@@ -49,19 +49,19 @@ func leaseGrantCommand() *cobra.Command {
 			if owner != "" {
 				opts = append(opts, client.Owner(owner))
 			}
-			outliveReaders() // otherwise the lease would be kept, and nobody would know its id
+			catchSIGPIPE() // otherwise the lease would be kept, and nobody would know its id
 			ctx, ended := untilSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
 			asking, cancel := context.WithCancel(context.WithoutCancel(ctx))
 			defer cancel()
-			// Who is interrupted waits a moment for the id, to end the lease.
+			// After an interrupt, wait a moment for the ID, to revoke the lease.
 			context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, cancel) })
 			id, err := c.Admin().Grant(asking, ttl, opts...)
 			if err == nil {
-				err = r.tell(ctx, cmd.OutOrStdout(), map[string]any{"leaseId": id, "ttl": ttl.String()}, func(w io.Writer) {
+				err = r.printOrUndo(ctx, cmd.OutOrStdout(), map[string]any{"leaseId": id, "ttl": ttl.String()}, func(w io.Writer) {
 					fmt.Fprintf(w, "lease %d, expires in %s\n", id, ttl)
 				}, "lease", func(ctx context.Context) error { return c.Admin().Revoke(ctx, id, "") })
 			}
-			return endedBy(ended(), err)
+			return exitBySignal(ended(), err)
 		}),
 	}
 	durationVar(cmd.Flags(), &ttl, "ttl", "", client.DefaultTTL, "time to live")
@@ -139,7 +139,7 @@ func leaseGetCommand() *cobra.Command {
 			}
 			return r.print(cmd.OutOrStdout(), l, func(w io.Writer) {
 				whose := dash(l.Owner)
-				if p := shownAs(l.Principal); p != "" {
+				if p := visiblePrincipal(l.Principal); p != "" {
 					whose += ", " + p
 				}
 				fmt.Fprintf(w, "lease %d of %s: %s of %s left\n", l.ID, printable(whose), r.left(l.Remaining), l.TTL)

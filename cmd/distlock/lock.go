@@ -63,10 +63,10 @@ func showLock(w io.Writer, k client.LockInfo) {
 	fmt.Fprintf(w, "%s: %s\n", printable(k.Name), state)
 	var rows [][]string
 	for _, h := range k.Holders {
-		rows = append(rows, []string{"holds", h.Token.String(), strconv.FormatUint(h.LeaseID, 10), ago(h.Since), dash(h.Owner), shownAs(h.Principal), metadataText(h.Metadata)})
+		rows = append(rows, []string{"holds", h.Token.String(), strconv.FormatUint(h.LeaseID, 10), ago(h.Since), dash(h.Owner), visiblePrincipal(h.Principal), metadataText(h.Metadata)})
 	}
 	for i, x := range k.Waiters {
-		rows = append(rows, []string{fmt.Sprintf("waits %d", i+1), "-", strconv.FormatUint(x.LeaseID, 10), ago(x.Since), dash(x.Owner), shownAs(x.Principal), metadataText(x.Metadata)})
+		rows = append(rows, []string{fmt.Sprintf("waits %d", i+1), "-", strconv.FormatUint(x.LeaseID, 10), ago(x.Since), dash(x.Owner), visiblePrincipal(x.Principal), metadataText(x.Metadata)})
 	}
 	if len(rows) > 0 {
 		of := []column{{}, {"TOKEN", 0}, {"LEASE", 0}, {"FOR", 0}, {"OWNER", 8}, {"PRINCIPAL", 8}, {"METADATA", 8}}
@@ -93,8 +93,8 @@ func showLock(w io.Writer, k client.LockInfo) {
 	showMore(w, k.WaiterCount-len(k.Waiters), "waiting")
 }
 
-// shownAs is a principal that says something: not that of whoever shows nothing.
-func shownAs(principal string) string {
+// visiblePrincipal returns "" for the anonymous principal.
+func visiblePrincipal(principal string) string {
 	if principal == "anonymous" {
 		return ""
 	}

@@ -83,19 +83,19 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 
 func (f *acquireFlags) isShared() bool { return f.shared || f.limit > 0 }
 
-// within is the time for an acquisition that does not wait for ever: its wait and
-// the time of the answer, or what a server has to answer if that is longer. Who bounds the wait does not want
-// to wait for a server either, unless --timeout says so.
+// within returns the deadline for a bounded acquisition: the wait plus answerMargin, or the call
+// timeout if that is longer. A bounded wait also shortens the call timeout, unless --timeout is
+// given.
 func (f *acquireFlags) within(flags *pflag.FlagSet, timeout time.Duration) time.Duration {
 	if (flags.Changed("wait") || flags.Changed("nonblock")) && !flags.Changed("timeout") {
 		timeout = shortTimeout
 	}
-	return max(f.wait+forAnswer, timeout)
+	return max(f.wait+answerMargin, timeout)
 }
 
-// forAnswer is how much longer than its wait an acquisition may take. Without it
-// the client would have the server wait for less than was asked for.
-const forAnswer = time.Second
+// answerMargin is added to the wait, or the client would ask the server to wait less than the user
+// wants.
+const answerMargin = time.Second
 
 // shortTimeout is enough for a cluster to elect another leader.
 const shortTimeout = 2 * time.Second
@@ -154,13 +154,13 @@ unless 'distlock lease keepalive' renews its lease.`,
 			}
 			// Neither a reader that has gone nor a terminal that is closed may leave a lock
 			// or a waiter that nobody knows of.
-			outliveReaders()
+			catchSIGPIPE()
 			ctx, ended := untilSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
 			asking, cancel := context.WithTimeout(ctx, f.within(cmd.Flags(), r.timeout))
 			defer cancel()
 			lock, err := c.AcquireAll(asking, names, opts...)
 			if err != nil {
-				return endedBy(ended(), notAcquired(err))
+				return exitBySignal(ended(), notAcquired(err))
 			}
 			v := acquiredView{
 				Name: lock.Name(), Token: uint64(lock.Token()), Floor: uint64(lock.Pass().Floor),
@@ -172,12 +172,12 @@ unless 'distlock lease keepalive' renews its lease.`,
 					v.Locks = append(v.Locks, acquiredLock{name, uint64(pass.Floor)})
 				}
 			}
-			err = r.tell(ctx, cmd.OutOrStdout(), v, func(w io.Writer) {
+			err = r.printOrUndo(ctx, cmd.OutOrStdout(), v, func(w io.Writer) {
 				for _, name := range lock.Names() {
 					fmt.Fprintf(w, "acquired %s: token %d, lease %d, expires in %s\n", printable(name), v.Token, v.LeaseID, v.TTL)
 				}
 			}, "lock", lock.Release)
-			return endedBy(ended(), err)
+			return exitBySignal(ended(), err)
 		}),
 	}
 	f.add(cmd.Flags(), client.DefaultTTL)
@@ -192,7 +192,7 @@ func needNames(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// notAcquired adds to a refusal what the request waited for.
+// notAcquired adds to a refusal what the request was waiting for.
 func notAcquired(err error) error {
 	e, ok := errors.AsType[*client.Error](err)
 	if !ok || !errors.Is(err, client.ErrNotAcquired) || len(e.Obstacles) == 0 {
@@ -223,7 +223,7 @@ func obstacle(o client.Obstacle) string {
 		if m := metadataText(h.Metadata); m != "" {
 			text += " (" + printable(m) + ")"
 		}
-		if h.HandedOverBy != 0 { // past whoever waited before: why they still wait
+		if h.HandedOverBy != 0 { // explains why earlier waiters still wait
 			text += fmt.Sprintf(", handed over by token %d", h.HandedOverBy)
 		}
 		if r := h.Recall; r != nil {

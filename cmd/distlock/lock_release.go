@@ -46,7 +46,7 @@ func releaseCommand() *cobra.Command {
 			if ask {
 				err := c.Recall(ctx, name, client.RecallRequest{Token: fence.Token(token), Within: within, Reason: reason, By: by})
 				if err == nil {
-					fmt.Fprintf(out, "asked for %s%s\n", printable(name), untilGiven(ctx, c, name))
+					fmt.Fprintf(out, "asked for %s%s\n", printable(name), recallOutcome(ctx, c, name))
 				}
 				return err
 			}
@@ -76,11 +76,11 @@ func releaseCommand() *cobra.Command {
 	return r.add(cmd)
 }
 
-// untilGiven says when a lock that was asked for is free at the latest: a holder was
-// perhaps promised more time than it is given now.
-func untilGiven(ctx context.Context, c *client.Client, name string) string {
+// recallOutcome says when a recalled lock is free at the latest. Its holder may have been promised
+// more time than --within.
+func recallOutcome(ctx context.Context, c *client.Client, name string) string {
 	k, err := c.Get(ctx, name)
-	if err != nil { // who may ask need not be allowed to read
+	if err != nil { // a recall needs no permission to read
 		return ""
 	}
 	left := time.Duration(-1)
@@ -179,8 +179,7 @@ func planBreak(ctx context.Context, c *client.Client, name string, token fence.T
 	return plan, nil
 }
 
-// confirm asks on a terminal whether to go on; elsewhere nobody can be asked, and
-// --force has said it. Errors: also ctx's.
+// confirm asks for confirmation on a terminal. Elsewhere --force is enough.
 func confirm(ctx context.Context, what string) error {
 	if terminalWidth(os.Stdin) == 0 || terminalWidth(os.Stderr) == 0 {
 		return nil

@@ -1,4 +1,14 @@
 // Command distlock is the lock server and its command line.
+//
+// cobra parses the arguments, checkEmpty refuses empty ones, and fromEnvironment fills in the
+// flags that have a variable. Then the command takes one of three paths:
+//
+//	serve:       serveFlags + configFile -> server.Config -> server.Server
+//	lock, lease: remote -> client.Client -> printer or listing -> standard output
+//	run:         runOptions -> runner -> client.Lock + supervise.Process
+//
+// A command returns an error, which run prints as one line and maps to an exit code. Notices
+// and the server's log go through a queue, and are dropped while standard error is blocked.
 package main
 
 import (
@@ -36,7 +46,7 @@ func main() {
 	}
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // the client's warnings are for programs; commands have their own
 	code, sig := run(os.Args[1:])
-	flushStderr(lastWords)
+	flushStderr(exitFlushTimeout)
 	if sig != 0 {
 		supervise.Die(sig)
 	}
@@ -59,13 +69,13 @@ func run(args []string) (int, syscall.Signal) {
 	if sig := interrupted(); sig != 0 && errors.Is(err, context.Canceled) {
 		return 128 + int(sig), sig
 	}
-	all, ok := errors.AsType[faults](err)
+	all, ok := errors.AsType[errorList](err)
 	if !ok {
-		all = faults{err}
+		all = errorList{err}
 	}
 	var report strings.Builder
 	for _, err := range all {
-		if text := line(err); text != "" {
+		if text := errorLine(err); text != "" {
 			report.WriteString("distlock: " + text + "\n")
 		}
 	}
@@ -93,7 +103,7 @@ flags: see 'distlock serve --help'.`
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 81"))
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if wrong, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-			return usage("%s%s", strings.TrimSuffix(err.Error(), wrong.Unwrap().Error()), inWords(wrong))
+			return usage("%s%s", strings.TrimSuffix(err.Error(), wrong.Unwrap().Error()), expectedValue(wrong))
 		}
 		if before := cmd.Flags().Args(); cmd.HasSubCommands() && len(before) > 0 { // the flag is of the command that was meant
 			return noArgs(cmd, before)

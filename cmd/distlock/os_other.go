@@ -7,11 +7,11 @@ import (
 	"syscall"
 )
 
-// private is for systems whose files belong to their maker.
-func private() {}
+// restrictUmask is for systems whose files belong to their maker.
+func restrictUmask() {}
 
 func signalByName(string) (syscall.Signal, bool) { return 0, false }
 
 func terminalWidth(*os.File) int { return 0 }
 
-func endWithReader(*os.File) {}
+func exitWhenUnread(*os.File) {}

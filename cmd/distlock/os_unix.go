@@ -11,9 +11,9 @@ import (
 	"github.com/distlock/distlock/internal/supervise"
 )
 
-// private makes every file that this process makes the owner's alone: a data
+// restrictUmask makes every file that this process makes the owner's alone: a data
 // directory holds the names of everything that is locked, and by whom.
-func private() { syscall.Umask(0o077) }
+func restrictUmask() { syscall.Umask(0o077) }
 
 // signalByName knows SIGUSR1.
 func signalByName(name string) (syscall.Signal, bool) {
@@ -33,9 +33,9 @@ func terminalWidth(f *os.File) int {
 	return int(size.Col)
 }
 
-// endWithReader ends this process once nobody can read what it writes to a pipe, as the next
+// exitWhenUnread ends this process once nobody can read what it writes to a pipe, as the next
 // write would: after `| head -1` there may be none for hours.
-func endWithReader(f *os.File) {
+func exitWhenUnread(f *os.File) {
 	fd := []unix.PollFd{{Fd: int32(f.Fd())}} // errors are always polled for
 	for {
 		switch n, err := unix.Poll(fd, -1); {

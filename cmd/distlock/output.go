@@ -39,7 +39,7 @@ func (p *printer) addFormat(cmd *cobra.Command, formats []string) *cobra.Command
 	p.formats = formats
 	cmd.Flags().StringVarP(&p.output, "output", "o", "table", oneOf(formats))
 	completeFlag(cmd, "output", formats...)
-	hasVariable(cmd.Flags(), "output")
+	bindEnv(cmd.Flags(), "output")
 	if slices.Contains(formats, "name") {
 		cmd.Flags().BoolVarP(&p.null, "null", "0", false, "with -o name: a zero byte after each, for xargs -0")
 	}
@@ -77,7 +77,7 @@ func (p *printer) print(w io.Writer, v any, table func(w io.Writer)) error {
 	return err
 }
 
-// screen gathers what is written at once, and is as wide as where it goes.
+// screen buffers output, and has the width of its destination.
 type screen struct {
 	bytes.Buffer
 	to io.Writer
@@ -136,8 +136,7 @@ func showMore(w io.Writer, n int, what string) {
 	}
 }
 
-// output is standard output. It remembers the first error: a command that could
-// not say what it did has failed.
+// output is standard output. It remembers the first write error, which fails the command.
 type output struct {
 	file   *os.File
 	failed atomic.Pointer[error]
@@ -160,8 +159,7 @@ func (o *output) err() error {
 	return nil
 }
 
-// widthOf is the width of a terminal in columns; 0 for what is none, and takes
-// any line.
+// widthOf returns a terminal's width in columns, or 0 for any other writer.
 func widthOf(w io.Writer) int {
 	switch w := w.(type) {
 	case *output:
@@ -172,10 +170,10 @@ func widthOf(w io.Writer) int {
 	return 0
 }
 
-// printable is a value as people see it: different values look different.
+// printable escapes a value so that different values look different.
 func printable(s string) string { return escape.Value(s) }
 
-// namesOf is a list of names for a sentence.
+// namesOf quotes up to ten names for a sentence.
 func namesOf(names []string) string {
 	var quoted []string
 	for _, name := range names[:min(len(names), 10)] {
@@ -189,7 +187,7 @@ func namesOf(names []string) string {
 
 // printStream prints values as they arrive, until the command is interrupted or its reader exits.
 func printStream[T any](cmd *cobra.Command, p *printer, values iter.Seq2[T, error], show func(io.Writer, T)) error {
-	go endWithReader(os.Stdout)
+	go exitWhenUnread(os.Stdout)
 	for v, err := range values {
 		if err := cmp.Or(cmd.Context().Err(), err); err != nil {
 			return err

@@ -31,7 +31,7 @@ func (r *remote) add(cmd *cobra.Command) *cobra.Command {
 	r.flags = flags
 	flags.StringSliceVar(&r.endpoints, "endpoints", []string{client.DefaultEndpoint}, "servers, host:port each")
 	durationVar(flags, &r.timeout, "timeout", "", 10*time.Second, "time for a server to answer")
-	hasVariable(flags, "endpoints", "timeout")
+	bindEnv(flags, "endpoints", "timeout")
 	r.access.add(cmd)
 	cmd.ValidArgsFunction = r.completeArgs
 	return cmd
@@ -46,11 +46,11 @@ func (r *remote) addOutput(cmd *cobra.Command, formats []string) *cobra.Command 
 func (r *remote) addRead(cmd *cobra.Command, formats []string) *cobra.Command {
 	cmd.Flags().StringVar(&r.consistency, "consistency", "linearizable", "linearizable, or stale: what the server asked has")
 	completeFlag(cmd, "consistency", "linearizable", "stale")
-	hasVariable(cmd.Flags(), "consistency")
+	bindEnv(cmd.Flags(), "consistency")
 	return r.addOutput(cmd, formats)
 }
 
-// read is how to read, as the flags say.
+// read returns the read options for --consistency.
 func (r *remote) read() []client.ReadOption {
 	if r.stale() {
 		return []client.ReadOption{client.Stale()}
@@ -60,7 +60,7 @@ func (r *remote) read() []client.ReadOption {
 
 func (r *remote) stale() bool { return r.consistency == "stale" }
 
-// left is the time left of a lease, which only the leader knows.
+// left formats a lease's remaining time, which only the leader knows.
 func (r *remote) left(d time.Duration) string {
 	if r.stale() {
 		return "-"
@@ -78,14 +78,14 @@ func (r *remote) dial(opts ...client.Option) (*client.Client, error) {
 		return nil, usage("--timeout must be above 0, and is %v", r.timeout)
 	}
 	common := []client.Option{client.WithCallTimeout(r.timeout), client.WithOnWarning(sayNoServer)}
-	if !r.waits() {
+	if !r.waitsForServer() {
 		common = append(common, client.WithNoServerTimeout(time.Second))
 	}
 	return r.access.client(r.endpoints, append(common, opts...)...)
 }
 
-// waits reports whether the command line says to wait, for a lock or a server.
-func (r *remote) waits() bool {
+// waitsForServer reports whether the command line says to wait, for a lock or a server.
+func (r *remote) waitsForServer() bool {
 	wait, nonblock := r.flags.Lookup("wait"), r.flags.Lookup("nonblock")
 	switch {
 	case r.flags.Changed("timeout"):
@@ -96,18 +96,17 @@ func (r *remote) waits() bool {
 	return nonblock != nil && !nonblock.Changed
 }
 
-// sayNoServer tells that a command goes on to look for a server, at most once in
-// a while.
+// sayNoServer reports that the client is still looking for a server, at most every 10 s.
 func sayNoServer(w client.Warning) {
 	now := time.Now()
-	if at := lastSaid.Load(); w.LeaseID == 0 && errors.Is(w.Err, client.ErrUnavailable) && now.Unix()-at >= 10 && lastSaid.CompareAndSwap(at, now.Unix()) {
-		say("waits for a server: %s", strings.TrimPrefix(strings.TrimPrefix(line(w.Err), "no server answered in time: "), "no server at "))
+	if at := lastNoServerNotice.Load(); w.LeaseID == 0 && errors.Is(w.Err, client.ErrUnavailable) && now.Unix()-at >= 10 && lastNoServerNotice.CompareAndSwap(at, now.Unix()) {
+		say("waits for a server: %s", strings.TrimPrefix(strings.TrimPrefix(errorLine(w.Err), "no server answered in time: "), "no server at "))
 	}
 }
 
-var lastSaid atomic.Int64 // Unix time
+var lastNoServerNotice atomic.Int64 // Unix time
 
-// run is a command's RunE with a client that lasts as long.
+// run returns a RunE that opens a client for do and closes it afterwards.
 func (r *remote) run(do func(*cobra.Command, *client.Client, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := r.dial()
@@ -119,9 +118,9 @@ func (r *remote) run(do func(*cobra.Command, *client.Client, []string) error) fu
 	}
 }
 
-// tell is print for what somebody was given and could not find again, such as a token.
-// It is given back unless it was told before ctx has ended: perhaps nobody reads.
-func (r *remote) tell(ctx context.Context, w io.Writer, v any, table func(w io.Writer), what string, giveBack func(context.Context) error) error {
+// printOrUndo prints something that the user cannot look up later, such as a token. If that fails,
+// or ctx ends first because nobody reads, it calls giveBack.
+func (r *remote) printOrUndo(ctx context.Context, w io.Writer, v any, table func(w io.Writer), what string, giveBack func(context.Context) error) error {
 	told := make(chan error, 1)
 	err := ctx.Err()
 	if err == nil {
@@ -140,7 +139,7 @@ func (r *remote) tell(ctx context.Context, w io.Writer, v any, table func(w io.W
 	return fmt.Errorf("%w; the %s was not kept", errors.Join(err, giveBack(within)), what)
 }
 
-// access are the flags that say by what right a command talks to a server.
+// access has the TLS and token flags of a client.
 type access struct {
 	tls       bool
 	files     client.TLSFiles
@@ -154,7 +153,7 @@ func (a *access) add(cmd *cobra.Command) {
 	flags.StringVar(&a.files.Cert, "tls-cert", "", "certificate `FILE` of this client")
 	flags.StringVar(&a.files.Key, "tls-key", "", "its key `FILE`")
 	flags.StringVar(&a.tokenFile, "token-file", "", "`FILE` with a token to show")
-	hasVariable(flags, "tls", "tls-ca", "tls-cert", "tls-key", "token-file")
+	bindEnv(flags, "tls", "tls-ca", "tls-cert", "tls-key", "token-file")
 }
 
 // secured reports whether the command uses TLS.
@@ -170,7 +169,7 @@ func (a *access) options() (list []client.Option) {
 	return list
 }
 
-// client is client.New, with errors that speak of the flags.
+// client is client.New, with errors that name the flags.
 func (a *access) client(endpoints []string, opts ...client.Option) (*client.Client, error) {
 	if (a.files.Cert == "") != (a.files.Key == "") {
 		return nil, usage("--tls-cert and --tls-key belong together")

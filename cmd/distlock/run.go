@@ -63,7 +63,7 @@ there.`,
 			return err
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			outliveReaders()
+			catchSIGPIPE()
 			if err := o.parse(cmd); err != nil {
 				return err
 			}

@@ -37,9 +37,9 @@ func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client
 		background.Go(func() { r.sayWaiting(asking, c) })
 	}
 	var lock *client.Lock
-	err := r.insideItself(asking, c)
+	err := r.checkSelfDeadlock(asking, c)
 	if err == nil {
-		lock, err = c.AcquireAll(asking, r.names, append(r.opts, client.OnRenew(r.renewed))...)
+		lock, err = c.AcquireAll(asking, r.names, append(r.opts, client.OnRenew(r.onRenew))...)
 	}
 	cancel()
 	background.Wait()
@@ -50,7 +50,7 @@ func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client
 		return nil, cause
 	}
 	if err = notAcquired(err); exitCode(err) == exitNotAcquired {
-		if r.conflictCode == 0 && !attended() {
+		if r.conflictCode == 0 && !isInteractive() {
 			err = nil
 		}
 		return nil, &exitError{code: r.conflictCode, err: err}
@@ -63,8 +63,8 @@ func (r *runner) awaitSignal(ctx context.Context) error {
 	for {
 		select {
 		case sig := <-r.signals:
-			if !harmless(sig) {
-				return endedBy(sig.(syscall.Signal), context.Canceled)
+			if !ignorable(sig) {
+				return exitBySignal(sig.(syscall.Signal), context.Canceled)
 			}
 		case <-ctx.Done():
 			return nil
@@ -76,9 +76,9 @@ func (r *runner) awaitSignal(ctx context.Context) error {
 // it: a line for each, with its lease, its token and its quoted name.
 const heldVariable = "DISTLOCK_HELD"
 
-// insideItself refuses what could never end: a run that waits, inside another
-// run's command, for a lock that the other holds until its command has ended.
-func (r *runner) insideItself(ctx context.Context, c *client.Client) error {
+// checkSelfDeadlock refuses to wait for a lock that an enclosing run holds until this command
+// ends.
+func (r *runner) checkSelfDeadlock(ctx context.Context, c *client.Client) error {
 	for held := range strings.Lines(os.Getenv(heldVariable)) {
 		var lease, token uint64
 		var name string
@@ -87,14 +87,14 @@ func (r *runner) insideItself(ctx context.Context, c *client.Client) error {
 		}
 		k, err := c.Get(ctx, name)
 		if err != nil {
-			return nil // acquiring says so
+			return nil // the acquisition reports it
 		}
 		if k.HolderCount > len(k.Holders) && !r.request.isShared() { // so many share it: this one may not be listed
 			if check, err := c.CheckToken(ctx, name, fence.Token(token)); err == nil && check.Live {
 				k.Holders = append(k.Holders, client.Holder{LeaseID: lease, Token: fence.Token(token), Shared: true})
 			}
 		}
-		for _, h := range k.Holders { // of another cluster's lock with this name the numbers are others
+		for _, h := range k.Holders { // a lock of this name in another cluster has other numbers
 			if h.LeaseID == lease && uint64(h.Token) == token && !(h.Shared && r.request.isShared()) {
 				return fmt.Errorf("this would wait for itself: lock %q is held by a 'distlock run' that this command runs in, with token %s", name, h.Token)
 			}
@@ -103,29 +103,26 @@ func (r *runner) insideItself(ctx context.Context, c *client.Client) error {
 	return nil
 }
 
-// patience is how long a command waits in silence.
-const patience = 500 * time.Millisecond
+// quietWait is how long a run waits before it says what for.
+const quietWait = 500 * time.Millisecond
 
-// sayWaiting tells, on stderr, what an acquisition waits for once it has waited
-// for a moment: which lock, with its holder. It returns when that is said, or ctx
-// ends. Who asks for the lock is told once the others have heard of that, if they
-// soon do. That no server answers is told by sayNoServer.
+// sayWaiting prints which lock and holder the run is waiting for, once, unless ctx ends first.
+// With --replace it gives the recall one more round to show up.
 func (r *runner) sayWaiting(ctx context.Context, c *client.Client) {
-	for pause := patience; ; pause = min(2*pause, 10*time.Second) {
+	for pause := quietWait; ; pause = min(2*pause, 10*time.Second) {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(pause):
 		}
-		if text, err := r.waitsFor(ctx, c, r.replace > 0 && pause == patience); err == nil && text != "" {
+		if text, err := r.waitsFor(ctx, c, r.replace > 0 && pause == quietWait); err == nil && text != "" {
 			say("waits for %s", text)
 			return
 		}
 	}
 }
 
-// waitsFor describes the first lock that stands in the way; the first that somebody
-// has asked for, if asked.
+// waitsFor describes the first lock that blocks the run; if asked, the first that was recalled.
 func (r *runner) waitsFor(ctx context.Context, c *client.Client, asked bool) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

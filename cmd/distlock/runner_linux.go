@@ -41,9 +41,9 @@ func (o *runOptions) run(ctx context.Context) error {
 		return fmt.Errorf("distlock run: %w", err)
 	}
 	defer s.Close()
-	lastWords = time.Second
+	exitFlushTimeout = time.Second
 	r.signals = s.Signals()
-	c, err := r.dial(client.WithOnWarning(r.warned))
+	c, err := r.dial(client.WithOnWarning(r.onWarning))
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (o *runOptions) run(ctx context.Context) error {
 	}
 	r.process.Store(process)
 	process.Renewed() // there may have been a renewal meanwhile
-	result, err := r.attend(lock, process)
+	result, err := r.superviseCommand(lock, process)
 	if err != nil {
 		return r.notStarted(lock, err)
 	}
@@ -75,15 +75,16 @@ func (o *runOptions) run(ctx context.Context) error {
 	return err
 }
 
-// attend does what signals and the lock's loss ask for until the command has ended.
-func (r *runner) attend(lock *client.Lock, process *supervise.Process) (supervise.Result, error) {
+// superviseCommand reacts to signals, recalls and the loss of the lock until the command has
+// ended.
+func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process) (supervise.Result, error) {
 	lost, recalled := lock.Done(), lock.Recalled()
 	for {
 		select {
 		case sig := <-r.signals:
 			process.Forward(sig)
 		case <-lost:
-			// Whoever broke it may have granted it already: no grace.
+			// The lock may have another holder already, so there is no grace period.
 			process.Kill()
 			lost = nil
 		case <-recalled:
@@ -106,12 +107,12 @@ func (r *runner) attend(lock *client.Lock, process *supervise.Process) (supervis
 	}
 }
 
-// end gives the lock back, if that is right, and says how the command ended.
+// end releases the lock if that is safe, and returns the error that run exits with.
 func (r *runner) end(lock *client.Lock, result supervise.Result, granted time.Time) error {
 	if len(result.Left) > 0 {
 		r.settled = true
 		return &exitError{code: exitLost, err: fmt.Errorf("not permitted to kill %s: %s not released, and expires in %s",
-			strings.Join(result.Left, ", "), locksAre(lock), expiresIn(lock))}
+			strings.Join(result.Left, ", "), locksAre(lock), timeToExpiry(lock))}
 	}
 	cause := lock.Err()
 	recall, recalled := lock.Recall()
@@ -120,12 +121,12 @@ func (r *runner) end(lock *client.Lock, result supervise.Result, granted time.Ti
 		// but ends as lost, and its lock-delay applies.
 		r.settled = true
 		if cause == nil {
-			cause = lostBecause(lock)
+			cause = impendingLoss(lock)
 		}
-		return r.stopped(cause)
+		return r.lostExit(cause)
 	}
 	endangered := result.Asked && !recalled // otherwise it was asked before, and has ended in time
-	if !endangered && !r.hold(lock, granted) {
+	if !endangered && !r.holdRemaining(lock, granted) {
 		return r.exit(result)
 	}
 	within := 3 * time.Second
@@ -139,17 +140,17 @@ func (r *runner) end(lock *client.Lock, result supervise.Result, granted time.Ti
 	var lost *client.LostError
 	switch {
 	case endangered && (errors.As(err, &lost) || errors.Is(err, client.ErrNotHeld)):
-		return r.stopped(err)
+		return r.lostExit(err)
 	case endangered:
-		return r.stopped(lostBecause(lock))
+		return r.lostExit(impendingLoss(lock))
 	case err != nil:
-		say("the command ended, and the lock was not released: %s", line(err))
+		say("the command ended, and the lock was not released: %s", errorLine(err))
 	}
 	return r.exit(result)
 }
 
-// stopped is the end of a command that ended because its lock did.
-func (r *runner) stopped(cause error) error {
+// lostExit returns the exit for a command that was stopped because its lock was lost.
+func (r *runner) lostExit(cause error) error {
 	var lost *client.LostError
 	if refused := r.refused.Load(); refused != nil && errors.As(cause, &lost) && lost.Cause == client.CauseUnreachable {
 		why, renew := refused.Message, "renew the certificate"
@@ -164,8 +165,8 @@ func (r *runner) stopped(cause error) error {
 	return &exitError{code: exitLost, err: fmt.Errorf("%w; the command was stopped", cause)}
 }
 
-// lostBecause says why a lock is about to be lost.
-func lostBecause(lock *client.Lock) *client.LostError {
+// impendingLoss says why a lock is about to be lost.
+func impendingLoss(lock *client.Lock) *client.LostError {
 	lost := &client.LostError{Cause: client.CauseUnreachable, Names: lock.Names(), LeaseID: lock.LeaseID(), Token: lock.Token()}
 	if r, ok := lock.Recall(); ok {
 		lost.Cause, lost.By, lost.ByPrincipal, lost.Reason = client.CauseRecalled, r.By, r.ByPrincipal, r.Reason
@@ -183,18 +184,18 @@ func (r *runner) exit(result supervise.Result) error {
 	return nil
 }
 
-// attended reports whether standard error is a terminal. Elsewhere a run that is right has
-// nothing to say: cron would send a mail.
-func attended() bool { return terminalWidth(os.Stderr) > 0 }
+// isInteractive reports whether standard error is a terminal. Otherwise a successful run prints
+// nothing, because cron would mail it.
+func isInteractive() bool { return terminalWidth(os.Stderr) > 0 }
 
-// hold waits until the lock has been held for as long as it should; false when a
-// signal ended that, and the lock is left to expire.
-func (r *runner) hold(lock *client.Lock, granted time.Time) bool {
+// holdRemaining waits out --hold-at-least. It returns false if the lock was lost, or a signal
+// ended the wait and the lock is left to expire.
+func (r *runner) holdRemaining(lock *client.Lock, granted time.Time) bool {
 	left := time.Until(granted.Add(r.holdAtLeast))
 	if left <= 0 {
 		return true
 	}
-	if attended() {
+	if isInteractive() {
 		say("the command ended; %s held for %s more", locksAre(lock), short(left))
 	}
 	timer := time.NewTimer(left)
@@ -204,36 +205,36 @@ func (r *runner) hold(lock *client.Lock, granted time.Time) bool {
 		case <-timer.C:
 			return true
 		case <-lock.Done():
-			say("%s", line(lock.Err()))
+			say("%s", errorLine(lock.Err()))
 			return false
 		case <-lock.Recalled():
 			return true
 		case sig := <-r.signals:
-			if harmless(sig) {
+			if ignorable(sig) {
 				continue
 			}
 			r.settled = true
-			say("%s not released, and expires in %s", locksAre(lock), expiresIn(lock))
+			say("%s not released, and expires in %s", locksAre(lock), timeToExpiry(lock))
 			return false
 		}
 	}
 }
 
-// expiresIn is when the server frees a lock that nobody renews, a sixth of the TTL after
+// timeToExpiry is when the server frees a lock that nobody renews, a sixth of the TTL after
 // its client has stopped relying on it.
-func expiresIn(lock *client.Lock) string { return short(lock.Remaining() + lock.TTL()/6) }
+func timeToExpiry(lock *client.Lock) string { return short(lock.Remaining() + lock.TTL()/6) }
 
-// harmless are signals that end nothing.
-func harmless(sig os.Signal) bool { return sig == syscall.SIGWINCH || sig == syscall.SIGCONT }
+// ignorable reports whether a signal does not end a wait.
+func ignorable(sig os.Signal) bool { return sig == syscall.SIGWINCH || sig == syscall.SIGCONT }
 
-// renewed and warned are called by the client, from goroutines of its own.
-func (r *runner) renewed(time.Time) {
+// onRenew and onWarning are called from the client's goroutines.
+func (r *runner) onRenew(time.Time) {
 	if process := r.process.Load(); process != nil {
 		process.Renewed()
 	}
 }
 
-func (r *runner) warned(w client.Warning) {
+func (r *runner) onWarning(w client.Warning) {
 	if w.LeaseID == 0 {
 		if other, ok := errors.AsType[*client.ClusterError](w.Err); ok {
 			say("%s", other)
@@ -260,7 +261,7 @@ func (r *runner) release(lock *client.Lock, within time.Duration) error {
 	return lock.GiveBack(ctx)
 }
 
-// notStarted gives back the lock of a command that could not be started.
+// notStarted releases the lock of a command that could not be started.
 func (r *runner) notStarted(lock *client.Lock, err error) error {
 	code := startExitCode(err)
 	if releaseErr := r.release(lock, 3*time.Second); releaseErr != nil {
@@ -303,7 +304,7 @@ func lookUp(name string) (string, error) {
 	return "", &exitError{code: startExitCode(err), err: &supervise.StartError{Path: name, Err: err}}
 }
 
-// environment is what the command finds set.
+// environment returns the command's environment.
 func environment(lock *client.Lock) []string {
 	var floors []string
 	held := os.Getenv(heldVariable)

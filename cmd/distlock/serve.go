@@ -111,10 +111,10 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.Pprof, "pprof", false, "serve Go's profiles by HTTP too")
 	flags.StringVar(&f.logFormat, "log-format", "console", "console or json")
 	flags.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
-	flags.VisitAll(func(flag *pflag.Flag) { hasVariable(flags, flag.Name) })
+	flags.VisitAll(func(flag *pflag.Flag) { bindEnv(flags, flag.Name) })
 	// A client in the same environment has another certificate.
-	flags.SetAnnotation("tls-cert", variable, []string{"DISTLOCK_SERVER_TLS_CERT"})
-	flags.SetAnnotation("tls-key", variable, []string{"DISTLOCK_SERVER_TLS_KEY"})
+	flags.SetAnnotation("tls-cert", envAnnotation, []string{"DISTLOCK_SERVER_TLS_CERT"})
+	flags.SetAnnotation("tls-key", envAnnotation, []string{"DISTLOCK_SERVER_TLS_KEY"})
 }
 
 func (f *serveFlags) run(cmd *cobra.Command) error {
@@ -131,13 +131,13 @@ func (f *serveFlags) run(cmd *cobra.Command) error {
 	// SIGHUP never ends a server. Catch it before reading files that may change.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
-	lastWords = time.Second
-	if faults := f.settle(cmd.Flags()); faults != nil {
-		return faults
+	exitFlushTimeout = time.Second
+	if errorList := f.resolve(cmd.Flags()); errorList != nil {
+		return errorList
 	}
-	outliveReaders()
+	catchSIGPIPE()
 	defer f.Logger.Sync()
-	private()
+	restrictUmask()
 	s, err := server.New(f.Config)
 	if err != nil {
 		if all, ok := err.(interface{ Unwrap() []error }); ok {
@@ -151,20 +151,20 @@ func (f *serveFlags) run(cmd *cobra.Command) error {
 	}
 	go func() {
 		for range hangups {
-			go f.tellChange(cmd.Flags(), f.Logger) // its file system may hang
+			go f.reportConfigChange(cmd.Flags(), f.Logger) // its file system may hang
 			s.Reload()
 		}
 	}()
 	return s.Run(cmd.Context())
 }
 
-// settle makes the server's Config of what flags, variables and the configuration file
-// say. It returns all that is wrong with that.
-func (f *serveFlags) settle(flags *pflag.FlagSet) faults {
+// resolve builds the server's Config from flags, variables and the configuration file, and returns
+// all errors.
+func (f *serveFlags) resolve(flags *pflag.FlagSet) errorList {
 	if wrong := f.file.read(flags); wrong != nil {
 		return wrong
 	}
-	wrong := f.zeros(flags)
+	wrong := f.checkNumbers(flags)
 	if f.InMemory && (f.file.has("in-memory", "data-dir") || given(flags, "in-memory", "data-dir")) {
 		wrong = append(wrong, usage("--in-memory keeps nothing on disk: leave it or --data-dir out"))
 	}
@@ -185,9 +185,9 @@ func (f *serveFlags) settle(flags *pflag.FlagSet) faults {
 	return f.file.locate(wrong)
 }
 
-// zeros refuses a number that is out of bounds, and a zero that is given where it would
+// checkNumbers refuses a number that is out of bounds, and a zero that is given where it would
 // mean the default.
-func (f *serveFlags) zeros(flags *pflag.FlagSet) (wrong faults) {
+func (f *serveFlags) checkNumbers(flags *pflag.FlagSet) (wrong errorList) {
 	switch {
 	case f.maxWorkers < 0:
 		wrong = append(wrong, usage("--max-workers must not be negative, and is %d", f.maxWorkers))
@@ -234,24 +234,24 @@ func byName(flag, form string, given []string) (values map[string]string, err er
 	return values, nil
 }
 
-// tellChange says that the file has changed since it was read, which changes nothing yet,
-// and whether the server would start with it. flags are those that f was settled with.
-func (f *serveFlags) tellChange(flags *pflag.FlagSet, logger *zap.Logger) {
+// reportConfigChange logs that the configuration file has changed, and whether the server would
+// start with it. flags are those that f was resolved with.
+func (f *serveFlags) reportConfigChange(flags *pflag.FlagSet, logger *zap.Logger) {
 	if f.file.path == "" {
 		return
 	}
 	if text, err := userfile.Read(f.file.path); err == nil && bytes.Equal(text, f.file.text) {
 		return
 	}
-	if wrong := f.again(flags); wrong != nil {
+	if wrong := f.recheck(flags); wrong != nil {
 		logger.Warn("the configuration file is wrong: the server would not start again", zap.Error(wrong))
 		return
 	}
 	logger.Warn("the configuration file has changed: a restart makes it count", zap.String("file", f.file.path))
 }
 
-// again returns what a start with the same flags and variables would refuse now.
-func (f *serveFlags) again(flags *pflag.FlagSet) faults {
+// recheck returns what a start with the same flags and variables would refuse now.
+func (f *serveFlags) recheck(flags *pflag.FlagSet) errorList {
 	next, same := &serveFlags{}, pflag.NewFlagSet("", pflag.ContinueOnError)
 	next.addFile(same)
 	next.add(same)
@@ -264,14 +264,14 @@ func (f *serveFlags) again(flags *pflag.FlagSet) faults {
 			text = asList(list.GetSlice())
 		}
 		same.Set(flag.Name, text) // which it was already
-		same.SetAnnotation(flag.Name, source, flag.Annotations[source])
+		same.SetAnnotation(flag.Name, sourceAnnotation, flag.Annotations[sourceAnnotation])
 	})
 	return next.check(same)
 }
 
-// check returns what a start would refuse, as far as that can be seen without one.
-func (f *serveFlags) check(flags *pflag.FlagSet) faults {
-	if wrong := f.settle(flags); wrong != nil {
+// check returns the errors that a start would have, as far as they show without one.
+func (f *serveFlags) check(flags *pflag.FlagSet) errorList {
+	if wrong := f.resolve(flags); wrong != nil {
 		return wrong
 	}
 	return f.file.locate(server.Check(f.Config))

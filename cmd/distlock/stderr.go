@@ -65,17 +65,17 @@ func flushStderr(timeout time.Duration) {
 	}
 }
 
-// lastWords bounds the wait for the messages at the end of the process; 0 is no bound.
-// Who has caught all signals sets it: none would end that wait.
-var lastWords time.Duration
+// exitFlushTimeout limits the wait for standard error at exit; 0 is no limit. Commands that catch
+// all signals set it, because no signal could end that wait.
+var exitFlushTimeout time.Duration
 
-// logged is where a server's log goes: to messages, and with a warning after a gap.
-type logged struct {
+// logWriter sends the server's log to stderrQueue, and warns after it has dropped lines.
+type logWriter struct {
 	logger *zap.Logger
 	lost   atomic.Int64
 }
 
-func (l *logged) Write(line []byte) (int, error) {
+func (l *logWriter) Write(line []byte) (int, error) {
 	if !queueStderr(string(escape.JSON(line))) { // all values in it are JSON, in both formats
 		l.lost.Add(1)
 	} else if lost := l.lost.Swap(0); lost > 0 {
@@ -84,7 +84,7 @@ func (l *logged) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func (l *logged) Sync() error {
+func (l *logWriter) Sync() error {
 	flushStderr(time.Second)
 	return nil
 }
@@ -107,7 +107,7 @@ func newLogger(format, level string) (*zap.Logger, error) {
 	default:
 		return nil, usage("--log-format must be console or json, and is %q", format)
 	}
-	to := &logged{}
+	to := &logWriter{}
 	to.logger = zap.New(zapcore.NewCore(encoder, to, l))
 	return to.logger, nil
 }

@@ -23,10 +23,10 @@ type table struct {
 	first   [][]string
 }
 
-// decisive is how many rows are looked at for the widths.
-const decisive = 1000
+// sampleRows is how many rows are looked at for the widths.
+const sampleRows = 1000
 
-const gap, uncut = 2, 80 // between two columns; of one, where nothing is cut
+const gap, maxColumnWidth = 2, 80 // between two columns; of one, where nothing is cut
 
 func (t *table) row(cells []string) error {
 	for i := range cells {
@@ -35,7 +35,7 @@ func (t *table) row(cells []string) error {
 	if t.widths != nil {
 		return t.write(cells)
 	}
-	if t.first = append(t.first, cells); len(t.first) < decisive {
+	if t.first = append(t.first, cells); len(t.first) < sampleRows {
 		return nil
 	}
 	return t.flush()
@@ -59,7 +59,7 @@ func (t *table) flush() error {
 		t.shrink(width)
 	} else {
 		for i := range t.widths { // one long name does not push the rest of all rows away
-			t.widths[i] = min(t.widths[i], uncut)
+			t.widths[i] = min(t.widths[i], maxColumnWidth)
 		}
 	}
 	if err := t.write(header); err != nil {

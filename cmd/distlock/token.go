@@ -19,7 +19,7 @@ func tokenCommand() *cobra.Command {
 func tokensFlag(cmd *cobra.Command, to *string) {
 	cmd.Flags().StringVar(to, "tokens", "", "the server's `FILE` of tokens")
 	cmd.MarkFlagFilename("tokens")
-	hasVariable(cmd.Flags(), "tokens")
+	bindEnv(cmd.Flags(), "tokens")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if *to == "" {
 			return usage("--tokens is needed: the file that the server knows its tokens from")
@@ -51,7 +51,7 @@ work until 'distlock token revoke NAME --old'.`,
 			case ttl > 0:
 				expires = time.Now().Add(time.Duration(ttl))
 			}
-			outliveReaders() // otherwise the token would be kept, and nobody would know it
+			catchSIGPIPE() // otherwise the token would be kept, and nobody would know it
 			text, entry := auth.NewToken(args[0], expires)
 			return auth.AddToken(path, entry, rotate, func() error {
 				_, err := fmt.Fprintln(cmd.OutOrStdout(), text)

@@ -5,9 +5,12 @@ import (
 	"encoding/json"
 	"math/rand/v2"
 	"reflect"
+	"strings"
 	"testing"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/distlock/distlock/internal/escape"
 )
 
 // TestYAML: a library reads from what is written the same as from the JSON. It does
@@ -56,6 +59,9 @@ func TestYAML(t *testing.T) {
 		var out bytes.Buffer
 		if err := writeYAML(&out, v); err != nil {
 			t.Fatal(err)
+		}
+		if strings.ContainsFunc(strings.ReplaceAll(out.String(), "\n", ""), escape.Hidden) {
+			t.Fatalf("a hidden character is not escaped: %q", out.String())
 		}
 		var want, got any
 		js, _ := json.Marshal(v)

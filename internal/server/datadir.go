@@ -22,7 +22,7 @@ const defaultDataDir = "distlock-data"
 // takes it.
 func dataDirOf(base string, port int) (string, error) {
 	own := fmt.Sprintf("%s-%d", base, port)
-	switch taken, err := takenBy(base); {
+	switch taken, err := claimedPort(base); {
 	case err == nil && taken == port:
 		return base, nil
 	case exists(own):
@@ -38,10 +38,10 @@ func dataDirOf(base string, port int) (string, error) {
 	if err := os.MkdirAll(base, 0o700); err != nil {
 		return "", err
 	}
-	if err := take(base, port); err != nil {
+	if err := claimDir(base, port); err != nil {
 		return "", err
 	}
-	taken, err := takenBy(base)
+	taken, err := claimedPort(base)
 	if err != nil || taken == port {
 		return base, err
 	}
@@ -53,8 +53,8 @@ func exists(name string) bool {
 	return err == nil
 }
 
-// takenBy is the port of the server that took the directory; -1 for none.
-func takenBy(dir string) (int, error) {
+// claimedPort is the port of the server that took the directory; -1 for none.
+func claimedPort(dir string) (int, error) {
 	file := filepath.Join(dir, replica.PortFile)
 	text, err := os.ReadFile(file)
 	if errors.Is(err, os.ErrNotExist) {
@@ -71,9 +71,9 @@ func takenBy(dir string) (int, error) {
 	return int(port), nil
 }
 
-// take marks the directory as that port's, unless it is another's. The mark
+// claimDir marks the directory as that port's, unless it is another's. The mark
 // appears with its content, or not at all.
-func take(dir string, port int) error {
+func claimDir(dir string, port int) error {
 	f, err := os.CreateTemp(dir, replica.PortFile+"-*")
 	if err != nil {
 		return err
@@ -89,13 +89,13 @@ func take(dir string, port int) error {
 	return nil
 }
 
-// chooseDataDir sets the data directory of a server that was told of none.
+// chooseDataDir sets the data directory if none is configured.
 func (s *Server) chooseDataDir() (err error) {
 	if s.cfg.DataDir != "" {
 		if filepath.Clean(s.cfg.DataDir) == defaultDataDir && !exists(defaultDataDir) {
-			// Told of the usual directory, and makes it: no other server takes it.
+			// Claim the default directory, so that a server on another port does not use it.
 			if err = os.MkdirAll(defaultDataDir, 0o700); err == nil {
-				err = take(defaultDataDir, s.cfg.Port)
+				err = claimDir(defaultDataDir, s.cfg.Port)
 			}
 		}
 		return err

@@ -47,7 +47,7 @@ func (s *Server) usage() []metrics.Limit {
 	list := []metrics.Limit{
 		{Of: "leases", Used: st.Leases, Most: b.MaxLeases}, {Of: "locks", Used: st.Locks, Most: b.MaxLocks},
 		{Of: "waiters", Used: st.Waiters, Most: b.MaxWaiters}, {Of: "commands", Used: s.manager.Pending(), Most: b.MaxPending},
-		{Of: "connections", Used: load.Connections, Most: s.mostConnections()}, {Of: "calls", Used: load.Calls, Most: s.cfg.MaxCalls},
+		{Of: "connections", Used: load.Connections, Most: s.maxConnections()}, {Of: "calls", Used: load.Calls, Most: s.cfg.MaxCalls},
 	}
 	if s.http.visits != nil {
 		list = append(list, metrics.Limit{Of: "HTTP connections", Used: s.http.visits.CountBusy(), Most: s.files.http})
@@ -55,8 +55,8 @@ func (s *Server) usage() []metrics.Limit {
 	return list
 }
 
-// tellHealth answers an operator, with the digest after a log entry; 0 for the last.
-func (s *Server) tellHealth(digestIndex uint64) *pb.HealthResponse {
+// healthReport answers an operator, with the digest after a log entry; 0 for the last.
+func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
 	out := &pb.HealthResponse{NodeId: s.node().ID}
 	used := s.usage()
 	if open, err := os.ReadDir("/proc/self/fd"); err == nil { // Linux has it
@@ -95,9 +95,9 @@ func (s *Server) tellHealth(digestIndex uint64) *pb.HealthResponse {
 // to write.
 const readyWithin = time.Second
 
-// ready returns nil if this node can have a lock granted now, and otherwise why
-// not. Many questions at once are one. The disk of a node that does not lead need
-// not write: the others are enough.
+// ready returns nil if a lock can be granted through this node now, and otherwise the reason.
+// Concurrent calls share one check. A follower's disk need not work, because the other members are
+// enough.
 func (s *Server) ready(ctx context.Context) error {
 	if s.draining.Load() {
 		return lease.ErrStopping
@@ -132,14 +132,13 @@ func (s *Server) ready(ctx context.Context) error {
 	}
 }
 
-// lookEvery is how often the health service looks whether the disk hangs.
-const lookEvery = 250 * time.Millisecond
+// diskCheckInterval is how often the health service checks whether the disk hangs.
+const diskCheckInterval = 250 * time.Millisecond
 
-// tellWhetherServing makes the health service report that this node serves while
-// a leader is known, and not while it leads itself and its disk hangs, until the
-// node is to stop; it ends with loop.
-func (s *Server) tellWhetherServing(stopping, loop context.Context) {
-	look := time.NewTicker(lookEvery) // at the disk, which has no other clock
+// updateServingStatus makes the health service report SERVING while a leader is known, unless this
+// node leads and its disk hangs. It returns when stopping or loop ends.
+func (s *Server) updateServingStatus(stopping, loop context.Context) {
+	look := time.NewTicker(diskCheckInterval) // real time: the disk has no other clock
 	defer look.Stop()
 	for stopping.Err() == nil {
 		leader, led, err := s.replica.Leader(loop, 0)

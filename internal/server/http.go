@@ -69,7 +69,7 @@ func (s *Server) startWeb() {
 		if w.Listener == nil {
 			continue
 		}
-		w.port = gateway.NewPort(s.pages(w == &s.http), s.transport.Dial, s.secure.clients.source(), s.transport.HandshakeFailed, s.metrics.Refused, log.New(complaints{s.cfg.Logger}, "", 0))
+		w.port = gateway.NewPort(s.pages(w == &s.http), s.transport.Dial, s.secure.clients.source(), s.transport.HandshakeFailed, s.metrics.Refused, log.New(httpErrorLog{s.cfg.Logger}, "", 0))
 		w.serving.Go(func() { w.port.Serve(w.Listener) })
 	}
 }
@@ -101,16 +101,16 @@ func (s *Server) pages(api bool) http.Handler {
 		fmt.Fprintln(w, "ready")
 	}))
 	shown := s.metrics.Handler(s.cfg.Pprof)
-	scraped := http.Handler(gateway.Page(s.admitted(false, shown).ServeHTTP))
+	scraped := http.Handler(gateway.Page(s.authorized(false, shown).ServeHTTP))
 	if api {
 		scraped = gateway.Own(hosts, scraped)
 	}
 	pages.Handle("/metrics", scraped)
 	if s.cfg.Pprof {
-		pages.Handle("/debug/pprof/", gateway.Own(hosts, s.admitted(true, shown)))
+		pages.Handle("/debug/pprof/", gateway.Own(hosts, s.authorized(true, shown)))
 	}
 	if api {
-		pages.Handle("/", gateway.Own(hosts, gateway.New(s.cfg.MaxMessageBytes, s.cfg.Clock, s.over)))
+		pages.Handle("/", gateway.Own(hosts, gateway.New(s.cfg.MaxMessageBytes, s.cfg.Clock, s.errIfDraining)))
 		shown := gateway.Page(console.New().ServeHTTP)
 		pages.Handle("/{$}", gateway.Linked(hosts, shown))
 		pages.Handle(console.Path, gateway.Own(hosts, shown))
@@ -118,8 +118,8 @@ func (s *Server) pages(api bool) http.Handler {
 	return pages
 }
 
-// over returns the answer to calls by HTTP that come too late; nil before.
-func (s *Server) over() error {
+// errIfDraining returns the error for HTTP calls once the server is stopping.
+func (s *Server) errIfDraining() error {
 	if s.draining.Load() {
 		return transport.Status(lease.ErrStopping)
 	}
@@ -131,7 +131,7 @@ func hostOf(address string) string {
 	return host
 }
 
-func (s *Server) admitted(admin bool, next http.Handler) http.Handler {
+func (s *Server) authorized(admin bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := s.transport.Admits(r, admin); err != nil {
 			gateway.Fail(w, err)
@@ -141,12 +141,11 @@ func (s *Server) admitted(admin bool, next http.Handler) http.Handler {
 	})
 }
 
-// complaints takes what net/http has to say: a panic is a fault, and everything
-// else about a client that does not speak as it should.
-type complaints struct{ *zap.Logger }
+// httpErrorLog receives net/http's log. A panic is an error; everything else is a client's fault.
+type httpErrorLog struct{ *zap.Logger }
 
 // Write implements io.Writer.
-func (c complaints) Write(line []byte) (int, error) {
+func (c httpErrorLog) Write(line []byte) (int, error) {
 	text := strings.TrimSpace(string(line))
 	if strings.Contains(text, "panic") {
 		c.Error("a request by HTTP panicked", zap.String("stack", text))

@@ -37,12 +37,12 @@ func (s *Server) handOver(ctx context.Context) {
 	}
 }
 
-// betweenJoins is how long a node waits before it asks the cluster again.
-const betweenJoins = 200 * time.Millisecond
+// joinRetryInterval is how long a node waits before it asks the cluster again.
+const joinRetryInterval = 200 * time.Millisecond
 
-// betweenDenials is how long it waits when it may not add itself: an operator
+// deniedRetryInterval is how long it waits when it may not add itself: an operator
 // has to, and each question is a line in the cluster's audit.
-const betweenDenials = time.Minute
+const deniedRetryInterval = time.Minute
 
 // join makes this node the kind of member that its flags ask for: it gets
 // itself added as a learner, and asks to become a voter once it has caught up.
@@ -71,7 +71,7 @@ func (s *Server) join(ctx context.Context) error {
 				}
 				switch code := status.Code(err); {
 				case code == codes.PermissionDenied, code == codes.Unauthenticated:
-					again = s.cfg.Clock.Now().Add(betweenDenials)
+					again = s.cfg.Clock.Now().Add(deniedRetryInterval)
 					if news(text) {
 						s.cfg.Logger.Info(fmt.Sprintf("waits to be added by an operator: distlock cluster add %s %s (%s: %s)", s.replica.NodeID(), s.cfg.PeerAddress, s.cfg.Join, text))
 					}
@@ -92,7 +92,7 @@ func (s *Server) join(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(betweenJoins):
+		case <-time.After(joinRetryInterval):
 		}
 	}
 }

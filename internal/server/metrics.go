@@ -37,7 +37,7 @@ func (s *Server) status() metrics.Status {
 	return out
 }
 
-func (s *Server) mostConnections() int { return cmp.Or(s.cfg.MaxConnections, s.files.connections) }
+func (s *Server) maxConnections() int { return cmp.Or(s.cfg.MaxConnections, s.files.connections) }
 
 // measure looks at the data directory now and then, until ctx ends. A file
 // system that hangs holds up this goroutine, and no scrape.

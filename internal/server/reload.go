@@ -106,15 +106,15 @@ func (s *Server) readFiles(ctx context.Context, always bool) {
 			case <-ctx.Done():
 			}
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) && (!r.late.Swap(true) || always) {
-				s.told(r, errLate)
+				s.reportReload(r, errLate)
 			}
 		})
 	}
 	group.Wait()
 }
 
-// attend reads the files of r when it is asked, until ctx ends.
-func (s *Server) attend(ctx context.Context, r *reloaded) {
+// serveReloads reads the files of r when it is asked, until ctx ends.
+func (s *Server) serveReloads(ctx context.Context, r *reloaded) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -136,12 +136,12 @@ func (s *Server) reload(r *reloaded, always bool) {
 	}
 	err := r.load()
 	if news || err == nil || err.Error() != before.Error() {
-		s.told(r, err)
+		s.reportReload(r, err)
 	}
 }
 
-// told tells what became of reading files.
-func (s *Server) told(r *reloaded, err error) {
+// reportReload records the result of a reload in the log, the metrics and the audit.
+func (s *Server) reportReload(r *reloaded, err error) {
 	if err != nil {
 		s.cfg.Logger.Error("files are wrong: the server goes on with what they said before", zap.String("what", r.what), zap.Error(err))
 	} else {
@@ -156,14 +156,14 @@ func (s *Server) told(r *reloaded, err error) {
 // betweenLooks is how often the files are looked at.
 const betweenLooks = 10 * time.Second
 
-// keepLooking reads files that have changed, and warns of certificates that end
+// pollFiles reads files that have changed, and warns of certificates that end
 // soon, until ctx ends.
-func (s *Server) keepLooking(ctx context.Context) {
+func (s *Server) pollFiles(ctx context.Context) {
 	next := s.cfg.Clock.NewTicker(betweenLooks)
 	defer next.Stop()
 	for {
 		s.readFiles(ctx, false)
-		s.warnOfEnds()
+		s.warnOfExpiry()
 		select {
 		case <-ctx.Done():
 			return

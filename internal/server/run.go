@@ -33,10 +33,10 @@ func (s *Server) Run(ctx context.Context) error {
 		return err
 	})
 	s.startServing(all, stopping, loop)
-	all.start(func() error { s.keepLooking(loop); return nil })
+	all.start(func() error { s.pollFiles(loop); return nil })
 	var readers sync.WaitGroup
 	for _, r := range s.reloaded {
-		readers.Go(func() { s.attend(loop, r) })
+		readers.Go(func() { s.serveReloads(loop, r) })
 	}
 	if s.replica != nil {
 		readers.Go(func() { s.measure(loop) })
@@ -64,7 +64,7 @@ func (s *Server) Run(ctx context.Context) error {
 		s.manager.Drain()
 	}
 	s.transport.Stop(bounded)
-	answers, cut := context.WithTimeout(context.Background(), leastClose) // by HTTP, while the rest ends
+	answers, cut := context.WithTimeout(context.Background(), minCloseTime) // by HTTP, while the rest ends
 	defer cut()
 	stopLoop()
 	all.group.Wait()
@@ -75,9 +75,9 @@ func (s *Server) Run(ctx context.Context) error {
 	if auditErr := s.access.audit.Close(bounded); auditErr != nil {
 		s.cfg.Logger.Warn("the audit may lack its last lines", zap.Error(auditErr))
 	}
-	s.leave(&readers)
+	s.waitForReaders(&readers)
 	s.stopWeb(answers)
-	if empty { // it has ended as it was told, and the log has the error
+	if empty { // it stopped on request, and the error is in the log
 		err = nil
 	}
 	if err == nil {
@@ -89,7 +89,7 @@ func (s *Server) Run(ctx context.Context) error {
 // startServing starts the parts that serve clients and members. They end with loop. Once
 // stopping has ended, the health service no longer reports that this node serves.
 func (s *Server) startServing(all *parts, stopping, loop context.Context) {
-	reportHealth := func() error { s.tellWhetherServing(stopping, loop); return nil }
+	reportHealth := func() error { s.updateServingStatus(stopping, loop); return nil }
 	if s.isMember() {
 		all.start(s.serve)
 		all.start(func() error { return s.transport.ServePeers(s.replica.Forwarded()) })
@@ -120,36 +120,35 @@ func (s *Server) serve() error {
 }
 
 // closeLog closes the log. It waits for a hanging disk as long as the drain
-// lasts, and at least leastClose.
+// lasts, and at least minCloseTime.
 func (s *Server) closeLog(bounded context.Context) error {
 	if s.replica == nil {
 		return s.log.Close()
 	}
 	deadline, _ := bounded.Deadline()
-	return s.replica.CloseWithin(max(time.Until(deadline), leastClose))
+	return s.replica.CloseWithin(max(time.Until(deadline), minCloseTime))
 }
 
-const leastClose = 500 * time.Millisecond
+const minCloseTime = 500 * time.Millisecond
 
-// leave waits until files are no longer read, but not for a file system that
-// hangs: that reading ends with the process.
-func (s *Server) leave(readers *sync.WaitGroup) {
+// waitForReaders waits for the goroutines that read files, but only briefly, because a file system
+// may hang.
+func (s *Server) waitForReaders(readers *sync.WaitGroup) {
 	done := make(chan struct{})
 	go func() { readers.Wait(); close(done) }()
 	select {
 	case <-done:
-	case <-time.After(leastClose):
+	case <-time.After(minCloseTime):
 	}
 }
 
-// parts run side by side, each on its own goroutine.
+// parts runs the server's long-lived goroutines and keeps their first error.
 type parts struct {
 	group  sync.WaitGroup
 	failed chan error // buffered, one: the first error
 }
 
-// start runs a part. run returns nil when it was told to end or its work is
-// done; an error ends all parts.
+// start runs a part, which returns nil when it is done or told to end. An error stops the server.
 func (p *parts) start(run func() error) {
 	p.group.Go(func() {
 		if err := run(); err != nil {

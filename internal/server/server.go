@@ -1,5 +1,12 @@
-// Package server assembles a distlock server: log, manager, transport. The
-// command and every end-to-end test use the same assembly.
+// Package server assembles a distlock server. The command and every end-to-end test use the
+// same assembly. New checks a Config and opens the ports and the log, and Run serves:
+//
+//	gRPC client ------------------> transport.Server -> lease.Manager -> lease.Log
+//	HTTP client -> gateway.Port ----^                                    (memory, or replica.Replica)
+//
+// The package has no request logic, and leaves limits and authorization to transport. It owns
+// startup and shutdown, joining a cluster, health and metrics, and reloading the certificates,
+// the policy and the tokens. Without TLS and a policy, anyone who can connect can do everything.
 package server
 
 import (
@@ -82,7 +89,7 @@ func Check(cfg Config) []error {
 	return faults
 }
 
-// prepare does what of New changes nothing.
+// prepare does the part of New that has no side effects.
 func prepare(cfg Config) (*Server, []error) {
 	if faults := cfg.normalize(); faults != nil {
 		return nil, faults
@@ -159,8 +166,8 @@ func (s *Server) open() (err error) {
 	}
 	leases := lease.Config{Clock: s.cfg.Clock, Log: s.log, Store: s.store, Bounds: s.cfg.Bounds, Logger: s.cfg.Logger}
 	config := transport.Config{
-		Node: s.node, Health: s.tellHealth, Logger: s.cfg.Logger,
-		MaxConnections: s.mostConnections(), MaxCalls: s.cfg.MaxCalls, Workers: s.cfg.MaxWorkers, MaxMessageBytes: s.cfg.MaxMessageBytes,
+		Node: s.node, Health: s.healthReport, Logger: s.cfg.Logger,
+		MaxConnections: s.maxConnections(), MaxCalls: s.cfg.MaxCalls, Workers: s.cfg.MaxWorkers, MaxMessageBytes: s.cfg.MaxMessageBytes,
 		Access:   transport.Access{Authenticator: auth.NewStandard(s.access.tokens, s.cfg.Clock), Policy: s.access.policy.Load, Audit: s.access.audit},
 		Security: transport.Security{TLS: s.secure.clients.source(), Plaintext: s.cfg.TLSMode == tlsModeOptional},
 	}
@@ -200,7 +207,7 @@ func (s *Server) isMember() bool { return s.cfg.PeerAddress != "" }
 // Addr returns the address the server listens on.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
-// Tidy makes the server's tables take less memory. Call it when there is little to do.
+// Tidy compacts the server's tables. Call it when the server is idle.
 func (s *Server) Tidy() { s.manager.Tidy() }
 
 // HTTPAddr returns where the API is served by HTTP; nil for nowhere.

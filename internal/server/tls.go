@@ -59,7 +59,7 @@ func (s *secured) open(clock clockwork.Clock) (*reloaded, error) {
 		if err == nil {
 			err = s.fits(m)
 		}
-		if err == nil && s.read.Load() != nil { // at the start nothing better is there, and the clock may be wrong: see warnOfEnds
+		if err == nil && s.read.Load() != nil { // at the start nothing better is there, and the clock may be wrong: see warnOfExpiry
 			err = m.InTime(clock.Now())
 		}
 		if err != nil {
@@ -135,16 +135,16 @@ const (
 	tlsModeOptional = "optional"
 )
 
-// A certificate that ends within expirySoon is reported every betweenWarnings.
+// A certificate that ends within expirySoon is reported every expiryWarningInterval.
 const (
-	expirySoon      = 30 * 24 * time.Hour
-	betweenWarnings = 24 * time.Hour
+	expirySoon            = 30 * 24 * time.Hour
+	expiryWarningInterval = 24 * time.Hour
 )
 
-// warnOfEnds tells when certificates end, and warns when that is soon.
-func (s *Server) warnOfEnds() {
+// warnOfExpiry exports when the certificates expire, and warns if that is soon.
+func (s *Server) warnOfExpiry() {
 	now := s.cfg.Clock.Now()
-	again := now.Sub(s.secure.warned) >= betweenWarnings
+	again := now.Sub(s.secure.warned) >= expiryWarningInterval
 	for _, p := range []*secured{&s.secure.clients, &s.secure.peers} {
 		if p.source() == nil {
 			continue

@@ -19,7 +19,7 @@ import (
 //
 // The supervisor writes lines to it: "deadline NS" (CLOCK_BOOTTIME), "begin 0",
 // "signal N" and "kill 0". It writes back "stopped SIGNAL", "slow PROCESS", "left
-// PROCESS", and at the end "exit CODE SIGNAL KILLED". The command itself writes
+// PROCESS", and at the end "exit CODE SIGNAL ASKED KILLED". The command itself writes
 // "born PID" when it is in its group, and waits for "begin", and "error ERRNO" if
 // it cannot run.
 type guard struct {
@@ -168,8 +168,8 @@ func (p pipe) ready() <-chan struct{} {
 	return came
 }
 
-// hear obeys all that the supervisor has written.
-func (g *guard) hear() {
+// readOrders executes all lines that the supervisor has written.
+func (g *guard) readOrders() {
 	for chunk := make([]byte, 4096); !g.alone; {
 		n, err := g.from.Read(chunk)
 		if err == unix.EAGAIN {
@@ -182,7 +182,7 @@ func (g *guard) hear() {
 		}
 		lines := strings.SplitAfter(string(append(g.half, chunk[:n]...)), "\n")
 		for _, line := range lines[:len(lines)-1] {
-			g.obey(line)
+			g.execute(line)
 		}
 		g.half = []byte(lines[len(lines)-1])
 	}
@@ -225,7 +225,7 @@ func (g *guard) watch(exits <-chan os.Signal) {
 		// This process may have stood still, for longer than the TTL. Renewals that
 		// came meanwhile count, so all are read after the clock and before the verdict.
 		now := bootNow()
-		if g.hear(); g.alone {
+		if g.readOrders(); g.alone {
 			came = nil
 		}
 		left := g.deadline - now
@@ -273,7 +273,7 @@ func (g *guard) kill() {
 	}
 }
 
-func (g *guard) obey(line string) {
+func (g *guard) execute(line string) {
 	var what string
 	var n int64
 	fmt.Sscanf(line, "%s %d", &what, &n)

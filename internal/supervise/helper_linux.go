@@ -85,9 +85,8 @@ func startSelf(argv, env []string, files []uintptr, sys *syscall.SysProcAttr) (p
 	return pid, err
 }
 
-// pipes makes two pipes: theirs is what a child reads from and writes to, ours
-// what this process does, at the same places. A child inherits descriptors by
-// number, so that those the user has opened stay where they are.
+// pipes creates two pipes. theirs and ours each hold a read end and a write end. A child inherits
+// theirs under the same numbers, so that descriptors that the user has opened stay where they are.
 func pipes() (theirs, ours [2]int, err error) {
 	var down, up [2]int
 	if err := unix.Pipe2(down[:], unix.O_CLOEXEC); err != nil {

@@ -20,9 +20,8 @@ var forwarded = []syscall.Signal{
 // ignoreStops ignores the signals by which a terminal stops a process group.
 func ignoreStops() { signal.Ignore(syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU) }
 
-// catchable is the forwarded signals that are not ignored. Go's runtime has replaced
-// most dispositions before main: what it tells is HUP and INT, and a shell that
-// ignores INT for a command in the background ignores QUIT with it.
+// catchable returns the forwarded signals that are not ignored. Go reports inherited dispositions
+// only for HUP and INT; a shell that ignores INT for a background job also ignores QUIT.
 func catchable() []os.Signal {
 	var found []os.Signal
 	for _, sig := range forwarded {

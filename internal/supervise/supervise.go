@@ -1,22 +1,23 @@
-// Package supervise runs a command that must be dead, with everything that it
-// started, when a lease ends: also when the process that renews the lease is
-// stopped or killed, and whatever process groups and sessions the command's
-// descendants have made.
+// Package supervise runs a command that must be dead, with all its descendants, when a lease
+// ends. That holds even if the process that renews the lease is stopped or killed, and whatever
+// process groups and sessions the descendants create.
 //
-// Three processes take part, beside the command. The supervisor is the program
-// that calls Start.
-// Its guard is the command's parent, has the lease's deadline, and kills the
-// command in time. Both are subreapers (prctl(2), PR_SET_CHILD_SUBREAPER): an
-// orphan stays below them, so that each can kill what is left when the other
-// has been killed. The guard has a process group of its own, out of reach of
-// the terminal's signals; the command stays in the supervisor's group, so that
-// a terminal and a shell treat it as any other program. The witness is in that
-// group too: it tells whether a signal that the supervisor got was sent to the
-// whole group, and thus to the command already, or has to be passed on.
+//	supervisor    calls New and Start; Process sends deadlines and signals to the guard
+//	  guard       has the deadline, kills in time, and reports stops and the exit
+//	    command
+//	  witness     records which signals were sent to the whole process group
 //
-// It needs Linux. The guard, the witness and the command before its exec are this
-// program, started again: any program that imports this package can be one of them,
-// and then does not reach main.
+// The supervisor and the guard are subreapers (prctl(2), PR_SET_CHILD_SUBREAPER), so each can
+// kill the orphans when the other was killed. The guard has its own process group, out of reach
+// of the terminal. The command stays in the supervisor's group, so that shells and terminals
+// treat it like any program. Forward skips a signal that the witness has received too, because
+// the command has it already.
+//
+// The package does not protect against the supervisor and the guard being killed together, and
+// cannot kill another user's processes. Only Die exists on systems other than Linux.
+//
+// The helpers are this program, started again: any program that imports this package can be one
+// of them, and then does not reach main.
 package supervise
 
 import (

@@ -177,10 +177,10 @@ func (p *Process) send(format string, n int64) {
 	}
 }
 
-// Events tells what happens until Wait returns; who does not listen misses some.
+// Events reports events until Wait returns. Events are dropped when the buffer is full.
 func (p *Process) Events() <-chan Event { return p.events }
 
-func (p *Process) tell(e Event) {
+func (p *Process) emit(e Event) {
 	select {
 	case p.events <- e:
 	default:
@@ -228,10 +228,10 @@ func (p *Process) listen() {
 			case sig == syscall.SIGTSTP && !shellWaits():
 				p.Signal(syscall.SIGCONT)
 			case sig != syscall.SIGSTOP || onTerminal() && !p.witness.groupGot(sig): // that one has stopped this process too
-				p.tell(Event{Stopped: sig})
+				p.emit(Event{Stopped: sig})
 			}
 		case "slow":
-			p.tell(Event{Slow: rest})
+			p.emit(Event{Slow: rest})
 		case "left":
 			p.result.Left = append(p.result.Left, rest)
 		case "exit":
@@ -263,7 +263,7 @@ func (p *Process) clear() []string {
 			return left
 		}
 		if slow != "" {
-			p.tell(Event{Slow: slow})
+			p.emit(Event{Slow: slow})
 		}
 		time.Sleep(pause)
 	}

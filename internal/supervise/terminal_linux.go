@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onTerminal tells whether this process has one, and so a shell that may wait for
-// its group.
+// onTerminal reports whether this process has a controlling terminal, and so perhaps a shell that
+// waits for its group.
 func onTerminal() bool {
 	file, err := os.OpenFile("/dev/tty", os.O_RDWR|syscall.O_NOCTTY, 0)
 	if err == nil {
@@ -17,8 +17,9 @@ func onTerminal() bool {
 	return err == nil
 }
 
-// shellWaits tells whether somebody could continue this process's group. In any other
-// group Ctrl-Z does nothing; the command's has a parent outside, the guard, and is stopped.
+// shellWaits reports whether a shell could continue this process's group. Otherwise Ctrl-Z must do
+// nothing, but the kernel still stops the command, because its parent, the guard, is outside the
+// group.
 func shellWaits() bool {
 	group := syscall.Getpgrp()
 	session, _ := unix.Getsid(0)
@@ -48,8 +49,8 @@ func openTerminal() terminal {
 	return terminal{file}
 }
 
-// restore gives the foreground back to this process's group if it is a dead
-// group's: a shell that the command had started, say, and that was killed.
+// restore takes the foreground back from a dead process group, such as that of a killed shell that
+// the command had started.
 func (t terminal) restore(own int) {
 	if t.file == nil {
 		return
