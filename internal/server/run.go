@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -158,34 +157,4 @@ func (p *parts) start(run func() error) {
 			}
 		}
 	})
-}
-
-// announce logs what this server serves and where.
-func (s *Server) announce() {
-	durability, dir := "every acknowledged change is synced to disk", s.cfg.DataDir
-	if s.cfg.InMemory {
-		durability, dir = "in memory: a restart forgets everything but the order of tokens", ""
-	} else if whole, err := filepath.Abs(dir); err == nil {
-		dir = whole
-	}
-	fields := []zap.Field{zap.Stringer("address", s.Addr()), zap.String("dataDir", dir),
-		zap.String("durability", durability), zap.String("version", s.cfg.Version)}
-	if s.isMember() {
-		fields = append(fields, zap.String("node", s.replica.NodeID()), zap.String("peerAddress", s.cfg.PeerAddress))
-	}
-	reached := !onLoopback(s.Addr().String())
-	if s.http.Listener != nil {
-		fields = append(fields, zap.Stringer("http", s.HTTPAddr()))
-		reached = reached || !onLoopback(s.HTTPAddr().String())
-	}
-	if s.scraped.Listener != nil {
-		fields = append(fields, zap.Stringer("metrics", s.MetricsAddr()))
-	}
-	s.cfg.Logger.Info("distlock serves", fields...)
-	if s.noHTTP != nil {
-		s.cfg.Logger.Warn("nothing is served by HTTP: the usual address is not free; --http-address chooses another, or none", zap.Error(s.noHTTP))
-	}
-	if s.secure.clients.source() == nil && reached {
-		s.cfg.Logger.Warn("everybody who reaches this address can take and break locks: see --tls-cert, or --address 127.0.0.1")
-	}
 }
