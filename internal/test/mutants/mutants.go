@@ -327,7 +327,7 @@ var mutants = []mutant{
 		"if len(result.Left) > 0 {\n\t\tr.settled = true\n",
 		"if len(result.Left) > 0 {\n", "run"},
 	{"the command goes on after its lock was broken",
-		"\t\t\tr.process.Kill()\n",
+		"\t\t\tprocess.Kill()\n",
 		"", "run"},
 	{"a signal to the process group comes twice",
 		"ok && !p.witness.groupGot(sig)",
