@@ -89,7 +89,8 @@ func (r *Replica) lowerThan(a reply) bool {
 	return cmp.Or(cmp.Compare(r.tokensAbove(), a.TokensAbove), cmp.Compare(r.ClusterID(), a.ClusterID)) < 0
 }
 
-// outlived says that this node has to give way, and notes that for the next starts.
+// outlived asks each known member once. If one leads the old cluster, it records that in
+// the data directory and returns the error with which this node stops.
 func (r *Replica) outlived() error {
 	_, toThese := r.origins()
 	if len(toThese) == 0 {
@@ -98,51 +99,44 @@ func (r *Replica) outlived() error {
 	members := make(map[string]string) // none are known after a restore
 	r.mu.Lock()
 	maps.Copy(members, r.note.Members)
-	ask := []end{{address: r.sought}, {address: r.id.Outlived}}
-	r.mu.Unlock()
-	for name, address := range members {
-		ask = append(ask, end{raft.ServerID(name), address})
+	at := make(map[string]string)
+	for _, address := range append(slices.Collect(maps.Values(members)), r.sought, r.id.Outlived) {
+		at[address] = address
 	}
-	// Another member may have this one's name or address now. Some answer only those who know
-	// their name: so an address is asked again when it turns out to be another member's.
-	asked := make(map[end]bool)
-	for len(ask) > 0 {
-		at := make(map[string]string) // by address: a member may have moved
-		for _, m := range ask {
-			if m.address != "" && !asked[m] {
-				at[m.address], asked[m] = m.address, true
-			}
+	for m := range r.reported {
+		members[string(m.id)], at[m.address] = m.address, m.address
+	}
+	r.mu.Unlock()
+	delete(at, "")
+	addresses := slices.Sorted(maps.Keys(at))
+	for i, a := range r.askAll(at, addresses, hello{Members: members, Address: cmp.Or(r.cfg.PeerAddress, r.nodeID)}) {
+		related := slices.ContainsFunc(append(a.Origins, a.ClusterID), func(id string) bool { return slices.Contains(toThese, id) })
+		if a.err != nil || a.ClusterID == r.ClusterID() || !related || a.GivesWay && !r.lowerThan(a.reply) {
+			continue
 		}
-		addresses := slices.Sorted(maps.Keys(at))
-		ask = nil
-		for i, a := range r.askAll(at, addresses, hello{Members: members, Address: cmp.Or(r.cfg.PeerAddress, r.nodeID)}) {
-			related := slices.ContainsFunc(append(a.Origins, a.ClusterID), func(id string) bool { return slices.Contains(toThese, id) })
-			if a.err != nil || a.ClusterID == r.ClusterID() || !related || a.GivesWay && !r.lowerThan(a.reply) {
-				continue
+		if !a.Leads {
+			r.mu.Lock()
+			for name, address := range a.Members {
+				r.reported[end{raft.ServerID(name), address}] = true
 			}
-			if !a.Leads { // it may know members that this node does not
-				for name, address := range a.Members {
-					members[name] = address
-					ask = append(ask, end{raft.ServerID(name), address})
-				}
-				continue
-			}
-			to, stays := &successor{a.ClusterID, a.NodeID, addresses[i], a.Known, r.tokensAbove() > a.TokensAbove}, false
-			err := r.saveIdentity(func(id *identity) {
-				// It may have granted its first lock since it asked, and the other may have seen
-				// that, and stop itself. From now on the others see that this one does: hasGivenWay.
-				if stays = a.GivesWay && !r.lowerThan(a.reply); !stays {
-					id.Outlived, id.OutlivedAt, id.OutlivedBy = to.Address, time.Now(), to // the process's clock
-				}
-			})
-			if stays {
-				continue
-			}
-			if err != nil {
-				r.logger.Error("cannot write down that this directory must not be used any more", zap.Error(err))
-			}
-			return r.givenWay(to)
+			r.mu.Unlock()
+			continue
 		}
+		to, stays := &successor{a.ClusterID, a.NodeID, addresses[i], a.Known, r.tokensAbove() > a.TokensAbove}, false
+		err := r.saveIdentity(func(id *identity) {
+			// It may have granted its first lock since it asked, and the other may have seen
+			// that, and stop itself. From now on the others see that this one does: hasGivenWay.
+			if stays = a.GivesWay && !r.lowerThan(a.reply); !stays {
+				id.Outlived, id.OutlivedAt, id.OutlivedBy = to.Address, time.Now(), to // the process's clock
+			}
+		})
+		if stays {
+			continue
+		}
+		if err != nil {
+			r.logger.Error("cannot write down that this directory must not be used any more", zap.Error(err))
+		}
+		return r.givenWay(to)
 	}
 	return nil
 }
@@ -150,7 +144,7 @@ func (r *Replica) outlived() error {
 // giveWay stops this node once it is outlived.
 func (r *Replica) giveWay() {
 	defer r.group.Done()
-	for r.sleep(r.cfg.ElectionTimeout) {
+	for r.sleep(time.Second) {
 		if err := r.outlived(); err != nil {
 			r.fail(excluded{err})
 			return

@@ -189,6 +189,7 @@ type Replica struct {
 	terms     []lease.Term    // see Terms
 	leaving   chan<- struct{} // see handingOver
 	sought    string          // the peer address of a member of another cluster that looks for this node
+	reported  map[end]bool    // members of the old cluster that others have named
 	news      chan struct{}   // closed and made anew when leader changes
 	led       context.Context // ends when another node leads, or none
 	endLed    context.CancelFunc
@@ -342,6 +343,7 @@ func Open(cfg Config) (_ *Replica, err error) {
 		closing:    make(chan struct{}),
 		news:       make(chan struct{}),
 		suspects:   make(chan struct{}, 1),
+		reported:   make(map[end]bool),
 	}
 	r.led, r.endLed = context.WithCancel(context.Background())
 	r.asker = &peers{r: r}
