@@ -40,7 +40,7 @@ type note struct {
 	Restored  *lease.Restored `json:"restored,omitempty"`
 	// Origins are the clusters that this history descends from, the last first, and
 	// Members the peer addresses, by name, of those who were members with the directory
-	// that it was made in: see outlived.go.
+	// that it was made in: see superseded.go.
 	Origins []origin          `json:"origins,omitempty"`
 	Members map[string]string `json:"members,omitempty"`
 	// Level, in the log, is the level to raise the machine to. In a snapshot the

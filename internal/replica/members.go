@@ -16,64 +16,6 @@ import (
 	"github.com/distlock/distlock/lease"
 )
 
-// Members asks every member for its state. It returns them with the name of the
-// leader, if known, and this node's term. A member is healthy if it answers and
-// has caught up. Any node may be asked.
-func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader string, term uint64) {
-	known, serves := r.known(), r.Err() == nil
-	if !serves {
-		known.id = ""
-	}
-	servers := r.configuration().Servers.Servers
-	list = make([]lease.Member, len(servers))
-	within := patience(ctx)
-	var group sync.WaitGroup
-	for i, s := range servers {
-		m := &list[i]
-		*m = lease.Member{PeerAddress: string(s.Address), Role: lease.RoleVoter, Leader: s.ID == known.id}
-		m.ID, m.Incarnation = split(s.ID)
-		if s.Suffrage != raft.Voter {
-			m.Role = lease.RoleLearner
-		}
-		if s.ID == r.self {
-			m.PeerAddress = r.cfg.PeerAddress
-			m.ClientAddress, m.Healthy, m.AppliedIndex, m.Version, m.Policy = r.cfg.ClientAddress, serves, r.raft.AppliedIndex(), r.cfg.Version, r.policy()
-			continue
-		}
-		if r.peers == nil {
-			continue
-		}
-		group.Add(1)
-		go func() {
-			defer group.Done()
-			if about, err := r.about(endOf(s), within); err == nil {
-				m.ClientAddress, m.Healthy, m.AppliedIndex = about.GetClientAddress(), true, about.GetAppliedIndex()
-				m.Version, m.Policy = about.GetVersion(), about.GetPolicy()
-			}
-		}()
-	}
-	group.Wait()
-	furthest := uint64(0)
-	for _, m := range list {
-		furthest = max(furthest, m.AppliedIndex)
-	}
-	near := r.near()
-	for i := range list { // a member that answers and is far behind is not healthy
-		list[i].Healthy = list[i].Healthy && list[i].AppliedIndex+near >= furthest
-	}
-	slices.SortFunc(list, func(a, b lease.Member) int { return strings.Compare(a.ID, b.ID) })
-	return list, nameOf(known.id), r.raft.CurrentTerm()
-}
-
-// patience is how long a question to all members waits for one that hangs: no more than
-// half of the time that is left, so that the answers of the others reach who has asked.
-func patience(ctx context.Context) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		return min(time.Second, time.Until(deadline)/2)
-	}
-	return time.Second
-}
-
 func (r *Replica) policy() string {
 	if r.cfg.Policy == nil {
 		return ""
@@ -445,38 +387,6 @@ func (r *Replica) Joined(cluster string) error {
 			id.ClusterID = cluster
 		}
 	})
-}
-
-// askWhetherRemoved asks the members known to this node whether it is still one
-// of them. It returns those that do not let it in, with the reasons.
-func (r *Replica) askWhetherRemoved() (missing []string) {
-	for _, s := range r.configuration().Servers.Servers {
-		if s.ID == r.self {
-			continue
-		}
-		if err := r.peers.probe(endOf(s), time.Second); err != nil {
-			r.hearRemoval(err)
-			missing = append(missing, fmt.Sprintf("%s (%v)", nameOf(s.ID), err))
-		}
-	}
-	return missing
-}
-
-// hearRemoval examines a member's answer to this node's greeting, and stops
-// this node if it was removed. A member that knows only an older configuration
-// than this node is behind. While this node has not yet received the configuration that
-// it was added by, it cannot tell.
-func (r *Replica) hearRemoval(err error) {
-	var removed *removedError
-	if !errors.As(err, &removed) || !r.disk.Members.Have(r.self) {
-		return
-	}
-	latest := r.configuration()
-	_, ours := r.server(r.self)
-	if removed.index < latest.Index || removed.index == latest.Index && ours {
-		return
-	}
-	r.exclude(&RemovedError{NodeID: r.nodeID, ClusterID: r.ClusterID()}, func(id *identity) { id.Removed = true })
 }
 
 // exclude stops this node: record notes the reason in the directory, for the next starts.

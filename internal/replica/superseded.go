@@ -2,7 +2,11 @@ package replica
 
 import (
 	"cmp"
+	"encoding/json"
+	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -10,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/replica/datadir"
 )
 
 // A member that was made a cluster of its own by mistake gives way. While it is alone
@@ -150,4 +155,71 @@ func (r *Replica) giveWay() {
 			return
 		}
 	}
+}
+
+// ForeignPeers asks the other members of cfg.InitialCluster whether they belong
+// to this node's cluster, before this node serves. It fails when all belong to
+// another one, or this node has to give way: see superseded.go. Those that do not
+// answer count as its own, unless this node could grant locks alone.
+func (r *Replica) ForeignPeers() error {
+	if err := r.outlived(); err != nil || r.peers == nil || r.ClusterID() == "" {
+		return err
+	}
+	names := slices.Sorted(maps.Keys(r.cfg.InitialCluster))
+	var foreign error
+	origins, _ := r.origins()
+	for i, a := range r.askAll(r.cfg.InitialCluster, names, hello{Members: r.cfg.InitialCluster, Address: r.cfg.PeerAddress}) {
+		switch {
+		case names[i] == r.nodeID:
+		case a.err != nil && r.voters() > 1, a.err == nil && a.History && a.ClusterID == r.ClusterID():
+			return nil
+		case a.err != nil || !a.History || a.ClusterID == "":
+		case slices.Contains(origins, a.ClusterID) && (!a.Leads || r.voters() > 1): // what is left of an old cluster
+		default:
+			foreign = r.foreign(r.cfg.InitialCluster[names[i]], a.reply)
+		}
+	}
+	return foreign
+}
+
+// foreign says that a member that this node should know is of another cluster.
+func (r *Replica) foreign(address string, a reply) error {
+	return refuse("data directory %s is of cluster %s, but %w: start this node with its own cluster's addresses, or %s",
+		r.dir, r.ClusterID(), &strangerError{address, a}, r.instead(a, r.tokensAbove() > a.TokensAbove))
+}
+
+// instead says with which directory another cluster would let this node in. Its tokens may
+// begin lower than this node's.
+func (r *Replica) instead(a reply, lower bool) string {
+	anew, renamed := "start it with an empty directory and --join", "start it with an empty directory, --join and another --node-id"
+	aside, was := r.aside(a.ClusterID)
+	var other string
+	switch {
+	case a.Known == "": // it was removed there
+		other = anew
+	case nameOf(a.NodeID) == r.nodeID, aside != "" && a.Known != was: // another member has replaced it
+		other = renamed
+	case aside != "":
+		other = fmt.Sprintf("move %s out of this directory, and start it with that", aside)
+	default: // the member of its name may be itself, with the directory that it had
+		other = fmt.Sprintf("start it with its directory of cluster %s; if that is lost: %s or, if no other %s runs, distlock cluster remove %s, then %s", a.ClusterID, renamed, r.nodeID, r.nodeID, anew)
+	}
+	if lower {
+		other += fmt.Sprintf("; but if this node has granted locks, guards refuse the lower tokens of that cluster: "+
+			"then distlock cluster backup FILE there, stop its members, distlock cluster restore FILE --data-dir %s --node-id %s --force, start that, and let the others join it with empty directories", r.dir, r.nodeID)
+	}
+	return other
+}
+
+// aside is where a restore has moved what this directory had of a cluster, and which member it
+// was there; "" for none.
+func (r *Replica) aside(cluster string) (dir string, was raft.ServerID) {
+	files, _ := filepath.Glob(filepath.Join(r.dir, datadir.Aside+"*", datadir.IdentityFile)) // fails only for a wrong pattern
+	for _, file := range files {
+		var id identity
+		if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, &id) == nil && id.ClusterID == cluster {
+			return filepath.Dir(file), serverID(id.NodeID, id.Incarnation)
+		}
+	}
+	return "", ""
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"syscall"
 	"time"
 
@@ -59,4 +60,30 @@ func (r *Replica) writeFile(file string, text []byte) error {
 		return err
 	}
 	return r.save(file, text)
+}
+
+// PortFile is the file of a data directory that says which server took it,
+// where none was told of it. It is not data of a server.
+const PortFile = datadir.PortFile
+
+// InUse reports whether a server uses the directory.
+func InUse(dir string) (bool, error) { return datadir.InUse(dir) }
+
+// Check says what Open would refuse of a data directory and a member's name, as far as
+// that can be seen without taking the directory. It changes nothing.
+func Check(dir, nodeID string) error {
+	info, err := os.Stat(dir)
+	if err == nil && !info.IsDir() {
+		err = syscall.ENOTDIR
+	}
+	if to, linked := os.Readlink(dir); linked == nil && errors.Is(err, os.ErrNotExist) {
+		err = fmt.Errorf("it is a symbolic link to %s, which does not exist", to)
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("data directory %s: %w", dir, datadir.Cause(err))
+	}
+	if _, err := os.Stat(filepath.Join(dir, datadir.IdentityFile)); errors.Is(err, os.ErrNotExist) && nodeID != "" {
+		return checkName(nodeID)
+	}
+	return nil
 }

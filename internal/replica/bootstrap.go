@@ -2,13 +2,10 @@ package replica
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -245,138 +242,63 @@ func (r *Replica) askAll(at map[string]string, names []string, h hello) []introd
 	return answers
 }
 
-// confirmAddress is for a member whose peer address is not the one in its log.
-// Before raft starts it confirms with the leader, the only one that can know,
-// that the member was meant to move and that this is no copy of its directory.
-// The leader is at an address in the log or, if it has moved too, calls this node
-// here. It fails when the leader denies the move, or none answers within
-// confirmAddressWithin.
-func (r *Replica) confirmAddress() error {
-	c := r.configuration()
-	us, member := r.server(r.self)
-	if !member || string(us.Address) == r.cfg.PeerAddress || len(voters(c.Servers)) < 2 || r.confirmed() == r.cfg.PeerAddress {
-		return nil
+// beginning is how a node gets its log.
+type beginning int
+
+const (
+	goesOn   beginning = iota // it has a log
+	alone                     // it writes the first entry
+	together                  // it begins with the others of its list, if there are any
+	joins                     // a leader gives it one
+)
+
+// begins decides how this node gets its log, and removes what a killed first
+// start has left. It is called before raft runs.
+func (r *Replica) begins() (beginning, error) {
+	if err := r.forgetHalfBegun(); err != nil {
+		return 0, &CorruptError{File: r.dir, Err: err}
 	}
-	if r.cfg.Moved[r.nodeID] == r.cfg.PeerAddress {
-		return r.leftItsAddress(us)
+	if err := r.keepList(); err != nil {
+		return 0, err
 	}
-	moved := &MovedError{NodeID: r.nodeID, ClusterID: r.ClusterID(), Recorded: string(us.Address), Address: r.cfg.PeerAddress}
-	r.logger.Info("this member has another peer address than before: asking the leader whether it has moved", zap.String("from", moved.Recorded), zap.String("to", moved.Address))
-	for until := time.Now().Add(confirmAddressWithin); ; time.Sleep(betweenIntroductions) {
-		r.peers.mu.Lock()
-		at := maps.Clone(r.peers.callers)
-		r.peers.mu.Unlock()
-		for _, s := range c.Servers.Servers { // also where this member was: it may run there, and lead
-			at[string(s.Address)] = string(s.Address)
-		}
-		answers := r.askAll(at, slices.Collect(maps.Keys(at)), hello{ClusterID: r.ClusterID(), Address: r.cfg.PeerAddress})
-		if slices.ContainsFunc(answers, func(a introduction) bool { return a.err == nil && r.isItself(a.reply) }) {
-			return r.runsAt(us)
-		}
-		for _, a := range answers {
-			if a.err != nil || r.ClusterID() != "" && a.ClusterID != r.ClusterID() {
-				continue // members of the first builds have the same id in every cluster
-			}
-			if a.Index > 0 {
-				r.hearRemoval(&removedError{a.Index})
-				if err := r.Err(); err != nil {
-					return err
-				}
-			}
-			if a.Leads && a.Known == r.self {
-				if a.At == r.cfg.PeerAddress {
-					// At the next start there may be no leader, because this member is
-					// needed to elect one.
-					return r.saveIdentity(func(id *identity) { id.Address = a.At })
-				}
-				moved.Recorded = a.At
-				return moved
-			}
-		}
-		if time.Now().After(until) {
-			return fmt.Errorf("no leader could be asked: %w; if so many have moved that there is no leader, start each member with --moved %s=%s,... and all who have moved", moved, r.nodeID, r.cfg.PeerAddress)
+	if r.peers != nil {
+		r.peers.group.Add(1)
+		go r.peers.accept() // it reads the list
+		if err := r.confirmAddress(); err != nil {
+			return 0, err
 		}
 	}
+	existing, err := raft.HasExistingState(r.disk, r.disk, r.disk.Snapshots)
+	switch {
+	case err != nil:
+		return 0, &CorruptError{File: r.dir, Err: err}
+	case existing:
+		return goesOn, nil
+	case r.cfg.Join:
+		return joins, nil
+	case r.ClusterID() != "": // two histories would have the same cluster id
+		return 0, refuse("data directory %s is of a node that cluster %s took in and that has nothing of its log yet: start it with --join", r.dir, r.ClusterID())
+	case r.peers != nil:
+		return together, nil
+	}
+	return alone, nil
 }
 
-// isItself reports whether an answer is from this member: it runs there already, or a copy of
-// its directory does. Members of the first builds have the same id in every cluster.
-func (r *Replica) isItself(a reply) bool {
-	return a.NodeID == r.self && (a.ClusterID == r.ClusterID() || a.ClusterID == "" || r.ClusterID() == "")
-}
-
-func (r *Replica) confirmed() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.id.Address
-}
-
-// confirmAddressWithin bounds the wait for a leader.
-const confirmAddressWithin = 10 * time.Second
-
-// ForeignPeers asks the other members of cfg.InitialCluster whether they belong
-// to this node's cluster, before this node serves. It fails when all belong to
-// another one, or this node has to give way: see outlived.go. Those that do not
-// answer count as its own, unless this node could grant locks alone.
-func (r *Replica) ForeignPeers() error {
-	if err := r.outlived(); err != nil || r.peers == nil || r.ClusterID() == "" {
+// forgetHalfBegun repeats a first start whose process died after raft's
+// BootstrapCluster had written term 1 and before it wrote the first entry: raft
+// takes the term for a history, and would wait for ever for a leader. Nobody
+// can have voted in term 1.
+func (r *Replica) forgetHalfBegun() error {
+	key := []byte("CurrentTerm")
+	if term, err := r.disk.GetUint64(key); r.cfg.Join || err != nil || term != 1 {
+		return nil // HasExistingState reports the error
+	}
+	last, err := r.disk.LastIndex()
+	if err != nil || last > 0 {
 		return err
 	}
-	names := slices.Sorted(maps.Keys(r.cfg.InitialCluster))
-	var foreign error
-	origins, _ := r.origins()
-	for i, a := range r.askAll(r.cfg.InitialCluster, names, hello{Members: r.cfg.InitialCluster, Address: r.cfg.PeerAddress}) {
-		switch {
-		case names[i] == r.nodeID:
-		case a.err != nil && r.voters() > 1, a.err == nil && a.History && a.ClusterID == r.ClusterID():
-			return nil
-		case a.err != nil || !a.History || a.ClusterID == "":
-		case slices.Contains(origins, a.ClusterID) && (!a.Leads || r.voters() > 1): // what is left of an old cluster
-		default:
-			foreign = r.foreign(r.cfg.InitialCluster[names[i]], a.reply)
-		}
+	if list, err := r.disk.Snapshots.List(); err != nil || len(list) > 0 {
+		return err
 	}
-	return foreign
-}
-
-// foreign says that a member that this node should know is of another cluster.
-func (r *Replica) foreign(address string, a reply) error {
-	return refuse("data directory %s is of cluster %s, but %w: start this node with its own cluster's addresses, or %s",
-		r.dir, r.ClusterID(), &strangerError{address, a}, r.instead(a, r.tokensAbove() > a.TokensAbove))
-}
-
-// instead says with which directory another cluster would let this node in. Its tokens may
-// begin lower than this node's.
-func (r *Replica) instead(a reply, lower bool) string {
-	anew, renamed := "start it with an empty directory and --join", "start it with an empty directory, --join and another --node-id"
-	aside, was := r.aside(a.ClusterID)
-	var other string
-	switch {
-	case a.Known == "": // it was removed there
-		other = anew
-	case nameOf(a.NodeID) == r.nodeID, aside != "" && a.Known != was: // another member has replaced it
-		other = renamed
-	case aside != "":
-		other = fmt.Sprintf("move %s out of this directory, and start it with that", aside)
-	default: // the member of its name may be itself, with the directory that it had
-		other = fmt.Sprintf("start it with its directory of cluster %s; if that is lost: %s or, if no other %s runs, distlock cluster remove %s, then %s", a.ClusterID, renamed, r.nodeID, r.nodeID, anew)
-	}
-	if lower {
-		other += fmt.Sprintf("; but if this node has granted locks, guards refuse the lower tokens of that cluster: "+
-			"then distlock cluster backup FILE there, stop its members, distlock cluster restore FILE --data-dir %s --node-id %s --force, start that, and let the others join it with empty directories", r.dir, r.nodeID)
-	}
-	return other
-}
-
-// aside is where a restore has moved what this directory had of a cluster, and which member it
-// was there; "" for none.
-func (r *Replica) aside(cluster string) (dir string, was raft.ServerID) {
-	files, _ := filepath.Glob(filepath.Join(r.dir, datadir.Aside+"*", datadir.IdentityFile)) // fails only for a wrong pattern
-	for _, file := range files {
-		var id identity
-		if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, &id) == nil && id.ClusterID == cluster {
-			return filepath.Dir(file), serverID(id.NodeID, id.Incarnation)
-		}
-	}
-	return "", ""
+	return r.disk.Stable().SetUint64(key, 0)
 }

@@ -112,3 +112,72 @@ func (r *Replica) recordEach(tell bool) (all bool) {
 	}
 	return all
 }
+
+// confirmAddress is for a member whose peer address is not the one in its log.
+// Before raft starts it confirms with the leader, the only one that can know,
+// that the member was meant to move and that this is no copy of its directory.
+// The leader is at an address in the log or, if it has moved too, calls this node
+// here. It fails when the leader denies the move, or none answers within
+// confirmAddressWithin.
+func (r *Replica) confirmAddress() error {
+	c := r.configuration()
+	us, member := r.server(r.self)
+	if !member || string(us.Address) == r.cfg.PeerAddress || len(voters(c.Servers)) < 2 || r.confirmed() == r.cfg.PeerAddress {
+		return nil
+	}
+	if r.cfg.Moved[r.nodeID] == r.cfg.PeerAddress {
+		return r.leftItsAddress(us)
+	}
+	moved := &MovedError{NodeID: r.nodeID, ClusterID: r.ClusterID(), Recorded: string(us.Address), Address: r.cfg.PeerAddress}
+	r.logger.Info("this member has another peer address than before: asking the leader whether it has moved", zap.String("from", moved.Recorded), zap.String("to", moved.Address))
+	for until := time.Now().Add(confirmAddressWithin); ; time.Sleep(betweenIntroductions) {
+		r.peers.mu.Lock()
+		at := maps.Clone(r.peers.callers)
+		r.peers.mu.Unlock()
+		for _, s := range c.Servers.Servers { // also where this member was: it may run there, and lead
+			at[string(s.Address)] = string(s.Address)
+		}
+		answers := r.askAll(at, slices.Collect(maps.Keys(at)), hello{ClusterID: r.ClusterID(), Address: r.cfg.PeerAddress})
+		if slices.ContainsFunc(answers, func(a introduction) bool { return a.err == nil && r.isItself(a.reply) }) {
+			return r.runsAt(us)
+		}
+		for _, a := range answers {
+			if a.err != nil || r.ClusterID() != "" && a.ClusterID != r.ClusterID() {
+				continue // members of the first builds have the same id in every cluster
+			}
+			if a.Index > 0 {
+				r.hearRemoval(&removedError{a.Index})
+				if err := r.Err(); err != nil {
+					return err
+				}
+			}
+			if a.Leads && a.Known == r.self {
+				if a.At == r.cfg.PeerAddress {
+					// At the next start there may be no leader, because this member is
+					// needed to elect one.
+					return r.saveIdentity(func(id *identity) { id.Address = a.At })
+				}
+				moved.Recorded = a.At
+				return moved
+			}
+		}
+		if time.Now().After(until) {
+			return fmt.Errorf("no leader could be asked: %w; if so many have moved that there is no leader, start each member with --moved %s=%s,... and all who have moved", moved, r.nodeID, r.cfg.PeerAddress)
+		}
+	}
+}
+
+// isItself reports whether an answer is from this member: it runs there already, or a copy of
+// its directory does. Members of the first builds have the same id in every cluster.
+func (r *Replica) isItself(a reply) bool {
+	return a.NodeID == r.self && (a.ClusterID == r.ClusterID() || a.ClusterID == "" || r.ClusterID() == "")
+}
+
+func (r *Replica) confirmed() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.id.Address
+}
+
+// confirmAddressWithin bounds the wait for a leader.
+const confirmAddressWithin = 10 * time.Second
