@@ -19,6 +19,7 @@ import (
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -263,7 +264,7 @@ func readDirectory(dir string) (id identity, s snapshot, err error) {
 	n := f.note
 	n.ClusterID = orDefault(n.ClusterID, id.ClusterID)
 	if c := d.Members.Latest().Servers; len(c.Servers) > 1 {
-		n.Members = membersOf(c)
+		n.Members = peer.Addresses(c)
 	}
 	return id, snapshot{n, store.View()}, nil
 }

@@ -1,94 +1,36 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/replica/datadir"
+	"github.com/distlock/distlock/internal/replica/peer"
 )
 
 // Introductions: what nodes ask each other before they are members, or when
 // they are not certain that they still are. A stranger gets no answer.
 
-// introduced answers an introduction; nil means that it gets no answer.
-func (p *peers) introduced(h hello, conn net.Conn) *reply {
-	r := p.r
-	c := r.configuration()
-	name := nameOf(h.NodeID)
-	if !p.certifiedAnew(h.NodeID, conn, "", false) {
-		return nil
-	}
-	known, found := named(c.Servers, name)
-	switch {
-	case len(c.Servers.Servers) > 0:
-		ours := h.ClusterID != "" && h.ClusterID == r.ClusterID()
-		if !found && !ours && h.Members[r.nodeID] != r.cfg.PeerAddress {
-			return nil // the nodes do not know each other
-		}
-		origins, toThese := r.origins()
-		a := &reply{
-			ClusterID: r.ClusterID(), NodeID: r.self, History: true, Known: known.ID, At: string(known.Address),
-			Origins: origins, GivesWay: len(toThese) > 0, TokensAbove: r.tokensAbove(), Members: membersOf(c.Servers),
-		}
-		if ours {
-			a.Index, _ = r.member(h.NodeID)
-		}
-		if h.Address != "" && r.known().serving {
-			sure := make(chan error, 1)
-			r.Confirm(r.raft.CurrentTerm(), func(err error) { sure <- err })
-			a.Leads = <-sure == nil && !r.hasGivenWay()
-		}
-		return a
-	case r.cfg.Join:
-		return &reply{NodeID: r.self} // it waits to be added
-	case h.Members == nil || r.cfg.InitialCluster[name] == "" && h.Members[r.nodeID] != r.cfg.PeerAddress:
-		return nil
-	}
-	if !maps.Equal(h.Members, r.cfg.InitialCluster) {
-		r.fail(excluded{&ListError{NodeID: r.nodeID, Ours: addresses(r.cfg.InitialCluster), Other: name, Theirs: addresses(h.Members)}})
-	}
-	return &reply{NodeID: r.self, Members: r.cfg.InitialCluster}
-}
-
-// introduce asks who is at an address.
-func (p *peers) introduce(address string, h hello) (a reply, err error) {
-	ctx, cancel := context.WithTimeout(p.ctx, time.Second)
-	defer cancel()
-	h.NodeID = p.r.self
-	conn, answer, a, err := p.greet(ctx, address, kindIntroduce, h)
-	if err != nil {
-		return a, err
-	}
-	conn.Close()
-	if answer != answerMember {
-		return a, errLegacy
-	}
-	return a, nil
-}
-
 // whoIs asks a node that waits to be added for its id. A node of a build before
 // incarnations has only its name.
-func (p *peers) whoIs(name, address string) (raft.ServerID, error) {
-	a, err := p.introduce(address, hello{})
+func (r *Replica) whoIs(name, address string) (raft.ServerID, error) {
+	a, err := r.peers.Introduce(address, peer.Hello{})
 	switch {
-	case errors.Is(err, errLegacy) && p.r.cfg.Store.Level() < incarnationsLevel:
+	case errors.Is(err, peer.ErrLegacy) && r.cfg.Store.Level() < incarnationsLevel:
 		return raft.ServerID(name), nil
 	case err != nil:
 		return "", err
 	case a.History:
 		return "", fmt.Errorf("it is of cluster %s", a.ClusterID)
-	case nameOf(a.NodeID) != name:
-		return "", fmt.Errorf("there is node %s", nameOf(a.NodeID))
+	case peer.Name(a.NodeID) != name:
+		return "", fmt.Errorf("there is node %s", peer.Name(a.NodeID))
 	}
 	return a.NodeID, nil
 }
@@ -110,7 +52,7 @@ func (r *Replica) keepList() error {
 	case len(kept) == 0:
 	case given != nil:
 		return &ListError{NodeID: r.nodeID, Ours: addresses(given), Other: "before that", Theirs: addresses(kept)}
-	case r.peers == nil || kept[r.nodeID] != r.cfg.PeerAddress:
+	case !r.hasPort() || kept[r.nodeID] != r.cfg.PeerAddress:
 		return refuse("data directory %s is of a node of a new cluster that has not begun, %s: start it with --peer-address %s", r.dir, addresses(kept), kept[r.nodeID])
 	default:
 		r.cfg.InitialCluster = kept
@@ -191,55 +133,31 @@ const soughtWithin = time.Second
 func (r *Replica) meet(names []string) (ids map[string]raft.ServerID, missing []string, err error) {
 	list := r.cfg.InitialCluster
 	ids = map[string]raft.ServerID{r.nodeID: r.self}
-	answers := r.askAll(list, names, hello{Members: list})
-	for i, name := range names {
-		a, err := answers[i].reply, answers[i].err
+	answers := r.introduceToList("")
+	for _, name := range names {
+		a, ok := answers[list[name]]
 		switch {
 		case name == r.nodeID:
-		case err != nil:
+		case !ok:
 			missing = append(missing, fmt.Sprintf("%s (%s)", name, list[name]))
 		case a.History && a.Known == r.self: // the cluster has begun, and this node has not noticed yet
 			missing = append(missing, name)
 		case a.History && a.Known == "":
 			return nil, nil, refuse("node %s at %s has a history already, of cluster %s, without %s: start %s with --join to add it, or all with the same --initial-cluster and empty directories",
-				nameOf(a.NodeID), list[name], a.ClusterID, r.nodeID, r.nodeID)
+				peer.Name(a.NodeID), list[name], a.ClusterID, r.nodeID, r.nodeID)
 		case a.History:
-			return nil, nil, &ReplacedError{NodeID: r.nodeID, Other: nameOf(a.NodeID), ClusterID: a.ClusterID}
+			return nil, nil, &ReplacedError{NodeID: r.nodeID, Other: peer.Name(a.NodeID), ClusterID: a.ClusterID}
 		case a.Members == nil: // it may have lost the directory of a member, or be one of the list by mistake
 			missing = append(missing, fmt.Sprintf("%s (%s was started with --join)", name, list[name]))
 		case !maps.Equal(a.Members, list):
-			return nil, nil, &ListError{NodeID: r.nodeID, Ours: addresses(list), Other: nameOf(a.NodeID), Theirs: addresses(a.Members)}
-		case nameOf(a.NodeID) != name:
-			return nil, nil, refuse("--initial-cluster says that %s is at %s, where %s is", name, list[name], nameOf(a.NodeID))
+			return nil, nil, &ListError{NodeID: r.nodeID, Ours: addresses(list), Other: peer.Name(a.NodeID), Theirs: addresses(a.Members)}
+		case peer.Name(a.NodeID) != name:
+			return nil, nil, refuse("--initial-cluster says that %s is at %s, where %s is", name, list[name], peer.Name(a.NodeID))
 		default:
 			ids[name] = a.NodeID
 		}
 	}
 	return ids, missing, nil
-}
-
-// introduction is a node's answer to an introduction.
-type introduction struct {
-	reply
-	err error
-}
-
-var errItself = errors.New("the node itself")
-
-// askAll introduces this node to nodes, in parallel: they may be far away. Their
-// addresses are by name.
-func (r *Replica) askAll(at map[string]string, names []string, h hello) []introduction {
-	answers := make([]introduction, len(names))
-	var group sync.WaitGroup
-	for i, name := range names {
-		if name == r.nodeID {
-			answers[i].err = errItself
-			continue
-		}
-		group.Go(func() { answers[i].reply, answers[i].err = r.asker.introduce(at[name], h) })
-	}
-	group.Wait()
-	return answers
 }
 
 // beginning is how a node gets its log.
@@ -261,9 +179,8 @@ func (r *Replica) begins() (beginning, error) {
 	if err := r.keepList(); err != nil {
 		return 0, err
 	}
-	if r.peers != nil {
-		r.peers.group.Add(1)
-		go r.peers.accept() // it reads the list
+	if r.hasPort() {
+		r.peers.Accept() // it reads the list
 		if err := r.confirmAddress(); err != nil {
 			return 0, err
 		}
@@ -278,7 +195,7 @@ func (r *Replica) begins() (beginning, error) {
 		return joins, nil
 	case r.ClusterID() != "": // two histories would have the same cluster id
 		return 0, refuse("data directory %s is of a node that cluster %s took in and that has nothing of its log yet: start it with --join", r.dir, r.ClusterID())
-	case r.peers != nil:
+	case r.hasPort():
 		return together, nil
 	}
 	return alone, nil
@@ -301,4 +218,20 @@ func (r *Replica) forgetHalfBegun() error {
 		return err
 	}
 	return r.disk.Stable().SetUint64(key, 0)
+}
+
+// addresses formats members like --initial-cluster.
+func addresses(members map[string]string) string {
+	var list []string
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		list = append(list, name+"="+members[name])
+	}
+	return strings.Join(list, ",")
+}
+
+// introduceToList introduces this node to the other nodes of the initial cluster.
+func (r *Replica) introduceToList(address string) map[string]peer.Reply {
+	others := maps.Clone(r.cfg.InitialCluster)
+	delete(others, r.nodeID)
+	return r.peers.IntroduceAll(slices.Collect(maps.Values(others)), peer.Hello{Members: r.cfg.InitialCluster, Address: address})
 }

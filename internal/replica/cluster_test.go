@@ -11,7 +11,6 @@ import (
 	"crypto/x509/pkix"
 	"errors"
 	"fmt"
-	"io"
 	"math/big"
 	"net"
 	"net/url"
@@ -31,6 +30,7 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/memnet"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
@@ -129,7 +129,7 @@ func (c *cluster) stop(n *node) Config {
 }
 
 // end is the node's id and address, as other nodes reach it.
-func (n *node) end() end { return end{n.self, n.cfg.PeerAddress} }
+func (n *node) end() peer.Endpoint { return peer.Endpoint{ID: n.self, Address: n.cfg.PeerAddress} }
 
 func (n *node) told() lease.Leadership {
 	n.mu.Lock()
@@ -152,8 +152,8 @@ func eventually(t *testing.T, what string, ok func() bool) {
 // then raft 1.7.3 may read its address, for its own log, while a move changes it.
 func (c *cluster) misses(leader *node, id string) {
 	c.t.Helper()
-	member, _ := named(leader.configuration().Servers, id)
-	eventually(c.t, "the leader misses "+id, func() bool { return leader.peers.silent(member.ID) })
+	member, _ := peer.Find(leader.configuration().Servers, id)
+	eventually(c.t, "the leader misses "+id, func() bool { return leader.transport.silent(member.ID) })
 }
 
 // leader waits until one of the nodes serves, except the named ones.
@@ -368,7 +368,7 @@ func TestLearnerConfirmsNothing(t *testing.T) {
 			}
 		}
 		c.net.set(true, both(l.nodeID, voters...)...)
-		if about, err := l.about(learner.end(), 5*time.Second); err != nil || about.GetNodeId() != string(learner.self) {
+		if about, err := l.peers.About(learner.end(), 5*time.Second); err != nil || about.GetNodeId() != string(learner.self) {
 			t.Fatalf("the learner is to be reachable: %v", err)
 		}
 		if err := l.confirms(term); !errors.Is(err, lease.ErrNotLeader) {
@@ -710,7 +710,7 @@ func TestLaggingMemberRemovesNobody(t *testing.T) {
 			t.Fatalf("%d, %v", index, member)
 		}
 		n3 := c.nodes["n3"]
-		n3.hearRemoval(&removedError{index})
+		n3.hearRemoval(&peer.RemovedError{Index: index})
 		if err := n3.Err(); err != nil {
 			t.Errorf("believed a member that is behind: %v", err)
 		}
@@ -728,7 +728,7 @@ func TestLaggingMemberRefusesNoNewNode(t *testing.T) {
 		first := c.leader()
 		added := c.start(Config{NodeID: "n2", PeerAddress: memnet.Address(), Join: true})
 		added.disk.Members.Add(1, first.configuration().Servers)
-		added.hearRemoval(&removedError{2})
+		added.hearRemoval(&peer.RemovedError{Index: 2})
 		if err := added.Err(); err != nil {
 			t.Error(err)
 		}
@@ -746,14 +746,7 @@ func TestRemovedMembersAreForgotten(t *testing.T) {
 			gone = c.nodes["n2"]
 		}
 		calls := func(n *node) bool {
-			n.peers.mu.Lock()
-			defer n.peers.mu.Unlock()
-			for to := range n.peers.outward {
-				if to.to.id == gone.self {
-					return true
-				}
-			}
-			return false
+			return n.peers.HasConn(gone.self)
 		}
 		for _, n := range c.nodes {
 			n.Members(t.Context())
@@ -835,34 +828,6 @@ func TestAnotherClustersDataIsRefused(t *testing.T) {
 	})
 }
 
-// TestStrangersHearNothing: a peer port does not answer a connection without a
-// valid greeting.
-func TestStrangersHearNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, nil)
-		l := c.leader()
-		for _, greeting := range []string{
-			"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
-			"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
-			"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
-			greetingMagic + "r\xff\xff",
-			greetingMagic + "r\x00\x02[]",
-			strings.Repeat("\x00", 4096),
-		} {
-			conn, err := memnet.Dial(t.Context(), l.cfg.PeerAddress)
-			if err != nil {
-				t.Fatal(err)
-			}
-			io.WriteString(conn, greeting)
-			if b, err := io.ReadAll(conn); len(b) > 0 {
-				t.Errorf("%q was answered with %q, %v", greeting, b, err)
-			}
-			conn.Close()
-		}
-		acquire(t, l.Replica, 0)
-	})
-}
-
 // authority signs certificates for 127.0.0.1 and other hosts, which name a member too,
 // unless that is "".
 func authority(t *testing.T) func(node string, hosts ...string) *tls.Config {
@@ -930,7 +895,7 @@ func TestPeerTLS(t *testing.T) {
 			}
 			raw.SetDeadline(time.Now().Add(10 * time.Second))
 			conn := tls.Client(raw, cfg)
-			writeMessage(conn, append([]byte(greetingMagic), kindPeer), hello{ClusterID: l.ClusterID(), NodeID: c.nodes["n2"].self, To: l.self, start: c.nodes["n2"].start})
+			peer.Hello{ClusterID: l.ClusterID(), NodeID: c.nodes["n2"].self, To: l.self, Start: c.nodes["n2"].start}.Send(conn, peer.KindPeer)
 			if n, err := conn.Read(make([]byte, 1)); err == nil || n > 0 {
 				t.Errorf("%s: answered", name)
 			}
@@ -939,7 +904,7 @@ func TestPeerTLS(t *testing.T) {
 		// And a node with another authority's certificate.
 		strange := foreign("n9")
 		plain := c.start(Config{NodeID: "n9", PeerAddress: memnet.Address(), Join: true, PeerTLS: func() *tls.Config { return strange }})
-		if err := plain.peers.probe(l.end(), 5*time.Second); err == nil {
+		if err := plain.peers.Probe(l.end(), 5*time.Second); err == nil {
 			t.Error("a node with another authority's certificate was welcomed")
 		}
 	})
@@ -967,7 +932,7 @@ func TestAMembersCertificateIsItsOwn(t *testing.T) {
 			if from == l {
 				to = f
 			}
-			if err := from.peers.probe(to.end(), 5*time.Second); err == nil {
+			if err := from.peers.Probe(to.end(), 5*time.Second); err == nil {
 				t.Errorf("%s spoke to %s, which shows the certificate of %s", from.nodeID, to.nodeID, l.nodeID)
 			} else {
 				t.Log(err)
@@ -1007,7 +972,7 @@ func TestWhoWasReplacedIsAnswered(t *testing.T) {
 			next := open(t, atHost(t, member, name, host))
 			at := next.cfg.PeerAddress
 			eventually(t, name+" at "+host+" answers that it leads", func() bool {
-				a, err := old.asker.introduce(at, hello{Members: map[string]string{name: at}, Address: old.cfg.PeerAddress})
+				a, err := old.peers.Introduce(at, peer.Hello{Members: map[string]string{name: at}, Address: old.cfg.PeerAddress})
 				return err == nil && a.Leads
 			})
 			next.Close()
@@ -1063,7 +1028,7 @@ func TestMembersOfTwoAuthorities(t *testing.T) {
 				return logs[id].Filter(says("another member refuses this one")).Len() > 0
 			})
 			for range 3 {
-				c.nodes[id].peers.introduce(members[other], hello{})
+				c.nodes[id].peers.Introduce(members[other], peer.Hello{})
 			}
 			if n := refuses(); n != 1 {
 				t.Errorf("%s says it %d times", id, n)
@@ -1198,7 +1163,7 @@ func TestAHeartbeatOfALaterTerm(t *testing.T) {
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(r.self), Addr: []byte(address)},
 			Term:      term + 1,
 		}
-		if err := r.peers.reach.AppendEntries(r.self, address, heartbeat, &raft.AppendEntriesResponse{}); err != nil {
+		if err := r.transport.AppendEntries(r.self, address, heartbeat, &raft.AppendEntriesResponse{}); err != nil {
 			t.Fatal(err)
 		}
 		_, err := propose(r, &machine.Declare{Name: "x"})

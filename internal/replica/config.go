@@ -84,6 +84,7 @@ const (
 	defaultTrailingEntries  = 4_096
 	defaultSnapshotInterval = 20 * time.Second
 	defaultSegmentSize      = 32 << 20
+	defaultMaxStrangers     = 256
 
 	// cachedEntries is how many of the newest entries stay in memory for followers,
 	// which else read them from the leader's disk. An entry has up to some MiB.

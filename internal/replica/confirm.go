@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
@@ -51,7 +52,7 @@ func (r *Replica) Confirm(term uint64, done func(error)) {
 				continue
 			}
 			asked[s.ID] = true
-			if !r.peers.start(func() { b.vote(s.ID, r.asksTerm(s) == term) }) {
+			if !r.peers.Go(func() { b.vote(s.ID, r.asksTerm(s) == term) }) {
 				b.vote(s.ID, false)
 			}
 		}
@@ -69,9 +70,9 @@ const confirmWithin = time.Second
 
 // asksTerm asks a voter for its term; 0 when it does not answer.
 func (r *Replica) asksTerm(voter raft.Server) uint64 {
-	ctx, cancel := context.WithTimeout(r.peers.ctx, confirmWithin)
+	ctx, cancel := context.WithTimeout(r.peers.Context(), confirmWithin)
 	defer cancel()
-	conn, err := r.peers.conn(endOf(voter), kindPeer, 0)
+	conn, err := r.peers.Conn(peer.EndpointOf(voter), peer.KindPeer, 0)
 	if err != nil {
 		return 0
 	}

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/replica/datadir"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease/machine"
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
@@ -257,7 +258,7 @@ func (r *Replica) compareOnce() *DivergedError {
 	case 2*with > len(all):
 		var names []string
 		for id := range differ {
-			names = append(names, nameOf(id))
+			names = append(names, peer.Name(id))
 		}
 		slices.Sort(names)
 		r.logger.Error("the state of a member differs from that of most voters: it must stop", zap.String("nodes", strings.Join(names, ", ")), zap.Uint64("index", last.index))
@@ -296,7 +297,7 @@ func (r *Replica) differs(begun uint64, members []raft.Server, answers map[raft.
 // exact it is asked again until it is. Members that do not answer in time are
 // left out.
 func (r *Replica) digests(members []raft.Server, begun uint64, last sum, within time.Duration, exact bool) map[raft.ServerID]sum {
-	ctx, cancel := context.WithTimeout(r.peers.ctx, within)
+	ctx, cancel := context.WithTimeout(r.peers.Context(), within)
 	defer cancel()
 	answers := make(map[raft.ServerID]sum)
 	var mu sync.Mutex
@@ -304,7 +305,7 @@ func (r *Replica) digests(members []raft.Server, begun uint64, last sum, within 
 	for _, s := range members {
 		group.Go(func() {
 			for {
-				answer, err := r.digestOf(ctx, endOf(s), begun, last)
+				answer, err := r.digestOf(ctx, peer.EndpointOf(s), begun, last)
 				if err == nil && answer.index != 0 {
 					mu.Lock()
 					answers[s.ID] = answer
@@ -326,8 +327,8 @@ func (r *Replica) digests(members []raft.Server, begun uint64, last sum, within 
 }
 
 // digestOf asks one member; index 0 is no answer.
-func (r *Replica) digestOf(ctx context.Context, member end, begun uint64, last sum) (sum, error) {
-	conn, err := r.peers.conn(member, kindPeer, 0)
+func (r *Replica) digestOf(ctx context.Context, member peer.Endpoint, begun uint64, last sum) (sum, error) {
+	conn, err := r.peers.Conn(member, peer.KindPeer, 0)
 	if err != nil {
 		return sum{}, err
 	}

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/lease"
@@ -98,3 +99,22 @@ func (e *MovedError) Error() string {
 	return fmt.Sprintf("%s knows node %s at %s, not at %s: if it has moved, and nothing runs at its old address, distlock cluster add %s %s, then start it again",
 		cluster, e.NodeID, e.Recorded, e.Address, e.NodeID, e.Address)
 }
+
+// checkName refuses names that could not be separated from the rest of an id,
+// or of a list of members. Error: nameError.
+func checkName(name string) error {
+	if name == "" || len(name) > 64 {
+		return nameError("a node id has 1 to 64 bytes")
+	}
+	if strings.ContainsAny(name, "#=,\n") {
+		return nameError(fmt.Sprintf("a node id has none of # = , and is %q", name))
+	}
+	return nil
+}
+
+type nameError string
+
+func (e nameError) Error() string { return string(e) }
+
+// WrongUsage tells the command line that what it was given can never be right.
+func (nameError) WrongUsage() {}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
+
+	"github.com/distlock/distlock/internal/replica/peer"
 )
 
 // Raft looks whether the leader is silent only at random moments, one to two election
@@ -25,7 +27,7 @@ func (r *Replica) hasten(leader raft.ServerID) {
 	defer r.hastening.Store(false)
 	noticed := time.Now() // the same moment for all members, which their last heartbeats are not
 	s, ok := r.server(leader)
-	if !ok || !r.gone(endOf(s)) {
+	if !ok || !r.gone(peer.EndpointOf(s)) {
 		return
 	}
 	// The members stand one after the other, the one with the longest log last: it
@@ -60,9 +62,9 @@ func (r *Replica) lookForLeader() {
 
 // gone reports whether a member's process has certainly ended: its machine refuses
 // connections to its port.
-func (r *Replica) gone(member end) bool {
+func (r *Replica) gone(member peer.Endpoint) bool {
 	for range 5 { // its port may be closed a moment after its connections
-		err := r.peers.probe(member, r.cfg.ElectionTimeout/2)
+		err := r.peers.Probe(member, r.cfg.ElectionTimeout/2)
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			return true
 		}
@@ -81,7 +83,7 @@ func (r *Replica) before(leader raft.ServerID) (n int) {
 		if s.Suffrage != raft.Voter || s.ID == r.self || s.ID == leader {
 			continue
 		}
-		about, err := r.about(endOf(s), r.cfg.ElectionTimeout/4)
+		about, err := r.peers.About(peer.EndpointOf(s), r.cfg.ElectionTimeout/4)
 		if last := about.GetLastIndex(); err == nil && (last < own || last == own && s.ID < r.self) {
 			n++
 		}
@@ -94,7 +96,7 @@ func (r *Replica) sleep(d time.Duration) bool {
 	select {
 	case <-time.After(d):
 		return true
-	case <-r.asker.ctx.Done():
+	case <-r.peers.Context().Done():
 		return false
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
 )
 
@@ -32,9 +33,9 @@ func (r *Replica) Followed() []Followed {
 	last := r.raft.LastIndex()
 	var list []Followed
 	for _, s := range r.configuration().Servers.Servers {
-		f := Followed{ID: nameOf(s.ID), Answers: true}
-		if s.ID != r.self && r.peers != nil {
-			f.Answers, f.Lag = r.peers.reach.follows(s.ID, last)
+		f := Followed{ID: peer.Name(s.ID), Answers: true}
+		if s.ID != r.self && r.hasPort() {
+			f.Answers, f.Lag = r.transport.follows(s.ID, last)
 		}
 		list = append(list, f)
 	}
@@ -95,7 +96,7 @@ func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader stri
 	for i, s := range servers {
 		m := &list[i]
 		*m = lease.Member{PeerAddress: string(s.Address), Role: lease.RoleVoter, Leader: s.ID == known.id}
-		m.ID, m.Incarnation = split(s.ID)
+		m.ID, m.Incarnation = peer.SplitID(s.ID)
 		if s.Suffrage != raft.Voter {
 			m.Role = lease.RoleLearner
 		}
@@ -104,13 +105,13 @@ func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader stri
 			m.ClientAddress, m.Healthy, m.AppliedIndex, m.Version, m.Policy = r.cfg.ClientAddress, serves, r.raft.AppliedIndex(), r.cfg.Version, r.policy()
 			continue
 		}
-		if r.peers == nil {
+		if !r.hasPort() {
 			continue
 		}
 		group.Add(1)
 		go func() {
 			defer group.Done()
-			if about, err := r.about(endOf(s), within); err == nil {
+			if about, err := r.peers.About(peer.EndpointOf(s), within); err == nil {
 				m.ClientAddress, m.Healthy, m.AppliedIndex = about.GetClientAddress(), true, about.GetAppliedIndex()
 				m.Version, m.Policy = about.GetVersion(), about.GetPolicy()
 			}
@@ -126,7 +127,7 @@ func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader stri
 		list[i].Healthy = list[i].Healthy && list[i].AppliedIndex+near >= furthest
 	}
 	slices.SortFunc(list, func(a, b lease.Member) int { return strings.Compare(a.ID, b.ID) })
-	return list, nameOf(known.id), r.raft.CurrentTerm()
+	return list, peer.Name(known.id), r.raft.CurrentTerm()
 }
 
 // patience is how long a question to all members waits for one that hangs: no more than

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -111,7 +112,7 @@ func (r *Replica) identify() error {
 			return &CorruptError{File: file, Err: err}
 		}
 		r.nodeID = r.id.NodeID
-		r.self = serverID(r.nodeID, r.id.Incarnation)
+		r.self = peer.ID(r.nodeID, r.id.Incarnation)
 		switch {
 		case r.id.Removed:
 			return &RemovedError{NodeID: r.nodeID, ClusterID: r.id.ClusterID}
@@ -141,10 +142,10 @@ func (r *Replica) identify() error {
 	if r.cfg.InitialCluster != nil && r.cfg.InitialCluster[r.nodeID] == "" {
 		return refuse("the initial cluster does not name this node, %s", r.nodeID)
 	}
-	if err := r.saveIdentity(func(id *identity) { id.NodeID, id.Incarnation = r.nodeID, newIncarnation() }); err != nil {
+	if err := r.saveIdentity(func(id *identity) { id.NodeID, id.Incarnation = r.nodeID, peer.RandomID() }); err != nil {
 		return fmt.Errorf("data directory %s: %w", r.dir, datadir.CannotWrite(r.dir, err))
 	}
-	r.self = serverID(r.nodeID, r.id.Incarnation)
+	r.self = peer.ID(r.nodeID, r.id.Incarnation)
 	return nil
 }
 

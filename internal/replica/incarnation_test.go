@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/distlock/distlock/internal/replica/datadir"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/memnet"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
@@ -141,7 +142,7 @@ func TestADirectorySetBackStops(t *testing.T) {
 			acquire(t, c.leader().Replica, i+1)
 			c.same(c.leader())
 			for _, id := range c.others(n) { // whoever answers the copy knows the last start
-				eventually(t, id+" knows the start", func() bool { return c.nodes[id].lastStart(n.self).Nonce == n.Replica.start.Nonce })
+				eventually(t, id+" knows the start", func() bool { return c.nodes[id].starts.Last(n.self).Nonce == n.Replica.start.Nonce })
 			}
 			c.stop(n)
 		}
@@ -185,50 +186,6 @@ func TestTheAdviceHelpsWithoutALeader(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestAnOldCopyDoesNotCatchUp: however often an old copy of a directory is started, it
-// does not become the member, also where nobody could tell it so. A member that the
-// others have missed for some starts does.
-func TestAnOldCopyDoesNotCatchUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, err := openStarts(t.TempDir())
-		if err != nil {
-			t.Fatal(err)
-		}
-		var id identity
-		for range 3 {
-			if err := s.see("n1", id.next()); err != nil {
-				t.Fatal(err)
-			}
-		}
-		old := id
-		for range 5 {
-			id.next()
-		}
-		if err := s.see("n1", id.next()); err != nil {
-			t.Errorf("start %d, when the last known was 3: %v", id.Starts, err)
-		}
-		var stale *staleError
-		for range startsKept - 1 {
-			if err := s.see("n1", old.next()); !errors.As(err, &stale) {
-				t.Fatalf("start %d of a copy from start 3: %v", old.Starts, err)
-			}
-		}
-		for range 2 * startsKept { // so long that nobody remembers
-			id.next()
-		}
-		if err := s.see("n1", id.next()); err != nil {
-			t.Errorf("after many starts: %v", err)
-		}
-	})
-}
-
-// lastStart is the last start of another member that a node has heard of.
-func (n *node) lastStart(of raft.ServerID) start {
-	n.starts.mu.Lock()
-	defer n.starts.mu.Unlock()
-	return n.starts.seen[of]
 }
 
 // TestAMoveIsAgreed: a member that has moved does not start before the cluster
@@ -801,7 +758,7 @@ func TestAllMembersMove(t *testing.T) {
 			for id, n := range c.nodes {
 				eventually(t, id+" knows the new addresses", func() bool {
 					for name, address := range moved {
-						if s, _ := named(n.configuration().Servers, name); string(s.Address) != address || s.Suffrage != raft.Voter {
+						if s, _ := peer.Find(n.configuration().Servers, name); string(s.Address) != address || s.Suffrage != raft.Voter {
 							return false
 						}
 					}
@@ -992,7 +949,7 @@ func TestANewClusterWaitsForAll(t *testing.T) {
 		acquire(t, l.Replica, 0)
 		c.same(l)
 		for id, n := range c.nodes {
-			if name, incarnation := split(n.self); name != id || incarnation == "" {
+			if name, incarnation := peer.SplitID(n.self); name != id || incarnation == "" {
 				t.Errorf("%s goes by %q", id, n.self)
 			}
 		}
@@ -1044,31 +1001,31 @@ func TestStrangersAreToldNothing(t *testing.T) {
 		eventually(t, "the follower knows the cluster", func() bool { return follower.ClusterID() != "" && follower.store.Level() == machine.NewestLevel })
 		known := follower.self
 		name := raft.ServerID(follower.nodeID)
-		for what, h := range map[string]hello{
+		for what, h := range map[string]peer.Hello{
 			"nothing":                    {},
 			"a name":                     {NodeID: name},
 			"a name and the cluster":     {NodeID: name, ClusterID: l.ClusterID()},
 			"a member, and for nobody":   {NodeID: known, ClusterID: l.ClusterID()},
 			"a member, and for a name":   {NodeID: known, ClusterID: l.ClusterID(), To: raft.ServerID(l.nodeID)},
-			"a member's earlier start":   {NodeID: known, ClusterID: l.ClusterID(), To: l.self, start: start{Start: 1, Nonce: "another"}},
+			"a member's earlier start":   {NodeID: known, ClusterID: l.ClusterID(), To: l.self, Start: peer.Start{Start: 1, Nonce: "another"}},
 			"a member without a start":   {NodeID: known, ClusterID: l.ClusterID(), To: l.self},
-			"a stranger for this node":   {NodeID: "n9", ClusterID: l.ClusterID(), To: l.self, start: start{Start: 1, Nonce: "x"}},
-			"another disk of a member's": {NodeID: serverID(follower.nodeID, newIncarnation()), ClusterID: l.ClusterID(), To: l.self, start: start{Start: 9, Nonce: "x"}},
-			"of another cluster":         {NodeID: known, ClusterID: "another", To: l.self, start: follower.start},
-			"for another disk of this":   {NodeID: known, ClusterID: l.ClusterID(), To: serverID(l.nodeID, newIncarnation()), start: follower.start},
+			"a stranger for this node":   {NodeID: "n9", ClusterID: l.ClusterID(), To: l.self, Start: peer.Start{Start: 1, Nonce: "x"}},
+			"another disk of a member's": {NodeID: peer.ID(follower.nodeID, peer.RandomID()), ClusterID: l.ClusterID(), To: l.self, Start: peer.Start{Start: 9, Nonce: "x"}},
+			"of another cluster":         {NodeID: known, ClusterID: "another", To: l.self, Start: follower.start},
+			"for another disk of this":   {NodeID: known, ClusterID: l.ClusterID(), To: peer.ID(l.nodeID, peer.RandomID()), Start: follower.start},
 		} {
-			for _, kind := range []byte{kindRaft, kindPeer, kindForward, kindProbe} {
+			for _, kind := range []peer.Kind{peer.KindRaft, peer.KindPeer, peer.KindForward, peer.KindProbe} {
 				conn, err := memnet.Dial(t.Context(), l.cfg.PeerAddress)
 				if err != nil {
 					t.Fatal(err)
 				}
 				conn.SetDeadline(time.Now().Add(10 * time.Second))
-				if err := writeMessage(conn, append([]byte(greetingMagic), kind), h); err != nil {
+				if err := h.Send(conn, kind); err != nil {
 					t.Fatal(err)
 				}
 				told, _ := io.ReadAll(conn)
 				conn.Close()
-				if len(told) > 0 && (told[0] == answerMember || told[0] == answerWelcome) {
+				if len(told) > 0 && (told[0] == peer.AnswerMember || told[0] == peer.AnswerLegacy) {
 					t.Errorf("%s, %c: welcome", what, kind)
 				}
 				if h.To != l.self && (strings.Contains(string(told), l.ClusterID()) || strings.Contains(string(told), string(l.self))) {
@@ -1077,13 +1034,13 @@ func TestStrangersAreToldNothing(t *testing.T) {
 			}
 		}
 		// An introduction without a known name is not answered.
-		for _, h := range []hello{{}, {NodeID: "n9"}, {NodeID: "n9", Members: map[string]string{"n9": "here"}}} {
+		for _, h := range []peer.Hello{{}, {NodeID: "n9"}, {NodeID: "n9", Members: map[string]string{"n9": "here"}}} {
 			conn, err := memnet.Dial(t.Context(), l.cfg.PeerAddress)
 			if err != nil {
 				t.Fatal(err)
 			}
 			conn.SetDeadline(time.Now().Add(10 * time.Second))
-			if err := writeMessage(conn, append([]byte(greetingMagic), kindIntroduce), h); err != nil {
+			if err := h.Send(conn, peer.KindIntroduce); err != nil {
 				t.Fatal(err)
 			}
 			if told, _ := io.ReadAll(conn); len(told) > 0 {
@@ -1106,85 +1063,44 @@ func TestEveryConnectionIsForOneDisk(t *testing.T) {
 		l := c.leader()
 		id := c.others(l)[0]
 		right := c.nodes[id].end()
-		wrong := end{serverID(id, newIncarnation()), right.address}
-		var other *otherError
+		wrong := peer.Endpoint{ID: peer.ID(id, peer.RandomID()), Address: right.Address}
+		var other *peer.WrongNodeError
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
-		for _, kind := range []byte{kindRaft, kindPeer, kindForward, kindProbe} {
-			if _, err := l.peers.dial(ctx, wrong, kind); !errors.As(err, &other) {
+		for _, kind := range []peer.Kind{peer.KindRaft, peer.KindPeer, peer.KindForward, peer.KindProbe} {
+			if _, err := l.peers.Dial(ctx, wrong, kind); !errors.As(err, &other) {
 				t.Errorf("%c reached another disk: %v", kind, err)
 			}
-			conn, err := l.peers.dial(ctx, right, kind)
+			conn, err := l.peers.Dial(ctx, right, kind)
 			if err != nil {
 				t.Fatal(err)
 			}
 			conn.Close()
 		}
-		if _, err := l.about(wrong, time.Second); err == nil {
+		if _, err := l.peers.About(wrong, time.Second); err == nil {
 			t.Error("another disk told about itself")
 		}
 		for _, call := range []func() error{
 			func() error {
-				return l.peers.reach.RequestVote(wrong.id, raft.ServerAddress(wrong.address), &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
+				return l.transport.RequestVote(wrong.ID, raft.ServerAddress(wrong.Address), &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
 			},
 			func() error {
-				return l.peers.reach.RequestPreVote(wrong.id, raft.ServerAddress(wrong.address), &raft.RequestPreVoteRequest{}, &raft.RequestPreVoteResponse{})
+				return l.transport.RequestPreVote(wrong.ID, raft.ServerAddress(wrong.Address), &raft.RequestPreVoteRequest{}, &raft.RequestPreVoteResponse{})
 			},
 			func() error {
-				return l.peers.reach.AppendEntries(wrong.id, raft.ServerAddress(wrong.address), &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
+				return l.transport.AppendEntries(wrong.ID, raft.ServerAddress(wrong.Address), &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
 			},
 			func() error {
-				_, err := l.peers.reach.AppendEntriesPipeline(wrong.id, raft.ServerAddress(wrong.address))
+				_, err := l.transport.AppendEntriesPipeline(wrong.ID, raft.ServerAddress(wrong.Address))
 				return err
 			},
 			func() error {
-				return l.peers.reach.TimeoutNow(wrong.id, raft.ServerAddress(wrong.address), &raft.TimeoutNowRequest{}, &raft.TimeoutNowResponse{})
+				return l.transport.TimeoutNow(wrong.ID, raft.ServerAddress(wrong.Address), &raft.TimeoutNowRequest{}, &raft.TimeoutNowResponse{})
 			},
 		} {
 			if err := call(); !errors.As(err, &other) {
 				t.Errorf("raft reached another disk: %v", err)
 			}
-		}
-	})
-}
-
-// TestStartsAreRemembered: the starts of other members are on the disk before
-// they are believed.
-func TestStartsAreRemembered(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		dir := t.TempDir()
-		for i := range 2 {
-			s, err := openStarts(dir)
-			if err != nil {
-				t.Fatal(err)
-			}
-			var stale *staleError
-			if err := s.see("n1", start{Start: 2, Nonce: "a"}); i > 0 && !errors.As(err, &stale) {
-				t.Errorf("forgotten: %v", err)
-			}
-			for _, x := range []struct {
-				start
-				ok bool
-			}{
-				{start{Start: 3, Nonce: "a"}, true}, {start{Start: 3, Nonce: "a"}, true}, {start{Start: 3, Nonce: "b"}, false}, {start{Start: 2, Nonce: "a"}, false}, {start{}, false},
-			} {
-				if err := s.see("n1", x.start); (err == nil) != x.ok || err != nil && !errors.As(err, &stale) {
-					t.Errorf("%+v: %v", x.start, err)
-				}
-			}
-		}
-		if err := os.WriteFile(filepath.Join(dir, datadir.StartsFile), []byte("{"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		var corrupt *CorruptError
-		if _, err := openStarts(dir); !errors.As(err, &corrupt) {
-			t.Errorf("damaged: %v", err)
-		}
-		if err := truncate(filepath.Join(dir, datadir.StartsFile)); err != nil {
-			t.Fatal(err)
-		}
-		if s, err := openStarts(dir); err != nil || s.see("n1", start{Start: 1}) != nil { // as without the file
-			t.Errorf("empty: %v", err)
 		}
 	})
 }
@@ -1286,14 +1202,6 @@ func TestNames(t *testing.T) {
 		for name, ok := range map[string]bool{"n1": true, "a.b-c_d@e": true, "": false, strings.Repeat("x", 65): false, "a#b": false, "a=b": false, "a,b": false} {
 			if err := checkName(name); (err == nil) != ok {
 				t.Errorf("%q: %v", name, err)
-			}
-		}
-		for _, x := range []struct{ id, name, incarnation string }{
-			{"n1", "n1", ""}, {"n1#0123456789abcdef", "n1", "0123456789abcdef"}, {"a#b", "a#b", ""}, {"a#b#0123456789abcdef", "a#b", "0123456789abcdef"},
-			{"n1#0123456789abcdeg", "n1#0123456789abcdeg", ""},
-		} {
-			if name, incarnation := split(raft.ServerID(x.id)); name != x.name || incarnation != x.incarnation {
-				t.Errorf("%q is %q and %q", x.id, name, incarnation)
 			}
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
 
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
 )
 
@@ -42,11 +43,11 @@ func (r *Replica) setLeader(change func(*leader)) {
 		r.tellNews()
 	}
 	if l := r.leader; l.id != "" {
-		if n := len(r.terms); n > 0 && r.terms[n-1].Term == l.term && r.terms[n-1].Leader != nameOf(l.id) {
+		if n := len(r.terms); n > 0 && r.terms[n-1].Term == l.term && r.terms[n-1].Leader != peer.Name(l.id) {
 			r.terms = r.terms[:n-1] // that was the leader of the term before, see hears
 		}
 		if n := len(r.terms); n == 0 || l.term > r.terms[n-1].Term {
-			r.terms = append(r.terms, lease.Term{Term: l.term, Leader: nameOf(l.id), SeenAt: time.Now()})
+			r.terms = append(r.terms, lease.Term{Term: l.term, Leader: peer.Name(l.id), SeenAt: time.Now()})
 			r.terms = r.terms[max(len(r.terms)-keptTerms, 0):]
 		}
 	}
@@ -94,7 +95,7 @@ func (r *Replica) findLeader() {
 			r.hears(leader{id: id, term: term, address: string(address)})
 		}
 		if l := r.known(); l.id != "" && l.id != r.self && l.client == "" {
-			if about, err := r.about(end{l.id, l.address}, time.Second); err == nil {
+			if about, err := r.peers.About(peer.Endpoint{ID: l.id, Address: l.address}, time.Second); err == nil {
 				r.setLeader(func(now *leader) {
 					if now.id == l.id {
 						now.client = about.GetClientAddress()
@@ -141,7 +142,7 @@ func (r *Replica) Leader(ctx context.Context, lane int) (grpc.ClientConnInterfac
 		case l.serving:
 			return nil, led, nil
 		case l.id != "" && l.id != r.self:
-			conn, err := r.peers.conn(end{l.id, l.address}, kindForward, lane)
+			conn, err := r.peers.Conn(peer.Endpoint{ID: l.id, Address: l.address}, peer.KindForward, lane)
 			return conn, led, err
 		}
 		select {

@@ -1,9 +1,6 @@
 package replica
 
 import (
-	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"fmt"
 	"time"
 
@@ -12,8 +9,8 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
-	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
 // Leadership implements lease.Log.
@@ -125,9 +122,7 @@ func (r *Replica) settled() error {
 	if err := r.wait(func() raft.Future { return r.raft.Barrier(0) }); err != nil || r.ClusterID() != "" {
 		return err
 	}
-	var random [8]byte
-	rand.Read(random[:])
-	first := note{ClusterID: hex.EncodeToString(random[:])}
+	first := note{ClusterID: peer.RandomID()}
 	if len(r.configuration().Servers.Servers) == 1 {
 		first.Level = r.newest
 	}
@@ -138,7 +133,7 @@ func (r *Replica) settled() error {
 // address of a node that was alone before, and raise the level.
 func (r *Replica) settleIn(term uint64) {
 	defer r.group.Done()
-	if r.peers != nil {
+	if r.hasPort() {
 		if r.cfg.Moved[r.nodeID] != r.cfg.PeerAddress { // otherwise recordMoves does it
 			r.recordAddress()
 		}
@@ -163,21 +158,6 @@ func (r *Replica) recordAddress() {
 	}
 }
 
-// about asks a member for its state.
-func (r *Replica) about(member end, within time.Duration) (*peerpb.AboutResponse, error) {
-	ctx, cancel := context.WithTimeout(r.peers.ctx, within)
-	defer cancel()
-	conn, err := r.peers.conn(member, kindPeer, 0)
-	if err != nil {
-		return nil, err
-	}
-	about, err := peerpb.NewPeerServiceClient(conn).About(ctx, &peerpb.AboutRequest{})
-	if err == nil && about.GetNodeId() != string(member.id) {
-		return nil, fmt.Errorf("at %s answers %s", member.address, about.GetNodeId())
-	}
-	return about, err
-}
-
 // stallAfter is how long a write may take before another member should lead.
 func (r *Replica) stallAfter() time.Duration { return max(time.Second, 4*r.cfg.ElectionTimeout) }
 
@@ -194,8 +174,8 @@ func (r *Replica) voters() int {
 // configured handles a committed logstore.Configuration, on the goroutine that applies.
 func (r *Replica) configured(index uint64, c raft.Configuration) {
 	r.commit(logstore.Configuration{Index: index, Servers: c})
-	if r.peers != nil {
-		r.peers.forget(c)
+	if r.hasPort() {
+		r.peers.Retain(c)
 	}
 	for _, s := range c.Servers {
 		if s.ID == r.self {

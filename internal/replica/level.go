@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -62,10 +63,10 @@ func (r *Replica) tryRaise() error {
 		if s.ID == r.self {
 			continue
 		}
-		if r.peers == nil {
+		if !r.hasPort() {
 			return fmt.Errorf("member %s cannot be asked without a peer address", s.ID)
 		}
-		about, err := r.about(endOf(s), time.Second)
+		about, err := r.peers.About(peer.EndpointOf(s), time.Second)
 		if err != nil {
 			return fmt.Errorf("member %s does not answer: %w", s.ID, err)
 		}
@@ -110,10 +111,10 @@ func (r *Replica) write(n note) error {
 // knowsLevel refuses a node that does not know the cluster's level. A node that
 // does not answer is no danger: it stops at the first entry that it does not
 // know, and becomes no voter before it answers.
-func (r *Replica) knowsLevel(node end) error {
-	about, err := r.about(node, time.Second)
+func (r *Replica) knowsLevel(node peer.Endpoint) error {
+	about, err := r.peers.About(node, time.Second)
 	if ours := r.cfg.Store.Level(); err == nil && machine.Level(about.GetLevel()) < ours {
-		return refused(nameOf(node.id), fmt.Sprintf("its build knows level %d at most, and the cluster is at level %d: start it with the build of the others", about.GetLevel(), ours))
+		return refused(peer.Name(node.ID), fmt.Sprintf("its build knows level %d at most, and the cluster is at level %d: start it with the build of the others", about.GetLevel(), ours))
 	}
 	return nil
 }

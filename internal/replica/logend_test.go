@@ -16,6 +16,7 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/memnet"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
@@ -151,7 +152,7 @@ func TestDamagedFiles(t *testing.T) {
 	whole := t.TempDir()
 	cfg := Config{Dir: whole, SegmentSize: 1 << 13, TrailingEntries: 10, PeerAddress: memnet.Address(), ElectionTimeout: 50 * time.Millisecond}
 	r := open(t, cfg)
-	if err := r.starts.see("n2", start{Start: 1, Nonce: newIncarnation()}); err != nil {
+	if err := r.starts.Record("n2", peer.Start{Start: 1, Nonce: peer.RandomID()}); err != nil {
 		t.Fatal(err)
 	}
 	for i := range n {

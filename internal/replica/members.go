@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
 )
 
@@ -39,7 +40,7 @@ func isPeerAddress(text string) bool {
 // id, if it has one. It returns the cluster's id. Errors: ErrNotLeader,
 // *lease.MemberError.
 func (r *Replica) AddMember(id, peerAddress, cluster string) (string, error) {
-	name := nameOf(raft.ServerID(id))
+	name := peer.Name(raft.ServerID(id))
 	if err := checkName(name); err != nil {
 		return "", refused(id, err.Error())
 	}
@@ -51,7 +52,7 @@ func (r *Replica) AddMember(id, peerAddress, cluster string) (string, error) {
 			return refused(name, fmt.Sprintf("its data directory is of cluster %s, this is cluster %s; start it with an empty one", cluster, ours))
 		}
 		c := r.configuration()
-		member, found := named(c.Servers, name)
+		member, found := peer.Find(c.Servers, name)
 		switch {
 		case found && id != name && member.ID != raft.ServerID(id):
 			return refused(name, fmt.Sprintf("it is a member with another data directory: if that is lost, distlock cluster remove %s first", name))
@@ -60,7 +61,7 @@ func (r *Replica) AddMember(id, peerAddress, cluster string) (string, error) {
 		}
 		for _, s := range c.Servers.Servers {
 			if string(s.Address) == peerAddress {
-				return refused(name, fmt.Sprintf("%s is the peer address of %s", peerAddress, nameOf(s.ID)))
+				return refused(name, fmt.Sprintf("%s is the peer address of %s", peerAddress, peer.Name(s.ID)))
 			}
 		}
 		if err := r.quorumOf(voters(c.Servers), name); err != nil {
@@ -69,10 +70,10 @@ func (r *Replica) AddMember(id, peerAddress, cluster string) (string, error) {
 		if found {
 			return r.moved(member, peerAddress, c.Index)
 		}
-		node := end{raft.ServerID(id), peerAddress}
+		node := peer.Endpoint{ID: raft.ServerID(id), Address: peerAddress}
 		if id == name { // not asked by the node itself: ask the node for its id
 			var err error
-			if node.id, err = r.peers.whoIs(name, peerAddress); err != nil {
+			if node.ID, err = r.whoIs(name, peerAddress); err != nil {
 				return refused(name, fmt.Sprintf("it does not answer at %s as a node that waits to be added: start it there with --join (%v)", peerAddress, err))
 			}
 		}
@@ -83,7 +84,7 @@ func (r *Replica) AddMember(id, peerAddress, cluster string) (string, error) {
 			return err
 		}
 		return r.wait(func() raft.Future {
-			return r.raft.AddNonvoter(node.id, raft.ServerAddress(peerAddress), c.Index, changeWithin)
+			return r.raft.AddNonvoter(node.ID, raft.ServerAddress(peerAddress), c.Index, changeWithin)
 		})
 	})
 }
@@ -92,13 +93,13 @@ func (r *Replica) AddMember(id, peerAddress, cluster string) (string, error) {
 // one: otherwise two processes would act as this member. Nobody else may answer at
 // the new one.
 func (r *Replica) moved(member raft.Server, peerAddress string, prev uint64) error {
-	name := nameOf(member.ID)
+	name := peer.Name(member.ID)
 	switch {
-	case member.ID != r.self && r.isAt(endOf(member)):
+	case member.ID != r.self && r.peers.IsAt(peer.EndpointOf(member)):
 		return refused(name, fmt.Sprintf("it answers at %s: stop it there first", member.Address))
 	case member.ID != r.self:
-		if a, err := r.peers.introduce(peerAddress, hello{ClusterID: r.ClusterID()}); err == nil && a.NodeID != member.ID {
-			return refused(name, (&otherError{end{member.ID, peerAddress}}).Error())
+		if a, err := r.peers.Introduce(peerAddress, peer.Hello{ClusterID: r.ClusterID()}); err == nil && a.NodeID != member.ID {
+			return refused(name, (&peer.WrongNodeError{Want: peer.Endpoint{ID: member.ID, Address: peerAddress}}).Error())
 		}
 	case peerAddress == r.cfg.PeerAddress: // it was started there
 	case r.voters() == 1:
@@ -121,18 +122,18 @@ func (r *Replica) moved(member raft.Server, peerAddress string, prev uint64) err
 func (r *Replica) PromoteMember(id string) error {
 	return r.change(func() error {
 		c := r.configuration()
-		s, ok := named(c.Servers, id)
+		s, ok := peer.Find(c.Servers, id)
 		switch {
 		case !ok:
 			return refused(id, "there is no such member; add it first")
 		case s.Suffrage == raft.Voter:
 			return nil
 		}
-		about, err := r.about(endOf(s), time.Second)
+		about, err := r.peers.About(peer.EndpointOf(s), time.Second)
 		if err != nil {
 			return refused(id, fmt.Sprintf("it does not answer at %s; promote it once it runs", s.Address))
 		}
-		if err := r.knowsLevel(endOf(s)); err != nil {
+		if err := r.knowsLevel(peer.EndpointOf(s)); err != nil {
 			return err
 		}
 		if last := r.raft.LastIndex(); about.GetAppliedIndex()+r.near() < last {
@@ -157,7 +158,7 @@ func (r *Replica) quorumOf(next []raft.Server, id string) error {
 	var silent []string
 	for _, s := range next {
 		if _, ok := live[s.ID]; !ok {
-			silent = append(silent, nameOf(s.ID))
+			silent = append(silent, peer.Name(s.ID))
 		}
 	}
 	return &lease.MemberError{ID: id, Temporary: true, Msg: fmt.Sprintf("only %d of the %d voters that there would be answer and have caught up, and nothing could be granted: bring back or remove %s first",
@@ -197,7 +198,7 @@ func (r *Replica) liveNow(servers []raft.Server) map[raft.ServerID]uint64 {
 			continue
 		}
 		group.Go(func() {
-			about, err := r.about(endOf(s), time.Second)
+			about, err := r.peers.About(peer.EndpointOf(s), time.Second)
 			if err == nil && about.GetTerm() == term && about.GetLastIndex()+near >= last {
 				mu.Lock()
 				live[s.ID] = about.GetLastIndex()
@@ -225,7 +226,7 @@ func (r *Replica) near() uint64 { return uint64(min(caughtUp, r.disk.Within(caug
 func (r *Replica) RemoveMember(id string) error {
 	return r.change(func() error {
 		c := r.configuration()
-		s, ok := named(c.Servers, id)
+		s, ok := peer.Find(c.Servers, id)
 		if !ok {
 			return nil
 		}
@@ -276,7 +277,7 @@ func (r *Replica) transfer(id string) (string, error) {
 		return "", refused("", "there is no other voter to lead")
 	}
 	if id != "" {
-		others = slices.DeleteFunc(others, func(s raft.Server) bool { return string(s.ID) != id && nameOf(s.ID) != id })
+		others = slices.DeleteFunc(others, func(s raft.Server) bool { return string(s.ID) != id && peer.Name(s.ID) != id })
 		if len(others) == 0 {
 			return "", refused(id, "there is no such voter")
 		}
@@ -284,7 +285,7 @@ func (r *Replica) transfer(id string) (string, error) {
 	live := r.live(others, func(live map[raft.ServerID]uint64) bool { return len(live) > 0 })
 	var to raft.Server
 	for _, s := range others { // the voter with the longest log
-		if last, ok := live[s.ID]; ok && !r.peers.silent(s.ID) && (to.ID == "" || last > live[to.ID]) {
+		if last, ok := live[s.ID]; ok && !r.transport.silent(s.ID) && (to.ID == "" || last > live[to.ID]) {
 			to = s
 		}
 	}
@@ -302,7 +303,7 @@ func (r *Replica) transfer(id string) (string, error) {
 		if errors.Is(err, raft.ErrNotLeader) {
 			return "", r.notLeader()
 		}
-		return "", refused(nameOf(to.ID), fmt.Sprintf("the leadership could not be handed over: %v", err))
+		return "", refused(peer.Name(to.ID), fmt.Sprintf("the leadership could not be handed over: %v", err))
 	}
 	// Raft is done when the other voter has been told; wait until it leads.
 	ctx, cancel := context.WithTimeout(context.Background(), changeWithin)
@@ -310,7 +311,7 @@ func (r *Replica) transfer(id string) (string, error) {
 	for {
 		news, l := r.heard(), r.known()
 		if l.id != "" && l.id != r.self {
-			return nameOf(l.id), nil
+			return peer.Name(l.id), nil
 		}
 		select {
 		case <-news:
@@ -327,7 +328,7 @@ const changeWithin = 5 * time.Second
 
 // change makes one change of the membership at a time, on the leader.
 func (r *Replica) change(fn func() error) error {
-	if r.peers == nil {
+	if !r.hasPort() {
 		return refused("", "this node has no peer address: restart it with --node-id and --peer-address to make it a member of a cluster")
 	}
 	if err := r.Err(); err != nil { // raft may lead all the same

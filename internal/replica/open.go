@@ -14,6 +14,7 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -47,11 +48,9 @@ func Open(cfg Config) (_ *Replica, err error) {
 		closing:    make(chan struct{}),
 		news:       make(chan struct{}),
 		suspects:   make(chan struct{}, 1),
-		reported:   make(map[end]bool),
+		reported:   make(map[peer.Endpoint]bool),
 	}
 	r.led, r.endLed = context.WithCancel(context.Background())
-	r.asker = &peers{r: r}
-	r.asker.ctx, r.asker.cancel = context.WithCancel(context.Background())
 	r.newest = orDefault(cfg.newest, machine.NewestLevel)
 	// A history begins at the first level, whatever build makes the first member:
 	// the log raises it.
@@ -107,22 +106,29 @@ func Open(cfg Config) (_ *Replica, err error) {
 		}
 	}
 	if cfg.PeerAddress != "" {
-		if r.starts, err = openStarts(cfg.Dir); err != nil {
+		if r.starts, err = peer.OpenStarts(cfg.Dir, r.writeFile); err != nil {
 			return nil, err
 		}
-		r.starts.write = r.writeFile
-		if err := r.saveIdentity(func(id *identity) { r.start = id.next() }); err != nil {
+		if err := r.saveIdentity(func(id *identity) {
+			r.start, id.StartsBefore = peer.NextStart(id.Starts, id.StartsBefore)
+			id.Starts++
+		}); err != nil {
 			return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.CannotWrite(cfg.Dir, err))
 		}
-		if r.peers, err = listenPeers(r); err != nil {
+	}
+	r.peers = peer.New(peer.Config{
+		Node: peerNode{r}, Self: r.self, Address: cfg.PeerAddress, Start: r.start, Starts: r.starts, Moved: cfg.Moved,
+		Ready: r.started, MaxStrangers: cfg.MaxStrangers, TLS: cfg.PeerTLS, Dial: cfg.Dial, Logger: cfg.Logger,
+	})
+	defer func() {
+		if err != nil {
+			r.closePeers()
+		}
+	}()
+	if r.hasPort() {
+		if err := r.peers.Listen(cfg.Listen, cfg.PeerListen); err != nil {
 			return nil, err
 		}
-		r.asker = r.peers
-		defer func() {
-			if err != nil {
-				r.peers.close()
-			}
-		}()
 	}
 	how, err := r.begins()
 	if err != nil {
@@ -140,7 +146,7 @@ func Open(cfg Config) (_ *Replica, err error) {
 		r.group.Add(1)
 		go r.giveWay()
 	}
-	if r.peers != nil {
+	if r.hasPort() {
 		r.group.Add(3)
 		go r.compare()
 		go r.findLeader()
@@ -161,7 +167,7 @@ func (r *Replica) raftConfig() *raft.Config {
 	config := raft.DefaultConfig()
 	config.LocalID = r.self
 	timeout := r.cfg.ElectionTimeout
-	if r.peers == nil {
+	if !r.hasPort() {
 		timeout = orDefault(r.cfg.alone, loneElectionTimeout)
 	}
 	config.HeartbeatTimeout, config.ElectionTimeout = timeout, timeout
@@ -180,10 +186,11 @@ func (r *Replica) startRaft(how beginning) (err error) {
 	config := r.raftConfig()
 	var transport raft.Transport
 	address := raft.ServerAddress(r.cfg.PeerAddress)
-	if r.peers == nil {
+	if !r.hasPort() {
 		address, transport = raft.NewInmemTransport(raft.ServerAddress(r.self))
 	} else {
-		transport = r.peers.raftTransport()
+		r.transport = newTransport(r)
+		transport = r.transport
 	}
 	if how == alone {
 		servers := raft.Configuration{Servers: []raft.Server{{ID: config.LocalID, Address: address}}}
@@ -224,12 +231,12 @@ func (r *Replica) startRaft(how beginning) (err error) {
 	}
 	r.endRaft = sync.OnceValue(r.raft.Shutdown)
 	close(r.started)
-	if n := len(r.configuration().Servers.Servers); n > 1 && r.peers == nil {
+	if n := len(r.configuration().Servers.Servers); n > 1 && !r.hasPort() {
 		r.raft.Shutdown().Error()
 		return refuse("data directory %s is of a member of a cluster of %d: give this node's --peer-address", r.dir, n)
 	}
-	if r.peers != nil {
-		r.peers.serve()
+	if r.hasPort() {
+		r.peers.Serve(&peerService{r: r})
 		if how == together {
 			r.group.Add(1)
 			go r.found()

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/memnet"
 	"github.com/distlock/distlock/lease"
 )
@@ -53,7 +54,7 @@ func TestAChangeOfOtherMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
-		other := raft.Server{ID: serverID("n8", newIncarnation()), Address: raft.ServerAddress(memnet.Address())}
+		other := raft.Server{ID: peer.ID("n8", peer.RandomID()), Address: raft.ServerAddress(memnet.Address())}
 		at := memnet.Address()
 		once := sync.OnceFunc(func() {
 			if err := l.raft.AddNonvoter(other.ID, other.Address, 0, 0).Error(); err != nil {
@@ -93,7 +94,7 @@ func TestATransferToASilentMember(t *testing.T) {
 		ids := c.others(l)
 		silent, live := ids[0], ids[1]
 		c.net.set(true, both(silent, l.nodeID, live)...)
-		eventually(t, silent+" is silent", func() bool { return l.peers.silent(c.nodes[silent].self) })
+		eventually(t, silent+" is silent", func() bool { return l.transport.silent(c.nodes[silent].self) })
 		for i := range 3 {
 			var refusal *lease.MemberError
 			if _, err := l.TransferLeadership(silent); !errors.As(err, &refusal) || refusal.ID != silent {
@@ -153,7 +154,7 @@ func TestWhatWaitsForASilentMemberEnds(t *testing.T) {
 		id := c.others(l)[0]
 		self := c.nodes[id].self
 		awaits := func(n *node, term uint64) error {
-			reach := n.peers.reach
+			reach := n.transport
 			reach.heard(self, errors.New("it does not answer"))
 			done := make(chan error, 1)
 			go func() { done <- reach.await(self, term) }()
@@ -167,12 +168,12 @@ func TestWhatWaitsForASilentMemberEnds(t *testing.T) {
 			t.Error("of a node that does not lead it waited for a heartbeat that nobody sends")
 		}
 		c.net.set(true, both(id, l.nodeID)...)
-		eventually(t, id+" is silent", func() bool { return l.peers.silent(self) })
+		eventually(t, id+" is silent", func() bool { return l.transport.silent(self) })
 		if err := awaits(l, term-1); !errors.Is(err, errNotWanted) {
 			t.Errorf("of an old term: %v", err)
 		}
 		done := make(chan error, 1)
-		go func() { done <- l.peers.reach.await(self, l.raft.CurrentTerm()) }()
+		go func() { done <- l.transport.await(self, l.raft.CurrentTerm()) }()
 		c.stop(l)
 		if err := <-done; err == nil {
 			t.Error("its node ended, and it was told that the member answers")

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,6 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
+
+	"github.com/distlock/distlock/internal/replica/peer"
 )
 
 // A move is agreed by the leader, which tells the others the new address. When so
@@ -26,7 +27,7 @@ func (r *Replica) leftItsAddress(us raft.Server) error {
 		return fmt.Errorf("--moved lets %s exchange their peer addresses, which cannot be recorded one after the other: "+
 			"give %s a free address for now, in --moved too; once the cluster has a leader, it can move on to %s", strings.Join(names, ", "), names[0], r.cfg.Moved[names[0]])
 	}
-	if a, err := r.peers.introduce(string(us.Address), hello{ClusterID: r.ClusterID()}); err == nil && r.isItself(a) {
+	if a, err := r.peers.Introduce(string(us.Address), peer.Hello{ClusterID: r.ClusterID()}); err == nil && r.isItself(a) {
 		return r.runsAt(us)
 	}
 	r.logger.Info("this member has moved: the cluster agrees once it has a leader that was started with --moved too",
@@ -47,8 +48,8 @@ func (r *Replica) exchange(us raft.Server) []string {
 	var names []string
 	servers := r.configuration().Servers.Servers
 	for next := us; len(names) < len(servers); {
-		names = append(names, nameOf(next.ID))
-		to := r.cfg.Moved[nameOf(next.ID)]
+		names = append(names, peer.Name(next.ID))
+		to := r.cfg.Moved[peer.Name(next.ID)]
 		i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.Address) == to })
 		if i < 0 || servers[i].ID == next.ID {
 			return nil
@@ -59,17 +60,6 @@ func (r *Replica) exchange(us raft.Server) []string {
 		}
 	}
 	return nil
-}
-
-// isAt reports whether a member answers at an address.
-func (r *Replica) isAt(member end) bool {
-	ctx, cancel := context.WithTimeout(r.peers.ctx, time.Second)
-	defer cancel()
-	conn, err := r.peers.dialAt(ctx, member, kindProbe)
-	if err == nil {
-		conn.Close()
-	}
-	return err == nil
 }
 
 // recordMoves records where the members of cfg.Moved are, once each answers there. A
@@ -92,13 +82,13 @@ const movesToldAfter = 10
 func (r *Replica) recordEach(tell bool) (all bool) {
 	all = true
 	for _, name := range slices.Sorted(maps.Keys(r.cfg.Moved)) {
-		s, found := named(r.configuration().Servers, name)
+		s, found := peer.Find(r.configuration().Servers, name)
 		now := r.cfg.Moved[name]
 		if !found || string(s.Address) == now {
 			continue
 		}
 		err := errors.New("it does not answer there")
-		if s.ID == r.self && now == r.cfg.PeerAddress || s.ID != r.self && r.isAt(end{s.ID, now}) {
+		if s.ID == r.self && now == r.cfg.PeerAddress || s.ID != r.self && r.peers.IsAt(peer.Endpoint{ID: s.ID, Address: now}) {
 			_, err = r.AddMember(string(s.ID), now, "")
 		}
 		switch {
@@ -131,22 +121,20 @@ func (r *Replica) confirmAddress() error {
 	moved := &MovedError{NodeID: r.nodeID, ClusterID: r.ClusterID(), Recorded: string(us.Address), Address: r.cfg.PeerAddress}
 	r.logger.Info("this member has another peer address than before: asking the leader whether it has moved", zap.String("from", moved.Recorded), zap.String("to", moved.Address))
 	for until := time.Now().Add(confirmAddressWithin); ; time.Sleep(betweenIntroductions) {
-		r.peers.mu.Lock()
-		at := maps.Clone(r.peers.callers)
-		r.peers.mu.Unlock()
+		at := r.peers.Callers()
 		for _, s := range c.Servers.Servers { // also where this member was: it may run there, and lead
-			at[string(s.Address)] = string(s.Address)
+			at = append(at, string(s.Address))
 		}
-		answers := r.askAll(at, slices.Collect(maps.Keys(at)), hello{ClusterID: r.ClusterID(), Address: r.cfg.PeerAddress})
-		if slices.ContainsFunc(answers, func(a introduction) bool { return a.err == nil && r.isItself(a.reply) }) {
+		answers := slices.Collect(maps.Values(r.peers.IntroduceAll(at, peer.Hello{ClusterID: r.ClusterID(), Address: r.cfg.PeerAddress})))
+		if slices.ContainsFunc(answers, r.isItself) {
 			return r.runsAt(us)
 		}
 		for _, a := range answers {
-			if a.err != nil || r.ClusterID() != "" && a.ClusterID != r.ClusterID() {
+			if r.ClusterID() != "" && a.ClusterID != r.ClusterID() {
 				continue // members of the first builds have the same id in every cluster
 			}
 			if a.Index > 0 {
-				r.hearRemoval(&removedError{a.Index})
+				r.hearRemoval(&peer.RemovedError{Index: a.Index})
 				if err := r.Err(); err != nil {
 					return err
 				}
@@ -169,7 +157,7 @@ func (r *Replica) confirmAddress() error {
 
 // isItself reports whether an answer is from this member: it runs there already, or a copy of
 // its directory does. Members of the first builds have the same id in every cluster.
-func (r *Replica) isItself(a reply) bool {
+func (r *Replica) isItself(a peer.Reply) bool {
 	return a.NodeID == r.self && (a.ClusterID == r.ClusterID() || a.ClusterID == "" || r.ClusterID() == "")
 }
 

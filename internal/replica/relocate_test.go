@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
@@ -56,7 +57,7 @@ func TestMembersCannotExchangeAddresses(t *testing.T) {
 				for id, n := range c.nodes {
 					eventually(t, id+" knows the new addresses", func() bool {
 						for name, address := range moved {
-							if s, _ := named(n.configuration().Servers, name); string(s.Address) != address || s.Suffrage != raft.Voter {
+							if s, _ := peer.Find(n.configuration().Servers, name); string(s.Address) != address || s.Suffrage != raft.Voter {
 								return false
 							}
 						}
@@ -90,7 +91,7 @@ func TestAMoveThatIsNotRecordedIsTold(t *testing.T) {
 			t.Error("moves to where nobody is count as recorded")
 		}
 		for name, address := range wrong {
-			if s, _ := named(l.configuration().Servers, name); string(s.Address) == address {
+			if s, _ := peer.Find(l.configuration().Servers, name); string(s.Address) == address {
 				t.Errorf("%s was recorded at %s", name, address)
 			}
 			if told := logs.FilterMessageSnippet("a move is not recorded").FilterField(zap.String("node", name)).All(); len(told) == 0 || told[0].ContextMap()["error"] != "it does not answer there" {

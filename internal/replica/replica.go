@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -25,15 +26,15 @@ type Replica struct {
 	dir        string
 	nodeID     string        // this node's name
 	self       raft.ServerID // its name and incarnation
-	start      start         // this start of the node
-	starts     *starts       // of the other members; nil without a peer port
+	start      peer.Start    // this start of the node
+	starts     *peer.Starts  // of the other members; nil without a peer port
 	logger     *zap.Logger
 	lock       *os.File
 	disk       *logstore.Store
 	raft       *raft.Raft
 	endRaft    func() raft.Future // shuts raft down, once
-	peers      *peers             // nil without a peer port
-	asker      *peers             // the same; without a peer port it can only introduce this node
+	peers      *peer.Network
+	transport  *transport // nil without a peer port
 	fsm        *fsm
 	newest     machine.Level // the highest level this build knows
 	leadership chan lease.Leadership
@@ -64,13 +65,13 @@ type Replica struct {
 	note      note
 	err       error // why the log stopped
 	closed    bool
-	leader    leader          // as this node knows it
-	terms     []lease.Term    // see Terms
-	leaving   chan<- struct{} // see handingOver
-	sought    string          // the peer address of a member of another cluster that looks for this node
-	reported  map[end]bool    // members of the old cluster that others have named
-	news      chan struct{}   // closed and made anew when leader changes
-	led       context.Context // ends when another node leads, or none
+	leader    leader                 // as this node knows it
+	terms     []lease.Term           // see Terms
+	leaving   chan<- struct{}        // see handingOver
+	sought    string                 // the peer address of a member of another cluster that looks for this node
+	reported  map[peer.Endpoint]bool // members of the old cluster that others have named
+	news      chan struct{}          // closed and made anew when leader changes
+	led       context.Context        // ends when another node leads, or none
 	endLed    context.CancelFunc
 	committed logstore.Configuration // the last one known to be committed
 }
@@ -174,7 +175,7 @@ func (r *Replica) CloseWithin(d time.Duration) error {
 	r.mu.Unlock()
 	close(r.futures)
 	r.proposing.Unlock()
-	r.asker.cancel()
+	r.peers.Cancel()
 	// Raft answers what it was given only while it runs: what it has not looked
 	// at when it is shut down would never be answered.
 	ended := make(chan struct{})
@@ -183,9 +184,7 @@ func (r *Replica) CloseWithin(d time.Duration) error {
 		close(ended)
 	}()
 	r.await(ended, until)
-	if r.peers != nil {
-		r.peers.stop()
-	}
+	r.peers.Stop()
 	over := make(chan struct{})
 	var err error
 	go func() { // it does the rest, because a disk may answer after all
@@ -194,9 +193,7 @@ func (r *Replica) CloseWithin(d time.Duration) error {
 		<-ended
 		r.setLeader(func(l *leader) { *l = leader{} })
 		r.endLed()
-		if r.peers != nil {
-			r.peers.close()
-		}
+		r.closePeers()
 		err = errors.Join(err, r.held(), r.disk.Close(), r.lock.Close())
 	}()
 	if !r.await(over, until) {
@@ -227,3 +224,10 @@ func (r *Replica) await(ended <-chan struct{}, until time.Time) bool {
 
 // closeWithin bounds how long Close waits for a disk.
 const closeWithin = 5 * time.Second
+
+func (r *Replica) closePeers() {
+	if r.transport != nil {
+		r.transport.Close()
+	}
+	r.peers.Close()
+}

@@ -3,8 +3,6 @@ package replica
 import (
 	"bytes"
 	"cmp"
-	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +17,7 @@ import (
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -191,9 +190,7 @@ func begin(cfg RestoreConfig, info BackupInfo, old note, m *machine.Machine) (re
 	}
 	longest = cmp.Or(longest, m.HeldFor(grace))
 	m.BeginGrace(grace)
-	var random [8]byte
-	rand.Read(random[:])
-	id := hex.EncodeToString(random[:])
+	id := peer.RandomID()
 	above, err = m.NewHistory(above, cfg.Now.UnixNano())
 	if err != nil {
 		return res, err
@@ -222,7 +219,7 @@ func begin(cfg RestoreConfig, info BackupInfo, old note, m *machine.Machine) (re
 
 // writeHistory writes a data directory that begins with a snapshot.
 func writeHistory(dir, nodeID, peerAddress string, s snapshot) error {
-	id := identity{ClusterID: s.note.ClusterID, NodeID: nodeID, Incarnation: newIncarnation(), Begun: true, Unserved: true}
+	id := identity{ClusterID: s.note.ClusterID, NodeID: nodeID, Incarnation: peer.RandomID(), Begun: true, Unserved: true}
 	text, err := json.Marshal(id)
 	if err != nil {
 		return err
@@ -240,7 +237,7 @@ func writeHistory(dir, nodeID, peerAddress string, s snapshot) error {
 		s.note.Chain = &chain{Begun: index, Index: index}
 	}
 	address, transport := raft.NewInmemTransport(raft.ServerAddress(orDefault(peerAddress, nodeID)))
-	servers := raft.Configuration{Servers: []raft.Server{{ID: serverID(nodeID, id.Incarnation), Address: address}}}
+	servers := raft.Configuration{Servers: []raft.Server{{ID: peer.ID(nodeID, id.Incarnation), Address: address}}}
 	sink, err := d.Snapshots.Create(raft.SnapshotVersionMax, index, term, servers, index, transport)
 	if err == nil {
 		err = s.Persist(sink)

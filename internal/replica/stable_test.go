@@ -89,7 +89,7 @@ func TestStartWithATermThatCannotBeWritten(t *testing.T) {
 // stand makes a node a candidate, whoever leads.
 func stand(n *node) {
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.self), Addr: []byte(n.cfg.PeerAddress)}
-	n.peers.reach.TimeoutNow(n.self, raft.ServerAddress(n.cfg.PeerAddress), &raft.TimeoutNowRequest{RPCHeader: header}, &raft.TimeoutNowResponse{})
+	n.transport.TimeoutNow(n.self, raft.ServerAddress(n.cfg.PeerAddress), &raft.TimeoutNowRequest{RPCHeader: header}, &raft.TimeoutNowResponse{})
 }
 
 // unansweredEnv is set in a process of its own for requests that raft never

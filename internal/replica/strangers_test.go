@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
@@ -37,7 +38,7 @@ func TestIdleStrangersKeepNobodyOut(t *testing.T) {
 			}
 		}
 		flood(l.cfg.PeerAddress)
-		if _, err := c.nodes[c.others(l)[0]].peers.introduce(l.cfg.PeerAddress, hello{}); err != nil {
+		if _, err := c.nodes[c.others(l)[0]].peers.Introduce(l.cfg.PeerAddress, peer.Hello{}); err != nil {
 			t.Errorf("a member is not heard: %v", err)
 		}
 		follower = c.start(cfg)

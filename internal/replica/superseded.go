@@ -15,6 +15,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/replica/datadir"
+	"github.com/distlock/distlock/internal/replica/peer"
 )
 
 // A member that was made a cluster of its own by mistake gives way. While it is alone
@@ -38,10 +39,10 @@ type successor struct {
 
 // givenWay says which cluster goes on in place of this node's, and what an operator can do.
 func (r *Replica) givenWay(to *successor) error {
-	a := reply{ClusterID: to.ClusterID, NodeID: to.NodeID, Known: to.Known}
+	a := peer.Reply{ClusterID: to.ClusterID, NodeID: to.NodeID, Known: to.Known}
 	return refuse("data directory %s is of cluster %s, but %w, which goes on in its place: this node does not start again until you decide; "+
 		"to keep cluster %s, stop all members of the other, then distlock cluster recover --data-dir %s; to keep the other, %s",
-		r.dir, r.ClusterID(), &strangerError{to.Address, a}, r.ClusterID(), r.dir, r.instead(a, to.Lower))
+		r.dir, r.ClusterID(), &peer.OtherClusterError{Node: peer.Endpoint{ID: to.NodeID, Address: to.Address}, ClusterID: to.ClusterID}, r.ClusterID(), r.dir, r.instead(a, to.Lower))
 }
 
 // origin is a cluster that a history descends from.
@@ -90,7 +91,7 @@ func (r *Replica) hasGivenWay() bool {
 }
 
 // lowerThan reports whether this node stops, and not the other, if both would.
-func (r *Replica) lowerThan(a reply) bool {
+func (r *Replica) lowerThan(a peer.Reply) bool {
 	return cmp.Or(cmp.Compare(r.tokensAbove(), a.TokensAbove), cmp.Compare(r.ClusterID(), a.ClusterID)) < 0
 }
 
@@ -109,29 +110,28 @@ func (r *Replica) outlived() error {
 		at[address] = address
 	}
 	for m := range r.reported {
-		members[string(m.id)], at[m.address] = m.address, m.address
+		members[string(m.ID)], at[m.Address] = m.Address, m.Address
 	}
 	r.mu.Unlock()
 	delete(at, "")
-	addresses := slices.Sorted(maps.Keys(at))
-	for i, a := range r.askAll(at, addresses, hello{Members: members, Address: cmp.Or(r.cfg.PeerAddress, r.nodeID)}) {
+	for address, a := range r.peers.IntroduceAll(slices.Collect(maps.Keys(at)), peer.Hello{Members: members, Address: cmp.Or(r.cfg.PeerAddress, r.nodeID)}) {
 		related := slices.ContainsFunc(append(a.Origins, a.ClusterID), func(id string) bool { return slices.Contains(toThese, id) })
-		if a.err != nil || a.ClusterID == r.ClusterID() || !related || a.GivesWay && !r.lowerThan(a.reply) {
+		if a.ClusterID == r.ClusterID() || !related || a.GivesWay && !r.lowerThan(a) {
 			continue
 		}
 		if !a.Leads {
 			r.mu.Lock()
 			for name, address := range a.Members {
-				r.reported[end{raft.ServerID(name), address}] = true
+				r.reported[peer.Endpoint{ID: raft.ServerID(name), Address: address}] = true
 			}
 			r.mu.Unlock()
 			continue
 		}
-		to, stays := &successor{a.ClusterID, a.NodeID, addresses[i], a.Known, r.tokensAbove() > a.TokensAbove}, false
+		to, stays := &successor{a.ClusterID, a.NodeID, address, a.Known, r.tokensAbove() > a.TokensAbove}, false
 		err := r.saveIdentity(func(id *identity) {
 			// It may have granted its first lock since it asked, and the other may have seen
 			// that, and stop itself. From now on the others see that this one does: hasGivenWay.
-			if stays = a.GivesWay && !r.lowerThan(a.reply); !stays {
+			if stays = a.GivesWay && !r.lowerThan(a); !stays {
 				id.Outlived, id.OutlivedAt, id.OutlivedBy = to.Address, time.Now(), to // the process's clock
 			}
 		})
@@ -162,42 +162,43 @@ func (r *Replica) giveWay() {
 // another one, or this node has to give way: see superseded.go. Those that do not
 // answer count as its own, unless this node could grant locks alone.
 func (r *Replica) ForeignPeers() error {
-	if err := r.outlived(); err != nil || r.peers == nil || r.ClusterID() == "" {
+	if err := r.outlived(); err != nil || !r.hasPort() || r.ClusterID() == "" {
 		return err
 	}
-	names := slices.Sorted(maps.Keys(r.cfg.InitialCluster))
 	var foreign error
 	origins, _ := r.origins()
-	for i, a := range r.askAll(r.cfg.InitialCluster, names, hello{Members: r.cfg.InitialCluster, Address: r.cfg.PeerAddress}) {
+	answers := r.introduceToList(r.cfg.PeerAddress)
+	for _, name := range slices.Sorted(maps.Keys(r.cfg.InitialCluster)) {
+		a, ok := answers[r.cfg.InitialCluster[name]]
 		switch {
-		case names[i] == r.nodeID:
-		case a.err != nil && r.voters() > 1, a.err == nil && a.History && a.ClusterID == r.ClusterID():
+		case name == r.nodeID:
+		case !ok && r.voters() > 1, ok && a.History && a.ClusterID == r.ClusterID():
 			return nil
-		case a.err != nil || !a.History || a.ClusterID == "":
+		case !ok || !a.History || a.ClusterID == "":
 		case slices.Contains(origins, a.ClusterID) && (!a.Leads || r.voters() > 1): // what is left of an old cluster
 		default:
-			foreign = r.foreign(r.cfg.InitialCluster[names[i]], a.reply)
+			foreign = r.foreign(r.cfg.InitialCluster[name], a)
 		}
 	}
 	return foreign
 }
 
 // foreign says that a member that this node should know is of another cluster.
-func (r *Replica) foreign(address string, a reply) error {
+func (r *Replica) foreign(address string, a peer.Reply) error {
 	return refuse("data directory %s is of cluster %s, but %w: start this node with its own cluster's addresses, or %s",
-		r.dir, r.ClusterID(), &strangerError{address, a}, r.instead(a, r.tokensAbove() > a.TokensAbove))
+		r.dir, r.ClusterID(), &peer.OtherClusterError{Node: peer.Endpoint{ID: a.NodeID, Address: address}, ClusterID: a.ClusterID}, r.instead(a, r.tokensAbove() > a.TokensAbove))
 }
 
 // instead says with which directory another cluster would let this node in. Its tokens may
 // begin lower than this node's.
-func (r *Replica) instead(a reply, lower bool) string {
+func (r *Replica) instead(a peer.Reply, lower bool) string {
 	anew, renamed := "start it with an empty directory and --join", "start it with an empty directory, --join and another --node-id"
 	aside, was := r.aside(a.ClusterID)
 	var other string
 	switch {
 	case a.Known == "": // it was removed there
 		other = anew
-	case nameOf(a.NodeID) == r.nodeID, aside != "" && a.Known != was: // another member has replaced it
+	case peer.Name(a.NodeID) == r.nodeID, aside != "" && a.Known != was: // another member has replaced it
 		other = renamed
 	case aside != "":
 		other = fmt.Sprintf("move %s out of this directory, and start it with that", aside)
@@ -218,7 +219,7 @@ func (r *Replica) aside(cluster string) (dir string, was raft.ServerID) {
 	for _, file := range files {
 		var id identity
 		if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, &id) == nil && id.ClusterID == cluster {
-			return filepath.Dir(file), serverID(id.NodeID, id.Incarnation)
+			return filepath.Dir(file), peer.ID(id.NodeID, id.Incarnation)
 		}
 	}
 	return "", ""

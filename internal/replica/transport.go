@@ -10,6 +10,9 @@ import (
 
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
+
+	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 )
 
 // peerTimeout bounds raft's calls, except snapshots, which get more time by
@@ -54,7 +57,7 @@ func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 		}
 	}
 	shorten(args)
-	err := t.NetworkTransport.AppendEntries(id, target(id, address), args, resp)
+	err := t.NetworkTransport.AppendEntries(id, peer.Target(id, address), args, resp)
 	if err == nil {
 		t.mu.Lock()
 		t.answers[id] = answered{time.Now(), resp.LastLog}
@@ -113,7 +116,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, address raft.ServerAddress
 	if err := t.await(id, args.Term); err != nil {
 		return err
 	}
-	err := t.NetworkTransport.InstallSnapshot(id, target(id, address), args, resp, data)
+	err := t.NetworkTransport.InstallSnapshot(id, peer.Target(id, address), args, resp, data)
 	t.heard(id, err)
 	return err
 }
@@ -123,7 +126,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, address raft.ServerAddress
 func (t *transport) TimeoutNow(id raft.ServerID, address raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	answered := make(chan error, 1)
 	own := new(raft.TimeoutNowResponse) // resp belongs to raft once this returns
-	if !t.r.peers.start(func() { answered <- t.NetworkTransport.TimeoutNow(id, target(id, address), args, own) }) {
+	if !t.r.peers.Go(func() { answered <- t.NetworkTransport.TimeoutNow(id, peer.Target(id, address), args, own) }) {
 		return net.ErrClosed
 	}
 	select {
@@ -137,12 +140,12 @@ func (t *transport) TimeoutNow(id raft.ServerID, address raft.ServerAddress, arg
 
 // RequestVote implements raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, address raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return t.NetworkTransport.RequestVote(id, target(id, address), args, resp)
+	return t.NetworkTransport.RequestVote(id, peer.Target(id, address), args, resp)
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *transport) RequestPreVote(id raft.ServerID, address raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return t.NetworkTransport.RequestPreVote(id, target(id, address), args, resp)
+	return t.NetworkTransport.RequestPreVote(id, peer.Target(id, address), args, resp)
 }
 
 func (t *transport) silentUntil(id raft.ServerID) <-chan struct{} {
@@ -164,7 +167,7 @@ func (t *transport) await(id raft.ServerID, term uint64) error {
 		}
 		select {
 		case <-answers:
-		case <-t.r.peers.ctx.Done():
+		case <-t.r.peers.Context().Done():
 			return net.ErrClosed
 		case <-time.After(50 * time.Millisecond):
 			select {
@@ -183,7 +186,7 @@ func (t *transport) await(id raft.ServerID, term uint64) error {
 // heard logs, once per change, that a follower does not answer, or answers
 // again.
 func (t *transport) heard(id raft.ServerID, err error) {
-	if t.r.peers.ctx.Err() != nil {
+	if t.r.peers.Context().Err() != nil {
 		return
 	}
 	t.mu.Lock()
@@ -198,15 +201,15 @@ func (t *transport) heard(id raft.ServerID, err error) {
 	t.mu.Unlock()
 	switch {
 	case err != nil && !was:
-		t.r.logger.Warn("a member does not answer", zap.String("node", nameOf(id)), zap.Error(err))
+		t.r.logger.Warn("a member does not answer", zap.String("node", peer.Name(id)), zap.Error(err))
 	case err == nil && was:
-		t.r.logger.Info("a member answers again", zap.String("node", nameOf(id)))
+		t.r.logger.Info("a member answers again", zap.String("node", peer.Name(id)))
 	}
 }
 
 // AppendEntriesPipeline implements raft.Transport.
 func (t *transport) AppendEntriesPipeline(id raft.ServerID, address raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := t.NetworkTransport.AppendEntriesPipeline(id, target(id, address))
+	p, err := t.NetworkTransport.AppendEntriesPipeline(id, peer.Target(id, address))
 	if err != nil {
 		return nil, err
 	}
@@ -235,3 +238,14 @@ func (t *transport) follows(id raft.ServerID, last uint64) (answers bool, lag ui
 	a := t.answers[id]
 	return t.silence[id] == nil && time.Since(a.at) < t.r.stallAfter(), last - min(a.last, last)
 }
+
+func newTransport(r *Replica) *transport {
+	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: r.peers.StreamLayer(), MaxPool: 3, Timeout: peerTimeout, Logger: logstore.Quiet(r.logger.Named("peer")),
+		MsgpackUseNewTimeFormat: true,
+	})
+	return &transport{NetworkTransport: network, r: r, silence: make(map[raft.ServerID]chan struct{}), answers: make(map[raft.ServerID]answered)}
+}
+
+// silent reports whether a follower did not answer the last time.
+func (t *transport) silent(id raft.ServerID) bool { return t.silentUntil(id) != nil }

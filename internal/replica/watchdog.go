@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/distlock/distlock/internal/replica/peer"
 )
 
 // guard watches what raft does not. A leader whose disk hangs would go on to
@@ -64,9 +66,9 @@ func (r *Replica) askWhetherRemoved() (missing []string) {
 		if s.ID == r.self {
 			continue
 		}
-		if err := r.peers.probe(endOf(s), time.Second); err != nil {
+		if err := r.peers.Probe(peer.EndpointOf(s), time.Second); err != nil {
 			r.hearRemoval(err)
-			missing = append(missing, fmt.Sprintf("%s (%v)", nameOf(s.ID), err))
+			missing = append(missing, fmt.Sprintf("%s (%v)", peer.Name(s.ID), err))
 		}
 	}
 	return missing
@@ -77,13 +79,13 @@ func (r *Replica) askWhetherRemoved() (missing []string) {
 // than this node is behind. While this node has not yet received the configuration that
 // it was added by, it cannot tell.
 func (r *Replica) hearRemoval(err error) {
-	var removed *removedError
+	var removed *peer.RemovedError
 	if !errors.As(err, &removed) || !r.disk.Members.Have(r.self) {
 		return
 	}
 	latest := r.configuration()
 	_, ours := r.server(r.self)
-	if removed.index < latest.Index || removed.index == latest.Index && ours {
+	if removed.Index < latest.Index || removed.Index == latest.Index && ours {
 		return
 	}
 	r.exclude(&RemovedError{NodeID: r.nodeID, ClusterID: r.ClusterID()}, func(id *identity) { id.Removed = true })

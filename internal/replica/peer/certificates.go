@@ -1,0 +1,168 @@
+package peer
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"go.uber.org/zap"
+
+	"github.com/distlock/distlock/internal/pki"
+)
+
+// serverTLS wraps an incoming connection.
+func (n *Network) serverTLS(conn net.Conn) net.Conn {
+	cfg := n.cfg.TLS().Clone()
+	cfg.ClientAuth, cfg.ClientCAs = tls.RequireAndVerifyClientCert, cfg.RootCAs
+	return tls.Server(conn, cfg)
+}
+
+// clientTLS wraps an outgoing connection. The authority must have signed the other node's
+// certificate for server use. verify checks the name in it once that node has identified itself.
+func (n *Network) clientTLS(conn net.Conn, host string) net.Conn {
+	cfg := n.cfg.TLS().Clone()
+	cfg.ServerName, cfg.InsecureSkipVerify = host, true // VerifyConnection and verify replace the host name check
+	cfg.VerifyConnection = func(s tls.ConnectionState) error {
+		if len(s.PeerCertificates) == 0 {
+			return errors.New("the node shows no certificate")
+		}
+		intermediates := x509.NewCertPool()
+		for _, c := range s.PeerCertificates[1:] {
+			intermediates.AddCert(c)
+		}
+		_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: cfg.RootCAs, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
+		return err
+	}
+	return tls.Client(conn, cfg)
+}
+
+// verify reports whether the certificate at the other end of a connection names a member, by
+// the rule of CheckName. A connection without TLS passes. address is the one that this node
+// dialed, if any; it is used for a node that is not a member yet.
+func (n *Network) verify(id raft.ServerID, conn net.Conn, address string) bool {
+	return verifyName(Name(id), conn, address, n.addresses())
+}
+
+// verifyIntroduction is verify for an introduction. The other node may have replaced a member,
+// or been replaced: then it has that member's name at another address. When this node is looking
+// for a leader, the other node may also have replaced this one on the same host.
+func (n *Network) verifyIntroduction(id raft.ServerID, conn net.Conn, address string, wantLeader bool) bool {
+	addresses := n.addresses()
+	if m, found := Find(n.cfg.Node.Configuration(), Name(id)); found && m.ID != id {
+		delete(addresses, Name(id))
+	}
+	if wantLeader && id != n.cfg.Self {
+		delete(addresses, Name(n.cfg.Self))
+	}
+	return verifyName(Name(id), conn, address, addresses)
+}
+
+func verifyName(name string, conn net.Conn, address string, addresses map[string]string) bool {
+	secure, ok := conn.(*tls.Conn)
+	if !ok {
+		return true
+	}
+	certs := secure.ConnectionState().PeerCertificates
+	return len(certs) > 0 && CheckName(certs[0], name, cmp.Or(addresses[name], address), addresses) == nil
+}
+
+// CheckName returns an error unless a certificate names a member. It does so with a URI, see
+// pki.PeerNode. A certificate without one, from a third-party authority, must name the host of
+// the member's peer address, and no other member may share that host; it passes if the address
+// is unknown. members has the peer addresses of all members, by name.
+func CheckName(cert *x509.Certificate, node, address string, members map[string]string) error {
+	if named, ok := pki.PeerNode(cert); ok {
+		if named != node {
+			return fmt.Errorf("the certificate names member %s, and must name %s", named, node)
+		}
+		return nil
+	}
+	if address == "" {
+		return nil
+	}
+	host := hostOf(address)
+	for other, at := range members {
+		if other != node && hostOf(at) == host {
+			return fmt.Errorf("the certificate does not name member %s: it needs the URI distlock://peer/%s, as %s has the host %s too", node, node, other, host)
+		}
+	}
+	if err := cert.VerifyHostname(host); err != nil {
+		return fmt.Errorf("the certificate does not name member %s: it needs the URI distlock://peer/%s, or the host %s", node, node, host)
+	}
+	return nil
+}
+
+// CheckOwnName is CheckName for this node.
+func (n *Network) CheckOwnName(cert *x509.Certificate) error {
+	return CheckName(cert, Name(n.cfg.Self), n.cfg.Address, n.addresses())
+}
+
+var errWrongName = errors.New("its certificate does not name it")
+
+// refusalLogInterval limits how often one certificate problem is logged. Members retry many
+// times a second.
+const refusalLogInterval = time.Minute
+
+// logCertificateError logs err if a certificate caused it. Raft only retries, so nothing else
+// would explain why a member never joins. address is empty for an incoming connection.
+func (n *Network) logCertificateError(conn net.Conn, address string, err error) {
+	var alert *net.OpError
+	why, node := "", ""
+	switch {
+	case errors.As(err, &alert) && alert.Op == "remote error":
+		why = "another member refuses this one: are the certificates of both from one authority?"
+	case errors.As(err, new(x509.CertificateInvalidError)), errors.As(err, new(x509.UnknownAuthorityError)), errors.Is(err, errWrongName):
+		why = "refused another member for its certificate: are those of both from one authority?"
+	case errors.As(err, new(tls.RecordHeaderError)):
+		why = "refused a connection without TLS: has every member a --peer-cert?"
+	default:
+		return
+	}
+	if failed, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(failed.UnverifiedCertificates) > 0 {
+		node, _ = pki.PeerNode(failed.UnverifiedCertificates[0]) // only a claim
+	}
+	for name, at := range n.addresses() {
+		if at == address {
+			node = name
+		}
+	}
+	address = cmp.Or(address, remoteHost(conn))
+	key, now := why+node+address, time.Now()
+	n.mu.Lock()
+	maps.DeleteFunc(n.refusals, func(_ string, at time.Time) bool { return now.Sub(at) >= refusalLogInterval })
+	due := n.refusals[key].IsZero() && len(n.refusals) < 100
+	if due {
+		n.refusals[key] = now
+	}
+	n.mu.Unlock()
+	if due {
+		n.cfg.Logger.Warn("certificates keep two members apart", zap.String("why", why), zap.String("node", node), zap.String("address", address), zap.Error(err))
+	}
+}
+
+// addresses returns a new map of all members' peer addresses, by name. The initial cluster counts
+// only until there is a configuration, because later it may list members that were removed.
+func (n *Network) addresses() map[string]string {
+	all := Addresses(n.cfg.Node.Configuration())
+	if len(all) == 0 {
+		maps.Copy(all, n.cfg.Node.InitialCluster())
+	}
+	return all
+}
+
+// hostOf returns the host of HOST:PORT, and any other text unchanged.
+func hostOf(address string) string {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		return address
+	}
+	return host
+}
+
+func remoteHost(conn net.Conn) string { return hostOf(conn.RemoteAddr().String()) }

@@ -1,0 +1,130 @@
+package peer
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/distlock/distlock/fence"
+)
+
+// Kind is the purpose of a connection.
+type Kind byte
+
+// The kinds of connections.
+const (
+	KindRaft      Kind = 'r'
+	KindPeer      Kind = 'p' // PeerService
+	KindForward   Kind = 'f' // forwarded client calls
+	KindProbe     Kind = '?' // only to see how the handshake is answered
+	KindIntroduce Kind = 'i' // to learn which node is at an address
+)
+
+// The caller sends the magic, a Kind and a length-prefixed Hello. The callee answers with one
+// byte and, unless that is AnswerLegacy, a length-prefixed Reply.
+const (
+	magic            = "distlock peer 1\n"
+	maxMessage       = 1 << 12
+	handshakeTimeout = 3 * time.Second
+)
+
+// The first byte of an answer.
+const (
+	AnswerLegacy   = 'w' // accepted, by or for a build without incarnations
+	AnswerMember   = 'W' // accepted
+	answerStranger = 's' // the caller belongs to another cluster
+	answerRemoved  = 'x' // the caller is not a member
+	answerOther    = 'o' // the callee is not the member that the caller wants
+	answerStale    = 'd' // the callee has seen a later start of the caller
+)
+
+// Hello names both ends of a connection. Builds without incarnations send and read only the
+// first two fields.
+type Hello struct {
+	ClusterID string        `json:"clusterId"` // empty until known
+	NodeID    raft.ServerID `json:"nodeId"`
+	To        raft.ServerID `json:"to,omitempty"`
+	Start
+	// Members, in an introduction, has the peer addresses that the caller knows, by name.
+	Members map[string]string `json:"members,omitempty"`
+	// Address is the caller's peer address. In an introduction it also asks for Reply.Leads.
+	Address string `json:"address,omitempty"`
+}
+
+// Send starts a handshake.
+func (h Hello) Send(to io.Writer, kind Kind) error {
+	return writeMessage(to, append([]byte(magic), byte(kind)), h)
+}
+
+// Reply answers a Hello.
+type Reply struct {
+	ClusterID string        `json:"clusterId"`
+	NodeID    raft.ServerID `json:"nodeId"`
+	Index     uint64        `json:"index"` // of a configuration without the caller
+	Start
+	// The remaining fields answer an introduction.
+	Members map[string]string `json:"members,omitempty"` // of the callee's cluster, or of the new one
+	History bool              `json:"history,omitempty"` // the callee has a log
+	Known   raft.ServerID     `json:"known,omitempty"`   // the member that has the caller's name
+	At      string            `json:"at,omitempty"`      // that member's address
+	Leads   bool              `json:"leads,omitempty"`   // a quorum has just confirmed the callee as leader
+	// For a restored or recovered cluster: the clusters that it descends from, whether it
+	// would shut down for one of them, and where its tokens begin.
+	Origins     []string    `json:"origins,omitempty"`
+	GivesWay    bool        `json:"givesWay,omitempty"`
+	TokensAbove fence.Token `json:"tokensAbove,omitempty"`
+}
+
+// OtherClusterError says that the node at an address belongs to another cluster.
+type OtherClusterError struct {
+	Node      Endpoint
+	ClusterID string
+}
+
+func (e *OtherClusterError) Error() string {
+	return fmt.Sprintf("node %s at %s is of cluster %s", Name(e.Node.ID), e.Node.Address, e.ClusterID)
+}
+
+// RemovedError says that a member has committed a configuration without this node, at Index.
+type RemovedError struct{ Index uint64 }
+
+func (e *RemovedError) Error() string { return "this node is not a member" }
+
+// WrongNodeError says that another node answers at a member's address.
+type WrongNodeError struct{ Want Endpoint }
+
+func (e *WrongNodeError) Error() string {
+	return fmt.Sprintf("what answers at %s is not member %s, or has another data directory", e.Want.Address, Name(e.Want.ID))
+}
+
+// ErrLegacy says that the other node runs a build without incarnations.
+var ErrLegacy = errors.New("a build from before incarnations answers")
+
+func readMessage(from io.Reader, to any) error {
+	var size uint16
+	if err := binary.Read(from, binary.BigEndian, &size); err != nil {
+		return err
+	}
+	if size > maxMessage {
+		return errors.New("too long")
+	}
+	text := make([]byte, size)
+	if _, err := io.ReadFull(from, text); err != nil {
+		return err
+	}
+	return json.Unmarshal(text, to)
+}
+
+func writeMessage(to io.Writer, prefix []byte, message any) error {
+	text, err := json.Marshal(message)
+	if err != nil {
+		return err
+	}
+	_, err = to.Write(append(binary.BigEndian.AppendUint16(prefix, uint16(len(text))), text...))
+	return err
+}

@@ -1,0 +1,101 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+
+	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
+)
+
+type clientKey struct {
+	to   Endpoint
+	kind Kind
+	lane int
+}
+
+// Conn returns the gRPC connection for a lane to a member, and creates it on first use.
+func (n *Network) Conn(to Endpoint, kind Kind, lane int) (*grpc.ClientConn, error) {
+	if n.cfg.Address == "" {
+		return nil, errors.New("this node has no peer address")
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.closed {
+		return nil, net.ErrClosed
+	}
+	key := clientKey{to, kind, lane}
+	if c := n.clients[key]; c != nil {
+		return c, nil
+	}
+	c, err := grpc.NewClient("passthrough:///"+to.Address,
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // Dial adds TLS, if any
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			conn, err := n.Dial(ctx, to, kind)
+			if err != nil {
+				return nil, err
+			}
+			return n.track(conn)
+		}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 250 * time.Millisecond},
+			MinConnectTimeout: time.Second,
+		}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 2 * time.Second}),
+		grpc.WithDisableServiceConfig(),
+	)
+	if err != nil {
+		return nil, err
+	}
+	n.clients[key] = c
+	return c, nil
+}
+
+// HasConn reports whether there is a gRPC connection to a member.
+func (n *Network) HasConn(id raft.ServerID) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.ContainsFunc(slices.Collect(maps.Keys(n.clients)), func(key clientKey) bool { return key.to.ID == id })
+}
+
+// Retain closes the gRPC connections to endpoints that are not in a configuration. gRPC would
+// keep reconnecting to them forever.
+func (n *Network) Retain(members raft.Configuration) {
+	var stale []*grpc.ClientConn
+	n.mu.Lock()
+	for key, c := range n.clients {
+		if !slices.ContainsFunc(members.Servers, func(s raft.Server) bool { return EndpointOf(s) == key.to }) {
+			stale = append(stale, c)
+			delete(n.clients, key)
+		}
+	}
+	n.mu.Unlock()
+	for _, c := range stale { // without the lock, which trackedConn.Close takes
+		c.Close()
+	}
+}
+
+// About asks a member for its state.
+func (n *Network) About(member Endpoint, timeout time.Duration) (*peerpb.AboutResponse, error) {
+	ctx, cancel := context.WithTimeout(n.ctx, timeout)
+	defer cancel()
+	conn, err := n.Conn(member, KindPeer, 0)
+	if err != nil {
+		return nil, err
+	}
+	about, err := peerpb.NewPeerServiceClient(conn).About(ctx, &peerpb.AboutRequest{})
+	if err == nil && about.GetNodeId() != string(member.ID) {
+		return nil, fmt.Errorf("at %s answers %s", member.Address, about.GetNodeId())
+	}
+	return about, err
+}

@@ -1,0 +1,101 @@
+package peer
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+
+	"github.com/distlock/distlock/internal/replica/datadir"
+)
+
+// TestStaleCopyStaysStale: however often an old copy of a directory is started, it
+// does not become the member, also where nobody could tell it so. A member that the
+// others have missed for some starts does.
+func TestStaleCopyStaysStale(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := OpenStarts(t.TempDir(), datadir.WriteFile)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var id directory
+		for range 3 {
+			if err := s.Record("n1", id.next()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		old := id
+		for range 5 {
+			id.next()
+		}
+		if err := s.Record("n1", id.next()); err != nil {
+			t.Errorf("start %d, when the last known was 3: %v", id.Starts, err)
+		}
+		var stale *staleError
+		for range startsKept - 1 {
+			if err := s.Record("n1", old.next()); !errors.As(err, &stale) {
+				t.Fatalf("start %d of a copy from start 3: %v", old.Starts, err)
+			}
+		}
+		for range 2 * startsKept { // so long that nobody remembers
+			id.next()
+		}
+		if err := s.Record("n1", id.next()); err != nil {
+			t.Errorf("after many starts: %v", err)
+		}
+	})
+}
+
+// TestStartsAreRemembered: the starts of other members are on the disk before
+// they are believed.
+func TestStartsAreRemembered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		for i := range 2 {
+			s, err := OpenStarts(dir, datadir.WriteFile)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var stale *staleError
+			if err := s.Record("n1", Start{Start: 2, Nonce: "a"}); i > 0 && !errors.As(err, &stale) {
+				t.Errorf("forgotten: %v", err)
+			}
+			for _, x := range []struct {
+				Start
+				ok bool
+			}{
+				{Start{Start: 3, Nonce: "a"}, true}, {Start{Start: 3, Nonce: "a"}, true}, {Start{Start: 3, Nonce: "b"}, false}, {Start{Start: 2, Nonce: "a"}, false}, {Start{}, false},
+			} {
+				if err := s.Record("n1", x.Start); (err == nil) != x.ok || err != nil && !errors.As(err, &stale) {
+					t.Errorf("%+v: %v", x.Start, err)
+				}
+			}
+		}
+		if err := os.WriteFile(filepath.Join(dir, datadir.StartsFile), []byte("{"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		var corrupt *datadir.CorruptError
+		if _, err := OpenStarts(dir, datadir.WriteFile); !errors.As(err, &corrupt) {
+			t.Errorf("damaged: %v", err)
+		}
+		if err := os.Truncate(filepath.Join(dir, datadir.StartsFile), 0); err != nil {
+			t.Fatal(err)
+		}
+		if s, err := OpenStarts(dir, datadir.WriteFile); err != nil || s.Record("n1", Start{Start: 1}) != nil { // as without the file
+			t.Errorf("empty: %v", err)
+		}
+	})
+}
+
+// directory is what a data directory remembers of its starts.
+type directory struct {
+	Starts uint64
+	nonces string
+}
+
+func (d *directory) next() (s Start) {
+	s, d.nonces = NextStart(d.Starts, d.nonces)
+	d.Starts++
+	return s
+}

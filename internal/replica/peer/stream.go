@@ -1,0 +1,63 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// StreamLayer returns the connections for raft's transport. Its addresses come from Target.
+func (n *Network) StreamLayer() raft.StreamLayer { return streamLayer{n.accepted[KindRaft], n} }
+
+// Target returns the address to give raft's transport for a member. It includes the member's ID,
+// which raft does not pass to its StreamLayer. This also makes raft pool connections per ID.
+func Target(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
+	return raft.ServerAddress(id) + "\n" + address
+}
+
+type streamLayer struct {
+	net.Listener
+	network *Network
+}
+
+// Addr implements raft.StreamLayer.
+func (s streamLayer) Addr() net.Addr { return tcpAddress(s.network.cfg.Address) }
+
+// Dial implements raft.StreamLayer.
+func (s streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(s.network.ctx, timeout)
+	defer cancel()
+	id, address, _ := strings.Cut(string(target), "\n")
+	conn, err := s.network.Dial(ctx, Endpoint{raft.ServerID(id), address}, KindRaft)
+	if _, removed := errors.AsType[*RemovedError](err); removed {
+		s.network.cfg.Node.OnRemoved()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.network.track(conn)
+}
+
+// tcpAddress is an unresolved net.Addr.
+type tcpAddress string
+
+func (a tcpAddress) Network() string { return "tcp" }
+func (a tcpAddress) String() string  { return string(a) }
+
+// raftConn is an incoming raft connection. If it comes from the leader, its end may be the
+// first sign that the leader's process has exited.
+type raftConn struct {
+	net.Conn
+	node Node
+	from raft.ServerID
+}
+
+// Close implements net.Conn.
+func (c *raftConn) Close() error {
+	c.node.OnRaftClosed(c.from)
+	return c.Conn.Close()
+}
