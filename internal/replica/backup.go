@@ -3,6 +3,7 @@ package replica
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -43,21 +44,17 @@ type BackupInfo struct {
 // that was acknowledged before the call. A lone server whose directory is gone does so too:
 // it has the only copy. Errors: lease.ErrNotLeader, lease.ErrLogFailed, to's.
 func (r *Replica) Backup(to io.Writer) error {
-	confirmed := make(chan error, 1)
-	r.Confirm(r.raft.CurrentTerm(), func(err error) { confirmed <- err })
-	if err := <-confirmed; err != nil {
+	if err := r.confirmer.confirmNow(); err != nil {
 		failed := r.Err()
 		if failed == nil {
 			return r.notLeader()
 		}
 		// Raft may have given up since, when a change that was under way could not be written.
-		if !errors.Is(failed, ErrDirectoryGone) || !r.Alone() || !r.hasLed.Load() {
+		if !errors.Is(failed, ErrDirectoryGone) || !r.Alone() || !r.leadership.hasLed.Load() {
 			return fmt.Errorf("%w: %w", lease.ErrLogFailed, failed)
 		}
 	}
-	r.mu.Lock()
-	n := r.note
-	r.mu.Unlock()
+	n := *r.note.Load()
 	n.ClusterID = r.ClusterID()
 	_, err := writeBackup(to, snapshot{n, r.cfg.Store.View()}, r.cfg.Version, time.Now())
 	return err
@@ -160,7 +157,7 @@ var ErrNoHistory = errors.New("it has no history of a server")
 
 // BackupDirectory writes a backup from a stopped server's directory: from its
 // newest snapshot and all of its log, including what was not acknowledged.
-// Errors: ErrLocked, ErrNoHistory, *CorruptError, *LevelError, to's.
+// Errors: datadir.ErrLocked, ErrNoHistory, *datadir.CorruptError, *LevelError, to's.
 func BackupDirectory(dir string, to io.Writer, version string, now time.Time) (BackupInfo, error) {
 	lock, err := lockStopped(dir)
 	if err != nil {
@@ -196,26 +193,19 @@ func lockStopped(dir string) (*os.File, error) {
 
 // readDirectory reads everything in a stopped server's directory. The caller
 // has locked it.
-func readDirectory(dir string) (id identity, s snapshot, err error) {
-	file := filepath.Join(dir, datadir.IdentityFile)
-	text, err := os.ReadFile(file)
+func readDirectory(dir string) (id *identity, s snapshot, err error) {
+	id, err = readIdentity(dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return id, s, fmt.Errorf("data directory %s: %w", dir, ErrNoHistory)
 	}
 	if err != nil {
 		return id, s, err
 	}
-	if err := json.Unmarshal(text, &id); err != nil || id.NodeID == "" {
-		return id, s, &CorruptError{File: file, Err: machine.ErrCorrupt}
-	}
 	var failed error
 	store := lease.NewStore(0)
 	store.Restore(machine.NewAt(0, machine.FirstLevel))
-	f := &fsm{
-		store: store, newest: machine.NewestLevel, fail: func(err error) { failed = err },
-		learned: func(note) {}, configured: func(uint64, raft.Configuration) {},
-	}
-	d, err := logstore.Open(logstore.Config{Dir: dir, Logger: zap.NewNop(), SegmentSize: defaultSegmentSize, End: id.mustHave()}, f.fail)
+	f := &fsm{store: store, newest: machine.NewestLevel, fail: func(err error) { failed = err }}
+	d, err := logstore.Open(logstore.Config{Dir: dir, Logger: zap.NewNop(), SegmentSize: defaultSegmentSize, End: id.requiredLogEnd()}, f.fail)
 	if err != nil {
 		return id, s, err
 	}
@@ -231,7 +221,7 @@ func readDirectory(dir string) (id identity, s snapshot, err error) {
 			return id, s, err
 		}
 		if err := f.Restore(content); err != nil {
-			return id, s, &CorruptError{File: filepath.Join(dir, datadir.SnapshotsDir, list[0].ID), Err: err}
+			return id, s, &datadir.CorruptError{File: filepath.Join(dir, datadir.SnapshotsDir, list[0].ID), Err: err}
 		}
 		from = list[0].Index
 	}
@@ -247,7 +237,7 @@ func readDirectory(dir string) (id identity, s snapshot, err error) {
 	case last == 0 && from == 0:
 		return id, s, fmt.Errorf("data directory %s: %w", dir, ErrNoHistory)
 	case last > from && first > from+1:
-		return id, s, &CorruptError{File: dir, Err: fmt.Errorf("entries %d to %d are missing", from+1, first-1)}
+		return id, s, &datadir.CorruptError{File: dir, Err: fmt.Errorf("entries %d to %d are missing", from+1, first-1)}
 	}
 	for i := from + 1; i <= last; i++ {
 		var l raft.Log
@@ -262,7 +252,7 @@ func readDirectory(dir string) (id identity, s snapshot, err error) {
 		}
 	}
 	n := f.note
-	n.ClusterID = orDefault(n.ClusterID, id.ClusterID)
+	n.ClusterID = cmp.Or(n.ClusterID, id.ClusterID)
 	if c := d.Members.Latest().Servers; len(c.Servers) > 1 {
 		n.Members = peer.Addresses(c)
 	}

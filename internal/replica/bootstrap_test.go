@@ -119,7 +119,7 @@ func TestAListIsKept(t *testing.T) {
 			change func(*Config)
 			want   string
 		}{
-			{func(cfg *Config) { cfg.InitialCluster = map[string]string{"n2": list["n2"]} }, "before that with --initial-cluster " + addresses(list)},
+			{func(cfg *Config) { cfg.InitialCluster = map[string]string{"n2": list["n2"]} }, "before that with --initial-cluster " + formatList(list)},
 			{func(cfg *Config) { cfg.InitialCluster, cfg.PeerAddress = nil, memnet.Address() }, "that has not begun"},
 			{func(cfg *Config) { cfg.InitialCluster, cfg.PeerAddress = nil, "" }, "start it with --peer-address " + list["n2"]},
 		} {
@@ -138,9 +138,7 @@ func TestAListIsKept(t *testing.T) {
 		for _, id := range []string{"n1", "n2", "n3"} {
 			n := c.nodes[id]
 			eventually(t, "no list in the directory of "+id, func() bool {
-				n.Replica.mu.Lock()
-				defer n.Replica.mu.Unlock()
-				return n.id.Begun && n.id.List == nil
+				return n.dir.identity().Begun && n.dir.identity().List == nil
 			})
 		}
 	})
@@ -156,7 +154,7 @@ func TestAListOutlivesWhoJoins(t *testing.T) {
 		c.start(Config{NodeID: "n1", PeerAddress: list["n1"], Join: true})
 		n3 := c.start(Config{NodeID: "n3", PeerAddress: list["n3"], InitialCluster: list})
 		for range 3 {
-			ids, missing, err := n3.meet([]string{"n1", "n2", "n3"})
+			ids, missing, err := n3.bootstrap.gather(list)
 			if err != nil || len(ids) != 1 || len(missing) != 2 || !strings.Contains(missing[0], "was started with --join") {
 				t.Errorf("%v, missing %q: %v", ids, missing, err)
 			}

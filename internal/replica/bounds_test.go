@@ -46,7 +46,7 @@ func TestMessagesAreBoundedInBytes(t *testing.T) {
 			{[]*raft.Log{entry(1), entry(1), entry(1)}, 3},
 		} {
 			args := &raft.AppendEntriesRequest{Entries: x.entries}
-			shorten(args)
+			limitEntries(args)
 			if len(args.Entries) != x.want {
 				t.Errorf("%d entries of %d, want %d", len(args.Entries), len(x.entries), x.want)
 			}
@@ -224,10 +224,10 @@ func TestADiskThatHangsAtTheFirstChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, _ := restoredTwice(t)
 		r := open(t, Config{Dir: dir})
-		r.saving.Lock()
+		r.dir.saving.Lock()
 		hung := make(chan struct{})
-		r.save = func(file string, text []byte) error { <-hung; return datadir.WriteFile(file, text) }
-		r.saving.Unlock()
+		r.dir.save = func(file string, text []byte) error { <-hung; return datadir.WriteFile(file, text) }
+		r.dir.saving.Unlock()
 		proposed, answered := make(chan struct{}), make(chan error, 2)
 		go func() {
 			defer close(proposed)
@@ -258,11 +258,11 @@ func TestTheFirstChangesStayInOrder(t *testing.T) {
 		defer r.Close()
 		const changes = 50
 		leases := make(chan machine.LeaseID, changes)
-		r.saving.Lock() // the disk is slow
+		r.dir.saving.Lock() // the disk is slow
 		for i := range changes {
 			if i == changes/2 {
-				r.saving.Unlock()
-				for r.unserved() { // then those before are still on their way
+				r.dir.saving.Unlock()
+				for r.dir.identity().Unserved { // then those before are still on their way
 					runtime.Gosched()
 				}
 			}
@@ -294,13 +294,13 @@ func TestWhatWaitedIsProposedTogether(t *testing.T) {
 		r := open(t, Config{Dir: dir, WrapLog: func(s raft.LogStore) raft.LogStore { g.LogStore = s; return g }})
 		defer r.Close()
 		answered := make(chan error, 3)
-		r.saving.Lock()
+		r.dir.saving.Lock()
 		for range 3 {
 			r.Propose(machine.Batch{Commands: []machine.Command{&machine.Declare{Name: "d"}}}, func(_ machine.Outcome, err error) { answered <- err })
 		}
 		g.set(false)
-		r.saving.Unlock()
-		eventually(t, "all are proposed", func() bool { return r.late.Load() == 0 })
+		r.dir.saving.Unlock()
+		eventually(t, "all are proposed", func() bool { return r.proposer.deferred.Load() == 0 })
 		g.set(true)
 		for range 3 {
 			if err := <-answered; err != nil {

@@ -153,7 +153,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 func (c *cluster) misses(leader *node, id string) {
 	c.t.Helper()
 	member, _ := peer.Find(leader.configuration().Servers, id)
-	eventually(c.t, "the leader misses "+id, func() bool { return leader.transport.silent(member.ID) })
+	eventually(c.t, "the leader misses "+id, func() bool { return leader.transport.isUnreachable(member.ID) })
 }
 
 // leader waits until one of the nodes serves, except the named ones.
@@ -199,7 +199,7 @@ func (c *cluster) same(leader *node) {
 	c.t.Helper()
 	for id, n := range c.nodes {
 		eventually(c.t, id+" has applied what "+leader.nodeID+" has", func() bool {
-			return n.AppliedIndex() >= leader.raft.LastIndex() && bytes.Equal(n.bytes(), leader.bytes())
+			return n.raft.AppliedIndex() >= leader.raft.LastIndex() && bytes.Equal(n.bytes(), leader.bytes())
 		})
 		ours, theirs := n.configuration(), n.raft.GetConfiguration().Configuration()
 		if ours.Index == 0 || !reflect.DeepEqual(ours.Servers, theirs) {
@@ -314,7 +314,7 @@ func TestAHungMemberLeavesTimeToAnswer(t *testing.T) {
 				ctx, cancel = context.WithTimeout(ctx, left)
 				defer cancel()
 			}
-			if got := patience(ctx); got > most || left != time.Second && got != most {
+			if got := membersTimeout(ctx); got > most || left != time.Second && got != most {
 				t.Errorf("with %v left it waits for %v", left, got)
 			}
 		}
@@ -434,17 +434,17 @@ func TestBothMajoritiesConfirm(t *testing.T) {
 			{[]string{"1", "2", "3", "4"}, []string{"1", "2", "3"}, "1 2 4", "", true, false},
 			{[]string{"1"}, nil, "1", "", true, false},
 		} {
-			b := &ballot{}
+			b := &ballot{votes: make(map[raft.ServerID]bool)}
 			for _, g := range [][]string{row.before, row.after} {
 				if g != nil {
-					b.counts = append(b.counts, newCount(voters(voter(g...).Servers)))
+					b.groups = append(b.groups, voters(voter(g...).Servers))
 				}
 			}
 			for _, id := range strings.Fields(row.yes) {
-				b.add(raft.ServerID(id), true)
+				b.vote(raft.ServerID(id), true)
 			}
 			for _, id := range strings.Fields(row.no) {
-				b.add(raft.ServerID(id), false)
+				b.vote(raft.ServerID(id), false)
 			}
 			if won, lost := b.outcome(); won != row.won || lost != row.lost {
 				t.Errorf("%v to %v, yes %q, no %q: won %v, lost %v", row.before, row.after, row.yes, row.no, won, lost)
@@ -458,11 +458,11 @@ func TestTransferConfirmsNothing(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		term := l.told().Term
-		l.transferring.Store(true)
+		l.confirmer.transferring.Store(true)
 		if err := l.confirms(term); !errors.Is(err, lease.ErrNotLeader) {
 			t.Errorf("during a transfer it confirmed: %v", err)
 		}
-		l.transferring.Store(false)
+		l.confirmer.transferring.Store(false)
 		eventually(t, "after a transfer that came to nothing it confirms", func() bool { return l.confirms(term) == nil })
 		to := c.others(l)[0]
 		got, err := l.TransferLeadership(to)
@@ -575,7 +575,7 @@ func TestAStalledMemberHearsWhoLeads(t *testing.T) {
 					})
 				}
 				eventually(t, "it knows the next leader", func() bool {
-					next, known := c.leader(stalled.nodeID), stalled.known()
+					next, known := c.leader(stalled.nodeID), stalled.leader.get()
 					return known.id == next.self && known.client == next.cfg.ClientAddress
 				})
 			})
@@ -710,11 +710,11 @@ func TestLaggingMemberRemovesNobody(t *testing.T) {
 			t.Fatalf("%d, %v", index, member)
 		}
 		n3 := c.nodes["n3"]
-		n3.hearRemoval(&peer.RemovedError{Index: index})
+		n3.watchdog.stopIfRemoved(index)
 		if err := n3.Err(); err != nil {
 			t.Errorf("believed a member that is behind: %v", err)
 		}
-		if index, member := c.nodes["n2"].member(c.nodes["n3"].self); !member {
+		if index, member := (peerHandler{c.nodes["n2"].Replica}).IsMember(c.nodes["n3"].self); !member {
 			t.Errorf("n2 does not take n3 for a member, as of %d", index)
 		}
 	})
@@ -728,7 +728,7 @@ func TestLaggingMemberRefusesNoNewNode(t *testing.T) {
 		first := c.leader()
 		added := c.start(Config{NodeID: "n2", PeerAddress: memnet.Address(), Join: true})
 		added.disk.Members.Add(1, first.configuration().Servers)
-		added.hearRemoval(&peer.RemovedError{Index: 2})
+		added.watchdog.stopIfRemoved(2)
 		if err := added.Err(); err != nil {
 			t.Error(err)
 		}
@@ -895,7 +895,7 @@ func TestPeerTLS(t *testing.T) {
 			}
 			raw.SetDeadline(time.Now().Add(10 * time.Second))
 			conn := tls.Client(raw, cfg)
-			peer.Hello{ClusterID: l.ClusterID(), NodeID: c.nodes["n2"].self, To: l.self, Start: c.nodes["n2"].start}.Send(conn, peer.KindPeer)
+			peer.Hello{ClusterID: l.ClusterID(), NodeID: c.nodes["n2"].self, To: l.self, Start: c.nodes["n2"].peers.Start()}.Send(conn, peer.KindPeer)
 			if n, err := conn.Read(make([]byte, 1)); err == nil || n > 0 {
 				t.Errorf("%s: answered", name)
 			}
@@ -1081,7 +1081,7 @@ func TestLeaderIsWaitedFor(t *testing.T) {
 			}
 		}
 		c.stop(l)
-		eventually(t, "the leader is known to be gone", func() bool { return follower.known().id == "" })
+		eventually(t, "the leader is known to be gone", func() bool { return follower.leader.get().id == "" })
 		ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 		defer cancel()
 		if _, _, err := follower.Leader(ctx, 0); !errors.Is(err, lease.ErrNotLeader) {
@@ -1122,7 +1122,7 @@ func TestEveryMemberKnowsTheLastTerms(t *testing.T) {
 		n := c.leader()
 		c.stop(n)
 		for term := range uint64(100) {
-			n.setLeader(func(l *leader) { *l = leader{id: "n1", term: 1_000 + term} })
+			n.leader.update(func(l *leader) { *l = leader{id: "n1", term: 1_000 + term} })
 		}
 		if seen := n.Terms(); len(seen) != keptTerms || seen[0].Term != 1_100-keptTerms || seen[keptTerms-1].Term != 1_099 {
 			t.Errorf("of 100 terms %v are kept", seen)
@@ -1136,15 +1136,15 @@ func TestALateHeartbeatOfTheLastLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
-		eventually(t, "it serves", func() bool { return l.known().serving })
-		led := l.known()
-		l.hears(leader{id: "other", term: led.term, address: "127.0.0.1:1"})
-		if now := l.known(); now != led {
+		eventually(t, "it serves", func() bool { return l.leader.get().serving })
+		led := l.leader.get()
+		l.leader.observe(leader{id: "other", term: led.term, address: "127.0.0.1:1"})
+		if now := l.leader.get(); now != led {
 			t.Errorf("it leads, and believes in %+v", now)
 		}
 		c.stop(l)
 		for _, id := range []raft.ServerID{"n8", "n9"} {
-			l.setLeader(func(l *leader) { *l = leader{id: id, term: 1_000} })
+			l.leader.update(func(l *leader) { *l = leader{id: id, term: 1_000} })
 		}
 		if seen := l.Terms(); seen[len(seen)-1].Leader != "n9" || seen[len(seen)-2].Term == 1_000 {
 			t.Errorf("%v", seen)
@@ -1230,7 +1230,7 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 		store := lease.NewStore(0)
 		r := open(t, Config{Dir: dir, Store: store})
-		if _, err := restore(RestoreConfig{Force: true}); !errors.Is(err, ErrLocked) {
+		if _, err := restore(RestoreConfig{Force: true}); !errors.Is(err, datadir.ErrLocked) {
 			t.Errorf("restored under a running server: %v", err)
 		}
 		if out, err := propose(r, &machine.Acquire{Request: 1e5, Names: []string{"unknown to the backup"}, Mode: machine.Exclusive, TTL: 1e9}); err != nil || out.Results[0].Hold != nil || res.Grace <= 0 {

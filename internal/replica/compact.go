@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -11,72 +12,67 @@ import (
 	"github.com/distlock/distlock/internal/replica/logstore"
 )
 
-// compact takes a snapshot when much was written since the last one. Raft
-// decides by the number of entries, which says little about their size. When
-// the level has risen, compact takes as many snapshots as are kept: an older
-// build then stops, because it can read none of them. Otherwise it would read
-// the log, but only up to where the members tell it, and they do not talk to
-// it.
-func (r *Replica) compact() {
-	defer r.group.Done()
-	every := time.NewTicker(time.Second)
-	defer every.Stop()
-	var notBefore time.Time // after a failed snapshot
-	for {
-		select {
-		case <-every.C:
-		case <-r.closing:
-			return
+// FailedSnapshots counts the snapshots that could not be written.
+func (r *Replica) FailedSnapshots() int { return int(r.compactor.failures.Load()) }
+
+// compactor takes snapshots by the number of bytes written. Raft only counts entries, which says
+// little about their size.
+type compactor struct {
+	*core
+	levelRose *atomic.Bool // set by fsm
+	retryAt   time.Time    // after a failed snapshot
+	failures  atomic.Int64
+}
+
+const snapshotRetryDelay = 10 * time.Second
+
+// compact takes the snapshots that are due. After the level has risen it replaces all kept
+// snapshots, so that an older build finds none that it can read, and stops. Otherwise that build
+// would wait forever, because the members no longer tell it how far the log is committed.
+func (c *compactor) compact() {
+	c.limitTrailingEntries()
+	switch {
+	case time.Now().Before(c.retryAt):
+	case c.levelRose.Load() && c.voterCount() > 1:
+		if c.takeSnapshots(logstore.Kept) {
+			c.levelRose.Store(false)
 		}
-		r.trail()
-		due, rose := 0, r.fsm.rose.Load() && r.voters() > 1
-		switch {
-		case time.Now().Before(notBefore):
-			rose = false // for now
-		case rose:
-			due = logstore.Kept
-		case r.disk.Written() >= r.cfg.SnapshotBytes:
-			due = 1
+	case c.disk.Written() >= c.cfg.SnapshotBytes:
+		c.takeSnapshots(1)
+	}
+}
+
+// takeSnapshots reports whether it could take n snapshots.
+func (c *compactor) takeSnapshots(n int) bool {
+	for range n {
+		written := c.disk.Written()
+		if err := c.wait(func() raft.Future { return c.raft.Snapshot() }); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+			c.retryAt = time.Now().Add(snapshotRetryDelay)
+			return false
 		}
-		for ; due > 0; due-- {
-			written := r.disk.Written()
-			if err := r.wait(func() raft.Future { return r.raft.Snapshot() }); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
-				notBefore = time.Now().Add(snapshotAgain)
-				break
-			}
-			r.disk.Snapshotted(written)
-		}
-		if rose && due == 0 {
-			r.fsm.rose.Store(false)
+		c.disk.Snapshotted(written)
+	}
+	return true
+}
+
+// limitTrailingEntries limits the entries that stay behind a snapshot for lagging followers, so
+// that a restart spends no longer on them than on the entries between two snapshots.
+func (c *compactor) limitTrailingEntries() {
+	config := c.raft.ReloadableConfig()
+	limit := uint64(c.disk.Within(c.cfg.SnapshotBytes))
+	if limit < config.TrailingLogs || limit > config.TrailingLogs*5/4 {
+		config.TrailingLogs = limit
+		if err := c.raft.ReloadConfig(config); err != nil {
+			c.logger.Warn("raft does not take how many entries are to stay in the log", zap.Error(err))
 		}
 	}
 }
 
-const snapshotAgain = 10 * time.Second
-
-// trail bounds the entries that stay in the log behind a snapshot, for
-// followers that are a little behind: a restart reads them no longer than the
-// entries between two snapshots.
-func (r *Replica) trail() {
-	now := r.raft.ReloadableConfig()
-	most := uint64(r.disk.Within(r.cfg.SnapshotBytes))
-	if most < now.TrailingLogs || most > now.TrailingLogs*5/4 {
-		now.TrailingLogs = most
-		if err := r.raft.ReloadConfig(now); err != nil {
-			r.logger.Warn("raft does not take how many entries are to stay in the log", zap.Error(err))
-		}
-	}
-}
-
-// snapshotFailed reports that a snapshot could not be written: meanwhile the
-// log grows, and a restart takes longer.
-func (r *Replica) snapshotFailed(err error) {
-	if r.Err() != nil { // which was told
+// onFailure reports a snapshot that could not be written.
+func (c *compactor) onFailure(err error) {
+	if c.life.Err() != nil { // already reported
 		return
 	}
-	r.failedSnapshots.Add(1)
-	r.logger.Warn("a snapshot could not be written: the log grows until one can", zap.Error(datadir.Cause(err)))
+	c.failures.Add(1)
+	c.logger.Warn("a snapshot could not be written: the log grows until one can", zap.Error(datadir.Cause(err)))
 }
-
-// FailedSnapshots counts the snapshots that could not be written.
-func (r *Replica) FailedSnapshots() int { return int(r.failedSnapshots.Load()) }

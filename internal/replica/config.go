@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"net"
@@ -18,83 +19,97 @@ type Config struct {
 	Dir    string
 	Store  *lease.Store // empty; filled from the directory
 	Logger *zap.Logger
-
-	newest machine.Level // highest level this build knows, in tests; 0: the real one
-	// Synced is told how long each write to the log took, including the disk; may
-	// be nil. It must not block.
+	// Synced, if set, is called with the duration of each log write. It must not block.
 	Synced func(time.Duration)
 
-	// NodeID names this member; "" means the directory's name, n1 in a new one.
+	// NodeID names this member. If empty, the name stored in the directory is used, or n1.
 	NodeID string
-	// PeerAddress is where the other members reach this one, host:port. "" opens
-	// no port: the node is then alone.
+	// PeerAddress is where the other members reach this one, as host:port. If empty, the node
+	// opens no port and runs alone.
 	PeerAddress string
-	// PeerListen is the address to listen on for them; "" is PeerAddress.
+	// PeerListen is the address to listen on for members. It defaults to PeerAddress.
 	PeerListen string
-	// MaxStrangers bounds the connections to the peer port that have not greeted
-	// yet.
+	// MaxStrangers limits the connections to the peer port that have not finished a handshake.
 	MaxStrangers int
-	// InitialCluster has the peer addresses, by node id, of the first members of
-	// a new cluster, including this one; nil for this one alone. A used directory
-	// knows its members and ignores it.
+	// InitialCluster has the peer addresses, by name, of a new cluster's members, including
+	// this one; nil for this one alone. A used directory knows its members and ignores it.
 	InitialCluster map[string]string
-	// Moved has the peer addresses, by node id, of members that have moved while
-	// there is no leader, whom others would have to tell: see relocate.go.
+	// Moved has the peer addresses, by name, of members that moved while there was no leader
+	// to record it. See relocation.
 	Moved map[string]string
-	// Join makes a new directory wait until a cluster adds this node.
+	// Join makes a node with a new directory wait until a cluster adds it.
 	Join bool
-	// PeerTLS secures the traffic between members: every side shows a
-	// certificate that the other verifies. nil for none.
+	// PeerTLS, if set, enables mutual TLS between members.
 	PeerTLS func() *tls.Config
-	// ElectionTimeout is how long, at least, a member hears nothing of the
-	// leader before it stands for election; 0 is DefaultElectionTimeout.
+	// ElectionTimeout is the minimum time without contact to the leader before a member starts
+	// an election. It defaults to DefaultElectionTimeout.
 	ElectionTimeout time.Duration
-	// ClientAddress is where clients reach this node, told to the others.
+
+	// ClientAddress, Version and the policy's hash are reported to the other members. Policy
+	// may be nil.
 	ClientAddress string
 	Version       string
-	// Policy returns the hash of this node's policy, told to the others; may be nil.
-	Policy func() string
+	Policy        func() string
 
-	// SnapshotBytes is how much is written to the log between snapshots, and
-	// SnapshotEntries how many entries, whichever comes first. TrailingEntries is
-	// how many entries are kept behind a snapshot. 0 means the default.
+	// A snapshot is taken after SnapshotBytes or SnapshotEntries were written, whichever comes
+	// first. TrailingEntries stay in the log behind it. 0 means the default.
 	SnapshotBytes   int64
 	SnapshotEntries uint64
 	TrailingEntries uint64
 	// SnapshotInterval is how often the number of entries is checked.
 	SnapshotInterval time.Duration
-	// SegmentSize is the size in bytes at which a new log file begins; its space
-	// is reserved when it is made.
+	// SegmentSize is the size of a log file in bytes. Its space is reserved when it is created.
 	SegmentSize int
 
-	// Listen and Dial replace the network in tests; nil means package net's.
-	Listen func(network, address string) (net.Listener, error)
-	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
-	// WrapLog and wrapStable are put in front of the files by tests.
+	// The remaining fields are for tests. Listen and Dial default to package net's.
+	Listen     func(network, address string) (net.Listener, error)
+	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
 	WrapLog    func(raft.LogStore) raft.LogStore
 	wrapStable func(raft.StableStore) raft.StableStore
-	// alone replaces loneElectionTimeout in tests.
-	alone time.Duration
+	alone      time.Duration // replaces loneElectionTimeout
+	newest     machine.Level // the highest level that this build supports
 }
 
 const (
-	// DefaultSnapshotBytes bounds what a restart must read.
+	// DefaultSnapshotBytes limits how much log a restart must read.
 	DefaultSnapshotBytes    = 64 << 20
 	defaultSnapshotEntries  = 32_768
 	defaultTrailingEntries  = 4_096
 	defaultSnapshotInterval = 20 * time.Second
 	defaultSegmentSize      = 32 << 20
 	defaultMaxStrangers     = 256
+	defaultNodeID           = "n1"
 
-	// cachedEntries is how many of the newest entries stay in memory for followers,
-	// which else read them from the leader's disk. An entry has up to some MiB.
+	// cachedEntries is how many of the newest entries stay in memory, so that the leader need
+	// not read them from disk for its followers. An entry has up to several MiB.
 	cachedEntries = 16
 
-	// DefaultElectionTimeout suits a network whose round trips take less than
-	// some 10 ms.
+	// DefaultElectionTimeout suits round trips of up to about 10 ms.
 	DefaultElectionTimeout = 200 * time.Millisecond
 
-	// A lone voter need not wait for others: it is told to elect itself. The
-	// timeout is how often raft wakes to check a leadership that nobody contests.
+	// A lone voter elects itself at once. Its timeout only sets how often raft wakes up to
+	// check a leadership that nobody contests.
 	loneElectionTimeout = time.Second
 )
+
+func (c *Config) setDefaults() {
+	c.Logger = cmp.Or(c.Logger, zap.NewNop())
+	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, DefaultSnapshotBytes)
+	c.SnapshotEntries = cmp.Or(c.SnapshotEntries, defaultSnapshotEntries)
+	c.TrailingEntries = cmp.Or(c.TrailingEntries, defaultTrailingEntries)
+	c.SnapshotInterval = cmp.Or(c.SnapshotInterval, defaultSnapshotInterval)
+	c.SegmentSize = cmp.Or(c.SegmentSize, defaultSegmentSize)
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, DefaultElectionTimeout)
+	c.PeerListen = cmp.Or(c.PeerListen, c.PeerAddress)
+	c.MaxStrangers = cmp.Or(c.MaxStrangers, defaultMaxStrangers)
+	c.newest = cmp.Or(c.newest, machine.NewestLevel)
+	if c.Policy == nil {
+		c.Policy = func() string { return "" }
+	}
+	if c.Listen == nil {
+		c.Listen = net.Listen
+	}
+	if c.Dial == nil {
+		c.Dial = (&net.Dialer{}).DialContext
+	}
+}

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -12,67 +13,75 @@ import (
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
-// Confirm implements lease.Log. It asks the voters for their terms after the
-// call began. If a majority is still in this node's term, nobody had been
-// elected in a later one: an election needs a majority that has persisted the
-// later term, and two majorities share a voter. Raft's own VerifyLeader does
-// not prove it: it counts non-voters, and acknowledgements that were under way
-// before it was called.
+// Confirm implements lease.Log. It asks the voters for their terms after the call began. If a
+// majority is still in this node's term, nobody had been elected in a later one: an election
+// needs a majority that has persisted the later term, and two majorities share a voter. Raft's
+// own VerifyLeader does not prove this, because it counts non-voters and acknowledgements that
+// were already in flight.
 //
-// A lone voter leads as long as it is not told otherwise: no other voter could
-// have elected somebody else.
-func (r *Replica) Confirm(term uint64, done func(error)) {
-	if !r.leads(term) {
+// A lone voter asks nobody, because no other voter could have elected another leader.
+func (r *Replica) Confirm(term uint64, done func(error)) { r.confirmer.confirm(term, done) }
+
+// confirmer proves that this node still leads.
+type confirmer struct {
+	*core
+	transferring atomic.Bool // nothing is confirmed during a leadership transfer
+}
+
+// confirmTimeout limits how long a voter may take to report its term.
+const confirmTimeout = time.Second
+
+func (c *confirmer) confirm(term uint64, done func(error)) {
+	if !c.leads(term) {
 		done(lease.ErrNotLeader)
 		return
 	}
-	latest := r.configuration()
-	groups := [][]raft.Server{voters(latest.Servers)}
-	if latest.Index > r.raft.CommitIndex() {
-		// During a change of the members, both the old and the new members may
-		// elect a leader.
-		r.mu.Lock()
-		groups = append(groups, voters(r.committed.Servers))
-		r.mu.Unlock()
+	latest := c.configuration()
+	b := newBallot(voters(latest.Servers))
+	if latest.Index > c.raft.CommitIndex() { // during a membership change, the old members may elect a leader too
+		b.groups = append(b.groups, voters(c.committedConfiguration().Servers))
 	}
-	b := &ballot{r: r, term: term, done: done}
-	asked := make(map[raft.ServerID]bool)
-	b.mu.Lock()
-	for _, g := range groups {
-		b.counts = append(b.counts, newCount(g))
+	vote := func(id raft.ServerID, yes bool) bool {
+		won, decisive := b.vote(id, yes)
+		if decisive && won && c.leads(term) { // this node's own vote counts only if it still leads
+			done(nil)
+		} else if decisive {
+			done(lease.ErrNotLeader)
+		}
+		return decisive
 	}
-	b.add(r.self, true)
-	b.mu.Unlock()
-	if b.decided() {
+	if vote(c.self, true) {
 		return
 	}
-	for _, g := range groups {
-		for _, s := range g {
-			if s.ID == r.self || asked[s.ID] {
+	for i, group := range b.groups {
+		for _, s := range group {
+			if s.ID == c.self || i > 0 && contains(b.groups[0], s.ID) {
 				continue
 			}
-			asked[s.ID] = true
-			if !r.peers.Go(func() { b.vote(s.ID, r.asksTerm(s) == term) }) {
-				b.vote(s.ID, false)
+			if !c.peers.Go(func() { vote(s.ID, c.askTerm(s) == term) }) {
+				vote(s.ID, false)
 			}
 		}
 	}
 }
 
-// leads reports whether this node leads in term, as far as it knows.
-func (r *Replica) leads(term uint64) bool {
-	return r.raft.State() == raft.Leader && r.raft.CurrentTerm() == term &&
-		!r.transferring.Load() && !r.stalled.Load() && r.Err() == nil
+// confirmNow confirms the current term and waits for the result.
+func (c *confirmer) confirmNow() error {
+	result := make(chan error, 1)
+	c.confirm(c.raft.CurrentTerm(), func(err error) { result <- err })
+	return <-result
 }
 
-// confirmWithin bounds how long a voter may take to answer with its term.
-const confirmWithin = time.Second
+// leads reports whether this node leads in a term, as far as it knows.
+func (c *confirmer) leads(term uint64) bool {
+	return c.leadsIn(term) && !c.transferring.Load() && !c.stalled.Load() && c.life.Err() == nil
+}
 
-// asksTerm asks a voter for its term; 0 when it does not answer.
-func (r *Replica) asksTerm(voter raft.Server) uint64 {
-	ctx, cancel := context.WithTimeout(r.peers.Context(), confirmWithin)
+// askTerm returns a voter's term, or 0 if it does not answer.
+func (c *confirmer) askTerm(voter raft.Server) uint64 {
+	ctx, cancel := context.WithTimeout(c.peers.Context(), confirmTimeout)
 	defer cancel()
-	conn, err := r.peers.Conn(peer.EndpointOf(voter), peer.KindPeer, 0)
+	conn, err := c.peers.Conn(peer.EndpointOf(voter), peer.KindPeer, 0)
 	if err != nil {
 		return 0
 	}
@@ -83,86 +92,45 @@ func (r *Replica) asksTerm(voter raft.Server) uint64 {
 	return resp.GetTerm()
 }
 
-func voters(c raft.Configuration) []raft.Server {
-	var list []raft.Server
-	for _, s := range c.Servers {
-		if s.Suffrage == raft.Voter {
-			list = append(list, s)
-		}
-	}
-	return list
-}
-
-// ballot counts the answers of one round.
+// ballot counts the votes of one round. Winning takes a majority of every group.
 type ballot struct {
-	r    *Replica
-	term uint64
+	groups [][]raft.Server
 
-	mu     sync.Mutex
-	counts []*count
-	done   func(error) // nil once called
+	mu      sync.Mutex
+	votes   map[raft.ServerID]bool
+	decided bool
 }
 
-// count counts the votes of one configuration's voters.
-type count struct {
-	members map[raft.ServerID]bool
-	need    int // votes still needed for a majority
-	left    int // voters that have not answered
+func newBallot(voters []raft.Server) *ballot {
+	return &ballot{groups: [][]raft.Server{voters}, votes: make(map[raft.ServerID]bool)}
 }
 
-func newCount(voters []raft.Server) *count {
-	c := &count{members: make(map[raft.ServerID]bool), need: len(voters)/2 + 1, left: len(voters)}
-	for _, s := range voters {
-		c.members[s.ID] = true
-	}
-	return c
-}
-
-func (b *ballot) vote(id raft.ServerID, same bool) {
+// vote records a vote. Exactly one vote is decisive: the first after which the round is won or lost.
+func (b *ballot) vote(id raft.ServerID, yes bool) (won, decisive bool) {
 	b.mu.Lock()
-	b.add(id, same)
-	b.mu.Unlock()
-	b.decided()
+	defer b.mu.Unlock()
+	b.votes[id] = yes
+	won, lost := b.outcome()
+	decisive = !b.decided && (won || lost)
+	b.decided = won || lost
+	return won, decisive
 }
 
-func (b *ballot) add(id raft.ServerID, same bool) {
-	for _, c := range b.counts {
-		if !c.members[id] {
-			continue
-		}
-		if c.left--; same {
-			c.need--
-		}
-	}
-}
-
-// outcome reports whether every configuration has its majority, and whether one
-// cannot reach it any more. The caller holds b.mu.
+// outcome reports whether every group has a majority, and whether one can no longer reach it.
+// The caller holds b.mu.
 func (b *ballot) outcome() (won, lost bool) {
 	won = true
-	for _, c := range b.counts {
-		won = won && c.need <= 0
-		lost = lost || c.need > c.left
+	for _, group := range b.groups {
+		yes, pending := 0, 0
+		for _, s := range group {
+			if vote, voted := b.votes[s.ID]; !voted {
+				pending++
+			} else if vote {
+				yes++
+			}
+		}
+		won = won && yes > len(group)/2
+		lost = lost || yes+pending <= len(group)/2
 	}
 	return won, lost
-}
-
-// decided calls done when the round is decided, and reports whether it is. This
-// node's own vote counts only if it still leads in the term.
-func (b *ballot) decided() bool {
-	b.mu.Lock()
-	done := b.done
-	won, lost := b.outcome()
-	if done == nil || !won && !lost {
-		b.mu.Unlock()
-		return done == nil
-	}
-	b.done = nil
-	b.mu.Unlock()
-	if won && b.r.leads(b.term) {
-		done(nil)
-	} else {
-		done(lease.ErrNotLeader)
-	}
-	return true
 }

@@ -8,6 +8,7 @@ import (
 	"sort"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -86,11 +87,11 @@ func (c *chain) configuration(index uint64, servers raft.Configuration) {
 // sums has the recent values of this node's chain, for the other members. The
 // goroutine that applies writes it.
 type sums struct {
-	mu    sync.Mutex
-	begun uint64
-	list  []sum // in order of index from next on; a ring of recentSums
-	next  int
-	told  map[raft.ServerID]sum // the last value that each other node sent with its question
+	mu       sync.Mutex
+	begun    uint64
+	list     []sum // in order of index from next on; a ring of recentSums
+	next     int
+	reported map[raft.ServerID]sum // the last value that each other node sent with its question
 }
 
 type sum struct{ index, sum uint64 }
@@ -98,12 +99,12 @@ type sum struct{ index, sum uint64 }
 // recentSums is how many values a node keeps: some seconds at the highest rate.
 const recentSums = 1 << 13
 
-// note adds a value; a value of a chain with another beginning replaces all.
-func (s *sums) note(c chain) {
+// add adds a value; a value of a chain with another beginning replaces all.
+func (s *sums) add(c chain) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.begun != c.Begun || len(s.list) > 0 && c.Index <= s.lastLocked().index {
-		s.begun, s.list, s.next, s.told = c.Begun, s.list[:0], 0, nil
+		s.begun, s.list, s.next, s.reported = c.Begun, s.list[:0], 0, nil
 	}
 	if len(s.list) < recentSums {
 		s.list = append(s.list, sum{c.Index, c.Sum})
@@ -127,24 +128,24 @@ func (s *sums) last() (begun uint64, last sum) {
 	return s.begun, s.lastLocked()
 }
 
-// hear stores what another node says about itself.
-func (s *sums) hear(id raft.ServerID, begun uint64, said sum) {
+// report stores what another node says about itself.
+func (s *sums) report(id raft.ServerID, begun uint64, value sum) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if begun != s.begun || begun == 0 {
 		return
 	}
-	if s.told == nil {
-		s.told = make(map[raft.ServerID]sum)
+	if s.reported == nil {
+		s.reported = make(map[raft.ServerID]sum)
 	}
-	s.told[id] = said
+	s.reported[id] = value
 }
 
-// heard returns what another node last said about itself.
-func (s *sums) heard(id raft.ServerID) sum {
+// lastReported returns what another node last said about itself.
+func (s *sums) lastReported(id raft.ServerID) sum {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.told[id]
+	return s.reported[id]
 }
 
 // at returns the value after an entry, if it is still there.
@@ -186,16 +187,16 @@ func (e *DivergedError) Error() string {
 
 // Differing returns how many members had a state that is not that of most
 // voters, when this node last asked.
-func (r *Replica) Differing() int { return int(r.differing.Load()) }
+func (r *Replica) Differing() int { return int(r.digests.differing.Load()) }
 
 // Digest returns the digest of this node's state after a log entry, or after its
 // last one for 0, and where the digest begins; "" where it is not kept.
 func (r *Replica) Digest(index uint64) (begun, at uint64, digest string) {
-	begun, last := r.sums.last()
+	begun, last := r.digests.sums.last()
 	if index != 0 {
 		last.index = index
 	}
-	found, ok := r.sums.at(begun, last.index)
+	found, ok := r.digests.sums.at(begun, last.index)
 	if !ok || begun == 0 {
 		return 0, 0, ""
 	}
@@ -203,68 +204,62 @@ func (r *Replica) Digest(index uint64) (begun, at uint64, digest string) {
 }
 
 const (
-	compareEvery  = time.Second
-	compareWithin = 3 * time.Second // once two differ: to ask the others again
+	compareTimeout = time.Second
+	recheckTimeout = 3 * time.Second // after a mismatch, to ask all voters about the same entry
 )
 
-// compare compares this node's digest with the voters', until the node ends.
-func (r *Replica) compare() {
-	defer r.group.Done()
-	every := time.NewTicker(compareEvery)
-	defer every.Stop()
-	for {
-		select {
-		case <-every.C:
-		case <-r.closing:
-			return
-		}
-		err := r.compareOnce()
-		if err == nil {
-			continue
-		}
-		r.differing.Store(1)
-		r.exclude(err, func(id *identity) { id.Diverged = err })
-		return
+// digestChecker compares this node's digest with the voters'.
+type digestChecker struct {
+	*core
+	sums      sums
+	differing atomic.Int64 // members that disagreed with most voters at the last check
+}
+
+// check stops this node permanently if its state has diverged.
+func (d *digestChecker) check() {
+	if err := d.compare(); err != nil {
+		d.differing.Store(1)
+		d.dir.exclude(err, func(id *identity) { id.Diverged = err })
 	}
 }
 
-// compareOnce asks every other voter, and for a while once more when one of
+// compare asks every other voter, and for a while once more when one of
 // them differs. An error says that this node has to stop: not because it
-// differs from another voter, but because it does not agree with a majority of
+// mismatches from another voter, but because it does not agree with a majority of
 // the voters.
-func (r *Replica) compareOnce() *DivergedError {
-	begun, last := r.sums.last()
+func (d *digestChecker) compare() *DivergedError {
+	begun, last := d.sums.last()
 	if begun == 0 {
 		return nil
 	}
-	all := voters(r.configuration().Servers)
-	others := slices.DeleteFunc(slices.Clone(all), func(s raft.Server) bool { return s.ID == r.self })
-	with := len(all) - len(others) // this node, if it is a voter
-	differ := r.differs(begun, others, r.digests(others, begun, last, compareEvery, false))
+	all := voters(d.configuration().Servers)
+	others := without(all, d.self)
+	agreeing := len(all) - len(others) // this node, if it is a voter
+	differ := d.mismatches(begun, others, d.askDigests(others, begun, last, compareTimeout, false))
 	if len(differ) > 0 {
-		begun, last = r.sums.last()
-		answers := r.digests(others, begun, last, compareWithin, true)
-		differ = r.differs(begun, others, answers)
+		begun, last = d.sums.last()
+		answers := d.askDigests(others, begun, last, recheckTimeout, true)
+		differ = d.mismatches(begun, others, answers)
 		for _, a := range answers {
-			if ours, ok := r.sums.at(begun, a.index); ok && ours == a.sum {
-				with++
+			if ours, ok := d.sums.at(begun, a.index); ok && ours == a.sum {
+				agreeing++
 			}
 		}
 	}
-	r.differing.Store(int64(len(differ)))
+	d.differing.Store(int64(len(differ)))
 	switch {
 	case len(differ) == 0:
 		return nil
-	case 2*with > len(all):
+	case 2*agreeing > len(all):
 		var names []string
 		for id := range differ {
 			names = append(names, peer.Name(id))
 		}
 		slices.Sort(names)
-		r.logger.Error("the state of a member differs from that of most voters: it must stop", zap.String("nodes", strings.Join(names, ", ")), zap.Uint64("index", last.index))
+		d.logger.Error("the state of a member differs from that of most voters: it must stop", zap.String("nodes", strings.Join(names, ", ")), zap.Uint64("index", last.index))
 		return nil
 	}
-	e := &DivergedError{NodeID: r.nodeID}
+	e := &DivergedError{NodeID: d.nodeID}
 	same := make(map[sum]int)
 	for _, a := range differ {
 		if same[a]++; same[a] >= same[sum{e.Index, e.Theirs}] {
@@ -272,32 +267,32 @@ func (r *Replica) compareOnce() *DivergedError {
 		}
 	}
 	e.Alone = 2*same[sum{e.Index, e.Theirs}] > len(all)
-	e.Ours, _ = r.sums.at(begun, e.Index)
+	e.Ours, _ = d.sums.at(begun, e.Index)
 	return e
 }
 
-// differs returns the members whose state is not this node's, by their answers
+// mismatches returns the members whose state is not this node's, by their answers
 // or, without an answer, by what they said before.
-func (r *Replica) differs(begun uint64, members []raft.Server, answers map[raft.ServerID]sum) map[raft.ServerID]sum {
+func (d *digestChecker) mismatches(begun uint64, members []raft.Server, answers map[raft.ServerID]sum) map[raft.ServerID]sum {
 	list := make(map[raft.ServerID]sum)
 	for _, s := range members {
 		a, ok := answers[s.ID]
 		if !ok {
-			a = r.sums.heard(s.ID)
+			a = d.sums.lastReported(s.ID)
 		}
-		if ours, ok := r.sums.at(begun, a.index); ok && ours != a.sum {
+		if ours, ok := d.sums.at(begun, a.index); ok && ours != a.sum {
 			list[s.ID] = a
 		}
 	}
 	return list
 }
 
-// digests asks members for their digests after this node's last entry. A member
+// askDigests asks members for their digests after this node's last entry. A member
 // that is not that far answers with the digest of its own last entry; with
 // exact it is asked again until it is. Members that do not answer in time are
 // left out.
-func (r *Replica) digests(members []raft.Server, begun uint64, last sum, within time.Duration, exact bool) map[raft.ServerID]sum {
-	ctx, cancel := context.WithTimeout(r.peers.Context(), within)
+func (d *digestChecker) askDigests(members []raft.Server, begun uint64, last sum, within time.Duration, exact bool) map[raft.ServerID]sum {
+	ctx, cancel := context.WithTimeout(d.peers.Context(), within)
 	defer cancel()
 	answers := make(map[raft.ServerID]sum)
 	var mu sync.Mutex
@@ -305,7 +300,7 @@ func (r *Replica) digests(members []raft.Server, begun uint64, last sum, within 
 	for _, s := range members {
 		group.Go(func() {
 			for {
-				answer, err := r.digestOf(ctx, peer.EndpointOf(s), begun, last)
+				answer, err := d.askDigest(ctx, peer.EndpointOf(s), begun, last)
 				if err == nil && answer.index != 0 {
 					mu.Lock()
 					answers[s.ID] = answer
@@ -326,23 +321,23 @@ func (r *Replica) digests(members []raft.Server, begun uint64, last sum, within 
 	return answers
 }
 
-// digestOf asks one member; index 0 is no answer.
-func (r *Replica) digestOf(ctx context.Context, member peer.Endpoint, begun uint64, last sum) (sum, error) {
-	conn, err := r.peers.Conn(member, peer.KindPeer, 0)
+// askDigest asks one member; index 0 is no answer.
+func (d *digestChecker) askDigest(ctx context.Context, member peer.Endpoint, begun uint64, last sum) (sum, error) {
+	conn, err := d.peers.Conn(member, peer.KindPeer, 0)
 	if err != nil {
 		return sum{}, err
 	}
-	a, err := peerpb.NewPeerServiceClient(conn).Digest(ctx, &peerpb.DigestRequest{Begun: begun, Index: last.index, Sum: last.sum, NodeId: string(r.self)})
+	a, err := peerpb.NewPeerServiceClient(conn).Digest(ctx, &peerpb.DigestRequest{Begun: begun, Index: last.index, Sum: last.sum, NodeId: string(d.self)})
 	return sum{a.GetIndex(), a.GetSum()}, err
 }
 
 // Digest implements the service.
 func (s *peerService) Digest(_ context.Context, q *peerpb.DigestRequest) (*peerpb.DigestResponse, error) {
 	a := &peerpb.DigestResponse{}
-	s.r.sums.hear(raft.ServerID(q.GetNodeId()), q.GetBegun(), sum{q.GetIndex(), q.GetSum()})
-	if found, ok := s.r.sums.at(q.GetBegun(), q.GetIndex()); ok {
+	s.sums.report(raft.ServerID(q.GetNodeId()), q.GetBegun(), sum{q.GetIndex(), q.GetSum()})
+	if found, ok := s.sums.at(q.GetBegun(), q.GetIndex()); ok {
 		a.Index, a.Sum = q.GetIndex(), found
-	} else if begun, last := s.r.sums.last(); begun == q.GetBegun() && last.index < q.GetIndex() {
+	} else if begun, last := s.sums.last(); begun == q.GetBegun() && last.index < q.GetIndex() {
 		a.Index, a.Sum = last.index, last.sum
 	}
 	return a, nil

@@ -119,9 +119,9 @@ func TestDigestsGoOn(t *testing.T) {
 			t.Helper()
 			eventually(t, "all have one digest", func() bool {
 				var first sum
-				begun, first = c.nodes["n1"].sums.last()
+				begun, first = c.nodes["n1"].digests.sums.last()
 				for _, n := range c.nodes {
-					if b, last := n.sums.last(); b == 0 || b != begun || last != first {
+					if b, last := n.digests.sums.last(); b == 0 || b != begun || last != first {
 						return false
 					}
 				}
@@ -137,7 +137,7 @@ func TestDigestsGoOn(t *testing.T) {
 		many(0)
 		c.same(c.leader())
 		for id, n := range c.nodes {
-			if begun, _ := n.sums.last(); begun != 0 {
+			if begun, _ := n.digests.sums.last(); begun != 0 {
 				t.Fatalf("%s has a digest before every member knows it, from entry %d", id, begun)
 			}
 		}
@@ -170,7 +170,7 @@ func TestDigestsGoOn(t *testing.T) {
 			t.Error("a new member's digest begins elsewhere")
 		}
 		for id, n := range c.nodes {
-			if err := n.compareOnce(); err != nil {
+			if err := n.digests.compare(); err != nil {
 				t.Errorf("%s: %v", id, err)
 			}
 		}
@@ -199,7 +199,7 @@ func TestSums(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s sums
 		for i := range uint64(3 * recentSums / 2) {
-			s.note(chain{Begun: 1, Index: 10 + 2*i, Sum: i})
+			s.add(chain{Begun: 1, Index: 10 + 2*i, Sum: i})
 		}
 		begun, last := s.last()
 		if begun != 1 || last.index != 10+3*recentSums-2 {
@@ -217,7 +217,7 @@ func TestSums(t *testing.T) {
 		if _, ok := s.at(2, last.index); ok {
 			t.Error("of another chain")
 		}
-		s.note(chain{Begun: 7, Index: 8, Sum: 1})
+		s.add(chain{Begun: 7, Index: 8, Sum: 1})
 		if begun, last := s.last(); begun != 7 || last.index != 8 || len(s.list) != 1 {
 			t.Errorf("%d %+v", begun, last)
 		}

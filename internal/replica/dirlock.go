@@ -5,78 +5,29 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/distlock/distlock/internal/replica/datadir"
-	"github.com/distlock/distlock/lease"
 )
 
-// ErrDirectoryGone is in the error with which a node stops whose data directory is not where
-// it was.
-var ErrDirectoryGone = errors.New("was removed, moved or replaced")
-
-// held returns nil while the directory's path leads to the files that this node has
-// open. Otherwise they were removed, or another directory is there: what this node goes
-// on to grant would be lost at the next start, and what it writes by path would damage
-// the other directory. So it stops. Everything that writes by path asks first.
-func (r *Replica) held() error {
-	ours, err := r.lock.Stat()
-	if err != nil {
-		return err
-	}
-	there, err := os.Stat(r.lock.Name())
-	switch {
-	case err == nil && os.SameFile(ours, there):
-		return nil
-	case err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR): // nobody knows
-		return err
-	}
-	lost := "restore a backup (it still gives one), because in an empty one tokens begin anew"
-	if r.cfg.PeerAddress != "" {
-		lost = datadir.StartAnew(r.nodeID) + "; or, if it was alone, " + lost
-	}
-	err = fmt.Errorf("data directory %s %w under this server, which serves no more and writes nothing there: "+
-		"start it again with the directory that it had; if that is lost: %s", r.dir, ErrDirectoryGone, lost)
-	r.fail(excluded{err})
-	return err
-}
-
-// Alone reports whether this node is the only voter: then no other refuses it with an empty
-// directory, whose tokens begin anew.
-func (r *Replica) Alone() bool { return r.voters() == 1 && r.Role() == lease.RoleVoter }
-
-// hold looks once a second whether the directory is still there.
-func (r *Replica) hold() {
-	defer r.group.Done()
-	for r.sleep(time.Second) {
-		r.held()
-	}
-}
-
-// writeFile writes a file of the data directory, as the function does.
-func (r *Replica) writeFile(file string, text []byte) error {
-	if err := r.held(); err != nil {
-		return err
-	}
-	return r.save(file, text)
-}
-
-// PortFile is the file of a data directory that says which server took it,
-// where none was told of it. It is not data of a server.
+// PortFile records which server claimed a default data directory. It is not part of the
+// server's data.
 const PortFile = datadir.PortFile
 
 // InUse reports whether a server uses the directory.
 func InUse(dir string) (bool, error) { return datadir.InUse(dir) }
 
-// Check says what Open would refuse of a data directory and a member's name, as far as
-// that can be seen without taking the directory. It changes nothing.
+// Check returns the error that Open would for a data directory and a member's name, as far as
+// it can tell without locking the directory. It changes nothing.
 func Check(dir, nodeID string) error {
 	info, err := os.Stat(dir)
 	if err == nil && !info.IsDir() {
 		err = syscall.ENOTDIR
 	}
-	if to, linked := os.Readlink(dir); linked == nil && errors.Is(err, os.ErrNotExist) {
+	if to, linkErr := os.Readlink(dir); linkErr == nil && errors.Is(err, os.ErrNotExist) {
 		err = fmt.Errorf("it is a symbolic link to %s, which does not exist", to)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -86,4 +37,87 @@ func Check(dir, nodeID string) error {
 		return checkName(nodeID)
 	}
 	return nil
+}
+
+// directory is the locked data directory of a running node, with the identity stored in it.
+type directory struct {
+	path    string
+	lock    *os.File
+	life    *lifecycle
+	hasPort bool
+
+	id     atomic.Pointer[identity]
+	saving sync.Mutex                           // held while identity.json is written
+	save   func(file string, text []byte) error // tests replace it
+}
+
+// lockDirectory creates the data directory if necessary, and locks it.
+func lockDirectory(cfg Config, life *lifecycle) (*directory, error) {
+	if err := Check(cfg.Dir, cfg.NodeID); err != nil { // first, so that a refused start leaves nothing behind
+		return nil, err
+	}
+	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.Cause(err))
+	}
+	lock, err := datadir.Lock(cfg.Dir)
+	if err != nil {
+		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, err)
+	}
+	return &directory{path: cfg.Dir, lock: lock, life: life, hasPort: cfg.PeerAddress != "", save: datadir.WriteFile}, nil
+}
+
+// ErrDirectoryGone is wrapped by the error of a node whose data directory is no longer at its path.
+var ErrDirectoryGone = errors.New("was removed, moved or replaced")
+
+// check stops the node unless the path still leads to the directory that it locked. Otherwise
+// new grants would be lost at the next start, and writes by path would damage another
+// directory. Everything that writes by path calls it first.
+func (d *directory) check() error {
+	locked, err := d.lock.Stat()
+	if err != nil {
+		return err
+	}
+	current, err := os.Stat(d.lock.Name())
+	switch {
+	case err == nil && os.SameFile(locked, current):
+		return nil
+	case err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR): // inconclusive
+		return err
+	}
+	advice := "restore a backup (it still gives one), because in an empty one tokens begin anew"
+	if d.hasPort {
+		advice = datadir.StartAnew(d.identity().NodeID) + "; or, if it was alone, " + advice
+	}
+	err = fmt.Errorf("data directory %s %w under this server, which serves no more and writes nothing there: "+
+		"start it again with the directory that it had; if that is lost: %s", d.path, ErrDirectoryGone, advice)
+	d.life.fail(excluded{err})
+	return err
+}
+
+// writeFile replaces a file in the directory atomically.
+func (d *directory) writeFile(file string, text []byte) error {
+	if err := d.check(); err != nil {
+		return err
+	}
+	return d.save(file, text)
+}
+
+// touch writes to the disk, but not to the log.
+func (d *directory) touch() error {
+	if err := d.check(); err != nil {
+		return err
+	}
+	now := time.Now()
+	if err := os.Chtimes(d.lock.Name(), now, now); err != nil {
+		return err
+	}
+	return d.lock.Sync()
+}
+
+// writeError describes a failed write for the operator. It returns nil for nil.
+func (d *directory) writeError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("data directory %s: %w", d.path, datadir.CannotWrite(d.path, err))
 }

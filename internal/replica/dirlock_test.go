@@ -101,7 +101,7 @@ func TestADirectoryByAnotherPath(t *testing.T) {
 		}
 		for _, dir := range []string{"data", "./link"} {
 			r := open(t, Config{Dir: dir})
-			if err := r.held(); err != nil {
+			if err := r.dir.check(); err != nil {
 				t.Error(err)
 			}
 			acquire(t, r, 0)
@@ -186,7 +186,7 @@ func TestWhoseDirectoryIsGoneStillGivesABackup(t *testing.T) {
 
 		failed := open(t, Config{Dir: t.TempDir()})
 		defer failed.Close()
-		failed.fail(io.ErrShortWrite)
+		failed.life.fail(io.ErrShortWrite)
 		if err := failed.Backup(io.Discard); !errors.Is(err, lease.ErrLogFailed) || !errors.Is(err, io.ErrShortWrite) {
 			t.Errorf("with another failure: %v", err)
 		}

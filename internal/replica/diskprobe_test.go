@@ -19,7 +19,7 @@ import (
 func TestADiskThatHangsIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		soon := func() context.Context {
-			ctx, cancel := context.WithTimeout(t.Context(), hangsAfter)
+			ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 			t.Cleanup(cancel)
 			return ctx
 		}
@@ -40,14 +40,14 @@ func TestADiskThatHangsIsNoticed(t *testing.T) {
 
 		var touches atomic.Int64
 		touched := make(chan error)
-		r.touch = func() error { touches.Add(1); return <-touched }
+		r.diskProbe.touch = func() error { touches.Add(1); return <-touched }
 		works := func(when string) {
 			t.Helper()
 			if err := r.Writes(t.Context()); err != nil {
 				t.Errorf("%s: %v", when, err)
 			}
 		}
-		eventually(t, "nothing was written for a moment", func() bool { return r.disk.Quiet() > hangsAfter })
+		eventually(t, "nothing was written for a moment", func() bool { return r.disk.Quiet() > hangTimeout })
 		var all sync.WaitGroup
 		for range 20 {
 			all.Go(func() { says(r, "the disk hangs") })
@@ -57,19 +57,19 @@ func TestADiskThatHangsIsNoticed(t *testing.T) {
 		if n := touches.Load(); n != 1 {
 			t.Errorf("%d writes for 20 questions", n)
 		}
-		if took := r.Writing(); took < hangsAfter {
+		if took := r.Writing(); took < hangTimeout {
 			t.Errorf("the write under way has taken %v", took)
 		}
 		touched <- nil
 		eventually(t, "it works again", func() bool { return !r.Hangs() })
 		works("it works again")
-		eventually(t, "nothing was written for a moment", func() bool { return r.disk.Quiet() > hangsAfter })
+		eventually(t, "nothing was written for a moment", func() bool { return r.disk.Quiet() > hangTimeout })
 		if took := r.Writing(); took != 0 {
 			t.Errorf("nothing is written, and that has taken %v", took)
 		}
 		eventually(t, "who only looks hears of it", func() bool { return r.Writing() > 0 })
 		touched <- nil
-		eventually(t, "nothing was written for a moment", func() bool { return r.disk.Quiet() > hangsAfter })
+		eventually(t, "nothing was written for a moment", func() bool { return r.disk.Quiet() > hangTimeout })
 		go func() { touched <- context.Canceled }()
 		if err := r.Writes(t.Context()); err == nil || !strings.Contains(err.Error(), "the disk cannot be written: context canceled") {
 			t.Errorf("of a write that fails it says %v", err)
@@ -114,7 +114,7 @@ func TestFollowersThatDoNotWriteAreNoticed(t *testing.T) {
 			written <- err
 		}()
 		eventually(t, "the leader has written it", func() bool { return l.raft.LastIndex() > last })
-		ctx, cancel := context.WithTimeout(t.Context(), hangsAfter)
+		ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 		defer cancel()
 		if err := l.Commits(ctx); err == nil {
 			t.Error("the leader does not notice that the others do not write")

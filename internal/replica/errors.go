@@ -43,12 +43,6 @@ func (e *RemovedError) Error() string {
 	return fmt.Sprintf("node %s was removed from cluster %s: to add it again, start it with an empty data directory and --join", e.NodeID, e.ClusterID)
 }
 
-// Errors and files of data directories.
-type CorruptError = datadir.CorruptError
-
-// ErrLocked says that another server uses the data directory.
-var ErrLocked = datadir.ErrLocked
-
 // CopyError says that members know of another start of this node: this process runs on
 // a copy of its directory, or on a disk that was set back.
 type CopyError struct {
@@ -101,20 +95,20 @@ func (e *MovedError) Error() string {
 }
 
 // checkName refuses names that could not be separated from the rest of an id,
-// or of a list of members. Error: nameError.
+// or of a list of members. Error: usageError.
 func checkName(name string) error {
 	if name == "" || len(name) > 64 {
-		return nameError("a node id has 1 to 64 bytes")
+		return usageError("a node id has 1 to 64 bytes")
 	}
 	if strings.ContainsAny(name, "#=,\n") {
-		return nameError(fmt.Sprintf("a node id has none of # = , and is %q", name))
+		return usageError(fmt.Sprintf("a node id has none of # = , and is %q", name))
 	}
 	return nil
 }
 
-type nameError string
+type usageError string
 
-func (e nameError) Error() string { return string(e) }
+func (e usageError) Error() string { return string(e) }
 
 // WrongUsage tells the command line that what it was given can never be right.
-func (nameError) WrongUsage() {}
+func (usageError) WrongUsage() {}

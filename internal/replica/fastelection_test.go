@@ -33,14 +33,14 @@ func TestALiveLeaderIsLeftAlone(t *testing.T) {
 		leader := c.leader()
 		follower := c.nodes[c.others(leader)[0]]
 		term := leader.raft.CurrentTerm()
-		if follower.gone(leader.end()) {
+		if follower.fastElection.hasExited(leader.end()) {
 			t.Error("the leader is gone, though it answers")
 		}
 		refused.Store(leader.cfg.PeerAddress)
-		if !follower.gone(leader.end()) {
+		if !follower.fastElection.hasExited(leader.end()) {
 			t.Error("the leader is not gone, though its address refuses")
 		}
-		follower.hasten(leader.self)
+		follower.fastElection.run(leader.self)
 		if now := leader.raft.CurrentTerm(); now != term || leader.raft.State() != raft.Leader || follower.raft.State() != raft.Follower {
 			t.Errorf("term %d after %d, %s is %v", now, term, follower.nodeID, follower.raft.State())
 		}
@@ -54,7 +54,7 @@ func TestWhoLeadsIsNotElectedAgain(t *testing.T) {
 		l := newCluster(t, 1, nil).leader()
 		term := l.raft.CurrentTerm()
 		for i := range 10 {
-			l.lookForLeader()
+			l.triggerElection()
 			acquire(t, l.Replica, i)
 		}
 		if now := l.raft.CurrentTerm(); now != term {
@@ -71,7 +71,7 @@ func TestFollowersStandOneAfterAnother(t *testing.T) {
 		eventually(t, "one order", func() bool {
 			sum := 0
 			for _, id := range c.others(leader) {
-				sum += c.nodes[id].before(leader.self)
+				sum += c.nodes[id].fastElection.rank(leader.self)
 			}
 			return sum == 1
 		})

@@ -21,17 +21,17 @@ import (
 // An entry is a batch for the machine or, with noteMark as its first byte, a
 // note: state that the members share but that is not the machine's.
 type fsm struct {
-	store      *lease.Store
-	newest     machine.Level // the highest level this build knows
-	note       note
-	fail       func(error)
-	learned    func(note)                       // a note was applied or restored
-	configured func(uint64, raft.Configuration) // a configuration was committed
-	rose       atomic.Bool                      // an entry has raised the level: compact takes a snapshot
-	chain      chain                            // begun or not
-	sums       *sums                            // its recent values; may be nil
-	unread     error                            // why a snapshot could not be restored
-	stopped    bool                             // an entry could not be applied: no later one may be
+	store           *lease.Store
+	newest          machine.Level // the highest level this build knows
+	note            note
+	fail            func(error)
+	onNote          func(note)                       // a note was applied or restored; may be nil
+	onConfiguration func(uint64, raft.Configuration) // a configuration was committed; needed only under raft
+	rose            atomic.Bool                      // an entry has raised the level: compact takes a snapshot
+	chain           chain                            // begun or not
+	sums            *sums                            // its recent values; may be nil
+	restoreErr      error                            // why a snapshot could not be restored
+	stopped         bool                             // an entry could not be applied: no later one may be
 }
 
 // note is kept with the machine, in the log and in snapshots, as JSON.
@@ -80,10 +80,10 @@ func (f *fsm) Apply(l *raft.Log) any {
 		if f.note.ClusterID == "" { // two leaders may both have made one
 			f.note.ClusterID = n.ClusterID
 		}
-		f.learned(f.note)
+		f.publishNote(f.note)
 		if f.chain.Begun != 0 {
 			f.chain.entry(l)
-			f.chained()
+			f.publishDigest()
 		}
 		return nil
 	}
@@ -107,13 +107,19 @@ func (f *fsm) digest(l *raft.Log, out *machine.Outcome) {
 	var revision, last uint64
 	f.store.Read(func(m *machine.Machine) { revision, last = m.Revision(), uint64(m.LastToken()) })
 	f.chain.outcome(out, revision, last)
-	f.chained()
+	f.publishDigest()
 }
 
-// chained lets other members compare this node's digest.
-func (f *fsm) chained() {
+// publishDigest lets other members compare this node's digest.
+func (f *fsm) publishDigest() {
 	if f.sums != nil {
-		f.sums.note(f.chain)
+		f.sums.add(f.chain)
+	}
+}
+
+func (f *fsm) publishNote(n note) {
+	if f.onNote != nil {
+		f.onNote(n)
 	}
 }
 
@@ -127,9 +133,9 @@ func (f *fsm) stop(l *raft.Log, err error) error {
 func (f *fsm) StoreConfiguration(index uint64, c raft.Configuration) {
 	if f.chain.Begun != 0 && index > f.chain.Index {
 		f.chain.configuration(index, c)
-		f.chained()
+		f.publishDigest()
 	}
-	f.configured(index, c)
+	f.onConfiguration(index, c)
 }
 
 // Snapshot implements raft.FSM: a copy-on-write view, fast at any size.
@@ -152,17 +158,17 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 		err = &LevelError{Level: m.Level(), Newest: f.newest}
 	}
 	if err != nil {
-		f.unread = err
+		f.restoreErr = err
 		return err
 	}
 	f.note = n
 	f.note.Chain, f.chain = nil, chain{}
 	if n.Chain != nil {
 		f.chain = *n.Chain
-		f.chained()
+		f.publishDigest()
 	}
 	f.store.Restore(m)
-	f.learned(n)
+	f.publishNote(n)
 	return nil
 }
 

@@ -2,11 +2,11 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -32,10 +32,10 @@ func (r *Replica) Followed() []Followed {
 	}
 	last := r.raft.LastIndex()
 	var list []Followed
-	for _, s := range r.configuration().Servers.Servers {
+	for _, s := range r.servers() {
 		f := Followed{ID: peer.Name(s.ID), Answers: true}
 		if s.ID != r.self && r.hasPort() {
-			f.Answers, f.Lag = r.transport.follows(s.ID, last)
+			f.Answers, f.Lag = r.transport.followerState(s.ID, last)
 		}
 		list = append(list, f)
 	}
@@ -53,10 +53,10 @@ type Sizes struct {
 
 // Sizes looks at the files, which takes as long as their file system does.
 func (r *Replica) Sizes() (s Sizes) {
-	for _, file := range logstore.Segments(r.dir) {
-		s.Log += sizeOf(filepath.Join(r.dir, file))
+	for _, file := range logstore.Segments(r.cfg.Dir) {
+		s.Log += sizeOf(filepath.Join(r.cfg.Dir, file))
 	}
-	files, _ := filepath.Glob(filepath.Join(r.dir, datadir.SnapshotsDir, "*", "*"))
+	files, _ := filepath.Glob(filepath.Join(r.cfg.Dir, datadir.SnapshotsDir, "*", "*"))
 	for _, file := range files {
 		s.Snapshots += sizeOf(file)
 	}
@@ -65,7 +65,7 @@ func (r *Replica) Sizes() (s Sizes) {
 	if err != nil || len(list) == 0 {
 		return s
 	}
-	if info, err := os.Stat(filepath.Join(r.dir, datadir.SnapshotsDir, list[0].ID)); err == nil {
+	if info, err := os.Stat(filepath.Join(r.cfg.Dir, datadir.SnapshotsDir, list[0].ID)); err == nil {
 		s.SnapshotAt = info.ModTime()
 	}
 	s.Behind -= min(list[0].Index, s.Behind)
@@ -81,60 +81,56 @@ func sizeOf(file string) int64 {
 	return info.Size()
 }
 
-// Members asks every member for its state. It returns them with the name of the
-// leader, if known, and this node's term. A member is healthy if it answers and
-// has caught up. Any node may be asked.
+// Members asks every member for its state. It returns them with the leader's name, if known, and
+// this node's term. A member is healthy if it answers and has caught up. Any node may be asked.
 func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader string, term uint64) {
-	known, serves := r.known(), r.Err() == nil
+	leaderID, serves := r.leader.get().id, r.Err() == nil
 	if !serves {
-		known.id = ""
+		leaderID = ""
 	}
-	servers := r.configuration().Servers.Servers
-	list = make([]lease.Member, len(servers))
-	within := patience(ctx)
-	var group sync.WaitGroup
-	for i, s := range servers {
-		m := &list[i]
-		*m = lease.Member{PeerAddress: string(s.Address), Role: lease.RoleVoter, Leader: s.ID == known.id}
-		m.ID, m.Incarnation = peer.SplitID(s.ID)
-		if s.Suffrage != raft.Voter {
-			m.Role = lease.RoleLearner
-		}
-		if s.ID == r.self {
-			m.PeerAddress = r.cfg.PeerAddress
-			m.ClientAddress, m.Healthy, m.AppliedIndex, m.Version, m.Policy = r.cfg.ClientAddress, serves, r.raft.AppliedIndex(), r.cfg.Version, r.policy()
-			continue
-		}
-		if !r.hasPort() {
-			continue
-		}
-		group.Add(1)
-		go func() {
-			defer group.Done()
-			if about, err := r.peers.About(peer.EndpointOf(s), within); err == nil {
-				m.ClientAddress, m.Healthy, m.AppliedIndex = about.GetClientAddress(), true, about.GetAppliedIndex()
-				m.Version, m.Policy = about.GetVersion(), about.GetPolicy()
-			}
-		}()
-	}
-	group.Wait()
+	servers := r.servers()
+	answers := r.askOthers(servers, membersTimeout(ctx))
+	answers[r.self] = r.about()
 	furthest := uint64(0)
-	for _, m := range list {
-		furthest = max(furthest, m.AppliedIndex)
+	for _, s := range servers {
+		furthest = max(furthest, answers[s.ID].GetAppliedIndex())
 	}
-	near := r.near()
-	for i := range list { // a member that answers and is far behind is not healthy
-		list[i].Healthy = list[i].Healthy && list[i].AppliedIndex+near >= furthest
+	for _, s := range servers {
+		about := answers[s.ID]
+		m := lease.Member{
+			PeerAddress: string(s.Address), Role: roleOf(s), Leader: s.ID == leaderID,
+			ClientAddress: about.GetClientAddress(), AppliedIndex: about.GetAppliedIndex(), Version: about.GetVersion(), Policy: about.GetPolicy(),
+			Healthy: about != nil && about.GetAppliedIndex()+r.maxLag() >= furthest,
+		}
+		m.ID, m.Incarnation = peer.SplitID(s.ID)
+		if s.ID == r.self {
+			m.PeerAddress, m.Healthy = r.cfg.PeerAddress, m.Healthy && serves
+		}
+		list = append(list, m)
 	}
 	slices.SortFunc(list, func(a, b lease.Member) int { return strings.Compare(a.ID, b.ID) })
-	return list, peer.Name(known.id), r.raft.CurrentTerm()
+	return list, peer.Name(leaderID), r.raft.CurrentTerm()
 }
 
-// patience is how long a question to all members waits for one that hangs: no more than
-// half of the time that is left, so that the answers of the others reach who has asked.
-func patience(ctx context.Context) time.Duration {
+// membersTimeout is how long Members waits for a hung member: at most half of the time that is
+// left, so that the other members' answers still reach the caller.
+func membersTimeout(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(time.Second, time.Until(deadline)/2)
 	}
 	return time.Second
+}
+
+// Commits waits until everything that is in the leader's log now is committed. It fails if ctx
+// ends first.
+func (r *Replica) Commits(ctx context.Context) error {
+	last, poll := r.raft.LastIndex(), time.Tick(10*time.Millisecond)
+	for r.raft.CommitIndex() < last {
+		select {
+		case <-poll:
+		case <-ctx.Done():
+			return errors.New("changes are not committed: too few other members write to their disks")
+		}
+	}
+	return nil
 }

@@ -142,7 +142,7 @@ func TestADirectorySetBackStops(t *testing.T) {
 			acquire(t, c.leader().Replica, i+1)
 			c.same(c.leader())
 			for _, id := range c.others(n) { // whoever answers the copy knows the last start
-				eventually(t, id+" knows the start", func() bool { return c.nodes[id].starts.Last(n.self).Nonce == n.Replica.start.Nonce })
+				eventually(t, id+" knows the start", func() bool { return c.nodes[id].peers.Starts().Last(n.self).Nonce == n.peers.Start().Nonce })
 			}
 			c.stop(n)
 		}
@@ -179,7 +179,7 @@ func TestTheAdviceToACopyKeepsTheMember(t *testing.T) {
 func TestTheAdviceHelpsWithoutALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, err := range []error{
-			&ReplacedError{NodeID: "n2"}, &CopyError{NodeID: "n2"}, &DivergedError{NodeID: "n2", Alone: true}, &CorruptError{Member: "n2", Err: os.ErrNotExist},
+			&ReplacedError{NodeID: "n2"}, &CopyError{NodeID: "n2"}, &DivergedError{NodeID: "n2", Alone: true}, &datadir.CorruptError{Member: "n2", Err: os.ErrNotExist},
 		} {
 			if _, after, found := strings.Cut(err.Error(), "distlock cluster remove n2"); !found || !strings.Contains(after, "distlock cluster recover") {
 				t.Error(err)
@@ -448,7 +448,7 @@ func TestWhoGivesWayOnAFullDiskStops(t *testing.T) {
 		c, old, configs := recoveredMembers(t, "n1")
 		n1 := c.start(configs["n1"])
 		acquire(t, c.leader().Replica, 1)
-		full := filepath.Join(n1.dir, datadir.IdentityFile+".tmp") // nothing can be written there
+		full := filepath.Join(n1.cfg.Dir, datadir.IdentityFile+".tmp") // nothing can be written there
 		if err := os.Mkdir(full, 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -652,11 +652,11 @@ func TestARestoredMemberHearsOfOthers(t *testing.T) {
 		restored := c.start(n1)
 		c.start(n2)
 		eventually(t, "n2 looks for n1", func() bool {
-			restored.Replica.mu.Lock()
-			defer restored.Replica.mu.Unlock()
-			return restored.sought != ""
+			restored.supersession.mu.Lock()
+			defer restored.supersession.mu.Unlock()
+			return restored.supersession.caller != ""
 		})
-		if err := restored.outlived(); err != nil {
+		if err := restored.supersession.check(); err != nil {
 			t.Error(err)
 		}
 		eventually(t, "n1 leads", func() bool { return restored.told().Leader })
@@ -679,7 +679,7 @@ func TestARecoveredClusterThatHasGrownStays(t *testing.T) {
 		n2 := c.start(configs["n2"])
 		n3 := c.start(configs["n3"])
 		eventually(t, "the old cluster has a leader", func() bool { return n2.told().Leader || n3.told().Leader })
-		if err := n1.outlived(); err != nil {
+		if err := n1.supersession.check(); err != nil {
 			t.Error(err)
 		}
 		c.stop(n1)
@@ -705,7 +705,7 @@ func TestALaterRecoveredMemberStays(t *testing.T) {
 		if _, err := c.tryStart(configs["n1"]); err == nil {
 			t.Error("it starts again")
 		}
-		if err := n2.outlived(); err != nil {
+		if err := n2.supersession.check(); err != nil {
 			t.Error(err)
 		}
 		acquire(t, n2.Replica, 2)
@@ -936,7 +936,7 @@ func TestANewClusterWaitsForAll(t *testing.T) {
 		for _, id := range []string{"n1", "n2"} {
 			c.start(Config{NodeID: id, PeerAddress: list[id], InitialCluster: list})
 		}
-		time.Sleep(5 * betweenIntroductions) // they would begin in the first round
+		time.Sleep(5 * introductionInterval) // they would begin in the first round
 		for _, id := range []string{"n1", "n2"} {
 			if n := c.nodes[id]; n.raft.LastIndex() > 0 || n.Err() != nil {
 				t.Errorf("%s has begun: %v", id, n.Err())
@@ -976,7 +976,7 @@ func TestAMemberWithoutItsLog(t *testing.T) {
 				}
 			}
 		}
-		var corrupt *CorruptError
+		var corrupt *datadir.CorruptError
 		for _, join := range []bool{false, true} {
 			cfg.Join = join
 			if join {
@@ -1011,8 +1011,8 @@ func TestStrangersAreToldNothing(t *testing.T) {
 			"a member without a start":   {NodeID: known, ClusterID: l.ClusterID(), To: l.self},
 			"a stranger for this node":   {NodeID: "n9", ClusterID: l.ClusterID(), To: l.self, Start: peer.Start{Start: 1, Nonce: "x"}},
 			"another disk of a member's": {NodeID: peer.ID(follower.nodeID, peer.RandomID()), ClusterID: l.ClusterID(), To: l.self, Start: peer.Start{Start: 9, Nonce: "x"}},
-			"of another cluster":         {NodeID: known, ClusterID: "another", To: l.self, Start: follower.start},
-			"for another disk of this":   {NodeID: known, ClusterID: l.ClusterID(), To: peer.ID(l.nodeID, peer.RandomID()), Start: follower.start},
+			"of another cluster":         {NodeID: known, ClusterID: "another", To: l.self, Start: follower.peers.Start()},
+			"for another disk of this":   {NodeID: known, ClusterID: l.ClusterID(), To: peer.ID(l.nodeID, peer.RandomID()), Start: follower.peers.Start()},
 		} {
 			for _, kind := range []peer.Kind{peer.KindRaft, peer.KindPeer, peer.KindForward, peer.KindProbe} {
 				conn, err := memnet.Dial(t.Context(), l.cfg.PeerAddress)

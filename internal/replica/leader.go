@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -12,145 +13,144 @@ import (
 	"github.com/distlock/distlock/lease"
 )
 
+// Leader waits until a leader is known. It returns a connection for forwarding calls to it, or
+// nil if this node leads, and a context that ends when it is no longer known to lead. Each lane
+// has its own connection, so that a congested lane does not block the others.
+func (r *Replica) Leader(ctx context.Context, lane int) (grpc.ClientConnInterface, context.Context, error) {
+	for r.Err() == nil {
+		l, tenure, changed := r.leader.watch()
+		switch {
+		case l.serving:
+			return nil, tenure, nil
+		case l.id != "" && l.id != r.self:
+			conn, err := r.peers.Conn(l.endpoint(), peer.KindForward, lane)
+			return conn, tenure, err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil, nil, lease.ErrNotLeader
+		case <-r.life.stopping:
+			return nil, nil, lease.ErrNotLeader
+		}
+	}
+	return nil, nil, lease.ErrNotLeader
+}
+
+// Terms returns the latest terms whose leader this node has seen since it started, oldest first.
+func (r *Replica) Terms() []lease.Term { return r.leader.recentTerms() }
+
+// notLeader returns the error that points a client to the leader, if one is known.
+func (c *core) notLeader() error {
+	l := c.leader.get()
+	if l.id == c.self {
+		l.client = ""
+	}
+	return &lease.NotLeaderError{Hint: l.client}
+}
+
 // leader is the leader as one node knows it.
 type leader struct {
 	id      raft.ServerID
 	term    uint64
 	address string // peer address
 	client  string // client address, once known
-	serving bool   // this node leads, and its manager has been told
+	serving bool   // this node leads, and its manager has been notified
 }
 
-// heard returns a channel that is closed when the leader changes.
-func (r *Replica) heard() <-chan struct{} {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.news
-}
+func (l leader) endpoint() peer.Endpoint { return peer.Endpoint{ID: l.id, Address: l.address} }
 
-func (r *Replica) known() leader {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.leader
-}
-
-// setLeader changes the known leader, and wakes everybody who waits for news.
-func (r *Replica) setLeader(change func(*leader)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	before := r.leader
-	if change(&r.leader); r.leader != before {
-		r.tellNews()
-	}
-	if l := r.leader; l.id != "" {
-		if n := len(r.terms); n > 0 && r.terms[n-1].Term == l.term && r.terms[n-1].Leader != peer.Name(l.id) {
-			r.terms = r.terms[:n-1] // that was the leader of the term before, see hears
-		}
-		if n := len(r.terms); n == 0 || l.term > r.terms[n-1].Term {
-			r.terms = append(r.terms, lease.Term{Term: l.term, Leader: peer.Name(l.id), SeenAt: time.Now()})
-			r.terms = r.terms[max(len(r.terms)-keptTerms, 0):]
-		}
-	}
-	if r.leader.id != before.id || r.leader.serving != before.serving {
-		r.endLed()
-		r.led, r.endLed = context.WithCancel(context.Background())
-	}
+// leaderTracker holds the known leader, and wakes goroutines that wait for it to change.
+type leaderTracker struct {
+	mu        sync.Mutex
+	current   leader
+	terms     []lease.Term
+	changed   chan struct{}   // closed and replaced on every change
+	tenure    context.Context // canceled when another node leads, or none
+	endTenure context.CancelFunc
 }
 
 const keptTerms = 16
 
-// Terms returns the last terms whose leader this node has known since it
-// started, oldest first.
-func (r *Replica) Terms() []lease.Term {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Clone(r.terms)
+func newLeaderTracker() *leaderTracker {
+	t := &leaderTracker{changed: make(chan struct{})}
+	t.tenure, t.endTenure = context.WithCancel(context.Background())
+	return t
 }
 
-// tellNews is called with r.mu held.
-func (r *Replica) tellNews() {
-	close(r.news)
-	r.news = make(chan struct{})
+func (t *leaderTracker) get() leader {
+	l, _, _ := t.watch()
+	return l
 }
 
-// findLeader follows which node leads, and asks it for its client address.
-func (r *Replica) findLeader() {
-	defer r.group.Done()
-	heard := make(chan raft.Observation, 1)
-	observer := raft.NewObserver(heard, false, func(o *raft.Observation) bool {
-		_, ok := o.Data.(raft.LeaderObservation)
-		return ok
-	})
-	r.raft.RegisterObserver(observer)
-	defer r.raft.DeregisterObserver(observer)
-	again := time.NewTicker(100 * time.Millisecond)
-	defer again.Stop()
-	for {
-		term := r.raft.CurrentTerm()
-		address, id := r.raft.LeaderWithID()
-		if r.raft.CurrentTerm() != term { // whose leader is it?
-			continue
+// watch returns the leader, its tenure, and a channel that is closed at the next change.
+func (t *leaderTracker) watch() (leader, context.Context, <-chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.current, t.tenure, t.changed
+}
+
+func (t *leaderTracker) recentTerms() []lease.Term {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Clone(t.terms)
+}
+
+// wake wakes the watchers although the leader has not changed.
+func (t *leaderTracker) wake() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.wakeLocked()
+}
+
+func (t *leaderTracker) wakeLocked() {
+	close(t.changed)
+	t.changed = make(chan struct{})
+}
+
+func (t *leaderTracker) update(change func(*leader)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before := t.current
+	change(&t.current)
+	l := t.current
+	if l != before {
+		t.wakeLocked()
+	}
+	if l.id != "" {
+		if n := len(t.terms); n > 0 && t.terms[n-1].Term == l.term && t.terms[n-1].Leader != peer.Name(l.id) {
+			t.terms = t.terms[:n-1] // that was the previous term's leader, see observe
 		}
-		if id != r.self {
-			r.hears(leader{id: id, term: term, address: string(address)})
+		if n := len(t.terms); n == 0 || l.term > t.terms[n-1].Term {
+			t.terms = append(t.terms, lease.Term{Term: l.term, Leader: peer.Name(l.id), SeenAt: time.Now()})
+			t.terms = t.terms[max(len(t.terms)-keptTerms, 0):]
 		}
-		if l := r.known(); l.id != "" && l.id != r.self && l.client == "" {
-			if about, err := r.peers.About(peer.Endpoint{ID: l.id, Address: l.address}, time.Second); err == nil {
-				r.setLeader(func(now *leader) {
-					if now.id == l.id {
-						now.client = about.GetClientAddress()
-					}
-				})
-			}
-		}
-		select {
-		case <-heard:
-		case <-again.C:
-		case <-r.closing:
-			return
-		}
+	}
+	if l.id != before.id || l.serving != before.serving {
+		t.endTenure()
+		t.tenure, t.endTenure = context.WithCancel(context.Background())
 	}
 }
 
-// hears takes over what raft says of another leader. For a moment that may be the
-// leader of the term before, whose last heartbeat raft handles beside its election: so
-// it does not end this node's own term. While raft waits for the disk, heartbeats tell of
-// later terms than it knows: see SetHeartbeatHandler.
-func (r *Replica) hears(of leader) {
-	r.setLeader(func(l *leader) {
-		if l.serving && l.term >= of.term || l.term > of.term {
+// observe records raft's report of another leader. Raft may briefly name the previous term's
+// leader, whose last heartbeat it handles concurrently with its own election, so a report does
+// not end this node's own term. It may also name a term older than one seen in a heartbeat: see
+// transport.SetHeartbeatHandler.
+func (t *leaderTracker) observe(seen leader) {
+	t.update(func(l *leader) {
+		if l.serving && l.term >= seen.term || l.term > seen.term {
 			return
 		}
-		if l.id != of.id || l.address != of.address || of.id != "" && l.term != of.term {
-			*l = of
+		if l.id != seen.id || l.address != seen.address || seen.id != "" && l.term != seen.term {
+			*l = seen
 		}
 	})
 }
 
-// Leader waits until a leader is known. It returns a connection on which the
-// leader takes forwarded calls, nil when this node leads, and a context that
-// ends when it is no longer known to lead. Each lane has its own connection, so
-// that a full lane holds up no other.
-func (r *Replica) Leader(ctx context.Context, lane int) (grpc.ClientConnInterface, context.Context, error) {
-	for {
-		r.mu.Lock()
-		news, l, led, err := r.news, r.leader, r.led, r.err
-		r.mu.Unlock()
-		switch {
-		case err != nil:
-			return nil, nil, lease.ErrNotLeader
-		case l.serving:
-			return nil, led, nil
-		case l.id != "" && l.id != r.self:
-			conn, err := r.peers.Conn(peer.Endpoint{ID: l.id, Address: l.address}, peer.KindForward, lane)
-			return conn, led, err
-		}
-		select {
-		case <-news:
-		case <-ctx.Done():
-			return nil, nil, lease.ErrNotLeader
-		case <-r.closing:
-			return nil, nil, lease.ErrNotLeader
-		}
-	}
+// close forgets the leader and ends the tenure.
+func (t *leaderTracker) close() {
+	t.update(func(l *leader) { *l = leader{} })
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.endTenure()
 }

@@ -1,215 +1,173 @@
 package replica
 
 import (
-	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"go.uber.org/zap"
 
-	"github.com/distlock/distlock/internal/replica/datadir"
-	"github.com/distlock/distlock/internal/replica/logstore"
 	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
 )
 
 // Leadership implements lease.Log.
-func (r *Replica) Leadership() <-chan lease.Leadership { return r.leadership }
+func (r *Replica) Leadership() <-chan lease.Leadership { return r.leadership.changes }
 
-// watch turns raft's leadership into the manager's: this node leads only once
-// everything before the term is applied, and not while the disk stalls.
-func (r *Replica) watch() {
-	defer r.group.Done()
-	defer close(r.leadership)
+// leadership translates raft's leadership into the lease manager's: this node leads only once
+// all entries of earlier terms are applied, and not while its disk stalls.
+type leadership struct {
+	*core
+	levels     *levelRaiser
+	relocation *relocation
+	changes    chan lease.Leadership
+	hasLed     atomic.Bool // since the node started
+
+	mu      sync.Mutex
+	leaving chan<- struct{} // on which the manager reports that it is ready for a hand-over
+}
+
+// watch notifies the manager of every change until the node stops.
+func (l *leadership) watch() {
+	defer close(l.changes)
 	defer func() {
-		if r.disk.Over() { // raft's loop has ended: whoever waits to be heard by it must not
-			r.endRaft()
+		if l.disk.Over() { // raft's loop has exited: release the goroutines that wait for it
+			l.shutdownRaft()
 		}
 	}()
-	changes := r.raft.LeaderCh()
-	var told lease.Leadership
-	for first := true; ; first = false {
-		news := r.heard()
-		var again <-chan time.Time
-		state := lease.Leadership{Hint: r.known().client}
-		if r.raft.State() == raft.Leader && !r.stalled.Load() {
-			term := r.raft.CurrentTerm()
-			if told.Leader && told.Term == term {
-				state = told
-				state.Leaving = r.handingOver()
-			} else if err := r.settled(); err == nil && r.raft.CurrentTerm() == term && r.raft.State() == raft.Leader && !r.stalled.Load() {
+	var reported lease.Leadership
+	for {
+		known, _, changed := l.leader.watch()
+		var retry <-chan time.Time
+		state := lease.Leadership{Hint: known.client}
+		if l.raft.State() == raft.Leader && !l.stalled.Load() {
+			term := l.raft.CurrentTerm()
+			if reported.Leader && reported.Term == term {
+				state = reported
+				l.mu.Lock()
+				state.Leaving = l.leaving
+				l.mu.Unlock()
+			} else if err := l.establish(); err == nil && l.leadsIn(term) && !l.stalled.Load() {
 				state = lease.Leadership{Leader: true, Term: term}
-				if c := r.configuration(); c.Index <= r.raft.CommitIndex() { // everything before the barrier is committed
-					r.commit(c)
+				if c := l.configuration(); c.Index <= l.raft.CommitIndex() { // everything before the barrier is committed
+					l.setCommitted(c)
 				}
 			} else {
-				again = time.After(20 * time.Millisecond)
+				retry = time.After(20 * time.Millisecond)
 			}
 		}
-		if state != told || first && state.Leader {
-			if !state.Leader {
-				r.setServing(state) // before the manager knows, so that calls wait for the next leader
-			}
-			select {
-			case r.leadership <- state:
-			case <-r.closing:
-				return
-			}
-			gained := state.Leader && (!told.Leader || told.Term != state.Term)
-			told = state
-			if gained {
-				r.setServing(state)
-				r.group.Add(1)
-				go r.settleIn(state.Term)
-			}
-		}
-		select {
-		case <-r.closing:
+		if state != reported && !l.report(reported, state) {
 			return
-		case <-changes:
-		case <-news:
-		case <-again:
+		}
+		reported = state
+		select {
+		case <-l.life.stopping:
+			return
+		case <-l.raft.LeaderCh():
+		case <-changed:
+		case <-retry:
 		}
 	}
 }
 
-// handingOver returns the channel on which the manager says that it is ready for
-// a hand-over; nil while none is prepared.
-func (r *Replica) handingOver() chan<- struct{} {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.leaving
-}
-
-// prepareHandOver lets the manager record the time left of leases; the next
-// leader would give them their full TTL again. It waits for that, but not for
-// long: the hand-over goes on without it.
-func (r *Replica) prepareHandOver() {
-	ready := make(chan struct{}, 1)
-	r.setLeaving(ready)
+// report notifies the manager of a change. It returns false if the node stops first. Calls are
+// routed here only while the manager knows that it leads, so that a call which the manager
+// refuses waits for the next leader.
+func (l *leadership) report(before, now lease.Leadership) bool {
+	if !now.Leader {
+		l.leader.update(func(known *leader) {
+			if known.serving = false; known.id == l.self {
+				*known = leader{}
+			}
+		})
+	}
 	select {
-	case <-ready:
-	case <-time.After(prepareWithin):
-	case <-r.closing:
+	case l.changes <- now:
+	case <-l.life.stopping:
+		return false
 	}
+	if now.Leader && (!before.Leader || before.Term != now.Term) {
+		l.hasLed.Store(true)
+		l.leader.update(func(known *leader) {
+			*known = leader{id: l.self, term: now.Term, address: l.cfg.PeerAddress, client: l.cfg.ClientAddress, serving: true}
+		})
+		l.life.group.Go(func() {
+			l.relocation.onElected(now.Term)
+			l.levels.run(now.Term)
+		})
+	}
+	return true
 }
 
-const prepareWithin = 500 * time.Millisecond
-
-func (r *Replica) setLeaving(ready chan<- struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.leaving = ready
-	r.tellNews()
-}
-
-func (r *Replica) setServing(state lease.Leadership) {
-	r.setLeader(func(l *leader) {
-		if l.serving = state.Leader; l.serving {
-			r.hasLed.Store(true)
-			l.id, l.term, l.address, l.client = r.self, state.Term, r.cfg.PeerAddress, r.cfg.ClientAddress
-		} else if l.id == r.self {
-			*l = leader{}
-		}
-	})
-}
-
-// settled returns once everything before this leader's term is applied and the
-// cluster has an id. A new cluster gets its id before it answers anybody: so
-// from the first answer on, a holder can tell it from another cluster. A node that
-// begins alone begins at the highest level.
-func (r *Replica) settled() error {
-	if err := r.wait(func() raft.Future { return r.raft.Barrier(0) }); err != nil || r.ClusterID() != "" {
+// establish returns once all entries of earlier terms are applied and the cluster has an ID. A
+// new cluster gets its ID before it answers anybody, so that a holder can always tell it from
+// another cluster. A node that begins alone begins at the highest level.
+func (l *leadership) establish() error {
+	if err := l.wait(func() raft.Future { return l.raft.Barrier(0) }); err != nil || l.clusterID() != "" {
 		return err
 	}
 	first := note{ClusterID: peer.RandomID()}
-	if len(r.configuration().Servers.Servers) == 1 {
-		first.Level = r.newest
+	if len(l.servers()) == 1 {
+		first.Level = l.cfg.newest
 	}
-	return r.raise(first)
+	return l.levels.writeNote(first)
 }
 
-// settleIn does what may be left to do for a new leader: record the peer
-// address of a node that was alone before, and raise the level.
-func (r *Replica) settleIn(term uint64) {
-	defer r.group.Done()
-	if r.hasPort() {
-		if r.cfg.Moved[r.nodeID] != r.cfg.PeerAddress { // otherwise recordMoves does it
-			r.recordAddress()
-		}
-		if len(r.cfg.Moved) > 0 {
-			r.group.Add(1)
-			go r.recordMoves(term)
-		}
+const prepareTimeout = 500 * time.Millisecond
+
+// prepareHandOver lets the manager record the time left on leases, which would otherwise get a
+// full TTL from the next leader. The hand-over proceeds if that takes too long. The caller must
+// call setLeaving(nil) afterwards.
+func (l *leadership) prepareHandOver() {
+	ready := make(chan struct{}, 1)
+	l.setLeaving(ready)
+	select {
+	case <-ready:
+	case <-time.After(prepareTimeout):
+	case <-l.life.stopping:
 	}
-	r.raiseLevel(term)
 }
 
-// recordAddress tells the other members a new peer address of this node.
-func (r *Replica) recordAddress() {
-	r.members.Lock()
-	defer r.members.Unlock()
-	for _, s := range r.configuration().Servers.Servers {
-		if s.ID == r.self && string(s.Address) != r.cfg.PeerAddress {
-			if err := r.wait(func() raft.Future { return r.raft.AddVoter(s.ID, raft.ServerAddress(r.cfg.PeerAddress), 0, 0) }); err != nil {
-				r.logger.Warn("the new peer address could not be recorded", zap.Error(err))
+func (l *leadership) setLeaving(ready chan<- struct{}) {
+	l.mu.Lock()
+	l.leaving = ready
+	l.mu.Unlock()
+	l.leader.wake()
+}
+
+// followLeader tracks which other node leads, and asks it for its client address.
+func (l *leadership) followLeader() {
+	observations := make(chan raft.Observation, 1)
+	observer := raft.NewObserver(observations, false, func(o *raft.Observation) bool {
+		_, ok := o.Data.(raft.LeaderObservation)
+		return ok
+	})
+	l.raft.RegisterObserver(observer)
+	defer l.raft.DeregisterObserver(observer)
+	poll := time.Tick(100 * time.Millisecond)
+	for {
+		term := l.raft.CurrentTerm()
+		address, id := l.raft.LeaderWithID()
+		if l.raft.CurrentTerm() != term { // the leader could belong to either term
+			continue
+		}
+		if id != l.self {
+			l.leader.observe(leader{id: id, term: term, address: string(address)})
+		}
+		if known := l.leader.get(); known.id != "" && known.id != l.self && known.client == "" {
+			if about, err := l.peers.About(known.endpoint(), time.Second); err == nil {
+				l.leader.update(func(now *leader) {
+					if now.id == known.id {
+						now.client = about.GetClientAddress()
+					}
+				})
 			}
 		}
-	}
-}
-
-// stallAfter is how long a write may take before another member should lead.
-func (r *Replica) stallAfter() time.Duration { return max(time.Second, 4*r.cfg.ElectionTimeout) }
-
-func (r *Replica) voters() int {
-	n := 0
-	for _, s := range r.configuration().Servers.Servers {
-		if s.Suffrage == raft.Voter {
-			n++
-		}
-	}
-	return n
-}
-
-// configured handles a committed logstore.Configuration, on the goroutine that applies.
-func (r *Replica) configured(index uint64, c raft.Configuration) {
-	r.commit(logstore.Configuration{Index: index, Servers: c})
-	if r.hasPort() {
-		r.peers.Retain(c)
-	}
-	for _, s := range c.Servers {
-		if s.ID == r.self {
+		select {
+		case <-observations:
+		case <-poll:
+		case <-l.life.stopping:
 			return
 		}
-	}
-	// Either the configuration is older than this node's membership, or this node
-	// was removed.
-	select {
-	case r.suspects <- struct{}{}:
-	default:
-	}
-}
-
-func (r *Replica) commit(c logstore.Configuration) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if c.Index >= r.committed.Index {
-		r.committed = c
-	}
-}
-
-// learned handles an applied note, on the goroutine that applies.
-func (r *Replica) learned(n note) {
-	r.mu.Lock()
-	r.note = n
-	r.mu.Unlock()
-	switch ours := r.ClusterID(); {
-	case n.ClusterID == "", n.ClusterID == ours && r.begun(): // a snapshot may be older than the cluster's id
-	case ours == "", n.ClusterID == ours:
-		if err := r.saveIdentity(func(id *identity) { id.ClusterID, id.Begun, id.List = n.ClusterID, true, nil }); err != nil {
-			r.fail(fmt.Errorf("cannot write who this node is: %w", datadir.Cause(err)))
-		}
-	default:
-		r.fail(fmt.Errorf("the log is of cluster %s, the data directory of %s", n.ClusterID, ours))
 	}
 }

@@ -3,6 +3,8 @@ package replica
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -12,109 +14,73 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// LevelError says that a cluster is at a level that this build does not know:
-// it would not do what the other members do.
+// LevelError says that the cluster is at a level that this build does not support.
 type LevelError struct{ Level, Newest machine.Level }
 
 func (e *LevelError) Error() string {
 	return fmt.Sprintf("the cluster is at level %d, and this build knows level %d at most: start a build that is at least as new as the one that raised it", e.Level, e.Newest)
 }
 
-// incarnationsLevel is the level from which every member greets by incarnation:
-// a node that does not is refused.
+// incarnationsLevel is the level from which handshakes without incarnations are refused.
 const incarnationsLevel machine.Level = 3
 
-// askLevelsEvery is how long a leader waits before it asks again whether every
-// member knows a higher level.
-const askLevelsEvery = time.Second
+// levelRaiser raises the cluster to the highest level that every member supports.
+type levelRaiser struct {
+	*core
+	membershipLock *sync.Mutex
+}
 
-// raiseLevel raises the cluster to the highest level that every member knows. A
-// leader runs it as a goroutine; it ends with the leadership, or at the highest
-// level that this build knows.
-func (r *Replica) raiseLevel(term uint64) {
-	for r.cfg.Store.Level() < r.newest {
-		if r.raft.State() != raft.Leader || r.raft.CurrentTerm() != term {
-			return
+// run tries once a second, until the term ends or the cluster is at this build's highest level.
+func (l *levelRaiser) run(term uint64) {
+	for l.cfg.Store.Level() < l.cfg.newest && l.leadsIn(term) {
+		if err := l.tryRaise(); err != nil {
+			l.logger.Debug("the level stays", zap.Uint32("level", uint32(l.cfg.Store.Level())), zap.Error(err))
 		}
-		if err := r.tryRaise(); err != nil {
-			r.logger.Debug("the level stays", zap.Uint32("level", uint32(r.cfg.Store.Level())), zap.Error(err))
-		}
-		if r.cfg.Store.Level() >= r.newest {
-			return
-		}
-		select {
-		case <-time.After(askLevelsEvery):
-		case <-r.closing:
+		if !l.life.sleep(time.Second) {
 			return
 		}
 	}
 }
 
-// tryRaise allows no change of the members meanwhile: a node that does not know
-// the level must not be added between the answers and the note.
-func (r *Replica) tryRaise() error {
-	r.members.Lock()
-	defer r.members.Unlock()
-	level := r.newest
-	r.mu.Lock()
-	servers := append([]raft.Server(nil), r.committed.Servers.Servers...)
-	r.mu.Unlock()
-	for _, s := range append(servers, r.configuration().Servers.Servers...) {
-		if s.ID == r.self {
-			continue
-		}
-		if !r.hasPort() {
-			return fmt.Errorf("member %s cannot be asked without a peer address", s.ID)
-		}
-		about, err := r.peers.About(peer.EndpointOf(s), time.Second)
+// tryRaise blocks membership changes, so that no node with an older build is added between the
+// answers and the note.
+func (l *levelRaiser) tryRaise() error {
+	l.membershipLock.Lock()
+	defer l.membershipLock.Unlock()
+	level := l.cfg.newest
+	for _, s := range without(slices.Concat(l.committedConfiguration().Servers.Servers, l.servers()), l.self) {
+		about, err := l.peers.About(peer.EndpointOf(s), time.Second)
 		if err != nil {
 			return fmt.Errorf("member %s does not answer: %w", s.ID, err)
 		}
 		level = min(level, machine.Level(about.GetLevel()))
 	}
-	if level <= r.cfg.Store.Level() {
+	if level <= l.cfg.Store.Level() {
 		return fmt.Errorf("not every member knows a higher level than %d", level)
 	}
-	if err := r.raise(note{ClusterID: r.ClusterID(), Level: level}); err != nil {
+	if err := l.writeNote(note{ClusterID: l.clusterID(), Level: level}); err != nil {
 		return err
 	}
-	if r.voters() > 1 { // not worth logging for a single node
-		r.logger.Info("raised the level", zap.Uint32("level", uint32(level)))
+	if l.voterCount() > 1 { // not worth logging for a single node
+		l.logger.Info("raised the level", zap.Uint32("level", uint32(level)))
 	}
 	return nil
 }
 
-// raise writes a note that raises the level. Builds that know levels stop at the
-// note if its level is too high for them. Builds of the first level ignore the level
-// in a note, so an entry before it has a command that they cannot decode, and that
-// changes nothing: otherwise they would serve, and write entries that mean something
-// else at the raised level.
-func (r *Replica) raise(n note) error {
+// writeNote appends a note to the log and waits until it is applied. Builds that know levels stop
+// at a note whose level is too high. First-level builds ignore a note's level, so it is preceded
+// by a no-op command that they cannot decode. Otherwise they would keep serving, and write
+// entries that mean something else at the new level.
+func (l *levelRaiser) writeNote(n note) error {
 	if n.Level > machine.FirstLevel {
 		stop := machine.AppendBatch(nil, &machine.Batch{Commands: []machine.Command{&machine.Clear{}}})
-		if err := r.wait(func() raft.Future { return r.raft.Apply(stop, 0) }); err != nil {
+		if err := l.wait(func() raft.Future { return l.raft.Apply(stop, 0) }); err != nil {
 			return err
 		}
 	}
-	return r.write(n)
-}
-
-// write puts a note into the log, and waits until it is applied.
-func (r *Replica) write(n note) error {
 	text, err := json.Marshal(n)
 	if err != nil {
 		return err
 	}
-	return r.wait(func() raft.Future { return r.raft.Apply(append([]byte{noteMark}, text...), 0) })
-}
-
-// knowsLevel refuses a node that does not know the cluster's level. A node that
-// does not answer is no danger: it stops at the first entry that it does not
-// know, and becomes no voter before it answers.
-func (r *Replica) knowsLevel(node peer.Endpoint) error {
-	about, err := r.peers.About(node, time.Second)
-	if ours := r.cfg.Store.Level(); err == nil && machine.Level(about.GetLevel()) < ours {
-		return refused(peer.Name(node.ID), fmt.Sprintf("its build knows level %d at most, and the cluster is at level %d: start it with the build of the others", about.GetLevel(), ours))
-	}
-	return nil
+	return l.wait(func() raft.Future { return l.raft.Apply(append([]byte{noteMark}, text...), 0) })
 }

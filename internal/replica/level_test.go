@@ -30,7 +30,7 @@ func TestALoneNodeRaisesItsLevel(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := old.tryRaise(); err == nil || old.cfg.Store.Level() != machine.FirstLevel {
+		if err := old.levels.tryRaise(); err == nil || old.cfg.Store.Level() != machine.FirstLevel {
 			t.Fatalf("raised above what it knows, to %d: %v", old.cfg.Store.Level(), err)
 		}
 		if err := old.Close(); err != nil {
@@ -177,7 +177,7 @@ func TestTheLevelRisesWithTheLastMember(t *testing.T) {
 		stays := func(why string) {
 			t.Helper()
 			for range 3 {
-				if err := c.leader().tryRaise(); err == nil {
+				if err := c.leader().levels.tryRaise(); err == nil {
 					t.Fatalf("%s: raised", why)
 				}
 			}

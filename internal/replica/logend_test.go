@@ -27,7 +27,7 @@ import (
 func endsLikeKilled(t *testing.T, r *Replica) {
 	t.Helper()
 	raised(t, r, machine.NewestLevel) // nothing is being written
-	file := filepath.Join(r.dir, datadir.IdentityFile)
+	file := filepath.Join(r.cfg.Dir, datadir.IdentityFile)
 	text, err := os.ReadFile(file)
 	if err := errors.Join(err, r.Close(), os.WriteFile(file, text, 0o600)); err != nil {
 		t.Fatal(err)
@@ -67,7 +67,7 @@ func halfZeros(path string) error {
 // refusal returns what a start said that refused a damaged directory.
 func refusal(t *testing.T, dir string, err error) string {
 	t.Helper()
-	var corrupt *CorruptError
+	var corrupt *datadir.CorruptError
 	if !errors.As(err, &corrupt) || !strings.Contains(err.Error(), dir) || strings.Contains(err.Error(), "\n") {
 		t.Errorf("not one line that says what is damaged: %v", err)
 		return ""
@@ -152,7 +152,7 @@ func TestDamagedFiles(t *testing.T) {
 	whole := t.TempDir()
 	cfg := Config{Dir: whole, SegmentSize: 1 << 13, TrailingEntries: 10, PeerAddress: memnet.Address(), ElectionTimeout: 50 * time.Millisecond}
 	r := open(t, cfg)
-	if err := r.starts.Record("n2", peer.Start{Start: 1, Nonce: peer.RandomID()}); err != nil {
+	if err := r.peers.Starts().Record("n2", peer.Start{Start: 1, Nonce: peer.RandomID()}); err != nil {
 		t.Fatal(err)
 	}
 	for i := range n {

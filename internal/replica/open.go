@@ -1,11 +1,9 @@
 package replica
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"fmt"
-	"net"
-	"os"
 	"sync"
 	"time"
 
@@ -19,148 +17,133 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// Open opens or makes the log in cfg.Dir and starts its goroutines; Close ends
-// them. Errors: ErrLocked, *CorruptError, *RemovedError, errors of the file
-// system and of the configuration.
+// Open opens or creates the log in cfg.Dir and starts its goroutines; Close ends them. Errors:
+// datadir.ErrLocked, *datadir.CorruptError, *RemovedError, file system and configuration errors.
 func Open(cfg Config) (_ *Replica, err error) {
-	if cfg.Logger == nil {
-		cfg.Logger = zap.NewNop()
-	}
-	cfg.SnapshotBytes = orDefault(cfg.SnapshotBytes, DefaultSnapshotBytes)
-	cfg.SnapshotEntries = orDefault(cfg.SnapshotEntries, defaultSnapshotEntries)
-	cfg.TrailingEntries = orDefault(cfg.TrailingEntries, defaultTrailingEntries)
-	cfg.SnapshotInterval = orDefault(cfg.SnapshotInterval, defaultSnapshotInterval)
-	cfg.SegmentSize = orDefault(cfg.SegmentSize, defaultSegmentSize)
-	cfg.ElectionTimeout = orDefault(cfg.ElectionTimeout, DefaultElectionTimeout)
-	cfg.PeerListen = orDefault(cfg.PeerListen, cfg.PeerAddress)
-	cfg.MaxStrangers = orDefault(cfg.MaxStrangers, defaultMaxStrangers)
-	if cfg.Listen == nil {
-		cfg.Listen = net.Listen
-	}
-	if cfg.Dial == nil {
-		cfg.Dial = (&net.Dialer{}).DialContext
-	}
-	r := &Replica{
-		cfg: cfg, dir: cfg.Dir, logger: cfg.Logger,
-		leadership: make(chan lease.Leadership),
-		futures:    make(chan inFlight, 64),
-		started:    make(chan struct{}),
-		closing:    make(chan struct{}),
-		news:       make(chan struct{}),
-		suspects:   make(chan struct{}, 1),
-		reported:   make(map[peer.Endpoint]bool),
-	}
-	r.led, r.endLed = context.WithCancel(context.Background())
-	r.newest = orDefault(cfg.newest, machine.NewestLevel)
-	// A history begins at the first level, whatever build makes the first member:
-	// the log raises it.
+	cfg.setDefaults()
+	r := newReplica(cfg)
+	// A history begins at the first level, whichever build creates it. The log raises the level.
 	cfg.Store.Restore(machine.NewAt(0, machine.FirstLevel))
-	r.fsm = &fsm{store: cfg.Store, newest: r.newest, fail: r.fail, learned: r.learned, configured: r.configured, sums: &r.sums}
-	if err := Check(cfg.Dir, cfg.NodeID); err != nil { // a refused start leaves nothing behind
+	if r.dir, err = lockDirectory(cfg, r.life); err != nil {
 		return nil, err
-	}
-	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.Cause(err))
-	}
-	if r.lock, err = datadir.Lock(cfg.Dir); err != nil {
-		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, err)
 	}
 	defer func() {
-		if err != nil {
-			r.lock.Close()
+		if err == nil {
+			return
 		}
-		var corrupt *CorruptError
-		if cfg.PeerAddress != "" && errors.As(err, &corrupt) {
-			corrupt.Member = orDefault(r.nodeID, cfg.NodeID)
+		if r.peers != nil {
+			r.closePeers()
+		}
+		if r.disk != nil {
+			r.disk.Close()
+		}
+		r.dir.lock.Close()
+		if corrupt, ok := errors.AsType[*datadir.CorruptError](err); ok && r.hasPort() {
+			corrupt.Member = cmp.Or(r.nodeID, cfg.NodeID)
 		}
 	}()
-	r.touch, r.save = r.touchLock, datadir.WriteFile
-	if again, err := datadir.FinishReplacing(cfg.Dir); err != nil {
-		return nil, fmt.Errorf("data directory %s: cannot finish the restore that was interrupted: %w", cfg.Dir, err)
-	} else if again {
+	r.diskProbe.touch = r.dir.touch
+	if err := r.openStorage(); err != nil {
+		return nil, err
+	}
+	if err := r.openPeers(); err != nil {
+		return nil, err
+	}
+	mode, err := r.bootstrap.mode()
+	if err != nil {
+		return nil, err
+	}
+	if err := r.startRaft(mode); err != nil {
+		return nil, err
+	}
+	r.startComponents(mode)
+	return r, nil
+}
+
+// newReplica wires the components. It touches neither the disk nor the network.
+func newReplica(cfg Config) *Replica {
+	c := &core{
+		cfg: cfg, logger: cfg.Logger, leader: newLeaderTracker(),
+		life: &lifecycle{logger: cfg.Logger, started: make(chan struct{}), stopping: make(chan struct{})},
+	}
+	c.note.Store(&note{})
+	r := &Replica{core: c}
+	r.fsm = &fsm{store: cfg.Store, newest: cfg.newest, fail: c.life.fail, onNote: r.onNote, onConfiguration: r.onConfiguration, sums: &r.digests.sums}
+	r.bootstrap = bootstrap{core: c, list: cfg.InitialCluster}
+	r.compactor = compactor{core: c, levelRose: &r.fsm.rose}
+	r.confirmer = confirmer{core: c}
+	r.digests = digestChecker{core: c}
+	r.diskProbe = diskProbe{core: c}
+	r.fastElection = fastElection{core: c}
+	r.leadership = leadership{core: c, levels: &r.levels, relocation: &r.relocation, changes: make(chan lease.Leadership)}
+	r.levels = levelRaiser{core: c, membershipLock: &r.membership.changing}
+	r.membership = membership{core: c, leadership: &r.leadership, confirmer: &r.confirmer}
+	r.proposer = proposer{core: c, queue: make(chan proposal, 64)}
+	r.relocation = relocation{core: c, membership: &r.membership, watchdog: &r.watchdog}
+	r.supersession = supersession{core: c, reported: make(map[peer.Endpoint]bool)}
+	r.watchdog = watchdog{core: c, suspicion: make(chan struct{}, 1)}
+	return r
+}
+
+// openStorage loads this node's identity and opens the log.
+func (r *Replica) openStorage() error {
+	cfg := &r.cfg
+	if resumed, err := datadir.FinishReplacing(cfg.Dir); err != nil {
+		return fmt.Errorf("data directory %s: cannot finish the restore that was interrupted: %w", cfg.Dir, err)
+	} else if resumed {
 		r.logger.Info("finished the restore that was interrupted", zap.String("dataDir", cfg.Dir))
 	}
-	if err := r.identify(); err != nil {
-		return nil, err
+	if err := r.dir.loadIdentity(cfg.NodeID, cfg.InitialCluster); err != nil {
+		return err
 	}
-	if err := datadir.Tighten(cfg.Dir); err != nil { // only once it is known to be a server's
-		return nil, err
+	id := r.dir.identity()
+	r.nodeID, r.self = id.NodeID, id.serverID()
+	err := datadir.Tighten(cfg.Dir) // only now that the directory is known to be a server's
+	if err != nil {
+		return err
 	}
 	r.disk, err = logstore.Open(logstore.Config{
 		Dir: cfg.Dir, Logger: cfg.Logger, SegmentSize: cfg.SegmentSize,
 		SnapshotBytes: cfg.SnapshotBytes, SnapshotEntries: cfg.SnapshotEntries, TrailingEntries: cfg.TrailingEntries,
-		End: r.id.mustHave(), SaveEnd: func(end logstore.End) error { return r.saveIdentity(func(id *identity) { id.LogEnd = end }) },
-		Held: r.held, Synced: cfg.Synced, SnapshotFailed: r.snapshotFailed, WrapLog: cfg.WrapLog, WrapStable: cfg.wrapStable,
-	}, r.fail)
-	if err != nil {
-		return nil, err
+		End: id.requiredLogEnd(), SaveEnd: func(end logstore.End) error { return r.dir.update(func(id *identity) { id.LogEnd = end }) },
+		Held: r.dir.check, Synced: cfg.Synced, SnapshotFailed: r.compactor.onFailure, WrapLog: cfg.WrapLog, WrapStable: cfg.wrapStable,
+	}, r.life.fail)
+	if err != nil || !id.Unserved {
+		return err
 	}
-	defer func() {
-		if err != nil {
-			r.disk.Close()
-		}
-	}()
-	if r.id.Unserved {
-		if err := r.serveFirst(time.Now()); err != nil { // the process's clock
-			return nil, err
-		}
-	}
-	if cfg.PeerAddress != "" {
-		if r.starts, err = peer.OpenStarts(cfg.Dir, r.writeFile); err != nil {
-			return nil, err
-		}
-		if err := r.saveIdentity(func(id *identity) {
-			r.start, id.StartsBefore = peer.NextStart(id.Starts, id.StartsBefore)
-			id.Starts++
-		}); err != nil {
-			return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.CannotWrite(cfg.Dir, err))
-		}
-	}
-	r.peers = peer.New(peer.Config{
-		Node: peerNode{r}, Self: r.self, Address: cfg.PeerAddress, Start: r.start, Starts: r.starts, Moved: cfg.Moved,
-		Ready: r.started, MaxStrangers: cfg.MaxStrangers, TLS: cfg.PeerTLS, Dial: cfg.Dial, Logger: cfg.Logger,
-	})
-	defer func() {
-		if err != nil {
-			r.closePeers()
-		}
-	}()
-	if r.hasPort() {
-		if err := r.peers.Listen(cfg.Listen, cfg.PeerListen); err != nil {
-			return nil, err
-		}
-	}
-	how, err := r.begins()
-	if err != nil {
-		return nil, err
-	}
-	if err := r.startRaft(how); err != nil {
-		return nil, err
-	}
-	r.group.Add(4)
-	go r.watch()
-	go r.answer()
-	go r.compact()
-	go r.hold()
-	if r.Restored() != nil {
-		r.group.Add(1)
-		go r.giveWay()
-	}
-	if r.hasPort() {
-		r.group.Add(3)
-		go r.compare()
-		go r.findLeader()
-		go r.guard()
-	}
-	return r, nil
+	return raiseUnservedTokens(r.dir, r.disk.Snapshots, time.Now())
 }
 
-func orDefault[T comparable](v, d T) T {
-	var zero T
-	if v == zero {
-		return d
+// openPeers creates the peer network. With a peer address it also records this start, opens the
+// port, and makes sure that the cluster knows this node at that address.
+func (r *Replica) openPeers() (err error) {
+	cfg := peer.Config{
+		Node: peerHandler{r}, Self: r.self, Address: r.cfg.PeerAddress, Moved: r.cfg.Moved, Ready: r.life.started,
+		MaxStrangers: r.cfg.MaxStrangers, TLS: r.cfg.PeerTLS, Dial: r.cfg.Dial, Logger: r.logger,
 	}
-	return v
+	if !r.hasPort() {
+		r.peers = peer.New(cfg)
+		return r.bootstrap.prepare()
+	}
+	if cfg.Starts, err = peer.OpenStarts(r.cfg.Dir, r.dir.writeFile); err != nil {
+		return err
+	}
+	err = r.dir.update(func(id *identity) {
+		cfg.Start, id.StartsBefore = peer.NextStart(id.Starts, id.StartsBefore)
+		id.Starts++
+	})
+	if err != nil {
+		return r.dir.writeError(err)
+	}
+	r.peers = peer.New(cfg)
+	if err := r.peers.Listen(r.cfg.Listen, r.cfg.PeerListen); err != nil {
+		return err
+	}
+	if err := r.bootstrap.prepare(); err != nil {
+		return err
+	}
+	r.peers.Accept() // after prepare, because handshakes read the list that it settles
+	return r.relocation.confirmAddress()
 }
 
 func (r *Replica) raftConfig() *raft.Config {
@@ -168,81 +151,114 @@ func (r *Replica) raftConfig() *raft.Config {
 	config.LocalID = r.self
 	timeout := r.cfg.ElectionTimeout
 	if !r.hasPort() {
-		timeout = orDefault(r.cfg.alone, loneElectionTimeout)
+		timeout = cmp.Or(r.cfg.alone, loneElectionTimeout)
 	}
 	config.HeartbeatTimeout, config.ElectionTimeout = timeout, timeout
 	config.LeaderLeaseTimeout, config.CommitTimeout = timeout, min(timeout, 20*time.Millisecond)
 	config.SnapshotInterval, config.SnapshotThreshold = r.cfg.SnapshotInterval, r.cfg.SnapshotEntries
 	config.TrailingLogs = r.cfg.TrailingEntries
-	config.MaxAppendEntries = 16 // an entry is a batch, of up to some MiB
+	config.MaxAppendEntries = 16 // an entry is a batch of up to several MiB
 	config.BatchApplyCh = true
-	config.ShutdownOnRemove = false // this package reports a removal
+	config.ShutdownOnRemove = false // watchdog reports a removal
 	config.Logger = logstore.Quiet(r.logger.Named("raft"))
 	return config
 }
 
-// startRaft starts raft, and reads the directory.
-func (r *Replica) startRaft(how beginning) (err error) {
-	config := r.raftConfig()
+// startRaft starts raft, which restores the newest snapshot.
+func (r *Replica) startRaft(mode bootstrapMode) error {
+	config, dir := r.raftConfig(), r.cfg.Dir
 	var transport raft.Transport
-	address := raft.ServerAddress(r.cfg.PeerAddress)
-	if !r.hasPort() {
-		address, transport = raft.NewInmemTransport(raft.ServerAddress(r.self))
-	} else {
-		r.transport = newTransport(r)
+	if r.hasPort() {
+		r.transport = newTransport(r.core)
 		transport = r.transport
+	} else {
+		_, transport = raft.NewInmemTransport(raft.ServerAddress(r.self))
 	}
-	if how == alone {
-		servers := raft.Configuration{Servers: []raft.Server{{ID: config.LocalID, Address: address}}}
-		// The log itself keeps the term: it returns its errors, while disk's
-		// SetUint64 ends the goroutine that calls it.
+	if mode == bootstrapAlone {
+		servers := raft.Configuration{Servers: []raft.Server{{ID: r.self, Address: transport.LocalAddr()}}}
+		// Stable returns write errors, whereas the store's own SetUint64 would end this goroutine.
 		if err := raft.BootstrapCluster(config, r.disk, r.disk.Stable(), r.disk.Snapshots, transport, servers); err != nil {
-			return fmt.Errorf("data directory %s: %w", r.dir, datadir.Cause(err))
+			return fmt.Errorf("data directory %s: %w", dir, datadir.Cause(err))
 		}
 	}
-	recent, err := raft.NewLogCache(cachedEntries, r.disk)
+	cache, err := raft.NewLogCache(cachedEntries, r.disk)
 	if err != nil {
 		return err
 	}
-	made := make(chan struct{})
-	go func() { // which ends early if the term cannot be written
-		defer close(made)
-		defer func() { // raft panics if an older snapshot that it turned to does not fit the log
+	done := make(chan struct{})
+	go func() { // the store ends this goroutine if the term cannot be written
+		defer close(done)
+		defer func() { // raft panics if it falls back to an older snapshot that does not fit the log
 			if p := recover(); p != nil {
 				err = fmt.Errorf("%v", p)
 			}
 		}()
-		r.raft, err = raft.NewRaft(config, r.fsm, recent, r.disk, r.disk.Snapshots, transport)
+		r.raft, err = raft.NewRaft(config, r.fsm, cache, r.disk, r.disk.Snapshots, transport)
 	}()
-	<-made
+	<-done
 	if err := r.Err(); err != nil && r.raft == nil {
-		return fmt.Errorf("data directory %s: %w", r.dir, err)
+		return fmt.Errorf("data directory %s: %w", dir, err)
 	}
-	// Raft goes on with an older snapshot, which may not fit the log.
-	if err == nil && r.fsm.unread != nil {
+	restoreErr := r.fsm.restoreErr
+	if err == nil && restoreErr != nil { // raft has fallen back to an older snapshot
 		r.raft.Shutdown().Error()
 	}
-	var level *LevelError
-	switch unread := r.fsm.unread; {
-	case errors.Is(unread, machine.ErrUnknownCommand), errors.As(unread, &level):
-		return refuse("data directory %s is of a newer version: %w", r.dir, unread)
-	case err != nil, unread != nil:
-		return &CorruptError{File: r.dir, Err: errors.Join(err, unread)}
+	switch {
+	case errors.Is(restoreErr, machine.ErrUnknownCommand), errors.As(restoreErr, new(*LevelError)):
+		return refuse("data directory %s is of a newer version: %w", dir, restoreErr)
+	case err != nil, restoreErr != nil:
+		return &datadir.CorruptError{File: dir, Err: errors.Join(err, restoreErr)}
 	}
-	r.endRaft = sync.OnceValue(r.raft.Shutdown)
-	close(r.started)
-	if n := len(r.configuration().Servers.Servers); n > 1 && !r.hasPort() {
+	r.shutdownRaft = sync.OnceValue(r.raft.Shutdown)
+	close(r.life.started)
+	if n := len(r.servers()); n > 1 && !r.hasPort() {
 		r.raft.Shutdown().Error()
-		return refuse("data directory %s is of a member of a cluster of %d: give this node's --peer-address", r.dir, n)
+		return refuse("data directory %s is of a member of a cluster of %d: give this node's --peer-address", dir, n)
 	}
-	if r.hasPort() {
-		r.peers.Serve(&peerService{r: r})
-		if how == together {
-			r.group.Add(1)
-			go r.found()
-		}
-		return nil
-	}
-	r.lookForLeader()
 	return nil
+}
+
+// startComponents starts the background goroutines.
+func (r *Replica) startComponents(mode bootstrapMode) {
+	if r.hasPort() {
+		r.peers.Serve(&peerService{core: r.core, sums: &r.digests.sums})
+		r.life.group.Go(r.leadership.followLeader)
+		r.life.group.Go(r.watchdog.run)
+		r.life.everySecond(r.digests.check)
+	} else {
+		r.triggerElection()
+	}
+	if mode == bootstrapWithPeers {
+		r.life.group.Go(r.bootstrap.run)
+	}
+	r.life.group.Go(r.leadership.watch)
+	r.life.group.Go(r.proposer.answer)
+	r.life.everySecond(r.compactor.compact)
+	r.life.everySecond(func() { r.dir.check() })
+	if r.Restored() != nil {
+		r.life.everySecond(r.supersession.stopIfSuperseded)
+	}
+}
+
+// onConfiguration handles a committed configuration, on the goroutine that applies entries.
+func (r *Replica) onConfiguration(index uint64, c raft.Configuration) {
+	r.setCommitted(logstore.Configuration{Index: index, Servers: c})
+	r.peers.Retain(c)
+	if !contains(c.Servers, r.self) { // this node was removed, or was added later
+		r.watchdog.suspectRemoval()
+	}
+}
+
+// onNote handles an applied note, on the goroutine that applies entries.
+func (r *Replica) onNote(n note) {
+	r.note.Store(&n)
+	switch id := r.dir.identity(); {
+	case n.ClusterID == "", n.ClusterID == id.ClusterID && id.Begun: // a snapshot may predate the cluster ID
+	case id.ClusterID == "", n.ClusterID == id.ClusterID:
+		if err := r.dir.update(func(id *identity) { id.ClusterID, id.Begun, id.List = n.ClusterID, true, nil }); err != nil {
+			r.life.fail(fmt.Errorf("cannot write who this node is: %w", datadir.Cause(err)))
+		}
+	default:
+		r.life.fail(fmt.Errorf("the log is of cluster %s, the data directory of %s", n.ClusterID, id.ClusterID))
+	}
 }

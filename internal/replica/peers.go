@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"crypto/x509"
-	"maps"
 	"net"
 	"time"
 
@@ -14,151 +13,118 @@ import (
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
-// peerNode implements peer.Node.
-type peerNode struct{ r *Replica }
-
-func (p peerNode) ClusterID() string                        { return p.r.ClusterID() }
-func (p peerNode) Configuration() raft.Configuration        { return p.r.configuration().Servers }
-func (p peerNode) InitialCluster() map[string]string        { return p.r.cfg.InitialCluster }
-func (p peerNode) IsMember(id raft.ServerID) (uint64, bool) { return p.r.member(id) }
-func (p peerNode) AllowsLegacy() bool                       { return p.r.cfg.Store.Level() < incarnationsLevel }
-
-// AnswerIntroduction answers an introduction; nil means that it gets no answer.
-func (p peerNode) AnswerIntroduction(h peer.Hello) *peer.Reply {
-	r := p.r
-	c := r.configuration()
-	name := peer.Name(h.NodeID)
-	known, found := peer.Find(c.Servers, name)
-	switch {
-	case len(c.Servers.Servers) > 0:
-		ours := h.ClusterID != "" && h.ClusterID == r.ClusterID()
-		if !found && !ours && h.Members[r.nodeID] != r.cfg.PeerAddress {
-			return nil // the nodes do not know each other
-		}
-		origins, toThese := r.origins()
-		a := &peer.Reply{
-			ClusterID: r.ClusterID(), NodeID: r.self, History: true, Known: known.ID, At: string(known.Address),
-			Origins: origins, GivesWay: len(toThese) > 0, TokensAbove: r.tokensAbove(), Members: peer.Addresses(c.Servers),
-		}
-		if ours {
-			a.Index, _ = r.member(h.NodeID)
-		}
-		if h.Address != "" && r.known().serving {
-			sure := make(chan error, 1)
-			r.Confirm(r.raft.CurrentTerm(), func(err error) { sure <- err })
-			a.Leads = <-sure == nil && !r.hasGivenWay()
-		}
-		return a
-	case r.cfg.Join:
-		return &peer.Reply{NodeID: r.self} // it waits to be added
-	case h.Members == nil || r.cfg.InitialCluster[name] == "" && h.Members[r.nodeID] != r.cfg.PeerAddress:
-		return nil
-	}
-	if !maps.Equal(h.Members, r.cfg.InitialCluster) {
-		r.fail(excluded{&ListError{NodeID: r.nodeID, Ours: addresses(r.cfg.InitialCluster), Other: name, Theirs: addresses(h.Members)}})
-	}
-	return &peer.Reply{NodeID: r.self, Members: r.cfg.InitialCluster}
-}
-
-// OnOtherIncarnation stops a node that has lost the directory of a member.
-func (p peerNode) OnOtherIncarnation(h peer.Hello) {
-	r := p.r
-	servers := len(r.configuration().Servers.Servers)
-	r.mu.Lock()
-	alone := !r.id.Alone.IsZero() && time.Since(r.id.Alone) < young // the process's clock
-	r.mu.Unlock()
-	if h.ClusterID == "" || h.ClusterID == r.ClusterID() {
-		return
-	}
-	err := &ReplacedError{NodeID: r.nodeID, Other: peer.Name(h.NodeID), ClusterID: h.ClusterID}
-	switch {
-	case servers == 0 && !r.cfg.Join: // the directory is as good as empty
-		r.fail(excluded{err})
-	case servers == 1 && alone:
-		r.exclude(err, func(id *identity) { id.Replaced = err })
-	default:
-		r.mu.Lock()
-		r.sought = h.Address
-		r.mu.Unlock()
-	}
-}
-
-func (p peerNode) OnStale(this, last uint64) error {
-	err := &CopyError{NodeID: p.r.nodeID, This: this, Last: last}
-	p.r.exclude(err, func(id *identity) { id.Copied = err })
-	return err
-}
-
-func (p peerNode) OnRemoved() {
-	select {
-	case p.r.suspects <- struct{}{}:
-	default:
-	}
-}
-
-func (p peerNode) OnRaftClosed(from raft.ServerID) {
-	if _, leader := p.r.raft.LeaderWithID(); leader == from {
-		p.r.peers.Go(func() { p.r.hasten(leader) })
-	}
-}
-
-func (r *Replica) hasPort() bool { return r.cfg.PeerAddress != "" }
-
-// member reports whether a node is in the latest or the committed
-// configuration; if not, it also returns the index of the committed one. A node
-// that knows no configuration yet takes every node for a member.
-func (r *Replica) member(id raft.ServerID) (uint64, bool) {
-	latest := r.configuration()
-	r.mu.Lock()
-	committed := r.committed
-	r.mu.Unlock()
-	return isMember(id, latest, committed, r.raft.CommitIndex())
-}
-
-func isMember(id raft.ServerID, latest, committed logstore.Configuration, commitIndex uint64) (uint64, bool) {
-	if committed.Index < latest.Index && latest.Index <= commitIndex {
-		committed = latest
-	}
-	if len(latest.Servers.Servers) == 0 || committed.Index == 0 {
-		return 0, true
-	}
-	for _, c := range []logstore.Configuration{latest, committed} {
-		for _, s := range c.Servers.Servers {
-			if s.ID == id {
-				return 0, true
-			}
-		}
-	}
-	return committed.Index, false
-}
-
-// peerService answers the other members.
-type peerService struct {
-	peerpb.UnimplementedPeerServiceServer
-	r *Replica
-}
-
-// Term implements the service. Raft shows a term only once it is persisted.
-func (s *peerService) Term(context.Context, *peerpb.TermRequest) (*peerpb.TermResponse, error) {
-	return &peerpb.TermResponse{Term: s.r.raft.CurrentTerm()}, nil
-}
-
-// About implements the service.
-func (s *peerService) About(context.Context, *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
-	r := s.r
-	return &peerpb.AboutResponse{
-		NodeId: string(r.self), ClientAddress: r.cfg.ClientAddress, Version: r.cfg.Version, AppliedIndex: r.raft.AppliedIndex(),
-		LastIndex: r.raft.LastIndex(), Term: r.raft.CurrentTerm(), Leader: r.known().serving, Level: uint32(r.newest),
-		Policy: r.policy(),
-	}, nil
-}
-
-// Forwarded returns the listener for forwarded calls, which are served like
-// those of clients; nil without a peer port.
+// Forwarded returns the listener for calls that other members forward; nil without a peer port.
 func (r *Replica) Forwarded() net.Listener { return r.peers.Forwarded() }
 
-// Names returns an error unless a certificate names a member: see peer.CheckName.
+// Names returns an error unless a certificate names a member. See peer.CheckName.
 var Names = peer.CheckName
 
 // Names returns an error unless a certificate names this member.
 func (r *Replica) Names(cert *x509.Certificate) error { return r.peers.CheckOwnName(cert) }
+
+// peerHandler implements peer.Node by passing each event to the component that handles it.
+type peerHandler struct{ *Replica }
+
+func (p peerHandler) Configuration() raft.Configuration { return p.configuration().Servers }
+func (p peerHandler) InitialCluster() map[string]string { return p.bootstrap.list }
+func (p peerHandler) AllowsLegacy() bool                { return p.cfg.Store.Level() < incarnationsLevel }
+func (p peerHandler) OnRemoved()                        { p.watchdog.suspectRemoval() }
+
+func (p peerHandler) OnRaftClosed(from raft.ServerID) {
+	if _, leader := p.raft.LeaderWithID(); leader == from {
+		p.peers.Go(func() { p.fastElection.run(leader) })
+	}
+}
+
+func (p peerHandler) OnStale(this, last uint64) error {
+	err := &CopyError{NodeID: p.nodeID, This: this, Last: last}
+	p.dir.exclude(err, func(id *identity) { id.Copied = err })
+	return err
+}
+
+// OnOtherIncarnation handles a member of another cluster that expects this node's name here. If
+// this node is about to begin a cluster, or recently began one alone, it is that cluster's member
+// and has lost its directory. It stops, or it would grant locks that the cluster has granted to
+// others. A restored or recovered node leaves the decision to supersession.
+func (p peerHandler) OnOtherIncarnation(h peer.Hello) {
+	if h.ClusterID == "" || h.ClusterID == p.ClusterID() {
+		return
+	}
+	err := &ReplacedError{NodeID: p.nodeID, Other: peer.Name(h.NodeID), ClusterID: h.ClusterID}
+	switch servers := len(p.servers()); {
+	case servers == 0 && !p.cfg.Join: // the directory is as good as empty
+		p.life.fail(excluded{err})
+	case servers == 1 && time.Since(p.dir.identity().Alone) < youngHistory:
+		p.dir.exclude(err, func(id *identity) { id.Replaced = err })
+	default:
+		p.supersession.setCaller(h.Address)
+	}
+}
+
+// AnswerIntroduction describes this node to one that is not a member, or not sure that it still
+// is. Strangers get no reply.
+func (p peerHandler) AnswerIntroduction(h peer.Hello) *peer.Reply {
+	c := p.configuration().Servers
+	if len(c.Servers) == 0 {
+		return p.bootstrap.answer(h)
+	}
+	known, found := peer.Find(c, peer.Name(h.NodeID))
+	sameCluster := h.ClusterID != "" && h.ClusterID == p.ClusterID()
+	if !found && !sameCluster && h.Members[p.nodeID] != p.cfg.PeerAddress {
+		return nil
+	}
+	origins, yieldsTo := p.supersession.origins()
+	reply := &peer.Reply{
+		ClusterID: p.ClusterID(), NodeID: p.self, History: true, Known: known.ID, At: string(known.Address),
+		Origins: origins, GivesWay: len(yieldsTo) > 0, TokensAbove: p.supersession.tokensAbove(), Members: peer.Addresses(c),
+	}
+	if sameCluster {
+		reply.Index, _ = p.IsMember(h.NodeID)
+	}
+	if h.Address != "" && p.leader.get().serving {
+		reply.Leads = p.confirmer.confirmNow() == nil && p.dir.identity().OutlivedBy == nil
+	}
+	return reply
+}
+
+func (p peerHandler) IsMember(id raft.ServerID) (uint64, bool) {
+	return isMember(id, p.configuration(), p.committedConfiguration(), p.raft.CommitIndex())
+}
+
+// isMember reports whether a node is in the latest or the committed configuration. If not, it
+// also returns the committed one's index. Without a configuration, every node counts as a member.
+func isMember(id raft.ServerID, latest, committed logstore.Configuration, commitIndex uint64) (uint64, bool) {
+	if committed.Index < latest.Index && latest.Index <= commitIndex {
+		committed = latest
+	}
+	if len(latest.Servers.Servers) == 0 || committed.Index == 0 || contains(latest.Servers.Servers, id) || contains(committed.Servers.Servers, id) {
+		return 0, true
+	}
+	return committed.Index, false
+}
+
+// peerService answers the other members' RPCs.
+type peerService struct {
+	peerpb.UnimplementedPeerServiceServer
+	*core
+	sums *sums
+}
+
+// Term implements the service. Raft reports a term only once it is persisted.
+func (s *peerService) Term(context.Context, *peerpb.TermRequest) (*peerpb.TermResponse, error) {
+	return &peerpb.TermResponse{Term: s.raft.CurrentTerm()}, nil
+}
+
+// About implements the service.
+func (s *peerService) About(context.Context, *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
+	return s.about(), nil
+}
+
+// about returns this node's state, as the other members see it.
+func (c *core) about() *peerpb.AboutResponse {
+	return &peerpb.AboutResponse{
+		NodeId: string(c.self), ClientAddress: c.cfg.ClientAddress, Version: c.cfg.Version, AppliedIndex: c.raft.AppliedIndex(),
+		LastIndex: c.raft.LastIndex(), Term: c.raft.CurrentTerm(), Leader: c.leader.get().serving, Level: uint32(c.cfg.newest),
+		Policy: c.cfg.Policy(),
+	}
+}

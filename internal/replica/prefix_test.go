@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
 	"github.com/distlock/distlock/internal/test/explore"
 	"github.com/distlock/distlock/lease"
@@ -47,7 +48,7 @@ func recovered(dir string) (*machine.View, error) {
 		return nil, err
 	}
 	var failed error
-	f := &fsm{store: empty(), newest: machine.NewestLevel, fail: func(err error) { failed = err }, learned: func(note) {}, configured: func(uint64, raft.Configuration) {}}
+	f := &fsm{store: empty(), newest: machine.NewestLevel, fail: func(err error) { failed = err }}
 	var l raft.Log
 	for i := max(first, 1); i <= last; i++ {
 		if err := d.GetLog(i, &l); err != nil {
@@ -230,7 +231,7 @@ func TestFlippedBitsAreNeverServed(t *testing.T) {
 			damaged := append([]byte(nil), text...)
 			damaged[at] ^= 1 << bit
 			m, err := recovered(withSegment(t, dir, segment, damaged))
-			var corrupt *CorruptError
+			var corrupt *datadir.CorruptError
 			switch {
 			case errors.As(err, &corrupt):
 				found++

@@ -3,6 +3,8 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -10,36 +12,47 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-type inFlight struct {
-	entry  []byte // while it has no future, see Propose
+// Propose implements lease.Log.
+func (r *Replica) Propose(batch machine.Batch, done func(machine.Outcome, error)) {
+	r.proposer.propose(batch, done)
+}
+
+// proposer submits batches to raft and reports their outcomes in order.
+type proposer struct {
+	*core
+	queue    chan proposal // in flight
+	deferred atomic.Int32  // how many of them have no future yet
+	closing  sync.RWMutex  // read-locked to propose, locked to close the queue
+}
+
+// proposal is an entry in flight. The first changes to a restored history are deferred: they
+// get their future only after markServed, which must not block the caller of Propose.
+type proposal struct {
+	entry  []byte
 	future raft.ApplyFuture
 	done   func(machine.Outcome, error)
 }
 
-// Propose implements lease.Log.
-func (r *Replica) Propose(batch machine.Batch, done func(machine.Outcome, error)) {
-	entry := machine.AppendBatch(make([]byte, 0, 64*len(batch.Commands)), &batch)
-	r.proposing.RLock()
-	defer r.proposing.RUnlock()
-	select {
-	case <-r.closing:
+func (p *proposer) propose(batch machine.Batch, done func(machine.Outcome, error)) {
+	next := proposal{entry: machine.AppendBatch(make([]byte, 0, 64*len(batch.Commands)), &batch), done: done}
+	p.closing.RLock()
+	defer p.closing.RUnlock()
+	if isClosed(p.life.stopping) {
 		done(machine.Outcome{}, lease.ErrNotLeader)
 		return
-	default:
 	}
-	f := inFlight{entry: entry, done: done}
-	if r.late.Load() == 0 && (!r.unserved() || onlyGrace(batch.Commands)) {
-		f.future = r.raft.Apply(entry, 0)
-	} else { // this history is to be noted as served first, and whoever proposes must not wait for the disk
-		r.late.Add(1)
+	if p.deferred.Load() == 0 && (!p.dir.identity().Unserved || onlyGrace(batch.Commands)) {
+		next.future = p.raft.Apply(next.entry, 0)
+	} else {
+		p.deferred.Add(1)
 	}
-	r.futures <- f // answer takes it
+	p.queue <- next
 }
 
-// onlyGrace reports whether commands only count the grace period: then the history is
-// not served yet.
-func onlyGrace(list []machine.Command) bool {
-	for _, c := range list {
+// onlyGrace reports whether commands only count down the grace period, which does not mark a
+// history as served.
+func onlyGrace(commands []machine.Command) bool {
+	for _, c := range commands {
 		if _, ok := c.(*machine.Grace); !ok {
 			return false
 		}
@@ -47,59 +60,62 @@ func onlyGrace(list []machine.Command) bool {
 	return true
 }
 
-// proposeLate notes that this history is served, and then proposes an entry that waited for
-// that; nil when this node ends before.
-func (r *Replica) proposeLate(entry []byte) raft.ApplyFuture {
-	defer r.late.Add(-1)
-	noted := make(chan error, 1)
-	r.group.Add(1) // the directory stays locked until the write has ended
-	go func() {
-		defer r.group.Done()
-		noted <- r.serves()
-	}()
-	select {
-	case err := <-noted:
-		if err == nil {
-			return r.raft.Apply(entry, 0)
-		}
-		r.fail(err)
-	case <-r.closing:
+// close begins the node's shutdown and ends proposing. It returns false if it was called before.
+func (p *proposer) close() bool {
+	p.closing.Lock()
+	defer p.closing.Unlock()
+	first := p.life.close()
+	if first {
+		close(p.queue)
 	}
-	return nil
+	return first
 }
 
-// answer waits for the proposals in flight, in order, and answers each
-// proposer.
-func (r *Replica) answer() {
-	defer r.group.Done()
-	for f := range r.futures {
-		if f.future != nil {
-			f.done(r.result(f.future))
+// answer reports the outcome of each proposal, in order, until the queue is closed.
+func (p *proposer) answer() {
+	for first := range p.queue {
+		if first.future != nil {
+			first.done(p.outcome(first.future))
 			continue
 		}
-		// All that waits is proposed before the first is answered: otherwise each would wait
-		// for the disk by itself, as long as others come meanwhile.
-		f.future = r.proposeLate(f.entry)
-		list := []inFlight{f}
-		for r.late.Load() > 0 {
-			next := <-r.futures
-			if next.future == nil {
-				next.future = r.proposeLate(next.entry)
-			}
-			list = append(list, next)
+		// Submit all deferred proposals before answering one. Otherwise each would wait for
+		// the disk separately, for as long as new ones arrive.
+		list := []proposal{p.submitDeferred(first)}
+		for p.deferred.Load() > 0 {
+			list = append(list, p.submitDeferred(<-p.queue))
 		}
-		for _, f := range list {
-			if f.future == nil {
-				f.done(machine.Outcome{}, lease.ErrNotLeader)
-			} else {
-				f.done(r.result(f.future))
-			}
+		for _, next := range list {
+			next.done(p.outcome(next.future))
 		}
 	}
 }
 
-func (r *Replica) result(future raft.ApplyFuture) (machine.Outcome, error) {
-	if err := r.wait(func() raft.Future { return future }); err != nil {
+// submitDeferred marks the history as served and gives a proposal its future, unless it has one.
+// The future stays nil if the node stops first.
+func (p *proposer) submitDeferred(next proposal) proposal {
+	if next.future != nil {
+		return next
+	}
+	defer p.deferred.Add(-1)
+	marked := make(chan error, 1)
+	p.life.group.Go(func() { marked <- p.markServed() }) // keeps the directory locked until the write ends
+	select {
+	case err := <-marked:
+		if err != nil {
+			p.life.fail(err)
+		} else {
+			next.future = p.raft.Apply(next.entry, 0)
+		}
+	case <-p.life.stopping:
+	}
+	return next
+}
+
+func (p *proposer) outcome(future raft.ApplyFuture) (machine.Outcome, error) {
+	if future == nil {
+		return machine.Outcome{}, lease.ErrNotLeader
+	}
+	if err := p.wait(func() raft.Future { return future }); err != nil {
 		if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			return machine.Outcome{}, lease.ErrNotLeader
 		}

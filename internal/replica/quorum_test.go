@@ -94,7 +94,7 @@ func TestATransferToASilentMember(t *testing.T) {
 		ids := c.others(l)
 		silent, live := ids[0], ids[1]
 		c.net.set(true, both(silent, l.nodeID, live)...)
-		eventually(t, silent+" is silent", func() bool { return l.transport.silent(c.nodes[silent].self) })
+		eventually(t, silent+" is silent", func() bool { return l.transport.isUnreachable(c.nodes[silent].self) })
 		for i := range 3 {
 			var refusal *lease.MemberError
 			if _, err := l.TransferLeadership(silent); !errors.As(err, &refusal) || refusal.ID != silent {
@@ -155,9 +155,9 @@ func TestWhatWaitsForASilentMemberEnds(t *testing.T) {
 		self := c.nodes[id].self
 		awaits := func(n *node, term uint64) error {
 			reach := n.transport
-			reach.heard(self, errors.New("it does not answer"))
+			reach.recordResult(self, errors.New("it does not answer"))
 			done := make(chan error, 1)
-			go func() { done <- reach.await(self, term) }()
+			go func() { done <- reach.waitUntilReachable(self, term) }()
 			return <-done
 		}
 		if err := awaits(l, term); err != nil {
@@ -168,12 +168,12 @@ func TestWhatWaitsForASilentMemberEnds(t *testing.T) {
 			t.Error("of a node that does not lead it waited for a heartbeat that nobody sends")
 		}
 		c.net.set(true, both(id, l.nodeID)...)
-		eventually(t, id+" is silent", func() bool { return l.transport.silent(self) })
-		if err := awaits(l, term-1); !errors.Is(err, errNotWanted) {
+		eventually(t, id+" is silent", func() bool { return l.transport.isUnreachable(self) })
+		if err := awaits(l, term-1); !errors.Is(err, errObsolete) {
 			t.Errorf("of an old term: %v", err)
 		}
 		done := make(chan error, 1)
-		go func() { done <- l.transport.await(self, l.raft.CurrentTerm()) }()
+		go func() { done <- l.transport.waitUntilReachable(self, l.raft.CurrentTerm()) }()
 		c.stop(l)
 		if err := <-done; err == nil {
 			t.Error("its node ended, and it was told that the member answers")

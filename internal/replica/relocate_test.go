@@ -87,7 +87,7 @@ func TestAMoveThatIsNotRecordedIsTold(t *testing.T) {
 		wrong := map[string]string{"n1": memnet.Address(), "n2": memnet.Address(), "n3": memnet.Address()}
 		c := newCluster(t, 3, func(cfg *Config) { cfg.Logger, cfg.Moved = zap.New(core), wrong })
 		l := c.leader()
-		if l.recordEach(true) {
+		if l.relocation.recordMoves(true) {
 			t.Error("moves to where nobody is count as recorded")
 		}
 		for name, address := range wrong {

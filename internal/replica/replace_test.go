@@ -433,9 +433,9 @@ func TestRecoverASurvivor(t *testing.T) {
 		id := c.others(l)[0]
 		survivor := c.nodes[id]
 		last := l.raft.LastIndex()
-		eventually(t, "the survivor has everything", func() bool { return survivor.AppliedIndex() >= last })
+		eventually(t, "the survivor has everything", func() bool { return survivor.raft.AppliedIndex() >= last })
 		old, dir := l.ClusterID(), survivor.cfg.Dir
-		if _, err := Recover(RestoreConfig{Dir: dir, Now: time.Unix(9, 0)}); !errors.Is(err, ErrLocked) {
+		if _, err := Recover(RestoreConfig{Dir: dir, Now: time.Unix(9, 0)}); !errors.Is(err, datadir.ErrLocked) {
 			t.Fatalf("recovered under a running server: %v", err)
 		}
 		for _, n := range c.nodes {

@@ -168,7 +168,7 @@ func TestSecondServerIsRefused(t *testing.T) {
 		dir := t.TempDir()
 		r := open(t, Config{Dir: dir})
 		defer r.Close()
-		if _, err := tryOpen(Config{Dir: dir}); !errors.Is(err, ErrLocked) || !strings.Contains(err.Error(), dir) {
+		if _, err := tryOpen(Config{Dir: dir}); !errors.Is(err, datadir.ErrLocked) || !strings.Contains(err.Error(), dir) {
 			t.Fatal(err)
 		}
 	})
@@ -303,7 +303,7 @@ func TestFlippedBits(t *testing.T) {
 			store := lease.NewStore(0)
 			r, err := tryOpen(Config{Dir: flipped, Store: store})
 			if err != nil {
-				var corrupt *CorruptError
+				var corrupt *datadir.CorruptError
 				if !errors.As(err, &corrupt) || !strings.Contains(err.Error(), flipped) || strings.Contains(err.Error(), "\n") {
 					t.Fatalf("flip at %d: %v", at, err)
 				}
@@ -353,7 +353,7 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 			if err := os.WriteFile(list[0], text, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			var corrupt *CorruptError
+			var corrupt *datadir.CorruptError
 			if _, err := tryOpen(Config{Dir: damaged}); !errors.As(err, &corrupt) || !strings.Contains(err.Error(), file) {
 				t.Errorf("%s damaged: %v", file, err)
 			}
@@ -544,7 +544,7 @@ func TestUnknownCommandStopsTheNode(t *testing.T) {
 		if err := future.Error(); err != nil {
 			t.Fatal(err)
 		}
-		<-r.closing
+		<-r.life.stopping
 		if !errors.Is(r.Err(), machine.ErrUnknownCommand) {
 			t.Fatal(r.Err())
 		}
@@ -701,7 +701,7 @@ func TestHowFarBehind(t *testing.T) {
 		r := open(t, Config{Dir: t.TempDir()})
 		defer r.Close()
 		acquire(t, r, 0)
-		if got := r.near(); got != caughtUp {
+		if got := r.maxLag(); got != maxLagEntries {
 			t.Errorf("of small entries %d", got)
 		}
 		pad := strings.Repeat("x", 4000)
@@ -716,7 +716,7 @@ func TestHowFarBehind(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := r.near(); got < 7 || got > 8 { // of about 1 MiB each
+		if got := r.maxLag(); got < 7 || got > 8 { // of about 1 MiB each
 			t.Errorf("of large entries %d", got)
 		}
 	})

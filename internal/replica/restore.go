@@ -3,7 +3,6 @@ package replica
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -38,12 +37,12 @@ type RestoreConfig struct {
 	Now            time.Time
 }
 
-// check refuses what no server could start with. Error: nameError.
+// check refuses what no server could start with. Error: usageError.
 func (c *RestoreConfig) check() error {
 	if c.PeerAddress != "" && !isPeerAddress(c.PeerAddress) {
-		return nameError(fmt.Sprintf("a peer address is HOST:PORT, and is %q", c.PeerAddress))
+		return usageError(fmt.Sprintf("a peer address is HOST:PORT, and is %q", c.PeerAddress))
 	}
-	return checkName(cmp.Or(c.NodeID, "n1"))
+	return checkName(cmp.Or(c.NodeID, defaultNodeID))
 }
 
 // RestoreResult says what was restored.
@@ -59,7 +58,7 @@ type RestoreResult struct {
 }
 
 // Restore makes a data directory from a backup, for a server to start on: a new
-// cluster with one member. Errors: ErrLocked, ErrNotBackup,
+// cluster with one member. Errors: datadir.ErrLocked, ErrNotBackup,
 // machine.ErrTokensExhausted, the file system's. After an error either nothing
 // has changed, or the next start or restore goes on where this one stopped.
 func Restore(cfg RestoreConfig) (RestoreResult, error) {
@@ -80,7 +79,7 @@ func Restore(cfg RestoreConfig) (RestoreResult, error) {
 	}
 	defer lock.Close()
 	old.Members = nil // they may go on, beside what is restored elsewhere
-	res, err := begin(cfg, info, old, m)
+	res, err := startHistory(cfg, info, old, m)
 	if err != nil && made && res.NewClusterID == "" {
 		os.RemoveAll(cfg.Dir)
 	}
@@ -114,7 +113,7 @@ func Recover(cfg RestoreConfig) (res RestoreResult, err error) {
 		return res, err
 	}
 	cfg.NodeID, cfg.Force = id.NodeID, true
-	return begin(cfg, info, s.note, m)
+	return startHistory(cfg, info, s.note, m)
 }
 
 // makeDirectory makes a data directory, unless it is there already.
@@ -156,10 +155,10 @@ func tokensAbove(last fence.Token, then, now time.Time) fence.Token {
 	return above
 }
 
-// begin starts a history in a directory that the caller has locked. old is the
+// startHistory starts a history in a directory that the caller has locked. old is the
 // note of the history that m is of. If the result has no new cluster id, nothing
 // was changed.
-func begin(cfg RestoreConfig, info BackupInfo, old note, m *machine.Machine) (res RestoreResult, err error) {
+func startHistory(cfg RestoreConfig, info BackupInfo, old note, m *machine.Machine) (res RestoreResult, err error) {
 	if _, err := datadir.FinishReplacing(cfg.Dir); err != nil {
 		return res, err
 	}
@@ -207,7 +206,7 @@ func begin(cfg RestoreConfig, info BackupInfo, old note, m *machine.Machine) (re
 		ClusterID: id, Restored: restored,
 		Origins: append([]origin{{info.ClusterID, at}}, old.Origins[:min(len(old.Origins), originsKept-1)]...), Members: old.Members,
 	}
-	node := orDefault(cfg.NodeID, "n1")
+	node := cmp.Or(cfg.NodeID, defaultNodeID)
 	moved, err := datadir.Replace(cfg.Dir, cfg.Now, func(dir string) error {
 		return writeHistory(dir, node, cfg.PeerAddress, snapshot{n, m.Copy()})
 	})
@@ -220,11 +219,7 @@ func begin(cfg RestoreConfig, info BackupInfo, old note, m *machine.Machine) (re
 // writeHistory writes a data directory that begins with a snapshot.
 func writeHistory(dir, nodeID, peerAddress string, s snapshot) error {
 	id := identity{ClusterID: s.note.ClusterID, NodeID: nodeID, Incarnation: peer.RandomID(), Begun: true, Unserved: true}
-	text, err := json.Marshal(id)
-	if err != nil {
-		return err
-	}
-	if err := datadir.WriteFile(filepath.Join(dir, datadir.IdentityFile), append(text, '\n')); err != nil {
+	if err := id.writeTo(dir, datadir.WriteFile); err != nil {
 		return err
 	}
 	var failed error
@@ -236,22 +231,21 @@ func writeHistory(dir, nodeID, peerAddress string, s snapshot) error {
 	if s.view.Level() >= digestLevel { // no entry will begin the chain
 		s.note.Chain = &chain{Begun: index, Index: index}
 	}
-	address, transport := raft.NewInmemTransport(raft.ServerAddress(orDefault(peerAddress, nodeID)))
-	servers := raft.Configuration{Servers: []raft.Server{{ID: peer.ID(nodeID, id.Incarnation), Address: address}}}
+	address, transport := raft.NewInmemTransport(raft.ServerAddress(cmp.Or(peerAddress, nodeID)))
+	servers := raft.Configuration{Servers: []raft.Server{{ID: id.serverID(), Address: address}}}
 	sink, err := d.Snapshots.Create(raft.SnapshotVersionMax, index, term, servers, index, transport)
 	if err == nil {
 		err = s.Persist(sink)
 	}
 	if err == nil {
-		err = d.Stable().SetUint64([]byte("CurrentTerm"), term)
+		err = d.Stable().SetUint64(currentTermKey, term)
 	}
 	return errors.Join(err, failed, d.Close())
 }
 
-// serveFirst raises the tokens of a history that was never served: another that was made of
-// the same backup may have been served since both were made. See serves.
-func (r *Replica) serveFirst(now time.Time) error {
-	store := r.disk.Snapshots
+// raiseUnservedTokens raises the tokens of a history that was never served, because another one
+// from the same backup may have been served meanwhile. See core.markServed.
+func raiseUnservedTokens(dir *directory, store raft.SnapshotStore, now time.Time) error {
 	list, err := store.List()
 	if err != nil || len(list) == 0 {
 		return err
@@ -275,28 +269,7 @@ func (r *Replica) serveFirst(now time.Time) error {
 		if err == nil {
 			err = snapshot{n, m.Copy()}.Persist(sink)
 		}
-		if err != nil {
-			return fmt.Errorf("data directory %s: %w", r.dir, datadir.CannotWrite(r.dir, err))
-		}
+		return dir.writeError(err)
 	}
 	return nil
-}
-
-// serves notes, before the first change and before another node gets this history, that it is
-// served: its tokens stay where they begin.
-func (r *Replica) serves() error {
-	if !r.unserved() {
-		return nil
-	}
-	err := r.disk.Try(func() error { return r.saveIdentity(func(id *identity) { id.Unserved = false }) })
-	if err != nil {
-		return fmt.Errorf("data directory %s: %w", r.dir, datadir.CannotWrite(r.dir, err))
-	}
-	return nil
-}
-
-func (r *Replica) unserved() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.id.Unserved
 }

@@ -138,9 +138,9 @@ func TestALeaderWhoseTermCannotBeWritten(t *testing.T) {
 			})
 		}
 		noted, removed := make(chan error, 1), make(chan error, 1)
-		go func() { noted <- l.write(note{}) }()
+		go func() { noted <- l.levels.writeNote(note{}) }()
 		go func() { removed <- l.RemoveMember(c.others(l)[1]) }()
-		eventually(t, "raft's queue is full", func() bool { return len(l.futures) > 0 })
+		eventually(t, "raft's queue is full", func() bool { return len(l.proposer.queue) > 0 })
 		close(disk.goOn)
 
 		asking.Wait()

@@ -2,33 +2,145 @@ package replica
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/peer"
 )
 
-// A member that was made a cluster of its own by mistake gives way. While it is alone
-// it asks the members that it knew whether one of them leads a cluster with the same
-// past. It stops if that is its old cluster, or another one made of that: of two that
-// would stop, the one whose tokens begin lower does, because resources that have seen
-// the higher ones refuse its own. What has grown, or is older than a day, stays.
+// supersession stops a node that was recovered or restored by mistake while its old cluster
+// lives on. One rule is checked at startup and once a second: if a known member leads the old
+// cluster, record that in the data directory and shut down. The node then stays down until an
+// operator intervenes, because the other members may only be offline and may still hold locks.
 //
-// Who has given way once does not start again until an operator decides: the others may only
-// have a pause, and hold locks.
+// The rule applies while the node is alone and its history is younger than youngHistory. A cluster
+// recovered from the old one counts as the old one. If the rule would stop both, only the one with
+// the lower tokens stops, because resources that have seen the higher tokens refuse its own.
+type supersession struct {
+	*core
 
-// successor is the leader that a node has given way to. An earlier build ignores it, and asks
-// again at each start.
+	mu       sync.Mutex
+	reported map[peer.Endpoint]bool // names and addresses that known members have reported
+	caller   string                 // the address of the last member of another cluster that dialed this node
+}
+
+// youngHistory is the age up to which a history may have begun by mistake, while the other
+// members were only offline.
+const youngHistory = 24 * time.Hour
+
+// origin is a cluster that a history descends from.
+type origin struct {
+	ClusterID string    `json:"clusterId"`
+	Until     time.Time `json:"until"` // when the next history was created from it
+}
+
+// originsKept is how many origins a history remembers.
+const originsKept = 16
+
+// origins returns the clusters that this history descends from, and those that it yields to.
+func (s *supersession) origins() (all, yieldsTo []string) {
+	alone := len(s.servers()) == 1
+	stoppedRecently := time.Since(s.dir.identity().OutlivedAt) < youngHistory
+	for _, o := range s.note.Load().Origins {
+		all = append(all, o.ClusterID)
+		if alone && (stoppedRecently || time.Since(o.Until) < youngHistory) {
+			yieldsTo = append(yieldsTo, o.ClusterID)
+		}
+	}
+	return all, yieldsTo
+}
+
+// tokensAbove returns where this history's tokens begin; 0 if it has granted none.
+func (s *supersession) tokensAbove() fence.Token {
+	if restored := s.note.Load().Restored; restored != nil && !s.dir.identity().Unserved {
+		return restored.TokensAbove
+	}
+	return 0
+}
+
+// outranks reports whether the node that sent a reply will stop for this one.
+func (s *supersession) outranks(reply peer.Reply) bool {
+	return reply.GivesWay && cmp.Or(cmp.Compare(s.tokensAbove(), reply.TokensAbove), cmp.Compare(s.clusterID(), reply.ClusterID)) >= 0
+}
+
+// knownMembers returns the old cluster's members by name, and all addresses to ask. Some members
+// answer only a caller that knows their name.
+func (s *supersession) knownMembers() (members map[string]string, addresses []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	members = make(map[string]string)
+	maps.Copy(members, s.note.Load().Members) // none after a restore into an empty directory
+	addresses = append(slices.Collect(maps.Values(members)), s.caller, s.dir.identity().Outlived)
+	for m := range s.reported {
+		members[string(m.ID)] = m.Address
+		addresses = append(addresses, m.Address)
+	}
+	return members, slices.DeleteFunc(addresses, func(address string) bool { return address == "" })
+}
+
+func (s *supersession) addMembers(members map[string]string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, address := range members {
+		s.reported[peer.Endpoint{ID: raft.ServerID(name), Address: address}] = true
+	}
+}
+
+func (s *supersession) setCaller(address string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.caller = address
+}
+
+// check asks each known member once. If one leads the old cluster, check records that and returns
+// the error with which this node must stop.
+func (s *supersession) check() error {
+	_, yieldsTo := s.origins()
+	if len(yieldsTo) == 0 {
+		return nil
+	}
+	members, addresses := s.knownMembers()
+	for address, reply := range s.peers.IntroduceAll(addresses, peer.Hello{Members: members, Address: cmp.Or(s.cfg.PeerAddress, s.nodeID)}) {
+		related := slices.ContainsFunc(append(reply.Origins, reply.ClusterID), func(id string) bool { return slices.Contains(yieldsTo, id) })
+		if reply.ClusterID == s.clusterID() || !related || s.outranks(reply) {
+			continue
+		}
+		if !reply.Leads {
+			s.addMembers(reply.Members)
+			continue
+		}
+		by, stays := s.successorAt(address, reply), false
+		s.dir.recordExclusion(func(id *identity) {
+			// Check again under the directory's lock: this node may just have granted its first
+			// lock, and the other may have seen that and be stopping. Once OutlivedBy is set, this
+			// node no longer claims to lead.
+			if stays = s.outranks(reply); !stays {
+				id.Outlived, id.OutlivedAt, id.OutlivedBy = address, time.Now(), by
+			}
+		})
+		if !stays {
+			return by.supersededError(s.dir)
+		}
+	}
+	return nil
+}
+
+func (s *supersession) stopIfSuperseded() {
+	if err := s.check(); err != nil {
+		s.life.fail(excluded{err})
+	}
+}
+
+// successor is a member of the cluster that replaces this node's. Earlier builds ignore the stored
+// value, and ask again at each start.
 type successor struct {
 	ClusterID string        `json:"clusterId"`
 	NodeID    raft.ServerID `json:"nodeId"`
@@ -37,189 +149,50 @@ type successor struct {
 	Lower     bool          `json:"lower,omitempty"` // its tokens begin lower than this node's
 }
 
-// givenWay says which cluster goes on in place of this node's, and what an operator can do.
-func (r *Replica) givenWay(to *successor) error {
-	a := peer.Reply{ClusterID: to.ClusterID, NodeID: to.NodeID, Known: to.Known}
+func (s *supersession) successorAt(address string, reply peer.Reply) *successor {
+	return &successor{reply.ClusterID, reply.NodeID, address, reply.Known, s.tokensAbove() > reply.TokensAbove}
+}
+
+func (s *successor) clusterError() error {
+	return &peer.OtherClusterError{Node: peer.Endpoint{ID: s.NodeID, Address: s.Address}, ClusterID: s.ClusterID}
+}
+
+// supersededError says which cluster replaces the directory's, and what an operator can do.
+func (s *successor) supersededError(d *directory) error {
+	cluster := d.identity().ClusterID
 	return refuse("data directory %s is of cluster %s, but %w, which goes on in its place: this node does not start again until you decide; "+
 		"to keep cluster %s, stop all members of the other, then distlock cluster recover --data-dir %s; to keep the other, %s",
-		r.dir, r.ClusterID(), &peer.OtherClusterError{Node: peer.Endpoint{ID: to.NodeID, Address: to.Address}, ClusterID: to.ClusterID}, r.ClusterID(), r.dir, r.instead(a, to.Lower))
+		d.path, cluster, s.clusterError(), cluster, d.path, s.rejoinAdvice(d))
 }
 
-// origin is a cluster that a history descends from.
-type origin struct {
-	ClusterID string    `json:"clusterId"`
-	Until     time.Time `json:"until"` // when the next history was made of it
-}
-
-// originsKept is how many origins a history remembers.
-const originsKept = 16
-
-// young is the age of a history that may have begun because a directory was lost, or
-// was taken for the last one, while the other members were away.
-const young = 24 * time.Hour
-
-// origins returns the clusters that this history descends from, and those of them that
-// it gives way to.
-func (r *Replica) origins() (all, toThese []string) {
-	alone := len(r.configuration().Servers.Servers) == 1
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	stopped := time.Since(r.id.OutlivedAt) < young // the process's clock
-	for _, o := range r.note.Origins {
-		all = append(all, o.ClusterID)
-		if alone && (stopped || time.Since(o.Until) < young) {
-			toThese = append(toThese, o.ClusterID)
-		}
-	}
-	return all, toThese
-}
-
-// tokensAbove is where the tokens of this history begin; 0 if it has granted none.
-func (r *Replica) tokensAbove() fence.Token {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.id.Unserved || r.note.Restored == nil {
-		return 0
-	}
-	return r.note.Restored.TokensAbove
-}
-
-func (r *Replica) hasGivenWay() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.id.OutlivedBy != nil
-}
-
-// lowerThan reports whether this node stops, and not the other, if both would.
-func (r *Replica) lowerThan(a peer.Reply) bool {
-	return cmp.Or(cmp.Compare(r.tokensAbove(), a.TokensAbove), cmp.Compare(r.ClusterID(), a.ClusterID)) < 0
-}
-
-// outlived asks each known member once. If one leads the old cluster, it records that in
-// the data directory and returns the error with which this node stops.
-func (r *Replica) outlived() error {
-	_, toThese := r.origins()
-	if len(toThese) == 0 {
-		return nil
-	}
-	members := make(map[string]string) // none are known after a restore
-	r.mu.Lock()
-	maps.Copy(members, r.note.Members)
-	at := make(map[string]string)
-	for _, address := range append(slices.Collect(maps.Values(members)), r.sought, r.id.Outlived) {
-		at[address] = address
-	}
-	for m := range r.reported {
-		members[string(m.ID)], at[m.Address] = m.Address, m.Address
-	}
-	r.mu.Unlock()
-	delete(at, "")
-	for address, a := range r.peers.IntroduceAll(slices.Collect(maps.Keys(at)), peer.Hello{Members: members, Address: cmp.Or(r.cfg.PeerAddress, r.nodeID)}) {
-		related := slices.ContainsFunc(append(a.Origins, a.ClusterID), func(id string) bool { return slices.Contains(toThese, id) })
-		if a.ClusterID == r.ClusterID() || !related || a.GivesWay && !r.lowerThan(a) {
-			continue
-		}
-		if !a.Leads {
-			r.mu.Lock()
-			for name, address := range a.Members {
-				r.reported[peer.Endpoint{ID: raft.ServerID(name), Address: address}] = true
-			}
-			r.mu.Unlock()
-			continue
-		}
-		to, stays := &successor{a.ClusterID, a.NodeID, address, a.Known, r.tokensAbove() > a.TokensAbove}, false
-		err := r.saveIdentity(func(id *identity) {
-			// It may have granted its first lock since it asked, and the other may have seen
-			// that, and stop itself. From now on the others see that this one does: hasGivenWay.
-			if stays = a.GivesWay && !r.lowerThan(a); !stays {
-				id.Outlived, id.OutlivedAt, id.OutlivedBy = to.Address, time.Now(), to // the process's clock
-			}
-		})
-		if stays {
-			continue
-		}
-		if err != nil {
-			r.logger.Error("cannot write down that this directory must not be used any more", zap.Error(err))
-		}
-		return r.givenWay(to)
-	}
-	return nil
-}
-
-// giveWay stops this node once it is outlived.
-func (r *Replica) giveWay() {
-	defer r.group.Done()
-	for r.sleep(time.Second) {
-		if err := r.outlived(); err != nil {
-			r.fail(excluded{err})
-			return
-		}
-	}
-}
-
-// ForeignPeers asks the other members of cfg.InitialCluster whether they belong
-// to this node's cluster, before this node serves. It fails when all belong to
-// another one, or this node has to give way: see superseded.go. Those that do not
-// answer count as its own, unless this node could grant locks alone.
-func (r *Replica) ForeignPeers() error {
-	if err := r.outlived(); err != nil || !r.hasPort() || r.ClusterID() == "" {
-		return err
-	}
-	var foreign error
-	origins, _ := r.origins()
-	answers := r.introduceToList(r.cfg.PeerAddress)
-	for _, name := range slices.Sorted(maps.Keys(r.cfg.InitialCluster)) {
-		a, ok := answers[r.cfg.InitialCluster[name]]
-		switch {
-		case name == r.nodeID:
-		case !ok && r.voters() > 1, ok && a.History && a.ClusterID == r.ClusterID():
-			return nil
-		case !ok || !a.History || a.ClusterID == "":
-		case slices.Contains(origins, a.ClusterID) && (!a.Leads || r.voters() > 1): // what is left of an old cluster
-		default:
-			foreign = r.foreign(r.cfg.InitialCluster[name], a)
-		}
-	}
-	return foreign
-}
-
-// foreign says that a member that this node should know is of another cluster.
-func (r *Replica) foreign(address string, a peer.Reply) error {
-	return refuse("data directory %s is of cluster %s, but %w: start this node with its own cluster's addresses, or %s",
-		r.dir, r.ClusterID(), &peer.OtherClusterError{Node: peer.Endpoint{ID: a.NodeID, Address: address}, ClusterID: a.ClusterID}, r.instead(a, r.tokensAbove() > a.TokensAbove))
-}
-
-// instead says with which directory another cluster would let this node in. Its tokens may
-// begin lower than this node's.
-func (r *Replica) instead(a peer.Reply, lower bool) string {
-	anew, renamed := "start it with an empty directory and --join", "start it with an empty directory, --join and another --node-id"
-	aside, was := r.aside(a.ClusterID)
-	var other string
-	switch {
-	case a.Known == "": // it was removed there
-		other = anew
-	case peer.Name(a.NodeID) == r.nodeID, aside != "" && a.Known != was: // another member has replaced it
-		other = renamed
+// rejoinAdvice says with which directory the successor's cluster would accept this node.
+func (s *successor) rejoinAdvice(d *directory) (advice string) {
+	const empty, renamed = "start it with an empty directory and --join", "start it with an empty directory, --join and another --node-id"
+	name := d.identity().NodeID
+	switch aside, was := findMovedAside(d.path, s.ClusterID); {
+	case s.Known == "": // this node was removed there
+		advice = empty
+	case peer.Name(s.NodeID) == name, aside != "" && s.Known != was: // another member has replaced it
+		advice = renamed
 	case aside != "":
-		other = fmt.Sprintf("move %s out of this directory, and start it with that", aside)
-	default: // the member of its name may be itself, with the directory that it had
-		other = fmt.Sprintf("start it with its directory of cluster %s; if that is lost: %s or, if no other %s runs, distlock cluster remove %s, then %s", a.ClusterID, renamed, r.nodeID, r.nodeID, anew)
+		advice = fmt.Sprintf("move %s out of this directory, and start it with that", aside)
+	default: // the member with its name may be this node, with its former directory
+		advice = fmt.Sprintf("start it with its directory of cluster %s; if that is lost: %s or, if no other %s runs, distlock cluster remove %s, then %s", s.ClusterID, renamed, name, name, empty)
 	}
-	if lower {
-		other += fmt.Sprintf("; but if this node has granted locks, guards refuse the lower tokens of that cluster: "+
-			"then distlock cluster backup FILE there, stop its members, distlock cluster restore FILE --data-dir %s --node-id %s --force, start that, and let the others join it with empty directories", r.dir, r.nodeID)
+	if s.Lower {
+		advice += fmt.Sprintf("; but if this node has granted locks, guards refuse the lower tokens of that cluster: "+
+			"then distlock cluster backup FILE there, stop its members, distlock cluster restore FILE --data-dir %s --node-id %s --force, start that, and let the others join it with empty directories", d.path, name)
 	}
-	return other
+	return advice
 }
 
-// aside is where a restore has moved what this directory had of a cluster, and which member it
-// was there; "" for none.
-func (r *Replica) aside(cluster string) (dir string, was raft.ServerID) {
-	files, _ := filepath.Glob(filepath.Join(r.dir, datadir.Aside+"*", datadir.IdentityFile)) // fails only for a wrong pattern
-	for _, file := range files {
-		var id identity
-		if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, &id) == nil && id.ClusterID == cluster {
-			return filepath.Dir(file), peer.ID(id.NodeID, id.Incarnation)
+// findMovedAside returns where a restore moved a directory's data of a cluster, and which member
+// it was there; "" if there is none.
+func findMovedAside(dir, cluster string) (string, raft.ServerID) {
+	found, _ := filepath.Glob(filepath.Join(dir, datadir.Aside+"*")) // fails only for a bad pattern
+	for _, aside := range found {
+		if id, err := readIdentity(aside); err == nil && id.ClusterID == cluster {
+			return aside, id.serverID()
 		}
 	}
 	return "", ""

@@ -11,82 +11,91 @@ import (
 	"github.com/distlock/distlock/internal/replica/peer"
 )
 
-// guard watches what raft does not. A leader whose disk hangs would go on to
-// send heartbeats and hold the leadership for ever: it stops sending them, so
-// that another is elected. A member that hears of no leader asks whether it has
-// been removed.
-func (r *Replica) guard() {
-	defer r.group.Done()
-	every := time.NewTicker(r.cfg.ElectionTimeout / 2)
-	defer every.Stop()
-	lonely, said := 0, false
+// watchdog detects two things that raft does not. A leader whose disk hangs would keep sending
+// heartbeats and lead forever, so the watchdog silences it. A removed member is never told, so
+// the watchdog asks the others whenever there is no leader.
+type watchdog struct {
+	*core
+	suspicion chan struct{} // capacity 1: this node may have been removed
+}
+
+func (w *watchdog) run() {
+	tick := time.Tick(w.cfg.ElectionTimeout / 2)
+	leaderless, warned := 0, false
 	for {
 		select {
-		case <-r.closing:
+		case <-w.life.stopping:
 			return
-		case <-r.suspects:
-			r.askWhetherRemoved()
-		case <-every.C:
+		case <-w.suspicion:
+			w.probeMembers()
+		case <-tick:
 		}
-		stalled := r.disk.Writing() > r.stallAfter() && r.voters() > 1
-		if r.stalled.Swap(stalled) != stalled {
-			if stalled {
-				r.logger.Error("the disk stalls: leaving the leadership to others", zap.Duration("after", r.stallAfter()))
-			} else {
-				r.logger.Info("the disk works again")
-			}
-			r.mu.Lock()
-			r.tellNews() // watch checks again
-			r.mu.Unlock()
-		}
-		if r.known().id != "" {
-			lonely, said = 0, false
-		} else if lonely++; lonely%10 == 0 {
-			if missing := r.askWhetherRemoved(); len(missing) > 0 && !said && r.Err() == nil {
-				said = true
-				r.waitsForLeader(missing)
+		w.checkDisk()
+		if w.leader.get().id != "" {
+			leaderless, warned = 0, false
+		} else if leaderless++; leaderless%10 == 0 {
+			if missing := w.probeMembers(); len(missing) > 0 && !warned && w.life.Err() == nil {
+				warned = true
+				w.warnNoLeader(missing)
 			}
 		}
 	}
 }
 
-// waitsForLeader says why this node does nothing.
-func (r *Replica) waitsForLeader(missing []string) {
-	fields := []zap.Field{zap.String("cluster", r.ClusterID()), zap.String("waitingFor", strings.Join(missing, ", "))}
-	if r.cfg.Join {
+func (w *watchdog) checkDisk() {
+	stalled := w.disk.Writing() > w.stallTimeout() && w.voterCount() > 1
+	if w.stalled.Swap(stalled) == stalled {
+		return
+	}
+	if stalled {
+		w.logger.Error("the disk stalls: leaving the leadership to others", zap.Duration("after", w.stallTimeout()))
+	} else {
+		w.logger.Info("the disk works again")
+	}
+	w.leader.wake() // makes leadership.watch check again
+}
+
+func (w *watchdog) warnNoLeader(missing []string) {
+	fields := []zap.Field{zap.String("cluster", w.clusterID()), zap.String("waitingFor", strings.Join(missing, ", "))}
+	if w.cfg.Join {
 		fields = append(fields, zap.String("join", "changes nothing, because the data directory is of a member already"))
 	}
-	r.logger.Warn("there is no leader: most members must run, and reach each other", fields...)
+	w.logger.Warn("there is no leader: most members must run, and reach each other", fields...)
 }
 
-// askWhetherRemoved asks the members known to this node whether it is still one
-// of them. It returns those that do not let it in, with the reasons.
-func (r *Replica) askWhetherRemoved() (missing []string) {
-	for _, s := range r.configuration().Servers.Servers {
-		if s.ID == r.self {
-			continue
+// suspectRemoval makes the watchdog probe the members soon. It does not block.
+func (w *watchdog) suspectRemoval() {
+	select {
+	case w.suspicion <- struct{}{}:
+	default:
+	}
+}
+
+// probeMembers asks the known members whether this node is still one of them. It returns those
+// that do not accept it, with the reasons.
+func (w *watchdog) probeMembers() (missing []string) {
+	for _, s := range without(w.servers(), w.self) {
+		err := w.peers.Probe(peer.EndpointOf(s), time.Second)
+		if removed, ok := errors.AsType[*peer.RemovedError](err); ok {
+			w.stopIfRemoved(removed.Index)
 		}
-		if err := r.peers.Probe(peer.EndpointOf(s), time.Second); err != nil {
-			r.hearRemoval(err)
+		if err != nil {
 			missing = append(missing, fmt.Sprintf("%s (%v)", peer.Name(s.ID), err))
 		}
 	}
 	return missing
 }
 
-// hearRemoval examines a member's answer to this node's greeting, and stops
-// this node if it was removed. A member that knows only an older configuration
-// than this node is behind. While this node has not yet received the configuration that
-// it was added by, it cannot tell.
-func (r *Replica) hearRemoval(err error) {
-	var removed *peer.RemovedError
-	if !errors.As(err, &removed) || !r.disk.Members.Have(r.self) {
+// stopIfRemoved handles a member's report that the configuration at index lacks this node. The
+// report does not count if this node has a newer configuration, or has not yet received the one
+// that added it.
+func (w *watchdog) stopIfRemoved(index uint64) {
+	if !w.disk.Members.Have(w.self) {
 		return
 	}
-	latest := r.configuration()
-	_, ours := r.server(r.self)
-	if removed.Index < latest.Index || removed.Index == latest.Index && ours {
+	latest := w.configuration()
+	if index < latest.Index || index == latest.Index && contains(latest.Servers.Servers, w.self) {
 		return
 	}
-	r.exclude(&RemovedError{NodeID: r.nodeID, ClusterID: r.ClusterID()}, func(id *identity) { id.Removed = true })
+	w.dir.exclude(&RemovedError{NodeID: w.nodeID, ClusterID: w.clusterID()}, func(id *identity) { id.Removed = true })
 }

@@ -110,6 +110,12 @@ func New(cfg Config) *Network {
 	return n
 }
 
+// Start returns this start of the node.
+func (n *Network) Start() Start { return n.cfg.Start }
+
+// Starts returns the last starts of the other members.
+func (n *Network) Starts() *Starts { return n.cfg.Starts }
+
 // Context is canceled by Cancel. Calls to other members derive from it.
 func (n *Network) Context() context.Context { return n.ctx }
 

@@ -1,0 +1,147 @@
+package replica
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"go.uber.org/zap"
+
+	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
+	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
+)
+
+// core is what the components of a Replica share. Open sets the fields above stalled, and they
+// do not change afterwards.
+type core struct {
+	cfg          Config
+	logger       *zap.Logger
+	nodeID       string        // this node's name
+	self         raft.ServerID // its name and incarnation
+	life         *lifecycle
+	dir          *directory
+	disk         *logstore.Store
+	raft         *raft.Raft
+	shutdownRaft func() raft.Future // may be called more than once
+	peers        *peer.Network
+	transport    *transport // nil without a peer port
+	leader       *leaderTracker
+
+	stalled atomic.Bool          // a write hangs, so this node does not act as leader
+	note    atomic.Pointer[note] // the last one applied; never nil
+
+	mu        sync.Mutex
+	committed logstore.Configuration // the last one known to be committed
+}
+
+func (c *core) hasPort() bool     { return c.cfg.PeerAddress != "" }
+func (c *core) clusterID() string { return c.dir.identity().ClusterID }
+
+// configuration returns the latest configuration, which may not be committed yet.
+func (c *core) configuration() logstore.Configuration { return c.disk.Members.Latest() }
+
+// servers returns the members of the latest configuration. The caller must not modify the slice.
+func (c *core) servers() []raft.Server { return c.configuration().Servers.Servers }
+
+func (c *core) voterCount() int { return len(voters(c.configuration().Servers)) }
+
+func (c *core) server(id raft.ServerID) (raft.Server, bool) {
+	for _, s := range c.servers() {
+		if s.ID == id {
+			return s, true
+		}
+	}
+	return raft.Server{}, false
+}
+
+func (c *core) committedConfiguration() logstore.Configuration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.committed
+}
+
+func (c *core) setCommitted(configuration logstore.Configuration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if configuration.Index >= c.committed.Index {
+		c.committed = configuration
+	}
+}
+
+func voters(c raft.Configuration) []raft.Server {
+	return slices.DeleteFunc(slices.Clone(c.Servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+}
+
+// without returns a copy of servers that lacks the one with the given ID.
+func without(servers []raft.Server, id raft.ServerID) []raft.Server {
+	return slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.ID == id })
+}
+
+func contains(servers []raft.Server, id raft.ServerID) bool {
+	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id })
+}
+
+// leadsIn reports whether raft considers this node the leader of a term.
+func (c *core) leadsIn(term uint64) bool {
+	return c.raft.State() == raft.Leader && c.raft.CurrentTerm() == term
+}
+
+// wait sends raft a request and waits for the answer. After a disk failure raft's goroutine may
+// exit without answering, so wait also returns then. That costs a goroutine per call.
+func (c *core) wait(request func() raft.Future) error {
+	answer := make(chan error, 1)
+	go func() { answer <- request().Error() }()
+	select {
+	case err := <-answer:
+		return err
+	case <-c.life.stopping:
+	}
+	if c.disk.Over() {
+		return raft.ErrRaftShutdown
+	}
+	return <-answer
+}
+
+// askOthers asks the servers, except this node, for their state in parallel. Those that do not
+// answer in time are left out.
+func (c *core) askOthers(servers []raft.Server, timeout time.Duration) map[raft.ServerID]*peerpb.AboutResponse {
+	answers := make(map[raft.ServerID]*peerpb.AboutResponse)
+	var mu sync.Mutex
+	var group sync.WaitGroup
+	for _, s := range without(servers, c.self) {
+		group.Go(func() {
+			if about, err := c.peers.About(peer.EndpointOf(s), timeout); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				answers[s.ID] = about
+			}
+		})
+	}
+	group.Wait()
+	return answers
+}
+
+// A member that is no further behind than this has caught up. Under load, some batches of up to
+// 4 MiB are always in flight.
+const (
+	maxLagEntries = 1000
+	maxLagBytes   = 8 << 20
+)
+
+// maxLag returns both limits as one number of entries.
+func (c *core) maxLag() uint64 { return uint64(min(maxLagEntries, c.disk.Within(maxLagBytes))) }
+
+// stallTimeout is how long a write may take before another member should lead.
+func (c *core) stallTimeout() time.Duration { return max(time.Second, 4*c.cfg.ElectionTimeout) }
+
+// markServed records that a restored history is in use, which fixes where its tokens begin. It
+// must be called before the first change, and before another node receives the history.
+func (c *core) markServed() error {
+	if !c.dir.identity().Unserved {
+		return nil
+	}
+	return c.dir.writeError(c.disk.Try(func() error { return c.dir.update(func(id *identity) { id.Unserved = false }) }))
+}
