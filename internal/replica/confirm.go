@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -58,7 +57,7 @@ func (c *confirmer) confirm(term uint64, done func(error)) {
 			if s.ID == c.self || i > 0 && contains(b.groups[0], s.ID) {
 				continue
 			}
-			if !c.peers.Go(func() { vote(s.ID, c.askTerm(s) == term) }) {
+			if !c.peers.Go(func() { vote(s.ID, c.isInTerm(s, term)) }) {
 				vote(s.ID, false)
 			}
 		}
@@ -77,19 +76,10 @@ func (c *confirmer) leads(term uint64) bool {
 	return c.leadsIn(term) && !c.transferring.Load() && !c.stalled.Load() && c.life.Err() == nil
 }
 
-// askTerm returns a voter's term, or 0 if it does not answer.
-func (c *confirmer) askTerm(voter raft.Server) uint64 {
-	ctx, cancel := context.WithTimeout(c.peers.Context(), confirmTimeout)
-	defer cancel()
-	conn, err := c.peers.Conn(peer.EndpointOf(voter), peer.KindPeer, 0)
-	if err != nil {
-		return 0
-	}
-	resp, err := peerpb.NewPeerServiceClient(conn).Term(ctx, &peerpb.TermRequest{})
-	if err != nil {
-		return 0
-	}
-	return resp.GetTerm()
+// isInTerm reports whether a voter answers that it is in a term.
+func (c *confirmer) isInTerm(voter raft.Server, term uint64) bool {
+	resp, err := peer.Call(c.peers, peer.EndpointOf(voter), confirmTimeout, peerpb.PeerServiceClient.Term, &peerpb.TermRequest{})
+	return err == nil && resp.GetTerm() == term
 }
 
 // ballot counts the votes of one round. Winning takes a majority of every group.

@@ -108,20 +108,10 @@ func (c *core) wait(request func() raft.Future) error {
 // askOthers asks the servers, except this node, for their state in parallel. Those that do not
 // answer in time are left out.
 func (c *core) askOthers(servers []raft.Server, timeout time.Duration) map[raft.ServerID]*peerpb.AboutResponse {
-	answers := make(map[raft.ServerID]*peerpb.AboutResponse)
-	var mu sync.Mutex
-	var group sync.WaitGroup
-	for _, s := range without(servers, c.self) {
-		group.Go(func() {
-			if about, err := c.peers.About(peer.EndpointOf(s), timeout); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				answers[s.ID] = about
-			}
-		})
-	}
-	group.Wait()
-	return answers
+	return peer.Gather(without(servers, c.self), func(s raft.Server) (raft.ServerID, *peerpb.AboutResponse, error) {
+		about, err := c.peers.About(peer.EndpointOf(s), timeout)
+		return s.ID, about, err
+	})
 }
 
 // A member that is no further behind than this has caught up. Under load, some batches of up to

@@ -1,11 +1,11 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/crc32"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -89,9 +89,8 @@ func (c *chain) configuration(index uint64, servers raft.Configuration) {
 type sums struct {
 	mu       sync.Mutex
 	begun    uint64
-	list     []sum // in order of index from next on; a ring of recentSums
-	next     int
-	reported map[raft.ServerID]sum // the last value that each other node sent with its question
+	list     []sum                 // up to recentSums, in order of index
+	reported map[raft.ServerID]sum // see report
 }
 
 type sum struct{ index, sum uint64 }
@@ -104,21 +103,16 @@ func (s *sums) add(c chain) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.begun != c.Begun || len(s.list) > 0 && c.Index <= s.lastLocked().index {
-		s.begun, s.list, s.next, s.reported = c.Begun, s.list[:0], 0, nil
+		s.begun, s.list, s.reported = c.Begun, nil, make(map[raft.ServerID]sum)
 	}
-	if len(s.list) < recentSums {
-		s.list = append(s.list, sum{c.Index, c.Sum})
-		return
-	}
-	s.list[s.next] = sum{c.Index, c.Sum}
-	s.next = (s.next + 1) % recentSums
+	s.list = append(s.list[max(len(s.list)+1-recentSums, 0):], sum{c.Index, c.Sum})
 }
 
 func (s *sums) lastLocked() sum {
 	if len(s.list) == 0 {
 		return sum{}
 	}
-	return s.list[(s.next+len(s.list)-1)%len(s.list)]
+	return s.list[len(s.list)-1]
 }
 
 // last returns the newest value, and where the chain begins; 0 for no chain.
@@ -128,20 +122,16 @@ func (s *sums) last() (begun uint64, last sum) {
 	return s.begun, s.lastLocked()
 }
 
-// report stores what another node says about itself.
+// report stores the digest that another node sent with its request.
 func (s *sums) report(id raft.ServerID, begun uint64, value sum) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if begun != s.begun || begun == 0 {
-		return
+	if begun == s.begun && begun != 0 {
+		s.reported[id] = value
 	}
-	if s.reported == nil {
-		s.reported = make(map[raft.ServerID]sum)
-	}
-	s.reported[id] = value
 }
 
-// lastReported returns what another node last said about itself.
+// lastReported returns the digest that another node last sent.
 func (s *sums) lastReported(id raft.ServerID) sum {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,15 +142,11 @@ func (s *sums) lastReported(id raft.ServerID) sum {
 func (s *sums) at(begun, index uint64) (uint64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if begun != s.begun {
+	i, found := slices.BinarySearchFunc(s.list, index, func(x sum, index uint64) int { return cmp.Compare(x.index, index) })
+	if !found || begun != s.begun {
 		return 0, false
 	}
-	get := func(i int) sum { return s.list[(s.next+i)%len(s.list)] }
-	i := sort.Search(len(s.list), func(i int) bool { return get(i).index >= index })
-	if i == len(s.list) || get(i).index != index {
-		return 0, false
-	}
-	return get(i).sum, true
+	return s.list[i].sum, true
 }
 
 // DivergedError says that this node's state differs from the other voters'. It
@@ -276,10 +262,7 @@ func (d *digestChecker) compare() *DivergedError {
 func (d *digestChecker) mismatches(begun uint64, members []raft.Server, answers map[raft.ServerID]sum) map[raft.ServerID]sum {
 	list := make(map[raft.ServerID]sum)
 	for _, s := range members {
-		a, ok := answers[s.ID]
-		if !ok {
-			a = d.sums.lastReported(s.ID)
-		}
+		a := cmp.Or(answers[s.ID], d.sums.lastReported(s.ID))
 		if ours, ok := d.sums.at(begun, a.index); ok && ours != a.sum {
 			list[s.ID] = a
 		}
@@ -287,48 +270,23 @@ func (d *digestChecker) mismatches(begun uint64, members []raft.Server, answers 
 	return list
 }
 
-// askDigests asks members for their digests after this node's last entry. A member
-// that is not that far answers with the digest of its own last entry; with
-// exact it is asked again until it is. Members that do not answer in time are
-// left out.
-func (d *digestChecker) askDigests(members []raft.Server, begun uint64, last sum, within time.Duration, exact bool) map[raft.ServerID]sum {
-	ctx, cancel := context.WithTimeout(d.peers.Context(), within)
-	defer cancel()
-	answers := make(map[raft.ServerID]sum)
-	var mu sync.Mutex
-	var group sync.WaitGroup
-	for _, s := range members {
-		group.Go(func() {
-			for {
-				answer, err := d.askDigest(ctx, peer.EndpointOf(s), begun, last)
-				if err == nil && answer.index != 0 {
-					mu.Lock()
-					answers[s.ID] = answer
-					mu.Unlock()
-				}
-				if !exact || err == nil && answer.index == last.index {
-					return
-				}
-				select {
-				case <-time.After(within / 30):
-				case <-ctx.Done():
-					return
-				}
+// askDigests asks members for their digests after this node's last entry. A member that is not
+// that far answers with the digest of its own last entry; with exact, it is asked again until it
+// is. A member that gives no digest in time has index 0, which matches no entry.
+func (d *digestChecker) askDigests(members []raft.Server, begun uint64, last sum, timeout time.Duration, exact bool) map[raft.ServerID]sum {
+	deadline := time.Now().Add(timeout)
+	return peer.Gather(members, func(s raft.Server) (_ raft.ServerID, answer sum, _ error) {
+		request := &peerpb.DigestRequest{Begun: begun, Index: last.index, Sum: last.sum, NodeId: string(d.self)}
+		for {
+			resp, err := peer.Call(d.peers, peer.EndpointOf(s), time.Until(deadline), peerpb.PeerServiceClient.Digest, request)
+			if err == nil && resp.GetIndex() != 0 {
+				answer = sum{resp.GetIndex(), resp.GetSum()}
 			}
-		})
-	}
-	group.Wait()
-	return answers
-}
-
-// askDigest asks one member; index 0 is no answer.
-func (d *digestChecker) askDigest(ctx context.Context, member peer.Endpoint, begun uint64, last sum) (sum, error) {
-	conn, err := d.peers.Conn(member, peer.KindPeer, 0)
-	if err != nil {
-		return sum{}, err
-	}
-	a, err := peerpb.NewPeerServiceClient(conn).Digest(ctx, &peerpb.DigestRequest{Begun: begun, Index: last.index, Sum: last.sum, NodeId: string(d.self)})
-	return sum{a.GetIndex(), a.GetSum()}, err
+			if !exact || answer.index == last.index || time.Now().After(deadline) || !d.life.sleep(timeout/30) {
+				return s.ID, answer, nil
+			}
+		}
+	})
 }
 
 // Digest implements the service.

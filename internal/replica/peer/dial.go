@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"sync"
 	"time"
 )
 
@@ -137,18 +136,9 @@ func (n *Network) Introduce(address string, h Hello) (Reply, error) {
 // IntroduceAll calls Introduce for each address in parallel, and returns the replies by
 // address. Nodes that do not answer are left out.
 func (n *Network) IntroduceAll(addresses []string, h Hello) map[string]Reply {
-	replies := make(map[string]Reply)
-	var mu sync.Mutex
-	var group sync.WaitGroup
-	for _, address := range slices.Compact(slices.Sorted(slices.Values(addresses))) {
-		group.Go(func() {
-			if reply, err := n.Introduce(address, h); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				replies[address] = reply
-			}
-		})
-	}
-	group.Wait()
-	return replies
+	distinct := slices.Compact(slices.Sorted(slices.Values(addresses)))
+	return Gather(distinct, func(address string) (string, Reply, error) {
+		reply, err := n.Introduce(address, h)
+		return address, reply, err
+	})
 }

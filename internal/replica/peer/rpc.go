@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -85,17 +86,42 @@ func (n *Network) Retain(members raft.Configuration) {
 	}
 }
 
-// About asks a member for its state.
-func (n *Network) About(member Endpoint, timeout time.Duration) (*peerpb.AboutResponse, error) {
+// Call makes one PeerService call to a member, for example with peerpb.PeerServiceClient.Term.
+func Call[Request, Response any](n *Network, to Endpoint, timeout time.Duration,
+	method func(peerpb.PeerServiceClient, context.Context, *Request, ...grpc.CallOption) (*Response, error), request *Request,
+) (*Response, error) {
 	ctx, cancel := context.WithTimeout(n.ctx, timeout)
 	defer cancel()
-	conn, err := n.Conn(member, KindPeer, 0)
+	conn, err := n.Conn(to, KindPeer, 0)
 	if err != nil {
 		return nil, err
 	}
-	about, err := peerpb.NewPeerServiceClient(conn).About(ctx, &peerpb.AboutRequest{})
+	return method(peerpb.NewPeerServiceClient(conn), ctx, request)
+}
+
+// About asks a member for its state.
+func (n *Network) About(member Endpoint, timeout time.Duration) (*peerpb.AboutResponse, error) {
+	about, err := Call(n, member, timeout, peerpb.PeerServiceClient.About, &peerpb.AboutRequest{})
 	if err == nil && about.GetNodeId() != string(member.ID) {
 		return nil, fmt.Errorf("at %s answers %s", member.Address, about.GetNodeId())
 	}
 	return about, err
+}
+
+// Gather calls ask for all nodes in parallel, and returns the answers that came without an error.
+func Gather[N any, K comparable, V any](nodes []N, ask func(N) (K, V, error)) map[K]V {
+	answers := make(map[K]V)
+	var mu sync.Mutex
+	var group sync.WaitGroup
+	for _, node := range nodes {
+		group.Go(func() {
+			if key, answer, err := ask(node); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				answers[key] = answer
+			}
+		})
+	}
+	group.Wait()
+	return answers
 }
