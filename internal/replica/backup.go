@@ -99,9 +99,9 @@ func CheckBackup(from io.Reader) (info BackupInfo, err error) {
 func readBackup(from io.Reader) (info BackupInfo, n note, m *machine.Machine, err error) {
 	in := bufio.NewReaderSize(from, 1<<20)
 	sum := sha256.New()
-	for i, want := range []string{backupMagic, ""} {
+	for i := range 2 { // the magic, then the info
 		line, err := in.ReadSlice('\n')
-		if err != nil || i == 0 && string(line) != want {
+		if err != nil || i == 0 && string(line) != backupMagic {
 			return info, n, nil, fmt.Errorf("%w: it does not begin like one", ErrNotBackup)
 		}
 		sum.Write(line)
@@ -225,19 +225,12 @@ func readDirectory(dir string) (id *identity, s snapshot, err error) {
 		}
 		from = list[0].Index
 	}
-	first, err := d.FirstIndex()
+	last, err := d.LastIndex() // Open has checked that the log continues where the snapshot ends
 	if err != nil {
 		return id, s, err
 	}
-	last, err := d.LastIndex()
-	if err != nil {
-		return id, s, err
-	}
-	switch {
-	case last == 0 && from == 0:
+	if last == 0 && from == 0 {
 		return id, s, fmt.Errorf("data directory %s: %w", dir, ErrNoHistory)
-	case last > from && first > from+1:
-		return id, s, &datadir.CorruptError{File: dir, Err: fmt.Errorf("entries %d to %d are missing", from+1, first-1)}
 	}
 	for i := from + 1; i <= last; i++ {
 		var l raft.Log

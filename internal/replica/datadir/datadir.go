@@ -1,5 +1,8 @@
-// Package datadir has the files of a server's data directory: their names, how they are
-// written and locked, and how a directory gets another history.
+// Package datadir names, locks and writes the files of a server's data directory.
+//
+// A server calls Lock, then FinishReplacing and Tighten, and writes small files with WriteFile. A
+// restore calls Lock, then Replace, which swaps in another history by a series of renames. The lock
+// is advisory: it does not keep other programs from changing the files.
 package datadir
 
 import (
@@ -87,6 +90,7 @@ func CannotWrite(dir string, err error) error {
 	return fmt.Errorf("%scannot be written: %w", file, Cause(err))
 }
 
+// Lock locks a data directory until the returned file is closed. Errors: ErrLocked, the file system's.
 func Lock(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, LockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

@@ -86,7 +86,7 @@ func Replace(dir string, now time.Time, write func(dir string) error) (movedTo s
 	return movedTo, err
 }
 
-// FinishReplacing completes what replace began in a directory that the caller
+// FinishReplacing completes what Replace began in a directory that the caller
 // has locked, and reports whether there was anything to do.
 func FinishReplacing(dir string) (found bool, err error) {
 	ready, err := filepath.Glob(filepath.Join(dir, Restoring+"*"+readySuffix))
@@ -145,6 +145,7 @@ func move(from, to string) error {
 	return SyncDir(filepath.Dir(to))
 }
 
+// SyncDir makes changes to a directory's entries durable.
 func SyncDir(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {

@@ -1,11 +1,16 @@
-// Package logstore has raft's log, its term and vote, and its snapshots, in the files of a
-// data directory. Open compares what is there with what must be, and refuses a log that lacks
-// entries. StoreLogs returns once its entries are on the disk, and the first write that fails
-// is the last: the server then ends.
+// Package logstore implements raft's log, stable and snapshot stores in a data directory.
+//
+//	StoreLogs -> seal (a checksum per entry) -> raft-wal -> files (fdatasync)
+//	GetLog    <- unseal                      <- raft-wal
+//
+// Open compares the files with the End that was last recorded, and refuses a log that lacks
+// entries. StoreLogs returns once its entries are on the disk, and the first failed write stops
+// the server. The package does not defend against a disk that acknowledges a sync and loses the data.
 package logstore
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -64,22 +69,22 @@ type Config struct {
 // to fail. Raft itself would only step down and be elected again.
 type Store struct {
 	raft.LogStore
-	stable    raft.StableStore // of the term and the vote
-	over      atomic.Bool      // raft's goroutine has ended, because one of them could not be written
-	wal       *wal.WAL
-	Snapshots raft.SnapshotStore
-	fail      func(error)
-	synced    func(time.Duration)
-	last      *lastError
-	Members   Configurations
-	written   atomic.Int64 // bytes since the last snapshot, about
-	opened    time.Time
-	since     atomic.Int64 // when the current write to the log began, after opened; 0 for none
-	tried     atomic.Int64 // the same of Try
-	trying    sync.Mutex
-	wrote     atomic.Int64 // when the last of them that did not fail ended
-	sizes     sizes
-	keeper    keeper
+	raft.StableStore             // of the term and the vote
+	over             atomic.Bool // raft's goroutine has ended, because one of them could not be written
+	wal              *wal.WAL
+	Snapshots        raft.SnapshotStore
+	fail             func(error)
+	synced           func(time.Duration)
+	lastError        atomic.Pointer[string] // the last one that raft-wal only logged
+	Members          Configurations
+	written          atomic.Int64 // bytes since the last snapshot, about
+	opened           time.Time
+	since            atomic.Int64 // when the current write to the log began, after opened; 0 for none
+	tried            atomic.Int64 // the same of Try
+	trying           sync.Mutex
+	wrote            atomic.Int64 // when the last of them that did not fail ended
+	sizes            sizes
+	keeper           keeper
 }
 
 // Writing returns how long the current write has taken so far; 0 for none.
@@ -129,15 +134,15 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Store{fail: fail, synced: cfg.Synced, last: &lastError{}, opened: time.Now()}
+	d := &Store{fail: fail, synced: cfg.Synced, opened: time.Now()}
 	d.sizes.most = int(cfg.TrailingEntries)
 	d.keeper.save, d.keeper.end, d.keeper.snapshot = cfg.SaveEnd, cfg.End, snapshot
-	logger := quiet(cfg.Logger.Named("wal"), d.last)
+	logger := quiet(cfg.Logger.Named("wal"), &d.lastError)
 	d.wal, err = openWAL(cfg, d.keeper.newest, logger)
 	if err != nil {
 		return nil, err
 	}
-	d.LogStore, d.stable = d.wal, d.wal
+	d.LogStore, d.StableStore = d.wal, d.wal
 	entries, err := d.check(cfg.Dir, snapshot)
 	if err != nil {
 		d.wal.Close()
@@ -150,7 +155,7 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 		d.LogStore = cfg.WrapLog(d.wal)
 	}
 	if cfg.WrapStable != nil {
-		d.stable = cfg.WrapStable(d.wal)
+		d.StableStore = cfg.WrapStable(d.wal)
 	}
 	files, err := raft.NewFileSnapshotStoreWithLogger(cfg.Dir, Kept, quiet(cfg.Logger.Named("snapshot"), nil))
 	var list []*raft.SnapshotMeta
@@ -390,8 +395,8 @@ func (d *Store) DeleteRange(first, last uint64) error {
 func (d *Store) IsMonotonic() bool { return true }
 
 func (d *Store) failed(what string, err error) {
-	if reason := d.last.get(); reason != "" && !strings.Contains(reason, err.Error()) {
-		err = fmt.Errorf("%w (%s)", err, reason)
+	if reason := d.lastError.Swap(nil); reason != nil && !strings.Contains(*reason, err.Error()) {
+		err = fmt.Errorf("%w (%s)", err, *reason)
 	}
 	d.fail(fmt.Errorf("cannot %s: %w", what, err))
 }
@@ -400,7 +405,7 @@ func (d *Store) failed(what string, err error) {
 // written; instead, its goroutine ends here, and the node with it. Only raft may
 // call it and SetUint64.
 func (d *Store) Set(key, value []byte) error {
-	if err := d.stable.Set(key, value); err != nil {
+	if err := d.StableStore.Set(key, value); err != nil {
 		d.end("write the vote", err)
 	}
 	return nil
@@ -408,7 +413,7 @@ func (d *Store) Set(key, value []byte) error {
 
 // SetUint64 implements raft.StableStore.
 func (d *Store) SetUint64(key []byte, value uint64) error {
-	if err := d.stable.SetUint64(key, value); err != nil {
+	if err := d.StableStore.SetUint64(key, value); err != nil {
 		d.end("write the term", err)
 	}
 	return nil
@@ -421,48 +426,35 @@ func (d *Store) end(what string, err error) {
 	runtime.Goexit()
 }
 
-// Get implements raft.StableStore.
-func (d *Store) Get(key []byte) ([]byte, error) { return d.wal.Get(key) }
-
-// GetUint64 implements raft.StableStore.
-func (d *Store) GetUint64(key []byte) (uint64, error) { return d.wal.GetUint64(key) }
-
 // check reads the whole log before raft does, which would panic on damage, and
 // looks behind its end for data that a torn write cannot leave there. It counts what
 // was written since a snapshot, and returns the number of entries.
 func (d *Store) check(dir string, snapshot uint64) (entries uint64, err error) {
-	first, err := d.wal.FirstIndex()
-	if err == nil {
-		var last uint64
-		if last, err = d.wal.LastIndex(); err == nil && last > 0 {
-			var l raft.Log
-			for i := first; i <= last; i++ {
-				if err := d.GetLog(i, &l); err != nil {
-					return 0, &datadir.CorruptError{File: segmentOf(dir, i), Err: err}
-				}
-				d.Members.stored([]*raft.Log{&l})
-				d.sizes.stored([]*raft.Log{&l})
-				if i > snapshot {
-					entries++
-					d.written.Add(int64(len(l.Data)))
-				}
-			}
-		}
-		if err == nil {
-			err = checkTail(filepath.Join(dir, NewestSegment(dir)), last)
-		}
-		if err == nil {
-			err = checkReach(dir, first, last, snapshot, d.keeper.end)
-		}
-		if err == nil && 0 < last && last < snapshot { // the process ended after a leader's snapshot came, before the log gave way
-			err = d.wal.DeleteRange(first, last)
-		}
-		if err == nil {
-			d.keeper.written.Store(last) // they were synced when the log was opened
-		}
-		return entries, err
+	first, firstErr := d.wal.FirstIndex()
+	last, lastErr := d.wal.LastIndex()
+	if err := cmp.Or(firstErr, lastErr); err != nil {
+		return 0, &datadir.CorruptError{File: filepath.Join(dir, datadir.MetaFile), Err: err}
 	}
-	return 0, &datadir.CorruptError{File: filepath.Join(dir, datadir.MetaFile), Err: err}
+	var l raft.Log
+	for i := first; i <= last && last > 0; i++ {
+		if err := d.GetLog(i, &l); err != nil {
+			return 0, &datadir.CorruptError{File: segmentOf(dir, i), Err: err}
+		}
+		d.Members.stored([]*raft.Log{&l})
+		d.sizes.stored([]*raft.Log{&l})
+		if i > snapshot {
+			entries++
+			d.written.Add(int64(len(l.Data)))
+		}
+	}
+	if err := cmp.Or(checkTail(filepath.Join(dir, NewestSegment(dir)), last), checkReach(dir, first, last, snapshot, d.keeper.end)); err != nil {
+		return 0, err
+	}
+	d.keeper.written.Store(last)     // they were synced when the log was opened
+	if 0 < last && last < snapshot { // the process died between installing a leader's snapshot and truncating the log
+		return entries, d.wal.DeleteRange(first, last)
+	}
+	return entries, nil
 }
 
 // checkTail tells a torn write from damage. The log's library takes the first
@@ -628,50 +620,21 @@ func unseal(b []byte) (l raft.Log, place uint64, err error) {
 	return l, place, nil
 }
 
-// lastError remembers the last error that a library only logged.
-type lastError struct{ text chan string }
-
-func (l *lastError) get() string {
-	if l.text == nil {
-		return ""
-	}
-	select {
-	case s := <-l.text:
-		return s
-	default:
-		return ""
-	}
-}
-
-func (l *lastError) put(s string) {
-	select {
-	case <-l.text:
-	default:
-	}
-	select {
-	case l.text <- s:
-	default:
-	}
-}
-
 // Quiet passes a library's log to this server's log at debug level.
 func Quiet(logger *zap.Logger) hclog.Logger { return quiet(logger, nil) }
 
 // quiet passes a library's log to this server's log at debug level: its
 // warnings and errors are its own concerns, and this package reports what
 // matters.
-func quiet(logger *zap.Logger, last *lastError) hclog.Logger {
-	if last != nil {
-		last.text = make(chan string, 1)
-	}
+func quiet(logger *zap.Logger, lastError *atomic.Pointer[string]) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{
-		Level: hclog.Info, Output: lines{logger, last}, DisableTime: true,
+		Level: hclog.Info, Output: lines{logger, lastError}, DisableTime: true,
 	})
 }
 
 type lines struct {
-	logger *zap.Logger
-	last   *lastError
+	logger    *zap.Logger
+	lastError *atomic.Pointer[string]
 }
 
 // Write implements io.Writer: one line per call.
@@ -679,8 +642,8 @@ func (w lines) Write(p []byte) (int, error) {
 	line := strings.TrimSpace(string(p))
 	level, text, _ := strings.Cut(line, "]")
 	text = strings.TrimLeft(text, " :")
-	if strings.Contains(level, "ERROR") && w.last != nil {
-		w.last.put(text)
+	if strings.Contains(level, "ERROR") && w.lastError != nil {
+		w.lastError.Store(&text)
 	}
 	w.logger.Debug(text)
 	return len(p), nil
