@@ -201,9 +201,10 @@ type digestChecker struct {
 	differing atomic.Int64 // members that disagreed with most voters at the last check
 }
 
-// check stops this node permanently if its state has diverged.
+// check stops this node permanently if its state has diverged. A comparison that a shutdown cut
+// short does not count, because it lacks the answers of voters that agree.
 func (d *digestChecker) check() {
-	if err := d.compare(); err != nil {
+	if err := d.compare(); err != nil && !isClosed(d.life.stopping) {
 		d.differing.Store(1)
 		d.dir.exclude(err, func(id *identity) { id.Diverged = err })
 	}
