@@ -8,9 +8,9 @@ import (
 	"github.com/distlock/distlock/lease"
 )
 
-// permanent is an error that a restart does not change: somebody has to change the flags or
-// the data directory first. Permanent tells the command line, whose exit code keeps
-// supervisors from starting the server again.
+// permanent is an error that a restart does not fix: the flags or the data directory must change
+// first. The command line detects its Permanent method, and exits with a code that keeps
+// supervisors from restarting the server.
 type permanent struct{ error }
 
 func (p permanent) Unwrap() error { return p.error }
@@ -28,12 +28,10 @@ func (*ReplacedError) Permanent() {}
 func (*MovedError) Permanent()    {}
 func (*LevelError) Permanent()    {}
 
-// excluded is a reason to stop although the log is sound: its error describes
-// itself.
+// excluded is a reason to stop although the log is intact. It matches lease.ErrLogFailed.
 type excluded struct{ error }
 
-func (e excluded) Unwrap() error { return e.error }
-
+func (e excluded) Unwrap() error        { return e.error }
 func (e excluded) Is(target error) bool { return target == lease.ErrLogFailed }
 
 // RemovedError says that the node is no longer a member of its cluster.
@@ -43,8 +41,8 @@ func (e *RemovedError) Error() string {
 	return fmt.Sprintf("node %s was removed from cluster %s: to add it again, start it with an empty data directory and --join", e.NodeID, e.ClusterID)
 }
 
-// CopyError says that members know of another start of this node: this process runs on
-// a copy of its directory, or on a disk that was set back.
+// CopyError says that members have seen another start of this node, so this process runs on a
+// copy of its directory, or on a disk that was rolled back.
 type CopyError struct {
 	NodeID     string
 	This, Last uint64
@@ -110,5 +108,5 @@ type usageError string
 
 func (e usageError) Error() string { return string(e) }
 
-// WrongUsage tells the command line that what it was given can never be right.
+// WrongUsage marks the error as invalid usage for the command line.
 func (usageError) WrongUsage() {}

@@ -17,15 +17,14 @@ import (
 	"github.com/distlock/distlock/lease"
 )
 
-// Followed is a member as its leader knows it without asking.
+// Followed is a member's replication state, as its leader sees it.
 type Followed struct {
 	ID      string
 	Answers bool
-	Lag     uint64 // entries of the log that it has not got
+	Lag     uint64 // log entries that it lacks
 }
 
-// Followed returns the members, this node among them; nil where another node
-// leads. It waits for nobody.
+// Followed returns all members, including this node, or nil if it does not lead. It does not block.
 func (r *Replica) Followed() []Followed {
 	if r.raft.State() != raft.Leader {
 		return nil
@@ -51,7 +50,7 @@ type Sizes struct {
 	Behind     uint64
 }
 
-// Sizes looks at the files, which takes as long as their file system does.
+// Sizes stats the files, so it blocks while their file system does.
 func (r *Replica) Sizes() (s Sizes) {
 	for _, file := range logstore.Segments(r.cfg.Dir) {
 		s.Log += sizeOf(filepath.Join(r.cfg.Dir, file))

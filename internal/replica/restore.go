@@ -78,7 +78,7 @@ func Restore(cfg RestoreConfig) (RestoreResult, error) {
 		return RestoreResult{}, fmt.Errorf("data directory %s: %w", cfg.Dir, err)
 	}
 	defer lock.Close()
-	old.Members = nil // they may go on, beside what is restored elsewhere
+	old.Members = nil // they may keep running beside a copy that is restored elsewhere
 	res, err := startHistory(cfg, info, old, m)
 	if err != nil && made && res.NewClusterID == "" {
 		os.RemoveAll(cfg.Dir)
@@ -128,8 +128,8 @@ func makeDirectory(dir string) (made bool, err error) {
 	return err == nil, err
 }
 
-// mintedWithin is more than any history mints a token for, on average: half a
-// million a second.
+// mintedWithin is the clock time that one token stands for. No history averages more than the
+// resulting half a million tokens a second.
 const mintedWithin = 2 * time.Microsecond
 
 // firstHistory is earlier than any history that did not begin with a backup.
@@ -140,13 +140,12 @@ func tokensBy(now time.Time) fence.Token {
 	return machine.HistoryGap + fence.Token(max(now.Sub(firstHistory), 0)/mintedWithin)
 }
 
-// tokensAbove returns where the tokens begin of a history that is made now of an old
-// one, whose state has the last token and is of the time then.
+// tokensAbove returns where a new history's tokens begin. last and then are the last token and
+// the time of the state that it starts from.
 //
-// It follows the clock alone, which rises faster than tokens are minted: so of all
-// histories with a common past each begins above all that the earlier ones have minted,
-// from whichever backup or member they were made. A clock that cannot be right, because
-// it is behind the old state, does not count: then a gap is left for what that lacks.
+// The result depends only on the clock, which rises faster than tokens are issued. So each history
+// begins above the tokens of all earlier ones, whichever backup or member they came from. A clock
+// that is behind the old state is ignored, and a fixed gap is left instead.
 func tokensAbove(last fence.Token, then, now time.Time) fence.Token {
 	above := tokensBy(now)
 	if above <= last || now.Before(then) || now.Before(firstHistory) {
@@ -173,8 +172,8 @@ func startHistory(cfg RestoreConfig, info BackupInfo, old note, m *machine.Machi
 	grace, longest, unread := m.LongestTTL(), "", error(nil)
 	var later *machine.View // what is moved aside
 	if len(had) > 0 && cfg.From != nil {
-		// What is moved aside may have minted more, whatever the clock says. That it
-		// cannot be read is a reason to restore, not to refuse.
+		// The data that is moved aside may have issued higher tokens, whatever the clock says.
+		// If it is unreadable, the restore proceeds: that may be why it was started.
 		_, aside, err := readDirectory(cfg.Dir)
 		if unread = err; err == nil {
 			above = max(above, aside.view.LastToken(), fence.Token(aside.view.Revision()))
