@@ -15,7 +15,7 @@ import (
 )
 
 // ofServer are the packages whose lines are in a server's log.
-var ofServer = []string{"cmd/distlock", "lease", "lease/machine", "transport", "internal/auth", "internal/bound", "internal/gateway", "internal/metrics", "internal/pki", "internal/replica", "internal/replica/datadir", "internal/replica/logstore", "internal/server", "internal/tlsfiles", "internal/userfile"}
+var ofServer = []string{"cmd/distlock", "lease", "lease/machine", "transport", "internal/auth", "internal/bound", "internal/gateway", "internal/metrics", "internal/pki", "internal/replica", "internal/replica/datadir", "internal/replica/logstore", "internal/replica/peer", "internal/server", "internal/tlsfiles", "internal/userfile"}
 
 // TestWarningsAreDocumented: docs/operations.md says of every line of the log
 // from a warning on what to do, and has no line that is not logged.
