@@ -37,7 +37,7 @@ test: ## run every test, and each exploration at its smallest size
 check: lint test ## what to run before a push
 
 # Packages whose goroutines share memory. hashicorp/raft is left out, because it has races of its own.
-RACE := ./client ./internal/bound ./internal/gateway ./internal/replica ./internal/replica/peer ./internal/server ./internal/supervise ./lease ./transport
+RACE := ./client ./internal/bound ./internal/gateway ./internal/replica ./internal/replica/peer ./internal/server ./internal/supervise ./lease ./transport/...
 
 # -cpu 1, because Go 1.26 gives all timers of a synctest bubble one race context: two threads that start
 # expired timers at the same moment crash the detector. It finds races by missing synchronization, also on one thread.
