@@ -95,7 +95,7 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 	} else if resp, err = s.serveUnary(ctx, c, req, info, handler); err != nil {
 		return nil, s.refuse(err)
 	}
-	return c.conn.prepare(resp)
+	return c.prepare(resp)
 }
 
 func (s *Server) serveUnary(ctx context.Context, c *call, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -132,18 +132,24 @@ func (s *Server) admit(c *call) (err error) {
 	return s.cluster.check(c, s.cfg.Manager)
 }
 
+// smallRenewal is the number of leases up to which a renewal never waits.
+const smallRenewal = 64
+
 // reserveResponse waits for room for the response to req, if that may be large.
 func reserveResponse(ctx context.Context, c *limits.Call, req any) error {
 	switch r := req.(type) {
-	case *pb.ListRequest, *pb.ListLeasesRequest, *original.EmptyRequest:
+	case *original.EmptyRequest: // lists all locks at once
+		return c.Reserve(ctx, limits.Reads, 8*maxPageBytes)
+	case *pb.ListRequest, *pb.ListLeasesRequest:
 		return c.Reserve(ctx, limits.Reads, maxPageBytes)
 	case *pb.GetRequest, *pb.GetLeaseRequest:
 		return c.Reserve(ctx, limits.Reads, messageBytes)
 	case *pb.KeepAliveRequest:
 		const idBytes, resultBytes = 8, 400 // the result for a lease that is gone says why
-		n := int64(len(r.GetLeaseIds()) + len(r.GetRequestIds()))
-		c.Charge(n * idBytes)
-		return c.Reserve(ctx, limits.Renewals, n*resultBytes)
+		if n := int64(len(r.GetLeaseIds()) + len(r.GetRequestIds())); n > smallRenewal {
+			c.Charge(n * idBytes)
+			return c.Reserve(ctx, limits.Renewals, n*resultBytes)
+		}
 	}
 	return nil
 }

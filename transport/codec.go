@@ -152,7 +152,10 @@ func (s *stream) RecvMsg(msg any) error {
 
 // SendMsg implements grpc.ServerStream.
 func (s *stream) SendMsg(msg any) error {
-	out, err := s.call.conn.prepare(msg)
+	if err := s.call.limited.AwaitRoom(s.call.ctx); err != nil {
+		return err
+	}
+	out, err := s.call.prepare(msg)
 	if err != nil {
 		return err
 	}
@@ -163,7 +166,7 @@ func (s *stream) SendMsg(msg any) error {
 type outgoing struct{ bytes mem.BufferSlice }
 
 // prepare encodes a response if necessary, and counts it until the client has read it.
-func (c *conn) prepare(msg any) (out outgoing, err error) {
+func (c *call) prepare(msg any) (out outgoing, err error) {
 	e, ok := msg.(encoded)
 	if !ok {
 		if e.bytes, err = encode(msg); err != nil {

@@ -100,7 +100,7 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 }
 
 // TestUnreadRenewalsAreBounded: while a client does not read the response to a large renewal,
-// its next one waits. Other clients renew meanwhile.
+// its next large one waits. Small ones, and other clients, do not.
 func TestUnreadRenewalsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var renewals atomic.Int64
@@ -117,6 +117,9 @@ func TestUnreadRenewalsAreBounded(t *testing.T) {
 		if n := renewals.Load(); n != 1 {
 			t.Errorf("%d renewals were made, and none was read", n)
 		}
+		small := l.Call(pb.LeaseService_KeepAlive_FullMethodName, &pb.KeepAliveRequest{LeaseIds: make([]uint64, smallRenewal)})
+		l.Open(small, 1<<20)
+		l.Ended(small)
 		for range 3 {
 			if _, err := r.leases().KeepAlive(soon(t), largest); err != nil {
 				t.Errorf("another client: %v", err)
@@ -152,6 +155,43 @@ func TestSlowReaderIsClosed(t *testing.T) {
 			t.Errorf("%d connections were closed", n)
 		}
 		r.isIdle(t)
+	})
+}
+
+// TestUnreadListDoesNotBlockForever: behind a proxy, other clients' traffic must not hide
+// a response that keeps their reads waiting.
+func TestUnreadListDoesNotBlockForever(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _ := large()
+		r, evicted := serveLimited(t, Config{Manager: m}, limits.Config{})
+		l := r.byHand(t, http2test.Lazy())
+		l.Call(pb.LockService_List_FullMethodName, &pb.ListRequest{PageSize: 1000})
+		read := l.Call(pb.LockService_List_FullMethodName, &pb.ListRequest{PageSize: 1000})
+		for range 4 {
+			l.Open(read, 10)
+			time.Sleep(readTimeout / 3)
+		}
+		if len(evicted) != 1 {
+			t.Error("the connection is still open")
+		}
+	})
+}
+
+// TestLaggingWatchIsBounded: a watch that is not read keeps little memory, however small its
+// messages are.
+func TestLaggingWatchIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := serve(t, Config{Manager: bounded(t, lease.Bounds{})})
+		r.byHand(t, http2test.Lazy()).Call(pb.LockService_Watch_FullMethodName, &pb.WatchRequest{})
+		for i := range 500 {
+			synctest.Wait()
+			if _, err := r.locks().Acquire(soon(t), benchAcquire(i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if n := r.limiter.Bytes(); n == 0 || n > 64<<10 {
+			t.Errorf("%d bytes wait", n)
+		}
 	})
 }
 

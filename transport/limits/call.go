@@ -3,12 +3,13 @@ package limits
 import (
 	"context"
 
+	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/metadata"
 )
 
 // Call is a gRPC call, from its first frame until its last one is sent or the client
-// resets it. That may be long after its handler has returned. All methods do nothing
-// on a nil Call.
+// resets it. That may be long after its handler has returned. Except for Track, its
+// methods do nothing on a nil Call.
 type Call struct {
 	conn *Conn
 
@@ -16,8 +17,11 @@ type Call struct {
 	ended    bool
 	unread   int64 // request bytes that the handler has not consumed
 	buffered int64 // the memory of the frames that hold them
-	extra    int64 // memory that counts until the call ends
+	extra    int64 // request memory that counts until the call ends
+	unsent   int64 // the memory of responses that gRPC has not sent
 	reserved [budgets]int64
+	stall    stall
+	sent     chan struct{} // closed when unsent falls; nil while nobody waits for that
 }
 
 const (
@@ -38,7 +42,7 @@ func (c *Conn) Admit(headers metadata.MD) (call *Call, ok bool) {
 	call = c.in.newest
 	if size > freeHeaders {
 		call.Charge(size)
-		c.Pace(int(size >> 10))
+		c.work.Add(size >> 10) // Pace would wait while gRPC holds the connection's lock
 	}
 	l := c.limiter
 	return call, l.calls.Load() <= l.cfg.Calls || int64(c.Calls()) <= l.Share(l.cfg.Calls)
@@ -79,6 +83,64 @@ func (call *Call) update(change func()) {
 	if tooMuch {
 		c.evict(SilentCalls)
 	}
+}
+
+// Track counts an encoded response until gRPC has sent it or the call ends. gRPC does not
+// report sending a buffer of up to 1 KiB, so buf must have a larger capacity.
+func (call *Call) Track(buf *[]byte) mem.BufferSlice {
+	call.conn.mu.Lock()
+	defer call.conn.mu.Unlock()
+	call.addUnsent(int64(cap(*buf)))
+	return mem.BufferSlice{mem.NewBuffer(buf, (*tracker)(call))}
+}
+
+// addUnsent counts response memory. The caller must hold conn.mu.
+func (call *Call) addUnsent(n int64) {
+	if call.ended {
+		return
+	}
+	call.unsent += n
+	call.conn.count(&call.conn.responses, n)
+	if n < 0 && call.sent != nil {
+		close(call.sent)
+		call.sent = nil
+	}
+}
+
+// tracker is the mem.BufferPool to which gRPC returns tracked responses.
+type tracker Call
+
+func (t *tracker) Get(n int) *[]byte { return t.conn.pool.Get(n) }
+
+func (t *tracker) Put(buf *[]byte) {
+	t.conn.mu.Lock()
+	(*Call)(t).addUnsent(-int64(cap(*buf)))
+	t.conn.mu.Unlock()
+	t.conn.pool.Put(buf)
+}
+
+// streamBytes is the memory of unsent messages at which a stream waits. gRPC has a similar
+// limit, but counts only their length, which may be a twentieth of that.
+const streamBytes = 48 << 10
+
+// AwaitRoom waits until a stream may send its next message. Error: ctx's.
+func (call *Call) AwaitRoom(ctx context.Context) error {
+	for call != nil {
+		call.conn.mu.Lock()
+		if call.unsent < streamBytes {
+			call.conn.mu.Unlock()
+			break
+		}
+		sent := make(chan struct{})
+		call.sent = sent
+		call.conn.mu.Unlock()
+		select {
+		case <-sent:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }
 
 // Budget is a connection's room for large responses of one kind.
@@ -143,8 +205,9 @@ func (c *Conn) end(id uint32) {
 	}
 	delete(c.calls, id)
 	c.limiter.calls.Add(-1)
-	call.ended = true
 	c.count(&c.requests, -call.buffered-call.extra)
+	call.addUnsent(-call.unsent) // gRPC does not return every buffer of a cancelled call
+	call.ended = true
 	for b, n := range call.reserved {
 		if n > 0 {
 			c.budgets[b].Release(n)

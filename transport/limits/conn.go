@@ -29,12 +29,12 @@ type Conn struct {
 	calls     map[uint32]*Call // open calls by stream ID; nil once closed
 	requests  int64            // bytes buffered for requests
 	responses int64            // bytes buffered for responses
-	stalled   time.Time        // since when responses have waited without progress; zero if they have not
+	stall     stall
 }
 
 // Wrap returns conn with limits. abort must close the underlying socket without
 // blocking, held returns the bytes that the server holds for the client outside of
-// gRPC, and pool takes back the buffers passed to Track.
+// gRPC, and pool takes back the buffers passed to Call.Track.
 func (l *Limiter) Wrap(conn net.Conn, abort func(), held func() int64, pool mem.BufferPool) *Conn {
 	c := &Conn{Conn: conn, limiter: l, abort: abort, held: held, pool: pool, in: newReader(conn), calls: make(map[uint32]*Call)}
 	c.turns = l.turns
@@ -105,34 +105,26 @@ func (c *Conn) memory() usage {
 	return u
 }
 
-// stalledFor returns how long responses have waited without the client reading any.
+// stalledFor returns for how long the client has read none of its waiting responses, or
+// nothing of one that keeps other calls waiting for room. Only Run calls it.
 func (c *Conn) stalledFor(now time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.responses == 0 || c.stalled.IsZero() {
-		c.stalled = now
+	longest := c.stall.duration(now, c.responses > 0)
+	if c.responses > 0 {
+		for _, call := range c.calls {
+			longest = max(longest, call.stall.duration(now, call.unsent > 0 && call.reserved != [budgets]int64{}))
+		}
 	}
-	return now.Sub(c.stalled)
+	return longest
 }
 
-// Track counts an encoded response until gRPC has sent or dropped it. gRPC does not
-// report that for buffers of up to 1 KiB, so buf must have a larger capacity.
-func (c *Conn) Track(buf *[]byte) mem.BufferSlice {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.count(&c.responses, int64(cap(*buf)))
-	return mem.BufferSlice{mem.NewBuffer(buf, (*tracker)(c))}
-}
+// stall is since when responses have waited without progress. Progress sets it to zero.
+type stall time.Time
 
-// tracker is the mem.BufferPool to which gRPC returns tracked responses.
-type tracker Conn
-
-func (t *tracker) Get(n int) *[]byte { return t.pool.Get(n) }
-
-func (t *tracker) Put(buf *[]byte) {
-	c := (*Conn)(t)
-	c.mu.Lock()
-	c.count(&c.responses, -int64(cap(*buf)))
-	c.mu.Unlock()
-	c.pool.Put(buf)
+func (s *stall) duration(now time.Time, waiting bool) time.Duration {
+	if !waiting || time.Time(*s).IsZero() {
+		*s = stall(now)
+	}
+	return now.Sub(time.Time(*s))
 }

@@ -31,7 +31,6 @@ const (
 
 const (
 	readBuffer    = 8 << 10 // idle connections keep it too
-	smallCall     = 64      // about the bytes of a small call
 	messageHeader = 5       // bytes before each gRPC message
 )
 
@@ -81,7 +80,7 @@ func (c *Conn) received(h *frameHeader, padding int) {
 	case kind == http2.FrameHeaders && c.find(id) == nil:
 		var open int
 		r.newest, open = c.open(id)
-		c.Started(open + r.buffer.Buffered()/smallCall)
+		c.Started(open + r.buffer.Buffered()>>10) // a backlog makes a client heavy too
 		c.Pace(1)
 		return
 	case kind == http2.FrameData:
@@ -156,7 +155,10 @@ func (c *Conn) sent(h *frameHeader) {
 	case kind == http2.FrameData:
 		c.in.control.Add(-controlPerResponse)
 		c.mu.Lock()
-		c.stalled = time.Time{}
+		c.stall = stall{}
+		if call := c.calls[h.stream()]; call != nil {
+			call.stall = stall{}
+		}
 		c.mu.Unlock()
 	case kind == http2.FrameRSTStream, kind == http2.FrameHeaders && h.has(http2.FlagHeadersEndStream):
 		c.in.control.Add(-controlPerResponse)

@@ -4,9 +4,12 @@
 // incomplete requests, and reports neither. So the server wraps each connection in a
 // Conn, which follows the HTTP/2 frame headers in both directions:
 //
-//	client -> Conn.Read -> gRPC -> Conn.Admit -> handler -> Conn.Track -> gRPC -> Conn.Write
-//	          opens a Call,        refuses a     Call.Reserve  counts the          ends the Call
-//	          counts its bytes     call too many Call.Consumed response
+//	Conn.Read      opens a Call, counts its request bytes, and slows down control frames
+//	Conn.Admit     reports whether there are too many calls
+//	Call.Reserve   waits for room for a large response
+//	Call.Consumed  stops counting a request that the handler has taken
+//	Call.Track     counts a response until it is sent
+//	Conn.Write     ends the Call with its last frame
 //
 // A Limiter adds up the calls and bytes of all its connections. When a total is too
 // high, it closes the connections that have the most.
