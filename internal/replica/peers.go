@@ -16,9 +16,6 @@ import (
 // Forwarded returns the listener for calls that other members forward; nil without a peer port.
 func (r *Replica) Forwarded() net.Listener { return r.peers.Forwarded() }
 
-// Names returns an error unless a certificate names a member. See peer.CheckName.
-var Names = peer.CheckName
-
 // Names returns an error unless a certificate names this member.
 func (r *Replica) Names(cert *x509.Certificate) error { return r.peers.CheckOwnName(cert) }
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/distlock/distlock/internal/pki"
-	"github.com/distlock/distlock/internal/replica"
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/tlsfiles"
 )
 
@@ -65,7 +65,7 @@ func (s *secure) fitsMember(m *tlsfiles.Material, cfg *Config) (err error) {
 	if s.member != nil {
 		err = s.member.Names(leaf)
 	} else if cfg.NodeID != "" { // otherwise the data directory says who this is, see Server.open
-		err = replica.Names(leaf, cfg.NodeID, cfg.PeerAddress, cfg.InitialCluster)
+		err = peer.CheckName(leaf, cfg.NodeID, cfg.PeerAddress, cfg.InitialCluster)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", m.Files.Cert, err)

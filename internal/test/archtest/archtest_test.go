@@ -55,7 +55,7 @@ var arrows = map[string][]string{
 	"internal/userfile":         {},
 	"internal/yamlfile":         {"internal/userfile"},
 	"internal/tlsfiles":         {"internal/pki", "internal/userfile"},
-	"internal/server":           {"internal/auth", "internal/pki", "internal/tlsfiles", "internal/userfile", "internal/bound", "internal/console", "internal/gateway", "internal/metrics", "internal/replica", "transport", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1"},
+	"internal/server":           {"internal/auth", "internal/pki", "internal/tlsfiles", "internal/userfile", "internal/bound", "internal/console", "internal/gateway", "internal/metrics", "internal/replica", "internal/replica/peer", "transport", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1"},
 	"client":                    {"internal/userfile", "internal/tlsfiles", "proto/wire", "fence", "proto/distlock/v1"},
 	"client/clienttest":         {"client", "internal/server", "internal/test/memnet", "fence", "proto/distlock/v1"},
 	"internal/auth":             {"internal/escape", "internal/userfile", "internal/yamlfile"},
