@@ -1,10 +1,12 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"iter"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -32,7 +34,7 @@ func (a Admin) Grant(ctx context.Context, ttl time.Duration, opts ...GrantOption
 
 // Release gives back a hold by name and token, whoever acquired it.
 func (a Admin) Release(ctx context.Context, name string, token fence.Token) error {
-	_, err := a.c.operate(ctx, releaseOperation(&pb.ReleaseRequest{Name: name, Token: uint64(token)}))
+	_, err := a.c.conns.do(ctx, releaseOperation(0, name, token))
 	return err
 }
 
@@ -40,45 +42,32 @@ func (a Admin) Release(ctx context.Context, name string, token fence.Token) erro
 // is 0. The holder is shown by; "" means the client's owner. Without a token it is
 // not repeated once a server may have done it: the error is ErrUnavailable then.
 func (a Admin) ForceRelease(ctx context.Context, name string, token fence.Token, by string) error {
-	if by == "" {
-		by = a.c.owner
-	}
-	_, err := a.c.operate(ctx, &pb.Operation{Call: &pb.Operation_ForceRelease{
-		ForceRelease: &pb.ForceReleaseRequest{Name: name, Token: uint64(token), By: by},
+	_, err := a.c.conns.do(ctx, &pb.Operation{Call: &pb.Operation_ForceRelease{
+		ForceRelease: &pb.ForceReleaseRequest{Name: name, Token: uint64(token), By: cmp.Or(by, a.c.owner)},
 	}})
 	return err
 }
 
 // Lease returns a lease. Errors: ErrLeaseGone.
 func (a Admin) Lease(ctx context.Context, id uint64, opts ...ReadOption) (LeaseInfo, error) {
-	var resp *pb.GetLeaseResponse
-	err := a.c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		resp, err = leasesOf(conn).Get(ctx, &pb.GetLeaseRequest{LeaseId: id, Consistency: consistency(opts)})
-		return err
-	})
+	resp, err := invoke(ctx, &a.c.conns, (*connection).leases, pb.LeaseServiceClient.Get, &pb.GetLeaseRequest{LeaseId: id, Consistency: consistency(opts)})
 	return leaseInfo(resp.GetLease()), err
 }
 
 // Leases returns all leases in order of id.
 func (a Admin) Leases(ctx context.Context, opts ...ReadOption) iter.Seq2[LeaseInfo, error] {
-	return func(yield func(LeaseInfo, error) bool) {
-		pages(yield, func(token string) (list []LeaseInfo, next string, err error) {
-			req := &pb.ListLeasesRequest{PageSize: pageSize, PageToken: token, Consistency: consistency(opts)}
-			err = a.c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-				resp, err := leasesOf(conn).List(ctx, req)
-				list, next = each(resp.GetLeases(), leaseInfo), resp.GetNextPageToken()
-				return err
-			})
-			return list, next, err
-		})
-	}
+	return pages(func(token string) ([]LeaseInfo, string, error) {
+		req := &pb.ListLeasesRequest{PageSize: pageSize, PageToken: token, Consistency: consistency(opts)}
+		resp, err := invoke(ctx, &a.c.conns, (*connection).leases, pb.LeaseServiceClient.List, req)
+		return each(resp.GetLeases(), leaseInfo), resp.GetNextPageToken(), err
+	})
 }
 
 // KeepAlive renews leases once and returns the TTL of each, counted from the
 // server's receipt. If a lease is gone, the error is that of the first such
 // lease.
 func (a Admin) KeepAlive(ctx context.Context, ids ...uint64) ([]time.Duration, error) {
-	answer, err := a.c.operate(ctx, &pb.Operation{Call: &pb.Operation_KeepAlive{KeepAlive: &pb.KeepAliveRequest{LeaseIds: ids, Recalls: true}}})
+	answer, err := a.c.conns.do(ctx, keepAliveOperation(&pb.KeepAliveRequest{LeaseIds: ids, Recalls: true}))
 	if err != nil {
 		return nil, err
 	}
@@ -106,10 +95,7 @@ func goneError(p *pb.Problem) error {
 // Revoke ends a lease; its holds are lost. The holder is shown by; "" means the
 // client's owner.
 func (a Admin) Revoke(ctx context.Context, id uint64, by string) error {
-	if by == "" {
-		by = a.c.owner
-	}
-	_, err := a.c.operate(ctx, &pb.Operation{Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: id, By: by}}})
+	_, err := a.c.conns.do(ctx, revokeOperation(id, cmp.Or(by, a.c.owner)))
 	return err
 }
 
@@ -117,24 +103,22 @@ func (a Admin) Revoke(ctx context.Context, id uint64, by string) error {
 // disk hangs, or that is cut off, may not know who leads. It asks all at once. When one
 // has answered, it waits for the others for up to a second.
 func (a Admin) Status(ctx context.Context) (best Status, err error) {
-	err = a.c.call(ctx, func(ctx context.Context, first *grpc.ClientConn) error {
-		conns := []*grpc.ClientConn{first}
-		for i := range a.c.countEndpoints() {
-			if conn, err := a.c.conn(i); err == nil && conn != first {
-				conns = append(conns, conn)
-			}
+	err = a.c.conns.call(ctx, func(ctx context.Context, first *connection) error {
+		conns, _ := a.c.conns.all()
+		if !slices.Contains(conns, first) { // it was dropped meanwhile
+			conns = append(conns, first)
 		}
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		type answer struct {
-			of  *grpc.ClientConn
+			of  *connection
 			s   Status
 			err error
 		}
 		answers := make(chan answer, len(conns))
 		for _, conn := range conns {
 			go func() {
-				r, err := clusterOf(conn).Status(ctx, &pb.StatusRequest{})
+				r, err := conn.admin().Status(ctx, &pb.StatusRequest{})
 				answers <- answer{conn, statusOf(r), err}
 			}()
 		}
@@ -148,7 +132,7 @@ func (a Admin) Status(ctx context.Context) (best Status, err error) {
 					failed = x.err
 				case x.err != nil:
 				case enough == nil:
-					best, enough = x.s, time.After(time.Second) // pace of the network, not of a lease
+					best, enough = x.s, time.After(time.Second)
 				case x.s.NewerThan(best):
 					best = x.s
 				}
@@ -194,11 +178,7 @@ func statusOf(r *pb.StatusResponse) Status {
 // after a log entry, or after its last one for 0. Errors: ErrDenied; a server of an
 // older build has the code codes.Unimplemented.
 func (a Admin) Health(ctx context.Context, digestIndex uint64) (Health, error) {
-	var r *pb.HealthResponse
-	err := a.c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		r, err = clusterOf(conn).Health(ctx, &pb.HealthRequest{DigestIndex: digestIndex})
-		return err
-	})
+	r, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.Health, &pb.HealthRequest{DigestIndex: digestIndex})
 	return healthOf(r), err
 }
 
@@ -222,44 +202,30 @@ func healthOf(r *pb.HealthResponse) Health {
 // WhoAmI returns who this client has been found to be, and what the policy of the
 // server that answers allows it.
 func (a Admin) WhoAmI(ctx context.Context) (Identity, error) {
-	var r *pb.WhoAmIResponse
-	err := a.c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		r, err = clusterOf(conn).WhoAmI(ctx, &pb.WhoAmIRequest{})
-		return err
-	})
+	r, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.WhoAmI, &pb.WhoAmIRequest{})
 	return Identity{Principal: r.GetPrincipal(), Allowed: each(r.GetAllowed(), func(p *pb.Allowed) Allowed {
 		return Allowed{Verb: p.GetVerb(), Name: p.GetName(), Prefix: p.GetPrefix()}
 	})}, err
 }
 
-func clusterOf(conn *grpc.ClientConn) pb.ClusterServiceClient {
-	return pb.NewClusterServiceClient(conn)
-}
-
 // AddMember makes a node that waits to join a learner of the cluster, or
 // records the new peer address of a stopped member. Errors: ErrMembership.
 func (a Admin) AddMember(ctx context.Context, id, peerAddress string) error {
-	return a.c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-		_, err := clusterOf(conn).AddMember(ctx, &pb.AddMemberRequest{Id: id, PeerAddress: peerAddress})
-		return err
-	})
+	_, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.AddMember, &pb.AddMemberRequest{Id: id, PeerAddress: peerAddress})
+	return err
 }
 
 // PromoteMember makes a learner that has caught up a voter. Errors:
 // ErrMembership.
 func (a Admin) PromoteMember(ctx context.Context, id string) error {
-	return a.c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-		_, err := clusterOf(conn).PromoteMember(ctx, &pb.PromoteMemberRequest{Id: id})
-		return err
-	})
+	_, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.PromoteMember, &pb.PromoteMemberRequest{Id: id})
+	return err
 }
 
 // RemoveMember removes a node from the cluster. Errors: ErrMembership.
 func (a Admin) RemoveMember(ctx context.Context, id string) error {
-	return a.c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-		_, err := clusterOf(conn).RemoveMember(ctx, &pb.RemoveMemberRequest{Id: id})
-		return err
-	})
+	_, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.RemoveMember, &pb.RemoveMemberRequest{Id: id})
+	return err
 }
 
 // TransferLeadership makes another voter the leader, id or, when id is "", the
@@ -274,12 +240,8 @@ func (a Admin) TransferLeadership(ctx context.Context, id string) (leader string
 		}
 		id = successor(s)
 	}
-	err = a.c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-		r, err := clusterOf(conn).TransferLeadership(ctx, &pb.TransferLeadershipRequest{Id: id})
-		leader = r.GetLeader()
-		return err
-	})
-	return leader, err
+	r, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.TransferLeadership, &pb.TransferLeadershipRequest{Id: id})
+	return r.GetLeader(), err
 }
 
 // successor returns the healthy voter, other than the leader, that has caught
@@ -301,10 +263,10 @@ func (a Admin) Backup(ctx context.Context, w io.Writer) error {
 	defer cancel()
 	var stream grpc.ServerStreamingClient[pb.BackupResponse]
 	var first *pb.BackupResponse
-	err := a.c.call(ctx, func(bounded context.Context, conn *grpc.ClientConn) (err error) {
+	err := a.c.conns.call(ctx, func(bounded context.Context, conn *connection) (err error) {
 		begun, end := context.WithCancel(ctx)
 		stop := context.AfterFunc(bounded, end)
-		if stream, err = clusterOf(conn).Backup(begun, &pb.BackupRequest{}); err == nil {
+		if stream, err = conn.admin().Backup(begun, &pb.BackupRequest{}); err == nil {
 			first, err = stream.Recv()
 		}
 		if stop(); err != nil {

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -24,9 +23,8 @@ type acquisition struct {
 	o     *acquireOptions
 	lease *Lease // nil for a lease of its own, or under somebody else's lease
 
-	of      *cluster           // that the current attempt is for
+	cluster *cluster           // that the current attempt is for
 	req     *pb.AcquireRequest // of the current attempt: never changed once it is sent
-	done    func()             // called when its id under the lease is no longer open
 	began   time.Duration      // when the caller asked for it
 	sent    time.Duration      // when the current attempt was sent, or earlier
 	asked   bool               // there was an attempt
@@ -45,7 +43,7 @@ func (c *Client) newAcquisition(names []string, o *acquireOptions, lease *Lease)
 		name [1]string
 	}{}
 	a, req := &made.acquisition, &made.req
-	a.c, a.o, a.lease, a.req, a.done = c, o, lease, req, func() {}
+	a.c, a.o, a.lease, a.req = c, o, lease, req
 	req.Names, req.Mode, req.Limit, req.LeaseId = append(made.name[:0], names...), pb.Mode_MODE_EXCLUSIVE, o.limit, o.leaseID
 	req.Actor, req.Metadata, req.WaitForever, req.Attempt, req.Permits = o.actor, maps.Clone(o.metadata), o.wait == nil, 1, o.permits
 	if o.value != nil {
@@ -71,7 +69,7 @@ func (a *acquisition) identify() {
 	switch {
 	case a.lease != nil:
 		a.req.LeaseId = a.lease.ID()
-		a.req.RequestId, a.req.LowestOpenRequestId, a.done = a.lease.begin()
+		a.req.RequestId, a.req.LowestOpenRequestId = a.lease.openRequest()
 	case a.o.leaseID != 0:
 		a.req.RequestId = underRequestID()
 	default:
@@ -79,17 +77,27 @@ func (a *acquisition) identify() {
 	}
 }
 
+// closeRequest tells the Lease, if there is one, that the request id is finished.
+func (a *acquisition) closeRequest() {
+	if a.lease != nil {
+		a.lease.closeRequest(a.req.GetRequestId())
+	}
+}
+
+// requestID makes a random request id: 1 to 2^63-1.
+func requestID() uint64 { return rand.Uint64N(1<<63-1) + 1 }
+
 // underRequestID makes a random id for a request under a lease that others may
 // use too: 2^62 to 2^63-1.
 func underRequestID() uint64 { return 1<<62 + rand.Uint64N(1<<62) }
 
-// once makes one attempt.
-func (a *acquisition) once(ctx context.Context, conn *grpc.ClientConn, until patience) (*pb.Hold, error) {
+// attempt makes one attempt.
+func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemptOptions) (*pb.Hold, error) {
 	a.sent = a.began
 	if a.asked {
 		a.sent = a.c.now()
 		if a.req.GetLeaseId() == 0 {
-			a.of = a.c.present()
+			a.cluster = a.c.conns.cluster.Load()
 		}
 		a.req = proto.CloneOf(a.req)
 		a.req.Attempt++
@@ -101,18 +109,18 @@ func (a *acquisition) once(ctx context.Context, conn *grpc.ClientConn, until pat
 		}
 		a.req.Wait = durationpb.New(left)
 	}
-	until.of = a.of
+	opts.cluster = a.cluster
 	repeat := a.asked
 	a.asked, a.earlier = true, a.known
-	answer, err := a.c.ask(ctx, conn, acquireOperation(a.req), until)
+	answer, err := conn.send(ctx, acquireOperation(a.req), opts)
 	if err == nil {
 		a.known = true
 		return answer.GetAcquire().GetHold(), nil
 	}
 	e := toError(err)
-	// To one who waits a deposed leader says so too, and the request keeps its place.
-	elsewhere := e.Reason == "NOT_LEADER" && a.o.wait != nil && *a.o.wait == 0
-	a.known = a.known || !isUnsent(err) && !elsewhere
+	// A deposed leader also answers NOT_LEADER to a queued request, which keeps its position.
+	redirected := e.Reason == "NOT_LEADER" && a.o.wait != nil && *a.o.wait == 0
+	a.known = a.known || !isUnsent(err) && !redirected
 	switch {
 	case a.earlier && e.Reason == "RESOURCE_EXHAUSTED" && e.Field == "":
 		// The server is busy, and has not looked for the request, which may have its place
@@ -121,7 +129,7 @@ func (a *acquisition) once(ctx context.Context, conn *grpc.ClientConn, until pat
 	case repeat && e.Reason == "REQUEST_ENDED":
 		// An earlier attempt, whose answer was lost, was refused. That ended the
 		// request, so it will never be granted. Ask with a new id.
-		a.done()
+		a.closeRequest()
 		a.req = proto.CloneOf(a.req)
 		a.identify()
 		a.req.Attempt, a.known = 0, false
@@ -131,35 +139,41 @@ func (a *acquisition) once(ctx context.Context, conn *grpc.ClientConn, until pat
 		// itself, and undoes the request when its call ends.
 		a.req = proto.CloneOf(a.req)
 		a.req.RequestId, a.req.Attempt = 0, 0
-		answer, err = a.c.ask(ctx, conn, acquireOperation(a.req), until)
+		answer, err = conn.send(ctx, acquireOperation(a.req), opts)
 		return answer.GetAcquire().GetHold(), err
 	}
 	return nil, err
 }
 
-// over reports whether an error is the end of the request at the server. A repeat can also
-// be refused for who asks, or for what: then the request, which an earlier attempt has made,
-// may wait on.
-func (a *acquisition) over(err error) bool {
+// isFinal reports whether an error means that the request has ended at the server. A
+// retry can also be refused for its credentials or its content: then the request that an
+// earlier attempt has made may still be queued.
+func (a *acquisition) isFinal(err error) bool {
 	if !answered(err) || !a.earlier {
 		return answered(err)
 	}
-	switch toError(err).Code {
-	case codes.Aborted, codes.FailedPrecondition, codes.NotFound:
-		return true
-	}
-	return false
+	code := toError(err).Code
+	return code == codes.Aborted || code == codes.FailedPrecondition || code == codes.NotFound
 }
 
-// alive returns the latest time from which the server may have counted the TTL
-// of the request's own lease.
-func (a *acquisition) alive() time.Duration {
-	if a.wait == nil {
-		return max(a.sent, a.began)
+// abandon gives the request up in the background, if the server may know of it.
+func (a *acquisition) abandon() {
+	id, leaseID := a.req.GetRequestId(), a.req.GetLeaseId()
+	if id == 0 || !a.known {
+		return
 	}
-	a.c.mu.Lock()
-	defer a.c.mu.Unlock()
-	return max(a.sent, a.wait.sent)
+	t := task{cluster: a.cluster, op: abandonOperation(&pb.AbandonRequest{RequestId: id, LeaseId: leaseID})}
+	switch {
+	case a.lease != nil:
+		t.session = a.lease.session
+	case leaseID == 0:
+		start := max(a.sent, a.began) // the latest time from which the server may count the TTL
+		if a.wait != nil {
+			start = max(start, a.c.renewal.lastRenewal(a.wait))
+		}
+		t.request, t.expires = id, start+maxLifetime(a.o.ttl)
+	}
+	a.c.cleanup.add(t)
 }
 
 // waitBound sets how long the server lets the request wait, and returns bounds
@@ -169,18 +183,18 @@ func (a *acquisition) alive() time.Duration {
 func (a *acquisition) waitBound(ctx context.Context) (total, within time.Duration) {
 	var early time.Duration
 	if deadline, bounded := ctx.Deadline(); bounded {
-		left := time.Until(deadline) // pace of the network, not of a lease
+		left := time.Until(deadline)
 		early = left - min(left/10, 200*time.Millisecond)
 	}
 	switch o := a.o; {
 	case o.wait != nil && *o.wait == 0:
-		return a.c.callFor, a.c.attemptTimeout() // answered at once, or lost
+		return a.c.conns.callTimeout, a.c.conns.attemptTimeout() // answered at once, or lost
 	case early > 0 && (o.wait == nil || early < *o.wait):
 		bound := *o
 		bound.wait, bound.untilDeadline = &early, true
 		a.o, a.req.WaitForever, a.began = &bound, false, a.c.now()
 	case o.wait != nil:
-		return *o.wait + a.c.callFor, 0
+		return *o.wait + a.c.conns.callTimeout, 0
 	}
 	return 0, 0
 }
@@ -191,10 +205,7 @@ func (a *acquisition) waitBound(ctx context.Context) (total, within time.Duratio
 // to queue: once they may be gone.
 func (c *Client) acquire(ctx context.Context, names []string, o *acquireOptions, lease *Lease) (*Lock, error) {
 	if o.replace != nil && o.leaseID != 0 {
-		return nil, &Error{
-			Reason: "INVALID_ARGUMENT", Code: codes.InvalidArgument, Field: "lease_id",
-			Message: "Replace is for a lock with a lease of its own, not with UnderLeaseID",
-		}
+		return nil, invalid("lease_id", "Replace is for a lock with a lease of its own, not with UnderLeaseID")
 	}
 	holder := fence.MaxToken // that was seen last: not yet
 	for began, last := c.now(), false; ; {
@@ -202,17 +213,17 @@ func (c *Client) acquire(ctx context.Context, names []string, o *acquireOptions,
 		if err == nil {
 			return l, nil
 		}
-		var lost *LostError
-		var e *Error
+		_, lost := errors.AsType[*LostError](err)
+		e := withReason(err, "LIMIT_DISAGREES")
 		over := false // the time to wait
-		switch disagrees := errors.As(err, &e) && e.Reason == "LIMIT_DISAGREES" && (last || o.wait == nil || *o.wait > 0); {
+		switch disagrees := e != nil && (last || o.wait == nil || *o.wait > 0); {
 		case disagrees && last:
 			return nil, &Error{Reason: "WAIT_TIMEOUT", Code: codes.DeadlineExceeded, Name: e.Name, Message: fmt.Sprintf("not acquired within %v: %s", o.waited.Round(time.Millisecond), e.Message)}
 		case disagrees:
 			if holder, over = c.otherHolder(ctx, e.Name, holder, o.wait); ctx.Err() != nil {
 				return nil, &notAcquired{err, ctx.Err()}
 			}
-		case last, lease != nil, o.leaseID != 0, !errors.As(err, &lost) && !errors.Is(err, ErrLeaseGone):
+		case last, lease != nil, o.leaseID != 0, !lost && !errors.Is(err, ErrLeaseGone):
 			return l, err
 		}
 		rest := *o
@@ -235,15 +246,12 @@ func (c *Client) otherHolder(ctx context.Context, name string, seen fence.Token,
 	defer cancel()
 	defer context.AfterFunc(c.accepting, cancel)()
 	if within != nil {
-		timer := time.AfterFunc(*within, cancel) // pace of the network, not of a lease
+		timer := time.AfterFunc(*within, cancel)
 		defer func() { over = !timer.Stop() }()
 	}
 	for h, err := range c.Observe(ctx, name) {
 		if err != nil { // perhaps it may not read the lock
-			select {
-			case <-time.After(time.Second): // pace of the network, not of a lease
-			case <-ctx.Done():
-			}
+			sleep(ctx, time.Second)
 			break
 		}
 		if h.Token != seen {
@@ -255,26 +263,32 @@ func (c *Client) otherHolder(ctx context.Context, name string, seen fence.Token,
 
 func (c *Client) acquireOnce(ctx context.Context, names []string, o *acquireOptions, lease *Lease) (*Lock, error) {
 	a := c.newAcquisition(names, o, lease)
-	defer func() { a.done() }()
+	defer a.closeRequest()
 	total, within := a.waitBound(ctx)
-	if err := c.enterAcquire(a); err != nil {
+	if a.cluster = c.conns.cluster.Load(); lease != nil {
+		a.cluster = lease.session.cluster
+	} else if o.leaseID == 0 && (a.o.wait == nil || *a.o.wait > 0) {
+		a.wait = c.renewal.newWait(a.req.GetRequestId(), o.ttl, a.began)
+	}
+	if err := c.renewal.beginRequest(a.wait); err != nil {
 		return nil, err
 	}
-	defer c.leaveAcquire(a)
+	defer func() { c.renewal.endRequest(a.wait) }()
 	asked := ctx
 	if total > 0 && within == 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, total)
 		defer cancel()
 	}
-	until := patience{within: within, closed: c.accepting}
+	opts := attemptOptions{timeout: within, closing: c.accepting}
 	if a.wait != nil {
-		until.again, until.since = a.wait.again, min(20*time.Millisecond, o.ttl/8)
+		opts.again, opts.againAfter = a.wait.again, min(20*time.Millisecond, o.ttl/8)
 		if deadline, _ := ctx.Deadline(); a.o.untilDeadline {
 			// A server that was paused counts from when it read the request, and would say too late
 			// what the request waited for.
-			late := time.Until(deadline) - *a.o.wait // pace of the network, not of a lease
-			defer time.AfterFunc(*a.o.wait+late/4, a.wait.askAgain).Stop()
+			late := time.Until(deadline) - *a.o.wait
+			again := a.wait.again
+			defer time.AfterFunc(*a.o.wait+late/4, func() { signal(again) }).Stop()
 		}
 	}
 	asking, replaced := ctx, func() error { return nil }
@@ -282,23 +296,23 @@ func (c *Client) acquireOnce(ctx context.Context, names []string, o *acquireOpti
 		asking, replaced = c.replacing(ctx, a, *o.replace)
 	}
 	var grant *pb.Hold
-	err := c.retry(asking, total, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+	err := c.conns.retry(asking, total, func(ctx context.Context, conn *connection) (err error) {
 		if a.wait != nil && a.asked {
-			a.wait.of(a.req)
+			c.renewal.beginAttempt(a.wait, a.req.GetRequestId())
 		}
 		if o.replace != nil { // later, an older server would not say whether the request waits
-			if err := c.checkLevel(ctx, conn, "RecallRequest"); err != nil {
+			if err := conn.checkLevel(ctx, "RecallRequest"); err != nil {
 				return unsent{err}
 			}
 			if err := a.recordReplaced(ctx, conn); err != nil {
 				return unsent{err}
 			}
 		}
-		grant, err = a.once(ctx, conn, until)
+		grant, err = a.attempt(ctx, conn, opts)
 		return err
 	})
 	if refused := replaced(); refused != nil && err != nil {
-		c.unwanted(a)
+		a.abandon()
 		return nil, refused
 	}
 	if err == nil {
@@ -307,51 +321,23 @@ func (c *Client) acquireOnce(ctx context.Context, names []string, o *acquireOpti
 			return l, nil
 		}
 	}
-	var e *Error
-	var lost *LostError
-	if !a.over(err) {
-		c.unwanted(a)
+	if !a.isFinal(err) {
+		a.abandon()
 	}
-	if errors.As(err, &e) && e.Reason == "WAIT_TIMEOUT" { // the server knows only how long the last attempt could wait
+	if e := withReason(err, "WAIT_TIMEOUT"); e != nil { // the server knows only how long the last attempt could wait
 		e.Message = fmt.Sprintf("not acquired within %v", (a.o.waited + *a.o.wait).Round(time.Millisecond))
+		if a.o.untilDeadline {
+			return nil, &notAcquired{err, context.DeadlineExceeded}
+		}
 	}
-	switch {
-	case a.o.untilDeadline && errors.As(err, &e) && e.Reason == "WAIT_TIMEOUT":
-		return nil, &notAcquired{err, context.DeadlineExceeded}
-	case answered(err), errors.As(err, &lost), errors.Is(err, ErrClosed):
+	switch _, lost := errors.AsType[*LostError](err); {
+	case answered(err), lost, errors.Is(err, ErrClosed):
 	case asked.Err() != nil: // a server that waited for the lock would have said so before
-		return nil, &notAcquired{c.silent(err), asked.Err()}
+		return nil, &notAcquired{c.conns.asUnavailable(err), asked.Err()}
 	case ctx.Err() != nil && !errors.Is(err, ErrUnavailable):
-		return nil, c.silent(ctx.Err())
+		return nil, c.conns.asUnavailable(ctx.Err())
 	}
 	return nil, err
-}
-
-// enterAcquire lets an acquisition begin, unless the client is closed, and
-// starts renewing its wait. leaveAcquire ends both.
-func (c *Client) enterAcquire(a *acquisition) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
-		return ErrClosed
-	}
-	c.acquires.Add(1)
-	if a.of = c.cluster; a.lease != nil {
-		a.of = a.lease.session.of
-	}
-	if a.lease == nil && a.o.leaseID == 0 && (a.o.wait == nil || *a.o.wait > 0) {
-		a.wait = c.renewWait(a)
-	}
-	return nil
-}
-
-func (c *Client) leaveAcquire(a *acquisition) {
-	if a.wait != nil {
-		c.mu.Lock()
-		c.endWait(a.wait)
-		c.mu.Unlock()
-	}
-	c.acquires.Done()
 }
 
 // notAcquired is the error of an acquisition whose context ended: err is what

@@ -8,347 +8,239 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// unsettled is what the server must still be told: to give up an unwanted
-// request, or an unanswered release or revocation. The client relies on none of it. It is
-// sent again, over whatever connection there is, until it is answered or can
-// make no difference any more.
-type unsettled struct {
-	op      *pb.Operation // a Grant is repeated to learn which lease to end
-	instead *pb.Operation // once op is refused; nil for nothing
-	own     uint64        // request id of an acquisition with a lease of its own, for an Abandon
-	of      *cluster      // whose leases and tokens it names; nil for the present one
-	session *session      // the lease it is under; nil for a lease that is not a session here
-	since   time.Duration
-	missed  time.Time     // when the one to whom it hands a lock over was first away; belongs to who sends
-	until   time.Duration // when its lease has certainly ended, if session is nil; 0 for never
+// cleanup owns what the server must still be told: requests to abandon, and
+// releases and revocations that were not answered. The client relies on none of
+// these holds any more.
+//
+// One goroutine runs while there are tasks, and retries each until it is answered
+// or obsolete. Close stops that and flushes the rest on its own goroutine.
+type cleanup struct {
+	*env
+	conns   *connections
+	renewal *renewal
+	group   sync.WaitGroup // the goroutine of run
+
+	mu      sync.Mutex // guards what follows
+	tasks   []*task    // oldest first
+	running bool
+	stopped bool
 }
 
-// refused reports whether an answer to op means that the other is to be sent.
-func (u *unsettled) refused(err error) bool {
-	return u.instead != nil && answered(err) && !u.away(err) && !errors.Is(err, ErrNotHeld) && !errors.Is(err, ErrLeaseGone)
+// task is one operation for cleanup to deliver.
+type task struct {
+	op       *pb.Operation // a Grant is repeated to learn which lease to end
+	fallback *pb.Operation // the plain release, if op is a hand-over
+	request  uint64        // id of an acquisition with its own lease, which Close abandons in bulk
+	cluster  *cluster      // whose lease ids and tokens op names; nil for the current one
+	session  *session      // the lease that it is under; nil if that is not a session of this client
+	added    time.Duration
+	expires  time.Duration // when the lease has certainly ended, if session is nil; 0 for never
+
+	// These belong to the goroutine that sends the task.
+	awaySince time.Time // when the receiver of the hand-over was first disconnected
+	done      bool
 }
 
-// away reports whether an answer to op says that the one to whom a lock is handed over
-// has lost its connection, and may soon be back.
-func (u *unsettled) away(err error) bool {
-	if err == nil {
+// handOverGrace is how long a lock is kept for a disconnected receiver.
+const handOverGrace = 2 * time.Second
+
+// receiverAway reports whether a hand-over has failed because its receiver is
+// disconnected and may still come back.
+func (t *task) receiverAway(err error) bool {
+	if withReason(err, "WAITER_AWAY") == nil {
 		return false
 	}
-	var e *Error
-	if !errors.As(err, &e) || e.Reason != "WAITER_AWAY" {
-		return false
+	if t.awaySince.IsZero() {
+		t.awaySince = time.Now()
 	}
-	if u.missed.IsZero() {
-		u.missed = time.Now()
-	}
-	return time.Since(u.missed) < awaited
+	return time.Since(t.awaySince) < handOverGrace
 }
 
-// awaited is how long a lock is kept for one who has lost its connection.
-const awaited = 2 * time.Second
+// needsFallback reports whether a hand-over has failed for good, with the lock still held.
+func (t *task) needsFallback(err error) bool {
+	return t.fallback != nil && answered(err) && !t.receiverAway(err) && !errors.Is(err, ErrNotHeld) && !errors.Is(err, ErrLeaseGone)
+}
 
-// send tells the server until it answers or ctx ends. refused is its answer when the
-// other operation was sent instead.
-func (c *Client) send(ctx context.Context, u *unsettled) (err, refused error) {
-	_, err = c.operateIn(ctx, u.of, u.op)
-	for u.away(err) && ctx.Err() == nil {
-		time.Sleep(20 * time.Millisecond) // pace of the network
-		_, err = c.operateIn(ctx, u.of, again(u.op))
+// send delivers a task on the caller's goroutine, until it is answered or ctx ends.
+// If the fallback was needed, refused is the error of the hand-over.
+func (q *cleanup) send(ctx context.Context, t *task) (err, refused error) {
+	_, err = q.conns.doIn(ctx, t.cluster, t.op)
+	for t.receiverAway(err) && ctx.Err() == nil {
+		time.Sleep(pollInterval)
+		_, err = q.conns.doIn(ctx, t.cluster, copyOperation(t.op))
 	}
-	if !u.refused(err) {
+	if !t.needsFallback(err) {
 		return err, nil
 	}
-	refused, u.op, u.instead = err, u.instead, nil
-	_, err = c.operateIn(ctx, u.of, u.op)
+	refused, t.op, t.fallback = err, t.fallback, nil
+	_, err = q.conns.doIn(ctx, t.cluster, t.op)
 	return err, refused
 }
 
-// unsettle adds an item to the list, and starts settle.
-func (c *Client) unsettle(u *unsettled) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	u.since = c.now()
-	if u.session != nil {
-		if u.session.gone {
-			return
-		}
-		u.session.unsettled++
+// add delivers a task in the background.
+func (q *cleanup) add(t task) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	t.added = q.now()
+	if t.session != nil && !q.renewal.addTask(t.session, t.added) {
+		return
 	}
-	c.unsettled = append(c.unsettled, u)
-	if !c.settling && !c.closed {
-		c.settling = true
-		c.group.Add(1)
-		go c.settle()
+	q.tasks = append(q.tasks, &t)
+	if !q.running && !q.stopped {
+		q.running = true
+		q.group.Go(q.run)
 	}
 }
 
-// settled removes items from the list.
-func (c *Client) settled(list []*unsettled) {
-	if len(list) == 0 {
-		return
-	}
-	gone := make(map[*unsettled]bool, len(list))
-	for _, u := range list {
-		gone[u] = true
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.unsettled = slices.DeleteFunc(c.unsettled, func(u *unsettled) bool {
-		if gone[u] && u.session != nil {
-			u.session.unsettled--
+// remove deletes the tasks that match.
+func (q *cleanup) remove(match func(*task) bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.tasks = slices.DeleteFunc(q.tasks, func(t *task) bool {
+		matches := match(t)
+		if matches && t.session != nil {
+			q.renewal.removeTask(t.session, t.added)
 		}
-		return gone[u]
+		return matches
 	})
 }
 
-// matters reports whether an item may still make a difference at the server.
-// The caller must hold c.mu.
-func (c *Client) matters(u *unsettled) bool {
-	s := u.session
-	switch {
-	case s != nil && s.gone:
-		return false
-	case s != nil:
-		return c.now() <= s.tried+outlived(s.ttl) || !s.over && !s.stopped
+// isObsolete reports whether the lease of a task has certainly ended.
+func (q *cleanup) isObsolete(t *task) bool {
+	if t.session != nil {
+		return !q.renewal.mayBeAlive(t.session)
 	}
-	return u.until == 0 || c.now() <= u.until
+	return t.expires != 0 && q.now() > t.expires
 }
 
-// settle sends the unsettled items until there are none. At most one goroutine
-// runs it, and it ends with the client.
-func (c *Client) settle() {
-	defer c.group.Done()
-	pause := 10 * time.Millisecond
-	for {
-		c.mu.Lock()
-		var list, over []*unsettled
-		for _, u := range c.unsettled {
-			if c.matters(u) {
-				list = append(list, u)
-			} else {
-				over = append(over, u)
-			}
-		}
-		if len(list) == 0 || c.closed {
-			c.settling = false
-		}
-		going := c.settling
-		c.mu.Unlock()
-		c.settled(over)
-		if !going {
+// run sends the tasks in rounds until there are none, or Close begins.
+func (q *cleanup) run() {
+	const minPause = 10 * time.Millisecond
+	for pause := minPause; ; {
+		q.remove(q.isObsolete)
+		q.mu.Lock()
+		tasks := slices.Clone(q.tasks)
+		running := len(tasks) > 0 && !q.stopped
+		q.running = running
+		q.mu.Unlock()
+		if !running {
 			return
 		}
-		answered := c.tell(list)
-		c.settled(answered)
-		if len(answered) == len(list) {
-			pause = 10 * time.Millisecond
-			continue
-		}
-		select {
-		case <-time.After(pause): // pace of the network, not of a lease
-		case <-c.accepting.Done():
-			c.mu.Lock()
-			c.settling = false
-			c.mu.Unlock()
-			return
-		}
-		pause = min(2*pause, 500*time.Millisecond)
-	}
-}
-
-// tellers bounds how many operations are sent at once.
-const tellers = 64
-
-// tell makes one attempt of each item, and returns the answered ones.
-func (c *Client) tell(list []*unsettled) []*unsettled {
-	var group sync.WaitGroup
-	done := make([]bool, len(list))
-	next := make(chan int)
-	for range min(tellers, len(list)) {
-		group.Go(func() {
-			for i := range next {
-				done[i] = c.tellOne(list[i])
-			}
-		})
-	}
-	for i := range list {
-		next <- i
-	}
-	close(next)
-	group.Wait()
-	var answered []*unsettled
-	for i, u := range list {
-		if done[i] {
-			answered = append(answered, u)
-		}
-	}
-	return answered
-}
-
-func (c *Client) tellOne(u *unsettled) bool {
-	c.mu.Lock()
-	at, of := c.current, cmp.Or(u.of, c.cluster)
-	conn, err := c.connLocked(at)
-	c.mu.Unlock()
-	if err != nil {
-		return false
-	}
-	c.waiting.Add(1)
-	defer c.waiting.Add(-1)
-	answer, err := c.ask(c.ctx, conn, again(u.op), patience{within: c.attemptTimeout(), of: of})
-	if id := answer.GetGrant().GetLeaseId(); id != 0 {
-		return c.tellOne(&unsettled{of: of, op: abandonOperation(&pb.AbandonRequest{LeaseId: id, EndLease: true})})
-	}
-	if err == nil {
-		return true
-	}
-	e := toError(err)
-	if u.refused(e) {
-		return c.tellOne(&unsettled{of: of, op: u.instead})
-	}
-	if definite(e) {
-		return !u.away(e)
-	}
-	c.next(at, e.Leader)
-	return false
-}
-
-// again returns an operation for sending once more: the one sent may still be
-// on its way.
-func again(op *pb.Operation) *pb.Operation { return &pb.Operation{Call: op.Call} }
-
-// definite reports whether an error is the server's answer to the request, and
-// final.
-func definite(e *Error) bool {
-	switch e.Reason {
-	case "", "OUTCOME_UNKNOWN", "NOT_LEADER", "STOPPING", "LOG_FAILED", "SUPERSEDED", "CANCELED", "DEADLINE_EXCEEDED", "INTERNAL", "RESOURCE_EXHAUSTED":
-		return false
-	}
-	return true
-}
-
-// answered reports whether a call has failed by the server's final answer. Otherwise
-// the server may have done what was asked, or may yet do it.
-func answered(err error) bool {
-	var e *Error
-	return errors.As(err, &e) && definite(e)
-}
-
-// unwanted gives up a request: the client does not want any grant of it.
-func (c *Client) unwanted(a *acquisition) {
-	r := a.req
-	if r.GetRequestId() == 0 || !a.known {
-		return
-	}
-	u := &unsettled{of: a.of, op: abandonOperation(&pb.AbandonRequest{RequestId: r.GetRequestId(), LeaseId: r.GetLeaseId()})}
-	switch {
-	case a.lease != nil:
-		u.session = a.lease.session
-	case r.GetLeaseId() == 0:
-		u.own, u.until = r.GetRequestId(), a.alive()+outlived(a.o.ttl)
-	}
-	c.unsettle(u)
-}
-
-// endAll gives back everything that the client had when it was closed: sessions
-// are those that it kept alive. It makes the attempts that time allows.
-func (c *Client) endAll(ctx context.Context, sessions []*session) {
-	c.mu.Lock()
-	list := c.unsettled
-	c.unsettled = nil
-	c.mu.Unlock()
-	var own []uint64
-	var tasks []func()
-	for _, s := range sessions {
-		if s.own {
-			own = append(own, s.request)
-		} else {
-			tasks = append(tasks, func() { c.endSession(ctx, s) })
-		}
-	}
-	for _, u := range list {
+		inParallel(tasks, func(t *task) { t.done = q.attempt(t) })
+		q.remove(func(t *task) bool { return t.done })
 		switch {
-		case u.instead != nil: // an Abandon would hand nothing over
-			tasks = append(tasks, func() { c.send(ctx, &unsettled{op: u.op, instead: u.instead, of: u.of}) })
-		case u.own != 0:
-			own = append(own, u.own)
-		case u.session == nil || u.session.over && !slices.Contains(sessions, u.session):
-			tasks = append(tasks, func() {
-				of := cmp.Or(u.of, c.present())
-				answer, _ := c.operateIn(ctx, of, again(u.op))
-				if id := answer.GetGrant().GetLeaseId(); id != 0 {
-					c.endSession(ctx, &session{id: id, of: of})
-				}
-			})
+		case !slices.ContainsFunc(tasks, func(t *task) bool { return !t.done }):
+			pause = minPause
+		case sleep(q.accepting, pause):
+			pause = min(2*pause, 500*time.Millisecond)
+		default:
+			return
 		}
 	}
-	for chunk := range slices.Chunk(own, maxAbandon) {
-		tasks = append(tasks, func() { c.abandonMany(ctx, chunk) })
+}
+
+// attempt sends a task once, and reports whether it is done.
+func (q *cleanup) attempt(t *task) bool {
+	in := cmp.Or(t.cluster, q.conns.cluster.Load())
+	answer, err := q.conns.tryOnce(q.ctx, copyOperation(t.op), attemptOptions{timeout: q.conns.attemptTimeout(), cluster: in}, definite)
+	switch id := answer.GetGrant().GetLeaseId(); {
+	case id != 0:
+		return q.attempt(&task{cluster: in, op: abandonOperation(&pb.AbandonRequest{LeaseId: id, EndLease: true})})
+	case t.needsFallback(err):
+		return q.attempt(&task{cluster: in, op: t.fallback})
 	}
-	var group sync.WaitGroup
-	slots := make(chan struct{}, tellers)
-	for _, task := range tasks {
-		slots <- struct{}{}
-		group.Go(func() {
-			task()
-			<-slots
-		})
-	}
-	group.Wait()
+	return err == nil || answered(err) && !t.receiverAway(err)
+}
+
+// stop ends the background rounds. Tasks can still be added, for flush.
+func (q *cleanup) stop() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.stopped = true
+}
+
+// takeAll removes all tasks and returns them. It is for when all sessions end.
+func (q *cleanup) takeAll() []*task {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	tasks := q.tasks
+	q.tasks = nil
+	return tasks
 }
 
 // maxAbandon bounds the requests in one AbandonRequest.
 const maxAbandon = 4096
 
-// endSession ends a lease and all under it without lock-delay.
-func (c *Client) endSession(ctx context.Context, s *session) {
-	_, err := c.operateIn(ctx, s.of, abandonOperation(&pb.AbandonRequest{LeaseId: s.id, EndLease: true}))
-	if !errors.Is(err, ErrInvalid) {
-		return
+// flush ends the sessions of a closed client and delivers the remaining tasks, as
+// far as ctx allows.
+func (q *cleanup) flush(ctx context.Context, sessions []*session) {
+	var requests []uint64
+	var jobs []func()
+	for _, s := range sessions {
+		if s.own {
+			requests = append(requests, s.request)
+		} else {
+			jobs = append(jobs, func() { q.endLease(ctx, s.cluster, s.id, s.locksAtClose) })
+		}
 	}
-	// An older server: it refuses an Abandon without a request.
-	var group sync.WaitGroup
-	for _, l := range s.last {
-		group.Go(func() {
-			c.operateIn(ctx, s.of, releaseOperation(&pb.ReleaseRequest{LeaseId: s.id, Name: l.names[0], Token: uint64(l.token)}))
-		})
+	for _, t := range q.takeAll() {
+		switch {
+		case t.fallback != nil: // an Abandon would hand nothing over
+			jobs = append(jobs, func() { q.send(ctx, &task{op: t.op, fallback: t.fallback, cluster: t.cluster}) })
+		case t.request != 0:
+			requests = append(requests, t.request)
+		case t.session == nil || !slices.Contains(sessions, t.session):
+			jobs = append(jobs, func() {
+				in := cmp.Or(t.cluster, q.conns.cluster.Load())
+				answer, _ := q.conns.doIn(ctx, in, copyOperation(t.op))
+				if id := answer.GetGrant().GetLeaseId(); id != 0 {
+					q.endLease(ctx, in, id, nil)
+				}
+			})
+		}
 	}
-	group.Wait()
-	c.operateIn(ctx, s.of, &pb.Operation{Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: s.id, By: c.owner}}})
+	for chunk := range slices.Chunk(requests, maxAbandon) {
+		jobs = append(jobs, func() { q.abandonMany(ctx, chunk) })
+	}
+	inParallel(jobs, func(job func()) { job() })
 }
 
-// abandonMany ends acquisitions with leases of their own.
-func (c *Client) abandonMany(ctx context.Context, ids []uint64) {
-	_, err := c.operate(ctx, abandonOperation(&pb.AbandonRequest{RequestIds: ids}))
+// endLease ends a lease and everything under it, without lock-delay.
+func (q *cleanup) endLease(ctx context.Context, in *cluster, id uint64, locks []*Lock) {
+	_, err := q.conns.doIn(ctx, in, abandonOperation(&pb.AbandonRequest{LeaseId: id, EndLease: true}))
 	if !errors.Is(err, ErrInvalid) {
 		return
 	}
-	var group sync.WaitGroup // for an older server
-	slots := make(chan struct{}, tellers)
-	for _, id := range ids {
+	// An older server refuses an Abandon without a request id.
+	var group sync.WaitGroup
+	for _, l := range locks {
+		group.Go(func() { q.conns.doIn(ctx, in, releaseOperation(id, l.names[0], l.token)) })
+	}
+	group.Wait()
+	q.conns.doIn(ctx, in, revokeOperation(id, q.owner))
+}
+
+// abandonMany ends acquisitions that have their own leases.
+func (q *cleanup) abandonMany(ctx context.Context, ids []uint64) {
+	_, err := q.conns.do(ctx, abandonOperation(&pb.AbandonRequest{RequestIds: ids}))
+	if errors.Is(err, ErrInvalid) { // an older server takes one at a time
+		inParallel(ids, func(id uint64) { q.conns.do(ctx, abandonOperation(&pb.AbandonRequest{RequestId: id})) })
+	}
+}
+
+// inParallel calls fn for each element, at most 64 at a time, and waits for all.
+func inParallel[T any](list []T, fn func(T)) {
+	var group sync.WaitGroup
+	slots := make(chan struct{}, 64)
+	for _, one := range list {
 		slots <- struct{}{}
 		group.Go(func() {
-			c.operate(ctx, abandonOperation(&pb.AbandonRequest{RequestId: id}))
+			fn(one)
 			<-slots
 		})
 	}
 	group.Wait()
-}
-
-// isTransport reports whether an error comes from the way to the server, not
-// from the server: a proxy or a lost connection ended the attempt.
-func isTransport(e *Error) bool {
-	if e.Reason != "" {
-		return false
-	}
-	switch e.Code {
-	case codes.Canceled, codes.Internal, codes.Unknown, codes.Unavailable:
-		return true
-	}
-	return false
 }

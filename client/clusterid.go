@@ -2,10 +2,10 @@ package client
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"strings"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -14,33 +14,34 @@ import (
 	"github.com/distlock/distlock/proto/wire"
 )
 
-// cluster is one that has answered this client. Leases and tokens count from 1 in each, so
-// that their numbers mean something else in another one, which may answer at the same
-// address later. Every call and stream names the cluster that it is for, and a server of
-// another one refuses it. What names a lease or token is never sent to another cluster.
+// cluster is a cluster that has answered this client; they are compared by pointer.
+// Lease ids and tokens count from 1 in each cluster, and another one may later answer at
+// the same address. So every call and stream names its cluster, a server of another one
+// refuses it, and an operation with a lease id or token is never sent to another cluster.
 type cluster struct {
-	id string // "" until an answer has told it; the client's mutex guards it
+	id string // "" until an answer reports it; guarded by connections.mu
 }
 
 const otherCluster = "OTHER_CLUSTER"
 
-// errElsewhere is the error of what would name a lease or token of a cluster that does not
-// answer any more.
-var errElsewhere = &Error{
+// errOtherCluster is the error of an operation on a lease or token of a cluster that has
+// been replaced.
+var errOtherCluster = &Error{
 	Reason: otherCluster, Code: codes.FailedPrecondition,
 	Message: "another cluster answers than the one that this lease or lock was in: if it is of the new one, repeat",
 }
 
-// present returns the cluster that answers now, as far as is known.
-func (c *Client) present() *cluster {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.cluster
+// currentCluster returns the cluster that answers now, and its id if that is known.
+func (cs *connections) currentCluster() (*cluster, string) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	current := cs.cluster.Load()
+	return current, current.id
 }
 
-// numbered reports whether an operation does something to a lease or token by its number.
-// Random request ids mean the same everywhere, and a check of a token changes nothing.
-func numbered(op *pb.Operation) bool {
+// isClusterBound reports whether an operation changes a lease or hold that it identifies by
+// number. Random request ids mean the same everywhere, and a token check changes nothing.
+func isClusterBound(op *pb.Operation) bool {
 	switch call := op.GetCall().(type) {
 	case *pb.Operation_Acquire:
 		return call.Acquire.GetLeaseId() != 0
@@ -58,81 +59,134 @@ func numbered(op *pb.Operation) bool {
 	return true
 }
 
-// clusterKey is the key of the cluster that a call is for, in its context; without it a call
-// is for whichever answers.
 type clusterKey struct{}
 
-func forCluster(ctx context.Context, of *cluster) context.Context {
-	return context.WithValue(ctx, clusterKey{}, of)
+// forCluster restricts the calls with a context to one cluster. Other calls go to
+// whichever cluster answers.
+func forCluster(ctx context.Context, only *cluster) context.Context {
+	return context.WithValue(ctx, clusterKey{}, only)
 }
 
-// naming names the cluster that a call is for. What the ClusterService tells is about
-// servers, and for whichever answers: then of is nil.
-func (c *Client) naming(ctx context.Context, method string) (out context.Context, of *cluster, named bool, err error) {
+// addClusterID adds the id of the target cluster to a call's metadata, if it is known.
+// The ClusterService is about servers, whichever cluster they are in: its target is nil.
+func (cs *connections) addClusterID(ctx context.Context, method string) (_ context.Context, target *cluster, added bool, err error) {
 	if !strings.HasPrefix(method, "/distlock.v1.") || strings.HasPrefix(method, "/"+pb.ClusterService_ServiceDesc.ServiceName) {
 		return ctx, nil, false, nil
 	}
-	c.mu.Lock()
-	of = c.cluster
-	id := of.id
-	c.mu.Unlock()
-	if only, ok := ctx.Value(clusterKey{}).(*cluster); ok && only != of {
-		return nil, nil, false, errElsewhere
+	target, id := cs.currentCluster()
+	if only, ok := ctx.Value(clusterKey{}).(*cluster); ok && only != target {
+		return nil, nil, false, errOtherCluster
 	}
 	if id == "" {
-		return ctx, of, false, nil
+		return ctx, target, false, nil
 	}
-	return metadata.AppendToOutgoingContext(ctx, wire.ClusterKey, id), of, true, nil
+	return metadata.AppendToOutgoingContext(ctx, wire.ClusterKey, id), target, true, nil
 }
 
-// refused hears of the other cluster when a server refuses a call for that reason.
-func (c *Client) refused(of *cluster, err error) error {
-	if err != nil && of != nil && status.Code(err) == codes.FailedPrecondition {
-		if e := toError(err); e.Reason == otherCluster {
-			c.hear(of, e.cluster)
+// interceptCall names the cluster of a unary call, or learns its id from the response.
+func (c *connection) interceptCall(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	token := c.pool.token.latest()
+	ctx, target, added, err := c.pool.addClusterID(ctx, method)
+	if err != nil {
+		return err
+	}
+	var header metadata.MD
+	if target != nil && !added {
+		opts = append(slices.Clip(opts), grpc.Header(&header))
+	}
+	if err := invoke(ctx, method, req, reply, cc, opts...); err != nil {
+		return c.handleRefusal(target, token, err)
+	}
+	if ids := header.Get(wire.ClusterKey); len(ids) > 0 {
+		c.pool.observeCluster(target, ids[0])
+	}
+	return nil
+}
+
+// interceptStream names the cluster of a stream.
+func (c *connection) interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	token := c.pool.token.latest()
+	ctx, target, _, err := c.pool.addClusterID(ctx, method)
+	if err != nil {
+		return nil, err
+	}
+	stream, err := open(ctx, desc, cc, method, opts...)
+	if err != nil {
+		return nil, c.handleRefusal(target, token, err)
+	}
+	return intercepted{stream, func(err error) error { return c.handleRefusal(target, token, err) }}, nil
+}
+
+type intercepted struct {
+	grpc.ClientStream
+	handle func(error) error
+}
+
+// RecvMsg implements grpc.ClientStream. It returns the error that ends the stream.
+func (s intercepted) RecvMsg(m any) error { return s.handle(s.ClientStream.RecvMsg(m)) }
+
+// handleRefusal reacts to a server that rejects a call's target cluster or its
+// credentials, and returns the error of the call. token is the one from before the call.
+func (c *connection) handleRefusal(target *cluster, token string, err error) error {
+	switch status.Code(err) {
+	case codes.FailedPrecondition:
+		if e := toError(err); target != nil && e.Reason == otherCluster {
+			c.pool.observeCluster(target, e.cluster)
 		}
+	case codes.Unauthenticated:
+		// If the certificate has expired or the token was replaced, the call is retried on
+		// a new connection or stream, which presents what the files contain now.
+		e := toError(err)
+		if e.Reason == "CERTIFICATE_EXPIRED" {
+			c.pool.drop(c)
+		} else if !c.pool.token.replaced(token) {
+			return err
+		}
+		return status.Error(codes.Unavailable, e.Message)
 	}
 	return err
 }
 
-// speaks reports whether a message is of a server that speaks for its cluster: a member that
-// does not lead may be what is left of an old one.
-func speaks(msg *pb.MultiplexResponse) bool {
+// isAuthoritative reports whether a message comes from a server that represents its
+// cluster. A member that does not lead may be a leftover of an old one.
+func isAuthoritative(msg *pb.MultiplexResponse) bool {
 	return len(msg.GetLosses())+len(msg.GetRecalls()) > 0 || slices.ContainsFunc(msg.GetAnswers(), func(a *pb.Answer) bool {
 		return a.GetFailure() == nil || definite(failed(a.GetFailure()))
 	})
 }
 
-// hear handles the id of the cluster that has answered what was for another, or for
-// whichever answers. When it is another one than before, it warns, and all leases are lost:
-// their numbers are other clients' leases there, which must neither be renewed nor ended. A
-// server that keeps nothing on disk has no id.
-func (c *Client) hear(of *cluster, id string) {
+// observeCluster handles the cluster id in the response to a call that was meant for
+// target. A different id means that all leases are lost: in the new cluster their ids
+// belong to other clients, and must be neither renewed nor ended. An in-memory server has
+// no id.
+func (cs *connections) observeCluster(target *cluster, id string) {
 	if id == "" {
 		return
 	}
-	c.mu.Lock()
-	if c.cluster != of { // it answers what was asked before another cluster answered
-		c.mu.Unlock()
-		return
+	if was := cs.switchCluster(target, id); was != "" {
+		cs.warn("another cluster answers", Warning{Err: &ClusterError{Was: was, Is: id}})
 	}
-	was := of.id
-	if was == "" || was == id {
-		of.id = id
-		c.mu.Unlock()
-		return
+}
+
+// switchCluster returns the id of the cluster that it has replaced; "" for none.
+func (cs *connections) switchCluster(target *cluster, id string) (was string) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.cluster.Load() != target { // the call is older than the last switch
+		return ""
 	}
-	c.cluster = &cluster{id}
-	for _, s := range slices.AppendSeq(slices.Collect(maps.Values(c.sessions)), maps.Keys(c.lefts)) {
-		s.gone = true
-		c.end(s, &LostError{Cause: CauseExpired, LeaseID: s.id})
+	if target.id == "" || target.id == id {
+		target.id = id
+		return ""
 	}
-	c.unsettled = nil
-	for conn, s := range c.streams { // the next operation gets one for the new cluster
-		delete(c.streams, conn)
-		s.cancel()
+	cs.events.clusterChanged(func() { cs.cluster.Store(&cluster{id}) })
+	for _, c := range cs.conns {
+		if c == nil {
+			continue
+		}
+		if s := c.stream.Load(); s != nil {
+			s.cancel() // the next operation opens one for the new cluster
+		}
 	}
-	c.mu.Unlock()
-	err := &ClusterError{Was: was, Is: id}
-	c.warns("another cluster answers", Warning{Err: err})
+	return target.id
 }

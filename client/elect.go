@@ -54,7 +54,7 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 	defer func() { // also when fn panics
 		stop(nil)
 		waiting.Wait()
-		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeWithin)
+		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 		defer cancel()
 		l.GiveBack(within) // an unanswered one goes on in the background
 	}()
@@ -108,10 +108,7 @@ func (c *Client) Observe(ctx context.Context, name string) iter.Seq2[Holder, err
 				yield(Holder{}, err)
 				return
 			}
-			select {
-			case <-time.After(betweenWatches): // pace of the network, not of a lease
-			case <-ctx.Done():
-			}
+			sleep(ctx, betweenWatches)
 		}
 	}
 }
@@ -130,7 +127,7 @@ func (c *Client) observe(ctx context.Context, name string, show func(Holder) boo
 	}
 	watched, cancel := context.WithTimeout(ctx, observedFor)
 	defer cancel()
-	stream, _, err := c.watch(watched, name, place{revision: revision + 1})
+	stream, _, err := c.conns.watch(watched, name, watchPosition{revision: revision + 1})
 	for err == nil {
 		var resp *pb.WatchResponse
 		if resp, err = stream.Recv(); err != nil {

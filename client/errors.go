@@ -161,7 +161,7 @@ func (e *Error) Is(target error) bool {
 		return e.Code == codes.PermissionDenied
 	case ErrUnauthenticated:
 		return e.Code == codes.Unauthenticated
-	case ErrNotHeld, ErrLeaseGone, errElsewhere:
+	case ErrNotHeld, ErrLeaseGone, errOtherCluster:
 		return e.Reason == otherCluster
 	}
 	return false
@@ -236,10 +236,64 @@ func (e *LostError) Error() string {
 	return what
 }
 
+// lostError converts the problem that a renewal reports for a lease.
+func lostError(p *pb.Problem, leaseID uint64) *LostError {
+	return &LostError{Cause: causes[p.GetCause()], By: p.GetBy(), ByPrincipal: p.GetByPrincipal(), Reason: p.GetReasonGiven(), LeaseID: leaseID}
+}
+
+// invalid returns the error for a request or option that the client itself rejects.
+func invalid(field, message string) *Error {
+	return &Error{Reason: "INVALID_ARGUMENT", Code: codes.InvalidArgument, Field: field, Message: message}
+}
+
+// withReason returns the *Error in err if it has the reason, and nil otherwise.
+func withReason(err error, reason string) *Error {
+	if e, ok := errors.AsType[*Error](err); ok && e.Reason == reason {
+		return e
+	}
+	return nil
+}
+
+// definite reports whether an error is the server's final answer to the request.
+func definite(e *Error) bool {
+	switch e.Reason {
+	case "", "OUTCOME_UNKNOWN", "NOT_LEADER", "STOPPING", "LOG_FAILED", "SUPERSEDED", "CANCELED", "DEADLINE_EXCEEDED", "INTERNAL", "RESOURCE_EXHAUSTED":
+		return false
+	}
+	return true
+}
+
+// answered reports whether a call has failed with the server's final answer. Otherwise
+// the server may have executed the request, or may yet do so.
+func answered(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && definite(e)
+}
+
+// notExecuted reports whether an error says that the server has done nothing.
+func notExecuted(e *Error) bool {
+	switch e.Reason {
+	case "NOT_LEADER", "STOPPING", "LOG_FAILED", "RESOURCE_EXHAUSTED", otherCluster, levelTooLow:
+		return true
+	}
+	return false
+}
+
+// isTransport reports whether a proxy or a lost connection ended the attempt, and not
+// the server.
+func isTransport(e *Error) bool {
+	return e.Reason == "" && (e.Code == codes.Canceled || e.Code == codes.Internal || e.Code == codes.Unknown || e.Code == codes.Unavailable)
+}
+
+func mayRetry(e *Error) bool { return e.Code == codes.Unavailable || e.Code == codes.DeadlineExceeded }
+
+func isDeadline(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || toError(err).Code == codes.DeadlineExceeded
+}
+
 // toError converts a status to an *Error.
 func toError(err error) *Error {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e
 	}
 	if errors.Is(err, ErrClosed) {
@@ -248,19 +302,18 @@ func toError(err error) *Error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return &Error{Code: codes.DeadlineExceeded, Message: noAnswer}
 	}
-	var u unsent
-	if errors.As(err, &u) {
+	if u, ok := errors.AsType[unsent](err); ok {
 		err = u.error
 	}
 	s, _ := status.FromError(err)
-	e = &Error{Code: s.Code(), Message: s.Message()}
+	e := &Error{Code: s.Code(), Message: s.Message()}
 	if len(s.Details()) == 0 {
 		e.Message, e.lasting = plain(s)
 		e.absent = e.Message == "connection refused" || e.Message == "no such host"
 	}
 	if e.Code == codes.Internal && strings.Contains(e.Message, "error while marshaling") {
 		// It was never sent: protobuf accepts only UTF-8.
-		return &Error{Reason: "INVALID_ARGUMENT", Code: codes.InvalidArgument, Message: "a name or other text of the request is not valid UTF-8"}
+		return invalid("", errNotText.Message)
 	}
 	for _, d := range s.Details() {
 		switch d := d.(type) {

@@ -10,7 +10,7 @@ func WithTimeline(now func() time.Duration) Option {
 // Unsettled counts the cancels and releases that the server has not
 // acknowledged yet.
 func Unsettled(c *Client) int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return len(c.unsettled)
+	c.cleanup.mu.Lock()
+	defer c.cleanup.mu.Unlock()
+	return len(c.cleanup.tasks)
 }

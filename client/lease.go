@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -20,18 +19,18 @@ type Lease struct {
 	session *session
 
 	mu     sync.Mutex
-	last   uint64              // highest request id given out
-	lowest uint64              // lowest id that may still be open
-	open   map[uint64]struct{} // ids whose requests are not answered
+	last   uint64          // highest request id given out
+	lowest uint64          // lowest id that may still be open
+	open   map[uint64]bool // ids whose requests are not answered
 }
 
 // Grant makes a lease and keeps it alive until Revoke or Close. When it fails
 // without an answer, a lease that the server has made all the same is given back in
 // the background.
 func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...GrantOption) (l *Lease, err error) {
-	err = c.grant(ctx, ttl, opts, func(id uint64, of *cluster, sent time.Duration) error {
-		l = &Lease{client: c, session: &session{id: id, of: of, ttl: ttl}, open: make(map[uint64]struct{}), lowest: 1}
-		return c.keep(ctx, l.session, sent, nil)
+	err = c.grant(ctx, ttl, opts, func(id uint64, in *cluster, sent time.Duration) error {
+		l = &Lease{client: c, session: &session{id: id, cluster: in, ttl: ttl}, open: make(map[uint64]bool), lowest: 1}
+		return c.renewal.add(ctx, l.session, sent, nil)
 	})
 	if err != nil {
 		return nil, err
@@ -39,17 +38,13 @@ func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...GrantOpti
 	return l, nil
 }
 
-// grant makes a lease and hands it to take, with the time from which its TTL counts.
-// The lease ends if the answer does not come, or take fails.
-func (c *Client) grant(ctx context.Context, ttl time.Duration, opts []GrantOption, take func(id uint64, of *cluster, sent time.Duration) error) error {
-	c.mu.Lock()
-	if c.closed {
-		c.mu.Unlock()
-		return ErrClosed
+// grant makes a lease and passes it to accept, with the time from which its TTL counts.
+// The lease ends if the answer does not come, or accept fails.
+func (c *Client) grant(ctx context.Context, ttl time.Duration, opts []GrantOption, accept func(id uint64, in *cluster, sent time.Duration) error) error {
+	if err := c.renewal.beginRequest(nil); err != nil {
+		return err
 	}
-	c.acquires.Add(1) // Close gives back what this leaves behind
-	c.mu.Unlock()
-	defer c.acquires.Done()
+	defer c.renewal.endRequest(nil)
 	o := grantOptions{owner: c.owner}
 	for _, opt := range opts {
 		opt.grant(&o)
@@ -60,42 +55,42 @@ func (c *Client) grant(ctx context.Context, ttl time.Duration, opts []GrantOptio
 	// The first attempt may have made the lease, so the TTL counts from its time.
 	sent := c.now()
 	var answer *pb.Answer
-	var of *cluster
+	var in *cluster
 	known := false // the server may have done an attempt
-	err := c.retry(ctx, c.callFor, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		of = c.present()
-		answer, err = c.ask(ctx, conn, again(op), patience{within: c.attemptTimeout(), closed: c.accepting})
-		known = known || err == nil || !isUnsent(err) && !undone(toError(err))
-		if err == nil && of != c.present() {
+	err := c.conns.retry(ctx, c.conns.callTimeout, func(ctx context.Context, conn *connection) (err error) {
+		in = c.conns.cluster.Load()
+		answer, err = conn.send(ctx, copyOperation(op), attemptOptions{timeout: c.conns.attemptTimeout(), closing: c.accepting})
+		known = known || err == nil || !isUnsent(err) && !notExecuted(toError(err))
+		if err == nil && in != c.conns.cluster.Load() {
 			return errAskAgain // it may be in either cluster
 		}
 		return err
 	})
 	if err == nil {
-		err = take(answer.GetGrant().GetLeaseId(), of, sent)
+		err = accept(answer.GetGrant().GetLeaseId(), in, sent)
 	}
 	if err != nil && known && !answered(err) {
-		c.unsettle(&unsettled{op: op, until: c.now() + outlived(ttl)})
+		c.cleanup.add(task{op: op, expires: c.now() + maxLifetime(ttl)})
 	}
-	return c.silent(err)
+	return c.conns.asUnavailable(err)
 }
 
-// begin returns a new request id under the lease, and the lowest open id.
-func (l *Lease) begin() (id, lowest uint64, done func()) {
+// openRequest returns a new request id under the lease, and the lowest open id.
+func (l *Lease) openRequest() (id, lowest uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.last++
-	id = l.last
-	l.open[id] = struct{}{}
-	return id, l.lowest, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.open, id)
-		for ; l.lowest <= l.last; l.lowest++ {
-			if _, open := l.open[l.lowest]; open {
-				return
-			}
-		}
+	l.open[l.last] = true
+	return l.last, l.lowest
+}
+
+// closeRequest records that a request id will not be sent again.
+func (l *Lease) closeRequest(id uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.open, id)
+	for l.lowest <= l.last && !l.open[l.lowest] {
+		l.lowest++
 	}
 }
 
@@ -111,8 +106,8 @@ func (l *Lease) Remaining() time.Duration {
 	if l.session.ctx.Err() != nil {
 		return 0
 	}
-	l.client.mu.Lock()
-	defer l.client.mu.Unlock()
+	l.client.renewal.mu.Lock()
+	defer l.client.renewal.mu.Unlock()
 	return max(l.session.deadline()-l.client.now(), 0)
 }
 
@@ -174,10 +169,7 @@ func (l *Lease) acquire(caller context.Context, names []string, o *acquireOption
 
 // gone is the error of an acquisition when the lease has ended.
 func (l *Lease) gone() error {
-	l.client.mu.Lock()
-	closed := l.client.closed
-	l.client.mu.Unlock()
-	if closed {
+	if l.client.renewal.isClosed() {
 		return ErrClosed
 	}
 	return fmt.Errorf("%w: %w", ErrLeaseGone, l.Err())
@@ -187,25 +179,21 @@ func (l *Lease) gone() error {
 // the server counts them as lost, so their lock-delays apply: release them first for a clean
 // end. ctx bounds only the wait: an unanswered revocation continues in the background.
 func (l *Lease) Revoke(ctx context.Context) error {
-	c := l.client
-	c.mu.Lock()
-	c.end(l.session, ErrReleased)
-	if !c.closed {
-		c.returns.Add(1)
-		defer c.returns.Done()
+	c, s := l.client, l.session
+	state := c.renewal.revoke(s)
+	if !state.closed {
+		defer c.renewal.releases.Done()
 	}
-	elsewhere := l.session.of != c.cluster
-	c.mu.Unlock()
-	if elsewhere {
+	if state.otherCluster {
 		return l.Err()
 	}
-	op := &pb.Operation{Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: l.ID(), By: c.owner}}}
-	_, err := c.operateIn(ctx, l.session.of, op)
-	if errors.Is(err, errElsewhere) {
-		return &LostError{Cause: CauseExpired, LeaseID: l.ID()}
+	op := revokeOperation(s.id, c.owner)
+	_, err := c.conns.doIn(ctx, s.cluster, op)
+	if errors.Is(err, errOtherCluster) {
+		return &LostError{Cause: CauseExpired, LeaseID: s.id}
 	}
 	if err != nil && !answered(err) {
-		c.unsettle(&unsettled{op: op, session: l.session, of: l.session.of})
+		c.cleanup.add(task{op: op, session: s, cluster: s.cluster})
 	}
 	return err
 }

@@ -6,7 +6,6 @@ import (
 	"net"
 	"sync/atomic"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
@@ -36,7 +35,7 @@ var newer = map[string]need{
 	"ReleaseRequest.request_id":    {}, // a late repeat may be told that the hold has ended
 	"ReleaseRequest.to_lease_id":   {reported, "hand-overs"},
 	"AbandonRequest.request_ids":   {}, // refused without a request_id: see abandonMany
-	"AbandonRequest.end_lease":     {}, // the same: see endSession
+	"AbandonRequest.end_lease":     {}, // the same: see endLease
 	"ListRequest.owner":            {reported, "lists by owner"},
 	"ListRequest.principal":        {reported, "lists by principal"},
 	"KeepAliveRequest.request_ids": {}, // the wait lives as long as its call
@@ -121,16 +120,11 @@ func (c counting) Clone() credentials.TransportCredentials {
 
 // checkLevel refuses to send what the server on a connection does not know. It asks the
 // server once for each connection.
-func (c *Client) checkLevel(ctx context.Context, conn *grpc.ClientConn, newest string) error {
+func (c *connection) checkLevel(ctx context.Context, newest string) error {
 	if newest == "" {
 		return nil
 	}
-	c.mu.Lock()
-	s := c.levels[conn]
-	c.mu.Unlock()
-	if s == nil {
-		return status.Error(codes.Unavailable, "the connection was closed")
-	}
+	s := &c.level
 	select {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
@@ -139,10 +133,10 @@ func (c *Client) checkLevel(ctx context.Context, conn *grpc.ClientConn, newest s
 	}
 	need := newer[newest]
 	rises := s.level > 0 && s.level < need.level
-	if before := s.connected.Load(); s.asked == 0 || s.asked != before || rises || conn.GetState() != connectivity.Ready {
-		ctx, cancel := context.WithTimeout(ctx, c.attemptTimeout())
+	if before := s.connected.Load(); s.asked == 0 || s.asked != before || rises || c.GetState() != connectivity.Ready {
+		ctx, cancel := context.WithTimeout(ctx, c.pool.attemptTimeout())
 		defer cancel()
-		said, err := clusterOf(conn).Status(ctx, &pb.StatusRequest{})
+		said, err := c.admin().Status(ctx, &pb.StatusRequest{})
 		if err != nil {
 			return err
 		}

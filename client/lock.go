@@ -7,9 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/distlock/distlock/fence"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -25,15 +22,14 @@ type Lock struct {
 	leaseID uint64
 	ttl     time.Duration
 	request uint64 // of its grant
-	renewed bool   // this client renews its lease
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 
 	onRecall func(Recall) // may be nil
 
-	first *Lock // of the handles of one hold (Share); nil for itself. It has what follows, but for given
+	first *Lock // the original of a handle from Share, else nil; it has the state below, except for given
 
-	// The client's mutex guards these.
+	// renewal.mu guards these.
 	given    bool              // this handle has been released
 	others   int               // handles that Share has made, and that have not been released
 	recall   *Recall           // the latest; nil while nobody asks for the lock
@@ -79,7 +75,7 @@ func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...Acquire
 func (c *Client) granted(ctx context.Context, g *pb.Hold, a *acquisition) (*Lock, error) {
 	if a.lease != nil {
 		l := newLock(c, g, a, &lockMemory{})
-		return l, c.join(l, a.lease.session)
+		return l, c.renewal.join(l, a.lease.session)
 	}
 	made := &struct { // one allocation
 		lockMemory
@@ -89,25 +85,23 @@ func (c *Client) granted(ctx context.Context, g *pb.Hold, a *acquisition) (*Lock
 	l := newLock(c, g, a, &made.lockMemory)
 	o, s := a.o, &made.session
 	s.id, s.ttl, s.own, s.request, s.onRenew = l.leaseID, l.ttl, true, l.request, o.onRenew
-	s.left, s.followed, s.of = o.noRenew || o.leaseID != 0, o.leaseID != 0, a.of
-	var sent time.Duration
+	s.passive, s.followed, s.cluster = o.noRenew || o.leaseID != 0, o.leaseID != 0, a.cluster
+	made.held[0] = l
+	l.session, s.locks = s, made.held[:] // they end together, and share one context
+	var start time.Duration
 	var err error
 	if s.followed {
-		sent, err = c.follows(ctx, a.of, l.leaseID, l.ttl)
+		start, err = c.renewal.queryLeaseStart(ctx, s)
 	} else {
-		sent, s.listed, err = c.countsFrom(ctx, l, a.of, a.sent)
+		start, err = c.renewal.confirmLeaseStart(ctx, s, a.sent)
+	}
+	if err == nil {
+		err = c.renewal.add(ctx, s, start, a.wait)
 	}
 	if err != nil {
-		return nil, err
-	}
-	// Lock and lease end together: one context serves both.
-	made.held[0] = l
-	s.locks = made.held[:]
-	l.session, l.renewed = s, !s.left
-	if err := c.keep(ctx, s, sent, a.wait); err != nil {
 		return nil, l.lostAs(err)
 	}
-	a.wait = nil // keep has ended it
+	a.wait = nil // add has ended it
 	return l, nil
 }
 
@@ -129,92 +123,20 @@ func newLock(c *Client, g *pb.Hold, a *acquisition, m *lockMemory) *Lock {
 	return l
 }
 
-// follows asks how long a lease lives that somebody else renews, and returns
-// the time from which a TTL with that end counts.
-func (c *Client) follows(ctx context.Context, of *cluster, id uint64, ttl time.Duration) (sent time.Duration, err error) {
-	var left time.Duration
-	err = c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-		sent = c.now()
-		resp, err := leasesOf(conn).Get(forCluster(ctx, of), &pb.GetLeaseRequest{LeaseId: id})
-		left = resp.GetLease().GetRemaining().AsDuration()
-		return err
-	})
-	return sent + left - ttl, err
-}
-
-// countsFrom returns the time from which the TTL of a grant counts. If the
-// request waited, this client does not know when the TTL began: then it counts
-// from a renewal, whose recalls it returns too.
-func (c *Client) countsFrom(ctx context.Context, l *Lock, of *cluster, sent time.Duration) (time.Duration, []*Recall, error) {
-	for c.now()-sent > l.ttl/4 {
-		at, resp, err := c.keepAliveOnce(ctx, &pb.KeepAliveRequest{LeaseIds: []uint64{l.leaseID}, Recalls: true}, patience{within: c.attemptTimeout(), closed: c.accepting, of: of})
-		if err == nil {
-			p := resp.GetResults()[0].GetProblem()
-			if p == nil {
-				return at, each(resp.GetResults()[0].GetRecalls(), recall), nil
-			}
-			return 0, nil, &LostError{Cause: causes[p.GetCause()], By: p.GetBy(), ByPrincipal: p.GetByPrincipal(), Reason: p.GetReasonGiven(), Names: l.names, LeaseID: l.leaseID, Token: l.token}
-		}
-		switch {
-		case ctx.Err() != nil:
-			return 0, nil, context.Cause(ctx)
-		case errors.Is(err, ErrClosed):
-			return 0, nil, err
-		case errors.Is(err, ErrLeaseGone): // another cluster answers
-			return 0, nil, l.lostAs(&LostError{Cause: CauseExpired})
-		case c.now()-sent > l.ttl && !errors.Is(err, ErrUnavailable) && !isDeadline(err):
-			return 0, nil, err
-		}
-		select {
-		case <-ctx.Done():
-		case <-c.accepting.Done():
-			return 0, nil, ErrClosed
-		case <-time.After(20 * time.Millisecond): // pace of the network
-		}
-	}
-	return sent, nil, nil
-}
-
-func isDeadline(err error) bool {
-	return errors.Is(err, context.DeadlineExceeded) || toError(err).Code.String() == "DeadlineExceeded"
-}
-
-// join puts a lock under a session that is kept alive.
-func (c *Client) join(l *Lock, s *session) error {
-	var tell []func()
-	defer func() { c.notify(tell...) }()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
-		return ErrClosed
-	}
-	l.session, l.renewed = s, true
-	l.ctx, l.cancel = context.WithCancelCause(s.ctx)
-	if s.over {
-		l.end(l.lostAs(context.Cause(s.ctx)))
-		return context.Cause(l.ctx)
-	}
-	s.locks = append(s.locks, l)
-	tell = s.recalls(s.sent, 0)
-	return nil
-}
-
-func (l *Lock) end(cause error) { l.cancel(cause) }
-
 // lostAs turns the end of a session into the lock's own error.
 func (l *Lock) lostAs(cause error) error {
-	if cause == ErrReleased { // the usual case
-		return cause
-	}
-	var lost *LostError
-	if !errors.As(cause, &lost) {
+	lost, ok := errors.AsType[*LostError](cause)
+	if !ok {
 		return cause
 	}
 	own := *lost
 	own.Names, own.Token, own.LeaseID = l.names, l.token, l.leaseID
-	own.replaced = own.Cause == CauseRecalled && l.recall != nil && l.recall.ToLeaseID != 0
+	own.replaced = own.Cause == CauseRecalled && l.isReplaced()
 	return &own
 }
+
+// isReplaced reports whether a waiter has recalled the lock for itself.
+func (l *Lock) isReplaced() bool { return l.recall != nil && l.recall.ToLeaseID != 0 }
 
 // Name returns the first of the lock's names, in order.
 func (l *Lock) Name() string { return l.names[0] }
@@ -250,8 +172,8 @@ func (l *Lock) Remaining() time.Duration {
 	if l.ctx.Err() != nil {
 		return 0
 	}
-	l.client.mu.Lock()
-	defer l.client.mu.Unlock()
+	l.client.renewal.mu.Lock()
+	defer l.client.renewal.mu.Unlock()
 	if l.given {
 		return 0
 	}
@@ -275,20 +197,24 @@ func (l *Lock) Err() error {
 	if l.ctx.Err() != nil {
 		return context.Cause(l.ctx)
 	}
-	if l.Remaining() == 0 && l.ctx.Err() == nil {
-		if l.left() {
-			return ErrReleased
-		}
-		lost := &LostError{Cause: CauseUnreachable, Names: l.names, LeaseID: l.leaseID, Token: l.token}
-		if r, ok := l.Recall(); ok {
-			lost.Cause, lost.By, lost.ByPrincipal, lost.Reason, lost.replaced = CauseRecalled, r.By, r.ByPrincipal, r.Reason, r.ToLeaseID != 0
-		}
-		return lost
-	}
-	if l.ctx.Err() != nil {
+	l.client.renewal.mu.Lock()
+	defer l.client.renewal.mu.Unlock()
+	return l.err()
+}
+
+// err is Err. The caller must hold renewal.mu.
+func (l *Lock) err() error {
+	switch h := l.hold(); {
+	case l.ctx.Err() != nil:
 		return context.Cause(l.ctx)
+	case l.given:
+		return ErrReleased
+	case l.client.now() < h.deadline():
+		return nil
+	case h.recall != nil:
+		return h.lostAs(h.recallExpired())
 	}
-	return nil
+	return l.lostAs(&LostError{Cause: CauseUnreachable})
 }
 
 // Release gives the lock back and ends its context at once, whatever the server
@@ -322,59 +248,40 @@ func (l *Lock) GiveBack(ctx context.Context) error {
 // handle, if it is the last one, or with all. refused says why it went to whoever is
 // next instead.
 func (l *Lock) release(ctx context.Context, to uint64, all bool) (err, refused error) {
-	lost := l.Err()
-	if lost != nil && errors.Is(lost, ErrReleased) {
-		lost = nil
+	c, s := l.client, l.session
+	last, state, lost := c.renewal.release(l, all)
+	if last && !state.closed {
+		defer c.renewal.releases.Done()
 	}
-	c := l.client
-	c.mu.Lock()
-	if !l.leave(all) {
-		c.mu.Unlock()
+	if !last || state.otherCluster || state.closed && !s.passive { // Close has released what it renewed
 		return lost, nil
 	}
-	l = l.hold()
-	cause := ErrReleased
-	if l.recall != nil && l.recall.ToLeaseID != 0 {
-		cause = ErrReplaced
-	}
-	l.end(cause)
-	s := l.session
-	if s.own {
-		c.end(s, cause)
-	} else {
-		s.locks = slices.DeleteFunc(s.locks, func(x *Lock) bool { return x == l })
-	}
-	closed, elsewhere := c.closed, s.of != c.cluster
-	if !closed {
-		c.returns.Add(1)
-		defer c.returns.Done()
-	}
-	c.mu.Unlock()
-	if elsewhere || closed && l.renewed { // Close has released it
-		return lost, nil
-	}
-	req := &pb.ReleaseRequest{LeaseId: l.leaseID, Name: l.names[0], Token: uint64(l.token)}
-	if !s.own || s.left {
-		req.RequestId = l.request
-	}
-	u := &unsettled{op: releaseOperation(req), session: s, of: s.of}
+	t := task{op: l.releaseOperation(0), session: s, cluster: s.cluster}
 	if to != 0 {
-		over := proto.CloneOf(req)
-		over.ToLeaseId = to
-		u.op, u.instead = releaseOperation(over), u.op
+		t.op, t.fallback = l.releaseOperation(to), t.op
 	}
-	err, refused = c.send(ctx, u)
-	if errors.Is(err, errElsewhere) {
+	err, refused = c.cleanup.send(ctx, &t)
+	if errors.Is(err, errOtherCluster) {
 		return cmp.Or(lost, l.lostAs(&LostError{Cause: CauseExpired})), nil
 	}
-	if err != nil && (u.away(err) || !answered(err)) {
+	if err != nil && (t.receiverAway(err) || !answered(err)) {
 		switch {
-		case s.own && l.renewed:
-			u.own, u.session, u.until = s.request, nil, s.tried+outlived(s.ttl)
-		case s.left: // somebody else may renew it
-			u.session = nil
+		case s.passive: // somebody else may renew it, so the task never expires
+			t.session = nil
+		case s.own:
+			t.request, t.session, t.expires = s.request, nil, c.renewal.latestExpiry(s)
 		}
-		c.unsettle(u)
+		c.cleanup.add(t)
 	}
 	return cmp.Or(lost, err), refused
+}
+
+func (l *Lock) releaseOperation(to uint64) *pb.Operation {
+	op := releaseOperation(l.leaseID, l.names[0], l.token)
+	req := op.GetRelease()
+	req.ToLeaseId = to
+	if !l.session.own || l.session.passive {
+		req.RequestId = l.request
+	}
+	return op
 }

@@ -23,11 +23,7 @@ func (c *Client) Get(ctx context.Context, name string, opts ...ReadOption) (Lock
 // get also returns the revision of the answer: what has happened up to it is in
 // there.
 func (c *Client) get(ctx context.Context, name string, opts []ReadOption) (k LockInfo, revision uint64, err error) {
-	var resp *pb.GetResponse
-	err = c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		resp, err = locksOf(conn).Get(ctx, &pb.GetRequest{Name: name, Consistency: consistency(opts)})
-		return err
-	})
+	resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.Get, &pb.GetRequest{Name: name, Consistency: consistency(opts)})
 	return lockInfo(resp.GetLock()), resp.GetRevision(), err
 }
 
@@ -38,20 +34,11 @@ func (c *Client) List(ctx context.Context, prefix string, opts ...ListOption) it
 	for _, opt := range opts {
 		opt.list(&o)
 	}
-	return func(yield func(LockInfo, error) bool) {
-		pages(yield, func(token string) (list []LockInfo, next string, err error) {
-			req := &pb.ListRequest{Prefix: prefix, PageSize: pageSize, PageToken: token, Consistency: o.consistency(), Owner: o.owner, Principal: o.principal}
-			err = c.call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-				if err := c.checkLevel(ctx, conn, newest(req)); err != nil {
-					return err
-				}
-				resp, err := locksOf(conn).List(ctx, req)
-				list, next = each(resp.GetLocks(), lockInfo), resp.GetNextPageToken()
-				return err
-			})
-			return list, next, err
-		})
-	}
+	return pages(func(token string) ([]LockInfo, string, error) {
+		req := &pb.ListRequest{Prefix: prefix, PageSize: pageSize, PageToken: token, Consistency: o.consistency(), Owner: o.owner, Principal: o.principal}
+		resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.List, req)
+		return each(resp.GetLocks(), lockInfo), resp.GetNextPageToken(), err
+	})
 }
 
 const pageSize = 500
@@ -60,7 +47,11 @@ const pageSize = 500
 // that can compare tokens should do that instead: the answer is old when it
 // arrives.
 func (c *Client) CheckToken(ctx context.Context, name string, token fence.Token) (TokenCheck, error) {
-	answer, err := c.operate(ctx, &pb.Operation{Call: &pb.Operation_CheckToken{
+	return c.conns.checkToken(ctx, name, token)
+}
+
+func (cs *connections) checkToken(ctx context.Context, name string, token fence.Token) (TokenCheck, error) {
+	answer, err := cs.do(ctx, &pb.Operation{Call: &pb.Operation_CheckToken{
 		CheckToken: &pb.CheckTokenRequest{Name: name, Token: uint64(token)},
 	}})
 	return tokenCheck(answer.GetCheckToken()), err
@@ -83,16 +74,14 @@ func (c *Client) Watch(ctx context.Context, prefix string, from uint64) iter.Seq
 	return func(yield func(Event, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		at := place{revision: from}
+		at := watchPosition{revision: from}
 		if from != 0 {
-			c.mu.Lock()
-			at.cluster = c.cluster.id
-			c.mu.Unlock()
+			_, at.cluster = c.conns.currentCluster()
 		}
 		for {
 			var stream watching
 			var err error
-			stream, at, err = c.watch(ctx, prefix, at)
+			stream, at, err = c.conns.watch(ctx, prefix, at)
 			for err == nil {
 				var resp *pb.WatchResponse
 				if resp, err = stream.Recv(); err != nil {
@@ -107,10 +96,7 @@ func (c *Client) Watch(ctx context.Context, prefix string, from uint64) iter.Seq
 			}
 			e := toError(err)
 			if stream != nil && ctx.Err() == nil && (isTransport(e) || e.Code == codes.Unavailable) {
-				select {
-				case <-time.After(betweenWatches): // pace of the network, not of a lease
-				case <-ctx.Done():
-				}
+				sleep(ctx, betweenWatches)
 				continue
 			}
 			switch {
@@ -127,8 +113,8 @@ func (c *Client) Watch(ctx context.Context, prefix string, from uint64) iter.Seq
 
 type watching = grpc.ServerStreamingClient[pb.WatchResponse]
 
-// place is where a watch goes on. In each cluster revisions count from 1.
-type place struct {
+// watchPosition is where a watch resumes. In each cluster revisions count from 1.
+type watchPosition struct {
 	revision uint64 // 0 for the present one
 	cluster  string // its id; "" if that is not known
 }
@@ -139,24 +125,24 @@ var errOtherEvents = &Error{
 	Message: "another cluster answers than the one whose events were asked for: list, and watch from there",
 }
 
-// watch opens one stream of events, and returns the place where it begins: from, or the
+// watch opens one stream of events, and returns the position where it begins: from, or the
 // present one if from has no revision. A server that is behind refuses, and another one is
 // asked.
-func (c *Client) watch(ctx context.Context, prefix string, from place) (stream watching, _ place, err error) {
-	var first place // where it begins, by the first server that answered
-	err = c.call(ctx, func(bounded context.Context, conn *grpc.ClientConn) error {
+func (cs *connections) watch(ctx context.Context, prefix string, from watchPosition) (stream watching, _ watchPosition, err error) {
+	var first watchPosition // where it begins, by the first server that answered
+	err = cs.call(ctx, func(bounded context.Context, conn *connection) error {
 		// It shows that the server answers, and is a position to resume from in
 		// case the stream breaks before its first event.
-		s, err := clusterOf(conn).Status(bounded, &pb.StatusRequest{})
-		begins := place{from.revision, cmp.Or(s.GetClusterId(), from.cluster)}
+		s, err := conn.admin().Status(bounded, &pb.StatusRequest{})
+		begins := watchPosition{from.revision, cmp.Or(s.GetClusterId(), from.cluster)}
 		if err == nil && from.revision == 0 {
 			if first.revision == 0 || first.cluster != begins.cluster {
-				first = place{s.GetRevision() + 1, begins.cluster}
+				first = watchPosition{s.GetRevision() + 1, begins.cluster}
 			}
 			begins = first
 		}
 		if err == nil {
-			stream, err = locksOf(conn).Watch(ctx, &pb.WatchRequest{Prefix: prefix, FromRevision: begins.revision})
+			stream, err = conn.locks().Watch(ctx, &pb.WatchRequest{Prefix: prefix, FromRevision: begins.revision})
 		}
 		if err == nil {
 			_, err = stream.Recv() // comes at once, and has no events
@@ -193,21 +179,23 @@ func (o readOptions) consistency() pb.Consistency {
 }
 
 // pages yields the elements of a list, page by page.
-func pages[T any](yield func(T, error) bool, page func(token string) (list []T, next string, err error)) {
-	for token := ""; ; {
-		list, next, err := page(token)
-		if err != nil {
-			var none T
-			yield(none, err)
-			return
-		}
-		for _, one := range list {
-			if !yield(one, nil) {
+func pages[T any](page func(token string) (list []T, next string, err error)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		for token := ""; ; {
+			list, next, err := page(token)
+			if err != nil {
+				var none T
+				yield(none, err)
 				return
 			}
-		}
-		if token = next; token == "" {
-			return
+			for _, one := range list {
+				if !yield(one, nil) {
+					return
+				}
+			}
+			if token = next; token == "" {
+				return
+			}
 		}
 	}
 }

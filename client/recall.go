@@ -1,13 +1,13 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -35,14 +35,11 @@ type RecallRequest struct {
 // lock of another principal that the caller may not break, ErrInvalid,
 // ErrUnavailable.
 func (c *Client) Recall(ctx context.Context, name string, r RecallRequest) error {
-	req := &pb.RecallRequest{Name: name, Token: uint64(r.Token), By: r.By, Reason: r.Reason, ToLeaseId: r.ToLeaseID}
-	if r.By == "" {
-		req.By = c.owner
-	}
+	req := &pb.RecallRequest{Name: name, Token: uint64(r.Token), By: cmp.Or(r.By, c.owner), Reason: r.Reason, ToLeaseId: r.ToLeaseID}
 	if r.Within != 0 {
 		req.Within = durationpb.New(r.Within)
 	}
-	_, err := c.operate(ctx, &pb.Operation{Call: &pb.Operation_Recall{Recall: req}})
+	_, err := c.conns.do(ctx, &pb.Operation{Call: &pb.Operation_Recall{Recall: req}})
 	return err
 }
 
@@ -76,9 +73,7 @@ func (c *Client) replace(ctx context.Context, w *wait, names []string, owner str
 		case answered(err):
 			return err
 		}
-		select {
-		case <-time.After(20 * time.Millisecond): // pace of the network
-		case <-ctx.Done():
+		if !sleep(ctx, pollInterval) {
 			return nil
 		}
 	}
@@ -87,10 +82,7 @@ func (c *Client) replace(ctx context.Context, w *wait, names []string, owner str
 var errNotYet = errors.New("the request does not wait yet")
 
 func (c *Client) replaceOnce(ctx context.Context, w *wait, names []string, owner string, r RecallRequest) error {
-	c.mu.Lock()
-	id := w.request
-	c.mu.Unlock()
-	answer, err := c.operate(ctx, &pb.Operation{Call: &pb.Operation_KeepAlive{KeepAlive: &pb.KeepAliveRequest{RequestIds: []uint64{id}}}})
+	answer, err := c.conns.do(ctx, keepAliveOperation(&pb.KeepAliveRequest{RequestIds: []uint64{c.renewal.requestOf(w)}}))
 	if err != nil {
 		return err
 	}
@@ -108,7 +100,7 @@ func (c *Client) replaceOnce(ctx context.Context, w *wait, names []string, owner
 	}
 	for i, name := range names {
 		for _, r.Token = range others[i] {
-			if err := c.Recall(ctx, name, r); errors.Is(err, errElsewhere) {
+			if err := c.Recall(ctx, name, r); errors.Is(err, errOtherCluster) {
 				return errNotYet
 			} else if err != nil && !errors.Is(err, ErrNotHeld) {
 				return err
@@ -153,15 +145,15 @@ func (h Holder) replaced() []string {
 // recordReplaced sets replacedKey of an acquisition with Replace, before its first attempt.
 // Owners with the same name as its own cannot be told apart, and are left out. An error is
 // one that another attempt may not have.
-func (a *acquisition) recordReplaced(ctx context.Context, conn *grpc.ClientConn) error {
+func (a *acquisition) recordReplaced(ctx context.Context, conn *connection) error {
 	if _, set := a.req.GetMetadata()[replacedKey]; set || a.asked {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.c.attemptTimeout())
+	ctx, cancel := context.WithTimeout(ctx, a.c.conns.attemptTimeout())
 	defer cancel()
 	var owners []string
 	for _, name := range a.req.GetNames() {
-		resp, err := locksOf(conn).Get(ctx, &pb.GetRequest{Name: name})
+		resp, err := conn.locks().Get(ctx, &pb.GetRequest{Name: name})
 		if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 			return err
 		}
@@ -200,8 +192,8 @@ const maxMetadata = 4 << 10
 // gives it back, HandOver to one who waits.
 func (l *Lock) Recalled() <-chan struct{} {
 	l = l.hold()
-	l.client.mu.Lock()
-	defer l.client.mu.Unlock()
+	l.client.renewal.mu.Lock()
+	defer l.client.renewal.mu.Unlock()
 	if l.asked == nil {
 		if l.asked = make(chan struct{}); l.recall != nil {
 			close(l.asked)
@@ -214,8 +206,8 @@ func (l *Lock) Recalled() <-chan struct{} {
 // for that now; false for none.
 func (l *Lock) Recall() (Recall, bool) {
 	l = l.hold()
-	l.client.mu.Lock()
-	defer l.client.mu.Unlock()
+	l.client.renewal.mu.Lock()
+	defer l.client.renewal.mu.Unlock()
 	if l.recall == nil {
 		return Recall{}, false
 	}
@@ -224,8 +216,8 @@ func (l *Lock) Recall() (Recall, bool) {
 	return r, true
 }
 
-// deadline is when the client stops believing in the lock, on its own timeline. The
-// caller must hold c.mu.
+// deadline is when the client stops trusting the lock, on the lease clock. The caller
+// must hold renewal.mu.
 func (l *Lock) deadline() time.Duration {
 	if l.recall != nil {
 		return l.until
@@ -233,77 +225,79 @@ func (l *Lock) deadline() time.Duration {
 	return l.session.deadline()
 }
 
-// recalls applies what was listed of locks that are to be given back, in the answer
-// to a request that was sent at some time. What was promised before, until a
-// deadline, holds too; 0 for nothing. The caller must hold c.mu, and call what is
-// returned without it.
-func (s *session) recalls(sent, before time.Duration) (tell []func()) {
-	if len(s.listed) == 0 { // nearly always
-		return nil
+// recallExpired is the loss of a recalled lock that was not given back in time.
+func (l *Lock) recallExpired() *LostError {
+	return &LostError{Cause: CauseRecalled, By: l.recall.By, ByPrincipal: l.recall.ByPrincipal, Reason: l.recall.Reason, LeaseID: l.leaseID}
+}
+
+// applyRecalls applies s.recalls, which come from the answer to a request that was sent
+// at some time. A recall never moves a lock's deadline before the one already promised,
+// which is 0 for a new lock. The caller must hold r.mu.
+func (r *renewal) applyRecalls(s *session, sent, promised time.Duration) {
+	if len(s.recalls) == 0 { // nearly always
+		return
 	}
-	by := make(map[fence.Token]*Recall, len(s.listed))
-	for _, r := range s.listed {
-		by[r.Token] = r
+	byToken := make(map[fence.Token]*Recall, len(s.recalls))
+	for _, recall := range s.recalls {
+		byToken[recall.Token] = recall
 	}
 	for _, l := range s.locks {
-		r := by[l.token]
-		if r == nil {
+		recall, was := byToken[l.token], l.recall
+		if recall == nil {
 			continue
 		}
-		was := l.recall
 		if was == nil {
-			l.until = before
+			l.until = promised
 			s.recalled = append(s.recalled, l)
 			if l.asked != nil {
 				close(l.asked)
 			}
 		}
-		l.recall = r
+		l.recall = recall
 		// The next renewals say anew how much time is left, so the margin is for a TTL at most.
-		l.over = max(l.until, sent+r.Remaining-margin(min(r.Remaining, s.ttl)))
+		l.over = max(l.until, sent+recall.Remaining-margin(min(recall.Remaining, s.ttl)))
 		l.until = max(l.until, min(s.deadline(), l.over))
-		if l.onRecall != nil && (was == nil || was.Revision != r.Revision) {
-			tell = append(tell, func() { l.onRecall(*r) })
+		if l.onRecall != nil && (was == nil || was.Revision != recall.Revision) {
+			r.callbacks.add(func() { l.onRecall(*recall) })
 		}
 	}
-	return tell
 }
 
-// overdue ends the locks that were not given back in time, and returns when the
-// next one ends, if that is before at. The caller must hold c.mu.
-func (c *Client) overdue(s *session, now, at time.Duration) time.Duration {
+// enforceRecalls ends the locks that were not given back in time, and returns when the
+// next one ends, if that is before at. The caller must hold r.mu.
+func (r *renewal) enforceRecalls(s *session, now, at time.Duration) time.Duration {
 	for _, l := range s.recalled {
-		switch r := l.recall; {
+		switch {
 		case l.ctx.Err() != nil:
 		case now < l.until:
 			at = min(at, l.until)
 		case s.own:
-			c.end(s, &LostError{Cause: CauseRecalled, By: r.By, ByPrincipal: r.ByPrincipal, Reason: r.Reason, LeaseID: s.id})
+			r.end(s, l.recallExpired())
 			return at
 		default:
-			c.lose(s, &pb.Loss{Token: uint64(l.token), Cause: pb.EndCause_END_CAUSE_RECALLED, By: r.By, ByPrincipal: r.ByPrincipal, Reason: r.Reason})
+			s.endLock(l.token, l.recallExpired())
 		}
 	}
 	s.recalled = slices.DeleteFunc(s.recalled, func(l *Lock) bool { return l.ctx.Err() != nil })
 	return at
 }
 
-// toldRecall renews at once when the server reports a recall, or asks where somebody
-// else renews: the answer says how much time there is.
-func (c *Client) toldRecall(r *pb.Recall) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	tell := func(s *session) {
-		s.told = c.now()
-		s.next = s.told
-		c.poke()
+// handleRecall makes the renewal of a lease due at once, or the query of a followed one,
+// when the server reports a recall: the answer says how much time there is.
+func (r *renewal) handleRecall(recall *pb.Recall) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	renewNow := func(s *session) {
+		s.recalledAt = r.now()
+		s.next = s.recalledAt
+		signal(r.wake)
 	}
-	if s := c.sessions[r.GetLeaseId()]; s != nil {
-		tell(s)
+	if s := r.sessions[recall.GetLeaseId()]; s != nil {
+		renewNow(s)
 	}
-	for s := range c.lefts {
-		if s.id == r.GetLeaseId() {
-			tell(s)
+	for s := range r.passive {
+		if s.id == recall.GetLeaseId() {
+			renewNow(s)
 		}
 	}
 }

@@ -6,8 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.uber.org/zap"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -40,9 +38,12 @@ func TestWhenACallWarns(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				warned := false
-				c := &Client{ctx: t.Context(), logger: zap.NewNop(), warn: func(Warning) { warned = true }}
-				c.endpoints, c.conns = []string{"a"}, []*grpc.ClientConn{new(grpc.ClientConn)}
-				err := c.retry(t.Context(), 0, func(context.Context, *grpc.ClientConn) error {
+				c := newClient(WithOnWarning(func(Warning) { warned = true }))
+				defer c.Close()
+				if err := c.conns.open(nil); err != nil {
+					t.Fatal(err)
+				}
+				err := c.conns.retry(t.Context(), 0, func(context.Context, *connection) error {
 					if len(test.attempts) == 0 {
 						return nil
 					}
@@ -50,7 +51,7 @@ func TestWhenACallWarns(t *testing.T) {
 					test.attempts = test.attempts[1:]
 					time.Sleep(a.alive)
 					if a.alive > 0 {
-						c.lives()
+						c.conns.markAlive()
 					}
 					time.Sleep(a.lasts - a.alive)
 					return a.err
@@ -71,15 +72,13 @@ func TestAConnectionThatIsLeftIsForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	conn, err := c.conn(0)
+	conn, _, err := c.conns.pick()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.mu.Lock()
-	c.streamless[conn] = true
-	c.mu.Unlock()
-	c.leave(conn)
-	if c.hasNoStream(conn) {
-		t.Error("it remembers a closed connection")
+	conn.noStream.Store(true)
+	c.conns.drop(conn)
+	if next, _, err := c.conns.pick(); err != nil || next == conn || next.noStream.Load() {
+		t.Errorf("it remembers a closed connection; %v", err)
 	}
 }

@@ -12,25 +12,18 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/distlock/distlock/fence"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// caller sends operations to a server: on a stream, or as single calls.
-type caller interface {
-	// do makes one attempt of an operation. Its error is a status, like that of a
-	// call, or a reason to stop waiting; it is unsent if the server cannot know
-	// of the attempt. Where the caller can do that, the operation is sent even if
-	// ctx has ended.
-	do(ctx context.Context, op *pb.Operation, until patience) (*pb.Answer, error)
-}
-
-// patience is how long an attempt waits for its answer, apart from its context.
-type patience struct {
-	within time.Duration   // 0 for no bound
-	again  <-chan struct{} // ask again: the server knows of the request, but answers elsewhere; nil for never
-	since  time.Duration   // again is not signalled before this time
-	of     *cluster        // whose leases and tokens the operation names; nil if that does not matter
-	closed context.Context // ends when the client takes no more locks; nil if that does not matter
+// attemptOptions says how long an attempt waits for its answer, apart from its
+// context, and which cluster it is for.
+type attemptOptions struct {
+	timeout    time.Duration   // 0 for none
+	again      <-chan struct{} // signals that the answer will not come, so another attempt is needed; may be nil
+	againAfter time.Duration   // again is not signalled sooner
+	closing    context.Context // ends the attempt with ErrClosed; may be nil
+	cluster    *cluster        // whose lease ids and tokens the operation names; nil for any
 }
 
 // unsent is the error of an attempt that was never handed to a connection.
@@ -39,122 +32,94 @@ type unsent struct{ error }
 // Unwrap returns the error itself.
 func (u unsent) Unwrap() error { return u.error }
 
-// sentTo marks the error of a single call that found no connection: gRPC sets the peer
-// once there is one.
-func sentTo(to peer.Peer, err error) error {
-	if err != nil && to.Addr == nil {
-		return unsent{err}
-	}
-	return err
-}
-
 func isUnsent(err error) bool {
-	if err == nil {
-		return false
-	}
-	var u unsent
-	return errors.As(err, &u)
+	_, ok := errors.AsType[unsent](err)
+	return ok
 }
 
 // errAskAgain ends an attempt whose answer goes to another attempt.
 var errAskAgain = &Error{Code: codes.Unavailable, Message: "the server answers another attempt"}
 
-// callerOn chooses how an operation goes over a connection.
-func (c *Client) callerOn(conn *grpc.ClientConn, op *pb.Operation) (caller, error) {
-	if c.unary || sizeOf(op) > maxOnStream || c.hasNoStream(conn) {
-		return calls{conn}, nil
-	}
-	return c.streamOn(conn)
-}
-
-// hasNoStream reports whether the server on a connection does not know the
-// stream: another build, or a proxy before it, has only single calls.
-func (c *Client) hasNoStream(conn *grpc.ClientConn) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.streamless[conn]
-}
-
-// ask makes one attempt of an operation over a connection.
-func (c *Client) ask(ctx context.Context, conn *grpc.ClientConn, op *pb.Operation, until patience) (*pb.Answer, error) {
+// send makes one attempt of an operation, on the stream if possible. Its error is a
+// status or a reason to stop waiting, and is unsent if the server cannot know of the
+// attempt.
+func (c *connection) send(ctx context.Context, op *pb.Operation, opts attemptOptions) (*pb.Answer, error) {
 	if !validText(op) {
 		return nil, unsent{errNotText}
 	}
-	if err := c.checkLevel(ctx, conn, newestIn(op)); err != nil {
+	if err := c.checkLevel(ctx, newestIn(op)); err != nil {
 		return nil, unsent{err}
 	}
-	via, err := c.callerOn(conn, op)
+	if !isClusterBound(op) {
+		opts.cluster = nil
+	}
+	if c.pool.unary || sizeOf(op) > maxOnStream || c.noStream.Load() {
+		return c.sendUnary(ctx, op, opts)
+	}
+	s, err := c.openStream()
 	if err != nil {
 		return nil, unsent{err}
 	}
-	if until.of != nil && !numbered(op) {
-		until.of = nil
+	if opts.cluster != nil && opts.cluster != s.cluster {
+		return nil, unsent{errOtherCluster}
 	}
-	s, streamed := via.(*stream)
-	if streamed && until.of != nil && until.of != s.of {
-		return nil, unsent{errElsewhere}
-	}
-	answer, err := via.do(ctx, op, until)
-	if streamed && status.Code(err) == codes.Unimplemented {
-		c.mu.Lock()
-		c.streamless[conn] = true
-		c.mu.Unlock()
-		return calls{conn}.do(ctx, again(op), until)
+	answer, err := s.do(ctx, op, opts)
+	if status.Code(err) == codes.Unimplemented {
+		c.noStream.Store(true)
+		return c.sendUnary(ctx, op, opts)
 	}
 	return answer, err
 }
 
-// calls sends each operation as a single call.
-type calls struct{ conn *grpc.ClientConn }
-
-func (u calls) do(ctx context.Context, op *pb.Operation, until patience) (*pb.Answer, error) {
-	if until.of != nil {
-		ctx = forCluster(ctx, until.of)
+// sendUnary sends an operation as a single call.
+func (c *connection) sendUnary(ctx context.Context, op *pb.Operation, opts attemptOptions) (*pb.Answer, error) {
+	if opts.cluster != nil {
+		ctx = forCluster(ctx, opts.cluster)
 	}
-	if until.within > 0 {
+	if opts.timeout > 0 {
 		var stop context.CancelFunc
-		ctx, stop = context.WithTimeout(ctx, until.within)
+		ctx, stop = context.WithTimeout(ctx, opts.timeout)
 		defer stop()
 	}
-	if until.again != nil || until.closed != nil {
+	if opts.again != nil || opts.closing != nil {
 		var cancel context.CancelCauseFunc
 		ctx, cancel = context.WithCancelCause(ctx)
-		defer until.watch(ctx, cancel)()
+		defer opts.watch(ctx, cancel)()
 	}
-	a, err := u.call(ctx, op)
-	if err != nil {
-		switch cause := context.Cause(ctx); cause {
-		case errAskAgain, ErrClosed:
-			if isUnsent(err) {
-				return nil, unsent{cause}
-			}
-			return nil, cause
-		}
-		return nil, err
+	var server peer.Peer
+	answer, err := c.callMethod(ctx, op, grpc.Peer(&server))
+	if err == nil {
+		return answer, nil
 	}
-	return a, nil
+	if cause := context.Cause(ctx); cause == errAskAgain || cause == ErrClosed {
+		err = cause
+	}
+	if server.Addr == nil { // gRPC sets it once the call has a connection
+		err = unsent{err}
+	}
+	return nil, err
 }
 
 // watch cancels a call with the reason to stop waiting for it. The returned
 // function ends the watch, and the context.
-func (until patience) watch(ctx context.Context, cancel context.CancelCauseFunc) func() {
-	if until.again == nil { // answered soon, or lost
-		stop := context.AfterFunc(until.closed, func() { cancel(ErrClosed) })
+func (opts attemptOptions) watch(ctx context.Context, cancel context.CancelCauseFunc) func() {
+	if opts.again == nil { // answered soon, or lost
+		stop := context.AfterFunc(opts.closing, func() { cancel(ErrClosed) })
 		return func() {
 			stop()
 			cancel(nil)
 		}
 	}
 	var closed <-chan struct{}
-	if until.closed != nil {
-		closed = until.closed.Done()
+	if opts.closing != nil {
+		closed = opts.closing.Done()
 	}
 	done := make(chan struct{})
 	// Only calls that wait longer than most need this goroutine.
-	late := time.AfterFunc(until.since, func() {
+	late := time.AfterFunc(opts.againAfter, func() {
 		defer close(done)
 		select {
-		case <-until.again:
+		case <-opts.again:
 			cancel(errAskAgain)
 		case <-closed:
 			cancel(ErrClosed)
@@ -168,41 +133,38 @@ func (until patience) watch(ctx context.Context, cancel context.CancelCauseFunc)
 	}
 }
 
-func (u calls) call(ctx context.Context, op *pb.Operation) (*pb.Answer, error) {
+// callMethod calls the unary method that corresponds to an operation.
+func (c *connection) callMethod(ctx context.Context, op *pb.Operation, opt grpc.CallOption) (*pb.Answer, error) {
 	switch r := op.GetCall().(type) {
 	case *pb.Operation_Acquire:
-		var to peer.Peer
-		resp, err := locksOf(u.conn).Acquire(ctx, r.Acquire, grpc.Peer(&to))
-		return &pb.Answer{Result: &pb.Answer_Acquire{Acquire: resp}}, sentTo(to, err)
+		resp, err := c.locks().Acquire(ctx, r.Acquire, opt)
+		return &pb.Answer{Result: &pb.Answer_Acquire{Acquire: resp}}, err
 	case *pb.Operation_Release:
-		resp, err := locksOf(u.conn).Release(ctx, r.Release)
+		resp, err := c.locks().Release(ctx, r.Release, opt)
 		return &pb.Answer{Result: &pb.Answer_Release{Release: resp}}, err
 	case *pb.Operation_Abandon:
-		resp, err := locksOf(u.conn).Abandon(ctx, r.Abandon)
+		resp, err := c.locks().Abandon(ctx, r.Abandon, opt)
 		return &pb.Answer{Result: &pb.Answer_Abandon{Abandon: resp}}, err
 	case *pb.Operation_KeepAlive:
-		resp, err := leasesOf(u.conn).KeepAlive(ctx, r.KeepAlive)
+		resp, err := c.leases().KeepAlive(ctx, r.KeepAlive, opt)
 		return &pb.Answer{Result: &pb.Answer_KeepAlive{KeepAlive: resp}}, err
 	case *pb.Operation_CheckToken:
-		resp, err := locksOf(u.conn).CheckToken(ctx, r.CheckToken)
+		resp, err := c.locks().CheckToken(ctx, r.CheckToken, opt)
 		return &pb.Answer{Result: &pb.Answer_CheckToken{CheckToken: resp}}, err
 	case *pb.Operation_ForceRelease:
-		var to peer.Peer
-		resp, err := locksOf(u.conn).ForceRelease(ctx, r.ForceRelease, grpc.Peer(&to))
-		return &pb.Answer{Result: &pb.Answer_ForceRelease{ForceRelease: resp}}, sentTo(to, err)
+		resp, err := c.locks().ForceRelease(ctx, r.ForceRelease, opt)
+		return &pb.Answer{Result: &pb.Answer_ForceRelease{ForceRelease: resp}}, err
 	case *pb.Operation_Grant:
-		var to peer.Peer
-		resp, err := leasesOf(u.conn).Grant(ctx, r.Grant, grpc.Peer(&to))
-		return &pb.Answer{Result: &pb.Answer_Grant{Grant: resp}}, sentTo(to, err)
+		resp, err := c.leases().Grant(ctx, r.Grant, opt)
+		return &pb.Answer{Result: &pb.Answer_Grant{Grant: resp}}, err
 	case *pb.Operation_SetMetadata:
-		resp, err := locksOf(u.conn).SetMetadata(ctx, r.SetMetadata)
+		resp, err := c.locks().SetMetadata(ctx, r.SetMetadata, opt)
 		return &pb.Answer{Result: &pb.Answer_SetMetadata{SetMetadata: resp}}, err
 	case *pb.Operation_Recall:
-		var to peer.Peer
-		resp, err := locksOf(u.conn).Recall(ctx, r.Recall, grpc.Peer(&to))
-		return &pb.Answer{Result: &pb.Answer_Recall{Recall: resp}}, sentTo(to, err)
+		resp, err := c.locks().Recall(ctx, r.Recall, opt)
+		return &pb.Answer{Result: &pb.Answer_Recall{Recall: resp}}, err
 	case *pb.Operation_Revoke:
-		resp, err := leasesOf(u.conn).Revoke(ctx, r.Revoke)
+		resp, err := c.leases().Revoke(ctx, r.Revoke, opt)
 		return &pb.Answer{Result: &pb.Answer_Revoke{Revoke: resp}}, err
 	}
 	return nil, status.Error(codes.Unimplemented, "not an operation of this client")
@@ -210,7 +172,7 @@ func (u calls) call(ctx context.Context, op *pb.Operation) (*pb.Answer, error) {
 
 // errNotText says that text is not UTF-8. Protobuf would refuse the whole
 // message, and with it the stream that other operations use.
-var errNotText = &Error{Reason: "INVALID_ARGUMENT", Code: codes.InvalidArgument, Message: "a name or other text of the request is not valid UTF-8"}
+var errNotText = invalid("", "a name or other text of the request is not valid UTF-8")
 
 func validText(op *pb.Operation) bool {
 	switch call := op.GetCall().(type) {
@@ -236,26 +198,33 @@ func validText(op *pb.Operation) bool {
 	return err == nil
 }
 
-// acquireOperation, releaseOperation and abandonOperation put a request into an
-// operation; the frequent ones in one allocation.
+// copyOperation returns an operation for sending once more: the one that was sent may
+// still be on its way.
+func copyOperation(op *pb.Operation) *pb.Operation { return &pb.Operation{Call: op.Call} }
+
 func acquireOperation(r *pb.AcquireRequest) *pb.Operation {
-	made := &struct {
-		op   pb.Operation
-		call pb.Operation_Acquire
-	}{}
-	made.call.Acquire, made.op.Call = r, &made.call
-	return &made.op
+	return &pb.Operation{Call: &pb.Operation_Acquire{Acquire: r}}
 }
 
-func releaseOperation(r *pb.ReleaseRequest) *pb.Operation {
-	made := &struct {
+func releaseOperation(leaseID uint64, name string, token fence.Token) *pb.Operation {
+	made := &struct { // one allocation
 		op   pb.Operation
 		call pb.Operation_Release
+		req  pb.ReleaseRequest
 	}{}
-	made.call.Release, made.op.Call = r, &made.call
+	made.req.LeaseId, made.req.Name, made.req.Token = leaseID, name, uint64(token)
+	made.call.Release, made.op.Call = &made.req, &made.call
 	return &made.op
 }
 
 func abandonOperation(r *pb.AbandonRequest) *pb.Operation {
 	return &pb.Operation{Call: &pb.Operation_Abandon{Abandon: r}}
+}
+
+func keepAliveOperation(r *pb.KeepAliveRequest) *pb.Operation {
+	return &pb.Operation{Call: &pb.Operation_KeepAlive{KeepAlive: r}}
+}
+
+func revokeOperation(leaseID uint64, by string) *pb.Operation {
+	return &pb.Operation{Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: leaseID, By: by}}}
 }

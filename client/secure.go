@@ -9,20 +9,14 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"slices"
 	"sync"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"github.com/distlock/distlock/internal/tlsfiles"
 	"github.com/distlock/distlock/internal/userfile"
-	"github.com/distlock/distlock/proto/wire"
 )
 
 // TLSFiles names files in PEM. They are read again for each connection, so that
@@ -36,14 +30,14 @@ type TLSFiles struct {
 
 // WithTLSFiles makes the client use TLS, with what the files say. New fails when
 // it cannot read them.
-func WithTLSFiles(f TLSFiles) Option { return func(c *Client) { c.tlsFiles = &f } }
+func WithTLSFiles(f TLSFiles) Option { return func(c *Client) { c.conns.tlsFiles = &f } }
 
 // WithTokenFile makes the client show the token in a file, which others must not
 // be able to read. The file is read again when it has changed. The client sends
 // the token only over TLS, and to servers on this machine. New fails when it
 // cannot read the file.
 func WithTokenFile(file string) Option {
-	return func(c *Client) { c.token = &tokenFile{file: file} }
+	return func(c *Client) { c.conns.token = &tokenFile{file: file} }
 }
 
 func (f *TLSFiles) config() (*tls.Config, error) {
@@ -61,37 +55,36 @@ func (f *TLSFiles) config() (*tls.Config, error) {
 }
 
 // transportCredentials are how the client's connections begin.
-func (c *Client) transportCredentials() credentials.TransportCredentials {
+func (cs *connections) transportCredentials() credentials.TransportCredentials {
 	switch {
-	case c.tlsFiles != nil:
-		return fromFiles{credentials.NewTLS(nil), c}
-	case c.tls != nil:
-		return credentials.NewTLS(c.tls)
+	case cs.tlsFiles != nil:
+		return fromFiles{credentials.NewTLS(nil), cs}
+	case cs.tls != nil:
+		return credentials.NewTLS(cs.tls)
 	}
 	return plaintext{insecure.NewCredentials()}
 }
 
-// secrets reads the files for the first time.
-func (c *Client) secrets() error {
+// loadCredentials reads the files for the first time.
+func (cs *connections) loadCredentials() error {
 	wrong := func(field string, err error) error {
-		var path *fs.PathError
-		if errors.As(err, &path) {
+		if path, ok := errors.AsType[*fs.PathError](err); ok {
 			err = fmt.Errorf("%s: %w", path.Path, path.Err)
 		}
-		return &Error{Reason: "INVALID_ARGUMENT", Code: codes.InvalidArgument, Field: field, Message: err.Error()}
+		return invalid(field, err.Error())
 	}
-	if c.tlsFiles != nil {
-		if (c.tlsFiles.Cert == "") != (c.tlsFiles.Key == "") {
+	if cs.tlsFiles != nil {
+		if (cs.tlsFiles.Cert == "") != (cs.tlsFiles.Key == "") {
 			return wrong("tls_cert", errors.New("a certificate and its key belong together"))
 		}
-		cfg, err := c.tlsFiles.config()
+		cfg, err := cs.tlsFiles.config()
 		if err != nil {
 			return wrong("tls", err)
 		}
-		c.tlsRead.Store(cfg)
+		cs.lastTLS.Store(cfg)
 	}
-	if c.token != nil {
-		if _, err := c.token.read(); err != nil {
+	if cs.token != nil {
+		if _, err := cs.token.read(); err != nil {
 			return wrong("token_file", err)
 		}
 	}
@@ -101,17 +94,17 @@ func (c *Client) secrets() error {
 // fromFiles is TLS with files that are read for each connection.
 type fromFiles struct {
 	credentials.TransportCredentials
-	c *Client
+	cs *connections
 }
 
 // ClientHandshake implements credentials.TransportCredentials.
 func (f fromFiles) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	cfg, err := f.c.tlsFiles.config()
+	cfg, err := f.cs.tlsFiles.config()
 	if err == nil {
-		f.c.tlsRead.Store(cfg)
+		f.cs.lastTLS.Store(cfg)
 	} else {
-		f.c.logger.Warn("the TLS files cannot be used: connecting with what they had", zap.Error(err))
-		cfg = f.c.tlsRead.Load()
+		f.cs.logger.Warn("the TLS files cannot be used: connecting with what they had", zap.Error(err))
+		cfg = f.cs.lastTLS.Load()
 	}
 	return credentials.NewTLS(cfg).ClientHandshake(ctx, authority, raw)
 }
@@ -150,60 +143,6 @@ func onThisMachine(a net.Addr) bool {
 	return false
 }
 
-// outdated makes the refusal of a certificate that has ended, or of a token that the file
-// has no more, an error after which every call is repeated: on a new connection or stream,
-// which shows what the files have now. token is what the client had before the call.
-func (c *Client) outdated(conn *grpc.ClientConn, token string, err error) error {
-	if status.Code(err) != codes.Unauthenticated {
-		return err
-	}
-	e := toError(err)
-	if e.Reason == "CERTIFICATE_EXPIRED" {
-		c.leave(conn)
-	} else if !c.token.replaced(token) {
-		return err
-	}
-	return status.Error(codes.Unavailable, e.Message)
-}
-
-func (c *Client) interceptCall(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-	token := c.token.latest()
-	ctx, of, named, err := c.naming(ctx, method)
-	if err != nil {
-		return err
-	}
-	var header metadata.MD
-	if of != nil && !named {
-		opts = append(slices.Clip(opts), grpc.Header(&header))
-	}
-	err = c.refused(of, invoke(ctx, method, req, reply, conn, opts...))
-	if ids := header.Get(wire.ClusterKey); err == nil && len(ids) > 0 {
-		c.hear(of, ids[0])
-	}
-	return c.outdated(conn, token, err)
-}
-
-func (c *Client) interceptStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	token := c.token.latest()
-	ctx, of, _, err := c.naming(ctx, method)
-	if err != nil {
-		return nil, err
-	}
-	stream, err := open(ctx, desc, conn, method, opts...)
-	if err != nil {
-		return nil, c.outdated(conn, token, c.refused(of, err))
-	}
-	return intercepted{stream, func(err error) error { return c.outdated(conn, token, c.refused(of, err)) }}, nil
-}
-
-type intercepted struct {
-	grpc.ClientStream
-	outdated func(error) error
-}
-
-// RecvMsg implements grpc.ClientStream. It returns the error that ends the stream.
-func (s intercepted) RecvMsg(m any) error { return s.outdated(s.ClientStream.RecvMsg(m)) }
-
 // tokenFile shows the token in a file with each call.
 type tokenFile struct {
 	file string
@@ -214,10 +153,7 @@ type tokenFile struct {
 }
 
 // errPlaintextToken says that a token was not sent.
-var errPlaintextToken = &Error{
-	Reason: "INVALID_ARGUMENT", Code: codes.InvalidArgument, Field: "token_file",
-	Message: "a token is sent over TLS, or to a server on this machine, and this connection is neither: use TLS",
-}
+var errPlaintextToken = invalid("token_file", "a token is sent over TLS, or to a server on this machine, and this connection is neither: use TLS")
 
 // GetRequestMetadata implements credentials.PerRPCCredentials.
 func (t *tokenFile) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
@@ -233,7 +169,7 @@ func (t *tokenFile) GetRequestMetadata(ctx context.Context, _ ...string) (map[st
 	}
 	value, err := t.read()
 	if err != nil {
-		return nil, &Error{Reason: "INVALID_ARGUMENT", Code: codes.InvalidArgument, Field: "token_file", Message: err.Error()}
+		return nil, invalid("token_file", err.Error())
 	}
 	return map[string]string{"authorization": value}, nil
 }

@@ -43,9 +43,9 @@ func TestAClientWithoutAServerIsIdle(t *testing.T) {
 		}()
 		defer func() { cancel(); <-ended }()
 		tried := func() (is bool) {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			return c.waits.after != &c.waits && c.waits.after.sent > 0
+			c.renewal.mu.Lock()
+			defer c.renewal.mu.Unlock()
+			return c.renewal.waits.after != &c.renewal.waits && c.renewal.waits.after.sent > 0
 		}
 		for n := 0; !tried(); n++ {
 			if n == 10_000 {
@@ -70,7 +70,7 @@ func TestLateRenewalsTravelApart(t *testing.T) {
 	waiting := func(request uint64, ago time.Duration) *wait {
 		return &wait{request: request, ttl: ttl, since: now - ago}
 	}
-	list := new(Client).renewals(now,
+	list := makeBatches(now,
 		[]*session{at(1, 3*time.Second), at(2, 5*time.Second), at(3, 4*time.Second), at(4, ttl/2)},
 		[]*wait{waiting(5, 8*time.Second), waiting(6, 3*time.Second)})
 	var got [][]uint64
@@ -100,16 +100,16 @@ func TestARenewalBetweenTwoLosses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &session{id: 1, ttl: time.Minute, own: true, onRenew: func(time.Time) {}}
+		s := &session{id: 1, cluster: c.conns.cluster.Load(), ttl: time.Minute, own: true, onRenew: func(time.Time) {}}
 		l := &Lock{client: c, session: s, token: 7, names: []string{"a"}}
 		s.locks = []*Lock{l}
-		if err := c.keep(t.Context(), s, c.now(), nil); err != nil {
+		if err := c.renewal.add(t.Context(), s, c.now(), nil); err != nil {
 			t.Fatal(err)
 		}
 		const forced = pb.EndCause_END_CAUSE_FORCE_RELEASED
-		c.toldLoss(&pb.Loss{LeaseId: 1, Token: 7, Cause: forced})
-		c.renewed(&renewal{sessions: []*session{s}}, c.now(), &pb.KeepAliveResponse{Results: []*pb.KeepAliveResponse_Result{{LeaseId: 1}}}, nil)
-		c.toldLoss(&pb.Loss{LeaseId: 1, Cause: forced})
+		c.renewal.handleLoss(s.cluster, &pb.Loss{LeaseId: 1, Token: 7, Cause: forced})
+		c.renewal.applyRenewal(&batch{sessions: []*session{s}}, c.now(), &pb.KeepAliveResponse{Results: []*pb.KeepAliveResponse_Result{{LeaseId: 1}}}, nil)
+		c.renewal.handleLoss(s.cluster, &pb.Loss{LeaseId: 1, Cause: forced})
 		var lost *LostError
 		if !errors.As(l.Err(), &lost) || lost.Cause != CauseForceReleased {
 			t.Errorf("%v", l.Err())
@@ -119,7 +119,7 @@ func TestARenewalBetweenTwoLosses(t *testing.T) {
 }
 
 // TestAReleaseWhileAnotherClusterAnswers of a lock under a Lease: what tells that the lease
-// was in another cluster belongs to the client's mutex. Only the race detector sees it.
+// was in another cluster belongs to renewal.mu. Only the race detector sees it.
 func TestAReleaseWhileAnotherClusterAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, err := New([]string{"127.0.0.1:1"}, WithDialOptions(grpc.WithContextDialer(memnet.Dial)), WithCallTimeout(time.Millisecond))
@@ -130,15 +130,15 @@ func TestAReleaseWhileAnotherClusterAnswers(t *testing.T) {
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		for range 300 {
-			c.hear(c.present(), "a")
-			s := &session{id: 1, ttl: time.Minute}
+			c.conns.observeCluster(c.conns.cluster.Load(), "a")
+			s := &session{id: 1, cluster: c.conns.cluster.Load(), ttl: time.Minute}
 			l := &Lock{client: c, token: 1, names: []string{"a"}}
-			if err := errors.Join(c.keep(t.Context(), s, c.now(), nil), c.join(l, s)); err != nil {
+			if err := errors.Join(c.renewal.add(t.Context(), s, c.now(), nil), c.renewal.join(l, s)); err != nil {
 				t.Fatal(err)
 			}
 			var group sync.WaitGroup
 			group.Go(func() { l.Release(ended) })
-			group.Go(func() { c.hear(c.present(), "b") })
+			group.Go(func() { c.conns.observeCluster(c.conns.cluster.Load(), "b") })
 			group.Wait()
 		}
 	})

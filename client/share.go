@@ -9,8 +9,8 @@ package client
 // Only the client counts: for the server two acquisitions always exclude each other,
 // because it cannot know which of them belong together.
 func (l *Lock) Share() *Lock {
-	l.client.mu.Lock()
-	defer l.client.mu.Unlock()
+	l.client.renewal.mu.Lock()
+	defer l.client.renewal.mu.Unlock()
 	other := *l
 	other.first = l.hold()
 	if !l.given {
@@ -27,16 +27,9 @@ func (l *Lock) hold() *Lock {
 	return l
 }
 
-// left reports whether this handle has been released.
-func (l *Lock) left() bool {
-	l.client.mu.Lock()
-	defer l.client.mu.Unlock()
-	return l.given
-}
-
-// leave releases this handle, or all of its hold, and reports whether none is left.
-// The caller must hold c.mu.
-func (l *Lock) leave(all bool) bool {
+// dropHandle releases this handle, or all handles of its hold, and reports whether none
+// is left. The caller must hold renewal.mu.
+func (l *Lock) dropHandle(all bool) bool {
 	h := l.hold()
 	if !l.given && l != h {
 		h.others--

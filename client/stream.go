@@ -35,18 +35,17 @@ const (
 // next operation gets a new stream. Two goroutines belong to it, one that sends
 // and one that receives.
 type stream struct {
-	client *Client
-	conn   *grpc.ClientConn
-	of     *cluster // that all its operations are for
-	ctx    context.Context
-	cancel context.CancelFunc
-	wake   chan struct{} // buffered, one: there is something to send
+	conn    *connection
+	cluster *cluster // that all its operations are for
+	ctx     context.Context
+	cancel  context.CancelFunc
+	wake    chan struct{} // buffered, one: there is something to send
 
 	// What attempts wait on, for reuse: channels once they were answered, and
 	// timers, because a context with a deadline costs five times as much. They
 	// belong to the stream, so that a client in a test's bubble of time keeps its
 	// own.
-	answers, bounds sync.Pool
+	answers, timers sync.Pool
 
 	mu    sync.Mutex
 	last  uint64 // last id given out
@@ -57,27 +56,29 @@ type stream struct {
 	unsent map[uint64]struct{} // ids still in the queue when it ended
 }
 
-// streamOn returns the stream of a connection.
-func (c *Client) streamOn(conn *grpc.ClientConn) (*stream, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if s := c.streams[conn]; s != nil {
+// openStream returns a connection's stream to the current cluster.
+func (c *connection) openStream() (*stream, error) {
+	cs := c.pool
+	if s := c.stream.Load(); s != nil && s.cluster == cs.cluster.Load() {
 		return s, nil
 	}
-	if c.ctx.Err() != nil {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if s := c.stream.Load(); s != nil && s.cluster == cs.cluster.Load() {
+		return s, nil
+	}
+	if cs.ctx.Err() != nil {
 		return nil, ErrClosed
 	}
-	s := &stream{client: c, conn: conn, of: c.cluster, wake: make(chan struct{}, 1), open: make(map[uint64]chan *pb.Answer)}
-	s.ctx, s.cancel = context.WithCancel(forCluster(c.ctx, s.of))
-	c.streams[conn] = s
-	c.group.Add(1)
-	go s.run()
+	s := &stream{conn: c, cluster: cs.cluster.Load(), wake: make(chan struct{}, 1), open: make(map[uint64]chan *pb.Answer)}
+	s.ctx, s.cancel = context.WithCancel(forCluster(cs.ctx, s.cluster))
+	c.stream.Store(s)
+	cs.group.Go(s.run)
 	return s, nil
 }
 
 // run opens the stream and sends until it ends.
 func (s *stream) run() {
-	defer s.client.group.Done()
 	ctx := s.ctx
 	defer s.cancel()
 	// When a server has not looked at a message, gRPC sends what it has kept
@@ -101,20 +102,14 @@ func (s *stream) run() {
 		}
 		// Let others that are about to ask join this message.
 		runtime.Gosched()
-		for {
-			msg := s.gather()
-			if msg == nil {
-				break
-			}
+		for msg := s.gather(); msg != nil; msg = s.gather() {
 			err := rpc.Send(msg)
 			if !receiving {
 				receiving = true
-				s.client.group.Add(1) // run is in the group already
-				go func() {
-					defer s.client.group.Done()
+				s.conn.pool.group.Go(func() { // run is in the group already
 					s.end(s.receive(rpc))
 					s.cancel()
-				}()
+				})
 			}
 			if err != nil {
 				<-ctx.Done() // receive finds out why
@@ -144,15 +139,16 @@ func (s *stream) gather() *pb.MultiplexRequest {
 }
 
 func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]) error {
-	said := "" // the cluster's id, until the server has shown that it speaks for it
+	cs := s.conn.pool
+	clusterID := "" // as the server reports it, until one of its messages is authoritative
 	for {
 		msg, err := rpc.Recv()
 		if err != nil {
 			return err
 		}
-		if said = cmp.Or(msg.GetClusterId(), said); said != "" && speaks(msg) {
-			s.client.hear(s.of, said)
-			said = ""
+		if clusterID = cmp.Or(msg.GetClusterId(), clusterID); clusterID != "" && isAuthoritative(msg) {
+			cs.observeCluster(s.cluster, clusterID)
+			clusterID = ""
 		}
 		var undo []*pb.Hold
 		s.mu.Lock()
@@ -170,29 +166,22 @@ func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.Mu
 		}
 		s.mu.Unlock()
 		for _, g := range undo {
-			s.post(&pb.Operation{Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{LeaseId: g.GetLeaseId(), Token: g.GetToken()}}}, nil)
+			s.post(releaseOperation(g.GetLeaseId(), "", fence.Token(g.GetToken())), nil)
 		}
 		for _, l := range msg.GetLosses() {
-			if s.ctx.Err() == nil { // otherwise its numbers may be those of another cluster
-				s.client.toldLoss(l)
-			}
+			cs.events.lost(s.cluster, l)
 		}
 		for _, r := range msg.GetRecalls() {
-			s.client.toldRecall(r)
+			cs.events.recalled(r)
 		}
 	}
 }
 
 // end fails everything that still waits.
 func (s *stream) end(err error) {
-	s.client.mu.Lock()
-	if s.client.streams[s.conn] == s {
-		delete(s.client.streams, s.conn)
-	}
-	closed := s.client.ctx.Err() != nil
-	s.client.mu.Unlock()
+	s.conn.stream.CompareAndSwap(s, nil)
 	switch code := status.Code(err); {
-	case closed:
+	case s.conn.pool.ctx.Err() != nil:
 		err = ErrClosed
 	case err == io.EOF, code == codes.Canceled, code == codes.Internal, code == codes.Unknown:
 		// Whatever broke the stream, its operations may be tried again.
@@ -231,10 +220,7 @@ func (s *stream) post(op *pb.Operation, waits chan *pb.Answer) (id uint64, err e
 	}
 	s.queue = append(s.queue, op)
 	if len(s.queue) == 1 {
-		select {
-		case s.wake <- struct{}{}:
-		default:
-		}
+		signal(s.wake)
 	}
 	return op.Id, nil
 }
@@ -265,7 +251,7 @@ func (s *stream) forget(id uint64, op *pb.Operation) (kept bool) {
 
 // do makes one attempt of an operation. The operation is sent even if ctx has
 // ended; an Acquire that nobody waits for any more is cancelled.
-func (s *stream) do(ctx context.Context, op *pb.Operation, until patience) (*pb.Answer, error) {
+func (s *stream) do(ctx context.Context, op *pb.Operation, opts attemptOptions) (*pb.Answer, error) {
 	waits, ok := s.answers.Get().(chan *pb.Answer)
 	if !ok {
 		waits = make(chan *pb.Answer, 1)
@@ -276,22 +262,22 @@ func (s *stream) do(ctx context.Context, op *pb.Operation, until patience) (*pb.
 		return nil, err
 	}
 	var bound <-chan time.Time
-	if until.within > 0 {
-		timer, ok := s.bounds.Get().(*time.Timer) // pace of the network, not of a lease
+	if opts.timeout > 0 {
+		timer, ok := s.timers.Get().(*time.Timer)
 		if ok {
-			timer.Reset(until.within)
+			timer.Reset(opts.timeout)
 		} else {
-			timer = time.NewTimer(until.within)
+			timer = time.NewTimer(opts.timeout)
 		}
 		bound = timer.C
 		defer func() {
 			timer.Stop()
-			s.bounds.Put(timer)
+			s.timers.Put(timer)
 		}()
 	}
 	var closed <-chan struct{}
-	if until.closed != nil {
-		closed = until.closed.Done()
+	if opts.closing != nil {
+		closed = opts.closing.Done()
 	}
 	select {
 	case a, ok := <-waits:
@@ -312,7 +298,7 @@ func (s *stream) do(ctx context.Context, op *pb.Operation, until patience) (*pb.
 		err = status.FromContextError(ctx.Err()).Err()
 	case <-bound:
 		err = status.FromContextError(context.DeadlineExceeded).Err()
-	case <-until.again:
+	case <-opts.again:
 		err = errAskAgain
 	case <-closed:
 		err = ErrClosed
@@ -332,32 +318,6 @@ func failed(f *pb.Failure) *Error {
 		e.problem(f.GetProblem())
 	}
 	return e
-}
-
-// toldLoss handles a loss that the server reports.
-func (c *Client) toldLoss(l *pb.Loss) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if s := c.sessions[l.GetLeaseId()]; s != nil {
-		c.lose(s, l)
-	}
-}
-
-// lose ends what the server reports as lost. The caller must hold c.mu.
-func (c *Client) lose(s *session, l *pb.Loss) {
-	lost := &LostError{Cause: causes[l.GetCause()], By: l.GetBy(), ByPrincipal: l.GetByPrincipal(), Reason: l.GetReason(), LeaseID: s.id}
-	if l.GetToken() == 0 {
-		s.gone = true
-		c.end(s, lost)
-		return
-	}
-	s.locks = slices.DeleteFunc(s.locks, func(k *Lock) bool {
-		if k.token != fence.Token(l.GetToken()) {
-			return false
-		}
-		k.end(k.lostAs(lost))
-		return true
-	})
 }
 
 // sizeOf returns about the size of an operation in a message.

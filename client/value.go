@@ -45,12 +45,12 @@ func (l *Lock) SetMetadata(ctx context.Context, metadata map[string]string) erro
 func (l *Lock) change(ctx context.Context, become func(map[string]string) map[string]string) error {
 	c, handle := l.client, l
 	l = l.hold()
-	c.mu.Lock()
+	c.renewal.mu.Lock()
 	if l.changing == nil {
 		l.changing = make(chan struct{}, 1)
 	}
 	changing := l.changing
-	c.mu.Unlock()
+	c.renewal.mu.Unlock()
 	select {
 	case changing <- struct{}{}:
 		defer func() { <-changing }()
@@ -59,38 +59,32 @@ func (l *Lock) change(ctx context.Context, become func(map[string]string) map[st
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	c.mu.Lock()
-	metadata := become(l.metadata)
-	c.mu.Unlock()
+	c.renewal.mu.Lock()
+	metadata, revision := become(l.metadata), l.revision
+	c.renewal.mu.Unlock()
 	for {
 		if err := handle.Err(); err != nil {
 			return err
 		}
-		c.mu.Lock()
-		replaces := l.revision
-		c.mu.Unlock()
-		answer, err := c.operateIn(ctx, l.session.of, &pb.Operation{Call: &pb.Operation_SetMetadata{SetMetadata: &pb.SetMetadataRequest{
-			LeaseId: l.leaseID, Name: l.names[0], Token: uint64(l.token), Metadata: metadata, Replaces: replaces,
+		answer, err := c.conns.doIn(ctx, l.session.cluster, &pb.Operation{Call: &pb.Operation_SetMetadata{SetMetadata: &pb.SetMetadataRequest{
+			LeaseId: l.leaseID, Name: l.names[0], Token: uint64(l.token), Metadata: metadata, Replaces: revision,
 		}}})
-		if errors.Is(err, errElsewhere) {
+		if errors.Is(err, errOtherCluster) {
 			return cmp.Or(handle.Err(), err)
 		}
-		revision := answer.GetSetMetadata().GetRevision()
-		var e *Error
-		again := errors.As(err, &e) && e.Reason == "REVISION_DISAGREES" && e.Revision != replaces
-		if again { // a call that was given up came first
-			revision = e.Revision
-		}
-		c.mu.Lock()
-		if err == nil || again {
-			l.revision = revision
-		}
-		if err == nil {
-			l.metadata = metadata
-		}
-		c.mu.Unlock()
-		if !again {
+		e := withReason(err, "REVISION_DISAGREES")
+		switch {
+		case err == nil:
+			c.renewal.mu.Lock()
+			l.metadata, l.revision = metadata, answer.GetSetMetadata().GetRevision()
+			c.renewal.mu.Unlock()
+			return nil
+		case e == nil, e.Revision == revision:
 			return err
 		}
+		revision = e.Revision // an abandoned call came first
+		c.renewal.mu.Lock()
+		l.revision = revision
+		c.renewal.mu.Unlock()
 	}
 }

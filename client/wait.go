@@ -8,7 +8,7 @@ import (
 
 // wait is an unanswered acquisition with a lease of its own: the client renews
 // the lease by the request id, so that its place in the queue does not depend
-// on one connection. The client's mutex guards its fields.
+// on one connection. renewal.mu guards its fields.
 type wait struct {
 	request  uint64
 	ttl      time.Duration
@@ -18,45 +18,51 @@ type wait struct {
 	inFlight bool
 	slack    uint8         // how often the time for an answer was doubled
 	asked    time.Duration // when the current attempt was made
-	repeats  uint8         // attempts made because the one before waited in vain
-	again    chan struct{} // buffered, one: the current attempt waits in vain
-	client   *Client
+	repeats  uint8         // attempts made because the previous one got no answer
+	again    chan struct{} // buffered, one: the current attempt will get no answer
 
-	before, after *wait // in the client's list of waits; nil when it is over
+	before, after *wait // in renewal's list of waits; nil when it is over
 }
 
-// renewWait starts renewing an acquisition's wait. The caller must hold c.mu.
-func (c *Client) renewWait(a *acquisition) *wait {
-	w, ok := c.waited.Get().(*wait)
+// newWait returns the wait of a request that began at some time, for beginRequest.
+func (r *renewal) newWait(request uint64, ttl, began time.Duration) *wait {
+	w, ok := r.freeWaits.Get().(*wait)
 	if !ok {
-		w = &wait{client: c, again: make(chan struct{}, 1)}
+		w = &wait{again: make(chan struct{}, 1)}
 	}
-	w.ttl, w.next, w.sent, w.since, w.request = a.o.ttl, a.began+a.o.ttl/3, 0, a.began, a.req.GetRequestId()
-	w.slack, w.asked, w.repeats = 0, a.began, 0
-	w.before, w.after = &c.waits, c.waits.after
-	w.before.after, w.after.before = w, w
-	if w.next < c.wakeAt {
-		c.poke()
-	}
+	*w = wait{request: request, ttl: ttl, next: began + ttl/3, since: began, asked: began, again: w.again}
 	return w
 }
 
-// of sets the request that the next attempt belongs to: it gets another id when
-// the first request has ended.
-func (w *wait) of(r *pb.AcquireRequest) {
-	w.client.mu.Lock()
-	defer w.client.mu.Unlock()
-	w.request, w.asked = r.GetRequestId(), w.client.now()
+// beginAttempt records that a wait's acquisition is sent again. Its request id changes
+// if the earlier request has ended.
+func (r *renewal) beginAttempt(w *wait, request uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	w.request, w.asked = request, r.now()
 	w.drain()
 }
 
-// endWait stops renewing a wait. The caller must hold c.mu.
-func (c *Client) endWait(w *wait) {
+func (r *renewal) requestOf(w *wait) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return w.request
+}
+
+// lastRenewal returns when the last renewal of a wait was sent; 0 for never.
+func (r *renewal) lastRenewal(w *wait) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return w.sent
+}
+
+// endWait stops renewing a wait. The caller must hold r.mu.
+func (r *renewal) endWait(w *wait) {
 	w.before.after, w.after.before = w.after, w.before
 	w.before, w.after = nil, nil
 	if !w.inFlight { // nobody else uses it: most are never renewed
 		w.drain()
-		c.waited.Put(w)
+		r.freeWaits.Put(w)
 	}
 }
 
@@ -68,10 +74,9 @@ func (w *wait) drain() {
 	}
 }
 
-// renewedWait handles the answer to a renewal; nil for none. The caller must
-// hold c.mu.
-func (c *Client) renewedWait(w *wait, request uint64, r *pb.KeepAliveResponse_Request) {
-	now := c.now()
+// applyRenewal applies the answer to a renewal; nil for none. The caller must
+// hold renewal.mu.
+func (w *wait) applyRenewal(now time.Duration, request uint64, r *pb.KeepAliveResponse_Request) {
 	w.inFlight = false
 	if w.request != request || w.after == nil {
 		return
@@ -79,7 +84,7 @@ func (c *Client) renewedWait(w *wait, request uint64, r *pb.KeepAliveResponse_Re
 	if r == nil {
 		// A server that is far away needs longer. It has renewed the wait all the
 		// same, and would for ever keep a grant that this client never hears of.
-		if w.next = now + min(w.ttl/20, 500*time.Millisecond); w.pace() < 3*maxAttempt {
+		if w.next = now + retryAfter(w.ttl); w.pace() < 3*maxAttempt {
 			w.slack++
 		}
 		return
@@ -102,15 +107,7 @@ func (c *Client) renewedWait(w *wait, request uint64, r *pb.KeepAliveResponse_Re
 	if w.repeats < 8 { // 5 s
 		w.repeats++
 	}
-	w.askAgain()
-}
-
-// askAgain has the current attempt ended, and another one made.
-func (w *wait) askAgain() {
-	select {
-	case w.again <- struct{}{}:
-	default:
-	}
+	signal(w.again)
 }
 
 // pace is used as the TTL of a wait: an answer to a renewal may take a third of

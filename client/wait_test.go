@@ -11,9 +11,9 @@ import (
 func waiting(ttl time.Duration) (c *Client, w *wait, now *time.Duration) {
 	now = new(time.Duration)
 	*now = time.Minute
-	c = &Client{now: func() time.Duration { return *now }, wake: make(chan struct{}, 1)}
-	c.waits.before, c.waits.after = &c.waits, &c.waits
-	w = c.renewWait(&acquisition{began: *now, o: &acquireOptions{ttl: ttl}, req: &pb.AcquireRequest{RequestId: 7}})
+	c = newClient(WithTimeline(func() time.Duration { return *now }))
+	w = c.renewal.newWait(7, ttl, *now)
+	c.renewal.beginRequest(w)
 	return c, w, now
 }
 
@@ -22,32 +22,32 @@ func waiting(ttl time.Duration) (c *Client, w *wait, now *time.Duration) {
 // late would renew, for ever, a grant that it does not know of.
 func TestAnAnswerFromFarAwayIsWaitedForLonger(t *testing.T) {
 	const ttl = 900 * time.Millisecond
-	c, w, now := waiting(ttl)
-	patience := func() time.Duration { return c.renewals(*now, nil, []*wait{w})[0].patience }
+	_, w, now := waiting(ttl)
+	patience := func() time.Duration { return makeBatches(*now, nil, []*wait{w})[0].timeout }
 	if got := patience(); got != ttl/3 {
 		t.Errorf("at first %v", got)
 	}
 	for range 2 {
-		c.renewedWait(w, 7, nil)
+		w.applyRenewal(*now, 7, nil)
 	}
 	if got := patience(); got != 4*ttl/3 {
 		t.Errorf("after two that were not answered in time %v", got)
 	}
 	for range 20 {
-		c.renewedWait(w, 7, nil)
+		w.applyRenewal(*now, 7, nil)
 	}
 	if got := patience(); got != maxAttempt {
 		t.Errorf("at most %v", got)
 	}
 	w.sent = *now
 	*now += time.Second
-	c.renewedWait(w, 7, &pb.KeepAliveResponse_Request{})
+	w.applyRenewal(*now, 7, &pb.KeepAliveResponse_Request{})
 	if got := patience(); got != maxAttempt {
 		t.Errorf("after a late answer %v", got)
 	}
 	w.sent = *now
 	*now += ttl / 10
-	c.renewedWait(w, 7, &pb.KeepAliveResponse_Request{})
+	w.applyRenewal(*now, 7, &pb.KeepAliveResponse_Request{})
 	if got := patience(); got != ttl/3 {
 		t.Errorf("after one in time %v", got)
 	}
@@ -62,14 +62,14 @@ func TestAnAttemptHasTimeForItsAnswer(t *testing.T) {
 	const there = 700 * time.Millisecond // there and back
 	attempts := 0
 	attempt := func() {
-		w.of(&pb.AcquireRequest{RequestId: 7})
+		c.renewal.beginAttempt(w, 7)
 		attempts++
 	}
 	attempt()
 	for granted := w.asked + there; *now < granted; {
 		w.sent = *now
 		*now += there / 5 // a renewal is answered sooner, as nothing is written to the log
-		c.renewedWait(w, 7, &pb.KeepAliveResponse_Request{})
+		w.applyRenewal(*now, 7, &pb.KeepAliveResponse_Request{})
 		select {
 		case <-w.again:
 			attempt()
@@ -87,7 +87,7 @@ func TestAnAttemptHasTimeForItsAnswer(t *testing.T) {
 	attempt()
 	w.sent = sent
 	*now += time.Minute
-	c.renewedWait(w, 7, &pb.KeepAliveResponse_Request{})
+	w.applyRenewal(*now, 7, &pb.KeepAliveResponse_Request{})
 	select {
 	case <-w.again:
 		t.Error("asked again because of a renewal that is older than the attempt")

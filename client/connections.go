@@ -1,0 +1,234 @@
+package client
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/keepalive"
+
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+)
+
+// connections owns the way to the servers: the endpoints, a connection to each,
+// its stream, and the identity of the cluster that answers.
+//
+// Calls run on their callers' goroutines. One goroutine runs watchLiveness, and
+// each stream has two.
+type connections struct {
+	*env
+	events serverEvents
+	group  sync.WaitGroup // its goroutines; joining requires mu and a live ctx
+
+	// Set by options.
+	dialOptions     []grpc.DialOption
+	tls             *tls.Config
+	tlsFiles        *TLSFiles
+	token           *tokenFile // nil for none
+	callTimeout     time.Duration
+	noServerTimeout time.Duration // 0 for none
+	unary           bool
+
+	lastTLS     atomic.Pointer[tls.Config] // the last usable content of tlsFiles
+	cluster     atomic.Pointer[cluster]    // the one that answers now, as far as is known; replaced under mu
+	inFlight    atomic.Int64               // calls that wait for an answer
+	shortestTTL atomic.Int64               // of all sessions so far; renewal lowers it
+	reached     atomic.Bool                // a connection has been established
+	warned      atomic.Bool                // "waiting for a server" was reported, and none has answered since
+
+	mu        sync.Mutex // guards what follows
+	endpoints []string
+	conns     []*connection // by endpoint; nil until first use
+	current   int           // the endpoint in use
+	lastAlive time.Time     // when a liveness check last succeeded
+}
+
+// serverEvents receives what servers report unasked.
+type serverEvents struct {
+	lost     func(*cluster, *pb.Loss)
+	recalled func(*pb.Recall)
+	// clusterChanged runs under connections.mu. It must call publish, which makes
+	// the new cluster current.
+	clusterChanged func(publish func())
+}
+
+// connection is the gRPC connection to one endpoint, and what is known about the
+// server there.
+type connection struct {
+	*grpc.ClientConn
+	pool     *connections
+	index    int // of the endpoint
+	endpoint string
+
+	level    serverLevel
+	stream   atomic.Pointer[stream] // nil until first use; set under pool.mu
+	noStream atomic.Bool            // the server, or a proxy in front of it, supports only unary calls
+}
+
+func (c *connection) locks() pb.LockServiceClient    { return pb.NewLockServiceClient(c) }
+func (c *connection) leases() pb.LeaseServiceClient  { return pb.NewLeaseServiceClient(c) }
+func (c *connection) admin() pb.ClusterServiceClient { return pb.NewClusterServiceClient(c) }
+
+func (cs *connections) init(e *env, events serverEvents) {
+	cs.env, cs.events, cs.callTimeout = e, events, 10*time.Second
+	cs.cluster.Store(&cluster{})
+	cs.shortestTTL.Store(int64(time.Hour))
+}
+
+// open validates the endpoints and the credentials. It does not connect yet.
+func (cs *connections) open(endpoints []string) error {
+	if len(endpoints) == 0 {
+		endpoints = []string{DefaultEndpoint}
+	}
+	cs.endpoints = each(endpoints, strings.TrimSpace) // of a list such as "a:50051, b:50051"
+	cs.conns = make([]*connection, len(endpoints))
+	for _, e := range cs.endpoints {
+		if why := checkEndpoint(e); why != "" {
+			return invalid("endpoint", fmt.Sprintf("endpoint %q: %s; give HOST:PORT, as in %s", e, why, DefaultEndpoint))
+		}
+	}
+	if err := cs.loadCredentials(); err != nil {
+		return err
+	}
+	_, err := cs.all() // gRPC rejects a malformed endpoint here
+	return err
+}
+
+// checkEndpoint says why an endpoint can never be reached, or returns "". It does
+// not check that the host exists.
+func checkEndpoint(endpoint string) string {
+	if scheme, _, ok := strings.Cut(endpoint, "://"); ok {
+		return "it begins with " + scheme + "://"
+	}
+	host, port, err := net.SplitHostPort(endpoint)
+	if err != nil {
+		if strings.Count(endpoint, ":") > 1 {
+			return "an address of IPv6 stands in brackets, [::1]:50051"
+		}
+		return "it has no port"
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return "its port is not a number from 1 to 65535"
+	}
+	if strings.ContainsAny(host, "/@ \t\n") {
+		return "that is not a host"
+	}
+	return ""
+}
+
+// pick returns the connection to the current endpoint, and the number of endpoints.
+func (cs *connections) pick() (conn *connection, endpoints int, err error) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	conn, err = cs.connect(cs.current)
+	return conn, len(cs.endpoints), err
+}
+
+// all returns a connection to each usable endpoint, and the first error.
+func (cs *connections) all() (list []*connection, first error) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for i := range cs.endpoints {
+		if conn, err := cs.connect(i); err == nil {
+			list = append(list, conn)
+		} else if first == nil {
+			first = err
+		}
+	}
+	return list, first
+}
+
+// connect returns the connection to an endpoint. The caller must hold cs.mu.
+func (cs *connections) connect(i int) (*connection, error) {
+	if cs.ctx.Err() != nil {
+		return nil, ErrClosed
+	}
+	if cs.conns[i] != nil {
+		return cs.conns[i], nil
+	}
+	c := &connection{pool: cs, index: i, endpoint: cs.endpoints[i], level: serverLevel{turn: make(chan struct{}, 1)}}
+	opts := append([]grpc.DialOption{
+		grpc.WithTransportCredentials(counting{cs.transportCredentials(), &c.level.connected, &cs.reached}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
+			MinConnectTimeout: 2 * time.Second,
+		}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
+		grpc.WithDisableServiceConfig(),
+		// HTTPS_PROXY is for the web: a proxy would see plaintext, and a lock
+		// service is near. To use one, give a dialer.
+		grpc.WithNoProxy(),
+		// With dynamic windows, gRPC would send a ping with every message.
+		grpc.WithStaticStreamWindowSize(1 << 20),
+		grpc.WithStaticConnWindowSize(1 << 20),
+		grpc.WithChainUnaryInterceptor(c.interceptCall),
+		grpc.WithChainStreamInterceptor(c.interceptStream),
+	}, cs.dialOptions...)
+	if cs.token != nil {
+		opts = append(opts, grpc.WithPerRPCCredentials(cs.token))
+	}
+	var err error
+	c.ClientConn, err = grpc.NewClient("passthrough:///"+strings.ReplaceAll(c.endpoint, "%", "%25"), opts...) // the % of an IPv6 zone
+	if err != nil {
+		return nil, fmt.Errorf("endpoint %q: %w", c.endpoint, err)
+	}
+	cs.conns[i] = c
+	return c, nil
+}
+
+// drop closes a connection. The next call to its endpoint gets a new one.
+func (cs *connections) drop(c *connection) {
+	cs.mu.Lock()
+	if cs.conns[c.index] == c {
+		cs.conns[c.index] = nil
+	}
+	cs.mu.Unlock()
+	c.Close()
+}
+
+// maxEndpoints bounds the endpoints, learned ones included.
+const maxEndpoints = 32
+
+// failOver switches to the leader if it is known, otherwise to the next endpoint.
+// It does nothing if another call has already switched away from the failed one.
+func (cs *connections) failOver(failed *connection, leader string) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	switch i := slices.Index(cs.endpoints, leader); {
+	case cs.current != failed.index:
+	case i >= 0:
+		cs.current = i
+	case leader != "" && len(cs.endpoints) < maxEndpoints: // a member that the user did not list
+		cs.current = len(cs.endpoints)
+		cs.endpoints, cs.conns = append(cs.endpoints, leader), append(cs.conns, nil)
+	default:
+		cs.current = (cs.current + 1) % len(cs.endpoints)
+	}
+}
+
+// close ends the client's context, waits for the streams and the liveness check,
+// and closes the connections.
+func (cs *connections) close() error {
+	cs.mu.Lock()
+	cs.cancel()
+	cs.mu.Unlock()
+	cs.group.Wait()
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	var errs []error
+	for _, c := range cs.conns {
+		if c != nil {
+			errs = append(errs, c.Close())
+		}
+	}
+	return errors.Join(errs...)
+}
