@@ -20,31 +20,41 @@ import (
 // answered. It belongs to the goroutine of its caller.
 type acquisition struct {
 	c     *Client
-	o     *acquireOptions
+	o     acquireOptions
 	lease *Lease // nil for a lease of its own, or under somebody else's lease
 
 	cluster *cluster           // that the current attempt is for
 	req     *pb.AcquireRequest // of the current attempt: never changed once it is sent
-	began   time.Duration      // when the caller asked for it
+	began   time.Duration      // when the caller asked for it; the TTL counts from then
 	sent    time.Duration      // when the current attempt was sent, or earlier
 	asked   bool               // there was an attempt
 	known   bool               // the server may know of an attempt
 	earlier bool               // the same, of an attempt before the current one
 	wait    *wait              // nil while its lease needs no renewal
-}
 
-// newAcquisition makes a request that shares nothing with the caller: a message
-// may still be on its way after the call has returned.
-func (c *Client) newAcquisition(names []string, o *acquireOptions, lease *Lease) *acquisition {
-	made := &struct { // one allocation
-		acquisition
+	untilDeadline time.Duration // how long it may wait, if the context's deadline bounds that; otherwise 0
+
+	// first holds the messages of the first attempt, which saves their allocations.
+	first struct {
+		op   pb.Operation
+		call pb.Operation_Acquire
 		req  pb.AcquireRequest
 		ttl  durationpb.Duration
 		name [1]string
-	}{}
-	a, req := &made.acquisition, &made.req
-	a.c, a.o, a.lease, a.req = c, o, lease, req
-	req.Names, req.Mode, req.Limit, req.LeaseId = append(made.name[:0], names...), pb.Mode_MODE_EXCLUSIVE, o.limit, o.leaseID
+	}
+}
+
+// newAcquisition returns an acquisition with the default options. lease may be nil.
+func (c *Client) newAcquisition(lease *Lease) *acquisition {
+	return &acquisition{c: c, lease: lease, o: acquireOptions{ttl: DefaultTTL, owner: c.owner}}
+}
+
+// makeRequest makes a request that shares nothing with the caller: a message may still
+// be on its way after the call has returned.
+func (a *acquisition) makeRequest(names []string) {
+	o, req := &a.o, &a.first.req
+	a.req, a.first.call.Acquire, a.first.op.Call = req, req, &a.first.call
+	req.Names, req.Mode, req.Limit, req.LeaseId = append(a.first.name[:0], names...), pb.Mode_MODE_EXCLUSIVE, o.limit, o.leaseID
 	req.Actor, req.Metadata, req.WaitForever, req.Attempt, req.Permits = o.actor, maps.Clone(o.metadata), o.wait == nil, 1, o.permits
 	if o.value != nil {
 		req.Metadata = with(o.metadata, valueKey, *o.value)
@@ -55,13 +65,11 @@ func (c *Client) newAcquisition(names []string, o *acquireOptions, lease *Lease)
 	if o.lockDelay != 0 {
 		req.LockDelay = durationpb.New(o.lockDelay)
 	}
-	if lease == nil && o.leaseID == 0 {
-		made.ttl.Seconds, made.ttl.Nanos = int64(o.ttl/time.Second), int32(o.ttl%time.Second)
-		req.Ttl, req.Owner = &made.ttl, o.owner
+	if a.lease == nil && o.leaseID == 0 {
+		a.first.ttl.Seconds, a.first.ttl.Nanos = int64(o.ttl/time.Second), int32(o.ttl%time.Second)
+		req.Ttl, req.Owner = &a.first.ttl, o.owner
 	}
 	a.identify()
-	a.began = c.now() // the TTL counts from the time the caller asked for the lock
-	return a
 }
 
 // identify gives the request an id of the right kind.
@@ -93,6 +101,7 @@ func underRequestID() uint64 { return 1<<62 + rand.Uint64N(1<<62) }
 
 // attempt makes one attempt.
 func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemptOptions) (*pb.Hold, error) {
+	op := &a.first.op
 	a.sent = a.began
 	if a.asked {
 		a.sent = a.c.now()
@@ -101,6 +110,7 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 		}
 		a.req = proto.CloneOf(a.req)
 		a.req.Attempt++
+		op = acquireOperation(a.req)
 	}
 	if a.o.wait != nil {
 		left := *a.o.wait
@@ -112,7 +122,7 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 	opts.cluster = a.cluster
 	repeat := a.asked
 	a.asked, a.earlier = true, a.known
-	answer, err := conn.send(ctx, acquireOperation(a.req), opts)
+	answer, err := conn.send(ctx, op, opts)
 	if err == nil {
 		a.known = true
 		return answer.GetAcquire().GetHold(), nil
@@ -186,13 +196,12 @@ func (a *acquisition) waitBound(ctx context.Context) (total, within time.Duratio
 		left := time.Until(deadline)
 		early = left - min(left/10, 200*time.Millisecond)
 	}
-	switch o := a.o; {
+	switch o := &a.o; {
 	case o.wait != nil && *o.wait == 0:
 		return a.c.conns.callTimeout, a.c.conns.attemptTimeout() // answered at once, or lost
 	case early > 0 && (o.wait == nil || early < *o.wait):
-		bound := *o
-		bound.wait, bound.untilDeadline = &early, true
-		a.o, a.req.WaitForever, a.began = &bound, false, a.c.now()
+		a.untilDeadline, o.wait = early, &a.untilDeadline
+		a.req.WaitForever, a.began = false, a.c.now()
 	case o.wait != nil:
 		return *o.wait + a.c.conns.callTimeout, 0
 	}
@@ -203,13 +212,15 @@ func (a *acquisition) waitBound(ctx context.Context) (total, within time.Duratio
 // before the caller had the lock, as when this program was stopped for longer than the TTL;
 // and, if it may wait, when others share the lock with another limit, which the server refuses
 // to queue: once they may be gone.
-func (c *Client) acquire(ctx context.Context, names []string, o *acquireOptions, lease *Lease) (*Lock, error) {
+func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*Lock, error) {
+	o, lease := a.o, a.lease // as the caller gave them: run may shorten the wait
 	if o.replace != nil && o.leaseID != 0 {
 		return nil, invalid("lease_id", "Replace is for a lock with a lease of its own, not with UnderLeaseID")
 	}
 	holder := fence.MaxToken // that was seen last: not yet
-	for began, last := c.now(), false; ; {
-		l, err := c.acquireOnce(ctx, names, o, lease)
+	a.began = c.now()
+	for began, last := a.began, false; ; {
+		l, err := a.run(ctx, names)
 		if err == nil {
 			return l, nil
 		}
@@ -226,7 +237,7 @@ func (c *Client) acquire(ctx context.Context, names []string, o *acquireOptions,
 		case last, lease != nil, o.leaseID != 0, !lost && !errors.Is(err, ErrLeaseGone):
 			return l, err
 		}
-		rest := *o
+		rest := o
 		rest.waited = c.now() - began
 		if o.wait != nil {
 			if over {
@@ -235,7 +246,7 @@ func (c *Client) acquire(ctx context.Context, names []string, o *acquireOptions,
 			left := max(o.waited+*o.wait-rest.waited, 0)
 			rest.wait, last = &left, left == 0
 		}
-		o = &rest
+		o, a = rest, &acquisition{c: c, o: rest, lease: lease, began: c.now()}
 	}
 }
 
@@ -261,8 +272,10 @@ func (c *Client) otherHolder(ctx context.Context, name string, seen fence.Token,
 	return seen, false
 }
 
-func (c *Client) acquireOnce(ctx context.Context, names []string, o *acquireOptions, lease *Lease) (*Lock, error) {
-	a := c.newAcquisition(names, o, lease)
+// run sends the request until it is answered or ctx ends.
+func (a *acquisition) run(ctx context.Context, names []string) (*Lock, error) {
+	c, o, lease := a.c, &a.o, a.lease
+	a.makeRequest(names)
 	defer a.closeRequest()
 	total, within := a.waitBound(ctx)
 	if a.cluster = c.conns.cluster.Load(); lease != nil {
@@ -283,7 +296,7 @@ func (c *Client) acquireOnce(ctx context.Context, names []string, o *acquireOpti
 	opts := attemptOptions{timeout: within, closing: c.accepting}
 	if a.wait != nil {
 		opts.again, opts.againAfter = a.wait.again, min(20*time.Millisecond, o.ttl/8)
-		if deadline, _ := ctx.Deadline(); a.o.untilDeadline {
+		if deadline, _ := ctx.Deadline(); a.untilDeadline > 0 {
 			// A server that was paused counts from when it read the request, and would say too late
 			// what the request waited for.
 			late := time.Until(deadline) - *a.o.wait
@@ -326,7 +339,7 @@ func (c *Client) acquireOnce(ctx context.Context, names []string, o *acquireOpti
 	}
 	if e := withReason(err, "WAIT_TIMEOUT"); e != nil { // the server knows only how long the last attempt could wait
 		e.Message = fmt.Sprintf("not acquired within %v", (a.o.waited + *a.o.wait).Round(time.Millisecond))
-		if a.o.untilDeadline {
+		if a.untilDeadline > 0 {
 			return nil, &notAcquired{err, context.DeadlineExceeded}
 		}
 	}

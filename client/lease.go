@@ -137,30 +137,31 @@ func (l *Lease) Acquire(ctx context.Context, name string, opts ...LeaseAcquireOp
 
 // TryAcquire is Acquire that does not wait.
 func (l *Lease) TryAcquire(ctx context.Context, name string, opts ...LeaseTryAcquireOption) (*Lock, error) {
-	o := l.client.options()
+	a := l.client.newAcquisition(l)
 	for _, opt := range opts {
-		opt.leaseTryAcquire(o)
+		opt.leaseTryAcquire(&a.o)
 	}
-	return l.acquire(ctx, []string{name}, o.now())
+	a.o.wait = &noWait
+	return l.acquire(ctx, []string{name}, a)
 }
 
 // AcquireAll takes several locks under the lease, all at once or none.
 func (l *Lease) AcquireAll(ctx context.Context, names []string, opts ...LeaseAcquireOption) (*Lock, error) {
-	o := l.client.options()
+	a := l.client.newAcquisition(l)
 	for _, opt := range opts {
-		opt.leaseAcquire(o)
+		opt.leaseAcquire(&a.o)
 	}
-	return l.acquire(ctx, names, o)
+	return l.acquire(ctx, names, a)
 }
 
-func (l *Lease) acquire(caller context.Context, names []string, o *acquireOptions) (*Lock, error) {
+func (l *Lease) acquire(caller context.Context, names []string, a *acquisition) (*Lock, error) {
 	if l.Err() != nil {
 		return nil, l.gone()
 	}
 	ctx, cancel := context.WithCancelCause(caller)
 	defer cancel(nil)
 	defer context.AfterFunc(l.session.ctx, func() { cancel(context.Cause(l.session.ctx)) })()
-	lock, err := l.client.acquire(ctx, names, o, l)
+	lock, err := l.client.acquire(ctx, names, a)
 	if err != nil && caller.Err() == nil && l.session.ctx.Err() != nil && !errors.Is(err, ErrLeaseGone) {
 		err = l.gone() // and not by the caller's context
 	}

@@ -53,21 +53,22 @@ func (c *Client) Acquire(ctx context.Context, name string, opts ...AcquireOption
 // TryAcquire is Acquire without waiting: when the lock is not free it returns
 // ErrNotAcquired at once.
 func (c *Client) TryAcquire(ctx context.Context, name string, opts ...TryAcquireOption) (*Lock, error) {
-	o := c.options()
+	a := c.newAcquisition(nil)
 	for _, opt := range opts {
-		opt.tryAcquire(o)
+		opt.tryAcquire(&a.o)
 	}
-	return c.acquire(ctx, []string{name}, o.now(), nil)
+	a.o.wait = &noWait
+	return c.acquire(ctx, []string{name}, a)
 }
 
 // AcquireAll takes several locks, all at once or none, under one token. Two
 // such requests cannot deadlock each other.
 func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...AcquireOption) (*Lock, error) {
-	o := c.options()
+	a := c.newAcquisition(nil)
 	for _, opt := range opts {
-		opt.acquire(o)
+		opt.acquire(&a.o)
 	}
-	return c.acquire(ctx, names, o, nil)
+	return c.acquire(ctx, names, a)
 }
 
 // granted makes a Lock of a grant. When it fails, the client does not hold the
@@ -83,7 +84,7 @@ func (c *Client) granted(ctx context.Context, g *pb.Hold, a *acquisition) (*Lock
 		held    [1]*Lock
 	}{}
 	l := newLock(c, g, a, &made.lockMemory)
-	o, s := a.o, &made.session
+	o, s := &a.o, &made.session
 	s.id, s.ttl, s.own, s.request, s.onRenew = l.leaseID, l.ttl, true, l.request, o.onRenew
 	s.passive, s.followed, s.cluster = o.noRenew || o.leaseID != 0, o.leaseID != 0, a.cluster
 	made.held[0] = l

@@ -16,23 +16,16 @@ type acquireOptions struct {
 	owner     string
 	leaseID   uint64
 	noRenew   bool
-	// untilDeadline: wait comes from the context's deadline.
-	untilDeadline bool
-	waited        time.Duration // before this request, in the place of which it is made
-	onRenew       func(time.Time)
-	onRecall      func(Recall)
-	permits       uint32
-	value         *string        // of the metadata; nil for none
-	replace       *RecallRequest // nil to wait for one's turn
+	waited    time.Duration // before this request, in the place of which it is made
+	onRenew   func(time.Time)
+	onRecall  func(Recall)
+	permits   uint32
+	value     *string        // of the metadata; nil for none
+	replace   *RecallRequest // nil to wait for one's turn
 }
 
-func (c *Client) options() *acquireOptions { return &acquireOptions{ttl: DefaultTTL, owner: c.owner} }
-
-// now changes the options to those of an acquisition that does not wait.
-func (o *acquireOptions) now() *acquireOptions {
-	o.wait = new(time.Duration)
-	return o
-}
+// noWait is the wait of TryAcquire. It is never changed.
+var noWait time.Duration
 
 type grantOptions struct {
 	owner    string

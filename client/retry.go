@@ -144,7 +144,10 @@ func (cs *connections) retry(ctx context.Context, within time.Duration, attempt 
 		if err != nil {
 			return err
 		}
-		tried := time.Now()
+		tried := began
+		if tries > 1 {
+			tried = time.Now()
+		}
 		err = attempt(ctx, conn)
 		if err == nil {
 			if cs.warned.Load() {

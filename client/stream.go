@@ -133,7 +133,7 @@ func (s *stream) gather() *pb.MultiplexRequest {
 	}
 	msg := &pb.MultiplexRequest{Operations: s.queue[:n:n]}
 	if s.queue = s.queue[n:]; len(s.queue) == 0 {
-		s.queue = nil
+		s.queue = make([]*pb.Operation, 0, n) // the next message is likely to be as long
 	}
 	return msg
 }
@@ -141,9 +141,8 @@ func (s *stream) gather() *pb.MultiplexRequest {
 func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]) error {
 	cs := s.conn.pool
 	clusterID := "" // as the server reports it, until one of its messages is authoritative
-	for {
-		msg, err := rpc.Recv()
-		if err != nil {
+	for msg := new(pb.MultiplexResponse); ; msg.Reset() {
+		if err := rpc.RecvMsg(msg); err != nil {
 			return err
 		}
 		if clusterID = cmp.Or(msg.GetClusterId(), clusterID); clusterID != "" && isAuthoritative(msg) {
