@@ -200,13 +200,9 @@ func (m Member) MarshalJSON() ([]byte, error) {
 
 // MarshalJSON implements json.Marshaler, in the API's form.
 func (h Health) MarshalJSON() ([]byte, error) {
-	disk := field{"disk", nil}
-	if h.Disk != nil {
-		disk.value = h.Disk
-	}
 	return object(
 		field{"nodeId", h.NodeID}, timeIn("time", h.Time), field{"digest", h.Digest}, field{"digestIndex", h.DigestIndex},
-		field{"digestBegun", h.DigestBegun}, listIn("usage", h.Usage), disk, listIn("certificates", h.Certificates), field{"diskTrouble", h.DiskTrouble},
+		field{"digestBegun", h.DigestBegun}, listIn("usage", h.Usage), pointerIn("disk", h.Disk), listIn("certificates", h.Certificates), field{"diskTrouble", h.DiskTrouble},
 	)
 }
 

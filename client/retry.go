@@ -120,10 +120,9 @@ func forbidRetry(e *Error) error {
 }
 
 // retry makes attempts until one succeeds, fails for good, or ctx ends. If ctx
-// has no deadline, retry ends after within too, unless that is 0. The first
-// attempt must keep within by itself: few calls need a second attempt, and a
-// timer for it.
-func (cs *connections) retry(ctx context.Context, within time.Duration, attempt func(context.Context, *connection) error) error {
+// has no deadline, it also ends after the timeout, unless that is 0. The first
+// attempt must enforce the timeout itself, which saves most calls a timer.
+func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt func(context.Context, *connection) error) error {
 	cs.inFlight.Add(1)
 	defer cs.inFlight.Add(-1)
 	pause := 10 * time.Millisecond
@@ -133,10 +132,10 @@ func (cs *connections) retry(ctx context.Context, within time.Duration, attempt 
 	var away time.Time // since when no server answers
 	var low time.Time  // since when the level is too low
 	for tries := 1; ; tries++ {
-		if tries == 2 && within > 0 {
+		if tries == 2 && timeout > 0 {
 			if _, bounded := ctx.Deadline(); !bounded {
 				var cancel context.CancelFunc
-				ctx, cancel = context.WithDeadline(ctx, began.Add(within))
+				ctx, cancel = context.WithDeadline(ctx, began.Add(timeout))
 				defer cancel()
 			}
 		}

@@ -143,3 +143,38 @@ func TestAReleaseWhileAnotherClusterAnswers(t *testing.T) {
 		}
 	})
 }
+
+// TestSessionKnowsItsOldestTask: that task decides when renewals stop, and tasks finish
+// in any order.
+func TestSessionKnowsItsOldestTask(t *testing.T) {
+	var r renewal
+	s := &session{}
+	for _, added := range []time.Duration{1, 2, 2, 3, 4} {
+		r.addTask(s, added)
+	}
+	for _, step := range []struct{ remove, oldest time.Duration }{{3, 1}, {2, 1}, {1, 2}, {2, 4}} {
+		if r.removeTask(s, step.remove); s.tasks[0] != step.oldest {
+			t.Fatalf("after removing %d: %d", step.remove, s.tasks)
+		}
+	}
+}
+
+// TestLossFromReplacedClusterIsIgnored: a stream to the old cluster may still deliver a
+// loss whose lease id now belongs to a session in the new one.
+func TestLossFromReplacedClusterIsIgnored(t *testing.T) {
+	c := newClient(WithOnWarning(func(Warning) {}))
+	defer c.conns.close()
+	old := c.conns.cluster.Load()
+	c.conns.observeCluster(old, "a")
+	c.conns.observeCluster(old, "b")
+	s := &session{id: 1, cluster: c.conns.cluster.Load(), ttl: time.Minute}
+	if err := c.renewal.add(t.Context(), s, c.now(), nil); err != nil {
+		t.Fatal(err)
+	}
+	if c.renewal.handleLoss(old, &pb.Loss{LeaseId: 1}); s.ended {
+		t.Error("the old cluster has ended a lease of the new one")
+	}
+	if c.renewal.handleLoss(s.cluster, &pb.Loss{LeaseId: 1}); !s.ended {
+		t.Error("the loss was not applied")
+	}
+}

@@ -48,12 +48,11 @@ type stream struct {
 	answers, timers sync.Pool
 
 	mu    sync.Mutex
-	last  uint64 // last id given out
+	last  uint64 // last id issued
+	sent  uint64 // last id taken from the queue; ids leave it in order
 	queue []*pb.Operation
 	open  map[uint64]chan *pb.Answer // unanswered operations, by id; the channel is nil when nobody waits
 	err   error                      // why it ended
-
-	unsent map[uint64]struct{} // ids still in the queue when it ended
 }
 
 // openStream returns a connection's stream to the current cluster.
@@ -132,6 +131,7 @@ func (s *stream) gather() *pb.MultiplexRequest {
 		return nil
 	}
 	msg := &pb.MultiplexRequest{Operations: s.queue[:n:n]}
+	s.sent = s.queue[n-1].Id
 	if s.queue = s.queue[n:]; len(s.queue) == 0 {
 		s.queue = make([]*pb.Operation, 0, n) // the next message is likely to be as long
 	}
@@ -190,17 +190,12 @@ func (s *stream) end(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.err = err
-	for id, waits := range s.open {
+	for _, waits := range s.open {
 		if waits != nil {
 			close(waits)
 		}
-		delete(s.open, id)
 	}
-	s.unsent = make(map[uint64]struct{}, len(s.queue))
-	for _, op := range s.queue {
-		s.unsent[op.Id] = struct{}{}
-	}
-	s.queue = nil
+	s.open, s.queue = nil, nil
 }
 
 // post queues an operation. Its answer goes to waits, a buffered channel that
@@ -224,28 +219,25 @@ func (s *stream) post(op *pb.Operation, waits chan *pb.Answer) (id uint64, err e
 	return op.Id, nil
 }
 
-// forget is called by a caller that no longer waits for an operation. If the operation
-// is still queued it is sent all the same, except for one that asks for something: that is
-// dropped, and forget reports true.
-func (s *stream) forget(id uint64, op *pb.Operation) (kept bool) {
-	_, acquire := op.Call.(*pb.Operation_Acquire)
-	_, grant := op.Call.(*pb.Operation_Grant)
+// forget is called by a caller that no longer waits for an operation, and reports
+// whether the server will never see it. A queued Acquire or Grant is dropped; anything
+// else is still sent.
+func (s *stream) forget(id uint64, op *pb.Operation) (dropped bool) {
+	acquire := op.GetAcquire() != nil
 	s.mu.Lock()
-	_, sent := s.open[id]
-	if _, kept = s.unsent[id]; kept {
-		sent = false
-	} else if i := slices.IndexFunc(s.queue, func(op *pb.Operation) bool { return op.Id == id }); i >= 0 && (acquire || grant) {
-		s.queue = slices.Delete(s.queue, i, i+1)
+	_, open := s.open[id]
+	dropped = id > s.sent && (s.err != nil || acquire || op.GetGrant() != nil)
+	if dropped {
+		s.queue = slices.DeleteFunc(s.queue, func(queued *pb.Operation) bool { return queued == op })
 		delete(s.open, id)
-		sent, kept = false, true
-	} else if sent {
+	} else if open {
 		s.open[id] = nil
 	}
 	s.mu.Unlock()
-	if sent && acquire {
+	if acquire && open && !dropped {
 		s.post(&pb.Operation{Call: &pb.Operation_Cancel{Cancel: &pb.CancelRequest{Id: id}}}, nil)
 	}
-	return kept
+	return dropped
 }
 
 // do makes one attempt of an operation. The operation is sent even if ctx has
@@ -283,7 +275,7 @@ func (s *stream) do(ctx context.Context, op *pb.Operation, opts attemptOptions) 
 		if !ok {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if _, kept := s.unsent[id]; kept {
+			if id > s.sent {
 				return nil, unsent{s.err}
 			}
 			return nil, s.err
