@@ -18,7 +18,7 @@
 // # Structure
 //
 // A Client delegates to three owners. Each has its own state, mutex and
-// goroutines, and calls only those listed before it:
+// goroutines. It calls only those listed before it, except through serverEvents:
 //
 //	connections  endpoints, streams, retries, liveness checks, the cluster id
 //	renewal      sessions (leases), their locks and deadlines, queued requests
