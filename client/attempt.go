@@ -236,6 +236,8 @@ func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*
 			}
 		case last, lease != nil, o.leaseID != 0, !lost && !errors.Is(err, ErrLeaseGone):
 			return l, err
+		case ctx.Err() != nil: // its cause may be the loss of another lock
+			return nil, &notAcquired{err, ctx.Err()}
 		}
 		rest := o
 		rest.waited = c.now() - began

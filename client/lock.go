@@ -96,6 +96,9 @@ func (c *Client) granted(ctx context.Context, g *pb.Hold, a *acquisition) (*Lock
 	} else {
 		start, err = c.renewal.confirmLeaseStart(ctx, s, a.sent)
 	}
+	if err != nil && errors.Is(err, context.Cause(ctx)) { // it may be the loss of another lock
+		return nil, err
+	}
 	if err == nil {
 		err = c.renewal.add(ctx, s, start, a.wait)
 	}
