@@ -8,10 +8,7 @@ import (
 
 func (m *Machine) acquire(c *Acquire) Result {
 	if field := c.invalid(); field != "" {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: field, Lease: c.Lease})
-	}
-	if c.Permits > 1 && !m.at(6) {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "level", Lease: c.Lease})
+		return invalid(field, c.Lease)
 	}
 	var l *lease
 	if c.Lease == 0 {
@@ -29,24 +26,24 @@ func (m *Machine) acquire(c *Acquire) Result {
 			return notOwner(l, c.Names[0])
 		}
 		if l.own() {
-			return refuse(Refusal{Reason: ReasonInvalid, Field: "lease_id", Lease: l.id})
+			return invalid("lease_id", l.id)
 		}
 		if c.Request < AnonymousRequest {
-			if !m.random(c.Request) {
+			if !m.level.IsRandom(c.Request) {
 				l = m.raiseLowest(l, c.LowestOpen)
 			}
 			if m.hasEnded(l, c.Request) {
 				return refuse(Refusal{Reason: ReasonRequestEnded, Lease: l.id})
 			}
-			if !m.at(2) && c.Request > l.session.lowest+maxOutstanding {
-				return refuse(Refusal{Reason: ReasonInvalid, Field: "request_id", Lease: l.id})
+			if m.level.outsideWindow(l.session, c.Request) {
+				return invalid("request_id", l.id)
 			}
 		}
 		if a := m.acquisition(l.id, c.Request); a != nil {
 			return m.again(c, l.id, a)
 		}
 		if !m.canEnd(l, c.Request) { // a request may begin only if its end can be remembered
-			return refuse(Refusal{Reason: ReasonInvalid, Field: "request_id", Lease: l.id})
+			return invalid("request_id", l.id)
 		}
 	}
 	free := true
@@ -104,7 +101,7 @@ func (m *Machine) acquire(c *Acquire) Result {
 		a = &acquisition{request: c.Request}
 	}
 	a.lease, a.place, a.since = l.id, m.places, m.stamp
-	a.terms = termsOf(c.Mode, c.Limit, c.several(), c.LockDelay, c.Actor, c.Metadata, c.Declared && m.at(2))
+	a.terms = termsOf(c.Mode, c.Limit, c.several(), c.LockDelay, c.Actor, c.Metadata, m.level.declared(c))
 	a.setNames(c.Names)
 	if !free {
 		m.enterQueues(l, a)
@@ -164,7 +161,7 @@ func (m *Machine) refuseAcquire(c *Acquire, l *lease, r Refusal) Result {
 // it waits, and which requests are open, may differ.
 func (m *Machine) equal(c *Acquire, id LeaseID, a *acquisition) bool {
 	if !slices.Equal(a.names(), c.Names) || a.mode != c.Mode || a.limit != c.Limit || a.permits != c.several() || a.delay != c.LockDelay ||
-		a.actor != c.Actor || !slices.Equal(a.metadata, c.Metadata) || m.at(2) && a.declared != c.Declared {
+		a.actor != c.Actor || !slices.Equal(a.metadata, c.Metadata) || a.declared != m.level.declared(c) {
 		return false
 	}
 	if c.Lease != 0 {

@@ -11,6 +11,10 @@ import (
 // ErrCorrupt says that bytes are not an encoding this package wrote.
 var ErrCorrupt = errors.New("corrupt encoding")
 
+func corrupt(format string, args ...any) error {
+	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), ErrCorrupt)
+}
+
 // ErrUnknownCommand says that a batch has a command, or a form of encoding,
 // that this version does not know. A newer version wrote it: the node must
 // stop rather than diverge from those that know it.
@@ -111,7 +115,7 @@ func (e *encoder) command(c Command) {
 	case *ExpireLeases:
 		e.byte(kindExpireLeases)
 		e.uint(c.Term)
-		e.leases(c.Leases)
+		encodeIDs(e, c.Leases)
 	case *Mark:
 		if len(c.Recalls) > 0 {
 			e.byte(kindMarkRecalls)
@@ -138,7 +142,7 @@ func (e *encoder) command(c Command) {
 		}
 	case *Clear:
 		e.byte(kindClear)
-		e.leases(c.Leases)
+		encodeIDs(e, c.Leases)
 	case *Acquire:
 		if c.Permits > 1 {
 			e.byte(kindAcquirePermits)
@@ -166,7 +170,7 @@ func (e *encoder) command(c Command) {
 		e.byte(kindAbandonAll)
 		e.uint(uint64(c.Lease))
 		e.bools(c.EndLease)
-		e.requests(c.Requests)
+		encodeIDs(e, c.Requests)
 	case *EndWait:
 		e.byte(kindEndWait)
 		e.uint(uint64(c.Lease))
@@ -178,7 +182,7 @@ func (e *encoder) command(c Command) {
 		e.uint(uint64(c.Token))
 		e.uint(uint64(c.Request))
 		e.uint(uint64(c.To))
-		e.requests(c.Waiters)
+		encodeIDs(e, c.Waiters)
 	case *SetMetadata:
 		e.byte(kindSetMetadata)
 		e.uint(uint64(c.Lease))
@@ -268,7 +272,7 @@ func (d *decoder) plain(kind byte) Command {
 	case kindRevokeLease:
 		return &RevokeLease{Lease: LeaseID(d.uint()), By: d.string()}
 	case kindExpireLeases:
-		return &ExpireLeases{Term: d.uint(), Leases: d.leases()}
+		return &ExpireLeases{Term: d.uint(), Leases: decodeIDs[LeaseID](d)}
 	case kindMark, kindMarkRecalls:
 		c := &Mark{}
 		if kind == kindMarkRecalls {
@@ -288,7 +292,7 @@ func (d *decoder) plain(kind byte) Command {
 		}
 		return c
 	case kindClear:
-		return &Clear{Leases: d.leases()}
+		return &Clear{Leases: decodeIDs[LeaseID](d)}
 	case kindAcquire, kindAcquirePermits:
 		c := one(&d.acquires, d.left)
 		if kind == kindAcquirePermits {
@@ -312,7 +316,7 @@ func (d *decoder) plain(kind byte) Command {
 	case kindAbandonAll:
 		c := &AbandonAll{Lease: LeaseID(d.uint())}
 		c.EndLease, _ = d.bools()
-		c.Requests = d.requests()
+		c.Requests = decodeIDs[RequestID](d)
 		return c
 	case kindEndWait:
 		return &EndWait{Lease: LeaseID(d.uint()), Request: RequestID(d.uint())}
@@ -327,7 +331,7 @@ func (d *decoder) plain(kind byte) Command {
 		return c
 	case kindHandOver:
 		c := &HandOver{Release: Release{Lease: LeaseID(d.uint()), Name: d.string(), Token: fence.Token(d.uint()), Request: RequestID(d.uint())}}
-		c.To, c.Waiters = LeaseID(d.uint()), d.requests()
+		c.To, c.Waiters = LeaseID(d.uint()), decodeIDs[RequestID](d)
 		return c
 	case kindSetMetadata:
 		return &SetMetadata{
@@ -379,14 +383,7 @@ func (e *encoder) strings(list []string) {
 	}
 }
 
-func (e *encoder) leases(list []LeaseID) {
-	e.uint(uint64(len(list)))
-	for _, id := range list {
-		e.uint(uint64(id))
-	}
-}
-
-func (e *encoder) requests(list []RequestID) {
+func encodeIDs[ID ~uint64](e *encoder, list []ID) {
 	e.uint(uint64(len(list)))
 	for _, id := range list {
 		e.uint(uint64(id))
@@ -615,20 +612,10 @@ func (d *decoder) caller() Caller {
 	return c
 }
 
-func (d *decoder) leases() []LeaseID {
-	n := d.count(1)
-	list := make([]LeaseID, 0, n)
-	for range n {
-		list = append(list, LeaseID(d.uint()))
-	}
-	return list
-}
-
-func (d *decoder) requests() []RequestID {
-	n := d.count(1)
-	list := make([]RequestID, 0, n)
-	for range n {
-		list = append(list, RequestID(d.uint()))
+func decodeIDs[ID ~uint64](d *decoder) []ID {
+	list := make([]ID, d.count(1))
+	for i := range list {
+		list[i] = ID(d.uint())
 	}
 	return list
 }

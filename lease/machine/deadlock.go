@@ -1,8 +1,6 @@
 package machine
 
-import (
-	"slices"
-)
+import "slices"
 
 // A request would deadlock if it had to wait for its own actor: for a hold or a
 // waiter of the actor, or for an acquisition that itself waits for one, and so
@@ -41,7 +39,7 @@ func (m *Machine) circle(c *Acquire) (path []Link, known bool) {
 				return path, true
 			}
 		}
-		if steps >= maxSteps && m.at(2) || steps > 1<<56 {
+		if m.level.searchExhausted(steps) {
 			return nil, false
 		}
 	}
@@ -68,10 +66,7 @@ func (m *state) actorFor(c *Acquire) string {
 	if l := m.lease(c.Lease); l != nil {
 		return actorKey(l.principal(), c.Actor)
 	}
-	if !m.at(5) {
-		return c.Actor
-	}
-	return actorKey(c.Principal, c.Actor)
+	return actorKey(m.level.CallerOf(c).Principal, c.Actor)
 }
 
 // waiting is a step of a search: an acquisition that waits, with the lock and

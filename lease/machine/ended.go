@@ -40,9 +40,11 @@ func (m *state) endedAt(l *lease, req RequestID) bool {
 	return ok && req <= s.to
 }
 
-// eachSpan calls fn for a lease's spans in order, until it returns false.
-func (m *state) eachSpan(id LeaseID, fn func(span) bool) {
-	m.ended.Ascend(span{lease: id}, func(s span) bool { return s.lease == id && fn(s) })
+// spansOf yields a lease's spans in order.
+func (m *state) spansOf(id LeaseID) func(yield func(span) bool) {
+	return func(yield func(span) bool) {
+		m.ended.Ascend(span{lease: id}, func(s span) bool { return s.lease == id && yield(s) })
+	}
 }
 
 // addEnded notes that a sequence number has ended. It reports false when the
@@ -64,7 +66,7 @@ func (m *Machine) addEnded(l *lease, req RequestID) bool {
 		joined.to = after.to
 		more--
 	}
-	if more > 0 && l.session.spans >= maxSpans && m.at(2) {
+	if more > 0 && m.level.spansFull(l.session) {
 		return false
 	}
 	if joinsAfter {
@@ -94,10 +96,9 @@ func (m *Machine) raiseLowest(l *lease, lowest RequestID) *lease {
 func (m *Machine) dropSpans(id LeaseID, seq *session, below RequestID) {
 	for seq.spans > 0 {
 		var first span
-		m.eachSpan(id, func(s span) bool {
-			first = s
-			return false
-		})
+		for first = range m.spansOf(id) {
+			break
+		}
 		if first.from >= below {
 			return
 		}
@@ -111,15 +112,9 @@ func (m *Machine) dropSpans(id LeaseID, seq *session, below RequestID) {
 	}
 }
 
-// random reports whether a request under a lease has a random id instead of a
-// sequence number: the lease has several clients.
-func (m *state) random(req RequestID) bool {
-	return req >= RandomRequest && req < AnonymousRequest && m.at(2)
-}
-
 // hasEnded reports whether a request under a live session has ended.
 func (m *Machine) hasEnded(l *lease, req RequestID) bool {
-	if m.random(req) {
+	if m.level.IsRandom(req) {
 		return m.memory.requestUnder(l.id, req) != nil
 	}
 	return m.endedAt(l, req)
@@ -128,7 +123,7 @@ func (m *Machine) hasEnded(l *lease, req RequestID) bool {
 // canEnd reports whether the end of a request that does not exist yet can be
 // remembered.
 func (m *Machine) canEnd(l *lease, req RequestID) bool {
-	if !m.at(2) || m.random(req) || req >= AnonymousRequest || l.session.spans < maxSpans {
+	if m.level.IsRandom(req) || req >= AnonymousRequest || !m.level.spansFull(l.session) {
 		return true
 	}
 	if m.endedAt(l, req) {
@@ -144,13 +139,10 @@ func (m *Machine) canEnd(l *lease, req RequestID) bool {
 func (m *Machine) endedUnder(l *lease, req RequestID) {
 	switch {
 	case l.own() || req == 0 || req >= AnonymousRequest:
-	case m.random(req):
+	case m.level.IsRandom(req):
 		if m.memory.requestUnder(l.id, req) == nil {
-			p := past{revision: m.revision, lease: l.id, request: req, cause: EndReleased, at: m.stamp}
-			if m.at(9) {
-				p.parties = m.handleOf(parties{principal: l.principal()})
-			}
-			m.remember(p)
+			who := m.handleOf(parties{principal: m.level.principalOfRandom(l)})
+			m.remember(past{revision: m.revision, lease: l.id, request: req, cause: EndReleased, parties: who, at: m.stamp})
 		}
 	case req >= l.session.lowest:
 		m.addEnded(l, req)

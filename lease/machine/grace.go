@@ -66,14 +66,14 @@ func (m *state) HeldFor(ttl Duration) (lock string) {
 
 // noteTTL notes the TTL of a new lease.
 func (m *Machine) noteTTL(ttl Duration) {
-	if m.at(8) {
+	if m.level.recordsTTLs() {
 		m.grace.recent = max(m.grace.recent, ttl)
 	}
 }
 
 // rotateTTLs is called at each Forget.
 func (m *Machine) rotateTTLs() {
-	if !m.at(8) {
+	if !m.level.recordsTTLs() {
 		return
 	}
 	if m.grace.forgets++; m.grace.forgets == forgetsKept {
@@ -95,9 +95,6 @@ func (m *Machine) BeginGrace(d Duration) {
 // passGrace records how much is left of the grace period. It only becomes shorter,
 // so it does not matter which leader counted.
 func (m *Machine) passGrace(c *Grace) Result {
-	if !m.at(8) {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "level"})
-	}
 	if m.grace.left <= c.Left {
 		return Result{}
 	}

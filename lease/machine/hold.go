@@ -40,9 +40,6 @@ func (n *note) metadataOf(a *acquisition) []Meta {
 }
 
 func (m *Machine) setMetadata(c *SetMetadata) Result {
-	if !m.at(6) {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "level"})
-	}
 	which := &Release{Lease: c.Lease, Name: c.Name, Token: c.Token}
 	a := m.findHold(which)
 	l := m.lease(c.Lease)
@@ -80,11 +77,8 @@ func (m *Machine) ofHold(kind EventKind, l *lease, a *acquisition) Event {
 }
 
 func (m *Machine) recall(c *Recall) Result {
-	switch {
-	case !m.at(6):
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "level"})
-	case c.Within < 0:
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "within"})
+	if c.Within < 0 {
+		return invalid("within", 0)
 	}
 	list := m.heldBy(c.Name, c.Token)
 	if len(list) == 0 {
@@ -110,15 +104,12 @@ func (m *Machine) recall(c *Recall) Result {
 }
 
 func (m *Machine) endRecall(c *EndRecall, term uint64) Result {
-	if !m.at(6) {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "level"})
-	}
 	n := m.note(c.Token)
 	a := m.hold(n.lease, "", c.Token)
 	if c.Term != term || a == nil || n.recall == nil || n.recall.ID != c.Recall {
 		return Result{}
 	}
-	m.ending, m.by = n.recall, Caller{Principal: n.recall.ByPrincipal} // who recalled it ends it
+	m.ending, m.by = n.recall, &Caller{Principal: n.recall.ByPrincipal} // who recalled it ends it
 	m.breakHolds([]*acquisition{a}, EndRecalled, n.recall.By)
 	return Result{}
 }
@@ -158,11 +149,8 @@ func (a *acquisition) wants(b *acquisition) bool {
 }
 
 func (m *Machine) handOver(c *HandOver) Result {
-	switch {
-	case !m.at(6):
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "level"})
-	case c.To == 0:
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "to_lease_id"})
+	if c.To == 0 {
+		return invalid("to_lease_id", 0)
 	}
 	a := m.findHold(&c.Release)
 	if a == nil || c.Request != 0 && c.Lease == 0 {

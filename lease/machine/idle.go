@@ -9,11 +9,11 @@ package machine
 //
 // Only the owning goroutine may call it. It changes no state.
 func (m *Machine) Idle(cmd Command, cannotAcquire bool) (r Result, idle bool) {
-	if !m.at(7) { // below it not every caller is told apart
+	if !m.level.detectsIdle() {
 		return Result{}, false
 	}
-	m.by = m.callerOf(cmd)
-	defer func() { m.by = Caller{} }()
+	m.by = m.level.CallerOf(cmd)
+	defer func() { m.by = &noCaller }()
 	ends := func(a *acquisition) bool { return a != nil && m.mayEnd(m.lease(a.lease), a.names()) }
 	switch c := cmd.(type) {
 	case *Abandon:

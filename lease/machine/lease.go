@@ -8,7 +8,7 @@ import (
 
 func (m *Machine) grantLease(c *GrantLease) Result {
 	if c.TTL <= 0 {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "ttl"})
+		return invalid("ttl", 0)
 	}
 	if c.Request != 0 {
 		if id, ok := m.made(m.by.Principal, c.Request); ok {
@@ -138,10 +138,7 @@ func (m *Machine) recordLost(id LeaseID, token fence.Token, end Ended) {
 	seq := *l.session
 	list := slices.Clone(seq.lost)
 	if len(list) == maxLost {
-		if m.at(2) {
-			seq.dropped++
-			seq.droppedTo = max(seq.droppedTo, list[0].Token)
-		}
+		m.level.countDropped(&seq, list[0].Token)
 		list = list[1:]
 	}
 	seq.lost = append(list, Lost{token, end})

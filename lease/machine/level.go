@@ -1,32 +1,33 @@
 package machine
 
-// Level says which commands and which state a machine may have. All replicas
-// of a log are at the same level: it is raised by an entry of the log, once
-// every member knows the higher one.
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/distlock/distlock/fence"
+)
+
+// Level selects the commands, rules and snapshot format of a machine. All
+// replicas of a log are at the same level: a log entry raises it once every
+// member supports the higher one.
+//
+// Everything that depends on the level is in this file, by level. The other files
+// implement the newest level, and call these functions where an older one
+// differs. The results and bytes of a released level must never change.
 type Level uint32
 
-// The levels. A machine at FirstLevel does exactly what the first release did,
-// to the bytes of a snapshot.
+// The levels, and what each one added.
 const (
-	FirstLevel Level = 1
-	// At level 2 came AbandonAll, EndWait, Release.Request, request ids under a
-	// lease that are not sequence numbers, losses counted, and bounds on what
-	// one lease remembers and one search for a deadlock looks at.
-	//
-	// At level 3 came Mark and Clear. Every member has an incarnation.
-	//
-	// At level 4 came Lock.Created, and clock 0 releases nothing.
-	//
-	// At level 5 came principals: a lease belongs to who made it.
-	//
-	// At level 6 came SetMetadata, Recall, EndRecall, HandOver and permits,
-	// and a bound on the names that are remembered.
-	//
-	// At level 7 came Caller.Apart.
-	//
-	// At level 8 came Grace, and the longest TTL is noted.
-	//
-	// At level 9 principals no longer make the machine forget what others have ended.
+	FirstLevel      Level = 1
+	levelBounds     Level = 2 // AbandonAll, EndWait, Release.Request, random request ids; bounds on spans and searches
+	levelMarks      Level = 3 // Mark and Clear
+	levelCreated    Level = 4 // Lock.Created; clock 0 releases nothing
+	levelPrincipals Level = 5 // a lease belongs to the principal that made it
+	LevelRecalls    Level = 6 // Recall, EndRecall, HandOver, SetMetadata, permits; a bound on remembered names
+	levelApart      Level = 7 // Caller.Apart
+	levelGrace      Level = 8 // Grace; the longest TTL is recorded
+	levelFairMemory Level = 9 // a busy principal does not displace what others have ended
+
 	NewestLevel Level = 9
 )
 
@@ -37,5 +38,301 @@ func (m *state) Level() Level { return m.level }
 // goroutine may call it.
 func (m *Machine) Raise(level Level) { m.level = max(m.level, level) }
 
-// at reports whether a level has been reached.
-func (m *state) at(level Level) bool { return m.level >= level }
+// Supports reports whether a machine at this level executes a command.
+func (l Level) Supports(c Command) bool {
+	switch c := c.(type) {
+	case *Acquire:
+		return c.Permits <= 1 || l >= LevelRecalls
+	case *Release:
+		return c.Request == 0 || l >= levelBounds
+	case *AbandonAll, *EndWait:
+		return l >= levelBounds
+	case *Mark, *Clear:
+		return l >= levelMarks
+	case *Recall, *EndRecall, *HandOver, *SetMetadata:
+		return l >= LevelRecalls
+	case *Grace:
+		return l >= levelGrace
+	}
+	return true
+}
+
+// unsupported refuses a command that the level does not support.
+func unsupported(c Command) Result {
+	switch c := c.(type) {
+	case *Acquire:
+		return invalid(cmp.Or(c.invalid(), "level"), c.Lease)
+	case *Release:
+		return invalid("request_id", c.Lease)
+	}
+	return invalid("level", 0)
+}
+
+// supportsTerms reports whether a snapshot at this level may contain an
+// acquisition with these terms.
+func (l Level) supportsTerms(t *terms) bool {
+	return (!t.declared || l >= levelBounds) && (t.permits == 0 || l >= LevelRecalls)
+}
+
+// laterTables returns the tables that follow those of level 1 in a snapshot.
+func (l Level) laterTables() (list []snapshotTable) {
+	for _, t := range []struct {
+		since Level
+		snapshotTable
+	}{
+		{levelBounds, snapshotTable{(*state).writeSpans, (*Machine).readSpans}},
+		{levelMarks, snapshotTable{(*state).writeMarks, (*Machine).readMarks}},
+		{LevelRecalls, snapshotTable{(*state).writeNotes, (*Machine).readNotes}},
+		{levelGrace, snapshotTable{(*state).writeGrace, (*Machine).readGrace}},
+	} {
+		if l >= t.since {
+			list = append(list, t.snapshotTable)
+		}
+	}
+	return list
+}
+
+// Level 2. At level 1 all request ids under a lease are sequence numbers, and a
+// window bounds them instead of a limit on spans. Deadlock searches have no
+// bound, fewer losses are recorded, and a repeat may differ in Declared.
+
+// maxOutstanding is the size of the window above a lease's lowest open request.
+const maxOutstanding = 1 << 16
+
+// IsRandom reports whether a request under a lease has a random id instead of a
+// sequence number.
+func (l Level) IsRandom(req RequestID) bool {
+	return req >= RandomRequest && req < AnonymousRequest && l >= levelBounds
+}
+
+func (l Level) outsideWindow(s *session, req RequestID) bool {
+	return l < levelBounds && req > s.lowest+maxOutstanding
+}
+
+func (l Level) spansFull(s *session) bool { return s.spans >= maxSpans && l >= levelBounds }
+
+func (l Level) searchExhausted(steps int) bool {
+	return steps >= maxSteps && l >= levelBounds || steps > 1<<56
+}
+
+// declared returns the value of Acquire.Declared that is stored and compared.
+func (l Level) declared(c *Acquire) bool { return c.Declared && l >= levelBounds }
+
+// releaseByTokenIsLoss reports whether the client of a lease is notified when
+// its hold is released by token alone.
+func (l Level) releaseByTokenIsLoss(of *lease) bool { return of.own() || l >= levelBounds }
+
+// countDropped counts a loss that no longer fits into the session's list.
+func (l Level) countDropped(s *session, token fence.Token) {
+	if l >= levelBounds {
+		s.dropped++
+		s.droppedTo = max(s.droppedTo, token)
+	}
+}
+
+// The first byte of a snapshot.
+const (
+	snapshotFirst   = 2 // level 1
+	snapshotLeveled = 3 // the level follows
+)
+
+// ErrLevel says that a snapshot is of a machine at a level that this build does
+// not know.
+var ErrLevel = fmt.Errorf("a level above %d, the highest that this build knows: %w", NewestLevel, ErrUnknownCommand)
+
+func (l Level) encodeVersion(e *encoder) {
+	if l < levelBounds {
+		e.byte(snapshotFirst)
+		return
+	}
+	e.byte(snapshotLeveled)
+	e.uint(uint64(l))
+}
+
+// readVersion returns the level of a snapshot. It leaves read errors in r.
+func readVersion(r *reader) (Level, error) {
+	switch v := r.byte(); {
+	case r.err != nil || v == snapshotFirst:
+		return FirstLevel, nil
+	case v != snapshotLeveled:
+		return 0, fmt.Errorf("snapshot version %d: %w", v, ErrUnknownCommand)
+	}
+	level := r.uint()
+	switch {
+	case r.err != nil:
+	case level > uint64(NewestLevel):
+		return 0, fmt.Errorf("a snapshot at level %d: %w", level, ErrLevel)
+	case level < uint64(levelBounds):
+		return 0, fmt.Errorf("a snapshot at level %d: %w", level, ErrCorrupt)
+	}
+	return Level(level), nil
+}
+
+// hasInlineSpans reports whether a lease's record lists its ended requests, one by
+// one. Later levels have a table of spans.
+func (l Level) hasInlineSpans(s *session) bool { return l < levelBounds && s.spans > 0 }
+
+func (m *state) encodeInlineSpans(e *encoder, id LeaseID) {
+	if m.level >= levelBounds {
+		return
+	}
+	var ended []RequestID
+	for s := range m.spansOf(id) {
+		for req := s.from; req <= s.to; req++ {
+			ended = append(ended, req)
+		}
+	}
+	encodeIDs(e, ended)
+}
+
+func (m *Machine) decodeInlineSpans(d *decoder, id LeaseID, s *session) {
+	if m.level >= levelBounds {
+		return
+	}
+	var last span
+	for _, req := range decodeIDs[RequestID](d) {
+		switch {
+		case req < s.lowest || s.spans > 0 && req <= last.to || req >= AnonymousRequest:
+			d.fail("requests out of order")
+			return
+		case s.spans > 0 && req == last.to+1:
+			last.to = req
+		default:
+			last = span{lease: id, from: req, to: req}
+			s.spans++
+		}
+		m.ended.Set(last)
+	}
+}
+
+func (l Level) encodeDropped(e *encoder, s *session) {
+	if l >= levelBounds {
+		e.uint(s.dropped)
+		e.uint(uint64(s.droppedTo))
+	}
+}
+
+func (l Level) decodeDropped(d *decoder, s *session) {
+	if l >= levelBounds {
+		s.dropped, s.droppedTo = d.uint(), fence.Token(d.uint())
+	}
+}
+
+// Level 3. Below it lock-delays have no marks.
+
+func (l Level) encodeDelayMark(e *encoder, delay *Delay) {
+	if l >= levelMarks {
+		e.int(int64(delay.Left))
+	}
+}
+
+func (l Level) decodeDelayMark(d *decoder, delay *Delay) {
+	if l >= levelMarks {
+		delay.Left = Duration(d.int())
+	}
+}
+
+// Level 4. Below it Lock.Created is 0, and clock 0 releases a hold that was granted
+// before its lock was declared.
+
+func (l Level) created(revision uint64) uint64 {
+	if l < levelCreated {
+		return 0
+	}
+	return revision
+}
+
+func (l Level) releasesNothing(clock uint64) bool { return clock == 0 && l >= levelCreated }
+
+func (l Level) encodeCreated(e *encoder, t *traits) {
+	if t.declared && l >= levelCreated {
+		e.uint(t.created)
+	}
+}
+
+func (l Level) decodeCreated(d *decoder, t *traits) {
+	if t.declared && l >= levelCreated {
+		t.created = d.uint()
+	}
+}
+
+// Level 5. Below it callers are ignored, and anybody may use any lease.
+
+// HasPrincipals reports whether leases belong to principals.
+func (l Level) HasPrincipals() bool { return l >= levelPrincipals }
+
+// CallerOf returns the part of a command's caller that this level knows, never
+// nil. The result must not be modified.
+func (l Level) CallerOf(c Command) *Caller {
+	by := CallerOf(c)
+	switch {
+	case by == nil || l < levelPrincipals:
+		return &noCaller
+	case by.Apart && l < levelApart:
+		return &Caller{Principal: by.Principal, Force: by.Force, Caps: by.Caps}
+	}
+	return by
+}
+
+func (l Level) encodePrincipal(e *encoder, principal string) {
+	if l >= levelPrincipals {
+		e.principal(principal)
+	}
+}
+
+func (l Level) decodePrincipal(d *decoder) string {
+	if l < levelPrincipals {
+		return ""
+	}
+	return d.principal()
+}
+
+// Level 6. Below it the names in a generation are not counted, so it never ends early.
+
+func (l Level) nameBytes(p *past) uint64 {
+	if l < LevelRecalls {
+		return 0
+	}
+	return p.nameBytes()
+}
+
+func (l Level) encodeNameBytes(e *encoder, n uint64) {
+	if l >= LevelRecalls {
+		e.uint(n)
+	}
+}
+
+func (l Level) readNameBytes(r *reader) uint64 {
+	if l < LevelRecalls {
+		return 0
+	}
+	return r.uint()
+}
+
+// Level 7. Below it commands ignore Caller.Apart (see CallerOf), so the machine
+// cannot tell that a command would change nothing.
+
+func (l Level) detectsIdle() bool { return l >= levelApart }
+
+// Level 8. Below it the TTLs of ended leases are not recorded.
+
+func (l Level) recordsTTLs() bool { return l >= levelGrace }
+
+// Level 9. Below it a generation is dropped with all its pasts, and a request with
+// a random id is remembered without its principal.
+
+func (l Level) carriesPasts() bool { return l >= levelFairMemory }
+
+func (l Level) principalOfRandom(of *lease) string {
+	if l < levelFairMemory {
+		return ""
+	}
+	return of.principal()
+}
+
+// maySkip reports whether a snapshot's pasts may have a gap between two numbers.
+// From level 6 on a generation may end early. From level 9 on it may forget its
+// first pasts before the previous generation is forgotten.
+func (l Level) maySkip(from, to uint64) bool {
+	return to > from && (l >= LevelRecalls && to%MinRemembered == 0 || l >= levelFairMemory && to/MinRemembered != from/MinRemembered)
+}

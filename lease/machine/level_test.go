@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"os"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -16,7 +17,23 @@ import (
 // build wrote testdata/level1.gz: 300 sequences of random commands, each
 // command with the checksum of the snapshot after it.
 func TestTheFirstLevelIsWhatItWas(t *testing.T) {
-	f, err := os.Open("testdata/level1.gz")
+	if sequences, steps := replay(t, "testdata/level1.gz"); sequences != 300 || steps < 10_000 {
+		t.Errorf("%d sequences of %d steps", sequences, steps)
+	}
+}
+
+// TestEveryLevelKeepsItsBytes: testdata/levels.gz has 15 such sequences for each of
+// the levels 1 to 9. Never record it again: released levels must not change.
+func TestEveryLevelKeepsItsBytes(t *testing.T) {
+	if sequences, steps := replay(t, "testdata/levels.gz"); sequences != 135 || steps != 135*50 {
+		t.Errorf("%d sequences of %d steps", sequences, steps)
+	}
+}
+
+// replay applies recorded batches and compares the checksum of the snapshot after
+// each. A line without a space resets the machine, to the level on that line if any.
+func replay(t *testing.T, path string) (sequences, steps int) {
+	f, err := os.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,11 +43,11 @@ func TestTheFirstLevelIsWhatItWas(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := NewAt(0, FirstLevel)
-	steps, sequences := 0, 0
 	for in := bufio.NewScanner(z); in.Scan(); {
 		entry, want, ok := strings.Cut(in.Text(), " ")
-		if !ok { // the next sequence
-			m = NewAt(0, FirstLevel)
+		if !ok {
+			level, _ := strconv.Atoi(entry)
+			m = NewAt(0, max(Level(level), FirstLevel))
 			sequences++
 			continue
 		}
@@ -53,9 +70,7 @@ func TestTheFirstLevelIsWhatItWas(t *testing.T) {
 		}
 		steps++
 	}
-	if sequences != 300 || steps < 10_000 {
-		t.Errorf("%d sequences of %d steps", sequences, steps)
-	}
+	return sequences, steps
 }
 
 // TestTheLevelIsKept: a snapshot keeps the level, and Raise never lowers it.

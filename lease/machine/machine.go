@@ -34,7 +34,7 @@ type Machine struct {
 
 	// Of the batch being applied.
 	stamp  int64
-	by     Caller    // of the command being applied; none below level 5
+	by     *Caller   // of the command being applied; never nil
 	broke  bool      // it has ended what another principal had
 	ending *Recalled // the recall that it ends
 	events []Event
@@ -138,10 +138,8 @@ type session struct {
 	droppedTo fence.Token
 }
 
-const (
-	maxOutstanding = 1 << 16 // sequence numbers above a lease's lowest open one, at the first level
-	maxLost        = 64      // lost holds remembered per lease
-)
+// maxLost bounds the lost holds that are remembered per lease.
+const maxLost = 64
 
 // acquisition is one request for locks, waiting (token 0) or granted. It is
 // replaced by a new record at its grant.
@@ -339,6 +337,7 @@ func NewAt(base uint64, level Level) *Machine {
 		own:      make(tokenSet),
 		requests: make(map[RequestID]LeaseID),
 		shares:   make(map[string]*share),
+		by:       &noCaller,
 	}
 }
 
@@ -368,12 +367,15 @@ func (m *Machine) Apply(b Batch) Outcome {
 	if len(out.Events) == 0 {
 		out.Events = nil
 	}
-	m.by, m.events, m.listed = Caller{}, nil, nil
+	m.by, m.events, m.listed = &noCaller, nil, nil
 	return out
 }
 
 func (m *Machine) apply(c Command, term uint64) Result {
-	m.by, m.broke, m.ending = m.callerOf(c), false, nil
+	if !m.level.Supports(c) {
+		return unsupported(c)
+	}
+	m.by, m.broke, m.ending = m.level.CallerOf(c), false, nil
 	before := len(m.events)
 	r := m.execute(c, term)
 	if r.Broke = m.broke; r.Broke {
@@ -386,15 +388,6 @@ func (m *Machine) apply(c Command, term uint64) Result {
 		}
 	}
 	return r
-}
-
-// callerOf returns the caller of a command as far as the machine's level knows it.
-func (m *Machine) callerOf(c Command) (by Caller) {
-	if known := CallerOf(c); known != nil && m.at(5) {
-		by = *known
-		by.Apart = by.Apart && m.at(7)
-	}
-	return by
 }
 
 func (m *Machine) execute(c Command, term uint64) Result {
@@ -460,6 +453,11 @@ func (m *Machine) emit(e Event) uint64 {
 }
 
 func refuse(r Refusal) Result { return Result{Refusal: &r} }
+
+// invalid refuses a command because of one of its fields.
+func invalid(field string, id LeaseID) Result {
+	return refuse(Refusal{Reason: ReasonInvalid, Field: field, Lease: id})
+}
 
 func (m *state) lease(id LeaseID) *lease {
 	l, _ := m.leases.Get(id)

@@ -10,9 +10,6 @@ package machine
 // noteMarks records the marks. Marks of another term come from a leader that
 // was replaced, whose successor may have renewed the leases since.
 func (m *Machine) noteMarks(c *Mark, term uint64) Result {
-	if !m.at(3) {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "level"})
-	}
 	if c.Term != term {
 		return Result{}
 	}
@@ -39,9 +36,6 @@ func (m *Machine) noteMarks(c *Mark, term uint64) Result {
 }
 
 func (m *Machine) clearMarks(c *Clear) Result {
-	if !m.at(3) {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "level"})
-	}
 	for _, id := range c.Leases {
 		m.unmark(id)
 	}

@@ -166,13 +166,11 @@ func (m *Machine) remember(p past) {
 	if m.memory.young.names >= maxNames {
 		m.memory.count |= MinRemembered - 1 // the next number begins a generation
 	}
-	if m.at(9) && (m.memory.count+1)%MinRemembered == 0 {
+	if m.level.carriesPasts() && (m.memory.count+1)%MinRemembered == 0 {
 		m.memory.carry()
 	}
 	m.memory.remember(p)
-	if m.at(6) { // a snapshot of before does not have the sum
-		m.memory.young.names += p.nameBytes()
-	}
+	m.memory.young.names += m.level.nameBytes(&p)
 }
 
 func (p *past) nameBytes() (n uint64) {

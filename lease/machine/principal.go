@@ -22,6 +22,9 @@ type Caller struct {
 	Apart bool
 }
 
+// noCaller is the caller of commands that have none. It is never modified.
+var noCaller Caller
+
 // Anonymous is the principal of a caller that has not said who it is.
 const Anonymous = "anonymous"
 
@@ -147,7 +150,7 @@ func (m *Machine) knows(p *past) bool {
 }
 
 // foreign reports whether a lease belongs to another than the caller.
-func (m *Machine) foreign(l *lease) bool { return !l.usableBy(&m.by) }
+func (m *Machine) foreign(l *lease) bool { return !l.usableBy(m.by) }
 
 // mayEnd reports whether the caller may end what a lease has on some locks.
 func (m *Machine) mayEnd(l *lease, names []string) bool {

@@ -48,9 +48,6 @@ func (m *Machine) endRequest(id LeaseID, req RequestID) *Refusal {
 }
 
 func (m *Machine) abandonAll(c *AbandonAll) Result {
-	if !m.at(2) {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "level"})
-	}
 	if l := m.lease(c.Lease); l != nil {
 		if c.EndLease && !m.mayEndLease(l) {
 			return notOwner(l, "")
@@ -82,9 +79,6 @@ func (m *Machine) abandonAll(c *AbandonAll) Result {
 }
 
 func (m *Machine) endWait(c *EndWait) Result {
-	if !m.at(2) {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "level"})
-	}
 	if l := m.lease(c.Lease); l != nil && !m.mayEndRequest(l, c.Request) {
 		return notOwner(l, "")
 	}
@@ -158,8 +152,8 @@ func (m *Machine) reason() string {
 }
 
 func (m *Machine) release(c *Release) Result {
-	if c.Request != 0 && (!m.at(2) || c.Lease == 0) {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "request_id", Lease: c.Lease})
+	if c.Request != 0 && c.Lease == 0 {
+		return invalid("request_id", c.Lease)
 	}
 	l := m.lease(c.Lease)
 	a := m.findHold(c)
@@ -170,7 +164,7 @@ func (m *Machine) release(c *Release) Result {
 		return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: c.Name, Token: c.Token})
 	}
 	if a != nil {
-		m.end(l, a, c.Lease == 0 && (l.own() || m.at(2)))
+		m.end(l, a, c.Lease == 0 && m.level.releaseByTokenIsLoss(l))
 		m.settle()
 		return Result{}
 	}
@@ -338,17 +332,13 @@ func (m *Machine) breakHolds(list []*acquisition, cause EndCause, by string) {
 
 func (m *Machine) declare(c *Declare) Result {
 	if c.Name == "" {
-		return refuse(Refusal{Reason: ReasonInvalid, Field: "name"})
+		return invalid("name", 0)
 	}
 	if k := m.lock(c.Name); k != nil && k.declared {
 		return refuse(Refusal{Reason: ReasonLockDeclared, Name: c.Name})
 	}
 	m.emit(Event{Kind: EventDeclared, Locks: named([]string{c.Name}), ByPrincipal: m.by.Principal})
-	m.editLock(c.Name).change(func(t *traits) {
-		if t.declared = true; m.at(4) {
-			t.created = m.revision
-		}
-	})
+	m.editLock(c.Name).change(func(t *traits) { t.declared, t.created = true, m.level.created(m.revision) })
 	return Result{}
 }
 
@@ -376,7 +366,7 @@ func (m *Machine) releaseClock(c *ReleaseClock) Result {
 	if k.clock != c.Clock {
 		return refuse(Refusal{Reason: ReasonClockDisagrees, Name: c.Name, Clock: k.clock, AskedClock: c.Clock})
 	}
-	if c.Clock == 0 && m.at(4) { // no grant's: who held the lock when it was declared has none
+	if m.level.releasesNothing(c.Clock) { // no grant has clock 0, not even one from before the declaration
 		return Result{}
 	}
 	a := m.holdAt(c.Name, c.Clock)

@@ -1,20 +1,12 @@
 package machine
 
 import (
-	"encoding/binary"
 	"fmt"
 	"unique"
 
 	"github.com/tidwall/btree"
 
 	"github.com/distlock/distlock/fence"
-)
-
-// The first byte of a snapshot: its version. A machine at the first level
-// writes the version of the first release.
-const (
-	snapshotFirst   = 2
-	snapshotLeveled = 3 // with the level, spans and all losses
 )
 
 // chunkSize is about how much Snapshot emits at a time.
@@ -28,118 +20,79 @@ const chunkSize = 64 << 10
 // Snapshot writes the state as versioned bytes, in chunks that are only valid
 // during the call. Equal states are equal bytes. It fails only if emit does.
 func (m *state) Snapshot(emit func(chunk []byte) error) error {
-	w := &writer{emit: emit, buf: make([]byte, 0, chunkSize+4096)}
-	first := !m.at(2)
-	if first {
-		w.buf = append(w.buf, snapshotFirst)
-	} else {
-		w.buf = append(w.buf, snapshotLeveled)
-		w.buf = binary.AppendUvarint(w.buf, uint64(m.level))
-	}
+	w := &writer{emit: emit, out: encoder{make([]byte, 0, chunkSize+4096)}}
+	m.level.encodeVersion(&w.out)
 	for _, n := range []uint64{m.minted, m.leaseIDs, m.revision, m.places, m.memory.count} {
-		w.buf = binary.AppendUvarint(w.buf, n)
+		w.out.uint(n)
 	}
-	if m.at(6) {
-		w.buf = binary.AppendUvarint(w.buf, m.memory.young.names)
-	}
-	w.table(m.leases.Len())
-	m.leases.Scan(func(_ LeaseID, l *lease) bool { return w.record(func(e *encoder) { m.encodeLease(e, l) }) })
-	w.table(m.waits + m.grants)
-	m.eachAcquisition(func(a *acquisition) bool { return w.record(func(e *encoder) { a.encode(e, first) }) })
-	w.table(m.locks.Len())
-	m.locks.Scan(func(name string, k *lock) bool { return w.record(func(e *encoder) { m.encodeLock(e, name, k) }) })
-	w.table(m.memory.len())
-	m.memory.each(func(p *past) bool { return w.record(func(e *encoder) { m.encodePast(e, p) }) })
+	m.level.encodeNameBytes(&w.out, m.memory.young.names)
+	writeMap(w, m.leases, m.encodeLease)
+	writeTable(w, m.waits+m.grants, m.eachAcquisition, encodeAcquisition)
+	writeMap(w, m.locks, m.encodeLock)
+	writeTable(w, m.memory.len(), m.memory.each, m.encodePast)
 	for _, g := range []*generation{&m.memory.old, &m.memory.young} {
-		w.table(g.traces.Len())
-		g.traces.Scan(func(name string, last fence.Token) bool {
-			return w.record(func(e *encoder) {
-				e.string(name)
-				e.uint(uint64(last))
-			})
+		writeMap(w, g.traces, func(e *encoder, name string, last fence.Token) {
+			e.string(name)
+			e.uint(uint64(last))
 		})
 	}
-	if !first {
-		w.table(m.ended.Len())
-		m.ended.Scan(func(s span) bool {
-			return w.record(func(e *encoder) {
-				e.uint(uint64(s.lease))
-				e.uint(uint64(s.from))
-				e.uint(uint64(s.to))
-			})
-		})
-	}
-	if m.at(3) {
-		w.table(m.marks.Len())
-		m.marks.Scan(func(id LeaseID, left Duration) bool {
-			return w.record(func(e *encoder) {
-				e.uint(uint64(id))
-				e.int(int64(left))
-			})
-		})
-	}
-	if m.at(6) {
-		w.table(m.notes.Len())
-		m.notes.Scan(func(token fence.Token, n note) bool { return w.record(func(e *encoder) { n.encode(e, token) }) })
-	}
-	if m.at(8) {
-		for _, n := range []uint64{uint64(m.grace.left), uint64(m.grace.recent), uint64(m.grace.earlier), m.grace.forgets} {
-			w.buf = binary.AppendUvarint(w.buf, n)
-		}
-		w.table(m.grace.freed.Len())
-		m.grace.freed.Scan(func(name string, _ struct{}) bool { return w.record(func(e *encoder) { e.string(name) }) })
+	for _, t := range m.level.laterTables() {
+		t.write(m, w)
 	}
 	return w.flush()
 }
 
-// ErrLevel says that a snapshot is of a machine at a level that this build does
-// not know.
-var ErrLevel = fmt.Errorf("a level above %d, the highest that this build knows: %w", NewestLevel, ErrUnknownCommand)
+// snapshotTable writes and reads one part of a snapshot.
+type snapshotTable struct {
+	write func(*state, *writer)
+	read  func(*Machine, *reader)
+}
 
 // Restore reads a snapshot through read, which is an io.Reader's Read. It
 // reads no byte past the snapshot's end. Errors are read's own, ErrCorrupt or
 // ErrUnknownCommand (a snapshot of a newer version).
 func Restore(read func(p []byte) (int, error)) (*Machine, error) {
 	r := &reader{read: read}
-	v := r.byte()
-	if r.err == nil && v != snapshotFirst && v != snapshotLeveled {
-		return nil, fmt.Errorf("snapshot version %d: %w", v, ErrUnknownCommand)
+	level, err := readVersion(r)
+	if err != nil {
+		return nil, err
 	}
-	m := NewAt(0, FirstLevel)
-	first := v == snapshotFirst
-	if !first {
-		level := r.uint()
-		switch {
-		case r.err != nil:
-		case level > uint64(NewestLevel):
-			return nil, fmt.Errorf("a snapshot at level %d: %w", level, ErrLevel)
-		case level < 2:
-			return nil, fmt.Errorf("a snapshot at level %d: %w", level, ErrCorrupt)
-		}
-		m.level = Level(level)
-	}
+	m := NewAt(0, level)
 	var remembered uint64
 	for _, n := range []*uint64{&m.minted, &m.leaseIDs, &m.revision, &m.places, &remembered} {
 		*n = r.uint()
 	}
-	var names uint64
-	if m.at(6) {
-		names = r.uint()
-	}
+	names := level.readNameBytes(r)
 	r.table(func(d *decoder) {
 		l := m.decodeLease(d)
-		ascending(d, m.leases, l.id)
-		m.leases.Set(l.id, l)
+		addInOrder(d, m.leases, l.id, l)
 		m.countLease(l, 1)
 		if !l.own() {
 			m.index(l)
 		}
 	})
+	m.readLocks(r)
+	m.readMemory(r, remembered, names)
+	for _, t := range level.laterTables() {
+		t.read(m, r)
+	}
+	if r.err == nil {
+		r.err = m.check()
+	}
+	if r.err != nil {
+		return nil, fmt.Errorf("restoring a snapshot: %w", r.err)
+	}
+	return m, nil
+}
+
+// readLocks reads the acquisitions and the locks, and rebuilds the tables that are
+// derived from them.
+func (m *Machine) readLocks(r *reader) {
 	var before under
 	holders := make(map[string]*acquisition) // the last holder read for a lock
 	extra := make(map[string]int64)          // permits of its holders beyond one each
 	r.table(func(d *decoder) {
-		a := decodeAcquisition(d, m.level)
+		a := m.decodeAcquisition(d)
 		if d.err != nil {
 			return
 		}
@@ -192,7 +145,6 @@ func Restore(read func(p []byte) (int, error)) (*Machine, error) {
 	})
 	r.table(func(d *decoder) {
 		name, k, last, mode := m.decodeLock(d)
-		ascending(d, m.locks, name)
 		holder := holders[name]
 		if (holder != nil) != (k.holders > 0) || holder != nil && holder.mode != mode {
 			d.fail("a lock that does not match its holders")
@@ -207,89 +159,100 @@ func Restore(read func(p []byte) (int, error)) (*Machine, error) {
 		} else if more > 0 {
 			k.share(0, k.limit, more)
 		}
-		m.locks.Set(name, k)
+		addInOrder(d, m.locks, name, k)
 	})
+}
+
+// readMemory reads the pasts and the traces. count and names are from the header.
+func (m *Machine) readMemory(r *reader, count, names uint64) {
 	r.table(func(d *decoder) {
 		p := m.decodePast(d)
-		// A generation may have had enough early, and from level 9 on it may have
-		// forgotten what it began with before the one before it is forgotten.
-		begins := m.at(6) && p.n%MinRemembered == 0 || m.at(9) && p.n/MinRemembered != m.memory.count/MinRemembered
-		if m.memory.len() > 0 && p.n != m.memory.count+1 && !(begins && p.n > m.memory.count) {
+		if m.memory.len() > 0 && p.n != m.memory.count+1 && !m.level.maySkip(m.memory.count, p.n) {
 			d.fail("records out of order")
 		}
 		m.memory.add(p)
 	})
-	if r.err == nil && m.memory.len() > 0 && m.memory.count != remembered {
-		r.err = fmt.Errorf("not all that ended is there: %w", ErrCorrupt)
+	if r.err == nil && m.memory.len() > 0 && m.memory.count != count {
+		r.err = corrupt("not all that ended is there")
 	}
-	m.memory.count, m.memory.young.names = remembered, names
+	m.memory.count, m.memory.young.names = count, names
 	for _, g := range []*generation{&m.memory.old, &m.memory.young} {
-		r.table(func(d *decoder) {
-			name, last := d.string(), fence.Token(d.uint())
-			ascending(d, g.traces, name)
-			g.traces.Set(name, last)
-		})
+		r.table(func(d *decoder) { addInOrder(d, g.traces, d.string(), fence.Token(d.uint())) })
 	}
-	if !first {
-		r.table(func(d *decoder) { m.decodeSpan(d) })
-	}
-	if m.at(3) {
-		r.table(func(d *decoder) {
-			id, left := LeaseID(d.uint()), Duration(d.int())
-			ascending(d, m.marks, id)
-			if m.lease(id) == nil || left < 1 {
-				d.fail("a mark without a lease")
-			}
-			m.marks.Set(id, left)
-		})
-	}
-	if m.at(6) {
-		r.table(func(d *decoder) {
-			token, n := decodeNote(d)
-			ascending(d, m.notes, token)
-			if !m.held(token) {
-				d.fail("a note without a hold")
-			}
-			m.notes.Set(token, n)
-		})
-		if m.notes.Len() > 0 {
-			m.eachAcquisition(func(a *acquisition) bool {
-				if n, ok := m.notes.Get(a.token); ok {
-					n.lease = a.lease
-					m.notes.Set(a.token, n)
-				}
-				return true
-			})
-		}
-	}
-	if m.at(8) {
-		for _, d := range []*Duration{&m.grace.left, &m.grace.recent, &m.grace.earlier} {
-			if *d = Duration(r.uint()); *d < 0 && r.err == nil {
-				r.err = fmt.Errorf("a time out of range: %w", ErrCorrupt)
-			}
-		}
-		m.grace.forgets = r.uint()
-		r.table(func(d *decoder) {
-			name := d.string()
-			ascending(d, m.grace.freed, name)
-			m.grace.freed.Set(name, struct{}{})
-		})
-	}
-	if r.err == nil {
-		r.err = m.check()
-	}
-	if r.err != nil {
-		return nil, fmt.Errorf("restoring a snapshot: %w", r.err)
-	}
-	return m, nil
 }
 
-// ascending refuses a record that does not come after all others of its table:
+func (m *state) writeSpans(w *writer) {
+	writeTable(w, m.ended.Len(), m.ended.Scan, func(e *encoder, s span) {
+		e.uint(uint64(s.lease))
+		e.uint(uint64(s.from))
+		e.uint(uint64(s.to))
+	})
+}
+
+func (m *Machine) readSpans(r *reader) { r.table(m.decodeSpan) }
+
+func (m *state) writeMarks(w *writer) {
+	writeMap(w, m.marks, func(e *encoder, id LeaseID, left Duration) {
+		e.uint(uint64(id))
+		e.int(int64(left))
+	})
+}
+
+func (m *Machine) readMarks(r *reader) {
+	r.table(func(d *decoder) {
+		id, left := LeaseID(d.uint()), Duration(d.int())
+		addInOrder(d, m.marks, id, left)
+		if m.lease(id) == nil || left < 1 {
+			d.fail("a mark without a lease")
+		}
+	})
+}
+
+func (m *state) writeNotes(w *writer) { writeMap(w, m.notes, encodeNote) }
+
+func (m *Machine) readNotes(r *reader) {
+	r.table(func(d *decoder) {
+		token, n := decodeNote(d)
+		addInOrder(d, m.notes, token, n)
+		if !m.held(token) {
+			d.fail("a note without a hold")
+		}
+	})
+	if m.notes.Len() == 0 {
+		return
+	}
+	for a := range m.eachAcquisition {
+		if n, ok := m.notes.Get(a.token); ok {
+			n.lease = a.lease
+			m.notes.Set(a.token, n)
+		}
+	}
+}
+
+func (m *state) writeGrace(w *writer) {
+	for _, n := range []uint64{uint64(m.grace.left), uint64(m.grace.recent), uint64(m.grace.earlier), m.grace.forgets} {
+		w.out.uint(n)
+	}
+	writeMap(w, m.grace.freed, func(e *encoder, name string, _ struct{}) { e.string(name) })
+}
+
+func (m *Machine) readGrace(r *reader) {
+	for _, d := range []*Duration{&m.grace.left, &m.grace.recent, &m.grace.earlier} {
+		if *d = Duration(r.uint()); *d < 0 && r.err == nil {
+			r.err = corrupt("a time out of range")
+		}
+	}
+	m.grace.forgets = r.uint()
+	r.table(func(d *decoder) { addInOrder(d, m.grace.freed, d.string(), struct{}{}) })
+}
+
+// addInOrder adds a record to a table, and fails unless it comes after all others:
 // a duplicate, for example, would be in the derived tables twice.
-func ascending[K ~uint64 | ~string, T any](d *decoder, t *btree.Map[K, T], key K) {
+func addInOrder[K ~uint64 | ~string, T any](d *decoder, t *btree.Map[K, T], key K, value T) {
 	if last, _, ok := t.Max(); ok && key <= last {
 		d.fail("records out of order")
 	}
+	t.Set(key, value)
 }
 
 // check compares the tables that were read with the rebuilt ones, so that no
@@ -390,21 +353,18 @@ func (m *state) eachAcquisition(fn func(*acquisition) bool) {
 	})
 }
 
-func (m *state) encodeLease(e *encoder, l *lease) {
+func (m *state) encodeLease(e *encoder, _ LeaseID, l *lease) {
 	e.uint(uint64(l.id))
 	e.int(int64(l.ttl()))
 	e.string(l.owner())
-	if m.at(5) {
-		e.principal(l.principal())
-	}
+	m.level.encodePrincipal(e, l.principal())
 	s := l.session
 	if l.own() {
 		s = &session{request: l.acq.request}
 	}
-	first := !m.at(2)
 	e.metadata(s.metadata)
 	e.int(l.since)
-	used := s.lowest > 0 || first && s.spans > 0 || len(s.lost) > 0
+	used := s.lowest > 0 || m.level.hasInlineSpans(s) || len(s.lost) > 0
 	e.bools(l.own(), used)
 	e.uint(uint64(s.request))
 	e.uint(uint64(s.after))
@@ -412,9 +372,7 @@ func (m *state) encodeLease(e *encoder, l *lease) {
 		return
 	}
 	e.uint(uint64(s.lowest))
-	if first {
-		m.encodeEnded(e, l)
-	}
+	m.encodeInlineSpans(e, l.id)
 	e.uint(uint64(len(s.lost)))
 	for _, f := range s.lost {
 		e.uint(uint64(f.Token))
@@ -422,41 +380,17 @@ func (m *state) encodeLease(e *encoder, l *lease) {
 		e.string(f.Ended.By)
 		e.int(f.Ended.At)
 		e.uint(f.Ended.Revision)
-		if m.at(5) {
-			e.principal(f.Ended.ByPrincipal)
-		}
+		m.level.encodePrincipal(e, f.Ended.ByPrincipal)
 		if f.Ended.Cause == EndRecalled {
 			e.string(f.Ended.Reason)
 		}
 	}
-	if !first {
-		e.uint(s.dropped)
-		e.uint(uint64(s.droppedTo))
-	}
-}
-
-// encodeEnded writes a lease's spans in the first version's form: a list.
-func (m *state) encodeEnded(e *encoder, l *lease) {
-	n := uint64(0)
-	m.eachSpan(l.id, func(s span) bool {
-		n += uint64(s.to-s.from) + 1
-		return true
-	})
-	e.uint(n)
-	m.eachSpan(l.id, func(s span) bool {
-		for id := s.from; id <= s.to; id++ {
-			e.uint(uint64(id))
-		}
-		return true
-	})
+	m.level.encodeDropped(e, s)
 }
 
 func (m *Machine) decodeLease(d *decoder) *lease {
 	l := &lease{id: LeaseID(d.uint())}
-	ttl, owner, principal := Duration(d.int()), d.string(), ""
-	if m.at(5) {
-		principal = d.principal()
-	}
+	ttl, owner, principal := Duration(d.int()), d.string(), m.level.decodePrincipal(d)
 	l.terms = unique.Make(leaseTerms{owner, ttl, principal})
 	s := &session{metadata: d.metadata()}
 	l.since = d.int()
@@ -464,49 +398,22 @@ func (m *Machine) decodeLease(d *decoder) *lease {
 	s.request, s.after = RequestID(d.uint()), fence.Token(d.uint())
 	if used {
 		s.lowest = RequestID(d.uint())
-		if !m.at(2) {
-			m.decodeEnded(d, l.id, s)
-		}
+		m.decodeInlineSpans(d, l.id, s)
 		for range d.count(5) {
 			f := Lost{Token: fence.Token(d.uint())}
 			f.Ended = Ended{Cause: EndCause(d.byte()), By: d.string(), At: d.int(), Revision: d.uint()}
-			if m.at(5) {
-				f.Ended.ByPrincipal = d.principal()
-			}
+			f.Ended.ByPrincipal = m.level.decodePrincipal(d)
 			if f.Ended.Cause == EndRecalled {
 				f.Ended.Reason = d.string()
 			}
 			s.lost = append(s.lost, f)
 		}
-		if m.at(2) {
-			s.dropped, s.droppedTo = d.uint(), fence.Token(d.uint())
-		}
+		m.level.decodeDropped(d, s)
 	}
 	if !own {
 		l.session = s
 	}
 	return l
-}
-
-// decodeEnded reads the first version's list as spans.
-func (m *Machine) decodeEnded(d *decoder, id LeaseID, s *session) {
-	var last span
-	for range d.count(1) {
-		req := RequestID(d.uint())
-		switch {
-		case d.err != nil:
-			return
-		case req < s.lowest || s.spans > 0 && req <= last.to || req >= AnonymousRequest:
-			d.fail("requests out of order")
-			return
-		case s.spans > 0 && req == last.to+1:
-			last.to = req
-		default:
-			last = span{lease: id, from: req, to: req}
-			s.spans++
-		}
-		m.ended.Set(last)
-	}
 }
 
 func (m *Machine) decodeSpan(d *decoder) {
@@ -527,13 +434,13 @@ func (m *Machine) decodeSpan(d *decoder) {
 	}
 }
 
-func (a *acquisition) encode(e *encoder, first bool) {
+func encodeAcquisition(e *encoder, a *acquisition) {
 	e.uint(uint64(a.lease))
 	e.uint(uint64(a.request))
 	e.uint(a.place)
 	e.uint(uint64(a.token))
 	e.strings(a.names())
-	e.bools(a.floors != nil, a.clocks != nil, a.declared && !first, a.permits > 0)
+	e.bools(a.floors != nil, a.clocks != nil, a.declared, a.permits > 0)
 	for _, f := range a.floors {
 		e.uint(uint64(f))
 	}
@@ -551,7 +458,7 @@ func (a *acquisition) encode(e *encoder, first bool) {
 	}
 }
 
-func (n *note) encode(e *encoder, token fence.Token) {
+func encodeNote(e *encoder, token fence.Token, n note) {
 	e.uint(uint64(token))
 	e.uint(uint64(n.handedBy))
 	e.uint(n.revision)
@@ -582,7 +489,7 @@ func decodeNote(d *decoder) (fence.Token, note) {
 	return token, n
 }
 
-func decodeAcquisition(d *decoder, level Level) *acquisition {
+func (m *Machine) decodeAcquisition(d *decoder) *acquisition {
 	a := &acquisition{lease: LeaseID(d.uint()), request: RequestID(d.uint()), place: d.uint(), token: fence.Token(d.uint())}
 	names := d.strings()
 	hasFloors, hasClocks, declared, several := d.fourBools()
@@ -605,15 +512,18 @@ func decodeAcquisition(d *decoder, level Level) *acquisition {
 	actor, metadata := d.string(), d.metadata()
 	var permits uint32
 	if several {
-		if permits = uint32(d.below(1 << 32)); permits < 2 || permits > limit || level < 6 {
+		if permits = uint32(d.below(1 << 32)); permits < 2 || permits > limit {
 			d.fail("permits that cannot be")
 		}
 	}
-	if mode != Exclusive && mode != Shared || len(names) == 0 || declared && level < 2 {
+	if mode != Exclusive && mode != Shared || len(names) == 0 {
 		d.fail("an acquisition that cannot be")
 		return a
 	}
 	a.terms = termsOf(mode, limit, permits, delay, actor, metadata, declared)
+	if !m.level.supportsTerms(a.terms) {
+		d.fail("an acquisition of a higher level")
+	}
 	if hasFloors || hasClocks {
 		own := *a.terms
 		own.floors, own.clocks = floors, clocks
@@ -640,22 +550,13 @@ func (m *state) encodeLock(e *encoder, name string, k *lock) {
 	e.uint(uint64(limit))
 	e.byte(byte(mode))
 	e.bools(k.declared)
-	if k.declared && m.at(4) {
-		e.uint(k.created)
-	}
+	m.level.encodeCreated(e, k.traits)
 	e.uint(uint64(k.delays))
-	if k.delays > 0 {
-		m.delays.Ascend(delayOf{name: name}, func(d delayOf) bool {
-			if d.name == name {
-				e.uint(d.ID)
-				e.int(int64(d.Duration))
-				e.int(d.Since)
-				if m.at(3) {
-					e.int(int64(d.Left))
-				}
-			}
-			return d.name == name
-		})
+	for _, d := range m.delaysOf(name, k, int(k.delays)) {
+		e.uint(d.ID)
+		e.int(int64(d.Duration))
+		e.int(d.Since)
+		m.level.encodeDelayMark(e, &d)
 	}
 	e.uint(k.clock)
 	e.int(k.expires)
@@ -669,15 +570,12 @@ func (m *Machine) decodeLock(d *decoder) (string, *lock, fence.Token, Mode) {
 	k := &lock{holders: int32(d.below(1 << 31)), waiters: int32(d.below(1 << 31)), traits: noTraits}
 	t := traits{shared: int32(d.below(1 << 31)), limit: uint32(d.below(1 << 32))}
 	mode := Mode(d.byte())
-	if t.declared, _ = d.bools(); t.declared && m.at(4) {
-		t.created = d.uint()
-	}
+	t.declared, _ = d.bools()
+	m.level.decodeCreated(d, &t)
 	last := uint64(0)
 	for range d.count(3) {
 		delay := Delay{ID: d.uint(), Duration: Duration(d.int()), Since: d.int()}
-		if m.at(3) {
-			delay.Left = Duration(d.int())
-		}
+		m.level.decodeDelayMark(d, &delay)
 		if delay.ID <= last {
 			d.fail("lock-delays out of order")
 		}
@@ -704,10 +602,8 @@ func (m *state) encodePast(e *encoder, p *past) {
 	who := p.who()
 	e.string(who.by)
 	e.int(p.at)
-	if m.at(5) {
-		e.principal(who.principal)
-		e.principal(who.byPrincipal)
-	}
+	m.level.encodePrincipal(e, who.principal)
+	m.level.encodePrincipal(e, who.byPrincipal)
 	if p.cause == EndRecalled {
 		e.string(who.reason)
 	}
@@ -720,9 +616,7 @@ func (m *Machine) decodePast(d *decoder) past {
 	p.cause = EndCause(d.byte())
 	who := parties{by: d.string()}
 	p.at = d.int()
-	if m.at(5) {
-		who.principal, who.byPrincipal = d.principal(), d.principal()
-	}
+	who.principal, who.byPrincipal = m.level.decodePrincipal(d), m.level.decodePrincipal(d)
 	if p.cause == EndRecalled {
 		who.reason = d.string()
 	}
@@ -732,30 +626,44 @@ func (m *Machine) decodePast(d *decoder) past {
 
 // writer gathers records into chunks.
 type writer struct {
-	emit    func([]byte) error
-	buf     []byte
-	scratch encoder
-	err     error
+	emit   func([]byte) error
+	out    encoder // the current chunk
+	record encoder // the current record
+	err    error
 }
 
-func (w *writer) table(n int) { w.buf = binary.AppendUvarint(w.buf, uint64(n)) }
+// writeTable writes the n records that each yields.
+func writeTable[T any](w *writer, n int, each func(func(T) bool), encode func(*encoder, T)) {
+	w.out.uint(uint64(n))
+	each(func(value T) bool {
+		encode(&w.record, value)
+		return w.endRecord()
+	})
+}
 
-func (w *writer) record(encode func(*encoder)) bool {
-	w.scratch.b = w.scratch.b[:0]
-	encode(&w.scratch)
-	w.buf = binary.AppendUvarint(w.buf, uint64(len(w.scratch.b)))
-	w.buf = append(w.buf, w.scratch.b...)
-	if len(w.buf) >= chunkSize {
+func writeMap[K ~uint64 | ~string, T any](w *writer, t *btree.Map[K, T], encode func(*encoder, K, T)) {
+	w.out.uint(uint64(t.Len()))
+	t.Scan(func(key K, value T) bool {
+		encode(&w.record, key, value)
+		return w.endRecord()
+	})
+}
+
+// endRecord moves the current record into the chunk. It returns false after an error.
+func (w *writer) endRecord() bool {
+	w.out.uint(uint64(len(w.record.b)))
+	w.out.b, w.record.b = append(w.out.b, w.record.b...), w.record.b[:0]
+	if len(w.out.b) >= chunkSize {
 		w.flush()
 	}
 	return w.err == nil
 }
 
 func (w *writer) flush() error {
-	if w.err == nil && len(w.buf) > 0 {
-		w.err = w.emit(w.buf)
+	if w.err == nil && len(w.out.b) > 0 {
+		w.err = w.emit(w.out.b)
 	}
-	w.buf = w.buf[:0]
+	w.out.b = w.out.b[:0]
 	return w.err
 }
 
@@ -777,7 +685,7 @@ func (r *reader) full(p []byte) {
 		if err != nil && len(p) > 0 {
 			r.err = err
 		} else if n == 0 && err == nil {
-			r.err = fmt.Errorf("the snapshot is cut short: %w", ErrCorrupt)
+			r.err = corrupt("the snapshot is cut short")
 		}
 	}
 }
@@ -800,7 +708,7 @@ func (r *reader) uint() uint64 {
 			return v
 		}
 	}
-	r.err = fmt.Errorf("not a number: %w", ErrCorrupt)
+	r.err = corrupt("not a number")
 	return 0
 }
 
@@ -808,7 +716,7 @@ func (r *reader) table(decode func(*decoder)) {
 	for n := r.uint(); n > 0 && r.err == nil; n-- {
 		size := r.uint()
 		if size > maxRecord {
-			r.err = fmt.Errorf("a record of %d bytes: %w", size, ErrCorrupt)
+			r.err = corrupt("a record of %d bytes", size)
 		}
 		if r.err != nil {
 			return
