@@ -2,7 +2,6 @@ package lease
 
 import (
 	"errors"
-	"time"
 
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -140,91 +139,7 @@ func (c *confirmed) take(l *loop) {
 	}
 }
 
-// idly reports whether a lease was renewed, or granted, a moment before: it loses
-// less than a twentieth of its TTL by that.
-func (l *loop) idly(id ID, received time.Duration) bool {
-	t := l.leases[id]
-	return t != nil && t.deadline != never && t.deadline-received > t.span-min(t.span/20, aMoment)
-}
-
-const aMoment = 100 * time.Millisecond
-
-// renew answers the renewal of one lease, received at the given time.
-func (l *loop) renew(id ID, received time.Duration) KeepAlive {
-	t := l.leases[id]
-	if t == nil {
-		var gone *Refusal
-		l.store.Read(func(s *machine.Machine) {
-			if _, live := s.TTL(id); !live {
-				gone = s.LeaseGone(id)
-			}
-		})
-		if gone == nil { // its grant is applied, but the loop has not seen the event yet
-			return KeepAlive{Lease: id, Err: ErrOutcomeUnknown}
-		}
-		return KeepAlive{Lease: id, Err: gone}
-	}
-	if !l.renewFor(t, received) {
-		return KeepAlive{Lease: id, Err: &Refusal{Reason: machine.ReasonLeaseEnded, Lease: id, Ended: &machine.Ended{Cause: machine.EndExpired, At: l.clock.Now().UnixNano()}}}
-	}
-	k := KeepAlive{Lease: id, TTL: t.span}
-	if _, lossy := l.lossy[id]; lossy {
-		l.store.Read(func(s *machine.Machine) { k.Lost, k.LostCount = s.Losses(id) })
-	}
-	return k
-}
-
-// foreignLeases reports, by position, which leases belong to another principal,
-// who alone may renew them; nil for none.
-func (l *loop) foreignLeases(by *Caller, leases []ID) (foreign []bool) {
-	if l.store.Level() < levelPrincipals {
-		return nil
-	}
-	l.store.Read(func(s *machine.Machine) {
-		for i, id := range leases {
-			if !s.Owns(by, id) {
-				if foreign == nil {
-					foreign = make([]bool, len(leases))
-				}
-				foreign[i] = true
-			}
-		}
-	})
-	return foreign
-}
-
-// renewWaiting answers the renewal of the lease made with an acquisition.
-func (l *loop) renewWaiting(answer *KeptAlive, principal string, request RequestID, received time.Duration) KeepWaiting {
-	k := KeepWaiting{Request: request}
-	var found machine.Result
-	var known bool
-	l.store.Read(func(s *machine.Machine) {
-		if found, known = s.Find(principal, 0, request); !known {
-			k.Err = s.RequestGone(principal, request)
-		}
-	})
-	if !known {
-		return k
-	}
-	kept := l.renew(found.Lease, received)
-	l.tellRecalls(answer, &kept, received)
-	if kept.Err != nil {
-		k.Err = kept.Err
-		return k
-	}
-	k.Lease, k.TTL, k.Waiting = kept.Lease, kept.TTL, found.Waiting
-	k.Attached = l.waiting.parked[place{found.Lease, request}] != nil
-	return k
-}
-
-// timeLeft is how long a lease lives unless it is renewed.
-func (l *loop) timeLeft(id ID) time.Duration {
-	t := l.leases[id]
-	switch {
-	case t == nil || t.expiring:
-		return 0
-	case t.deadline == never: // kept alive by its parked call
-		return t.span
-	}
-	return max(t.deadline-l.now(), 0)
+// confirming returns the task for a read or renewal.
+func confirming(op Op, weight int, then func(l *loop, r *Reply)) *confirmation {
+	return &confirmation{asker: asker{weight: int64(weight)}, reply: Reply{Op: op}, then: then}
 }

@@ -172,3 +172,15 @@ func (l *loop) forget() {
 	l.forgetAt.deadline = now + forgetEvery
 	l.wheel.arm(&l.forgetAt)
 }
+
+// timeLeft is how long a lease lives unless it is renewed.
+func (l *loop) timeLeft(id ID) time.Duration {
+	t := l.leases[id]
+	switch {
+	case t == nil || t.expiring:
+		return 0
+	case t.deadline == never: // kept alive by its parked call
+		return t.span
+	}
+	return max(t.deadline-l.now(), 0)
+}

@@ -8,9 +8,6 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// graceID is the id of the grace period among the deadlines; no revision is 0.
-const graceID = 0
-
 // grace counts the grace period after a restore. Like the time left of a lease, it
 // goes on after a restart or a change of leader from where the log has it: what is
 // left is recorded every second, and less often while much is left.
@@ -43,27 +40,4 @@ func (l *loop) graceCounted() {
 	} else {
 		l.logger.Info("granting locks: all leases of the old cluster have expired")
 	}
-}
-
-// graceLeft is how much is left of the grace period, given what the log has.
-func (m *Manager) graceLeft(recorded machine.Duration) time.Duration {
-	if recorded == 0 {
-		return 0
-	}
-	m.delays.mu.Lock()
-	defer m.delays.mu.Unlock()
-	if end, ok := m.delays.at[graceID]; ok { // this node leads
-		return max(end-m.now(), 1)
-	}
-	return time.Duration(recorded)
-}
-
-// notGranted is how long a lock is not granted although nobody holds it. Where a lock-delay
-// lasts longer than the grace period, that one is not the reason, and becomes 0.
-func (m *Manager) notGranted(by []machine.Delay, grace *machine.Duration) time.Duration {
-	delay, left := m.remaining(by), m.graceLeft(*grace)
-	if delay > left {
-		*grace = 0
-	}
-	return max(delay, left)
 }

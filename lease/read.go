@@ -49,12 +49,6 @@ func (m *Manager) View(ctx context.Context) (View, error) {
 // leases, and see timed.
 func (m *Manager) StaleView() View { return &view{m.store.View(), m, true} }
 
-// timed adds the remaining times to a lock. A node that does not lead has them as they
-// were last recorded, which is too long, but never 0 while the lock is delayed.
-func (m *Manager) timed(k machine.Lock) LockInfo {
-	return LockInfo{DelayRemaining: m.notGranted(k.Delays, &k.Grace), Lock: k, RecallRemaining: m.recallsLeft(k.Holders)}
-}
-
 func (v *view) Locks(prefix, from string, limit int) (list []LockInfo, more bool) {
 	limit = max(limit, 1)
 	v.AscendLocks(max(prefix, from), func(k machine.Lock) bool {
@@ -156,21 +150,70 @@ func (m *Manager) Watch(ctx context.Context, prefix string, from uint64) (*Watch
 	return w, err
 }
 
-// Repeats reports whether an acquisition is a repeat of its caller's that waits or
-// holds, see machine.Repeats. It is what this node knows.
-func (m *Manager) Repeats(r *AcquireRequest) (there bool) {
-	t, err := r.task(m)
-	if err != nil {
-		return false
-	}
-	cmd := t.(*call).cmd.(*machine.Acquire)
-	m.store.Read(func(x *machine.Machine) { there = x.Repeats(cmd) })
-	return there
-}
-
 // Foreign refuses a caller what anonymous clients have, see machine.Foreign. It is
 // what this node knows.
 func (m *Manager) Foreign(by *Caller, which machine.Release) (r *Refusal) {
 	m.store.Read(func(x *machine.Machine) { r = x.Foreign(by, &which) })
 	return r
+}
+
+func (r *CheckTokenRequest) task(*Manager) (task, error) {
+	if err := name("name", r.Name); err != nil {
+		return nil, err
+	}
+	if r.Token == 0 {
+		return nil, &InvalidError{Field: "token", Msg: "must be the token of a grant, which is never 0"}
+	}
+	lock, token := r.Name, r.Token
+	return confirming(OpCheckToken, 1, func(l *loop, r *Reply) {
+		r.Check = &TokenCheck{}
+		l.store.Read(func(s *machine.Machine) {
+			r.Check.Current, r.Check.Floor, r.Check.Live, r.Check.Last = s.Live(lock, token)
+		})
+		if x := l.recalled[token]; x != nil && r.Check.Live {
+			r.Check.Recall = &Recall{Lease: x.lease, Token: token, Remaining: max(x.deadline-l.now(), 0), Recalled: x.Recalled}
+		}
+	}), nil
+}
+
+func (r *LockRequest) task(*Manager) (task, error) {
+	if err := name("name", r.Name); err != nil {
+		return nil, err
+	}
+	lock := r.Name
+	return confirming(OpLock, 1, func(l *loop, r *Reply) {
+		var k machine.Lock
+		l.store.Read(func(s *machine.Machine) {
+			k, _ = s.Lock(lock)
+			r.Revision = s.Revision()
+		})
+		info := l.timed(k)
+		r.Lock = &info
+	}), nil
+}
+
+func (r *LeaseRequest) task(*Manager) (task, error) {
+	id := r.Lease
+	return confirming(OpLease, 1, func(l *loop, r *Reply) {
+		r.Shown = &LeaseInfo{Remaining: l.timeLeft(id)}
+		view := l.store.View()
+		if _, live := view.TTL(id); live {
+			r.rest = &rest{in: view, lease: id}
+			return
+		}
+		l.store.Read(func(s *machine.Machine) { r.Err = s.LeaseGone(id) })
+	}), nil
+}
+
+// timesLeft asks for the remaining times of leases; the answer also confirms
+// that this node leads.
+type timesLeft []ID
+
+func (ids timesLeft) task(*Manager) (task, error) {
+	return confirming(0, 1, func(l *loop, r *Reply) {
+		r.rest = &rest{}
+		for _, id := range ids {
+			r.rest.left = append(r.rest.left, l.timeLeft(id))
+		}
+	}), nil
 }

@@ -1,9 +1,11 @@
 package lease
 
 import (
-	"cmp"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
+	"unicode/utf8"
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/lease/machine"
@@ -190,45 +192,26 @@ func (l *loop) unrecalled(id ID, ttl, from time.Duration) time.Duration {
 	return ttl
 }
 
-// maxHeirs bounds the waiters that one hand-over tries.
-const maxHeirs = 16
-
-// heirs names, in a hand-over, the waiters that can hear of the grant. When there are
-// only others, they may be on their way back from a lost connection or leader.
-func (l *loop) heirs(c *machine.HandOver) error {
-	var all []machine.RequestID
-	l.store.Read(func(s *machine.Machine) {
-		all = s.WaitersFor(&c.Release, c.To)
-		for _, request := range all {
-			if l.waiting.parked[place{c.To, request}] != nil && len(c.Waiters) < maxHeirs {
-				c.Waiters = append(c.Waiters, request)
-			}
-		}
-	})
-	if len(all) > 0 && len(c.Waiters) == 0 {
-		return &Refusal{Reason: machine.ReasonWaiterAway, Lease: c.To, Name: c.Name, Token: c.Token}
+func (r *RecallRequest) task(m *Manager) (task, error) {
+	if err := m.knows(levelRecalls, "recalls"); err != nil {
+		return nil, err
 	}
-	return nil
+	if err := errors.Join(name("name", r.Name), text("by", r.By), m.bounds.recall(r)); err != nil {
+		return nil, first(err)
+	}
+	return command(OpRecall, &machine.Recall{
+		Caller: r.Caller, Name: r.Name, Token: r.Token, Within: machine.Duration(r.Within), By: r.By, Reason: r.Reason, To: r.To,
+	}), nil
 }
 
-// recallsLeft is the time left of the recalled ones of some holders, by token, as last
-// recorded if this node does not lead.
-func (m *Manager) recallsLeft(list []machine.Holder) (left map[fence.Token]time.Duration) {
-	for i := range list {
-		r := list[i].Recall
-		if r == nil {
-			continue
-		}
-		m.delays.mu.Lock()
-		at, ok := m.delays.at[r.ID]
-		m.delays.mu.Unlock()
-		if left == nil {
-			left = make(map[fence.Token]time.Duration)
-		}
-		left[list[i].Token] = time.Duration(cmp.Or(r.Left, r.Within))
-		if ok {
-			left[list[i].Token] = max(at-m.now(), 0)
-		}
+func (b *Bounds) recall(r *RecallRequest) error {
+	switch {
+	case r.Within < 0 || r.Within > b.MaxTTL:
+		return &InvalidError{Field: "within", Msg: fmt.Sprintf("must be from 0 to %v, and is %v", b.MaxTTL, r.Within)}
+	case len(r.Reason) > MaxReason:
+		return &InvalidError{Field: "reason", Msg: fmt.Sprintf("must be at most %d bytes, and is %d", MaxReason, len(r.Reason))}
+	case !utf8.ValidString(r.Reason):
+		return &InvalidError{Field: "reason", Msg: "must be valid UTF-8"}
 	}
-	return left
+	return nil
 }

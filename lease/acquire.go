@@ -1,0 +1,127 @@
+package lease
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+func (r *AcquireRequest) task(m *Manager) (task, error) {
+	if err := m.bounds.acquire(r); err != nil {
+		return nil, err
+	}
+	made := &struct { // one allocation
+		call
+		cmd  machine.Acquire
+		name [1]string
+	}{}
+	if r.Permits > 1 {
+		if err := m.knows(levelRecalls, "permits"); err != nil {
+			return nil, err
+		}
+	}
+	names := append(made.name[:0], r.Names...)
+	slices.Sort(names)
+	for i := 1; i < len(names); i++ {
+		if names[i] == names[i-1] {
+			return nil, &InvalidError{Field: "names", Msg: "must name each lock once, and have " + quoted(names[i]) + " twice"}
+		}
+	}
+	request, lowest, attempt := r.Request, r.LowestOpen, r.Attempt
+	if request == 0 || r.Lease != 0 && request >= machine.RandomRequest && m.store.Level() < levelRandom {
+		request, lowest, attempt = anonymous(), 0, 0
+	}
+	made.cmd = machine.Acquire{
+		Caller: r.Caller,
+		Lease:  r.Lease, Request: request, LowestOpen: lowest, Names: names, Mode: r.Mode, Limit: r.Limit,
+		Wait: r.Wait != 0, LockDelay: machine.Duration(r.LockDelay), Actor: r.Actor,
+		Metadata: sortedMetadata(r.Metadata), Declared: r.Declared, Permits: r.Permits,
+	}
+	if made.cmd.Mode == 0 {
+		made.cmd.Mode = machine.Exclusive
+	}
+	if r.Lease == 0 {
+		made.cmd.TTL, made.cmd.Owner = machine.Duration(r.TTL), r.Owner
+	}
+	c := &made.call
+	c.cmd, c.op, c.key, c.bound, c.attempt = &made.cmd, OpAcquire, waiter{lease: r.Lease, request: request}, r.Wait, attempt
+	c.forwarded = r.Forwarded
+	c.weight = int64(len(names) + len(made.cmd.Metadata))
+	if r.Call != 0 {
+		c.with().serial = r.Call
+	}
+	return c, nil
+}
+
+// anonymous makes a request id for a caller that gave none.
+func anonymous() RequestID { return RequestID(rand.Uint64()) | machine.AnonymousRequest }
+
+// refused forgets that a refused call was the newest of its request.
+func (l *loop) refused(c *call) {
+	if serial := c.few().serial; serial != 0 && l.waiting.newest[c.key] == serial {
+		l.waiting.over(c.key)
+	}
+}
+
+// heldError turns the refusal of a lock that is not free into a *HeldError with
+// its explanation; other errors stay as they are.
+func heldError(err error, explain *Explanation) error {
+	var refusal *Refusal
+	if errors.As(err, &refusal) && refusal.Reason == machine.ReasonLockHeld {
+		return &HeldError{Refusal: refusal, Explain: *explain}
+	}
+	return err
+}
+
+func (b *Bounds) acquire(r *AcquireRequest) error {
+	if len(r.Names) == 0 || len(r.Names) > b.MaxNamesPerCall {
+		return &InvalidError{Field: "names", Msg: fmt.Sprintf("must be 1 to %d locks, not %d", b.MaxNamesPerCall, len(r.Names))}
+	}
+	for _, n := range r.Names {
+		if err := name("name", n); err != nil {
+			return err
+		}
+	}
+	switch {
+	case r.Mode > machine.Shared:
+		return &InvalidError{Field: "mode", Msg: "must be exclusive or shared"}
+	case r.Limit > 0 && r.Mode != machine.Shared:
+		return &InvalidError{Field: "limit", Msg: "goes with shared mode only"}
+	case r.Permits > r.Limit && r.Permits > 1:
+		return &InvalidError{Field: "permits", Msg: fmt.Sprintf("must be at most the limit, which is %s, and is %d", limited(r.Limit), r.Permits)}
+	case r.Wait < 0 && r.Wait != WaitForever:
+		return &InvalidError{Field: "wait", Msg: fmt.Sprintf("must not be negative, and is %v", r.Wait)}
+	case r.LockDelay < 0 || r.LockDelay > b.MaxLockDelay:
+		return &InvalidError{Field: "lock_delay", Msg: fmt.Sprintf("must be from 0 to %v, and is %v", b.MaxLockDelay, r.LockDelay)}
+	case r.LowestOpen > 0 && (r.Lease == 0 || r.LowestOpen > r.Request):
+		return &InvalidError{Field: "lowest_open_request_id", Msg: "goes with lease_id, and is at most request_id"}
+	case r.Lease != 0 && (r.TTL != 0 || r.Owner != ""):
+		return &InvalidError{Field: "ttl", Msg: "ttl and owner are the lease's: leave them out with lease_id"}
+	}
+	switch {
+	case r.Declared && r.Lease == 0: // the original has no bounds
+		if r.TTL <= 0 || r.TTL > MaxDeclaredTTL {
+			return &InvalidError{Field: "ttl", Msg: fmt.Sprintf("must be positive and at most %v, and is %v", MaxDeclaredTTL, r.TTL)}
+		}
+	case r.Lease == 0:
+		if err := b.ttl(r.TTL); err != nil {
+			return err
+		}
+	}
+	return first(errors.Join(requestID(r.Request), text("owner", r.Owner), text("actor", r.Actor), metadata(r.Metadata)))
+}
+
+// Repeats reports whether an acquisition is a repeat of its caller's that waits or
+// holds, see machine.Repeats. It is what this node knows.
+func (m *Manager) Repeats(r *AcquireRequest) (there bool) {
+	t, err := r.task(m)
+	if err != nil {
+		return false
+	}
+	cmd := t.(*call).cmd.(*machine.Acquire)
+	m.store.Read(func(x *machine.Machine) { there = x.Repeats(cmd) })
+	return there
+}

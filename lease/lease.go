@@ -1,0 +1,25 @@
+package lease
+
+import (
+	"errors"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+func (r *GrantLeaseRequest) task(m *Manager) (task, error) {
+	if err := errors.Join(
+		m.bounds.ttl(r.TTL), text("owner", r.Owner), metadata(r.Metadata), requestID(r.Request),
+	); err != nil {
+		return nil, first(err)
+	}
+	return command(OpGrantLease, &machine.GrantLease{
+		Caller: r.Caller, Request: r.Request, TTL: machine.Duration(r.TTL), Owner: r.Owner, Metadata: sortedMetadata(r.Metadata),
+	}), nil
+}
+
+func (r *RevokeLeaseRequest) task(*Manager) (task, error) {
+	if err := text("by", r.By); err != nil {
+		return nil, err
+	}
+	return command(OpRevokeLease, &machine.RevokeLease{Caller: r.Caller, Lease: r.Lease, By: r.By}), nil
+}
