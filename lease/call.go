@@ -135,7 +135,7 @@ func (c *call) admitted(l *loop, err error) {
 // node that begins to lead may have been behind.
 func (l *loop) identify(c *call) {
 	by := machine.CallerOf(c.cmd)
-	switch level := l.store.Level(); {
+	switch level := l.m.store.Level(); {
 	case level < levelPrincipals:
 		*by = Caller{}
 	case level < levelApart:
@@ -192,7 +192,7 @@ func (c *call) answer(l *loop, r machine.Result, err error) {
 		}
 		l.tellsOn(c, r.Hold.Lease)
 		if c.attempt == 0 || c.forwarded {
-			l.uncounted[r.Hold.Token] = struct{}{}
+			l.recalls.uncounted[r.Hold.Token] = struct{}{}
 		}
 		if c.attempt == 0 {
 			reply.asked = c
@@ -217,14 +217,14 @@ func (c *call) committed(l *loop, r machine.Result, serving bool) {
 	case c.left && !c.undone:
 		c.answer(l, machine.Result{}, errCanceled)
 	case r.Refusal != nil:
-		c.with().explain = l.withDelays(r.Refusal.Explain)
+		c.with().explain = l.m.withDelays(r.Refusal.Explain)
 		c.answer(l, r, r.Refusal)
 	case c.left: // its undoing is on its way
 	case c.makesLease() && !l.repeated(r.Lease):
 		c.answer(l, machine.Result{}, ErrOutcomeUnknown) // its lease is being ended
 	case !r.Waiting:
 		if r.Hold != nil {
-			l.observer.Granted(0)
+			l.m.observer.Granted(0)
 		}
 		c.answer(l, r, nil)
 	case l.failed != nil:

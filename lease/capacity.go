@@ -25,7 +25,7 @@ func (l *loop) crowds(c *call) error {
 	if !ok {
 		return nil
 	}
-	if most := c.pendingAtMost(max(l.bounds.MaxPending/8, 1)); p.share.pending >= most {
+	if most := c.pendingAtMost(max(l.m.bounds.MaxPending/8, 1)); p.share.pending >= most {
 		return &ExhaustedError{What: "commands of one connection that wait for the log", Max: most}
 	}
 	return nil
@@ -83,12 +83,12 @@ func (l *loop) reserve(c *call) error {
 // way; nil for none.
 func (l *loop) exceeded(need room) error {
 	switch {
-	case need.leases > 0 && l.counts.Leases+int(l.reserved.leases+need.leases) > l.bounds.MaxLeases:
-		return &ExhaustedError{What: "leases", Max: l.bounds.MaxLeases}
-	case need.locks > 0 && l.counts.Locks+int(l.reserved.locks+need.locks) > l.bounds.MaxLocks:
-		return &ExhaustedError{What: "locks", Max: l.bounds.MaxLocks}
-	case need.waiters > 0 && l.counts.Waiters+int(l.reserved.waiters+need.waiters) > l.bounds.MaxWaiters:
-		return &ExhaustedError{What: "waiters", Max: l.bounds.MaxWaiters}
+	case need.leases > 0 && l.counts.Leases+int(l.reserved.leases+need.leases) > l.m.bounds.MaxLeases:
+		return &ExhaustedError{What: "leases", Max: l.m.bounds.MaxLeases}
+	case need.locks > 0 && l.counts.Locks+int(l.reserved.locks+need.locks) > l.m.bounds.MaxLocks:
+		return &ExhaustedError{What: "locks", Max: l.m.bounds.MaxLocks}
+	case need.waiters > 0 && l.counts.Waiters+int(l.reserved.waiters+need.waiters) > l.m.bounds.MaxWaiters:
+		return &ExhaustedError{What: "waiters", Max: l.m.bounds.MaxWaiters}
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func (l *loop) exceeded(need room) error {
 // missing subtracts from need what exists already: locks, and everything when
 // the request is a repeat.
 func (l *loop) missing(c *call, need room) room {
-	l.store.Read(func(s *machine.Machine) {
+	l.m.store.Read(func(s *machine.Machine) {
 		switch cmd := c.cmd.(type) {
 		case *machine.Declare:
 			if _, exists := s.Lock(cmd.Name); exists {

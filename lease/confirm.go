@@ -53,7 +53,7 @@ func (l *loop) idles(c *call) bool {
 	if by := machine.CallerOf(c.cmd); by == nil || !by.Apart || c.acquires() {
 		return false
 	}
-	if _, idle := l.store.idle(c.cmd, c.few().cannotAcquire); !idle {
+	if _, idle := l.m.store.idle(c.cmd, c.few().cannotAcquire); !idle {
 		return false
 	}
 	l.rounds.unasked = append(l.rounds.unasked, &confirmation{idle: c})
@@ -66,7 +66,7 @@ func (c *call) confirmed(l *loop, err error) {
 		c.answer(l, machine.Result{}, err)
 		return
 	}
-	r, idle := l.store.idle(c.cmd, c.few().cannotAcquire)
+	r, idle := l.m.store.idle(c.cmd, c.few().cannotAcquire)
 	switch {
 	case !idle:
 		c.admitted(l, nil)
@@ -109,7 +109,7 @@ func (l *loop) confirm() {
 	q.confirming = true
 	q.asked, q.unasked = q.unasked, nil
 	round := q.number
-	l.log.Confirm(l.term, func(err error) { l.inbox.put(&confirmed{round, err}) })
+	l.m.log.Confirm(l.term, func(err error) { l.m.inbox.put(&confirmed{round, err}) })
 }
 
 // confirmed is the answer of the log to a round of confirmation.

@@ -14,7 +14,7 @@ func (l *loop) observe(e *Event, now time.Duration) {
 	case machine.EventLeaseEnded:
 		l.follow(e)
 		if t := l.leases[e.Lease]; t != nil && e.Cause == machine.EndExpired {
-			l.observer.Expired(max(now-t.deadline, 0))
+			l.m.observer.Expired(max(now-t.deadline, 0))
 		}
 		l.tellLoss(e)
 		l.endLease(e.Lease)
@@ -29,7 +29,7 @@ func (l *loop) observe(e *Event, now time.Duration) {
 		}
 		if c := l.waiting.parked[placeOf(e)]; c != nil && !c.givingUp {
 			l.unpark(c)
-			l.observer.Granted(max(now-c.since, 1))
+			l.m.observer.Granted(max(now-c.since, 1))
 			c.answer(l, machine.Result{Lease: e.Lease, Hold: c.holdOf(e)}, nil)
 		}
 	case machine.EventHoldEnded:
@@ -62,7 +62,7 @@ func (l *loop) observe(e *Event, now time.Duration) {
 // tellLoss tells the observer of a lease or hold that was not released.
 func (l *loop) tellLoss(e *Event) {
 	if e.Cause != machine.EndReleased {
-		l.observer.Lost(e.Kind == machine.EventHoldEnded, e.Cause.String())
+		l.m.observer.Lost(e.Kind == machine.EventHoldEnded, e.Cause.String())
 	}
 }
 
@@ -78,7 +78,7 @@ func (l *loop) lost(e *Event) {
 		return // released, or ended with its lease
 	}
 	if !e.Own {
-		l.lossy[e.Lease] = struct{}{}
+		l.expiry.lossy[e.Lease] = struct{}{}
 	}
 	l.follow(e)
 }

@@ -16,9 +16,8 @@ const (
 // expiry is the part of the loop that ends leases that nobody renews and
 // lock-delays, and forgets ended things after a time.
 type expiry struct {
-	leases  map[ID]*timer   // a lease that a parked call keeps alive has the deadline never, and is not in the wheel
-	lossy   map[ID]struct{} // live leases that have lost holds: their renewals report it
-	delayed map[uint64]*delayTimer
+	lossy  map[ID]struct{} // live leases that have lost holds: their renewals report it
+	delays map[uint64]*delayTimer
 
 	due   []ID  // leases whose deadline has passed; propose checks them again
 	pause timer // until the next batch of them is ended
@@ -29,7 +28,7 @@ type expiry struct {
 
 func newExpiry() expiry {
 	return expiry{
-		leases: make(map[ID]*timer), lossy: make(map[ID]struct{}), delayed: make(map[uint64]*delayTimer),
+		lossy: make(map[ID]struct{}), delays: make(map[uint64]*delayTimer),
 		pause: timer{kind: timerPause}, forgetAt: timer{kind: timerForget},
 	}
 }
@@ -82,7 +81,7 @@ func (l *loop) endLease(id ID) {
 		l.wheel.disarm(t)
 		delete(l.leases, id)
 	}
-	delete(l.lossy, id)
+	delete(l.expiry.lossy, id)
 }
 
 func (l *loop) armDelay(name string, d machine.Delay, now time.Duration) {
@@ -90,21 +89,21 @@ func (l *loop) armDelay(name string, d machine.Delay, now time.Duration) {
 	if d.Left > 0 {
 		t.shorten(time.Duration(d.Left), now)
 	}
-	l.delayed[d.ID] = t
-	l.delays.set(d.ID, t.deadline)
+	l.expiry.delays[d.ID] = t
+	l.m.delays.set(d.ID, t.deadline)
 	l.wheel.arm(&t.timer)
 }
 
 func (l *loop) endDelay(id uint64) {
-	if t := l.delayed[id]; t != nil {
+	if t := l.expiry.delays[id]; t != nil {
 		l.wheel.disarm(&t.timer)
-		delete(l.delayed, id)
-		l.delays.remove(id)
+		delete(l.expiry.delays, id)
+		l.m.delays.remove(id)
 	}
 }
 
 // leasesDue reports whether there are leases to end now.
-func (l *loop) leasesDue() bool { return len(l.due) > 0 && !l.pause.armed() }
+func (l *loop) leasesDue() bool { return len(l.expiry.due) > 0 && !l.expiry.pause.armed() }
 
 // expiries makes the command that ends the leases whose deadline has passed and
 // was not moved since; nil when there are none. From now on their renewals are
@@ -116,19 +115,19 @@ func (l *loop) expiries() *call {
 	now := l.now()
 	var list []ID
 	n := 0
-	for ; n < len(l.due) && len(list) < maxExpiries; n++ {
-		t := l.leases[l.due[n]]
+	for ; n < len(l.expiry.due) && len(list) < maxExpiries; n++ {
+		t := l.leases[l.expiry.due[n]]
 		switch {
 		case t == nil: // ended by other means
 		case t.expiring || t.deadline <= now:
 			t.expiring = true
-			list = append(list, l.due[n])
+			list = append(list, l.expiry.due[n])
 		case t.deadline != never && !t.armed():
 			l.wheel.arm(t)
 		}
 	}
-	if l.due = l.due[n:]; len(l.due) == 0 {
-		l.due = nil
+	if l.expiry.due = l.expiry.due[n:]; len(l.expiry.due) == 0 {
+		l.expiry.due = nil
 	}
 	if list == nil {
 		return nil
@@ -145,7 +144,7 @@ func (l *loop) unexpired(list []ID, certain bool) {
 			t.expiring = false
 		}
 	}
-	l.due = append(list, l.due...)
+	l.expiry.due = append(list, l.expiry.due...)
 }
 
 // forget proposes to drop what ended more than ten minutes ago.
@@ -153,24 +152,24 @@ func (l *loop) forget() {
 	now := l.now()
 	var remembered int
 	var revision uint64
-	l.store.Read(func(s *machine.Machine) { remembered, revision = s.Counts().Remembered, s.Revision() })
+	l.m.store.Read(func(s *machine.Machine) { remembered, revision = s.Counts().Remembered, s.Revision() })
 	old := -1
-	for i, k := range l.moments {
+	for i, k := range l.expiry.moments {
 		if now-k.at >= remember {
 			old = i
 		}
 	}
 	if old >= 0 {
 		if remembered > 0 {
-			l.enqueue(&call{cmd: &machine.Forget{Through: l.moments[old].revision}})
+			l.enqueue(&call{cmd: &machine.Forget{Through: l.expiry.moments[old].revision}})
 		}
-		l.moments = append(l.moments[:0], l.moments[old+1:]...)
+		l.expiry.moments = append(l.expiry.moments[:0], l.expiry.moments[old+1:]...)
 	}
 	if remembered > 0 {
-		l.moments = append(l.moments, moment{now, revision})
+		l.expiry.moments = append(l.expiry.moments, moment{now, revision})
 	}
-	l.forgetAt.deadline = now + forgetEvery
-	l.wheel.arm(&l.forgetAt)
+	l.expiry.forgetAt.deadline = now + forgetEvery
+	l.wheel.arm(&l.expiry.forgetAt)
 }
 
 // timeLeft is how long a lease lives unless it is renewed.

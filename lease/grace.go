@@ -19,9 +19,9 @@ type grace struct {
 func (l *loop) armGrace(left time.Duration) {
 	now := l.now()
 	l.grace = grace{timer: timer{kind: timerGrace}, end: later(now, left)}
-	l.delays.set(graceID, l.grace.end)
-	l.logger.Warn("no lock is granted yet, because clients of the old cluster may still hold them",
-		zap.Duration("left", left.Round(time.Millisecond)), zap.Time("until", l.clock.Now().Add(left)))
+	l.m.delays.set(graceID, l.grace.end)
+	l.m.logger.Warn("no lock is granted yet, because clients of the old cluster may still hold them",
+		zap.Duration("left", left.Round(time.Millisecond)), zap.Time("until", l.m.clock.Now().Add(left)))
 	l.countGrace()
 }
 
@@ -38,6 +38,6 @@ func (l *loop) graceCounted() {
 	if left > 0 {
 		l.countGrace()
 	} else {
-		l.logger.Info("granting locks: all leases of the old cluster have expired")
+		l.m.logger.Info("granting locks: all leases of the old cluster have expired")
 	}
 }

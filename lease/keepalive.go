@@ -75,7 +75,7 @@ func (l *loop) renew(id ID, received time.Duration) KeepAlive {
 	t := l.leases[id]
 	if t == nil {
 		var gone *Refusal
-		l.store.Read(func(s *machine.Machine) {
+		l.m.store.Read(func(s *machine.Machine) {
 			if _, live := s.TTL(id); !live {
 				gone = s.LeaseGone(id)
 			}
@@ -86,11 +86,11 @@ func (l *loop) renew(id ID, received time.Duration) KeepAlive {
 		return KeepAlive{Lease: id, Err: gone}
 	}
 	if !l.renewFor(t, received) {
-		return KeepAlive{Lease: id, Err: &Refusal{Reason: machine.ReasonLeaseEnded, Lease: id, Ended: &machine.Ended{Cause: machine.EndExpired, At: l.clock.Now().UnixNano()}}}
+		return KeepAlive{Lease: id, Err: &Refusal{Reason: machine.ReasonLeaseEnded, Lease: id, Ended: &machine.Ended{Cause: machine.EndExpired, At: l.m.clock.Now().UnixNano()}}}
 	}
 	k := KeepAlive{Lease: id, TTL: t.span}
-	if _, lossy := l.lossy[id]; lossy {
-		l.store.Read(func(s *machine.Machine) { k.Lost, k.LostCount = s.Losses(id) })
+	if _, lossy := l.expiry.lossy[id]; lossy {
+		l.m.store.Read(func(s *machine.Machine) { k.Lost, k.LostCount = s.Losses(id) })
 	}
 	return k
 }
@@ -98,10 +98,10 @@ func (l *loop) renew(id ID, received time.Duration) KeepAlive {
 // foreignLeases reports, by position, which leases belong to another principal,
 // who alone may renew them; nil for none.
 func (l *loop) foreignLeases(by *Caller, leases []ID) (foreign []bool) {
-	if l.store.Level() < levelPrincipals {
+	if l.m.store.Level() < levelPrincipals {
 		return nil
 	}
-	l.store.Read(func(s *machine.Machine) {
+	l.m.store.Read(func(s *machine.Machine) {
 		for i, id := range leases {
 			if !s.Owns(by, id) {
 				if foreign == nil {
@@ -119,7 +119,7 @@ func (l *loop) renewWaiting(answer *KeptAlive, principal string, request Request
 	k := KeepWaiting{Request: request}
 	var found machine.Result
 	var known bool
-	l.store.Read(func(s *machine.Machine) {
+	l.m.store.Read(func(s *machine.Machine) {
 		if found, known = s.Find(principal, 0, request); !known {
 			k.Err = s.RequestGone(principal, request)
 		}

@@ -14,7 +14,7 @@ import (
 func (l *loop) lead(change Leadership) {
 	if !change.Leader {
 		if l.leading {
-			l.logger.Warn("lost the leadership", zap.Uint64("term", l.term), zap.String("leader", change.Hint))
+			l.m.logger.Warn("lost the leadership", zap.Uint64("term", l.term), zap.String("leader", change.Hint))
 		}
 		l.leading, l.hint = false, change.Hint
 		l.abandonServing(&NotLeaderError{Hint: change.Hint})
@@ -34,17 +34,17 @@ func (l *loop) lead(change Leadership) {
 	l.reset()
 	l.leading, l.term, l.hint = true, change.Term, ""
 	now := l.now()
-	l.since = now
+	l.ledSince = now
 	var left machine.Duration // of the grace period
 	l.wheel.now = uint64(now / tick)
-	l.store.Read(func(s *machine.Machine) {
+	l.m.store.Read(func(s *machine.Machine) {
 		l.counts, l.readAt, left = s.Counts(), s.Revision(), s.Grace()
-		l.earlier = s.LastToken()
+		l.recalls.inherited = s.LastToken()
 		l.leases = make(map[ID]*timer, l.counts.Leases)
 		s.EachLease(func(id ID, ttl machine.Duration, lossy bool) bool {
 			l.armLease(id, time.Duration(ttl), now)
 			if lossy {
-				l.lossy[id] = struct{}{}
+				l.expiry.lossy[id] = struct{}{}
 			}
 			return true
 		})
@@ -75,26 +75,26 @@ func (l *loop) lead(change Leadership) {
 			return true
 		})
 	})
-	l.forgetAt.deadline = now + forgetEvery
-	l.wheel.arm(&l.forgetAt)
-	l.logger.Info("leading", zap.Uint64("term", change.Term), zap.Int("leases", len(l.leases)))
+	l.expiry.forgetAt.deadline = now + forgetEvery
+	l.wheel.arm(&l.expiry.forgetAt)
+	l.m.logger.Info("leading", zap.Uint64("term", change.Term), zap.Int("leases", len(l.leases)))
 	if left > 0 {
 		l.armGrace(time.Duration(left))
 	}
 	if !l.everLed {
 		l.everLed = true
-		close(l.ready)
+		close(l.m.ready)
 	}
 }
 
 // abandonServing answers every waiting caller with err; places in queues stay.
 func (l *loop) abandonServing(err error) {
-	for _, c := range l.pending {
+	for _, c := range l.batches.pending {
 		c.pends(-1)
 		l.reserved.sub(c.room)
 		c.answer(l, machine.Result{}, err)
 	}
-	l.pending = nil
+	l.batches.pending = nil
 	for _, c := range l.waiting.parked {
 		c.answer(l, machine.Result{}, err)
 	}

@@ -12,22 +12,29 @@ import (
 // loop is the state of the one goroutine that serves, the one in Run. Other
 // goroutines do not touch it: they put inputs into the Manager's inbox.
 type loop struct {
-	*Manager
+	m *Manager
 
 	leading  bool
 	everLed  bool
-	readAt   uint64 // revision of the store when this leadership began
+	ledSince time.Duration // when this leadership began
+	readAt   uint64        // revision of the store at that time
 	term     uint64
 	hint     string
 	draining bool
 	failed   error
 
-	wheel *wheel
-	expiry
-	recalls
-	marking
-	grace grace
-	proposals
+	// counts (as of the last batch applied) plus reserved is what the tables
+	// would hold if everything pending or in the log were granted.
+	counts   machine.Counts
+	reserved room
+
+	wheel   *wheel
+	leases  map[ID]*timer // a lease that a parked call keeps alive has the deadline never, and is not in the wheel
+	expiry  expiry
+	recalls recalls
+	marks   marks
+	grace   grace
+	batches batches
 	waiting waitingCalls
 	rounds  confirmations
 
@@ -36,21 +43,24 @@ type loop struct {
 }
 
 func newLoop(m *Manager) *loop {
-	l := &loop{Manager: m, streams: make(map[uint32]*Port)}
+	l := &loop{m: m, streams: make(map[uint32]*Port)}
 	l.reset()
 	return l
 }
+
+func (l *loop) now() time.Duration { return l.m.now() }
 
 // reset forgets everything that only a leader knows. No timer of the old wheel
 // may be touched afterwards.
 func (l *loop) reset() {
 	l.wheel = newWheel()
+	l.leases = make(map[ID]*timer)
 	l.expiry = newExpiry()
 	l.recalls = newRecalls()
-	l.marking = marking{markPause: timer{kind: timerPause}, marksOut: l.marksOut}
+	l.marks = marks{pause: timer{kind: timerPause}, inFlight: l.marks.inFlight}
 	l.waiting = newWaitingCalls(l.waiting.serial)
 	l.grace = grace{}
-	l.delays.reset()
+	l.m.delays.reset()
 }
 
 // maxFired bounds the timers that one turn checks.
@@ -58,14 +68,14 @@ const maxFired = 1024
 
 // run is the loop.
 func (l *loop) run(ctx context.Context) (err error) {
-	alarm := l.clock.NewTimer(time.Hour)
+	alarm := l.m.clock.NewTimer(time.Hour)
 	defer alarm.Stop()
 	var alarmAt time.Duration
-	leadership := l.log.Leadership()
+	leadership := l.m.log.Leadership()
 	defer func() { l.end(err) }()
 	for {
 		began := l.now()
-		l.inbox.take(func(in input) { in.take(l) })
+		l.m.inbox.take(func(in input) { in.take(l) })
 		l.ring()
 		if l.leading {
 			l.wheel.advance(began, maxFired, l.fire)
@@ -82,14 +92,14 @@ func (l *loop) run(ctx context.Context) (err error) {
 				alarmAt = at
 			}
 		}
-		l.observer.Turned(now - began)
+		l.m.observer.Turned(now - began)
 		select {
-		case <-l.inbox.wake:
+		case <-l.m.inbox.wake:
 		case <-alarm.Chan():
 			alarmAt = 0
 		case change, ok := <-leadership:
 			if !ok {
-				if err := l.log.Err(); err != nil {
+				if err := l.m.log.Err(); err != nil {
 					return logFailed(err)
 				}
 				return nil
@@ -109,14 +119,14 @@ func (l *loop) fire(t *timer) {
 	}
 	switch t.kind {
 	case timerLease:
-		l.due = append(l.due, ID(t.id))
+		l.expiry.due = append(l.expiry.due, ID(t.id))
 	case timerDelay:
-		if d := l.delayed[t.id]; d != nil {
+		if d := l.expiry.delays[t.id]; d != nil {
 			l.endDelay(t.id)
 			l.enqueue(&call{cmd: &machine.EndDelay{Name: d.name, Delay: t.id}})
 		}
 	case timerRecall:
-		if x := l.recalled[fence.Token(t.id)]; x != nil {
+		if x := l.recalls.byToken[fence.Token(t.id)]; x != nil {
 			l.enqueue(&call{cmd: &machine.EndRecall{Token: x.token(), Recall: x.ID, Term: l.term}})
 		}
 	case timerWait:
@@ -145,16 +155,16 @@ func (l *loop) refuses() error {
 
 // publish copies the leadership for Status.
 func (l *loop) publish() {
-	l.mu.Lock()
-	l.seen.Leader, l.seen.Term, l.seen.Hint = l.leading, l.term, l.hint
-	l.mu.Unlock()
-	l.queued.Store(int64(len(l.pending)))
-	l.longest.Store(int64(l.waiting.line.since()))
+	l.m.mu.Lock()
+	l.m.seen.Leader, l.m.seen.Term, l.m.seen.Hint = l.leading, l.term, l.hint
+	l.m.mu.Unlock()
+	l.m.queued.Store(int64(len(l.batches.pending)))
+	l.m.longest.Store(int64(l.waiting.line.since()))
 }
 
 // end answers every caller once the loop is over.
 func (l *loop) end(err error) {
-	inbox := l.inbox.close()
+	inbox := l.m.inbox.close()
 	answer := error(ErrStopping)
 	if err != nil {
 		answer = err
@@ -164,14 +174,14 @@ func (l *loop) end(err error) {
 	for _, in := range inbox {
 		in.take(l)
 	}
-	for _, f := range l.inFlight {
+	for _, f := range l.batches.inFlight {
 		for _, c := range f.calls {
 			c.answer(l, machine.Result{}, fmt.Errorf("%w: %w", ErrOutcomeUnknown, answer))
 		}
 	}
 	l.abandonServing(answer)
 	l.ring()
-	close(l.ended)
+	close(l.m.ended)
 }
 
 type drain struct{}

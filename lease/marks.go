@@ -51,44 +51,43 @@ func (t *timer) shorten(left, now time.Duration) {
 // unmarked reports that no lease is marked, nor will be by the commands in the
 // log. This holds while all clients renew in time; then renewals need not look
 // for marks.
-func (l *loop) unmarked() bool { return l.marksOut == 0 && l.counts.Marks == 0 }
+func (l *loop) unmarked() bool { return l.marks.inFlight == 0 && l.counts.Marks == 0 }
 
-// marking is the part of the loop that marks.
-type marking struct {
-	fading    []*timer        // timers not renewed for long: propose checks them again
-	markPause timer           // until the next command with marks
-	marksOut  int             // commands with marks in the log
-	leaving   chan<- struct{} // to be closed when the marks of a hand-over are in the log
-	since     time.Duration
+// marks is the part of the loop that records marks.
+type marks struct {
+	queue    []*timer        // timers that were not renewed for long: propose checks them again
+	pause    timer           // until the next Mark command
+	inFlight int             // Mark commands in the log
+	handOver chan<- struct{} // signalled when the marks for a hand-over are in the log
 }
 
 // fade handles a timer when half of its time, or half of the rest, has gone.
 func (l *loop) fade(t *timer) {
 	t.marks++
 	l.wheel.arm(t)
-	if l.store.Level() >= levelMarks {
-		l.fading = append(l.fading, t)
+	if l.m.store.Level() >= levelMarks {
+		l.marks.queue = append(l.marks.queue, t)
 	}
 }
 
 // marksDue reports whether leases are to be marked now.
 func (l *loop) marksDue() bool {
-	return len(l.fading) > 0 && (l.leaving != nil || !l.markPause.armed())
+	return len(l.marks.queue) > 0 && (l.marks.handOver != nil || !l.marks.pause.armed())
 }
 
-// marks makes the command that marks the faded timers; nil when there are none.
+// markCommand makes the command that marks the faded timers; nil when there are none.
 // It must be the first of its batch, with no other batch of this node in the
 // log (propose ensures both): an earlier command might acknowledge more time
 // than the mark says.
-func (l *loop) marks() *call {
+func (l *loop) markCommand() *call {
 	if !l.marksDue() {
 		return nil
 	}
 	now := l.now()
 	cmd := &machine.Mark{Term: l.term}
 	n := 0
-	for ; n < len(l.fading) && len(cmd.Leases)+len(cmd.Delays)+len(cmd.Recalls) < maxMarks; n++ {
-		t := l.fading[n]
+	for ; n < len(l.marks.queue) && len(cmd.Leases)+len(cmd.Delays)+len(cmd.Recalls) < maxMarks; n++ {
+		t := l.marks.queue[n]
 		if !l.marksNow(t, now) {
 			continue
 		}
@@ -98,21 +97,21 @@ func (l *loop) marks() *call {
 		case timerLease:
 			cmd.Leases = append(cmd.Leases, machine.LeaseMark{Lease: ID(t.id), Left: left})
 		case timerRecall:
-			x := l.recalled[fence.Token(t.id)]
+			x := l.recalls.byToken[fence.Token(t.id)]
 			cmd.Recalls = append(cmd.Recalls, machine.RecallMark{Token: x.token(), Recall: x.ID, Left: left})
 		default:
-			cmd.Delays = append(cmd.Delays, machine.DelayMark{Name: l.delayed[t.id].name, Delay: t.id, Left: left})
+			cmd.Delays = append(cmd.Delays, machine.DelayMark{Name: l.expiry.delays[t.id].name, Delay: t.id, Left: left})
 		}
 	}
-	if l.fading = l.fading[n:]; len(l.fading) == 0 {
-		l.fading = nil
+	if l.marks.queue = l.marks.queue[n:]; len(l.marks.queue) == 0 {
+		l.marks.queue = nil
 	}
 	if len(cmd.Leases)+len(cmd.Delays)+len(cmd.Recalls) == 0 {
 		return nil
 	}
-	l.marksOut++
-	l.markPause.deadline = now + pauseMarks
-	l.wheel.arm(&l.markPause)
+	l.marks.inFlight++
+	l.marks.pause.deadline = now + pauseMarks
+	l.wheel.arm(&l.marks.pause)
 	return &call{cmd: cmd}
 }
 
@@ -124,18 +123,18 @@ func (l *loop) marksNow(t *timer, now time.Duration) bool {
 			return false // it has ended
 		}
 	case timerDelay:
-		if d := l.delayed[t.id]; d == nil || &d.timer != t {
+		if d := l.expiry.delays[t.id]; d == nil || &d.timer != t {
 			return false
 		}
 	case timerRecall:
-		if x := l.recalled[fence.Token(t.id)]; x == nil || &x.timer != t {
+		if x := l.recalls.byToken[fence.Token(t.id)]; x == nil || &x.timer != t {
 			return false
 		}
 	}
 	switch {
 	case t.expiring, t.deadline == never, t.deadline <= now:
 		return false
-	case l.leaving != nil:
+	case l.marks.handOver != nil:
 		return l.stale(t, now)
 	}
 	// Not if it was renewed meanwhile: that restarts its schedule.
@@ -145,29 +144,29 @@ func (l *loop) marksNow(t *timer, now time.Duration) bool {
 // stale reports whether a lease was not renewed for a third of its TTL, or not
 // in this leadership: then its time left is marked at a hand-over.
 func (l *loop) stale(t *timer, now time.Duration) bool {
-	return t.deadline <= later(l.since, t.span) || t.deadline-now < t.span-t.span/3
+	return t.deadline <= later(l.ledSince, t.span) || t.deadline-now < t.span-t.span/3
 }
 
 // handOver prepares for the leadership to be handed over, or, when leaving is
 // nil, for it to go on.
 func (l *loop) handOver(leaving chan<- struct{}) {
-	l.leaving = leaving
-	if leaving == nil || l.store.Level() < levelMarks {
+	l.marks.handOver = leaving
+	if leaving == nil || l.m.store.Level() < levelMarks {
 		return
 	}
 	now := l.now()
 	add := func(t *timer) {
-		if len(l.fading) < maxHandOver && !t.expiring && t.deadline != never && l.stale(t, now) {
-			l.fading = append(l.fading, t)
+		if len(l.marks.queue) < maxHandOver && !t.expiring && t.deadline != never && l.stale(t, now) {
+			l.marks.queue = append(l.marks.queue, t)
 		}
 	}
 	for _, t := range l.leases {
 		add(t)
 	}
-	for _, d := range l.delayed {
+	for _, d := range l.expiry.delays {
 		add(&d.timer)
 	}
-	for _, x := range l.recalled {
+	for _, x := range l.recalls.byToken {
 		add(&x.timer)
 	}
 }
@@ -175,9 +174,9 @@ func (l *loop) handOver(leaving chan<- struct{}) {
 // left tells the goroutine that hands over the leadership that all marks are in
 // the log.
 func (l *loop) left() {
-	if l.leaving != nil && len(l.fading) == 0 && l.marksOut == 0 {
-		wake(l.leaving)
-		l.leaving = nil
+	if l.marks.handOver != nil && len(l.marks.queue) == 0 && l.marks.inFlight == 0 {
+		wake(l.marks.handOver)
+		l.marks.handOver = nil
 	}
 }
 
@@ -201,7 +200,7 @@ func (l *loop) clears(c *confirmation, by *Caller, leases []ID, requests []Reque
 		}
 	}
 	if len(requests) > 0 {
-		l.store.Read(func(s *machine.Machine) {
+		l.m.store.Read(func(s *machine.Machine) {
 			for _, request := range requests {
 				if found, known := s.Find(by.Principal, 0, request); known {
 					renew(found.Lease)

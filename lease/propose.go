@@ -15,18 +15,13 @@ const (
 	maxWork    = 1 << 14 // requests abandoned in one batch
 )
 
-// proposals is the part of the loop that puts commands into the log and handles
+// batches is the part of the loop that puts commands into the log and handles
 // their results.
-type proposals struct {
+type batches struct {
 	pending  []*call   // commands for the next batch
 	inFlight []*flight // batches in the log, in the order proposed
-	landed   []*flight // for reuse
+	spare    []*flight // for reuse
 	others   bool      // anything else was proposed since leases were last ended
-
-	// counts (as of the last batch applied) plus reserved is what the tables
-	// would hold if everything pending or in the log were granted.
-	counts   machine.Counts
-	reserved room
 }
 
 // flight is a batch in the log, with the calls of its commands.
@@ -44,7 +39,7 @@ func (f *flight) add(c *call) {
 
 // enqueue adds a command to the next batch.
 func (l *loop) enqueue(c *call) {
-	l.pending = append(l.pending, c)
+	l.batches.pending = append(l.batches.pending, c)
 	c.pends(1)
 }
 
@@ -61,22 +56,22 @@ func (c *call) pends(n int) {
 // be ended or marked: a command in the log may renew one of these leases, for
 // example when a waiter comes back.
 func (l *loop) propose() {
-	for (len(l.inFlight) == 0 || l.mayOverlap()) && l.proposeBatch() {
+	for (len(l.batches.inFlight) == 0 || l.mayOverlap()) && l.proposeBatch() {
 	}
 }
 
 // mayOverlap reports whether another batch may join those in the log.
 func (l *loop) mayOverlap() bool {
-	return len(l.inFlight) < maxFlights && len(l.pending) >= l.overlap && !l.leasesDue() && !l.marksDue()
+	return len(l.batches.inFlight) < maxFlights && len(l.batches.pending) >= l.m.overlap && !l.leasesDue() && !l.marksDue()
 }
 
 // proposeBatch reports false when there was nothing to propose.
 func (l *loop) proposeBatch() bool {
 	f := &flight{}
-	if n := len(l.landed); n > 0 {
-		f, l.landed = l.landed[n-1], l.landed[:n-1]
+	if n := len(l.batches.spare); n > 0 {
+		f, l.batches.spare = l.batches.spare[n-1], l.batches.spare[:n-1]
 	}
-	if c := l.marks(); c != nil {
+	if c := l.markCommand(); c != nil {
 		f.add(c)
 	}
 	// Expiries come first, so that no other command in the batch finds a lease
@@ -84,31 +79,31 @@ func (l *loop) proposeBatch() bool {
 	if c := l.expiries(); c != nil {
 		l.recallsOver(f, c.cmd.(*machine.ExpireLeases).Leases)
 		f.add(c)
-		f.mass, l.others = len(c.cmd.(*machine.ExpireLeases).Leases) == maxExpiries, false
+		f.mass, l.batches.others = len(c.cmd.(*machine.ExpireLeases).Leases) == maxExpiries, false
 	}
 	l.endings(f)
 	n, bytes, work := 0, 0, 0
-	for ; n < len(l.pending) && len(f.calls) < maxBatch && bytes < maxBytes && work < maxWork; n++ {
-		c := l.pending[n]
+	for ; n < len(l.batches.pending) && len(f.calls) < maxBatch && bytes < maxBytes && work < maxWork; n++ {
+		c := l.batches.pending[n]
 		more, parts := size(c.cmd)
 		bytes, work = bytes+more, work+parts
 		c.pends(-1)
 		f.add(c)
 	}
-	clear(l.pending[:n])
-	if l.pending = l.pending[n:]; len(l.pending) == 0 {
-		l.pending = nil
+	clear(l.batches.pending[:n])
+	if l.batches.pending = l.batches.pending[n:]; len(l.batches.pending) == 0 {
+		l.batches.pending = nil
 	}
-	l.others = l.others || n > 0
+	l.batches.others = l.batches.others || n > 0
 	if len(f.calls) == 0 {
-		l.landed = append(l.landed, f)
+		l.batches.spare = append(l.batches.spare, f)
 		return false
 	}
 	f.term, f.proposed = l.term, l.now()
-	l.inFlight = append(l.inFlight, f)
-	batch := machine.Batch{Stamp: l.clock.Now().UnixNano(), Commands: f.commands}
-	l.log.Propose(batch, func(out machine.Outcome, err error) {
-		l.inbox.put(&committed{f, out, err})
+	l.batches.inFlight = append(l.batches.inFlight, f)
+	batch := machine.Batch{Stamp: l.m.clock.Now().UnixNano(), Commands: f.commands}
+	l.m.log.Propose(batch, func(out machine.Outcome, err error) {
+		l.m.inbox.put(&committed{f, out, err})
 	})
 	return true
 }
@@ -164,22 +159,22 @@ type committed struct {
 
 func (c *committed) take(l *loop) {
 	// It is the first one, except when the log refuses a later one at once.
-	at := slices.Index(l.inFlight, c.flight)
-	l.inFlight = slices.Delete(l.inFlight, at, at+1)
+	at := slices.Index(l.batches.inFlight, c.flight)
+	l.batches.inFlight = slices.Delete(l.batches.inFlight, at, at+1)
 	calls := c.calls
 	for _, call := range calls {
 		l.reserved.sub(call.room)
 		if _, ok := call.cmd.(*machine.Mark); ok {
-			l.marksOut--
+			l.marks.inFlight--
 		}
 	}
 	defer l.land(c.flight)
-	if c.mass && len(l.due) > 0 && l.others && l.leading {
+	if c.mass && len(l.expiry.due) > 0 && l.batches.others && l.leading {
 		// Expiry takes at most half of the time, the rest is for other commands.
 		// The pause has a bound: a longer batch was due to the disk or a stopped
 		// process.
-		l.pause.deadline = l.now() + min(l.now()-c.proposed, maxPause)
-		l.wheel.arm(&l.pause)
+		l.expiry.pause.deadline = l.now() + min(l.now()-c.proposed, maxPause)
+		l.wheel.arm(&l.expiry.pause)
 	}
 	if c.err != nil {
 		l.uncommitted(calls, c)
@@ -187,7 +182,7 @@ func (c *committed) take(l *loop) {
 	}
 	serving := l.leading && c.term == l.term && c.out.Term == c.term
 	now := l.now()
-	l.observer.Committed(len(calls), now-c.proposed)
+	l.m.observer.Committed(len(calls), now-c.proposed)
 	// Results come before events: an acquisition must be parked before the event
 	// that grants it, and a lease that exists already was made by an earlier
 	// attempt.
@@ -248,5 +243,5 @@ func (l *loop) land(f *flight) {
 	clear(f.calls)
 	clear(f.commands)
 	f.calls, f.commands, f.mass = f.calls[:0], f.commands[:0], false
-	l.landed = append(l.landed, f)
+	l.batches.spare = append(l.batches.spare, f)
 }

@@ -167,10 +167,10 @@ func (r *CheckTokenRequest) task(*Manager) (task, error) {
 	lock, token := r.Name, r.Token
 	return confirming(OpCheckToken, 1, func(l *loop, r *Reply) {
 		r.Check = &TokenCheck{}
-		l.store.Read(func(s *machine.Machine) {
+		l.m.store.Read(func(s *machine.Machine) {
 			r.Check.Current, r.Check.Floor, r.Check.Live, r.Check.Last = s.Live(lock, token)
 		})
-		if x := l.recalled[token]; x != nil && r.Check.Live {
+		if x := l.recalls.byToken[token]; x != nil && r.Check.Live {
 			r.Check.Recall = &Recall{Lease: x.lease, Token: token, Remaining: max(x.deadline-l.now(), 0), Recalled: x.Recalled}
 		}
 	}), nil
@@ -183,11 +183,11 @@ func (r *LockRequest) task(*Manager) (task, error) {
 	lock := r.Name
 	return confirming(OpLock, 1, func(l *loop, r *Reply) {
 		var k machine.Lock
-		l.store.Read(func(s *machine.Machine) {
+		l.m.store.Read(func(s *machine.Machine) {
 			k, _ = s.Lock(lock)
 			r.Revision = s.Revision()
 		})
-		info := l.timed(k)
+		info := l.m.timed(k)
 		r.Lock = &info
 	}), nil
 }
@@ -196,12 +196,12 @@ func (r *LeaseRequest) task(*Manager) (task, error) {
 	id := r.Lease
 	return confirming(OpLease, 1, func(l *loop, r *Reply) {
 		r.Shown = &LeaseInfo{Remaining: l.timeLeft(id)}
-		view := l.store.View()
+		view := l.m.store.View()
 		if _, live := view.TTL(id); live {
 			r.rest = &rest{in: view, lease: id}
 			return
 		}
-		l.store.Read(func(s *machine.Machine) { r.Err = s.LeaseGone(id) })
+		l.m.store.Read(func(s *machine.Machine) { r.Err = s.LeaseGone(id) })
 	}), nil
 }
 

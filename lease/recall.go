@@ -23,19 +23,19 @@ import (
 
 // recalls is the part of the loop that ends holds that are not given back.
 type recalls struct {
-	recalled map[fence.Token]*recall
-	under    map[ID][]*recall // by lease, in the order of the first recalls
+	byToken map[fence.Token]*recall
+	byLease map[ID][]*recall // in the order of the first recalls
 
 	// A client that counts the attempts of its acquisitions understands recalls. That is
-	// known of the holds granted in this leadership, whose tokens are above earlier,
+	// known of the holds granted in this leadership, whose tokens are above inherited,
 	// except for those in uncounted.
-	earlier   fence.Token
+	inherited fence.Token
 	uncounted map[fence.Token]struct{}
 }
 
 func newRecalls() recalls {
 	return recalls{
-		recalled: make(map[fence.Token]*recall), under: make(map[ID][]*recall), uncounted: make(map[fence.Token]struct{}),
+		byToken: make(map[fence.Token]*recall), byLease: make(map[ID][]*recall), uncounted: make(map[fence.Token]struct{}),
 	}
 }
 
@@ -50,19 +50,19 @@ func (x *recall) token() fence.Token { return fence.Token(x.id) }
 
 // arm times a recalled hold, which ends at the deadline.
 func (l *loop) armRecall(id ID, own bool, token fence.Token, r *machine.Recalled, deadline, now time.Duration) *recall {
-	x := l.recalled[token]
+	x := l.recalls.byToken[token]
 	if x == nil {
 		x = &recall{timer: timer{kind: timerRecall, id: uint64(token)}, lease: id, own: own}
-		l.recalled[token] = x
-		l.under[id] = append(l.under[id], x)
+		l.recalls.byToken[token] = x
+		l.recalls.byLease[id] = append(l.recalls.byLease[id], x)
 	} else {
-		l.delays.remove(x.ID)
+		l.m.delays.remove(x.ID)
 	}
 	x.Recalled, x.deadline, x.span, x.marks = r, deadline, max(deadline-now, 0), 0
 	if r.Left > 0 {
 		x.shorten(time.Duration(r.Left), now)
 	}
-	l.delays.set(r.ID, x.deadline)
+	l.m.delays.set(r.ID, x.deadline)
 	l.wheel.arm(&x.timer)
 	return x
 }
@@ -78,7 +78,7 @@ func (l *loop) recall(e *Event, now time.Duration) {
 		promised = later(now, t.span)
 	}
 	deadline := max(later(now, time.Duration(e.Recall.Within)), promised)
-	if old := l.recalled[e.Token]; old != nil {
+	if old := l.recalls.byToken[e.Token]; old != nil {
 		// What was promised since then was no more than the first recall left.
 		deadline = min(deadline, old.deadline)
 	}
@@ -93,12 +93,12 @@ func (l *loop) recall(e *Event, now time.Duration) {
 // recallsOver ends the recalled holds whose time is over in the same batch as their
 // leases, and before these: whoever asked hears that they were recalled.
 func (l *loop) recallsOver(f *flight, leases []ID) {
-	if len(l.under) == 0 {
+	if len(l.recalls.byLease) == 0 {
 		return
 	}
 	now := l.now()
 	for _, id := range leases {
-		for _, x := range l.under[id] {
+		for _, x := range l.recalls.byLease[id] {
 			if x.deadline <= now && len(f.calls) < maxBatch {
 				f.add(&call{cmd: &machine.EndRecall{Token: x.token(), Recall: x.ID, Term: l.term}})
 			}
@@ -108,20 +108,20 @@ func (l *loop) recallsOver(f *flight, leases []ID) {
 
 // recallOver forgets the recall of a hold that has ended.
 func (l *loop) recallOver(token fence.Token) {
-	delete(l.uncounted, token)
-	if len(l.recalled) == 0 {
+	delete(l.recalls.uncounted, token)
+	if len(l.recalls.byToken) == 0 {
 		return
 	}
-	x := l.recalled[token]
+	x := l.recalls.byToken[token]
 	if x == nil {
 		return
 	}
 	l.wheel.disarm(&x.timer)
-	l.delays.remove(x.ID)
-	delete(l.recalled, token)
-	left := slices.DeleteFunc(l.under[x.lease], func(y *recall) bool { return x == y })
-	if l.under[x.lease] = left; len(left) == 0 {
-		delete(l.under, x.lease)
+	l.m.delays.remove(x.ID)
+	delete(l.recalls.byToken, token)
+	left := slices.DeleteFunc(l.recalls.byLease[x.lease], func(y *recall) bool { return x == y })
+	if l.recalls.byLease[x.lease] = left; len(left) == 0 {
+		delete(l.recalls.byLease, x.lease)
 	}
 }
 
@@ -131,15 +131,15 @@ const maxWorded = 64
 // tellRecalls adds what a renewal has to say of recalls to its answer: the lease
 // made with a recalled hold lives no longer than that.
 func (l *loop) tellRecalls(kept *KeptAlive, k *KeepAlive, received time.Duration) {
-	if len(l.under) == 0 || k.Err != nil || l.under[k.Lease] == nil {
+	if len(l.recalls.byLease) == 0 || k.Err != nil || l.recalls.byLease[k.Lease] == nil {
 		return
 	}
 	var list []Recall
-	for i, x := range l.under[k.Lease] {
+	for i, x := range l.recalls.byLease[k.Lease] {
 		left := x.deadline - received
 		if x.own {
 			if left <= 0 {
-				k.TTL, k.Err = 0, x.refusal(l.clock.Now())
+				k.TTL, k.Err = 0, x.refusal(l.m.clock.Now())
 				return
 			}
 			k.TTL = min(k.TTL, left)
@@ -159,14 +159,14 @@ func (l *loop) tellRecalls(kept *KeptAlive, k *KeepAlive, received time.Duration
 // withheld returns the refusal to renew a lease for a client that may not understand
 // recalls, if another TTL would outlast a recalled hold; nil otherwise.
 func (l *loop) withheld(id ID, received time.Duration) *Refusal {
-	if len(l.under) == 0 {
+	if len(l.recalls.byLease) == 0 {
 		return nil
 	}
-	for _, x := range l.under[id] {
+	for _, x := range l.recalls.byLease[id] {
 		t := l.leases[id]
-		_, uncounted := l.uncounted[x.token()]
-		if t != nil && (uncounted || x.token() <= l.earlier) && later(received, t.span) > x.deadline {
-			return x.refusal(l.clock.Now().Add(l.timeLeft(id)))
+		_, uncounted := l.recalls.uncounted[x.token()]
+		if t != nil && (uncounted || x.token() <= l.recalls.inherited) && later(received, t.span) > x.deadline {
+			return x.refusal(l.m.clock.Now().Add(l.timeLeft(id)))
 		}
 	}
 	return nil
@@ -182,8 +182,8 @@ func (x *recall) refusal(at time.Time) *Refusal {
 // unrecalled is the part of a lease's TTL, counted from a moment, that a recall
 // of the hold that it was made with leaves.
 func (l *loop) unrecalled(id ID, ttl, from time.Duration) time.Duration {
-	if len(l.under) > 0 {
-		for _, x := range l.under[id] {
+	if len(l.recalls.byLease) > 0 {
+		for _, x := range l.recalls.byLease[id] {
 			if x.own {
 				ttl = max(min(ttl, x.deadline-from), 1)
 			}

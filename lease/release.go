@@ -70,7 +70,7 @@ const maxHeirs = 16
 // only others, they may be on their way back from a lost connection or leader.
 func (l *loop) heirs(c *machine.HandOver) error {
 	var all []machine.RequestID
-	l.store.Read(func(s *machine.Machine) {
+	l.m.store.Read(func(s *machine.Machine) {
 		all = s.WaitersFor(&c.Release, c.To)
 		for _, request := range all {
 			if l.waiting.parked[place{c.To, request}] != nil && len(c.Waiters) < maxHeirs {

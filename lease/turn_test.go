@@ -64,13 +64,13 @@ func (s *stage) step(what string, fn func()) {
 func (s *stage) work() {
 	l := s.l
 	for {
-		l.inbox.take(func(in input) { s.step(fmt.Sprintf("%T", in), func() { in.take(l) }) })
+		l.m.inbox.take(func(in input) { s.step(fmt.Sprintf("%T", in), func() { in.take(l) }) })
 		s.step("timers", func() { l.wheel.advance(l.now(), maxFired, l.fire) })
 		s.step("propose", l.propose)
 		s.step("confirm", l.confirm)
 		l.ring()
 		select {
-		case <-l.inbox.wake:
+		case <-l.m.inbox.wake:
 			continue
 		default:
 		}
@@ -81,13 +81,13 @@ func (s *stage) work() {
 }
 
 func (s *stage) ask(b *testing.B, op Operation) caller {
-	t, err := op.task(s.l.Manager)
+	t, err := op.task(s.l.m)
 	if err != nil {
 		b.Fatal(err)
 	}
 	c := make(caller, 1)
 	t.from().sink = c
-	s.l.inbox.put(t)
+	s.l.m.inbox.put(t)
 	return c
 }
 
@@ -123,7 +123,7 @@ func BenchmarkLongestTurn(b *testing.B) {
 			s.work()
 			s.clock.Advance(time.Minute + 2*tick)
 			s.work()
-			if w := s.l.Status().Waiters; w != 0 {
+			if w := s.l.m.Status().Waiters; w != 0 {
 				b.Fatalf("%d wait", w)
 			}
 		}},
@@ -132,7 +132,7 @@ func BenchmarkLongestTurn(b *testing.B) {
 				s.ask(b, &AcquireRequest{Names: []string{"a"}, Mode: machine.Shared, TTL: time.Minute, LockDelay: time.Minute})
 			}
 			s.work()
-			for s.l.Status().Holds > 0 || s.l.Status().Locks > 0 {
+			for s.l.m.Status().Holds > 0 || s.l.m.Status().Locks > 0 {
 				s.clock.Advance(time.Minute / 4)
 				for range n/maxExpiries + 2 {
 					s.work()

@@ -71,10 +71,10 @@ func (w *waitingCalls) arrived(c *call) {
 // foreign reports whether an acquisition is under another principal's lease: it
 // will be refused, and must not count as a call of that principal's request.
 func (l *loop) foreign(c *call) (foreign bool) {
-	if c.key.lease == 0 || l.store.Level() < levelPrincipals || c.attempt != 0 && len(l.waiting.newest) == 0 {
+	if c.key.lease == 0 || l.m.store.Level() < levelPrincipals || c.attempt != 0 && len(l.waiting.newest) == 0 {
 		return false
 	}
-	l.store.Read(func(s *machine.Machine) { foreign = !s.Owns(machine.CallerOf(c.cmd), c.key.lease) })
+	l.m.store.Read(func(s *machine.Machine) { foreign = !s.Owns(machine.CallerOf(c.cmd), c.key.lease) })
 	if foreign && c.aside != nil {
 		c.aside.serial = 0
 	}
@@ -190,7 +190,7 @@ func (l *loop) endings(f *flight) {
 	if len(w.ending) == 0 {
 		return
 	}
-	first := l.store.Level() < levelEndWait
+	first := l.m.store.Level() < levelEndWait
 	var view *machine.View
 	n := 0
 	for ; n < len(w.ending) && len(f.calls) < maxEnding; n++ {
@@ -199,7 +199,7 @@ func (l *loop) endings(f *flight) {
 			continue // granted before its time was up, or a repeat waits on
 		}
 		if view == nil {
-			view = l.store.View()
+			view = l.m.store.View()
 		}
 		by := *machine.CallerOf(c.cmd)
 		end := &call{cmd: &machine.EndWait{Caller: by, Lease: c.key.lease, Request: c.key.request}, aside: &aside{ends: c, before: view}}
@@ -288,7 +288,7 @@ func (l *loop) ttlOf(id ID) (ttl time.Duration) {
 	if t := l.leases[id]; t != nil {
 		return t.span
 	}
-	l.store.Read(func(s *machine.Machine) { // its end is applied, but the loop has not seen the event yet
+	l.m.store.Read(func(s *machine.Machine) { // its end is applied, but the loop has not seen the event yet
 		d, _ := s.TTL(id)
 		ttl = time.Duration(d)
 	})
