@@ -9,7 +9,7 @@ import (
 
 const (
 	maxAbandoned = 4096 // requests in one AbandonRequest
-	abandonEach  = 256  // in one command
+	abandonChunk = 256  // in one command
 )
 
 var invalidRequest = &InvalidError{Field: "request_id", Msg: "must be the request id of the acquisition, from 1 to 2^63-1"}
@@ -37,7 +37,7 @@ func (r *AbandonRequest) task(m *Manager) (task, error) {
 			list = append(list, command(OpAbandon, &machine.RevokeLease{Caller: r.Caller, Lease: r.Lease}))
 		}
 	} else {
-		for chunk := range slices.Chunk(r.Requests, abandonEach) {
+		for chunk := range slices.Chunk(r.Requests, abandonChunk) {
 			list = append(list, command(OpAbandon, &machine.AbandonAll{Caller: r.Caller, Lease: r.Lease, Requests: slices.Clone(chunk)}))
 		}
 		if r.EndLease {
@@ -46,22 +46,22 @@ func (r *AbandonRequest) task(m *Manager) (task, error) {
 	}
 	if r.CannotAcquire {
 		for _, c := range list {
-			c.with().cannotAcquire = true
+			c.editExtras().cannotAcquire = true
 		}
 	}
 	if len(list) == 1 {
 		if c := list[0]; r.Call != 0 {
-			c.key, c.with().serial = waiter{lease: r.Lease, request: r.Requests[0]}, r.Call
+			c.key, c.editExtras().serial = waiter{lease: r.Lease, request: r.Requests[0]}, r.Call
 		}
 		return list[0], nil
 	}
-	return &several{asker: asker{weight: 1 + int64(len(r.Requests))/64}, calls: list}, nil
+	return &callGroup{requester: requester{weight: 1 + int64(len(r.Requests))/64}, calls: list}, nil
 }
 
-// several are the commands of one operation, which is done when all of them
+// callGroup is the commands of one operation, which is done when all of them
 // are.
-type several struct {
-	asker
+type callGroup struct {
+	requester
 	calls []*call
 	open  int   // not done yet
 	err   error // of a command that was not done, or may have been
@@ -69,20 +69,20 @@ type several struct {
 	locks []string // that were broken
 }
 
-func (s *several) take(l *loop) {
+func (s *callGroup) handle(l *loop) {
 	s.open = len(s.calls)
 	for _, c := range s.calls {
-		c.with().part = s
-		c.take(l)
+		c.editExtras().part = s
+		c.handle(l)
 	}
 }
 
-func (s *several) answer(l *loop, op Op, r machine.Result, err error) {
+func (s *callGroup) answer(l *loop, op Op, r machine.Result, err error) {
 	s.broke, s.locks = s.broke || r.Broke, append(s.locks, r.BrokenLocks...)
 	if err != nil && !errors.Is(s.err, ErrOutcomeUnknown) {
 		s.err = err
 	}
 	if s.open--; s.open == 0 {
-		s.hear(l, Reply{Op: op, Err: s.err, Broke: s.broke, BrokenLocks: s.locks})
+		s.respond(l, Reply{Op: op, Err: s.err, Broke: s.broke, BrokenLocks: s.locks})
 	}
 }

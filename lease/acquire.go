@@ -10,7 +10,7 @@ import (
 )
 
 func (r *AcquireRequest) task(m *Manager) (task, error) {
-	if err := m.bounds.acquire(r); err != nil {
+	if err := m.bounds.checkAcquire(r); err != nil {
 		return nil, err
 	}
 	made := &struct { // one allocation
@@ -19,7 +19,7 @@ func (r *AcquireRequest) task(m *Manager) (task, error) {
 		name [1]string
 	}{}
 	if r.Permits > 1 {
-		if err := m.knows(levelRecalls, "permits"); err != nil {
+		if err := m.requireLevel(levelRecalls, "permits"); err != nil {
 			return nil, err
 		}
 	}
@@ -32,7 +32,7 @@ func (r *AcquireRequest) task(m *Manager) (task, error) {
 	}
 	request, lowest, attempt := r.Request, r.LowestOpen, r.Attempt
 	if request == 0 || r.Lease != 0 && request >= machine.RandomRequest && m.store.Level() < levelRandom {
-		request, lowest, attempt = anonymous(), 0, 0
+		request, lowest, attempt = anonymousID(), 0, 0
 	}
 	made.cmd = machine.Acquire{
 		Caller: r.Caller,
@@ -51,17 +51,17 @@ func (r *AcquireRequest) task(m *Manager) (task, error) {
 	c.forwarded = r.Forwarded
 	c.weight = int64(len(names) + len(made.cmd.Metadata))
 	if r.Call != 0 {
-		c.with().serial = r.Call
+		c.editExtras().serial = r.Call
 	}
 	return c, nil
 }
 
-// anonymous makes a request id for a caller that gave none.
-func anonymous() RequestID { return RequestID(rand.Uint64()) | machine.AnonymousRequest }
+// anonymousID makes a request id for a caller that gave none.
+func anonymousID() RequestID { return RequestID(rand.Uint64()) | machine.AnonymousRequest }
 
 // refused forgets that a refused call was the newest of its request.
 func (l *loop) refused(c *call) {
-	if serial := c.few().serial; serial != 0 && l.waiting.newest[c.key] == serial {
+	if serial := c.extras().serial; serial != 0 && l.waiting.newest[c.key] == serial {
 		l.waiting.over(c.key)
 	}
 }
@@ -76,12 +76,12 @@ func heldError(err error, explain *Explanation) error {
 	return err
 }
 
-func (b *Bounds) acquire(r *AcquireRequest) error {
+func (b *Bounds) checkAcquire(r *AcquireRequest) error {
 	if len(r.Names) == 0 || len(r.Names) > b.MaxNamesPerCall {
 		return &InvalidError{Field: "names", Msg: fmt.Sprintf("must be 1 to %d locks, not %d", b.MaxNamesPerCall, len(r.Names))}
 	}
 	for _, n := range r.Names {
-		if err := name("name", n); err != nil {
+		if err := checkName("name", n); err != nil {
 			return err
 		}
 	}
@@ -107,11 +107,11 @@ func (b *Bounds) acquire(r *AcquireRequest) error {
 			return &InvalidError{Field: "ttl", Msg: fmt.Sprintf("must be positive and at most %v, and is %v", MaxDeclaredTTL, r.TTL)}
 		}
 	case r.Lease == 0:
-		if err := b.ttl(r.TTL); err != nil {
+		if err := b.checkTTL(r.TTL); err != nil {
 			return err
 		}
 	}
-	return first(errors.Join(requestID(r.Request), text("owner", r.Owner), text("actor", r.Actor), metadata(r.Metadata)))
+	return first(errors.Join(checkRequestID(r.Request), checkText("owner", r.Owner), checkText("actor", r.Actor), checkMetadata(r.Metadata)))
 }
 
 // Repeats reports whether an acquisition is a repeat of its caller's that waits or

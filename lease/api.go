@@ -166,7 +166,7 @@ type KeepAliveRequest struct {
 	Leases   []ID
 	Requests []RequestID
 	// Recalls says that the client understands recalls: it relies on a recalled hold
-	// for no longer than the answer allows. See recalls.withheld.
+	// for no longer than the answer allows. See refuseOldClient.
 	Recalls bool
 }
 
@@ -283,7 +283,7 @@ type Bounds struct {
 	MaxLeases       int // live leases
 	MaxLocks        int // existing locks
 	MaxWaiters      int // waiting acquisitions
-	MaxPending      int // commands that wait for the log; see Manager.admits
+	MaxPending      int // commands that wait for the log; see Manager.checkBacklog
 }
 
 // DefaultBounds are the bounds of a server started without flags.

@@ -374,14 +374,14 @@ type only struct {
 	reply Reply
 }
 
-func (o *only) hear(_ *loop, r Reply) { o.reply = r }
+func (o *only) respond(_ *loop, r Reply) { o.reply = r }
 
 // TestSeveralCommandsInDoubt: what is abandoned in several commands may be done as long as
 // one of them may be, whatever the others were refused for.
 func TestSeveralCommandsInDoubt(t *testing.T) {
 	for _, errs := range [][]error{{ErrStopping, ErrOutcomeUnknown, nil}, {ErrOutcomeUnknown, nil, ErrStopping}} {
 		heard := &only{}
-		s := &several{asker: asker{sink: heard}, open: len(errs)}
+		s := &callGroup{requester: requester{sink: heard}, open: len(errs)}
 		for _, err := range errs {
 			s.answer(nil, OpAbandon, machine.Result{}, err)
 		}

@@ -23,9 +23,9 @@ const (
 // so that deadlines fit into 64 bits.
 const MaxDeclaredTTL = 100 * 365 * 24 * time.Hour
 
-// knows refuses what members of an older version would not understand. Only a
+// requireLevel refuses what members of an older version would not understand. Only a
 // leader has read the whole log, and can tell.
-func (m *Manager) knows(level machine.Level, what string) error {
+func (m *Manager) requireLevel(level machine.Level, what string) error {
 	if m.store.Level() >= level {
 		return nil
 	}
@@ -38,14 +38,14 @@ func (m *Manager) knows(level machine.Level, what string) error {
 	return nil
 }
 
-func (b *Bounds) ttl(ttl time.Duration) error {
+func (b *Bounds) checkTTL(ttl time.Duration) error {
 	if ttl < b.MinTTL || ttl > b.MaxTTL {
 		return &InvalidError{Field: "ttl", Msg: fmt.Sprintf("must be from %v to %v, and is %v", b.MinTTL, b.MaxTTL, ttl)}
 	}
 	return nil
 }
 
-func name(field, s string) error {
+func checkName(field, s string) error {
 	switch {
 	case s == "":
 		return &InvalidError{Field: field, Msg: fmt.Sprintf("must not be empty: a lock's name is 1 to %d bytes", MaxName)}
@@ -57,7 +57,7 @@ func name(field, s string) error {
 	return nil
 }
 
-func text(field, s string) error {
+func checkText(field, s string) error {
 	switch {
 	case len(s) > MaxText:
 		return &InvalidError{Field: field, Msg: fmt.Sprintf("must be at most %d bytes, and is %d", MaxText, len(s))}
@@ -67,7 +67,7 @@ func text(field, s string) error {
 	return nil
 }
 
-func metadata(list []machine.Meta) error {
+func checkMetadata(list []machine.Meta) error {
 	size := 0
 	for _, m := range list {
 		size += len(m.Key) + len(m.Value)
@@ -81,7 +81,7 @@ func metadata(list []machine.Meta) error {
 	return nil
 }
 
-func requestID(id RequestID) error {
+func checkRequestID(id RequestID) error {
 	if id >= machine.AnonymousRequest {
 		return &InvalidError{Field: "request_id", Msg: "must be below 2^63"}
 	}

@@ -10,7 +10,7 @@ import (
 // call is one command on its way through the loop. Once it is in the inbox, its
 // fields belong to the loop.
 type call struct {
-	asker
+	requester
 	cmd machine.Command
 	op  Op
 
@@ -19,28 +19,28 @@ type call struct {
 	key     waiter
 	bound   time.Duration // of the wait; WaitForever for none
 
-	aside *aside // fields that few calls need; nil for most
-	room  room   // that it has reserved
+	extra *callExtras // fields that few calls need; nil for most
+	room  usage       // that it has reserved
 
-	onPort    bool // parked, and counted as parked by its port
-	answered  bool
-	left      bool // its caller has stopped waiting
-	undone    bool // the command that undoes it is on its way
-	givingUp  bool // its Abandon is in the log: a grant that comes first is undone
-	granted   bool // it was answered with what it asked for
-	forwarded bool // an Acquire that another member has sent on
+	onPort     bool // parked, and counted as parked by its port
+	answered   bool
+	left       bool // its caller has stopped waiting
+	undone     bool // the command that undoes it is on its way
+	abandoning bool // its Abandon is in the log: a grant that comes first is undone
+	granted    bool // it was answered with what it asked for
+	forwarded  bool // an Acquire that another member has sent on
 }
 
-// aside has the fields that few calls need, apart so that other calls are
+// callExtras has the fields that few calls need, apart so that other calls are
 // small.
-type aside struct {
+type callExtras struct {
 	serial  uint64       // of an Acquire, among those that do not count attempts
 	leaseID ID           // of an Acquire that waits
 	wait    *timer       // while it is parked, if there is a bound
 	explain *Explanation // once it was refused
 
 	before *machine.View // the machine before the wait was ended
-	part   *several      // the operation that this command is a part of
+	part   *callGroup    // the operation that this command is a part of
 	ends   *call         // the call whose wait this command ends, at its bound
 	undoes *call         // the call that this command undoes, because its caller left
 	renews *confirmation // the renewal whose marks this command removes
@@ -52,70 +52,70 @@ type aside struct {
 	older, younger *call
 }
 
-// few returns aside for reading.
-func (c *call) few() *aside {
-	if c.aside == nil {
-		return &noneAside
+// extras returns aside for reading.
+func (c *call) extras() *callExtras {
+	if c.extra == nil {
+		return &noExtras
 	}
-	return c.aside
+	return c.extra
 }
 
-var noneAside aside // never changed
+var noExtras callExtras // never changed
 
-// with returns aside for writing.
-func (c *call) with() *aside {
-	if c.aside == nil {
-		c.aside = &aside{}
+// editExtras returns aside for writing.
+func (c *call) editExtras() *callExtras {
+	if c.extra == nil {
+		c.extra = &callExtras{}
 	}
-	return c.aside
+	return c.extra
 }
 
 // command returns the call for one command.
 func command(op Op, cmd machine.Command) *call {
-	return &call{asker: asker{weight: 1}, cmd: cmd, op: op}
+	return &call{requester: requester{weight: 1}, cmd: cmd, op: op}
 }
 
 // asked reports whether somebody waits for the answer.
-func (c *call) asked() bool { return c.sink != nil || c.few().part != nil }
+func (c *call) asked() bool { return c.sink != nil || c.extras().part != nil }
 
 // acquires reports whether the call is an Acquire.
 func (c *call) acquires() bool { return c.op == OpAcquire }
 
-// named reports whether an Acquire has an id by which it may be repeated.
-func (c *call) named() bool { return c.key.request < machine.AnonymousRequest }
+// hasID reports whether an Acquire has an id by which it may be repeated.
+func (c *call) hasID() bool { return c.key.request < machine.AnonymousRequest }
 
 // makesLease reports whether the command makes a lease.
 func (c *call) makesLease() bool {
 	return c.op == OpGrantLease || c.acquires() && c.key.lease == 0
 }
 
-// take admits a command, or refuses it before anything is tried.
-func (c *call) take(l *loop) {
+// handle admits a command, or refuses it before anything is tried.
+func (c *call) handle(l *loop) {
 	l.identify(c)
-	err := l.refuses()
+	err := l.servingErr()
 	if err == nil && l.draining {
 		err = ErrStopping
 	}
-	if err == nil && c.op == OpAbandon && c.few().serial != 0 && l.waiting.newest[c.key] != c.few().serial {
+	if err == nil && c.op == OpAbandon && c.extras().serial != 0 && l.waiting.newest[c.key] != c.extras().serial {
 		c.answer(l, machine.Result{}, nil) // a later call has taken over the request
 		return
 	}
-	if err == nil && l.idles(c) {
+	if err == nil && l.confirmIfIdle(c) {
 		return
 	}
-	c.admitted(l, err)
+	c.admit(l, err)
 }
 
-// admitted hands a command to the log, unless err or a bound refuses it.
-func (c *call) admitted(l *loop, err error) {
+// admit hands a command to the log, unless err or a bound refuses it.
+func (c *call) admit(l *loop, err error) {
 	if err == nil {
-		err = l.crowds(c)
+		err = l.checkConnQuota(c)
 	}
 	if err == nil && c.acquires() {
 		err = c.sink.admit(c)
 	}
 	if cmd, ok := c.cmd.(*machine.HandOver); ok && err == nil {
-		err = l.heirs(cmd)
+		err = l.setHandOverTargets(cmd)
 	}
 	if err == nil {
 		err = l.reserve(c)
@@ -125,7 +125,7 @@ func (c *call) admitted(l *loop, err error) {
 		return
 	}
 	if c.acquires() && !l.foreign(c) {
-		l.waiting.arrived(c)
+		l.waiting.recordCall(c)
 	}
 	l.enqueue(c)
 }
@@ -151,7 +151,7 @@ var errCanceled error = context.Canceled
 
 // answer replies to the caller; only the first answer counts.
 func (c *call) answer(l *loop, r machine.Result, err error) {
-	if undone := c.few().undoes; undone != nil { // whatever the result of the undoing
+	if undone := c.extras().undoes; undone != nil { // whatever the result of the undoing
 		undone.answer(l, machine.Result{}, errCanceled)
 		return
 	}
@@ -159,13 +159,13 @@ func (c *call) answer(l *loop, r machine.Result, err error) {
 		return
 	}
 	c.answered, c.granted = true, err == nil
-	if renews := c.few().renews; renews != nil {
+	if renews := c.extras().renews; renews != nil {
 		renews.answer(l, err)
 		return
 	}
 	switch {
-	case c.few().part != nil:
-		c.aside.part.answer(l, c.op, r, err)
+	case c.extras().part != nil:
+		c.extra.part.answer(l, c.op, r, err)
 		return
 	case c.sink == nil:
 		return
@@ -174,10 +174,10 @@ func (c *call) answer(l *loop, r machine.Result, err error) {
 	switch cmd := c.cmd.(type) {
 	case *machine.Acquire:
 		c.sink.done(c)
-		reply.Waited = c.few().leaseID != 0
+		reply.Waited = c.extras().leaseID != 0
 		if err != nil {
 			l.refused(c)
-			few := c.few()
+			few := c.extras()
 			reply.Err = heldError(err, few.explain)
 			if few.before != nil {
 				reply.rest = &rest{in: few.before, lease: few.leaseID, request: c.key.request}
@@ -188,9 +188,9 @@ func (c *call) answer(l *loop, r machine.Result, err error) {
 		if cmd.Lease != 0 {
 			reply.TTL = l.ttlOf(cmd.Lease)
 		} else if t := l.leases[r.Hold.Lease]; t != nil {
-			reply.TTL = l.unrecalled(r.Hold.Lease, t.span, c.since)
+			reply.TTL = l.capByRecall(r.Hold.Lease, t.span, c.since)
 		}
-		l.tellsOn(c, r.Hold.Lease)
+		l.subscribe(c, r.Hold.Lease)
 		if c.attempt == 0 || c.forwarded {
 			l.recalls.uncounted[r.Hold.Token] = struct{}{}
 		}
@@ -200,27 +200,27 @@ func (c *call) answer(l *loop, r machine.Result, err error) {
 	case *machine.SetMetadata:
 		reply.Revision = r.Revision
 	case *machine.HandOver:
-		reply.Err = heldError(err, c.few().explain)
+		reply.Err = heldError(err, c.extras().explain)
 	case *machine.GrantLease:
 		reply.Lease, reply.TTL = r.Lease, time.Duration(cmd.TTL)
 	}
-	c.hear(l, reply)
+	c.respond(l, reply)
 }
 
 // committed handles the machine's result.
 func (c *call) committed(l *loop, r machine.Result, serving bool) {
 	switch {
-	case c.few().ends != nil:
+	case c.extras().ends != nil:
 		l.waitEnded(c, r)
-	case c.few().renews != nil:
-		l.cleared(c, serving)
+	case c.extras().renews != nil:
+		l.marksCleared(c, serving)
 	case c.left && !c.undone:
 		c.answer(l, machine.Result{}, errCanceled)
 	case r.Refusal != nil:
-		c.with().explain = l.m.withDelays(r.Refusal.Explain)
+		c.editExtras().explain = l.m.explain(r.Refusal.Explain)
 		c.answer(l, r, r.Refusal)
 	case c.left: // its undoing is on its way
-	case c.makesLease() && !l.repeated(r.Lease):
+	case c.makesLease() && !l.renewOnRepeat(r.Lease):
 		c.answer(l, machine.Result{}, ErrOutcomeUnknown) // its lease is being ended
 	case !r.Waiting:
 		if r.Hold != nil {
@@ -234,7 +234,7 @@ func (c *call) committed(l *loop, r machine.Result, serving bool) {
 	case l.draining:
 		c.answer(l, machine.Result{}, ErrStopping)
 	case !c.answered:
-		c.with().leaseID = r.Lease
+		c.editExtras().leaseID = r.Lease
 		l.park(c)
 	}
 }

@@ -226,7 +226,7 @@ func TestACancelMeetsTheGrantAnywhere(t *testing.T) {
 // onLoop is a function that runs on the loop.
 type onLoop func()
 
-func (fn onLoop) take(*loop) { fn() }
+func (fn onLoop) handle(*loop) { fn() }
 
 // gone is the context of a caller that has left, which is only noticed once the
 // answer is there.
@@ -338,7 +338,7 @@ func TestBoundsAreExact(t *testing.T) {
 		if err := r.Declare(ctx, "new2"); exhausted(err) != "locks" {
 			t.Fatal(err)
 		}
-		if r.loop.reserved != (room{}) {
+		if r.loop.reserved != (usage{}) {
 			t.Errorf("still reserved: %+v", r.loop.reserved)
 		}
 	})

@@ -2,55 +2,55 @@ package lease
 
 import "github.com/distlock/distlock/lease/machine"
 
-// admits refuses new work while more commands wait for the log than it can
+// checkBacklog refuses new work while more commands wait for the log than it can
 // write in about a second. It runs on the caller's goroutine and costs almost
 // nothing. Repeats, and commands that give something back, have twice the
 // limit, so that begun work is finished. Renewals and reads do not wait for the
 // log, and are always admitted.
-func (m *Manager) admits(t task) error {
+func (m *Manager) checkBacklog(t task) error {
 	c, ok := t.(*call)
 	if !ok {
 		return nil
 	}
-	if most := c.pendingAtMost(m.bounds.MaxPending); m.queued.Load() >= int64(most) {
+	if most := c.backlogLimit(m.bounds.MaxPending); m.queued.Load() >= int64(most) {
 		return &ExhaustedError{What: "commands that wait for the log", Max: most}
 	}
 	return nil
 }
 
-// crowds refuses a command while the pending commands of its connection's
+// checkConnQuota refuses a command while the pending commands of its connection's
 // streams take up an eighth of the limit: other connections need their share.
-func (l *loop) crowds(c *call) error {
+func (l *loop) checkConnQuota(c *call) error {
 	p, ok := c.sink.(*Port)
 	if !ok {
 		return nil
 	}
-	if most := c.pendingAtMost(max(l.m.bounds.MaxPending/8, 1)); p.share.pending >= most {
+	if most := c.backlogLimit(max(l.m.bounds.MaxPending/8, 1)); p.share.pending >= most {
 		return &ExhaustedError{What: "commands of one connection that wait for the log", Max: most}
 	}
 	return nil
 }
 
-// pendingAtMost returns the number of pending commands at which the call is
+// backlogLimit returns the number of pending commands at which the call is
 // refused.
-func (c *call) pendingAtMost(most int) int {
+func (c *call) backlogLimit(most int) int {
 	if c.op == OpGrantLease || c.op == OpDeclare || c.op == OpAcquire && c.attempt <= 1 {
 		return most
 	}
 	return 2 * most
 }
 
-// room is how many entries a command may add to the tables.
-type room struct{ leases, locks, waiters int32 }
+// usage is how many entries a command may add to the tables.
+type usage struct{ leases, locks, waiters int32 }
 
-func (r *room) add(o room) { r.leases += o.leases; r.locks += o.locks; r.waiters += o.waiters }
+func (r *usage) add(o usage) { r.leases += o.leases; r.locks += o.locks; r.waiters += o.waiters }
 
-func (r *room) sub(o room) { r.leases -= o.leases; r.locks -= o.locks; r.waiters -= o.waiters }
+func (r *usage) sub(o usage) { r.leases -= o.leases; r.locks -= o.locks; r.waiters -= o.waiters }
 
 // reserve checks a command against the server's bounds, and reserves what it
 // may need until its result is known.
 func (l *loop) reserve(c *call) error {
-	var need room
+	var need usage
 	switch cmd := c.cmd.(type) {
 	case *machine.GrantLease:
 		need.leases = 1
@@ -67,10 +67,10 @@ func (l *loop) reserve(c *call) error {
 	default:
 		return nil
 	}
-	if l.exceeded(need) != nil {
+	if l.checkCapacity(need) != nil {
 		// Close to a bound, subtract what exists already.
-		need = l.missing(c, need)
-		if err := l.exceeded(need); err != nil {
+		need = l.withoutExisting(c, need)
+		if err := l.checkCapacity(need); err != nil {
 			return err
 		}
 	}
@@ -79,9 +79,9 @@ func (l *loop) reserve(c *call) error {
 	return nil
 }
 
-// exceeded says which bound need would exceed, together with everything under
+// checkCapacity says which bound need would exceed, together with everything under
 // way; nil for none.
-func (l *loop) exceeded(need room) error {
+func (l *loop) checkCapacity(need usage) error {
 	switch {
 	case need.leases > 0 && l.counts.Leases+int(l.reserved.leases+need.leases) > l.m.bounds.MaxLeases:
 		return &ExhaustedError{What: "leases", Max: l.m.bounds.MaxLeases}
@@ -93,9 +93,9 @@ func (l *loop) exceeded(need room) error {
 	return nil
 }
 
-// missing subtracts from need what exists already: locks, and everything when
+// withoutExisting subtracts from need what exists already: locks, and everything when
 // the request is a repeat.
-func (l *loop) missing(c *call, need room) room {
+func (l *loop) withoutExisting(c *call, need usage) usage {
 	l.m.store.Read(func(s *machine.Machine) {
 		switch cmd := c.cmd.(type) {
 		case *machine.Declare:
@@ -104,7 +104,7 @@ func (l *loop) missing(c *call, need room) room {
 			}
 		case *machine.Acquire:
 			if _, known := s.Find(c.key.principal, c.key.lease, c.key.request); known {
-				need = room{}
+				need = usage{}
 				return
 			}
 			for _, name := range cmd.Names {

@@ -147,7 +147,7 @@ func chaos(t *testing.T, seed uint64) {
 			t.Errorf("the loop keeps %d %s", n, what)
 		}
 	}
-	if at.reserved != (room{}) {
+	if at.reserved != (usage{}) {
 		t.Errorf("%+v reserved", at.reserved)
 	}
 }

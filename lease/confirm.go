@@ -18,15 +18,15 @@ type confirmations struct {
 // confirmation is a renewal or read that waits until it is certain that this
 // node still leads.
 type confirmation struct {
-	asker
+	requester
 	reply Reply
 	first func(l *loop) bool      // of a renewal: reports true when it must wait for the log, which then answers it; may be nil
 	then  func(l *loop, r *Reply) // fills the reply, on the loop
-	idle  *call                   // a command that would change nothing, see idles; nil for reads and renewals
+	idle  *call                   // a command that would change nothing, see confirmIfIdle; nil for reads and renewals
 }
 
-func (c *confirmation) take(l *loop) {
-	if err := l.refuses(); err != nil {
+func (c *confirmation) handle(l *loop) {
+	if err := l.servingErr(); err != nil {
 		c.answer(l, err)
 		return
 	}
@@ -43,17 +43,17 @@ func (c *confirmation) answer(l *loop, err error) {
 	} else {
 		c.reply.Err = err
 	}
-	c.hear(l, c.reply)
+	c.respond(l, c.reply)
 }
 
-// idles answers a command that would change nothing like a read, and reports whether
+// confirmIfIdle answers a command that would change nothing like a read, and reports whether
 // it does. Where there is a policy, everybody may send commands that give something back:
 // a caller without permissions must not fill the log with them.
-func (l *loop) idles(c *call) bool {
+func (l *loop) confirmIfIdle(c *call) bool {
 	if by := machine.CallerOf(c.cmd); by == nil || !by.Apart || c.acquires() {
 		return false
 	}
-	if _, idle := l.m.store.idle(c.cmd, c.few().cannotAcquire); !idle {
+	if _, idle := l.m.store.idle(c.cmd, c.extras().cannotAcquire); !idle {
 		return false
 	}
 	l.rounds.unasked = append(l.rounds.unasked, &confirmation{idle: c})
@@ -66,10 +66,10 @@ func (c *call) confirmed(l *loop, err error) {
 		c.answer(l, machine.Result{}, err)
 		return
 	}
-	r, idle := l.m.store.idle(c.cmd, c.few().cannotAcquire)
+	r, idle := l.m.store.idle(c.cmd, c.extras().cannotAcquire)
 	switch {
 	case !idle:
-		c.admitted(l, nil)
+		c.admit(l, nil)
 	case r.Refusal != nil:
 		c.answer(l, r, r.Refusal)
 	default:
@@ -88,11 +88,11 @@ func (m *Manager) Idle(op Operation) bool {
 	switch t := t.(type) {
 	case *call:
 		calls = append(calls, t)
-	case *several:
+	case *callGroup:
 		calls = t.calls
 	}
 	for _, c := range calls {
-		if _, idle := m.store.idle(c.cmd, c.few().cannotAcquire); !idle {
+		if _, idle := m.store.idle(c.cmd, c.extras().cannotAcquire); !idle {
 			return false
 		}
 	}
@@ -118,7 +118,7 @@ type confirmed struct {
 	err   error
 }
 
-func (c *confirmed) take(l *loop) {
+func (c *confirmed) handle(l *loop) {
 	q := &l.rounds
 	// A change of leadership may have cut the round short. Then nobody waits for
 	// it, and it must not vouch for calls that arrived after it began.
@@ -139,7 +139,7 @@ func (c *confirmed) take(l *loop) {
 	}
 }
 
-// confirming returns the task for a read or renewal.
-func confirming(op Op, weight int, then func(l *loop, r *Reply)) *confirmation {
-	return &confirmation{asker: asker{weight: int64(weight)}, reply: Reply{Op: op}, then: then}
+// newConfirmation returns the task for a read or renewal.
+func newConfirmation(op Op, weight int, then func(l *loop, r *Reply)) *confirmation {
+	return &confirmation{requester: requester{weight: int64(weight)}, reply: Reply{Op: op}, then: then}
 }

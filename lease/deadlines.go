@@ -53,11 +53,11 @@ func (m *Manager) remaining(list []machine.Delay) time.Duration {
 	return longest
 }
 
-// withDelays adds the remaining lock-delays to the obstacles of a request.
-func (m *Manager) withDelays(list []machine.Obstacle) *Explanation {
+// explain adds the remaining lock-delays to the obstacles of a request.
+func (m *Manager) explain(list []machine.Obstacle) *Explanation {
 	e := &Explanation{}
 	for _, o := range list {
-		e.Obstacles = append(e.Obstacles, Obstacle{DelayRemaining: m.notGranted(o.Delays, &o.Grace), Obstacle: o, RecallRemaining: m.recallsLeft(o.Holders)})
+		e.Obstacles = append(e.Obstacles, Obstacle{DelayRemaining: m.blockedFor(o.Delays, &o.Grace), Obstacle: o, RecallRemaining: m.recallsLeft(o.Holders)})
 	}
 	return e
 }
@@ -78,9 +78,9 @@ func (m *Manager) graceLeft(recorded machine.Duration) time.Duration {
 	return time.Duration(recorded)
 }
 
-// notGranted is how long a lock is not granted although nobody holds it. Where a lock-delay
+// blockedFor is how long a lock is not granted although nobody holds it. Where a lock-delay
 // lasts longer than the grace period, that one is not the reason, and becomes 0.
-func (m *Manager) notGranted(by []machine.Delay, grace *machine.Duration) time.Duration {
+func (m *Manager) blockedFor(by []machine.Delay, grace *machine.Duration) time.Duration {
 	delay, left := m.remaining(by), m.graceLeft(*grace)
 	if delay > left {
 		*grace = 0
@@ -110,8 +110,8 @@ func (m *Manager) recallsLeft(list []machine.Holder) (left map[fence.Token]time.
 	return left
 }
 
-// timed adds the remaining times to a lock. A node that does not lead has them as they
+// withTimes adds the remaining times to a lock. A node that does not lead has them as they
 // were last recorded, which is too long, but never 0 while the lock is delayed.
-func (m *Manager) timed(k machine.Lock) LockInfo {
-	return LockInfo{DelayRemaining: m.notGranted(k.Delays, &k.Grace), Lock: k, RecallRemaining: m.recallsLeft(k.Holders)}
+func (m *Manager) withTimes(k machine.Lock) LockInfo {
+	return LockInfo{DelayRemaining: m.blockedFor(k.Delays, &k.Grace), Lock: k, RecallRemaining: m.recallsLeft(k.Holders)}
 }

@@ -16,7 +16,7 @@ func (r *ReleaseClockRequest) task(*Manager) (task, error) {
 
 // named returns the task for a command of the original's protocol.
 func named(op Op, lock string, cmd machine.Command) (task, error) {
-	if err := name("key", lock); err != nil {
+	if err := checkName("key", lock); err != nil {
 		return nil, err
 	}
 	return command(op, cmd), nil

@@ -12,11 +12,11 @@ func (l *loop) observe(e *Event, now time.Duration) {
 	case machine.EventLeaseGranted:
 		l.armLease(e.Lease, time.Duration(e.TTL), now)
 	case machine.EventLeaseEnded:
-		l.follow(e)
+		l.pushLoss(e)
 		if t := l.leases[e.Lease]; t != nil && e.Cause == machine.EndExpired {
 			l.m.observer.Expired(max(now-t.deadline, 0))
 		}
-		l.tellLoss(e)
+		l.countLoss(e)
 		l.endLease(e.Lease)
 	case machine.EventQueued:
 		// A waiter that cannot renew its own lease: its call keeps the lease alive.
@@ -27,19 +27,19 @@ func (l *loop) observe(e *Event, now time.Duration) {
 		if e.Own {
 			l.armLease(e.Lease, time.Duration(e.TTL), now)
 		}
-		if c := l.waiting.parked[placeOf(e)]; c != nil && !c.givingUp {
+		if c := l.waiting.parked[placeOf(e)]; c != nil && !c.abandoning {
 			l.unpark(c)
 			l.m.observer.Granted(max(now-c.since, 1))
 			c.answer(l, machine.Result{Lease: e.Lease, Hold: c.holdOf(e)}, nil)
 		}
 	case machine.EventHoldEnded:
 		l.waiting.over(waiterOf(e))
-		l.recallOver(e.Token)
-		l.tellLoss(e)
+		l.forgetRecall(e.Token)
+		l.countLoss(e)
 		l.lost(e)
 	case machine.EventAbandoned:
 		l.waiting.over(waiterOf(e))
-		if c := l.waiting.parked[placeOf(e)]; c != nil && !c.givingUp {
+		if c := l.waiting.parked[placeOf(e)]; c != nil && !c.abandoning {
 			l.unpark(c)
 			refusal := &Refusal{Reason: machine.ReasonRequestEnded, Lease: e.Lease}
 			if e.Cause != machine.EndReleased { // ended with its lease
@@ -59,8 +59,8 @@ func (l *loop) observe(e *Event, now time.Duration) {
 	}
 }
 
-// tellLoss tells the observer of a lease or hold that was not released.
-func (l *loop) tellLoss(e *Event) {
+// countLoss tells the observer of a lease or hold that was not released.
+func (l *loop) countLoss(e *Event) {
 	if e.Cause != machine.EndReleased {
 		l.m.observer.Lost(e.Kind == machine.EventHoldEnded, e.Cause.String())
 	}
@@ -80,22 +80,22 @@ func (l *loop) lost(e *Event) {
 	if !e.Own {
 		l.expiry.lossy[e.Lease] = struct{}{}
 	}
-	l.follow(e)
+	l.pushLoss(e)
 }
 
-// tellsOn notes the stream of a granted call as the one that hears of its lease. An
+// subscribe notes the stream of a granted call as the one that hears of its lease. An
 // acquisition under a lease may come from another client than the one that renews
 // it, so it takes only the place of a stream that has ended.
-func (l *loop) tellsOn(c *call, id ID) {
+func (l *loop) subscribe(c *call, id ID) {
 	t, stream := l.leases[id], c.sink.stream()
 	if t != nil && stream != 0 && (c.makesLease() || l.streams[t.port] == nil) {
 		t.port = stream
 	}
 }
 
-// follow reports the end of a lease, or of a hold under it, to the stream that
+// pushLoss reports the end of a lease, or of a hold under it, to the stream that
 // last granted or renewed the lease.
-func (l *loop) follow(e *Event) {
+func (l *loop) pushLoss(e *Event) {
 	t := l.leases[e.Lease]
 	if t == nil || t.port == 0 || e.Cause == machine.EndReleased && !e.Elsewhere {
 		return

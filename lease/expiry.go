@@ -22,8 +22,8 @@ type expiry struct {
 	due   []ID  // leases whose deadline has passed; propose checks them again
 	pause timer // until the next batch of them is ended
 
-	moments  []moment
-	forgetAt timer
+	checkpoints []checkpoint
+	forgetAt    timer
 }
 
 func newExpiry() expiry {
@@ -38,9 +38,9 @@ type delayTimer struct {
 	name string
 }
 
-// moment remembers the revision of the store at a time, so that what ended
+// checkpoint records the revision of the store at a time, so that what ended
 // before it can be forgotten.
-type moment struct {
+type checkpoint struct {
 	at       time.Duration
 	revision uint64
 }
@@ -70,7 +70,7 @@ func (l *loop) renewFor(t *timer, from time.Duration) bool {
 		return false
 	}
 	// Only the deadline moves; the wheel notices when the old deadline comes.
-	if t.deadline = max(t.deadline, later(from, t.span)); !t.marked() || l.unmarked() { // if unmarked, the log has refused the mark
+	if t.deadline = max(t.deadline, later(from, t.span)); !t.marked() || l.noMarks() { // if unmarked, the log has refused the mark
 		t.marks = 0
 	}
 	return true
@@ -105,10 +105,10 @@ func (l *loop) endDelay(id uint64) {
 // leasesDue reports whether there are leases to end now.
 func (l *loop) leasesDue() bool { return len(l.expiry.due) > 0 && !l.expiry.pause.armed() }
 
-// expiries makes the command that ends the leases whose deadline has passed and
+// expireCommand makes the command that ends the leases whose deadline has passed and
 // was not moved since; nil when there are none. From now on their renewals are
 // refused.
-func (l *loop) expiries() *call {
+func (l *loop) expireCommand() *call {
 	if !l.leasesDue() {
 		return nil
 	}
@@ -135,10 +135,10 @@ func (l *loop) expiries() *call {
 	return &call{cmd: &machine.ExpireLeases{Leases: list, Term: l.term}}
 }
 
-// unexpired puts back leases whose end the log has not committed: expiries
+// retryExpiries puts back leases whose end the log has not committed: expiries
 // checks them again. If the log certainly never will commit it, the leases may
 // be renewed until then.
-func (l *loop) unexpired(list []ID, certain bool) {
+func (l *loop) retryExpiries(list []ID, certain bool) {
 	for _, id := range list {
 		if t := l.leases[id]; t != nil && certain {
 			t.expiring = false
@@ -154,19 +154,19 @@ func (l *loop) forget() {
 	var revision uint64
 	l.m.store.Read(func(s *machine.Machine) { remembered, revision = s.Counts().Remembered, s.Revision() })
 	old := -1
-	for i, k := range l.expiry.moments {
+	for i, k := range l.expiry.checkpoints {
 		if now-k.at >= remember {
 			old = i
 		}
 	}
 	if old >= 0 {
 		if remembered > 0 {
-			l.enqueue(&call{cmd: &machine.Forget{Through: l.expiry.moments[old].revision}})
+			l.enqueue(&call{cmd: &machine.Forget{Through: l.expiry.checkpoints[old].revision}})
 		}
-		l.expiry.moments = append(l.expiry.moments[:0], l.expiry.moments[old+1:]...)
+		l.expiry.checkpoints = append(l.expiry.checkpoints[:0], l.expiry.checkpoints[old+1:]...)
 	}
 	if remembered > 0 {
-		l.expiry.moments = append(l.expiry.moments, moment{now, revision})
+		l.expiry.checkpoints = append(l.expiry.checkpoints, checkpoint{now, revision})
 	}
 	l.expiry.forgetAt.deadline = now + forgetEvery
 	l.wheel.arm(&l.expiry.forgetAt)

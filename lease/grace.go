@@ -22,21 +22,21 @@ func (l *loop) armGrace(left time.Duration) {
 	l.m.delays.set(graceID, l.grace.end)
 	l.m.logger.Warn("no lock is granted yet, because clients of the old cluster may still hold them",
 		zap.Duration("left", left.Round(time.Millisecond)), zap.Time("until", l.m.clock.Now().Add(left)))
-	l.countGrace()
+	l.armGraceRecord()
 }
 
-func (l *loop) countGrace() {
+func (l *loop) armGraceRecord() {
 	now := l.now()
 	l.grace.deadline = min(l.grace.end, now+max(time.Second, (l.grace.end-now)/100))
 	l.wheel.arm(&l.grace.timer)
 }
 
-// graceCounted records what is left.
-func (l *loop) graceCounted() {
+// recordGrace records what is left.
+func (l *loop) recordGrace() {
 	left := max(l.grace.end-l.now(), 0)
 	l.enqueue(&call{cmd: &machine.Grace{Left: machine.Duration(left)}})
 	if left > 0 {
-		l.countGrace()
+		l.armGraceRecord()
 	} else {
 		l.m.logger.Info("granting locks: all leases of the old cluster have expired")
 	}

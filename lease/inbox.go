@@ -12,7 +12,7 @@ type inbox struct {
 }
 
 // input is one item for the loop.
-type input interface{ take(l *loop) }
+type input interface{ handle(l *loop) }
 
 // put hands an input to the loop; false when the loop is over.
 func (b *inbox) put(in input) bool {
@@ -36,8 +36,8 @@ func (b *inbox) put(in input) bool {
 // maxSpare bounds the arrays that are kept for reuse.
 const maxSpare = 1 << 14
 
-// take calls fn, in order, with every input put since the last take.
-func (b *inbox) take(fn func(input)) {
+// process calls fn, in order, with every input put since the last take.
+func (b *inbox) process(fn func(input)) {
 	b.mu.Lock()
 	list := b.list
 	b.list, b.spare = b.spare, nil

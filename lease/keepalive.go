@@ -11,7 +11,7 @@ func (r *KeepAliveRequest) task(m *Manager) (task, error) {
 	received, by, recalls := m.now(), r.Caller, r.Recalls
 	leases, requests := slices.Clone(r.Leases), slices.Clone(r.Requests)
 	var c *confirmation
-	c = confirming(OpKeepAlive, 1+(len(leases)+len(requests))/64, func(l *loop, r *Reply) {
+	c = newConfirmation(OpKeepAlive, 1+(len(leases)+len(requests))/64, func(l *loop, r *Reply) {
 		kept := &KeptAlive{}
 		if len(leases) > 0 {
 			kept.Leases = make([]KeepAlive, len(leases))
@@ -29,7 +29,7 @@ func (r *KeepAliveRequest) task(m *Manager) (task, error) {
 				continue
 			}
 			if !recalls {
-				if refusal := l.withheld(id, received); refusal != nil {
+				if refusal := l.refuseOldClient(id, received); refusal != nil {
 					kept.Leases[i] = KeepAlive{Lease: id, Err: refusal}
 					kept.Gone++
 					withheld++
@@ -40,7 +40,7 @@ func (r *KeepAliveRequest) task(m *Manager) (task, error) {
 				kept.Idle++
 			}
 			kept.Leases[i] = l.renew(id, received)
-			if l.tellRecalls(kept, &kept.Leases[i], received); kept.Leases[i].Err != nil {
+			if l.reportRecalls(kept, &kept.Leases[i], received); kept.Leases[i].Err != nil {
 				kept.Gone++
 			}
 			if t := l.leases[id]; t != nil && stream != 0 {
@@ -57,7 +57,7 @@ func (r *KeepAliveRequest) task(m *Manager) (task, error) {
 		}
 		r.KeptAlive = kept
 	})
-	c.first = func(l *loop) bool { return l.clears(c, &by, leases, requests, received, recalls) }
+	c.first = func(l *loop) bool { return l.clearMarks(c, &by, leases, requests, received, recalls) }
 	return c, nil
 }
 
@@ -128,7 +128,7 @@ func (l *loop) renewWaiting(answer *KeptAlive, principal string, request Request
 		return k
 	}
 	kept := l.renew(found.Lease, received)
-	l.tellRecalls(answer, &kept, received)
+	l.reportRecalls(answer, &kept, received)
 	if kept.Err != nil {
 		k.Err = kept.Err
 		return k

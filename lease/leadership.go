@@ -17,7 +17,7 @@ func (l *loop) lead(change Leadership) {
 			l.m.logger.Warn("lost the leadership", zap.Uint64("term", l.term), zap.String("leader", change.Hint))
 		}
 		l.leading, l.hint = false, change.Hint
-		l.abandonServing(&NotLeaderError{Hint: change.Hint})
+		l.failAll(&NotLeaderError{Hint: change.Hint})
 		l.reset()
 		return
 	}
@@ -26,7 +26,7 @@ func (l *loop) lead(change Leadership) {
 			l.handOver(change.Leaving)
 			return
 		}
-		l.abandonServing(&NotLeaderError{})
+		l.failAll(&NotLeaderError{})
 	}
 	// An earlier leader's deadlines are lost, except for the marks: every lease
 	// gets its full TTL, every lock-delay its full length, every recalled hold the
@@ -87,10 +87,10 @@ func (l *loop) lead(change Leadership) {
 	}
 }
 
-// abandonServing answers every waiting caller with err; places in queues stay.
-func (l *loop) abandonServing(err error) {
+// failAll answers every waiting caller with err; places in queues stay.
+func (l *loop) failAll(err error) {
 	for _, c := range l.batches.pending {
-		c.pends(-1)
+		c.countPending(-1)
 		l.reserved.sub(c.room)
 		c.answer(l, machine.Result{}, err)
 	}

@@ -8,7 +8,7 @@ import (
 
 func (r *GrantLeaseRequest) task(m *Manager) (task, error) {
 	if err := errors.Join(
-		m.bounds.ttl(r.TTL), text("owner", r.Owner), metadata(r.Metadata), requestID(r.Request),
+		m.bounds.checkTTL(r.TTL), checkText("owner", r.Owner), checkMetadata(r.Metadata), checkRequestID(r.Request),
 	); err != nil {
 		return nil, first(err)
 	}
@@ -18,7 +18,7 @@ func (r *GrantLeaseRequest) task(m *Manager) (task, error) {
 }
 
 func (r *RevokeLeaseRequest) task(*Manager) (task, error) {
-	if err := text("by", r.By); err != nil {
+	if err := checkText("by", r.By); err != nil {
 		return nil, err
 	}
 	return command(OpRevokeLease, &machine.RevokeLease{Caller: r.Caller, Lease: r.Lease, By: r.By}), nil

@@ -26,7 +26,7 @@ type loop struct {
 	// counts (as of the last batch applied) plus reserved is what the tables
 	// would hold if everything pending or in the log were granted.
 	counts   machine.Counts
-	reserved room
+	reserved usage
 
 	wheel   *wheel
 	leases  map[ID]*timer // a lease that a parked call keeps alive has the deadline never, and is not in the wheel
@@ -38,8 +38,8 @@ type loop struct {
 	waiting waitingCalls
 	rounds  confirmations
 
-	streams map[uint32]*Port // ports that have submitted and are not closed, by number
-	ringing []*Port          // ports to wake at the end of this turn
+	streams    map[uint32]*Port // ports that have submitted and are not closed, by number
+	dirtyPorts []*Port          // ports to wake at the end of this turn
 }
 
 func newLoop(m *Manager) *loop {
@@ -75,15 +75,15 @@ func (l *loop) run(ctx context.Context) (err error) {
 	defer func() { l.end(err) }()
 	for {
 		began := l.now()
-		l.m.inbox.take(func(in input) { in.take(l) })
-		l.ring()
+		l.m.inbox.process(func(in input) { in.handle(l) })
+		l.flushPorts()
 		if l.leading {
 			l.wheel.advance(began, maxFired, l.fire)
 			l.propose()
-			l.left()
+			l.signalHandOver()
 			l.confirm()
 		}
-		l.ring()
+		l.flushPorts()
 		l.publish()
 		now := l.now()
 		if at, ok := l.wheel.next(); ok && l.leading {
@@ -114,7 +114,7 @@ func (l *loop) run(ctx context.Context) (err error) {
 // fire acts on a timer whose time has come.
 func (l *loop) fire(t *timer) {
 	if t.deadline > l.now() {
-		l.fade(t)
+		l.queueMark(t)
 		return
 	}
 	switch t.kind {
@@ -137,13 +137,13 @@ func (l *loop) fire(t *timer) {
 	case timerForget:
 		l.forget()
 	case timerGrace:
-		l.graceCounted()
+		l.recordGrace()
 	case timerPause: // propose goes on with the rest
 	}
 }
 
-// refuses says why the node cannot serve now; nil when it can.
-func (l *loop) refuses() error {
+// servingErr says why the node cannot serve now; nil when it can.
+func (l *loop) servingErr() error {
 	switch {
 	case l.failed != nil:
 		return l.failed
@@ -172,28 +172,28 @@ func (l *loop) end(err error) {
 	l.failed, l.leading = answer, false
 	l.publish()
 	for _, in := range inbox {
-		in.take(l)
+		in.handle(l)
 	}
 	for _, f := range l.batches.inFlight {
 		for _, c := range f.calls {
 			c.answer(l, machine.Result{}, fmt.Errorf("%w: %w", ErrOutcomeUnknown, answer))
 		}
 	}
-	l.abandonServing(answer)
-	l.ring()
+	l.failAll(answer)
+	l.flushPorts()
 	close(l.m.ended)
 }
 
 type drain struct{}
 
-func (drain) take(l *loop) {
+func (drain) handle(l *loop) {
 	l.draining = true
 	for _, c := range l.waiting.parked {
-		l.wheel.disarm(c.few().wait)
+		l.wheel.disarm(c.extras().wait)
 		// Until the end only a restarted server, which gives full TTLs, may end the
 		// lease of a waiter.
 		if c.key.lease == 0 {
-			l.suspend(c.few().leaseID)
+			l.suspend(c.extras().leaseID)
 		}
 		c.answer(l, machine.Result{}, ErrStopping)
 	}

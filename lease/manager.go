@@ -115,7 +115,7 @@ func (m *Manager) Drain() { m.inbox.put(drain{}) }
 func (m *Manager) Do(ctx context.Context, op Operation) (Reply, error) {
 	t, err := op.task(m)
 	if err == nil {
-		err = m.admits(t)
+		err = m.checkBacklog(t)
 	}
 	if err != nil {
 		return Reply{Err: err}, err
@@ -126,7 +126,7 @@ func (m *Manager) Do(ctx context.Context, op Operation) (Reply, error) {
 	}
 	t.from().sink, t.from().since = caller, m.now()
 	if !m.inbox.put(t) {
-		err := m.over()
+		err := m.stopErr()
 		return Reply{Err: err}, err
 	}
 	var r Reply
@@ -148,8 +148,8 @@ func (m *Manager) Do(ctx context.Context, op Operation) (Reply, error) {
 	return r, r.Err
 }
 
-// over says why the loop is over.
-func (m *Manager) over() error {
+// stopErr says why the loop is over.
+func (m *Manager) stopErr() error {
 	if err := m.log.Err(); err != nil {
 		return logFailed(err)
 	}

@@ -48,10 +48,10 @@ func (t *timer) shorten(left, now time.Duration) {
 	}
 }
 
-// unmarked reports that no lease is marked, nor will be by the commands in the
+// noMarks reports that no lease is marked, nor will be by the commands in the
 // log. This holds while all clients renew in time; then renewals need not look
 // for marks.
-func (l *loop) unmarked() bool { return l.marks.inFlight == 0 && l.counts.Marks == 0 }
+func (l *loop) noMarks() bool { return l.marks.inFlight == 0 && l.counts.Marks == 0 }
 
 // marks is the part of the loop that records marks.
 type marks struct {
@@ -61,8 +61,8 @@ type marks struct {
 	handOver chan<- struct{} // signalled when the marks for a hand-over are in the log
 }
 
-// fade handles a timer when half of its time, or half of the rest, has gone.
-func (l *loop) fade(t *timer) {
+// queueMark handles a timer when half of its time, or half of the rest, has gone.
+func (l *loop) queueMark(t *timer) {
 	t.marks++
 	l.wheel.arm(t)
 	if l.m.store.Level() >= levelMarks {
@@ -88,7 +88,7 @@ func (l *loop) markCommand() *call {
 	n := 0
 	for ; n < len(l.marks.queue) && len(cmd.Leases)+len(cmd.Delays)+len(cmd.Recalls) < maxMarks; n++ {
 		t := l.marks.queue[n]
-		if !l.marksNow(t, now) {
+		if !l.needsMark(t, now) {
 			continue
 		}
 		t.marks |= markWritten
@@ -115,8 +115,8 @@ func (l *loop) markCommand() *call {
 	return &call{cmd: cmd}
 }
 
-// marksNow reports whether the time left of a timer must still be marked.
-func (l *loop) marksNow(t *timer, now time.Duration) bool {
+// needsMark reports whether the time left of a timer must still be marked.
+func (l *loop) needsMark(t *timer, now time.Duration) bool {
 	switch t.kind {
 	case timerLease:
 		if l.leases[ID(t.id)] != t {
@@ -171,20 +171,20 @@ func (l *loop) handOver(leaving chan<- struct{}) {
 	}
 }
 
-// left tells the goroutine that hands over the leadership that all marks are in
+// signalHandOver tells the goroutine that hands over the leadership that all marks are in
 // the log.
-func (l *loop) left() {
+func (l *loop) signalHandOver() {
 	if l.marks.handOver != nil && len(l.marks.queue) == 0 && l.marks.inFlight == 0 {
 		wake(l.marks.handOver)
 		l.marks.handOver = nil
 	}
 }
 
-// clears reports whether renewals must wait until marks have been removed; then
+// clearMarks reports whether renewals must wait until marks have been removed; then
 // it answers c afterwards. The deadlines move at once, or the leases could
 // expire meanwhile.
-func (l *loop) clears(c *confirmation, by *Caller, leases []ID, requests []RequestID, received time.Duration, recalls bool) bool {
-	if l.unmarked() {
+func (l *loop) clearMarks(c *confirmation, by *Caller, leases []ID, requests []RequestID, received time.Duration, recalls bool) bool {
+	if l.noMarks() {
 		return false
 	}
 	var list []ID
@@ -195,7 +195,7 @@ func (l *loop) clears(c *confirmation, by *Caller, leases []ID, requests []Reque
 	}
 	foreign := l.foreignLeases(by, leases)
 	for i, id := range leases {
-		if (foreign == nil || !foreign[i]) && (recalls || l.withheld(id, received) == nil) {
+		if (foreign == nil || !foreign[i]) && (recalls || l.refuseOldClient(id, received) == nil) {
 			renew(id)
 		}
 	}
@@ -211,12 +211,12 @@ func (l *loop) clears(c *confirmation, by *Caller, leases []ID, requests []Reque
 	if list == nil {
 		return false
 	}
-	l.enqueue(&call{cmd: &machine.Clear{Leases: list}, aside: &aside{renews: c}})
+	l.enqueue(&call{cmd: &machine.Clear{Leases: list}, extra: &callExtras{renews: c}})
 	return true
 }
 
-// cleared answers the renewals whose leases have no marks any more.
-func (l *loop) cleared(c *call, serving bool) {
+// marksCleared answers the renewals whose leases have no marks any more.
+func (l *loop) marksCleared(c *call, serving bool) {
 	if !serving {
 		c.answer(l, machine.Result{}, &NotLeaderError{Hint: l.hint})
 		return

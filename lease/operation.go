@@ -30,24 +30,24 @@ type Operation interface {
 // task is an operation on its way through the loop.
 type task interface {
 	input
-	from() *asker
+	from() *requester
 }
 
-// asker is the caller of an operation, who gets the answer.
-type asker struct {
+// requester is the caller of an operation, who gets the answer.
+type requester struct {
 	sink   sink          // nil when the manager asked itself
 	tag    uint64        // names the operation at the sink
 	weight int64         // of a stream's bound
 	since  time.Duration // when it came
 }
 
-func (a *asker) from() *asker { return a }
+func (a *requester) from() *requester { return a }
 
-// hear sends the answer.
-func (a *asker) hear(l *loop, r Reply) {
+// respond sends the answer.
+func (a *requester) respond(l *loop, r Reply) {
 	if a.sink != nil {
 		r.Tag, r.weight, r.since = a.tag, a.weight, a.since
-		a.sink.hear(l, r)
+		a.sink.respond(l, r)
 	}
 }
 
@@ -58,11 +58,11 @@ type sink interface {
 	admit(c *call) error
 	// parks says that an acquisition now waits; leaves says that it waits no
 	// more, though it is not answered yet.
-	parks(c *call)
-	leaves(c *call)
+	park(c *call)
+	unpark(c *call)
 	// done says that an acquisition is about to be answered.
 	done(c *call)
-	hear(l *loop, r Reply)
+	respond(l *loop, r Reply)
 	// stream is the number of the Port, 0 for none.
 	stream() uint32
 }
@@ -72,12 +72,12 @@ type caller chan Reply // buffered, one
 
 func newCaller() caller { return make(caller, 1) }
 
-func (caller) admit(*call) error       { return nil }
-func (caller) parks(*call)             {}
-func (caller) leaves(*call)            {}
-func (caller) done(*call)              {}
-func (caller) stream() uint32          { return 0 }
-func (c caller) hear(_ *loop, r Reply) { c <- r }
+func (caller) admit(*call) error          { return nil }
+func (caller) park(*call)                 {}
+func (caller) unpark(*call)               {}
+func (caller) done(*call)                 {}
+func (caller) stream() uint32             { return 0 }
+func (c caller) respond(_ *loop, r Reply) { c <- r }
 
 // Op says which operation a Reply answers. For a refused one it may be 0.
 type Op uint8
@@ -149,6 +149,6 @@ func (x *rest) complete(m *Manager, err error, shown *LeaseInfo) {
 	case x.request == 0:
 		shown.Lease, _ = x.in.Lease(x.lease)
 	case errors.As(err, &timeout):
-		timeout.Explain = *m.withDelays(x.in.Explain(x.lease, x.request))
+		timeout.Explain = *m.explain(x.in.Explain(x.lease, x.request))
 	}
 }

@@ -43,7 +43,7 @@ type Port struct {
 	staged   []Reply
 	lost     []Loss
 	recalled []Recall
-	rung     bool // is in the loop's list of ports to wake
+	dirty    bool // is in the loop's list of ports to wake
 	failed   bool // err is set
 	gone     bool
 }
@@ -119,7 +119,7 @@ func (p *Port) Batch(n int) *Batch {
 func (b *Batch) Add(tag uint64, op Operation) {
 	t, err := op.task(b.port.m)
 	if err == nil {
-		err = b.port.m.admits(t)
+		err = b.port.m.checkBacklog(t)
 	}
 	if err != nil {
 		b.Refuse(tag, err)
@@ -176,7 +176,7 @@ func (p *Port) Submit(b *Batch) {
 	p.add(b.weight)
 	p.all.Add(b.ops)
 	if len(b.inputs) > 0 && !p.m.inbox.put(&submission{p, b.inputs}) {
-		err := p.m.over()
+		err := p.m.stopErr()
 		for _, in := range b.inputs {
 			if t, ok := in.(task); ok {
 				b.refused = append(b.refused, Reply{Tag: t.from().tag, Err: err, weight: t.from().weight})
@@ -216,7 +216,7 @@ type submission struct {
 	inputs []input
 }
 
-func (s *submission) take(l *loop) {
+func (s *submission) handle(l *loop) {
 	p := s.port
 	if p.gone { // the reader was late: nobody would hear the answers or end the waits
 		return
@@ -229,7 +229,7 @@ func (s *submission) take(l *loop) {
 		if p.failed {
 			return
 		}
-		in.take(l)
+		in.handle(l)
 	}
 }
 
@@ -333,7 +333,7 @@ type closing struct {
 	lost bool
 }
 
-func (c *closing) take(l *loop) {
+func (c *closing) handle(l *loop) {
 	p := c.port
 	p.mu.Lock()
 	unheard := slices.Concat(p.out, p.staged)
@@ -344,13 +344,13 @@ func (c *closing) take(l *loop) {
 	p.staged, p.lost, p.recalled, p.gone = nil, nil, nil, true
 	delete(l.streams, p.number)
 	for _, tag := range slices.Sorted(maps.Keys(p.open)) {
-		(&leave{call: p.open[tag], lost: c.lost}).take(l)
+		(&leave{call: p.open[tag], lost: c.lost}).handle(l)
 	}
 	clear(p.open)
 	p.share.parked -= p.parked
 	for _, r := range unheard {
 		if r.asked != nil && r.Hold != nil {
-			(&leave{call: r.asked, lost: c.lost}).take(l)
+			(&leave{call: r.asked, lost: c.lost}).handle(l)
 		}
 	}
 }
@@ -360,10 +360,10 @@ type cancel struct {
 	tag  uint64
 }
 
-func (x *cancel) take(l *loop) {
+func (x *cancel) handle(l *loop) {
 	x.port.add(-1)
 	if c := x.port.open[x.tag]; c != nil {
-		(&leave{call: c}).take(l)
+		(&leave{call: c}).handle(l)
 	}
 }
 
@@ -378,8 +378,8 @@ func (p *Port) admit(c *call) error {
 	return nil
 }
 
-// parks no longer counts a waiting call as under way: it would hold up others.
-func (p *Port) parks(c *call) {
+// park no longer counts a waiting call as under way: it would hold up others.
+func (p *Port) park(c *call) {
 	c.onPort = true
 	if !p.gone {
 		p.parked++
@@ -388,8 +388,8 @@ func (p *Port) parks(c *call) {
 	p.add(-c.weight)
 }
 
-// leaves counts it as under way again, until it is answered.
-func (p *Port) leaves(c *call) {
+// unpark counts it as under way again, until it is answered.
+func (p *Port) unpark(c *call) {
 	if c.onPort {
 		c.onPort = false
 		if !p.gone {
@@ -401,7 +401,7 @@ func (p *Port) leaves(c *call) {
 }
 
 func (p *Port) done(c *call) {
-	p.leaves(c)
+	p.unpark(c)
 	if p.open[c.tag] == c {
 		delete(p.open, c.tag)
 	}
@@ -409,10 +409,10 @@ func (p *Port) done(c *call) {
 
 func (p *Port) stream() uint32 { return p.number }
 
-func (p *Port) hear(l *loop, r Reply) {
+func (p *Port) respond(l *loop, r Reply) {
 	if !p.gone {
 		p.staged = append(p.staged, r)
-		l.rouse(p)
+		l.markDirty(p)
 	}
 }
 
@@ -421,7 +421,7 @@ func (p *Port) lose(l *loop, loss Loss) {
 		return
 	}
 	p.lost = append(p.lost, loss)
-	l.rouse(p)
+	l.markDirty(p)
 }
 
 // recall pushes a recall. A slow writer may miss one: the next renewal tells of
@@ -431,26 +431,26 @@ func (p *Port) recall(l *loop, r Recall) {
 		return
 	}
 	p.recalled = append(p.recalled, r)
-	l.rouse(p)
+	l.markDirty(p)
 }
 
-func (l *loop) rouse(p *Port) {
-	if !p.rung {
-		p.rung = true
-		l.ringing = append(l.ringing, p)
+func (l *loop) markDirty(p *Port) {
+	if !p.dirty {
+		p.dirty = true
+		l.dirtyPorts = append(l.dirtyPorts, p)
 	}
 }
 
-// ring hands the results of one turn of the loop to the ports, with one wake-up
+// flushPorts hands the results of one turn of the loop to the ports, with one wake-up
 // for each.
-func (l *loop) ring() {
-	if len(l.ringing) == 0 {
+func (l *loop) flushPorts() {
+	if len(l.dirtyPorts) == 0 {
 		return
 	}
 	now := l.now()
-	for i, p := range l.ringing {
-		l.ringing[i] = nil
-		p.rung = false
+	for i, p := range l.dirtyPorts {
+		l.dirtyPorts[i] = nil
+		p.dirty = false
 		for j := range p.staged {
 			p.staged[j].Took = now - p.staged[j].since
 		}
@@ -469,5 +469,5 @@ func (l *loop) ring() {
 		p.lost = p.lost[:0]
 		p.wake()
 	}
-	l.ringing = l.ringing[:0]
+	l.dirtyPorts = l.dirtyPorts[:0]
 }

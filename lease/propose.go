@@ -40,11 +40,11 @@ func (f *flight) add(c *call) {
 // enqueue adds a command to the next batch.
 func (l *loop) enqueue(c *call) {
 	l.batches.pending = append(l.batches.pending, c)
-	c.pends(1)
+	c.countPending(1)
 }
 
-// pends adds n to the pending commands of the connection that asked.
-func (c *call) pends(n int) {
+// countPending adds n to the pending commands of the connection that asked.
+func (c *call) countPending(n int) {
 	if p, ok := c.sink.(*Port); ok {
 		p.share.pending += n
 	}
@@ -76,18 +76,18 @@ func (l *loop) proposeBatch() bool {
 	}
 	// Expiries come first, so that no other command in the batch finds a lease
 	// alive that the manager already treats as ended.
-	if c := l.expiries(); c != nil {
-		l.recallsOver(f, c.cmd.(*machine.ExpireLeases).Leases)
+	if c := l.expireCommand(); c != nil {
+		l.addRecallEnds(f, c.cmd.(*machine.ExpireLeases).Leases)
 		f.add(c)
 		f.mass, l.batches.others = len(c.cmd.(*machine.ExpireLeases).Leases) == maxExpiries, false
 	}
-	l.endings(f)
+	l.addWaitEnds(f)
 	n, bytes, work := 0, 0, 0
 	for ; n < len(l.batches.pending) && len(f.calls) < maxBatch && bytes < maxBytes && work < maxWork; n++ {
 		c := l.batches.pending[n]
 		more, parts := size(c.cmd)
 		bytes, work = bytes+more, work+parts
-		c.pends(-1)
+		c.countPending(-1)
 		f.add(c)
 	}
 	clear(l.batches.pending[:n])
@@ -157,7 +157,7 @@ type committed struct {
 	err error
 }
 
-func (c *committed) take(l *loop) {
+func (c *committed) handle(l *loop) {
 	// It is the first one, except when the log refuses a later one at once.
 	at := slices.Index(l.batches.inFlight, c.flight)
 	l.batches.inFlight = slices.Delete(l.batches.inFlight, at, at+1)
@@ -168,7 +168,7 @@ func (c *committed) take(l *loop) {
 			l.marks.inFlight--
 		}
 	}
-	defer l.land(c.flight)
+	defer l.recycle(c.flight)
 	if c.mass && len(l.expiry.due) > 0 && l.batches.others && l.leading {
 		// Expiry takes at most half of the time, the rest is for other commands.
 		// The pause has a bound: a longer batch was due to the disk or a stopped
@@ -177,7 +177,7 @@ func (c *committed) take(l *loop) {
 		l.wheel.arm(&l.expiry.pause)
 	}
 	if c.err != nil {
-		l.uncommitted(calls, c)
+		l.retryOrFail(calls, c)
 		return
 	}
 	serving := l.leading && c.term == l.term && c.out.Term == c.term
@@ -200,16 +200,16 @@ func (c *committed) take(l *loop) {
 		}
 		for i, call := range calls { // whose leases the events have made
 			if call.granted && call.sink != nil {
-				l.tellsOn(call, c.out.Results[i].Lease)
+				l.subscribe(call, c.out.Results[i].Lease)
 			}
 		}
 	}
 }
 
-// uncommitted answers the calls of a batch that the log did not commit. The
+// retryOrFail answers the calls of a batch that the log did not commit. The
 // manager's own proposals are decided anew by the next leader; if that is still
 // this node, it must try again. Every command may then be applied twice.
-func (l *loop) uncommitted(calls []*call, c *committed) {
+func (l *loop) retryOrFail(calls []*call, c *committed) {
 	err := c.err
 	refused := errors.Is(err, ErrNotLeader)
 	if refused {
@@ -220,16 +220,16 @@ func (l *loop) uncommitted(calls []*call, c *committed) {
 		switch cmd := call.cmd.(type) {
 		case *machine.ExpireLeases:
 			if again {
-				l.unexpired(cmd.Leases, refused)
+				l.retryExpiries(cmd.Leases, refused)
 			}
 		case *machine.Mark: // the mark may be in the log or not
 		default:
 			switch {
 			case !again || call.asked():
 				call.answer(l, machine.Result{}, err)
-			case call.few().ends != nil:
-				waits := call.few().ends
-				waits.givingUp = false
+			case call.extras().ends != nil:
+				waits := call.extras().ends
+				waits.abandoning = false
 				l.waiting.ending = append(l.waiting.ending, waits)
 			default:
 				l.enqueue(call)
@@ -238,8 +238,8 @@ func (l *loop) uncommitted(calls []*call, c *committed) {
 	}
 }
 
-// land empties the arrays of a batch that has been answered.
-func (l *loop) land(f *flight) {
+// recycle empties the arrays of a batch that has been answered.
+func (l *loop) recycle(f *flight) {
 	clear(f.calls)
 	clear(f.commands)
 	f.calls, f.commands, f.mass = f.calls[:0], f.commands[:0], false

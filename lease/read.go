@@ -46,7 +46,7 @@ func (m *Manager) View(ctx context.Context) (View, error) {
 
 // StaleView returns the state as this node has it, whether it leads or not.
 // Another node may have a newer one; only the leader knows the remaining times of
-// leases, and see timed.
+// leases, and see withTimes.
 func (m *Manager) StaleView() View { return &view{m.store.View(), m, true} }
 
 func (v *view) Locks(prefix, from string, limit int) (list []LockInfo, more bool) {
@@ -56,7 +56,7 @@ func (v *view) Locks(prefix, from string, limit int) (list []LockInfo, more bool
 			return false
 		}
 		if more = len(list) == limit; !more {
-			list = append(list, v.m.timed(k))
+			list = append(list, v.m.withTimes(k))
 		}
 		return !more
 	})
@@ -95,7 +95,7 @@ func (v *view) Confirm(ctx context.Context, leases []LeaseInfo) error {
 // StaleLock shows one lock as this node has it, whether it leads or not.
 // Another node may have newer state. Errors: *InvalidError.
 func (m *Manager) StaleLock(lock string) (LockInfo, uint64, error) {
-	if err := name("name", lock); err != nil {
+	if err := checkName("name", lock); err != nil {
 		return LockInfo{}, 0, err
 	}
 	var k machine.Lock
@@ -104,7 +104,7 @@ func (m *Manager) StaleLock(lock string) (LockInfo, uint64, error) {
 		k, _ = s.Lock(lock)
 		revision = s.Revision()
 	})
-	return m.timed(k), revision, nil
+	return m.withTimes(k), revision, nil
 }
 
 // StaleLease shows one lease as this node has it; only the leader knows its
@@ -132,7 +132,7 @@ func (m *Manager) PrincipalOf(id ID) (principal string, live bool) {
 func (m *Manager) Watch(ctx context.Context, prefix string, from uint64) (*Watcher, error) {
 	select {
 	case <-m.ended:
-		return nil, m.over()
+		return nil, m.stopErr()
 	default:
 	}
 	w, err := m.store.Watch(prefix, from)
@@ -158,14 +158,14 @@ func (m *Manager) Foreign(by *Caller, which machine.Release) (r *Refusal) {
 }
 
 func (r *CheckTokenRequest) task(*Manager) (task, error) {
-	if err := name("name", r.Name); err != nil {
+	if err := checkName("name", r.Name); err != nil {
 		return nil, err
 	}
 	if r.Token == 0 {
 		return nil, &InvalidError{Field: "token", Msg: "must be the token of a grant, which is never 0"}
 	}
 	lock, token := r.Name, r.Token
-	return confirming(OpCheckToken, 1, func(l *loop, r *Reply) {
+	return newConfirmation(OpCheckToken, 1, func(l *loop, r *Reply) {
 		r.Check = &TokenCheck{}
 		l.m.store.Read(func(s *machine.Machine) {
 			r.Check.Current, r.Check.Floor, r.Check.Live, r.Check.Last = s.Live(lock, token)
@@ -177,24 +177,24 @@ func (r *CheckTokenRequest) task(*Manager) (task, error) {
 }
 
 func (r *LockRequest) task(*Manager) (task, error) {
-	if err := name("name", r.Name); err != nil {
+	if err := checkName("name", r.Name); err != nil {
 		return nil, err
 	}
 	lock := r.Name
-	return confirming(OpLock, 1, func(l *loop, r *Reply) {
+	return newConfirmation(OpLock, 1, func(l *loop, r *Reply) {
 		var k machine.Lock
 		l.m.store.Read(func(s *machine.Machine) {
 			k, _ = s.Lock(lock)
 			r.Revision = s.Revision()
 		})
-		info := l.m.timed(k)
+		info := l.m.withTimes(k)
 		r.Lock = &info
 	}), nil
 }
 
 func (r *LeaseRequest) task(*Manager) (task, error) {
 	id := r.Lease
-	return confirming(OpLease, 1, func(l *loop, r *Reply) {
+	return newConfirmation(OpLease, 1, func(l *loop, r *Reply) {
 		r.Shown = &LeaseInfo{Remaining: l.timeLeft(id)}
 		view := l.m.store.View()
 		if _, live := view.TTL(id); live {
@@ -210,7 +210,7 @@ func (r *LeaseRequest) task(*Manager) (task, error) {
 type timesLeft []ID
 
 func (ids timesLeft) task(*Manager) (task, error) {
-	return confirming(0, 1, func(l *loop, r *Reply) {
+	return newConfirmation(0, 1, func(l *loop, r *Reply) {
 		r.rest = &rest{}
 		for _, id := range ids {
 			r.rest.left = append(r.rest.left, l.timeLeft(id))

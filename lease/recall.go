@@ -11,7 +11,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// A recalled hold ends at the later of two moments: when its time has passed, and
+// A recalled hold ends at the later of two checkpoints: when its time has passed, and
 // when the last promise ends that its holder was given without the recall, which
 // is the deadline of its lease as it stood then. Every renewal answered after
 // that tells of the recall, and promises no more for the hold. So the deadline
@@ -90,9 +90,9 @@ func (l *loop) recall(e *Event, now time.Duration) {
 	}
 }
 
-// recallsOver ends the recalled holds whose time is over in the same batch as their
+// addRecallEnds ends the recalled holds whose time is over in the same batch as their
 // leases, and before these: whoever asked hears that they were recalled.
-func (l *loop) recallsOver(f *flight, leases []ID) {
+func (l *loop) addRecallEnds(f *flight, leases []ID) {
 	if len(l.recalls.byLease) == 0 {
 		return
 	}
@@ -106,8 +106,8 @@ func (l *loop) recallsOver(f *flight, leases []ID) {
 	}
 }
 
-// recallOver forgets the recall of a hold that has ended.
-func (l *loop) recallOver(token fence.Token) {
+// forgetRecall forgets the recall of a hold that has ended.
+func (l *loop) forgetRecall(token fence.Token) {
 	delete(l.recalls.uncounted, token)
 	if len(l.recalls.byToken) == 0 {
 		return
@@ -125,12 +125,12 @@ func (l *loop) recallOver(token fence.Token) {
 	}
 }
 
-// maxWorded is how many recalls of one lease are told with their words.
-const maxWorded = 64
+// maxDetailedRecalls is how many recalls of one lease are told with their words.
+const maxDetailedRecalls = 64
 
-// tellRecalls adds what a renewal has to say of recalls to its answer: the lease
+// reportRecalls adds what a renewal has to say of recalls to its answer: the lease
 // made with a recalled hold lives no longer than that.
-func (l *loop) tellRecalls(kept *KeptAlive, k *KeepAlive, received time.Duration) {
+func (l *loop) reportRecalls(kept *KeptAlive, k *KeepAlive, received time.Duration) {
 	if len(l.recalls.byLease) == 0 || k.Err != nil || l.recalls.byLease[k.Lease] == nil {
 		return
 	}
@@ -145,7 +145,7 @@ func (l *loop) tellRecalls(kept *KeptAlive, k *KeepAlive, received time.Duration
 			k.TTL = min(k.TTL, left)
 		}
 		told := x.Recalled
-		if i >= maxWorded {
+		if i >= maxDetailedRecalls {
 			told = &machine.Recalled{ID: told.ID, To: told.To}
 		}
 		list = append(list, Recall{Lease: k.Lease, Token: x.token(), Remaining: max(left, 0), Recalled: told})
@@ -156,9 +156,9 @@ func (l *loop) tellRecalls(kept *KeptAlive, k *KeepAlive, received time.Duration
 	kept.Recalls[k.Lease] = list
 }
 
-// withheld returns the refusal to renew a lease for a client that may not understand
+// refuseOldClient returns the refusal to renew a lease for a client that may not understand
 // recalls, if another TTL would outlast a recalled hold; nil otherwise.
-func (l *loop) withheld(id ID, received time.Duration) *Refusal {
+func (l *loop) refuseOldClient(id ID, received time.Duration) *Refusal {
 	if len(l.recalls.byLease) == 0 {
 		return nil
 	}
@@ -179,9 +179,9 @@ func (x *recall) refusal(at time.Time) *Refusal {
 	}}
 }
 
-// unrecalled is the part of a lease's TTL, counted from a moment, that a recall
+// capByRecall is the part of a lease's TTL, counted from a moment, that a recall
 // of the hold that it was made with leaves.
-func (l *loop) unrecalled(id ID, ttl, from time.Duration) time.Duration {
+func (l *loop) capByRecall(id ID, ttl, from time.Duration) time.Duration {
 	if len(l.recalls.byLease) > 0 {
 		for _, x := range l.recalls.byLease[id] {
 			if x.own {
@@ -193,10 +193,10 @@ func (l *loop) unrecalled(id ID, ttl, from time.Duration) time.Duration {
 }
 
 func (r *RecallRequest) task(m *Manager) (task, error) {
-	if err := m.knows(levelRecalls, "recalls"); err != nil {
+	if err := m.requireLevel(levelRecalls, "recalls"); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(name("name", r.Name), text("by", r.By), m.bounds.recall(r)); err != nil {
+	if err := errors.Join(checkName("name", r.Name), checkText("by", r.By), m.bounds.checkRecall(r)); err != nil {
 		return nil, first(err)
 	}
 	return command(OpRecall, &machine.Recall{
@@ -204,7 +204,7 @@ func (r *RecallRequest) task(m *Manager) (task, error) {
 	}), nil
 }
 
-func (b *Bounds) recall(r *RecallRequest) error {
+func (b *Bounds) checkRecall(r *RecallRequest) error {
 	switch {
 	case r.Within < 0 || r.Within > b.MaxTTL:
 		return &InvalidError{Field: "within", Msg: fmt.Sprintf("must be from 0 to %v, and is %v", b.MaxTTL, r.Within)}

@@ -487,7 +487,7 @@ func TestOnlyALeaderKnowsTheLevel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.knows(levelRecalls, "recalls"); !errors.Is(err, ErrNotLeader) {
+	if err := m.requireLevel(levelRecalls, "recalls"); !errors.Is(err, ErrNotLeader) {
 		t.Error(err)
 	}
 }

@@ -13,12 +13,12 @@ func (r *ReleaseRequest) task(m *Manager) (task, error) {
 		return nil, invalidToken
 	}
 	if r.To != 0 {
-		if err := m.knows(levelRecalls, "hand-overs"); err != nil {
+		if err := m.requireLevel(levelRecalls, "hand-overs"); err != nil {
 			return nil, err
 		}
 	}
 	if r.Lease == 0 || r.Name != "" {
-		if err := name("name", r.Name); err != nil {
+		if err := checkName("name", r.Name); err != nil {
 			return nil, err
 		}
 	}
@@ -37,25 +37,25 @@ func (r *ReleaseRequest) task(m *Manager) (task, error) {
 }
 
 func (r *ForceReleaseRequest) task(*Manager) (task, error) {
-	if err := errors.Join(name("name", r.Name), text("by", r.By)); err != nil {
+	if err := errors.Join(checkName("name", r.Name), checkText("by", r.By)); err != nil {
 		return nil, first(err)
 	}
 	return command(OpForceRelease, &machine.ForceRelease{Caller: r.Caller, Name: r.Name, Token: r.Token, By: r.By}), nil
 }
 
 func (r *SetMetadataRequest) task(m *Manager) (task, error) {
-	if err := m.knows(levelRecalls, "changes of metadata"); err != nil {
+	if err := m.requireLevel(levelRecalls, "changes of metadata"); err != nil {
 		return nil, err
 	}
 	if r.Token == 0 {
 		return nil, invalidToken
 	}
 	if r.Lease == 0 || r.Name != "" {
-		if err := name("name", r.Name); err != nil {
+		if err := checkName("name", r.Name); err != nil {
 			return nil, err
 		}
 	}
-	if err := metadata(r.Metadata); err != nil {
+	if err := checkMetadata(r.Metadata); err != nil {
 		return nil, err
 	}
 	return command(OpSetMetadata, &machine.SetMetadata{
@@ -63,17 +63,17 @@ func (r *SetMetadataRequest) task(m *Manager) (task, error) {
 	}), nil
 }
 
-// maxHeirs bounds the waiters that one hand-over tries.
-const maxHeirs = 16
+// maxHandOverTargets bounds the waiters that one hand-over tries.
+const maxHandOverTargets = 16
 
-// heirs names, in a hand-over, the waiters that can hear of the grant. When there are
+// setHandOverTargets names, in a hand-over, the waiters that can hear of the grant. When there are
 // only others, they may be on their way back from a lost connection or leader.
-func (l *loop) heirs(c *machine.HandOver) error {
+func (l *loop) setHandOverTargets(c *machine.HandOver) error {
 	var all []machine.RequestID
 	l.m.store.Read(func(s *machine.Machine) {
 		all = s.WaitersFor(&c.Release, c.To)
 		for _, request := range all {
-			if l.waiting.parked[place{c.To, request}] != nil && len(c.Waiters) < maxHeirs {
+			if l.waiting.parked[place{c.To, request}] != nil && len(c.Waiters) < maxHandOverTargets {
 				c.Waiters = append(c.Waiters, request)
 			}
 		}

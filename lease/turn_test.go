@@ -64,11 +64,11 @@ func (s *stage) step(what string, fn func()) {
 func (s *stage) work() {
 	l := s.l
 	for {
-		l.m.inbox.take(func(in input) { s.step(fmt.Sprintf("%T", in), func() { in.take(l) }) })
+		l.m.inbox.process(func(in input) { s.step(fmt.Sprintf("%T", in), func() { in.handle(l) }) })
 		s.step("timers", func() { l.wheel.advance(l.now(), maxFired, l.fire) })
 		s.step("propose", l.propose)
 		s.step("confirm", l.confirm)
-		l.ring()
+		l.flushPorts()
 		select {
 		case <-l.m.inbox.wake:
 			continue

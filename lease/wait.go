@@ -36,7 +36,7 @@ type place struct {
 
 func placeOf(e *Event) place { return place{e.Lease, e.Request} }
 
-func (c *call) place() place { return place{c.few().leaseID, c.key.request} }
+func (c *call) place() place { return place{c.extras().leaseID, c.key.request} }
 
 // waiter identifies an acquisition as its caller knows it: lease is 0 when the
 // acquisition has its own lease. Then its request is the principal's.
@@ -53,16 +53,16 @@ func waiterOf(e *Event) waiter {
 	return waiter{lease: e.Lease, request: e.Request}
 }
 
-// arrived notes which call of a request is the newest.
-func (w *waitingCalls) arrived(c *call) {
+// recordCall notes which call of a request is the newest.
+func (w *waitingCalls) recordCall(c *call) {
 	switch {
-	case !c.named():
+	case !c.hasID():
 	case c.attempt == 0:
-		if c.few().serial == 0 {
+		if c.extras().serial == 0 {
 			w.serial++
-			c.with().serial = w.serial
+			c.editExtras().serial = w.serial
 		}
-		w.newest[c.key] = c.aside.serial
+		w.newest[c.key] = c.extra.serial
 	case len(w.newest) > 0:
 		delete(w.newest, c.key)
 	}
@@ -75,8 +75,8 @@ func (l *loop) foreign(c *call) (foreign bool) {
 		return false
 	}
 	l.m.store.Read(func(s *machine.Machine) { foreign = !s.Owns(machine.CallerOf(c.cmd), c.key.lease) })
-	if foreign && c.aside != nil {
-		c.aside.serial = 0
+	if foreign && c.extra != nil {
+		c.extra.serial = 0
 	}
 	return foreign
 }
@@ -98,14 +98,14 @@ func (l *loop) park(c *call) {
 			c.answer(l, machine.Result{}, ErrSuperseded)
 			return
 		}
-		behind, since = old.aside.older, old.aside.asked
+		behind, since = old.extra.older, old.extra.asked
 		l.unpark(old)
 		old.answer(l, machine.Result{}, ErrSuperseded)
 	}
 	w.parked[c.place()] = c
 	w.line.enter(c, behind, since)
-	c.sink.parks(c)
-	own := c.few().leaseID
+	c.sink.park(c)
+	own := c.extras().leaseID
 	if t := l.leases[own]; t != nil && c.key.lease == 0 {
 		switch {
 		case c.attempt == 0:
@@ -117,7 +117,7 @@ func (l *loop) park(c *call) {
 	if c.bound != WaitForever {
 		w.number++
 		t := &timer{kind: timerWait, id: w.number, deadline: later(c.since, c.bound)}
-		c.with().wait = t
+		c.editExtras().wait = t
 		w.bounded[w.number] = c
 		l.wheel.arm(t)
 	}
@@ -129,7 +129,7 @@ func (l *loop) unpark(c *call) {
 		delete(l.waiting.parked, c.place())
 		l.waiting.line.leave(c)
 	}
-	if t := c.few().wait; t != nil {
+	if t := c.extras().wait; t != nil {
 		l.wheel.disarm(t)
 		delete(l.waiting.bounded, t.id)
 	}
@@ -144,29 +144,29 @@ type line struct{ first, last *call }
 func (w *line) enter(c, behind *call, since time.Duration) {
 	next := &w.first
 	if behind != nil {
-		next = &behind.aside.younger
+		next = &behind.extra.younger
 	}
-	own := c.with()
+	own := c.editExtras()
 	own.asked, own.older, own.younger = since, behind, *next
 	if *next == nil {
 		w.last = c
 	} else {
-		(*next).aside.older = c
+		(*next).extra.older = c
 	}
 	*next = c
 }
 
 func (w *line) leave(c *call) {
-	own := c.aside
+	own := c.extra
 	if own.older == nil {
 		w.first = own.younger
 	} else {
-		own.older.aside.younger = own.younger
+		own.older.extra.younger = own.younger
 	}
 	if own.younger == nil {
 		w.last = own.older
 	} else {
-		own.younger.aside.older = own.older
+		own.younger.extra.older = own.older
 	}
 	own.older, own.younger = nil, nil
 }
@@ -176,16 +176,16 @@ func (w *line) since() time.Duration {
 	if w.first == nil {
 		return never
 	}
-	return w.first.aside.asked
+	return w.first.extra.asked
 }
 
 // maxEnding bounds the waits that one batch takes out of their queues: other
 // commands need room too.
 const maxEnding = 256
 
-// endings adds the ends of waits whose bound is reached to a batch. A grant
+// addWaitEnds adds the ends of waits whose bound is reached to a batch. A grant
 // earlier in the log is answered; at level 1 it is undone.
-func (l *loop) endings(f *flight) {
+func (l *loop) addWaitEnds(f *flight) {
 	w := &l.waiting
 	if len(w.ending) == 0 {
 		return
@@ -202,9 +202,9 @@ func (l *loop) endings(f *flight) {
 			view = l.m.store.View()
 		}
 		by := *machine.CallerOf(c.cmd)
-		end := &call{cmd: &machine.EndWait{Caller: by, Lease: c.key.lease, Request: c.key.request}, aside: &aside{ends: c, before: view}}
+		end := &call{cmd: &machine.EndWait{Caller: by, Lease: c.key.lease, Request: c.key.request}, extra: &callExtras{ends: c, before: view}}
 		if first {
-			end.cmd, c.givingUp = &machine.Abandon{Caller: by, Lease: c.key.lease, Request: c.key.request}, true
+			end.cmd, c.abandoning = &machine.Abandon{Caller: by, Lease: c.key.lease, Request: c.key.request}, true
 		}
 		f.add(end)
 	}
@@ -217,7 +217,7 @@ func (l *loop) endings(f *flight) {
 // waitEnded answers the call whose wait was ended, or the repeat that has
 // replaced it.
 func (l *loop) waitEnded(end *call, r machine.Result) {
-	waited := end.aside.ends
+	waited := end.extra.ends
 	if r.Refusal != nil || r.Hold != nil {
 		return // it was over before: its event answers it
 	}
@@ -226,7 +226,7 @@ func (l *loop) waitEnded(end *call, r machine.Result) {
 		return
 	}
 	l.unpark(c)
-	c.with().before = end.aside.before
+	c.editExtras().before = end.extra.before
 	c.answer(l, machine.Result{}, &WaitTimeoutError{Waited: waited.bound})
 }
 
@@ -237,28 +237,28 @@ type leave struct {
 	lost bool // its connection was lost, so it may come back for its place
 }
 
-func (v *leave) take(l *loop) {
+func (v *leave) handle(l *loop) {
 	c := v.call
-	if l.refuses() != nil || l.draining || c.left || c.answered && !c.granted {
+	if l.servingErr() != nil || l.draining || c.left || c.answered && !c.granted {
 		return // above all: a repeat may have replaced it
 	}
 	parked := l.waiting.parked[c.place()] == c
 	if parked {
 		l.unpark(c)
-		c.sink.leaves(c)
+		c.sink.unpark(c)
 	}
-	newest := !c.named() || l.waiting.newest[c.key] == c.few().serial
-	if c.attempt == 0 && newest && (!v.lost || !c.named()) {
+	newest := !c.hasID() || l.waiting.newest[c.key] == c.extras().serial
+	if c.attempt == 0 && newest && (!v.lost || !c.hasID()) {
 		// Even when the grant came first: nobody will hear of it.
 		c.left, c.undone = true, true
-		l.enqueue(&call{cmd: &machine.Abandon{Caller: *machine.CallerOf(c.cmd), Lease: c.key.lease, Request: c.key.request}, aside: &aside{undoes: c}})
+		l.enqueue(&call{cmd: &machine.Abandon{Caller: *machine.CallerOf(c.cmd), Lease: c.key.lease, Request: c.key.request}, extra: &callExtras{undoes: c}})
 		return
 	}
 	if !parked { // answered once its result is known: until then its weight counts
 		c.left = true
 		return
 	}
-	if own := c.few().leaseID; c.key.lease == 0 && l.leases[own] != nil && l.leases[own].deadline == never {
+	if own := c.extras().leaseID; c.key.lease == 0 && l.leases[own] != nil && l.leases[own].deadline == never {
 		l.armLease(own, l.leases[own].span, l.now())
 	}
 	c.answer(l, machine.Result{}, context.Canceled)
@@ -270,11 +270,11 @@ func (c *call) holdOf(e *Event) *machine.Hold {
 	return &machine.Hold{Lease: e.Lease, Request: e.Request, Token: e.Token, Mode: e.Mode, Permits: permits, Since: e.Stamp, Locks: e.Locks}
 }
 
-// repeated renews a lease made by an earlier attempt, whose answer may have
+// renewOnRepeat renews a lease made by an earlier attempt, whose answer may have
 // been lost: the client counts the TTL from its repeat. A lease made just now
 // is not in the table yet; its event arms it. It reports false for a lease that
 // is being ended.
-func (l *loop) repeated(id ID) bool {
+func (l *loop) renewOnRepeat(id ID) bool {
 	t := l.leases[id]
 	if t == nil {
 		return true

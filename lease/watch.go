@@ -94,7 +94,7 @@ func (w *Watcher) Ready(ctx context.Context) error {
 		case <-w.alarm:
 		case <-ended:
 			w.leave()
-			return w.manager.over()
+			return w.manager.stopErr()
 		case <-ctx.Done():
 			w.leave()
 			return ctx.Err()
