@@ -107,7 +107,9 @@ func (m *Machine) acquire(c *Acquire) Result {
 		m.enterQueues(l, a)
 		return Result{Lease: l.id, Waiting: true}
 	}
-	return Result{Lease: l.id, Hold: a.granted(m.grant(l, a))}
+	hold := one(&m.holdArray, together)
+	*hold = a.hold(m.grant(l, a))
+	return Result{Lease: l.id, Hold: hold}
 }
 
 // invalid names the field that makes a request invalid. Requests are validated
@@ -198,12 +200,12 @@ func (a *acquisition) result() Result {
 	if a.token == 0 {
 		return Result{Lease: a.lease, Waiting: true}
 	}
-	return Result{Lease: a.lease, Hold: a.granted(a.locks())}
+	return Result{Lease: a.lease, Hold: new(a.hold(a.locks()))}
 }
 
-// granted returns a granted acquisition as a Hold, with the given locks.
-func (a *acquisition) granted(locks []HeldLock) *Hold {
-	return &Hold{Lease: a.lease, Request: a.request, Token: a.token, Mode: a.mode, Permits: max(a.permits, 1), Since: a.since, Locks: locks}
+// hold returns a granted acquisition as a Hold, with the given locks.
+func (a *acquisition) hold(locks []HeldLock) Hold {
+	return Hold{Lease: a.lease, Request: a.request, Token: a.token, Mode: a.mode, Permits: max(a.permits, 1), Since: a.since, Locks: locks}
 }
 
 func (a *acquisition) locks() []HeldLock {
@@ -215,17 +217,6 @@ func (a *acquisition) appendLocks(list []HeldLock) []HeldLock {
 		list = append(list, HeldLock{Name: name, Floor: a.floor(i), Clock: a.clock(i)})
 	}
 	return list
-}
-
-// locksOf is locks for an event. All events of a batch share one array for
-// them, as long as there is room.
-func (m *Machine) locksOf(a *acquisition) []HeldLock {
-	from := len(m.listed)
-	if from+len(a.names()) > cap(m.listed) {
-		return a.locks()
-	}
-	m.listed = a.appendLocks(m.listed)
-	return m.listed[from:len(m.listed):len(m.listed)]
 }
 
 func (a *acquisition) floor(i int) fence.Token {
@@ -284,9 +275,9 @@ func (m *Machine) grant(l *lease, a *acquisition) []HeldLock {
 	if l.own() {
 		m.unmark(l.id)
 	}
-	locks := m.locksOf(a)
-	m.emit(Event{Kind: EventGranted, Lease: l.id, Request: a.request, Owner: l.owner(), Principal: l.principal(), Token: a.token, Mode: a.mode, Locks: locks, TTL: l.ttl(), Own: l.own()})
-	return locks
+	e := m.emitAcquisition(EventGranted, l, a)
+	e.TTL = l.ttl()
+	return e.Locks
 }
 
 func (a *acquisition) setFloor(i int, floor fence.Token) {

@@ -12,45 +12,37 @@ type share struct {
 	leases, waiters uint32
 }
 
-// shareOf returns what a principal has, for counting; nil for no principal, whose
-// leases nobody counts. Commands of the same principal often follow each other.
+// shareOf returns the counters of a principal. An empty share is dropped only when
+// another principal follows, so that a lone client does not allocate one per lease.
 func (m *Machine) shareOf(principal string) *share {
-	switch {
-	case principal == "":
-		return nil
-	case m.latest != nil && m.latest.principal == principal:
-		return m.latest
+	if s := m.latest; s != nil {
+		if s.principal == principal {
+			return s
+		}
+		if s.leases == 0 && s.waiters == 0 {
+			delete(m.shares, s.principal)
+		}
 	}
-	s := m.shares[principal]
-	if s == nil {
-		s = &share{principal: principal}
-		m.shares[principal] = s
+	if m.latest = m.shares[principal]; m.latest == nil {
+		m.latest = &share{principal: principal}
+		m.shares[principal] = m.latest
 	}
-	m.latest = s
-	return s
+	return m.latest
 }
 
-// countLease counts a lease that has come, or gone.
+// countLease counts a lease that begins (1) or ends (-1). Leases without a principal
+// have no caps.
 func (m *Machine) countLease(l *lease, n int32) {
-	if s := m.shareOf(l.principal()); s != nil {
-		s.leases += uint32(n)
-		m.dropShare(s)
+	if p := l.principal(); p != "" {
+		m.shareOf(p).leases += uint32(n)
 	}
 }
 
-// countWait counts a request that begins to wait, or ends to.
+// countWait counts a wait that begins (1) or ends (-1).
 func (m *Machine) countWait(l *lease, n int32) {
 	m.waits += int(n)
-	if s := m.shareOf(l.principal()); s != nil {
-		s.waiters += uint32(n)
-		m.dropShare(s)
-	}
-}
-
-func (m *Machine) dropShare(s *share) {
-	if s.leases == 0 && s.waiters == 0 {
-		delete(m.shares, s.principal)
-		m.latest = nil
+	if p := l.principal(); p != "" {
+		m.shareOf(p).waiters += uint32(n)
 	}
 }
 

@@ -49,7 +49,8 @@ func TestCaps(t *testing.T) {
 		}
 	}
 	doAll(m, &ExpireLeases{Leases: []LeaseID{3, 4}, Term: 1})
-	if len(m.shares) > 0 {
+	doAll(m, &GrantLease{Caller: Caller{Principal: "next"}, TTL: 9}) // drops the share used last
+	if len(m.shares) != 1 {
 		t.Errorf("somebody without a lease is counted: %v", m.shares)
 	}
 }

@@ -253,13 +253,12 @@ func (d *decoder) command() Command {
 	by := d.caller()
 	by.Apart = kind == kindAsApart
 	c := d.plain(d.byte())
-	to := CallerOf(c)
 	switch {
 	case d.err != nil:
-	case to == nil:
+	case c.caller() == nil:
 		d.fail("a caller of a command that has none")
 	default:
-		*to = by
+		*c.caller() = by
 	}
 	return c
 }

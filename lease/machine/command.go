@@ -45,7 +45,7 @@ type Meta struct{ Key, Value string }
 
 // Command is one change to the machine. The set is closed. Those that a client
 // causes have a Caller.
-type Command interface{ command() }
+type Command interface{ caller() *Caller }
 
 // GrantLease makes a lease. A retry with the same non-zero Request finds the
 // lease made by the first attempt.
@@ -260,27 +260,15 @@ type Forget struct{ Through uint64 }
 // is over, and waiters are granted. (Level 8.)
 type Grace struct{ Left Duration }
 
-func (*GrantLease) command()   {}
-func (*RevokeLease) command()  {}
-func (*ExpireLeases) command() {}
-func (*Mark) command()         {}
-func (*Clear) command()        {}
-func (*Acquire) command()      {}
-func (*Abandon) command()      {}
-func (*AbandonAll) command()   {}
-func (*EndWait) command()      {}
-func (*Release) command()      {}
-func (*HandOver) command()     {}
-func (*SetMetadata) command()  {}
-func (*Recall) command()       {}
-func (*EndRecall) command()    {}
-func (*ForceRelease) command() {}
-func (*EndDelay) command()     {}
-func (*Declare) command()      {}
-func (*Undeclare) command()    {}
-func (*ReleaseClock) command() {}
-func (*Forget) command()       {}
-func (*Grace) command()        {}
+// The manager's own commands have no caller.
+
+func (*ExpireLeases) caller() *Caller { return nil }
+func (*Mark) caller() *Caller         { return nil }
+func (*Clear) caller() *Caller        { return nil }
+func (*EndRecall) caller() *Caller    { return nil }
+func (*EndDelay) caller() *Caller     { return nil }
+func (*Forget) caller() *Caller       { return nil }
+func (*Grace) caller() *Caller        { return nil }
 
 // Batch is what one log entry carries.
 type Batch struct {

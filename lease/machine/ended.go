@@ -142,7 +142,7 @@ func (m *Machine) endedUnder(l *lease, req RequestID) {
 	case m.level.IsRandom(req):
 		if m.memory.requestUnder(l.id, req) == nil {
 			who := m.handleOf(parties{principal: m.level.principalOfRandom(l)})
-			m.remember(past{revision: m.revision, lease: l.id, request: req, cause: EndReleased, parties: who, at: m.stamp})
+			m.remember(&past{revision: m.revision, lease: l.id, request: req, cause: EndReleased, parties: who, at: m.stamp})
 		}
 	case req >= l.session.lowest:
 		m.addEnded(l, req)

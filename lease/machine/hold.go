@@ -41,11 +41,7 @@ func (n *note) metadataOf(a *acquisition) []Meta {
 
 func (m *Machine) setMetadata(c *SetMetadata) Result {
 	which := &Release{Lease: c.Lease, Name: c.Name, Token: c.Token}
-	a := m.findHold(which)
-	l := m.lease(c.Lease)
-	if a != nil {
-		l = m.lease(a.lease)
-	}
+	a, l := m.findHoldAndLease(which)
 	if l != nil && m.foreign(l) { // Force ends what others have, and never changes it
 		return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: c.Name, Token: c.Token})
 	}
@@ -66,14 +62,10 @@ func (m *Machine) setMetadata(c *SetMetadata) Result {
 	// Also when nothing changes: or an older call that names the same revision, and
 	// arrives late, would undo this one.
 	n.lease, n.metadata, n.replaced = l.id, c.Metadata, n.revision
-	n.revision = m.emit(m.ofHold(EventChanged, l, a))
+	m.emitAcquisition(EventChanged, l, a).ByPrincipal = m.by.Principal
+	n.revision = m.revision
 	m.notes.Set(a.token, n)
 	return Result{Revision: n.revision}
-}
-
-// ofHold is an event of a live hold.
-func (m *Machine) ofHold(kind EventKind, l *lease, a *acquisition) Event {
-	return Event{Kind: kind, Lease: l.id, Request: a.request, Owner: l.owner(), Principal: l.principal(), Token: a.token, Mode: a.mode, Locks: m.locksOf(a), ByPrincipal: m.by.Principal, Own: l.own()}
 }
 
 func (m *Machine) recall(c *Recall) Result {
@@ -96,9 +88,8 @@ func (m *Machine) recall(c *Recall) Result {
 		}
 		n.lease, n.recall = a.lease, r
 		m.notes.Set(a.token, n)
-		e := m.ofHold(EventRecalled, m.lease(a.lease), a)
-		e.By, e.Recall = c.By, r
-		m.emit(e)
+		e := m.emitAcquisition(EventRecalled, m.lease(a.lease), a)
+		e.By, e.ByPrincipal, e.Recall = c.By, m.by.Principal, r
 	}
 	return Result{}
 }

@@ -45,7 +45,7 @@ func (m *Machine) makeLease(l *lease) {
 	m.index(l)
 	m.countLease(l, 1)
 	m.noteTTL(l.ttl())
-	m.emit(Event{Kind: EventLeaseGranted, Lease: l.id, Request: l.request(), Owner: l.owner(), Principal: l.principal(), TTL: l.ttl(), Own: l.own()})
+	m.emitLease(EventLeaseGranted, l).TTL = l.ttl()
 }
 
 func (m *Machine) revokeLease(c *RevokeLease) Result {
@@ -112,16 +112,15 @@ func (m *Machine) dropLease(l *lease, cause EndCause, by string) {
 	}
 	m.unindex(l)
 	m.countLease(l, -1)
-	request := l.request()
-	rev := m.emit(Event{Kind: EventLeaseEnded, Lease: l.id, Request: request, Owner: l.owner(), Principal: l.principal(), Cause: cause, By: by, ByPrincipal: m.by.Principal, Own: l.own()})
-	end := past{revision: rev, lease: l.id, leaseEnd: true, cause: cause, parties: m.partiesOf(l, by), at: m.stamp}
-	if request&AnonymousRequest == 0 {
+	m.setCause(m.emitLease(EventLeaseEnded, l), cause, by)
+	end := past{revision: m.revision, lease: l.id, leaseEnd: true, cause: cause, parties: m.partiesOf(l, by), at: m.stamp}
+	if request := l.request(); request < AnonymousRequest {
 		end.request = request
 	}
 	if l.own() {
 		end.token, end.names = l.acq.token, l.acq.names()
 	}
-	m.remember(end)
+	m.remember(&end)
 }
 
 func (m *Machine) setSession(l *lease, s *session) *lease {

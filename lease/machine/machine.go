@@ -10,6 +10,7 @@
 package machine
 
 import (
+	"slices"
 	"sort"
 	"unique"
 
@@ -28,9 +29,13 @@ type Machine struct {
 	requests map[RequestID]LeaseID        // live leases by the request that made them
 	sameIDs  map[requestOf]LeaseID        // those whose id is another's in requests; nil while there are none
 	shares   map[string]*share            // of the principals that have something
-	latest   *share                       // the one that was asked for last; may be nil
+	latest   *share                       // the share used last, which stays in shares even when empty; may be nil
 	terms    lately[leaseTerms]
 	parties  lately[parties]
+
+	// Arrays from which events and results take their parts, to save allocations.
+	lockArray []HeldLock
+	holdArray []Hold
 
 	// Of the batch being applied.
 	stamp  int64
@@ -38,8 +43,7 @@ type Machine struct {
 	broke  bool      // it has ended what another principal had
 	ending *Recalled // the recall that it ends
 	events []Event
-	listed []HeldLock // locks of the events, which share this array
-	dirty  []string   // locks to settle once the command is done
+	dirty  []string // locks to settle once the command is done
 }
 
 // View is a Machine as it was when Copy made it: any goroutine may list and
@@ -358,36 +362,37 @@ func (m *Machine) Copy() *View {
 func (m *Machine) Apply(b Batch) Outcome {
 	// Most commands are an acquisition or its release, with two events each.
 	m.stamp, m.events = b.Stamp, make([]Event, 0, 2*len(b.Commands))
-	m.listed = make([]HeldLock, 0, len(b.Commands))
 	results := make([]Result, len(b.Commands))
 	for i, c := range b.Commands {
-		results[i] = m.apply(c, b.Term)
+		m.apply(c, b.Term, &results[i])
 	}
 	out := Outcome{Results: results, Events: m.events, Counts: m.Counts(), Term: b.Term}
 	if len(out.Events) == 0 {
 		out.Events = nil
 	}
-	m.by, m.events, m.listed = &noCaller, nil, nil
+	m.by, m.events = &noCaller, nil
 	return out
 }
 
-func (m *Machine) apply(c Command, term uint64) Result {
+func (m *Machine) apply(c Command, term uint64, r *Result) {
 	if !m.level.Supports(c) {
-		return unsupported(c)
+		*r = unsupported(c)
+		return
 	}
 	m.by, m.broke, m.ending = m.level.CallerOf(c), false, nil
 	before := len(m.events)
-	r := m.execute(c, term)
-	if r.Broke = m.broke; r.Broke {
-		for _, e := range m.events[before:] {
-			if e.Kind == EventHoldEnded || e.Kind == EventRecalled || e.Kind == EventAbandoned {
-				for _, k := range e.Locks {
-					r.BrokenLocks = append(r.BrokenLocks, k.Name)
-				}
+	*r = m.execute(c, term)
+	if !m.broke {
+		return
+	}
+	r.Broke = true
+	for _, e := range m.events[before:] {
+		if e.Kind == EventHoldEnded || e.Kind == EventRecalled || e.Kind == EventAbandoned {
+			for _, k := range e.Locks {
+				r.BrokenLocks = append(r.BrokenLocks, k.Name)
 			}
 		}
 	}
-	return r
 }
 
 func (m *Machine) execute(c Command, term uint64) Result {
@@ -441,15 +446,50 @@ func (m *Machine) execute(c Command, term uint64) Result {
 	panic("machine: a command outside the closed set")
 }
 
-// emit reports an event under the next revision and returns that revision.
-func (m *Machine) emit(e Event) uint64 {
+// emit appends an event with the next revision. Events are large, so the caller
+// fills in the rest in place, before it emits another one.
+func (m *Machine) emit(kind EventKind) *Event {
+	n := len(m.events)
+	m.events = slices.Grow(m.events, 1)[:n+1]
 	m.revision++
-	e.Revision, e.Stamp = m.revision, m.stamp
-	if e.Cause == EndRecalled {
+	e := &m.events[n]
+	e.Revision, e.Kind, e.Stamp = m.revision, kind, m.stamp
+	return e
+}
+
+// emitLock emits an event about a lock.
+func (m *Machine) emitLock(kind EventKind, name string) *Event {
+	e := m.emit(kind)
+	e.Locks = []HeldLock{{Name: name}}
+	return e
+}
+
+// emitLease emits an event about a lease.
+func (m *Machine) emitLease(kind EventKind, l *lease) *Event {
+	e, terms := m.emit(kind), l.terms.Value()
+	e.Lease, e.Request, e.Own = l.id, l.request(), l.own()
+	e.Owner, e.Principal = terms.owner, terms.principal
+	return e
+}
+
+// emitAcquisition emits an event about a hold or a waiter.
+func (m *Machine) emitAcquisition(kind EventKind, l *lease, a *acquisition) *Event {
+	e := m.emitLease(kind, l)
+	e.Request, e.Token, e.Mode = a.request, a.token, a.mode
+	n := len(a.names())
+	if n > cap(m.lockArray) {
+		m.lockArray = make([]HeldLock, 0, max(n, 2*together))
+	}
+	e.Locks, m.lockArray = a.appendLocks(m.lockArray[:0:n]), m.lockArray[n:n]
+	return e
+}
+
+// setCause records in an event why something ended, and who ended it.
+func (m *Machine) setCause(e *Event, cause EndCause, by string) {
+	e.Cause, e.By, e.ByPrincipal = cause, by, m.by.Principal
+	if cause == EndRecalled {
 		e.Recall = m.ending
 	}
-	m.events = append(m.events, e)
-	return m.revision
 }
 
 func refuse(r Refusal) Result { return Result{Refusal: &r} }

@@ -157,12 +157,12 @@ func (m *memory) each(fn func(*past) bool) {
 // rememberRequest remembers the end of a request of the caller's that never got
 // its own lease.
 func (m *Machine) rememberRequest(req RequestID) {
-	m.remember(past{
+	m.remember(&past{
 		revision: m.revision, request: req, cause: EndReleased, parties: m.handleOf(parties{principal: m.by.Principal}), at: m.stamp,
 	})
 }
 
-func (m *Machine) remember(p past) {
+func (m *Machine) remember(p *past) {
 	if m.memory.young.names >= maxNames {
 		m.memory.count |= MinRemembered - 1 // the next number begins a generation
 	}
@@ -170,7 +170,7 @@ func (m *Machine) remember(p past) {
 		m.memory.carry()
 	}
 	m.memory.remember(p)
-	m.memory.young.names += m.level.nameBytes(&p)
+	m.memory.young.names += m.level.nameBytes(p)
 }
 
 func (p *past) nameBytes() (n uint64) {
@@ -186,7 +186,7 @@ func (m *memory) carry() {
 	dropped := m.old
 	for _, p := range dropped.ofLight() {
 		p.n = m.count + 1
-		m.add(p)
+		m.add(&p)
 		m.young.names += p.nameBytes()
 		if p.lost() {
 			for _, name := range p.names {
@@ -237,10 +237,19 @@ func (g *generation) ofLight() (list []past) {
 // weight is what a past counts in the share of its principal.
 type weight struct{ owner, weight uint32 }
 
-// weigh notes the weight of a new past.
+// weigh records the weight of a new past.
 func (g *generation) weigh(p *past) {
 	if g.len() == 0 {
 		g.weighed, g.weights, g.owners = p.n, g.weights[:0], make(map[string]uint32)
+	}
+	g.weights = append(g.weights, weight{g.ownerOf(p), uint32(1 + p.nameBytes()*MinRemembered/maxNames)})
+}
+
+// ownerOf returns the number of a new past's principal, which is usually that of
+// the previous past.
+func (g *generation) ownerOf(p *past) uint32 {
+	if g.len() > 0 && g.at(g.next-1).parties == p.parties {
+		return g.weights[len(g.weights)-1].owner
 	}
 	principal := p.who().principal
 	owner, known := g.owners[principal]
@@ -248,10 +257,10 @@ func (g *generation) weigh(p *past) {
 		owner = uint32(len(g.owners))
 		g.owners[principal] = owner
 	}
-	g.weights = append(g.weights, weight{owner, uint32(1 + p.nameBytes()*MinRemembered/maxNames)})
+	return owner
 }
 
-func (m *memory) remember(p past) {
+func (m *memory) remember(p *past) {
 	p.n = m.count + 1
 	m.add(p)
 	if p.lost() {
@@ -262,7 +271,7 @@ func (m *memory) remember(p past) {
 }
 
 // add stores a past and indexes it.
-func (m *memory) add(p past) {
+func (m *memory) add(p *past) {
 	if p.n/MinRemembered != m.count/MinRemembered {
 		m.old, m.young = m.young, m.old
 		m.young.clear()
@@ -309,8 +318,8 @@ func (p *past) requestOf() requestOf {
 	return requestOf{principal: p.who().principal, request: p.request}
 }
 
-func (g *generation) append(p past) {
-	g.weigh(&p)
+func (g *generation) append(p *past) {
+	g.weigh(p)
 	if g.len() == 0 {
 		g.first, g.next, g.began = p.n, p.n, p.n
 	}
@@ -318,7 +327,7 @@ func (g *generation) append(p past) {
 	if at == len(g.chunks) {
 		g.chunks = append(g.chunks, new([pastsTogether]past))
 	}
-	g.chunks[at][p.n%pastsTogether] = p
+	g.chunks[at][p.n%pastsTogether] = *p
 	g.next++
 }
 
@@ -382,6 +391,9 @@ func (m *memory) token(token fence.Token) *past {
 // request returns the past of a principal's request, or of one made without a
 // principal.
 func (m *memory) request(principal string, id RequestID) *past {
+	if m.find(ofRequests, requestOf{request: id}.hash(), func(p *past) bool { return p.request == id }) == nil {
+		return nil // a new id, as most are, takes one search instead of two
+	}
 	if p := m.requestOf(requestOf{principal: principal, request: id}); p != nil || principal == "" {
 		return p
 	}

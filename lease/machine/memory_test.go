@@ -41,7 +41,7 @@ func TestMemoryFinds(t *testing.T) {
 				p.leaseEnd, p.token, p.request = true, fence.Token(id), RequestID(i)
 				p.parties = unique.Make(parties{principal: principals[r.IntN(4)]})
 			}
-			m.remember(p)
+			m.remember(&p)
 			if p.leaseEnd {
 				leases[p.lease], tokens[p.token] = i, i
 			}

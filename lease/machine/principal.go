@@ -45,12 +45,7 @@ func (p Pattern) Matches(name string) bool {
 
 // CallerOf returns the caller of a command, for reading or changing; nil for a
 // command that has none.
-func CallerOf(c Command) *Caller {
-	if c, ok := c.(interface{ caller() *Caller }); ok {
-		return c.caller()
-	}
-	return nil
-}
+func CallerOf(c Command) *Caller { return c.caller() }
 
 func (c *Caller) caller() *Caller { return c }
 

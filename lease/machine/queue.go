@@ -16,7 +16,7 @@ func (m *Machine) enterQueues(l *lease, a *acquisition) {
 	}
 	m.enter(l, a)
 	m.countWait(l, 1)
-	m.emit(Event{Kind: EventQueued, Lease: l.id, Request: a.request, Owner: l.owner(), Principal: l.principal(), Mode: a.mode, Locks: named(a.names()), Own: l.own()})
+	m.emitAcquisition(EventQueued, l, a)
 }
 
 // dequeue takes an acquisition of a lease out of its queues.
@@ -38,7 +38,7 @@ func (m *Machine) leaveQueues(l *lease, a *acquisition, cause EndCause, by strin
 	m.dequeue(l, a)
 	m.remove(l, a)
 	m.dirty = append(m.dirty, a.names()...)
-	m.emit(Event{Kind: EventAbandoned, Lease: l.id, Request: a.request, Owner: l.owner(), Principal: l.principal(), Mode: a.mode, Locks: named(a.names()), Cause: cause, By: by, ByPrincipal: m.by.Principal, Own: l.own()})
+	m.setCause(m.emitAcquisition(EventAbandoned, l, a), cause, by)
 }
 
 // endHold ends a granted acquisition. Its locks are delayed if it was lost.
@@ -69,14 +69,15 @@ func (m *Machine) endHold(l *lease, a *acquisition, cause EndCause, by string) {
 	}
 	m.dropNote(a.token)
 	m.grants--
-	rev := m.emit(Event{Kind: EventHoldEnded, Lease: l.id, Request: a.request, Owner: l.owner(), Principal: l.principal(), Token: a.token, Mode: a.mode, Locks: m.locksOf(a), Cause: cause, By: by, ByPrincipal: m.by.Principal, Own: l.own()})
+	m.setCause(m.emitAcquisition(EventHoldEnded, l, a), cause, by)
+	rev := m.revision
 	if delayed {
 		for _, name := range a.names() {
 			m.startDelay(name, a.delay)
 		}
 	}
 	if !l.own() { // an own lease is remembered together with its one hold
-		m.remember(past{revision: rev, lease: l.id, token: a.token, names: a.names(), cause: cause, parties: m.partiesOf(l, by), at: m.stamp})
+		m.remember(&past{revision: rev, lease: l.id, token: a.token, names: a.names(), cause: cause, parties: m.partiesOf(l, by), at: m.stamp})
 	}
 }
 
@@ -86,7 +87,7 @@ func (m *Machine) startDelay(name string, d Duration) {
 	delay := Delay{ID: m.revision + 1, Duration: d, Since: m.stamp}
 	m.editLock(name).addDelays(1)
 	m.delays.Set(delayOf{name, delay})
-	m.emit(Event{Kind: EventDelayStarted, Locks: named([]string{name}), Delay: &delay})
+	m.emitLock(EventDelayStarted, name).Delay = &delay
 }
 
 func (m *Machine) endDelay(c *EndDelay) Result {
@@ -97,7 +98,7 @@ func (m *Machine) endDelay(c *EndDelay) Result {
 	k := m.editLock(c.Name)
 	k.addDelays(-1)
 	m.dropIfIdle(c.Name, k)
-	m.emit(Event{Kind: EventDelayEnded, Locks: named([]string{c.Name}), Delay: &ended.Delay})
+	m.emitLock(EventDelayEnded, c.Name).Delay = &ended.Delay
 	m.dirty = append(m.dirty, c.Name)
 	m.settle()
 	return Result{}
@@ -185,12 +186,4 @@ func (m *Machine) grantable(a *acquisition) bool {
 		}
 	}
 	return true
-}
-
-func named(names []string) []HeldLock {
-	list := make([]HeldLock, len(names))
-	for i, name := range names {
-		list[i].Name = name
-	}
-	return list
 }

@@ -61,7 +61,7 @@ func (m *state) show(l *lease) Lease {
 		if a.token == 0 {
 			out.Waits = append(out.Waits, Wait{Request: a.request, Names: a.names(), Mode: a.mode, Since: a.since})
 		} else {
-			out.Holds = append(out.Holds, *a.granted(a.locks()))
+			out.Holds = append(out.Holds, a.hold(a.locks()))
 		}
 	}
 	return out

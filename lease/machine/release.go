@@ -155,11 +155,7 @@ func (m *Machine) release(c *Release) Result {
 	if c.Request != 0 && c.Lease == 0 {
 		return invalid("request_id", c.Lease)
 	}
-	l := m.lease(c.Lease)
-	a := m.findHold(c)
-	if a != nil {
-		l = m.lease(a.lease)
-	}
+	a, l := m.findHoldAndLease(c)
 	if l != nil && m.foreign(l) && !m.by.overrides(c.concerns(a)) {
 		return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: c.Name, Token: c.Token})
 	}
@@ -231,6 +227,15 @@ func (m *Machine) findHold(c *Release) *acquisition {
 		return nil
 	}
 	return a
+}
+
+// findHoldAndLease also returns the hold's lease, or without a hold the lease that
+// the release names. Either may be nil.
+func (m *Machine) findHoldAndLease(c *Release) (*acquisition, *lease) {
+	if a := m.findHold(c); a != nil {
+		return a, m.lease(a.lease)
+	}
+	return nil, m.lease(c.Lease)
 }
 
 // notHeld says why a token has no live hold, and gives the lock's state.
@@ -337,7 +342,7 @@ func (m *Machine) declare(c *Declare) Result {
 	if k := m.lock(c.Name); k != nil && k.declared {
 		return refuse(Refusal{Reason: ReasonLockDeclared, Name: c.Name})
 	}
-	m.emit(Event{Kind: EventDeclared, Locks: named([]string{c.Name}), ByPrincipal: m.by.Principal})
+	m.emitLock(EventDeclared, c.Name).ByPrincipal = m.by.Principal
 	m.editLock(c.Name).change(func(t *traits) { t.declared, t.created = true, m.level.created(m.revision) })
 	return Result{}
 }
@@ -352,7 +357,7 @@ func (m *Machine) undeclare(c *Undeclare) Result {
 	}
 	k = m.editLock(c.Name)
 	k.change(func(t *traits) { t.declared, t.created, t.clock, t.expires = false, 0, 0, 0 })
-	m.emit(Event{Kind: EventUndeclared, Locks: named([]string{c.Name}), ByPrincipal: m.by.Principal})
+	m.emitLock(EventUndeclared, c.Name).ByPrincipal = m.by.Principal
 	m.dropIfIdle(c.Name, k)
 	m.breakHolds(m.holdersOf(c.Name), EndUndeclared, "")
 	return Result{}

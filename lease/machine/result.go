@@ -20,10 +20,10 @@ type Result struct {
 	// Hold is set by an Acquire that is granted, at once or by an earlier
 	// attempt with the same request id. Nil while it waits.
 	Hold *Hold
-	// Waiting is true for an Acquire that has a place in its queues.
-	Waiting bool
 	// Revision is set by SetMetadata: of the hold's metadata now.
 	Revision uint64
+	// Waiting is true for an Acquire that has a place in its queues.
+	Waiting bool
 	// Broke is true for a command that has ended what another principal had.
 	Broke bool
 	// BrokenLocks are those of the holds and waits that it has ended, and of the holds that

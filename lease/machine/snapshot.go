@@ -170,7 +170,7 @@ func (m *Machine) readMemory(r *reader, count, names uint64) {
 		if m.memory.len() > 0 && p.n != m.memory.count+1 && !m.level.maySkip(m.memory.count, p.n) {
 			d.fail("records out of order")
 		}
-		m.memory.add(p)
+		m.memory.add(&p)
 	})
 	if r.err == nil && m.memory.len() > 0 && m.memory.count != count {
 		r.err = corrupt("not all that ended is there")
