@@ -20,7 +20,7 @@ func (m *Machine) acquire(c *Acquire) Result {
 		}
 	} else {
 		if l = m.lease(c.Lease); l == nil {
-			return Result{Refusal: m.leaseGone(c.Lease)}
+			return Result{Refusal: m.LeaseGone(c.Lease)}
 		}
 		if m.foreign(l) { // Force ends what others have, and never adds to it
 			return notOwner(l, c.Names[0])
@@ -49,22 +49,19 @@ func (m *Machine) acquire(c *Acquire) Result {
 	free := true
 	for _, name := range c.Names {
 		k := m.lock(name)
+		if c.Declared && (k == nil || !k.declared) {
+			return m.refuseAcquire(c, l, Refusal{Reason: ReasonLockNotDeclared, Name: name})
+		}
 		if k == nil {
-			if c.Declared {
-				return m.refuseAcquire(c, l, Refusal{Reason: ReasonLockNotDeclared, Name: name})
-			}
 			free = free && m.graceOf(name) == 0
 			continue
-		}
-		if c.Declared && !k.declared {
-			return m.refuseAcquire(c, l, Refusal{Reason: ReasonLockNotDeclared, Name: name})
 		}
 		if c.Mode == Shared && k.shared > 0 && k.limit != c.Limit {
 			return m.refuseAcquire(c, l, Refusal{Reason: ReasonLimitDisagrees, Name: name, Limit: k.limit, Asked: c.Limit})
 		}
 		free = free && k.waiters == 0 && k.admits(c.Mode, c.Limit, c.Permits) && m.graceOf(name) == 0
 	}
-	if free && m.minted >= uint64(fence.MaxToken) {
+	if free && m.minted >= maxTokens {
 		return m.refuseAcquire(c, l, Refusal{Reason: ReasonTokensExhausted, Name: c.Names[0]})
 	}
 	if !free {
@@ -130,13 +127,20 @@ func (c *Acquire) invalid() string {
 		return "ttl"
 	case c.LockDelay < 0:
 		return "lock_delay"
-	}
-	for i := 1; i < len(c.Names); i++ {
-		if c.Names[i-1] >= c.Names[i] {
-			return "names"
-		}
+	case !strictlySorted(c.Names):
+		return "names"
 	}
 	return ""
+}
+
+// strictlySorted reports whether names are sorted and free of duplicates.
+func strictlySorted(names []string) bool {
+	for i := 1; i < len(names); i++ {
+		if names[i-1] >= names[i] {
+			return false
+		}
+	}
+	return true
 }
 
 // several is how many permits a request takes, if more than one; else 0.
@@ -284,10 +288,7 @@ func (a *acquisition) setFloor(i int, floor fence.Token) {
 	own := *a.terms
 	own.floors = slices.Clone(own.floors)
 	if own.floors == nil {
-		own.floors = make([]fence.Token, len(a.names()))
-		for j := range own.floors {
-			own.floors[j] = a.token
-		}
+		own.floors = slices.Repeat([]fence.Token{a.token}, len(a.names()))
 	}
 	own.floors[i] = floor
 	a.terms = &own
@@ -305,19 +306,11 @@ func (a *acquisition) setClock(i int, clock uint64) {
 
 // live returns the highest and the lowest token that hold a lock now.
 func (m *state) live(name string) (highest, lowest fence.Token) {
-	k := m.lock(name)
-	m.eachHolder(name, k, func(a *acquisition) bool {
-		lowest = a.token
-		return false
-	})
-	if k == nil || k.holders < 2 {
-		return lowest, lowest
+	switch k := m.lock(name); {
+	case k == nil || k.holders == 0:
+		return 0, 0
+	case k.sole != nil:
+		return k.sole.token, k.sole.token
 	}
-	m.holders.Descend(place{key: name, n: ^uint64(0)}, func(p place) bool {
-		if p.key == name {
-			highest = fence.Token(p.n)
-		}
-		return false
-	})
-	return highest, lowest
+	return lastBefore(m.holders, name, ^uint64(0)).token, firstFrom(m.holders, name, 0).token
 }

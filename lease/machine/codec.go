@@ -75,16 +75,11 @@ func DecodeBatch(src []byte) (Batch, error) {
 	b := Batch{Stamp: d.int()}
 	n := d.count(1)
 	b.Commands = make([]Command, 0, n)
-	for i := range n {
-		d.left = n - i
-		c := d.command()
-		if d.err != nil {
-			return Batch{}, d.err
-		}
-		b.Commands = append(b.Commands, c)
+	for d.left = n; d.left > 0 && d.err == nil; d.left-- {
+		b.Commands = append(b.Commands, d.command())
 	}
 	if d.err == nil && len(d.b) > 0 {
-		d.err = fmt.Errorf("%d bytes follow the batch: %w", len(d.b), ErrCorrupt)
+		d.err = corrupt("%d bytes follow the batch", len(d.b))
 	}
 	if d.err != nil {
 		return Batch{}, d.err
@@ -468,7 +463,7 @@ func one[T any](list *[]T, left int) *T {
 
 func (d *decoder) fail(what string) {
 	if d.err == nil {
-		d.err = fmt.Errorf("%s: %w", what, ErrCorrupt)
+		d.err = corrupt("%s", what)
 	}
 	d.b = nil
 }

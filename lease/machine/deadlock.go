@@ -25,12 +25,7 @@ const maxSteps = 4096
 // is false when the bound was reached first. It searches from both ends in
 // turn, with more steps each time: the end with the smaller graph decides.
 func (m *Machine) circle(c *Acquire) (path []Link, known bool) {
-	alone, own := true, m.actorFor(c)
-	m.actors.Ascend(place{key: own}, func(p place) bool {
-		alone = p.key != own
-		return false
-	})
-	if alone {
+	if firstFrom(m.actors, m.actorFor(c), 0) == nil {
 		return nil, true // nothing waits for an actor without acquisitions
 	}
 	for steps := 64; ; steps *= 4 {
@@ -98,6 +93,19 @@ func (s *search) push(w waiting) {
 	}
 }
 
+// pushWaits adds the waiting acquisitions of an actor, once per search.
+func (s *search) pushWaits(actor, name string, from int) {
+	if actor == "" || s.actors[actor] {
+		return
+	}
+	s.eachOf(actor, func(a *acquisition) bool {
+		if a.token == 0 {
+			s.push(waiting{acq: a, by: name, from: from})
+		}
+		return true
+	})
+}
+
 // forward searches ahead of the request for an acquisition of its actor.
 func (m *Machine) forward(c *Acquire, steps int) (path []Link, known bool) {
 	s, own := m.newSearch(steps), m.actorFor(c)
@@ -121,15 +129,7 @@ func (m *Machine) forward(c *Acquire, steps int) (path []Link, known bool) {
 				if y.token == 0 {
 					s.push(waiting{acq: y, by: name, from: i})
 				}
-				if actor != "" && !s.actors[actor] {
-					s.actors[actor] = true
-					s.eachOf(actor, func(u *acquisition) bool {
-						if u.token == 0 {
-							s.push(waiting{acq: u, by: name, from: i})
-						}
-						return true
-					})
-				}
+				s.pushWaits(actor, name, i)
 				return s.left >= 0
 			})
 			if found != nil {
@@ -153,18 +153,7 @@ func (m *Machine) crossed(a, w *acquisition) (path []Link, known bool) {
 	}
 	s := m.newSearch(maxSteps)
 	s.seen[w.place] = true // it waits no more
-	waits := func(actor, name string, from int) {
-		if actor != "" && !s.actors[actor] {
-			s.actors[actor] = true
-			s.eachOf(actor, func(u *acquisition) bool {
-				if u.token == 0 {
-					s.push(waiting{acq: u, by: name, from: from})
-				}
-				return true
-			})
-		}
-	}
-	waits(own, "", -1)
+	s.pushWaits(own, "", -1)
 	for i := 0; i < len(s.list) && s.left >= 0; i++ {
 		x := s.list[i].acq
 		for _, name := range x.names() {
@@ -189,7 +178,7 @@ func (m *Machine) crossed(a, w *acquisition) (path []Link, known bool) {
 				case y.token == 0:
 					s.push(waiting{acq: y, by: name, from: i})
 				}
-				waits(m.actorOf(y), name, i)
+				s.pushWaits(m.actorOf(y), name, i)
 				return s.left >= 0
 			}
 			m.inFront(name, x.place, look)
@@ -201,33 +190,22 @@ func (m *Machine) crossed(a, w *acquisition) (path []Link, known bool) {
 // inFront calls fn for the acquisitions directly in front of a waiter (by its
 // place) at a lock, until fn returns false.
 func (m *state) inFront(name string, before uint64, fn func(*acquisition) bool) {
-	var next *acquisition
-	m.queues.Descend(place{key: name, n: before}, func(p place) bool {
-		if p.key == name && p.n == before {
-			return true
-		}
-		if p.key == name {
-			next = p.acq
-		}
-		return false
-	})
-	if next != nil {
+	if next := lastBefore(m.queues, name, before); next != nil {
 		fn(next)
 		return
 	}
 	m.eachHolder(name, m.lock(name), fn)
 }
 
-// eachOf calls fn for an actor's acquisitions, until it returns false or no
-// steps are left.
+// eachOf marks an actor as visited, and calls fn for its acquisitions until it
+// returns false or no steps are left.
 func (s *search) eachOf(actor string, fn func(*acquisition) bool) {
-	s.m.actors.Ascend(place{key: actor}, func(p place) bool {
-		if p.key != actor {
-			return false
+	s.actors[actor] = true
+	for a := range entries(s.m.actors, actor) {
+		if s.left--; s.left < 0 || !fn(a) {
+			return
 		}
-		s.left--
-		return s.left >= 0 && fn(p.acq)
-	})
+	}
 }
 
 // ahead returns the circle: from the request over the steps to i, to own.
@@ -268,13 +246,14 @@ func (m *Machine) backward(c *Acquire, steps int) (path []Link, known bool) {
 				met, at = a, name
 				return false
 			}
-			s.m.behind(name, a, func(w *acquisition) { s.push(waiting{w, name, from, a}) })
+			if w := m.behind(name, a); w != nil {
+				s.push(waiting{w, name, from, a})
+			}
 		}
 		return true
 	}
 	// all calls blocks for every acquisition of an actor.
 	all := func(actor string, from int) {
-		s.actors[actor] = true
 		s.eachOf(actor, func(a *acquisition) bool { return blocks(a, from) })
 	}
 	all(own, -1)
@@ -306,17 +285,10 @@ func (m *Machine) backward(c *Acquire, steps int) (path []Link, known bool) {
 	return nil, true
 }
 
-// behind calls fn for the waiter directly behind an acquisition at a lock, if
-// there is one.
-func (m *state) behind(name string, a *acquisition, fn func(*acquisition)) {
-	from := place{key: name}
-	if a.token == 0 {
-		from.n = a.place + 1
+// behind returns the waiter directly behind an acquisition at a lock, or nil.
+func (m *state) behind(name string, a *acquisition) *acquisition {
+	if a.token != 0 {
+		return firstFrom(m.queues, name, 0)
 	}
-	m.queues.Ascend(from, func(p place) bool {
-		if p.key == name {
-			fn(p.acq)
-		}
-		return false
-	})
+	return firstFrom(m.queues, name, a.place+1)
 }

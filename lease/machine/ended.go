@@ -1,7 +1,5 @@
 package machine
 
-import "github.com/tidwall/btree"
-
 // span is a run of sequence numbers under a lease that have ended. Most
 // requests end in order, so a lease has few spans, however many requests have
 // ended.
@@ -19,8 +17,6 @@ func lessSpan(a, b span) bool {
 	}
 	return a.from < b.from
 }
-
-func newSpans() *btree.BTreeG[span] { return table(lessSpan) }
 
 // spanAt returns the last span of a lease that begins at or before an id.
 func (m *state) spanAt(id LeaseID, req RequestID) (s span, ok bool) {
@@ -47,12 +43,12 @@ func (m *state) spansOf(id LeaseID) func(yield func(span) bool) {
 	}
 }
 
-// addEnded notes that a sequence number has ended. It reports false when the
-// lease has too many spans already.
-func (m *Machine) addEnded(l *lease, req RequestID) bool {
+// addEnded notes that a sequence number has ended. It does nothing if that
+// needs another span and the lease has too many.
+func (m *Machine) addEnded(l *lease, req RequestID) {
 	before, joinsBefore := m.spanAt(l.id, req)
 	if joinsBefore && req <= before.to {
-		return true
+		return
 	}
 	joinsBefore = joinsBefore && before.to+1 == req
 	after, joinsAfter := m.ended.Get(span{lease: l.id, from: req + 1})
@@ -67,7 +63,7 @@ func (m *Machine) addEnded(l *lease, req RequestID) bool {
 		more--
 	}
 	if more > 0 && m.level.spansFull(l.session) {
-		return false
+		return
 	}
 	if joinsAfter {
 		m.ended.Delete(after)
@@ -78,7 +74,6 @@ func (m *Machine) addEnded(l *lease, req RequestID) bool {
 		seq.spans += more
 		m.setSession(l, &seq)
 	}
-	return true
 }
 
 // raiseLowest moves the lowest open sequence number up.
@@ -123,10 +118,7 @@ func (m *Machine) hasEnded(l *lease, req RequestID) bool {
 // canEnd reports whether the end of a request that does not exist yet can be
 // remembered.
 func (m *Machine) canEnd(l *lease, req RequestID) bool {
-	if m.level.IsRandom(req) || req >= AnonymousRequest || !m.level.spansFull(l.session) {
-		return true
-	}
-	if m.endedAt(l, req) {
+	if m.level.IsRandom(req) || req >= AnonymousRequest || !m.level.spansFull(l.session) || m.endedAt(l, req) {
 		return true
 	}
 	before, ok := m.spanAt(l.id, req)

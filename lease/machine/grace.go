@@ -46,22 +46,20 @@ func (m *state) graceOf(name string) Duration {
 // lately; 0 when there were none.
 func (m *state) LongestTTL() Duration {
 	longest := max(m.grace.recent, m.grace.earlier)
-	m.leases.Scan(func(_ LeaseID, l *lease) bool {
+	for _, l := range m.leases.Scan {
 		longest = max(longest, l.ttl())
-		return true
-	})
+	}
 	return longest
 }
 
 // HeldFor returns a lock that is held by a lease of its own with a TTL; "" for none.
 func (m *state) HeldFor(ttl Duration) (lock string) {
-	m.leases.Scan(func(_ LeaseID, l *lease) bool {
+	for _, l := range m.leases.Scan {
 		if l.ttl() == ttl && l.own() && l.acq.token != 0 {
-			lock = l.acq.names()[0]
+			return l.acq.names()[0]
 		}
-		return lock == ""
-	})
-	return lock
+	}
+	return ""
 }
 
 // noteTTL notes the TTL of a new lease.
@@ -102,12 +100,11 @@ func (m *Machine) passGrace(c *Grace) Result {
 		return Result{}
 	}
 	m.grace.freed = &btree.Map[string, struct{}]{}
-	m.queues.Scan(func(p place) bool {
+	for p := range m.queues.Scan {
 		if n := len(m.dirty); n == 0 || m.dirty[n-1] != p.key {
 			m.dirty = append(m.dirty, p.key)
 		}
-		return true
-	})
+	}
 	m.settle()
 	return Result{}
 }

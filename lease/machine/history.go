@@ -36,25 +36,14 @@ func (m *Machine) NewHistory(above fence.Token, stamp int64) (fence.Token, error
 	}
 	m.stamp = stamp
 	m.minted, m.leaseIDs, m.revision = minted, ids, revision
-	var all []*lease
-	m.leases.Scan(func(_ LeaseID, l *lease) bool {
-		all = append(all, l)
-		return true
-	})
-	for _, l := range all {
+	for _, l := range m.leases.Values() {
 		m.endLease(l, EndRevoked, "restore")
 	}
 	m.settle()
-	var declared []string
-	m.locks.Scan(func(name string, k *lock) bool {
-		if k.declared {
-			declared = append(declared, name)
+	for _, name := range m.locks.Keys() {
+		if k := m.lock(name); k.declared {
+			m.editLock(name).setClock(raised(k.clock), k.expires)
 		}
-		return true
-	})
-	for _, name := range declared {
-		k := m.editLock(name)
-		k.setClock(raised(k.clock), k.expires)
 	}
 	m.events = nil
 	return fence.Token(minted), nil
@@ -68,20 +57,15 @@ func (m *Machine) KeepDelays(later *View) {
 			m.startDelay(name, d)
 		}
 	}
-	later.EachDelay(func(name string, d Delay) bool {
+	for name, d := range later.EachDelay {
 		keep(name, cmp.Or(d.Left, d.Duration))
-		return true
-	})
-	later.leases.Scan(func(_ LeaseID, l *lease) bool {
-		later.eachOf(l, func(a *acquisition) bool {
-			if a.token != 0 && a.delay > 0 {
-				for _, name := range a.names() {
-					keep(name, a.delay)
-				}
+	}
+	for a := range later.eachAcquisition {
+		if a.token != 0 && a.delay > 0 {
+			for _, name := range a.names() {
+				keep(name, a.delay)
 			}
-			return true
-		})
-		return true
-	})
+		}
+	}
 	m.events = nil
 }

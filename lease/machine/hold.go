@@ -18,17 +18,8 @@ type note struct {
 }
 
 func (m *state) note(token fence.Token) note {
-	if m.notes.Len() == 0 {
-		return note{}
-	}
 	n, _ := m.notes.Get(token)
 	return n
-}
-
-func (m *Machine) dropNote(token fence.Token) {
-	if m.notes.Len() > 0 {
-		m.notes.Delete(token)
-	}
 }
 
 // metadataOf returns the present metadata of a hold.
@@ -124,9 +115,7 @@ func (m *Machine) WaitersFor(c *Release, id LeaseID) (list []RequestID) {
 	if a == nil || l == nil {
 		return nil
 	}
-	of := m.ofLease(l)
-	byToken(of)
-	for _, w := range of {
+	for _, w := range m.ofLease(l) {
 		if w.token == 0 && w.wants(a) {
 			list = append(list, w.request)
 		}

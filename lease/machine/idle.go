@@ -54,11 +54,7 @@ func (m *Machine) idleAbandon(id LeaseID, requests []RequestID, endLease, cannot
 		if l == nil {
 			return Result{}, true
 		}
-		refused := endLease && !m.mayEndLease(l)
-		for _, req := range requests {
-			refused = refused || !m.mayEndRequest(l, req)
-		}
-		if refused {
+		if !m.mayAbandon(l, requests, endLease) {
 			return notOwner(l, ""), true
 		}
 		return Result{}, false

@@ -54,7 +54,7 @@ func (m *Machine) revokeLease(c *RevokeLease) Result {
 		if end := m.memory.lease(c.Lease); end != nil && end.cause == EndRevoked && m.knows(end) {
 			return Result{Lease: c.Lease}
 		}
-		return Result{Refusal: m.leaseGone(c.Lease)}
+		return Result{Refusal: m.LeaseGone(c.Lease)}
 	}
 	if !m.mayEndLease(l) {
 		return notOwner(l, "")
@@ -80,9 +80,9 @@ func (m *Machine) expireLeases(c *ExpireLeases, term uint64) Result {
 	return Result{}
 }
 
-// leaseGone returns the refusal for a lease that does not exist, with what is
+// LeaseGone returns the refusal for a lease that is not live, with what is
 // remembered of it.
-func (m *Machine) leaseGone(id LeaseID) *Refusal {
+func (m *Machine) LeaseGone(id LeaseID) *Refusal {
 	if end := m.memory.lease(id); end != nil {
 		return &Refusal{Reason: ReasonLeaseEnded, Lease: id, Token: end.token, Ended: end.ended()}
 	}
@@ -91,9 +91,7 @@ func (m *Machine) leaseGone(id LeaseID) *Refusal {
 
 // endLease ends a lease with everything under it. The caller settles.
 func (m *Machine) endLease(l *lease, cause EndCause, by string) {
-	list := m.ofLease(l)
-	byToken(list)
-	for _, a := range list {
+	for _, a := range m.ofLease(l) {
 		if a.token == 0 {
 			m.leaveQueues(l, a, cause, by)
 		} else {

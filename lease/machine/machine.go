@@ -2,16 +2,25 @@
 // queues, grants and the wait-for graph. It has no clock, no goroutine, no
 // I/O and no randomness: the same batches give the same state, byte for byte.
 //
-// A Machine belongs to one goroutine. Copy gives another goroutine a view, at a
-// cost that does not depend on its size: the tables are copy-on-write, and a
-// record is replaced, never changed, once a view may have it.
+// A log entry is decoded into a Batch of Commands. Machine.Apply executes each
+// one that the Level supports, grants the waiters that it unblocks, and returns
+// an Outcome: one Result per command, and the Events. Snapshot and Restore save
+// and load the whole state.
 //
-// It is internal and no API, like package lease.
+//	DecodeBatch -> Batch -> Machine.Apply -> Outcome{Results, Events}
+//
+// A Machine belongs to one goroutine. Copy gives another goroutine a View in
+// constant time: the tables are copy-on-write, and a record is replaced, never
+// changed, once a view may have it.
+//
+// The machine trusts the Caller of a command, and checks only what its own tables
+// depend on: authentication and size limits are the server's job. Like package
+// lease, it is internal to the server.
 package machine
 
 import (
+	"cmp"
 	"slices"
-	"sort"
 	"unique"
 
 	"github.com/tidwall/btree"
@@ -277,6 +286,35 @@ type place struct {
 	acq *acquisition
 }
 
+// entries yields the acquisitions under a key of a table, in order.
+func entries(t *btree.BTreeG[place], key string) func(yield func(*acquisition) bool) {
+	return func(yield func(*acquisition) bool) {
+		t.Ascend(place{key: key}, func(p place) bool { return p.key == key && yield(p.acq) })
+	}
+}
+
+// firstFrom returns the first acquisition under a key whose number is at least n, or nil.
+func firstFrom(t *btree.BTreeG[place], key string, n uint64) (a *acquisition) {
+	t.Ascend(place{key: key, n: n}, func(p place) bool {
+		if p.key == key {
+			a = p.acq
+		}
+		return false
+	})
+	return a
+}
+
+// lastBefore returns the last acquisition under a key whose number is below n, or nil.
+func lastBefore(t *btree.BTreeG[place], key string, n uint64) (a *acquisition) {
+	t.Descend(place{key: key, n: n}, func(p place) bool {
+		if p.key == key && p.n < n {
+			a = p.acq
+		}
+		return p.key == key && a == nil
+	})
+	return a
+}
+
 // delayOf is a lock-delay's entry in the table.
 type delayOf struct {
 	name string
@@ -330,7 +368,7 @@ func NewAt(base uint64, level Level) *Machine {
 			holders: table(lessPlace),
 			queues:  table(lessPlace),
 			actors:  table(lessPlace),
-			ended:   newSpans(),
+			ended:   table(lessSpan),
 			delays:  table(lessDelay),
 			marks:   &btree.Map[LeaseID, Duration]{},
 			notes:   &btree.Map[fence.Token, note]{},
@@ -410,9 +448,9 @@ func (m *Machine) execute(c Command, term uint64) Result {
 	case *Acquire:
 		return m.acquire(c)
 	case *Abandon:
-		return m.abandon(c)
+		return m.abandon(c.Lease, []RequestID{c.Request}, false)
 	case *AbandonAll:
-		return m.abandonAll(c)
+		return m.abandon(c.Lease, c.Requests, c.EndLease)
 	case *EndWait:
 		return m.endWait(c)
 	case *Release:
@@ -550,11 +588,15 @@ func (m *state) eachOf(l *lease, fn func(*acquisition) bool) {
 	m.acqs.Ascend(under{lease: l.id}, func(u under) bool { return u.lease == l.id && fn(u.acq) })
 }
 
-// ofLease returns the lease's acquisitions in order of request.
+// ofLease returns the lease's acquisitions by token, then place: the order of their
+// events.
 func (m *state) ofLease(l *lease) (list []*acquisition) {
 	m.eachOf(l, func(a *acquisition) bool {
 		list = append(list, a)
 		return true
+	})
+	slices.SortFunc(list, func(a, b *acquisition) int {
+		return cmp.Or(cmp.Compare(a.token, b.token), cmp.Compare(a.place, b.place))
 	})
 	return list
 }
@@ -567,7 +609,7 @@ func (m *state) eachHolder(name string, k *lock, fn func(*acquisition) bool) {
 	case k.sole != nil:
 		fn(k.sole)
 	default:
-		m.holders.Ascend(place{key: name}, func(p place) bool { return p.key == name && fn(p.acq) })
+		entries(m.holders, name)(fn)
 	}
 }
 
@@ -599,10 +641,7 @@ func (m *Machine) removeHolder(name string, k *lock, a *acquisition) {
 	}
 	m.holders.Delete(place{key: name, n: uint64(a.token)})
 	if k.holders == 1 {
-		m.eachHolder(name, k, func(last *acquisition) bool {
-			k.sole = last
-			return false
-		})
+		k.sole = firstFrom(m.holders, name, 0)
 		m.holders.Delete(place{key: name, n: uint64(k.sole.token)})
 	}
 }
@@ -662,16 +701,6 @@ func (s tokenSet) remove(t fence.Token) {
 	} else {
 		delete(s, t/64)
 	}
-}
-
-// byToken sorts acquisitions by token, then place: the order of their events.
-func byToken(list []*acquisition) {
-	sort.Slice(list, func(i, j int) bool {
-		if list[i].token != list[j].token {
-			return list[i].token < list[j].token
-		}
-		return list[i].place < list[j].place
-	})
 }
 
 // editLock returns a copy of the lock for changes, or a new lock, and puts it

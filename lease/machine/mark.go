@@ -43,11 +43,7 @@ func (m *Machine) clearMarks(c *Clear) Result {
 }
 
 // unmark is called wherever a lease gets its full TTL, and at its end.
-func (m *Machine) unmark(id LeaseID) {
-	if m.marks.Len() > 0 {
-		m.marks.Delete(id)
-	}
-}
+func (m *Machine) unmark(id LeaseID) { m.marks.Delete(id) }
 
 // EachMark calls fn for every marked lease, with the time left at its mark,
 // until fn returns false.

@@ -212,12 +212,7 @@ func (g *generation) ofLight() (list []past) {
 	for _, w := range weights {
 		sums[w.owner] += uint64(w.weight)
 	}
-	var sorted []uint64
-	for _, sum := range sums {
-		if sum > 0 {
-			sorted = append(sorted, sum)
-		}
-	}
+	sorted := slices.DeleteFunc(slices.Clone(sums), func(sum uint64) bool { return sum == 0 })
 	slices.Sort(sorted)
 	share, left := uint64(0), uint64(maxCarried)
 	for i, sum := range sorted {
@@ -412,9 +407,6 @@ func (m *memory) requestOf(r requestOf) *past {
 // granted notes a grant on a lock that may have had a remembered lost hold.
 func (m *memory) granted(name string, token fence.Token) {
 	for _, g := range []*generation{&m.young, &m.old} {
-		if g.traces.Len() == 0 {
-			continue
-		}
 		if _, ok := g.traces.Get(name); ok {
 			g.traces.Set(name, token)
 		}

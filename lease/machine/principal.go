@@ -167,6 +167,15 @@ func (m *Machine) mayEndLease(l *lease) bool {
 	return !m.foreign(l) || m.by.overrides(m.namesOf(l))
 }
 
+// mayAbandon reports whether the caller may end requests under a lease, and with
+// endLease the lease itself.
+func (m *Machine) mayAbandon(l *lease, requests []RequestID, endLease bool) bool {
+	if endLease && !m.mayEndLease(l) {
+		return false
+	}
+	return !slices.ContainsFunc(requests, func(req RequestID) bool { return !m.mayEndRequest(l, req) })
+}
+
 func notOwner(l *lease, name string) Result {
 	return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: name})
 }

@@ -67,7 +67,7 @@ func (m *Machine) endHold(l *lease, a *acquisition, cause EndCause, by string) {
 	} else {
 		delete(m.tokens, a.token)
 	}
-	m.dropNote(a.token)
+	m.notes.Delete(a.token)
 	m.grants--
 	m.setCause(m.emitAcquisition(EventHoldEnded, l, a), cause, by)
 	rev := m.revision
@@ -161,17 +161,12 @@ func (m *Machine) toChange(a *acquisition) (*lease, *acquisition) {
 	return l, &fresh
 }
 
-func (m *Machine) head(name string) (head *acquisition) {
+// head returns the first waiter of a lock, or nil.
+func (m *Machine) head(name string) *acquisition {
 	if k := m.lock(name); k == nil || k.waiters == 0 {
 		return nil
 	}
-	m.queues.Ascend(place{key: name}, func(p place) bool {
-		if p.key == name {
-			head = p.acq
-		}
-		return false
-	})
-	return head
+	return firstFrom(m.queues, name, 0)
 }
 
 // grantable reports whether a waiting acquisition is at the head of each of

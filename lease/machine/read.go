@@ -55,9 +55,7 @@ func (m *state) show(l *lease) Lease {
 	if !l.own() {
 		out.Metadata = l.session.metadata
 	}
-	list := m.ofLease(l)
-	byToken(list)
-	for _, a := range list {
+	for _, a := range m.ofLease(l) {
 		if a.token == 0 {
 			out.Waits = append(out.Waits, Wait{Request: a.request, Names: a.names(), Mode: a.mode, Since: a.since})
 		} else {
@@ -66,10 +64,6 @@ func (m *state) show(l *lease) Lease {
 	}
 	return out
 }
-
-// LeaseGone returns the refusal for a lease that is not live, with what is
-// remembered of it.
-func (m *Machine) LeaseGone(id LeaseID) *Refusal { return m.leaseGone(id) }
 
 // AscendLeases calls fn for the leases with an id above after, in order,
 // until it returns false. Unless principal is "", those of others have only their id.
@@ -163,17 +157,7 @@ func (m *state) obstacles(names []string, mode Mode, limit, permits uint32, befo
 		if before != ^uint64(0) {
 			o.Position = ahead + 1
 		}
-		m.queues.Ascend(place{key: name}, func(p place) bool {
-			if p.key != name || p.n >= before || len(o.Ahead) == MaxExplained {
-				return false
-			}
-			o.Ahead = append(o.Ahead, m.showWaiter(p.acq))
-			return true
-		})
-		m.eachHolder(name, k, func(a *acquisition) bool {
-			o.Holders = append(o.Holders, m.showHolder(name, a))
-			return len(o.Holders) < MaxExplained
-		})
+		o.Holders, o.Ahead = m.showHolders(name, k, MaxExplained), m.showWaiters(name, min(ahead, MaxExplained))
 		list = append(list, o)
 	}
 	return list
@@ -187,30 +171,34 @@ func (m *state) rank(p place) int {
 	})
 }
 
-func (m *state) showHolder(name string, a *acquisition) Holder {
-	n := m.note(a.token)
-	h := Holder{
-		Lease: a.lease, Request: a.request, Token: a.token, Mode: a.mode, Since: a.since,
-		LockDelay: a.delay, Actor: a.actor, Metadata: n.metadataOf(a), MetadataRevision: n.revision,
-		Permits: max(a.permits, 1), HandedOverBy: n.handedBy, Recall: n.recall,
-	}
-	if l := m.lease(a.lease); l != nil {
-		h.Owner, h.Principal = l.owner(), l.principal()
-	}
-	for i, n := range a.names() {
-		if n == name {
-			h.Floor = a.floor(i)
-		}
-	}
-	return h
+// showHolders lists the first holders of a lock, at most limit.
+func (m *state) showHolders(name string, k *lock, limit int) (list []Holder) {
+	m.eachHolder(name, k, func(a *acquisition) bool {
+		l, n := m.lease(a.lease), m.note(a.token)
+		list = append(list, Holder{
+			Lease: a.lease, Owner: l.owner(), Principal: l.principal(), Request: a.request,
+			Token: a.token, Floor: a.floor(slices.Index(a.names(), name)), Mode: a.mode, Since: a.since,
+			LockDelay: a.delay, Actor: a.actor, Metadata: n.metadataOf(a), MetadataRevision: n.revision,
+			Permits: max(a.permits, 1), HandedOverBy: n.handedBy, Recall: n.recall,
+		})
+		return len(list) < limit
+	})
+	return list
 }
 
-func (m *state) showWaiter(a *acquisition) Waiter {
-	w := Waiter{Lease: a.lease, Request: a.request, Mode: a.mode, Limit: a.limit, Permits: max(a.permits, 1), Since: a.since, Actor: a.actor, Metadata: a.metadata}
-	if l := m.lease(a.lease); l != nil {
-		w.Owner, w.Principal = l.owner(), l.principal()
+// showWaiters lists the first waiters of a lock, at most limit.
+func (m *state) showWaiters(name string, limit int) (list []Waiter) {
+	for a := range entries(m.queues, name) {
+		if len(list) == limit {
+			break
+		}
+		l := m.lease(a.lease)
+		list = append(list, Waiter{
+			Lease: a.lease, Owner: l.owner(), Principal: l.principal(), Request: a.request,
+			Mode: a.mode, Limit: a.limit, Permits: max(a.permits, 1), Since: a.since, Actor: a.actor, Metadata: a.metadata,
+		})
 	}
-	return w
+	return list
 }
 
 // Lock shows a lock; false when nothing keeps it in existence.
@@ -226,44 +214,27 @@ func (m *state) showLock(name string, k *lock) Lock {
 	out := Lock{
 		Name: name, Delays: m.delaysOf(name, k, MaxListed), Declared: k.declared, Created: k.created, Clock: k.clock, ExpiresAt: k.expires,
 		Last: k.last(), HolderCount: int(k.holders), WaiterCount: int(k.waiters), Grace: m.graceOf(name),
+		Holders: m.showHolders(name, k, MaxListed), Waiters: m.showWaiters(name, MaxListed),
 	}
 	if k.shared > 0 {
 		if out.Limit = k.limit; k.limit > 0 {
 			out.Permits = uint32(k.holders) + k.extra
 		}
 	}
-	m.eachHolder(name, k, func(a *acquisition) bool {
-		out.Holders = append(out.Holders, m.showHolder(name, a))
-		return len(out.Holders) < MaxListed
-	})
-	m.queues.Ascend(place{key: name}, func(p place) bool {
-		if p.key != name || len(out.Waiters) == MaxListed {
-			return false
-		}
-		out.Waiters = append(out.Waiters, m.showWaiter(p.acq))
-		return true
-	})
 	return out
 }
 
 // EachParty calls fn for all holders and then all waiters of a lock, also those that
 // Lock does not list, until it returns false.
 func (m *state) EachParty(name string, fn func(Party) bool) {
-	k := m.lock(name)
-	if k == nil {
-		return
+	more := true
+	yield := func(a *acquisition) bool {
+		l := m.lease(a.lease)
+		more = fn(Party{Lease: a.lease, Token: a.token, Owner: l.owner(), Principal: l.principal()})
+		return more
 	}
-	on := true
-	tell := func(a *acquisition) bool {
-		p := Party{Lease: a.lease, Token: a.token}
-		if l := m.lease(a.lease); l != nil {
-			p.Owner, p.Principal = l.owner(), l.principal()
-		}
-		on = fn(p)
-		return on
-	}
-	if m.eachHolder(name, k, tell); on {
-		m.queues.Ascend(place{key: name}, func(p place) bool { return p.key == name && tell(p.acq) })
+	if m.eachHolder(name, m.lock(name), yield); more {
+		entries(m.queues, name)(yield)
 	}
 }
 

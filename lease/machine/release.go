@@ -8,11 +8,27 @@ import (
 
 const maxTokens = uint64(fence.MaxToken)
 
-func (m *Machine) abandon(c *Abandon) Result {
-	if l := m.lease(c.Lease); l != nil && !m.mayEndRequest(l, c.Request) {
+// abandon ends requests, and with endLease their lease.
+func (m *Machine) abandon(id LeaseID, requests []RequestID, endLease bool) Result {
+	if l := m.lease(id); l != nil && !m.mayAbandon(l, requests, endLease) {
 		return notOwner(l, "")
 	}
-	refusal := m.endRequest(c.Lease, c.Request)
+	// All ends come first: a lock that one of them leaves must not go to a
+	// waiter that another of them takes away.
+	var refusal *Refusal
+	for _, req := range requests {
+		if refusal = m.endRequest(id, req); refusal != nil {
+			break
+		}
+	}
+	if l := m.lease(id); l != nil && endLease && refusal == nil {
+		cause := EndReleased
+		if m.anothers(l) {
+			cause, m.broke = EndRevoked, true
+		}
+		m.endLease(l, cause, "")
+		m.events[len(m.events)-1].Elsewhere = m.foreign(l)
+	}
 	m.settle()
 	return Result{Refusal: refusal}
 }
@@ -47,37 +63,6 @@ func (m *Machine) endRequest(id LeaseID, req RequestID) *Refusal {
 	return nil
 }
 
-func (m *Machine) abandonAll(c *AbandonAll) Result {
-	if l := m.lease(c.Lease); l != nil {
-		if c.EndLease && !m.mayEndLease(l) {
-			return notOwner(l, "")
-		}
-		for _, id := range c.Requests {
-			if !m.mayEndRequest(l, id) {
-				return notOwner(l, "")
-			}
-		}
-	}
-	// All ends come first: a lock that one of them leaves must not go to a
-	// waiter that another of them takes away.
-	var refusal *Refusal
-	for _, id := range c.Requests {
-		if refusal = m.endRequest(c.Lease, id); refusal != nil {
-			break
-		}
-	}
-	if l := m.lease(c.Lease); l != nil && c.EndLease && refusal == nil {
-		cause := EndReleased
-		if m.anothers(l) {
-			cause, m.broke = EndRevoked, true
-		}
-		m.endLease(l, cause, "")
-		m.events[len(m.events)-1].Elsewhere = m.foreign(l)
-	}
-	m.settle()
-	return Result{Refusal: refusal}
-}
-
 func (m *Machine) endWait(c *EndWait) Result {
 	if l := m.lease(c.Lease); l != nil && !m.mayEndRequest(l, c.Request) {
 		return notOwner(l, "")
@@ -90,7 +75,7 @@ func (m *Machine) endWait(c *EndWait) Result {
 		r := Refusal{Reason: ReasonRequestNotFound, Lease: c.Lease}
 		switch l := m.lease(c.Lease); {
 		case l == nil:
-			return Result{Refusal: m.leaseGone(c.Lease)}
+			return Result{Refusal: m.LeaseGone(c.Lease)}
 		case !l.own() && c.Request < AnonymousRequest && m.hasEnded(l, c.Request):
 			r.Reason = ReasonRequestEnded
 		}
@@ -241,10 +226,8 @@ func (m *Machine) findHoldAndLease(c *Release) (*acquisition, *lease) {
 // notHeld says why a token has no live hold, and gives the lock's state.
 func (m *Machine) notHeld(c *Release, end *Ended) *Refusal {
 	r := &Refusal{Reason: ReasonNotHeld, Name: c.Name, Lease: c.Lease, Token: c.Token, Ended: end}
-	if c.Name == "" {
-		if p := m.memory.token(c.Token); p != nil && len(p.names) > 0 && m.knows(p) {
-			r.Name = p.names[0]
-		}
+	if p := m.memory.token(c.Token); c.Name == "" && p != nil && len(p.names) > 0 && m.knows(p) {
+		r.Name = p.names[0]
 	}
 	if r.Name != "" {
 		r.Current, _ = m.live(r.Name)
@@ -389,10 +372,8 @@ func (m *Machine) releaseClock(c *ReleaseClock) Result {
 // holdAt returns the hold that got a clock of a declared lock, or nil.
 func (m *Machine) holdAt(lock string, clock uint64) *acquisition {
 	for _, a := range m.holdersOf(lock) {
-		for i, name := range a.names() {
-			if name == lock && a.clock(i) == clock {
-				return a
-			}
+		if a.clock(slices.Index(a.names(), lock)) == clock {
+			return a
 		}
 	}
 	return nil

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"slices"
 	"unique"
 
 	"github.com/tidwall/btree"
@@ -169,6 +170,7 @@ func (m *Machine) readMemory(r *reader, count, names uint64) {
 		p := m.decodePast(d)
 		if m.memory.len() > 0 && p.n != m.memory.count+1 && !m.level.maySkip(m.memory.count, p.n) {
 			d.fail("records out of order")
+			return
 		}
 		m.memory.add(&p)
 	})
@@ -258,86 +260,58 @@ func addInOrder[K ~uint64 | ~string, T any](d *decoder, t *btree.Map[K, T], key 
 // check compares the tables that were read with the rebuilt ones, so that no
 // machine starts from a damaged snapshot that contradicts itself.
 func (m *Machine) check() error {
-	var err error
-	bad := func(format string, args ...any) bool {
-		err = fmt.Errorf(format+": %w", append(args, ErrCorrupt)...)
-		return false
-	}
-	if last, _, ok := m.leases.Max(); ok && uint64(last) > m.leaseIDs {
-		bad("lease %d was never made", last)
-	}
-	m.leases.Scan(func(id LeaseID, l *lease) bool {
-		if l.own() && l.acq.terms == nil {
-			return bad("lease %d is without its acquisition", id)
+	for id, l := range m.leases.Scan {
+		if uint64(id) > m.leaseIDs {
+			return corrupt("lease %d was never made", id)
 		}
-		return true
-	})
-	if err != nil {
-		return err
+		if l.own() && l.acq.terms == nil {
+			return corrupt("lease %d is without its acquisition", id)
+		}
 	}
 	places := 0
-	m.eachAcquisition(func(a *acquisition) bool {
+	for a := range m.eachAcquisition {
 		places += len(a.names())
 		if uint64(a.token) > m.minted || a.place > m.places {
-			return bad("an acquisition of lease %d was never made", a.lease)
+			return corrupt("an acquisition of lease %d was never made", a.lease)
 		}
-		for i := 1; i < len(a.names()); i++ {
-			if a.names()[i] <= a.names()[i-1] {
-				return bad("an acquisition of lease %d names a lock twice", a.lease)
-			}
+		if !strictlySorted(a.names()) {
+			return corrupt("an acquisition of lease %d names a lock twice", a.lease)
 		}
-		return true
-	})
-	if err == nil && places != m.holds+m.queues.Len() {
-		bad("two acquisitions with one place")
 	}
-	holders, queued := 0, 0
-	m.locks.Scan(func(name string, k *lock) bool {
-		shared := 0
-		n := 0
-		m.eachHolder(name, k, func(a *acquisition) bool {
-			n++
-			if a.mode == Shared {
-				shared++
-			}
-			if a.mode != k.mode() {
-				n = -1 << 30
-			}
-			return true
-		})
-		if several := m.severalHold(name); n < 2 == several {
-			n = -1 << 30
-		}
-		waiters := 0
-		m.queues.Ascend(place{key: name}, func(p place) bool {
-			if p.key != name {
-				return false
-			}
-			waiters++
-			if p.acq.mode == Shared {
-				shared++
-			}
-			return true
-		})
-		if n != int(k.holders) || waiters != int(k.waiters) || shared != int(k.shared) {
-			return bad("lock %q does not match its holders and waiters", name)
-		}
-		holders, queued = holders+n, queued+waiters
-		return true
-	})
-	if err == nil && (holders != m.holds || queued != m.queues.Len()) {
-		bad("holders or waiters of a lock that is not there")
+	if places != m.holds+m.queues.Len() {
+		return corrupt("two acquisitions with one place")
 	}
-	return err
+	holders, waiters := 0, 0
+	for name, k := range m.locks.Scan {
+		if !m.matchesTables(name, k) {
+			return corrupt("lock %q does not match its holders and waiters", name)
+		}
+		holders, waiters = holders+int(k.holders), waiters+int(k.waiters)
+	}
+	if holders != m.holds || waiters != m.queues.Len() {
+		return corrupt("holders or waiters of a lock that is not there")
+	}
+	return nil
 }
 
-// severalHold reports whether the lock has an entry in the table of holders.
-func (m *state) severalHold(name string) (found bool) {
-	m.holders.Ascend(place{key: name}, func(p place) bool {
-		found = p.key == name
-		return false
-	})
-	return found
+// matchesTables reports whether a lock's counters agree with its holders and waiters.
+func (m *state) matchesTables(name string, k *lock) bool {
+	var holders, waiters, shared int32
+	for _, a := range m.holdersOf(name) {
+		if a.mode != k.mode() {
+			return false
+		}
+		if holders++; a.mode == Shared {
+			shared++
+		}
+	}
+	for a := range entries(m.queues, name) {
+		if waiters++; a.mode == Shared {
+			shared++
+		}
+	}
+	inTable := firstFrom(m.holders, name, 0) != nil
+	return holders == k.holders && waiters == k.waiters && shared == k.shared && inTable == (holders > 1)
 }
 
 // eachAcquisition calls fn for every acquisition, by lease and request, until
@@ -721,10 +695,7 @@ func (r *reader) table(decode func(*decoder)) {
 		if r.err != nil {
 			return
 		}
-		if uint64(cap(r.buf)) < size {
-			r.buf = make([]byte, size)
-		}
-		r.buf = r.buf[:size]
+		r.buf = slices.Grow(r.buf[:0], int(size))[:size]
 		if r.full(r.buf); r.err != nil {
 			return
 		}
