@@ -77,12 +77,12 @@ func (s *callGroup) handle(l *loop) {
 	}
 }
 
-func (s *callGroup) answer(l *loop, op Op, r machine.Result, err error) {
+func (s *callGroup) answer(l *loop, op Op, r *machine.Result, err error) {
 	s.broke, s.locks = s.broke || r.Broke, append(s.locks, r.BrokenLocks...)
 	if err != nil && !errors.Is(s.err, ErrOutcomeUnknown) {
 		s.err = err
 	}
 	if s.open--; s.open == 0 {
-		s.respond(l, Reply{Op: op, Err: s.err, Broke: s.broke, BrokenLocks: s.locks})
+		s.respond(l, &Reply{Op: op, Err: s.err, Broke: s.broke, BrokenLocks: s.locks})
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -59,21 +60,49 @@ func (r *AcquireRequest) task(m *Manager) (task, error) {
 // anonymousID makes a request id for a caller that gave none.
 func anonymousID() RequestID { return RequestID(rand.Uint64()) | machine.AnonymousRequest }
 
-// refused forgets that a refused call was the newest of its request.
-func (l *loop) refused(c *call) {
-	if serial := c.extras().serial; serial != 0 && l.waiting.newest[c.key] == serial {
-		l.waiting.over(c.key)
+// finishAcquire completes the reply to an Acquire, and records how it ended.
+func (l *loop) finishAcquire(c *call, cmd *machine.Acquire, hold *machine.Hold, reply *Reply) {
+	if c.port != nil {
+		c.port.finish(c)
+	}
+	x := c.extras()
+	reply.Waited = x.leaseID != 0
+	if reply.Err != nil {
+		if x.serial != 0 && l.waiting.newest[c.key] == x.serial {
+			delete(l.waiting.newest, c.key)
+		}
+		if x.before != nil {
+			reply.rest = &rest{in: x.before, lease: x.leaseID, request: c.key.request}
+		}
+		return
+	}
+	reply.Hold, reply.TTL = hold, time.Duration(cmd.TTL)
+	if t := l.leases[hold.Lease]; t != nil {
+		l.subscribe(c, t)
+		if reply.TTL = t.span; cmd.Lease == 0 {
+			reply.TTL = l.capByRecall(hold.Lease, t.span, c.since)
+		}
+	} else if cmd.Lease != 0 { // the loop and the store disagree until the lease's event is handled
+		l.m.store.Read(func(s *machine.Machine) {
+			ttl, _ := s.TTL(cmd.Lease)
+			reply.TTL = time.Duration(ttl)
+		})
+	}
+	if c.attempt == 0 || c.forwarded {
+		l.recalls.uncounted[hold.Token] = struct{}{}
+	}
+	if c.attempt == 0 {
+		reply.asked = c
 	}
 }
 
-// heldError turns the refusal of a lock that is not free into a *HeldError with
-// its explanation; other errors stay as they are.
-func heldError(err error, explain *Explanation) error {
-	var refusal *Refusal
-	if errors.As(err, &refusal) && refusal.Reason == machine.ReasonLockHeld {
-		return &HeldError{Refusal: refusal, Explain: *explain}
+// refusalError returns a *HeldError with an explanation if a lock is not free, and
+// otherwise the refusal itself.
+func (m *Manager) refusalError(r *Refusal) error {
+	if r.Reason == machine.ReasonLockHeld {
+		return &HeldError{Refusal: r, Explain: m.explain(r.Explain)}
 	}
-	return err
+	return r
 }
 
 func (b *Bounds) checkAcquire(r *AcquireRequest) error {

@@ -368,25 +368,17 @@ func TestCancelledAcquisitionsKeepTheirWeight(t *testing.T) {
 	}
 }
 
-// only is a sink that keeps the last reply.
-type only struct {
-	sink
-	reply Reply
-}
-
-func (o *only) respond(_ *loop, r Reply) { o.reply = r }
-
 // TestSeveralCommandsInDoubt: what is abandoned in several commands may be done as long as
 // one of them may be, whatever the others were refused for.
 func TestSeveralCommandsInDoubt(t *testing.T) {
 	for _, errs := range [][]error{{ErrStopping, ErrOutcomeUnknown, nil}, {ErrOutcomeUnknown, nil, ErrStopping}} {
-		heard := &only{}
-		s := &callGroup{requester: requester{sink: heard}, open: len(errs)}
+		done := make(chan Reply, 1)
+		s := &callGroup{requester: requester{done: done}, open: len(errs)}
 		for _, err := range errs {
-			s.answer(nil, OpAbandon, machine.Result{}, err)
+			s.answer(nil, OpAbandon, &machine.Result{}, err)
 		}
-		if !errors.Is(heard.reply.Err, ErrOutcomeUnknown) {
-			t.Errorf("%v: %v", errs, heard.reply.Err)
+		if reply := <-done; !errors.Is(reply.Err, ErrOutcomeUnknown) {
+			t.Errorf("%v: %v", errs, reply.Err)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package lease
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"runtime"
 	"sync/atomic"
 	"testing"
@@ -55,6 +56,50 @@ func BenchmarkAcquireRelease(b *testing.B) {
 			}
 		}
 	})
+}
+
+// BenchmarkPort is a grant and its release through a Port, over the memory log.
+func BenchmarkPort(b *testing.B) {
+	for _, workers := range []int{1, 64} {
+		b.Run(fmt.Sprint(workers), func(b *testing.B) {
+			p := benchManager(b).NewPort(1000, NewShare(1000, 1000))
+			defer p.Close(false)
+			by := Caller{Principal: machine.Anonymous, Force: anybody.Force}
+			acquires, releases := make([]AcquireRequest, workers), make([]ReleaseRequest, workers)
+			for i := range acquires {
+				acquires[i] = AcquireRequest{Caller: by, Names: []string{fmt.Sprint("lock", i)}, TTL: time.Minute, Wait: WaitForever, Attempt: 1}
+			}
+			var replies []Reply
+			round := func(op func(i int) Operation) {
+				batch := p.Batch(workers)
+				for i := range workers {
+					batch.Add(uint64(i), op(i))
+				}
+				p.Submit(batch)
+				for open := workers; open > 0; open -= len(replies) {
+					<-p.Ready()
+					replies, _ = p.Take(replies, nil)
+					for i := range replies {
+						if r := &replies[i]; r.Err != nil {
+							b.Fatal(r.Err)
+						} else if r.Hold != nil {
+							releases[r.Tag] = ReleaseRequest{Caller: by, Lease: r.Hold.Lease, Token: r.Hold.Token}
+						}
+					}
+					p.Sent(replies)
+				}
+			}
+			b.ReportAllocs()
+			b.ResetTimer()
+			for done := 0; done < b.N; done += workers {
+				round(func(i int) Operation {
+					acquires[i].Request = RequestID(rand.Uint64N(1<<62) + 1)
+					return &acquires[i]
+				})
+				round(func(i int) Operation { return &releases[i] })
+			}
+		})
+	}
 }
 
 // BenchmarkKeepAlive renews one of a million leases per message, as a million

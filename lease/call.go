@@ -34,10 +34,9 @@ type call struct {
 // callExtras has the fields that few calls need, apart so that other calls are
 // small.
 type callExtras struct {
-	serial  uint64       // of an Acquire, among those that do not count attempts
-	leaseID ID           // of an Acquire that waits
-	wait    *timer       // while it is parked, if there is a bound
-	explain *Explanation // once it was refused
+	serial  uint64 // of an Acquire, among those that do not count attempts
+	leaseID ID     // of an Acquire that waits
+	wait    *timer // while it is parked, if there is a bound
 
 	before *machine.View // the machine before the wait was ended
 	part   *callGroup    // the operation that this command is a part of
@@ -76,7 +75,7 @@ func command(op Op, cmd machine.Command) *call {
 }
 
 // asked reports whether somebody waits for the answer.
-func (c *call) asked() bool { return c.sink != nil || c.extras().part != nil }
+func (c *call) asked() bool { return c.port != nil || c.done != nil || c.extras().part != nil }
 
 // acquires reports whether the call is an Acquire.
 func (c *call) acquires() bool { return c.op == OpAcquire }
@@ -97,7 +96,7 @@ func (c *call) handle(l *loop) {
 		err = ErrStopping
 	}
 	if err == nil && c.op == OpAbandon && c.extras().serial != 0 && l.waiting.newest[c.key] != c.extras().serial {
-		c.answer(l, machine.Result{}, nil) // a later call has taken over the request
+		c.answer(l, &noResult, nil) // a later call has taken over the request
 		return
 	}
 	if err == nil && l.confirmIfIdle(c) {
@@ -111,8 +110,8 @@ func (c *call) admit(l *loop, err error) {
 	if err == nil {
 		err = l.checkConnQuota(c)
 	}
-	if err == nil && c.acquires() {
-		err = c.sink.admit(c)
+	if err == nil && c.acquires() && c.port != nil {
+		err = c.port.admit(c)
 	}
 	if cmd, ok := c.cmd.(*machine.HandOver); ok && err == nil {
 		err = l.setHandOverTargets(cmd)
@@ -121,7 +120,7 @@ func (c *call) admit(l *loop, err error) {
 		err = l.reserve(c)
 	}
 	if err != nil {
-		c.answer(l, machine.Result{}, err)
+		c.fail(l, err)
 		return
 	}
 	if c.acquires() && !l.foreign(c) {
@@ -146,93 +145,64 @@ func (l *loop) identify(c *call) {
 	}
 }
 
-// errCanceled answers an Acquire whose caller has left.
-var errCanceled error = context.Canceled
+// noResult stands for the result of a command that was not applied. It is never modified.
+var noResult machine.Result
+
+func (c *call) fail(l *loop, err error) { c.answer(l, &noResult, err) }
 
 // answer replies to the caller; only the first answer counts.
-func (c *call) answer(l *loop, r machine.Result, err error) {
-	if undone := c.extras().undoes; undone != nil { // whatever the result of the undoing
-		undone.answer(l, machine.Result{}, errCanceled)
+func (c *call) answer(l *loop, r *machine.Result, err error) {
+	x := c.extras()
+	if x.undoes != nil { // whether or not undoing succeeded
+		x.undoes.fail(l, context.Canceled)
 		return
 	}
 	if c.answered {
 		return
 	}
 	c.answered, c.granted = true, err == nil
-	if renews := c.extras().renews; renews != nil {
-		renews.answer(l, err)
-		return
-	}
 	switch {
-	case c.extras().part != nil:
-		c.extra.part.answer(l, c.op, r, err)
-		return
-	case c.sink == nil:
-		return
+	case x.renews != nil:
+		x.renews.answer(l, err)
+	case x.part != nil:
+		x.part.answer(l, c.op, r, err)
+	case c.asked():
+		reply := Reply{Op: c.op, Err: err, Broke: r.Broke, BrokenLocks: r.BrokenLocks, Revision: r.Revision}
+		switch cmd := c.cmd.(type) {
+		case *machine.Acquire:
+			l.finishAcquire(c, cmd, r.Hold, &reply)
+		case *machine.GrantLease:
+			reply.Lease, reply.TTL = r.Lease, time.Duration(cmd.TTL)
+		}
+		c.respond(l, &reply)
 	}
-	reply := Reply{Op: c.op, Err: err, Broke: r.Broke, BrokenLocks: r.BrokenLocks}
-	switch cmd := c.cmd.(type) {
-	case *machine.Acquire:
-		c.sink.done(c)
-		reply.Waited = c.extras().leaseID != 0
-		if err != nil {
-			l.refused(c)
-			few := c.extras()
-			reply.Err = heldError(err, few.explain)
-			if few.before != nil {
-				reply.rest = &rest{in: few.before, lease: few.leaseID, request: c.key.request}
-			}
-			break
-		}
-		reply.Hold, reply.TTL = r.Hold, time.Duration(cmd.TTL)
-		if cmd.Lease != 0 {
-			reply.TTL = l.ttlOf(cmd.Lease)
-		} else if t := l.leases[r.Hold.Lease]; t != nil {
-			reply.TTL = l.capByRecall(r.Hold.Lease, t.span, c.since)
-		}
-		l.subscribe(c, r.Hold.Lease)
-		if c.attempt == 0 || c.forwarded {
-			l.recalls.uncounted[r.Hold.Token] = struct{}{}
-		}
-		if c.attempt == 0 {
-			reply.asked = c
-		}
-	case *machine.SetMetadata:
-		reply.Revision = r.Revision
-	case *machine.HandOver:
-		reply.Err = heldError(err, c.extras().explain)
-	case *machine.GrantLease:
-		reply.Lease, reply.TTL = r.Lease, time.Duration(cmd.TTL)
-	}
-	c.respond(l, reply)
 }
 
 // committed handles the machine's result.
-func (c *call) committed(l *loop, r machine.Result, serving bool) {
+func (c *call) committed(l *loop, r *machine.Result, serving bool) {
 	switch {
 	case c.extras().ends != nil:
 		l.waitEnded(c, r)
 	case c.extras().renews != nil:
 		l.marksCleared(c, serving)
 	case c.left && !c.undone:
-		c.answer(l, machine.Result{}, errCanceled)
+		c.fail(l, context.Canceled)
 	case r.Refusal != nil:
-		c.editExtras().explain = l.m.explain(r.Refusal.Explain)
-		c.answer(l, r, r.Refusal)
+		c.answer(l, r, l.m.refusalError(r.Refusal))
 	case c.left: // its undoing is on its way
 	case c.makesLease() && !l.renewOnRepeat(r.Lease):
-		c.answer(l, machine.Result{}, ErrOutcomeUnknown) // its lease is being ended
+		c.fail(l, ErrOutcomeUnknown) // its lease is being ended
 	case !r.Waiting:
 		if r.Hold != nil {
 			l.m.observer.Granted(0)
 		}
 		c.answer(l, r, nil)
 	case l.failed != nil:
-		c.answer(l, machine.Result{}, l.failed)
+		c.fail(l, l.failed)
 	case !serving:
-		c.answer(l, machine.Result{}, &NotLeaderError{Hint: l.hint})
+		c.fail(l, &NotLeaderError{Hint: l.hint})
 	case l.draining:
-		c.answer(l, machine.Result{}, ErrStopping)
+		c.fail(l, ErrStopping)
 	case !c.answered:
 		c.editExtras().leaseID = r.Lease
 		l.park(c)

@@ -184,7 +184,7 @@ func TestACancelMeetsTheGrantAnywhere(t *testing.T) {
 							cancel(cause)
 							c := r.loop.waiting.parked[place{2, 1}]
 							r.loop.unpark(c)
-							c.answer(r.loop, machine.Result{Hold: &machine.Hold{}}, nil)
+							c.answer(r.loop, &machine.Result{Hold: &machine.Hold{}}, nil)
 						}))
 					} else {
 						cancel(cause)

@@ -21,11 +21,10 @@ func (m *Manager) checkBacklog(t task) error {
 // checkConnQuota refuses a command while the pending commands of its connection's
 // streams take up an eighth of the limit: other connections need their share.
 func (l *loop) checkConnQuota(c *call) error {
-	p, ok := c.sink.(*Port)
-	if !ok {
+	if c.port == nil {
 		return nil
 	}
-	if most := c.backlogLimit(max(l.m.bounds.MaxPending/8, 1)); p.share.pending >= most {
+	if most := c.backlogLimit(max(l.m.bounds.MaxPending/8, 1)); c.port.share.pending >= most {
 		return &ExhaustedError{What: "commands of one connection that wait for the log", Max: most}
 	}
 	return nil

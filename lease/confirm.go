@@ -43,7 +43,7 @@ func (c *confirmation) answer(l *loop, err error) {
 	} else {
 		c.reply.Err = err
 	}
-	c.respond(l, c.reply)
+	c.respond(l, &c.reply)
 }
 
 // confirmIfIdle answers a command that would change nothing like a read, and reports whether
@@ -63,7 +63,7 @@ func (l *loop) confirmIfIdle(c *call) bool {
 // confirmed answers such a command, unless it would change something by now.
 func (c *call) confirmed(l *loop, err error) {
 	if err != nil {
-		c.answer(l, machine.Result{}, err)
+		c.fail(l, err)
 		return
 	}
 	r, idle := l.m.store.idle(c.cmd, c.extras().cannotAcquire)
@@ -71,9 +71,9 @@ func (c *call) confirmed(l *loop, err error) {
 	case !idle:
 		c.admit(l, nil)
 	case r.Refusal != nil:
-		c.answer(l, r, r.Refusal)
+		c.answer(l, &r, r.Refusal)
 	default:
-		c.answer(l, r, nil)
+		c.answer(l, &r, nil)
 	}
 }
 

@@ -54,8 +54,7 @@ func (m *Manager) remaining(list []machine.Delay) time.Duration {
 }
 
 // explain adds the remaining lock-delays to the obstacles of a request.
-func (m *Manager) explain(list []machine.Obstacle) *Explanation {
-	e := &Explanation{}
+func (m *Manager) explain(list []machine.Obstacle) (e Explanation) {
 	for _, o := range list {
 		e.Obstacles = append(e.Obstacles, Obstacle{DelayRemaining: m.blockedFor(o.Delays, &o.Grace), Obstacle: o, RecallRemaining: m.recallsLeft(o.Holders)})
 	}

@@ -6,20 +6,15 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// observe follows the events of leases, delays and waiters.
-func (l *loop) observe(e *Event, now time.Duration) {
+// handleEvent updates timers and parked calls after an event of the machine.
+func (l *loop) handleEvent(e *Event, now time.Duration) {
 	switch e.Kind {
 	case machine.EventLeaseGranted:
 		l.armLease(e.Lease, time.Duration(e.TTL), now)
 	case machine.EventLeaseEnded:
-		l.pushLoss(e)
-		if t := l.leases[e.Lease]; t != nil && e.Cause == machine.EndExpired {
-			l.m.observer.Expired(max(now-t.deadline, 0))
-		}
-		l.countLoss(e)
-		l.endLease(e.Lease)
+		l.leaseEnded(e, now)
 	case machine.EventQueued:
-		// A waiter that cannot renew its own lease: its call keeps the lease alive.
+		// Such a waiter cannot renew its own lease, so its call keeps the lease alive.
 		if c := l.waiting.parked[placeOf(e)]; c != nil && e.Own && c.attempt == 0 {
 			l.suspend(e.Lease)
 		}
@@ -30,26 +25,12 @@ func (l *loop) observe(e *Event, now time.Duration) {
 		if c := l.waiting.parked[placeOf(e)]; c != nil && !c.abandoning {
 			l.unpark(c)
 			l.m.observer.Granted(max(now-c.since, 1))
-			c.answer(l, machine.Result{Lease: e.Lease, Hold: c.holdOf(e)}, nil)
+			c.answer(l, &machine.Result{Lease: e.Lease, Hold: c.holdOf(e)}, nil)
 		}
 	case machine.EventHoldEnded:
-		l.waiting.over(waiterOf(e))
-		l.forgetRecall(e.Token)
-		l.countLoss(e)
-		l.lost(e)
+		l.holdEnded(e)
 	case machine.EventAbandoned:
-		l.waiting.over(waiterOf(e))
-		if c := l.waiting.parked[placeOf(e)]; c != nil && !c.abandoning {
-			l.unpark(c)
-			refusal := &Refusal{Reason: machine.ReasonRequestEnded, Lease: e.Lease}
-			if e.Cause != machine.EndReleased { // ended with its lease
-				refusal.Reason = machine.ReasonLeaseEnded
-			}
-			if e.Cause != machine.EndReleased || e.ByPrincipal != e.Principal {
-				refusal.Ended = &machine.Ended{Cause: e.Cause, By: e.By, At: e.Stamp, Revision: e.Revision, ByPrincipal: e.ByPrincipal}
-			}
-			c.answer(l, machine.Result{}, refusal)
-		}
+		l.waiterRemoved(e)
 	case machine.EventRecalled:
 		l.recall(e, now)
 	case machine.EventDelayStarted:
@@ -59,55 +40,76 @@ func (l *loop) observe(e *Event, now time.Duration) {
 	}
 }
 
-// countLoss tells the observer of a lease or hold that was not released.
-func (l *loop) countLoss(e *Event) {
+func (l *loop) leaseEnded(e *Event, now time.Duration) {
+	if t := l.leases[e.Lease]; t != nil {
+		if e.Cause != machine.EndReleased || e.Elsewhere {
+			l.pushLoss(t, e)
+		}
+		if e.Cause == machine.EndExpired {
+			l.m.observer.Expired(max(now-t.deadline, 0))
+		}
+		l.wheel.disarm(t)
+		delete(l.leases, e.Lease)
+	}
+	delete(l.expiry.lossy, e.Lease)
 	if e.Cause != machine.EndReleased {
-		l.m.observer.Lost(e.Kind == machine.EventHoldEnded, e.Cause.String())
+		l.m.observer.Lost(false, e.Cause.String())
 	}
 }
 
-// lost notes a hold that ended without the word of the client that has its
-// lease, while the lease lives on, and pushes the loss.
-func (l *loop) lost(e *Event) {
-	loses := e.Elsewhere
-	switch e.Cause {
-	case machine.EndForceReleased, machine.EndUndeclared, machine.EndRecalled:
-		loses = true
+func (l *loop) holdEnded(e *Event) {
+	delete(l.waiting.newest, waiterOf(e))
+	l.forgetRecall(e.Token)
+	if e.Cause != machine.EndReleased {
+		l.m.observer.Lost(true, e.Cause.String())
 	}
-	if !loses {
-		return // released, or ended with its lease
+	broken := e.Cause == machine.EndForceReleased || e.Cause == machine.EndUndeclared || e.Cause == machine.EndRecalled
+	if !broken && !e.Elsewhere {
+		return // its client released it, or it ended with its lease
 	}
 	if !e.Own {
 		l.expiry.lossy[e.Lease] = struct{}{}
 	}
-	l.pushLoss(e)
-}
-
-// subscribe notes the stream of a granted call as the one that hears of its lease. An
-// acquisition under a lease may come from another client than the one that renews
-// it, so it takes only the place of a stream that has ended.
-func (l *loop) subscribe(c *call, id ID) {
-	t, stream := l.leases[id], c.sink.stream()
-	if t != nil && stream != 0 && (c.makesLease() || l.streams[t.port] == nil) {
-		t.port = stream
+	if t := l.leases[e.Lease]; t != nil {
+		l.pushLoss(t, e)
 	}
 }
 
-// pushLoss reports the end of a lease, or of a hold under it, to the stream that
-// last granted or renewed the lease.
-func (l *loop) pushLoss(e *Event) {
-	t := l.leases[e.Lease]
-	if t == nil || t.port == 0 || e.Cause == machine.EndReleased && !e.Elsewhere {
+// waiterRemoved fails the call of a waiter that was abandoned, or whose lease ended.
+func (l *loop) waiterRemoved(e *Event) {
+	delete(l.waiting.newest, waiterOf(e))
+	c := l.waiting.parked[placeOf(e)]
+	if c == nil || c.abandoning {
 		return
 	}
-	p := l.streams[t.port]
+	l.unpark(c)
+	refusal := &Refusal{Reason: machine.ReasonRequestEnded, Lease: e.Lease}
+	if e.Cause != machine.EndReleased {
+		refusal.Reason = machine.ReasonLeaseEnded
+	}
+	if e.Cause != machine.EndReleased || e.ByPrincipal != e.Principal {
+		refusal.Ended = &machine.Ended{Cause: e.Cause, By: e.By, At: e.Stamp, Revision: e.Revision, ByPrincipal: e.ByPrincipal}
+	}
+	c.fail(l, refusal)
+}
+
+// subscribe sends a lease's losses to the port of a granted call. An acquisition
+// under an existing lease may come from another client than the one that renews
+// it, so it only replaces a port that is closed.
+func (l *loop) subscribe(c *call, lease *timer) {
+	if c.port != nil && (c.makesLease() || l.streams[lease.port] == nil) {
+		lease.port = c.port.number
+	}
+}
+
+// pushLoss reports the end of a lease, or of a hold under it, to the port that
+// last granted or renewed the lease.
+func (l *loop) pushLoss(lease *timer, e *Event) {
+	p := l.streams[lease.port]
 	if p == nil {
 		return
 	}
-	loss := Loss{Lease: e.Lease, Cause: e.Cause, By: e.By, ByPrincipal: e.ByPrincipal}
-	if e.Kind == machine.EventHoldEnded {
-		loss.Token = e.Token
-	}
+	loss := Loss{Lease: e.Lease, Token: e.Token, Cause: e.Cause, By: e.By, ByPrincipal: e.ByPrincipal}
 	if e.Recall != nil {
 		loss.Reason = e.Recall.Reason
 	}

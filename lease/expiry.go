@@ -51,8 +51,10 @@ func (l *loop) armLease(id ID, ttl, now time.Duration) {
 		t = &timer{kind: timerLease, id: uint64(id), span: ttl}
 		l.leases[id] = t
 	}
-	t.deadline, t.marks = later(now, ttl), 0
-	l.wheel.arm(t)
+	if deadline := later(now, ttl); deadline != t.deadline || t.marks != 0 || !t.armed() {
+		t.deadline, t.marks = deadline, 0
+		l.wheel.arm(t)
+	}
 }
 
 // suspend stops a lease's time while a parked call keeps it alive.
@@ -76,14 +78,6 @@ func (l *loop) renewFor(t *timer, from time.Duration) bool {
 	return true
 }
 
-func (l *loop) endLease(id ID) {
-	if t := l.leases[id]; t != nil {
-		l.wheel.disarm(t)
-		delete(l.leases, id)
-	}
-	delete(l.expiry.lossy, id)
-}
-
 func (l *loop) armDelay(name string, d machine.Delay, now time.Duration) {
 	t := &delayTimer{timer: timer{kind: timerDelay, id: d.ID, span: time.Duration(d.Duration), deadline: later(now, time.Duration(d.Duration))}, name: name}
 	if d.Left > 0 {
@@ -105,10 +99,9 @@ func (l *loop) endDelay(id uint64) {
 // leasesDue reports whether there are leases to end now.
 func (l *loop) leasesDue() bool { return len(l.expiry.due) > 0 && !l.expiry.pause.armed() }
 
-// expireCommand makes the command that ends the leases whose deadline has passed and
-// was not moved since; nil when there are none. From now on their renewals are
-// refused.
-func (l *loop) expireCommand() *call {
+// expired returns the leases to end in the next batch: those whose deadline has
+// passed and was not moved since. From now on their renewals are refused.
+func (l *loop) expired() []ID {
 	if !l.leasesDue() {
 		return nil
 	}
@@ -126,16 +119,11 @@ func (l *loop) expireCommand() *call {
 			l.wheel.arm(t)
 		}
 	}
-	if l.expiry.due = l.expiry.due[n:]; len(l.expiry.due) == 0 {
-		l.expiry.due = nil
-	}
-	if list == nil {
-		return nil
-	}
-	return &call{cmd: &machine.ExpireLeases{Leases: list, Term: l.term}}
+	l.expiry.due = dropFirst(l.expiry.due, n)
+	return list
 }
 
-// retryExpiries puts back leases whose end the log has not committed: expiries
+// retryExpiries puts back leases whose end the log has not committed: expired
 // checks them again. If the log certainly never will commit it, the leases may
 // be renewed until then.
 func (l *loop) retryExpiries(list []ID, certain bool) {

@@ -2,19 +2,20 @@ package lease
 
 import "sync"
 
-// inbox is how other goroutines reach the loop.
+// inbox carries inputs from other goroutines to the loop.
 type inbox struct {
 	mu     sync.Mutex
 	list   []input
-	spare  []input       // the loop's last list, emptied, for reuse
-	closed bool          // the loop is over
-	wake   chan struct{} // buffered, one
+	closed bool          // the loop has stopped
+	wake   chan struct{} // has a buffer of one
+
+	spare []input // the previous list, for reuse; owned by the loop
 }
 
 // input is one item for the loop.
 type input interface{ handle(l *loop) }
 
-// put hands an input to the loop; false when the loop is over.
+// put adds an input. It returns false if the loop has stopped.
 func (b *inbox) put(in input) bool {
 	b.mu.Lock()
 	if b.closed {
@@ -25,10 +26,7 @@ func (b *inbox) put(in input) bool {
 	first := len(b.list) == 1
 	b.mu.Unlock()
 	if first {
-		select {
-		case b.wake <- struct{}{}:
-		default:
-		}
+		wake(b.wake)
 	}
 	return true
 }
@@ -36,7 +34,7 @@ func (b *inbox) put(in input) bool {
 // maxSpare bounds the arrays that are kept for reuse.
 const maxSpare = 1 << 14
 
-// process calls fn, in order, with every input put since the last take.
+// process calls fn, in order, with every input added since the last call.
 func (b *inbox) process(fn func(input)) {
 	b.mu.Lock()
 	list := b.list
@@ -46,15 +44,12 @@ func (b *inbox) process(fn func(input)) {
 		fn(in)
 		list[i] = nil
 	}
-	if cap(list) > maxSpare {
-		list = nil
+	if cap(list) <= maxSpare {
+		b.spare = list[:0]
 	}
-	b.mu.Lock()
-	b.spare = list[:0]
-	b.mu.Unlock()
 }
 
-// close accepts nothing more, and returns the inputs that were not taken.
+// close rejects further inputs, and returns those that were not processed.
 func (b *inbox) close() []input {
 	b.mu.Lock()
 	defer b.mu.Unlock()

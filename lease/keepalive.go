@@ -19,7 +19,6 @@ func (r *KeepAliveRequest) task(m *Manager) (task, error) {
 		if len(requests) > 0 {
 			kept.Requests = make([]KeepWaiting, len(requests))
 		}
-		stream := c.sink.stream()
 		foreign := l.foreignLeases(&by, leases)
 		withheld := 0
 		for i, id := range leases {
@@ -43,8 +42,8 @@ func (r *KeepAliveRequest) task(m *Manager) (task, error) {
 			if l.reportRecalls(kept, &kept.Leases[i], received); kept.Leases[i].Err != nil {
 				kept.Gone++
 			}
-			if t := l.leases[id]; t != nil && stream != 0 {
-				t.port = stream
+			if t := l.leases[id]; t != nil && c.port != nil {
+				t.port = c.port.number
 			}
 		}
 		for i, id := range requests {

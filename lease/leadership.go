@@ -17,6 +17,7 @@ func (l *loop) lead(change Leadership) {
 			l.m.logger.Warn("lost the leadership", zap.Uint64("term", l.term), zap.String("leader", change.Hint))
 		}
 		l.leading, l.hint = false, change.Hint
+		l.publishLeadership()
 		l.failAll(&NotLeaderError{Hint: change.Hint})
 		l.reset()
 		return
@@ -81,6 +82,7 @@ func (l *loop) lead(change Leadership) {
 	if left > 0 {
 		l.armGrace(time.Duration(left))
 	}
+	l.publishLeadership()
 	if !l.everLed {
 		l.everLed = true
 		close(l.m.ready)
@@ -92,11 +94,11 @@ func (l *loop) failAll(err error) {
 	for _, c := range l.batches.pending {
 		c.countPending(-1)
 		l.reserved.sub(c.room)
-		c.answer(l, machine.Result{}, err)
+		c.fail(l, err)
 	}
 	l.batches.pending = nil
 	for _, c := range l.waiting.parked {
-		c.answer(l, machine.Result{}, err)
+		c.fail(l, err)
 	}
 	clear(l.waiting.parked)
 	l.waiting.line = line{}

@@ -72,6 +72,7 @@ func (l *loop) run(ctx context.Context) (err error) {
 	defer alarm.Stop()
 	var alarmAt time.Duration
 	leadership := l.m.log.Leadership()
+	observed := l.m.observer != Observer(unobserved{})
 	defer func() { l.end(err) }()
 	for {
 		began := l.now()
@@ -84,15 +85,14 @@ func (l *loop) run(ctx context.Context) (err error) {
 			l.confirm()
 		}
 		l.flushPorts()
-		l.publish()
-		now := l.now()
-		if at, ok := l.wheel.next(); ok && l.leading {
-			if at != alarmAt || at <= now {
-				alarm.Reset(max(at-now, 0))
-				alarmAt = at
-			}
+		l.publishLoad()
+		if at, ok := l.wheel.next(); ok && l.leading && (at != alarmAt || at <= began) {
+			alarm.Reset(max(at-l.now(), 0))
+			alarmAt = at
 		}
-		l.m.observer.Turned(now - began)
+		if observed {
+			l.m.observer.Turned(l.now() - began)
+		}
 		select {
 		case <-l.m.inbox.wake:
 		case <-alarm.Chan():
@@ -153,11 +153,13 @@ func (l *loop) servingErr() error {
 	return nil
 }
 
-// publish copies the leadership for Status.
-func (l *loop) publish() {
-	l.m.mu.Lock()
-	l.m.seen.Leader, l.m.seen.Term, l.m.seen.Hint = l.leading, l.term, l.hint
-	l.m.mu.Unlock()
+// publishLeadership makes a change of leadership visible to Status.
+func (l *loop) publishLeadership() {
+	l.m.leadership.Store(&Leadership{Leader: l.leading, Term: l.term, Hint: l.hint})
+}
+
+// publishLoad updates Pending and LongestWait.
+func (l *loop) publishLoad() {
 	l.m.queued.Store(int64(len(l.batches.pending)))
 	l.m.longest.Store(int64(l.waiting.line.since()))
 }
@@ -170,13 +172,14 @@ func (l *loop) end(err error) {
 		answer = err
 	}
 	l.failed, l.leading = answer, false
-	l.publish()
+	l.publishLeadership()
+	l.publishLoad()
 	for _, in := range inbox {
 		in.handle(l)
 	}
 	for _, f := range l.batches.inFlight {
 		for _, c := range f.calls {
-			c.answer(l, machine.Result{}, fmt.Errorf("%w: %w", ErrOutcomeUnknown, answer))
+			c.fail(l, fmt.Errorf("%w: %w", ErrOutcomeUnknown, answer))
 		}
 	}
 	l.failAll(answer)
@@ -195,7 +198,7 @@ func (drain) handle(l *loop) {
 		if c.key.lease == 0 {
 			l.suspend(c.extras().leaseID)
 		}
-		c.answer(l, machine.Result{}, ErrStopping)
+		c.fail(l, ErrStopping)
 	}
 	l.waiting = newWaitingCalls(l.waiting.serial)
 }

@@ -58,11 +58,10 @@ type Manager struct {
 	ended   chan struct{} // closed by the loop: it is over
 	queued  atomic.Int64  // commands that wait for the next batch, as of the loop's last turn
 	longest atomic.Int64  // since when the call waits that has waited longest, likewise; never for none
-	callers sync.Pool     // callers that have been answered, for reuse
+	replies sync.Pool     // of channels for Do
 	delays  deadlines     // of lock-delays and recalls, by their ids, which are revisions; only the loop changes them
 
-	mu   sync.Mutex
-	seen Status // the leadership, as of the loop's last turn
+	leadership atomic.Pointer[Leadership] // published by the loop
 }
 
 // New returns a manager. Run starts it.
@@ -86,6 +85,7 @@ func New(cfg Config) (*Manager, error) {
 		ended:   make(chan struct{}),
 	}
 	m.longest.Store(int64(never))
+	m.leadership.Store(&Leadership{})
 	return m, nil
 }
 
@@ -120,11 +120,12 @@ func (m *Manager) Do(ctx context.Context, op Operation) (Reply, error) {
 	if err != nil {
 		return Reply{Err: err}, err
 	}
-	caller, ok := m.callers.Get().(caller)
+	done, ok := m.replies.Get().(chan Reply)
 	if !ok {
-		caller = newCaller()
+		done = make(chan Reply, 1)
 	}
-	t.from().sink, t.from().since = caller, m.now()
+	from := t.from()
+	from.done, from.since = done, m.now()
 	if !m.inbox.put(t) {
 		err := m.stopErr()
 		return Reply{Err: err}, err
@@ -132,9 +133,9 @@ func (m *Manager) Do(ctx context.Context, op Operation) (Reply, error) {
 	var r Reply
 	answered := false
 	select {
-	case r = <-caller:
+	case r = <-done:
 		answered = true
-		m.callers.Put(caller) // nothing else is sent to it
+		m.replies.Put(done) // nothing else is sent to it
 	case <-ctx.Done():
 	}
 	if ctx.Err() != nil && r.Err == nil { // nobody hears the answer, if there is one
@@ -178,9 +179,8 @@ type Status struct {
 
 // Status works on any node, and is not linearizable.
 func (m *Manager) Status() Status {
-	m.mu.Lock()
-	s := m.seen
-	m.mu.Unlock()
+	lead := m.leadership.Load()
+	s := Status{Leader: lead.Leader, Term: lead.Term, Hint: lead.Hint}
 	var grace machine.Duration
 	m.store.Read(func(x *machine.Machine) {
 		s.Counts, s.Revision, s.LastToken, s.Level = x.Counts(), x.Revision(), uint64(x.LastToken()), x.Level()

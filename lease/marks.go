@@ -218,7 +218,7 @@ func (l *loop) clearMarks(c *confirmation, by *Caller, leases []ID, requests []R
 // marksCleared answers the renewals whose leases have no marks any more.
 func (l *loop) marksCleared(c *call, serving bool) {
 	if !serving {
-		c.answer(l, machine.Result{}, &NotLeaderError{Hint: l.hint})
+		c.fail(l, &NotLeaderError{Hint: l.hint})
 		return
 	}
 	for _, id := range c.cmd.(*machine.Clear).Leases {
@@ -226,5 +226,5 @@ func (l *loop) marksCleared(c *call, serving bool) {
 			t.marks = 0
 		}
 	}
-	c.answer(l, machine.Result{}, nil)
+	c.answer(l, &noResult, nil)
 }

@@ -33,51 +33,27 @@ type task interface {
 	from() *requester
 }
 
-// requester is the caller of an operation, who gets the answer.
+// requester says where the reply to an operation goes: to a Port, to a call of Do,
+// or nowhere for the manager's own commands.
 type requester struct {
-	sink   sink          // nil when the manager asked itself
-	tag    uint64        // names the operation at the sink
-	weight int64         // of a stream's bound
-	since  time.Duration // when it came
+	port   *Port
+	done   chan Reply    // of Do; has a buffer of one
+	tag    uint64        // identifies the operation on its port
+	weight int64         // counted against the port's bound
+	since  time.Duration // when the operation arrived
 }
 
-func (a *requester) from() *requester { return a }
+func (q *requester) from() *requester { return q }
 
-// respond sends the answer.
-func (a *requester) respond(l *loop, r Reply) {
-	if a.sink != nil {
-		r.Tag, r.weight, r.since = a.tag, a.weight, a.since
-		a.sink.respond(l, r)
+func (q *requester) respond(l *loop, r *Reply) {
+	r.Tag, r.weight, r.since = q.tag, q.weight, q.since
+	switch {
+	case q.port != nil:
+		q.port.stage(l, r)
+	case q.done != nil:
+		q.done <- *r
 	}
 }
-
-// sink receives the answers of operations: for one caller, or for a stream.
-// Only the loop calls it.
-type sink interface {
-	// admit may refuse an acquisition before anything is tried.
-	admit(c *call) error
-	// parks says that an acquisition now waits; leaves says that it waits no
-	// more, though it is not answered yet.
-	park(c *call)
-	unpark(c *call)
-	// done says that an acquisition is about to be answered.
-	done(c *call)
-	respond(l *loop, r Reply)
-	// stream is the number of the Port, 0 for none.
-	stream() uint32
-}
-
-// caller is the sink of a single operation.
-type caller chan Reply // buffered, one
-
-func newCaller() caller { return make(caller, 1) }
-
-func (caller) admit(*call) error          { return nil }
-func (caller) park(*call)                 {}
-func (caller) unpark(*call)               {}
-func (caller) done(*call)                 {}
-func (caller) stream() uint32             { return 0 }
-func (c caller) respond(_ *loop, r Reply) { c <- r }
 
 // Op says which operation a Reply answers. For a refused one it may be 0.
 type Op uint8
@@ -103,12 +79,12 @@ const (
 
 // Reply answers one operation: Err, or the results of that operation.
 type Reply struct {
-	Tag   uint64 // of an operation on a Port
-	Op    Op
-	Broke bool // something that another principal had was ended
+	Tag    uint64 // of an operation on a Port
+	Op     Op
+	Waited bool // of an Acquire: it was in a queue
+	Broke  bool // something that another principal had was ended
 	// BrokenLocks are those of machine.Result.
 	BrokenLocks []string
-	Waited      bool // of an Acquire: it was in a queue
 	Err         error
 	Hold        *machine.Hold // of an Acquire
 	TTL         time.Duration // of the lease of an Acquire or a GrantLease
@@ -149,6 +125,6 @@ func (x *rest) complete(m *Manager, err error, shown *LeaseInfo) {
 	case x.request == 0:
 		shown.Lease, _ = x.in.Lease(x.lease)
 	case errors.As(err, &timeout):
-		timeout.Explain = *m.explain(x.in.Explain(x.lease, x.request))
+		timeout.Explain = m.explain(x.in.Explain(x.lease, x.request))
 	}
 }

@@ -126,7 +126,7 @@ func (b *Batch) Add(tag uint64, op Operation) {
 		return
 	}
 	from := t.from()
-	from.sink, from.tag, from.since = b.port, tag, b.since
+	from.port, from.tag, from.since = b.port, tag, b.since
 	b.ops++
 	b.weight += from.weight
 	b.inputs = append(b.inputs, t)
@@ -367,7 +367,7 @@ func (x *cancel) handle(l *loop) {
 	}
 }
 
-// Only the loop calls the rest. Port implements sink.
+// Only the loop calls the remaining methods.
 
 // admit checks an acquisition against the connection's bound on waits.
 func (p *Port) admit(c *call) error {
@@ -400,18 +400,18 @@ func (p *Port) unpark(c *call) {
 	}
 }
 
-func (p *Port) done(c *call) {
+// finish removes an acquisition that is about to be answered.
+func (p *Port) finish(c *call) {
 	p.unpark(c)
 	if p.open[c.tag] == c {
 		delete(p.open, c.tag)
 	}
 }
 
-func (p *Port) stream() uint32 { return p.number }
-
-func (p *Port) respond(l *loop, r Reply) {
+// stage queues a reply until the end of the turn.
+func (p *Port) stage(l *loop, r *Reply) {
 	if !p.gone {
-		p.staged = append(p.staged, r)
+		p.staged = append(p.staged, *r)
 		l.markDirty(p)
 	}
 }

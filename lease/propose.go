@@ -24,13 +24,39 @@ type batches struct {
 	others   bool      // anything else was proposed since leases were last ended
 }
 
-// flight is a batch in the log, with the calls of its commands.
+// flight is a batch in the log. The log's callback puts it into the inbox, with its
+// outcome. Flights are reused, together with their arrays and their callback.
 type flight struct {
 	term     uint64
 	proposed time.Duration
-	mass     bool // it ends as many leases as one batch may
+	mass     bool // it expires as many leases as one batch may
 	calls    []*call
 	commands []machine.Command
+
+	done func(machine.Outcome, error) // sets out and err
+	out  machine.Outcome
+	err  error
+}
+
+func (l *loop) newFlight() *flight {
+	if n := len(l.batches.spare); n > 0 {
+		f := l.batches.spare[n-1]
+		l.batches.spare = l.batches.spare[:n-1]
+		return f
+	}
+	f := &flight{}
+	f.done = func(out machine.Outcome, err error) {
+		f.out, f.err = out, err
+		l.m.inbox.put(f)
+	}
+	return f
+}
+
+func (b *batches) recycle(f *flight) {
+	clear(f.calls)
+	clear(f.commands)
+	*f = flight{calls: f.calls[:0], commands: f.commands[:0], done: f.done}
+	b.spare = append(b.spare, f)
 }
 
 func (f *flight) add(c *call) {
@@ -45,8 +71,8 @@ func (l *loop) enqueue(c *call) {
 
 // countPending adds n to the pending commands of the connection that asked.
 func (c *call) countPending(n int) {
-	if p, ok := c.sink.(*Port); ok {
-		p.share.pending += n
+	if c.port != nil {
+		c.port.share.pending += n
 	}
 }
 
@@ -67,45 +93,56 @@ func (l *loop) mayOverlap() bool {
 
 // proposeBatch reports false when there was nothing to propose.
 func (l *loop) proposeBatch() bool {
-	f := &flight{}
-	if n := len(l.batches.spare); n > 0 {
-		f, l.batches.spare = l.batches.spare[n-1], l.batches.spare[:n-1]
-	}
+	b, f := &l.batches, l.newFlight()
 	if c := l.markCommand(); c != nil {
 		f.add(c)
 	}
 	// Expiries come first, so that no other command in the batch finds a lease
 	// alive that the manager already treats as ended.
-	if c := l.expireCommand(); c != nil {
-		l.addRecallEnds(f, c.cmd.(*machine.ExpireLeases).Leases)
-		f.add(c)
-		f.mass, l.batches.others = len(c.cmd.(*machine.ExpireLeases).Leases) == maxExpiries, false
+	if expired := l.expired(); len(expired) > 0 {
+		l.addRecallEnds(f, expired)
+		f.add(&call{cmd: &machine.ExpireLeases{Leases: expired, Term: l.term}})
+		f.mass, b.others = len(expired) == maxExpiries, false
 	}
 	l.addWaitEnds(f)
+	b.addPending(f)
+	if len(f.calls) == 0 {
+		b.spare = append(b.spare, f)
+		return false
+	}
+	f.term, f.proposed = l.term, l.now()
+	b.inFlight = append(b.inFlight, f)
+	l.m.log.Propose(machine.Batch{Stamp: l.m.clock.Now().UnixNano(), Commands: f.commands}, f.done)
+	return true
+}
+
+// addPending moves as many pending commands into a batch as fit.
+func (b *batches) addPending(f *flight) {
 	n, bytes, work := 0, 0, 0
-	for ; n < len(l.batches.pending) && len(f.calls) < maxBatch && bytes < maxBytes && work < maxWork; n++ {
-		c := l.batches.pending[n]
+	for ; n < len(b.pending) && len(f.calls) < maxBatch && bytes < maxBytes && work < maxWork; n++ {
+		c := b.pending[n]
 		more, parts := size(c.cmd)
 		bytes, work = bytes+more, work+parts
 		c.countPending(-1)
 		f.add(c)
 	}
-	clear(l.batches.pending[:n])
-	if l.batches.pending = l.batches.pending[n:]; len(l.batches.pending) == 0 {
-		l.batches.pending = nil
+	b.others = b.others || n > 0
+	if n < len(b.pending) {
+		b.pending = dropFirst(b.pending, n)
+		return
 	}
-	l.batches.others = l.batches.others || n > 0
-	if len(f.calls) == 0 {
-		l.batches.spare = append(l.batches.spare, f)
-		return false
+	clear(b.pending)
+	b.pending = b.pending[:0] // the next batch reuses the array
+}
+
+// dropFirst removes n elements from the front of a queue, and frees its array once
+// it is empty.
+func dropFirst[T any](queue []T, n int) []T {
+	if n == len(queue) {
+		return nil
 	}
-	f.term, f.proposed = l.term, l.now()
-	l.batches.inFlight = append(l.batches.inFlight, f)
-	batch := machine.Batch{Stamp: l.m.clock.Now().UnixNano(), Commands: f.commands}
-	l.m.log.Propose(batch, func(out machine.Outcome, err error) {
-		l.m.inbox.put(&committed{f, out, err})
-	})
-	return true
+	clear(queue[:n])
+	return queue[n:]
 }
 
 // size returns about how many bytes a command takes in a log entry, and of how
@@ -150,57 +187,52 @@ func size(cmd machine.Command) (bytes, parts int) {
 	return small + MaxName, 1
 }
 
-// committed is the log's answer for a batch in flight.
-type committed struct {
-	*flight
-	out machine.Outcome
-	err error
-}
-
-func (c *committed) handle(l *loop) {
-	// It is the first one, except when the log refuses a later one at once.
-	at := slices.Index(l.batches.inFlight, c.flight)
-	l.batches.inFlight = slices.Delete(l.batches.inFlight, at, at+1)
-	calls := c.calls
-	for _, call := range calls {
-		l.reserved.sub(call.room)
-		if _, ok := call.cmd.(*machine.Mark); ok {
+// handle processes the log's answer for a batch.
+func (f *flight) handle(l *loop) {
+	b := &l.batches
+	at := slices.Index(b.inFlight, f) // 0, unless the log refused a later batch at once
+	b.inFlight = slices.Delete(b.inFlight, at, at+1)
+	defer b.recycle(f)
+	for _, c := range f.calls {
+		l.reserved.sub(c.room)
+		if _, ok := c.cmd.(*machine.Mark); ok {
 			l.marks.inFlight--
 		}
 	}
-	defer l.recycle(c.flight)
-	if c.mass && len(l.expiry.due) > 0 && l.batches.others && l.leading {
+	now := l.now()
+	if f.mass && len(l.expiry.due) > 0 && b.others && l.leading {
 		// Expiry takes at most half of the time, the rest is for other commands.
 		// The pause has a bound: a longer batch was due to the disk or a stopped
 		// process.
-		l.expiry.pause.deadline = l.now() + min(l.now()-c.proposed, maxPause)
+		l.expiry.pause.deadline = now + min(now-f.proposed, maxPause)
 		l.wheel.arm(&l.expiry.pause)
 	}
-	if c.err != nil {
-		l.retryOrFail(calls, c)
+	if f.err != nil {
+		l.retryOrFail(f)
 		return
 	}
-	serving := l.leading && c.term == l.term && c.out.Term == c.term
-	now := l.now()
-	l.m.observer.Committed(len(calls), now-c.proposed)
+	serving := l.leading && f.term == l.term && f.out.Term == f.term
+	l.m.observer.Committed(len(f.calls), now-f.proposed)
 	// Results come before events: an acquisition must be parked before the event
 	// that grants it, and a lease that exists already was made by an earlier
 	// attempt.
-	for i, call := range calls {
-		call.committed(l, c.out.Results[i], serving)
+	for i, c := range f.calls {
+		c.committed(l, &f.out.Results[i], serving)
 	}
-	// The log may commit a batch of an earlier term in this one: it is applied
-	// after the store was read.
-	if l.leading {
-		l.counts = c.out.Counts
-		for i := range c.out.Events {
-			if e := &c.out.Events[i]; e.Revision > l.readAt {
-				l.observe(e, now)
-			}
+	if !l.leading {
+		return
+	}
+	l.counts = f.out.Counts
+	for i := range f.out.Events {
+		// The log may commit a batch of an earlier term in this one, after the store was read.
+		if e := &f.out.Events[i]; e.Revision > l.readAt {
+			l.handleEvent(e, now)
 		}
-		for i, call := range calls { // whose leases the events have made
-			if call.granted && call.sink != nil {
-				l.subscribe(call, c.out.Results[i].Lease)
+	}
+	for i, c := range f.calls { // new leases have their timers only now
+		if c.granted && c.port != nil && c.makesLease() {
+			if t := l.leases[f.out.Results[i].Lease]; t != nil {
+				l.subscribe(c, t)
 			}
 		}
 	}
@@ -209,15 +241,15 @@ func (c *committed) handle(l *loop) {
 // retryOrFail answers the calls of a batch that the log did not commit. The
 // manager's own proposals are decided anew by the next leader; if that is still
 // this node, it must try again. Every command may then be applied twice.
-func (l *loop) retryOrFail(calls []*call, c *committed) {
-	err := c.err
+func (l *loop) retryOrFail(f *flight) {
+	err := f.err
 	refused := errors.Is(err, ErrNotLeader)
 	if refused {
 		err = &NotLeaderError{Hint: l.hint}
 	}
-	again := l.leading && c.term == l.term && l.failed == nil
-	for _, call := range calls {
-		switch cmd := call.cmd.(type) {
+	again := l.leading && f.term == l.term && l.failed == nil
+	for _, c := range f.calls {
+		switch cmd := c.cmd.(type) {
 		case *machine.ExpireLeases:
 			if again {
 				l.retryExpiries(cmd.Leases, refused)
@@ -225,23 +257,15 @@ func (l *loop) retryOrFail(calls []*call, c *committed) {
 		case *machine.Mark: // the mark may be in the log or not
 		default:
 			switch {
-			case !again || call.asked():
-				call.answer(l, machine.Result{}, err)
-			case call.extras().ends != nil:
-				waits := call.extras().ends
+			case !again || c.asked():
+				c.fail(l, err)
+			case c.extras().ends != nil:
+				waits := c.extras().ends
 				waits.abandoning = false
 				l.waiting.ending = append(l.waiting.ending, waits)
 			default:
-				l.enqueue(call)
+				l.enqueue(c)
 			}
 		}
 	}
-}
-
-// recycle empties the arrays of a batch that has been answered.
-func (l *loop) recycle(f *flight) {
-	clear(f.calls)
-	clear(f.commands)
-	f.calls, f.commands, f.mass = f.calls[:0], f.commands[:0], false
-	l.batches.spare = append(l.batches.spare, f)
 }

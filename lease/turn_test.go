@@ -80,13 +80,13 @@ func (s *stage) work() {
 	}
 }
 
-func (s *stage) ask(b *testing.B, op Operation) caller {
+func (s *stage) ask(b *testing.B, op Operation) chan Reply {
 	t, err := op.task(s.l.m)
 	if err != nil {
 		b.Fatal(err)
 	}
-	c := make(caller, 1)
-	t.from().sink = c
+	c := make(chan Reply, 1)
+	t.from().done = c
 	s.l.m.inbox.put(t)
 	return c
 }

@@ -95,16 +95,18 @@ func (l *loop) park(c *call) {
 	behind, since := w.line.last, c.since
 	if old := w.parked[c.place()]; old != nil {
 		if c.attempt < old.attempt {
-			c.answer(l, machine.Result{}, ErrSuperseded)
+			c.fail(l, ErrSuperseded)
 			return
 		}
 		behind, since = old.extra.older, old.extra.asked
 		l.unpark(old)
-		old.answer(l, machine.Result{}, ErrSuperseded)
+		old.fail(l, ErrSuperseded)
 	}
 	w.parked[c.place()] = c
 	w.line.enter(c, behind, since)
-	c.sink.park(c)
+	if c.port != nil {
+		c.port.park(c)
+	}
 	own := c.extras().leaseID
 	if t := l.leases[own]; t != nil && c.key.lease == 0 {
 		switch {
@@ -216,7 +218,7 @@ func (l *loop) addWaitEnds(f *flight) {
 
 // waitEnded answers the call whose wait was ended, or the repeat that has
 // replaced it.
-func (l *loop) waitEnded(end *call, r machine.Result) {
+func (l *loop) waitEnded(end *call, r *machine.Result) {
 	waited := end.extra.ends
 	if r.Refusal != nil || r.Hold != nil {
 		return // it was over before: its event answers it
@@ -227,7 +229,7 @@ func (l *loop) waitEnded(end *call, r machine.Result) {
 	}
 	l.unpark(c)
 	c.editExtras().before = end.extra.before
-	c.answer(l, machine.Result{}, &WaitTimeoutError{Waited: waited.bound})
+	c.fail(l, &WaitTimeoutError{Waited: waited.bound})
 }
 
 // leave is a caller that stops waiting for its Acquire. It undoes something
@@ -245,7 +247,9 @@ func (v *leave) handle(l *loop) {
 	parked := l.waiting.parked[c.place()] == c
 	if parked {
 		l.unpark(c)
-		c.sink.unpark(c)
+		if c.port != nil {
+			c.port.unpark(c)
+		}
 	}
 	newest := !c.hasID() || l.waiting.newest[c.key] == c.extras().serial
 	if c.attempt == 0 && newest && (!v.lost || !c.hasID()) {
@@ -261,7 +265,7 @@ func (v *leave) handle(l *loop) {
 	if own := c.extras().leaseID; c.key.lease == 0 && l.leases[own] != nil && l.leases[own].deadline == never {
 		l.armLease(own, l.leases[own].span, l.now())
 	}
-	c.answer(l, machine.Result{}, context.Canceled)
+	c.fail(l, context.Canceled)
 }
 
 // holdOf returns the grant that an event reports to the call that waited for it.
@@ -281,16 +285,4 @@ func (l *loop) renewOnRepeat(id ID) bool {
 	}
 	t.marks = 0 // the machine has taken the mark away
 	return l.renewFor(t, l.now())
-}
-
-// ttlOf returns the TTL of a live lease; 0 when it is gone.
-func (l *loop) ttlOf(id ID) (ttl time.Duration) {
-	if t := l.leases[id]; t != nil {
-		return t.span
-	}
-	l.m.store.Read(func(s *machine.Machine) { // its end is applied, but the loop has not seen the event yet
-		d, _ := s.TTL(id)
-		ttl = time.Duration(d)
-	})
-	return ttl
 }
