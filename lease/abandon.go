@@ -29,7 +29,7 @@ func (r *AbandonRequest) task(m *Manager) (task, error) {
 		}
 	}
 	var list []*call
-	if m.store.Level() < levelAbandonAll || len(r.Requests) == 1 && !r.EndLease {
+	if !m.store.Level().Supports(&machine.AbandonAll{}) || len(r.Requests) == 1 && !r.EndLease {
 		for _, id := range r.Requests {
 			list = append(list, command(OpAbandon, &machine.Abandon{Caller: r.Caller, Lease: r.Lease, Request: id}))
 		}

@@ -20,7 +20,7 @@ func (r *AcquireRequest) task(m *Manager) (task, error) {
 		name [1]string
 	}{}
 	if r.Permits > 1 {
-		if err := m.requireLevel(levelRecalls, "permits"); err != nil {
+		if err := m.requireLevel(machine.LevelRecalls, "permits"); err != nil {
 			return nil, err
 		}
 	}
@@ -32,7 +32,7 @@ func (r *AcquireRequest) task(m *Manager) (task, error) {
 		}
 	}
 	request, lowest, attempt := r.Request, r.LowestOpen, r.Attempt
-	if request == 0 || r.Lease != 0 && request >= machine.RandomRequest && m.store.Level() < levelRandom {
+	if request == 0 || r.Lease != 0 && request >= machine.RandomRequest && !m.store.Level().IsRandom(request) {
 		request, lowest, attempt = anonymousID(), 0, 0
 	}
 	made.cmd = machine.Acquire{

@@ -129,18 +129,14 @@ func (c *call) admit(l *loop, err error) {
 	l.enqueue(c)
 }
 
-// identify settles who asks for a command: nobody in particular below the level
-// that knows callers. It comes when the command is taken in and not before: a
-// node that begins to lead may have been behind.
+// identify reduces a command's caller to what the cluster's level knows. Only the
+// loop can do that: a node that has just become leader may have been behind.
 func (l *loop) identify(c *call) {
 	by := machine.CallerOf(c.cmd)
-	switch level := l.m.store.Level(); {
-	case level < levelPrincipals:
-		*by = Caller{}
-	case level < levelApart:
-		by.Apart = false
+	if known := l.m.store.Level().CallerOf(c.cmd); known != by {
+		*by = *known
 	}
-	if c.key.lease == 0 { // of an Acquire or Abandon; nobody looks at the key of others
+	if c.key.lease == 0 { // only Acquire and Abandon use their key
 		c.key.principal = by.Principal
 	}
 }

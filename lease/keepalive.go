@@ -97,7 +97,7 @@ func (l *loop) renew(id ID, received time.Duration) KeepAlive {
 // foreignLeases reports, by position, which leases belong to another principal,
 // who alone may renew them; nil for none.
 func (l *loop) foreignLeases(by *Caller, leases []ID) (foreign []bool) {
-	if l.m.store.Level() < levelPrincipals {
+	if !l.m.store.Level().HasPrincipals() {
 		return nil
 	}
 	l.m.store.Read(func(s *machine.Machine) {

@@ -15,8 +15,6 @@ import (
 // are renewed in time have no marks, and cost nothing.
 
 const (
-	levelMarks = machine.Level(3)
-
 	minMark      = 500 * time.Millisecond // less time left than this is not recorded
 	maxMarks     = 2048                   // in one command
 	pauseMarks   = 25 * time.Millisecond  // between commands
@@ -65,7 +63,7 @@ type marks struct {
 func (l *loop) queueMark(t *timer) {
 	t.marks++
 	l.wheel.arm(t)
-	if l.m.store.Level() >= levelMarks {
+	if l.m.store.Level().Supports(&machine.Mark{}) {
 		l.marks.queue = append(l.marks.queue, t)
 	}
 }
@@ -151,7 +149,7 @@ func (l *loop) stale(t *timer, now time.Duration) bool {
 // nil, for it to go on.
 func (l *loop) handOver(leaving chan<- struct{}) {
 	l.marks.handOver = leaving
-	if leaving == nil || l.m.store.Level() < levelMarks {
+	if leaving == nil || !l.m.store.Level().Supports(&machine.Mark{}) {
 		return
 	}
 	now := l.now()

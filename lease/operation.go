@@ -7,17 +7,6 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// The first level that knows these commands; older builds do not.
-const (
-	levelAbandonAll = machine.Level(2)
-	levelEndWait    = machine.Level(2)
-	levelRelease    = machine.Level(2) // a release that names its request
-	levelRandom     = machine.Level(2) // ids under a lease that are not sequence numbers
-	levelPrincipals = machine.Level(5) // callers of commands
-	levelRecalls    = machine.Level(6) // also other metadata, hand-overs, permits
-	levelApart      = machine.Level(7) // callers to whom anonymous clients are a principal like others
-)
-
 // Operation is a request to a manager: a pointer to one of the request types.
 // The manager keeps nothing of it but text and Caller.Force, so the caller may
 // reuse it.

@@ -193,7 +193,7 @@ func (l *loop) capByRecall(id ID, ttl, from time.Duration) time.Duration {
 }
 
 func (r *RecallRequest) task(m *Manager) (task, error) {
-	if err := m.requireLevel(levelRecalls, "recalls"); err != nil {
+	if err := m.requireLevel(machine.LevelRecalls, "recalls"); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(checkName("name", r.Name), checkText("by", r.By), m.bounds.checkRecall(r)); err != nil {

@@ -427,7 +427,7 @@ func TestMetadataHasARevision(t *testing.T) {
 func TestOlderMembersAreAskedNothingNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
-		store.Restore(machine.NewAt(0, levelRecalls-1))
+		store.Restore(machine.NewAt(0, machine.LevelRecalls-1))
 		r := start(t, store, NewMemoryLog(store))
 		defer r.stop()
 		synctest.Wait() // until it leads
@@ -436,7 +436,7 @@ func TestOlderMembersAreAskedNothingNew(t *testing.T) {
 			&AcquireRequest{Names: []string{"a"}, TTL: time.Second, Mode: machine.Shared, Limit: 3, Permits: 2},
 		} {
 			var low *LevelError
-			if _, err := r.Do(t.Context(), op); !errors.As(err, &low) || low.Level != levelRecalls-1 || low.Needs != levelRecalls {
+			if _, err := r.Do(t.Context(), op); !errors.As(err, &low) || low.Level != machine.LevelRecalls-1 || low.Needs != machine.LevelRecalls {
 				t.Errorf("%T: %v", op, err)
 			}
 		}
@@ -480,14 +480,14 @@ func TestPermitsAreToldAfterAWait(t *testing.T) {
 // and says that it does not lead, not that the cluster is too old.
 func TestOnlyALeaderKnowsTheLevel(t *testing.T) {
 	store := NewStore(0)
-	store.Restore(machine.NewAt(0, levelRecalls-1))
+	store.Restore(machine.NewAt(0, machine.LevelRecalls-1))
 	log := NewMemoryLog(store)
 	defer log.Close()
 	m, err := New(Config{Clock: clockwork.NewFakeClock(), Log: log, Store: store})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.requireLevel(levelRecalls, "recalls"); !errors.Is(err, ErrNotLeader) {
+	if err := m.requireLevel(machine.LevelRecalls, "recalls"); !errors.Is(err, ErrNotLeader) {
 		t.Error(err)
 	}
 }

@@ -13,7 +13,7 @@ func (r *ReleaseRequest) task(m *Manager) (task, error) {
 		return nil, invalidToken
 	}
 	if r.To != 0 {
-		if err := m.requireLevel(levelRecalls, "hand-overs"); err != nil {
+		if err := m.requireLevel(machine.LevelRecalls, "hand-overs"); err != nil {
 			return nil, err
 		}
 	}
@@ -25,9 +25,9 @@ func (r *ReleaseRequest) task(m *Manager) (task, error) {
 	made := &struct { // one allocation
 		call
 		cmd machine.Release
-	}{cmd: machine.Release{Caller: r.Caller, Lease: r.Lease, Name: r.Name, Token: r.Token}}
-	if r.Request != 0 && r.Lease != 0 && m.store.Level() >= levelRelease {
-		made.cmd.Request = r.Request
+	}{cmd: machine.Release{Caller: r.Caller, Lease: r.Lease, Name: r.Name, Token: r.Token, Request: r.Request}}
+	if r.Lease == 0 || !m.store.Level().Supports(&made.cmd) {
+		made.cmd.Request = 0
 	}
 	if r.To != 0 {
 		return command(OpRelease, &machine.HandOver{Release: made.cmd, To: r.To}), nil
@@ -44,7 +44,7 @@ func (r *ForceReleaseRequest) task(*Manager) (task, error) {
 }
 
 func (r *SetMetadataRequest) task(m *Manager) (task, error) {
-	if err := m.requireLevel(levelRecalls, "changes of metadata"); err != nil {
+	if err := m.requireLevel(machine.LevelRecalls, "changes of metadata"); err != nil {
 		return nil, err
 	}
 	if r.Token == 0 {

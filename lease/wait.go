@@ -71,7 +71,7 @@ func (w *waitingCalls) recordCall(c *call) {
 // foreign reports whether an acquisition is under another principal's lease: it
 // will be refused, and must not count as a call of that principal's request.
 func (l *loop) foreign(c *call) (foreign bool) {
-	if c.key.lease == 0 || l.m.store.Level() < levelPrincipals || c.attempt != 0 && len(l.waiting.newest) == 0 {
+	if c.key.lease == 0 || c.attempt != 0 && len(l.waiting.newest) == 0 {
 		return false
 	}
 	l.m.store.Read(func(s *machine.Machine) { foreign = !s.Owns(machine.CallerOf(c.cmd), c.key.lease) })
@@ -192,7 +192,7 @@ func (l *loop) addWaitEnds(f *flight) {
 	if len(w.ending) == 0 {
 		return
 	}
-	first := l.m.store.Level() < levelEndWait
+	abandon := !l.m.store.Level().Supports(&machine.EndWait{})
 	var view *machine.View
 	n := 0
 	for ; n < len(w.ending) && len(f.calls) < maxEnding; n++ {
@@ -205,7 +205,7 @@ func (l *loop) addWaitEnds(f *flight) {
 		}
 		by := *machine.CallerOf(c.cmd)
 		end := &call{cmd: &machine.EndWait{Caller: by, Lease: c.key.lease, Request: c.key.request}, extra: &callExtras{ends: c, before: view}}
-		if first {
+		if abandon {
 			end.cmd, c.abandoning = &machine.Abandon{Caller: by, Lease: c.key.lease, Request: c.key.request}, true
 		}
 		f.add(end)
