@@ -17,9 +17,9 @@ var invalidRequest = &InvalidError{Field: "request_id", Msg: "must be the reques
 func (r *AbandonRequest) task(m *Manager) (task, error) {
 	switch {
 	case len(r.Requests) > maxAbandoned:
-		return nil, &InvalidError{Field: "request_ids", Msg: "must be at most 4096"}
+		return nil, invalid("request_ids", "must be at most %d", maxAbandoned)
 	case r.EndLease && r.Lease == 0:
-		return nil, &InvalidError{Field: "lease_id", Msg: "must be the lease to end"}
+		return nil, invalid("lease_id", "must be the lease to end")
 	case len(r.Requests) == 0 && !r.EndLease:
 		return nil, invalidRequest
 	}
@@ -29,24 +29,24 @@ func (r *AbandonRequest) task(m *Manager) (task, error) {
 		}
 	}
 	var list []*call
+	add := func(cmd machine.Command) {
+		c := newCall(OpAbandon, cmd)
+		c.cannotAcquire = r.CannotAcquire
+		list = append(list, c)
+	}
 	if !m.store.Level().Supports(&machine.AbandonAll{}) || len(r.Requests) == 1 && !r.EndLease {
 		for _, id := range r.Requests {
-			list = append(list, command(OpAbandon, &machine.Abandon{Caller: r.Caller, Lease: r.Lease, Request: id}))
+			add(&machine.Abandon{Caller: r.Caller, Lease: r.Lease, Request: id})
 		}
 		if r.EndLease {
-			list = append(list, command(OpAbandon, &machine.RevokeLease{Caller: r.Caller, Lease: r.Lease}))
+			add(&machine.RevokeLease{Caller: r.Caller, Lease: r.Lease})
 		}
 	} else {
 		for chunk := range slices.Chunk(r.Requests, abandonChunk) {
-			list = append(list, command(OpAbandon, &machine.AbandonAll{Caller: r.Caller, Lease: r.Lease, Requests: slices.Clone(chunk)}))
+			add(&machine.AbandonAll{Caller: r.Caller, Lease: r.Lease, Requests: slices.Clone(chunk)})
 		}
 		if r.EndLease {
-			list = append(list, command(OpAbandon, &machine.AbandonAll{Caller: r.Caller, Lease: r.Lease, EndLease: true}))
-		}
-	}
-	if r.CannotAcquire {
-		for _, c := range list {
-			c.editExtras().cannotAcquire = true
+			add(&machine.AbandonAll{Caller: r.Caller, Lease: r.Lease, EndLease: true})
 		}
 	}
 	if len(list) == 1 {
@@ -58,31 +58,30 @@ func (r *AbandonRequest) task(m *Manager) (task, error) {
 	return &callGroup{requester: requester{weight: 1 + int64(len(r.Requests))/64}, calls: list}, nil
 }
 
-// callGroup is the commands of one operation, which is done when all of them
-// are.
+// callGroup is an operation of several commands. It is answered when all of them are.
 type callGroup struct {
 	requester
 	calls []*call
-	open  int   // not done yet
-	err   error // of a command that was not done, or may have been
+	open  int   // commands without an answer
+	err   error // of a command that failed; ErrOutcomeUnknown takes precedence
 	broke bool
 	locks []string // that were broken
 }
 
-func (s *callGroup) handle(l *loop) {
-	s.open = len(s.calls)
-	for _, c := range s.calls {
-		c.editExtras().part = s
+func (g *callGroup) handle(l *loop) {
+	g.open = len(g.calls)
+	for _, c := range g.calls {
+		c.editExtras().part = g
 		c.handle(l)
 	}
 }
 
-func (s *callGroup) answer(l *loop, op Op, r *machine.Result, err error) {
-	s.broke, s.locks = s.broke || r.Broke, append(s.locks, r.BrokenLocks...)
-	if err != nil && !errors.Is(s.err, ErrOutcomeUnknown) {
-		s.err = err
+func (g *callGroup) answer(l *loop, op Op, r *machine.Result, err error) {
+	g.broke, g.locks = g.broke || r.Broke, append(g.locks, r.BrokenLocks...)
+	if err != nil && !errors.Is(g.err, ErrOutcomeUnknown) {
+		g.err = err
 	}
-	if s.open--; s.open == 0 {
-		s.respond(l, &Reply{Op: op, Err: s.err, Broke: s.broke, BrokenLocks: s.locks})
+	if g.open--; g.open == 0 {
+		g.respond(l, &Reply{Op: op, Err: g.err, Broke: g.broke, BrokenLocks: g.locks})
 	}
 }

@@ -1,9 +1,9 @@
 package lease
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -23,8 +23,8 @@ const (
 // so that deadlines fit into 64 bits.
 const MaxDeclaredTTL = 100 * 365 * 24 * time.Hour
 
-// requireLevel refuses what members of an older version would not understand. Only a
-// leader has read the whole log, and can tell.
+// requireLevel refuses an operation that members with an older build would not
+// understand. Only the leader has applied the whole log and knows the level.
 func (m *Manager) requireLevel(level machine.Level, what string) error {
 	if m.store.Level() >= level {
 		return nil
@@ -38,62 +38,60 @@ func (m *Manager) requireLevel(level machine.Level, what string) error {
 	return nil
 }
 
+func invalid(field, format string, args ...any) error {
+	return &InvalidError{Field: field, Msg: fmt.Sprintf(format, args...)}
+}
+
 func (b *Bounds) checkTTL(ttl time.Duration) error {
 	if ttl < b.MinTTL || ttl > b.MaxTTL {
-		return &InvalidError{Field: "ttl", Msg: fmt.Sprintf("must be from %v to %v, and is %v", b.MinTTL, b.MaxTTL, ttl)}
+		return invalid("ttl", "must be from %v to %v, and is %v", b.MinTTL, b.MaxTTL, ttl)
 	}
 	return nil
 }
 
 func checkName(field, s string) error {
-	switch {
-	case s == "":
-		return &InvalidError{Field: field, Msg: fmt.Sprintf("must not be empty: a lock's name is 1 to %d bytes", MaxName)}
-	case len(s) > MaxName:
-		return &InvalidError{Field: field, Msg: fmt.Sprintf("must be at most %d bytes, and is %d", MaxName, len(s))}
-	case !utf8.ValidString(s):
-		return &InvalidError{Field: field, Msg: "must be valid UTF-8"}
+	if s == "" {
+		return invalid(field, "must not be empty: a lock's name is 1 to %d bytes", MaxName)
 	}
-	return nil
+	return checkString(field, s, MaxName)
 }
 
-func checkText(field, s string) error {
+func checkText(field, s string) error { return checkString(field, s, MaxText) }
+
+func checkString(field, s string, limit int) error {
 	switch {
-	case len(s) > MaxText:
-		return &InvalidError{Field: field, Msg: fmt.Sprintf("must be at most %d bytes, and is %d", MaxText, len(s))}
+	case len(s) > limit:
+		return invalid(field, "must be at most %d bytes, and is %d", limit, len(s))
 	case !utf8.ValidString(s):
-		return &InvalidError{Field: field, Msg: "must be valid UTF-8"}
+		return invalid(field, "must be valid UTF-8")
 	}
 	return nil
 }
 
 func checkMetadata(list []machine.Meta) error {
-	size := 0
 	for _, m := range list {
-		size += len(m.Key) + len(m.Value)
 		if !utf8.ValidString(m.Key) || !utf8.ValidString(m.Value) {
-			return &InvalidError{Field: "metadata", Msg: "must be valid UTF-8"}
+			return invalid("metadata", "must be valid UTF-8")
 		}
 	}
-	if size > MaxMetadata {
-		return &InvalidError{Field: "metadata", Msg: fmt.Sprintf("must be at most %d bytes in all, and is %d", MaxMetadata, size)}
+	if size := metadataSize(list); size > MaxMetadata {
+		return invalid("metadata", "must be at most %d bytes in all, and is %d", MaxMetadata, size)
 	}
 	return nil
+}
+
+func metadataSize(list []machine.Meta) (bytes int) {
+	for _, m := range list {
+		bytes += len(m.Key) + len(m.Value)
+	}
+	return bytes
 }
 
 func checkRequestID(id RequestID) error {
 	if id >= machine.AnonymousRequest {
-		return &InvalidError{Field: "request_id", Msg: "must be below 2^63"}
+		return invalid("request_id", "must be below 2^63")
 	}
 	return nil
-}
-
-// first returns the first of joined errors: one clear line.
-func first(err error) error {
-	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		return joined.Unwrap()[0]
-	}
-	return err
 }
 
 func sortedMetadata(list []machine.Meta) []machine.Meta {
@@ -105,32 +103,17 @@ func sortedMetadata(list []machine.Meta) []machine.Meta {
 	return out
 }
 
-func limited(n uint32) string {
-	if n == 0 {
-		return "none"
-	}
-	return fmt.Sprint(n)
-}
-
-func quoted(s string) string { return strconv.Quote(s) }
-
 // WithDefaults returns the bounds with the default for every field that is 0.
 func (b Bounds) WithDefaults() Bounds {
 	d := DefaultBounds()
-	for _, f := range []struct{ field, value *time.Duration }{
-		{&b.MinTTL, &d.MinTTL}, {&b.MaxTTL, &d.MaxTTL}, {&b.MaxLockDelay, &d.MaxLockDelay},
-	} {
-		if *f.field == 0 {
-			*f.field = *f.value
-		}
+	return Bounds{
+		MinTTL:          cmp.Or(b.MinTTL, d.MinTTL),
+		MaxTTL:          cmp.Or(b.MaxTTL, d.MaxTTL),
+		MaxLockDelay:    cmp.Or(b.MaxLockDelay, d.MaxLockDelay),
+		MaxNamesPerCall: cmp.Or(b.MaxNamesPerCall, d.MaxNamesPerCall),
+		MaxLeases:       cmp.Or(b.MaxLeases, d.MaxLeases),
+		MaxLocks:        cmp.Or(b.MaxLocks, d.MaxLocks),
+		MaxWaiters:      cmp.Or(b.MaxWaiters, d.MaxWaiters),
+		MaxPending:      cmp.Or(b.MaxPending, d.MaxPending),
 	}
-	for _, f := range []struct{ field, value *int }{
-		{&b.MaxNamesPerCall, &d.MaxNamesPerCall}, {&b.MaxLeases, &d.MaxLeases},
-		{&b.MaxLocks, &d.MaxLocks}, {&b.MaxWaiters, &d.MaxWaiters}, {&b.MaxPending, &d.MaxPending},
-	} {
-		if *f.field == 0 {
-			*f.field = *f.value
-		}
-	}
-	return b
 }

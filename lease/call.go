@@ -1,57 +1,61 @@
 package lease
 
 import (
+	"container/list"
 	"context"
 	"time"
 
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// call is one command on its way through the loop. Once it is in the inbox, its
-// fields belong to the loop.
+// call is one command on its way through the loop. Once it is in the inbox, only the
+// loop may use its fields.
 type call struct {
 	requester
-	cmd machine.Command
-	op  Op
+	cmd      machine.Command
+	extra    *callExtras // nil for most calls
+	reserved usage       // until the command's result is known
+	op       Op
 
-	// Of an Acquire.
-	attempt uint32
-	key     waiter
-	bound   time.Duration // of the wait; WaitForever for none
+	answered      bool
+	granted       bool // it was answered without an error
+	cannotAcquire bool // see AbandonRequest.CannotAcquire
 
-	extra *callExtras // fields that few calls need; nil for most
-	room  usage       // that it has reserved
-
-	onPort     bool // parked, and counted as parked by its port
-	answered   bool
+	// The remaining fields belong to an Acquire.
+	key        waiter
+	bound      time.Duration // of the wait; WaitForever for none
+	attempt    uint32
+	forwarded  bool // see AcquireRequest.Forwarded
+	onPort     bool // its port counts it as parked
 	left       bool // its caller has stopped waiting
-	undone     bool // the command that undoes it is on its way
-	abandoning bool // its Abandon is in the log: a grant that comes first is undone
-	granted    bool // it was answered with what it asked for
-	forwarded  bool // an Acquire that another member has sent on
+	undone     bool // the command that undoes it is pending or in the log
+	abandoning bool // its Abandon is in the log, and undoes a grant that comes first
 }
 
-// callExtras has the fields that few calls need, apart so that other calls are
-// small.
+// callExtras has the fields that most calls lack, to keep those calls small.
 type callExtras struct {
-	serial  uint64 // of an Acquire, among those that do not count attempts
-	leaseID ID     // of an Acquire that waits
-	wait    *timer // while it is parked, if there is a bound
+	serial uint64 // identifies a call of a request that does not count attempts
 
-	before *machine.View // the machine before the wait was ended
-	part   *callGroup    // the operation that this command is a part of
-	ends   *call         // the call whose wait this command ends, at its bound
+	// Set for an Acquire that waits.
+	leaseID ID
+	wait    *timer        // nil if the wait has no bound
+	entry   *list.Element // in waitingCalls.order
+	arrived time.Duration // when the first call of its request arrived
+	before  *machine.View // the state before the wait timed out, for the explanation
+
+	part   *callGroup    // the operation that this command is part of
+	ends   *call         // the call whose wait this command ends at its bound
 	undoes *call         // the call that this command undoes, because its caller left
-	renews *confirmation // the renewal whose marks this command removes
-
-	cannotAcquire bool // of an Abandon, see AbandonRequest
-
-	// Of an Acquire that is parked, see line.
-	asked          time.Duration
-	older, younger *call
+	renews *confirmation // the renewal whose marks this command clears
 }
 
-// extras returns aside for reading.
+func newCall(op Op, cmd machine.Command) *call {
+	return &call{requester: requester{weight: 1}, cmd: cmd, op: op}
+}
+
+var noExtras callExtras // never modified
+
+// extras returns the extra fields for reading.
 func (c *call) extras() *callExtras {
 	if c.extra == nil {
 		return &noExtras
@@ -59,9 +63,7 @@ func (c *call) extras() *callExtras {
 	return c.extra
 }
 
-var noExtras callExtras // never changed
-
-// editExtras returns aside for writing.
+// editExtras returns the extra fields for writing.
 func (c *call) editExtras() *callExtras {
 	if c.extra == nil {
 		c.extra = &callExtras{}
@@ -69,12 +71,7 @@ func (c *call) editExtras() *callExtras {
 	return c.extra
 }
 
-// command returns the call for one command.
-func command(op Op, cmd machine.Command) *call {
-	return &call{requester: requester{weight: 1}, cmd: cmd, op: op}
-}
-
-// asked reports whether somebody waits for the answer.
+// asked reports whether the call is a client's, and not the manager's own.
 func (c *call) asked() bool { return c.port != nil || c.done != nil || c.extras().part != nil }
 
 // acquires reports whether the call is an Acquire.
@@ -88,28 +85,25 @@ func (c *call) makesLease() bool {
 	return c.op == OpGrantLease || c.acquires() && c.key.lease == 0
 }
 
-// handle admits a command, or refuses it before anything is tried.
+// handle takes a command in: it refuses it, answers it without the log, or admits it.
 func (c *call) handle(l *loop) {
 	l.identify(c)
-	err := l.servingErr()
-	if err == nil && l.draining {
-		err = ErrStopping
-	}
-	if err == nil && c.op == OpAbandon && c.extras().serial != 0 && l.waiting.newest[c.key] != c.extras().serial {
+	serial := c.extras().serial
+	switch err := l.servingErr(); {
+	case err != nil:
+		c.fail(l, err)
+	case l.draining:
+		c.fail(l, ErrStopping)
+	case c.op == OpAbandon && serial != 0 && l.waiting.newest[c.key] != serial:
 		c.answer(l, &noResult, nil) // a later call has taken over the request
-		return
+	case !l.confirmIfIdle(c):
+		c.admit(l)
 	}
-	if err == nil && l.confirmIfIdle(c) {
-		return
-	}
-	c.admit(l, err)
 }
 
-// admit hands a command to the log, unless err or a bound refuses it.
-func (c *call) admit(l *loop, err error) {
-	if err == nil {
-		err = l.checkConnQuota(c)
-	}
+// admit adds a command to the next batch, unless a limit refuses it.
+func (c *call) admit(l *loop) {
+	err := l.checkConnQuota(c)
 	if err == nil && c.acquires() && c.port != nil {
 		err = c.port.admit(c)
 	}
@@ -185,7 +179,7 @@ func (c *call) committed(l *loop, r *machine.Result, serving bool) {
 		c.fail(l, context.Canceled)
 	case r.Refusal != nil:
 		c.answer(l, r, l.m.refusalError(r.Refusal))
-	case c.left: // its undoing is on its way
+	case c.left: // the command that undoes it answers it
 	case c.makesLease() && !l.renewOnRepeat(r.Lease):
 		c.fail(l, ErrOutcomeUnknown) // its lease is being ended
 	case !r.Waiting:

@@ -3,48 +3,42 @@ package lease
 import "github.com/distlock/distlock/lease/machine"
 
 // checkBacklog refuses new work while more commands wait for the log than it can
-// write in about a second. It runs on the caller's goroutine and costs almost
-// nothing. Repeats, and commands that give something back, have twice the
-// limit, so that begun work is finished. Renewals and reads do not wait for the
-// log, and are always admitted.
+// write in about a second. It runs on the caller's goroutine. Renewals and reads
+// do not wait for the log, and are always admitted.
 func (m *Manager) checkBacklog(t task) error {
 	c, ok := t.(*call)
 	if !ok {
 		return nil
 	}
-	if most := c.backlogLimit(m.bounds.MaxPending); m.queued.Load() >= int64(most) {
-		return &ExhaustedError{What: "commands that wait for the log", Max: most}
+	if limit := c.backlogLimit(m.bounds.MaxPending); m.queued.Load() >= int64(limit) {
+		return &ExhaustedError{What: "commands that wait for the log", Max: limit}
 	}
 	return nil
 }
 
-// checkConnQuota refuses a command while the pending commands of its connection's
-// streams take up an eighth of the limit: other connections need their share.
+// checkConnQuota limits the pending commands of one connection to an eighth of the
+// backlog, which leaves room for other connections.
 func (l *loop) checkConnQuota(c *call) error {
-	if c.port == nil {
-		return nil
-	}
-	if most := c.backlogLimit(max(l.m.bounds.MaxPending/8, 1)); c.port.share.pending >= most {
-		return &ExhaustedError{What: "commands of one connection that wait for the log", Max: most}
+	if limit := c.backlogLimit(max(l.m.bounds.MaxPending/8, 1)); c.port != nil && c.port.share.pending >= limit {
+		return &ExhaustedError{What: "commands of one connection that wait for the log", Max: limit}
 	}
 	return nil
 }
 
-// backlogLimit returns the number of pending commands at which the call is
-// refused.
-func (c *call) backlogLimit(most int) int {
+// backlogLimit doubles a limit for retries and for commands that release something,
+// so that work which has begun can finish.
+func (c *call) backlogLimit(limit int) int {
 	if c.op == OpGrantLease || c.op == OpDeclare || c.op == OpAcquire && c.attempt <= 1 {
-		return most
+		return limit
 	}
-	return 2 * most
+	return 2 * limit
 }
 
-// usage is how many entries a command may add to the tables.
+// usage is how many entries a command may add to the machine's tables.
 type usage struct{ leases, locks, waiters int32 }
 
-func (r *usage) add(o usage) { r.leases += o.leases; r.locks += o.locks; r.waiters += o.waiters }
-
-func (r *usage) sub(o usage) { r.leases -= o.leases; r.locks -= o.locks; r.waiters -= o.waiters }
+func (u *usage) add(o usage) { u.leases += o.leases; u.locks += o.locks; u.waiters += o.waiters }
+func (u *usage) sub(o usage) { u.leases -= o.leases; u.locks -= o.locks; u.waiters -= o.waiters }
 
 // reserve checks a command against the server's bounds, and reserves what it
 // may need until its result is known.
@@ -73,13 +67,13 @@ func (l *loop) reserve(c *call) error {
 			return err
 		}
 	}
-	c.room = need
+	c.reserved = need
 	l.reserved.add(need)
 	return nil
 }
 
-// checkCapacity says which bound need would exceed, together with everything under
-// way; nil for none.
+// checkCapacity returns an error if need, added to what exists or is reserved,
+// exceeds a bound.
 func (l *loop) checkCapacity(need usage) error {
 	switch {
 	case need.leases > 0 && l.counts.Leases+int(l.reserved.leases+need.leases) > l.m.bounds.MaxLeases:

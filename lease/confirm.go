@@ -46,14 +46,14 @@ func (c *confirmation) answer(l *loop, err error) {
 	c.respond(l, &c.reply)
 }
 
-// confirmIfIdle answers a command that would change nothing like a read, and reports whether
-// it does. Where there is a policy, everybody may send commands that give something back:
-// a caller without permissions must not fill the log with them.
+// confirmIfIdle treats a command that would change nothing as a read, and reports
+// whether it did. A policy lets every caller send releases, so a caller without
+// permissions could otherwise fill the log with them.
 func (l *loop) confirmIfIdle(c *call) bool {
 	if by := machine.CallerOf(c.cmd); by == nil || !by.Apart || c.acquires() {
 		return false
 	}
-	if _, idle := l.m.store.idle(c.cmd, c.extras().cannotAcquire); !idle {
+	if _, idle := l.m.store.idle(c.cmd, c.cannotAcquire); !idle {
 		return false
 	}
 	l.rounds.unasked = append(l.rounds.unasked, &confirmation{idle: c})
@@ -66,10 +66,10 @@ func (c *call) confirmed(l *loop, err error) {
 		c.fail(l, err)
 		return
 	}
-	r, idle := l.m.store.idle(c.cmd, c.extras().cannotAcquire)
+	r, idle := l.m.store.idle(c.cmd, c.cannotAcquire)
 	switch {
 	case !idle:
-		c.admit(l, nil)
+		c.admit(l)
 	case r.Refusal != nil:
 		c.answer(l, &r, r.Refusal)
 	default:
@@ -84,7 +84,7 @@ func (m *Manager) Idle(op Operation) bool {
 	if err != nil {
 		return false
 	}
-	calls := []*call{}
+	var calls []*call
 	switch t := t.(type) {
 	case *call:
 		calls = append(calls, t)
@@ -92,7 +92,7 @@ func (m *Manager) Idle(op Operation) bool {
 		calls = t.calls
 	}
 	for _, c := range calls {
-		if _, idle := m.store.idle(c.cmd, c.extras().cannotAcquire); !idle {
+		if _, idle := m.store.idle(c.cmd, c.cannotAcquire); !idle {
 			return false
 		}
 	}
@@ -139,7 +139,7 @@ func (c *confirmed) handle(l *loop) {
 	}
 }
 
-// newConfirmation returns the task for a read or renewal.
-func newConfirmation(op Op, weight int, then func(l *loop, r *Reply)) *confirmation {
-	return &confirmation{requester: requester{weight: int64(weight)}, reply: Reply{Op: op}, then: then}
+// newConfirmation returns the task for a read.
+func newConfirmation(op Op, then func(l *loop, r *Reply)) *confirmation {
+	return &confirmation{requester: requester{weight: 1}, reply: Reply{Op: op}, then: then}
 }

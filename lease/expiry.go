@@ -84,7 +84,7 @@ func (l *loop) armDelay(name string, d machine.Delay, now time.Duration) {
 		t.shorten(time.Duration(d.Left), now)
 	}
 	l.expiry.delays[d.ID] = t
-	l.m.delays.set(d.ID, t.deadline)
+	l.m.deadlines.set(d.ID, t.deadline)
 	l.wheel.arm(&t.timer)
 }
 
@@ -92,7 +92,7 @@ func (l *loop) endDelay(id uint64) {
 	if t := l.expiry.delays[id]; t != nil {
 		l.wheel.disarm(&t.timer)
 		delete(l.expiry.delays, id)
-		l.m.delays.remove(id)
+		l.m.deadlines.remove(id)
 	}
 }
 

@@ -19,7 +19,7 @@ type grace struct {
 func (l *loop) armGrace(left time.Duration) {
 	now := l.now()
 	l.grace = grace{timer: timer{kind: timerGrace}, end: later(now, left)}
-	l.m.delays.set(graceID, l.grace.end)
+	l.m.deadlines.set(graceID, l.grace.end)
 	l.m.logger.Warn("no lock is granted yet, because clients of the old cluster may still hold them",
 		zap.Duration("left", left.Round(time.Millisecond)), zap.Time("until", l.m.clock.Now().Add(left)))
 	l.armGraceRecord()

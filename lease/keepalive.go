@@ -7,57 +7,104 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
+// keepAliveTask is a KeepAliveRequest on its way through the loop.
+type keepAliveTask struct {
+	confirmation
+	KeepAliveRequest
+	received time.Duration // the new deadlines count from here
+}
+
 func (r *KeepAliveRequest) task(m *Manager) (task, error) {
-	received, by, recalls := m.now(), r.Caller, r.Recalls
-	leases, requests := slices.Clone(r.Leases), slices.Clone(r.Requests)
-	var c *confirmation
-	c = newConfirmation(OpKeepAlive, 1+(len(leases)+len(requests))/64, func(l *loop, r *Reply) {
-		kept := &KeptAlive{}
-		if len(leases) > 0 {
-			kept.Leases = make([]KeepAlive, len(leases))
-		}
-		if len(requests) > 0 {
-			kept.Requests = make([]KeepWaiting, len(requests))
-		}
-		foreign := l.foreignLeases(&by, leases)
-		withheld := 0
-		for i, id := range leases {
-			if foreign != nil && foreign[i] {
-				kept.Leases[i] = KeepAlive{Lease: id, Err: &Refusal{Reason: machine.ReasonNotOwner, Lease: id}}
-				kept.Gone++
-				continue
-			}
-			if !recalls {
-				if refusal := l.refuseOldClient(id, received); refusal != nil {
-					kept.Leases[i] = KeepAlive{Lease: id, Err: refusal}
-					kept.Gone++
-					withheld++
-					continue
-				}
-			}
-			if l.idly(id, received) {
+	k := &keepAliveTask{KeepAliveRequest: *r, received: m.now()}
+	k.Leases, k.Requests = slices.Clone(r.Leases), slices.Clone(r.Requests)
+	k.weight, k.reply.Op = int64(1+(len(r.Leases)+len(r.Requests))/64), OpKeepAlive
+	k.first, k.then = k.clearMarks, k.renewAll
+	return &k.confirmation, nil
+}
+
+// renewAll renews the leases and fills in the reply.
+func (k *keepAliveTask) renewAll(l *loop, r *Reply) {
+	kept := &KeptAlive{}
+	kept.Leases, kept.Requests = slices.Grow(kept.Leases, len(k.Leases)), slices.Grow(kept.Requests, len(k.Requests))
+	foreign, withheld := l.foreignLeases(&k.Caller, k.Leases), 0
+	for _, id := range k.Leases {
+		one := KeepAlive{Lease: id}
+		if foreign[id] {
+			one.Err = &Refusal{Reason: machine.ReasonNotOwner, Lease: id}
+		} else if one.Err = k.refuseOldClient(l, id); one.Err != nil {
+			withheld++
+		} else {
+			if l.idly(id, k.received) {
 				kept.Idle++
 			}
-			kept.Leases[i] = l.renew(id, received)
-			if l.reportRecalls(kept, &kept.Leases[i], received); kept.Leases[i].Err != nil {
-				kept.Gone++
-			}
-			if t := l.leases[id]; t != nil && c.port != nil {
-				t.port = c.port.number
+			one = l.renew(id, k.received)
+			l.reportRecalls(kept, &one, k.received)
+			if t := l.leases[id]; t != nil && k.port != nil {
+				t.port = k.port.number
 			}
 		}
-		for i, id := range requests {
-			kept.Requests[i] = l.renewWaiting(kept, by.Principal, id, received)
+		if one.Err != nil {
+			kept.Gone++
 		}
-		if withheld > 0 && withheld == len(leases)+len(requests) {
-			// Unless others are renewed with them, the client uses the time that is left.
-			r.Err = kept.Leases[0].Err
-			return
+		kept.Leases = append(kept.Leases, one)
+	}
+	for _, id := range k.Requests {
+		kept.Requests = append(kept.Requests, l.renewWaiting(kept, k.Caller.Principal, id, k.received))
+	}
+	if withheld > 0 && withheld == len(k.Leases)+len(k.Requests) {
+		// When the whole call fails, the client keeps using the time that it has left.
+		r.Err = kept.Leases[0].Err
+		return
+	}
+	r.KeptAlive = kept
+}
+
+// clearMarks proposes to remove the marks of the renewed leases, and reports whether
+// there are any: then that command answers the renewal. The deadlines move at once,
+// or the leases could expire meanwhile.
+func (k *keepAliveTask) clearMarks(l *loop) bool {
+	if l.noMarks() {
+		return false
+	}
+	var marked []ID
+	renew := func(id ID) {
+		if t := l.leases[id]; t != nil && l.renewFor(t, k.received) && t.marked() {
+			marked = append(marked, id)
 		}
-		r.KeptAlive = kept
+	}
+	foreign := l.foreignLeases(&k.Caller, k.Leases)
+	for _, id := range k.Leases {
+		if !foreign[id] && k.refuseOldClient(l, id) == nil {
+			renew(id)
+		}
+	}
+	l.m.store.Read(func(s *machine.Machine) {
+		for _, request := range k.Requests {
+			if found, known := s.Find(k.Caller.Principal, 0, request); known {
+				renew(found.Lease)
+			}
+		}
 	})
-	c.first = func(l *loop) bool { return l.clearMarks(c, &by, leases, requests, received, recalls) }
-	return c, nil
+	if marked != nil {
+		l.enqueue(&call{cmd: &machine.Clear{Leases: marked}, extra: &callExtras{renews: &k.confirmation}})
+	}
+	return marked != nil
+}
+
+// refuseOldClient refuses to renew a lease for a client that may not understand
+// recalls, if another TTL would outlast a recalled hold.
+func (k *keepAliveTask) refuseOldClient(l *loop, id ID) error {
+	if k.Recalls {
+		return nil
+	}
+	for _, x := range l.recalls.byLease[id] {
+		t := l.leases[id]
+		_, uncounted := l.recalls.uncounted[x.token()]
+		if t != nil && (uncounted || x.token() <= l.recalls.inherited) && later(k.received, t.span) > x.deadline {
+			return x.refusal(l.m.clock.Now().Add(l.timeLeft(id)))
+		}
+	}
+	return nil
 }
 
 // idly reports whether a lease was renewed, or granted, a moment before: it loses
@@ -94,19 +141,19 @@ func (l *loop) renew(id ID, received time.Duration) KeepAlive {
 	return k
 }
 
-// foreignLeases reports, by position, which leases belong to another principal,
-// who alone may renew them; nil for none.
-func (l *loop) foreignLeases(by *Caller, leases []ID) (foreign []bool) {
+// foreignLeases returns the leases that the caller may not renew, because they belong
+// to another principal.
+func (l *loop) foreignLeases(by *Caller, leases []ID) (foreign map[ID]bool) {
 	if !l.m.store.Level().HasPrincipals() {
 		return nil
 	}
 	l.m.store.Read(func(s *machine.Machine) {
-		for i, id := range leases {
+		for _, id := range leases {
 			if !s.Owns(by, id) {
 				if foreign == nil {
-					foreign = make([]bool, len(leases))
+					foreign = make(map[ID]bool)
 				}
-				foreign[i] = true
+				foreign[id] = true
 			}
 		}
 	})

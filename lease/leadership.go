@@ -49,17 +49,15 @@ func (l *loop) lead(change Leadership) {
 			}
 			return true
 		})
-		s.EachMark(func(id ID, left machine.Duration) bool {
+		for id, left := range s.EachMark {
 			if t := l.leases[id]; t != nil {
 				t.shorten(time.Duration(left), now)
 				l.wheel.arm(t)
 			}
-			return true
-		})
-		s.EachDelay(func(name string, d machine.Delay) bool {
+		}
+		for name, d := range s.EachDelay {
 			l.armDelay(name, d, now)
-			return true
-		})
+		}
 		s.EachRecall(func(id ID, own bool, ttl machine.Duration, token fence.Token, r *machine.Recalled) bool {
 			l.armRecall(id, own, token, r, later(now, time.Duration(max(ttl, r.Within))), now)
 			return true
@@ -93,7 +91,7 @@ func (l *loop) lead(change Leadership) {
 func (l *loop) failAll(err error) {
 	for _, c := range l.batches.pending {
 		c.countPending(-1)
-		l.reserved.sub(c.room)
+		l.reserved.sub(c.reserved)
 		c.fail(l, err)
 	}
 	l.batches.pending = nil
@@ -101,7 +99,7 @@ func (l *loop) failAll(err error) {
 		c.fail(l, err)
 	}
 	clear(l.waiting.parked)
-	l.waiting.line = line{}
+	l.waiting.order.Init()
 	for _, c := range append(l.rounds.asked, l.rounds.unasked...) {
 		c.answer(l, err)
 	}

@@ -60,7 +60,7 @@ func (l *loop) reset() {
 	l.marks = marks{pause: timer{kind: timerPause}, inFlight: l.marks.inFlight}
 	l.waiting = newWaitingCalls(l.waiting.serial)
 	l.grace = grace{}
-	l.m.delays.reset()
+	l.m.deadlines.reset()
 }
 
 // maxFired bounds the timers that one turn checks.
@@ -161,7 +161,7 @@ func (l *loop) publishLeadership() {
 // publishLoad updates Pending and LongestWait.
 func (l *loop) publishLoad() {
 	l.m.queued.Store(int64(len(l.batches.pending)))
-	l.m.longest.Store(int64(l.waiting.line.since()))
+	l.m.longest.Store(int64(l.waiting.oldest()))
 }
 
 // end answers every caller once the loop is over.

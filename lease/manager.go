@@ -1,11 +1,20 @@
-// Package lease is the lease manager: the one loop that owns the machine's
-// inputs. It batches commands for the log, runs the timers of leases,
-// lock-delays and waits, parks waiters, and answers.
+// Package lease is the lease manager. It turns operations into commands for the
+// state machine, batches them for the Log, runs the timers of leases, lock-delays
+// and waits, and replies. The machine makes every decision, and the log makes it
+// durable; the manager adds the clock.
 //
-// The machine decides, the manager keeps the time, the log remembers.
+// An Operation arrives through Manager.Do or in the Batch of a Port, and is validated
+// on the caller's goroutine. One goroutine, the loop, does the rest:
 //
-// It is internal to the server and no API: names may change at any time.
-// Programs that use distlock import client, fence, or proto.
+//	write:         call -> inbox -> flight -> Log.Propose -> Store.Apply -> inbox -> Reply
+//	read, renewal: confirmation -> inbox -> Log.Confirm -> inbox -> Reply
+//
+// An acquisition that has to wait is parked until an event of the machine grants
+// it. Watchers and Views read the Store without the loop.
+//
+// The manager trusts the Caller of an operation: authentication and authorization
+// are the server's job. The package is internal to the server, and its names may
+// change at any time. Programs that use distlock import client, fence or proto.
 package lease
 
 import (
@@ -52,14 +61,14 @@ type Manager struct {
 	overlap  int       // Config.Overlap
 	start    time.Time // times in the manager are durations since it
 
-	inbox   inbox
-	ports   atomic.Uint32 // number of the newest port
-	ready   chan struct{} // closed by the loop
-	ended   chan struct{} // closed by the loop: it is over
-	queued  atomic.Int64  // commands that wait for the next batch, as of the loop's last turn
-	longest atomic.Int64  // since when the call waits that has waited longest, likewise; never for none
-	replies sync.Pool     // of channels for Do
-	delays  deadlines     // of lock-delays and recalls, by their ids, which are revisions; only the loop changes them
+	inbox     inbox
+	ports     atomic.Uint32 // number of the newest port
+	ready     chan struct{} // closed by the loop
+	ended     chan struct{} // closed by the loop: it is over
+	queued    atomic.Int64  // commands that wait for the next batch, as of the loop's last turn
+	longest   atomic.Int64  // when the oldest parked call arrived, likewise; never for none
+	replies   sync.Pool     // of channels for Do
+	deadlines deadlines     // published by the loop
 
 	leadership atomic.Pointer[Leadership] // published by the loop
 }
@@ -145,7 +154,7 @@ func (m *Manager) Do(ctx context.Context, op Operation) (Reply, error) {
 		}
 		return Reply{Err: cause}, cause
 	}
-	r.complete(m)
+	r.complete()
 	return r, r.Err
 }
 

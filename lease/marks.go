@@ -101,9 +101,7 @@ func (l *loop) markCommand() *call {
 			cmd.Delays = append(cmd.Delays, machine.DelayMark{Name: l.expiry.delays[t.id].name, Delay: t.id, Left: left})
 		}
 	}
-	if l.marks.queue = l.marks.queue[n:]; len(l.marks.queue) == 0 {
-		l.marks.queue = nil
-	}
+	l.marks.queue = dropFirst(l.marks.queue, n)
 	if len(cmd.Leases)+len(cmd.Delays)+len(cmd.Recalls) == 0 {
 		return nil
 	}
@@ -176,41 +174,6 @@ func (l *loop) signalHandOver() {
 		wake(l.marks.handOver)
 		l.marks.handOver = nil
 	}
-}
-
-// clearMarks reports whether renewals must wait until marks have been removed; then
-// it answers c afterwards. The deadlines move at once, or the leases could
-// expire meanwhile.
-func (l *loop) clearMarks(c *confirmation, by *Caller, leases []ID, requests []RequestID, received time.Duration, recalls bool) bool {
-	if l.noMarks() {
-		return false
-	}
-	var list []ID
-	renew := func(id ID) {
-		if t := l.leases[id]; t != nil && l.renewFor(t, received) && t.marked() {
-			list = append(list, id)
-		}
-	}
-	foreign := l.foreignLeases(by, leases)
-	for i, id := range leases {
-		if (foreign == nil || !foreign[i]) && (recalls || l.refuseOldClient(id, received) == nil) {
-			renew(id)
-		}
-	}
-	if len(requests) > 0 {
-		l.m.store.Read(func(s *machine.Machine) {
-			for _, request := range requests {
-				if found, known := s.Find(by.Principal, 0, request); known {
-					renew(found.Lease)
-				}
-			}
-		})
-	}
-	if list == nil {
-		return false
-	}
-	l.enqueue(&call{cmd: &machine.Clear{Leases: list}, extra: &callExtras{renews: c}})
-	return true
 }
 
 // marksCleared answers the renewals whose leases have no marks any more.

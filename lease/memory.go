@@ -69,14 +69,7 @@ func (l *MemoryLog) Propose(batch machine.Batch, done func(machine.Outcome, erro
 		done(machine.Outcome{}, ErrNotLeader)
 		return
 	}
-	l.signal()
-}
-
-func (l *MemoryLog) signal() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	wake(l.wake)
 }
 
 // Confirm implements Log: no other node can lead.
@@ -95,7 +88,7 @@ func (l *MemoryLog) Close() error {
 	l.closed = true
 	l.mu.Unlock()
 	if first {
-		l.signal()
+		wake(l.wake)
 	}
 	<-l.stopped
 	if first {

@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"errors"
 	"time"
 
 	"github.com/distlock/distlock/lease/machine"
@@ -11,8 +10,8 @@ import (
 // The manager keeps nothing of it but text and Caller.Force, so the caller may
 // reuse it.
 type Operation interface {
-	// task checks the operation, and makes the task for the loop.
-	// Errors: *InvalidError.
+	// task validates the operation and returns its task, which must not be used if
+	// there is an error. Errors: *InvalidError, *LevelError, *NotLeaderError.
 	task(m *Manager) (task, error)
 }
 
@@ -85,35 +84,16 @@ type Reply struct {
 	Shown       *LeaseInfo
 	Took        time.Duration // of an operation on a Port, from its coming to its answer
 
-	since  time.Duration // when the operation came
+	since  time.Duration // when the operation arrived
 	weight int64
-	asked  *call // of an Acquire on a Port that may have to be undone
-	rest   *rest // what is to be added outside the loop; nil for most
+	undo   *call  // an Acquire to undo if its port closes before it takes the reply
+	finish func() // adds parts that are too slow to compute on the loop; nil for most
 }
 
-// rest is the part of a reply that takes long to find, and is found outside the
-// loop.
-type rest struct {
-	in      *machine.View
-	lease   ID
-	request RequestID       // whose wait timed out, to be explained; 0 for the lease, which may have many holds
-	left    []time.Duration // of leases, for the answer that lists them
-}
-
-// complete adds the rest of the reply, outside the loop.
-func (r *Reply) complete(m *Manager) {
-	if r.rest != nil && r.rest.in != nil {
-		r.rest.complete(m, r.Err, r.Shown)
-		r.rest = nil
-	}
-}
-
-func (x *rest) complete(m *Manager, err error, shown *LeaseInfo) {
-	var timeout *WaitTimeoutError
-	switch {
-	case x.request == 0:
-		shown.Lease, _ = x.in.Lease(x.lease)
-	case errors.As(err, &timeout):
-		timeout.Explain = m.explain(x.in.Explain(x.lease, x.request))
+// complete adds the slow parts of a reply. It runs on the receiver's goroutine.
+func (r *Reply) complete() {
+	if r.finish != nil {
+		r.finish()
+		r.finish = nil
 	}
 }

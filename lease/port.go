@@ -30,8 +30,9 @@ type Port struct {
 	// Under is changed with mu held.
 	under, all atomic.Int64
 
+	// Only the loop writes closed and err, so it may read them without mu.
 	mu      sync.Mutex
-	closed  bool // nothing is under way any more, for the share
+	closed  bool
 	out     []Reply
 	losses  []Loss
 	recalls []Recall
@@ -44,8 +45,6 @@ type Port struct {
 	lost     []Loss
 	recalled []Recall
 	dirty    bool // is in the loop's list of ports to wake
-	failed   bool // err is set
-	gone     bool
 }
 
 // Loss says that a lease, or a hold under a live lease, ended without the word
@@ -187,7 +186,7 @@ func (p *Port) Submit(b *Batch) {
 		p.mu.Lock()
 		p.out = append(p.out, b.refused...)
 		p.mu.Unlock()
-		p.wake()
+		wake(p.ready)
 	}
 }
 
@@ -218,7 +217,7 @@ type submission struct {
 
 func (s *submission) handle(l *loop) {
 	p := s.port
-	if p.gone { // the reader was late: nobody would hear the answers or end the waits
+	if p.closed { // the reader was late: nobody would hear the answers or end the waits
 		return
 	}
 	l.streams[p.number] = p
@@ -226,7 +225,7 @@ func (s *submission) handle(l *loop) {
 		if t, ok := in.(task); ok && len(p.open) > 0 && p.open[t.from().tag] != nil {
 			p.fail(&InvalidError{Field: "id", Msg: "is that of an operation which has not been answered"})
 		}
-		if p.failed {
+		if p.err != nil {
 			return
 		}
 		in.handle(l)
@@ -236,11 +235,10 @@ func (s *submission) handle(l *loop) {
 // fail makes the port accept nothing more: its caller could not tell the
 // answers of two operations apart.
 func (p *Port) fail(err error) {
-	p.failed = true
 	p.mu.Lock()
 	p.err = err
 	p.mu.Unlock()
-	p.wake()
+	wake(p.ready)
 }
 
 // Err says why nothing more is accepted; nil while the port accepts.
@@ -249,8 +247,6 @@ func (p *Port) Err() error {
 	defer p.mu.Unlock()
 	return p.err
 }
-
-func (p *Port) wake() { wake(p.ready) }
 
 // wake sends on a channel that has a buffer of one.
 func wake(c chan<- struct{}) {
@@ -293,7 +289,7 @@ func (p *Port) Take(replies []Reply, losses []Loss) ([]Reply, []Loss) {
 	losses, p.losses = p.losses, losses[:0]
 	p.mu.Unlock()
 	for i := range replies {
-		replies[i].complete(p.m)
+		replies[i].complete()
 	}
 	return replies, losses
 }
@@ -341,7 +337,7 @@ func (c *closing) handle(l *loop) {
 	p.addLocked(-p.under.Load())
 	p.closed = true
 	p.mu.Unlock()
-	p.staged, p.lost, p.recalled, p.gone = nil, nil, nil, true
+	p.staged, p.lost, p.recalled = nil, nil, nil
 	delete(l.streams, p.number)
 	for _, tag := range slices.Sorted(maps.Keys(p.open)) {
 		(&leave{call: p.open[tag], lost: c.lost}).handle(l)
@@ -349,8 +345,8 @@ func (c *closing) handle(l *loop) {
 	clear(p.open)
 	p.share.parked -= p.parked
 	for _, r := range unheard {
-		if r.asked != nil && r.Hold != nil {
-			(&leave{call: r.asked, lost: c.lost}).handle(l)
+		if r.undo != nil {
+			(&leave{call: r.undo, lost: c.lost}).handle(l)
 		}
 	}
 }
@@ -381,7 +377,7 @@ func (p *Port) admit(c *call) error {
 // park no longer counts a waiting call as under way: it would hold up others.
 func (p *Port) park(c *call) {
 	c.onPort = true
-	if !p.gone {
+	if !p.closed {
 		p.parked++
 		p.share.parked++
 	}
@@ -392,7 +388,7 @@ func (p *Port) park(c *call) {
 func (p *Port) unpark(c *call) {
 	if c.onPort {
 		c.onPort = false
-		if !p.gone {
+		if !p.closed {
 			p.parked--
 			p.share.parked--
 		}
@@ -410,31 +406,31 @@ func (p *Port) finish(c *call) {
 
 // stage queues a reply until the end of the turn.
 func (p *Port) stage(l *loop, r *Reply) {
-	if !p.gone {
+	if !p.closed {
 		p.staged = append(p.staged, *r)
-		l.markDirty(p)
+		p.markDirty(l)
 	}
 }
 
+// lose pushes a loss.
 func (p *Port) lose(l *loop, loss Loss) {
-	if p.gone || len(p.lost) >= maxLosses {
-		return
+	if len(p.lost) < maxLosses {
+		p.lost = append(p.lost, loss)
+		p.markDirty(l)
 	}
-	p.lost = append(p.lost, loss)
-	l.markDirty(p)
 }
 
 // recall pushes a recall. A slow writer may miss one: the next renewal tells of
 // it.
 func (p *Port) recall(l *loop, r Recall) {
-	if p.gone || len(p.recalled) >= maxLosses {
-		return
+	if len(p.recalled) < maxLosses {
+		p.recalled = append(p.recalled, r)
+		p.markDirty(l)
 	}
-	p.recalled = append(p.recalled, r)
-	l.markDirty(p)
 }
 
-func (l *loop) markDirty(p *Port) {
+// markDirty makes flushPorts wake the port.
+func (p *Port) markDirty(l *loop) {
 	if !p.dirty {
 		p.dirty = true
 		l.dirtyPorts = append(l.dirtyPorts, p)
@@ -467,7 +463,7 @@ func (l *loop) flushPorts() {
 		p.mu.Unlock()
 		p.recalled = nil
 		p.lost = p.lost[:0]
-		p.wake()
+		wake(p.ready)
 	}
 	l.dirtyPorts = l.dirtyPorts[:0]
 }

@@ -145,46 +145,33 @@ func dropFirst[T any](queue []T, n int) []T {
 	return queue[n:]
 }
 
-// size returns about how many bytes a command takes in a log entry, and of how
-// many parts it consists.
+// size estimates the bytes of a command in a log entry, and counts its parts.
 func size(cmd machine.Command) (bytes, parts int) {
-	small := 64
+	bytes = 64
 	if by := machine.CallerOf(cmd); by != nil {
-		small += len(by.Principal)
+		bytes += len(by.Principal)
 		for _, p := range by.Force {
-			small += len(p.Name)
+			bytes += len(p.Name)
 		}
 	}
 	switch c := cmd.(type) {
 	case *machine.Acquire:
-		n := small + len(c.Actor) + len(c.Owner)
 		for _, name := range c.Names {
-			n += len(name)
+			bytes += len(name)
 		}
-		for _, e := range c.Metadata {
-			n += len(e.Key) + len(e.Value)
-		}
-		return n, 1
+		return bytes + len(c.Actor) + len(c.Owner) + metadataSize(c.Metadata), 1
 	case *machine.GrantLease:
-		n := small + len(c.Owner)
-		for _, e := range c.Metadata {
-			n += len(e.Key) + len(e.Value)
-		}
-		return n, 1
+		return bytes + len(c.Owner) + metadataSize(c.Metadata), 1
 	case *machine.SetMetadata:
-		n := small + len(c.Name)
-		for _, e := range c.Metadata {
-			n += len(e.Key) + len(e.Value)
-		}
-		return n, 1
+		return bytes + len(c.Name) + metadataSize(c.Metadata), 1
 	case *machine.Recall:
-		return small + len(c.Name) + len(c.By) + len(c.Reason), 1
+		return bytes + len(c.Name) + len(c.By) + len(c.Reason), 1
 	case *machine.Clear:
-		return small + 10*len(c.Leases), 1 + len(c.Leases)/16
+		return bytes + 10*len(c.Leases), 1 + len(c.Leases)/16
 	case *machine.AbandonAll:
-		return small + 10*len(c.Requests), len(c.Requests)
+		return bytes + 10*len(c.Requests), len(c.Requests)
 	}
-	return small + MaxName, 1
+	return bytes + MaxName, 1
 }
 
 // handle processes the log's answer for a batch.
@@ -194,7 +181,7 @@ func (f *flight) handle(l *loop) {
 	b.inFlight = slices.Delete(b.inFlight, at, at+1)
 	defer b.recycle(f)
 	for _, c := range f.calls {
-		l.reserved.sub(c.room)
+		l.reserved.sub(c.reserved)
 		if _, ok := c.cmd.(*machine.Mark); ok {
 			l.marks.inFlight--
 		}

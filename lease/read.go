@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -38,7 +39,7 @@ type view struct {
 
 // View returns the present state. Errors: like Do.
 func (m *Manager) View(ctx context.Context) (View, error) {
-	if _, err := m.Do(ctx, timesLeft(nil)); err != nil {
+	if _, err := m.Do(ctx, leaseTimes(nil)); err != nil {
 		return nil, err
 	}
 	return &view{m.store.View(), m, false}, nil
@@ -78,16 +79,15 @@ func (v *view) Confirm(ctx context.Context, leases []LeaseInfo) error {
 	if v.stale {
 		return nil
 	}
-	ids := make(timesLeft, len(leases))
+	times := make(leaseTimes, len(leases))
 	for i := range leases {
-		ids[i] = leases[i].ID
+		times[i].id = leases[i].ID
 	}
-	r, err := v.m.Do(ctx, ids)
-	if err != nil {
+	if _, err := v.m.Do(ctx, times); err != nil {
 		return err
 	}
-	for i, left := range r.rest.left {
-		leases[i].Remaining = left
+	for i := range leases {
+		leases[i].Remaining = times[i].left
 	}
 	return nil
 }
@@ -98,13 +98,18 @@ func (m *Manager) StaleLock(lock string) (LockInfo, uint64, error) {
 	if err := checkName("name", lock); err != nil {
 		return LockInfo{}, 0, err
 	}
+	info, revision := m.lockInfo(lock)
+	return info, revision, nil
+}
+
+// lockInfo returns a lock and the revision at which it was read.
+func (m *Manager) lockInfo(lock string) (_ LockInfo, revision uint64) {
 	var k machine.Lock
-	var revision uint64
 	m.store.Read(func(s *machine.Machine) {
 		k, _ = s.Lock(lock)
 		revision = s.Revision()
 	})
-	return m.withTimes(k), revision, nil
+	return m.withTimes(k), revision
 }
 
 // StaleLease shows one lease as this node has it; only the leader knows its
@@ -138,8 +143,8 @@ func (m *Manager) Watch(ctx context.Context, prefix string, from uint64) (*Watch
 	w, err := m.store.Watch(prefix, from)
 	var outside *RangeError
 	if errors.As(err, &outside) && outside.Asked >= outside.Oldest {
-		// Only who leads can tell that nobody has come that far.
-		if _, err := m.Do(ctx, timesLeft(nil)); err != nil {
+		// Only the leader can tell that no node has reached that revision.
+		if _, err := m.Do(ctx, leaseTimes(nil)); err != nil {
 			return nil, err
 		}
 		w, err = m.store.Watch(prefix, from)
@@ -162,10 +167,10 @@ func (r *CheckTokenRequest) task(*Manager) (task, error) {
 		return nil, err
 	}
 	if r.Token == 0 {
-		return nil, &InvalidError{Field: "token", Msg: "must be the token of a grant, which is never 0"}
+		return nil, invalid("token", "must be the token of a grant, which is never 0")
 	}
 	lock, token := r.Name, r.Token
-	return newConfirmation(OpCheckToken, 1, func(l *loop, r *Reply) {
+	return newConfirmation(OpCheckToken, func(l *loop, r *Reply) {
 		r.Check = &TokenCheck{}
 		l.m.store.Read(func(s *machine.Machine) {
 			r.Check.Current, r.Check.Floor, r.Check.Live, r.Check.Last = s.Live(lock, token)
@@ -181,39 +186,36 @@ func (r *LockRequest) task(*Manager) (task, error) {
 		return nil, err
 	}
 	lock := r.Name
-	return newConfirmation(OpLock, 1, func(l *loop, r *Reply) {
-		var k machine.Lock
-		l.m.store.Read(func(s *machine.Machine) {
-			k, _ = s.Lock(lock)
-			r.Revision = s.Revision()
-		})
-		info := l.m.withTimes(k)
-		r.Lock = &info
+	return newConfirmation(OpLock, func(l *loop, r *Reply) {
+		info, revision := l.m.lockInfo(lock)
+		r.Lock, r.Revision = &info, revision
 	}), nil
 }
 
 func (r *LeaseRequest) task(*Manager) (task, error) {
 	id := r.Lease
-	return newConfirmation(OpLease, 1, func(l *loop, r *Reply) {
-		r.Shown = &LeaseInfo{Remaining: l.timeLeft(id)}
-		view := l.m.store.View()
+	return newConfirmation(OpLease, func(l *loop, r *Reply) {
+		info, view := &LeaseInfo{Remaining: l.timeLeft(id)}, l.m.store.View()
+		r.Shown = info
 		if _, live := view.TTL(id); live {
-			r.rest = &rest{in: view, lease: id}
+			r.finish = func() { info.Lease, _ = view.Lease(id) } // it may have very many holds
 			return
 		}
 		l.m.store.Read(func(s *machine.Machine) { r.Err = s.LeaseGone(id) })
 	}), nil
 }
 
-// timesLeft asks for the remaining times of leases; the answer also confirms
-// that this node leads.
-type timesLeft []ID
+// leaseTimes is an operation that fills in the remaining times of leases. Its success
+// also confirms that this node leads. After an error the loop may still write to it.
+type leaseTimes []struct {
+	id   ID
+	left time.Duration
+}
 
-func (ids timesLeft) task(*Manager) (task, error) {
-	return newConfirmation(0, 1, func(l *loop, r *Reply) {
-		r.rest = &rest{}
-		for _, id := range ids {
-			r.rest.left = append(r.rest.left, l.timeLeft(id))
+func (times leaseTimes) task(*Manager) (task, error) {
+	return newConfirmation(0, func(l *loop, _ *Reply) {
+		for i := range times {
+			times[i].left = l.timeLeft(times[i].id)
 		}
 	}), nil
 }

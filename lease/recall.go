@@ -1,17 +1,15 @@
 package lease
 
 import (
-	"errors"
-	"fmt"
+	"cmp"
 	"slices"
 	"time"
-	"unicode/utf8"
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// A recalled hold ends at the later of two checkpoints: when its time has passed, and
+// A recalled hold ends at the later of two times: when its time has passed, and
 // when the last promise ends that its holder was given without the recall, which
 // is the deadline of its lease as it stood then. Every renewal answered after
 // that tells of the recall, and promises no more for the hold. So the deadline
@@ -48,23 +46,22 @@ type recall struct {
 
 func (x *recall) token() fence.Token { return fence.Token(x.id) }
 
-// arm times a recalled hold, which ends at the deadline.
-func (l *loop) armRecall(id ID, own bool, token fence.Token, r *machine.Recalled, deadline, now time.Duration) *recall {
+// armRecall starts the timer that ends a recalled hold at the deadline.
+func (l *loop) armRecall(id ID, own bool, token fence.Token, r *machine.Recalled, deadline, now time.Duration) {
 	x := l.recalls.byToken[token]
 	if x == nil {
 		x = &recall{timer: timer{kind: timerRecall, id: uint64(token)}, lease: id, own: own}
 		l.recalls.byToken[token] = x
 		l.recalls.byLease[id] = append(l.recalls.byLease[id], x)
 	} else {
-		l.m.delays.remove(x.ID)
+		l.m.deadlines.remove(x.ID)
 	}
 	x.Recalled, x.deadline, x.span, x.marks = r, deadline, max(deadline-now, 0), 0
 	if r.Left > 0 {
 		x.shorten(time.Duration(r.Left), now)
 	}
-	l.m.delays.set(r.ID, x.deadline)
+	l.m.deadlines.set(r.ID, x.deadline)
 	l.wheel.arm(&x.timer)
-	return x
 }
 
 // recall follows a recall that was applied, and pushes it.
@@ -93,9 +90,6 @@ func (l *loop) recall(e *Event, now time.Duration) {
 // addRecallEnds ends the recalled holds whose time is over in the same batch as their
 // leases, and before these: whoever asked hears that they were recalled.
 func (l *loop) addRecallEnds(f *flight, leases []ID) {
-	if len(l.recalls.byLease) == 0 {
-		return
-	}
 	now := l.now()
 	for _, id := range leases {
 		for _, x := range l.recalls.byLease[id] {
@@ -109,15 +103,12 @@ func (l *loop) addRecallEnds(f *flight, leases []ID) {
 // forgetRecall forgets the recall of a hold that has ended.
 func (l *loop) forgetRecall(token fence.Token) {
 	delete(l.recalls.uncounted, token)
-	if len(l.recalls.byToken) == 0 {
-		return
-	}
 	x := l.recalls.byToken[token]
 	if x == nil {
 		return
 	}
 	l.wheel.disarm(&x.timer)
-	l.m.delays.remove(x.ID)
+	l.m.deadlines.remove(x.ID)
 	delete(l.recalls.byToken, token)
 	left := slices.DeleteFunc(l.recalls.byLease[x.lease], func(y *recall) bool { return x == y })
 	if l.recalls.byLease[x.lease] = left; len(left) == 0 {
@@ -131,7 +122,7 @@ const maxDetailedRecalls = 64
 // reportRecalls adds what a renewal has to say of recalls to its answer: the lease
 // made with a recalled hold lives no longer than that.
 func (l *loop) reportRecalls(kept *KeptAlive, k *KeepAlive, received time.Duration) {
-	if len(l.recalls.byLease) == 0 || k.Err != nil || l.recalls.byLease[k.Lease] == nil {
+	if k.Err != nil || l.recalls.byLease[k.Lease] == nil {
 		return
 	}
 	var list []Recall
@@ -156,22 +147,6 @@ func (l *loop) reportRecalls(kept *KeptAlive, k *KeepAlive, received time.Durati
 	kept.Recalls[k.Lease] = list
 }
 
-// refuseOldClient returns the refusal to renew a lease for a client that may not understand
-// recalls, if another TTL would outlast a recalled hold; nil otherwise.
-func (l *loop) refuseOldClient(id ID, received time.Duration) *Refusal {
-	if len(l.recalls.byLease) == 0 {
-		return nil
-	}
-	for _, x := range l.recalls.byLease[id] {
-		t := l.leases[id]
-		_, uncounted := l.recalls.uncounted[x.token()]
-		if t != nil && (uncounted || x.token() <= l.recalls.inherited) && later(received, t.span) > x.deadline {
-			return x.refusal(l.m.clock.Now().Add(l.timeLeft(id)))
-		}
-	}
-	return nil
-}
-
 // refusal refuses a renewal because of a recall that ends the lease at a time.
 func (x *recall) refusal(at time.Time) *Refusal {
 	return &Refusal{Reason: machine.ReasonLeaseEnded, Lease: x.lease, Token: x.token(), Ended: &machine.Ended{
@@ -179,39 +154,24 @@ func (x *recall) refusal(at time.Time) *Refusal {
 	}}
 }
 
-// capByRecall is the part of a lease's TTL, counted from a moment, that a recall
-// of the hold that it was made with leaves.
-func (l *loop) capByRecall(id ID, ttl, from time.Duration) time.Duration {
-	if len(l.recalls.byLease) > 0 {
-		for _, x := range l.recalls.byLease[id] {
-			if x.own {
-				ttl = max(min(ttl, x.deadline-from), 1)
-			}
+// capTTL shortens a TTL, counted from a time, so that it ends with the recall of
+// the hold that the lease was made with.
+func (r *recalls) capTTL(id ID, ttl, from time.Duration) time.Duration {
+	for _, x := range r.byLease[id] {
+		if x.own {
+			ttl = max(min(ttl, x.deadline-from), 1)
 		}
 	}
 	return ttl
 }
 
 func (r *RecallRequest) task(m *Manager) (task, error) {
-	if err := m.requireLevel(machine.LevelRecalls, "recalls"); err != nil {
+	if err := cmp.Or(m.requireLevel(machine.LevelRecalls, "recalls"), checkName("name", r.Name), checkText("by", r.By)); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(checkName("name", r.Name), checkText("by", r.By), m.bounds.checkRecall(r)); err != nil {
-		return nil, first(err)
+	if r.Within < 0 || r.Within > m.bounds.MaxTTL {
+		return nil, invalid("within", "must be from 0 to %v, and is %v", m.bounds.MaxTTL, r.Within)
 	}
-	return command(OpRecall, &machine.Recall{
-		Caller: r.Caller, Name: r.Name, Token: r.Token, Within: machine.Duration(r.Within), By: r.By, Reason: r.Reason, To: r.To,
-	}), nil
-}
-
-func (b *Bounds) checkRecall(r *RecallRequest) error {
-	switch {
-	case r.Within < 0 || r.Within > b.MaxTTL:
-		return &InvalidError{Field: "within", Msg: fmt.Sprintf("must be from 0 to %v, and is %v", b.MaxTTL, r.Within)}
-	case len(r.Reason) > MaxReason:
-		return &InvalidError{Field: "reason", Msg: fmt.Sprintf("must be at most %d bytes, and is %d", MaxReason, len(r.Reason))}
-	case !utf8.ValidString(r.Reason):
-		return &InvalidError{Field: "reason", Msg: "must be valid UTF-8"}
-	}
-	return nil
+	cmd := &machine.Recall{Caller: r.Caller, Name: r.Name, Token: r.Token, Within: machine.Duration(r.Within), By: r.By, Reason: r.Reason, To: r.To}
+	return newCall(OpRecall, cmd), checkString("reason", r.Reason, MaxReason)
 }

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"container/list"
 	"context"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 // keeps their places; this is who gets the answer.
 type waitingCalls struct {
 	parked  map[place]*call
-	line    line             // of the parked ones
+	order   list.List        // of the parked calls, by the arrival of their requests
 	bounded map[uint64]*call // by the number of their timer
 	ending  []*call          // whose bound is reached: propose takes them out
 	number  uint64           // of the last timer
@@ -63,7 +64,7 @@ func (w *waitingCalls) recordCall(c *call) {
 			c.editExtras().serial = w.serial
 		}
 		w.newest[c.key] = c.extra.serial
-	case len(w.newest) > 0:
+	default:
 		delete(w.newest, c.key)
 	}
 }
@@ -81,47 +82,38 @@ func (l *loop) foreign(c *call) (foreign bool) {
 	return foreign
 }
 
-// over forgets a request that has ended.
-func (w *waitingCalls) over(key waiter) {
-	if len(w.newest) > 0 {
-		delete(w.newest, key)
-	}
-}
-
 // park lets a call wait for its grant. A repeat replaces the call that it
 // repeats; a late earlier attempt does not.
 func (l *loop) park(c *call) {
-	w := &l.waiting
-	behind, since := w.line.last, c.since
-	if old := w.parked[c.place()]; old != nil {
-		if c.attempt < old.attempt {
-			c.fail(l, ErrSuperseded)
-			return
-		}
-		behind, since = old.extra.older, old.extra.asked
+	w, x := &l.waiting, c.extra
+	switch old := w.parked[c.place()]; {
+	case old == nil:
+		x.entry, x.arrived = w.order.PushBack(c), c.since
+	case c.attempt < old.attempt:
+		c.fail(l, ErrSuperseded)
+		return
+	default:
+		x.entry, x.arrived = w.order.InsertAfter(c, old.extra.entry), old.extra.arrived
 		l.unpark(old)
 		old.fail(l, ErrSuperseded)
 	}
 	w.parked[c.place()] = c
-	w.line.enter(c, behind, since)
 	if c.port != nil {
 		c.port.park(c)
 	}
-	own := c.extras().leaseID
-	if t := l.leases[own]; t != nil && c.key.lease == 0 {
+	if t := l.leases[x.leaseID]; t != nil && c.key.lease == 0 {
 		switch {
 		case c.attempt == 0:
-			l.suspend(own)
+			l.suspend(x.leaseID)
 		case t.deadline == never: // an earlier attempt did not count attempts
-			l.armLease(own, t.span, l.now())
+			l.armLease(x.leaseID, t.span, l.now())
 		}
 	}
 	if c.bound != WaitForever {
 		w.number++
-		t := &timer{kind: timerWait, id: w.number, deadline: later(c.since, c.bound)}
-		c.editExtras().wait = t
+		x.wait = &timer{kind: timerWait, id: w.number, deadline: later(c.since, c.bound)}
 		w.bounded[w.number] = c
-		l.wheel.arm(t)
+		l.wheel.arm(x.wait)
 	}
 }
 
@@ -129,7 +121,7 @@ func (l *loop) park(c *call) {
 func (l *loop) unpark(c *call) {
 	if l.waiting.parked[c.place()] == c {
 		delete(l.waiting.parked, c.place())
-		l.waiting.line.leave(c)
+		l.waiting.order.Remove(c.extra.entry)
 	}
 	if t := c.extras().wait; t != nil {
 		l.wheel.disarm(t)
@@ -137,48 +129,12 @@ func (l *loop) unpark(c *call) {
 	}
 }
 
-// line has the parked calls in the order in which their requests have come: the
-// first one has waited longest.
-type line struct{ first, last *call }
-
-// enter puts a call behind another one, nil for the beginning. Its request has
-// come at since, maybe with an earlier call.
-func (w *line) enter(c, behind *call, since time.Duration) {
-	next := &w.first
-	if behind != nil {
-		next = &behind.extra.younger
+// oldest returns when the oldest parked request arrived; never if there is none.
+func (w *waitingCalls) oldest() time.Duration {
+	if e := w.order.Front(); e != nil {
+		return e.Value.(*call).extra.arrived
 	}
-	own := c.editExtras()
-	own.asked, own.older, own.younger = since, behind, *next
-	if *next == nil {
-		w.last = c
-	} else {
-		(*next).extra.older = c
-	}
-	*next = c
-}
-
-func (w *line) leave(c *call) {
-	own := c.extra
-	if own.older == nil {
-		w.first = own.younger
-	} else {
-		own.older.extra.younger = own.younger
-	}
-	if own.younger == nil {
-		w.last = own.older
-	} else {
-		own.younger.extra.older = own.older
-	}
-	own.older, own.younger = nil, nil
-}
-
-// since is when the oldest of the requests has come; never for none.
-func (w *line) since() time.Duration {
-	if w.first == nil {
-		return never
-	}
-	return w.first.extra.asked
+	return never
 }
 
 // maxEnding bounds the waits that one batch takes out of their queues: other
@@ -189,10 +145,6 @@ const maxEnding = 256
 // earlier in the log is answered; at level 1 it is undone.
 func (l *loop) addWaitEnds(f *flight) {
 	w := &l.waiting
-	if len(w.ending) == 0 {
-		return
-	}
-	abandon := !l.m.store.Level().Supports(&machine.EndWait{})
 	var view *machine.View
 	n := 0
 	for ; n < len(w.ending) && len(f.calls) < maxEnding; n++ {
@@ -205,15 +157,12 @@ func (l *loop) addWaitEnds(f *flight) {
 		}
 		by := *machine.CallerOf(c.cmd)
 		end := &call{cmd: &machine.EndWait{Caller: by, Lease: c.key.lease, Request: c.key.request}, extra: &callExtras{ends: c, before: view}}
-		if abandon {
+		if !view.Level().Supports(end.cmd) {
 			end.cmd, c.abandoning = &machine.Abandon{Caller: by, Lease: c.key.lease, Request: c.key.request}, true
 		}
 		f.add(end)
 	}
-	clear(w.ending[:n])
-	if w.ending = w.ending[n:]; len(w.ending) == 0 {
-		w.ending = nil
-	}
+	w.ending = dropFirst(w.ending, n)
 }
 
 // waitEnded answers the call whose wait was ended, or the repeat that has

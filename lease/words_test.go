@@ -101,7 +101,7 @@ func (m *Manager) look(ctx context.Context, fn func(l *loop)) error {
 type looking func(l *loop)
 
 func (fn looking) task(*Manager) (task, error) {
-	return newConfirmation(0, 1, func(l *loop, _ *Reply) { fn(l) }), nil
+	return newConfirmation(0, func(l *loop, _ *Reply) { fn(l) }), nil
 }
 
 func (b *Batch) Acquire(tag uint64, r AcquireRequest)       { b.Add(tag, &r) }
