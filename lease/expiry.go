@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"slices"
 	"time"
 
 	"github.com/distlock/distlock/lease/machine"
@@ -72,7 +73,7 @@ func (l *loop) renewFor(t *timer, from time.Duration) bool {
 		return false
 	}
 	// Only the deadline moves; the wheel notices when the old deadline comes.
-	if t.deadline = max(t.deadline, later(from, t.span)); !t.marked() || l.noMarks() { // if unmarked, the log has refused the mark
+	if t.deadline = max(t.deadline, later(from, t.span)); !t.marked() || l.noMarks() { // then the log has refused the mark
 		t.marks = 0
 	}
 	return true
@@ -96,13 +97,13 @@ func (l *loop) endDelay(id uint64) {
 	}
 }
 
-// leasesDue reports whether there are leases to end now.
-func (l *loop) leasesDue() bool { return len(l.expiry.due) > 0 && !l.expiry.pause.armed() }
+// ready reports whether there are leases to end now.
+func (e *expiry) ready() bool { return len(e.due) > 0 && !e.pause.armed() }
 
 // expired returns the leases to end in the next batch: those whose deadline has
 // passed and was not moved since. From now on their renewals are refused.
 func (l *loop) expired() []ID {
-	if !l.leasesDue() {
+	if !l.expiry.ready() {
 		return nil
 	}
 	now := l.now()
@@ -151,7 +152,7 @@ func (l *loop) forget() {
 		if remembered > 0 {
 			l.enqueue(&call{cmd: &machine.Forget{Through: l.expiry.checkpoints[old].revision}})
 		}
-		l.expiry.checkpoints = append(l.expiry.checkpoints[:0], l.expiry.checkpoints[old+1:]...)
+		l.expiry.checkpoints = slices.Delete(l.expiry.checkpoints, 0, old+1)
 	}
 	if remembered > 0 {
 		l.expiry.checkpoints = append(l.expiry.checkpoints, checkpoint{now, revision})

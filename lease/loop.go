@@ -81,7 +81,7 @@ func (l *loop) run(ctx context.Context) (err error) {
 		if l.leading {
 			l.wheel.advance(began, maxFired, l.fire)
 			l.propose()
-			l.signalHandOver()
+			l.marks.signalHandOver()
 			l.confirm()
 		}
 		l.flushPorts()

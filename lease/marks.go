@@ -68,17 +68,15 @@ func (l *loop) queueMark(t *timer) {
 	}
 }
 
-// marksDue reports whether leases are to be marked now.
-func (l *loop) marksDue() bool {
-	return len(l.marks.queue) > 0 && (l.marks.handOver != nil || !l.marks.pause.armed())
-}
+// due reports whether leases are to be marked now.
+func (m *marks) due() bool { return len(m.queue) > 0 && (m.handOver != nil || !m.pause.armed()) }
 
-// markCommand makes the command that marks the faded timers; nil when there are none.
+// markCommand makes the command that marks the queued timers; nil when there are none.
 // It must be the first of its batch, with no other batch of this node in the
 // log (propose ensures both): an earlier command might acknowledge more time
 // than the mark says.
 func (l *loop) markCommand() *call {
-	if !l.marksDue() {
+	if !l.marks.due() {
 		return nil
 	}
 	now := l.now()
@@ -167,12 +165,11 @@ func (l *loop) handOver(leaving chan<- struct{}) {
 	}
 }
 
-// signalHandOver tells the goroutine that hands over the leadership that all marks are in
-// the log.
-func (l *loop) signalHandOver() {
-	if l.marks.handOver != nil && len(l.marks.queue) == 0 && l.marks.inFlight == 0 {
-		wake(l.marks.handOver)
-		l.marks.handOver = nil
+// signalHandOver lets a hand-over of the leadership proceed once all marks are in the log.
+func (m *marks) signalHandOver() {
+	if m.handOver != nil && len(m.queue) == 0 && m.inFlight == 0 {
+		wake(m.handOver)
+		m.handOver = nil
 	}
 }
 

@@ -88,7 +88,7 @@ func (l *loop) propose() {
 
 // mayOverlap reports whether another batch may join those in the log.
 func (l *loop) mayOverlap() bool {
-	return len(l.batches.inFlight) < maxFlights && len(l.batches.pending) >= l.m.overlap && !l.leasesDue() && !l.marksDue()
+	return len(l.batches.inFlight) < maxFlights && len(l.batches.pending) >= l.m.overlap && !l.expiry.ready() && !l.marks.due()
 }
 
 // proposeBatch reports false when there was nothing to propose.

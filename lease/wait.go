@@ -82,8 +82,8 @@ func (l *loop) foreign(c *call) (foreign bool) {
 	return foreign
 }
 
-// park lets a call wait for its grant. A repeat replaces the call that it
-// repeats; a late earlier attempt does not.
+// park lets a call, whose leaseID is set, wait for its grant.
+// A repeat replaces the call that it repeats; a late earlier attempt does not.
 func (l *loop) park(c *call) {
 	w, x := &l.waiting, c.extra
 	switch old := w.parked[c.place()]; {

@@ -285,23 +285,17 @@ func (m *Machine) grant(l *lease, a *acquisition) []HeldLock {
 }
 
 func (a *acquisition) setFloor(i int, floor fence.Token) {
-	own := *a.terms
-	own.floors = slices.Clone(own.floors)
-	if own.floors == nil {
-		own.floors = slices.Repeat([]fence.Token{a.token}, len(a.names()))
-	}
-	own.floors[i] = floor
-	a.terms = &own
+	floors := slices.Repeat([]fence.Token{a.token}, len(a.names()))
+	copy(floors, a.floors)
+	floors[i] = floor
+	a.editTerms().floors = floors
 }
 
 func (a *acquisition) setClock(i int, clock uint64) {
-	own := *a.terms
-	own.clocks = slices.Clone(own.clocks)
-	if own.clocks == nil {
-		own.clocks = make([]uint64, len(a.names()))
-	}
-	own.clocks[i] = clock
-	a.terms = &own
+	clocks := make([]uint64, len(a.names()))
+	copy(clocks, a.clocks)
+	clocks[i] = clock
+	a.editTerms().clocks = clocks
 }
 
 // live returns the highest and the lowest token that hold a lock now.

@@ -92,20 +92,25 @@ func (m *Machine) LeaseGone(id LeaseID) *Refusal {
 // endLease ends a lease with everything under it. The caller settles.
 func (m *Machine) endLease(l *lease, cause EndCause, by string) {
 	for _, a := range m.ofLease(l) {
-		if a.token == 0 {
-			m.leaveQueues(l, a, cause, by)
-		} else {
-			m.endHold(l, a, cause, by)
-		}
+		m.endAcquisition(l, a, cause, by)
 	}
 	m.dropLease(l, cause, by)
+}
+
+// endAcquisition ends a wait or a hold. The caller settles.
+func (m *Machine) endAcquisition(l *lease, a *acquisition, cause EndCause, by string) {
+	if a.token == 0 {
+		m.leaveQueues(l, a, cause, by)
+	} else {
+		m.endHold(l, a, cause, by)
+	}
 }
 
 // dropLease takes a lease, whose acquisitions have ended, out of the tables.
 func (m *Machine) dropLease(l *lease, cause EndCause, by string) {
 	m.leases.Delete(l.id)
 	m.unmark(l.id)
-	if !l.own() && l.session.spans > 0 {
+	if !l.own() {
 		m.dropSpans(l.id, &session{spans: l.session.spans}, AnonymousRequest)
 	}
 	m.unindex(l)
@@ -128,18 +133,16 @@ func (m *Machine) setSession(l *lease, s *session) *lease {
 	return &fresh
 }
 
-// recordLost records, on a live lease, that one of its holds ended without the
-// word of the lease's client.
-func (m *Machine) recordLost(id LeaseID, token fence.Token, end Ended) {
-	l := m.lease(id)
-	seq := *l.session
-	list := slices.Clone(seq.lost)
-	if len(list) == maxLost {
-		m.level.countDropped(&seq, list[0].Token)
-		list = list[1:]
+// recordLost records on a live lease a hold that its client did not release. It returns
+// the lease's new record.
+func (m *Machine) recordLost(l *lease, lost Lost) *lease {
+	s := *l.session
+	if len(s.lost) == maxLost {
+		m.level.countDropped(&s, s.lost[0].Token)
+		s.lost = s.lost[1:]
 	}
-	seq.lost = append(list, Lost{token, end})
-	m.setSession(l, &seq)
+	s.lost = append(slices.Clip(s.lost), lost) // a copy: a view may have the old list
+	return m.setSession(l, &s)
 }
 
 // Losses returns the latest losses under a live lease, at most 64, oldest

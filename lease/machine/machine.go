@@ -179,9 +179,13 @@ func (a *acquisition) setNames(names []string) {
 		a.name[0] = names[0]
 		return
 	}
-	own := *a.terms
-	own.several = names
-	a.terms = &own
+	a.editTerms().several = names
+}
+
+// editTerms gives the acquisition its own copy of its terms, and returns it.
+func (a *acquisition) editTerms() *terms {
+	a.terms = new(*a.terms)
+	return a.terms
 }
 
 // terms are the terms of an acquisition. Most have plain terms and share them.
@@ -231,30 +235,27 @@ type traits struct {
 
 var noTraits = &traits{}
 
-// change gives the lock, which the caller owns, other traits.
-func (l *lock) change(fn func(*traits)) {
-	own := *l.traits
-	fn(&own)
-	l.traits = &own
+// editTraits gives the lock, which the caller owns, its own copy of its traits, and
+// returns it.
+func (l *lock) editTraits() *traits {
+	l.traits = new(*l.traits)
+	return l.traits
 }
 
 // share counts n more holders or waiters in shared mode, which agree on a
 // limit, and the permits that holders have beyond one each.
 func (l *lock) share(n int32, limit uint32, extra int64) {
-	l.change(func(t *traits) {
-		t.shared, t.limit = t.shared+n, limit
-		t.extra = uint32(int64(t.extra) + extra)
-	})
+	t := l.editTraits()
+	t.shared, t.limit, t.extra = t.shared+n, limit, uint32(int64(t.extra)+extra)
 }
 
 // more is how many permits beyond one a shared acquisition takes.
 func (a *acquisition) more() int64 { return max(int64(a.permits), 1) - 1 }
 
 func (l *lock) setClock(clock uint64, expires int64) {
-	l.change(func(t *traits) { t.clock, t.expires = clock, expires })
+	t := l.editTraits()
+	t.clock, t.expires = clock, expires
 }
-
-func (l *lock) addDelays(n int32) { l.change(func(t *traits) { t.delays += n }) }
 
 // last is the last token granted on the lock, if remembered.
 func (l *lock) last() fence.Token {
@@ -266,7 +267,7 @@ func (l *lock) last() fence.Token {
 
 func (l *lock) setLast(last fence.Token) {
 	if last != l.last() {
-		l.change(func(t *traits) { t.last = last })
+		l.editTraits().last = last
 	}
 }
 
@@ -649,14 +650,8 @@ func (m *Machine) removeHolder(name string, k *lock, a *acquisition) {
 // holder returns the hold with a token on a lock, or nil.
 func (m *state) holder(name string, token fence.Token) *acquisition {
 	k := m.lock(name)
-	switch {
-	case k == nil:
-		return nil
-	case k.sole != nil:
-		if k.sole.token == token {
-			return k.sole
-		}
-		return nil
+	if k != nil && k.sole != nil && k.sole.token == token {
+		return k.sole
 	}
 	p, _ := m.holders.Get(place{key: name, n: uint64(token)})
 	return p.acq

@@ -85,7 +85,7 @@ func (m *Machine) startDelay(name string, d Duration) {
 	// The delay's id is its event's revision: unique, and the same on every
 	// replica.
 	delay := Delay{ID: m.revision + 1, Duration: d, Since: m.stamp}
-	m.editLock(name).addDelays(1)
+	m.editLock(name).editTraits().delays++
 	m.delays.Set(delayOf{name, delay})
 	m.emitLock(EventDelayStarted, name).Delay = &delay
 }
@@ -96,7 +96,7 @@ func (m *Machine) endDelay(c *EndDelay) Result {
 		return Result{}
 	}
 	k := m.editLock(c.Name)
-	k.addDelays(-1)
+	k.editTraits().delays--
 	m.dropIfIdle(c.Name, k)
 	m.emitLock(EventDelayEnded, c.Name).Delay = &ended.Delay
 	m.dirty = append(m.dirty, c.Name)

@@ -64,27 +64,24 @@ func (m *Machine) endRequest(id LeaseID, req RequestID) *Refusal {
 }
 
 func (m *Machine) endWait(c *EndWait) Result {
-	if l := m.lease(c.Lease); l != nil && !m.mayEndRequest(l, c.Request) {
+	l := m.lease(c.Lease)
+	if l != nil && !m.mayEndRequest(l, c.Request) {
 		return notOwner(l, "")
 	}
-	found, ok := m.Find(m.by.Principal, c.Lease, c.Request)
-	switch {
-	case !ok && c.Lease == 0:
-		return Result{Refusal: m.RequestGone(m.by.Principal, c.Request)}
-	case !ok:
-		r := Refusal{Reason: ReasonRequestNotFound, Lease: c.Lease}
-		switch l := m.lease(c.Lease); {
-		case l == nil:
-			return Result{Refusal: m.LeaseGone(c.Lease)}
-		case !l.own() && c.Request < AnonymousRequest && m.hasEnded(l, c.Request):
-			r.Reason = ReasonRequestEnded
-		}
-		return refuse(r)
+	switch found, ok := m.Find(m.by.Principal, c.Lease, c.Request); {
 	case found.Waiting:
 		m.giveBack(m.lease(found.Lease), m.acquisition(found.Lease, c.Request))
 		return Result{Lease: found.Lease}
+	case ok:
+		return found
+	case c.Lease == 0:
+		return Result{Refusal: m.RequestGone(m.by.Principal, c.Request)}
+	case l == nil:
+		return Result{Refusal: m.LeaseGone(c.Lease)}
+	case !l.own() && c.Request < AnonymousRequest && m.hasEnded(l, c.Request):
+		return refuse(Refusal{Reason: ReasonRequestEnded, Lease: c.Lease})
 	}
-	return found
+	return refuse(Refusal{Reason: ReasonRequestNotFound, Lease: c.Lease})
 }
 
 // giveBack ends an acquisition, waiting or granted, cleanly; an own lease ends
@@ -105,27 +102,23 @@ func (m *Machine) end(l *lease, a *acquisition, byToken bool) {
 			cause, elsewhere = EndForceReleased, true
 		}
 	}
-	if a.token == 0 {
-		m.leaveQueues(l, a, EndReleased, "")
-	} else {
-		m.endHold(l, a, cause, "")
-	}
-	switch {
-	case l.own():
-		m.dropLease(l, cause, "")
-	case elsewhere:
-		m.recordLost(l.id, a.token, m.endedNow(cause, ""))
-		m.endedUnder(m.lease(l.id), a.request)
-	default:
-		m.endedUnder(l, a.request)
-	}
+	m.endAcquisition(l, a, cause, "")
+	m.recordEnd(l, a, cause, "", elsewhere)
 	m.events[len(m.events)-1].Elsewhere = elsewhere
 }
 
-// endedNow is an end that the command being applied causes, and that the last
-// event reports.
-func (m *Machine) endedNow(cause EndCause, by string) Ended {
-	return Ended{Cause: cause, By: by, ByPrincipal: m.by.Principal, Reason: m.reason(), At: m.stamp, Revision: m.revision}
+// recordEnd updates the lease of an acquisition that has just ended: an own lease ends
+// too, and any other remembers the request, and the hold if its client lost it.
+func (m *Machine) recordEnd(l *lease, a *acquisition, cause EndCause, by string, lost bool) {
+	if l.own() {
+		m.dropLease(l, cause, by)
+		return
+	}
+	if lost {
+		end := Ended{Cause: cause, By: by, ByPrincipal: m.by.Principal, Reason: m.reason(), At: m.stamp, Revision: m.revision}
+		l = m.recordLost(l, Lost{a.token, end})
+	}
+	m.endedUnder(l, a.request)
 }
 
 // reason is why a recall that has run out was made; "" for other ends.
@@ -308,12 +301,7 @@ func (m *Machine) breakHolds(list []*acquisition, cause EndCause, by string) {
 		l := m.lease(a.lease)
 		m.broke = true // whoever made the lease: this is what the command is for
 		m.endHold(l, a, cause, by)
-		if l.own() {
-			m.dropLease(l, cause, by)
-			continue
-		}
-		m.recordLost(l.id, a.token, m.endedNow(cause, by))
-		m.endedUnder(m.lease(l.id), a.request)
+		m.recordEnd(l, a, cause, by, true)
 	}
 	m.settle()
 }
@@ -326,7 +314,8 @@ func (m *Machine) declare(c *Declare) Result {
 		return refuse(Refusal{Reason: ReasonLockDeclared, Name: c.Name})
 	}
 	m.emitLock(EventDeclared, c.Name).ByPrincipal = m.by.Principal
-	m.editLock(c.Name).change(func(t *traits) { t.declared, t.created = true, m.level.created(m.revision) })
+	t := m.editLock(c.Name).editTraits()
+	t.declared, t.created = true, m.level.created(m.revision)
 	return Result{}
 }
 
@@ -339,7 +328,8 @@ func (m *Machine) undeclare(c *Undeclare) Result {
 		return Result{Refusal: r}
 	}
 	k = m.editLock(c.Name)
-	k.change(func(t *traits) { t.declared, t.created, t.clock, t.expires = false, 0, 0, 0 })
+	t := k.editTraits()
+	t.declared, t.created, t.clock, t.expires = false, 0, 0, 0
 	m.emitLock(EventUndeclared, c.Name).ByPrincipal = m.by.Principal
 	m.dropIfIdle(c.Name, k)
 	m.breakHolds(m.holdersOf(c.Name), EndUndeclared, "")

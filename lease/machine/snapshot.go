@@ -499,9 +499,8 @@ func (m *Machine) decodeAcquisition(d *decoder) *acquisition {
 		d.fail("an acquisition of a higher level")
 	}
 	if hasFloors || hasClocks {
-		own := *a.terms
-		own.floors, own.clocks = floors, clocks
-		a.terms = &own
+		t := a.editTerms()
+		t.floors, t.clocks = floors, clocks
 	}
 	a.setNames(names)
 	return a
@@ -558,7 +557,7 @@ func (m *Machine) decodeLock(d *decoder) (string, *lock, fence.Token, Mode) {
 		m.delays.Set(delayOf{name, delay})
 	}
 	t.clock, t.expires = d.uint(), d.int()
-	if t.shared != 0 || t.limit != 0 || t.declared || t.clock != 0 || t.expires != 0 || t.delays != 0 {
+	if t != *noTraits {
 		k.traits = &t
 	}
 	return name, k, fence.Token(d.uint()), mode
