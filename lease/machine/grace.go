@@ -46,7 +46,7 @@ func (m *state) graceOf(name string) Duration {
 // lately; 0 when there were none.
 func (m *state) LongestTTL() Duration {
 	longest := max(m.grace.recent, m.grace.earlier)
-	for _, l := range m.leases.Scan {
+	for _, l := range m.eachLease {
 		longest = max(longest, l.ttl())
 	}
 	return longest
@@ -54,7 +54,7 @@ func (m *state) LongestTTL() Duration {
 
 // HeldFor returns a lock that is held by a lease of its own with a TTL; "" for none.
 func (m *state) HeldFor(ttl Duration) (lock string) {
-	for _, l := range m.leases.Scan {
+	for _, l := range m.eachLease {
 		if l.ttl() == ttl && l.own() && l.acq.token != 0 {
 			return l.acq.names()[0]
 		}
@@ -100,11 +100,12 @@ func (m *Machine) passGrace(c *Grace) Result {
 		return Result{}
 	}
 	m.grace.freed = &btree.Map[string, struct{}]{}
-	for p := range m.queues.Scan {
+	m.queues.Scan(func(p place) bool {
 		if n := len(m.dirty); n == 0 || m.dirty[n-1] != p.key {
 			m.dirty = append(m.dirty, p.key)
 		}
-	}
+		return true
+	})
 	m.settle()
 	return Result{}
 }

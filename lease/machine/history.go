@@ -36,12 +36,12 @@ func (m *Machine) NewHistory(above fence.Token, stamp int64) (fence.Token, error
 	}
 	m.stamp = stamp
 	m.minted, m.leaseIDs, m.revision = minted, ids, revision
-	for _, l := range m.leases.Values() {
+	for _, l := range m.Copy().eachLease { // a copy, because the loop changes the table
 		m.endLease(l, EndRevoked, "restore")
 	}
 	m.settle()
-	for _, name := range m.locks.Keys() {
-		if k := m.lock(name); k.declared {
+	for name, k := range m.Copy().eachLock {
+		if k.declared {
 			m.editLock(name).setClock(raised(k.clock), k.expires)
 		}
 	}

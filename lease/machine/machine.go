@@ -579,6 +579,9 @@ func (m *Machine) remove(l *lease, a *acquisition) {
 	}
 }
 
+func (m *state) eachLease(yield func(LeaseID, *lease) bool) { m.leases.Scan(yield) }
+func (m *state) eachLock(yield func(string, *lock) bool)    { m.locks.Scan(yield) }
+
 // eachOf calls fn for a lease's acquisitions in order of request, until it
 // returns false.
 func (m *state) eachOf(l *lease, fn func(*acquisition) bool) {

@@ -212,7 +212,12 @@ func (g *generation) ofLight() (list []past) {
 	for _, w := range weights {
 		sums[w.owner] += uint64(w.weight)
 	}
-	sorted := slices.DeleteFunc(slices.Clone(sums), func(sum uint64) bool { return sum == 0 })
+	var sorted []uint64
+	for _, sum := range sums {
+		if sum > 0 {
+			sorted = append(sorted, sum)
+		}
+	}
 	slices.Sort(sorted)
 	share, left := uint64(0), uint64(maxCarried)
 	for i, sum := range sorted {

@@ -260,7 +260,7 @@ func addInOrder[K ~uint64 | ~string, T any](d *decoder, t *btree.Map[K, T], key 
 // check compares the tables that were read with the rebuilt ones, so that no
 // machine starts from a damaged snapshot that contradicts itself.
 func (m *Machine) check() error {
-	for id, l := range m.leases.Scan {
+	for id, l := range m.eachLease {
 		if uint64(id) > m.leaseIDs {
 			return corrupt("lease %d was never made", id)
 		}
@@ -282,7 +282,7 @@ func (m *Machine) check() error {
 		return corrupt("two acquisitions with one place")
 	}
 	holders, waiters := 0, 0
-	for name, k := range m.locks.Scan {
+	for name, k := range m.eachLock {
 		if !m.matchesTables(name, k) {
 			return corrupt("lock %q does not match its holders and waiters", name)
 		}
