@@ -30,25 +30,14 @@ func (s *server) dial() *grpc.ClientConn {
 	return conn
 }
 
-// follower returns a member that does not lead.
-func (g *group) follower(leader *member) *member {
-	for _, m := range g.members {
-		if m != leader {
-			return m
-		}
-	}
-	g.t.Fatal("there is none")
-	return nil
-}
-
 // TestClusterForwards: every member takes every unary call, from a client that does not
 // know the leader.
 func TestClusterForwards(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, 3, "--election-timeout", "1m") // so that the leader stays
+	g := startGroup(t, "--election-timeout", "1m") // so that the leader stays
 	leader := g.leader()
 	g.settled(leader, 3)
-	follower := g.follower(leader)
+	follower := g.others(leader)[0]
 	ctx := t.Context()
 	ok := func(what string, err error) {
 		t.Helper()

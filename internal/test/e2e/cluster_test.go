@@ -26,98 +26,109 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// election is the election timeout of the clusters. The default of a server is shorter.
-const election = time.Second
-
-// member is one process of a cluster.
+// member is one server of a group.
 type member struct {
 	*server
-	id   string
-	peer string // its proxy's address
-	http string // where it serves HTTP, if it does
+	id      string
+	dataDir string
+	listen  string // where it listens for other members
+	peer    string // where they reach it: its proxy, if it has one
+	http    string // where it serves HTTP, if it does
 
-	conn *grpc.ClientConn // of connection
+	conn *grpc.ClientConn // see connection
 }
 
-// group is a cluster's processes, with a proxy in front of each.
+// group is the servers of a cluster, or a single server.
 type group struct {
 	t       testing.TB
-	net     *partitions
+	net     *partitions // nil if the members reach each other directly
+	args    []string    // flags that all members have
 	members []*member
-	dir     string
 }
 
-// startGroup starts a new cluster of n members.
-func startGroup(t testing.TB, n int, args ...string) *group {
+// startGroup starts a new cluster of three members, with a proxy in front of each.
+func startGroup(t testing.TB, args ...string) *group {
 	t.Helper()
-	g := prepareGroup(t, n, args...)
-	g.begin()
-	return g
+	return newGroup(t, newPartitions(t), args...).start()
 }
 
-// prepareGroup prepares a cluster whose processes are not started yet.
-func prepareGroup(t testing.TB, n int, args ...string) *group {
+// newGroup prepares a new cluster of three members.
+func newGroup(t testing.TB, net *partitions, args ...string) *group {
 	t.Helper()
-	net := newPartitions(t)
-	return prepareBehind(t, net, n, net.before, args...)
-}
-
-// prepareBehind is prepareGroup with another way to the members: behind returns the
-// address under which the others reach the one that listens at an address.
-func prepareBehind(t testing.TB, net *partitions, n int, behind func(id, at string) string, args ...string) *group {
-	t.Helper()
-	g := &group{t: t, net: net, dir: t.TempDir()}
+	g := &group{t: t, net: net, args: args}
 	var initial []string
-	var listen []string
-	for i := range n {
-		id := fmt.Sprintf("n%d", i+1)
-		at := freeAddress(t)
-		m := &member{id: id, peer: behind(id, at)}
-		g.members = append(g.members, m)
-		listen = append(listen, at)
-		initial = append(initial, id+"="+m.peer)
+	for range 3 {
+		m := g.add()
+		initial = append(initial, m.id+"="+m.peer)
 	}
-	for i, m := range g.members {
-		g.launch(m, listen[i], append([]string{"--initial-cluster", strings.Join(initial, ",")}, args...)...)
+	for _, m := range g.members {
+		m.args = g.flags(m, "--initial-cluster", strings.Join(initial, ","))
 	}
 	return g
 }
 
-func (g *group) begin() {
+// newSingle prepares a single server, for tests that run against either kind of group.
+func newSingle(t testing.TB, args ...string) *group {
+	t.Helper()
+	g := &group{t: t}
+	m := g.add()
+	m.args = append([]string{"--data-dir", m.dataDir}, args...)
+	return g
+}
+
+// add prepares another member.
+func (g *group) add() *member {
+	m := &member{server: newServer(g.t), id: fmt.Sprint("n", len(g.members)+1)}
+	m.dataDir = filepath.Join(g.t.TempDir(), m.id)
+	g.assignAddress(m)
+	m.args = g.flags(m)
+	g.members = append(g.members, m)
+	return m
+}
+
+// assignAddress gives a member a new peer address.
+func (g *group) assignAddress(m *member) {
+	m.listen = freeAddress(g.t)
+	m.peer = m.listen
+	if g.net != nil {
+		m.peer = g.net.before(m.id, m.listen)
+	}
+}
+
+// flags returns the flags of a member.
+func (g *group) flags(m *member, more ...string) []string {
+	return slices.Concat([]string{"--node-id", m.id, "--peer-address", m.peer, "--peer-listen", m.listen, "--data-dir", m.dataDir}, g.args, more)
+}
+
+// start starts all members, and waits until a cluster has a leader.
+func (g *group) start() *group {
+	g.t.Helper()
 	for _, m := range g.members {
 		m.start()
 	}
-	g.leader()
-}
-
-// launch prepares a member's process.
-func (g *group) launch(m *member, listen string, args ...string) {
-	m.server = &server{t: g.t, address: freeAddress(g.t), args: append([]string{
-		"--node-id", m.id, "--election-timeout", election.String(), "--peer-address", m.peer, "--peer-listen", listen, "--data-dir", filepath.Join(g.dir, m.id),
-	}, args...)}
-	g.t.Cleanup(func() {
-		if m.cmd != nil {
-			m.signal(syscall.SIGCONT)
-			m.kill()
-		}
-		if g.t.Failed() {
-			g.t.Logf("log of %s:\n%s", m.id, m.logs())
-		}
-	})
-}
-
-// join starts a new member, which asks to join.
-func (g *group) join(id, address string, through *member, args ...string) *member {
-	g.t.Helper()
-	at := freeAddress(g.t)
-	m := &member{id: id, peer: g.net.before(id, at)}
-	g.launch(m, at, append([]string{"--join", through.address}, args...)...)
-	if address != "" {
-		m.address = address
+	if len(g.members) > 1 {
+		g.leader()
 	}
-	m.start()
-	g.members = append(g.members, m)
-	return m
+	return g
+}
+
+// useBinary sets the build that all members run; "" is the one under test.
+func (g *group) useBinary(path string) *group {
+	for _, m := range g.members {
+		m.binary = path
+	}
+	return g
+}
+
+// join starts a node that asks a member to add it.
+func (g *group) join(m, through *member) {
+	m.args = g.flags(m, "--join", through.address)
+	m.spawn()
+}
+
+// others returns all members but one.
+func (g *group) others(but *member) []*member {
+	return slices.DeleteFunc(slices.Clone(g.members), func(m *member) bool { return m == but })
 }
 
 func (g *group) endpoints() (list []string) {
@@ -166,7 +177,7 @@ func connect(t testing.TB, address string) *grpc.ClientConn {
 // leader waits until a member other than those excepted leads.
 func (g *group) leader(except ...*member) (leader *member) {
 	g.t.Helper()
-	waitFor(g.t, g.t.Context(), func() bool {
+	await(g.t, "a leader", func() bool {
 		for _, m := range g.members {
 			if !slices.Contains(except, m) && m.leads() {
 				leader = m
@@ -181,7 +192,7 @@ func (g *group) leader(except ...*member) (leader *member) {
 // settled waits until a member sees this many voters, all of them up.
 func (g *group) settled(at *member, voters int) (s *pb.StatusResponse) {
 	g.t.Helper()
-	waitFor(g.t, g.t.Context(), func() bool {
+	await(g.t, "healthy voters", func() bool {
 		s, _ = at.status()
 		down := func(m *pb.Member) bool { return m.GetRole() != "voter" || !m.GetHealthy() }
 		return s.GetLeader() != "" && len(s.GetMembers()) == voters && !slices.ContainsFunc(s.GetMembers(), down)
@@ -193,7 +204,7 @@ func (g *group) settled(at *member, voters int) (s *pb.StatusResponse) {
 func (g *group) sameEverywhere() {
 	g.t.Helper()
 	ctx := g.t.Context()
-	waitFor(g.t, ctx, func() bool {
+	await(g.t, "the members to have the same locks", func() bool {
 		var lists []string
 		for _, m := range g.members {
 			list, locks := "", pb.NewLockServiceClient(m.connection())
@@ -219,33 +230,28 @@ func (g *group) sameEverywhere() {
 // join it, and it is removed. Its locks are still held, and tokens rise.
 func TestClusterGrowsAndIsReplaced(t *testing.T) {
 	t.Parallel()
-	g := &group{t: t, net: newPartitions(t), dir: t.TempDir()}
-	at := freeAddress(t)
-	first := &member{id: "n1", peer: g.net.before("n1", at)}
-	g.launch(first, at)
-	alone := &server{t: t, address: first.address, args: []string{"--data-dir", filepath.Join(g.dir, "n1")}}
+	g := &group{t: t, net: newPartitions(t), args: []string{"--election-timeout", "1s"}}
+	first := g.add()
+	alone := &server{t: t, address: first.address, args: []string{"--data-dir", first.dataDir}}
 	alone.start()
 	alone.must("lock", "acquire", "held", "--ttl", "1h")
-	alone.signal(syscall.SIGTERM)
-	<-alone.exited
-	g.members = []*member{first}
+	alone.stop(syscall.SIGTERM)
 	first.start()
-	join := func(id string, voters int) *member {
-		m := g.join(id, "", first)
+	join := func(voters int) *member {
+		m := g.add()
+		g.join(m, first)
 		waitFor(t, t.Context(), func() bool {
-			select {
-			case <-m.exited: // the cluster did not reach it in time: a supervisor would start it again
-				m.start()
-			default:
+			if m.ended() { // the cluster did not reach it in time: a supervisor would start it again
+				m.spawn()
 			}
 			s, _ := first.status()
 			return len(s.GetMembers()) == voters
 		})
 		return m
 	}
-	second := join("n2", 2)
+	second := join(2)
 	g.settled(first, 2)
-	join("n3", 3)
+	join(3)
 	before := g.settled(first, 3)
 	waitFor(t, t.Context(), func() bool { // a change is refused while a member seems to be down
 		out, code := second.try("cluster", "remove", "n1")
@@ -311,7 +317,7 @@ func TestFailOver(t *testing.T) {
 		}()
 		queued(n + 1)
 	}
-	follower := g.follower(leader)
+	follower := g.others(leader)[0]
 
 	leader.kill()
 	if err := held.Release(ctx); err != nil {
@@ -350,13 +356,9 @@ func TestFailOver(t *testing.T) {
 	for _, m := range g.members {
 		ready(m, http.StatusOK, "ready")
 	}
-	for _, m := range g.members {
-		if m != follower {
-			m.signal(syscall.SIGTERM)
-			<-m.exited
-			if code := m.cmd.ProcessState.ExitCode(); code != 0 {
-				t.Errorf("%s ended with %d", m.id, code)
-			}
+	for _, m := range g.others(follower) {
+		if code := m.stop(syscall.SIGTERM); code != 0 {
+			t.Errorf("%s ended with %d", m.id, code)
 		}
 	}
 	ready(follower, http.StatusServiceUnavailable, "no leader answers")

@@ -14,7 +14,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 )
@@ -70,17 +69,11 @@ func authority(t *testing.T, dir string) func(node string) []string {
 // which could not read the greetings.
 func startSecureGroup(t *testing.T, args ...string) *group {
 	t.Helper()
-	g := &group{t: t, net: newPartitions(t), dir: t.TempDir()}
+	g := newGroup(t, nil, args...)
 	certify := authority(t, t.TempDir())
-	var initial []string
-	for _, id := range []string{"n1", "n2", "n3"} {
-		m := &member{id: id, peer: freeAddress(t), http: freeAddress(t)}
-		g.members = append(g.members, m)
-		initial = append(initial, id+"="+m.peer)
-	}
 	for _, m := range g.members {
-		g.launch(m, m.peer, slices.Concat([]string{"--initial-cluster", strings.Join(initial, ","), "--http-address", m.http}, certify(m.id), args)...)
-		m.start()
+		m.http = freeAddress(t)
+		m.args = slices.Concat(m.args, []string{"--http-address", m.http}, certify(m.id))
 	}
-	return g
+	return g.start()
 }

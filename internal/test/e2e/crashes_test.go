@@ -13,7 +13,6 @@ import (
 	"regexp"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -52,7 +51,7 @@ var (
 
 // inject returns what strace is to do at one of the calls.
 func inject(rng *rand.Rand, at []sysCall, fault string) string {
-	c := at[rng.IntN(len(at))]
+	c := pick(rng, at...)
 	return fmt.Sprintf("%s:%s:when=%d", c.name, fault, 1+rng.IntN(c.most))
 }
 
@@ -61,7 +60,10 @@ func inject(rng *rand.Rand, at []sysCall, fault string) string {
 // previous one. Every restart is checked against all that was acknowledged, and
 // requests of unknown outcome are repeated by their ids. Writes and syncs that
 // fail (EIO, ENOSPC) must end the server before it acknowledges anything more.
-// A plain `go test` kills it once at a sync, and once while it starts.
+// A plain `go test` kills it once at a write, and once while it starts.
+//
+// It does not use runExploration, because its clients must stand still during each
+// restart: the checker reads the server before anything else changes it.
 func TestCrashes(t *testing.T) {
 	needStrace(t)
 	playSeeds(t, 1, func(t *testing.T, seed uint64) {
@@ -82,7 +84,7 @@ func TestCrashes(t *testing.T) {
 			case k == 7:
 				c, point = snapshots, inject(rng, atSnapshots, "signal=KILL")
 			case k%4 == 3: // an error in place of the call
-				point = inject(rng, atWrites[:2], "error="+[]string{"EIO", "ENOSPC"}[rng.IntN(2)])
+				point = inject(rng, atWrites[:2], "error="+pick(rng, "EIO", "ENOSPC"))
 			case k%4 > 0:
 				point = inject(rng, atWrites, "signal=KILL")
 			}
@@ -96,15 +98,7 @@ func TestCrashes(t *testing.T) {
 
 func newCrasher(t *testing.T, args ...string) *crasher {
 	c := &crasher{t: t, trace: filepath.Join(t.TempDir(), "trace"), begin: time.Now(), history: &check.History{}, asked: map[uint64]time.Duration{}, open: map[uint64]*pb.AcquireRequest{}}
-	c.srv = &server{t: t, address: freeAddress(t), args: append([]string{"--data-dir", t.TempDir(), "--run-async"}, args...)}
-	t.Cleanup(func() {
-		if c.srv.cmd != nil {
-			c.srv.killAll()
-		}
-		if t.Failed() {
-			t.Logf("server log:\n%s", lastLines(c.srv.logs(), 40))
-		}
-	})
+	c.srv = newServer(t, append([]string{"--data-dir", t.TempDir(), "--run-async"}, args...)...)
 	return c
 }
 
@@ -128,10 +122,7 @@ func (c *crasher) crash(round int, point string, after time.Duration) {
 
 // judge checks the history of all restarts.
 func (c *crasher) judge() {
-	c.history.End = time.Since(c.begin)
-	for _, v := range check.All(c.history) {
-		c.t.Error(v)
-	}
+	checkHistory(c.t, c.history, c.begin)
 	c.t.Logf("%d acquisitions and %d releases acknowledged, %d unknown ones resolved by request id, %d reads compared", c.acquired, c.released, c.resolved, c.reads)
 }
 
@@ -139,7 +130,7 @@ func (c *crasher) judge() {
 // directory: what is left behind must start.
 func crashFirstStart(t *testing.T, point string) {
 	name, _, _ := strings.Cut(point, ":")
-	srv := &server{t: t, address: freeAddress(t), args: []string{"--data-dir", t.TempDir() + "/data"}}
+	srv := newServer(t, "--data-dir", t.TempDir()+"/data")
 	srv.wrap = []string{"strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace=" + name, "-e", "inject=" + point}
 	if name == "openat" { // only calls on the directory's files, of which there are dozens
 		srv.wrap = append(srv.wrap, "-P", srv.args[1])
@@ -153,7 +144,7 @@ func crashFirstStart(t *testing.T, point string) {
 	}()
 	_, err := pb.NewLockServiceClient(srv.dial()).Get(ctx, &pb.GetRequest{Name: "a"}, grpc.WaitForReady(true))
 	t.Logf("a first start, to be killed at %s: %v", point, err)
-	srv.killAll()
+	srv.kill()
 	srv.wrap = nil
 	srv.start()
 	defer srv.kill()
@@ -187,10 +178,10 @@ func TestEveryAcknowledgementIsSynced(t *testing.T) {
 
 func everyAcknowledgementIsSynced(t *testing.T, dir string) {
 	syncs := filepath.Join(t.TempDir(), "syncs")
-	srv := &server{t: t, address: freeAddress(t), args: []string{"--data-dir", dir, "--run-async"}}
+	srv := newServer(t, "--data-dir", dir, "--run-async")
 	srv.wrap = []string{"strace", "-f", "-qq", "-o", syncs, "-e", "trace=fsync,fdatasync,openat,pwrite64"}
 	srv.start()
-	defer srv.killAll()
+	defer srv.kill()
 	count := func() int {
 		text, err := os.ReadFile(syncs)
 		if err != nil {
@@ -214,15 +205,6 @@ func everyAcknowledgementIsSynced(t *testing.T, dir string) {
 			t.Fatalf("acquisition %d was acknowledged without a sync", i)
 		}
 	}
-}
-
-// killAll kills the process and the strace that traces it.
-func (s *server) killAll() {
-	if s.wrap != nil {
-		syscall.Kill(-s.cmd.Process.Pid, syscall.SIGKILL)
-	}
-	s.cmd.Process.Kill()
-	<-s.exited
 }
 
 // crasher keeps the history over all restarts of a server.
@@ -255,35 +237,30 @@ func (c *crasher) load(round int, after time.Duration, snapshots bool) (how stri
 		linger, held = 4*time.Second, 20
 		metadata = map[string]string{"filler": strings.Repeat("x", 4000)}
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	var group sync.WaitGroup
-	for worker := range 4 {
-		group.Go(func() {
-			conn := c.dial()
-			defer conn.Close()
-			locks := pb.NewLockServiceClient(conn)
-			for i := 0; ctx.Err() == nil; i++ {
-				name := fmt.Sprintf("crash/%d/%d/%d", round, worker, i)
-				id := uint64(round+1)<<32 | uint64(worker)<<24 | uint64(i+1)
-				req := &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(crashTTL), RequestId: id, Owner: "crash", Metadata: metadata}
-				g, err := c.acquire(ctx, locks, req)
-				if err != nil {
-					if i == 0 && ctx.Err() == nil { // not up yet
-						i--
-						time.Sleep(5 * time.Millisecond)
-						continue
-					}
+	stop := startGoroutines(c.t, 4, func(ctx context.Context, worker int) {
+		conn := c.dial()
+		defer conn.Close()
+		locks := pb.NewLockServiceClient(conn)
+		for i := 0; ctx.Err() == nil; i++ {
+			name := fmt.Sprintf("crash/%d/%d/%d", round, worker, i)
+			id := uint64(round+1)<<32 | uint64(worker)<<24 | uint64(i+1)
+			req := &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(crashTTL), RequestId: id, Owner: "crash", Metadata: metadata}
+			g, err := c.acquire(ctx, locks, req)
+			if err != nil {
+				if i == 0 && ctx.Err() == nil { // not up yet
+					i--
+					time.Sleep(5 * time.Millisecond)
+					continue
+				}
+				return
+			}
+			if i%held != 1 {
+				if err := c.release(ctx, locks, g); err != nil {
 					return
 				}
-				if i%held != 1 {
-					if err := c.release(ctx, locks, g); err != nil {
-						return
-					}
-				}
 			}
-		})
-	}
+		}
+	})
 	began := time.Now()
 	how = "at random"
 	select {
@@ -305,9 +282,8 @@ func (c *crasher) load(round int, after time.Duration, snapshots bool) (how stri
 			}
 		}
 	}
-	c.srv.killAll() // before the calls are given up: the server must not hear of it
-	cancel()
-	group.Wait()
+	c.srv.kill() // before the calls are given up: the server must not hear of it
+	stop()
 	return how
 }
 

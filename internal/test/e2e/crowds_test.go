@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"strconv"
@@ -80,10 +81,8 @@ func crowd(servers, owner, seed string) error {
 
 // worker is a crowd's process, behind a network of its own.
 type worker struct {
-	cmd *exec.Cmd
+	*child
 	net *nettest.Faulty
-	in  io.Writer
-	out *bufio.Scanner
 	ops int // at its last report
 }
 
@@ -110,19 +109,14 @@ type workers struct {
 	list []*worker
 }
 
-func startWorkers(t *testing.T, servers []string, seed uint64) *workers {
-	p := &workers{t: t, servers: servers, referee: newReferee(), next: seed % 8 * 1000, longest: time.Second}
+// startCrowds starts processes that each run a crowd and a rival.
+func startCrowds(t *testing.T, servers []string, seed uint64, referee *referee) *workers {
+	p := &workers{t: t, servers: servers, referee: referee, next: seed % 8 * 1000, longest: time.Second}
 	n := 2
 	if explore.Long() {
 		n, p.longest = 4, 5*time.Second
 	}
-	t.Cleanup(func() {
-		for _, w := range p.list {
-			w.cmd.Process.Kill()
-			w.cmd.Wait()
-		}
-	})
-	for ; n > 0; n-- {
+	for range n {
 		p.list = append(p.list, p.start(p.next))
 		p.next++
 	}
@@ -130,31 +124,57 @@ func startWorkers(t *testing.T, servers []string, seed uint64) *workers {
 }
 
 func (p *workers) start(seed uint64) *worker {
-	w := &worker{net: nettest.New(p.t, p.servers...)}
-	w.cmd = exec.Command(os.Args[0], w.net.Pairs(p.servers), fmt.Sprint("crowd", seed), fmt.Sprint(seed))
-	w.cmd.Env = append(os.Environ(), crowdEnv+"="+p.longest.String())
-	w.cmd.Stderr = os.Stderr
-	w.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // see server.spawn
-	heard, said, err := os.Pipe()
-	if err != nil {
-		p.t.Fatal(err)
+	net := nettest.New(p.t, p.servers...)
+	reports := p.referee.listen(check.Event{})
+	defer reports.Close()
+	cmd := exec.Command(os.Args[0], net.Pairs(p.servers), fmt.Sprint("crowd", seed), fmt.Sprint(seed))
+	cmd.Env = append(os.Environ(), crowdEnv+"="+p.longest.String())
+	cmd.ExtraFiles = []*os.File{reports}
+	return &worker{child: startChild(p.t, cmd), net: net}
+}
+
+// workload compares what the crowds believe with what the servers have. In the end it also
+// checks the history of all rivals.
+func (p *workers) workload() workload {
+	reader := patientClient(p.t, p.servers...)
+	if explore.Long() { // a comparison is skipped while no server answers
+		reader = newClient(p.t, p.servers)
 	}
-	defer said.Close()
-	w.cmd.ExtraFiles = []*os.File{said}
-	if w.in, err = w.cmd.StdinPipe(); err != nil {
-		p.t.Fatal(err)
+	return workload{
+		name:     "operations of crowds",
+		progress: p.ops,
+		monitor: func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			if _, err := believe.Twice(p.t.Context(), reader, p); err != nil {
+				p.t.Errorf("under faults: %v", err)
+			}
+		},
+		finish: func() {
+			if _, err := believe.Round(p.t.Context(), reader, p, patient()); err != nil {
+				p.t.Errorf("after the faults: %v", err)
+			}
+			for _, w := range p.list {
+				if _, err := w.ask("close"); err != nil {
+					p.t.Error(err)
+				}
+				w.cmd.Wait()
+			}
+			p.referee.finish()
+		},
 	}
-	out, err := w.cmd.StdoutPipe()
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	w.out = bufio.NewScanner(out)
-	w.out.Buffer(nil, 16<<20)
-	if err := w.cmd.Start(); err != nil {
-		p.t.Fatal(err)
-	}
-	p.referee.group.Go(func() { p.referee.hear(heard, int(seed), check.Event{}) })
-	return w
+}
+
+// faults returns the faults of the crowds' processes and networks.
+func (p *workers) faults() []fault {
+	return append(networkFaults(p.servers, func(r *rand.Rand) *nettest.Faulty { return pick(r, p.list...).net }),
+		fault{"client killed", func(r *rand.Rand, _ func()) { p.replace(r.IntN(len(p.list))) }},
+		fault{"client stopped", func(r *rand.Rand, hold func()) {
+			process := pick(r, p.list...).cmd.Process
+			process.Signal(syscall.SIGSTOP)
+			hold()
+			process.Signal(syscall.SIGCONT)
+		}})
 }
 
 // Tell implements believe.Party.
@@ -196,35 +216,13 @@ func (p *workers) ops() int {
 	return n
 }
 
-// compare compares what the workers believe with what the servers have, if these answer.
-func (p *workers) compare(look *client.Client) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if _, err := believe.Twice(p.t.Context(), look, p); err != nil {
-		p.t.Errorf("under faults: %v", err)
-	}
-	return !p.t.Failed()
-}
-
 // replace kills a worker and starts another in its place, a rival for the same lock.
 func (p *workers) replace(i int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	w := p.list[i]
-	w.cmd.Process.Kill()
-	w.cmd.Wait()
+	w.kill()
 	p.finished += w.ops
 	p.list[i] = p.start(p.next + uint64(i%2))
 	p.next += 2
-}
-
-// stop ends the workers, and judges their rivals.
-func (p *workers) stop() {
-	for _, w := range p.list {
-		if _, err := w.ask("close"); err != nil {
-			p.t.Error(err)
-		}
-		w.cmd.Wait()
-	}
-	p.referee.judge(p.t)
 }

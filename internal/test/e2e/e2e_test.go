@@ -1,7 +1,16 @@
 //go:build linux
 
-// Package e2e runs the real binary as its users do, in processes of its own:
-// it is killed, stopped, starved of disk and talked to by strangers.
+// Package e2e tests the real binary as its users run it, in separate processes.
+//
+// A server is one process, and a group is a cluster of them. Most tests script one scenario
+// against these. An exploration (harness_test.go) combines workloads with faults instead:
+//
+//	group ← workloads (clients) → checkers, during the faults and after them
+//	  ↑          ↑
+//	faults of processes, networks, builds and operators
+//
+// Tests assert order and outcome, never a duration. Power cuts are out of reach here, and are
+// simulated elsewhere.
 package e2e
 
 import (
@@ -12,6 +21,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -92,24 +102,21 @@ type server struct {
 	log bytes.Buffer // standard error of all its processes
 }
 
-// startServer starts a server on a free port of the loopback interface and
-// waits until it answers. Its processes end with the test.
-func startServer(t testing.TB, args ...string) *server {
+// newServer prepares a server on a free port of the loopback interface.
+func newServer(t testing.TB, args ...string) *server {
 	t.Helper()
-	return (&server{t: t, address: freeAddress(t), args: args}).started()
+	return &server{t: t, address: freeAddress(t), args: args}
 }
 
-// started starts a prepared server, for as long as the test lasts.
+// startServer starts a new server and waits until it accepts connections.
+func startServer(t testing.TB, args ...string) *server {
+	t.Helper()
+	return newServer(t, args...).started()
+}
+
+// started is start for use in an expression.
 func (s *server) started() *server {
 	s.t.Helper()
-	s.t.Cleanup(func() {
-		if s.cmd != nil {
-			s.kill()
-		}
-		if s.t.Failed() {
-			s.t.Logf("server log:\n%s", s.logs())
-		}
-	})
 	s.start()
 	return s
 }
@@ -121,7 +128,7 @@ func freeAddress(t testing.TB) string {
 	return ports.Address(t)
 }
 
-// spawn starts the process and does not wait for it to answer.
+// spawn starts the process and does not wait for it to answer. It ends with the test.
 func (s *server) spawn() {
 	s.t.Helper()
 	host, port, _ := net.SplitHostPort(s.address)
@@ -141,6 +148,14 @@ func (s *server) spawn() {
 	}
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
+	}
+	if s.cmd == nil {
+		s.t.Cleanup(func() {
+			s.kill()
+			if s.t.Failed() {
+				s.t.Logf("log of the server at %s %v:\n%s", s.address, s.args, s.logs())
+			}
+		})
 	}
 	s.cmd, s.exited = cmd, make(chan struct{})
 	go func(cmd *exec.Cmd, exited chan struct{}) {
@@ -186,10 +201,30 @@ func (s *server) signal(sig syscall.Signal) {
 	}
 }
 
-// kill is kill -9, and returns once the process is gone.
-func (s *server) kill() {
-	s.signal(syscall.SIGKILL)
+// stop sends a signal that ends the process, and returns its exit code.
+func (s *server) stop(sig syscall.Signal) int {
+	s.t.Helper()
+	s.signal(sig)
 	<-s.exited
+	return s.cmd.ProcessState.ExitCode()
+}
+
+// kill kills the process and the command that it runs under, and waits until both are gone.
+func (s *server) kill() {
+	if !s.ended() {
+		syscall.Kill(-s.cmd.Process.Pid, syscall.SIGKILL)
+	}
+	<-s.exited
+}
+
+// ended reports whether the process has ended.
+func (s *server) ended() bool {
+	select {
+	case <-s.exited:
+		return true
+	default:
+		return false
+	}
 }
 
 // command prepares a command of the binary that talks to the server.
@@ -239,12 +274,56 @@ func (s *server) client() *client.Client {
 
 func patientClient(t testing.TB, endpoints ...string) *client.Client {
 	t.Helper()
-	c, err := client.New(endpoints, client.WithCallTimeout(time.Hour))
+	return newClient(t, endpoints, client.WithCallTimeout(time.Hour))
+}
+
+// newClient returns a client that is closed when the test ends.
+func newClient(t testing.TB, endpoints []string, options ...client.Option) *client.Client {
+	t.Helper()
+	c, err := client.New(endpoints, options...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
 	return c
+}
+
+// child is a client process that the test talks to line by line.
+type child struct {
+	t   testing.TB
+	cmd *exec.Cmd
+	in  io.WriteCloser
+	out *bufio.Scanner // nil if the command came with a standard output
+}
+
+// startChild starts a client process. It ends with the test.
+func startChild(t testing.TB, cmd *exec.Cmd) *child {
+	t.Helper()
+	cmd.Stderr = os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // see server.spawn
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &child{t: t, cmd: cmd, in: in}
+	if cmd.Stdout == nil {
+		out, err := cmd.StdoutPipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.out = bufio.NewScanner(out)
+		c.out.Buffer(nil, 16<<20)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.kill)
+	return c
+}
+
+func (c *child) kill() {
+	c.cmd.Process.Kill()
+	c.cmd.Wait()
 }
 
 // exitCode returns the code that a shell would report for a command's end.

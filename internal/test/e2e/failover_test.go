@@ -13,8 +13,7 @@ import (
 // a server's defaults, and reports how long it takes until another leads, and until a client
 // has its next grant.
 func BenchmarkFailOver(b *testing.B) {
-	g := prepareBehind(b, nil, 3, func(_, at string) string { return at }, "--election-timeout", "200ms")
-	g.begin()
+	g := newGroup(b, nil, "--election-timeout", "200ms").start()
 	g.settled(g.members[0], 3)
 	c := patientClient(b, g.endpoints()...)
 	grant := func(name string) {

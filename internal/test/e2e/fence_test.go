@@ -111,35 +111,13 @@ func (d *document) read() string {
 }
 
 // writing is a writer's process.
-type writing struct {
-	t   *testing.T
-	cmd *exec.Cmd
-	in  io.WriteCloser
-	out *bufio.Scanner
-}
+type writing struct{ *child }
 
 func startWriter(t *testing.T, srv *server, url, text string) *writing {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], srv.address, url, text)
 	cmd.Env = append(os.Environ(), writerEnv+"=1")
-	cmd.Stderr = os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // see server.spawn
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		cmd.Process.Kill() // also when it is stopped
-		cmd.Wait()
-	})
-	return &writing{t: t, cmd: cmd, in: in, out: bufio.NewScanner(out)}
+	return &writing{startChild(t, cmd)}
 }
 
 // says returns the next line that the writer prints.

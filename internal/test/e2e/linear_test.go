@@ -105,41 +105,36 @@ func TestModelTellsBadHistories(t *testing.T) {
 // an order in which a single lock service would have given the same answers. Half of the
 // callers make single calls, the others share streams.
 type linear struct {
-	t         *testing.T
-	begin     time.Time
-	ended     atomic.Bool
-	requests  atomic.Uint64
-	callers   sync.WaitGroup
-	endpoints []string
+	t        *testing.T
+	begin    time.Time
+	ended    atomic.Bool
+	requests atomic.Uint64
+	callers  sync.WaitGroup
 
 	mu      sync.Mutex
 	history []porcupine.Operation
 }
 
-func startLinear(t *testing.T, endpoints []string, seed uint64) *linear {
+func startLinear(t *testing.T, endpoints []string, seed uint64) workload {
 	keys, callers := 2, 4
 	if explore.Long() {
 		keys, callers = 4, 8
 	}
-	l := &linear{t: t, begin: time.Now(), endpoints: endpoints}
-	ctx, cancel := context.WithCancel(context.Background())
+	l := &linear{t: t, begin: time.Now()}
 	for key := range keys {
 		var lines []*line
-		for _, e := range l.endpoints {
+		for _, e := range endpoints {
 			line := newLine(l.t, e)
 			t.Cleanup(line.close)
 			lines = append(lines, line)
 		}
 		for n := range callers {
 			rng := rand.New(rand.NewPCG(seed, uint64(key*callers+n)))
-			l.callers.Go(func() { l.caller(ctx, rng, key*callers+n, fmt.Sprint("linear/", key), lines, n%2 == 1) })
+			l.callers.Go(func() { l.caller(t.Context(), rng, key*callers+n, fmt.Sprint("linear/", key), lines, n%2 == 1) })
 		}
 	}
-	t.Cleanup(func() {
-		cancel()
-		l.callers.Wait()
-	})
-	return l
+	t.Cleanup(l.callers.Wait)
+	return workload{name: "linearizable calls", progress: l.progress, finish: l.finish}
 }
 
 func (l *linear) progress() int {
@@ -148,8 +143,8 @@ func (l *linear) progress() int {
 	return len(l.history)
 }
 
-// stop ends the calls, and judges them.
-func (l *linear) stop() {
+// finish ends the calls, and checks that they are linearizable.
+func (l *linear) finish() {
 	l.ended.Store(true)
 	l.callers.Wait()
 	if l.t.Failed() {

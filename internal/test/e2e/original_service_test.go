@@ -118,8 +118,7 @@ func TestOriginalService(t *testing.T) {
 		t.Fatal(err)
 	}
 	list("zebra", "m", "b", "ant")
-	srv.signal(syscall.SIGTERM)
-	<-srv.exited
+	srv.stop(syscall.SIGTERM)
 	srv.start()
 	c = original.NewDistlockClient(srv.dial())
 	list("zebra", "m", "b", "ant")

@@ -4,9 +4,7 @@ package e2e
 
 import (
 	"bufio"
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -41,11 +39,7 @@ func originalProtocol(t *testing.T, mode []string) {
 	}
 	srv := startServer(t, append([]string{"--data-dir", t.TempDir()}, mode...)...)
 	ctx := t.Context()
-	c, err := client.New([]string{srv.address})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := srv.client()
 
 	cmd := exec.CommandContext(ctx, python, "testdata/original_client.py", srv.address)
 	cmd.Env = append(os.Environ(), "PYTHONPATH="+stubs, "PYTHONDONTWRITEBYTECODE=1")
@@ -103,25 +97,11 @@ func answerOriginal(ctx context.Context, srv *server, c *client.Client, ask stri
 		if lock, err := c.TryAcquire(ctx, words[1]); err == nil {
 			return "", fmt.Errorf("our client got token %d of a lock that an original client holds", lock.Token())
 		}
-		out, _, code := srv.distlock(ctx, "lock", "ls")
+		out, code := srv.try("lock", "ls")
 		if code != 0 || !strings.Contains(out, words[1]) {
 			return "", fmt.Errorf("lock ls does not show %s: exit %d", words[1], code)
 		}
 		return "ok", nil
 	}
 	return "", fmt.Errorf("unknown request %q", ask)
-}
-
-// distlock runs one command of the binary against the server.
-func (s *server) distlock(ctx context.Context, args ...string) (stdout, stderr string, code int) {
-	s.t.Helper()
-	cmd := s.command(ctx, args...)
-	var out, errs bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errs
-	err := cmd.Run()
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
-		s.t.Fatalf("distlock %s: %v", strings.Join(args, " "), err)
-	}
-	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
 }

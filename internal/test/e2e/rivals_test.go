@@ -6,7 +6,6 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"strconv"
@@ -50,90 +49,83 @@ var earlierMu sync.Mutex
 // does not know permits.
 const firstBuild = "6658922"
 
-// startFirst starts a rival that uses the client of the first build, and one of this
-// build that replaces it again and again.
-func startFirst(t *testing.T, endpoints []string, unary bool, judge *referee) (net *nettest.Faulty, stop func()) {
-	t.Helper()
-	net, first := judge.competeAs(t, earlier(t, firstBuild), endpoints, recalled, unary, 1<<20)
-	_, second := judge.compete(t, endpoints, 1<<20+1, check.Event{}, &rival.Rival{
-		Name: recalled, Options: []client.AcquireOption{client.Replace(client.RecallRequest{})},
-	})
-	return net, sync.OnceFunc(func() {
-		first()
-		second()
-	})
-}
-
-// competeAs starts a process with a rival that uses the client of an earlier build, in
-// its tree.
-func (j *referee) competeAs(t *testing.T, tree string, endpoints []string, name string, unary bool, who int) (net *nettest.Faulty, stop func()) {
-	t.Helper()
-	net = nettest.New(t, endpoints...)
-	cmd := exec.Command(tree+"/rival", net.Pairs(endpoints), name, strconv.FormatBool(unary))
-	cmd.Stderr = os.Stderr
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	heard, said, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer said.Close()
-	cmd.Stdout = said
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { cmd.Process.Kill() })
-	j.group.Go(func() { j.hear(heard, who, check.Event{}) })
-	return net, func() {
-		in.Close()
-		cmd.Wait()
-	}
-}
-
-// compete starts a rival in this process. Its holds are like the event given: shared, with
-// a limit and permits.
-func (j *referee) compete(t *testing.T, endpoints []string, who int, like check.Event, r *rival.Rival) (net *nettest.Faulty, stop func()) {
-	t.Helper()
-	net = nettest.New(t, endpoints...)
-	servers, dial := rival.Through(net.Pairs(endpoints))
-	reads, writes := io.Pipe()
-	r.Referee = writes
-	ctx, cancel := context.WithCancel(context.Background())
-	done, err := r.Start(ctx, servers, dial)
-	if err != nil {
-		t.Fatal(err)
-	}
-	j.group.Go(func() { j.hear(reads, who, like) })
-	return net, func() {
-		cancel()
-		<-done
-		writes.Close()
-	}
-}
-
-// recalled is the lock for which startFirst's rivals compete.
-const recalled = "rivals/first"
-
-// referee hears from the rivals, and guards what their locks guard.
+// referee records what rivals report, and guards the resources that their locks protect.
 type referee struct {
+	t       *testing.T
 	begin   time.Time
 	history check.History
 	guard   fence.Memory
-	group   sync.WaitGroup
+	readers sync.WaitGroup
+	stops   []func() // one for each rival that the referee started
 
 	mu      sync.Mutex
 	granted map[string]int // by lock
 	all     int
+	rivals  int
 }
 
-func newReferee() *referee { return &referee{begin: time.Now(), granted: map[string]int{}} }
+func newReferee(t *testing.T) *referee {
+	return &referee{t: t, begin: time.Now(), granted: map[string]int{}}
+}
 
-func (j *referee) at(ns int64) time.Duration { return time.Duration(ns - j.begin.UnixNano()) }
+// compete starts a rival in this process. Its holds are like the event given: shared, with
+// a limit and permits.
+func (j *referee) compete(endpoints []string, like check.Event, r *rival.Rival) *nettest.Faulty {
+	j.t.Helper()
+	net := nettest.New(j.t, endpoints...)
+	servers, dial := rival.Through(net.Pairs(endpoints))
+	reports := j.listen(like)
+	r.Referee = reports
+	ctx, cancel := context.WithCancel(j.t.Context())
+	done, err := r.Start(ctx, servers, dial)
+	if err != nil {
+		j.t.Fatal(err)
+	}
+	j.stops = append(j.stops, func() {
+		cancel()
+		<-done
+		reports.Close()
+	})
+	return net
+}
 
-// progress returns the grants of the lock that was granted least.
-func (j *referee) progress() int { return min(j.grants("rivals/0"), j.grants("rivals/1")) }
+// competeAs starts a process with a rival that uses the client of an earlier build, in
+// its tree.
+func (j *referee) competeAs(tree string, endpoints []string, name string, unary bool) *nettest.Faulty {
+	j.t.Helper()
+	net := nettest.New(j.t, endpoints...)
+	reports := j.listen(check.Event{})
+	defer reports.Close()
+	cmd := exec.Command(tree+"/rival", net.Pairs(endpoints), name, strconv.FormatBool(unary))
+	cmd.Stdout = reports
+	process := startChild(j.t, cmd)
+	j.stops = append(j.stops, func() {
+		process.in.Close()
+		cmd.Wait()
+	})
+	return net
+}
+
+// startRecalls starts a rival that uses the client of the first build, and one of this build
+// that replaces it again and again. It also returns the network of the former.
+func (j *referee) startRecalls(endpoints []string, unary bool) (workload, *nettest.Faulty) {
+	j.t.Helper()
+	const name = "rivals/first"
+	net := j.competeAs(earlier(j.t, firstBuild), endpoints, name, unary)
+	j.compete(endpoints, check.Event{}, &rival.Rival{Name: name, Options: []client.AcquireOption{client.Replace(client.RecallRequest{})}})
+	w := j.grantsOf(name)
+	w.finish = func() {
+		before := j.grants(name)
+		await(j.t, "recalls of the first build's client", func() bool { return j.grants(name) >= before+20 })
+		j.stopRivals()
+	}
+	return w, net
+}
+
+// grantsOf returns a workload that requires the rivals for a lock to make progress.
+func (j *referee) grantsOf(name string) workload {
+	return workload{name: "grants of " + name, progress: func() int { return j.grants(name) }}
+}
 
 func (j *referee) grants(name string) int {
 	j.mu.Lock()
@@ -141,8 +133,24 @@ func (j *referee) grants(name string) int {
 	return j.granted[name]
 }
 
-// hear listens to a rival until its process ends. Its holds are like the event given.
-func (j *referee) hear(from io.ReadCloser, who int, like check.Event) {
+func (j *referee) at(ns int64) time.Duration { return time.Duration(ns - j.begin.UnixNano()) }
+
+// listen returns the pipe on which a new rival reports. Its holds are like the event given.
+func (j *referee) listen(like check.Event) *os.File {
+	from, to, err := os.Pipe()
+	if err != nil {
+		j.t.Fatal(err)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.rivals++
+	like.Who = j.rivals
+	j.readers.Go(func() { j.record(from, like) })
+	return to
+}
+
+// record adds a rival's reports to the history until the rival ends.
+func (j *referee) record(from *os.File, like check.Event) {
 	defer from.Close()
 	for lines := bufio.NewScanner(from); lines.Scan(); {
 		var what, name string
@@ -152,7 +160,7 @@ func (j *referee) hear(from io.ReadCloser, who int, like check.Event) {
 			continue // it was killed while it wrote
 		}
 		e := like
-		e.At, e.Who, e.Token, e.Locks = j.at(x), who, token, []string{name}
+		e.At, e.Token, e.Locks = j.at(x), token, []string{name}
 		switch what {
 		case "acquired":
 			j.mu.Lock()
@@ -166,7 +174,7 @@ func (j *referee) hear(from io.ReadCloser, who int, like check.Event) {
 			e.Kind = check.Doubts
 		case "writes":
 			j.guard.Write(context.Background(), name, fence.Pass{Token: fence.Token(token), Floor: fence.Token(x)}, func() error {
-				j.history.Add(check.Event{At: time.Since(j.begin), Kind: check.Wrote, Who: who, Locks: []string{name}, Token: token, Floor: uint64(x), Shared: like.Shared})
+				j.history.Add(check.Event{At: time.Since(j.begin), Kind: check.Wrote, Who: like.Who, Locks: []string{name}, Token: token, Floor: uint64(x), Shared: like.Shared})
 				return nil
 			})
 			continue
@@ -175,12 +183,28 @@ func (j *referee) hear(from io.ReadCloser, who int, like check.Event) {
 	}
 }
 
-// judge checks the history when all rivals have ended.
-func (j *referee) judge(t *testing.T) {
+// stopRivals stops the rivals that the referee started.
+func (j *referee) stopRivals() {
+	var group sync.WaitGroup
+	for _, stop := range j.stops {
+		group.Go(stop)
+	}
+	group.Wait()
+	j.stops = nil
+}
+
+// finish stops the rivals, waits for their last reports, and checks the history.
+func (j *referee) finish() {
+	j.stopRivals()
+	j.readers.Wait()
+	checkHistory(j.t, &j.history, j.begin)
+}
+
+// checkHistory checks all invariants against a history that ends now.
+func checkHistory(t *testing.T, history *check.History, begin time.Time) {
 	t.Helper()
-	j.group.Wait()
-	j.history.End = time.Since(j.begin)
-	for _, v := range check.All(&j.history) {
+	history.End = time.Since(begin)
+	for _, v := range check.All(history) {
 		t.Error(v)
 	}
 }

@@ -69,8 +69,7 @@ func BenchmarkMassExpiry(b *testing.B) {
 	w.stop()
 	_, before := w.split(nil)
 	reportSpans(b, "before", before)
-	s.signal(syscall.SIGTERM)
-	<-s.exited
+	s.stop(syscall.SIGTERM)
 	s.start() // from now on all have the same deadline
 	w = s.watch(8)
 	for locks() >= b.N {

@@ -159,11 +159,7 @@ func TestCertificatesAreReplaced(t *testing.T) {
 	p.cert("client", "alice")
 	srv := startServer(t, p.serverFlags("--tls-client-auth", "require")...)
 	files := client.TLSFiles{CA: p.file("ca.crt"), Cert: p.file("alice.crt"), Key: p.file("alice.key")}
-	c, err := client.New([]string{srv.address}, client.WithTLSFiles(files), client.WithCallTimeout(time.Hour))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := newClient(t, []string{srv.address}, client.WithTLSFiles(files), client.WithCallTimeout(time.Hour))
 	ctx := t.Context()
 	lock, err := c.Acquire(ctx, "a", client.TTL(time.Hour))
 	if err != nil {
@@ -229,8 +225,7 @@ func TestANodeThatMayNotJoinIsAddedByAnOperator(t *testing.T) {
 	s := startServer(t, "--data-dir", filepath.Join(dir, "1"), "--node-id", "n1", "--peer-address", freeAddress(t), "--tokens", filepath.Join(dir, "tokens"),
 		"--policy", file("policy", "bindings: [{role: operator, principals: [\"token:op\"]}]\n"), "--audit-log", audit)
 	peer := freeAddress(t)
-	joins := &server{t: t, address: freeAddress(t), args: []string{"--data-dir", filepath.Join(dir, "2"), "--node-id", "n2", "--peer-address", peer, "--join", s.address}}
-	t.Cleanup(func() { joins.kill() })
+	joins := newServer(t, "--data-dir", filepath.Join(dir, "2"), "--node-id", "n2", "--peer-address", peer, "--join", s.address)
 	began := time.Now()
 	joins.spawn()
 	waitFor(t, ctx, func() bool { return strings.Contains(joins.logs(), "distlock cluster add n2 "+peer) })
@@ -239,8 +234,7 @@ func TestANodeThatMayNotJoinIsAddedByAnOperator(t *testing.T) {
 		return code == 0 || strings.Contains(out, "n2 is")
 	})
 	waitFor(t, ctx, func() bool { return strings.Contains(joins.logs(), "joined as a voter") })
-	s.signal(syscall.SIGTERM)
-	<-s.exited
+	s.stop(syscall.SIGTERM)
 	text, err := os.ReadFile(audit)
 	if err != nil {
 		t.Fatal(err)

@@ -29,24 +29,20 @@ import (
 // new names. Heap, goroutines, file descriptors and disk must be flat for two
 // minutes. A plain `go test` only sees that the work and the samples are possible.
 func TestSoak(t *testing.T) {
-	playSeeds(t, 1, soak)
+	runExploration(t, soak)
 }
 
-func soak(t *testing.T, seed uint64) {
+func soak(t *testing.T, x *exploration) {
 	dir, metrics := t.TempDir(), freeAddress(t)
 	srv := startServer(t, "--data-dir", dir, "--run-async", "--metrics-address", metrics)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	var workers sync.WaitGroup
 	var done atomic.Int64
-	for n := range 8 {
-		workers.Go(func() {
-			r := rand.New(rand.NewPCG(uint64(n), seed))
-			for i := 0; ctx.Err() == nil; i++ {
-				soakOnce(ctx, t, srv.address, n, i, r, &done)
-			}
-		})
-	}
+	stop := startGoroutines(t, 8, func(ctx context.Context, n int) {
+		r := rand.New(rand.NewPCG(uint64(n), x.seed))
+		for i := 0; ctx.Err() == nil; i++ {
+			soakOnce(ctx, t, srv.address, n, i, r, &done)
+		}
+	})
+	x.add(workload{name: "operations", progress: func() int { return int(done.Load()) }, finish: stop})
 	await(t, "operations", func() bool { return done.Load() > 50 })
 	var samples []usage
 	for range 24 {
@@ -59,8 +55,6 @@ func soak(t *testing.T, seed uint64) {
 		}
 		samples = append(samples, u)
 	}
-	cancel()
-	workers.Wait()
 	if !explore.Long() {
 		return
 	}

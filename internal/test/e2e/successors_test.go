@@ -23,7 +23,6 @@ import (
 type successors struct {
 	t       *testing.T
 	ttl     time.Duration
-	nets    []*nettest.Faulty
 	done    atomic.Int64
 	refused atomic.Int64
 	ended   atomic.Bool
@@ -32,24 +31,18 @@ type successors struct {
 	cancel             context.CancelFunc
 }
 
-func startSuccessors(t *testing.T, endpoints []string) *successors {
-	ctx, cancel := context.WithCancel(context.Background())
+// startSuccessors also returns the networks of the three clients.
+func startSuccessors(t *testing.T, endpoints []string) (_ workload, nets []*nettest.Faulty) {
+	ctx, cancel := context.WithCancel(t.Context())
 	s := &successors{t: t, ttl: time.Hour, cancel: cancel}
 	var clients []*client.Client
 	for i := range 3 {
 		net := nettest.New(t, endpoints...)
 		servers, dial := rival.Through(net.Pairs(endpoints))
-		c, err := client.New(servers, dial, client.WithOwner(fmt.Sprint(i)), client.WithCallTimeout(time.Hour))
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { c.Close() })
-		s.nets, clients = append(s.nets, net), append(clients, c)
+		c := newClient(t, servers, dial, client.WithOwner(fmt.Sprint(i)), client.WithCallTimeout(time.Hour))
+		nets, clients = append(nets, net), append(clients, c)
 	}
-	t.Cleanup(func() {
-		cancel()
-		s.stop()
-	})
+	t.Cleanup(s.stop)
 	locks := 2
 	if explore.Long() {
 		// A holder that missed the recall, because the leader died, learns of it from its next renewal.
@@ -87,7 +80,10 @@ func startSuccessors(t *testing.T, endpoints []string) *successors {
 			s.refused.Add(refused.Load())
 		})
 	}
-	return s
+	return workload{name: "replaced holders", progress: func() int { return int(s.done.Load()) }, finish: func() {
+		s.stop()
+		t.Logf("refused hand-overs: %d", s.refused.Load())
+	}}, nets
 }
 
 // replace lets a client replace the holder, and returns the new hold, or nil after a fault.
@@ -129,8 +125,6 @@ func (s *successors) replace(ctx context.Context, held *client.Lock, by *client.
 	s.done.Add(1)
 	return l
 }
-
-func (s *successors) progress() int { return int(s.done.Load()) }
 
 // stop ends the replacing, and leaves no lock held.
 func (s *successors) stop() {

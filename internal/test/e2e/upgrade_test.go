@@ -17,15 +17,6 @@ import (
 
 var oldBinary = flag.String("old", "", "a build of the level before")
 
-// restart stops a member cleanly and starts it again, as another build.
-func (m *member) restart(t *testing.T, exe string) {
-	t.Helper()
-	m.signal(syscall.SIGTERM)
-	<-m.exited
-	m.binary = exe
-	m.start()
-}
-
 // TestUpgrade replaces the build of a cluster under load, member by member,
 // with the leader last or first. No held lock is lost. The level rises only
 // once every member is new: until then a member may go back.
@@ -35,13 +26,9 @@ func TestUpgrade(t *testing.T) {
 	}
 	for _, order := range []string{"leader last", "leader first"} {
 		t.Run(order, func(t *testing.T) {
-			g := startOldGroup(t)
+			g := newGroup(t, newPartitions(t), "--election-timeout", "500ms").useBinary(*oldBinary).start()
 			endpoints := g.endpoints()
-			c, err := client.New(endpoints)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer c.Close()
+			c := newClient(t, endpoints)
 			lease, err := c.Grant(t.Context(), time.Minute)
 			if err != nil {
 				t.Fatal(err)
@@ -58,8 +45,8 @@ func TestUpgrade(t *testing.T) {
 				}
 				kept = append(kept, own, under)
 			}
-			calls := startLinear(t, endpoints, 1)
-			goesOn(t, "calls", calls.progress)
+			x := newExploration(t, 1)
+			x.add(startLinear(t, endpoints, x.seed))
 
 			level := func() uint32 {
 				t.Helper()
@@ -72,17 +59,12 @@ func TestUpgrade(t *testing.T) {
 			before := level()
 			replace := func(m *member, exe string) {
 				t.Helper()
-				m.restart(t, exe)
+				x.inject(restartAs(m, exe, syscall.SIGTERM))
 				g.settled(m, 3)
-				goesOn(t, "calls", calls.progress)
+				x.awaitProgress()
 			}
 			leader := g.leader()
-			var members []*member
-			for _, m := range g.members {
-				if m != leader {
-					members = append(members, m)
-				}
-			}
+			members := g.others(leader)
 			if order == "leader first" {
 				members = append([]*member{leader}, members...)
 			} else {
@@ -98,9 +80,7 @@ func TestUpgrade(t *testing.T) {
 			}
 			replace(members[2], "")
 			await(t, "the newest level, with no old member", func() bool { return level() == uint32(machine.NewestLevel) })
-			goesOn(t, "calls", calls.progress)
-			calls.stop()
-			t.Logf("%d calls", calls.progress())
+			x.finish()
 			g.sameEverywhere()
 			for _, k := range kept {
 				if err := k.Err(); err != nil {
@@ -121,8 +101,7 @@ func TestUpgrade(t *testing.T) {
 
 			// The way back is a restored backup: an old build stops, and says so.
 			m := g.leader()
-			m.signal(syscall.SIGTERM)
-			<-m.exited
+			m.stop(syscall.SIGTERM)
 			m.binary = *oldBinary
 			m.spawn()
 			await(t, "the end of an old build on data of a level that it does not know", m.ended)
@@ -134,16 +113,6 @@ func TestUpgrade(t *testing.T) {
 			g.settled(m, 3)
 		})
 	}
-}
-
-// startOldGroup starts three members of the old build.
-func startOldGroup(t *testing.T) *group {
-	g := prepareGroup(t, 3, "--election-timeout", "500ms")
-	for _, m := range g.members {
-		m.binary = *oldBinary
-	}
-	g.begin()
-	return g
 }
 
 // workUnderNew lets crowds work at the new level, and compares them with the
@@ -173,14 +142,8 @@ func workUnderNew(t *testing.T, look *client.Client, endpoints []string) {
 // TestUpgradeOfOneNode: the new build reads a data directory of the old one,
 // also after a kill.
 func TestUpgradeOfOneNode(t *testing.T) {
-	s := &server{t: t, address: freeAddress(t), args: []string{"--data-dir", t.TempDir()}, binary: *oldBinary}
-	t.Cleanup(func() { s.kill() })
-	s.start()
-	c, err := client.New([]string{s.address})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	s := newSingle(t).useBinary(*oldBinary).start().members[0]
+	c := newClient(t, []string{s.address})
 	var kept []*client.Lock
 	for i := range 50 {
 		l, err := c.Acquire(t.Context(), fmt.Sprint("a", i), client.TTL(time.Minute))

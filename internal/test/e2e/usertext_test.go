@@ -106,11 +106,7 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 	audit := filepath.Join(dir, "audit")
 	s := startServer(t, append(flags, "--audit-log", audit)...)
 	ctx := t.Context()
-	operator, err := client.New([]string{s.address}, client.WithCallTimeout(time.Hour), client.WithTokenFile(ops))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer operator.Close()
+	operator := newClient(t, []string{s.address}, client.WithCallTimeout(time.Hour), client.WithTokenFile(ops))
 
 	status, err := operator.Admin().Status(ctx)
 	if err != nil {
@@ -224,8 +220,7 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 		}
 	}
 
-	s.signal(syscall.SIGTERM)
-	<-s.exited
+	s.stop(syscall.SIGTERM)
 	written, err := os.ReadFile(audit)
 	if err != nil {
 		t.Fatal(err)
@@ -239,8 +234,7 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 		for _, name := range names {
 			s.try("lock", "release", "--force", "--yes", "--", name)
 		}
-		s.signal(syscall.SIGTERM)
-		<-s.exited
+		s.stop(syscall.SIGTERM)
 		shown(t, "the log", s.logs())
 		var fields strings.Builder
 		for line := range strings.Lines(s.logs()) {
