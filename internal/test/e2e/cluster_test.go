@@ -268,7 +268,7 @@ func TestClusterGrowsAndIsReplaced(t *testing.T) {
 	if out, code := second.try("lock", "acquire", "held"); code != 75 {
 		t.Errorf("a lock of the first server: exit code %d: %s", code, out)
 	}
-	if out := second.must("lock", "acquire", "new"); !strings.Contains(out, "token 2,") {
+	if out := second.must("lock", "acquire", "new", "--ttl", "1h"); !strings.Contains(out, "token 2,") {
 		t.Errorf("the second token: %s", out)
 	}
 	g.sameEverywhere()
@@ -283,7 +283,9 @@ func TestFailOver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := startSecureGroup(t, "--election-timeout", "300ms") // a call waits for a leader for some of these
+	// A call waits for a leader for a few election timeouts. A member that cannot close its log
+	// within the drain timeout exits with an error.
+	g := startSecureGroup(t, "--election-timeout", "300ms", "--drain-timeout", "1m")
 	leader := g.leader()
 	g.settled(leader, 3)
 	ctx, c := t.Context(), patientClient(t, g.endpoints()...)

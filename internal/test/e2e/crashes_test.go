@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -112,8 +113,8 @@ func (c *crasher) crash(round int, point string, after time.Duration) {
 		c.srv.wrap = []string{"strace", "-f", "-qq", "-o", c.trace, "-e", "trace=" + name, "-e", "inject=" + point}
 	}
 	c.srv.spawn()
-	how := c.load(round, after, strings.Contains(strings.Join(c.srv.args, " "), "--snapshot-mib"))
-	c.t.Logf("killed %s %s", how, point)
+	crashed := c.load(round, after, strings.Contains(strings.Join(c.srv.args, " "), "--snapshot-mib"))
+	c.t.Logf("round %d: fault %q, ended before the kill: %v", round, point, crashed)
 	c.srv.wrap = nil
 	c.srv.start()
 	c.verify()
@@ -148,8 +149,8 @@ func crashFirstStart(t *testing.T, point string) {
 	srv.wrap = nil
 	srv.start()
 	defer srv.kill()
-	if out, err := srv.command(t.Context(), "lock", "acquire", "a").CombinedOutput(); err != nil {
-		t.Errorf("killed at %s: %v\n%s\n%s", point, err, out, srv.logs())
+	if out, code := srv.try("lock", "acquire", "a"); code != 0 {
+		t.Errorf("killed at %s: exit code %d\n%s", point, code, out)
 	}
 }
 
@@ -228,16 +229,19 @@ func (c *crasher) dial() *grpc.ClientConn { return connect(c.t, c.srv.address) }
 
 const crashTTL = 20 * time.Minute
 
-// load works until the server is gone, or for a while; for snapshots it adds
+// load works until the server has crashed, or kills it after a while; for snapshots it adds
 // metadata that soon makes the server take one.
-func (c *crasher) load(round int, after time.Duration, snapshots bool) (how string) {
+func (c *crasher) load(round int, after time.Duration, snapshots bool) (crashed bool) {
 	linger, held := 1500*time.Millisecond, 2
 	var metadata map[string]string
 	if snapshots {
 		linger, held = 4*time.Second, 20
 		metadata = map[string]string{"filler": strings.Repeat("x", 4000)}
 	}
-	stop := startGoroutines(c.t, 4, func(ctx context.Context, worker int) {
+	const workers = 4
+	var grants, failed atomic.Int64
+	stop := startGoroutines(c.t, workers, func(ctx context.Context, worker int) {
+		defer failed.Add(1)
 		conn := c.dial()
 		defer conn.Close()
 		locks := pb.NewLockServiceClient(conn)
@@ -254,6 +258,7 @@ func (c *crasher) load(round int, after time.Duration, snapshots bool) (how stri
 				}
 				return
 			}
+			grants.Add(1)
 			if i%held != 1 {
 				if err := c.release(ctx, locks, g); err != nil {
 					return
@@ -262,29 +267,26 @@ func (c *crasher) load(round int, after time.Duration, snapshots bool) (how stri
 		}
 	})
 	began := time.Now()
-	how = "at random"
-	select {
-	case <-c.srv.exited:
-		how = "at its"
-	case <-time.After(after):
-		if c.srv.wrap == nil {
-			break
-		}
-		// The injected fault may still come, or have hit during the start.
+	runUntil := func(d time.Duration) {
 		select {
 		case <-c.srv.exited:
-			how = "at its"
-		case <-time.After(max(0, linger-time.Since(began))):
-			how = "at random, before its"
-			if c.injected() { // an error, since it lives: it must end of itself
-				await(c.t, "the end of the server after a failed write", c.srv.ended)
-				how = "at its"
-			}
+		case <-time.After(d - time.Since(began)):
 		}
 	}
+	runUntil(after)
+	if c.srv.wrap != nil {
+		// The injected fault may still come, or have hit during the start. A slow server
+		// gets enough work to reach it, however long that takes.
+		await(c.t, "grants, or the crash", func() bool { return grants.Load() >= 100 || failed.Load() == workers || c.srv.ended() })
+		runUntil(linger)
+		if c.injected() { // after an injected error it must end by itself
+			await(c.t, "the end of the server after a failed write", c.srv.ended)
+		}
+	}
+	crashed = c.srv.ended()
 	c.srv.kill() // before the calls are given up: the server must not hear of it
 	stop()
-	return how
+	return crashed
 }
 
 // injected reports whether strace has injected a fault.

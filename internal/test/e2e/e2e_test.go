@@ -125,6 +125,10 @@ var ports = porttest.E2E
 
 func freeAddress(t testing.TB) string {
 	t.Helper()
+	// A process forked now would inherit the socket that probes the port, and keep the port
+	// in use until it is scheduled to exec.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	return ports.Address(t)
 }
 

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"bufio"
 	"os"
 	"strings"
 	"testing"
@@ -24,17 +25,35 @@ bindings: [{role: blind, principals: ["*"]}]
 		code int
 		want string
 	}{
-		{"lock acquire orders/9 orders/10 --owner secret", 0, "acquired orders/9"},
+		{"lock acquire orders/9 orders/10 --owner secret --ttl 1h", 0, "acquired orders/9"},
 		{"lock acquire orders/9", 75, `lock "orders/9" not acquired: held by somebody whom you may not see`},
 		{"lock acquire orders/9 -w 0.3", 75, `lock "orders/9" is held by somebody whom you may not see`},
-		{"run orders/9 -w 2 -- true", 75, `waits for "orders/9"; you may not see who holds it`},
+		{"run orders/9 -w 0.3 -- true", 75, `lock "orders/9" is held by somebody whom you may not see`},
 		{"lease get 98765", 1, "there is no lease 98765"},
 		{"lock release orders/9 --force", 0, "released orders/9"},
-		{"lock acquire orders/9", 0, "acquired orders/9"},
+		{"lock acquire orders/9 --owner secret --ttl 1h", 0, "acquired orders/9"},
 	} {
 		out, code := s.try(strings.Fields(row.args)...)
 		if code != row.code || !strings.Contains(out, row.want) || strings.Contains(out, "secret") {
 			t.Errorf("%s: exit code %d: %s", row.args, code, out)
 		}
+	}
+
+	// A run reports what it waits for only after a while, so this one waits without a limit.
+	run := s.patient("run", "orders/9", "--", "true")
+	stderr, err := run.StderrPipe()
+	if err == nil {
+		err = run.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer run.Wait()
+	defer run.Process.Kill()
+	lines := bufio.NewScanner(stderr)
+	for lines.Scan() && slowServer.MatchString(lines.Text()+"\n") {
+	}
+	if got := lines.Text(); got != `distlock: waits for "orders/9"; you may not see who holds it` {
+		t.Errorf("a run that waits: %s", got)
 	}
 }

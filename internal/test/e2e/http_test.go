@@ -116,7 +116,11 @@ func TestAttackHTTP(t *testing.T) {
 			t.Error(err)
 		}
 		for _, path := range []string{"/v1/locks/list?prefix=listed/1&pageSize=10", "/readyz"} {
-			if code, answer := byHTTP(ctx, at, path, ""); code != 200 {
+			code, answer := byHTTP(ctx, at, path, "")
+			for path == "/readyz" && strings.Contains(answer, "no leader answers") { // the probe itself allows only a second
+				code, answer = byHTTP(ctx, at, path, "")
+			}
+			if code != 200 {
 				t.Errorf("another client by HTTP: %s: %d %.200s", path, code, answer)
 			}
 		}

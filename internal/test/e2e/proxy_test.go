@@ -153,7 +153,6 @@ func (p *partitions) carry(in net.Conn, to, address string) {
 	defer p.drop(in)
 	// The greeting: 16 bytes that never change, the kind, and JSON with its
 	// length before it.
-	in.SetReadDeadline(time.Now().Add(5 * time.Second))
 	head := make([]byte, 16+1+2)
 	if _, err := io.ReadFull(in, head); err != nil {
 		return
@@ -162,7 +161,6 @@ func (p *partitions) carry(in net.Conn, to, address string) {
 	if _, err := io.ReadFull(in, text); err != nil {
 		return
 	}
-	in.SetReadDeadline(time.Time{})
 	var hello struct{ NodeID string }
 	if err := json.Unmarshal(text, &hello); err != nil {
 		return

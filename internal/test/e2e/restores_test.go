@@ -35,7 +35,10 @@ func playRestore(t *testing.T, x *exploration) {
 	servers, referee := g.start().endpoints(), newReferee(t)
 	x.add(workload{finish: referee.finish})
 	m := pick(x.rng, g.members...)
-	ttl := time.Duration(1+x.rng.IntN(45)) * time.Second
+	ttl := time.Hour // also the grace period, which must outlast a slow test
+	if explore.Long() {
+		ttl = time.Duration(1+x.rng.IntN(45)) * time.Second
+	}
 	var nets []*nettest.Faulty
 	compete := func(name string) {
 		nets = append(nets, referee.compete(servers, check.Event{}, &rival.Rival{Name: name, TTL: ttl, Keeps: true}))

@@ -191,7 +191,7 @@ func TestRunUnreadStderr(t *testing.T) {
 		do   func(s *server)
 		code int
 	}{
-		"the lock is asked for": {[]string{"--ttl", "1h", "--recall-signal", "USR1"}, func(s *server) { s.must("lock", "release", "job", "--ask") }, 7},
+		"the lock is asked for": {[]string{"--ttl", "1h", "--recall-signal", "USR1"}, func(s *server) { s.must("lock", "release", "job", "--ask", "--within", "1h") }, 7},
 		"the lock is broken":    {[]string{"--ttl", "1h"}, func(s *server) { s.must("lock", "release", "job", "--force") }, 76},
 		// The signal comes after half the TTL, and the end of the command just before that of the TTL.
 		"no server answers": {[]string{"--ttl", "30s", "--warn-signal", "USR1"}, func(s *server) { s.signal(syscall.SIGSTOP) }, 7},
@@ -285,7 +285,7 @@ func TestRunReaderless(t *testing.T) {
 	s := startServer(t, "--in-memory")
 	// The run reports that it is asked for the lock, and then tells its command. The shell
 	// would write there what has ended its sleep.
-	cmd := s.patient("run", "job", "--", "sh", "-c", `exec 2>/dev/null; trap "echo finished; exit 0" TERM; `+binary+` lock release job --ask >&2; while :; do sleep 0.02; done`)
+	cmd := s.patient("run", "job", "--", "sh", "-c", `exec 2>/dev/null; trap "echo finished; exit 0" TERM; `+binary+` lock release job --ask --within 1h >&2; while :; do sleep 0.02; done`)
 	cmd.Stderr = readerless(t)
 	if out, err := cmd.Output(); err != nil || string(out) != "finished\n" {
 		t.Errorf("%v: %q", err, out)

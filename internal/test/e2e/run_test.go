@@ -75,7 +75,7 @@ func TestRunSignalAtItsStart(t *testing.T) {
 	for seed := range explore.Seeds(t, 12) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		var output bytes.Buffer
-		cmd := srv.patient("run", fmt.Sprint(seed), "--", "sleep", "30")
+		cmd := srv.patient("run", fmt.Sprint(seed), "--", "sleep", "1000")
 		cmd.Stderr, cmd.SysProcAttr = &output, &syscall.SysProcAttr{Setpgid: true}
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
@@ -86,7 +86,7 @@ func TestRunSignalAtItsStart(t *testing.T) {
 			to = -to
 		}
 		syscall.Kill(to, syscall.SIGINT)
-		if code := exitCode(cmd.Wait()); code != 130 { // 0: the signal was lost, and the sleep is over
+		if code := exitCode(cmd.Wait()); code != 130 {
 			t.Errorf("seed %d: exit code %d: %s", seed, code, &output)
 		}
 	}
