@@ -187,8 +187,8 @@ func (o *operator) ends(s *server, why ...string) {
 	await(o.t, fmt.Sprintf("the end of a process: %q", why), s.ended)
 	last := lastLines(s.logs(), 1)
 	code := 78 // a supervisor must not start it again
-	if strings.Contains(last, "uses it") || strings.Contains(last, " runs at ") {
-		code = 1 // the other process may end
+	if strings.Contains(last, "uses it") || strings.Contains(last, "only delete it") || strings.Contains(last, "cannot join") {
+		code = 1 // the other process may end, or the old member be removed
 	}
 	if s.cmd.ProcessState.ExitCode() != code || !strings.HasPrefix(last, "distlock: ") || !slices.ContainsFunc(why, func(s string) bool { return strings.Contains(last, s) }) {
 		o.t.Fatalf("it ended with %v, and says\n%s\nwant %q", s.cmd.ProcessState, last, why)
