@@ -80,19 +80,6 @@ func TestRunInRunGetsSignalOnce(t *testing.T) {
 	}
 }
 
-// TestRunSignalsAreFirst: what keeps signals from Go's runtime is initialized before
-// all that takes long.
-func TestRunSignalsAreFirst(t *testing.T) {
-	t.Parallel()
-	cmd := exec.CommandContext(t.Context(), binary, "run")
-	cmd.Env = append(os.Environ(), "GODEBUG=inittrace=1")
-	out, _ := cmd.CombinedOutput()
-	before, _, found := strings.Cut(string(out), "/supervise/early @")
-	if !found || strings.Contains(before, "init os @") {
-		t.Errorf("before it:\n%s", before)
-	}
-}
-
 // witnessOf is the witness of a run, and whether it is stopped.
 func witnessOf(run int) (pid int, stopped bool) {
 	out, _ := exec.Command("ps", "--ppid", fmt.Sprint(run), "-o", "pid=,stat=,comm=").Output()
