@@ -179,9 +179,7 @@ type KeptAlive struct {
 	// of them are in each answer, also those whose grant the client has not heard
 	// of yet: it must keep them until then.
 	Recalls map[ID][]Recall
-	// Idle counts the leases that had been renewed a moment before: nobody needed
-	// that work. Gone counts those that have an Err.
-	Idle, Gone int
+	Gone    int // how many of Leases have an Err
 }
 
 // KeepAlive is the answer to the renewal of one lease.

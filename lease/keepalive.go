@@ -34,9 +34,6 @@ func (k *keepAliveTask) renewAll(l *loop, r *Reply) {
 		} else if one.Err = k.refuseOldClient(l, id); one.Err != nil {
 			withheld++
 		} else {
-			if l.idly(id, k.received) {
-				kept.Idle++
-			}
 			one = l.renew(id, k.received)
 			l.reportRecalls(kept, &one, k.received)
 			if t := l.leases[id]; t != nil && k.port != nil {
@@ -106,15 +103,6 @@ func (k *keepAliveTask) refuseOldClient(l *loop, id ID) error {
 	}
 	return nil
 }
-
-// idly reports whether a lease was renewed, or granted, a moment before: it loses
-// less than a twentieth of its TTL by that.
-func (l *loop) idly(id ID, received time.Duration) bool {
-	t := l.leases[id]
-	return t != nil && t.deadline != never && t.deadline-received > t.span-min(t.span/20, aMoment)
-}
-
-const aMoment = 100 * time.Millisecond
 
 // renew answers the renewal of one lease, received at the given time.
 func (l *loop) renew(id ID, received time.Duration) KeepAlive {

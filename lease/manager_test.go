@@ -122,35 +122,6 @@ func TestRenewalMovesTheDeadlineFromItsReceipt(t *testing.T) {
 	})
 }
 
-// TestRenewalsThatNobodyNeedsAreCounted: those of leases that were granted or
-// renewed a moment before.
-func TestRenewalsThatNobodyNeedsAreCounted(t *testing.T) {
-	bubble(t, func(t *testing.T, r *rig) {
-		var ids []ID
-		for _, name := range []string{"a", "b"} {
-			g, err := r.own(name, time.Minute, 0, 0)
-			if err != nil {
-				t.Fatal(err)
-			}
-			ids = append(ids, g.Lease)
-			time.Sleep(aMoment)
-		}
-		for _, step := range []struct {
-			after time.Duration
-			ids   []ID
-			idle  int
-		}{
-			{0, ids, 0}, {0, ids, 2}, {aMoment / 2, ids[:1], 1}, {aMoment * 9 / 10, ids, 1}, {time.Second, ids, 0}, {0, []ID{99}, 0},
-		} {
-			time.Sleep(step.after)
-			reply, err := r.Do(context.Background(), &KeepAliveRequest{Leases: step.ids})
-			if err != nil || reply.KeptAlive.Idle != step.idle {
-				t.Errorf("after %v: %d of %d, want %d, %v", step.after, reply.KeptAlive.Idle, len(step.ids), step.idle, err)
-			}
-		}
-	})
-}
-
 func TestWaitBoundAndExplanation(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		g, err := r.own("a", time.Minute, 0, 0)
