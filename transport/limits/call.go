@@ -119,15 +119,16 @@ func (t *tracker) Put(buf *[]byte) {
 	t.conn.pool.Put(buf)
 }
 
-// streamBytes is the memory of unsent messages at which a stream waits. gRPC has a similar
-// limit, but counts only their length, which may be a twentieth of that.
-const streamBytes = 48 << 10
+// A stream waits when its unsent messages take streamBytes, or when it has any and those of
+// its connection take connBytes. gRPC has a similar limit for streams, but counts only the
+// length of messages, which may be a twentieth of their memory.
+const streamBytes, connBytes = 48 << 10, 1 << 20
 
 // AwaitRoom waits until a stream may send its next message. Error: ctx's.
 func (call *Call) AwaitRoom(ctx context.Context) error {
 	for call != nil {
 		call.conn.mu.Lock()
-		if call.unsent < streamBytes {
+		if call.unsent == 0 || call.unsent < streamBytes && call.conn.responses < connBytes {
 			call.conn.mu.Unlock()
 			break
 		}

@@ -85,6 +85,14 @@ func (c *Conn) count(counter *int64, n int64) {
 	}
 }
 
+// backlogged reports whether the client has left so much unfinished or unread that its
+// requests should be read slowly. It would only reconnect if it were closed sooner.
+func (c *Conn) backlogged() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.requests+c.responses > c.limiter.cfg.RequestBytes*3/4
+}
+
 // Calls returns the number of open calls.
 func (c *Conn) Calls() int {
 	c.mu.Lock()

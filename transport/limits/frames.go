@@ -21,13 +21,15 @@ func (h *frameHeader) stream() uint32         { return binary.BigEndian.Uint32(h
 // Control frames are all that carry no request: pings, settings, window updates, resets
 // and so on. They cost the client almost nothing, so they are rate-limited.
 const (
-	controlRate  = 2_000  // per second
+	controlRate  = 1_000  // per second
 	controlBurst = 25_000 // a client may start and cancel 10,000 calls at once
-	controlPause = 50 * time.Millisecond
 	// controlPerResponse is the allowance for each data frame and each end of a call:
 	// clients follow them with a ping and window updates.
 	controlPerResponse = 4
 )
+
+// pause is how long a connection is not read when its client is over a limit.
+const pause = 50 * time.Millisecond
 
 const (
 	readBuffer    = 8 << 10 // idle connections keep it too
@@ -37,6 +39,7 @@ const (
 // reader is the state of Conn.Read.
 type reader struct {
 	buffer *bufio.Reader
+	begun  bool
 	left   int // bytes of the current frame that gRPC has not read
 
 	newest *Call // opened last
@@ -53,6 +56,10 @@ func newReader(from io.Reader) reader {
 // handles each frame before the next one is counted. That is how Admit knows its call.
 func (c *Conn) Read(p []byte) (int, error) {
 	r := &c.in
+	if !r.begun { // a new connection costs about as much as a turn
+		r.begun = true
+		c.Pace(TurnSize)
+	}
 	if r.left == 0 {
 		peeked, err := r.buffer.Peek(len(frameHeader{}))
 		if err != nil {
@@ -67,6 +74,9 @@ func (c *Conn) Read(p []byte) (int, error) {
 		}
 		r.left = len(h) + h.length()
 		c.received(&h, padding)
+		if kind := h.kind(); (kind == http2.FrameHeaders || kind == http2.FrameData) && c.backlogged() {
+			time.Sleep(pause)
+		}
 	}
 	n, err := r.buffer.Read(p[:min(len(p), r.left)])
 	r.left -= n
@@ -116,7 +126,7 @@ func (r *reader) throttle() {
 	case n < 0: // allowances cannot be saved up
 		r.control.Store(0)
 	case n > controlBurst:
-		time.Sleep(controlPause - time.Since(r.refilled))
+		time.Sleep(pause - time.Since(r.refilled))
 		now := time.Now()
 		r.control.Add(-min(int64(now.Sub(r.refilled).Seconds()*controlRate), n))
 		r.refilled = now
