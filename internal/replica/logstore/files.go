@@ -63,10 +63,28 @@ func (f files) OpenWriter(dir, name string) (types.WritableFile, error) {
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return writable{file}, nil
+	return &writable{File: file, size: info.Size()}, nil
 }
 
-type writable struct{ *os.File }
+// writable is the newest segment. raft-wal only appends to it, from one goroutine at a time.
+type writable struct {
+	*os.File
+	size   int64 // reserved for it
+	zeroed int64 // where the zeros after the last write end
+}
+
+var zeros [256 << 10]byte
+
+// WriteAt implements types.WritableFile. It keeps some zeros written ahead of the log: the first
+// sync of a reserved block also has to commit the file system's journal, which doubles its time.
+func (f *writable) WriteAt(p []byte, off int64) (int, error) {
+	n, err := f.File.WriteAt(p, off)
+	if end := off + int64(n); err == nil && end > f.zeroed && end < f.size {
+		f.zeroed = min(end+int64(len(zeros)), f.size)
+		_, err = f.File.WriteAt(zeros[:f.zeroed-end], end)
+	}
+	return n, err
+}
 
 // Sync implements types.WritableFile.
-func (f writable) Sync() error { return syncData(f.File) }
+func (f *writable) Sync() error { return syncData(f.File) }

@@ -143,8 +143,8 @@ var mutants = []mutant{
 
 	// The log.
 	{"no write is synced",
-		"func (f writable) Sync() error { return syncData(f.File) }",
-		"func (f writable) Sync() error { return nil }", "crashes"},
+		"func (f *writable) Sync() error { return syncData(f.File) }",
+		"func (f *writable) Sync() error { return nil }", "crashes"},
 	{"checksums are not compared",
 		"if binary.LittleEndian.Uint32(b[4:]) != crc32.Checksum(b[8:], castagnoli) {",
 		"if false {", "replica"},
