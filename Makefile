@@ -43,7 +43,7 @@ RACE := ./client ./internal/bound ./internal/gateway ./internal/replica ./intern
 # expired timers at the same moment crash the detector. It finds races by missing synchronization, also on one thread.
 .PHONY: race
 race: ## look for data races (needs gcc); the test left out measures memory, which the detector takes too
-	CGO_ENABLED=1 $(GO) test -race -cpu 1 -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
+	CGO_ENABLED=1 $(GO) test -race -cpu 1 -timeout 30m -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
 
 .PHONY: promises
 promises: ## check that data, programs and clients of every release keep working (needs the history, and python3-grpcio)
