@@ -475,7 +475,7 @@ func runAttack(t *testing.T, srv *server, kind attackKind, span time.Duration) (
 	}
 	defer cmd.Wait()
 	defer cmd.Process.Kill()
-	throughput(span / 2) // the attackers use up what a connection may send at once
+	throughput(4 * span) // the attackers use up what a connection may send at once
 	r.attacked = throughput(span)
 	if err := held.Release(t.Context()); err != nil && explore.Long() { // on a slow machine nobody may have renewed it
 		t.Errorf("the lease of another client: %v", err)

@@ -34,7 +34,7 @@ var layers = append([]layer{
 	test("crashes", 12, time.Minute, "internal/test/e2e", "TestCrashes"),
 	test("mistakes", 10, time.Minute, "internal/test/e2e", "TestMistakes"),
 	test("soak", 8, 3*time.Minute, "internal/test/e2e", "TestSoak"),
-	test("hostile", 8, time.Minute, "internal/test/e2e", "TestAttacks|TestAttackHTTP"),
+	test("hostile", 8, 5*time.Minute, "internal/test/e2e", "TestAttacks|TestAttackHTTP"),
 	{"upgrade", 3, 3 * time.Minute, "make upgrade"},
 	{"planted bugs", 20, 2 * time.Minute, "go run ./internal/test/mutants -within $TIME"},
 }, fuzzers()...)
