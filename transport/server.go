@@ -250,7 +250,8 @@ func (s *Server) SetServing(serving bool) {
 	}
 }
 
-// Serve accepts client connections, from l and from Dial. It returns nil after Stop.
+// Serve accepts client connections, from l and from Dial. It may be called once, and
+// returns nil after Stop.
 func (s *Server) Serve(l net.Listener) error {
 	var background sync.WaitGroup
 	defer background.Wait()

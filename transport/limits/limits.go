@@ -89,7 +89,7 @@ func (l *Limiter) addBytes(n int64) {
 	}
 }
 
-// Run closes connections that exceed a limit, until done is closed.
+// Run closes connections that exceed a limit, until done is closed. It may be called once.
 func (l *Limiter) Run(done <-chan struct{}) {
 	var turns sync.WaitGroup
 	defer turns.Wait()

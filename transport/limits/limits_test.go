@@ -112,8 +112,7 @@ func TestResponsesAllowControlFrames(t *testing.T) {
 // TestOnlyHeavyClientsWaitForTurns, and only while a light client is active.
 func TestOnlyHeavyClientsWaitForTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns := newTurns()
-		turns.running.Store(true) // but nobody grants a turn
+		turns := newTurns() // nobody grants a turn
 		heavy, light := &pacer{turns: turns}, &pacer{turns: turns}
 		waits := func(p *pacer, units int) bool {
 			began := time.Now()
@@ -131,6 +130,19 @@ func TestOnlyHeavyClientsWaitForTurns(t *testing.T) {
 		}
 		if time.Sleep(lightFor); waits(heavy, 1000) {
 			t.Error("a heavy client waits after the light one has left")
+		}
+	})
+}
+
+func TestNobodyWaitsForTurnsAfterShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		turns, done := newTurns(), make(chan struct{})
+		close(done)
+		turns.run(done)
+		(&pacer{turns: turns}).Started(1)
+		began := time.Now()
+		if (&pacer{turns: turns}).Pace(TurnSize); time.Since(began) > 0 {
+			t.Error("a heavy client has waited")
 		}
 	})
 }

@@ -17,7 +17,6 @@ import (
 // observes through a pipe.
 type turns struct {
 	next      chan struct{}
-	running   atomic.Bool
 	lastLight atomic.Int64 // when a light client last started a request, in Unix nanoseconds
 }
 
@@ -37,16 +36,15 @@ const (
 
 func newTurns() *turns { return &turns{next: make(chan struct{})} }
 
-// run grants turns until done is closed. Without a pipe, nobody waits for turns.
+// run grants turns until done is closed. After that, or without a pipe, nobody waits for turns.
 func (t *turns) run(done <-chan struct{}) {
+	defer close(t.next)
 	polled, wake, err := os.Pipe()
 	if err != nil {
 		return
 	}
 	defer polled.Close()
 	defer wake.Close()
-	t.running.Store(true)
-	defer t.running.Store(false)
 	var writes sync.WaitGroup
 	defer writes.Wait()
 	for b, written := make([]byte, 1), false; ; {
@@ -86,7 +84,7 @@ func (p *pacer) Started(inFlight int) {
 
 // Paced reports whether the client has to take turns now.
 func (p *pacer) Paced() bool {
-	return !p.light.Load() && time.Now().UnixNano()-p.turns.lastLight.Load() < int64(lightFor) && p.turns.running.Load()
+	return !p.light.Load() && time.Now().UnixNano()-p.turns.lastLight.Load() < int64(lightFor)
 }
 
 // Pace counts units of work for the client, each about as much as a call. After
