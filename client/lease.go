@@ -162,8 +162,9 @@ func (l *Lease) acquire(caller context.Context, names []string, a *acquisition) 
 	defer cancel(nil)
 	defer context.AfterFunc(l.session.ctx, func() { cancel(context.Cause(l.session.ctx)) })()
 	lock, err := l.client.acquire(ctx, names, a)
-	if err != nil && caller.Err() == nil && l.session.ctx.Err() != nil && !errors.Is(err, ErrLeaseGone) {
-		err = l.gone() // and not by the caller's context
+	// The server's answer says more than gone, except after Revoke, which it may overtake.
+	if err != nil && caller.Err() == nil && l.session.ctx.Err() != nil && (!errors.Is(err, ErrLeaseGone) || errors.Is(l.Err(), ErrReleased)) {
+		err = l.gone()
 	}
 	return lock, err
 }
