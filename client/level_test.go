@@ -208,6 +208,7 @@ func TestTheFirstBuildIsAskedNothingNew(t *testing.T) {
 			t.Fatal(err)
 		}
 		expect(old, "Acquire")
+		synctest.Wait() // gRPC reports a connection as ready only after it has begun to use it
 		list := func(opt ListOption) (err error) {
 			for _, err = range c.List(t.Context(), "", opt) {
 			}
@@ -242,6 +243,7 @@ func TestTheFirstBuildIsAskedNothingNew(t *testing.T) {
 		if _, err := c.Acquire(t.Context(), "b", Limit(8), Permits(5)); err != nil {
 			t.Error(err)
 		}
+		synctest.Wait()
 		if err := c.Recall(t.Context(), "a", RecallRequest{Token: 1}); err != nil {
 			t.Error(err)
 		}
