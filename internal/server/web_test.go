@@ -167,6 +167,7 @@ func TestHTTPHasTheAPI(t *testing.T) {
 func TestHTTPIsNotForOthersPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t, byHTTP, func(c *Config) { c.HTTPHost, c.Pprof = []string{"locks.example.com"}, true })
+		<-r.manager.Ready() // /readyz answers before that
 		header := func(name, value string) func(*http.Request) {
 			return func(r *http.Request) { r.Header.Set(name, value) }
 		}
