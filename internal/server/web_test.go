@@ -463,6 +463,7 @@ func TestHTTPByTLS(t *testing.T) {
 func TestReadiness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t, byHTTP, durable(t.TempDir()))
+		<-r.manager.Ready()
 		if got := r.ask(soon(t), "/readyz", ""); got.code != 200 || got.body != "ready\n" {
 			t.Errorf("%+v", got)
 		}
