@@ -16,6 +16,7 @@ import threading
 import time
 from pathlib import Path
 from typing import Any, AsyncIterator, Callable, Dict, Iterator, List, Tuple, Union
+from unittest import mock
 
 import grpc
 import pytest
@@ -893,11 +894,10 @@ def test_a_port_is_not_taken_modulo() -> None:
         distlock.Distlock(port=50051 + 65536)
 
 
-def test_one_connection_is_faster_than_many(distlock_server: str) -> None:
-    """A pair of acquire and release beside one with a connection for each call, as the Python tool makes them.
+def test_calls_share_one_connection(distlock_server: str) -> None:
+    """Both clients reuse their connection, whereas the Python tool made one for each call.
 
-    The kinds take turns, and the fastest pairs of each are compared: on a busy machine their medians say how busy it
-    was. docs/python.md has what this prints.
+    The test also prints the fastest pair of acquire and release of each kind, for docs/python.md. It asserts no time.
     """
     from distlock.stubs.distlock_pb2 import AcquireLockRequest
     from distlock.stubs.distlock_pb2_grpc import DistlockStub
@@ -915,7 +915,7 @@ def test_one_connection_is_faster_than_many(distlock_server: str) -> None:
         pair()
         return time.perf_counter() - began
 
-    with distlock.Client(distlock_server) as client:
+    with mock.patch("grpc.insecure_channel", wraps=grpc.insecure_channel) as channels, distlock.Client(distlock_server) as client:
         pairs: Dict[str, Callable[[], object]] = {
             "a connection for each call": lambda: alone("ReleaseLock", alone("AcquireLock", AcquireLockRequest(key="pair"))),
             "Distlock": lambda: original.release_lock(original.acquire_lock(key="pair", expires_in_seconds=60)),
@@ -925,7 +925,7 @@ def test_one_connection_is_faster_than_many(distlock_server: str) -> None:
     took = {name: min(times[name] for times in rounds) for name in pairs}
     slowest = took["a connection for each call"]
     print("\na pair of acquire and release:", *(f"{name} {t * 1e3:.2f} ms ({slowest / t:.1f} times as fast)" for name, t in took.items()), sep="\n  ")
-    assert max(took["Distlock"], took["Client"]) * 1.3 < slowest
+    assert 2 * len(rounds) <= channels.call_count < 2.5 * len(rounds)  # those of alone, and a few reconnections
 
 
 def test_a_value_is_replaced(distlock_server: str) -> None:
