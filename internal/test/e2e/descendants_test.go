@@ -140,7 +140,7 @@ func TestRunAsInit(t *testing.T) {
 	t.Parallel()
 	needsRoot(t)
 	s := startServer(t, "--in-memory")
-	script := `(setsid sh -c "sleep 0.1" &); (sh -c "sleep 0.1 &"); trap "exit 7" TERM; sleep 0.2; while ps -eo stat= | grep -q Z; do sleep 0.1; done; echo 0; kill -TERM 1; sleep 1000`
+	script := `(setsid sh -c "sleep 0.1" &); (sh -c "sleep 0.1 &"); trap "exit 7" TERM; sleep 0.2; while ps -eo stat= | grep -q Z; do sleep 0.1; done; echo 0; kill -TERM 1; while :; do sleep 0.02; done`
 	cmd := exec.CommandContext(t.Context(), "unshare", "--pid", "--fork", "--kill-child", "--mount-proc", binary, "run", "job", "--", "sh", "-c", script)
 	cmd.Env = s.patient().Env
 	out, err := cmd.Output()
