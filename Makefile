@@ -43,7 +43,7 @@ RACE := ./client ./internal/bound ./internal/gateway ./internal/replica ./intern
 # expired timers at the same moment crash the detector. It finds races by missing synchronization, also on one thread.
 .PHONY: race
 race: ## look for data races (needs gcc); the test left out measures memory, which the detector takes too
-	CGO_ENABLED=1 $(GO) test -race -cpu 1 -timeout 30m -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
+	CGO_ENABLED=1 $(GO) test -race -cpu 1 -timeout 30m -gcflags=all=-dwarf=false -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
 
 .PHONY: promises
 promises: ## check that data, programs and clients of every release keep working (needs the history, and python3-grpcio)
@@ -80,7 +80,7 @@ alerts: ## check the rules for Prometheus, and make each alert fire by its fault
 lint: ## gofmt, vet, staticcheck
 	@test -z "$$(gofmt -l .)" || { echo "gofmt -w these:"; gofmt -l .; exit 1; }
 	$(GO) vet -tags alerts,original,promises,upgrade ./...
-	$(GO) run $(STATICCHECK) ./...
+	GOGC=300 $(GO) run $(STATICCHECK) ./...
 
 .PHONY: elsewhere
 elsewhere: ## check the types for macOS and Windows: the client and in-memory servers are to build there

@@ -8,19 +8,19 @@ tools=${1:?where to install the tools} binary=${2:?the distlock to test with}
 export DISTLOCK_BINARY="$binary" PIP_DISABLE_PIP_VERSION_CHECK=1 PYTHONPYCACHEPREFIX="$tools/cache"
 test -x "$tools/build/bin/mypy" || {
 	python3 -m venv "$tools/build"
-	"$tools/build/bin/pip" install -q build setuptools wheel mypy types-grpcio types-protobuf pytest
+	"$tools/build/bin/pip" install -q --no-compile build setuptools wheel mypy types-grpcio types-protobuf pytest
 }
 rm -rf dist "$tools/empty"
 # With the oldest setuptools that pyproject.toml allows, and with the current one, which must not ask for changes.
 for setuptools in "$(sed -n 's/^requires = \["\(setuptools\)>=\(.*\)"\]$/\1==\2/p' pyproject.toml)" setuptools; do
-	"$tools/build/bin/pip" install -q --upgrade "$setuptools"
+	"$tools/build/bin/pip" install -q --no-compile --upgrade "$setuptools"
 	"$tools/build/bin/python" -m build --no-isolation --outdir dist . >"$tools/build.log" 2>&1 || { cat "$tools/build.log"; exit 1; }
 	if grep deprecated "$tools/build.log"; then exit 1; fi
 	rm -rf build src/distlock.egg-info
 done
 "$tools/build/bin/mypy" --cache-dir "$tools/mypy"
 python3 -m venv "$tools/empty"
-"$tools/empty/bin/pip" install -q dist/*.whl pytest celery apscheduler django eventlet gevent pydantic redis
+"$tools/empty/bin/pip" install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet gevent pydantic redis
 "$tools/empty/bin/python" -m pytest -q -s -p no:cacheprovider tests
 PYTHONPATH="$PWD/src" /usr/bin/python3 -m pytest -q -p no:cacheprovider -p distlock.testing -k 'original or redis or asyncio or secure' tests
 

@@ -5,7 +5,7 @@ set -eu
 cd "$(dirname "$0")"
 tools=${1:?where to install the tools}
 test -x "$tools/bin/python" || python3 -m venv "$tools"
-"$tools/bin/python" -c 'import grpc_tools' 2>/dev/null || "$tools/bin/pip" install -q grpcio-tools==1.51.1 'setuptools<80'
+"$tools/bin/python" -c 'import grpc_tools' 2>/dev/null || "$tools/bin/pip" install -q --no-compile grpcio-tools==1.51.1 'setuptools<80'
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/distlock/proto" "$work/distlock/stubs"
