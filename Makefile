@@ -43,7 +43,7 @@ RACE := ./client ./internal/bound ./internal/gateway ./internal/replica ./intern
 # expired timers at the same moment crash the detector. It finds races by missing synchronization, also on one thread.
 .PHONY: race
 race: ## look for data races (needs gcc); the test left out measures memory, which the detector takes too
-	CGO_ENABLED=1 $(GO) test -race -cpu 1 -timeout 30m -gcflags=all=-dwarf=false -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
+	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m -gcflags=all=-dwarf=false -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
 
 .PHONY: promises
 promises: ## check that data, programs and clients of every release keep working (needs the history, and python3-grpcio)
@@ -52,7 +52,7 @@ promises: ## check that data, programs and clients of every release keep working
 .PHONY: stores
 stores: ## hold the guards against real PostgreSQL, MariaDB and Redis, and bench beside Redis and etcd (needs postgresql, mariadb-server, redis-server, etcd-server, python3-grpcio, python3-psycopg2, python3-redis)
 	cd internal/test/storetest && $(GO) mod tidy # the core's requirements are this module's too
-	cd internal/test/storetest && $(GO) vet ./... && $(GO) test -count=1 -timeout 15m ./...
+	cd internal/test/storetest && $(GO) vet ./... && $(GO) test -vet=off -count=1 -timeout 15m ./...
 
 # Where the screenshots of docs/console.md go; none are made without it.
 SHOTS ?=
@@ -61,7 +61,7 @@ SHOTS ?=
 console: ## look at the console with a real browser (needs Debian's chromium); SHOTS=docs/console makes the screenshots anew
 	cd internal/test/consoletest && $(GO) mod tidy # the core's requirements are this module's too
 	cd internal/test/consoletest && $(GO) vet ./... && \
-	  bash -o pipefail -c "$(GO) test -count=1 -v ./... $(if $(SHOTS),-run TestEverybodyCanUseIt -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
+	  bash -o pipefail -c "$(GO) test -vet=off -count=1 -v ./... $(if $(SHOTS),-run TestEverybodyCanUseIt -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
 
 .PHONY: original
 original: $(BUF_INSTALLED) ## drive the server from Python and buf curl (needs python3-grpcio, python3-grpc-tools)
