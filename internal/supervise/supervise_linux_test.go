@@ -75,7 +75,6 @@ func TestNothingOutlivesTheCommand(t *testing.T) {
 		"a signal is forwarded": {func(s *Supervisor, p *Process) {
 			syscall.Kill(os.Getpid(), syscall.SIGUSR1)
 			p.Forward(<-s.Signals())
-			p.Signal(syscall.SIGTERM) // the shell handles SIGUSR1 first
 		}, Result{Code: 7}},
 	} {
 		t.Run(name, func(t *testing.T) {

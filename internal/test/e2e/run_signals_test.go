@@ -137,6 +137,8 @@ func TestRunWitnessComesBack(t *testing.T) {
 // readerless returns a pipe whose reader has gone.
 func readerless(t *testing.T) *os.File {
 	t.Helper()
+	syscall.ForkLock.RLock() // a process forked now would be a reader until its exec
+	defer syscall.ForkLock.RUnlock()
 	reader, writer, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
