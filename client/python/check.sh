@@ -18,11 +18,6 @@ for setuptools in "$(sed -n 's/^requires = \["\(setuptools\)>=\(.*\)"\]$/\1==\2/
 	if grep deprecated "$tools/build.log"; then exit 1; fi
 	rm -rf build src/distlock.egg-info
 done
-"$tools/build/bin/mypy" --cache-dir "$tools/mypy"
-python3 -m venv "$tools/empty"
-"$tools/empty/bin/pip" install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet gevent pydantic redis
-"$tools/empty/bin/python" -m pytest -q -s -p no:cacheprovider tests
-PYTHONPATH="$PWD/src" /usr/bin/python3 -m pytest -q -p no:cacheprovider -p distlock.testing -k 'original or redis or asyncio or secure' tests
 
 # The suite for clients: with threads and with asyncio on Debian's gRPC, and beside them on the current
 # one. A fork hangs now and then with Debian's. Python takes long to start: few scenarios at once.
@@ -35,9 +30,20 @@ suite() {
 (cd ../.. && ${GO:-go} test -c -o "$tools/conformance" ./client/conformance)
 (
 	export PYTHONPATH="$PWD/src"
+	/usr/bin/python3 -m pytest -q -p no:cacheprovider -p distlock.testing -k 'original or redis or asyncio or secure' tests
 	suite threads-debian cancel,fork /usr/bin/python3 "$PWD/tests/program.py"
 	suite asyncio-debian fork /usr/bin/python3 "$PWD/tests/program_async.py"
 ) &
-suite threads cancel "$tools/empty/bin/python" "$PWD/tests/program.py" &&
-	suite asyncio fork "$tools/empty/bin/python" "$PWD/tests/program_async.py" || { wait; exit 1; }
-wait $!
+debian=$!
+trap wait EXIT
+python3 -m venv "$tools/empty"
+"$tools/empty/bin/pip" install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet gevent pydantic redis
+(
+	"$tools/build/bin/mypy" --cache-dir "$tools/mypy"
+	suite threads cancel "$tools/empty/bin/python" "$PWD/tests/program.py"
+	suite asyncio fork "$tools/empty/bin/python" "$PWD/tests/program_async.py"
+) &
+current=$!
+"$tools/empty/bin/python" -m pytest -q -s -p no:cacheprovider tests
+wait $debian
+wait $current
