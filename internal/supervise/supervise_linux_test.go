@@ -110,7 +110,7 @@ func TestGuardDeadline(t *testing.T) {
 		{ttl, true, "exit 137 9 false true\n"},
 	} {
 		to, lines := output(t)
-		script := fmt.Sprintf(`trap "exit 8" TERM; echo up >%s; while :; do sleep 0.02; done`, to)
+		script := fmt.Sprintf(`trap "exit 8" TERM; echo up >%s; sleep 30 & wait; exit 5`, to)
 		if got := guarded(t, script, ttl, x.left, func(supervisor int) {
 			lines.Scan()
 			if x.alone {
