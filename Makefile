@@ -1,7 +1,8 @@
 # make help lists the targets.
 GO            ?= go
-# The same settings for everything, so that each package is compiled once.
-export GOFLAGS     := $(shell $(GO) env GOFLAGS) -trimpath
+# The same settings for everything, so that each package is compiled once. Leaving out DWARF saves
+# a tenth of the time. Stack traces and profiles do not need it; for a debugger, use go build.
+export GOFLAGS     := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -ldflags=-w
 export CGO_ENABLED := 0
 STATICCHECK   := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 # Buf's own build: compiling it takes longer than all of distlock.
@@ -43,16 +44,19 @@ RACE := ./client ./internal/bound ./internal/gateway ./internal/replica ./intern
 # expired timers at the same moment crash the detector. It finds races by missing synchronization, also on one thread.
 .PHONY: race
 race: ## look for data races (needs gcc); the test left out measures memory, which the detector takes too
-	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m -gcflags=all=-dwarf=false -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
+	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
 
 .PHONY: promises
 promises: ## check that data, programs and clients of every release keep working (needs the history, and python3-grpcio)
 	$(GO) test -tags promises -count=1 ./internal/test/promises
 
+# SHORT=-short plays 200 rounds of random pauses instead of 1,000.
+SHORT ?=
+
 .PHONY: stores
 stores: ## hold the guards against real PostgreSQL, MariaDB and Redis, and bench beside Redis and etcd (needs postgresql, mariadb-server, redis-server, etcd-server, python3-grpcio, python3-psycopg2, python3-redis)
 	cd internal/test/storetest && $(GO) mod tidy # the core's requirements are this module's too
-	cd internal/test/storetest && $(GO) vet ./... && $(GO) test -vet=off -count=1 -timeout 15m ./...
+	cd internal/test/storetest && $(GO) vet ./... && $(GO) test -vet=off -count=1 -timeout 15m $(SHORT) ./...
 
 # Where the screenshots of docs/console.md go; none are made without it.
 SHOTS ?=

@@ -203,8 +203,12 @@ func playRounds(t *testing.T, n, abreast int, guarded bool) *tally {
 // and without the guard some are, so that the test can fail.
 func TestRounds(t *testing.T) {
 	t.Run("guarded", func(t *testing.T) {
-		r := playRounds(t, 1000, 24, true)
-		if r.rounds.Load() != 1000 || r.stale != 0 || r.lost != 0 {
+		rounds := 1000
+		if testing.Short() {
+			rounds = 200
+		}
+		r := playRounds(t, rounds, 24, true)
+		if r.rounds.Load() != int64(rounds) || r.stale != 0 || r.lost != 0 {
 			t.Errorf("%d stale writes were accepted in %d rounds", r.stale, r.rounds.Load())
 		}
 		if r.refused.Load() == 0 || r.accepted.Load() == 0 {
