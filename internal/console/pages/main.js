@@ -96,6 +96,7 @@ async function enter(token) {
     rights = await read('cluster/who-am-i');
   } catch (error) {
     if (token) signIn('');
+    look(); // the header may have been painted while the token was set
     throw error;
   }
   app.live.start();

@@ -659,10 +659,17 @@ func TestPolicy(t *testing.T) {
 	p.says("anonymous may not")
 	p.accessible("who may not look")
 	signIn := func(token string) {
+		t.Helper()
+		p.is("!document.querySelector('dialog')") // a closed one is removed a moment later
 		p.do(chromedp.Click("#state button"), chromedp.SendKeys("dialog input", token+kb.Enter))
 	}
+	// The page is painted while it checks the token, and must not go on offering to sign out.
+	p.is(`addEventListener('submit', () => dispatchEvent(new Event('hashchange')), {once: true}) ?? true`)
 	signIn("dlk_wrong")
-	p.says("unauthenticated")
+	p.is("document.querySelector('dialog [role=alert]').innerText.includes('unauthenticated')")
+	if button := get(p, chromedp.Evaluate[string]("document.querySelector('#state button').innerText")); button != "Sign in" {
+		t.Fatalf("after a refused token, the button says %q", button)
+	}
 	p.press(kb.Escape)
 	signIn(tokens["reader"])
 	p.says("alice")
