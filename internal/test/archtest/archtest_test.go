@@ -473,8 +473,11 @@ func TestCommentsNameErrorsThatExist(t *testing.T) {
 	var inComments []string // "file: name"
 	there := make(map[string]bool)
 	err := filepath.WalkDir(root(t), func(path string, d fs.DirEntry, err error) error {
+		if os.IsNotExist(err) { // another check has deleted its build directory
+			return nil
+		}
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.Contains(path, "/.") {
-			return nil // other checks may be deleting their build directories
+			return err
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ParseComments)
 		if err != nil {
