@@ -25,7 +25,6 @@ import (
 
 	"github.com/distlock/distlock/internal/test/http2test"
 	"github.com/distlock/distlock/internal/test/memnet"
-	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -342,7 +341,7 @@ func startThree(t *testing.T) (all three) {
 	members := map[string]string{"n1": memnet.Address(), "n2": memnet.Address(), "n3": memnet.Address()}
 	for id, address := range members {
 		all = append(all, start(t, durable(filepath.Join(t.TempDir(), "data")), watched, func(c *Config) {
-			c.NodeID, c.PeerAddress, c.InitialCluster, c.ElectionTimeout = id, address, members, 2*time.Second // on a busy machine, too
+			c.NodeID, c.PeerAddress, c.InitialCluster, c.ElectionTimeout = id, address, members, 2*time.Second
 		}))
 	}
 	for _, r := range all {
@@ -381,10 +380,15 @@ func ofCluster(t *testing.T) map[string]fault {
 	faults := make(map[string]fault)
 	changes := fault{alerts: []string{"DistlockLeaderChanges"}, goesOn: true}
 	changes.before = followed()
-	if _, err := rigs.leader().replica.TransferLeadership(""); err != nil && !errors.Is(err, lease.ErrNotLeader) {
-		t.Fatal(err)
+	// Leadership goes away and comes back, because counters of two servers cannot be compared.
+	first := rigs.leader()
+	for _, to := range []*rig{rigs[1], first} {
+		if _, err := rigs.leader().replica.TransferLeadership(to.cfg.NodeID); err != nil {
+			t.Fatal(err)
+		}
+		to.until("distlock_leader 1")
+		changes.after = followed()
 	}
-	changes.after = followed()
 	faults["leader changes"] = changes
 
 	if err := rigs[1].stop(); err != nil {
