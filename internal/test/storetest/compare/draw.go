@@ -62,8 +62,8 @@ func millis(us int64) string { return fmt.Sprintf("%.2f ms", float64(us)/1000) }
 
 func table(c comparison) []byte {
 	var out bytes.Buffer
-	fmt.Fprintf(&out, "\n![Locks acquired and released a second, by distlock, etcd and Redis](comparison.svg)\n\n%s:\n\n", c.About)
-	fmt.Fprint(&out, "| workers | | pairs/s | of distlock | of the echo | p50 | p99 |\n|---|---|---|---|---|---|---|\n")
+	fmt.Fprintf(&out, "\n![Locks acquired and released per second by distlock, etcd and Redis](comparison.svg)\n\n%s:\n\n", c.About)
+	fmt.Fprint(&out, "| workers | | pairs/s | vs. distlock | vs. echo | p50 | p99 |\n|---|---|---|---|---|---|---|\n")
 	for _, w := range c.workers() {
 		for _, b := range c.bars(w) {
 			ratio := ""
@@ -86,7 +86,7 @@ func plot(c comparison) []byte {
 		row, thick, gap    = 24, 16, 44
 	)
 	var out bytes.Buffer
-	fmt.Fprintf(&out, "<text x=\"16\" y=\"28\">Locks acquired and released a second <tspan class=\"less\">(each group has a scale of its own)</tspan></text>\n")
+	fmt.Fprintf(&out, "<text x=\"16\" y=\"28\">Locks acquired and released per second <tspan class=\"less\">(each group has its own scale)</tspan></text>\n")
 	y := 64
 	for _, w := range c.workers() {
 		bars, most := c.bars(w), 0.0
@@ -108,7 +108,7 @@ func plot(c comparison) []byte {
 		}
 		y += gap - 12
 	}
-	return fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" width="%[1]d" height="%[2]d" role="img" aria-label="Locks acquired and released a second, by distlock, etcd and Redis">
+	return fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" width="%[1]d" height="%[2]d" role="img" aria-label="Locks acquired and released per second by distlock, etcd and Redis">
 <style>
 text { font: 13px system-ui, sans-serif; fill: #1f2328 } .head { font-weight: 600 } .less { fill: #59636e }
 .back { fill: #f6f8fa } .distlock { fill: #0969da } .etcd { fill: #8250df } .Redis { fill: #cf222e } .memory { opacity: .45 }

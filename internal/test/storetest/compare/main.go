@@ -59,9 +59,9 @@ func main() {
 }
 
 func measure(ctx context.Context, distlock string, each time.Duration, to string) error {
-	c := comparison{About: fmt.Sprintf("%s, %d processors", time.Now().Format("2 January 2006"), runtime.NumCPU())}
+	c := comparison{About: fmt.Sprintf("%s, %d CPUs", time.Now().Format("2 January 2006"), runtime.NumCPU())}
 	if load, err := os.ReadFile("/proc/loadavg"); err == nil {
-		c.About += " with a load of " + strings.Fields(string(load))[0] + " before it began"
+		c.About += ", initial load " + strings.Fields(string(load))[0]
 	}
 	type group struct {
 		durable bool

@@ -146,7 +146,7 @@ func MariaDB(durable Durable) (*Server, error) {
 
 // Redis starts Redis; args are added to its command line.
 func Redis(durable Durable, args ...string) (*Server, error) {
-	server, err := find("redis-server", "redis-server", "/usr/bin/redis-server")
+	server, err := find("redis-server", "redis-server", "")
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +169,7 @@ func Redis(durable Durable, args ...string) (*Server, error) {
 
 // Etcd starts etcd with one member; it always brings each write to the disk.
 func Etcd() (*Server, error) {
-	etcd, err := find("etcd", "etcd-server", "/usr/bin/etcd")
+	etcd, err := find("etcd", "etcd-server", "")
 	if err != nil {
 		return nil, err
 	}
