@@ -25,8 +25,8 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// A backup is a line with the magic, a line of JSON (BackupInfo), a snapshot,
-// and the SHA-256 of all of that.
+// A backup consists of the magic line, a line of JSON (BackupInfo), a snapshot, and the SHA-256
+// of everything before it.
 const backupMagic = "distlock backup 1\n"
 
 // BackupInfo describes a backup.
@@ -36,20 +36,20 @@ type BackupInfo struct {
 	LastToken fence.Token `json:"lastToken"`
 	Leases    int         `json:"leases"`
 	Locks     int         `json:"locks"`
-	Version   string      `json:"version"` // of the server
+	Version   string      `json:"version"` // the server's version
 }
 
-// Backup writes a consistent copy of everything, while grants go on. Only the
-// leader does so, once its leadership is confirmed: the backup has every change
-// that was acknowledged before the call. A lone server whose directory is gone does so too:
-// it has the only copy. Errors: lease.ErrNotLeader, lease.ErrLogFailed, to's.
+// Backup writes a consistent copy of the state without blocking grants. Only a confirmed leader
+// can do so, which guarantees that the backup contains every change acknowledged before the
+// call. A lone server whose directory is gone can also be backed up, because it has the only
+// copy. Errors: lease.ErrNotLeader, lease.ErrLogFailed, write errors.
 func (r *Replica) Backup(to io.Writer) error {
 	if err := r.confirmer.confirmNow(); err != nil {
 		failed := r.Err()
 		if failed == nil {
 			return r.notLeader()
 		}
-		// Raft may have given up since, when a change that was under way could not be written.
+		// Raft may have stepped down since then, if a change in flight could not be written.
 		if !errors.Is(failed, ErrDirectoryGone) || !r.Alone() || !r.leadership.hasLed.Load() {
 			return fmt.Errorf("%w: %w", lease.ErrLogFailed, failed)
 		}
@@ -86,11 +86,10 @@ func backupInfo(s snapshot, version string, now time.Time) BackupInfo {
 	}
 }
 
-// ErrNotBackup says that a file is not a complete backup.
-var ErrNotBackup = errors.New("not a whole backup")
+// ErrNotBackup indicates that a file is not a complete backup.
+var ErrNotBackup = errors.New("not a complete backup")
 
-// CheckBackup reads a backup to its end and returns its info. Errors:
-// ErrNotBackup, from's.
+// CheckBackup verifies a whole backup and returns its info. Errors: ErrNotBackup, read errors.
 func CheckBackup(from io.Reader) (info BackupInfo, err error) {
 	info, _, _, err = readBackup(from)
 	return info, err
@@ -102,7 +101,7 @@ func readBackup(from io.Reader) (info BackupInfo, n note, m *machine.Machine, er
 	for i := range 2 { // the magic, then the info
 		line, err := in.ReadSlice('\n')
 		if err != nil || i == 0 && string(line) != backupMagic {
-			return info, n, nil, fmt.Errorf("%w: it does not begin like one", ErrNotBackup)
+			return info, n, nil, fmt.Errorf("%w: invalid header", ErrNotBackup)
 		}
 		sum.Write(line)
 		if i == 1 {
@@ -111,7 +110,7 @@ func readBackup(from io.Reader) (info BackupInfo, n note, m *machine.Machine, er
 			}
 		}
 	}
-	body := &summed{in: in, sum: sum}
+	body := &checksumReader{in: in, sum: sum}
 	n, m, err = readSnapshot(body)
 	if err == nil {
 		_, err = io.Copy(io.Discard, body)
@@ -125,16 +124,16 @@ func readBackup(from io.Reader) (info BackupInfo, n note, m *machine.Machine, er
 	return info, n, m, nil
 }
 
-// summed reads all of in except the last sha256.Size bytes, which it puts into
-// tail, and hashes what it reads.
-type summed struct {
+// checksumReader reads and hashes all of in except the last sha256.Size bytes, which it stores
+// in tail.
+type checksumReader struct {
 	in   *bufio.Reader
 	sum  hash.Hash
 	tail []byte
 }
 
 // Read implements io.Reader.
-func (s *summed) Read(p []byte) (int, error) {
+func (s *checksumReader) Read(p []byte) (int, error) {
 	// Bytes that may be the tail stay in the buffer.
 	ahead, err := s.in.Peek(sha256.Size + 1)
 	if len(ahead) <= sha256.Size {
@@ -152,12 +151,12 @@ func (s *summed) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// ErrNoHistory says that a directory has no history of a server.
-var ErrNoHistory = errors.New("it has no history of a server")
+// ErrNoHistory indicates that a directory contains no server data.
+var ErrNoHistory = errors.New("it contains no server data")
 
-// BackupDirectory writes a backup from a stopped server's directory: from its
-// newest snapshot and all of its log, including what was not acknowledged.
-// Errors: datadir.ErrLocked, ErrNoHistory, *datadir.CorruptError, *LevelError, to's.
+// BackupDirectory writes a backup of a stopped server's directory. It uses the newest snapshot
+// and the entire log, including unacknowledged entries. Errors: datadir.ErrLocked, ErrNoHistory,
+// *datadir.CorruptError, *LevelError, write errors.
 func BackupDirectory(dir string, to io.Writer, version string, now time.Time) (BackupInfo, error) {
 	lock, err := lockStopped(dir)
 	if err != nil {
@@ -191,8 +190,8 @@ func lockStopped(dir string) (*os.File, error) {
 	return lock, nil
 }
 
-// readDirectory reads everything in a stopped server's directory. The caller
-// has locked it.
+// readDirectory loads the identity and state from a stopped server's directory. The caller must
+// hold the directory lock.
 func readDirectory(dir string) (id *identity, s snapshot, err error) {
 	id, err = readIdentity(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -204,7 +203,7 @@ func readDirectory(dir string) (id *identity, s snapshot, err error) {
 	var failed error
 	store := lease.NewStore(0)
 	store.Restore(machine.NewAt(0, machine.FirstLevel))
-	f := &fsm{store: store, newest: machine.NewestLevel, fail: func(err error) { failed = err }}
+	f := &fsm{store: store, maxLevel: machine.NewestLevel, fail: func(err error) { failed = err }}
 	d, err := logstore.Open(logstore.Config{Dir: dir, Logger: zap.NewNop(), SegmentSize: defaultSegmentSize, End: id.requiredLogEnd()}, f.fail)
 	if err != nil {
 		return id, s, err

@@ -18,8 +18,8 @@ import (
 // bootstrap gives a node without a log its first entry.
 type bootstrap struct {
 	*core
-	// list has the peer addresses of a new cluster's members, by name: Config.InitialCluster, or
-	// what an earlier start has stored. It does not change after prepare.
+	// list maps the names of a new cluster's members to their peer addresses. It is
+	// Config.InitialCluster, or the list that an earlier start stored, and is fixed after prepare.
 	list map[string]string
 }
 
@@ -32,7 +32,7 @@ const (
 	bootstrapWithPeers                      // it forms a cluster with the others on its list, if any
 )
 
-// prepare deals with what an earlier, unfinished bootstrap has left. It runs before raft starts.
+// prepare cleans up after an earlier, unfinished bootstrap. It runs before raft starts.
 func (b *bootstrap) prepare() error {
 	if b.cfg.Join {
 		return nil
@@ -45,9 +45,9 @@ func (b *bootstrap) prepare() error {
 
 var currentTermKey = []byte("CurrentTerm") // raft's key in its stable store
 
-// undoPartialBootstrap handles a first start that died after raft's BootstrapCluster had written
-// term 1 and before it wrote the first entry. Raft would take the term for existing state and
-// wait for a leader forever. Resetting it is safe, because nobody votes in term 1.
+// undoPartialBootstrap handles a first start that crashed after raft's BootstrapCluster wrote
+// term 1 but before it wrote the first entry. Raft would treat the term as existing state and
+// wait for a leader forever. Resetting the term is safe, because no node votes in term 1.
 func (b *bootstrap) undoPartialBootstrap() error {
 	if term, err := b.disk.GetUint64(currentTermKey); err != nil || term != 1 {
 		return nil // HasExistingState reports the error
@@ -62,7 +62,8 @@ func (b *bootstrap) undoPartialBootstrap() error {
 }
 
 // persistList stores a new cluster's list before any handshake is answered. The node may become
-// one of the first members before it knows, and must not begin alone if it restarts without the list.
+// a founding member without knowing it yet, so it must not form a cluster alone if it restarts
+// without the list.
 func (b *bootstrap) persistList() error {
 	if len(b.servers()) > 0 {
 		return nil
@@ -74,9 +75,9 @@ func (b *bootstrap) persistList() error {
 		return b.dir.writeError(b.dir.update(func(id *identity) { id.List = given }))
 	case len(stored) == 0:
 	case given != nil:
-		return b.listError("before that", stored)
+		return b.listError("previously", stored)
 	case !b.hasPort() || stored[b.nodeID] != b.cfg.PeerAddress:
-		return refuse("data directory %s is of a node of a new cluster that has not begun, %s: start it with --peer-address %s", b.cfg.Dir, formatList(stored), stored[b.nodeID])
+		return permanentErrorf("data directory %s belongs to a new cluster that has not formed yet (%s): start the node with --peer-address %s", b.cfg.Dir, formatList(stored), stored[b.nodeID])
 	default:
 		b.list = stored
 	}
@@ -104,7 +105,7 @@ func (b *bootstrap) mode() (bootstrapMode, error) {
 	case existing, b.cfg.Join:
 		return bootstrapNone, nil
 	case b.clusterID() != "": // two histories would share one cluster ID
-		return 0, refuse("data directory %s is of a node that cluster %s took in and that has nothing of its log yet: start it with --join", b.cfg.Dir, b.clusterID())
+		return 0, permanentErrorf("data directory %s belongs to a node that was added to cluster %s but has not received its log yet: start it with --join", b.cfg.Dir, b.clusterID())
 	case b.hasPort():
 		return bootstrapWithPeers, nil
 	}
@@ -118,13 +119,13 @@ const (
 	discoveryTime = time.Second
 )
 
-// run forms a new cluster, and returns once this node has the first log entry or stops. The node
-// with the smallest name writes that entry, once all nodes have answered with the same list and
-// without a log. A majority would not be enough: one of it could be a member that has lost its
-// disk, and an empty cluster would form beside one that has granted locks.
+// run forms a new cluster. It returns once this node has the first log entry or stops. The node
+// with the smallest name writes that entry, after all nodes have replied that they have the same
+// list and no log. A majority would not be enough: it could include a member that has lost its
+// disk, and an empty cluster would form alongside one that has granted locks.
 //
-// A node without a list, or alone on it, may be such a member too. It first gives the others
-// time to contact it: see peerHandler.OnOtherIncarnation.
+// A node that has no list, or is the only one on it, may also be such a member. It therefore
+// first gives the others time to contact it. See peerHandler.OnOtherIncarnation.
 func (b *bootstrap) run() {
 	list := b.list
 	if len(list) < 2 {
@@ -137,14 +138,14 @@ func (b *bootstrap) run() {
 			return
 		}
 		if len(b.list) == 0 {
-			b.logger.Info("a new cluster begins, of this node alone: if it is to join another one, stop it, remove its data directory, and start it with --join")
+			b.logger.Info("starting a new single-node cluster; to join an existing cluster instead, stop this node, remove its data directory, and start it with --join")
 		}
 	}
 	began, logged := time.Now(), false
 	for len(b.servers()) == 0 {
 		servers, missing, err := b.gather(list)
 		if err != nil {
-			b.life.fail(excluded{err})
+			b.life.fail(exclusionError{err})
 			return
 		}
 		if len(missing) == 0 && servers[0].ID == b.self {
@@ -157,7 +158,7 @@ func (b *bootstrap) run() {
 		}
 		if len(missing) > 0 && !logged && time.Since(began) > 2*time.Second {
 			logged = true
-			b.logger.Info("a new cluster begins once all of its members run", zap.String("waitingFor", strings.Join(missing, ", ")))
+			b.logger.Info("waiting for all members to start before forming a new cluster", zap.String("waitingFor", strings.Join(missing, ", ")))
 		}
 		if !b.life.sleep(introductionInterval) {
 			return
@@ -178,10 +179,10 @@ func (b *bootstrap) gather(list map[string]string) (ready []raft.Server, missing
 			ready = append(ready, raft.Server{ID: b.self, Address: raft.ServerAddress(address)})
 		case !answered:
 			missing = append(missing, fmt.Sprintf("%s (%s)", name, address))
-		case reply.History && reply.Known == b.self: // the cluster has formed, and this node has not noticed yet
+		case reply.History && reply.Known == b.self: // the cluster has formed, but this node has not noticed yet
 			missing = append(missing, name)
 		case reply.History && reply.Known == "":
-			return nil, nil, refuse("node %s at %s has a history already, of cluster %s, without %s: start %s with --join to add it, or all with the same --initial-cluster and empty directories",
+			return nil, nil, permanentErrorf("node %s at %s already belongs to cluster %s, which does not include %s: start %s with --join to add it, or start all nodes with the same --initial-cluster and empty directories",
 				other, address, reply.ClusterID, b.nodeID, b.nodeID)
 		case reply.History:
 			return nil, nil, &ReplacedError{NodeID: b.nodeID, Other: other, ClusterID: reply.ClusterID}
@@ -190,7 +191,7 @@ func (b *bootstrap) gather(list map[string]string) (ready []raft.Server, missing
 		case !maps.Equal(reply.Members, list):
 			return nil, nil, b.listError(other, reply.Members)
 		case other != name:
-			return nil, nil, refuse("--initial-cluster says that %s is at %s, where %s is", name, address, other)
+			return nil, nil, permanentErrorf("--initial-cluster lists %s at %s, but the node at that address is %s", name, address, other)
 		default:
 			ready = append(ready, raft.Server{ID: reply.NodeID, Address: raft.ServerAddress(address)})
 		}
@@ -205,8 +206,9 @@ func (b *bootstrap) introduce(ownAddress string) map[string]peer.Reply {
 	return b.peers.IntroduceAll(slices.Collect(maps.Values(others)), peer.Hello{Members: b.list, Address: ownAddress})
 }
 
-// answer replies to an introduction while this node has no log. Strangers get no reply.
-func (b *bootstrap) answer(h peer.Hello) *peer.Reply {
+// replyToIntroduction handles an introduction while this node has no log. Unknown nodes get no
+// reply.
+func (b *bootstrap) replyToIntroduction(h peer.Hello) *peer.Reply {
 	name := peer.Name(h.NodeID)
 	switch {
 	case b.cfg.Join:
@@ -214,14 +216,15 @@ func (b *bootstrap) answer(h peer.Hello) *peer.Reply {
 	case h.Members == nil || b.list[name] == "" && h.Members[b.nodeID] != b.cfg.PeerAddress:
 		return nil
 	case !maps.Equal(h.Members, b.list):
-		b.life.fail(excluded{b.listError(name, h.Members)})
+		b.life.fail(exclusionError{b.listError(name, h.Members)})
 	}
 	return &peer.Reply{NodeID: b.self, Members: b.list}
 }
 
-// ForeignPeers checks, before this node serves, that it has not been superseded, and that the
-// other members of Config.InitialCluster do not all belong to another cluster. Members that do
-// not answer count as its own, unless this node could grant locks alone.
+// ForeignPeers runs before this node serves. It checks that the node has not been superseded,
+// and that the other members of Config.InitialCluster do not all belong to another cluster.
+// Unreachable members are assumed to be in this node's cluster, unless this node could grant
+// locks alone.
 func (r *Replica) ForeignPeers() error {
 	if err := r.supersession.check(); err != nil || !r.hasPort() || r.ClusterID() == "" {
 		return err
@@ -238,7 +241,7 @@ func (r *Replica) ForeignPeers() error {
 		case slices.Contains(origins, reply.ClusterID) && (!reply.Leads || r.voterCount() > 1): // a remnant of the old cluster
 		default:
 			other := r.supersession.successorAt(list[name], reply)
-			foreign = refuse("data directory %s is of cluster %s, but %w: start this node with its own cluster's addresses, or %s",
+			foreign = permanentErrorf("data directory %s belongs to cluster %s, but %w: start this node with its own cluster's addresses, or %s",
 				r.cfg.Dir, r.ClusterID(), other.clusterError(), other.rejoinAdvice(r.dir))
 		}
 	}

@@ -14,33 +14,32 @@ import (
 	"github.com/distlock/distlock/lease"
 )
 
-// TestJoinedNodeBeginsNoHistory: a node that was added to a cluster, but has
-// nothing of its log yet, must not begin a history of its own when it is
-// started without --join.
-func TestJoinedNodeBeginsNoHistory(t *testing.T) {
+// TestAddedNodeDoesNotBootstrap checks that a node that was added to a cluster, but has not
+// received its log yet, does not start its own history when run without --join.
+func TestAddedNodeDoesNotBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		first := c.leader()
 		eventually(t, "an id", func() bool { return first.ClusterID() != "" })
 		n2 := c.start(Config{NodeID: "n2", PeerAddress: memnet.Address(), Join: true})
-		if err := n2.Joined(first.ClusterID()); err != nil { // the node hears that it was added, though the leader cannot reach it
+		if err := n2.Joined(first.ClusterID()); err != nil { // the node learns that it was added, although the leader cannot reach it
 			t.Fatal(err)
 		}
 		cfg := c.stop(n2)
 		cfg.Join = false
 		again, err := c.tryStart(cfg)
 		if err != nil {
-			return // the refusal says why
+			return // the start was rejected with an explanation
 		}
 		time.Sleep(3 * time.Second)
-		if again.told().Leader {
-			t.Fatalf("n2 leads a history of its own as cluster %s", again.ClusterID())
+		if again.reportedState().Leader {
+			t.Fatalf("n2 leads its own history as cluster %s", again.ClusterID())
 		}
 	})
 }
 
-// TestKilledInBootstrap: the process dies in its first start, after it stored
-// the term and before the first entry.
+// TestKilledInBootstrap checks recovery from a crash during the first start, after the term was
+// stored but before the first entry was.
 func TestKilledInBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "data")
@@ -59,18 +58,18 @@ func TestKilledInBootstrap(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer r.Close()
-		lead(t, r)
+		waitLeader(t, r)
 	})
 }
 
-// fails is a log store that breaks at the nth call of LastIndex.
-type fails struct {
+// breakingLog is a log store that breaks on the nth call to LastIndex.
+type breakingLog struct {
 	raft.LogStore
 	wal *wal.WAL
 	in  int
 }
 
-func (f *fails) LastIndex() (uint64, error) {
+func (f *breakingLog) LastIndex() (uint64, error) {
 	last, err := f.LogStore.LastIndex()
 	if f.in--; f.in == 0 {
 		f.wal.Close()
@@ -78,8 +77,7 @@ func (f *fails) LastIndex() (uint64, error) {
 	return last, err
 }
 
-// TestFailedWriteInBootstrap: a first start reports a write that fails,
-// whichever it is.
+// TestFailedWriteInBootstrap checks that a first start reports any failed write.
 func TestFailedWriteInBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for in := 1; in <= 3; in++ {
@@ -90,23 +88,22 @@ func TestFailedWriteInBootstrap(t *testing.T) {
 				var r *Replica
 				r, err = Open(Config{
 					Dir: filepath.Join(t.TempDir(), "data"), NodeID: "n1", Store: lease.NewStore(0), SegmentSize: 1 << 20,
-					WrapLog: func(l raft.LogStore) raft.LogStore { return &fails{l, l.(*wal.WAL), in} },
+					WrapLog: func(l raft.LogStore) raft.LogStore { return &breakingLog{l, l.(*wal.WAL), in} },
 				})
 				if err == nil {
 					r.Close()
 				}
 			}()
 			if err := <-returned; err == nil {
-				t.Errorf("the store broke at look %d, and nobody said so", in)
+				t.Errorf("the store broke at call %d, but Open returned no error", in)
 			}
 		}
 	})
 }
 
-// TestAListIsKept: a node is started as one of three, and then without the list
-// or as the only member. It must not begin alone, as the others may count on
-// its vote.
-func TestAListIsKept(t *testing.T) {
+// TestInitialClusterIsPersisted starts a node as one of three, then restarts it without the list
+// or as the only member. It must not bootstrap alone, because the others may rely on its vote.
+func TestInitialClusterIsPersisted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, net: newNetwork(), nodes: make(map[string]*node)}
 		list := map[string]string{"n1": memnet.Address(), "n2": memnet.Address(), "n3": memnet.Address()}
@@ -119,9 +116,9 @@ func TestAListIsKept(t *testing.T) {
 			change func(*Config)
 			want   string
 		}{
-			{func(cfg *Config) { cfg.InitialCluster = map[string]string{"n2": list["n2"]} }, "before that with --initial-cluster " + formatList(list)},
-			{func(cfg *Config) { cfg.InitialCluster, cfg.PeerAddress = nil, memnet.Address() }, "that has not begun"},
-			{func(cfg *Config) { cfg.InitialCluster, cfg.PeerAddress = nil, "" }, "start it with --peer-address " + list["n2"]},
+			{func(cfg *Config) { cfg.InitialCluster = map[string]string{"n2": list["n2"]} }, "previously with --initial-cluster " + formatList(list)},
+			{func(cfg *Config) { cfg.InitialCluster, cfg.PeerAddress = nil, memnet.Address() }, "that has not formed yet"},
+			{func(cfg *Config) { cfg.InitialCluster, cfg.PeerAddress = nil, "" }, "start the node with --peer-address " + list["n2"]},
 		} {
 			cfg := usual
 			row.change(&cfg)
@@ -144,10 +141,10 @@ func TestAListIsKept(t *testing.T) {
 	})
 }
 
-// TestAListOutlivesWhoJoins: one member lost its directory and is started with
-// --join. A node that waits for its new cluster must not give up for that: it
-// may still meet the third.
-func TestAListOutlivesWhoJoins(t *testing.T) {
+// TestBootstrapToleratesJoiningNode covers a member that lost its directory and is started with
+// --join. A node that is waiting to form its cluster must keep waiting, because it may still
+// reach the third member.
+func TestBootstrapToleratesJoiningNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, net: newNetwork(), nodes: make(map[string]*node)}
 		list := map[string]string{"n1": memnet.Address(), "n2": memnet.Address(), "n3": memnet.Address()}

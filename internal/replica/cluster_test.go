@@ -36,18 +36,18 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// node is one replica of a test's cluster.
+// node is one replica in a test cluster.
 type node struct {
 	*Replica
 	cfg   Config
 	store *lease.Store
 
 	mu    sync.Mutex
-	state lease.Leadership // as last told
+	state lease.Leadership // as last reported
 	done  chan struct{}    // closed when Leadership is closed
 }
 
-// cluster is some replicas on one network.
+// cluster is a set of replicas on one network.
 type cluster struct {
 	t     *testing.T
 	net   *network
@@ -55,9 +55,8 @@ type cluster struct {
 	alter func(*Config)
 }
 
-// newCluster starts n members of a new cluster, n1, n2, …, and waits until each
-// has the first entry of the log: a member stopped before that knows of no
-// cluster.
+// newCluster starts a new cluster with members n1, n2, … and waits until each has the first log
+// entry. A member that is stopped before then knows nothing about the cluster.
 func newCluster(t *testing.T, n int, alter func(*Config)) *cluster {
 	t.Helper()
 	c := &cluster{t: t, net: newNetwork(), nodes: make(map[string]*node), alter: alter}
@@ -128,10 +127,10 @@ func (c *cluster) stop(n *node) Config {
 	return n.cfg
 }
 
-// end is the node's id and address, as other nodes reach it.
-func (n *node) end() peer.Endpoint { return peer.Endpoint{ID: n.self, Address: n.cfg.PeerAddress} }
+// endpoint returns the ID and address at which other nodes reach this one.
+func (n *node) endpoint() peer.Endpoint { return peer.Endpoint{ID: n.self, Address: n.cfg.PeerAddress} }
 
-func (n *node) told() lease.Leadership {
+func (n *node) reportedState() lease.Leadership {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.state
@@ -140,7 +139,7 @@ func (n *node) told() lease.Leadership {
 // eventually waits until ok returns true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	const atMost = 10 * time.Minute // of a bubble's time
+	const atMost = 10 * time.Minute // in synctest's fake time
 	for began := time.Now(); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Since(began) > atMost {
 			t.Fatalf("%s: not within %v", what, atMost)
@@ -148,20 +147,20 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// misses waits until the leader has noticed that a stopped member does not answer. Until
-// then raft 1.7.3 may read its address, for its own log, while a move changes it.
-func (c *cluster) misses(leader *node, id string) {
+// waitUnreachable waits until the leader has noticed that a stopped member is unreachable. Until
+// then, raft 1.7.3 may read the member's address for logging while a move changes it.
+func (c *cluster) waitUnreachable(leader *node, id string) {
 	c.t.Helper()
 	member, _ := peer.Find(leader.configuration().Servers, id)
-	eventually(c.t, "the leader misses "+id, func() bool { return leader.transport.isUnreachable(member.ID) })
+	eventually(c.t, "the leader cannot reach "+id, func() bool { return leader.transport.isUnreachable(member.ID) })
 }
 
-// leader waits until one of the nodes serves, except the named ones.
+// leader waits for a serving leader other than the named nodes.
 func (c *cluster) leader(except ...string) (found *node) {
 	c.t.Helper()
 	eventually(c.t, "a leader", func() bool {
 		for id, n := range c.nodes {
-			if n.told().Leader && !strings.Contains(strings.Join(except, " "), id) && n.raft.State() == raft.Leader {
+			if n.reportedState().Leader && !strings.Contains(strings.Join(except, " "), id) && n.raft.State() == raft.Leader {
 				found = n
 				return true
 			}
@@ -180,8 +179,8 @@ func (c *cluster) others(n *node) (ids []string) {
 	return ids
 }
 
-// confirms runs one round of confirmation and returns its result.
-func (n *node) confirms(term uint64) error {
+// confirm runs one round of confirmation and returns its result.
+func (n *node) confirm(term uint64) error {
 	done := make(chan error, 1)
 	n.Confirm(term, func(err error) { done <- err })
 	return <-done
@@ -193,9 +192,9 @@ func (n *node) bytes() []byte {
 	return b.Bytes()
 }
 
-// same waits until all nodes have applied the leader's log: then their states
-// are equal byte by byte.
-func (c *cluster) same(leader *node) {
+// waitConverged waits until all nodes have applied the leader's log and their states are
+// byte-for-byte equal.
+func (c *cluster) waitConverged(leader *node) {
 	c.t.Helper()
 	for id, n := range c.nodes {
 		eventually(c.t, id+" has applied what "+leader.nodeID+" has", func() bool {
@@ -203,7 +202,7 @@ func (c *cluster) same(leader *node) {
 		})
 		ours, theirs := n.configuration(), n.raft.GetConfiguration().Configuration()
 		if ours.Index == 0 || !reflect.DeepEqual(ours.Servers, theirs) {
-			c.t.Errorf("%s takes %+v for the latest configuration, raft %+v", id, ours, theirs)
+			c.t.Errorf("%s has latest configuration %+v, but raft has %+v", id, ours, theirs)
 		}
 	}
 }
@@ -215,14 +214,14 @@ func TestClusterReplicates(t *testing.T) {
 		for i := range 50 {
 			acquire(t, l.Replica, i)
 		}
-		c.same(l)
-		eventually(t, "the leader of a whole cluster confirms", func() bool { return l.confirms(l.told().Term) == nil })
+		c.waitConverged(l)
+		eventually(t, "the leader of a healthy cluster confirms", func() bool { return l.confirm(l.reportedState().Term) == nil })
 		for id, n := range c.nodes {
 			eventually(t, id+" knows the leader and the cluster", func() bool {
-				return n.ClusterID() == l.ClusterID() && n.ClusterID() != "" && (n == l || n.told().Hint == "client-of-"+l.nodeID)
+				return n.ClusterID() == l.ClusterID() && n.ClusterID() != "" && (n == l || n.reportedState().Hint == "client-of-"+l.nodeID)
 			})
 			if _, err := propose(n.Replica, &machine.Declare{Name: "x"}); n != l && !errors.Is(err, lease.ErrNotLeader) {
-				t.Errorf("%s took a proposal: %v", id, err)
+				t.Errorf("%s accepted a proposal: %v", id, err)
 			}
 			list, leader, _ := n.Members(t.Context())
 			if len(list) != 3 || leader != l.nodeID {
@@ -247,36 +246,36 @@ func TestFailoverKeepsEverything(t *testing.T) {
 			}
 			cfg := c.stop(l)
 			next := c.leader()
-			if got := locks(t, next.store); got != (round+1)*20 {
-				t.Fatalf("%d locks after the fail-over, %d were granted", got, (round+1)*20)
+			if got := countLocks(t, next.store); got != (round+1)*20 {
+				t.Fatalf("%d locks after the failover, %d were granted", got, (round+1)*20)
 			}
 			acquireOne := next.store.View().LastToken()
 			if int(acquireOne) != (round+1)*20 {
 				t.Fatalf("last token %d", acquireOne)
 			}
 			c.start(cfg)
-			c.same(c.leader())
+			c.waitConverged(c.leader())
 		}
 	})
 }
 
-// TestCutOffLeaderConfirmsNothing: a leader that is cut off confirms nothing,
-// however long it still believes that it leads.
-func TestCutOffLeaderConfirmsNothing(t *testing.T) {
+// TestPartitionedLeaderCannotConfirm checks that a partitioned leader fails every confirmation,
+// however long it still considers itself the leader.
+func TestPartitionedLeaderCannotConfirm(t *testing.T) {
 	for _, row := range []struct {
 		name string
-		ways func(l string, others []string) []way
+		ways func(l string, others []string) []direction
 	}{
-		{"both ways", func(l string, others []string) []way { return both(l, others...) }},
-		{"nothing comes in", func(l string, others []string) (list []way) {
+		{"both ways", func(l string, others []string) []direction { return bothDirections(l, others...) }},
+		{"nothing comes in", func(l string, others []string) (list []direction) {
 			for _, o := range others {
-				list = append(list, way{o, l})
+				list = append(list, direction{o, l})
 			}
 			return list
 		}},
-		{"nothing goes out", func(l string, others []string) (list []way) {
+		{"nothing goes out", func(l string, others []string) (list []direction) {
 			for _, o := range others {
-				list = append(list, way{l, o})
+				list = append(list, direction{l, o})
 			}
 			return list
 		}},
@@ -286,26 +285,26 @@ func TestCutOffLeaderConfirmsNothing(t *testing.T) {
 				c := newCluster(t, 3, nil)
 				l := c.leader()
 				acquire(t, l.Replica, 0)
-				term := l.told().Term
+				term := l.reportedState().Term
 				c.net.set(true, row.ways(l.nodeID, c.others(l))...)
-				if err := l.confirms(term); !errors.Is(err, lease.ErrNotLeader) {
-					t.Errorf("cut off, it confirmed: %v", err)
+				if err := l.confirm(term); !errors.Is(err, lease.ErrNotLeader) {
+					t.Errorf("a partitioned leader confirmed: %v", err)
 				}
 				next := c.leader(l.nodeID)
 				acquire(t, next.Replica, 1)
-				if err := l.confirms(term); !errors.Is(err, lease.ErrNotLeader) {
-					t.Errorf("deposed, it confirmed: %v", err)
+				if err := l.confirm(term); !errors.Is(err, lease.ErrNotLeader) {
+					t.Errorf("a deposed leader confirmed: %v", err)
 				}
 				c.net.set(false, row.ways(l.nodeID, c.others(l))...)
-				c.same(c.leader())
+				c.waitConverged(c.leader())
 			})
 		})
 	}
 }
 
-// TestAHungMemberLeavesTimeToAnswer: whoever waits for the members for a second gets
-// what the others say within it.
-func TestAHungMemberLeavesTimeToAnswer(t *testing.T) {
+// TestMembersTimeoutFitsDeadline checks that a hung member leaves enough time for the other
+// members' responses to reach the caller.
+func TestMembersTimeoutFitsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for left, most := range map[time.Duration]time.Duration{0: time.Second, time.Hour: time.Second, time.Second: time.Second / 2} {
 			ctx := t.Context()
@@ -321,9 +320,9 @@ func TestAHungMemberLeavesTimeToAnswer(t *testing.T) {
 	})
 }
 
-// TestAMemberSaysWhatItWaitsFor: one that is started alone names the others, and says
-// that --join does not make its directory one of another cluster.
-func TestAMemberSaysWhatItWaitsFor(t *testing.T) {
+// TestNoLeaderWarningNamesMissingMembers checks that a member started alone logs which members
+// it is waiting for, and that --join has no effect on its directory.
+func TestNoLeaderWarningNamesMissingMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		acquire(t, c.leader().Replica, 0)
@@ -335,19 +334,19 @@ func TestAMemberSaysWhatItWaitsFor(t *testing.T) {
 		cfg.Logger, cfg.InitialCluster, cfg.Join = zap.New(core), nil, true
 		n := c.start(cfg)
 		said := func() []observer.LoggedEntry { return logs.FilterMessageSnippet("there is no leader").All() }
-		eventually(t, "it says so", func() bool { return len(said()) > 0 })
+		eventually(t, "the warning is logged", func() bool { return len(said()) > 0 })
 		fields := said()[0].ContextMap()
 		if waits := fmt.Sprint(fields["waitingFor"]); !strings.Contains(waits, "n2 (") || !strings.Contains(waits, "n3 (") || fields["cluster"] != n.ClusterID() {
 			t.Errorf("it waits for %v", fields)
 		}
 		if fields["join"] == nil {
-			t.Error("it does not say that --join changes nothing")
+			t.Error("the warning does not mention that --join has no effect")
 		}
 	})
 }
 
-// TestLearnerConfirmsNothing: an answer of a learner does not count as a vote.
-func TestLearnerConfirmsNothing(t *testing.T) {
+// TestLearnerDoesNotCountInConfirm checks that a learner's response does not count as a vote.
+func TestLearnerDoesNotCountInConfirm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -356,62 +355,61 @@ func TestLearnerConfirmsNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		acquire(t, l.Replica, 0)
-		c.same(l)
+		c.waitConverged(l)
 		if role := learner.Role(); role != lease.RoleLearner {
 			t.Fatalf("n4 is a %q", role)
 		}
-		term := l.told().Term
+		term := l.reportedState().Term
 		var voters []string
 		for _, id := range c.others(l) {
 			if id != "n4" {
 				voters = append(voters, id)
 			}
 		}
-		c.net.set(true, both(l.nodeID, voters...)...)
-		if about, err := l.peers.About(learner.end(), 5*time.Second); err != nil || about.GetNodeId() != string(learner.self) {
-			t.Fatalf("the learner is to be reachable: %v", err)
+		c.net.set(true, bothDirections(l.nodeID, voters...)...)
+		if about, err := l.peers.About(learner.endpoint(), 5*time.Second); err != nil || about.GetNodeId() != string(learner.self) {
+			t.Fatalf("the learner should be reachable: %v", err)
 		}
-		if err := l.confirms(term); !errors.Is(err, lease.ErrNotLeader) {
-			t.Errorf("with a learner only, it confirmed: %v", err)
+		if err := l.confirm(term); !errors.Is(err, lease.ErrNotLeader) {
+			t.Errorf("the leader confirmed with only a learner: %v", err)
 		}
-		c.net.set(false, both(l.nodeID, voters...)...)
-		c.same(c.leader())
+		c.net.set(false, bothDirections(l.nodeID, voters...)...)
+		c.waitConverged(c.leader())
 	})
 }
 
-// TestAcknowledgementsInFlightConfirmNothing: voters' answers are on their way
-// to the old leader while a new one is elected. They must not confirm what the
-// old one is asked after that.
-func TestAcknowledgementsInFlightConfirmNothing(t *testing.T) {
+// TestInFlightResponsesDoNotConfirm delays the voters' responses to the old leader while a new
+// one is elected. They must not confirm later requests to the old leader.
+func TestInFlightResponsesDoNotConfirm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		term := l.told().Term
-		var in []way
+		term := l.reportedState().Term
+		var in []direction
 		for _, o := range c.others(l) {
-			in = append(in, way{o, l.nodeID})
+			in = append(in, direction{o, l.nodeID})
 		}
-		c.net.set(true, in...) // questions go out, answers hang
+		c.net.set(true, in...) // requests go out, responses hang
 		early := make(chan error, 1)
 		l.Confirm(term, func(err error) { early <- err })
 		next := c.leader(l.nodeID)
 		acquire(t, next.Replica, 1)
 		late := make(chan error, 1)
 		l.Confirm(term, func(err error) { late <- err })
-		c.net.set(false, in...) // the answers arrive
+		c.net.set(false, in...) // the responses arrive
 		if err := <-late; !errors.Is(err, lease.ErrNotLeader) {
 			t.Errorf("a new leader had been elected, and the old one confirmed: %v", err)
 		}
 		if err := <-early; !errors.Is(err, lease.ErrNotLeader) {
-			t.Errorf("it does not lead any more when the round ends, and confirmed: %v", err)
+			t.Errorf("the node confirmed although it lost leadership during the round: %v", err)
 		}
 	})
 }
 
-// TestBothMajoritiesConfirm: while the membership changes, a majority of the
-// old members is needed as well as one of the new.
-func TestBothMajoritiesConfirm(t *testing.T) {
+// TestBallotRequiresBothMajorities checks that during a membership change, a confirmation needs
+// a majority of both the old and the new members.
+func TestBallotRequiresBothMajorities(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		voter := func(ids ...string) logstore.Configuration {
 			var c logstore.Configuration
@@ -453,17 +451,17 @@ func TestBothMajoritiesConfirm(t *testing.T) {
 	})
 }
 
-func TestTransferConfirmsNothing(t *testing.T) {
+func TestNoConfirmDuringTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
-		term := l.told().Term
+		term := l.reportedState().Term
 		l.confirmer.transferring.Store(true)
-		if err := l.confirms(term); !errors.Is(err, lease.ErrNotLeader) {
+		if err := l.confirm(term); !errors.Is(err, lease.ErrNotLeader) {
 			t.Errorf("during a transfer it confirmed: %v", err)
 		}
 		l.confirmer.transferring.Store(false)
-		eventually(t, "after a transfer that came to nothing it confirms", func() bool { return l.confirms(term) == nil })
+		eventually(t, "the leader confirms after an aborted transfer", func() bool { return l.confirm(term) == nil })
 		to := c.others(l)[0]
 		got, err := l.TransferLeadership(to)
 		if err != nil || got != to {
@@ -472,8 +470,8 @@ func TestTransferConfirmsNothing(t *testing.T) {
 		if next := c.leader(l.nodeID); next.nodeID != to {
 			t.Errorf("%s leads, not %s", next.nodeID, to)
 		}
-		if err := l.confirms(term); !errors.Is(err, lease.ErrNotLeader) {
-			t.Errorf("it handed over and confirmed: %v", err)
+		if err := l.confirm(term); !errors.Is(err, lease.ErrNotLeader) {
+			t.Errorf("the old leader confirmed after the transfer: %v", err)
 		}
 	})
 }
@@ -505,8 +503,7 @@ func (g *gate) set(open bool) {
 	}
 }
 
-// newGatedCluster has three nodes; a gate that is set to false holds up the writes
-// to one's log.
+// newGatedCluster starts three nodes. Setting a node's gate to false blocks writes to its log.
 func newGatedCluster(t *testing.T) (*cluster, map[string]*gate) {
 	gates := make(map[string]*gate)
 	c := newCluster(t, 3, func(cfg *Config) {
@@ -518,14 +515,14 @@ func newGatedCluster(t *testing.T) (*cluster, map[string]*gate) {
 	return c, gates
 }
 
-// TestStalledDiskHandsOver: a leader whose fsync hangs gives up the leadership,
-// though it could still send heartbeats.
-func TestStalledDiskHandsOver(t *testing.T) {
+// TestStalledLeaderStepsDown checks that a leader whose fsync hangs steps down, even though it
+// could still send heartbeats.
+func TestStalledLeaderStepsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, gates := newGatedCluster(t)
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		term := l.told().Term
+		term := l.reportedState().Term
 		gates[l.nodeID].set(false)
 		hung := make(chan error, 1)
 		go func() {
@@ -534,31 +531,31 @@ func TestStalledDiskHandsOver(t *testing.T) {
 		}()
 		next := c.leader(l.nodeID)
 		acquire(t, next.Replica, 1)
-		if l.told().Leader {
-			t.Error("the manager of the stalled node is still told that it leads")
+		if l.reportedState().Leader {
+			t.Error("the stalled node still reports itself as leader")
 		}
-		if err := l.confirms(term); !errors.Is(err, lease.ErrNotLeader) {
-			t.Errorf("stalled, it confirmed: %v", err)
+		if err := l.confirm(term); !errors.Is(err, lease.ErrNotLeader) {
+			t.Errorf("a stalled leader confirmed: %v", err)
 		}
 		gates[l.nodeID].set(true)
 		if err := <-hung; !errors.Is(err, lease.ErrOutcomeUnknown) {
 			t.Errorf("the write that hung: %v", err)
 		}
 		acquire(t, next.Replica, 2)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }
 
-// TestAStalledMemberHearsWhoLeads: a member whose writes hang knows the next leader all the
-// same, to which it forwards the calls of its clients.
-func TestAStalledMemberHearsWhoLeads(t *testing.T) {
+// TestStalledMemberLearnsNewLeader checks that a member whose writes hang still learns of the
+// next leader, so that it can forward client calls.
+func TestStalledMemberLearnsNewLeader(t *testing.T) {
 	for _, led := range []bool{false, true} {
 		t.Run(fmt.Sprintf("it led %t", led), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, gates := newGatedCluster(t)
 				l := c.leader()
 				acquire(t, l.Replica, 0)
-				c.same(l)
+				c.waitConverged(l)
 				others := c.others(l)
 				stalled := c.nodes[others[0]]
 				if led {
@@ -571,7 +568,7 @@ func TestAStalledMemberHearsWhoLeads(t *testing.T) {
 				if !led {
 					eventually(t, "the third one leads", func() bool {
 						l.TransferLeadership(others[1])
-						return c.nodes[others[1]].told().Leader
+						return c.nodes[others[1]].reportedState().Leader
 					})
 				}
 				eventually(t, "it knows the next leader", func() bool {
@@ -583,8 +580,9 @@ func TestAStalledMemberHearsWhoLeads(t *testing.T) {
 	}
 }
 
-// TestGrow: a lone node with old data becomes three, with all its data.
-func TestGrow(t *testing.T) {
+// TestGrowFromSingleNode checks that a single node grows into a three-member cluster without
+// losing data.
+func TestGrowFromSingleNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, net: newNetwork(), nodes: make(map[string]*node)}
 		dir := filepath.Join(t.TempDir(), "data")
@@ -594,7 +592,7 @@ func TestGrow(t *testing.T) {
 		}
 		id := alone.ClusterID()
 		if _, err := alone.AddMember("n2", "127.0.0.1:1", ""); err == nil || !strings.Contains(err.Error(), "--peer-address") {
-			t.Errorf("a node without a peer address took a member: %v", err)
+			t.Errorf("a node without a peer address accepted a member: %v", err)
 		}
 		if err := alone.Close(); err != nil {
 			t.Fatal(err)
@@ -607,7 +605,7 @@ func TestGrow(t *testing.T) {
 			if err := first.PromoteMember(id); err == nil || !strings.Contains(err.Error(), "no such member") {
 				t.Errorf("promoting a stranger: %v", err)
 			}
-			for range 2 { // it may be repeated
+			for range 2 { // AddMember is idempotent
 				if _, err := first.AddMember(id, n.cfg.PeerAddress, n.ClusterID()); err != nil {
 					t.Fatal(err)
 				}
@@ -618,20 +616,20 @@ func TestGrow(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		c.same(first)
+		c.waitConverged(first)
 		if first.ClusterID() != id {
 			t.Errorf("the cluster's id has changed from %s to %s", id, first.ClusterID())
 		}
 		c.stop(first)
 		next := c.leader()
-		if got := locks(t, next.store); got != 22 {
+		if got := countLocks(t, next.store); got != 22 {
 			t.Errorf("%d locks, 22 were granted", got)
 		}
 	})
 }
 
-// TestRemovedNodeStops: a removed node stops, says why, and refuses to start
-// again; also if it was down when it was removed.
+// TestRemovedNodeStops checks that a removed node stops with a RemovedError and does not start
+// again, even if it was down when it was removed.
 func TestRemovedNodeStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -687,10 +685,9 @@ func TestRemovedNodeStops(t *testing.T) {
 	})
 }
 
-// TestLaggingMemberRemovesNobody: a member that has only the beginning of the
-// log knows an old configuration without most others. It says so when asked,
-// and must not be believed.
-func TestLaggingMemberRemovesNobody(t *testing.T) {
+// TestLaggingMemberCannotRemoveOthers covers a member that has only the start of the log, and so
+// reports an old configuration without most other members. Its report must be ignored.
+func TestLaggingMemberCannotRemoveOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		first := c.leader()
@@ -702,8 +699,8 @@ func TestLaggingMemberRemovesNobody(t *testing.T) {
 			eventually(t, id+" votes", func() bool { return first.PromoteMember(id) == nil })
 		}
 		acquire(t, first.Replica, 0)
-		c.same(first)
-		// What n2 would answer while it still replays the log.
+		c.waitConverged(first)
+		// This is what n2 would respond while it is still replaying the log.
 		old := logstore.Configuration{Index: 1, Servers: raft.Configuration{Servers: []raft.Server{{ID: first.self, Address: raft.ServerAddress(first.cfg.PeerAddress)}}}}
 		index, member := isMember(c.nodes["n3"].self, old, old, 1)
 		if member || index != 1 {
@@ -715,14 +712,14 @@ func TestLaggingMemberRemovesNobody(t *testing.T) {
 			t.Errorf("believed a member that is behind: %v", err)
 		}
 		if index, member := (peerHandler{c.nodes["n2"].Replica}).IsMember(c.nodes["n3"].self); !member {
-			t.Errorf("n2 does not take n3 for a member, as of %d", index)
+			t.Errorf("n2 does not consider n3 a member, as of %d", index)
 		}
 	})
 }
 
-// TestLaggingMemberRefusesNoNewNode: a node that is being added receives the log from its
-// beginning, and must not take itself for removed meanwhile.
-func TestLaggingMemberRefusesNoNewNode(t *testing.T) {
+// TestNewNodeIgnoresOldConfiguration checks that a new node, which receives the log from the
+// start, does not conclude in the meantime that it was removed.
+func TestNewNodeIgnoresOldConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		first := c.leader()
@@ -735,8 +732,8 @@ func TestLaggingMemberRefusesNoNewNode(t *testing.T) {
 	})
 }
 
-// TestRemovedMembersAreForgotten: nobody goes on calling a member that was removed. Another
-// node may run at its address.
+// TestRemovedMembersAreForgotten checks that members close their connections to a removed
+// member, because another node may take its address.
 func TestRemovedMembersAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -751,7 +748,7 @@ func TestRemovedMembersAreForgotten(t *testing.T) {
 		for _, n := range c.nodes {
 			n.Members(t.Context())
 			if n != gone && !calls(n) {
-				t.Fatal("nobody has asked it")
+				t.Fatal("no connection to the member before its removal")
 			}
 		}
 		if err := l.RemoveMember(gone.nodeID); err != nil {
@@ -771,32 +768,32 @@ func TestLeaderRemovesItself(t *testing.T) {
 		l := c.leader()
 		acquire(t, l.Replica, 0)
 		if err := l.RemoveMember(l.nodeID); !errors.Is(err, lease.ErrNotLeader) {
-			t.Fatalf("%v; it hands over first", err)
+			t.Fatalf("%v; want a leadership transfer first", err)
 		}
 		next := c.leader(l.nodeID)
 		if err := next.RemoveMember(l.nodeID); err != nil {
 			t.Fatal(err)
 		}
 		<-l.done
-		eventually(t, "the others go on, whoever of them leads", func() bool {
+		eventually(t, "the remaining members keep serving", func() bool {
 			next = c.leader(l.nodeID)
 			_, err := propose(next.Replica, &machine.Acquire{Request: 2, Names: []string{"lock/1"}, Mode: machine.Exclusive, TTL: 1e9})
 			return err == nil
 		})
-		if got := locks(t, next.store); got != 2 {
+		if got := countLocks(t, next.store); got != 2 {
 			t.Errorf("%d locks", got)
 		}
 	})
 }
 
-func TestAnotherClustersDataIsRefused(t *testing.T) {
+func TestOtherClusterDataIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newCluster(t, 3, nil), newCluster(t, 3, nil)
 		la, lb := a.leader(), b.leader()
 		acquire(t, la.Replica, 0)
 		acquire(t, lb.Replica, 0)
-		// A follower learns the cluster's id a heartbeat after its leader, and
-		// refuses nobody until then.
+		// A follower learns the cluster ID one heartbeat after its leader, and rejects no node until
+		// then.
 		eventually(t, "the ids are known", func() bool {
 			for _, c := range []*cluster{a, b} {
 				for _, n := range c.nodes {
@@ -828,9 +825,9 @@ func TestAnotherClustersDataIsRefused(t *testing.T) {
 	})
 }
 
-// authority signs certificates for 127.0.0.1 and other hosts, which name a member too,
-// unless that is "".
-func authority(t *testing.T) func(node string, hosts ...string) *tls.Config {
+// newCA returns a function that issues certificates for 127.0.0.1 and the given hosts. A
+// certificate also names a member, unless node is "".
+func newCA(t *testing.T) func(node string, hosts ...string) *tls.Config {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -873,7 +870,7 @@ func authority(t *testing.T) func(node string, hosts ...string) *tls.Config {
 
 func TestPeerTLS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		member, foreign := authority(t), authority(t)
+		member, foreign := newCA(t), newCA(t)
 		c := newCluster(t, 3, func(cfg *Config) {
 			if cfg.PeerTLS == nil {
 				own := member(cfg.NodeID)
@@ -882,9 +879,9 @@ func TestPeerTLS(t *testing.T) {
 		})
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		c.same(l)
-		eventually(t, "the leader confirms", func() bool { return l.confirms(l.told().Term) == nil })
-		// A stranger, with a certificate of another authority or none.
+		c.waitConverged(l)
+		eventually(t, "the leader confirms", func() bool { return l.confirm(l.reportedState().Term) == nil })
+		// Connect without a valid certificate for n2.
 		for name, cfg := range map[string]*tls.Config{
 			"foreign": foreign("n2"), "none": {InsecureSkipVerify: true}, "another member's": member("n3"), "nobody's": member(""),
 		} {
@@ -901,20 +898,20 @@ func TestPeerTLS(t *testing.T) {
 			}
 			raw.Close()
 		}
-		// And a node with another authority's certificate.
+		// Connect from a node whose certificate is from another CA.
 		strange := foreign("n9")
 		plain := c.start(Config{NodeID: "n9", PeerAddress: memnet.Address(), Join: true, PeerTLS: func() *tls.Config { return strange }})
-		if err := plain.peers.Probe(l.end(), 5*time.Second); err == nil {
-			t.Error("a node with another authority's certificate was welcomed")
+		if err := plain.peers.Probe(l.endpoint(), 5*time.Second); err == nil {
+			t.Error("a node with another CA's certificate was accepted")
 		}
 	})
 }
 
-// TestAMembersCertificateIsItsOwn: a member that shows another's certificate is
-// neither heard nor spoken to, on either side of a connection.
-func TestAMembersCertificateIsItsOwn(t *testing.T) {
+// TestOtherMembersCertificateIsRejected checks that a member that presents another member's
+// certificate is rejected on both incoming and outgoing connections.
+func TestOtherMembersCertificateIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		member := authority(t)
+		member := newCA(t)
 		c := newCluster(t, 3, func(cfg *Config) {
 			if cfg.PeerTLS == nil {
 				own := member(cfg.NodeID)
@@ -932,8 +929,8 @@ func TestAMembersCertificateIsItsOwn(t *testing.T) {
 			if from == l {
 				to = f
 			}
-			if err := from.peers.Probe(to.end(), 5*time.Second); err == nil {
-				t.Errorf("%s spoke to %s, which shows the certificate of %s", from.nodeID, to.nodeID, l.nodeID)
+			if err := from.peers.Probe(to.endpoint(), 5*time.Second); err == nil {
+				t.Errorf("%s connected to %s despite the certificate of %s", from.nodeID, to.nodeID, l.nodeID)
 			} else {
 				t.Log(err)
 			}
@@ -943,12 +940,12 @@ func TestAMembersCertificateIsItsOwn(t *testing.T) {
 		cfg.PeerTLS = func() *tls.Config { return own }
 		c.start(cfg)
 		acquire(t, c.leader().Replica, 1)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }
 
-// atHost is for a node whose certificate names its host only.
-func atHost(t *testing.T, member func(node string, hosts ...string) *tls.Config, name, host string) Config {
+// hostOnlyConfig configures a node whose certificate names only its host.
+func hostOnlyConfig(t *testing.T, member func(node string, hosts ...string) *tls.Config, name, host string) Config {
 	t.Helper()
 	own, listen := member("", host), memnet.Address()
 	return Config{
@@ -961,15 +958,15 @@ func atHost(t *testing.T, member func(node string, hosts ...string) *tls.Config,
 	}
 }
 
-// TestWhoWasReplacedIsAnswered: with certificates that name hosts only, a member that was
-// replaced gets an answer from the one that has its name, or its host, now.
-func TestWhoWasReplacedIsAnswered(t *testing.T) {
+// TestReplacedMemberGetsReply checks that with host-only certificates, a replaced member gets a
+// reply from the node that has taken over its name or its host.
+func TestReplacedMemberGetsReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		member := authority(t)
-		old := open(t, atHost(t, member, "n1", "old.test"))
+		member := newCA(t)
+		old := open(t, hostOnlyConfig(t, member, "n1", "old.test"))
 		defer old.Close()
 		for name, host := range map[string]string{"n1": "new.test", "n4": "old.test"} {
-			next := open(t, atHost(t, member, name, host))
+			next := open(t, hostOnlyConfig(t, member, name, host))
 			at := next.cfg.PeerAddress
 			eventually(t, name+" at "+host+" answers that it leads", func() bool {
 				a, err := old.peers.Introduce(at, peer.Hello{Members: map[string]string{name: at}, Address: old.cfg.PeerAddress})
@@ -980,19 +977,19 @@ func TestWhoWasReplacedIsAnswered(t *testing.T) {
 	})
 }
 
-// TestTheHostOfARemovedMember: a new member may have it, also while another one is still
-// started with the list of the first members.
-func TestTheHostOfARemovedMember(t *testing.T) {
+// TestRemovedMemberHostCanBeReused checks that a new member can use a removed member's host,
+// even while another member is still started with the initial member list.
+func TestRemovedMemberHostCanBeReused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		member := authority(t)
-		cfg := atHost(t, member, "n2", "second.test")
+		member := newCA(t)
+		cfg := hostOnlyConfig(t, member, "n2", "second.test")
 		if err := open(t, cfg).Close(); err != nil {
 			t.Fatal(err)
 		}
 		cfg.Store, cfg.InitialCluster = nil, map[string]string{"n1": "first.test:1", "n2": cfg.PeerAddress}
 		r := open(t, cfg)
 		defer r.Close()
-		cfg = atHost(t, member, "n4", "first.test")
+		cfg = hostOnlyConfig(t, member, "n4", "first.test")
 		cfg.Join = true
 		next, err := tryOpen(cfg)
 		if err != nil {
@@ -1006,47 +1003,48 @@ func TestTheHostOfARemovedMember(t *testing.T) {
 	})
 }
 
-// TestMembersOfTwoAuthorities: each says which other one it refuses, and that it is
-// refused, though they try many times a second only once in a while.
-func TestMembersOfTwoAuthorities(t *testing.T) {
+// TestCAMismatchIsLogged checks that members with different CAs each log which member they
+// reject, and that they are rejected. The warnings are rate-limited, because members retry
+// constantly.
+func TestCAMismatchIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, net: newNetwork(), nodes: make(map[string]*node)}
 		members := map[string]string{"n1": memnet.Address(), "n2": memnet.Address()}
 		logs := make(map[string]*observer.ObservedLogs)
 		for id, address := range members {
 			core, log := observer.New(zapcore.WarnLevel)
-			own := authority(t)(id)
+			own := newCA(t)(id)
 			logs[id] = log
 			c.start(Config{NodeID: id, PeerAddress: address, InitialCluster: members, Logger: zap.New(core), PeerTLS: func() *tls.Config { return own }})
 		}
 		for id, other := range map[string]string{"n1": "n2", "n2": "n1"} {
 			refuses := func() int {
-				return logs[id].Filter(says("refused another member for its certificate")).FilterField(zap.String("node", other)).FilterField(zap.String("address", members[other])).Len()
+				return logs[id].Filter(whyHasPrefix("rejected another member's certificate")).FilterField(zap.String("node", other)).FilterField(zap.String("address", members[other])).Len()
 			}
-			eventually(t, id+" says whom it refuses", func() bool { return refuses() > 0 })
-			eventually(t, id+" says that it is refused", func() bool {
-				return logs[id].Filter(says("another member refuses this one")).Len() > 0
+			eventually(t, id+" logs which member it rejects", func() bool { return refuses() > 0 })
+			eventually(t, id+" logs that it is rejected", func() bool {
+				return logs[id].Filter(whyHasPrefix("another member rejected this one")).Len() > 0
 			})
 			for range 3 {
 				c.nodes[id].peers.Introduce(members[other], peer.Hello{})
 			}
 			if n := refuses(); n != 1 {
-				t.Errorf("%s says it %d times", id, n)
+				t.Errorf("%s logged it %d times", id, n)
 			}
 		}
 	})
 }
 
-// says is a filter for lines of the log whose field why begins with a text.
-func says(text string) func(observer.LoggedEntry) bool {
+// whyHasPrefix matches log entries whose "why" field starts with text.
+func whyHasPrefix(text string) func(observer.LoggedEntry) bool {
 	return func(e observer.LoggedEntry) bool {
 		why, _ := e.ContextMap()["why"].(string)
 		return strings.HasPrefix(why, text)
 	}
 }
 
-// TestSlowFollowerCatchesUpBySnapshot: the log was cut beyond the entries that
-// it missed.
+// TestSlowFollowerCatchesUpBySnapshot covers a follower that missed entries which the leader has
+// since compacted.
 func TestSlowFollowerCatchesUpBySnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
@@ -1058,13 +1056,13 @@ func TestSlowFollowerCatchesUpBySnapshot(t *testing.T) {
 		for i := range 300 {
 			acquire(t, l.Replica, i+1)
 		}
-		eventually(t, "the log is cut", func() bool { first, err := l.disk.FirstIndex(); return err == nil && first > 100 })
+		eventually(t, "the log is compacted", func() bool { first, err := l.disk.FirstIndex(); return err == nil && first > 100 })
 		c.start(cfg)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }
 
-func TestLeaderIsWaitedFor(t *testing.T) {
+func TestLeaderWaitsForElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -1090,15 +1088,15 @@ func TestLeaderIsWaitedFor(t *testing.T) {
 	})
 }
 
-// TestEveryMemberKnowsTheLastTerms: each tells who has led, in which term, and when it
-// heard of that.
-func TestEveryMemberKnowsTheLastTerms(t *testing.T) {
+// TestMembersRecordRecentTerms checks that each member reports the leader of each recent term,
+// and when it learned of that leader.
+func TestMembersRecordRecentTerms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		var led []lease.Term
 		for range 3 {
 			l := c.leader()
-			led = append(led, lease.Term{Term: l.told().Term, Leader: l.nodeID})
+			led = append(led, lease.Term{Term: l.reportedState().Term, Leader: l.nodeID})
 			for id, n := range c.nodes {
 				eventually(t, fmt.Sprintf("%s has seen %v", id, led), func() bool {
 					left := led
@@ -1117,7 +1115,7 @@ func TestEveryMemberKnowsTheLastTerms(t *testing.T) {
 			if _, err := l.TransferLeadership(next); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, next+" leads", func() bool { return c.nodes[next].told().Leader })
+			eventually(t, next+" leads", func() bool { return c.nodes[next].reportedState().Leader })
 		}
 		n := c.leader()
 		c.stop(n)
@@ -1130,9 +1128,9 @@ func TestEveryMemberKnowsTheLastTerms(t *testing.T) {
 	})
 }
 
-// TestALateHeartbeatOfTheLastLeader: raft names the leader of the term before for a
-// moment after its own election, which changes nothing for calls, and is not kept.
-func TestALateHeartbeatOfTheLastLeader(t *testing.T) {
+// TestLateHeartbeatFromPreviousLeader covers raft briefly reporting the previous term's leader
+// after its own election. That must not affect call routing or stay in the term history.
+func TestLateHeartbeatFromPreviousLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -1140,7 +1138,7 @@ func TestALateHeartbeatOfTheLastLeader(t *testing.T) {
 		led := l.leader.get()
 		l.leader.observe(leader{id: "other", term: led.term, address: "127.0.0.1:1"})
 		if now := l.leader.get(); now != led {
-			t.Errorf("it leads, and believes in %+v", now)
+			t.Errorf("the node leads, but tracks leader %+v", now)
 		}
 		c.stop(l)
 		for _, id := range []raft.ServerID{"n8", "n9"} {
@@ -1152,9 +1150,9 @@ func TestALateHeartbeatOfTheLastLeader(t *testing.T) {
 	})
 }
 
-// TestAHeartbeatOfALaterTerm: a leader that hears of a later term by a heartbeat alone writes
-// nothing in that term, in which another one leads.
-func TestAHeartbeatOfALaterTerm(t *testing.T) {
+// TestHeartbeatFromLaterTerm checks that a leader that learns of a later term only from a
+// heartbeat writes nothing in that term, which has another leader.
+func TestHeartbeatFromLaterTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, Config{Dir: t.TempDir(), PeerAddress: memnet.Address(), ElectionTimeout: 3 * time.Second})
 		defer r.Close()
@@ -1179,7 +1177,7 @@ func TestAHeartbeatOfALaterTerm(t *testing.T) {
 
 func TestBackupAndRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sleepUntilHistories()
+		sleepUntilTokenEpoch()
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		for i := range 20 {
@@ -1247,7 +1245,7 @@ func TestBackupAndRestore(t *testing.T) {
 			t.Errorf("the declared lock: %+v", k)
 		}
 		if n := store.View().Counts().Leases; n != 1 {
-			t.Errorf("%d leases live on", n)
+			t.Errorf("%d leases survived the restore", n)
 		}
 		if r.ClusterID() != res.NewClusterID || r.Restored() == nil || r.Restored().ClusterID != l.ClusterID() {
 			t.Errorf("cluster %s, restored %+v", r.ClusterID(), r.Restored())
@@ -1266,12 +1264,12 @@ func TestBackupAndRestore(t *testing.T) {
 			t.Fatalf("%+v, %v", res, err)
 		}
 		if _, err := os.Stat(filepath.Join(res.MovedTo, datadir.IdentityFile)); err != nil {
-			t.Errorf("what was there is gone: %v", err)
+			t.Errorf("the previous data is gone: %v", err)
 		}
 		store = lease.NewStore(0)
 		r = open(t, Config{Dir: dir, Store: store})
 		if k, _ := store.View().Lock("delayed"); len(k.Delays) != 1 {
-			t.Errorf("a lock-delay of what was moved aside: %+v", k)
+			t.Errorf("lock-delay from the previous data: %+v", k)
 		}
 		if err := r.Close(); err != nil {
 			t.Fatal(err)

@@ -15,34 +15,34 @@ import (
 // FailedSnapshots counts the snapshots that could not be written.
 func (r *Replica) FailedSnapshots() int { return int(r.compactor.failures.Load()) }
 
-// compactor takes snapshots by the number of bytes written. Raft only counts entries, which says
-// little about their size.
+// compactor takes snapshots based on the number of bytes written. Raft only counts entries,
+// whose sizes vary widely.
 type compactor struct {
 	*core
-	levelRose *atomic.Bool // set by fsm
-	retryAt   time.Time    // after a failed snapshot
-	failures  atomic.Int64
+	levelRaised *atomic.Bool // set by fsm
+	retryAt     time.Time    // after a failed snapshot
+	failures    atomic.Int64
 }
 
 const snapshotRetryDelay = 10 * time.Second
 
-// compact takes the snapshots that are due. After the level has risen it replaces all kept
-// snapshots, so that an older build finds none that it can read, and stops. Otherwise that build
-// would wait forever, because the members no longer tell it how far the log is committed.
+// compact takes the snapshots that are due. After the level is raised, it replaces all retained
+// snapshots, so that an older build finds none that it can read and exits. That build would
+// otherwise wait forever for a commit index that the other members do not send it.
 func (c *compactor) compact() {
 	c.limitTrailingEntries()
 	switch {
 	case time.Now().Before(c.retryAt):
-	case c.levelRose.Load() && c.voterCount() > 1:
+	case c.levelRaised.Load() && c.voterCount() > 1:
 		if c.takeSnapshots(logstore.Kept) {
-			c.levelRose.Store(false)
+			c.levelRaised.Store(false)
 		}
 	case c.disk.Written() >= c.cfg.SnapshotBytes:
 		c.takeSnapshots(1)
 	}
 }
 
-// takeSnapshots reports whether it could take n snapshots.
+// takeSnapshots takes n snapshots and reports whether all of them succeeded.
 func (c *compactor) takeSnapshots(n int) bool {
 	for range n {
 		written := c.disk.Written()
@@ -55,15 +55,15 @@ func (c *compactor) takeSnapshots(n int) bool {
 	return true
 }
 
-// limitTrailingEntries limits the entries that stay behind a snapshot for lagging followers, so
-// that a restart spends no longer on them than on the entries between two snapshots.
+// limitTrailingEntries limits the entries kept after a snapshot for lagging followers, so that a
+// restart spends no longer reading them than it does on the entries between two snapshots.
 func (c *compactor) limitTrailingEntries() {
 	config := c.raft.ReloadableConfig()
 	limit := uint64(c.disk.Within(c.cfg.SnapshotBytes))
 	if limit < config.TrailingLogs || limit > config.TrailingLogs*5/4 {
 		config.TrailingLogs = limit
 		if err := c.raft.ReloadConfig(config); err != nil {
-			c.logger.Warn("raft does not take how many entries are to stay in the log", zap.Error(err))
+			c.logger.Warn("failed to update the number of trailing log entries", zap.Error(err))
 		}
 	}
 }
@@ -74,5 +74,5 @@ func (c *compactor) onFailure(err error) {
 		return
 	}
 	c.failures.Add(1)
-	c.logger.Warn("a snapshot could not be written: the log grows until one can", zap.Error(datadir.Cause(err)))
+	c.logger.Warn("failed to write a snapshot; the log will grow until one succeeds", zap.Error(datadir.Cause(err)))
 }

@@ -17,7 +17,7 @@ import (
 // Config configures a Replica. Dir and Store are required.
 type Config struct {
 	Dir    string
-	Store  *lease.Store // empty; filled from the directory
+	Store  *lease.Store // must be empty; Open fills it from the directory
 	Logger *zap.Logger
 	// Synced, if set, is called with the duration of each log write. It must not block.
 	Synced func(time.Duration)
@@ -31,11 +31,11 @@ type Config struct {
 	PeerListen string
 	// MaxStrangers limits the connections to the peer port that have not finished a handshake.
 	MaxStrangers int
-	// InitialCluster has the peer addresses, by name, of a new cluster's members, including
-	// this one; nil for this one alone. A used directory knows its members and ignores it.
+	// InitialCluster maps the names of a new cluster's members, including this one, to their peer
+	// addresses. Nil means a single node. It is ignored once the directory has members.
 	InitialCluster map[string]string
-	// Moved has the peer addresses, by name, of members that moved while there was no leader
-	// to record it. See relocation.
+	// Moved maps member names to new peer addresses, for members that moved while there was no
+	// leader to record the change. See relocation.
 	Moved map[string]string
 	// Join makes a node with a new directory wait until a cluster adds it.
 	Join bool
@@ -51,8 +51,8 @@ type Config struct {
 	Version       string
 	Policy        func() string
 
-	// A snapshot is taken after SnapshotBytes or SnapshotEntries were written, whichever comes
-	// first. TrailingEntries stay in the log behind it. 0 means the default.
+	// A snapshot is taken after SnapshotBytes or SnapshotEntries have been written, whichever comes
+	// first. TrailingEntries are kept in the log afterward. 0 selects the default.
 	SnapshotBytes   int64
 	SnapshotEntries uint64
 	TrailingEntries uint64
@@ -62,12 +62,12 @@ type Config struct {
 	SegmentSize int
 
 	// The remaining fields are for tests. Listen and Dial default to package net's.
-	Listen     func(network, address string) (net.Listener, error)
-	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
-	WrapLog    func(raft.LogStore) raft.LogStore
-	wrapStable func(raft.StableStore) raft.StableStore
-	alone      time.Duration // replaces loneElectionTimeout
-	newest     machine.Level // the highest level that this build supports
+	Listen      func(network, address string) (net.Listener, error)
+	Dial        func(ctx context.Context, network, address string) (net.Conn, error)
+	WrapLog     func(raft.LogStore) raft.LogStore
+	wrapStable  func(raft.StableStore) raft.StableStore
+	loneTimeout time.Duration // replaces loneElectionTimeout
+	maxLevel    machine.Level // the highest level that this build supports
 }
 
 const (
@@ -81,14 +81,14 @@ const (
 	defaultNodeID           = "n1"
 
 	// cachedEntries is how many of the newest entries stay in memory, so that the leader need
-	// not read them from disk for its followers. An entry has up to several MiB.
+	// not read them from disk for its followers. An entry can be several MiB.
 	cachedEntries = 16
 
 	// DefaultElectionTimeout suits round trips of up to about 10 ms.
 	DefaultElectionTimeout = 200 * time.Millisecond
 
-	// A lone voter elects itself at once. Its timeout only sets how often raft wakes up to
-	// check a leadership that nobody contests.
+	// A lone voter elects itself immediately. Its timeout only determines how often raft wakes up to
+	// check its uncontested leadership.
 	loneElectionTimeout = time.Second
 )
 
@@ -102,7 +102,7 @@ func (c *Config) setDefaults() {
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, DefaultElectionTimeout)
 	c.PeerListen = cmp.Or(c.PeerListen, c.PeerAddress)
 	c.MaxStrangers = cmp.Or(c.MaxStrangers, defaultMaxStrangers)
-	c.newest = cmp.Or(c.newest, machine.NewestLevel)
+	c.maxLevel = cmp.Or(c.maxLevel, machine.NewestLevel)
 	if c.Policy == nil {
 		c.Policy = func() string { return "" }
 	}

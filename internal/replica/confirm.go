@@ -12,13 +12,13 @@ import (
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
-// Confirm implements lease.Log. It asks the voters for their terms after the call began. If a
-// majority is still in this node's term, nobody had been elected in a later one: an election
-// needs a majority that has persisted the later term, and two majorities share a voter. Raft's
-// own VerifyLeader does not prove this, because it counts non-voters and acknowledgements that
-// were already in flight.
+// Confirm implements lease.Log. It queries the voters' terms after the call begins. If a
+// majority is still in this node's term, no leader had been elected in a later one: an election
+// needs a majority that has persisted the later term, and any two majorities share a voter.
+// Raft's own VerifyLeader does not prove this, because it counts non-voters and acknowledgments
+// that were already in flight.
 //
-// A lone voter asks nobody, because no other voter could have elected another leader.
+// A lone voter sends no requests, because no other voter could have elected another leader.
 func (r *Replica) Confirm(term uint64, done func(error)) { r.confirmer.confirm(term, done) }
 
 // confirmer proves that this node still leads.
@@ -76,7 +76,7 @@ func (c *confirmer) leads(term uint64) bool {
 	return c.leadsIn(term) && !c.transferring.Load() && !c.stalled.Load() && c.life.Err() == nil
 }
 
-// isInTerm reports whether a voter answers that it is in a term.
+// isInTerm reports whether a voter confirms that it is in the given term.
 func (c *confirmer) isInTerm(voter raft.Server, term uint64) bool {
 	resp, err := peer.Call(c.peers, peer.EndpointOf(voter), confirmTimeout, peerpb.PeerServiceClient.Term, &peerpb.TermRequest{})
 	return err == nil && resp.GetTerm() == term

@@ -89,8 +89,9 @@ func (c *core) leadsIn(term uint64) bool {
 	return c.raft.State() == raft.Leader && c.raft.CurrentTerm() == term
 }
 
-// wait sends raft a request and waits for the answer. After a disk failure raft's goroutine may
-// exit without answering, so wait also returns then. That costs a goroutine per call.
+// wait sends raft a request and waits for the response. After a disk failure, raft's goroutine
+// may exit without responding, so wait also returns in that case. This costs one goroutine per
+// call.
 func (c *core) wait(request func() raft.Future) error {
 	answer := make(chan error, 1)
 	go func() { answer <- request().Error() }()
@@ -105,26 +106,26 @@ func (c *core) wait(request func() raft.Future) error {
 	return <-answer
 }
 
-// askOthers asks the servers, except this node, for their state in parallel. Those that do not
-// answer in time are left out.
-func (c *core) askOthers(servers []raft.Server, timeout time.Duration) map[raft.ServerID]*peerpb.AboutResponse {
+// queryOthers requests the state of all servers except this node, in parallel. Servers that do
+// not respond in time are omitted.
+func (c *core) queryOthers(servers []raft.Server, timeout time.Duration) map[raft.ServerID]*peerpb.AboutResponse {
 	return peer.Gather(without(servers, c.self), func(s raft.Server) (raft.ServerID, *peerpb.AboutResponse, error) {
 		about, err := c.peers.About(peer.EndpointOf(s), timeout)
 		return s.ID, about, err
 	})
 }
 
-// A member that is no further behind than this has caught up. Under load, some batches of up to
-// 4 MiB are always in flight.
+// A member within these limits counts as caught up. Under load, a few batches of up to 4 MiB are
+// always in flight.
 const (
 	maxLagEntries = 1000
 	maxLagBytes   = 8 << 20
 )
 
-// maxLag returns both limits as one number of entries.
+// maxLag combines both limits into a number of entries.
 func (c *core) maxLag() uint64 { return uint64(min(maxLagEntries, c.disk.Within(maxLagBytes))) }
 
-// stallTimeout is how long a write may take before another member should lead.
+// stallTimeout is how long a write may take before this node steps down as leader.
 func (c *core) stallTimeout() time.Duration { return max(time.Second, 4*c.cfg.ElectionTimeout) }
 
 // markServed records that a restored history is in use, which fixes where its tokens begin. It

@@ -20,27 +20,26 @@ import (
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
-// Replicas check each other. Each keeps a digest of everything that it has
-// applied, and once a second asks the voters for theirs after the same entry.
-// If replicas of one log differ, a memory or disk is damaged, or there is a
-// bug: a replica that does not agree with a majority stops for good, before
-// more is granted from a wrong state.
+// Replicas verify each other. Each keeps a digest of everything that it has applied, and once a
+// second compares it with the voters' digests at the same entry. Replicas of the same log can
+// only differ because of memory corruption, disk corruption or a bug. A replica that disagrees
+// with the majority stops permanently, before it grants more locks from an incorrect state.
 //
-// The digest is over the entries and their effects, as numbers: never over a
-// text or an encoding of this build, or the next build would differ.
+// The digest covers the entries and their effects as numbers. It must never include text or
+// encodings specific to this build, or different builds would disagree.
 
-// chain is the digest of the entries of a log, starting with the entry from
-// which every member can compute it. It is kept in snapshots.
+// chain is a running digest of the log, starting at the first entry from which every member can
+// compute it. It is stored in snapshots.
 type chain struct {
-	Begun uint64 `json:"begun"` // index of its first entry: only chains with the same first entry can be compared
-	Index uint64 `json:"index"` // of its last entry
+	Begun uint64 `json:"begun"` // index of the first entry; chains are comparable only if it is equal
+	Index uint64 `json:"index"` // index of the last entry
 	Sum   uint64 `json:"sum"`
 }
 
 // digestLevel is the level from which digests are kept.
 const digestLevel machine.Level = 3
 
-// add adds numbers to the digest.
+// add mixes numbers into the digest.
 func (c *chain) add(list ...uint64) {
 	for _, n := range list {
 		// The finalizer of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014).
@@ -51,14 +50,14 @@ func (c *chain) add(list ...uint64) {
 	}
 }
 
-// entry adds a log entry, as it is in the log.
-func (c *chain) entry(l *raft.Log) {
+// addEntry adds a raw log entry.
+func (c *chain) addEntry(l *raft.Log) {
 	c.Index = l.Index
 	c.add(l.Index, l.Term, uint64(len(l.Data)), uint64(crc32.Checksum(l.Data, castagnoli)))
 }
 
-// outcome adds the effects of a batch.
-func (c *chain) outcome(out *machine.Outcome, revision, lastToken uint64) {
+// addOutcome adds the effects of a batch.
+func (c *chain) addOutcome(out *machine.Outcome, revision, lastToken uint64) {
 	n := &out.Counts
 	c.add(revision, lastToken, uint64(n.Leases), uint64(n.Locks), uint64(n.Waiters), uint64(n.Holds))
 	for i := range out.Results {
@@ -75,8 +74,8 @@ func (c *chain) outcome(out *machine.Outcome, revision, lastToken uint64) {
 	}
 }
 
-// configuration adds a committed configuration.
-func (c *chain) configuration(index uint64, servers raft.Configuration) {
+// addConfiguration adds a committed configuration.
+func (c *chain) addConfiguration(index uint64, servers raft.Configuration) {
 	c.Index = index
 	c.add(index)
 	for _, s := range servers.Servers {
@@ -84,8 +83,8 @@ func (c *chain) configuration(index uint64, servers raft.Configuration) {
 	}
 }
 
-// sums has the recent values of this node's chain, for the other members. The
-// goroutine that applies writes it.
+// sums holds the recent values of this node's chain, for comparison with other members. It is
+// written by the goroutine that applies entries.
 type sums struct {
 	mu       sync.Mutex
 	begun    uint64
@@ -95,10 +94,10 @@ type sums struct {
 
 type sum struct{ index, sum uint64 }
 
-// recentSums is how many values a node keeps: some seconds at the highest rate.
+// recentSums is how many values a node keeps, which is a few seconds' worth at peak load.
 const recentSums = 1 << 13
 
-// add adds a value; a value of a chain with another beginning replaces all.
+// add appends a value. A value from a chain with a different first entry replaces all others.
 func (s *sums) add(c chain) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,7 +114,7 @@ func (s *sums) lastLocked() sum {
 	return s.list[len(s.list)-1]
 }
 
-// last returns the newest value, and where the chain begins; 0 for no chain.
+// last returns the chain's first index, which is 0 if there is no chain, and its newest value.
 func (s *sums) last() (begun uint64, last sum) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,7 +137,7 @@ func (s *sums) lastReported(id raft.ServerID) sum {
 	return s.reported[id]
 }
 
-// at returns the value after an entry, if it is still there.
+// at returns the digest after the given entry, if it is still retained.
 func (s *sums) at(begun, index uint64) (uint64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,11 +148,11 @@ func (s *sums) at(begun, index uint64) (uint64, bool) {
 	return s.list[i].sum, true
 }
 
-// DivergedError says that this node's state differs from the other voters'. It
-// is kept in the directory: the node does not serve again.
+// DivergedError indicates that this node's state differs from the other voters'. It is stored in
+// the data directory, so that the node never serves again.
 type DivergedError struct {
 	NodeID string `json:"nodeId"`
-	Index  uint64 `json:"index"` // of the entry after which the digests were compared
+	Index  uint64 `json:"index"` // the entry after which the digests were compared
 	Ours   uint64 `json:"ours"`
 	Theirs uint64 `json:"theirs"`
 	// Alone reports that a majority of the voters has Theirs. Otherwise no digest
@@ -162,21 +161,20 @@ type DivergedError struct {
 }
 
 func (e *DivergedError) Error() string {
-	what := fmt.Sprintf("node %s is stopped for good: after log entry %d the digest of its state is %016x, and ", e.NodeID, e.Index, e.Ours)
+	what := fmt.Sprintf("node %s has stopped permanently: after log entry %d its state digest is %016x, but ", e.NodeID, e.Index, e.Ours)
 	if e.Alone {
-		return what + fmt.Sprintf("that of most voters %016x; its disk or memory is damaged, or this is a bug: "+
+		return what + fmt.Sprintf("the majority's is %016x; its disk or memory is corrupt, or this is a bug: "+
 			"%s", e.Theirs, datadir.StartAnew(e.NodeID))
 	}
-	return what + fmt.Sprintf("another voter's is %016x, with no majority for either: nobody can tell which is right, and all stop; "+
-		"restore a backup, or make one member's directory a cluster of its own with distlock cluster recover", e.Theirs)
+	return what + fmt.Sprintf("another voter's is %016x and neither has a majority; the correct state is unknown, so all voters stop: "+
+		"restore a backup, or run distlock cluster recover on one member's directory", e.Theirs)
 }
 
-// Differing returns how many members had a state that is not that of most
-// voters, when this node last asked.
+// Differing returns how many members disagreed with the majority of voters at the last check.
 func (r *Replica) Differing() int { return int(r.digests.differing.Load()) }
 
-// Digest returns the digest of this node's state after a log entry, or after its
-// last one for 0, and where the digest begins; "" where it is not kept.
+// Digest returns this node's state digest after the entry at index, or after the last entry if
+// index is 0, along with the index where the digest begins. digest is "" if it is not retained.
 func (r *Replica) Digest(index uint64) (begun, at uint64, digest string) {
 	begun, last := r.digests.sums.last()
 	if index != 0 {
@@ -191,7 +189,7 @@ func (r *Replica) Digest(index uint64) (begun, at uint64, digest string) {
 
 const (
 	compareTimeout = time.Second
-	recheckTimeout = 3 * time.Second // after a mismatch, to ask all voters about the same entry
+	recheckTimeout = 3 * time.Second // after a mismatch, for querying all voters about the same entry
 )
 
 // digestChecker compares this node's digest with the voters'.
@@ -201,8 +199,8 @@ type digestChecker struct {
 	differing atomic.Int64 // members that disagreed with most voters at the last check
 }
 
-// check stops this node permanently if its state has diverged. A comparison that a shutdown cut
-// short does not count, because it lacks the answers of voters that agree.
+// check stops this node permanently if its state has diverged. A comparison interrupted by
+// shutdown is ignored, because it lacks the responses of voters that agree.
 func (d *digestChecker) check() {
 	if err := d.compare(); err != nil && !isClosed(d.life.stopping) {
 		d.differing.Store(1)
@@ -210,10 +208,9 @@ func (d *digestChecker) check() {
 	}
 }
 
-// compare asks every other voter, and for a while once more when one of
-// them differs. An error says that this node has to stop: not because it
-// mismatches from another voter, but because it does not agree with a majority of
-// the voters.
+// compare queries every other voter, and repeats the query with a longer timeout if any of them
+// differs. It returns an error if this node must stop. A mismatch alone is not enough for that:
+// the node stops only if it also lacks an agreeing majority of voters.
 func (d *digestChecker) compare() *DivergedError {
 	begun, last := d.sums.last()
 	if begun == 0 {
@@ -222,10 +219,10 @@ func (d *digestChecker) compare() *DivergedError {
 	all := voters(d.configuration().Servers)
 	others := without(all, d.self)
 	agreeing := len(all) - len(others) // this node, if it is a voter
-	differ := d.mismatches(begun, others, d.askDigests(others, begun, last, compareTimeout, false))
+	differ := d.mismatches(begun, others, d.queryDigests(others, begun, last, compareTimeout, false))
 	if len(differ) > 0 {
 		begun, last = d.sums.last()
-		answers := d.askDigests(others, begun, last, recheckTimeout, true)
+		answers := d.queryDigests(others, begun, last, recheckTimeout, true)
 		differ = d.mismatches(begun, others, answers)
 		for _, a := range answers {
 			if ours, ok := d.sums.at(begun, a.index); ok && ours == a.sum {
@@ -243,7 +240,7 @@ func (d *digestChecker) compare() *DivergedError {
 			names = append(names, peer.Name(id))
 		}
 		slices.Sort(names)
-		d.logger.Error("the state of a member differs from that of most voters: it must stop", zap.String("nodes", strings.Join(names, ", ")), zap.Uint64("index", last.index))
+		d.logger.Error("a member's state differs from the majority's; that member must stop", zap.String("nodes", strings.Join(names, ", ")), zap.Uint64("index", last.index))
 		return nil
 	}
 	e := &DivergedError{NodeID: d.nodeID}
@@ -258,8 +255,8 @@ func (d *digestChecker) compare() *DivergedError {
 	return e
 }
 
-// mismatches returns the members whose state is not this node's, by their answers
-// or, without an answer, by what they said before.
+// mismatches returns the members whose digest differs from this node's. For a member that did
+// not respond, it uses the digest that the member last reported.
 func (d *digestChecker) mismatches(begun uint64, members []raft.Server, answers map[raft.ServerID]sum) map[raft.ServerID]sum {
 	list := make(map[raft.ServerID]sum)
 	for _, s := range members {
@@ -271,10 +268,10 @@ func (d *digestChecker) mismatches(begun uint64, members []raft.Server, answers 
 	return list
 }
 
-// askDigests asks members for their digests after this node's last entry. A member that is not
-// that far answers with the digest of its own last entry; with exact, it is asked again until it
-// is. A member that gives no digest in time has index 0, which matches no entry.
-func (d *digestChecker) askDigests(members []raft.Server, begun uint64, last sum, timeout time.Duration, exact bool) map[raft.ServerID]sum {
+// queryDigests requests the members' digests at this node's last entry. A lagging member
+// responds with the digest at its own last entry; if exact is set, the request is repeated until
+// it catches up. A member that provides no digest in time gets index 0, which matches no entry.
+func (d *digestChecker) queryDigests(members []raft.Server, begun uint64, last sum, timeout time.Duration, exact bool) map[raft.ServerID]sum {
 	deadline := time.Now().Add(timeout)
 	return peer.Gather(members, func(s raft.Server) (_ raft.ServerID, answer sum, _ error) {
 		request := &peerpb.DigestRequest{Begun: begun, Index: last.index, Sum: last.sum, NodeId: string(d.self)}

@@ -15,47 +15,47 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// watching starts three members, and waits until they compare their digests.
-func watching(t *testing.T) (*cluster, *node) {
+// newDigestCluster starts three members, and waits until they compare their digests.
+func newDigestCluster(t *testing.T) (*cluster, *node) {
 	t.Helper()
 	c := newCluster(t, 3, nil)
 	l := c.leader()
 	for _, n := range c.nodes {
-		raised(t, n.Replica, machine.NewestLevel)
+		waitForLevel(t, n.Replica, machine.NewestLevel)
 	}
 	return c, l
 }
 
-// spoil changes the state of one node, as a flipped bit would.
-func spoil(n *node, request machine.RequestID) {
+// corruptState changes the state of one node, as a flipped bit would.
+func corruptState(n *node, request machine.RequestID) {
 	n.store.Apply(machine.Batch{Term: 1, Commands: []machine.Command{
 		&machine.Acquire{Request: request, Names: []string{fmt.Sprint("spoilt/", request)}, Mode: machine.Exclusive, TTL: machine.Duration(time.Hour)},
 	}})
 }
 
-func diverged(t *testing.T, n *node, alone bool) {
+func wantDiverged(t *testing.T, n *node, alone bool) {
 	t.Helper()
 	var e *DivergedError
-	if err := stops(t, n); !errors.As(err, &e) || e.NodeID != n.nodeID || e.Ours == e.Theirs || e.Alone != alone || !errors.Is(err, lease.ErrLogFailed) {
+	if err := waitStopped(t, n); !errors.As(err, &e) || e.NodeID != n.nodeID || e.Ours == e.Theirs || e.Alone != alone || !errors.Is(err, lease.ErrLogFailed) {
 		t.Fatalf("%s stopped with %v", n.nodeID, err)
 	}
 }
 
-// TestAReplicaThatDiffersStops: a replica whose state differs from that of the
-// other voters stops, and does not serve again; the others go on.
-func TestAReplicaThatDiffersStops(t *testing.T) {
+// TestDivergedReplicaStops checks that a replica whose state differs from the other voters'
+// stops permanently, and that the others continue.
+func TestDivergedReplicaStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, leads := range []bool{false, true} {
-			c, l := watching(t)
+			c, l := newDigestCluster(t)
 			acquire(t, l.Replica, 0)
-			c.same(l)
+			c.waitConverged(l)
 			bad := l
 			if !leads {
 				bad = c.nodes[c.others(l)[0]]
 			}
-			spoil(bad, 99)
+			corruptState(bad, 99)
 			acquire(t, l.Replica, 1)
-			diverged(t, bad, true)
+			wantDiverged(t, bad, true)
 			cfg := c.stop(bad)
 			var e *DivergedError
 			if _, err := c.tryStart(cfg); !errors.As(err, &e) || !strings.Contains(err.Error(), "cluster remove "+cfg.NodeID) {
@@ -71,50 +71,49 @@ func TestAReplicaThatDiffersStops(t *testing.T) {
 	})
 }
 
-// TestReplicasWithoutAMajorityStop: when no majority agrees on a state, nobody
-// can tell which is right: all stop.
+// TestReplicasWithoutAMajorityStop checks that all replicas stop when no majority agrees on a
+// state, because the correct one is unknown.
 func TestReplicasWithoutAMajorityStop(t *testing.T) {
 	t.Run("all three differ", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			c, l := watching(t)
+			c, l := newDigestCluster(t)
 			acquire(t, l.Replica, 0)
-			c.same(l)
+			c.waitConverged(l)
 			for id, n := range c.nodes {
 				for i := range machine.RequestID(id[1] - '0') {
-					spoil(n, 99+i)
+					corruptState(n, 99+i)
 				}
 			}
 			acquire(t, l.Replica, 1)
 			for _, n := range c.nodes {
-				diverged(t, n, false)
+				wantDiverged(t, n, false)
 			}
 		})
 	})
 	t.Run("one of two that are left", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			c, l := watching(t)
+			c, l := newDigestCluster(t)
 			ids := c.others(l)
 			c.stop(c.nodes[ids[0]])
 			acquire(t, l.Replica, 0)
-			eventually(t, "it has that", func() bool { return locks(t, c.nodes[ids[1]].store) == 1 })
-			spoil(c.nodes[ids[1]], 99)
+			eventually(t, "the follower has the lock", func() bool { return countLocks(t, c.nodes[ids[1]].store) == 1 })
+			corruptState(c.nodes[ids[1]], 99)
 			acquire(t, l.Replica, 1)
-			diverged(t, c.nodes[ids[1]], false)
-			diverged(t, l, false)
+			wantDiverged(t, c.nodes[ids[1]], false)
+			wantDiverged(t, l, false)
 		})
 	})
 }
 
-// TestDigestsGoOn: digests continue over restarts, snapshots and changes of the
-// members, and begin when every member supports them.
-func TestDigestsGoOn(t *testing.T) {
+// TestDigestContinuity checks that digests begin once every member supports them, and continue
+// across restarts, snapshots and membership changes.
+func TestDigestContinuity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
-			cfg.newest = 2
+			cfg.maxLevel = 2
 			cfg.SnapshotEntries, cfg.TrailingEntries, cfg.SnapshotInterval = 20, 5, 50*time.Millisecond
 		})
-		// equal waits until every node has a digest, and the same, and returns the
-		// entry at which it begins.
+		// equal waits until all nodes have the same digest, and returns the index where it begins.
 		equal := func() (begun uint64) {
 			t.Helper()
 			eventually(t, "all have one digest", func() bool {
@@ -135,21 +134,21 @@ func TestDigestsGoOn(t *testing.T) {
 			}
 		}
 		many(0)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 		for id, n := range c.nodes {
 			if begun, _ := n.digests.sums.last(); begun != 0 {
-				t.Fatalf("%s has a digest before every member knows it, from entry %d", id, begun)
+				t.Fatalf("%s has a digest before every member supports it, from entry %d", id, begun)
 			}
 		}
 		for _, id := range []string{"n1", "n2", "n3"} {
 			cfg := c.stop(c.nodes[id])
-			cfg.newest = 0
+			cfg.maxLevel = 0
 			c.alter = nil
 			c.start(cfg)
 			c.leader()
 		}
 		for _, n := range c.nodes {
-			raised(t, n.Replica, machine.NewestLevel)
+			waitForLevel(t, n.Replica, machine.NewestLevel)
 		}
 		many(100)
 		begun := equal()
@@ -177,24 +176,24 @@ func TestDigestsGoOn(t *testing.T) {
 	})
 }
 
-// TestADigestStaysWhatItIs: members of two builds compare digests, so that the
-// input of a digest must not change within a level.
-func TestADigestStaysWhatItIs(t *testing.T) {
+// TestDigestIsStable pins the digest. Different builds compare digests, so its input must not
+// change within a level.
+func TestDigestIsStable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := chain{Begun: 5}
-		c.entry(&raft.Log{Index: 6, Term: 2, Data: []byte("batch")})
-		c.outcome(&machine.Outcome{
+		c.addEntry(&raft.Log{Index: 6, Term: 2, Data: []byte("batch")})
+		c.addOutcome(&machine.Outcome{
 			Results: []machine.Result{{}, {Waiting: true}, {Hold: &machine.Hold{Token: 9}}, {Refusal: &machine.Refusal{}}},
 			Counts:  machine.Counts{Leases: 1, Locks: 2, Waiters: 3, Holds: 4},
 		}, 7, 9)
-		c.configuration(8, raft.Configuration{Servers: []raft.Server{{ID: "n1#0123456789abcdef", Address: "h:1"}}})
+		c.addConfiguration(8, raft.Configuration{Servers: []raft.Server{{ID: "n1#0123456789abcdef", Address: "h:1"}}})
 		if want := uint64(0x2a5ee12152fd634d); c.Index != 8 || c.Sum != want {
 			t.Errorf("%d, %#x, want %#x", c.Index, c.Sum, want)
 		}
 	})
 }
 
-// TestSums: sums keeps the latest digests, each with its entry.
+// TestSums checks that sums retains the latest digests by index.
 func TestSums(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s sums
@@ -215,7 +214,7 @@ func TestSums(t *testing.T) {
 			}
 		}
 		if _, ok := s.at(2, last.index); ok {
-			t.Error("of another chain")
+			t.Error("found a digest from another chain")
 		}
 		s.add(chain{Begun: 7, Index: 8, Sum: 1})
 		if begun, last := s.last(); begun != 7 || last.index != 8 || len(s.list) != 1 {
@@ -224,13 +223,12 @@ func TestSums(t *testing.T) {
 	})
 }
 
-// BenchmarkApply applies batches of 32 acquisitions and 32 releases, as under
-// full load, and separately adds the outcomes to a digest; the ratio of the two
-// counts.
+// BenchmarkApply applies batches of 32 acquisitions and 32 releases, as under full load, and
+// separately adds the outcomes to a digest. The result of interest is the ratio of the two.
 func BenchmarkApply(b *testing.B) {
 	store := lease.NewStore(0)
 	store.Restore(machine.NewAt(0, machine.NewestLevel))
-	f := &fsm{store: store, newest: machine.NewestLevel, fail: func(err error) { b.Error(err) }, sums: &sums{}}
+	f := &fsm{store: store, maxLevel: machine.NewestLevel, fail: func(err error) { b.Error(err) }, sums: &sums{}}
 	index := uint64(1)
 	entry := func() *raft.Log {
 		token := store.View().LastToken()

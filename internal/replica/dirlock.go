@@ -20,8 +20,8 @@ const PortFile = datadir.PortFile
 // InUse reports whether a server uses the directory.
 func InUse(dir string) (bool, error) { return datadir.InUse(dir) }
 
-// Check returns the error that Open would for a data directory and a member's name, as far as
-// it can tell without locking the directory. It changes nothing.
+// Check returns the error that Open would return for a data directory and node name, as far as
+// that can be determined without locking the directory. It changes nothing.
 func Check(dir, nodeID string) error {
 	info, err := os.Stat(dir)
 	if err == nil && !info.IsDir() {
@@ -53,7 +53,7 @@ type directory struct {
 
 // lockDirectory creates the data directory if necessary, and locks it.
 func lockDirectory(cfg Config, life *lifecycle) (*directory, error) {
-	if err := Check(cfg.Dir, cfg.NodeID); err != nil { // first, so that a refused start leaves nothing behind
+	if err := Check(cfg.Dir, cfg.NodeID); err != nil { // first, so that a rejected start leaves nothing behind
 		return nil, err
 	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
@@ -69,9 +69,9 @@ func lockDirectory(cfg Config, life *lifecycle) (*directory, error) {
 // ErrDirectoryGone is wrapped by the error of a node whose data directory is no longer at its path.
 var ErrDirectoryGone = errors.New("was removed, moved or replaced")
 
-// check stops the node unless the path still leads to the directory that it locked. Otherwise
-// new grants would be lost at the next start, and writes by path would damage another
-// directory. Everything that writes by path calls it first.
+// check stops the node unless the path still refers to the directory that it locked. Otherwise
+// new grants would be lost at the next start, and writes by path would corrupt another
+// directory. It must be called before every write by path.
 func (d *directory) check() error {
 	locked, err := d.lock.Stat()
 	if err != nil {
@@ -84,13 +84,13 @@ func (d *directory) check() error {
 	case err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR): // inconclusive
 		return err
 	}
-	advice := "restore a backup (it still gives one), because in an empty one tokens begin anew"
+	advice := "restore a backup (this server can still provide one), because tokens start over in an empty directory"
 	if d.hasPort {
-		advice = datadir.StartAnew(d.identity().NodeID) + "; or, if it was alone, " + advice
+		advice = datadir.StartAnew(d.identity().NodeID) + "; or, if it was the only member, " + advice
 	}
-	err = fmt.Errorf("data directory %s %w under this server, which serves no more and writes nothing there: "+
-		"start it again with the directory that it had; if that is lost: %s", d.path, ErrDirectoryGone, advice)
-	d.life.fail(excluded{err})
+	err = fmt.Errorf("data directory %s %w while in use, so this server has stopped serving and writing to it: "+
+		"restart it with its original directory; if that is lost: %s", d.path, ErrDirectoryGone, advice)
+	d.life.fail(exclusionError{err})
 	return err
 }
 

@@ -18,10 +18,10 @@ import (
 	"github.com/distlock/distlock/lease"
 )
 
-// TestADirectoryThatIsReplacedIsLeftAlone: a server whose directory was removed, emptied
-// or replaced stops by itself, and says why. It writes nothing into what is there now, nor
-// does a snapshot or its end that comes before it has looked.
-func TestADirectoryThatIsReplacedIsLeftAlone(t *testing.T) {
+// TestReplacedDirectoryIsNotWritten checks that a server whose directory was removed, emptied or
+// replaced stops with an explanation. It must write nothing to the path, even if a snapshot or
+// shutdown happens before the periodic check.
+func TestReplacedDirectoryIsNotWritten(t *testing.T) {
 	aside := func(t *testing.T, dir string) error { return os.Rename(dir, filepath.Join(t.TempDir(), "aside")) }
 	ways := map[string]func(t *testing.T, dir string) (there string, err error){
 		"removed": func(_ *testing.T, dir string) (string, error) { return filepath.Dir(dir), os.RemoveAll(dir) },
@@ -49,7 +49,7 @@ func TestADirectoryThatIsReplacedIsLeftAlone(t *testing.T) {
 				t.Error("it wrote a snapshot")
 			}
 		},
-		"at its end": func(*testing.T, *Replica) {},
+		"at shutdown": func(*testing.T, *Replica) {},
 	} {
 		for now, replace := range ways {
 			t.Run(when+", "+now, func(t *testing.T) {
@@ -64,10 +64,10 @@ func TestADirectoryThatIsReplacedIsLeftAlone(t *testing.T) {
 					before := filesIn(t, there)
 					act(t, r)
 					if err := r.Close(); err == nil || !strings.Contains(err.Error(), "data directory "+dir+" was removed, moved or replaced") {
-						t.Errorf("it ended with %v", err)
+						t.Errorf("Close returned %v", err)
 					}
 					if !maps.Equal(before, filesIn(t, there)) {
-						t.Error("it wrote into what is there now")
+						t.Error("the server wrote to the replacement")
 					}
 				})
 			})
@@ -75,9 +75,10 @@ func TestADirectoryThatIsReplacedIsLeftAlone(t *testing.T) {
 	}
 }
 
-// TestALearnerIsNotAlone: of a voter and a learner only the voter runs on without its
-// directory. The learner ends: the voter refuses it with an empty one.
-func TestALearnerIsNotAlone(t *testing.T) {
+// TestLearnerIsNotAlone checks that with one voter and one learner, only the voter counts as
+// alone and keeps running without its directory. The learner can exit safely, because the voter
+// would reject it with an empty directory.
+func TestLearnerIsNotAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		voter := c.leader()
@@ -92,8 +93,9 @@ func TestALearnerIsNotAlone(t *testing.T) {
 	})
 }
 
-// TestADirectoryByAnotherPath: a relative path and a link lead to the directory all the same.
-func TestADirectoryByAnotherPath(t *testing.T) {
+// TestDirectoryCheckAcceptsIndirectPaths checks that relative paths and symlinks pass the
+// directory check.
+func TestDirectoryCheckAcceptsIndirectPaths(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Chdir(t.TempDir())
 		if err := errors.Join(os.Mkdir("data", 0o700), os.Symlink("data", "link")); err != nil {
@@ -112,8 +114,9 @@ func TestADirectoryByAnotherPath(t *testing.T) {
 	})
 }
 
-// TestWhoseDirectoryIsGoneTakesNoMembers: what they would join is lost with the server.
-func TestWhoseDirectoryIsGoneTakesNoMembers(t *testing.T) {
+// TestAddMemberFailsWithoutDirectory checks that a server whose directory is gone rejects new
+// members, because the history that they would join is lost when it exits.
+func TestAddMemberFailsWithoutDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "data")
 		r := open(t, Config{Dir: dir, NodeID: "n1", PeerAddress: memnet.Address()})
@@ -124,29 +127,29 @@ func TestWhoseDirectoryIsGoneTakesNoMembers(t *testing.T) {
 		}
 		eventually(t, "it notices", func() bool { return r.Err() != nil })
 		if _, err := r.AddMember("n2", memnet.Address(), ""); !errors.Is(err, lease.ErrLogFailed) || !errors.Is(err, ErrDirectoryGone) {
-			t.Errorf("it was asked to take a member: %v", err)
+			t.Errorf("AddMember returned %v", err)
 		}
 	})
 }
 
-// refusing is a log that refuses every write, once it is armed.
-type refusing struct {
+// failingLog is a log store that fails every write once it is armed.
+type failingLog struct {
 	raft.LogStore
 	armed atomic.Bool
 }
 
-func (l *refusing) StoreLogs(logs []*raft.Log) error {
+func (l *failingLog) StoreLogs(logs []*raft.Log) error {
 	if l.armed.Load() {
 		return io.ErrShortWrite
 	}
 	return l.LogStore.StoreLogs(logs)
 }
 
-// TestABackupAfterTheLastWrite: a change that was under way when the directory went could not
-// be written, and raft no longer leads.
-func TestABackupAfterTheLastWrite(t *testing.T) {
+// TestBackupAfterRaftStepsDown covers a change that was in flight when the directory was
+// removed. Its write fails and raft steps down, but a backup must still work.
+func TestBackupAfterRaftStepsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir, log := filepath.Join(t.TempDir(), "data"), &refusing{}
+		dir, log := filepath.Join(t.TempDir(), "data"), &failingLog{}
 		r := open(t, Config{Dir: dir, WrapLog: func(s raft.LogStore) raft.LogStore { log.LogStore = s; return log }})
 		defer r.Close()
 		acquire(t, r, 0)
@@ -163,9 +166,9 @@ func TestABackupAfterTheLastWrite(t *testing.T) {
 	})
 }
 
-// TestWhoseDirectoryIsGoneStillGivesABackup: it has the only copy. One whose log has failed
-// otherwise says why it gives none.
-func TestWhoseDirectoryIsGoneStillGivesABackup(t *testing.T) {
+// TestBackupWithoutDirectory checks that a server whose directory is gone can still be backed
+// up, because it has the only copy. After any other log failure, Backup returns that failure.
+func TestBackupWithoutDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "data")
 		r := open(t, Config{Dir: dir})

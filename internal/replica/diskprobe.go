@@ -24,19 +24,19 @@ func (r *Replica) Writing() time.Duration {
 }
 
 // Writes returns nil if the disk is writable now, and otherwise the reason. It waits for a probe
-// until ctx ends.
+// until ctx is done.
 func (r *Replica) Writes(ctx context.Context) error {
 	if write := r.diskProbe.start(); write != nil && !r.Hangs() {
 		select {
 		case <-write.done:
 			if write.err != nil {
-				return fmt.Errorf("the disk cannot be written: %w", datadir.Cause(write.err))
+				return fmt.Errorf("the disk is not writable: %w", datadir.Cause(write.err))
 			}
 		case <-ctx.Done():
 		}
 	}
 	if took := r.disk.Writing(); took > hangTimeout || took > 0 && ctx.Err() != nil {
-		return fmt.Errorf("the disk hangs: a write has taken %v so far", took.Round(100*time.Millisecond))
+		return fmt.Errorf("the disk is stalled: a write has taken %v so far", took.Round(100*time.Millisecond))
 	}
 	return nil
 }

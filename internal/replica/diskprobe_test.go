@@ -13,10 +13,9 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// TestADiskThatHangsIsNoticed: by a write to the log that does not end, and
-// where nothing is written by a write of its own, one for all who ask. The log
-// gets no entry for it.
-func TestADiskThatHangsIsNoticed(t *testing.T) {
+// TestHungDiskIsDetected checks that a hung disk is detected through a blocked log write or,
+// when idle, through a probe that all callers share. The probe adds no log entry.
+func TestHungDiskIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		soon := func() context.Context {
 			ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
@@ -30,9 +29,9 @@ func TestADiskThatHangsIsNoticed(t *testing.T) {
 			}
 		}
 		until := make(chan struct{})
-		r := open(t, Config{Dir: t.TempDir(), WrapLog: func(l raft.LogStore) raft.LogStore { return &hangs{l, until} }})
+		r := open(t, Config{Dir: t.TempDir(), WrapLog: func(l raft.LogStore) raft.LogStore { return &hangingLog{l, until} }})
 		defer r.Close()
-		raised(t, r, machine.NewestLevel) // no other entry is under way
+		waitForLevel(t, r, machine.NewestLevel) // no other entry is in flight
 		last := r.raft.LastIndex()
 		if err := r.Writes(t.Context()); err != nil || r.Hangs() {
 			t.Errorf("a disk that works: %v", err)
@@ -50,29 +49,29 @@ func TestADiskThatHangsIsNoticed(t *testing.T) {
 		eventually(t, "nothing was written for a moment", func() bool { return r.disk.Quiet() > hangTimeout })
 		var all sync.WaitGroup
 		for range 20 {
-			all.Go(func() { says(r, "the disk hangs") })
+			all.Go(func() { says(r, "the disk is stalled") })
 		}
 		all.Wait()
-		eventually(t, "others hear of it", r.Hangs)
+		eventually(t, "Hangs reports it", r.Hangs)
 		if n := touches.Load(); n != 1 {
-			t.Errorf("%d writes for 20 questions", n)
+			t.Errorf("%d writes for 20 calls", n)
 		}
 		if took := r.Writing(); took < hangTimeout {
-			t.Errorf("the write under way has taken %v", took)
+			t.Errorf("the write in progress has taken %v", took)
 		}
 		touched <- nil
 		eventually(t, "it works again", func() bool { return !r.Hangs() })
 		works("it works again")
 		eventually(t, "nothing was written for a moment", func() bool { return r.disk.Quiet() > hangTimeout })
 		if took := r.Writing(); took != 0 {
-			t.Errorf("nothing is written, and that has taken %v", took)
+			t.Errorf("Writing returned %v for an idle disk", took)
 		}
-		eventually(t, "who only looks hears of it", func() bool { return r.Writing() > 0 })
+		eventually(t, "Writing reports the probe", func() bool { return r.Writing() > 0 })
 		touched <- nil
 		eventually(t, "nothing was written for a moment", func() bool { return r.disk.Quiet() > hangTimeout })
 		go func() { touched <- context.Canceled }()
-		if err := r.Writes(t.Context()); err == nil || !strings.Contains(err.Error(), "the disk cannot be written: context canceled") {
-			t.Errorf("of a write that fails it says %v", err)
+		if err := r.Writes(t.Context()); err == nil || !strings.Contains(err.Error(), "the disk is not writable: context canceled") {
+			t.Errorf("after a failed probe, Writes returned %v", err)
 		}
 		if now := r.raft.LastIndex(); now != last {
 			t.Errorf("the log has %d more entries", now-last)
@@ -84,15 +83,16 @@ func TestADiskThatHangsIsNoticed(t *testing.T) {
 			propose(r, &machine.GrantLease{TTL: 1, Owner: "hang"})
 		}()
 		eventually(t, "the log hangs", r.Hangs)
-		says(r, "the disk hangs")
+		says(r, "the disk is stalled")
 		close(until)
 		<-hung
-		works("the log goes on")
+		works("the log has resumed")
 	})
 }
 
-// TestFollowersThatDoNotWriteAreNoticed by the leader, though they vote for it.
-func TestFollowersThatDoNotWriteAreNoticed(t *testing.T) {
+// TestStalledFollowersAreDetected checks that the leader detects followers that still support it
+// but cannot write.
+func TestStalledFollowersAreDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, gates := newGatedCluster(t)
 		l := c.leader()

@@ -21,9 +21,10 @@ type fastElection struct {
 	running atomic.Bool
 }
 
-// run is called when a connection from the leader has ended. If nothing listens at the leader's
-// address any more, it starts an election once the election timeout has passed. The election
-// itself is raft's, including the pre-vote, which members that still hear the leader refuse.
+// run is called when a connection from the leader closes. If nothing is listening at the
+// leader's address, it starts an election once the election timeout has passed. Raft runs the
+// election as usual, including the pre-vote, which members still in contact with the leader
+// reject.
 func (f *fastElection) run(leader raft.ServerID) {
 	if !f.running.CompareAndSwap(false, true) {
 		return
@@ -62,7 +63,7 @@ func (f *fastElection) hasExited(member peer.Endpoint) bool {
 // rank counts the voters whose turn comes before this node's: those with a shorter log.
 func (f *fastElection) rank(leader raft.ServerID) (n int) {
 	own := f.raft.LastIndex()
-	for id, about := range f.askOthers(without(voters(f.configuration().Servers), leader), f.cfg.ElectionTimeout/4) {
+	for id, about := range f.queryOthers(without(voters(f.configuration().Servers), leader), f.cfg.ElectionTimeout/4) {
 		if last := about.GetLastIndex(); last < own || last == own && id < f.self {
 			n++
 		}
@@ -70,15 +71,15 @@ func (f *fastElection) rank(leader raft.ServerID) (n int) {
 	return n
 }
 
-// triggerElection makes raft check for a leader now, and start an election if there is none.
-// Raft does that whenever its timeout is shortened. Unlike with TimeoutNow, a node that has
-// become the leader meanwhile stays it.
+// triggerElection makes raft check for a leader immediately, and start an election if there is
+// none. Raft does that whenever its timeout is shortened. Unlike TimeoutNow, this does not
+// depose a node that has become the leader in the meantime.
 func (c *core) triggerElection() {
 	config := c.raft.ReloadableConfig()
 	longer := config
 	longer.HeartbeatTimeout++
 	longer.ElectionTimeout++
 	if err := errors.Join(c.raft.ReloadConfig(longer), c.raft.ReloadConfig(config)); err != nil {
-		c.logger.Warn("raft looks for a leader only after its timeout", zap.Error(err))
+		c.logger.Warn("failed to trigger an election; raft will wait for its timeout", zap.Error(err))
 	}
 }

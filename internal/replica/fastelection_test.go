@@ -15,9 +15,9 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// TestALiveLeaderIsLeftAlone: a member that cannot connect to the leader, and is still
-// heard from it, begins no election.
-func TestALiveLeaderIsLeftAlone(t *testing.T) {
+// TestFastElectionSparesLiveLeader checks that a member that cannot dial the leader, but still
+// receives its heartbeats, does not start an election.
+func TestFastElectionSparesLiveLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var refused atomic.Value // the address that refuses connections
 		refused.Store("")
@@ -33,12 +33,12 @@ func TestALiveLeaderIsLeftAlone(t *testing.T) {
 		leader := c.leader()
 		follower := c.nodes[c.others(leader)[0]]
 		term := leader.raft.CurrentTerm()
-		if follower.fastElection.hasExited(leader.end()) {
-			t.Error("the leader is gone, though it answers")
+		if follower.fastElection.hasExited(leader.endpoint()) {
+			t.Error("hasExited is true for a responding leader")
 		}
 		refused.Store(leader.cfg.PeerAddress)
-		if !follower.fastElection.hasExited(leader.end()) {
-			t.Error("the leader is not gone, though its address refuses")
+		if !follower.fastElection.hasExited(leader.endpoint()) {
+			t.Error("hasExited is false although connections are refused")
 		}
 		follower.fastElection.run(leader.self)
 		if now := leader.raft.CurrentTerm(); now != term || leader.raft.State() != raft.Leader || follower.raft.State() != raft.Follower {
@@ -47,9 +47,9 @@ func TestALiveLeaderIsLeftAlone(t *testing.T) {
 	})
 }
 
-// TestWhoLeadsIsNotElectedAgain: a node may lead already when it is made to look for a
-// leader, as it is at its start.
-func TestWhoLeadsIsNotElectedAgain(t *testing.T) {
+// TestTriggerElectionKeepsLeader checks that triggerElection has no effect on a node that is
+// already the leader, which can happen at startup.
+func TestTriggerElectionKeepsLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newCluster(t, 1, nil).leader()
 		term := l.raft.CurrentTerm()
@@ -63,8 +63,9 @@ func TestWhoLeadsIsNotElectedAgain(t *testing.T) {
 	})
 }
 
-// TestFollowersStandOneAfterAnother: at the same time each would vote for itself.
-func TestFollowersStandOneAfterAnother(t *testing.T) {
+// TestFollowersHaveDistinctRanks checks that followers take turns as candidates. Simultaneous
+// candidates would each vote for themselves.
+func TestFollowersHaveDistinctRanks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		leader := c.leader()
@@ -78,24 +79,24 @@ func TestFollowersStandOneAfterAnother(t *testing.T) {
 	})
 }
 
-// TestDistances counts, for some round trips and election timeouts, the elections of a
-// cluster whose leader is well, and measures those after it has fallen silent. There are
-// none without a reason where the timeout is ten times the round trip, as the manual advises.
-func TestDistances(t *testing.T) {
+// TestElectionsUnderLatency counts elections under a healthy leader, and measures failover from
+// a silent one, for several round-trip times and election timeouts. There must be no spurious
+// elections when the timeout is ten times the round trip, as the manual advises.
+func TestElectionsUnderLatency(t *testing.T) {
 	for _, trip := range []time.Duration{0, 50 * time.Millisecond, 100 * time.Millisecond, 200 * time.Millisecond} {
 		for _, timeout := range []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second} {
 			if !explore.Long() && timeout != max(200*time.Millisecond, 10*trip) {
 				continue
 			}
 			t.Run(fmt.Sprintf("%v %v", trip, timeout), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { distance(t, trip, timeout) })
+				synctest.Test(t, func(t *testing.T) { testElectionsUnderLatency(t, trip, timeout) })
 			})
 		}
 	}
 }
 
-func distance(t *testing.T, trip, timeout time.Duration) {
-	t.Cleanup(func() { time.Sleep(trip) }) // what is on its way arrives
+func testElectionsUnderLatency(t *testing.T, trip, timeout time.Duration) {
+	t.Cleanup(func() { time.Sleep(trip) }) // let data in flight arrive
 	c := newCluster(t, 3, func(cfg *Config) {
 		cfg.ElectionTimeout = timeout
 		dial := cfg.Dial
@@ -104,8 +105,8 @@ func distance(t *testing.T, trip, timeout time.Duration) {
 			if err != nil {
 				return nil, err
 			}
-			time.Sleep(trip) // the connection's own
-			return far(conn, trip/2), nil
+			time.Sleep(trip) // connection setup
+			return withLatency(conn, trip/2), nil
 		}
 	})
 	term := func() (n uint64) {
@@ -121,26 +122,26 @@ func distance(t *testing.T, trip, timeout time.Duration) {
 	time.Sleep(quiet)
 	alone := term() - before
 	if alone > 0 && timeout >= 10*trip {
-		t.Errorf("%d elections with a leader that is well", alone)
+		t.Errorf("%d elections with a healthy leader", alone)
 	}
 	var took time.Duration
 	lost := 0
 	for range silences {
 		leader := c.leader()
 		before, began := term(), time.Now()
-		c.net.set(true, both(leader.nodeID, c.others(leader)...)...)
+		c.net.set(true, bothDirections(leader.nodeID, c.others(leader)...)...)
 		c.leader(leader.nodeID)
 		took += time.Since(began)
 		lost += int(term()-before) - 1
-		c.net.set(false, both(leader.nodeID, c.others(leader)...)...)
+		c.net.set(false, bothDirections(leader.nodeID, c.others(leader)...)...)
 		time.Sleep(5 * timeout)
 	}
-	t.Logf("round trip %v, election timeout %v: %d elections in %v with a leader that is well; after its silence %d lost ones of %d, another leads after %v",
+	t.Logf("round trip %v, election timeout %v: %d elections in %v with a healthy leader; after it went silent, %d of %d elections failed and failover took %v",
 		trip, timeout, alone, quiet, lost, lost+silences, (took / silences).Round(time.Millisecond))
 }
 
-// far makes everything on a connection take longer.
-func far(conn net.Conn, by time.Duration) net.Conn {
+// withLatency delays all traffic on a connection.
+func withLatency(conn net.Conn, by time.Duration) net.Conn {
 	near, end := net.Pipe()
 	carry := func(to, from net.Conn) {
 		type parcel struct {
@@ -166,7 +167,7 @@ func far(conn net.Conn, by time.Duration) net.Conn {
 		}
 		to.Close()
 		from.Close()
-		for range way { // lets its sender end
+		for range way { // lets the sender exit
 		}
 	}
 	go carry(conn, end)

@@ -18,43 +18,42 @@ import (
 
 // fsm applies entries to the store. Raft calls it on one goroutine.
 //
-// An entry is a batch for the machine or, with noteMark as its first byte, a
-// note: state that the members share but that is not the machine's.
+// An entry is either a batch for the state machine or, if its first byte is noteMark, a note.
 type fsm struct {
 	store           *lease.Store
-	newest          machine.Level // the highest level this build knows
+	maxLevel        machine.Level // the highest level that this build supports
 	note            note
 	fail            func(error)
 	onNote          func(note)                       // a note was applied or restored; may be nil
 	onConfiguration func(uint64, raft.Configuration) // a configuration was committed; needed only under raft
-	rose            atomic.Bool                      // an entry has raised the level: compact takes a snapshot
-	chain           chain                            // begun or not
-	sums            *sums                            // its recent values; may be nil
+	levelRaised     atomic.Bool                      // an entry has raised the level, so compact must take a snapshot
+	chain           chain                            // inactive while chain.Begun is 0
+	sums            *sums                            // the chain's recent values; may be nil
 	restoreErr      error                            // why a snapshot could not be restored
-	stopped         bool                             // an entry could not be applied: no later one may be
+	stopped         bool                             // an entry could not be applied, so all later ones are skipped
 }
 
-// note is kept with the machine, in the log and in snapshots, as JSON.
+// note is state that the members share outside the state machine. It is stored as JSON, in the
+// log and in snapshots.
 type note struct {
 	ClusterID string          `json:"clusterId"`
 	Restored  *lease.Restored `json:"restored,omitempty"`
-	// Origins are the clusters that this history descends from, the last first, and
-	// Members the peer addresses, by name, of those who were members with the directory
-	// that it was made in: see superseded.go.
+	// Origins lists the clusters that this history descends from, most recent first. Members maps
+	// names to peer addresses for the cluster that previously used the directory in which this
+	// history was created. See superseded.go.
 	Origins []origin          `json:"origins,omitempty"`
 	Members map[string]string `json:"members,omitempty"`
-	// Level, in the log, is the level to raise the machine to. In a snapshot the
-	// machine itself has it. The first release does not know it.
+	// Level, in the log, is the level to raise the state machine to. In a snapshot, the state
+	// machine stores its own level. The first release ignores this field.
 	Level machine.Level `json:"level,omitempty"`
 	// Chain, in a snapshot, is the digest of everything applied.
 	Chain *chain `json:"chain,omitempty"`
 }
 
-// noteMark is the first byte of an entry that is a note; a batch begins with
-// its version.
+// noteMark is the first byte of a note entry. A batch starts with its version instead.
 const noteMark = 0xc0
 
-// maxNote bounds a note in a snapshot.
+// maxNote limits the size of a note in a snapshot.
 const maxNote = 1 << 16
 
 // Apply implements raft.FSM.
@@ -67,22 +66,22 @@ func (f *fsm) Apply(l *raft.Log) any {
 		if err := json.Unmarshal(l.Data[1:], &n); err != nil {
 			return f.stop(l, err)
 		}
-		if n.Level > f.newest {
-			return f.stop(l, &LevelError{Level: n.Level, Newest: f.newest})
+		if n.Level > f.maxLevel {
+			return f.stop(l, &LevelError{Level: n.Level, Newest: f.maxLevel})
 		}
 		if n.Level > f.store.Level() {
 			f.store.Raise(n.Level)
 			if f.chain.Begun == 0 && n.Level >= digestLevel {
 				f.chain = chain{Begun: l.Index}
 			}
-			f.rose.Store(true)
+			f.levelRaised.Store(true)
 		}
-		if f.note.ClusterID == "" { // two leaders may both have made one
+		if f.note.ClusterID == "" { // two leaders may each have generated an ID
 			f.note.ClusterID = n.ClusterID
 		}
 		f.publishNote(f.note)
 		if f.chain.Begun != 0 {
-			f.chain.entry(l)
+			f.chain.addEntry(l)
 			f.publishDigest()
 		}
 		return nil
@@ -103,10 +102,10 @@ func (f *fsm) digest(l *raft.Log, out *machine.Outcome) {
 	if f.chain.Begun == 0 {
 		return
 	}
-	f.chain.entry(l)
+	f.chain.addEntry(l)
 	var revision, last uint64
 	f.store.Read(func(m *machine.Machine) { revision, last = m.Revision(), uint64(m.LastToken()) })
-	f.chain.outcome(out, revision, last)
+	f.chain.addOutcome(out, revision, last)
 	f.publishDigest()
 }
 
@@ -132,13 +131,13 @@ func (f *fsm) stop(l *raft.Log, err error) error {
 // StoreConfiguration implements raft.ConfigurationStore.
 func (f *fsm) StoreConfiguration(index uint64, c raft.Configuration) {
 	if f.chain.Begun != 0 && index > f.chain.Index {
-		f.chain.configuration(index, c)
+		f.chain.addConfiguration(index, c)
 		f.publishDigest()
 	}
 	f.onConfiguration(index, c)
 }
 
-// Snapshot implements raft.FSM: a copy-on-write view, fast at any size.
+// Snapshot implements raft.FSM. It returns a copy-on-write view, which is fast at any size.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if f.stopped {
 		return nil, lease.ErrLogFailed
@@ -154,8 +153,8 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 func (f *fsm) Restore(from io.ReadCloser) error {
 	defer from.Close()
 	n, m, err := readSnapshot(from)
-	if err == nil && m.Level() > f.newest {
-		err = &LevelError{Level: m.Level(), Newest: f.newest}
+	if err == nil && m.Level() > f.maxLevel {
+		err = &LevelError{Level: m.Level(), Newest: f.maxLevel}
 	}
 	if err != nil {
 		f.restoreErr = err
@@ -192,7 +191,7 @@ func readSnapshot(from io.Reader) (n note, m *machine.Machine, err error) {
 	return n, m, err
 }
 
-// snapshot is a note, after its length, and a machine.
+// snapshot is serialized as a length-prefixed note followed by the state machine.
 type snapshot struct {
 	note note
 	view *machine.View
@@ -208,12 +207,12 @@ func (s snapshot) write(to io.Writer) error {
 	}
 	return s.view.Snapshot(func(chunk []byte) error {
 		_, err := to.Write(chunk)
-		runtime.Gosched() // serving goes first, also on one processor
+		runtime.Gosched() // let requests run first, even on a single CPU
 		return err
 	})
 }
 
-// Persist implements raft.FSMSnapshot; the node goes on meanwhile.
+// Persist implements raft.FSMSnapshot. The node keeps serving while it runs.
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
 	if err := s.write(sink); err != nil {
 		return errors.Join(err, sink.Cancel())

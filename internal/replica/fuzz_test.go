@@ -10,7 +10,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// FuzzEntry: whatever an entry holds, it is applied or stops the node.
+// FuzzEntry checks that any entry is either applied or stops the node.
 func FuzzEntry(f *testing.F) {
 	f.Add(machine.AppendBatch(nil, &machine.Batch{Stamp: 1, Commands: []machine.Command{&machine.Declare{Name: "a"}}}))
 	f.Add(append([]byte{noteMark}, `{"clusterId":"c"}`...))
@@ -18,10 +18,10 @@ func FuzzEntry(f *testing.F) {
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var failed error
-		x := &fsm{store: empty(), newest: machine.NewestLevel, fail: func(err error) { failed = err }}
+		x := &fsm{store: newEmptyStore(), maxLevel: machine.NewestLevel, fail: func(err error) { failed = err }}
 		got := x.Apply(&raft.Log{Index: 1, Term: 1, Type: raft.LogCommand, Data: b})
 		if _, ok := got.(error); ok != (failed != nil) {
-			t.Fatalf("%v, and the node was told %v", got, failed)
+			t.Fatalf("Apply returned %v, but the reported failure is %v", got, failed)
 		}
 		if failed != nil && x.Apply(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand}) != lease.ErrOutcomeUnknown {
 			t.Fatal("an entry was applied after one that could not be")
@@ -29,8 +29,8 @@ func FuzzEntry(f *testing.F) {
 	})
 }
 
-// FuzzSnapshot: a snapshot is read whole or refused, and writing it again gives
-// the same bytes.
+// FuzzSnapshot checks that a snapshot is either read completely or rejected, and that it
+// round-trips to the same bytes.
 func FuzzSnapshot(f *testing.F) {
 	for _, n := range []note{{}, {ClusterID: "c", Restored: &lease.Restored{ClusterID: "d", TokensAbove: 9}}} {
 		m := machine.New(7)
@@ -55,7 +55,7 @@ func FuzzSnapshot(f *testing.F) {
 			t.Fatal(err)
 		}
 		if err := (snapshot{n, m.Copy()}).write(&twice); err != nil || !bytes.Equal(once.Bytes(), twice.Bytes()) {
-			t.Fatalf("it does not come back as it was: %v", err)
+			t.Fatalf("the snapshot does not round-trip: %v", err)
 		}
 	})
 }

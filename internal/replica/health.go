@@ -41,16 +41,16 @@ func (r *Replica) Followed() []Followed {
 	return list
 }
 
-// Sizes are those of a data directory's files.
+// Sizes describes the files in a data directory.
 type Sizes struct {
 	Log, Snapshots int64 // bytes
-	// SnapshotAt is when the newest snapshot was written, zero for none, and Behind
-	// how many entries were applied since.
+	// SnapshotAt is when the newest snapshot was written, or zero if there is none. Behind is the
+	// number of entries applied since then.
 	SnapshotAt time.Time
 	Behind     uint64
 }
 
-// Sizes stats the files, so it blocks while their file system does.
+// Sizes stats the files, so it blocks if their file system hangs.
 func (r *Replica) Sizes() (s Sizes) {
 	for _, file := range logstore.Segments(r.cfg.Dir) {
 		s.Log += sizeOf(filepath.Join(r.cfg.Dir, file))
@@ -71,7 +71,7 @@ func (r *Replica) Sizes() (s Sizes) {
 	return s
 }
 
-// sizeOf returns a file's size; 0 if it has gone meanwhile.
+// sizeOf returns a file's size, or 0 if the file has been deleted.
 func sizeOf(file string) int64 {
 	info, err := os.Stat(file)
 	if err != nil {
@@ -80,15 +80,15 @@ func sizeOf(file string) int64 {
 	return info.Size()
 }
 
-// Members asks every member for its state. It returns them with the leader's name, if known, and
-// this node's term. A member is healthy if it answers and has caught up. Any node may be asked.
+// Members queries every member's state. It also returns the leader's name, if known, and this
+// node's term. A member is healthy if it responds and has caught up. Members works on any node.
 func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader string, term uint64) {
 	leaderID, serves := r.leader.get().id, r.Err() == nil
 	if !serves {
 		leaderID = ""
 	}
 	servers := r.servers()
-	answers := r.askOthers(servers, membersTimeout(ctx))
+	answers := r.queryOthers(servers, membersTimeout(ctx))
 	answers[r.self] = r.about()
 	furthest := uint64(0)
 	for _, s := range servers {
@@ -111,8 +111,8 @@ func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader stri
 	return list, peer.Name(leaderID), r.raft.CurrentTerm()
 }
 
-// membersTimeout is how long Members waits for a hung member: at most half of the time that is
-// left, so that the other members' answers still reach the caller.
+// membersTimeout is how long Members waits for a hung member. It is at most half of the
+// remaining time, so that the other members' responses still reach the caller.
 func membersTimeout(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(time.Second, time.Until(deadline)/2)
@@ -120,15 +120,15 @@ func membersTimeout(ctx context.Context) time.Duration {
 	return time.Second
 }
 
-// Commits waits until everything that is in the leader's log now is committed. It fails if ctx
-// ends first.
+// Commits waits until all entries currently in the leader's log are committed. It fails if ctx
+// is done first.
 func (r *Replica) Commits(ctx context.Context) error {
 	last, poll := r.raft.LastIndex(), time.Tick(10*time.Millisecond)
 	for r.raft.CommitIndex() < last {
 		select {
 		case <-poll:
 		case <-ctx.Done():
-			return errors.New("changes are not committed: too few other members write to their disks")
+			return errors.New("changes are not being committed: too few other members are writing to their disks")
 		}
 	}
 	return nil

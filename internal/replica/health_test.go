@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// TestTheLeaderKnowsWhoFollows: who answers and how far each is, without asking.
-func TestTheLeaderKnowsWhoFollows(t *testing.T) {
+// TestLeaderTracksFollowers checks that the leader knows which followers respond and how far
+// they lag, without querying them.
+func TestLeaderTracksFollowers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -26,7 +27,7 @@ func TestTheLeaderKnowsWhoFollows(t *testing.T) {
 		for _, id := range append(ids, l.nodeID) {
 			eventually(t, id+" has everything", func() bool { return followed(id) == Followed{ID: id, Answers: true} })
 		}
-		c.net.set(true, both(gone, l.nodeID, there)...)
+		c.net.set(true, bothDirections(gone, l.nodeID, there)...)
 		for i := range 10 {
 			acquire(t, l.Replica, i+1)
 		}
@@ -38,12 +39,12 @@ func TestTheLeaderKnowsWhoFollows(t *testing.T) {
 		if l.Term() == 0 || c.nodes[there].Term() != l.Term() {
 			t.Errorf("the terms are %d and %d", l.Term(), c.nodes[there].Term())
 		}
-		c.net.set(false, both(gone, l.nodeID, there)...)
+		c.net.set(false, bothDirections(gone, l.nodeID, there)...)
 		eventually(t, gone+" is back", func() bool { return followed(gone) == Followed{ID: gone, Answers: true} })
 	})
 }
 
-func TestSizesOfADirectory(t *testing.T) {
+func TestDirectorySizes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, Config{Dir: t.TempDir(), SnapshotEntries: 50, SnapshotInterval: 10 * time.Millisecond})
 		defer r.Close()
@@ -55,7 +56,7 @@ func TestSizesOfADirectory(t *testing.T) {
 		}
 		eventually(t, "there is a snapshot", func() bool { return !r.Sizes().SnapshotAt.IsZero() })
 		acquire(t, r, 60)
-		eventually(t, "the snapshot is behind", func() bool { return r.Sizes().Behind > 0 }) // raft counts an entry after its answer
+		eventually(t, "the snapshot is behind", func() bool { return r.Sizes().Behind > 0 }) // raft counts an entry after responding
 		if s := r.Sizes(); s.Snapshots == 0 || s.Behind > 60 || time.Since(s.SnapshotAt) > time.Minute {
 			t.Errorf("with a snapshot: %+v", s)
 		}

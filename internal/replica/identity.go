@@ -24,7 +24,7 @@ import (
 type identity struct {
 	ClusterID string `json:"clusterId"` // empty until known
 	NodeID    string `json:"nodeId"`
-	// Incarnation is empty in directories of the first builds.
+	// Incarnation is empty in directories created by the earliest builds.
 	Incarnation string `json:"incarnation,omitempty"`
 	// Starts counts the starts with a peer port, and StartsBefore has their nonces. See peer.Start.
 	Starts       uint64 `json:"starts,omitempty"`
@@ -33,11 +33,11 @@ type identity struct {
 	Address string `json:"address,omitempty"`
 	// List is Config.InitialCluster, until the cluster has formed.
 	List map[string]string `json:"initialCluster,omitempty"`
-	// Begun says that the directory has had a log. If it has none now, the log was lost.
+	// Begun is set once the directory has a log. If the log is then missing, it was lost.
 	Begun bool `json:"begun,omitempty"`
-	// Unserved says that the directory was restored, and nothing has changed since.
+	// Unserved is set if the directory was restored and nothing has changed since.
 	Unserved bool `json:"unserved,omitempty"`
-	// LogEnd is what the log must have at the next start.
+	// LogEnd is how far the log must reach at the next start.
 	LogEnd logstore.End `json:"logEnd,omitzero"`
 	// The next four fields exclude the node permanently, because the member that reported the
 	// problem may be offline at the next start.
@@ -51,13 +51,13 @@ type identity struct {
 	OutlivedBy *successor `json:"outlivedBy,omitempty"`
 	Outlived   string     `json:"outlived,omitempty"`
 	OutlivedAt time.Time  `json:"outlivedAt,omitzero"`
-	// Alone is when the directory began a cluster without other members; zero if it did not.
+	// Alone is when the directory formed a single-node cluster, or zero if it did not.
 	Alone time.Time `json:"alone,omitzero"`
 }
 
 func (id *identity) serverID() raft.ServerID { return peer.ID(id.NodeID, id.Incarnation) }
 
-// requiredLogEnd returns what the directory's log must have.
+// requiredLogEnd returns how far the directory's log must reach.
 func (id *identity) requiredLogEnd() logstore.End {
 	end := id.LogEnd
 	if id.Begun {
@@ -80,8 +80,8 @@ func (id *identity) writeTo(dir string, write func(file string, text []byte) err
 	return write(filepath.Join(dir, datadir.IdentityFile), fmt.Appendf(text, `,"checksum":"%s"}`+"\n", checksum(text)))
 }
 
-// readIdentity reads identity.json. Files of earlier builds have no checksum. Errors:
-// *datadir.CorruptError, the file system's.
+// readIdentity reads identity.json. Files written by earlier builds have no checksum. Errors:
+// *datadir.CorruptError, file system errors.
 func readIdentity(dir string) (*identity, error) {
 	file := filepath.Join(dir, datadir.IdentityFile)
 	text, err := os.ReadFile(file)
@@ -127,7 +127,7 @@ func (d *directory) loadIdentity(name string, initialCluster map[string]string) 
 	case id.OutlivedBy != nil:
 		return id.OutlivedBy.supersededError(d)
 	case name != "" && name != id.NodeID:
-		return refuse("data directory %s belongs to node %s, not %s: start it with --node-id %s, or with another directory",
+		return permanentErrorf("data directory %s belongs to node %s, not %s: start it with --node-id %s, or with another directory",
 			d.path, id.NodeID, name, id.NodeID)
 	}
 	return nil
@@ -140,7 +140,7 @@ func (d *directory) createIdentity(name string, initialCluster map[string]string
 		}
 	}
 	if initialCluster != nil && initialCluster[name] == "" {
-		return refuse("the initial cluster does not name this node, %s", name)
+		return permanentErrorf("the initial cluster does not include this node, %s", name)
 	}
 	d.id.Store(&identity{NodeID: name, Incarnation: peer.RandomID()})
 	return d.writeError(d.identity().writeTo(d.path, d.writeFile))
@@ -166,12 +166,12 @@ func (d *directory) update(change func(*identity)) error {
 // a failure, because the node must stop either way.
 func (d *directory) recordExclusion(change func(*identity)) {
 	if err := d.update(change); err != nil {
-		d.life.logger.Error("cannot write down that this directory must not be used any more", zap.Error(err))
+		d.life.logger.Error("failed to record that this data directory must not be used again", zap.Error(err))
 	}
 }
 
 // exclude stops the node. record stores the reason for later starts.
 func (d *directory) exclude(reason error, record func(*identity)) {
 	d.recordExclusion(record)
-	d.life.fail(excluded{reason})
+	d.life.fail(exclusionError{reason})
 }

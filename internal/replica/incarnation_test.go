@@ -21,23 +21,22 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// stops waits until a node has stopped by itself, and returns why.
-func stops(t *testing.T, n *node) error {
+// waitStopped waits until a node has stopped on its own, and returns the reason.
+func waitStopped(t *testing.T, n *node) error {
 	t.Helper()
 	<-n.done
 	return n.Err()
 }
 
-// TestAWipedVoterHasNoVote: a voter that has lost its disk has no vote. n1 and
-// n2 acknowledge a grant, n1 fails, n2 comes back empty, and n3, which does not
-// have the grant, returns.
-func TestAWipedVoterHasNoVote(t *testing.T) {
+// TestWipedVoterCannotVote checks that a voter that has lost its disk cannot vote. n1 and n2
+// acknowledge a grant, n1 fails, n2 comes back empty, and n3, which lacks the grant, returns.
+func TestWipedVoterCannotVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		ids := c.others(l)
 		behind, wiped := ids[0], ids[1]
-		c.same(l) // an empty node cannot say that there is a history
+		c.waitConverged(l) // an empty node could not report that a history exists
 		cfgBehind := c.stop(c.nodes[behind])
 		acquire(t, l.Replica, 0)
 		cfgWiped := c.stop(c.nodes[wiped])
@@ -45,26 +44,26 @@ func TestAWipedVoterHasNoVote(t *testing.T) {
 		cfgWiped.Dir = filepath.Join(t.TempDir(), "empty")
 		c.start(cfgBehind)
 		empty := c.start(cfgWiped)
-		err := stops(t, empty)
+		err := waitStopped(t, empty)
 		var replaced *ReplacedError
 		if !errors.As(err, &replaced) || replaced.NodeID != wiped || !strings.Contains(err.Error(), "cluster remove "+wiped) || !strings.Contains(err.Error(), "--join") {
 			t.Fatalf("it stopped with %v", err)
 		}
 		c.stop(empty)
-		// With --join it is refused too, until the old member has been removed.
+		// With --join it is also rejected, until the old member has been removed.
 		cfgWiped.Join, cfgWiped.InitialCluster = true, nil
 		joiner := c.start(cfgWiped)
 		c.start(cfgLeader)
 		next := c.leader()
 		var refusal *lease.MemberError
-		if _, err := next.AddMember(joiner.MemberID(), cfgWiped.PeerAddress, ""); !errors.As(err, &refusal) || !strings.Contains(err.Error(), "another data directory") {
-			t.Fatalf("a wiped voter was taken in: %v", err)
+		if _, err := next.AddMember(joiner.MemberID(), cfgWiped.PeerAddress, ""); !errors.As(err, &refusal) || !strings.Contains(err.Error(), "different data directory") {
+			t.Fatalf("a wiped voter was added: %v", err)
 		}
-		// At another address it is refused too.
-		if _, err := next.AddMember(joiner.MemberID(), memnet.Address(), ""); !errors.As(err, &refusal) || !strings.Contains(err.Error(), "another data directory") {
-			t.Fatalf("a wiped voter was taken in at another address: %v", err)
+		// At another address it is also rejected.
+		if _, err := next.AddMember(joiner.MemberID(), memnet.Address(), ""); !errors.As(err, &refusal) || !strings.Contains(err.Error(), "different data directory") {
+			t.Fatalf("a wiped voter was added at another address: %v", err)
 		}
-		if got := locks(t, next.store); got != 1 {
+		if got := countLocks(t, next.store); got != 1 {
 			t.Fatalf("%d locks: the acknowledged grant is lost", got)
 		}
 		if err := next.RemoveMember(wiped); err != nil {
@@ -76,13 +75,13 @@ func TestAWipedVoterHasNoVote(t *testing.T) {
 		})
 		eventually(t, "it votes", func() bool { return c.leader().PromoteMember(wiped) == nil })
 		acquire(t, c.leader().Replica, 1)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }
 
-// TestACopyOfAMember: a copy of a member's directory does not start at another
-// address, and the cluster does not move a member that runs.
-func TestACopyOfAMember(t *testing.T) {
+// TestMemberCopyIsRejected checks that a copy of a member's directory does not start at another
+// address, and that the cluster does not move a running member.
+func TestMemberCopyIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -91,11 +90,11 @@ func TestACopyOfAMember(t *testing.T) {
 		cfg := c.stop(original)
 		twin := cfg
 		twin.Dir = copyDir(t, cfg.Dir)
-		cfg.ElectionTimeout = time.Hour // it never stands: the leader is always another member
+		cfg.ElectionTimeout = time.Hour // it never becomes a candidate, so another member always leads
 		c.start(cfg)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 		twin.PeerAddress = memnet.Address()
-		if _, err := c.tryStart(twin); err == nil || !strings.Contains(err.Error(), cfg.NodeID+" runs at "+cfg.PeerAddress) {
+		if _, err := c.tryStart(twin); err == nil || !strings.Contains(err.Error(), cfg.NodeID+" is already running at "+cfg.PeerAddress) {
 			t.Fatalf("a copy started at another address: %v", err)
 		}
 		var refusal *lease.MemberError
@@ -106,9 +105,9 @@ func TestACopyOfAMember(t *testing.T) {
 	})
 }
 
-// TestACopyOfTheLeader hears from the leader itself that it runs elsewhere: no other member
-// can say for certain who leads.
-func TestACopyOfTheLeader(t *testing.T) {
+// TestLeaderCopyIsRejected checks that a copy of the leader learns from the leader itself that
+// it is running elsewhere. No other member can say for certain which node leads.
+func TestLeaderCopyIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		acquire(t, c.leader().Replica, 0)
@@ -118,17 +117,17 @@ func TestACopyOfTheLeader(t *testing.T) {
 		n1 := c.start(cfg)
 		eventually(t, "n1 leads", func() bool {
 			c.leader().TransferLeadership("n1")
-			return n1.told().Leader
+			return n1.reportedState().Leader
 		})
-		if _, err := c.tryStart(twin); err == nil || !strings.Contains(err.Error(), "n1 runs at "+cfg.PeerAddress) {
+		if _, err := c.tryStart(twin); err == nil || !strings.Contains(err.Error(), "n1 is already running at "+cfg.PeerAddress) {
 			t.Errorf("a copy of the leader ended with %v", err)
 		}
 	})
 }
 
-// TestADirectorySetBackStops: a member that was started again since must not
-// run on an older copy of its directory: the others have its later votes.
-func TestADirectorySetBackStops(t *testing.T) {
+// TestRolledBackDirectoryStops checks that a member cannot run on a copy of its directory that
+// predates its last start, because the others have seen its later votes.
+func TestRolledBackDirectoryStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -139,43 +138,43 @@ func TestADirectorySetBackStops(t *testing.T) {
 		for i := range 2 {
 			n := c.start(cfg)
 			acquire(t, c.leader().Replica, i+1)
-			c.same(c.leader())
-			for _, id := range c.others(n) { // whoever answers the copy knows the last start
+			c.waitConverged(c.leader())
+			for _, id := range c.others(n) { // every member that the copy may reach must know the last start
 				eventually(t, id+" knows the start", func() bool { return c.nodes[id].peers.Starts().Last(n.self).Nonce == n.peers.Start().Nonce })
 			}
 			c.stop(n)
 		}
 		again := c.start(old)
-		err := stops(t, again)
+		err := waitStopped(t, again)
 		var stale *CopyError
 		if !errors.As(err, &stale) || stale.NodeID != cfg.NodeID || stale.This != 2 || stale.Last != 3 {
 			t.Fatalf("its second start, after a third one elsewhere, stopped with %v", err)
 		}
 		c.stop(again)
 		if _, err := c.tryStart(old); !errors.As(err, &stale) {
-			t.Errorf("it was let in when it was started again: %v", err)
+			t.Errorf("the copy was accepted on restart: %v", err)
 		}
 		c.start(cfg)
 		acquire(t, c.leader().Replica, 3)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }
 
-// TestTheAdviceToACopyKeepsTheMember: whoever reads it may have started a copy beside
-// the member itself, which is not to be removed then.
-func TestTheAdviceToACopyKeepsTheMember(t *testing.T) {
+// TestCopyErrorAdviceKeepsMember checks that the advice first covers a copy that was started
+// alongside the real member, which must not be removed.
+func TestCopyErrorAdviceKeepsMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text := (&CopyError{NodeID: "n2", This: 2, Last: 2}).Error()
 		before, _, found := strings.Cut(text, "distlock cluster remove n2")
-		if !found || !strings.Contains(before, "if n2 runs elsewhere, only delete this directory; if not, ") {
+		if !found || !strings.Contains(before, "if n2 is running elsewhere, just delete this directory; if not, ") {
 			t.Error(text)
 		}
 	})
 }
 
-// TestTheAdviceHelpsWithoutALeader: who has lost most members has no leader that could
-// remove one, and is told how to get one.
-func TestTheAdviceHelpsWithoutALeader(t *testing.T) {
+// TestAdviceCoversLostMajority checks that the errors explain how to get a leader, because a
+// cluster that has lost most members cannot remove one.
+func TestAdviceCoversLostMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, err := range []error{
 			&ReplacedError{NodeID: "n2"}, &CopyError{NodeID: "n2"}, &DivergedError{NodeID: "n2", Alone: true}, &datadir.CorruptError{Member: "n2", Err: os.ErrNotExist},
@@ -187,37 +186,37 @@ func TestTheAdviceHelpsWithoutALeader(t *testing.T) {
 	})
 }
 
-// TestAMoveIsAgreed: a member that has moved does not start before the cluster
-// agrees.
-func TestAMoveIsAgreed(t *testing.T) {
+// TestMoveRequiresApproval checks that a member does not start at a new address until the
+// cluster has recorded the move.
+func TestMoveRequiresApproval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		acquire(t, l.Replica, 0)
 		cfg := c.stop(c.nodes[c.others(l)[0]])
-		c.misses(l, cfg.NodeID)
+		c.waitUnreachable(l, cfg.NodeID)
 		cfg.PeerAddress = memnet.Address()
 		var moved *MovedError
 		if _, err := c.tryStart(cfg); !errors.As(err, &moved) {
-			t.Fatalf("it started at an address that nobody knows: %v", err)
+			t.Fatalf("it started at an unrecorded address: %v", err)
 		}
-		for range 2 { // it may be repeated
+		for range 2 { // AddMember is idempotent
 			if _, err := l.AddMember(cfg.NodeID, cfg.PeerAddress, ""); err != nil {
 				t.Fatal(err)
 			}
 		}
 		c.start(cfg)
 		acquire(t, c.leader().Replica, 1)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 		if s, _ := c.leader().server(c.nodes[cfg.NodeID].self); string(s.Address) != cfg.PeerAddress || s.Suffrage != raft.Voter {
 			t.Errorf("recorded: %+v", s)
 		}
 	})
 }
 
-// TestNoMoveToWhereAMemberIsNot: the leader runs, so it has not moved, and where another
-// node answers no member can have moved to.
-func TestNoMoveToWhereAMemberIsNot(t *testing.T) {
+// TestImpossibleMovesAreRejected checks that the running leader cannot be moved, and that no
+// member can be moved to an address where another node is running.
+func TestImpossibleMovesAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refuses := func(l *node, id, to, why string) {
 			t.Helper()
@@ -228,14 +227,14 @@ func TestNoMoveToWhereAMemberIsNot(t *testing.T) {
 		}
 		c, other := newCluster(t, 3, nil), newCluster(t, 1, nil)
 		l, alone, free := c.nodes["n1"], other.leader(), memnet.Address()
-		eventually(t, "n1 leads", func() bool { // the other cluster knows its name, and tells nobody else
+		eventually(t, "n1 leads", func() bool { // the other cluster replies only to a node whose name it knows
 			c.leader().TransferLeadership("n1")
-			return l.told().Leader
+			return l.reportedState().Leader
 		})
-		refuses(l, "n1", free, "it leads, at "+l.cfg.PeerAddress+": stop it there")
+		refuses(l, "n1", free, "it is the leader at "+l.cfg.PeerAddress+": stop it there")
 		refuses(alone, "n1", free, "restart it with --peer-address "+free)
 		c.stop(c.nodes["n2"])
-		c.misses(l, "n2")
+		c.waitUnreachable(l, "n2")
 		waits := c.start(Config{NodeID: "n9", PeerAddress: memnet.Address(), Join: true})
 		for _, n := range []*node{waits, alone} {
 			refuses(l, "n2", n.cfg.PeerAddress, "is not member n2")
@@ -243,10 +242,10 @@ func TestNoMoveToWhereAMemberIsNot(t *testing.T) {
 	})
 }
 
-// TestAnotherClusterAgreesToNoMove: members of the first builds have the same id in every
-// cluster. One that is started on the directory of another cluster's member is called by
-// the leader of this one.
-func TestAnotherClusterAgreesToNoMove(t *testing.T) {
+// TestOtherClusterCannotApproveMove covers members created by the earliest builds, which have
+// the same ID in every cluster. A node that is started on another cluster's directory is dialed
+// by this cluster's leader, which must not count as approval.
+func TestOtherClusterCannotApproveMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := func(cfg *Config) {
 			file := filepath.Join(cfg.Dir, datadir.IdentityFile)
@@ -258,12 +257,12 @@ func TestAnotherClusterAgreesToNoMove(t *testing.T) {
 			}
 		}
 		one, other := newCluster(t, 3, first), newCluster(t, 3, first)
-		one.same(one.leader())
+		one.waitConverged(one.leader())
 		var cfg Config
 		for _, id := range []string{"n1", "n2", "n3"} {
 			cfg = one.stop(one.nodes[id])
 		}
-		other.same(other.leader())
+		other.waitConverged(other.leader())
 		cfg.PeerAddress = other.stop(other.nodes["n3"]).PeerAddress
 		var moved *MovedError
 		if _, err := one.tryStart(cfg); !errors.As(err, &moved) {
@@ -272,30 +271,30 @@ func TestAnotherClusterAgreesToNoMove(t *testing.T) {
 	})
 }
 
-// TestAMoveNamesTheCluster: the directory may be that of another cluster's member of the
-// same name, which has not moved.
-func TestAMoveNamesTheCluster(t *testing.T) {
+// TestMovedErrorNamesCluster checks that the error names the cluster, because the directory may
+// belong to another cluster's member with the same name that has not moved.
+func TestMovedErrorNamesCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		n := c.nodes[c.others(l)[0]]
-		c.same(l)
+		c.waitConverged(l)
 		cfg := c.stop(n)
 		cfg.PeerAddress = memnet.Address()
-		if _, err := c.tryStart(cfg); err == nil || !strings.Contains(err.Error(), "is of cluster "+l.ClusterID()+", which knows node "+n.nodeID) {
-			t.Errorf("it ended with %v", err)
+		if _, err := c.tryStart(cfg); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+l.ClusterID()+", which knows node "+n.nodeID) {
+			t.Errorf("start returned %v", err)
 		}
 	})
 }
 
-// TestAMemberThatFindsNobodyMoves: all others have moved while a member was down, so
-// that it knows none of them where they are now. It starts at another address, too, once
-// the cluster knows that.
-func TestAMemberThatFindsNobodyMoves(t *testing.T) {
+// TestMoveAfterAllOthersMoved covers a member that was down while all the others moved, so it
+// knows none of their addresses. It can still start at a new address once the cluster records
+// it.
+func TestMoveAfterAllOthersMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		acquire(t, c.leader().Replica, 0)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 		configs, moved := make(map[string]Config), make(map[string]string)
 		for _, id := range []string{"n1", "n2", "n3"} {
 			cfg := c.stop(c.nodes[id])
@@ -316,18 +315,18 @@ func TestAMemberThatFindsNobodyMoves(t *testing.T) {
 		})
 		c.start(configs["n3"])
 		acquire(t, c.leader().Replica, 1)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }
 
-// TestAMovedMemberHearsThatItWasRemoved, when it was down then, and starts at another
-// address; also when there is another member of its name.
-func TestAMovedMemberHearsThatItWasRemoved(t *testing.T) {
+// TestMovedMemberLearnsOfRemoval checks that a member that was removed while down learns of it
+// when it starts at another address, even if a new member has taken its name.
+func TestMovedMemberLearnsOfRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		c.same(l)
+		c.waitConverged(l)
 		name := c.others(l)[0]
 		cfg := c.stop(c.nodes[name])
 		if err := l.RemoveMember(name); err != nil {
@@ -340,7 +339,7 @@ func TestAMovedMemberHearsThatItWasRemoved(t *testing.T) {
 			var removed *RemovedError
 			for range 2 {
 				if _, err := c.tryStart(cfg); !errors.As(err, &removed) || removed.NodeID != name {
-					t.Errorf("it ended with %v", err)
+					t.Errorf("start returned %v", err)
 				}
 			}
 		}
@@ -353,8 +352,8 @@ func TestAMovedMemberHearsThatItWasRemoved(t *testing.T) {
 	})
 }
 
-// TestAllMembersMove: members of which so many have moved at once that there is no
-// leader find each other where Moved says, and agree; then nobody needs it any more.
+// TestAllMembersMove checks that when too many members move to elect a leader, they find each
+// other through Moved and record the moves, after which Moved is unnecessary.
 func TestAllMembersMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, moving := range []int{2, 3} {
@@ -392,14 +391,14 @@ func TestAllMembersMove(t *testing.T) {
 				c.start(cfg)
 			}
 			acquire(t, c.leader().Replica, 2)
-			c.same(c.leader())
+			c.waitConverged(c.leader())
 		}
 	})
 }
 
-// TestAMemberThatRunsHasNotMoved: Moved does not let a copy of a member's directory
-// run beside the member.
-func TestAMemberThatRunsHasNotMoved(t *testing.T) {
+// TestMovedDoesNotAdmitCopy checks that Moved does not let a copy of a member's directory run
+// alongside the member.
+func TestMovedDoesNotAdmitCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		acquire(t, c.leader().Replica, 0)
@@ -407,7 +406,7 @@ func TestAMemberThatRunsHasNotMoved(t *testing.T) {
 		twin := cfg
 		twin.Dir = copyDir(t, cfg.Dir)
 		c.start(cfg)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 		twin.PeerAddress = memnet.Address()
 		twin.Moved = map[string]string{"n1": twin.PeerAddress}
 		if _, err := c.tryStart(twin); err == nil || !strings.Contains(err.Error(), "stop it there") {
@@ -417,11 +416,11 @@ func TestAMemberThatRunsHasNotMoved(t *testing.T) {
 	})
 }
 
-// TestAWipedMemberDoesNotLeadAlone: a member that lost its directory, and is
-// started without a list, stops as soon as a member of its old cluster looks for it,
-// before it has granted anything. So it does however often it is started again, as a
-// supervisor does; also when it has begun a history alone while the others were away.
-func TestAWipedMemberDoesNotLeadAlone(t *testing.T) {
+// TestWipedMemberDoesNotLeadAlone covers a member that lost its directory and is started without
+// a list. It must stop as soon as a member of its old cluster dials it, before it grants
+// anything, however often a supervisor restarts it. It must also stop if it formed a cluster
+// alone while the others were down.
+func TestWipedMemberDoesNotLeadAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -432,7 +431,7 @@ func TestAWipedMemberDoesNotLeadAlone(t *testing.T) {
 		var replaced *ReplacedError
 		for range 3 {
 			alone := c.start(cfg)
-			if err := stops(t, alone); !errors.As(err, &replaced) || replaced.NodeID != cfg.NodeID || replaced.ClusterID != l.ClusterID() {
+			if err := waitStopped(t, alone); !errors.As(err, &replaced) || replaced.NodeID != cfg.NodeID || replaced.ClusterID != l.ClusterID() {
 				t.Fatalf("it stopped with %v", err)
 			}
 			if n := len(alone.configuration().Servers.Servers); n > 0 {
@@ -448,7 +447,7 @@ func TestAWipedMemberDoesNotLeadAlone(t *testing.T) {
 		for _, other := range others {
 			c.start(other)
 		}
-		if err := stops(t, alone); !errors.As(err, &replaced) {
+		if err := waitStopped(t, alone); !errors.As(err, &replaced) {
 			t.Fatalf("it stopped with %v", err)
 		}
 		c.stop(alone)
@@ -457,13 +456,13 @@ func TestAWipedMemberDoesNotLeadAlone(t *testing.T) {
 		}
 		cfg.Dir = own
 		c.start(cfg)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }
 
-// TestAMoveIsRememberedWithoutTheLog: a member that has moved may be killed
-// before the move is in its log, and then be needed to elect the next leader.
-func TestAMoveIsRememberedWithoutTheLog(t *testing.T) {
+// TestMoveIsStoredOutsideLog covers a moved member that is killed before the move reaches its
+// log, and is then needed to elect the next leader.
+func TestMoveIsStoredOutsideLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -471,19 +470,19 @@ func TestAMoveIsRememberedWithoutTheLog(t *testing.T) {
 		ids := c.others(l)
 		cfg := c.stop(c.nodes[ids[0]])
 		before := copyDir(t, cfg.Dir)
-		c.misses(l, cfg.NodeID)
+		c.waitUnreachable(l, cfg.NodeID)
 		cfg.PeerAddress = memnet.Address()
 		if _, err := l.AddMember(cfg.NodeID, cfg.PeerAddress, ""); err != nil {
 			t.Fatal(err)
 		}
 		c.start(cfg)
 		stopped := c.stop(c.nodes[cfg.NodeID])
-		// The log as before the move, with the identity file that has the move.
-		told, err := os.ReadFile(filepath.Join(stopped.Dir, datadir.IdentityFile))
+		// Combine the log from before the move with the identity file that records the move.
+		identity, err := os.ReadFile(filepath.Join(stopped.Dir, datadir.IdentityFile))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(before, datadir.IdentityFile), told, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(before, datadir.IdentityFile), identity, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		cfg.Dir = before
@@ -493,9 +492,9 @@ func TestAMoveIsRememberedWithoutTheLog(t *testing.T) {
 	})
 }
 
-// TestListsThatDiffer: nodes of a new cluster with different lists do not
-// begin, and name both lists.
-func TestListsThatDiffer(t *testing.T) {
+// TestMismatchedInitialClusters checks that nodes with different member lists do not form a
+// cluster, and that the error shows both lists.
+func TestMismatchedInitialClusters(t *testing.T) {
 	start := func(t *testing.T, lists map[string][]string) (*cluster, map[string]string) {
 		c := &cluster{t: t, net: newNetwork(), nodes: make(map[string]*node)}
 		at := make(map[string]string)
@@ -516,7 +515,7 @@ func TestListsThatDiffer(t *testing.T) {
 			c, at := start(t, map[string][]string{"n1": {"n1", "n2"}, "n2": {"n1", "n2", "n3"}, "n3": {"n1", "n2", "n3"}})
 			for _, id := range []string{"n1", "n2"} {
 				var lists *ListError
-				if err := stops(t, c.nodes[id]); !errors.As(err, &lists) || !strings.Contains(err.Error(), "n1="+at["n1"]+",n2="+at["n2"]+",") ||
+				if err := waitStopped(t, c.nodes[id]); !errors.As(err, &lists) || !strings.Contains(err.Error(), "n1="+at["n1"]+",n2="+at["n2"]+",") ||
 					!strings.Contains(err.Error(), "n3="+at["n3"]) {
 					t.Errorf("%s stopped with %v", id, err)
 				}
@@ -534,22 +533,21 @@ func TestListsThatDiffer(t *testing.T) {
 			for _, id := range []string{"n2", "n3"} {
 				list := map[string]string{"n1": first.cfg.PeerAddress, "n2": memnet.Address(), "n3": memnet.Address()}
 				n := c.start(Config{NodeID: id, PeerAddress: list[id], InitialCluster: list})
-				if err := stops(t, n); err == nil || !strings.Contains(err.Error(), "n1 at ") || !strings.Contains(err.Error(), "has a history already") {
+				if err := waitStopped(t, n); err == nil || !strings.Contains(err.Error(), "n1 at ") || !strings.Contains(err.Error(), "already belongs to cluster") {
 					t.Errorf("%s stopped with %v", id, err)
 				}
 			}
 			acquire(t, first.Replica, 1)
 			if err := first.Err(); err != nil {
-				t.Errorf("who serves stopped for a stranger's list: %v", err)
+				t.Errorf("the serving node stopped because of another node's list: %v", err)
 			}
 		})
 	})
 }
 
-// TestANewClusterWaitsForAll: a new cluster begins only once all members have
-// answered. A majority is not enough: one of it could be a member that has lost
-// its disk.
-func TestANewClusterWaitsForAll(t *testing.T) {
+// TestBootstrapWaitsForAllMembers checks that a new cluster forms only after all members have
+// responded. A majority is not enough, because it could include a member that has lost its disk.
+func TestBootstrapWaitsForAllMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, net: newNetwork(), nodes: make(map[string]*node)}
 		list := map[string]string{"n1": memnet.Address(), "n2": memnet.Address(), "n3": memnet.Address()}
@@ -561,29 +559,29 @@ func TestANewClusterWaitsForAll(t *testing.T) {
 			if n := c.nodes[id]; n.raft.LastIndex() > 0 || n.Err() != nil {
 				t.Errorf("%s has begun: %v", id, n.Err())
 			}
-			cfg := c.stop(c.nodes[id]) // and may be stopped, and started again
+			cfg := c.stop(c.nodes[id]) // a waiting node can be restarted
 			c.start(cfg)
 		}
 		c.start(Config{NodeID: "n3", PeerAddress: list["n3"], InitialCluster: list})
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		c.same(l)
+		c.waitConverged(l)
 		for id, n := range c.nodes {
 			if name, incarnation := peer.SplitID(n.self); name != id || incarnation == "" {
-				t.Errorf("%s goes by %q", id, n.self)
+				t.Errorf("%s has ID %q", id, n.self)
 			}
 		}
 	})
 }
 
-// TestAMemberWithoutItsLog: a member that has its identity but no log has lost
-// its history.
-func TestAMemberWithoutItsLog(t *testing.T) {
+// TestMemberWithoutLogIsRejected checks that a member with an identity but no log is treated as
+// having lost its history.
+func TestMemberWithoutLogIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		c.same(l)
+		c.waitConverged(l)
 		cfg := c.stop(c.nodes[c.others(l)[0]])
 		entries, err := os.ReadDir(cfg.Dir)
 		if err != nil {
@@ -609,14 +607,14 @@ func TestAMemberWithoutItsLog(t *testing.T) {
 	})
 }
 
-// TestStrangersAreToldNothing: a node that is no member is told nothing,
-// whatever names it knows, and nothing of it reaches raft.
-func TestStrangersAreToldNothing(t *testing.T) {
+// TestNonMembersLearnNothing checks that a non-member gets no information and cannot reach raft,
+// whichever names it knows.
+func TestNonMembersLearnNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		raised(t, l.Replica, machine.NewestLevel)
+		waitForLevel(t, l.Replica, machine.NewestLevel)
 		follower := c.nodes[c.others(l)[0]]
 		eventually(t, "the follower knows the cluster", func() bool { return follower.ClusterID() != "" && follower.store.Level() == machine.NewestLevel })
 		known := follower.self
@@ -643,13 +641,13 @@ func TestStrangersAreToldNothing(t *testing.T) {
 				if err := h.Send(conn, kind); err != nil {
 					t.Fatal(err)
 				}
-				told, _ := io.ReadAll(conn)
+				response, _ := io.ReadAll(conn)
 				conn.Close()
-				if len(told) > 0 && (told[0] == peer.AnswerMember || told[0] == peer.AnswerLegacy) {
-					t.Errorf("%s, %c: welcome", what, kind)
+				if len(response) > 0 && (response[0] == peer.AnswerMember || response[0] == peer.AnswerLegacy) {
+					t.Errorf("%s, %c: accepted", what, kind)
 				}
-				if h.To != l.self && (strings.Contains(string(told), l.ClusterID()) || strings.Contains(string(told), string(l.self))) {
-					t.Errorf("%s, %c: told %q", what, kind, told)
+				if h.To != l.self && (strings.Contains(string(response), l.ClusterID()) || strings.Contains(string(response), string(l.self))) {
+					t.Errorf("%s, %c: got %q", what, kind, response)
 				}
 			}
 		}
@@ -663,8 +661,8 @@ func TestStrangersAreToldNothing(t *testing.T) {
 			if err := h.Send(conn, peer.KindIntroduce); err != nil {
 				t.Fatal(err)
 			}
-			if told, _ := io.ReadAll(conn); len(told) > 0 {
-				t.Errorf("%+v: told %q", h, told)
+			if response, _ := io.ReadAll(conn); len(response) > 0 {
+				t.Errorf("%+v: got %q", h, response)
 			}
 			conn.Close()
 		}
@@ -674,15 +672,14 @@ func TestStrangersAreToldNothing(t *testing.T) {
 	})
 }
 
-// TestEveryConnectionIsForOneDisk: raft's calls name no target, so each
-// connection does: messages for one disk reach no other disk at the same
-// address.
-func TestEveryConnectionIsForOneDisk(t *testing.T) {
+// TestConnectionsTargetOneIncarnation checks that messages for one incarnation never reach
+// another at the same address. Raft's calls do not name a target, so each connection does.
+func TestConnectionsTargetOneIncarnation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		id := c.others(l)[0]
-		right := c.nodes[id].end()
+		right := c.nodes[id].endpoint()
 		wrong := peer.Endpoint{ID: peer.ID(id, peer.RandomID()), Address: right.Address}
 		var other *peer.WrongNodeError
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -698,7 +695,7 @@ func TestEveryConnectionIsForOneDisk(t *testing.T) {
 			conn.Close()
 		}
 		if _, err := l.peers.About(wrong, time.Second); err == nil {
-			t.Error("another disk told about itself")
+			t.Error("another incarnation responded to About")
 		}
 		for _, call := range []func() error{
 			func() error {
@@ -725,26 +722,26 @@ func TestEveryConnectionIsForOneDisk(t *testing.T) {
 	})
 }
 
-// TestADirectoryOfAnEarlierBuild: a directory of a build before incarnations
-// keeps its bare name for good.
-func TestADirectoryOfAnEarlierBuild(t *testing.T) {
+// TestLegacyDirectoryKeepsBareName checks that a directory created by a build without
+// incarnations keeps its bare name permanently.
+func TestLegacyDirectoryKeepsBareName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		r, err := tryOpen(Config{Dir: dir, newest: machine.FirstLevel})
+		r, err := tryOpen(Config{Dir: dir, maxLevel: machine.FirstLevel})
 		if err != nil {
 			t.Fatal(err)
 		}
-		lead(t, r)
+		waitLeader(t, r)
 		acquire(t, r, 0)
 		if err := r.Close(); err != nil {
 			t.Fatal(err)
 		}
-		bare(t, dir)
+		resetToLegacy(t, dir)
 		for range 2 {
 			r = open(t, Config{Dir: dir, PeerAddress: memnet.Address()})
 			acquire(t, r, 1)
 			if r.self != "n1" {
-				t.Errorf("it goes by %s", r.self)
+				t.Errorf("its ID is %s", r.self)
 			}
 			if err := r.Close(); err != nil {
 				t.Fatal(err)
@@ -753,22 +750,22 @@ func TestADirectoryOfAnEarlierBuild(t *testing.T) {
 	})
 }
 
-// TestAnotherClusterAtTheOldAddress: a member of an earlier build has moved, and where it was
-// runs another cluster's member of the same name, which had the same id.
-func TestAnotherClusterAtTheOldAddress(t *testing.T) {
+// TestOtherClusterAtOldAddress covers a member created by an earlier build that has moved, while
+// another cluster's member with the same name and ID runs at its old address.
+func TestOtherClusterAtOldAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			if _, err := os.Stat(cfg.Dir); err != nil {
-				bareIdentity(t, cfg.Dir, cfg.NodeID)
+				writeLegacyIdentity(t, cfg.Dir, cfg.NodeID)
 			}
 		})
 		l := c.leader()
-		c.same(l)
+		c.waitConverged(l)
 		cfg := c.stop(c.nodes[c.others(l)[0]])
-		c.misses(l, cfg.NodeID)
+		c.waitUnreachable(l, cfg.NodeID)
 		other := Config{Dir: t.TempDir(), PeerAddress: memnet.Address()}
-		bareIdentity(t, other.Dir, cfg.NodeID)
-		for _, address := range []string{other.PeerAddress, cfg.PeerAddress} { // it has its history before it is there
+		writeLegacyIdentity(t, other.Dir, cfg.NodeID)
+		for _, address := range []string{other.PeerAddress, cfg.PeerAddress} { // it forms its cluster before taking the old address
 			other.PeerAddress, other.Store = address, nil
 			r := open(t, other)
 			defer r.Close()
@@ -788,22 +785,23 @@ func TestAnotherClusterAtTheOldAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := c.tryStart(cfg); err != nil {
-			t.Errorf("where its cluster knows it: %v", err)
+			t.Errorf("at its recorded address: %v", err)
 		}
 	})
 }
 
-// bareIdentity makes a directory of a build before incarnations, without a history.
-func bareIdentity(t *testing.T, dir, name string) {
+// writeLegacyIdentity creates a directory with no history, as a build without incarnations
+// would.
+func writeLegacyIdentity(t *testing.T, dir, name string) {
 	t.Helper()
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, datadir.IdentityFile), fmt.Appendf(nil, `{"nodeId":%q}`, name), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// bare turns a directory into one of a build before incarnations, led by a lone
-// node.
-func bare(t *testing.T, dir string) {
+// resetToLegacy empties a directory and gives it the identity of a single node without an
+// incarnation.
+func resetToLegacy(t *testing.T, dir string) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -814,10 +812,10 @@ func bare(t *testing.T, dir string) {
 			t.Fatal(err)
 		}
 	}
-	bareIdentity(t, dir, "n1")
+	writeLegacyIdentity(t, dir, "n1")
 }
 
-func TestNames(t *testing.T) {
+func TestCheckName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, ok := range map[string]bool{"n1": true, "a.b-c_d@e": true, "": false, strings.Repeat("x", 65): false, "a#b": false, "a=b": false, "a,b": false} {
 			if err := checkName(name); (err == nil) != ok {

@@ -14,8 +14,9 @@ import (
 )
 
 // Leader waits until a leader is known. It returns a connection for forwarding calls to it, or
-// nil if this node leads, and a context that ends when it is no longer known to lead. Each lane
-// has its own connection, so that a congested lane does not block the others.
+// nil if this node is the leader, and a context that is canceled when that node is no longer
+// known to lead. Each lane has its own connection, so that a congested lane does not block the
+// others.
 func (r *Replica) Leader(ctx context.Context, lane int) (grpc.ClientConnInterface, context.Context, error) {
 	for r.Err() == nil {
 		l, tenure, changed := r.leader.watch()

@@ -24,7 +24,7 @@ type leadership struct {
 	hasLed     atomic.Bool // since the node started
 
 	mu      sync.Mutex
-	leaving chan<- struct{} // on which the manager reports that it is ready for a hand-over
+	leaving chan<- struct{} // the manager signals here when it is ready for a handover
 }
 
 // watch notifies the manager of every change until the node stops.
@@ -72,7 +72,7 @@ func (l *leadership) watch() {
 
 // report notifies the manager of a change. It returns false if the node stops first. Calls are
 // routed here only while the manager knows that it leads, so that a call which the manager
-// refuses waits for the next leader.
+// rejects waits for the next leader.
 func (l *leadership) report(before, now lease.Leadership) bool {
 	if !now.Leader {
 		l.leader.update(func(known *leader) {
@@ -99,26 +99,26 @@ func (l *leadership) report(before, now lease.Leadership) bool {
 	return true
 }
 
-// establish returns once all entries of earlier terms are applied and the cluster has an ID. A
-// new cluster gets its ID before it answers anybody, so that a holder can always tell it from
-// another cluster. A node that begins alone begins at the highest level.
+// establish returns once all entries from earlier terms are applied and the cluster has an ID. A
+// new cluster gets its ID before it serves any request, so that a holder can always distinguish
+// it from another cluster. A single-node cluster starts at the highest level.
 func (l *leadership) establish() error {
 	if err := l.wait(func() raft.Future { return l.raft.Barrier(0) }); err != nil || l.clusterID() != "" {
 		return err
 	}
 	first := note{ClusterID: peer.RandomID()}
 	if len(l.servers()) == 1 {
-		first.Level = l.cfg.newest
+		first.Level = l.cfg.maxLevel
 	}
 	return l.levels.writeNote(first)
 }
 
 const prepareTimeout = 500 * time.Millisecond
 
-// prepareHandOver lets the manager record the time left on leases, which would otherwise get a
-// full TTL from the next leader. The hand-over proceeds if that takes too long. The caller must
-// call setLeaving(nil) afterwards.
-func (l *leadership) prepareHandOver() {
+// prepareHandover lets the manager record the time left on leases, which would otherwise get a
+// full TTL from the next leader. The handover proceeds if that takes too long. The caller must
+// call setLeaving(nil) afterward.
+func (l *leadership) prepareHandover() {
 	ready := make(chan struct{}, 1)
 	l.setLeaving(ready)
 	select {
@@ -135,7 +135,7 @@ func (l *leadership) setLeaving(ready chan<- struct{}) {
 	l.leader.wake()
 }
 
-// followLeader tracks which other node leads, and asks it for its client address.
+// followLeader tracks which other node is the leader, and requests its client address.
 func (l *leadership) followLeader() {
 	observations := make(chan raft.Observation, 1)
 	observer := raft.NewObserver(observations, false, func(o *raft.Observation) bool {

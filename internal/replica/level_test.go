@@ -15,30 +15,30 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// raised waits until a replica is at a level.
-func raised(t *testing.T, r *Replica, level machine.Level) {
+// waitForLevel waits until a replica is at a level.
+func waitForLevel(t *testing.T, r *Replica, level machine.Level) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%s is at level %d", r.nodeID, level), func() bool { return r.cfg.Store.Level() >= level })
 }
 
-// TestALoneNodeRaisesItsLevel: no other member has to know the level.
-func TestALoneNodeRaisesItsLevel(t *testing.T) {
+// TestSingleNodeRaisesLevel checks that a single node raises its level on its own.
+func TestSingleNodeRaisesLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		old := open(t, Config{Dir: dir, newest: machine.FirstLevel})
+		old := open(t, Config{Dir: dir, maxLevel: machine.FirstLevel})
 		out, err := propose(old, &machine.Acquire{Request: 1, Names: []string{"a"}, Mode: machine.Exclusive, TTL: 1e9})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := old.levels.tryRaise(); err == nil || old.cfg.Store.Level() != machine.FirstLevel {
-			t.Fatalf("raised above what it knows, to %d: %v", old.cfg.Store.Level(), err)
+			t.Fatalf("raised above its highest supported level, to %d: %v", old.cfg.Store.Level(), err)
 		}
 		if err := old.Close(); err != nil {
 			t.Fatal(err)
 		}
 		// The next build reads what the previous one wrote.
 		r := open(t, Config{Dir: dir})
-		raised(t, r, machine.NewestLevel)
+		waitForLevel(t, r, machine.NewestLevel)
 		kept := func(r *Replica) {
 			t.Helper()
 			var hold machine.Lease
@@ -51,8 +51,8 @@ func TestALoneNodeRaisesItsLevel(t *testing.T) {
 		if err := r.Close(); err != nil {
 			t.Fatal(err)
 		}
-		// The previous build refuses what it does not know.
-		again, err := Open(Config{Dir: dir, Store: lease.NewStore(0), SegmentSize: 1 << 20, newest: machine.FirstLevel})
+		// The previous build rejects a level that it does not support.
+		again, err := Open(Config{Dir: dir, Store: lease.NewStore(0), SegmentSize: 1 << 20, maxLevel: machine.FirstLevel})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,8 +63,8 @@ func TestALoneNodeRaisesItsLevel(t *testing.T) {
 			t.Errorf("a build of the first level on a history of the second: %v", again.Err())
 		}
 		again.Close()
-		r = open(t, Config{Dir: dir}) // and has harmed nothing
-		raised(t, r, machine.NewestLevel)
+		r = open(t, Config{Dir: dir}) // the data is unharmed
+		waitForLevel(t, r, machine.NewestLevel)
 		kept(r)
 		if err := r.Close(); err != nil {
 			t.Fatal(err)
@@ -72,9 +72,9 @@ func TestALoneNodeRaisesItsLevel(t *testing.T) {
 	})
 }
 
-// TestANewNodeBeginsAtItsLevel: locks that were declared in its first moment were
-// listed by name, not in the order of their creation.
-func TestANewNodeBeginsAtItsLevel(t *testing.T) {
+// TestNewNodeStartsAtNewestLevel checks that a new node never serves at a lower level, where
+// locks declared right after startup would be listed by name instead of in creation order.
+func TestNewNodeStartsAtNewestLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, Config{Dir: t.TempDir()})
 		if level := r.cfg.Store.Level(); level != machine.NewestLevel {
@@ -86,21 +86,21 @@ func TestANewNodeBeginsAtItsLevel(t *testing.T) {
 	})
 }
 
-// TestBuildsOfTheFirstLevelStopAtALevelChange: they ignore the level in a note, so an
-// entry before the note must have a command that they do not know. They know the kinds
-// 1 to 12.
-func TestBuildsOfTheFirstLevelStopAtALevelChange(t *testing.T) {
+// TestFirstLevelBuildsStopAtLevelChange checks that a command unknown to first-level builds
+// precedes the note, because those builds ignore a note's level. They support command kinds 1 to
+// 12.
+func TestFirstLevelBuildsStopAtLevelChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, began := range []machine.Level{machine.FirstLevel, machine.NewestLevel} {
 			dir := t.TempDir()
-			r := open(t, Config{Dir: dir, newest: began})
+			r := open(t, Config{Dir: dir, maxLevel: began})
 			if began < machine.NewestLevel {
 				if err := r.Close(); err != nil {
 					t.Fatal(err)
 				}
 				r = open(t, Config{Dir: dir})
 			}
-			raised(t, r, machine.NewestLevel)
+			waitForLevel(t, r, machine.NewestLevel)
 			last, err := r.disk.LastIndex()
 			if err != nil {
 				t.Fatal(err)
@@ -136,15 +136,15 @@ func TestBuildsOfTheFirstLevelStopAtALevelChange(t *testing.T) {
 	})
 }
 
-// TestAnOlderSnapshotIsNoWayBack: raft turns to it when it cannot read the newest one, and
-// finds that the log does not have what came in between.
-func TestAnOlderSnapshotIsNoWayBack(t *testing.T) {
+// TestNoDowngradeViaOlderSnapshot covers raft falling back to an older snapshot when it cannot
+// read the newest one, and finding that the log lacks the entries in between.
+func TestNoDowngradeViaOlderSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := Config{Dir: t.TempDir(), TrailingEntries: 5}
 		for i, newest := range []machine.Level{machine.NewestLevel - 1, machine.NewestLevel} {
-			cfg.newest = newest
+			cfg.maxLevel = newest
 			r := open(t, cfg)
-			raised(t, r, newest)
+			waitForLevel(t, r, newest)
 			for n := range 20 {
 				acquire(t, r, 20*i+n)
 			}
@@ -155,7 +155,7 @@ func TestAnOlderSnapshotIsNoWayBack(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		cfg.newest = machine.NewestLevel - 1
+		cfg.maxLevel = machine.NewestLevel - 1
 		var level *LevelError
 		if _, err := tryOpen(cfg); !errors.As(err, &level) {
 			t.Errorf("an older build: %v", err)
@@ -163,14 +163,13 @@ func TestAnOlderSnapshotIsNoWayBack(t *testing.T) {
 	})
 }
 
-// TestTheLevelRisesWithTheLastMember: while one member does not know a level,
-// or does not answer, the cluster does not use it. Afterwards a node that does
-// not know the level is not added.
-func TestTheLevelRisesWithTheLastMember(t *testing.T) {
+// TestLevelWaitsForAllMembers checks that the cluster does not use a level while any member is
+// unreachable or does not support it. Afterward, a node without that level cannot be added.
+func TestLevelWaitsForAllMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			if cfg.NodeID == "n2" || cfg.NodeID == "n3" {
-				cfg.newest = machine.FirstLevel
+				cfg.maxLevel = machine.FirstLevel
 			}
 		})
 		leader := c.leader()
@@ -187,43 +186,43 @@ func TestTheLevelRisesWithTheLastMember(t *testing.T) {
 				}
 			}
 		}
-		stays("two members of the build before")
+		stays("two members on the previous build")
 		c.alter = nil
 		upgrade := func(id string) {
 			cfg := c.stop(c.nodes[id])
-			cfg.newest = 0
+			cfg.maxLevel = 0
 			c.start(cfg)
 			leader = c.leader()
 		}
 		upgrade("n2")
-		stays("one member of the build before")
+		stays("one member on the previous build")
 		down := c.stop(c.nodes["n3"])
 		leader = c.leader()
 		stays("a member that does not answer")
-		down.newest = 0
+		down.maxLevel = 0
 		c.start(down)
 		for id := range c.nodes {
-			raised(t, c.nodes[id].Replica, machine.NewestLevel)
+			waitForLevel(t, c.nodes[id].Replica, machine.NewestLevel)
 		}
 		leader = c.leader()
-		old := c.start(Config{NodeID: "n4", PeerAddress: memnet.Address(), Join: true, newest: machine.FirstLevel})
+		old := c.start(Config{NodeID: "n4", PeerAddress: memnet.Address(), Join: true, maxLevel: machine.FirstLevel})
 		var refused *lease.MemberError
-		if _, err := leader.AddMember("n4", old.cfg.PeerAddress, ""); !errors.As(err, &refused) || !strings.Contains(err.Error(), "its build knows level 1 at most") {
-			t.Fatalf("a node of the build before was added: %v", err)
+		if _, err := leader.AddMember("n4", old.cfg.PeerAddress, ""); !errors.As(err, &refused) || !strings.Contains(err.Error(), "its build only supports up to level 1") {
+			t.Fatalf("a node on the previous build was added: %v", err)
 		}
 		c.stop(old)
 		fresh := c.start(Config{NodeID: "n5", PeerAddress: memnet.Address(), Join: true})
 		if _, err := leader.AddMember("n5", fresh.cfg.PeerAddress, ""); err != nil {
 			t.Fatal(err)
 		}
-		raised(t, fresh.Replica, machine.NewestLevel)
+		waitForLevel(t, fresh.Replica, machine.NewestLevel)
 	})
 }
 
-// TestABuildThatCannotReadTheSnapshot: members do not speak to a build without
-// incarnations, so that it would wait for ever for the commit index. It finds
-// the level in a snapshot instead, says so, and harms nothing.
-func TestABuildThatCannotReadTheSnapshot(t *testing.T) {
+// TestOldBuildRejectsNewerSnapshot covers a build without incarnations, which the other members
+// ignore, so it would wait forever for the commit index. Instead it must find the level in a
+// snapshot, report it, and leave the data intact.
+func TestOldBuildRejectsNewerSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -235,14 +234,14 @@ func TestABuildThatCannotReadTheSnapshot(t *testing.T) {
 			})
 		}
 		cfg := c.stop(c.nodes[c.others(l)[0]])
-		cfg.newest = machine.FirstLevel
+		cfg.maxLevel = machine.FirstLevel
 		var level *LevelError
 		if _, err := c.tryStart(cfg); !errors.As(err, &level) {
 			t.Fatalf("it started on data of a newer version: %v", err)
 		}
-		cfg.newest = 0
+		cfg.maxLevel = 0
 		c.start(cfg)
 		acquire(t, c.leader().Replica, 1)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }

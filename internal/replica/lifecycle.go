@@ -35,7 +35,7 @@ func (l *lifecycle) fail(err error) {
 	}
 	l.err = err
 	if isClosed(l.started) { // otherwise Open returns the error
-		l.logger.Error("the log cannot go on: nothing is acknowledged from now on", zap.Error(err))
+		l.logger.Error("the log has failed; no further changes will be acknowledged", zap.Error(err))
 	}
 	close(l.stopping)
 }

@@ -22,11 +22,11 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// endsLikeKilled closes a node, and leaves its directory as kill -9 does: only an orderly
-// stop writes down where the log ends.
-func endsLikeKilled(t *testing.T, r *Replica) {
+// closeAsIfKilled closes a node and leaves its directory as kill -9 would. Only a clean shutdown
+// records where the log ends.
+func closeAsIfKilled(t *testing.T, r *Replica) {
 	t.Helper()
-	raised(t, r, machine.NewestLevel) // nothing is being written
+	waitForLevel(t, r, machine.NewestLevel) // nothing is being written
 	file := filepath.Join(r.cfg.Dir, datadir.IdentityFile)
 	text, err := os.ReadFile(file)
 	if err := errors.Join(err, r.Close(), os.WriteFile(file, text, 0o600)); err != nil {
@@ -34,10 +34,10 @@ func endsLikeKilled(t *testing.T, r *Replica) {
 	}
 }
 
-// remove, truncate and half damage a file like a copy that was not finished.
+// remove, truncate and truncateHalf damage a file as an interrupted copy would.
 func remove(path string) error   { return os.RemoveAll(path) }
 func truncate(path string) error { return os.Truncate(path, 0) }
-func half(path string) error {
+func truncateHalf(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
@@ -45,49 +45,49 @@ func half(path string) error {
 	return os.Truncate(path, info.Size()/2)
 }
 
-// inData cuts a segment inside its entries.
-func inData(path string) error {
+// truncateInData truncates a segment in the middle of its entries.
+func truncateInData(path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	return os.Truncate(path, int64(used(text)/2))
+	return os.Truncate(path, int64(usedBytes(text)/2))
 }
 
-// halfZeros keeps a segment's size, and loses the second half of its entries.
-func halfZeros(path string) error {
+// zeroSecondHalf zeroes the second half of a segment's entries and keeps its size.
+func zeroSecondHalf(path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	clear(text[used(text)/2:])
+	clear(text[usedBytes(text)/2:])
 	return os.WriteFile(path, text, 0o600)
 }
 
-// refusal returns what a start said that refused a damaged directory.
-func refusal(t *testing.T, dir string, err error) string {
+// corruptionMessage checks that err is a one-line CorruptError for dir, and returns its text.
+func corruptionMessage(t *testing.T, dir string, err error) string {
 	t.Helper()
 	var corrupt *datadir.CorruptError
 	if !errors.As(err, &corrupt) || !strings.Contains(err.Error(), dir) || strings.Contains(err.Error(), "\n") {
-		t.Errorf("not one line that says what is damaged: %v", err)
+		t.Errorf("want a one-line error that names the damaged file: %v", err)
 		return ""
 	}
 	return err.Error()
 }
 
-// TestDamagedNewestSegment: without its newest segment, or a part of it, a log lacks what
-// was acknowledged. Raft-wal alone makes such a segment anew, or cuts it off.
+// TestDamagedNewestSegment checks that a missing or partial newest segment is rejected, because
+// acknowledged entries are lost. raft-wal alone would recreate or truncate it.
 func TestDamagedNewestSegment(t *testing.T) {
 	ways := []struct {
 		name   string
 		damage func(string) error
 		says   string
-		killed bool // noticed after kill -9, too
+		killed bool // also detected after kill -9
 	}{
 		{"missing", remove, "it is missing", true},
 		{"empty", truncate, "it is empty", true},
-		{"cut inside its data", inData, "it is cut off", true},
-		{"without half of its data", halfZeros, "entries from", false},
+		{"cut inside its data", truncateInData, "it is truncated", true},
+		{"without half of its data", zeroSecondHalf, "entries from", false},
 	}
 	for _, way := range ways {
 		t.Run(way.name, func(t *testing.T) {
@@ -102,19 +102,19 @@ func TestDamagedNewestSegment(t *testing.T) {
 						acquire(t, r, i)
 					}
 					if killed {
-						endsLikeKilled(t, r)
+						closeAsIfKilled(t, r)
 					} else if err := r.Close(); err != nil {
 						t.Fatal(err)
 					}
 					if err := way.damage(filepath.Join(dir, logstore.NewestSegment(dir))); err != nil {
 						t.Fatal(err)
 					}
-					for range 2 { // a refused start mends nothing
+					for range 2 { // a rejected start repairs nothing
 						r, err := tryOpen(Config{Dir: dir})
 						if err == nil {
 							r.Close()
 						}
-						if said := refusal(t, dir, err); !strings.Contains(said, way.says) || !strings.Contains(said, ".wal") {
+						if said := corruptionMessage(t, dir, err); !strings.Contains(said, way.says) || !strings.Contains(said, ".wal") {
 							t.Errorf("killed %v: %q", killed, said)
 						}
 					}
@@ -129,7 +129,7 @@ func TestDamagedNewestSegment(t *testing.T) {
 			for i := range 20 {
 				acquire(t, l.Replica, i)
 			}
-			c.same(l)
+			c.waitConverged(l)
 			cfg := c.stop(c.nodes[c.others(l)[0]])
 			whole := copyDir(t, cfg.Dir)
 			for _, way := range ways {
@@ -137,7 +137,7 @@ func TestDamagedNewestSegment(t *testing.T) {
 					t.Fatal(err)
 				}
 				_, err := c.tryStart(cfg)
-				if said := refusal(t, cfg.Dir, err); !strings.Contains(said, way.says) || !strings.Contains(said, "distlock cluster remove "+cfg.NodeID) {
+				if said := corruptionMessage(t, cfg.Dir, err); !strings.Contains(said, way.says) || !strings.Contains(said, "distlock cluster remove "+cfg.NodeID) {
 					t.Errorf("%s: %q", way.name, said)
 				}
 			}
@@ -145,8 +145,9 @@ func TestDamagedNewestSegment(t *testing.T) {
 	})
 }
 
-// TestDamagedFiles: whatever is missing, empty or cut in a data directory, a start has
-// everything that was acknowledged, or refuses in one line, and leaves the log's files.
+// TestDamagedFiles checks that whichever file is missing, empty or truncated, a start either
+// recovers everything that was acknowledged, or fails with a one-line error and keeps the log
+// files.
 func TestDamagedFiles(t *testing.T) {
 	const n = 300
 	whole := t.TempDir()
@@ -167,7 +168,7 @@ func TestDamagedFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	var paths []string // relative; of files and directories
+	var paths []string // relative paths of files and directories
 	err := filepath.WalkDir(whole, func(path string, _ fs.DirEntry, err error) error {
 		if path != whole {
 			paths = append(paths, strings.TrimPrefix(path, whole+"/"))
@@ -190,15 +191,15 @@ func TestDamagedFiles(t *testing.T) {
 				before := logstore.Segments(cfg.Dir)
 				r, err := tryOpen(cfg)
 				if err != nil {
-					refusal(t, cfg.Dir, err)
+					corruptionMessage(t, cfg.Dir, err)
 					if after := logstore.Segments(cfg.Dir); len(after) < len(before) {
 						t.Errorf("of %v it left %v", before, after)
 					}
 					return
 				}
 				defer r.Close()
-				lead(t, r)
-				if got := locks(t, cfg.Store); got != n {
+				waitLeader(t, r)
+				if got := countLocks(t, cfg.Store); got != n {
 					t.Errorf("%d locks of %d, and no error", got, n)
 				}
 			})
@@ -210,7 +211,7 @@ func TestDamagedFiles(t *testing.T) {
 			continue
 		}
 		check("empty", truncate, path)
-		check("half", half, path)
+		check("half", truncateHalf, path)
 	}
 	log := logstore.Segments(whole)
 	check("missing", remove, log...)
@@ -221,12 +222,12 @@ func TestDamagedFiles(t *testing.T) {
 	check("missing", remove, append(log, datadir.IdentityFile, datadir.MetaFile)...)
 }
 
-// TestDamagedByAnOldList: wal-meta.db is from before the newest segment. Raft-wal alone
-// deletes segments that it does not list.
-func TestDamagedByAnOldList(t *testing.T) {
+// TestStaleSegmentList covers a wal-meta.db that predates the newest segment. raft-wal alone
+// would delete the unlisted segments.
+func TestStaleSegmentList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		history(t, dir, 1)
+		writeGrants(t, dir, 1)
 		old, err := os.ReadFile(filepath.Join(dir, datadir.MetaFile))
 		if err != nil {
 			t.Fatal(err)
@@ -241,14 +242,14 @@ func TestDamagedByAnOldList(t *testing.T) {
 		}
 		before := logstore.Segments(dir)
 		_, err = tryOpen(Config{Dir: dir})
-		if said, after := refusal(t, dir, err), logstore.Segments(dir); !strings.Contains(said, datadir.MetaFile) || len(before) != 2 || len(after) != 2 {
+		if said, after := corruptionMessage(t, dir, err), logstore.Segments(dir); !strings.Contains(said, datadir.MetaFile) || len(before) != 2 || len(after) != 2 {
 			t.Errorf("%q; of %v it left %v", said, before, after)
 		}
 	})
 }
 
-// TestDamagedRestoredDirectory: a directory that was restored, and not started yet, has
-// only a snapshot.
+// TestDamagedRestoredDirectory covers a restored directory that has not been started yet, and so
+// has only a snapshot.
 func TestDamagedRestoredDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -259,16 +260,16 @@ func TestDamagedRestoredDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := tryOpen(Config{Dir: dir})
-		refusal(t, dir, err)
+		corruptionMessage(t, dir, err)
 	})
 }
 
-// TestDamagedIdentity: one changed character would make this another member, which waits
-// for a leader for ever.
+// TestDamagedIdentity checks the identity checksum. One changed character would turn the node
+// into another member, which would wait for a leader forever.
 func TestDamagedIdentity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		history(t, dir, 1)
+		writeGrants(t, dir, 1)
 		file := filepath.Join(dir, datadir.IdentityFile)
 		whole, err := os.ReadFile(file)
 		if err != nil {
@@ -285,7 +286,7 @@ func TestDamagedIdentity(t *testing.T) {
 			if err == nil {
 				r.Close()
 			}
-			if said := refusal(t, dir, err); !strings.Contains(said, datadir.IdentityFile+" is damaged (its checksum does not match)") {
+			if said := corruptionMessage(t, dir, err); !strings.Contains(said, datadir.IdentityFile+" is damaged (its checksum does not match)") {
 				t.Errorf("after %s: %s", before, said)
 			}
 		}
@@ -296,12 +297,12 @@ func TestDamagedIdentity(t *testing.T) {
 	})
 }
 
-// TestDamagedAfterAnEarlierBuild: a directory of a build that did not write down where the
-// log ends, and no checksum of that, is taken as it is, and protected from then on.
-func TestDamagedAfterAnEarlierBuild(t *testing.T) {
+// TestLegacyDirectoryGainsProtection checks that a directory from a build that stored neither
+// the log end nor a checksum is accepted as is, and protected from then on.
+func TestLegacyDirectoryGainsProtection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		history(t, dir, 20)
+		writeGrants(t, dir, 20)
 		file := filepath.Join(dir, datadir.IdentityFile)
 		text, err := os.ReadFile(file)
 		if err != nil {
@@ -316,25 +317,25 @@ func TestDamagedAfterAnEarlierBuild(t *testing.T) {
 		}
 		store := lease.NewStore(0)
 		r := open(t, Config{Dir: dir, Store: store})
-		if got := locks(t, store); got != 20 {
+		if got := countLocks(t, store); got != 20 {
 			t.Errorf("%d locks", got)
 		}
-		endsLikeKilled(t, r)
+		closeAsIfKilled(t, r)
 		if err := remove(filepath.Join(dir, logstore.NewestSegment(dir))); err != nil {
 			t.Fatal(err)
 		}
 		_, err = tryOpen(Config{Dir: dir})
-		refusal(t, dir, err)
+		corruptionMessage(t, dir, err)
 	})
 }
 
-// TestKilledAfterALeadersSnapshot: the process ends after a snapshot came from a leader,
-// and before the log gave way to it. Raft would go on behind the snapshot, and raft-wal
-// refuses entries that do not follow the log's last.
-func TestKilledAfterALeadersSnapshot(t *testing.T) {
+// TestKilledAfterInstallingSnapshot covers a crash after a leader's snapshot was stored but
+// before the log was truncated. Raft would append after the snapshot, and raft-wal rejects
+// entries that do not follow its last one.
+func TestKilledAfterInstallingSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		history(t, dir, 5)
+		writeGrants(t, dir, 5)
 		d, err := logstore.Open(logstore.Config{Dir: dir, Logger: zap.NewNop(), SegmentSize: 1 << 20}, func(err error) { t.Error(err) })
 		if err != nil {
 			t.Fatal(err)
@@ -352,7 +353,7 @@ func TestKilledAfterALeadersSnapshot(t *testing.T) {
 		for i := range 2 {
 			store := lease.NewStore(0)
 			r := open(t, Config{Dir: dir, Store: store})
-			if got := locks(t, store); got != i {
+			if got := countLocks(t, store); got != i {
 				t.Errorf("%d locks, want %d", got, i)
 			}
 			acquire(t, r, i)
@@ -363,14 +364,15 @@ func TestKilledAfterALeadersSnapshot(t *testing.T) {
 	})
 }
 
-// TestKilledWhileASegmentIsMade: its file is not there yet, or has not all of its space.
-func TestKilledWhileASegmentIsMade(t *testing.T) {
+// TestKilledWhileCreatingSegment covers a segment file that does not exist yet or is not fully
+// preallocated.
+func TestKilledWhileCreatingSegment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, size := range []int64{-1, 0, 5000} {
 			dir := t.TempDir()
 			r := open(t, Config{Dir: dir})
 			acquire(t, r, 0)
-			endsLikeKilled(t, r)
+			closeAsIfKilled(t, r)
 			// Entries fill the segment, and the next one is listed.
 			d, err := logstore.Open(logstore.Config{Dir: dir, Logger: zap.NewNop(), SegmentSize: 1 << 20}, func(err error) { t.Error(err) })
 			if err != nil {
@@ -395,15 +397,15 @@ func TestKilledWhileASegmentIsMade(t *testing.T) {
 			}
 			r = open(t, Config{Dir: dir})
 			acquire(t, r, 1)
-			endsLikeKilled(t, r)
+			closeAsIfKilled(t, r)
 			if info, err := os.Stat(file); err != nil || info.Size() < 1<<20 {
 				t.Errorf("%v, %v", info, err)
 			}
-			if err := inData(file); err != nil {
+			if err := truncateInData(file); err != nil {
 				t.Fatal(err)
 			}
 			_, err = tryOpen(Config{Dir: dir})
-			refusal(t, dir, err)
+			corruptionMessage(t, dir, err)
 		}
 	})
 }

@@ -19,10 +19,10 @@ import (
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
-// AddMember makes a node a learner, or records that a member has moved to another peer address.
-// id is the node's name or, when a node asks for itself, its member ID. cluster is the node's own
-// cluster ID, if it has one. AddMember returns this cluster's ID. Errors: lease.ErrNotLeader,
-// *lease.MemberError.
+// AddMember adds a node as a learner, or records that a member has moved to another peer
+// address. id is the node's name or, when a node requests its own addition, its member ID.
+// cluster is the node's own cluster ID, if it has one. AddMember returns this cluster's ID.
+// Errors: lease.ErrNotLeader, *lease.MemberError.
 func (r *Replica) AddMember(id, peerAddress, cluster string) (string, error) {
 	return r.ClusterID(), r.membership.add(peer.Endpoint{ID: raft.ServerID(id), Address: peerAddress}, cluster)
 }
@@ -33,9 +33,9 @@ func (r *Replica) PromoteMember(id string) error {
 	return r.membership.change(func() error { return r.membership.promote(id) })
 }
 
-// RemoveMember removes a node from the cluster. A leader that is asked to remove itself hands
-// over and returns lease.ErrNotLeader, so that the caller asks the next leader. Errors:
-// lease.ErrNotLeader, *lease.MemberError.
+// RemoveMember removes a node from the cluster. If that node is the leader, it transfers
+// leadership and returns lease.ErrNotLeader, so that the caller retries on the next leader.
+// Errors: lease.ErrNotLeader, *lease.MemberError.
 func (r *Replica) RemoveMember(id string) error {
 	return r.membership.change(func() error { return r.membership.remove(id) })
 }
@@ -47,7 +47,7 @@ func (r *Replica) TransferLeadership(id string) (leader string, err error) {
 	case r.raft.State() != raft.Leader:
 		return "", r.notLeader()
 	case r.stalled.Load(): // the disk blocks raft's loop
-		return "", memberError("", "the disk of the leader stalls")
+		return "", memberError("", "the leader's disk is stalled")
 	case id == r.nodeID || id == string(r.self):
 		return r.nodeID, nil
 	}
@@ -64,8 +64,8 @@ func (r *Replica) Role() string {
 	return ""
 }
 
-// Alone reports whether this node is the only voter. Then no other member would refuse it if it
-// restarted with an empty directory, whose tokens start over.
+// Alone reports whether this node is the only voter. In that case no other member would reject
+// it if it restarted with an empty directory, where tokens start over.
 func (r *Replica) Alone() bool { return r.voterCount() == 1 && r.Role() == lease.RoleVoter }
 
 // Joined records the cluster that has added this node.
@@ -80,7 +80,7 @@ func roleOf(s raft.Server) string {
 	return lease.RoleLearner
 }
 
-// memberError refuses a membership change; id is "" if the reason concerns no single member.
+// memberError rejects a membership change; id is "" if the reason concerns no single member.
 func memberError(id, msg string) error { return &lease.MemberError{ID: id, Msg: msg} }
 
 func isPeerAddress(text string) bool {
@@ -94,7 +94,7 @@ type membership struct {
 	*core
 	leadership *leadership
 	confirmer  *confirmer
-	changing   sync.Mutex // held for the whole of one change or leadership transfer
+	changing   sync.Mutex // held for the duration of a change or leadership transfer
 }
 
 // changeTimeout limits how long a membership change waits to begin.
@@ -120,13 +120,13 @@ func (m *membership) change(fn func() error) error {
 	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrRaftShutdown), errors.Is(err, raft.ErrEnqueueTimeout):
 		return fmt.Errorf("%w: %w", lease.ErrOutcomeUnknown, err)
 	case err != nil && strings.Contains(err.Error(), "configuration changed since"): // raft has no error type for it
-		return &lease.MemberError{Temporary: true, Msg: "the members have changed meanwhile: look at them again"}
+		return &lease.MemberError{Temporary: true, Msg: "the membership changed concurrently: check the members and try again"}
 	}
 	return err
 }
 
-// put adds or updates a server, unless the configuration has changed since the one at index.
-func (m *membership) put(node peer.Endpoint, suffrage raft.ServerSuffrage, index uint64) error {
+// putServer adds or updates a server, unless the configuration has changed since the one at index.
+func (m *membership) putServer(node peer.Endpoint, suffrage raft.ServerSuffrage, index uint64) error {
 	add := m.raft.AddNonvoter
 	if suffrage == raft.Voter {
 		add = m.raft.AddVoter
@@ -145,7 +145,7 @@ func (m *membership) add(node peer.Endpoint, cluster string) error {
 	}
 	return m.change(func() error {
 		if ours := m.clusterID(); cluster != "" && cluster != ours {
-			return memberError(name, fmt.Sprintf("its data directory is of cluster %s, this is cluster %s; start it with an empty one", cluster, ours))
+			return memberError(name, fmt.Sprintf("its data directory belongs to cluster %s, but this is cluster %s; start it with an empty directory", cluster, ours))
 		}
 		return m.addOrMove(node)
 	})
@@ -157,13 +157,13 @@ func (m *membership) addOrMove(node peer.Endpoint) error {
 	member, found := peer.Find(c.Servers, name)
 	switch {
 	case found && !onlyName && member.ID != node.ID:
-		return memberError(name, fmt.Sprintf("it is a member with another data directory: if that is lost, distlock cluster remove %s first", name))
+		return memberError(name, fmt.Sprintf("it is already a member with a different data directory: if that directory is lost, run distlock cluster remove %s first", name))
 	case found && string(member.Address) == node.Address:
 		return nil
 	}
 	for _, s := range c.Servers.Servers {
 		if string(s.Address) == node.Address {
-			return memberError(name, fmt.Sprintf("%s is the peer address of %s", node.Address, peer.Name(s.ID)))
+			return memberError(name, fmt.Sprintf("%s is already the peer address of %s", node.Address, peer.Name(s.ID)))
 		}
 	}
 	err := m.checkQuorum(voters(c.Servers), name)
@@ -174,12 +174,12 @@ func (m *membership) addOrMove(node peer.Endpoint) error {
 		return m.move(member, node.Address, c.Index)
 	}
 	if onlyName {
-		if node.ID, err = m.askID(name, node.Address); err != nil {
-			return memberError(name, fmt.Sprintf("it does not answer at %s as a node that waits to be added: start it there with --join (%v)", node.Address, err))
+		if node.ID, err = m.queryID(name, node.Address); err != nil {
+			return memberError(name, fmt.Sprintf("it is not waiting to be added at %s: start it there with --join (%v)", node.Address, err))
 		}
 	}
-	// A node that does not answer is harmless: it stops at the first entry that it does not
-	// understand, and is not promoted until it answers.
+	// An unresponsive node is safe to add: it stops at the first entry that it does not understand,
+	// and it is not promoted until it responds.
 	if about, err := m.peers.About(node, time.Second); err == nil {
 		if err := m.checkLevel(name, about); err != nil {
 			return err
@@ -188,12 +188,12 @@ func (m *membership) addOrMove(node peer.Endpoint) error {
 	if err := m.markServed(); err != nil {
 		return err
 	}
-	return m.put(node, raft.Nonvoter, c.Index)
+	return m.putServer(node, raft.Nonvoter, c.Index)
 }
 
-// askID returns the ID of a node that waits to be added. A build without incarnations has only
-// its name.
-func (m *membership) askID(name, address string) (raft.ServerID, error) {
+// queryID returns the ID of a node that is waiting to be added. For a build without
+// incarnations, that is just its name.
+func (m *membership) queryID(name, address string) (raft.ServerID, error) {
 	reply, err := m.peers.Introduce(address, peer.Hello{})
 	switch {
 	case errors.Is(err, peer.ErrLegacy) && m.cfg.Store.Level() < incarnationsLevel:
@@ -201,39 +201,39 @@ func (m *membership) askID(name, address string) (raft.ServerID, error) {
 	case err != nil:
 		return "", err
 	case reply.History:
-		return "", fmt.Errorf("it is of cluster %s", reply.ClusterID)
+		return "", fmt.Errorf("it belongs to cluster %s", reply.ClusterID)
 	case peer.Name(reply.NodeID) != name:
-		return "", fmt.Errorf("there is node %s", peer.Name(reply.NodeID))
+		return "", fmt.Errorf("the node at that address is %s", peer.Name(reply.NodeID))
 	}
 	return reply.NodeID, nil
 }
 
-// checkLevel refuses a node whose build does not support the cluster's level.
+// checkLevel rejects a node whose build does not support the cluster's level.
 func (m *membership) checkLevel(name string, about *peerpb.AboutResponse) error {
 	if level := m.cfg.Store.Level(); machine.Level(about.GetLevel()) < level {
-		return memberError(name, fmt.Sprintf("its build knows level %d at most, and the cluster is at level %d: start it with the build of the others", about.GetLevel(), level))
+		return memberError(name, fmt.Sprintf("its build only supports up to level %d, but the cluster is at level %d: run the same build as the other members", about.GetLevel(), level))
 	}
 	return nil
 }
 
-// move records a member's new peer address. The member must have left the old one, or two
-// processes would act as it, and no other node may answer at the new one.
+// move records a member's new peer address. The member must have left the old address, or two
+// processes would share its identity. No other node may be running at the new address.
 func (m *membership) move(member raft.Server, address string, index uint64) error {
 	name, to := peer.Name(member.ID), peer.Endpoint{ID: member.ID, Address: address}
 	switch {
 	case member.ID != m.self && m.peers.IsAt(peer.EndpointOf(member)):
-		return memberError(name, fmt.Sprintf("it answers at %s: stop it there first", member.Address))
+		return memberError(name, fmt.Sprintf("it is still running at %s: stop it there first", member.Address))
 	case member.ID != m.self:
 		if reply, err := m.peers.Introduce(address, peer.Hello{ClusterID: m.clusterID()}); err == nil && reply.NodeID != member.ID {
 			return memberError(name, (&peer.WrongNodeError{Want: to}).Error())
 		}
 	case address == m.cfg.PeerAddress: // this node was started there
 	case m.voterCount() == 1:
-		return memberError(name, fmt.Sprintf("it leads, at %s: restart it with --peer-address %s, and it records that itself", m.cfg.PeerAddress, address))
+		return memberError(name, fmt.Sprintf("it is the leader at %s: restart it with --peer-address %s, and it will record the new address itself", m.cfg.PeerAddress, address))
 	default:
-		return memberError(name, fmt.Sprintf("it leads, at %s: stop it there, repeat this, and start it with --peer-address %s", m.cfg.PeerAddress, address))
+		return memberError(name, fmt.Sprintf("it is the leader at %s: stop it there, repeat this request, and start it with --peer-address %s", m.cfg.PeerAddress, address))
 	}
-	return m.put(to, member.Suffrage, index)
+	return m.putServer(to, member.Suffrage, index)
 }
 
 func (m *membership) promote(id string) error {
@@ -247,7 +247,7 @@ func (m *membership) promote(id string) error {
 	}
 	about, err := m.peers.About(peer.EndpointOf(s), time.Second)
 	if err != nil {
-		return memberError(id, fmt.Sprintf("it does not answer at %s; promote it once it runs", s.Address))
+		return memberError(id, fmt.Sprintf("it is not responding at %s; promote it once it is running", s.Address))
 	}
 	if err := m.checkLevel(peer.Name(s.ID), about); err != nil {
 		return err
@@ -258,7 +258,7 @@ func (m *membership) promote(id string) error {
 	if err := m.checkQuorum(append(voters(c.Servers), s), id); err != nil {
 		return err
 	}
-	return m.put(peer.EndpointOf(s), raft.Voter, c.Index)
+	return m.putServer(peer.EndpointOf(s), raft.Voter, c.Index)
 }
 
 func (m *membership) remove(id string) error {
@@ -285,7 +285,7 @@ func (m *membership) remove(id string) error {
 	return nil
 }
 
-// checkQuorum refuses a change after which nothing could be committed: a majority of the
+// checkQuorum rejects a change after which nothing could be committed: a majority of the
 // resulting voters must be live. One of them may still fail a moment later.
 func (m *membership) checkQuorum(next []raft.Server, id string) error {
 	live := m.live(next, len(next)/2+1)
@@ -298,13 +298,13 @@ func (m *membership) checkQuorum(next []raft.Server, id string) error {
 			missing = append(missing, peer.Name(s.ID))
 		}
 	}
-	return &lease.MemberError{ID: id, Temporary: true, Msg: fmt.Sprintf("only %d of the %d voters that there would be answer and have caught up, and nothing could be granted: bring back or remove %s first",
+	return &lease.MemberError{ID: id, Temporary: true, Msg: fmt.Sprintf("only %d of the %d voters after this change are responding and caught up, so no locks could be granted: bring back or remove %s first",
 		len(live), len(next), strings.Join(missing, ", "))}
 }
 
-// live returns the last log index of each server that answers in this node's term and has caught
-// up. It retries for a second until there are enough, because just after an election some
-// servers have not seen the term yet.
+// live returns the last log index of each server that responds in this node's term and has
+// caught up. It retries for up to a second until there are enough, because some servers have not
+// seen the new term right after an election.
 func (m *membership) live(servers []raft.Server, enough int) map[raft.ServerID]uint64 {
 	for deadline := time.Now().Add(time.Second); ; {
 		live := make(map[raft.ServerID]uint64)
@@ -312,7 +312,7 @@ func (m *membership) live(servers []raft.Server, enough int) map[raft.ServerID]u
 		if contains(servers, m.self) {
 			live[m.self] = last
 		}
-		for id, about := range m.askOthers(servers, time.Second) {
+		for id, about := range m.queryOthers(servers, time.Second) {
 			if about.GetTerm() == term && about.GetLastIndex()+maxLag >= last {
 				live[id] = about.GetLastIndex()
 			}
@@ -328,7 +328,7 @@ func (m *membership) live(servers []raft.Server, enough int) map[raft.ServerID]u
 func (m *membership) transferTarget(id string) (to raft.Server, err error) {
 	others := without(voters(m.configuration().Servers), m.self)
 	if len(others) == 0 {
-		return to, memberError("", "there is no other voter to lead")
+		return to, memberError("", "there is no other voter to transfer leadership to")
 	}
 	if id != "" {
 		others = slices.DeleteFunc(others, func(s raft.Server) bool { return string(s.ID) != id && peer.Name(s.ID) != id })
@@ -346,18 +346,18 @@ func (m *membership) transferTarget(id string) (to raft.Server, err error) {
 	case to.ID != "":
 		return to, nil
 	case id != "":
-		return to, memberError(id, "it does not answer, or has not caught up: it cannot lead now")
+		return to, memberError(id, "it cannot become the leader: it is not responding or has not caught up")
 	}
-	return to, memberError("", "no other voter answers and has caught up")
+	return to, memberError("", "no other voter is responding and has caught up")
 }
 
-// transfer hands the leadership over, and returns the new leader's name.
+// transfer transfers leadership and returns the new leader's name.
 func (m *membership) transfer(id string) (string, error) {
 	to, err := m.transferTarget(id)
 	if err != nil {
 		return "", err
 	}
-	m.leadership.prepareHandOver()
+	m.leadership.prepareHandover()
 	defer m.leadership.setLeaving(nil)
 	m.confirmer.transferring.Store(true)
 	defer m.confirmer.transferring.Store(false)
@@ -365,7 +365,7 @@ func (m *membership) transfer(id string) (string, error) {
 		if errors.Is(err, raft.ErrNotLeader) {
 			return "", m.notLeader()
 		}
-		return "", memberError(peer.Name(to.ID), fmt.Sprintf("the leadership could not be handed over: %v", err))
+		return "", memberError(peer.Name(to.ID), fmt.Sprintf("leadership transfer failed: %v", err))
 	}
 	// Raft returns once the target has been notified. Wait until it leads.
 	for timeout := time.After(changeTimeout); ; {
@@ -376,7 +376,7 @@ func (m *membership) transfer(id string) (string, error) {
 		select {
 		case <-changed:
 		case <-timeout:
-			return "", memberError(id, "the leadership was handed over, and nobody is known to lead yet")
+			return "", memberError(id, "leadership was transferred, but no new leader is known yet")
 		case <-m.life.stopping:
 			return "", m.notLeader()
 		}

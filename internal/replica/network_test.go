@@ -10,26 +10,25 @@ import (
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
-// network connects the replicas of a test, and each direction can be cut. What
-// is sent over a cut direction is neither lost nor answered: it hangs, as in a
-// network that drops packets, and goes on when the direction is mended.
+// network connects the replicas in a test. Each direction can be cut. Traffic in a cut direction
+// hangs, as on a network that drops packets, and is delivered when the direction is restored.
 type network struct {
 	mu      sync.Mutex
-	cut     map[way]bool
+	cut     map[direction]bool
 	ids     map[string]string // node by peer address
 	changed chan struct{}
-	dialed  func(from, address string) // before it connects; may be nil
+	dialed  func(from, address string) // called before connecting; may be nil
 }
 
-// way is the direction from one node to another.
-type way struct{ from, to string }
+// direction is the path from one node to another.
+type direction struct{ from, to string }
 
 func newNetwork() *network {
-	return &network{cut: make(map[way]bool), ids: make(map[string]string), changed: make(chan struct{})}
+	return &network{cut: make(map[direction]bool), ids: make(map[string]string), changed: make(chan struct{})}
 }
 
-// set cuts or mends ways.
-func (n *network) set(cut bool, ways ...way) {
+// set cuts or restores the given directions.
+func (n *network) set(cut bool, ways ...direction) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, w := range ways {
@@ -39,15 +38,15 @@ func (n *network) set(cut bool, ways ...way) {
 	n.changed = make(chan struct{})
 }
 
-// both returns both directions between a node and others.
-func both(id string, others ...string) (list []way) {
+// bothDirections returns both directions between a node and others.
+func bothDirections(id string, others ...string) (list []direction) {
 	for _, o := range others {
-		list = append(list, way{id, o}, way{o, id})
+		list = append(list, direction{id, o}, direction{o, id})
 	}
 	return list
 }
 
-func (n *network) state(w way) (bool, <-chan struct{}) {
+func (n *network) state(w direction) (bool, <-chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.cut[w], n.changed
@@ -63,8 +62,8 @@ func (n *network) dialer(from string) func(ctx context.Context, network, address
 			dialed(from, address)
 		}
 		for {
-			there, changed := n.state(way{from, to})
-			back, _ := n.state(way{to, from})
+			there, changed := n.state(direction{from, to})
+			back, _ := n.state(direction{to, from})
 			if !there && !back {
 				break
 			}
@@ -78,7 +77,7 @@ func (n *network) dialer(from string) func(ctx context.Context, network, address
 		if err != nil {
 			return nil, err
 		}
-		return &link{Conn: conn, n: n, out: way{from, to}, in: way{to, from}, closed: make(chan struct{})}, nil
+		return &link{Conn: conn, n: n, out: direction{from, to}, in: direction{to, from}, closed: make(chan struct{})}, nil
 	}
 }
 
@@ -86,15 +85,15 @@ func (n *network) dialer(from string) func(ctx context.Context, network, address
 type link struct {
 	net.Conn
 	n       *network
-	out, in way
+	out, in direction
 	once    sync.Once
 	closed  chan struct{}
 
 	mu       sync.Mutex
-	deadline [2]time.Time // of reads and writes
+	deadline [2]time.Time // for reads and writes
 }
 
-func (l *link) pass(w way, which int) error {
+func (l *link) pass(w direction, which int) error {
 	for {
 		cut, changed := l.n.state(w)
 		if !cut {

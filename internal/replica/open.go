@@ -17,7 +17,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// Open opens or creates the log in cfg.Dir and starts its goroutines; Close ends them. Errors:
+// Open opens or creates the log in cfg.Dir and starts its goroutines; Close stops them. Errors:
 // datadir.ErrLocked, *datadir.CorruptError, *RemovedError, file system and configuration errors.
 func Open(cfg Config) (_ *Replica, err error) {
 	cfg.setDefaults()
@@ -68,9 +68,9 @@ func newReplica(cfg Config) *Replica {
 	}
 	c.note.Store(&note{})
 	r := &Replica{core: c}
-	r.fsm = &fsm{store: cfg.Store, newest: cfg.newest, fail: c.life.fail, onNote: r.onNote, onConfiguration: r.onConfiguration, sums: &r.digests.sums}
+	r.fsm = &fsm{store: cfg.Store, maxLevel: cfg.maxLevel, fail: c.life.fail, onNote: r.onNote, onConfiguration: r.onConfiguration, sums: &r.digests.sums}
 	r.bootstrap = bootstrap{core: c, list: cfg.InitialCluster}
-	r.compactor = compactor{core: c, levelRose: &r.fsm.rose}
+	r.compactor = compactor{core: c, levelRaised: &r.fsm.levelRaised}
 	r.confirmer = confirmer{core: c}
 	r.digests = digestChecker{core: c}
 	r.diskProbe = diskProbe{core: c}
@@ -89,9 +89,9 @@ func newReplica(cfg Config) *Replica {
 func (r *Replica) openStorage() error {
 	cfg := &r.cfg
 	if resumed, err := datadir.FinishReplacing(cfg.Dir); err != nil {
-		return fmt.Errorf("data directory %s: cannot finish the restore that was interrupted: %w", cfg.Dir, err)
+		return fmt.Errorf("data directory %s: cannot finish the interrupted restore: %w", cfg.Dir, err)
 	} else if resumed {
-		r.logger.Info("finished the restore that was interrupted", zap.String("dataDir", cfg.Dir))
+		r.logger.Info("finished an interrupted restore", zap.String("dataDir", cfg.Dir))
 	}
 	if err := r.dir.loadIdentity(cfg.NodeID, cfg.InitialCluster); err != nil {
 		return err
@@ -151,7 +151,7 @@ func (r *Replica) raftConfig() *raft.Config {
 	config.LocalID = r.self
 	timeout := r.cfg.ElectionTimeout
 	if !r.hasPort() {
-		timeout = cmp.Or(r.cfg.alone, loneElectionTimeout)
+		timeout = cmp.Or(r.cfg.loneTimeout, loneElectionTimeout)
 	}
 	config.HeartbeatTimeout, config.ElectionTimeout = timeout, timeout
 	config.LeaderLeaseTimeout, config.CommitTimeout = timeout, min(timeout, 20*time.Millisecond)
@@ -176,7 +176,7 @@ func (r *Replica) startRaft(mode bootstrapMode) error {
 	}
 	if mode == bootstrapAlone {
 		servers := raft.Configuration{Servers: []raft.Server{{ID: r.self, Address: transport.LocalAddr()}}}
-		// Stable returns write errors, whereas the store's own SetUint64 would end this goroutine.
+		// Stable returns write errors, whereas the store's own SetUint64 would terminate this goroutine.
 		if err := raft.BootstrapCluster(config, r.disk, r.disk.Stable(), r.disk.Snapshots, transport, servers); err != nil {
 			return fmt.Errorf("data directory %s: %w", dir, datadir.Cause(err))
 		}
@@ -186,7 +186,7 @@ func (r *Replica) startRaft(mode bootstrapMode) error {
 		return err
 	}
 	done := make(chan struct{})
-	go func() { // the store ends this goroutine if the term cannot be written
+	go func() { // the store terminates this goroutine if the term cannot be written
 		defer close(done)
 		defer func() { // raft panics if it falls back to an older snapshot that does not fit the log
 			if p := recover(); p != nil {
@@ -205,7 +205,7 @@ func (r *Replica) startRaft(mode bootstrapMode) error {
 	}
 	switch {
 	case errors.Is(restoreErr, machine.ErrUnknownCommand), errors.As(restoreErr, new(*LevelError)):
-		return refuse("data directory %s is of a newer version: %w", dir, restoreErr)
+		return permanentErrorf("data directory %s was written by a newer version: %w", dir, restoreErr)
 	case err != nil, restoreErr != nil:
 		return &datadir.CorruptError{File: dir, Err: errors.Join(err, restoreErr)}
 	}
@@ -213,7 +213,7 @@ func (r *Replica) startRaft(mode bootstrapMode) error {
 	close(r.life.started)
 	if n := len(r.servers()); n > 1 && !r.hasPort() {
 		r.raft.Shutdown().Error()
-		return refuse("data directory %s is of a member of a cluster of %d: give this node's --peer-address", dir, n)
+		return permanentErrorf("data directory %s belongs to a cluster of %d members: set this node's --peer-address", dir, n)
 	}
 	return nil
 }
@@ -232,7 +232,7 @@ func (r *Replica) startComponents(mode bootstrapMode) {
 		r.life.group.Go(r.bootstrap.run)
 	}
 	r.life.group.Go(r.leadership.watch)
-	r.life.group.Go(r.proposer.answer)
+	r.life.group.Go(r.proposer.reportOutcomes)
 	r.life.everySecond(r.compactor.compact)
 	r.life.everySecond(func() { r.dir.check() })
 	if r.Restored() != nil {
@@ -256,9 +256,9 @@ func (r *Replica) onNote(n note) {
 	case n.ClusterID == "", n.ClusterID == id.ClusterID && id.Begun: // a snapshot may predate the cluster ID
 	case id.ClusterID == "", n.ClusterID == id.ClusterID:
 		if err := r.dir.update(func(id *identity) { id.ClusterID, id.Begun, id.List = n.ClusterID, true, nil }); err != nil {
-			r.life.fail(fmt.Errorf("cannot write who this node is: %w", datadir.Cause(err)))
+			r.life.fail(fmt.Errorf("cannot write this node's identity: %w", datadir.Cause(err)))
 		}
 	default:
-		r.life.fail(fmt.Errorf("the log is of cluster %s, the data directory of %s", n.ClusterID, id.ClusterID))
+		r.life.fail(fmt.Errorf("the log belongs to cluster %s, but the data directory belongs to cluster %s", n.ClusterID, id.ClusterID))
 	}
 }

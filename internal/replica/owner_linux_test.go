@@ -12,10 +12,10 @@ import (
 	"github.com/distlock/distlock/internal/replica/datadir"
 )
 
-// TestOthersFilesInTheDirectory: other users' files lie beside a server's data. A start as
-// another user ignores them, and so does a restore.
-func TestOthersFilesInTheDirectory(t *testing.T) {
-	dir := withOthersFiles(t)
+// TestUnrelatedFilesAreIgnored checks that a start as another user, and a restore, both leave
+// other users' files in the data directory untouched.
+func TestUnrelatedFilesAreIgnored(t *testing.T) {
+	dir := dirWithUnrelatedFiles(t)
 	synctest.Test(t, func(t *testing.T) {
 		asNobody(func() {
 			r, err := tryOpen(Config{Dir: dir})
@@ -36,14 +36,15 @@ func TestOthersFilesInTheDirectory(t *testing.T) {
 	}
 }
 
-// withOthersFiles makes a directory of nobody's, where the test's user has left files.
-func withOthersFiles(t *testing.T) string {
+// dirWithUnrelatedFiles creates a directory owned by the user "nobody", with files owned by the
+// test's user.
+func dirWithUnrelatedFiles(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "distlock")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	put(t, dir, "server.log", "backups/monday")
+	writeFiles(t, dir, "server.log", "backups/monday")
 	if os.Geteuid() == 0 {
 		if err := os.Chown(dir, nobody, nobody); err != nil {
 			t.Fatal(err)
@@ -52,10 +53,10 @@ func withOthersFiles(t *testing.T) string {
 	return dir
 }
 
-// TestWhatRootWritesIsTheOwners: root starts a server once, takes snapshots, and restores.
-// The directory's owner can start a server after each.
-func TestWhatRootWritesIsTheOwners(t *testing.T) {
-	dir := withOthersFiles(t)
+// TestRootFilesGoToDirectoryOwner checks that the directory's owner can still start a server
+// after root has started one, taken snapshots, or restored the directory.
+func TestRootFilesGoToDirectoryOwner(t *testing.T) {
+	dir := dirWithUnrelatedFiles(t)
 	synctest.Test(t, func(t *testing.T) {
 		owned := func(after string) {
 			t.Helper()
@@ -78,7 +79,7 @@ func TestWhatRootWritesIsTheOwners(t *testing.T) {
 				r.Close()
 			})
 		}
-		snapshotted(t, dir)
+		createWithSnapshot(t, dir)
 		owned("a start as root")
 		if _, err := Recover(RestoreConfig{Dir: dir, Above: fence.Token(1), Now: time.Now()}); err != nil {
 			t.Fatal(err)

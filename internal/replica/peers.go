@@ -39,18 +39,19 @@ func (p peerHandler) OnStale(this, last uint64) error {
 	return err
 }
 
-// OnOtherIncarnation handles a member of another cluster that expects this node's name here. If
-// this node is about to begin a cluster, or recently began one alone, it is that cluster's member
-// and has lost its directory. It stops, or it would grant locks that the cluster has granted to
-// others. A restored or recovered node leaves the decision to supersession.
+// OnOtherIncarnation handles a member of another cluster that expects this node's name at this
+// address. If this node is about to form a cluster, or recently formed one alone, it is really a
+// member of that cluster that has lost its directory. It must stop, or it would grant locks that
+// the cluster has granted to other clients. A restored or recovered node leaves the decision to
+// supersession.
 func (p peerHandler) OnOtherIncarnation(h peer.Hello) {
 	if h.ClusterID == "" || h.ClusterID == p.ClusterID() {
 		return
 	}
 	err := &ReplacedError{NodeID: p.nodeID, Other: peer.Name(h.NodeID), ClusterID: h.ClusterID}
 	switch servers := len(p.servers()); {
-	case servers == 0 && !p.cfg.Join: // the directory is as good as empty
-		p.life.fail(excluded{err})
+	case servers == 0 && !p.cfg.Join: // the directory is effectively empty
+		p.life.fail(exclusionError{err})
 	case servers == 1 && time.Since(p.dir.identity().Alone) < youngHistory:
 		p.dir.exclude(err, func(id *identity) { id.Replaced = err })
 	default:
@@ -58,12 +59,12 @@ func (p peerHandler) OnOtherIncarnation(h peer.Hello) {
 	}
 }
 
-// AnswerIntroduction describes this node to one that is not a member, or not sure that it still
-// is. Strangers get no reply.
+// AnswerIntroduction describes this node to a node that is not a member, or is unsure whether it
+// still is. Unknown nodes get no reply.
 func (p peerHandler) AnswerIntroduction(h peer.Hello) *peer.Reply {
 	c := p.configuration().Servers
 	if len(c.Servers) == 0 {
-		return p.bootstrap.answer(h)
+		return p.bootstrap.replyToIntroduction(h)
 	}
 	known, found := peer.Find(c, peer.Name(h.NodeID))
 	sameCluster := h.ClusterID != "" && h.ClusterID == p.ClusterID()
@@ -100,7 +101,7 @@ func isMember(id raft.ServerID, latest, committed logstore.Configuration, commit
 	return committed.Index, false
 }
 
-// peerService answers the other members' RPCs.
+// peerService serves the other members' RPCs.
 type peerService struct {
 	peerpb.UnimplementedPeerServiceServer
 	*core
@@ -121,7 +122,7 @@ func (s *peerService) About(context.Context, *peerpb.AboutRequest) (*peerpb.Abou
 func (c *core) about() *peerpb.AboutResponse {
 	return &peerpb.AboutResponse{
 		NodeId: string(c.self), ClientAddress: c.cfg.ClientAddress, Version: c.cfg.Version, AppliedIndex: c.raft.AppliedIndex(),
-		LastIndex: c.raft.LastIndex(), Term: c.raft.CurrentTerm(), Leader: c.leader.get().serving, Level: uint32(c.cfg.newest),
+		LastIndex: c.raft.LastIndex(), Term: c.raft.CurrentTerm(), Leader: c.leader.get().serving, Level: uint32(c.cfg.maxLevel),
 		Policy: c.cfg.Policy(),
 	}
 }

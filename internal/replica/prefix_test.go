@@ -22,7 +22,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// eachSeed plays a test with one fixed seed, and with random ones where there is time.
+// eachSeed runs a test with one fixed seed, and with random seeds if time allows.
 func eachSeed(t *testing.T, test func(t *testing.T, rng *rand.Rand)) {
 	for seed := range explore.Seeds(t, 1) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -31,9 +31,9 @@ func eachSeed(t *testing.T, test func(t *testing.T, rng *rand.Rand)) {
 	}
 }
 
-// recovered opens a directory's disk, and applies the log that it finds. Raft
-// is not started: it would append to the log.
-func recovered(dir string) (*machine.View, error) {
+// replayLog opens a directory's log and applies it. It does not start raft, which would append
+// to the log.
+func replayLog(dir string) (*machine.View, error) {
 	d, err := logstore.Open(logstore.Config{Dir: dir, Logger: zap.NewNop(), SegmentSize: 1 << 20}, func(error) {})
 	if err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func recovered(dir string) (*machine.View, error) {
 		return nil, err
 	}
 	var failed error
-	f := &fsm{store: empty(), newest: machine.NewestLevel, fail: func(err error) { failed = err }}
+	f := &fsm{store: newEmptyStore(), maxLevel: machine.NewestLevel, fail: func(err error) { failed = err }}
 	var l raft.Log
 	for i := max(first, 1); i <= last; i++ {
 		if err := d.GetLog(i, &l); err != nil {
@@ -62,8 +62,8 @@ func recovered(dir string) (*machine.View, error) {
 	return f.store.View(), failed
 }
 
-// empty returns the store of a new history, at the first level.
-func empty() *lease.Store {
+// newEmptyStore returns the store of a new history, at the first level.
+func newEmptyStore() *lease.Store {
 	s := lease.NewStore(0)
 	s.Restore(machine.NewAt(0, machine.FirstLevel))
 	return s
@@ -75,9 +75,8 @@ func digest(m *machine.View) uint64 {
 	return sum.Sum64()
 }
 
-// mixed makes a log of n entries of every kind, and returns the digest of the
-// state after each.
-func mixed(t *testing.T, dir string, rng *rand.Rand, n int) []uint64 {
+// writeMixedLog writes n entries of various kinds, and returns the state digest after each.
+func writeMixedLog(t *testing.T, dir string, rng *rand.Rand, n int) []uint64 {
 	t.Helper()
 	r := open(t, Config{Dir: dir, SegmentSize: 256 << 10}) // one segment, which is copied often
 	defer func() {
@@ -85,7 +84,7 @@ func mixed(t *testing.T, dir string, rng *rand.Rand, n int) []uint64 {
 			t.Fatal(err)
 		}
 	}()
-	raised(t, r, machine.NewestLevel)
+	waitForLevel(t, r, machine.NewestLevel)
 	states := []uint64{digest(r.fsm.store.View())}
 	var tokens []fence.Token
 	for i := range n {
@@ -130,19 +129,19 @@ func entriesOf(text []byte) []int {
 	}
 }
 
-// TestEveryPrefixOfTheLog cuts a log of n records behind and inside every one
-// of them: the recovered state is that after the records before the cut.
+// TestEveryPrefixOfTheLog truncates a log after and inside each record, and checks that the
+// recovered state matches the records before the cut.
 func TestEveryPrefixOfTheLog(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		records := 20 + rng.IntN(60)
 		dir := t.TempDir()
-		states := mixed(t, dir, rng, records)
+		states := writeMixedLog(t, dir, rng, records)
 		segment := logstore.NewestSegment(dir)
 		text, err := os.ReadFile(filepath.Join(dir, segment))
 		if err != nil {
 			t.Fatal(err)
 		}
-		position := map[uint64]int{digest(empty().View()): 0}
+		position := map[uint64]int{digest(newEmptyStore().View()): 0}
 		for i, s := range states {
 			position[s] = i
 		}
@@ -152,14 +151,14 @@ func TestEveryPrefixOfTheLog(t *testing.T) {
 		}
 		before, cuts := -1, 0
 		for i, at := range entries {
-			end := used(text)
+			end := usedBytes(text)
 			if i+1 < len(entries) {
 				end = entries[i+1] - beforeMagic - 1
 			}
 			for _, cut := range []int{at + rng.IntN(end-at), end} {
 				torn := append([]byte(nil), text...)
 				clear(torn[cut:])
-				m, err := recovered(withSegment(t, dir, segment, torn))
+				m, err := replayLog(withSegment(t, dir, segment, torn))
 				if err != nil {
 					t.Fatalf("cut at %d: %v", cut, err)
 				}
@@ -167,8 +166,7 @@ func TestEveryPrefixOfTheLog(t *testing.T) {
 				if !ok {
 					t.Fatalf("cut at %d: a state that the store never had", cut)
 				}
-				// Some records change nothing: position has the last record of each
-				// state.
+				// Some records change nothing, so position holds the last record for each state.
 				if n < before {
 					t.Fatalf("cut at %d: the state after %d records, and a shorter log had %d", cut, n, before)
 				}
@@ -209,14 +207,14 @@ func withSegment(t *testing.T, dir, segment string, text []byte) string {
 	return to
 }
 
-// TestFlippedBitsAreNeverServed flips bits all over the same log: either the
-// damage is found, or the recovered state is unchanged. The last record is left
-// out: damage there looks like a write that a crash has torn.
+// TestFlippedBitsAreNeverServed flips bits throughout a log, and checks that either the damage
+// is detected or the recovered state is unchanged. It skips the last record, where damage looks
+// like a torn write.
 func TestFlippedBitsAreNeverServed(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) {
 		records := 20 + rng.IntN(60)
 		dir := t.TempDir()
-		states := mixed(t, dir, rng, records)
+		states := writeMixedLog(t, dir, rng, records)
 		segment := logstore.NewestSegment(dir)
 		text, err := os.ReadFile(filepath.Join(dir, segment))
 		if err != nil {
@@ -230,7 +228,7 @@ func TestFlippedBitsAreNeverServed(t *testing.T) {
 			at, bit := rng.IntN(last), rng.IntN(8)
 			damaged := append([]byte(nil), text...)
 			damaged[at] ^= 1 << bit
-			m, err := recovered(withSegment(t, dir, segment, damaged))
+			m, err := replayLog(withSegment(t, dir, segment, damaged))
 			var corrupt *datadir.CorruptError
 			switch {
 			case errors.As(err, &corrupt):

@@ -60,7 +60,7 @@ func onlyGrace(commands []machine.Command) bool {
 	return true
 }
 
-// close begins the node's shutdown and ends proposing. It returns false if it was called before.
+// close begins the node's shutdown and stops accepting proposals. It returns false if it was called before.
 func (p *proposer) close() bool {
 	p.closing.Lock()
 	defer p.closing.Unlock()
@@ -71,15 +71,15 @@ func (p *proposer) close() bool {
 	return first
 }
 
-// answer reports the outcome of each proposal, in order, until the queue is closed.
-func (p *proposer) answer() {
+// reportOutcomes reports the outcome of each proposal, in order, until the queue is closed.
+func (p *proposer) reportOutcomes() {
 	for first := range p.queue {
 		if first.future != nil {
 			first.done(p.outcome(first.future))
 			continue
 		}
-		// Submit all deferred proposals before answering one. Otherwise each would wait for
-		// the disk separately, for as long as new ones arrive.
+		// Submit all deferred proposals before reporting any. Otherwise each would wait for the disk
+		// separately, for as long as new ones arrive.
 		list := []proposal{p.submitDeferred(first)}
 		for p.deferred.Load() > 0 {
 			list = append(list, p.submitDeferred(<-p.queue))
@@ -98,7 +98,7 @@ func (p *proposer) submitDeferred(next proposal) proposal {
 	}
 	defer p.deferred.Add(-1)
 	marked := make(chan error, 1)
-	p.life.group.Go(func() { marked <- p.markServed() }) // keeps the directory locked until the write ends
+	p.life.group.Go(func() { marked <- p.markServed() }) // keeps the directory locked until the write returns
 	select {
 	case err := <-marked:
 		if err != nil {

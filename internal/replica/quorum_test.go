@@ -17,10 +17,9 @@ import (
 	"github.com/distlock/distlock/lease"
 )
 
-// TestNoChangeWithoutAQuorumAfterIt: a change of the members is refused when no
-// majority would answer after it, as it could not be undone. The refusal names
-// the silent members.
-func TestNoChangeWithoutAQuorumAfterIt(t *testing.T) {
+// TestChangeMustPreserveQuorum checks that a membership change is rejected if no majority would
+// respond afterward, because it could not be undone. The error names the unresponsive members.
+func TestChangeMustPreserveQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -31,10 +30,10 @@ func TestNoChangeWithoutAQuorumAfterIt(t *testing.T) {
 		var refusal *lease.MemberError
 		err := l.RemoveMember(live)
 		if !errors.As(err, &refusal) || refusal.ID != live || !refusal.Temporary || !strings.Contains(err.Error(), "only 1 of the 2 voters") || !strings.Contains(err.Error(), dead) {
-			t.Fatalf("a live voter was removed beside a dead one: %v", err)
+			t.Fatalf("a live voter was removed while another was down: %v", err)
 		}
 		acquire(t, l.Replica, 1)
-		// Another learner adds no voter; its vote is the third of four.
+		// Adding a learner adds no voter. Once promoted, it is the third live voter of four.
 		fresh := c.start(Config{NodeID: "n9", PeerAddress: memnet.Address(), Join: true})
 		if _, err := l.AddMember("n9", fresh.cfg.PeerAddress, ""); err != nil {
 			t.Fatal(err)
@@ -44,13 +43,13 @@ func TestNoChangeWithoutAQuorumAfterIt(t *testing.T) {
 			t.Fatalf("the dead one was not removed: %v", err)
 		}
 		acquire(t, l.Replica, 2)
-		c.same(l)
+		c.waitConverged(l)
 	})
 }
 
-// TestAChangeOfOtherMembers: a change is decided for certain members: when
-// those have changed meanwhile it is refused, and nothing is changed.
-func TestAChangeOfOtherMembers(t *testing.T) {
+// TestConcurrentMembershipChangeIsRejected checks that a change has no effect if the membership
+// that it was validated against has changed in the meantime.
+func TestConcurrentMembershipChangeIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -70,8 +69,8 @@ func TestAChangeOfOtherMembers(t *testing.T) {
 		c.net.mu.Unlock()
 		fresh := c.start(Config{NodeID: "n9", PeerAddress: at, Join: true})
 		var refusal *lease.MemberError
-		if _, err := l.AddMember("n9", at, ""); !errors.As(err, &refusal) || !refusal.Temporary || !strings.Contains(err.Error(), "changed meanwhile") {
-			t.Fatalf("added to members that it was not meant for: %v", err)
+		if _, err := l.AddMember("n9", at, ""); !errors.As(err, &refusal) || !refusal.Temporary || !strings.Contains(err.Error(), "changed concurrently") {
+			t.Fatalf("added despite a concurrent change: %v", err)
 		}
 		if _, member := l.server(fresh.self); member {
 			t.Error("n9 is a member")
@@ -85,15 +84,15 @@ func TestAChangeOfOtherMembers(t *testing.T) {
 	})
 }
 
-// A transfer to a member that does not answer is refused at once, as often as
-// it is tried, and holds up no grant.
-func TestATransferToASilentMember(t *testing.T) {
+// TestTransferToUnreachableMember checks that every transfer to an unreachable member is
+// rejected immediately and delays no grant.
+func TestTransferToUnreachableMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		ids := c.others(l)
 		silent, live := ids[0], ids[1]
-		c.net.set(true, both(silent, l.nodeID, live)...)
+		c.net.set(true, bothDirections(silent, l.nodeID, live)...)
 		eventually(t, silent+" is silent", func() bool { return l.transport.isUnreachable(c.nodes[silent].self) })
 		for i := range 3 {
 			var refusal *lease.MemberError
@@ -107,15 +106,15 @@ func TestATransferToASilentMember(t *testing.T) {
 		}
 		next := c.leader(l.nodeID)
 		acquire(t, next.Replica, 9)
-		c.net.set(false, both(silent, l.nodeID, live)...)
-		c.same(next)
+		c.net.set(false, bothDirections(silent, l.nodeID, live)...)
+		c.waitConverged(next)
 	})
 }
 
-// TestAMemberThatIsBackIsNotLeftAlone: raft's replication to a member that is
-// down must wait for its heartbeat, and not fail again and again: raft would
-// then leave the member alone for up to 10 s after its return.
-func TestAMemberThatIsBackIsNotLeftAlone(t *testing.T) {
+// TestReplicationAvoidsRaftBackoff checks that replication to a member that is down waits for a
+// heartbeat instead of failing repeatedly. Otherwise raft would back off, and ignore the member
+// for up to 10 s after it returns.
+func TestReplicationAvoidsRaftBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logs, seen := observer.New(zapcore.DebugLevel)
 		c := newCluster(t, 3, func(cfg *Config) { cfg.Logger = zap.New(logs) })
@@ -137,16 +136,16 @@ func TestAMemberThatIsBackIsNotLeftAlone(t *testing.T) {
 			return count("failed to heartbeat") >= 8
 		})
 		if n := count("failed to appendEntries"); n > 3 { // raft's backoff is 40 ms then
-			t.Errorf("raft was told of %d failures beside 8 of heartbeats", n)
+			t.Errorf("raft saw %d replication failures during 8 heartbeat failures", n)
 		}
 		c.start(cfg)
-		c.same(l)
+		c.waitConverged(l)
 	})
 }
 
-// TestWhatWaitsForASilentMemberEnds: replication that waits for a silent
-// member's heartbeat ends with the leadership, and with the node.
-func TestWhatWaitsForASilentMemberEnds(t *testing.T) {
+// TestWaitUntilReachableIsCanceled checks that replication stops waiting for an unreachable
+// member when the node loses leadership or shuts down.
+func TestWaitUntilReachableIsCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -161,24 +160,24 @@ func TestWhatWaitsForASilentMemberEnds(t *testing.T) {
 			return <-done
 		}
 		if err := awaits(l, term); err != nil {
-			t.Errorf("heartbeats go through, and yet: %v", err)
+			t.Errorf("failed although heartbeats succeed: %v", err)
 		}
 		follower := c.nodes[id]
 		if err := awaits(follower, term); err == nil {
-			t.Error("of a node that does not lead it waited for a heartbeat that nobody sends")
+			t.Error("the wait succeeded on a follower, which sends no heartbeats")
 		}
-		c.net.set(true, both(id, l.nodeID)...)
+		c.net.set(true, bothDirections(id, l.nodeID)...)
 		eventually(t, id+" is silent", func() bool { return l.transport.isUnreachable(self) })
 		if err := awaits(l, term-1); !errors.Is(err, errObsolete) {
-			t.Errorf("of an old term: %v", err)
+			t.Errorf("in an old term: %v", err)
 		}
 		done := make(chan error, 1)
 		go func() { done <- l.transport.waitUntilReachable(self, l.raft.CurrentTerm()) }()
 		c.stop(l)
 		if err := <-done; err == nil {
-			t.Error("its node ended, and it was told that the member answers")
+			t.Error("the wait succeeded although the node was closed")
 		}
-		c.net.set(false, both(id, l.nodeID)...)
+		c.net.set(false, bothDirections(id, l.nodeID)...)
 		acquire(t, c.leader().Replica, 0)
 	})
 }

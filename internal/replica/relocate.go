@@ -14,11 +14,11 @@ import (
 	"github.com/distlock/distlock/internal/replica/peer"
 )
 
-// relocation handles members whose peer address has changed. Normally the leader agrees to a move
-// and records it in the log. If so many members move at once that they find no majority at the
-// recorded addresses, there is no leader, and Config.Moved says where they are. It affects only
-// dialing: both ends of a connection still identify themselves, and the log still decides who
-// votes. The first member to lead then records the moves.
+// relocation handles members whose peer address has changed. Normally the leader approves a move
+// and records it in the log. If so many members move at the same time that no majority is
+// reachable at the recorded addresses, there is no leader, and Config.Moved supplies the new
+// addresses. It affects only dialing: both ends of a connection still identify themselves, and
+// the log still determines the voters. The first leader then records the moves.
 type relocation struct {
 	*core
 	membership *membership
@@ -31,7 +31,7 @@ const confirmAddressTimeout = 10 * time.Second
 // confirmAddress runs before raft starts. If this member's peer address is not the one in its
 // log, it asks the leader whether the move was intended, because the directory could be a copy.
 // The leader is at an address in the log or, if it has moved too, dials this node. It fails if
-// the leader denies the move or none answers in time.
+// the leader denies the move or none responds in time.
 func (r *relocation) confirmAddress() error {
 	address, cluster := r.cfg.PeerAddress, r.clusterID()
 	recorded, member := r.server(r.self)
@@ -42,10 +42,10 @@ func (r *relocation) confirmAddress() error {
 		return r.checkDeclaredMove(recorded)
 	}
 	moved := &MovedError{NodeID: r.nodeID, ClusterID: cluster, Recorded: string(recorded.Address), Address: address}
-	r.logger.Info("this member has another peer address than before: asking the leader whether it has moved", zap.String("from", moved.Recorded), zap.String("to", address))
+	r.logger.Info("this member's peer address has changed; asking the leader to confirm the move", zap.String("from", moved.Recorded), zap.String("to", address))
 	for deadline := time.Now().Add(confirmAddressTimeout); ; time.Sleep(introductionInterval) {
 		candidates := r.peers.Callers()
-		for _, s := range r.servers() { // including this member's old address: it may run there, and lead
+		for _, s := range r.servers() { // including this member's old address, where it may still be the leader
 			candidates = append(candidates, string(s.Address))
 		}
 		replies := slices.Collect(maps.Values(r.peers.IntroduceAll(candidates, peer.Hello{ClusterID: cluster, Address: address})))
@@ -54,7 +54,7 @@ func (r *relocation) confirmAddress() error {
 		}
 		for _, reply := range replies {
 			if cluster != "" && reply.ClusterID != cluster {
-				continue // members of the first builds have the same ID in every cluster
+				continue // members created by the earliest builds have the same ID in every cluster
 			}
 			if reply.Index > 0 {
 				r.watchdog.stopIfRemoved(reply.Index)
@@ -69,24 +69,24 @@ func (r *relocation) confirmAddress() error {
 				moved.Recorded = reply.At
 				return moved
 			}
-			// Store the answer, because at the next start this member may be needed to elect a leader.
+			// Store the address, because at the next start this member may be needed to elect a leader.
 			return r.dir.update(func(id *identity) { id.Address = address })
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("no leader could be asked: %w; if so many have moved that there is no leader, start each member with --moved %s=%s,... and all who have moved", moved, r.nodeID, address)
+			return fmt.Errorf("could not reach a leader: %w; if too many members have moved to elect one, start each member with --moved %s=%s,... listing every member that moved", moved, r.nodeID, address)
 		}
 	}
 }
 
 // isSelf reports whether a reply comes from this member, or from a copy of its directory.
-// Members of the first builds have the same ID in every cluster.
+// Members created by the earliest builds have the same ID in every cluster.
 func (r *relocation) isSelf(reply peer.Reply) bool {
 	cluster := r.clusterID()
 	return reply.NodeID == r.self && (reply.ClusterID == cluster || reply.ClusterID == "" || cluster == "")
 }
 
 func (r *relocation) stillRunningError(recorded raft.Server) error {
-	return fmt.Errorf("node %s runs at %s: if this data directory is a copy, only delete it; if %s is to move, stop it there before it is started at %s",
+	return fmt.Errorf("node %s is already running at %s: if this data directory is a copy, just delete it; to move %s, stop it there before starting it at %s",
 		r.nodeID, recorded.Address, r.nodeID, r.cfg.PeerAddress)
 }
 
@@ -94,13 +94,13 @@ func (r *relocation) stillRunningError(recorded raft.Server) error {
 // at the recorded one: a copy of its directory would vote twice.
 func (r *relocation) checkDeclaredMove(recorded raft.Server) error {
 	if names := r.addressCycle(recorded); names != nil {
-		return fmt.Errorf("--moved lets %s exchange their peer addresses, which cannot be recorded one after the other: "+
-			"give %s a free address for now, in --moved too; once the cluster has a leader, it can move on to %s", strings.Join(names, ", "), names[0], r.cfg.Moved[names[0]])
+		return fmt.Errorf("--moved swaps the peer addresses of %s, which cannot be recorded one at a time: "+
+			"give %s a temporary unused address, in --moved as well; once the cluster has a leader, move it to %s", strings.Join(names, ", "), names[0], r.cfg.Moved[names[0]])
 	}
 	if reply, err := r.peers.Introduce(string(recorded.Address), peer.Hello{ClusterID: r.clusterID()}); err == nil && r.isSelf(reply) {
 		return r.stillRunningError(recorded)
 	}
-	r.logger.Info("this member has moved: the cluster agrees once it has a leader that was started with --moved too",
+	r.logger.Info("this member has moved; the move will be recorded once the cluster has a leader that was also started with --moved",
 		zap.String("from", string(recorded.Address)), zap.String("to", r.cfg.PeerAddress))
 	return nil
 }
@@ -126,7 +126,7 @@ func (r *relocation) addressCycle(self raft.Server) []string {
 	return nil
 }
 
-// onElected records the addresses that a new leader knows better than the log.
+// onElected runs on a new leader and records the addresses that are out of date in the log.
 func (r *relocation) onElected(term uint64) {
 	if !r.hasPort() {
 		return
@@ -143,23 +143,24 @@ func (r *relocation) onElected(term uint64) {
 	})
 }
 
-// recordOwnAddress records a new peer address of a node that was alone before.
+// recordOwnAddress records the new peer address of a node that previously ran alone.
 func (r *relocation) recordOwnAddress() {
 	r.membership.changing.Lock()
 	defer r.membership.changing.Unlock()
 	if s, ok := r.server(r.self); ok && string(s.Address) != r.cfg.PeerAddress {
 		if err := r.wait(func() raft.Future { return r.raft.AddVoter(s.ID, raft.ServerAddress(r.cfg.PeerAddress), 0, 0) }); err != nil {
-			r.logger.Warn("the new peer address could not be recorded", zap.Error(err))
+			r.logger.Warn("failed to record the new peer address", zap.Error(err))
 		}
 	}
 }
 
 // warnAfterAttempts delays the warning about unrecorded moves, because members do not all start
-// at once.
+// at the same time.
 const warnAfterAttempts = 10
 
-// recordMoves tries once to record each move in Config.Moved whose member answers at the new
-// address, and reports whether all are recorded. One member may have to wait for another's address.
+// recordMoves makes one attempt to record each move in Config.Moved whose member responds at the
+// new address, and reports whether all moves are recorded. A member may have to wait for another
+// member to vacate its address.
 func (r *relocation) recordMoves(warn bool) (all bool) {
 	all = true
 	for _, name := range slices.Sorted(maps.Keys(r.cfg.Moved)) {
@@ -168,7 +169,7 @@ func (r *relocation) recordMoves(warn bool) (all bool) {
 		if !found || string(s.Address) == to.Address {
 			continue
 		}
-		err := errors.New("it does not answer there")
+		err := errors.New("the member is not responding at that address")
 		if s.ID == r.self && to.Address == r.cfg.PeerAddress || s.ID != r.self && r.peers.IsAt(to) {
 			err = r.membership.add(to, "")
 		}
@@ -178,7 +179,7 @@ func (r *relocation) recordMoves(warn bool) (all bool) {
 		}
 		all = false
 		if warn {
-			r.logger.Warn("a move is not recorded: without --moved the members would not find each other", zap.String("node", name), zap.String("to", to.Address), zap.Error(err))
+			r.logger.Warn("a move has not been recorded; the members still need --moved to find each other", zap.String("node", name), zap.String("to", to.Address), zap.Error(err))
 		}
 	}
 	return all

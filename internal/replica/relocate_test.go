@@ -13,9 +13,9 @@ import (
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
-// TestMembersCannotExchangeAddresses: raft has no two members at one address, so
-// members that exchange theirs would never be recorded. Their start is refused. With one
-// of them at a free address for now all are recorded, and that one can move on.
+// TestMembersCannotExchangeAddresses checks that members that swap addresses fail to start. Raft
+// never allows two members at one address, so the moves could not be recorded. If one uses a
+// temporary address, all moves are recorded and it can then move to its final address.
 func TestMembersCannotExchangeAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		names := []string{"n1", "n2", "n3"}
@@ -41,11 +41,11 @@ func TestMembersCannotExchangeAddresses(t *testing.T) {
 				return err
 			}
 			for name := range moved {
-				if err := start(name); err == nil || !strings.Contains(err.Error(), "lets "+strings.Join(names[:exchanging], ", ")+" exchange") {
+				if err := start(name); err == nil || !strings.Contains(err.Error(), "swaps the peer addresses of "+strings.Join(names[:exchanging], ", ")+", which") {
 					t.Fatalf("%s of %d: %v", name, exchanging, err)
 				}
 			}
-			meant := moved["n1"]
+			final := moved["n1"]
 			moved["n1"] = memnet.Address()
 			for _, name := range names {
 				if err := start(name); err != nil {
@@ -67,12 +67,12 @@ func TestMembersCannotExchangeAddresses(t *testing.T) {
 			}
 			recorded()
 			cfg := c.stop(c.nodes["n1"])
-			moved = map[string]string{"n1": meant}
-			c.misses(c.leader(), "n1")
-			if _, err := c.leader().AddMember("n1", meant, ""); err != nil {
+			moved = map[string]string{"n1": final}
+			c.waitUnreachable(c.leader(), "n1")
+			if _, err := c.leader().AddMember("n1", final, ""); err != nil {
 				t.Fatal(err)
 			}
-			cfg.PeerAddress, cfg.Moved = meant, nil
+			cfg.PeerAddress, cfg.Moved = final, nil
 			c.start(cfg)
 			recorded()
 			acquire(t, c.leader().Replica, 1)
@@ -80,22 +80,23 @@ func TestMembersCannotExchangeAddresses(t *testing.T) {
 	})
 }
 
-// TestAMoveThatIsNotRecordedIsTold, with the reason.
-func TestAMoveThatIsNotRecordedIsTold(t *testing.T) {
+// TestUnrecordedMoveIsLogged checks that a move that cannot be recorded is logged with the
+// reason.
+func TestUnrecordedMoveIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.WarnLevel)
 		wrong := map[string]string{"n1": memnet.Address(), "n2": memnet.Address(), "n3": memnet.Address()}
 		c := newCluster(t, 3, func(cfg *Config) { cfg.Logger, cfg.Moved = zap.New(core), wrong })
 		l := c.leader()
 		if l.relocation.recordMoves(true) {
-			t.Error("moves to where nobody is count as recorded")
+			t.Error("moves to unused addresses count as recorded")
 		}
 		for name, address := range wrong {
 			if s, _ := peer.Find(l.configuration().Servers, name); string(s.Address) == address {
 				t.Errorf("%s was recorded at %s", name, address)
 			}
-			if told := logs.FilterMessageSnippet("a move is not recorded").FilterField(zap.String("node", name)).All(); len(told) == 0 || told[0].ContextMap()["error"] != "it does not answer there" {
-				t.Errorf("of %s it says %v", name, told)
+			if logged := logs.FilterMessageSnippet("a move has not been recorded").FilterField(zap.String("node", name)).All(); len(logged) == 0 || logged[0].ContextMap()["error"] != "the member is not responding at that address" {
+				t.Errorf("log entries for %s: %v", name, logged)
 			}
 		}
 	})

@@ -22,7 +22,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-func put(t *testing.T, dir string, files ...string) {
+func writeFiles(t *testing.T, dir string, files ...string) {
 	t.Helper()
 	for _, f := range files {
 		path := filepath.Join(dir, f)
@@ -54,17 +54,17 @@ func filesIn(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// TestAReplacedDirectoryAtEveryStep: the process may end at any step while a
-// directory gets another history: the next start finds all of the old history
-// or all of the new one, and the old one is kept.
-func TestAReplacedDirectoryAtEveryStep(t *testing.T) {
+// TestReplaceSurvivesCrashAtEveryStep checks that after a crash at any step of replacing a
+// directory's history, the next start finds either the complete old history or the complete new
+// one, and the old one is preserved.
+func TestReplaceSurvivesCrashAtEveryStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		defer func() { datadir.Rename = os.Rename }()
 		died := errors.New("died")
 		for _, before := range []bool{true, false} { // died before the rename, or after it
 			for step := 1; ; step++ {
 				dir := t.TempDir()
-				put(t, dir, "lock", "lost+found/x", "server.log", "identity.json", "a.wal", "snapshots/1/state")
+				writeFiles(t, dir, "lock", "lost+found/x", "server.log", "identity.json", "a.wal", "snapshots/1/state")
 				n := 0
 				datadir.Rename = func(from, to string) error {
 					if n++; n > step || n == step && before {
@@ -124,9 +124,8 @@ func TestAReplacedDirectoryAtEveryStep(t *testing.T) {
 	})
 }
 
-// TestAStartFinishesARestore: a server that starts completes an interrupted
-// restore.
-func TestAStartFinishesARestore(t *testing.T) {
+// TestStartFinishesInterruptedRestore checks that Open completes an interrupted restore.
+func TestStartFinishesInterruptedRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		defer func() { datadir.Rename = os.Rename }()
 		dir := t.TempDir()
@@ -162,9 +161,9 @@ func TestAStartFinishesARestore(t *testing.T) {
 	})
 }
 
-// TestARestoreIntoAVolume: a data directory may be a mount point: it is never
-// renamed itself, and files that belong to the file system are left alone.
-func TestARestoreIntoAVolume(t *testing.T) {
+// TestRestoreIntoVolume checks that a data directory can be a mount point. It is never renamed,
+// and the file system's own files are left alone.
+func TestRestoreIntoVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, Config{Dir: t.TempDir()})
 		acquire(t, r, 1)
@@ -177,7 +176,7 @@ func TestARestoreIntoAVolume(t *testing.T) {
 		}
 		parent := t.TempDir()
 		dir := filepath.Join(parent, "volume")
-		put(t, dir, "lost+found/x")
+		writeFiles(t, dir, "lost+found/x")
 		before, err := os.Stat(dir)
 		if err != nil {
 			t.Fatal(err)
@@ -200,20 +199,20 @@ func TestARestoreIntoAVolume(t *testing.T) {
 		}
 		beside, err := os.ReadDir(parent)
 		if err != nil || len(beside) != 1 {
-			t.Errorf("beside the directory: %v, %v", beside, err)
+			t.Errorf("next to the directory: %v, %v", beside, err)
 		}
 	})
 }
 
-// sleepUntilHistories lets a bubble's time pass, which begins in 2000, until histories can
-// begin: before that, tokens do not follow the clock.
-func sleepUntilHistories() { time.Sleep(time.Until(firstHistory)) }
+// sleepUntilTokenEpoch advances synctest's fake clock, which starts in 2000, to tokenEpoch.
+// Before then, tokens do not follow the clock.
+func sleepUntilTokenEpoch() { time.Sleep(time.Until(tokenEpoch)) }
 
-// restoredTwice returns two directories into which the backup of a server with a lock was
-// restored.
+// restoredTwice restores the backup of a server with one lock into two directories, and returns
+// them.
 func restoredTwice(t *testing.T) (first, second string) {
 	t.Helper()
-	sleepUntilHistories()
+	sleepUntilTokenEpoch()
 	r := open(t, Config{Dir: t.TempDir()})
 	acquire(t, r, 0)
 	var b bytes.Buffer
@@ -229,9 +228,9 @@ func restoredTwice(t *testing.T) (first, second string) {
 	return first, second
 }
 
-// TestTokensBeginWhenAHistoryIsServed: a backup was restored twice, one after the other, and
-// the first was served before the second.
-func TestTokensBeginWhenAHistoryIsServed(t *testing.T) {
+// TestTokensAreFixedWhenFirstServed restores a backup twice and serves the copies in turn. The
+// second copy's tokens must begin above the first's.
+func TestTokensAreFixedWhenFirstServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := restoredTwice(t)
 		last := fence.Token(0)
@@ -244,16 +243,16 @@ func TestTokensBeginWhenAHistoryIsServed(t *testing.T) {
 				t.Fatal(err)
 			}
 			if again := i%2 == 1; begins < last || again && begins != last {
-				t.Errorf("start %d: tokens go on above %d, after %d", i+1, begins, last)
+				t.Errorf("start %d: tokens continue above %d, after %d", i+1, begins, last)
 			}
 			last = store.View().LastToken()
 		}
 	})
 }
 
-// TestTokensRiseAfterAStartThatFailed: a backup was restored twice, and the second could not
-// start at first. Then the first was served.
-func TestTokensRiseAfterAStartThatFailed(t *testing.T) {
+// TestTokensRiseAfterFailedStart restores a backup twice. The second copy fails to start, and
+// then the first is served. The second copy's tokens must still be higher.
+func TestTokensRiseAfterFailedStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := restoredTwice(t)
 		taken, err := memnet.Listen("tcp", "127.0.0.1:0")
@@ -263,7 +262,7 @@ func TestTokensRiseAfterAStartThatFailed(t *testing.T) {
 		defer taken.Close()
 		if r, err := tryOpen(Config{Dir: second, PeerAddress: taken.Addr().String()}); err == nil {
 			r.Close()
-			t.Fatal("it took a port that is in use")
+			t.Fatal("it listened on a port that is in use")
 		}
 		last := fence.Token(0)
 		for i, dir := range []string{first, second} {
@@ -282,9 +281,9 @@ func TestTokensRiseAfterAStartThatFailed(t *testing.T) {
 	})
 }
 
-// TestARestoredMemberWithoutGrants: a member that was restored has granted nothing, and
-// others have joined it. Its state stays theirs when it starts again.
-func TestARestoredMemberWithoutGrants(t *testing.T) {
+// TestRestoredMemberWithoutGrants covers a restored member that others joined before it granted
+// anything. Its state must still match theirs after a restart.
+func TestRestoredMemberWithoutGrants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, _ := restoredTwice(t)
 		c := &cluster{t: t, net: newNetwork(), nodes: make(map[string]*node)}
@@ -294,19 +293,18 @@ func TestARestoredMemberWithoutGrants(t *testing.T) {
 		if _, err := n1.AddMember(n2.MemberID(), n2.cfg.PeerAddress, ""); err != nil {
 			t.Fatal(err)
 		}
-		c.same(n1)
+		c.waitConverged(n1)
 		c.start(c.stop(n1))
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }
 
-// TestALaterRestoreBeginsAbove: what is restored or recovered later begins above
-// all tokens of what was made earlier of the same history, from whichever backup
-// or member, and in whichever directory. In the same directory this holds whatever
-// the clock says.
-func TestALaterRestoreBeginsAbove(t *testing.T) {
+// TestLaterRestoreHasHigherTokens checks that a restore or recovery begins above the tokens of
+// all earlier ones from the same history, regardless of backup, member or directory. Within one
+// directory, this holds even if the clock is wrong.
+func TestLaterRestoreHasHigherTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sleepUntilHistories()
+		sleepUntilTokenEpoch()
 		dir, now, n := t.TempDir(), time.Now().Add(time.Hour), 0 // after the backups
 		// grant returns the token of a new grant in a directory, and a backup from after it.
 		grant := func(dir string) (fence.Token, []byte) {
@@ -339,7 +337,7 @@ func TestALaterRestoreBeginsAbove(t *testing.T) {
 
 		restored := t.TempDir()
 		last := fence.Token(0)
-		var newest bytes.Buffer // a backup of the history before
+		var newest bytes.Buffer // a backup of the previous history
 		for i, cfg := range []RestoreConfig{
 			{Dir: restored, From: bytes.NewReader(late), Now: now},
 			{Dir: restored, From: bytes.NewReader(late), Now: time.Unix(1, 0), Force: true}, // the clock was set back
@@ -368,9 +366,9 @@ func TestALaterRestoreBeginsAbove(t *testing.T) {
 	})
 }
 
-// TestAWrongClock: a clock that is behind the old state does not count, and
-// neither does one that was ahead when the old history was made.
-func TestAWrongClock(t *testing.T) {
+// TestTokensWithWrongClock checks that the clock is ignored if it is behind the old state, or
+// was ahead when the old history was created.
+func TestTokensWithWrongClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 		if got := tokensAbove(5, now, now.Add(-time.Hour)); got != 5+machine.HistoryGap {
@@ -386,9 +384,8 @@ func TestAWrongClock(t *testing.T) {
 	})
 }
 
-// TestARefusedRestoreLeavesNothing: a restore that is refused leaves nothing
-// behind.
-func TestARefusedRestoreLeavesNothing(t *testing.T) {
+// TestFailedRestoreLeavesNothing checks that a rejected restore leaves no files behind.
+func TestFailedRestoreLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		parent := t.TempDir()
 		r := open(t, Config{Dir: t.TempDir()})
@@ -420,10 +417,9 @@ func TestARefusedRestoreLeavesNothing(t *testing.T) {
 	})
 }
 
-// TestRecoverASurvivor: a survivor becomes a cluster of its own with all its
-// data, and the directory of a stopped server is backed up like that of a
-// running one.
-func TestRecoverASurvivor(t *testing.T) {
+// TestRecoverSurvivor checks that a surviving member becomes a single-node cluster with all its
+// data, and that a stopped server's directory can be backed up like a running server.
+func TestRecoverSurvivor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
@@ -479,11 +475,11 @@ func TestRecoverASurvivor(t *testing.T) {
 	})
 }
 
-// TestOtherDirectoriesKeepTheirModes: a file that only has the name of a server's stays as
-// it is, and the start is refused.
+// TestOtherDirectoriesKeepTheirModes checks that a file that is merely named like server data
+// keeps its mode, and that the start is rejected.
 func TestOtherDirectoriesKeepTheirModes(t *testing.T) {
 	dir := t.TempDir()
-	put(t, dir, "notes.wal")
+	writeFiles(t, dir, "notes.wal")
 	if _, err := tryOpen(Config{Dir: dir}); err == nil {
 		t.Error("a server started over them")
 	}
@@ -492,17 +488,17 @@ func TestOtherDirectoriesKeepTheirModes(t *testing.T) {
 	}
 }
 
-// TestFilesAreTheOwnersAlone: the files in a data directory are readable by the
-// owner only, whatever the directory's mode.
-func TestFilesAreTheOwnersAlone(t *testing.T) {
+// TestFilesAreOwnerOnly checks that only the owner can read the files in a data directory,
+// regardless of the directory's mode.
+func TestFilesAreOwnerOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		put(t, dir, "lost+found/x")
+		writeFiles(t, dir, "lost+found/x")
 		if err := os.Chmod(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		snapshotted(t, dir)
-		put(t, dir, "00000000000000000009-0000000000000000.wal.tmp") // for all to read
+		createWithSnapshot(t, dir)
+		writeFiles(t, dir, "00000000000000000009-0000000000000000.wal.tmp") // world-readable
 		r := open(t, Config{Dir: dir})
 		defer r.Close()
 		var readable []string
@@ -524,9 +520,9 @@ func TestFilesAreTheOwnersAlone(t *testing.T) {
 	})
 }
 
-// TestASnapshotFromBeforeTheClustersID: a snapshot may be older than the
-// cluster's id, which the directory learned later.
-func TestASnapshotFromBeforeTheClustersID(t *testing.T) {
+// TestSnapshotPredatesClusterID covers a snapshot that was taken before the directory learned
+// the cluster ID.
+func TestSnapshotPredatesClusterID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := open(t, Config{Dir: dir})

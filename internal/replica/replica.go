@@ -74,7 +74,7 @@ func (r *Replica) CloseWithin(d time.Duration) error {
 		return nil
 	}
 	r.peers.Cancel()
-	// Let the goroutines finish first: raft never answers requests that are still queued
+	// Let the goroutines finish first, because raft never responds to requests that are still queued
 	// when it shuts down.
 	idle := make(chan struct{})
 	go func() {
@@ -94,7 +94,7 @@ func (r *Replica) CloseWithin(d time.Duration) error {
 		err = errors.Join(err, r.dir.check(), r.disk.Close(), r.dir.lock.Close())
 	}()
 	if !r.waitUnlessStalled(closed, deadline) {
-		return errors.New("the disk did not answer: the log could not be closed")
+		return errors.New("failed to close the log: the disk is not responding")
 	}
 	return err
 }

@@ -44,7 +44,7 @@ func open(t testing.TB, cfg Config) *Replica {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lead(t, r)
+	waitLeader(t, r)
 	return r
 }
 
@@ -64,7 +64,7 @@ func tryOpen(cfg Config) (*Replica, error) {
 	return Open(cfg)
 }
 
-func lead(t testing.TB, r *Replica) lease.Leadership {
+func waitLeader(t testing.TB, r *Replica) lease.Leadership {
 	t.Helper()
 	l := <-r.Leadership()
 	if !l.Leader {
@@ -92,10 +92,9 @@ func acquire(t testing.TB, r *Replica, n int) {
 	}
 }
 
-// locks counts the locks lock/0, lock/1, … up to the first that is missing, and
-// fails when the store has any other: a log recovers to a prefix of its
-// history.
-func locks(t testing.TB, s *lease.Store) int {
+// countLocks counts the locks lock/0, lock/1, … up to the first missing one. It fails if the
+// store has any others, because a log must recover to a prefix of its history.
+func countLocks(t testing.TB, s *lease.Store) int {
 	t.Helper()
 	have, prefix := 0, 0
 	s.Read(func(m *machine.Machine) {
@@ -113,20 +112,20 @@ func locks(t testing.TB, s *lease.Store) int {
 	return prefix
 }
 
-// TestALoneVoterWaitsForNoTimeout: the election timeout is long, so that raft
-// rarely wakes for it; a start must not wait for it.
-func TestALoneVoterWaitsForNoTimeout(t *testing.T) {
+// TestLoneVoterSkipsElectionTimeout checks that a start does not wait for the election timeout,
+// which is long so that raft rarely wakes up.
+func TestLoneVoterSkipsElectionTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "data")
 		for range 2 { // the first start, and another
-			open(t, Config{Dir: dir, alone: time.Hour}).Close()
+			open(t, Config{Dir: dir, loneTimeout: time.Hour}).Close()
 		}
 	})
 }
 
-// TestAClusterHasAnIDBeforeItAnswers: a client that has been answered once can
-// tell this cluster from another one at its address.
-func TestAClusterHasAnIDBeforeItAnswers(t *testing.T) {
+// TestClusterHasIDBeforeServing checks that the first response already lets a client distinguish
+// this cluster from another at the same address.
+func TestClusterHasIDBeforeServing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, Config{Dir: filepath.Join(t.TempDir(), "data")})
 		defer r.Close()
@@ -142,7 +141,7 @@ func TestReopenHasEverything(t *testing.T) {
 		for round := range 3 {
 			store := lease.NewStore(0)
 			r := open(t, Config{Dir: dir, Store: store})
-			if n := locks(t, store); n != round*10 {
+			if n := countLocks(t, store); n != round*10 {
 				t.Fatalf("round %d: %d locks", round, n)
 			}
 			for i := range 10 {
@@ -163,7 +162,7 @@ func TestReopenHasEverything(t *testing.T) {
 	})
 }
 
-func TestSecondServerIsRefused(t *testing.T) {
+func TestSecondServerIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := open(t, Config{Dir: dir})
@@ -195,19 +194,19 @@ func TestSnapshotAndRestart(t *testing.T) {
 		r = open(t, Config{Dir: dir, Store: store})
 		defer r.Close()
 		if first, err := r.disk.FirstIndex(); err != nil || first < 50 {
-			t.Errorf("the log begins at %d: it was not cut (%v)", first, err)
+			t.Errorf("the log begins at %d: it was not compacted (%v)", first, err)
 		}
-		if n := locks(t, store); n != 300 {
+		if n := countLocks(t, store); n != 300 {
 			t.Fatalf("%d locks", n)
 		}
 		acquire(t, r, 300)
 	})
 }
 
-// history makes a log of n grants and returns its newest segment.
-func history(t *testing.T, dir string, n int) string {
+// writeGrants writes a log of n grants and returns its newest segment.
+func writeGrants(t *testing.T, dir string, n int) string {
 	t.Helper()
-	r := open(t, Config{Dir: dir, SegmentSize: 16 << 10}) // small: tests copy it often
+	r := open(t, Config{Dir: dir, SegmentSize: 16 << 10}) // small, because tests copy it often
 	for i := range n {
 		acquire(t, r, i)
 	}
@@ -226,12 +225,12 @@ func copyDir(t *testing.T, from string) string {
 	return to
 }
 
-// beforeMagic is what raft-wal writes of an entry before our magic: the frame's
-// header and the entry's, while indexes are below 128.
+// beforeMagic is the number of bytes that raft-wal writes before an entry's magic: the frame
+// header and the entry header, for indexes below 128.
 const beforeMagic = 8 + 4
 
-// used returns where the written part of a segment ends.
-func used(text []byte) int {
+// usedBytes returns where the written part of a segment ends.
+func usedBytes(text []byte) int {
 	n := len(text)
 	for n > 0 && text[n-1] == 0 {
 		n--
@@ -239,8 +238,8 @@ func used(text []byte) int {
 	return n
 }
 
-// TestTornTail cuts the log at many places of its last write, as a crash during
-// it does: everything before is there.
+// TestTornTail truncates the log at many offsets within its last write, as a crash would, and
+// checks that all earlier entries survive.
 func TestTornTail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 20
@@ -249,14 +248,14 @@ func TestTornTail(t *testing.T) {
 		for i := range n {
 			acquire(t, r, i)
 		}
-		endsLikeKilled(t, r)
+		closeAsIfKilled(t, r)
 		segment := filepath.Join(dir, logstore.NewestSegment(dir))
 		text, err := os.ReadFile(segment)
 		if err != nil {
 			t.Fatal(err)
 		}
 		last := strings.LastIndex(string(text), string(entryMagic[:])) - beforeMagic
-		for cut := last; cut <= used(text); cut += 3 {
+		for cut := last; cut <= usedBytes(text); cut += 3 {
 			torn := copyDir(t, dir)
 			damaged := append([]byte(nil), text...)
 			clear(damaged[cut:])
@@ -265,10 +264,10 @@ func TestTornTail(t *testing.T) {
 			}
 			store := lease.NewStore(0)
 			r := open(t, Config{Dir: torn, Store: store})
-			if got := locks(t, store); got < n-1 {
-				t.Fatalf("cut at %d of %d: %d locks of %d", cut, used(text), got, n)
+			if got := countLocks(t, store); got < n-1 {
+				t.Fatalf("cut at %d of %d: %d locks of %d", cut, usedBytes(text), got, n)
 			} else if cut == last && got != n-1 {
-				t.Fatalf("the last write is cut off and yet there: %d", got)
+				t.Fatalf("the last write was truncated but is still present: %d", got)
 			} else if got == n-1 {
 				acquire(t, r, n-1)
 			}
@@ -279,14 +278,14 @@ func TestTornTail(t *testing.T) {
 	})
 }
 
-// TestFlippedBits flips bits all over the log. Each flip is either refused,
-// with the file's name and what to do, or harmless: nothing is missing. The
-// last write is an exception: damage there looks like a torn write.
+// TestFlippedBits flips bits throughout the log. Each flip must either be rejected with the file
+// name and advice, or lose nothing. The last write is skipped, because damage there looks like a
+// torn write.
 func TestFlippedBits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 20
 		dir := t.TempDir()
-		segment := history(t, dir, n)
+		segment := writeGrants(t, dir, n)
 		text, err := os.ReadFile(segment)
 		if err != nil {
 			t.Fatal(err)
@@ -310,8 +309,8 @@ func TestFlippedBits(t *testing.T) {
 				refused++
 				continue
 			}
-			lead(t, r)
-			if got := locks(t, store); got != n {
+			waitLeader(t, r)
+			if got := countLocks(t, store); got != n {
 				t.Errorf("flip at %d of %d: %d locks of %d, and no error", at, last, got, n)
 			}
 			if err := r.Close(); err != nil {
@@ -325,8 +324,8 @@ func TestFlippedBits(t *testing.T) {
 	})
 }
 
-// snapshotted makes a data directory with a lock, and a snapshot of it.
-func snapshotted(t *testing.T, dir string) {
+// createWithSnapshot creates a data directory with one lock and a snapshot.
+func createWithSnapshot(t *testing.T, dir string) {
 	t.Helper()
 	r := open(t, Config{Dir: dir})
 	acquire(t, r, 0)
@@ -338,10 +337,10 @@ func snapshotted(t *testing.T, dir string) {
 	}
 }
 
-func TestDamagedSnapshotIsRefused(t *testing.T) {
+func TestDamagedSnapshotIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		snapshotted(t, dir)
+		createWithSnapshot(t, dir)
 		for _, file := range []string{"state.bin", "meta.json"} {
 			damaged := copyDir(t, dir)
 			list, _ := filepath.Glob(filepath.Join(damaged, datadir.SnapshotsDir, "*", file))
@@ -361,13 +360,12 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 	})
 }
 
-// TestKilledBetweenSealAndRotation: the process ends after the write that
-// sealed a segment, and before the list of segments says so. raft-wal alone
-// would then refuse every write.
+// TestKilledBetweenSealAndRotation covers a crash after a segment was sealed but before the
+// segment list was updated. raft-wal alone would then reject every write.
 func TestKilledBetweenSealAndRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		history(t, dir, 20)
+		writeGrants(t, dir, 20)
 		meta := &metadb.BoltMetaDB{}
 		state, err := meta.Load(dir)
 		if err != nil {
@@ -386,7 +384,7 @@ func TestKilledBetweenSealAndRotation(t *testing.T) {
 		for n := 20; n < 22; n++ { // and again, from the new segment
 			store := lease.NewStore(0)
 			r := open(t, Config{Dir: dir, Store: store})
-			if got := locks(t, store); got != n {
+			if got := countLocks(t, store); got != n {
 				t.Fatalf("%d locks, want %d", got, n)
 			}
 			acquire(t, r, n)
@@ -397,8 +395,8 @@ func TestKilledBetweenSealAndRotation(t *testing.T) {
 	})
 }
 
-// TestTornSeal: the write that seals a segment is cut short, as by a full disk.
-// raft-wal alone takes the partial index for a whole one.
+// TestTornSeal cuts short the write that seals a segment, as a full disk would. raft-wal alone
+// would treat the partial index as complete.
 func TestTornSeal(t *testing.T) {
 	for name, forced := range map[string]bool{"with an entry": false, "alone": true} {
 		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { testTornSeal(t, forced) }) })
@@ -408,12 +406,12 @@ func TestTornSeal(t *testing.T) {
 func testTornSeal(t *testing.T, forced bool) {
 	const n = 20
 	dir := t.TempDir()
-	file := history(t, dir, n)
+	file := writeGrants(t, dir, n)
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	from := used(text)
+	from := usedBytes(text)
 	meta := &metadb.BoltMetaDB{}
 	state, err := meta.Load(dir)
 	if err != nil {
@@ -439,10 +437,10 @@ func testTornSeal(t *testing.T, forced bool) {
 	if text, err = os.ReadFile(file); err != nil {
 		t.Fatal(err)
 	}
-	if used(text)-from < 80 {
-		t.Fatalf("%d bytes were written: nothing was sealed", used(text)-from)
+	if usedBytes(text)-from < 80 {
+		t.Fatalf("%d bytes were written: nothing was sealed", usedBytes(text)-from)
 	}
-	for cut := from; cut < used(text); cut += 7 {
+	for cut := from; cut < usedBytes(text); cut += 7 {
 		torn := copyDir(t, dir)
 		damaged := bytes.Clone(text)
 		clear(damaged[cut:])
@@ -452,8 +450,8 @@ func testTornSeal(t *testing.T, forced bool) {
 		for want := n; want < n+2; want++ {
 			store := lease.NewStore(0)
 			r := open(t, Config{Dir: torn, Store: store})
-			if got := locks(t, store); got != want {
-				t.Fatalf("cut at %d of %d: %d locks, want %d", cut-from, used(text)-from, got, want)
+			if got := countLocks(t, store); got != want {
+				t.Fatalf("cut at %d of %d: %d locks, want %d", cut-from, usedBytes(text)-from, got, want)
 			}
 			acquire(t, r, want)
 			if err := r.Close(); err != nil {
@@ -471,7 +469,7 @@ func TestManySegments(t *testing.T) {
 		for range 5 {
 			store := lease.NewStore(0)
 			r := open(t, Config{Dir: dir, Store: store, SegmentSize: 4096})
-			if got := locks(t, store); got != n {
+			if got := countLocks(t, store); got != n {
 				t.Fatalf("%d locks, want %d", got, n)
 			}
 			for range 100 {
@@ -485,13 +483,13 @@ func TestManySegments(t *testing.T) {
 	})
 }
 
-// failing is a log store whose disk becomes full.
-type failing struct {
+// fullDiskLog is a log store whose disk becomes full.
+type fullDiskLog struct {
 	raft.LogStore
 	full atomic.Bool
 }
 
-func (f *failing) StoreLogs(logs []*raft.Log) error {
+func (f *fullDiskLog) StoreLogs(logs []*raft.Log) error {
 	if f.full.Load() {
 		return syscall.ENOSPC
 	}
@@ -501,13 +499,13 @@ func (f *failing) StoreLogs(logs []*raft.Log) error {
 func TestFailedWriteStopsTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		var store *failing
+		var store *fullDiskLog
 		r := open(t, Config{Dir: dir, WrapLog: func(l raft.LogStore) raft.LogStore {
-			store = &failing{LogStore: l}
+			store = &fullDiskLog{LogStore: l}
 			return store
 		}})
 		acquire(t, r, 0)
-		raised(t, r, machine.NewestLevel) // no other entry is under way
+		waitForLevel(t, r, machine.NewestLevel) // no other entry is in flight
 		store.full.Store(true)
 		_, err := propose(r, &machine.Declare{Name: "d"})
 		if !errors.Is(err, lease.ErrOutcomeUnknown) {
@@ -515,7 +513,7 @@ func TestFailedWriteStopsTheLog(t *testing.T) {
 		}
 		if _, open := <-r.Leadership(); open {
 			if _, open := <-r.Leadership(); open {
-				t.Error("leadership goes on")
+				t.Error("the Leadership channel is still open")
 			}
 		}
 		if err := r.Err(); !errors.Is(err, syscall.ENOSPC) {
@@ -530,7 +528,7 @@ func TestFailedWriteStopsTheLog(t *testing.T) {
 		again := lease.NewStore(0)
 		r = open(t, Config{Dir: dir, Store: again})
 		defer r.Close()
-		if n := locks(t, again); n != 1 {
+		if n := countLocks(t, again); n != 1 {
 			t.Errorf("%d locks", n)
 		}
 	})
@@ -588,9 +586,9 @@ func BenchmarkRestart(b *testing.B) {
 	}
 }
 
-// TestCloseAnswersEverything: at shutdown raft drops requests that it has not
-// looked at; nobody may wait for them.
-func TestCloseAnswersEverything(t *testing.T) {
+// TestCloseCompletesAllProposals checks that no caller is left waiting for the queued requests
+// that raft drops at shutdown.
+func TestCloseCompletesAllProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		for round := range 8 {
@@ -629,8 +627,8 @@ func TestCloseAnswersEverything(t *testing.T) {
 	})
 }
 
-// TestCloseRightAfterLeading: raft still works on a new leader's first entries
-// when it is closed.
+// TestCloseRightAfterLeading closes a node while raft is still processing a new leader's first
+// entries.
 func TestCloseRightAfterLeading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for range 60 {
@@ -642,13 +640,13 @@ func TestCloseRightAfterLeading(t *testing.T) {
 	})
 }
 
-// TestTornWriteOfSeveralEntries cuts a write of three entries short at every
-// byte: all three are gone then, and it is not taken for damage.
+// TestTornWriteOfSeveralEntries cuts a three-entry write short at every byte. All three entries
+// must be dropped, and the log must not be reported as damaged.
 func TestTornWriteOfSeveralEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 5
 		dir := t.TempDir()
-		file := history(t, dir, n)
+		file := writeGrants(t, dir, n)
 		before, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -673,7 +671,7 @@ func TestTornWriteOfSeveralEntries(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for cut := used(before); cut < used(text); cut++ {
+		for cut := usedBytes(before); cut < usedBytes(text); cut++ {
 			torn := copyDir(t, dir)
 			damaged := bytes.Clone(text)
 			clear(damaged[cut:])
@@ -682,10 +680,10 @@ func TestTornWriteOfSeveralEntries(t *testing.T) {
 			}
 			d, err := logstore.Open(logstore.Config{Dir: torn, Logger: zap.NewNop(), SegmentSize: 1 << 20}, func(err error) { t.Error(err) })
 			if err != nil {
-				t.Fatalf("cut %d bytes before the end: %v", used(text)-cut, err)
+				t.Fatalf("cut %d bytes before the end: %v", usedBytes(text)-cut, err)
 			}
 			if got, err := d.LastIndex(); err != nil || got != last {
-				t.Fatalf("cut %d bytes before the end: last entry %d, %v, want %d", used(text)-cut, got, err, last)
+				t.Fatalf("cut %d bytes before the end: last entry %d, %v, want %d", usedBytes(text)-cut, got, err, last)
 			}
 			if err := d.Close(); err != nil {
 				t.Fatal(err)
@@ -694,15 +692,15 @@ func TestTornWriteOfSeveralEntries(t *testing.T) {
 	})
 }
 
-// TestHowFarBehind: with large entries, a follower must be fewer entries behind
-// to have caught up.
-func TestHowFarBehind(t *testing.T) {
+// TestMaxLagShrinksWithEntrySize checks that with large entries, a follower must be fewer
+// entries behind to count as caught up.
+func TestMaxLagShrinksWithEntrySize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, Config{Dir: t.TempDir()})
 		defer r.Close()
 		acquire(t, r, 0)
 		if got := r.maxLag(); got != maxLagEntries {
-			t.Errorf("of small entries %d", got)
+			t.Errorf("maxLag with small entries is %d", got)
 		}
 		pad := strings.Repeat("x", 4000)
 		for i := range 25 {
@@ -717,7 +715,7 @@ func TestHowFarBehind(t *testing.T) {
 			}
 		}
 		if got := r.maxLag(); got < 7 || got > 8 { // of about 1 MiB each
-			t.Errorf("of large entries %d", got)
+			t.Errorf("maxLag with large entries is %d", got)
 		}
 	})
 }

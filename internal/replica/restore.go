@@ -21,46 +21,46 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// RestoreConfig says how to start a history from a backup.
+// RestoreConfig configures a restore or a recovery.
 type RestoreConfig struct {
 	Dir   string      // becomes a data directory; may be a mounted volume
 	From  io.Reader   // nil in Recover
-	Above fence.Token // every new token is above it, whatever the backup says
-	// Force moves a server's data that is in the directory into a directory
-	// inside it, named in RestoreResult. Recover always does so.
+	Above fence.Token // all new tokens exceed this, regardless of the backup
+	// Force moves existing server data into a subdirectory, which is named in RestoreResult. Recover
+	// always does this.
 	Force bool
-	// HoldersStopped says that no client of the old cluster holds a lock: then there is no
+	// HoldersStopped asserts that no client of the old cluster holds a lock, which disables the
 	// grace period.
 	HoldersStopped bool
-	NodeID         string // "" means n1; in Recover the directory's
-	PeerAddress    string // of a node that others will join; may be given later
+	NodeID         string // defaults to n1; Recover uses the directory's node ID
+	PeerAddress    string // for a node that others will join; may be set later
 	Now            time.Time
 }
 
-// check refuses what no server could start with. Error: usageError.
+// check returns a usageError for settings that no server could start with.
 func (c *RestoreConfig) check() error {
 	if c.PeerAddress != "" && !isPeerAddress(c.PeerAddress) {
-		return usageError(fmt.Sprintf("a peer address is HOST:PORT, and is %q", c.PeerAddress))
+		return usageError(fmt.Sprintf("peer address %q must be HOST:PORT", c.PeerAddress))
 	}
 	return checkName(cmp.Or(c.NodeID, defaultNodeID))
 }
 
-// RestoreResult says what was restored.
+// RestoreResult describes what was restored.
 type RestoreResult struct {
 	BackupInfo
 	NewClusterID string
 	NodeID       string
 	TokensAbove  fence.Token
-	Grace        time.Duration // from its first start on, the cluster grants nothing for so long
-	LongestLock  string        // a lock that was held with a TTL as long as Grace; "" for none
-	MovedTo      string        // where the directory's data was moved; "" for none
-	Unread       error         // why that data could not be read: Grace leaves out its TTLs
+	Grace        time.Duration // how long the cluster grants nothing after its first start
+	LongestLock  string        // a held lock whose TTL equals Grace; "" if there is none
+	MovedTo      string        // where the existing data was moved; "" if there was none
+	Unread       error         // why that data could not be read; Grace then ignores its TTLs
 }
 
-// Restore makes a data directory from a backup, for a server to start on: a new
-// cluster with one member. Errors: datadir.ErrLocked, ErrNotBackup,
-// machine.ErrTokensExhausted, the file system's. After an error either nothing
-// has changed, or the next start or restore goes on where this one stopped.
+// Restore creates a data directory for a new single-member cluster from a backup. Errors:
+// datadir.ErrLocked, ErrNotBackup, machine.ErrTokensExhausted, file system errors. After an
+// error, either nothing has changed, or the next start or restore resumes where this one
+// stopped.
 func Restore(cfg RestoreConfig) (RestoreResult, error) {
 	if err := cfg.check(); err != nil {
 		return RestoreResult{}, err
@@ -78,7 +78,7 @@ func Restore(cfg RestoreConfig) (RestoreResult, error) {
 		return RestoreResult{}, fmt.Errorf("data directory %s: %w", cfg.Dir, err)
 	}
 	defer lock.Close()
-	old.Members = nil // they may keep running beside a copy that is restored elsewhere
+	old.Members = nil // they may keep running alongside a copy that is restored elsewhere
 	res, err := startHistory(cfg, info, old, m)
 	if err != nil && made && res.NewClusterID == "" {
 		os.RemoveAll(cfg.Dir)
@@ -86,10 +86,10 @@ func Restore(cfg RestoreConfig) (RestoreResult, error) {
 	return res, err
 }
 
-// Recover makes a new cluster with one member from the directory of a member
-// whose cluster has lost its majority for good. It works like Restore, from
-// what the directory has. Changes that other members acknowledged and this one
-// had not received are lost. Errors: those of BackupDirectory and Restore.
+// Recover creates a new single-member cluster from the directory of a member whose cluster has
+// permanently lost its majority. It works like Restore, using the directory's own data. Changes
+// that other members acknowledged but this one had not received are lost. It returns the same
+// errors as BackupDirectory and Restore.
 func Recover(cfg RestoreConfig) (res RestoreResult, err error) {
 	if err := cfg.check(); err != nil {
 		return res, err
@@ -116,7 +116,7 @@ func Recover(cfg RestoreConfig) (res RestoreResult, err error) {
 	return startHistory(cfg, info, s.note, m)
 }
 
-// makeDirectory makes a data directory, unless it is there already.
+// makeDirectory creates a data directory unless it already exists.
 func makeDirectory(dir string) (made bool, err error) {
 	if err := os.MkdirAll(filepath.Dir(filepath.Clean(dir)), 0o700); err != nil {
 		return false, err
@@ -128,35 +128,34 @@ func makeDirectory(dir string) (made bool, err error) {
 	return err == nil, err
 }
 
-// mintedWithin is the clock time that one token stands for. No history averages more than the
-// resulting half a million tokens a second.
-const mintedWithin = 2 * time.Microsecond
+// timePerToken is the clock time that one token represents. No history averages more than the
+// resulting half a million tokens per second.
+const timePerToken = 2 * time.Microsecond
 
-// firstHistory is earlier than any history that did not begin with a backup.
-var firstHistory = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+// tokenEpoch predates every history that did not start from a backup.
+var tokenEpoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// tokensBy is above the tokens of all histories until now.
-func tokensBy(now time.Time) fence.Token {
-	return machine.HistoryGap + fence.Token(max(now.Sub(firstHistory), 0)/mintedWithin)
+// tokenCeiling returns a token greater than any that a history could have issued by now.
+func tokenCeiling(now time.Time) fence.Token {
+	return machine.HistoryGap + fence.Token(max(now.Sub(tokenEpoch), 0)/timePerToken)
 }
 
 // tokensAbove returns where a new history's tokens begin. last and then are the last token and
 // the time of the state that it starts from.
 //
-// The result depends only on the clock, which rises faster than tokens are issued. So each history
-// begins above the tokens of all earlier ones, whichever backup or member they came from. A clock
-// that is behind the old state is ignored, and a fixed gap is left instead.
+// The result depends only on the clock, which advances faster than tokens are issued. Each
+// history therefore begins above the tokens of all earlier ones, whichever backup or member they
+// came from. If the clock is behind the old state, a fixed gap is used instead.
 func tokensAbove(last fence.Token, then, now time.Time) fence.Token {
-	above := tokensBy(now)
-	if above <= last || now.Before(then) || now.Before(firstHistory) {
+	above := tokenCeiling(now)
+	if above <= last || now.Before(then) || now.Before(tokenEpoch) {
 		return last + machine.HistoryGap
 	}
 	return above
 }
 
-// startHistory starts a history in a directory that the caller has locked. old is the
-// note of the history that m is of. If the result has no new cluster id, nothing
-// was changed.
+// startHistory starts a new history from m, whose note is old. The caller must hold the
+// directory lock. If the result has no new cluster ID, nothing was changed.
 func startHistory(cfg RestoreConfig, info BackupInfo, old note, m *machine.Machine) (res RestoreResult, err error) {
 	if _, err := datadir.FinishReplacing(cfg.Dir); err != nil {
 		return res, err
@@ -166,14 +165,14 @@ func startHistory(cfg RestoreConfig, info BackupInfo, old note, m *machine.Machi
 		return res, err
 	}
 	if len(had) > 0 && !cfg.Force {
-		return res, fmt.Errorf("data directory %s has data: restore into an empty one, or with --force, which moves it aside", cfg.Dir)
+		return res, fmt.Errorf("data directory %s already contains data: restore into an empty directory, or use --force to move the data aside", cfg.Dir)
 	}
 	above := max(cfg.Above, tokensAbove(m.LastToken(), info.At, cfg.Now))
 	grace, longest, unread := m.LongestTTL(), "", error(nil)
-	var later *machine.View // what is moved aside
+	var later *machine.View // the state that is moved aside
 	if len(had) > 0 && cfg.From != nil {
-		// The data that is moved aside may have issued higher tokens, whatever the clock says.
-		// If it is unreadable, the restore proceeds: that may be why it was started.
+		// The data that is moved aside may have issued higher tokens, regardless of the clock. The
+		// restore proceeds if that data is unreadable, which may be the reason for it.
 		_, aside, err := readDirectory(cfg.Dir)
 		if unread = err; err == nil {
 			above = max(above, aside.view.LastToken(), fence.Token(aside.view.Revision()))
@@ -257,7 +256,7 @@ func raiseUnservedTokens(dir *directory, store raft.SnapshotStore, now time.Time
 	if err = errors.Join(err, content.Close()); err != nil {
 		return err
 	}
-	if above := tokensBy(now); n.Restored != nil && above > m.LastToken() {
+	if above := tokenCeiling(now); n.Restored != nil && above > m.LastToken() {
 		above, err := m.NewHistory(above, now.UnixNano())
 		if err != nil {
 			return err

@@ -20,17 +20,16 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// unwritable is a stable store. Once it is armed it tells of a write, waits,
-// and then fails it.
+// unwritable is a stable store that, once armed, signals each write, waits, and then fails it.
 type unwritable struct {
 	raft.StableStore
 	armed   atomic.Bool
 	reached chan struct{}
-	goOn    chan struct{}
+	resume  chan struct{}
 }
 
 func newUnwritable() *unwritable {
-	return &unwritable{reached: make(chan struct{}, 1), goOn: make(chan struct{})}
+	return &unwritable{reached: make(chan struct{}, 1), resume: make(chan struct{})}
 }
 
 func (u *unwritable) fails() bool {
@@ -41,7 +40,7 @@ func (u *unwritable) fails() bool {
 	case u.reached <- struct{}{}:
 	default:
 	}
-	<-u.goOn
+	<-u.resume
 	return true
 }
 
@@ -59,10 +58,10 @@ func (u *unwritable) SetUint64(key []byte, value uint64) error {
 	return u.StableStore.SetUint64(key, value)
 }
 
-// TestStartWithATermThatCannotBeWritten: raft writes the term as it starts, on
-// the goroutine that starts it. That goroutine must not end with the failure:
-// once it was the program's first one, and the server stood still.
-func TestStartWithATermThatCannotBeWritten(t *testing.T) {
+// TestStartWithUnwritableTerm checks that a failure to write the term at startup does not
+// terminate the goroutine that called Open. If that is the main goroutine, the server would
+// hang.
+func TestStartWithUnwritableTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := open(t, Config{Dir: dir})
@@ -72,7 +71,7 @@ func TestStartWithATermThatCannotBeWritten(t *testing.T) {
 		}
 		disk := newUnwritable()
 		disk.armed.Store(true)
-		close(disk.goOn)
+		close(disk.resume)
 		_, err := tryOpen(Config{Dir: dir, wrapStable: func(s raft.StableStore) raft.StableStore { disk.StableStore = s; return disk }})
 		if !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "cannot write the term") {
 			t.Errorf("%v", err)
@@ -80,28 +79,28 @@ func TestStartWithATermThatCannotBeWritten(t *testing.T) {
 		store := lease.NewStore(0)
 		r = open(t, Config{Dir: dir, Store: store}) // nothing was lost, and the directory is free
 		defer r.Close()
-		if n := locks(t, store); n != 1 {
+		if n := countLocks(t, store); n != 1 {
 			t.Errorf("%d locks", n)
 		}
 	})
 }
 
-// stand makes a node a candidate, whoever leads.
-func stand(n *node) {
+// forceCandidacy makes a node a candidate, even if there is a leader.
+func forceCandidacy(n *node) {
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.self), Addr: []byte(n.cfg.PeerAddress)}
 	n.transport.TimeoutNow(n.self, raft.ServerAddress(n.cfg.PeerAddress), &raft.TimeoutNowRequest{RPCHeader: header}, &raft.TimeoutNowResponse{})
 }
 
-// unansweredEnv is set in a process of its own for requests that raft never
-// answers: the goroutines that wait for raft end with the process only.
+// unansweredEnv is set in the subprocess that tests requests to which raft never responds. The
+// goroutines that wait for raft exit only with the process.
 const unansweredEnv = "DISTLOCK_REPLICA_UNANSWERED"
 
-// TestALeaderWhoseTermCannotBeWritten: raft's goroutine ends, with requests
-// that it has not looked at. All of them are answered, and the node ends.
-func TestALeaderWhoseTermCannotBeWritten(t *testing.T) {
+// TestLeaderWithUnwritableTerm makes raft's goroutine exit with requests still queued. All of
+// them must complete, and the node must stop.
+func TestLeaderWithUnwritableTerm(t *testing.T) {
 	if os.Getenv(unansweredEnv) == "" {
-		timeout := flag.Lookup("test.timeout").Value.String() // if this process ends by it, so does the other
-		cmd := exec.Command(os.Args[0], "-test.run=^TestALeaderWhoseTermCannotBeWritten$", "-test.timeout="+timeout)
+		timeout := flag.Lookup("test.timeout").Value.String() // the subprocess must not outlive this one's timeout
+		cmd := exec.Command(os.Args[0], "-test.run=^TestLeaderWithUnwritableTerm$", "-test.timeout="+timeout)
 		cmd.Env = append(os.Environ(), unansweredEnv+"=1", "TMPDIR="+t.TempDir())
 		if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte(unansweredEnv)) {
 			t.Errorf("%v\n%s", err, out)
@@ -117,13 +116,13 @@ func TestALeaderWhoseTermCannotBeWritten(t *testing.T) {
 		})
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		raised(t, l.Replica, machine.NewestLevel)
+		waitForLevel(t, l.Replica, machine.NewestLevel)
 		disk := disks[l.nodeID]
 		disk.armed.Store(true)
-		stand(c.nodes[c.others(l)[0]]) // the leader hears of a higher term
+		forceCandidacy(c.nodes[c.others(l)[0]]) // the leader sees a higher term
 		<-disk.reached
 
-		// Raft looks at nothing now: more is asked than fits in its queue.
+		// Raft is blocked now. Send more requests than its queue holds.
 		const asked = 100
 		var answers, asking sync.WaitGroup
 		answers.Add(asked)
@@ -141,11 +140,11 @@ func TestALeaderWhoseTermCannotBeWritten(t *testing.T) {
 		go func() { noted <- l.levels.writeNote(note{}) }()
 		go func() { removed <- l.RemoveMember(c.others(l)[1]) }()
 		eventually(t, "raft's queue is full", func() bool { return len(l.proposer.queue) > 0 })
-		close(disk.goOn)
+		close(disk.resume)
 
 		asking.Wait()
 		answers.Wait()
-		<-l.done // the manager hears of the end
+		<-l.done // the manager is notified of the stop
 		if err := <-noted; err == nil {
 			t.Error("a note was written")
 		}
@@ -167,13 +166,14 @@ func TestALeaderWhoseTermCannotBeWritten(t *testing.T) {
 	})
 }
 
-// TestAFollowerWhoseVoteCannotBeWritten: it gives no vote, and ends.
-func TestAFollowerWhoseVoteCannotBeWritten(t *testing.T) {
+// TestFollowerWithUnwritableVote checks that a follower that cannot store its vote does not
+// vote, and stops.
+func TestFollowerWithUnwritableVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := map[string]*unwritable{}
 		c := newCluster(t, 3, func(cfg *Config) {
 			u := newUnwritable()
-			close(u.goOn)
+			close(u.resume)
 			disks[cfg.NodeID] = u
 			cfg.wrapStable = func(s raft.StableStore) raft.StableStore { u.StableStore = s; return u }
 		})
@@ -182,7 +182,7 @@ func TestAFollowerWhoseVoteCannotBeWritten(t *testing.T) {
 		f := c.nodes[c.others(l)[0]]
 		disk := disks[f.nodeID]
 		disk.armed.Store(true)
-		stand(c.nodes[c.others(l)[1]])
+		forceCandidacy(c.nodes[c.others(l)[1]])
 		<-f.done
 		if err := f.Err(); !errors.Is(err, syscall.EIO) {
 			t.Errorf("Err: %v", err)

@@ -12,14 +12,14 @@ import (
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
-// TestIdleStrangersKeepNobodyOut: silent connections to a peer port take no
-// room from those that greet.
-func TestIdleStrangersKeepNobodyOut(t *testing.T) {
+// TestIdleConnectionsDoNotBlockMembers checks that idle connections to the peer port do not
+// crowd out those that send a handshake.
+func TestIdleConnectionsDoNotBlockMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const most = 8
 		c := newCluster(t, 3, func(cfg *Config) { cfg.MaxStrangers = most })
 		l := c.leader()
-		c.same(l)
+		c.waitConverged(l)
 		follower := c.nodes[c.others(l)[0]]
 		cfg := c.stop(follower)
 		var idle []net.Conn
@@ -39,20 +39,20 @@ func TestIdleStrangersKeepNobodyOut(t *testing.T) {
 		}
 		flood(l.cfg.PeerAddress)
 		if _, err := c.nodes[c.others(l)[0]].peers.Introduce(l.cfg.PeerAddress, peer.Hello{}); err != nil {
-			t.Errorf("a member is not heard: %v", err)
+			t.Errorf("a member's handshake failed: %v", err)
 		}
 		follower = c.start(cfg)
 		flood(follower.cfg.PeerAddress)
 		acquire(t, l.Replica, 0)
-		c.same(l)
+		c.waitConverged(l)
 	})
 }
 
-// TestAStrangerDuringTheStart: who connects without TLS while a node starts is refused, and
-// looked for among the members that the directory has kept.
-func TestAStrangerDuringTheStart(t *testing.T) {
+// TestPlaintextConnectionDuringStart checks that a connection without TLS is rejected while the
+// node is starting, which involves a lookup in the stored member list.
+func TestPlaintextConnectionDuringStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		own := authority(t)("n1")
+		own := newCA(t)("n1")
 		list := map[string]string{"n1": memnet.Address(), "n2": memnet.Address()}
 		var strangers sync.WaitGroup
 		defer strangers.Wait()
@@ -62,11 +62,11 @@ func TestAStrangerDuringTheStart(t *testing.T) {
 			strangers.Go(func() {
 				for range 20 {
 					conn, err := memnet.Dial(t.Context(), address)
-					if err != nil { // the node has ended
+					if err != nil { // the node has stopped
 						return
 					}
 					io.WriteString(conn, "GET / HTTP/1.1\r\n\r\n")
-					io.Copy(io.Discard, conn) // until it is refused
+					io.Copy(io.Discard, conn) // until the node closes the connection
 					conn.Close()
 				}
 			})

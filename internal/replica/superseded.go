@@ -17,13 +17,13 @@ import (
 )
 
 // supersession stops a node that was recovered or restored by mistake while its old cluster
-// lives on. One rule is checked at startup and once a second: if a known member leads the old
+// still exists. One rule is checked at startup and once a second: if a known member leads the old
 // cluster, record that in the data directory and shut down. The node then stays down until an
 // operator intervenes, because the other members may only be offline and may still hold locks.
 //
 // The rule applies while the node is alone and its history is younger than youngHistory. A cluster
 // recovered from the old one counts as the old one. If the rule would stop both, only the one with
-// the lower tokens stops, because resources that have seen the higher tokens refuse its own.
+// the lower tokens stops, because resources that have seen the higher tokens reject the lower.
 type supersession struct {
 	*core
 
@@ -71,8 +71,8 @@ func (s *supersession) outranks(reply peer.Reply) bool {
 	return reply.GivesWay && cmp.Or(cmp.Compare(s.tokensAbove(), reply.TokensAbove), cmp.Compare(s.clusterID(), reply.ClusterID)) >= 0
 }
 
-// knownMembers returns the old cluster's members by name, and all addresses to ask. Some members
-// answer only a caller that knows their name.
+// knownMembers returns the old cluster's members by name, and all addresses to query. Some
+// members reply only to a caller that knows their name.
 func (s *supersession) knownMembers() (members map[string]string, addresses []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,8 +100,8 @@ func (s *supersession) setCaller(address string) {
 	s.caller = address
 }
 
-// check asks each known member once. If one leads the old cluster, check records that and returns
-// the error with which this node must stop.
+// check queries each known member once. If one leads the old cluster, check records that and
+// returns the error with which this node must stop.
 func (s *supersession) check() error {
 	_, yieldsTo := s.origins()
 	if len(yieldsTo) == 0 {
@@ -135,12 +135,12 @@ func (s *supersession) check() error {
 
 func (s *supersession) stopIfSuperseded() {
 	if err := s.check(); err != nil {
-		s.life.fail(excluded{err})
+		s.life.fail(exclusionError{err})
 	}
 }
 
 // successor is a member of the cluster that replaces this node's. Earlier builds ignore the stored
-// value, and ask again at each start.
+// value, and check again at each start.
 type successor struct {
 	ClusterID string        `json:"clusterId"`
 	NodeID    raft.ServerID `json:"nodeId"`
@@ -157,15 +157,16 @@ func (s *successor) clusterError() error {
 	return &peer.OtherClusterError{Node: peer.Endpoint{ID: s.NodeID, Address: s.Address}, ClusterID: s.ClusterID}
 }
 
-// supersededError says which cluster replaces the directory's, and what an operator can do.
+// supersededError describes the cluster that supersedes the directory's, and the operator's
+// options.
 func (s *successor) supersededError(d *directory) error {
 	cluster := d.identity().ClusterID
-	return refuse("data directory %s is of cluster %s, but %w, which goes on in its place: this node does not start again until you decide; "+
-		"to keep cluster %s, stop all members of the other, then distlock cluster recover --data-dir %s; to keep the other, %s",
+	return permanentErrorf("data directory %s belongs to cluster %s, but %w, which supersedes it: this node will not start until you choose one; "+
+		"to keep cluster %s, stop all members of the other, then run distlock cluster recover --data-dir %s; to keep the other, %s",
 		d.path, cluster, s.clusterError(), cluster, d.path, s.rejoinAdvice(d))
 }
 
-// rejoinAdvice says with which directory the successor's cluster would accept this node.
+// rejoinAdvice explains how this node can rejoin the successor's cluster.
 func (s *successor) rejoinAdvice(d *directory) (advice string) {
 	const empty, renamed = "start it with an empty directory and --join", "start it with an empty directory, --join and another --node-id"
 	name := d.identity().NodeID
@@ -175,19 +176,19 @@ func (s *successor) rejoinAdvice(d *directory) (advice string) {
 	case peer.Name(s.NodeID) == name, aside != "" && s.Known != was: // another member has replaced it
 		advice = renamed
 	case aside != "":
-		advice = fmt.Sprintf("move %s out of this directory, and start it with that", aside)
+		advice = fmt.Sprintf("move %s out of this directory, and start the node with that as its data directory", aside)
 	default: // the member with its name may be this node, with its former directory
-		advice = fmt.Sprintf("start it with its directory of cluster %s; if that is lost: %s or, if no other %s runs, distlock cluster remove %s, then %s", s.ClusterID, renamed, name, name, empty)
+		advice = fmt.Sprintf("start it with its directory from cluster %s; if that is lost: %s or, if no other %s is running, run distlock cluster remove %s, then %s", s.ClusterID, renamed, name, name, empty)
 	}
 	if s.Lower {
-		advice += fmt.Sprintf("; but if this node has granted locks, guards refuse the lower tokens of that cluster: "+
-			"then distlock cluster backup FILE there, stop its members, distlock cluster restore FILE --data-dir %s --node-id %s --force, start that, and let the others join it with empty directories", d.path, name)
+		advice += fmt.Sprintf("; but if this node has granted locks, guards will reject that cluster's lower tokens: "+
+			"in that case, run distlock cluster backup FILE there, stop its members, run distlock cluster restore FILE --data-dir %s --node-id %s --force, start this node, and let the others join it with empty directories", d.path, name)
 	}
 	return advice
 }
 
-// findMovedAside returns where a restore moved a directory's data of a cluster, and which member
-// it was there; "" if there is none.
+// findMovedAside returns the subdirectory to which a restore moved the given cluster's data, and
+// the member ID stored there. Both are "" if there is no such subdirectory.
 func findMovedAside(dir, cluster string) (string, raft.ServerID) {
 	found, _ := filepath.Glob(filepath.Join(dir, datadir.Aside+"*")) // fails only for a bad pattern
 	for _, aside := range found {

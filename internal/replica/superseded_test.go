@@ -16,11 +16,11 @@ import (
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
-// recoveredMembers is a cluster of three, stopped, of which each of the named members was then
-// made a cluster of its own. It returns how to start each.
+// recoveredMembers stops a three-member cluster and recovers each named member as a separate
+// cluster. It returns the configs for starting each member.
 func recoveredMembers(t *testing.T, names ...string) (c *cluster, old string, configs map[string]Config) {
 	t.Helper()
-	sleepUntilHistories()
+	sleepUntilTokenEpoch()
 	c = newCluster(t, 3, nil)
 	acquire(t, c.leader().Replica, 0)
 	old = c.leader().ClusterID()
@@ -39,11 +39,11 @@ func recoveredMembers(t *testing.T, names ...string) (c *cluster, old string, co
 	return c, old, configs
 }
 
-// TestARecoveredMemberGivesWay: a member that was made a cluster of its own by mistake
-// stops once the others have a leader, however it was recovered and started, and does not
-// start again when they have none, until it is recovered again. One of them alone neither
-// stops it nor keeps it from starting.
-func TestARecoveredMemberGivesWay(t *testing.T) {
+// TestRecoveredMemberIsSuperseded checks that a member recovered by mistake stops once the
+// others have a leader, however it was recovered and started. It stays down, even if they lose
+// their leader, until it is recovered again. A single old member neither stops it nor prevents
+// it from starting.
+func TestRecoveredMemberIsSuperseded(t *testing.T) {
 	for name, test := range map[string]struct {
 		recovered []string
 		alter     func(*Config)
@@ -52,7 +52,7 @@ func TestARecoveredMemberGivesWay(t *testing.T) {
 		"twice":                    {[]string{"n1", "n1"}, func(*Config) {}},
 		"at another address":       {[]string{"n1"}, func(cfg *Config) { cfg.PeerAddress = memnet.Address() }},
 		"without a peer address":   {[]string{"n1"}, func(cfg *Config) { cfg.PeerAddress = "" }},
-		"with the list of the old": {[]string{"n1"}, nil},
+		"with the old member list": {[]string{"n1"}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -68,9 +68,9 @@ func TestARecoveredMemberGivesWay(t *testing.T) {
 						t.Errorf("%s: %v", why, err)
 					}
 				}
-				givesWay := func(err error) {
+				wantSuperseded := func(err error) {
 					t.Helper()
-					if err == nil || !strings.Contains(err.Error(), "is of cluster "+old) {
+					if err == nil || !strings.Contains(err.Error(), "belongs to cluster "+old) {
 						t.Fatalf("it stopped with %v", err)
 					}
 				}
@@ -81,16 +81,16 @@ func TestARecoveredMemberGivesWay(t *testing.T) {
 				mayServe(n2, "n1 keeps n2 from its cluster")
 				acquire(t, n1.Replica, 2)
 				n3 := c.start(configs["n3"])
-				givesWay(stops(t, n1))
+				wantSuperseded(waitStopped(t, n1))
 				c.stop(n1)
 				_, err := c.tryStart(alone)
-				givesWay(err)
+				wantSuperseded(err)
 				c.stop(n3)
 				eventually(t, "the old cluster has no leader", func() bool { return n2.raft.State() != raft.Leader })
 				_, err = c.tryStart(alone)
-				givesWay(err)
+				wantSuperseded(err)
 				if way := "distlock cluster recover --data-dir " + alone.Dir; !strings.Contains(err.Error(), way) {
-					t.Errorf("it does not say how it goes on: %v", err)
+					t.Errorf("the error does not say how to proceed: %v", err)
 				}
 				if _, err := Recover(RestoreConfig{HoldersStopped: true, Dir: alone.Dir, Now: time.Now()}); err != nil {
 					t.Fatal(err)
@@ -103,9 +103,9 @@ func TestARecoveredMemberGivesWay(t *testing.T) {
 	}
 }
 
-// TestWhoGivesWayOnAFullDiskStops, although it cannot write that down: it finds its old cluster
-// again when it is started again.
-func TestWhoGivesWayOnAFullDiskStops(t *testing.T) {
+// TestSupersededNodeStopsOnFullDisk checks that a superseded node stops even if it cannot record
+// that, and finds its old cluster again after a restart.
+func TestSupersededNodeStopsOnFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, old, configs := recoveredMembers(t, "n1")
 		n1 := c.start(configs["n1"])
@@ -116,27 +116,27 @@ func TestWhoGivesWayOnAFullDiskStops(t *testing.T) {
 		}
 		c.start(configs["n2"])
 		c.start(configs["n3"])
-		givesWay := func() {
+		wantSuperseded := func() {
 			t.Helper()
-			if err := stops(t, n1); err == nil || !strings.Contains(err.Error(), "is of cluster "+old) {
+			if err := waitStopped(t, n1); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+old) {
 				t.Fatalf("it stopped with %v", err)
 			}
 			c.stop(n1)
 		}
-		givesWay()
+		wantSuperseded()
 		if err := os.Remove(full); err != nil {
 			t.Fatal(err)
 		}
 		n1 = c.start(configs["n1"])
-		givesWay()
+		wantSuperseded()
 	})
 }
 
-// removedMember is a cluster of three whose member n1 was removed while it was down, and was
-// then made a cluster of its own by mistake. It returns how to start that.
+// removedMember returns a three-member cluster whose member n1 was removed while down and then
+// recovered by mistake, along with n1's config.
 func removedMember(t *testing.T) (c *cluster, n1 Config) {
 	t.Helper()
-	sleepUntilHistories()
+	sleepUntilTokenEpoch()
 	c = newCluster(t, 3, nil)
 	acquire(t, c.leader().Replica, 0)
 	eventually(t, "n1 knows its cluster", func() bool { return c.nodes["n1"].ClusterID() != "" })
@@ -149,8 +149,8 @@ func removedMember(t *testing.T) (c *cluster, n1 Config) {
 	return c, n1
 }
 
-// leads adds a new member, and makes it the leader.
-func (c *cluster) leads(name, address string) *node {
+// addLeader adds a new member and makes it the leader.
+func (c *cluster) addLeader(name, address string) *node {
 	c.t.Helper()
 	n := c.start(Config{NodeID: name, PeerAddress: address, Join: true})
 	eventually(c.t, name+" is added", func() bool {
@@ -160,15 +160,15 @@ func (c *cluster) leads(name, address string) *node {
 	eventually(c.t, name+" votes", func() bool { return c.leader().PromoteMember(name) == nil })
 	eventually(c.t, name+" leads", func() bool {
 		c.leader().TransferLeadership(name)
-		return n.told().Leader
+		return n.reportedState().Leader
 	})
 	return n
 }
 
-// meetsNewLeader starts a member that was recovered by mistake while a new member leads its
-// old cluster, and expects that it gives way. The new one may have its address: a name that
-// leads to another machine now.
-func meetsNewLeader(t *testing.T, name, advice string) {
+// testSupersededByNewLeader starts a member that was recovered by mistake while a new member
+// leads its old cluster, and expects it to stop. The new member may have the same address, as
+// when a host name is pointed at another machine.
+func testSupersededByNewLeader(t *testing.T, name, advice string) {
 	for _, same := range []bool{false, true} {
 		t.Run(fmt.Sprintf("same address %t", same), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -177,9 +177,9 @@ func meetsNewLeader(t *testing.T, name, advice string) {
 				if same {
 					address, n1.PeerListen = n1.PeerAddress, address
 				}
-				next := c.leads(name, address)
-				err := stops(t, c.start(n1))
-				if err == nil || !strings.Contains(err.Error(), "is of cluster "+next.ClusterID()) || !strings.Contains(err.Error(), advice) {
+				next := c.addLeader(name, address)
+				err := waitStopped(t, c.start(n1))
+				if err == nil || !strings.Contains(err.Error(), "belongs to cluster "+next.ClusterID()) || !strings.Contains(err.Error(), advice) {
 					t.Errorf("it stopped with %v", err)
 				}
 			})
@@ -187,22 +187,22 @@ func meetsNewLeader(t *testing.T, name, advice string) {
 	}
 }
 
-// TestARecoveredMemberFindsNewMembers: the old cluster's leader is a member that came after
-// the one that was recovered by mistake had been removed.
-func TestARecoveredMemberFindsNewMembers(t *testing.T) {
-	meetsNewLeader(t, "n4", "start it with an empty directory and --join")
+// TestRecoveredMemberFindsNewMembers covers an old cluster whose leader joined after the
+// mistakenly recovered member was removed.
+func TestRecoveredMemberFindsNewMembers(t *testing.T) {
+	testSupersededByNewLeader(t, "n4", "start it with an empty directory and --join")
 }
 
-// TestARecoveredMemberMeetsItsSuccessor: the old cluster's leader has the name of the member
-// that was recovered by mistake, which it has replaced.
-func TestARecoveredMemberMeetsItsSuccessor(t *testing.T) {
-	meetsNewLeader(t, "n1", "another --node-id")
+// TestRecoveredMemberFindsItsReplacement covers an old cluster whose leader replaced the
+// mistakenly recovered member under the same name.
+func TestRecoveredMemberFindsItsReplacement(t *testing.T) {
+	testSupersededByNewLeader(t, "n1", "another --node-id")
 }
 
-// TestTheAdviceToARecoveredMemberKeepsItsSuccessor: what it had is of no use where another
-// member has replaced it, and that one is not to be removed, also when nobody can tell any more
-// which of the two it was.
-func TestTheAdviceToARecoveredMemberKeepsItsSuccessor(t *testing.T) {
+// TestRejoinAdviceKeepsReplacement checks the advice for a recovered member that has been
+// replaced. Its old directory is useless, and the replacement must not be removed, even if the
+// two can no longer be told apart.
+func TestRejoinAdviceKeepsReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, cfg := removedMember(t)
 		next := c.start(Config{NodeID: "n1", PeerAddress: memnet.Address(), Join: true})
@@ -210,12 +210,12 @@ func TestTheAdviceToARecoveredMemberKeepsItsSuccessor(t *testing.T) {
 			t.Fatal(err)
 		}
 		n1 := c.start(cfg)
-		stops(t, n1)
+		waitStopped(t, n1)
 		c.stop(n1)
 		says := func(advice string) {
 			t.Helper()
 			if _, err := c.tryStart(cfg); err == nil || !strings.Contains(err.Error(), advice) {
-				t.Errorf("it ended with %v", err)
+				t.Errorf("start returned %v", err)
 			}
 		}
 		says("to keep the other, start it with an empty directory, --join and another --node-id")
@@ -226,19 +226,19 @@ func TestTheAdviceToARecoveredMemberKeepsItsSuccessor(t *testing.T) {
 		if err := os.RemoveAll(aside[0]); err != nil {
 			t.Fatal(err)
 		}
-		says("if no other n1 runs, distlock cluster remove n1")
+		says("if no other n1 is running, run distlock cluster remove n1")
 	})
 }
 
-// TestTheWayBackOfARecoveredMember: it says where its old directory is, and the old
-// cluster lets it in with that, also when it was recovered twice.
-func TestTheWayBackOfARecoveredMember(t *testing.T) {
+// TestRecoveredMemberRejoinsWithOldDirectory checks that the error names the member's old
+// directory, and that the old cluster accepts it, even after two recoveries.
+func TestRecoveredMemberRejoinsWithOldDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _, configs := recoveredMembers(t, "n1", "n1")
 		c.start(configs["n2"])
 		c.start(configs["n3"])
 		n1 := c.start(configs["n1"])
-		err := stops(t, n1)
+		err := waitStopped(t, n1)
 		cfg := c.stop(n1)
 		_, advice, _ := strings.Cut(err.Error(), "to keep the other, move ")
 		old, _, found := strings.Cut(advice, " out of this directory")
@@ -251,13 +251,14 @@ func TestTheWayBackOfARecoveredMember(t *testing.T) {
 		}
 		c.start(cfg)
 		acquire(t, c.leader().Replica, 1)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }
 
-// TestTheWayBackKeepsTokensRising: a recovered member that has granted locks says how its old
-// cluster goes on above their tokens, also with a clock that was ahead when it was recovered.
-func TestTheWayBackKeepsTokensRising(t *testing.T) {
+// TestRejoinAdviceKeepsTokensRising checks that a recovered member that has granted locks
+// explains how its old cluster can continue above those tokens, even if the clock was ahead
+// during the recovery.
+func TestRejoinAdviceKeepsTokensRising(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, old, configs := recoveredMembers(t)
 		if _, err := Recover(RestoreConfig{HoldersStopped: true, Dir: configs["n1"].Dir, Now: time.Now().Add(time.Hour)}); err != nil {
@@ -268,7 +269,7 @@ func TestTheWayBackKeepsTokensRising(t *testing.T) {
 		granted := n1.store.View().LastToken()
 		c.start(configs["n2"])
 		c.start(configs["n3"])
-		err := stops(t, n1)
+		err := waitStopped(t, n1)
 		cfg := c.stop(n1)
 		if way := "restore FILE --data-dir " + cfg.Dir + " --node-id n1 --force"; err == nil || !strings.Contains(err.Error(), way) {
 			t.Fatalf("it stopped with %v", err)
@@ -291,15 +292,15 @@ func TestTheWayBackKeepsTokensRising(t *testing.T) {
 	})
 }
 
-// TestARestoredMemberHearsOfOthers: it knew no members, and one of its old cluster that has
-// no leader looks for it.
-func TestARestoredMemberHearsOfOthers(t *testing.T) {
+// TestRestoredMemberIgnoresLeaderlessCluster covers a restored node that knows no members and is
+// dialed by a member of its old cluster, which has no leader.
+func TestRestoredMemberIgnoresLeaderlessCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sleepUntilHistories()
+		sleepUntilTokenEpoch()
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		c.same(l)
+		c.waitConverged(l)
 		var b bytes.Buffer
 		if err := l.Backup(&b); err != nil {
 			t.Fatal(err)
@@ -313,7 +314,7 @@ func TestARestoredMemberHearsOfOthers(t *testing.T) {
 		}
 		restored := c.start(n1)
 		c.start(n2)
-		eventually(t, "n2 looks for n1", func() bool {
+		eventually(t, "n2 dials n1", func() bool {
 			restored.supersession.mu.Lock()
 			defer restored.supersession.mu.Unlock()
 			return restored.supersession.caller != ""
@@ -321,14 +322,14 @@ func TestARestoredMemberHearsOfOthers(t *testing.T) {
 		if err := restored.supersession.check(); err != nil {
 			t.Error(err)
 		}
-		eventually(t, "n1 leads", func() bool { return restored.told().Leader })
+		eventually(t, "n1 leads", func() bool { return restored.reportedState().Leader })
 		acquire(t, restored.Replica, 1)
 	})
 }
 
-// TestARecoveredClusterThatHasGrownStays: the old cluster does not stop a new one that
-// has other members, and keeps none of them from starting.
-func TestARecoveredClusterThatHasGrownStays(t *testing.T) {
+// TestGrownClusterIsNotSuperseded checks that the old cluster neither stops a recovered cluster
+// that has added members nor prevents its members from starting.
+func TestGrownClusterIsNotSuperseded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _, configs := recoveredMembers(t, "n1")
 		n1 := c.start(configs["n1"])
@@ -340,7 +341,7 @@ func TestARecoveredClusterThatHasGrownStays(t *testing.T) {
 		eventually(t, "n4 votes", func() bool { return leader.PromoteMember("n4") == nil })
 		n2 := c.start(configs["n2"])
 		n3 := c.start(configs["n3"])
-		eventually(t, "the old cluster has a leader", func() bool { return n2.told().Leader || n3.told().Leader })
+		eventually(t, "the old cluster has a leader", func() bool { return n2.reportedState().Leader || n3.reportedState().Leader })
 		if err := n1.supersession.check(); err != nil {
 			t.Error(err)
 		}
@@ -352,15 +353,15 @@ func TestARecoveredClusterThatHasGrownStays(t *testing.T) {
 	})
 }
 
-// TestALaterRecoveredMemberStays: of two members that were both made clusters of their
-// own, the one goes on whose tokens are higher.
-func TestALaterRecoveredMemberStays(t *testing.T) {
+// TestHigherTokensWinSupersession checks that when two members are recovered separately, the one
+// with the higher tokens continues.
+func TestHigherTokensWinSupersession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _, configs := recoveredMembers(t, "n1", "n2")
 		n2 := c.start(configs["n2"])
 		acquire(t, c.leader().Replica, 1)
 		n1 := c.start(configs["n1"])
-		if err := stops(t, n1); err == nil || !strings.Contains(err.Error(), "is of cluster "+n2.ClusterID()) {
+		if err := waitStopped(t, n1); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+n2.ClusterID()) {
 			t.Fatalf("it stopped with %v", err)
 		}
 		c.stop(n1)
@@ -374,12 +375,12 @@ func TestALaterRecoveredMemberStays(t *testing.T) {
 	})
 }
 
-// TestTheMemberThatServedLaterStays: of two members that were both made clusters of their own
-// the one goes on that was served later: its tokens are higher, whichever was recovered later.
-func TestTheMemberThatServedLaterStays(t *testing.T) {
+// TestLaterServedMemberWinsSupersession checks that when two members are recovered separately,
+// the one that was served later continues. Its tokens are higher, regardless of recovery order.
+func TestLaterServedMemberWinsSupersession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _, configs := recoveredMembers(t, "n1", "n2")
-		c.net.set(true, both("n1", "n2")...)
+		c.net.set(true, bothDirections("n1", "n2")...)
 		n2 := c.start(configs["n2"])
 		acquire(t, c.leader().Replica, 1)
 		n1 := c.start(configs["n1"])
@@ -387,23 +388,23 @@ func TestTheMemberThatServedLaterStays(t *testing.T) {
 		if first, later := n2.store.View().LastToken(), n1.store.View().LastToken(); later <= first {
 			t.Fatalf("token %d was granted after %d", later, first)
 		}
-		c.net.set(false, both("n1", "n2")...)
-		if err := stops(t, n2); err == nil || !strings.Contains(err.Error(), "is of cluster "+n1.ClusterID()) {
+		c.net.set(false, bothDirections("n1", "n2")...)
+		if err := waitStopped(t, n2); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+n1.ClusterID()) {
 			t.Errorf("it stopped with %v", err)
 		}
 		acquire(t, n1.Replica, 2)
 	})
 }
 
-// TestRestoredMemberStopsForItsOldCluster: a node restored into an empty directory knows no
-// members. It learns of them when they dial it, and stays down once they have a leader.
+// TestRestoredMemberStopsForItsOldCluster covers a node restored into an empty directory, which
+// knows no members. It learns of them when they dial it, and stays down once they have a leader.
 func TestRestoredMemberStopsForItsOldCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sleepUntilHistories()
+		sleepUntilTokenEpoch()
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		c.same(l)
+		c.waitConverged(l)
 		var backup bytes.Buffer
 		if err := l.Backup(&backup); err != nil {
 			t.Fatal(err)
@@ -414,7 +415,7 @@ func TestRestoredMemberStopsForItsOldCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		restored := c.start(cfg)
-		if err := stops(t, restored); err == nil || !strings.Contains(err.Error(), "is of cluster "+l.ClusterID()) {
+		if err := waitStopped(t, restored); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+l.ClusterID()) {
 			t.Fatalf("it stopped with %v", err)
 		}
 		c.stop(restored)

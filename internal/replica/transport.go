@@ -18,8 +18,9 @@ import (
 
 // transport is raft's transport. It sends followers nothing while this node's disk stalls.
 //
-// Messages to an unreachable follower wait here until a heartbeat gets through. Raft itself would
-// back off from 10 ms up to 10 s, and ignore a follower that has returned for that long.
+// Messages to an unreachable follower wait here until a heartbeat gets through. Raft itself
+// would back off from 10 ms up to 10 s, and would not notice for that long that the follower is
+// back.
 type transport struct {
 	*raft.NetworkTransport
 	node *core
@@ -29,7 +30,7 @@ type transport struct {
 	contacts    map[raft.ServerID]contact
 }
 
-// contact is a follower's last answer to AppendEntries.
+// contact is a follower's last response to AppendEntries.
 type contact struct {
 	at        time.Time
 	lastIndex uint64
@@ -47,7 +48,7 @@ func newTransport(node *core) *transport {
 }
 
 var (
-	errStalled  = errors.New("the disk stalls")
+	errStalled  = errors.New("the disk is stalled")
 	errObsolete = errors.New("the message is obsolete")
 )
 
@@ -88,7 +89,7 @@ func limitEntries(args *raft.AppendEntriesRequest) {
 	}
 }
 
-// isHeartbeat tells raft's heartbeats from replication messages, which carry a log position.
+// isHeartbeat distinguishes raft's heartbeats from replication messages, which carry a log position.
 func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 	return len(args.Entries) == 0 && args.PrevLogEntry == 0 && args.LeaderCommitIndex == 0
 }
@@ -137,7 +138,7 @@ func (t *transport) TimeoutNow(id raft.ServerID, address raft.ServerAddress, arg
 		*resp = *own
 		return err
 	case <-time.After(t.node.cfg.ElectionTimeout):
-		return fmt.Errorf("%s does not answer", id)
+		return fmt.Errorf("%s is not responding", id)
 	}
 }
 
@@ -174,7 +175,7 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
-// reachableAgain returns a channel that is closed when an unreachable follower answers; nil if
+// reachableAgain returns a channel that is closed when an unreachable follower responds; nil if
 // it is reachable.
 func (t *transport) reachableAgain(id raft.ServerID) <-chan struct{} {
 	t.mu.Lock()
@@ -220,13 +221,13 @@ func (t *transport) recordResult(id raft.ServerID, err error) {
 	t.mu.Unlock()
 	switch {
 	case err != nil && !wasUnreachable:
-		t.node.logger.Warn("a member does not answer", zap.String("node", peer.Name(id)), zap.Error(err))
+		t.node.logger.Warn("a member is not responding", zap.String("node", peer.Name(id)), zap.Error(err))
 	case err == nil && wasUnreachable:
-		t.node.logger.Info("a member answers again", zap.String("node", peer.Name(id)))
+		t.node.logger.Info("a member is responding again", zap.String("node", peer.Name(id)))
 	}
 }
 
-// followerState reports whether a follower has answered recently, and how far it was behind
+// followerState reports whether a follower has responded recently, and how far it was behind
 // lastIndex then.
 func (t *transport) followerState(id raft.ServerID, lastIndex uint64) (answers bool, lag uint64) {
 	t.mu.Lock()

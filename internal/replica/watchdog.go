@@ -11,9 +11,9 @@ import (
 	"github.com/distlock/distlock/internal/replica/peer"
 )
 
-// watchdog detects two things that raft does not. A leader whose disk hangs would keep sending
-// heartbeats and lead forever, so the watchdog silences it. A removed member is never told, so
-// the watchdog asks the others whenever there is no leader.
+// watchdog detects two conditions that raft does not. A leader whose disk hangs would keep
+// sending heartbeats and lead forever, so the watchdog silences it. A removed member is never
+// notified, so the watchdog probes the other members whenever there is no leader.
 type watchdog struct {
 	*core
 	suspicion chan struct{} // capacity 1: this node may have been removed
@@ -48,9 +48,9 @@ func (w *watchdog) checkDisk() {
 		return
 	}
 	if stalled {
-		w.logger.Error("the disk stalls: leaving the leadership to others", zap.Duration("after", w.stallTimeout()))
+		w.logger.Error("disk write stalled; stepping down as leader", zap.Duration("after", w.stallTimeout()))
 	} else {
-		w.logger.Info("the disk works again")
+		w.logger.Info("disk writes have resumed")
 	}
 	w.leader.wake() // makes leadership.watch check again
 }
@@ -58,9 +58,9 @@ func (w *watchdog) checkDisk() {
 func (w *watchdog) warnNoLeader(missing []string) {
 	fields := []zap.Field{zap.String("cluster", w.clusterID()), zap.String("waitingFor", strings.Join(missing, ", "))}
 	if w.cfg.Join {
-		fields = append(fields, zap.String("join", "changes nothing, because the data directory is of a member already"))
+		fields = append(fields, zap.String("join", "has no effect, because the data directory already belongs to a member"))
 	}
-	w.logger.Warn("there is no leader: most members must run, and reach each other", fields...)
+	w.logger.Warn("there is no leader: a majority of members must be running and able to reach each other", fields...)
 }
 
 // suspectRemoval makes the watchdog probe the members soon. It does not block.

@@ -14,29 +14,30 @@ import (
 	"github.com/distlock/distlock/internal/flock"
 )
 
-// The names in a data directory. Whatever else is there is not the server's.
+// File names in a data directory. Any other file does not belong to the server.
 const (
 	IdentityFile = "identity.json"
 	StartsFile   = "peers.json"  // the starts of other members
 	MetaFile     = "wal-meta.db" // raft-wal's list of segments, and raft's term and vote
 	SnapshotsDir = "snapshots"
-	Unfinished   = ".tmp" // ends the name of a file that is being written
-	LockFile     = "lock" // which a server has open, and locked
+	Unfinished   = ".tmp" // suffix of a file that is still being written
+	LockFile     = "lock" // a running server keeps this open and locked
 
-	// PortFile says which server took the directory, where none was told of it. It is not
-	// data of a server.
+	// PortFile records which server claimed a default data directory. It is not part of the server's
+	// data.
 	PortFile = "port"
 )
 
-// ErrLocked says that another server uses the data directory.
-var ErrLocked = errors.New("another distlock server uses it")
+// ErrLocked indicates that another server is using the data directory.
+var ErrLocked = errors.New("another distlock server is using it")
 
-// CorruptError says that a file in the data directory is damaged: going on
-// would be unsafe, because acknowledged changes may be missing.
+// CorruptError indicates that a file in the data directory is damaged. Continuing would be
+// unsafe, because acknowledged changes may be missing.
 type CorruptError struct {
 	File string
 	Err  error
-	// Member is the node's name, if it has a peer address: others may have everything.
+	// Member is the node's name if it has a peer address, in which case other members may have all
+	// the data.
 	Member string
 }
 
@@ -46,25 +47,25 @@ func (e *CorruptError) Error() string {
 		why = errors.New("it is missing")
 	}
 	if e.Member != "" {
-		replace = "replace this member: " + StartAnew(e.Member) + "; or, if it was alone, "
+		replace = "replace this member: " + StartAnew(e.Member) + "; or, if it was the only member, "
 	}
 	return fmt.Sprintf("%s is damaged (%v): refusing to start, because acknowledged locks may be missing; "+
 		"%srestore the data directory from a copy, or move it away to start empty", e.File, why, replace)
 }
 
-// Unwrap returns the error in the file.
+// Unwrap returns the underlying error.
 func (e *CorruptError) Unwrap() error { return e.Err }
 
-// Permanent marks the error as one that a restart does not change.
+// Permanent marks the error as one that a restart does not fix.
 func (*CorruptError) Permanent() {}
 
-// StartAnew is what to type for a member whose directory is lost.
+// StartAnew returns the instructions for replacing a member whose directory is lost.
 func StartAnew(name string) string {
-	return fmt.Sprintf("distlock cluster remove %s, then start it with an empty directory and --join "+
-		"(that needs a leader: if most members are lost for good, first distlock cluster recover on one that is left)", name)
+	return fmt.Sprintf("run distlock cluster remove %s, then start it with an empty directory and --join "+
+		"(this requires a leader: if most members are permanently lost, first run distlock cluster recover on a surviving one)", name)
 }
 
-// Cause leaves out the path that a path error repeats.
+// Cause unwraps a path error, for messages that already include the path.
 func Cause(err error) error {
 	var path *os.PathError
 	if errors.As(err, &path) {
@@ -73,14 +74,14 @@ func Cause(err error) error {
 	return err
 }
 
-// CannotWrite says which file of a data directory cannot be written, or that none can be
-// made in it.
+// CannotWrite returns an error that names the unwritable file in a data directory. It names no
+// file if the directory itself is unwritable.
 func CannotWrite(dir string, err error) error {
 	file := ""
 	var path *os.PathError
 	if errors.As(err, &path) {
 		at := path.Path
-		if _, err := os.Lstat(at); err != nil { // it could not be made
+		if _, err := os.Lstat(at); err != nil { // the file could not be created
 			at = filepath.Dir(at)
 		}
 		if name, err := filepath.Rel(dir, at); err == nil && name != "." {
@@ -90,7 +91,8 @@ func CannotWrite(dir string, err error) error {
 	return fmt.Errorf("%scannot be written: %w", file, Cause(err))
 }
 
-// Lock locks a data directory until the returned file is closed. Errors: ErrLocked, the file system's.
+// Lock locks a data directory until the returned file is closed. Errors: ErrLocked, file system
+// errors.
 func Lock(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, LockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -125,7 +127,7 @@ func InUse(dir string) (bool, error) {
 	return false, f.Close()
 }
 
-// WriteFile writes a file completely or not at all, even across a power cut.
+// WriteFile replaces a file atomically, even across a power failure.
 func WriteFile(file string, text []byte) error {
 	tmp := file + ".tmp"
 	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)

@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// Adopt gives what root has made in a data directory to the directory's owner, as whom a
-// server will run. It does what it may: a file that its server cannot use is reported at
-// the next start.
+// Adopt changes the owner of files that root created in a data directory to the directory's
+// owner, which is the user that the server runs as. It ignores errors, because the next start
+// reports any file that the server cannot use.
 func Adopt(dir, path string) {
 	if os.Geteuid() != 0 {
 		return

@@ -9,17 +9,16 @@ import (
 	"time"
 )
 
-// A data directory gets another history in steps, each one a rename, so that
-// nothing is lost whenever the process ends, and the directory itself may be a
-// mounted volume:
+// A data directory's history is replaced by a series of renames, so that a crash at any point
+// loses nothing and the directory itself can be a mounted volume:
 //
-//  1. the new files are written into Restoring-TIME.part;
-//  2. that becomes Restoring-TIME.ready: from now on the change will be completed;
-//  3. what the directory had moves into before-restore-TIME;
-//  4. Restoring-TIME.ready becomes Restoring-TIME.placing;
-//  5. its files move up into the directory.
+//  1. The new files are written to Restoring-TIME.part.
+//  2. That is renamed to Restoring-TIME.ready, which commits the replacement.
+//  3. The existing data moves to before-restore-TIME.
+//  4. Restoring-TIME.ready is renamed to Restoring-TIME.placing.
+//  5. Its files move up into the data directory.
 //
-// FinishReplacing continues at the step where it stopped.
+// FinishReplacing resumes an interrupted replacement.
 const (
 	Restoring     = "Restoring-"
 	partSuffix    = ".part"
@@ -29,11 +28,11 @@ const (
 	stampLayout   = "20060102T150405.000000000Z"
 )
 
-// Rename is replaced by a test that ends the process between the steps.
+// Rename is a variable so that tests can simulate a crash between the steps.
 var Rename = os.Rename
 
-// isData reports whether an entry of a directory is a server's data. Others may have put
-// files beside it: a log, a backup, lost+found.
+// isData reports whether a directory entry is server data. The directory may also contain
+// unrelated files, such as a log, a backup or lost+found.
 func isData(name string) bool {
 	name = strings.TrimSuffix(name, Unfinished)
 	return name == IdentityFile || name == StartsFile || name == MetaFile || name == SnapshotsDir || strings.HasSuffix(name, ".wal")
@@ -50,9 +49,10 @@ func DataIn(dir string) (names []string, err error) {
 	return names, err
 }
 
-// Replace gives a directory, which the caller has locked, the files that write
-// makes. It returns where the old files are now; "" for none. If write fails,
-// nothing has changed; after a later failure the next start or restore goes on.
+// Replace replaces the data in dir with the files that write creates. The caller must hold the
+// directory lock. Replace returns where the old files were moved, or "" if there were none. If
+// write fails, nothing has changed. After a later failure, the next start or restore finishes
+// the job.
 func Replace(dir string, now time.Time, write func(dir string) error) (movedTo string, err error) {
 	old, err := filepath.Glob(filepath.Join(dir, Restoring+"*"+partSuffix))
 	if err != nil {
@@ -86,8 +86,8 @@ func Replace(dir string, now time.Time, write func(dir string) error) (movedTo s
 	return movedTo, err
 }
 
-// FinishReplacing completes what Replace began in a directory that the caller
-// has locked, and reports whether there was anything to do.
+// FinishReplacing completes an interrupted Replace, and reports whether there was one. The
+// caller must hold the directory lock.
 func FinishReplacing(dir string) (found bool, err error) {
 	ready, err := filepath.Glob(filepath.Join(dir, Restoring+"*"+readySuffix))
 	if err != nil {
@@ -119,8 +119,8 @@ func FinishReplacing(dir string) (found bool, err error) {
 	return len(ready)+len(placing) > 0, nil
 }
 
-// moveAll moves the data of one directory into another, which is made if there
-// is any data.
+// moveAll moves the server data from one directory to another, which it creates if there is any
+// data.
 func moveAll(from, to string) error {
 	names, err := DataIn(from)
 	if err != nil || len(names) == 0 {
@@ -137,7 +137,7 @@ func moveAll(from, to string) error {
 	return errors.Join(SyncDir(to), SyncDir(from))
 }
 
-// move renames within a directory, and waits until that is on the disk.
+// move renames an entry within a directory and makes the rename durable.
 func move(from, to string) error {
 	if err := Rename(from, to); err != nil {
 		return err
@@ -154,8 +154,8 @@ func SyncDir(path string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// Tighten removes the rights of others from a server's files: earlier builds left them to
-// the directory's own mode and the umask.
+// Tighten removes group and other permissions from a server's files. Earlier builds relied on
+// the directory's mode and the umask.
 func Tighten(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -176,7 +176,7 @@ func Tighten(dir string) error {
 			}
 			return os.Chmod(path, info.Mode().Perm()&^0o077)
 		})
-		if err != nil && !errors.Is(err, os.ErrPermission) { // another user's: opening it says more
+		if err != nil && !errors.Is(err, os.ErrPermission) { // another user's file; opening it gives a better error
 			return fmt.Errorf("data directory %s: %w", dir, err)
 		}
 	}

@@ -14,15 +14,14 @@ import (
 	"github.com/distlock/distlock/internal/replica/datadir"
 )
 
-// Configurations follows the Configurations in the log, by index. Raft does not
-// show them: its GetConfiguration returns the members and, in 1.7.3, always the
-// index 0.
+// Configurations tracks the configurations in the log by index. Raft does not expose the
+// indexes: in 1.7.3, GetConfiguration returns the members but always reports index 0.
 type Configurations struct {
 	mu   sync.Mutex
 	list []Configuration // in order of index
 }
 
-// Configuration is the members as of one entry of the log.
+// Configuration is the membership as of a log entry.
 type Configuration struct {
 	Index   uint64
 	Servers raft.Configuration
@@ -43,8 +42,8 @@ func (c *Configurations) Add(index uint64, servers raft.Configuration) {
 	}
 }
 
-// stored looks for Configurations among entries written to the log.
-func (c *Configurations) stored(logs []*raft.Log) {
+// record adds the configurations among entries that were written to the log.
+func (c *Configurations) record(logs []*raft.Log) {
 	for _, l := range logs {
 		if l.Type == raft.LogConfiguration {
 			c.Add(l.Index, raft.DecodeConfiguration(l.Data))
@@ -52,15 +51,14 @@ func (c *Configurations) stored(logs []*raft.Log) {
 	}
 }
 
-// cut forgets Configurations from an index on, which are no longer in the log.
-func (c *Configurations) cut(from uint64) {
+// truncate drops the configurations at or after an index, which were deleted from the log.
+func (c *Configurations) truncate(from uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.list = slices.DeleteFunc(c.list, func(x Configuration) bool { return x.Index >= from })
 }
 
-// Latest returns the last one, committed or not; the zero value when there is
-// none.
+// Latest returns the last configuration, committed or not, or the zero value if there is none.
 func (c *Configurations) Latest() Configuration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -70,7 +68,7 @@ func (c *Configurations) Latest() Configuration {
 	return c.list[len(c.list)-1]
 }
 
-// Have reports whether a server is in one of the Configurations.
+// Have reports whether a server is in any of the tracked configurations.
 func (c *Configurations) Have(id raft.ServerID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -79,23 +77,24 @@ func (c *Configurations) Have(id raft.ServerID) bool {
 	})
 }
 
-// snapshots is raft's store. A snapshot from a leader brings its configuration.
+// snapshots wraps raft's snapshot store. It records the configuration of each snapshot,
+// including those received from a leader.
 type snapshots struct {
 	raft.SnapshotStore
 	dir     string
 	members *Configurations
-	// finished is told the last entry in a snapshot that is on the disk.
+	// finished is called with the last index of a snapshot once it is on disk.
 	finished func(index uint64) error
 	failed   func(error)  // a snapshot could not be written; may be nil
-	held     func() error // see Config
+	checkDir func() error // see Config.Held
 }
 
 // Create implements raft.SnapshotStore.
 func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, servers raft.Configuration, configIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
-	err := s.held()
+	err := s.checkDir()
 	var sink raft.SnapshotSink
 	if err == nil {
-		time.Sleep(time.Millisecond) // raft names snapshots by the millisecond: no two may have one name
+		time.Sleep(time.Millisecond) // raft names snapshots by the millisecond, and names must be unique
 		sink, err = s.SnapshotStore.Create(version, index, term, servers, configIndex, t)
 	}
 	if err != nil {
@@ -108,27 +107,27 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, ser
 	dir := filepath.Join(s.dir, sink.ID()+datadir.Unfinished)
 	datadir.Adopt(s.dir, dir)
 	return &watchedSink{SnapshotSink: sink, dir: dir,
-		finished: func() { s.finished(index) }, failed: s.failed, held: s.held}, nil
+		finished: func() { s.finished(index) }, failed: s.failed, checkDir: s.checkDir}, nil
 }
 
-// watchedSink reports a snapshot that is not completely written, and leaves nothing of it.
+// watchedSink reports a failure to write a snapshot, and removes the partial files.
 type watchedSink struct {
 	raft.SnapshotSink
-	dir      string // while it is not finished
+	dir      string // the snapshot's temporary directory
 	finished func()
 	failed   func(error)
-	held     func() error
+	checkDir func() error
 	err      error
 }
 
 func (s *watchedSink) Write(p []byte) (int, error) {
 	n, err := s.SnapshotSink.Write(p)
-	return n, s.tell(err)
+	return n, s.report(err)
 }
 
 func (s *watchedSink) Close() error {
-	if err := s.held(); err != nil {
-		return errors.Join(s.tell(err), s.Cancel())
+	if err := s.checkDir(); err != nil {
+		return errors.Join(s.report(err), s.Cancel())
 	}
 	err := s.SnapshotSink.Close()
 	if err != nil {
@@ -136,7 +135,7 @@ func (s *watchedSink) Close() error {
 	} else {
 		s.finished()
 	}
-	return s.tell(err)
+	return s.report(err)
 }
 
 func (s *watchedSink) Cancel() error {
@@ -145,15 +144,15 @@ func (s *watchedSink) Cancel() error {
 	return err
 }
 
-// remove removes the files. Raft's store leaves them, and one of them open, where the
-// disk is full: so that one is made empty first.
+// remove deletes the partial files. When the disk is full, raft's store leaves them behind and
+// keeps state.bin open, so that file is truncated first to free its space.
 func (s *watchedSink) remove() {
 	os.Truncate(filepath.Join(s.dir, "state.bin"), 0)
 	os.RemoveAll(s.dir)
 }
 
-// tell reports the first error, and returns err.
-func (s *watchedSink) tell(err error) error {
+// report passes the first error to the failed callback, and returns err.
+func (s *watchedSink) report(err error) error {
 	if err != nil && s.err == nil {
 		s.err = err
 		if s.failed != nil {

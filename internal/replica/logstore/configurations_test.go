@@ -14,14 +14,14 @@ import (
 	"github.com/distlock/distlock/internal/replica/datadir"
 )
 
-// TestASnapshotThatIsNotTriedIsTold: so is one that is not begun, or not finished, because
-// nobody can tell whether the directory is still there.
-func TestASnapshotThatIsNotTriedIsTold(t *testing.T) {
+// TestFailedDirectoryCheckFailsSnapshot checks that a failure is reported when a snapshot cannot
+// be started or finished because the directory check fails.
+func TestFailedDirectoryCheckFailsSnapshot(t *testing.T) {
 	var held error
 	failed := 0
 	store := &snapshots{
 		SnapshotStore: raft.NewInmemSnapshotStore(), members: &Configurations{}, finished: func(uint64) error { return nil },
-		failed: func(error) { failed++ }, held: func() error { return held },
+		failed: func(error) { failed++ }, checkDir: func() error { return held },
 	}
 	create := func() (raft.SnapshotSink, error) { return store.Create(1, 1, 1, raft.Configuration{}, 1, nil) }
 	sink, err := create()
@@ -30,14 +30,15 @@ func TestASnapshotThatIsNotTriedIsTold(t *testing.T) {
 	}
 	held = syscall.EACCES
 	if err := sink.Close(); !errors.Is(err, held) || failed != 1 {
-		t.Errorf("it ended with %v, told %d times", err, failed)
+		t.Errorf("Close returned %v, reported %d times", err, failed)
 	}
 	if _, err := create(); !errors.Is(err, held) || failed != 2 {
-		t.Errorf("it began with %v, told %d times", err, failed)
+		t.Errorf("Create returned %v, reported %d times", err, failed)
 	}
 }
 
-// what was written stays.
+// fullStore behaves like raft's snapshot store on a full disk: Close and Cancel fail, and the
+// partial files remain.
 type fullStore struct {
 	raft.SnapshotStore
 	dir string
@@ -57,9 +58,9 @@ func (*fullSink) ID() string    { return "1-2-3" }
 func (*fullSink) Close() error  { return syscall.ENOSPC }
 func (*fullSink) Cancel() error { return syscall.ENOSPC }
 
-// TestNothingIsLeftOfASnapshotThatFails, neither when it does nor after a crash: it
-// would take the space that the log needs.
-func TestNothingIsLeftOfASnapshotThatFails(t *testing.T) {
+// TestFailedSnapshotIsRemoved checks that a partial snapshot is removed after a failure or a
+// crash, because it would use space that the log needs.
+func TestFailedSnapshotIsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		opened := func() *Store {
@@ -85,8 +86,8 @@ func TestNothingIsLeftOfASnapshotThatFails(t *testing.T) {
 			}
 			return names
 		}
-		store := &snapshots{SnapshotStore: &fullStore{dir: kept}, dir: kept, members: &Configurations{}, held: func() error { return nil }}
-		for what, end := range map[string]func(raft.SnapshotSink) error{"closed": raft.SnapshotSink.Close, "cancelled": raft.SnapshotSink.Cancel} {
+		store := &snapshots{SnapshotStore: &fullStore{dir: kept}, dir: kept, members: &Configurations{}, checkDir: func() error { return nil }}
+		for what, end := range map[string]func(raft.SnapshotSink) error{"closed": raft.SnapshotSink.Close, "canceled": raft.SnapshotSink.Cancel} {
 			sink, err := store.Create(1, 1, 1, raft.Configuration{}, 1, nil)
 			if err != nil {
 				t.Fatal(err)

@@ -15,27 +15,27 @@ import (
 	"github.com/distlock/distlock/internal/replica/datadir"
 )
 
-// End says how much of the log is on the disk for certain. The log's files alone do
-// not tell: a newest segment that was lost looks like one that a crash kept from being
-// made, and one that was cut looks like one whose last write was. identity.json has it.
+// End records how much of the log is known to be on disk. It is stored in identity.json, because
+// the log files alone are ambiguous: a lost newest segment looks like one that was never created
+// because of a crash, and a truncated segment looks like one with a torn last write.
 type End struct {
-	Segment string `json:"segment,omitempty"` // the newest one; no entry is written to it before this is
-	Size    int64  `json:"size,omitempty"`    // of that file, with the space reserved for it
-	Index   uint64 `json:"index,omitempty"`   // which the log or a snapshot has reached
+	Segment string `json:"segment,omitempty"` // the newest segment; recorded before any entry is written to it
+	Size    int64  `json:"size,omitempty"`    // that file's size, including preallocated space
+	Index   uint64 `json:"index,omitempty"`   // an index that the log or a snapshot has reached
 }
 
-// keeper keeps the End up to date. Before the log loses its end, or gets a new segment,
-// that must be on the disk; that it has grown need not be.
-type keeper struct {
-	save    func(End) error // nil: it is not kept
-	written atomic.Uint64   // the last entry in the log, synced; no write waits for mu
+// endTracker keeps the stored End up to date. The End must be saved before the log's tail is
+// truncated or a new segment is used, but may lag behind appends.
+type endTracker struct {
+	save    func(End) error // nil if the End is not stored
+	written atomic.Uint64   // the last synced entry; atomic so that writes never wait for mu
 
 	mu       sync.Mutex
-	end      End    // as it is on the disk
+	end      End    // as stored on disk
 	snapshot uint64 // the last entry in a snapshot
 }
 
-func (k *keeper) change(how func(*End)) error {
+func (k *endTracker) update(how func(*End)) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	next := k.end
@@ -50,29 +50,29 @@ func (k *keeper) change(how func(*End)) error {
 	return nil
 }
 
-// raise keeps how far the log has come. If that fails, the next start knows less.
-func (k *keeper) raise(snapshot uint64) error {
-	return k.change(func(end *End) {
+// raise records how far the log has grown. A failure only weakens the check at the next start.
+func (k *endTracker) raise(snapshot uint64) error {
+	return k.update(func(end *End) {
 		k.snapshot = max(k.snapshot, snapshot)
 		end.Index = max(end.Index, k.written.Load(), k.snapshot)
 	})
 }
 
-// lower is called before the entries after one are deleted.
-func (k *keeper) lower(last uint64) error {
-	return k.change(func(end *End) {
+// lower must be called before the entries after last are deleted.
+func (k *endTracker) lower(last uint64) error {
+	return k.update(func(end *End) {
 		k.written.Store(min(k.written.Load(), last))
 		end.Index = min(end.Index, max(last, k.snapshot))
 	})
 }
 
-// newest keeps which segment is the newest.
-func (k *keeper) newest(file string, size int64) error {
-	return k.change(func(end *End) { end.Segment, end.Size, end.Index = file, size, max(end.Index, k.written.Load()) })
+// setNewest records the newest segment.
+func (k *endTracker) setNewest(file string, size int64) error {
+	return k.update(func(end *End) { end.Segment, end.Size, end.Index = file, size, max(end.Index, k.written.Load()) })
 }
 
-// checkMeta refuses a list of segments that is missing or cut. Its library would make it
-// anew, or read behind the end of the file, which ends the process.
+// checkMeta rejects a segment list that is missing or truncated. bbolt would recreate it, or
+// read past the end of the file and crash the process.
 func checkMeta(dir string, kept End) error {
 	file := filepath.Join(dir, datadir.MetaFile)
 	info, err := os.Stat(file)
@@ -91,7 +91,7 @@ func checkMeta(dir string, kept End) error {
 	defer db.Close()
 	return db.View(func(tx *bbolt.Tx) error {
 		if info.Size() < tx.Size() {
-			return &datadir.CorruptError{File: file, Err: cut(info.Size(), tx.Size())}
+			return &datadir.CorruptError{File: file, Err: truncatedError(info.Size(), tx.Size())}
 		}
 		return nil
 	})
@@ -99,27 +99,27 @@ func checkMeta(dir string, kept End) error {
 
 var errEmpty = errors.New("it is empty")
 
-func cut(size, least int64) error {
+func truncatedError(size, least int64) error {
 	if size == 0 {
 		return errEmpty
 	}
-	return fmt.Errorf("it is cut off: it has %d bytes of %d", size, least)
+	return fmt.Errorf("it is truncated: it has %d bytes of %d", size, least)
 }
 
-// checkSegments compares the log's files with the list of segments and with what was kept,
-// before raft-wal deletes files that are not in the list, and makes the newest anew
-// if it is missing.
+// checkSegments compares the log files with the segment list and the stored End. It must run
+// before raft-wal opens the log, because raft-wal deletes unlisted files and recreates a missing
+// newest segment.
 func checkSegments(dir string, state types.PersistentState, kept End) error {
 	for _, name := range append(Segments(dir), kept.Segment) {
 		var base, id uint64
-		if _, err := fmt.Sscanf(name, "%020d-%016x.wal", &base, &id); err == nil && id >= state.NextSegmentID { // listed before it is made
+		if _, err := fmt.Sscanf(name, "%020d-%016x.wal", &base, &id); err == nil && id >= state.NextSegmentID { // a segment is listed before it is created
 			return &datadir.CorruptError{File: filepath.Join(dir, datadir.MetaFile), Err: fmt.Errorf("it is older than %s", name)}
 		}
 	}
 	for _, s := range state.Segments {
 		name, least := segment.FileName(s), int64(0)
 		if !s.SealTime.IsZero() {
-			least = int64(s.IndexStart) + 1 // the index is the last that was written
+			least = int64(s.IndexStart) + 1 // the index is written last
 		}
 		if name == kept.Segment {
 			least = max(least, kept.Size)
@@ -127,12 +127,12 @@ func checkSegments(dir string, state types.PersistentState, kept End) error {
 		file := filepath.Join(dir, name)
 		info, err := os.Stat(file)
 		switch {
-		case errors.Is(err, os.ErrNotExist) && least == 0: // raft-wal makes it
+		case errors.Is(err, os.ErrNotExist) && least == 0: // raft-wal will create it
 		case err != nil:
 			return &datadir.CorruptError{File: file, Err: datadir.Cause(err)}
 		case info.Size() < least:
-			return &datadir.CorruptError{File: file, Err: cut(info.Size(), least)}
-		case s.SealTime.IsZero() && info.Size() < int64(s.SizeLimit): // the process ended while it was made
+			return &datadir.CorruptError{File: file, Err: truncatedError(info.Size(), least)}
+		case s.SealTime.IsZero() && info.Size() < int64(s.SizeLimit): // the process died while creating it
 			if err := os.Truncate(file, int64(s.SizeLimit)); err != nil {
 				return err
 			}
@@ -141,9 +141,9 @@ func checkSegments(dir string, state types.PersistentState, kept End) error {
 	return nil
 }
 
-// checkReach refuses a log that lacks entries at its end or between it and the snapshot.
-// The log has the entries first to last, 0 for none.
-func checkReach(dir string, first, last, snapshot uint64, kept End) error {
+// checkGaps rejects a log that is missing entries at its end, or between the snapshot and its
+// start. first and last are the log's indexes, or 0 if it is empty.
+func checkGaps(dir string, first, last, snapshot uint64, kept End) error {
 	switch {
 	case first > snapshot+1:
 		return &datadir.CorruptError{File: filepath.Join(dir, datadir.SnapshotsDir), Err: fmt.Errorf("entries %d to %d are missing", snapshot+1, first-1)}

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 )
 
-func copied(t *testing.T, from string) string {
+func copyDir(t *testing.T, from string) string {
 	t.Helper()
 	to := t.TempDir()
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
@@ -19,9 +19,9 @@ func copied(t *testing.T, from string) string {
 	return to
 }
 
-// TestKilledWhileTheLogGetsShorter: a leader replaces the end of a member's log. Whenever
-// the process ends, the next start takes the log as it is.
-func TestKilledWhileTheLogGetsShorter(t *testing.T) {
+// TestKilledDuringTruncation covers a leader replacing the end of a member's log. The next start
+// must accept the log after a crash at any point.
+func TestKilledDuringTruncation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		var kept End
@@ -30,8 +30,8 @@ func TestKilledWhileTheLogGetsShorter(t *testing.T) {
 		var ends []End
 		killed := false
 		cfg.SaveEnd = func(end End) error {
-			if killed { // before and after
-				copies, ends = append(copies, copied(t, dir), copied(t, dir)), append(ends, kept, end)
+			if killed { // capture the state before and after the save
+				copies, ends = append(copies, copyDir(t, dir), copyDir(t, dir)), append(ends, kept, end)
 			}
 			kept = end
 			return nil
@@ -64,7 +64,7 @@ func TestKilledWhileTheLogGetsShorter(t *testing.T) {
 			t.Fatal(err)
 		}
 		killed = false
-		copies, ends = append(copies, copied(t, dir)), append(ends, kept)
+		copies, ends = append(copies, copyDir(t, dir)), append(ends, kept)
 		if err := errors.Join(d.StoreLog(&raft.Log{Index: 50, Term: 2}), d.Close()); err != nil {
 			t.Fatal(err)
 		}

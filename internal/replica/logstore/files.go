@@ -11,21 +11,21 @@ import (
 	"github.com/distlock/distlock/internal/replica/datadir"
 )
 
-// files are raft-wal's files, synced with only the metadata needed to read them
-// again: a segment's space is reserved when it is made, so most syncs need not
-// also write its times to the file system's journal.
+// files is raft-wal's file system, changed to sync only the metadata needed to read the data
+// back. A segment's space is preallocated, so most syncs can skip writing timestamps to the file
+// system's journal.
 type files struct {
 	*fs.FS
-	// newest is told of the newest segment, once its file is on the disk and before
-	// anything more is written to it.
+	// newest is called with the newest segment once its file is on disk, before anything more is
+	// written to it.
 	newest func(file string, size int64) error
-	// held fails once the directory is another one: see Config.
-	held func() error
+	// checkDir fails if the directory was replaced. See Config.Held.
+	checkDir func() error
 }
 
 // Create implements types.VFS.
 func (f files) Create(dir, name string, size uint64) (types.WritableFile, error) {
-	if err := f.held(); err != nil {
+	if err := f.checkDir(); err != nil {
 		return nil, err
 	}
 	made, err := f.FS.Create(dir, name, size)
@@ -41,7 +41,7 @@ func (f files) Create(dir, name string, size uint64) (types.WritableFile, error)
 
 // Delete implements types.VFS.
 func (f files) Delete(dir, name string) error {
-	if err := f.held(); err != nil {
+	if err := f.checkDir(); err != nil {
 		return err
 	}
 	return f.FS.Delete(dir, name)
@@ -63,13 +63,13 @@ func (f files) OpenWriter(dir, name string) (types.WritableFile, error) {
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return &writable{File: file, size: info.Size()}, nil
+	return &segmentWriter{File: file, size: info.Size()}, nil
 }
 
-// writable is the newest segment. raft-wal only appends to it, from one goroutine at a time.
-type writable struct {
+// segmentWriter writes the newest segment. raft-wal only appends, from one goroutine at a time.
+type segmentWriter struct {
 	*os.File
-	size   int64 // reserved for it
+	size   int64 // preallocated size
 	zeroed int64 // where the zeros after the last write end
 }
 
@@ -77,7 +77,7 @@ var zeros [256 << 10]byte
 
 // WriteAt implements types.WritableFile. It keeps some zeros written ahead of the log: the first
 // sync of a reserved block also has to commit the file system's journal, which doubles its time.
-func (f *writable) WriteAt(p []byte, off int64) (int, error) {
+func (f *segmentWriter) WriteAt(p []byte, off int64) (int, error) {
 	n, err := f.File.WriteAt(p, off)
 	if end := off + int64(n); err == nil && end > f.zeroed && end < f.size {
 		f.zeroed = min(end+int64(len(zeros)), f.size)
@@ -87,4 +87,4 @@ func (f *writable) WriteAt(p []byte, off int64) (int, error) {
 }
 
 // Sync implements types.WritableFile.
-func (f *writable) Sync() error { return syncData(f.File) }
+func (f *segmentWriter) Sync() error { return syncData(f.File) }

@@ -8,8 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncData writes a file's data to the disk, and of its metadata only what is
-// needed to read the data.
+// syncData flushes a file's data to disk, along with only the metadata needed to read it back.
 func syncData(f *os.File) error {
 	conn, err := f.SyscallConn()
 	if err != nil {
@@ -32,16 +31,16 @@ func syncData(f *os.File) error {
 	return nil
 }
 
-// uncache makes the next reads of a file come from the disk. When a sync has failed, the
-// kernel's cache has what the disk does not, and calls it written: a log that was read
-// from there would go on after entries that are lost with the cache.
-func uncache(file string) error {
+// dropCache makes the next reads of a file come from the disk. After a failed sync, the page
+// cache marks data as written that never reached the disk. A log read from the cache would be
+// extended after entries that disappear when the cache is evicted.
+func dropCache(file string) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := f.Sync(); err != nil { // only what is written leaves the cache
+	if err := f.Sync(); err != nil { // only clean pages are evicted
 		return err
 	}
 	if err := unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED); err != nil {

@@ -4,8 +4,8 @@ package logstore
 
 import "os"
 
-// syncData writes a file to the disk.
+// syncData flushes a file to disk.
 func syncData(f *os.File) error { return f.Sync() }
 
-// uncache would make the next reads of a file come from the disk.
-func uncache(string) error { return nil }
+// dropCache is implemented only on Linux.
+func dropCache(string) error { return nil }

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft-wal/fs"
 )
 
-// TestZerosStayAheadOfTheLog: they overwrite nothing that was appended, also after the segment
-// is opened again, and never make it longer.
+// TestZerosStayAheadOfTheLog checks that the zeros never overwrite appended data or extend the
+// segment, even after it is reopened.
 func TestZerosStayAheadOfTheLog(t *testing.T) {
 	const size = 3*len(zeros) + 100
 	dir := t.TempDir()

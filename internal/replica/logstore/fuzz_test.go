@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// FuzzUnseal: only a sealed entry that is right to the bit is accepted.
+// FuzzUnseal checks that only a bit-exact sealed entry is accepted.
 func FuzzUnseal(f *testing.F) {
 	f.Add(seal(&raft.Log{Index: 1, Term: 1, Type: raft.LogCommand, Data: []byte("data")}, 0).Data)
 	f.Add(seal(&raft.Log{Index: 1 << 60, Term: 1 << 40, Type: raft.LogNoop}, 1<<20).Data)

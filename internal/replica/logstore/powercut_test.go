@@ -17,14 +17,14 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// write is one that the log's segment got.
+// write is one write to the log's segment.
 type write struct {
 	at   int64
 	data []byte
 	log  int // the last entry in it
 }
 
-// recorder keeps the writes of the log's segment, in their order.
+// recorder records the writes to the log's segment, in order.
 type recorder struct {
 	files
 	writes []write
@@ -46,9 +46,9 @@ func (f recorded) WriteAt(p []byte, off int64) (int, error) {
 	return f.WritableFile.WriteAt(p, off)
 }
 
-// TestPowerCut ends the log at each of its writes, of which the disk has only some sectors,
-// in any order. What was acknowledged is there, also after more was written and the log
-// opened once more.
+// TestPowerCut simulates a power failure during the log's writes, with an arbitrary subset of
+// sectors reaching the disk. Acknowledged entries must survive, including after further writes
+// and reopens.
 func TestPowerCut(t *testing.T) {
 	for seed := range explore.Seeds(t, 1) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -100,7 +100,7 @@ func TestPowerCut(t *testing.T) {
 			}
 			if i%2 == 0 {
 				cuts++
-				copied := copied(t, dir)
+				copied := copyDir(t, dir)
 				if err := os.WriteFile(filepath.Join(copied, NewestSegment(dir)), torn, 0o600); err != nil {
 					t.Fatal(err)
 				}
@@ -108,7 +108,7 @@ func TestPowerCut(t *testing.T) {
 				again.Dir = copied
 				least := acknowledged
 				for range 3 {
-					log, err := openWAL(again, keep, quiet(zap.NewNop(), nil))
+					log, err := openWAL(again, keep, newDebugLogger(zap.NewNop(), nil))
 					if err != nil {
 						t.Fatalf("write %d: %v", i, err)
 					}

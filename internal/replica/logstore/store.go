@@ -3,7 +3,7 @@
 //	StoreLogs -> seal (a checksum per entry) -> raft-wal -> files (fdatasync)
 //	GetLog    <- unseal                      <- raft-wal
 //
-// Open compares the files with the End that was last recorded, and refuses a log that lacks
+// Open compares the files with the End that was last recorded, and rejects a log that lacks
 // entries. StoreLogs returns once its entries are on the disk, and the first failed write stops
 // the server. The package does not defend against a disk that acknowledges a sync and loses the data.
 package logstore
@@ -41,93 +41,92 @@ import (
 // Kept is how many snapshots are kept.
 const Kept = 2
 
-// Config configures a store. Dir, Logger and SegmentSize are
-// required.
+// Config configures a Store. Dir, Logger and SegmentSize are required.
 type Config struct {
 	Dir         string
 	Logger      *zap.Logger
 	SegmentSize int
-	// SnapshotBytes and SnapshotEntries are how much is written between two snapshots, and
-	// TrailingEntries how many entries stay behind one.
+	// SnapshotBytes and SnapshotEntries are how much is written between two snapshots.
+	// TrailingEntries is how many entries are kept in the log after a snapshot.
 	SnapshotBytes   int64
 	SnapshotEntries uint64
 	TrailingEntries uint64
 
-	End     End             // what the log must have
-	SaveEnd func(End) error // keeps it for the next start; nil: nobody does
-	// Held fails once the directory is another one; nil: no server has it.
+	End     End             // how far the log must reach
+	SaveEnd func(End) error // stores the End for the next start; may be nil
+	// Held fails if the directory was removed or replaced. It is nil if no server is running.
 	Held           func() error
-	Synced         func(time.Duration) // told how long each write took; may be nil
+	Synced         func(time.Duration) // called with the duration of each write; may be nil
 	SnapshotFailed func(error)         // may be nil
 
-	// WrapLog and WrapStable are put in front of the files by tests.
+	// WrapLog and WrapStable let tests intercept the underlying stores.
 	WrapLog    func(raft.LogStore) raft.LogStore
 	WrapStable func(raft.StableStore) raft.StableStore
 }
 
-// Store is raft's log store and stable store. It reports the first failed write
-// to fail. Raft itself would only step down and be elected again.
+// Store is raft's log store and stable store. It reports a failed write to the fail callback,
+// because raft itself would only step down and be elected again.
 type Store struct {
 	raft.LogStore
-	raft.StableStore             // of the term and the vote
-	over             atomic.Bool // raft's goroutine has ended, because one of them could not be written
+	raft.StableStore             // holds the term and the vote
+	raftExited       atomic.Bool // raft's goroutine exited because the term or vote could not be written
 	wal              *wal.WAL
 	Snapshots        raft.SnapshotStore
 	fail             func(error)
 	synced           func(time.Duration)
-	lastError        atomic.Pointer[string] // the last one that raft-wal only logged
+	lastError        atomic.Pointer[string] // the last error that raft-wal logged without returning it
 	Members          Configurations
-	written          atomic.Int64 // bytes since the last snapshot, about
+	written          atomic.Int64 // approximate bytes since the last snapshot
 	opened           time.Time
-	since            atomic.Int64 // when the current write to the log began, after opened; 0 for none
-	tried            atomic.Int64 // the same of Try
-	trying           sync.Mutex
-	wrote            atomic.Int64 // when the last of them that did not fail ended
-	sizes            sizes
-	keeper           keeper
+	writeStart       atomic.Int64 // when the current log write began, relative to opened; 0 if idle
+	tryStart         atomic.Int64 // the same for Try
+	tryMu            sync.Mutex
+	lastWriteEnd     atomic.Int64 // when the last successful write of either kind finished
+	sizes            entrySizes
+	ends             endTracker
 }
 
-// Writing returns how long the current write has taken so far; 0 for none.
+// Writing returns how long the current write has taken so far, or 0 if there is none.
 func (d *Store) Writing() (longest time.Duration) {
-	for _, since := range []int64{d.since.Load(), d.tried.Load()} {
+	for _, since := range []int64{d.writeStart.Load(), d.tryStart.Load()} {
 		if since != 0 {
-			longest = max(longest, d.open()-time.Duration(since))
+			longest = max(longest, d.uptime()-time.Duration(since))
 		}
 	}
 	return longest
 }
 
-// open returns how long the disk has been open, on the monotonic clock.
-func (d *Store) open() time.Duration { return max(time.Since(d.opened), 1) }
+// uptime returns how long the store has been open, on the monotonic clock.
+func (d *Store) uptime() time.Duration { return max(time.Since(d.opened), 1) }
 
-// Quiet returns how long nothing has been written; 0 while something is.
+// Quiet returns how long the disk has been idle, or 0 during a write.
 func (d *Store) Quiet() time.Duration {
 	if d.Writing() > 0 {
 		return 0
 	}
-	return d.open() - time.Duration(d.wrote.Load())
+	return d.uptime() - time.Duration(d.lastWriteEnd.Load())
 }
 
-// Try makes a write that is none of the log's, one at a time.
+// Try runs a write outside the log and includes it in Writing and Quiet. Calls are serialized.
 func (d *Store) Try(write func() error) error {
-	d.trying.Lock()
-	defer d.trying.Unlock()
-	d.tried.Store(int64(d.open()))
-	defer d.tried.Store(0)
+	d.tryMu.Lock()
+	defer d.tryMu.Unlock()
+	d.tryStart.Store(int64(d.uptime()))
+	defer d.tryStart.Store(0)
 	if err := write(); err != nil {
 		return err
 	}
-	d.wrote.Store(int64(d.open()))
+	d.lastWriteEnd.Store(int64(d.uptime()))
 	return nil
 }
 
-// Open opens or makes the log in a directory that the caller has locked. Errors:
-// *datadir.CorruptError, errors of the file system.
+// Open opens or creates the log. The caller must hold the directory lock. Errors:
+// *datadir.CorruptError, file system errors.
 func Open(cfg Config, fail func(error)) (*Store, error) {
-	if cfg.Held == nil { // no server has the directory
+	if cfg.Held == nil { // no server is running on the directory
 		cfg.Held = func() error { return nil }
 	}
-	if err := checkRights(cfg.Dir); err != nil {
+	if err := checkPermissions(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.CannotWrite(cfg.Dir, err))
 	}
 	snapshot, err := checkSnapshots(cfg.Dir)
@@ -135,10 +134,10 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 		return nil, err
 	}
 	d := &Store{fail: fail, synced: cfg.Synced, opened: time.Now()}
-	d.sizes.most = int(cfg.TrailingEntries)
-	d.keeper.save, d.keeper.end, d.keeper.snapshot = cfg.SaveEnd, cfg.End, snapshot
-	logger := quiet(cfg.Logger.Named("wal"), &d.lastError)
-	d.wal, err = openWAL(cfg, d.keeper.newest, logger)
+	d.sizes.limit = int(cfg.TrailingEntries)
+	d.ends.save, d.ends.end, d.ends.snapshot = cfg.SaveEnd, cfg.End, snapshot
+	logger := newDebugLogger(cfg.Logger.Named("wal"), &d.lastError)
+	d.wal, err = openWAL(cfg, d.ends.setNewest, logger)
 	if err != nil {
 		return nil, err
 	}
@@ -148,7 +147,7 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 		d.wal.Close()
 		return nil, err
 	}
-	if entries >= cfg.SnapshotEntries { // raft looks at their number too seldom for a server that starts often
+	if entries >= cfg.SnapshotEntries { // raft checks the count too rarely for a server that restarts often
 		d.written.Store(max(d.written.Load(), cfg.SnapshotBytes))
 	}
 	if cfg.WrapLog != nil {
@@ -157,7 +156,7 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	if cfg.WrapStable != nil {
 		d.StableStore = cfg.WrapStable(d.wal)
 	}
-	files, err := raft.NewFileSnapshotStoreWithLogger(cfg.Dir, Kept, quiet(cfg.Logger.Named("snapshot"), nil))
+	files, err := raft.NewFileSnapshotStoreWithLogger(cfg.Dir, Kept, newDebugLogger(cfg.Logger.Named("snapshot"), nil))
 	var list []*raft.SnapshotMeta
 	if err == nil {
 		list, err = files.List()
@@ -168,16 +167,15 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	}
 	datadir.Adopt(cfg.Dir, filepath.Join(cfg.Dir, datadir.SnapshotsDir))
 	datadir.Adopt(cfg.Dir, filepath.Join(cfg.Dir, datadir.MetaFile))
-	d.Snapshots = &snapshots{SnapshotStore: files, dir: filepath.Join(cfg.Dir, datadir.SnapshotsDir), members: &d.Members, finished: d.keeper.raise, failed: cfg.SnapshotFailed, held: cfg.Held}
+	d.Snapshots = &snapshots{SnapshotStore: files, dir: filepath.Join(cfg.Dir, datadir.SnapshotsDir), members: &d.Members, finished: d.ends.raise, failed: cfg.SnapshotFailed, checkDir: cfg.Held}
 	for _, meta := range list {
 		d.Members.Add(meta.ConfigurationIndex, meta.Configuration)
 	}
 	return d, nil
 }
 
-// checkRights tries what the log does only later: it makes files for segments and
-// snapshots.
-func checkRights(dir string) error {
+// checkPermissions verifies at startup that segment and snapshot files can be created later.
+func checkPermissions(dir string) error {
 	for _, in := range []string{dir, filepath.Join(dir, datadir.SnapshotsDir)} {
 		file := filepath.Join(in, "made"+datadir.Unfinished)
 		if err := os.WriteFile(file, nil, 0o600); err == nil {
@@ -196,17 +194,16 @@ func checkRights(dir string) error {
 	return f.Close()
 }
 
-// openWAL opens the log; a panic of the library on damaged files is reported as
-// damage.
+// openWAL opens the log. If raft-wal panics on damaged files, it returns a CorruptError.
 func openWAL(cfg Config, newest func(string, int64) error, logger hclog.Logger) (w *wal.WAL, err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // the list of segments is mapped into memory
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // the segment list is memory-mapped
 	defer func() {
 		if p := recover(); p != nil {
 			err = &datadir.CorruptError{File: filepath.Join(cfg.Dir, datadir.MetaFile), Err: fmt.Errorf("%v", p)}
 		}
 	}()
 	for _, name := range []string{datadir.MetaFile, NewestSegment(cfg.Dir)} {
-		if err := uncache(filepath.Join(cfg.Dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := dropCache(filepath.Join(cfg.Dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.CannotWrite(cfg.Dir, err))
 		}
 	}
@@ -229,11 +226,10 @@ func openWAL(cfg Config, newest func(string, int64) error, logger hclog.Logger) 
 	return nil, &datadir.CorruptError{File: filepath.Join(cfg.Dir, NewestSegment(cfg.Dir)), Err: err}
 }
 
-// finishRotation completes the change from one segment to the next when the
-// process ended in the middle of it: after the write that sealed the segment,
-// and before the list of segments showed it. raft-wal 0.4.2 opens such a log
-// and then refuses every write, for ever ("segment is sealed"). finishRotation
-// does what raft-wal would have done next.
+// finishRotation completes a segment rotation that a crash interrupted after the segment was
+// sealed but before the segment list was updated. raft-wal 0.4.2 opens such a log and then
+// rejects every write with "segment is sealed". finishRotation does what raft-wal would have
+// done next.
 func finishRotation(cfg Config) (err error) {
 	meta := &metadb.BoltMetaDB{}
 	state, err := meta.Load(cfg.Dir)
@@ -250,7 +246,7 @@ func finishRotation(cfg Config) (err error) {
 	}
 	file, err := segment.NewFiler(cfg.Dir, fs.New()).RecoverTail(*tail)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil // raft-wal makes the segment
+		return nil // raft-wal will create the segment
 	}
 	if err != nil {
 		return err
@@ -261,7 +257,7 @@ func finishRotation(cfg Config) (err error) {
 		return err
 	}
 	entries := file.LastIndex() + 1 - tail.BaseIndex
-	if whole, err := indexIsWhole(filepath.Join(cfg.Dir, segment.FileName(*tail)), int64(index), int64(entries)); err != nil || !whole {
+	if whole, err := indexIsComplete(filepath.Join(cfg.Dir, segment.FileName(*tail)), int64(index), int64(entries)); err != nil || !whole {
 		return err
 	}
 	tail.SealTime, tail.MaxIndex, tail.IndexStart = tail.CreateTime, file.LastIndex(), index
@@ -273,12 +269,11 @@ func finishRotation(cfg Config) (err error) {
 	return meta.CommitState(state)
 }
 
-// indexIsWhole reports whether the index that raft-wal has found in the last
-// segment, with its first entry at offset, has as many entries as were
-// committed. If not, the write that was to seal the segment was cut short, for
-// example by a full disk. raft-wal 0.4.2 trusts the index's header alone, so
-// indexIsWhole erases that header.
-func indexIsWhole(file string, offset, entries int64) (whole bool, err error) {
+// indexIsComplete reports whether the index that raft-wal found at offset in the last segment
+// covers all committed entries. If not, the write that should have sealed the segment was cut
+// short, for example by a full disk. raft-wal 0.4.2 trusts the index header alone, so
+// indexIsComplete then erases that header.
+func indexIsComplete(file string, offset, entries int64) (whole bool, err error) {
 	const header, each, commit = 8, 4, 3
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
 	if err != nil {
@@ -301,25 +296,25 @@ func indexIsWhole(file string, offset, entries int64) (whole bool, err error) {
 	return false, f.Sync()
 }
 
-// Stable is the stable store itself: it returns its errors, where Set and SetUint64 end the
-// goroutine that calls them.
+// Stable returns the underlying stable store. It returns write errors, whereas Set and SetUint64
+// terminate the calling goroutine.
 func (d *Store) Stable() raft.StableStore { return d.wal }
 
-// Over reports whether raft's goroutine has ended, because it could not write.
-func (d *Store) Over() bool { return d.over.Load() }
+// Over reports whether raft's goroutine has exited because of a failed write.
+func (d *Store) Over() bool { return d.raftExited.Load() }
 
-// Written is about how many bytes were written since the last snapshot; Snapshotted takes
-// off what was written before one.
+// Written returns roughly how many bytes were written since the last snapshot. Snapshotted
+// subtracts the bytes that a new snapshot covers.
 func (d *Store) Written() int64          { return d.written.Load() }
 func (d *Store) Snapshotted(bytes int64) { d.written.Add(-bytes) }
 
-// Within returns how many of the last entries take no more than bytes together; at least
-// one.
-func (d *Store) Within(bytes int64) int { return d.sizes.within(bytes) }
+// Within returns how many of the most recent entries fit in the given number of bytes, but at
+// least one.
+func (d *Store) Within(bytes int64) int { return d.sizes.countWithin(bytes) }
 
 // Close closes the files.
 func (d *Store) Close() error {
-	d.keeper.raise(0)
+	d.ends.raise(0)
 	return d.wal.Close()
 }
 
@@ -330,24 +325,24 @@ func (d *Store) StoreLogs(logs []*raft.Log) error {
 		sealed[i] = seal(l, uint64(i))
 		d.written.Add(int64(len(sealed[i].Data)))
 	}
-	began := d.open()
-	d.since.Store(int64(began))
+	began := d.uptime()
+	d.writeStart.Store(int64(began))
 	err := d.LogStore.StoreLogs(sealed)
-	ended := d.open()
+	ended := d.uptime()
 	if err == nil {
-		d.wrote.Store(int64(ended))
+		d.lastWriteEnd.Store(int64(ended))
 	}
-	d.since.Store(0)
+	d.writeStart.Store(0)
 	if d.synced != nil {
 		d.synced(ended - began)
 	}
 	if err != nil {
-		d.failed("write the log", err)
+		d.reportFailure("write the log", err)
 		return err
 	}
-	d.keeper.written.Store(logs[len(logs)-1].Index)
-	d.Members.stored(logs)
-	d.sizes.stored(sealed)
+	d.ends.written.Store(logs[len(logs)-1].Index)
+	d.Members.record(logs)
+	d.sizes.record(sealed)
 	return nil
 }
 
@@ -370,8 +365,8 @@ func (d *Store) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// DeleteRange implements raft.LogStore: it deletes the beginning of the log,
-// behind a snapshot, or an end that another leader's entries replace.
+// DeleteRange implements raft.LogStore. It deletes either a prefix that a snapshot covers, or a
+// suffix that another leader's entries replace.
 func (d *Store) DeleteRange(first, last uint64) error {
 	begin, err := d.LogStore.FirstIndex()
 	var end uint64
@@ -379,34 +374,32 @@ func (d *Store) DeleteRange(first, last uint64) error {
 		end, err = d.LogStore.LastIndex()
 	}
 	if err == nil && last >= end {
-		err = d.keeper.lower(first - 1)
+		err = d.ends.lower(first - 1)
 	}
 	if err == nil {
 		err = d.LogStore.DeleteRange(first, last)
 	}
 	if err == nil && first > begin {
-		d.Members.cut(first)
+		d.Members.truncate(first)
 	}
 	return err
 }
 
-// IsMonotonic implements raft.MonotonicLogStore, like raft-wal: indexes have no
-// gaps.
+// IsMonotonic implements raft.MonotonicLogStore. As in raft-wal, indexes have no gaps.
 func (d *Store) IsMonotonic() bool { return true }
 
-func (d *Store) failed(what string, err error) {
+func (d *Store) reportFailure(what string, err error) {
 	if reason := d.lastError.Swap(nil); reason != nil && !strings.Contains(*reason, err.Error()) {
 		err = fmt.Errorf("%w (%s)", err, *reason)
 	}
 	d.fail(fmt.Errorf("cannot %s: %w", what, err))
 }
 
-// Set implements raft.StableStore. Raft panics when its term or vote cannot be
-// written; instead, its goroutine ends here, and the node with it. Only raft may
-// call it and SetUint64.
+// Set implements raft.StableStore. Raft panics if its term or vote cannot be written, so Set
+// terminates raft's goroutine instead, and the node stops. Only raft may call Set and SetUint64.
 func (d *Store) Set(key, value []byte) error {
 	if err := d.StableStore.Set(key, value); err != nil {
-		d.end("write the vote", err)
+		d.failAndExit("write the vote", err)
 	}
 	return nil
 }
@@ -414,21 +407,21 @@ func (d *Store) Set(key, value []byte) error {
 // SetUint64 implements raft.StableStore.
 func (d *Store) SetUint64(key []byte, value uint64) error {
 	if err := d.StableStore.SetUint64(key, value); err != nil {
-		d.end("write the term", err)
+		d.failAndExit("write the term", err)
 	}
 	return nil
 }
 
-// end ends the goroutine that calls it.
-func (d *Store) end(what string, err error) {
-	d.over.Store(true) // first: whoever hears of the failure asks
-	d.failed(what, err)
+// failAndExit reports a failed write and terminates the calling goroutine.
+func (d *Store) failAndExit(what string, err error) {
+	d.raftExited.Store(true) // set first, because the failure's observers check it
+	d.reportFailure(what, err)
 	runtime.Goexit()
 }
 
-// check reads the whole log before raft does, which would panic on damage, and
-// looks behind its end for data that a torn write cannot leave there. It counts what
-// was written since a snapshot, and returns the number of entries.
+// check verifies the whole log before raft reads it, because raft would panic on damage. It also
+// scans past the log's end for data that a torn write could not have left. It counts the bytes
+// written since the snapshot, and returns the number of entries since then.
 func (d *Store) check(dir string, snapshot uint64) (entries uint64, err error) {
 	first, firstErr := d.wal.FirstIndex()
 	last, lastErr := d.wal.LastIndex()
@@ -440,28 +433,27 @@ func (d *Store) check(dir string, snapshot uint64) (entries uint64, err error) {
 		if err := d.GetLog(i, &l); err != nil {
 			return 0, &datadir.CorruptError{File: segmentOf(dir, i), Err: err}
 		}
-		d.Members.stored([]*raft.Log{&l})
-		d.sizes.stored([]*raft.Log{&l})
+		d.Members.record([]*raft.Log{&l})
+		d.sizes.record([]*raft.Log{&l})
 		if i > snapshot {
 			entries++
 			d.written.Add(int64(len(l.Data)))
 		}
 	}
-	if err := cmp.Or(checkTail(filepath.Join(dir, NewestSegment(dir)), last), checkReach(dir, first, last, snapshot, d.keeper.end)); err != nil {
+	if err := cmp.Or(checkTail(filepath.Join(dir, NewestSegment(dir)), last), checkGaps(dir, first, last, snapshot, d.ends.end)); err != nil {
 		return 0, err
 	}
-	d.keeper.written.Store(last)     // they were synced when the log was opened
+	d.ends.written.Store(last)       // they were synced when the log was opened
 	if 0 < last && last < snapshot { // the process died between installing a leader's snapshot and truncating the log
 		return entries, d.wal.DeleteRange(first, last)
 	}
 	return entries, nil
 }
 
-// checkTail tells a torn write from damage. The log's library takes the first
-// entry with a wrong checksum for the torn end of the last write. Writes are
-// made one after the other, each synced before the next begins. So a sound
-// entry of a later write, behind the entry after the end, proves that the
-// unsound entry was once sound and synced.
+// checkTail distinguishes a torn write from corruption. raft-wal treats the first entry with a
+// bad checksum as the torn end of the last write. Writes are sequential, and each is synced
+// before the next begins. A valid entry from a later write therefore proves that the bad entry
+// was once valid and synced.
 func checkTail(file string, last uint64) error {
 	text, err := os.ReadFile(file)
 	if errors.Is(err, os.ErrNotExist) {
@@ -477,7 +469,7 @@ func checkTail(file string, last uint64) error {
 		}
 		at += i
 		if l, place, err := unseal(text[at:]); err == nil && l.Index > last+1+place {
-			return &datadir.CorruptError{File: file, Err: fmt.Errorf("entry %d cannot be read, entry %d after it can", last+1, l.Index)}
+			return &datadir.CorruptError{File: file, Err: fmt.Errorf("entry %d is unreadable, but the later entry %d is intact", last+1, l.Index)}
 		}
 	}
 }
@@ -492,7 +484,7 @@ func Segments(dir string) []string {
 	return list
 }
 
-// NewestSegment is the file that the log is written to.
+// NewestSegment returns the name of the file that the log is currently written to.
 func NewestSegment(dir string) string {
 	list := Segments(dir)
 	if len(list) == 0 {
@@ -512,9 +504,9 @@ func segmentOf(dir string, index uint64) string {
 	return filepath.Join(dir, found)
 }
 
-// checkSnapshots refuses a damaged snapshot. Raft would use an older one, and
-// the log entries after that one may have been deleted. It returns the index of the
-// newest, 0 for none, and removes what is left of those that were never finished.
+// checkSnapshots rejects a damaged snapshot. Raft would fall back to an older one, but the log
+// entries after that one may have been deleted. It returns the newest snapshot's index, or 0 if
+// there is none, and removes unfinished snapshots.
 func checkSnapshots(dir string) (newest uint64, err error) {
 	entries, err := os.ReadDir(filepath.Join(dir, datadir.SnapshotsDir))
 	if errors.Is(err, os.ErrNotExist) {
@@ -528,7 +520,7 @@ func checkSnapshots(dir string) (newest uint64, err error) {
 		switch {
 		case !e.IsDir():
 		case strings.HasSuffix(e.Name(), datadir.Unfinished):
-			os.RemoveAll(filepath.Join(dir, datadir.SnapshotsDir, e.Name())) // if not, it only takes space
+			os.RemoveAll(filepath.Join(dir, datadir.SnapshotsDir, e.Name())) // a failure only wastes space
 		default:
 			whole = append(whole, e.Name())
 		}
@@ -553,29 +545,29 @@ func checkSnapshots(dir string) (newest uint64, err error) {
 			return 0, &datadir.CorruptError{File: filepath.Join(dir, datadir.SnapshotsDir, name, "meta.json"), Err: machine.ErrCorrupt}
 		}
 	}
-	_, content, err := store.Open(found[0].ID) // compares its checksum
+	_, content, err := store.Open(found[0].ID) // verifies the checksum
 	if err != nil {
 		return 0, &datadir.CorruptError{File: filepath.Join(dir, datadir.SnapshotsDir, found[0].ID, "state.bin"), Err: err}
 	}
 	return found[0].Index, content.Close()
 }
 
-// Every entry is sealed before it goes to the log store: raft-wal has a
-// checksum per write, and does not check it when it reads.
+// Every entry is sealed before it is stored, because raft-wal has only one checksum per write
+// and does not verify it on reads.
 //
 //	magic (4) | CRC-32C of what follows (4) | length of what follows (4) |
-//	index | term | place in its write | type | data
+//	index | term | position in its write | type | data
 var entryMagic = [4]byte{0xd1, 0x57, 0x10, 0xc1}
 
 const sealHeader = 12
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ErrChecksum is in the error of a file whose checksum does not match.
+// ErrChecksum is wrapped by the error for a file whose checksum does not match.
 var ErrChecksum = errors.New("its checksum does not match")
 
-// seal returns a copy of an entry whose data can be checked, and found in a
-// damaged file. place is the number of entries before it in the same write.
+// seal returns a copy of an entry whose data can be verified, and located in a damaged file.
+// place is the number of entries before it in the same write.
 func seal(l *raft.Log, place uint64) *raft.Log {
 	b := make([]byte, sealHeader, sealHeader+4*binary.MaxVarintLen64+len(l.Data))
 	copy(b, entryMagic[:])
@@ -591,8 +583,8 @@ func seal(l *raft.Log, place uint64) *raft.Log {
 	return &sealed
 }
 
-// unseal is the reverse of seal on data that begins with a sealed entry; the
-// result shares its memory.
+// unseal reverses seal for data that starts with a sealed entry. The result shares memory with
+// b.
 func unseal(b []byte) (l raft.Log, place uint64, err error) {
 	if len(b) < sealHeader || !bytes.Equal(b[:4], entryMagic[:]) {
 		return l, 0, ErrChecksum
@@ -620,25 +612,25 @@ func unseal(b []byte) (l raft.Log, place uint64, err error) {
 	return l, place, nil
 }
 
-// Quiet passes a library's log to this server's log at debug level.
-func Quiet(logger *zap.Logger) hclog.Logger { return quiet(logger, nil) }
+// Quiet forwards a library's log output to this server's log at debug level.
+func Quiet(logger *zap.Logger) hclog.Logger { return newDebugLogger(logger, nil) }
 
-// quiet passes a library's log to this server's log at debug level: its
-// warnings and errors are its own concerns, and this package reports what
-// matters.
-func quiet(logger *zap.Logger, lastError *atomic.Pointer[string]) hclog.Logger {
+// newDebugLogger forwards a library's log output at debug level, and stores the last error line
+// in lastError if that is not nil. The library's warnings and errors are internal details; this
+// package reports the ones that matter.
+func newDebugLogger(logger *zap.Logger, lastError *atomic.Pointer[string]) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{
-		Level: hclog.Info, Output: lines{logger, lastError}, DisableTime: true,
+		Level: hclog.Info, Output: logWriter{logger, lastError}, DisableTime: true,
 	})
 }
 
-type lines struct {
+type logWriter struct {
 	logger    *zap.Logger
 	lastError *atomic.Pointer[string]
 }
 
-// Write implements io.Writer: one line per call.
-func (w lines) Write(p []byte) (int, error) {
+// Write implements io.Writer. Each call is one line.
+func (w logWriter) Write(p []byte) (int, error) {
 	line := strings.TrimSpace(string(p))
 	level, text, _ := strings.Cut(line, "]")
 	text = strings.TrimLeft(text, " :")
@@ -649,35 +641,34 @@ func (w lines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// sizes are about the sizes of the last entries of the log.
-type sizes struct {
-	mu   sync.Mutex
-	most int
-	list []int // of at least the last most entries
+// entrySizes tracks the approximate sizes of the most recent log entries.
+type entrySizes struct {
+	mu    sync.Mutex
+	limit int
+	list  []int // covers at least the last limit entries
 }
 
-func (s *sizes) stored(logs []*raft.Log) {
+func (s *entrySizes) record(logs []*raft.Log) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, l := range logs {
 		s.list = append(s.list, len(l.Data))
 	}
-	if len(s.list) > 2*s.most {
-		s.list = append(s.list[:0], s.list[len(s.list)-s.most:]...)
+	if len(s.list) > 2*s.limit {
+		s.list = append(s.list[:0], s.list[len(s.list)-s.limit:]...)
 	}
 }
 
-// within returns how many of the last entries take no more than bytes together;
-// at least one.
-func (s *sizes) within(bytes int64) int {
+// countWithin implements Store.Within.
+func (s *entrySizes) countWithin(bytes int64) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := 0
-	for n < s.most && n < len(s.list) {
+	for n < s.limit && n < len(s.list) {
 		if bytes -= int64(s.list[len(s.list)-1-n]); bytes < 0 {
 			return max(n, 1)
 		}
 		n++
 	}
-	return s.most // all known entries fit
+	return s.limit // all known entries fit
 }

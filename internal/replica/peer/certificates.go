@@ -23,14 +23,14 @@ func (n *Network) serverTLS(conn net.Conn) net.Conn {
 	return tls.Server(conn, cfg)
 }
 
-// clientTLS wraps an outgoing connection. The authority must have signed the other node's
-// certificate for server use. verify checks the name in it once that node has identified itself.
+// clientTLS wraps an outgoing connection. The CA must have signed the other node's certificate
+// for server use. verify checks the name in it once that node has identified itself.
 func (n *Network) clientTLS(conn net.Conn, host string) net.Conn {
 	cfg := n.cfg.TLS().Clone()
 	cfg.ServerName, cfg.InsecureSkipVerify = host, true // VerifyConnection and verify replace the host name check
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
 		if len(s.PeerCertificates) == 0 {
-			return errors.New("the node shows no certificate")
+			return errors.New("the node presented no certificate")
 		}
 		intermediates := x509.NewCertPool()
 		for _, c := range s.PeerCertificates[1:] {
@@ -73,13 +73,13 @@ func verifyName(name string, conn net.Conn, address string, addresses map[string
 }
 
 // CheckName returns an error unless a certificate names a member. It does so with a URI, see
-// pki.PeerNode. A certificate without one, from a third-party authority, must name the host of
+// pki.PeerNode. A certificate without one, from a third-party CA, must name the host of
 // the member's peer address, and no other member may share that host; it passes if the address
 // is unknown. members has the peer addresses of all members, by name.
 func CheckName(cert *x509.Certificate, node, address string, members map[string]string) error {
 	if named, ok := pki.PeerNode(cert); ok {
 		if named != node {
-			return fmt.Errorf("the certificate names member %s, and must name %s", named, node)
+			return fmt.Errorf("the certificate names member %s, but must name %s", named, node)
 		}
 		return nil
 	}
@@ -89,7 +89,7 @@ func CheckName(cert *x509.Certificate, node, address string, members map[string]
 	host := hostOf(address)
 	for other, at := range members {
 		if other != node && hostOf(at) == host {
-			return fmt.Errorf("the certificate does not name member %s: it needs the URI distlock://peer/%s, as %s has the host %s too", node, node, other, host)
+			return fmt.Errorf("the certificate does not name member %s: it needs the URI distlock://peer/%s, because %s shares the host %s", node, node, other, host)
 		}
 	}
 	if err := cert.VerifyHostname(host); err != nil {
@@ -116,11 +116,11 @@ func (n *Network) logCertificateError(conn net.Conn, address string, err error) 
 	why, node := "", ""
 	switch {
 	case errors.As(err, &alert) && alert.Op == "remote error":
-		why = "another member refuses this one: are the certificates of both from one authority?"
+		why = "another member rejected this one: check that both certificates are signed by the same CA"
 	case errors.As(err, new(x509.CertificateInvalidError)), errors.As(err, new(x509.UnknownAuthorityError)), errors.Is(err, errWrongName):
-		why = "refused another member for its certificate: are those of both from one authority?"
+		why = "rejected another member's certificate: check that both certificates are signed by the same CA"
 	case errors.As(err, new(tls.RecordHeaderError)):
-		why = "refused a connection without TLS: has every member a --peer-cert?"
+		why = "rejected a connection without TLS: check that every member has --peer-cert"
 	default:
 		return
 	}
@@ -142,7 +142,7 @@ func (n *Network) logCertificateError(conn net.Conn, address string, err error) 
 	}
 	n.mu.Unlock()
 	if due {
-		n.cfg.Logger.Warn("certificates keep two members apart", zap.String("why", why), zap.String("node", node), zap.String("address", address), zap.Error(err))
+		n.cfg.Logger.Warn("a certificate problem prevents two members from connecting", zap.String("why", why), zap.String("node", node), zap.String("address", address), zap.Error(err))
 	}
 }
 

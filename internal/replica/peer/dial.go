@@ -44,7 +44,7 @@ func (n *Network) dialAt(ctx context.Context, to Endpoint, kind Kind) (net.Conn,
 	case answer == answerStale:
 		err = node.OnStale(n.cfg.Start.Start, reply.Start.Start)
 	default:
-		err = fmt.Errorf("%s answers what this build does not know", to.Address)
+		err = fmt.Errorf("%s sent a handshake response that this build does not recognize", to.Address)
 	}
 	if err == nil {
 		err = conn.SetDeadline(time.Time{})
@@ -81,7 +81,7 @@ func (n *Network) handshake(ctx context.Context, address string, kind Kind, h He
 		return nil, 0, reply, err
 	}
 	if err := binary.Read(conn, binary.BigEndian, &answer); err != nil {
-		return nil, 0, reply, fmt.Errorf("%s did not answer as a member does: %w", address, err)
+		return nil, 0, reply, fmt.Errorf("%s did not respond to the peer handshake: %w", address, err)
 	}
 	if answer == AnswerLegacy {
 		reply.NodeID = h.To
@@ -94,7 +94,7 @@ func (n *Network) handshake(ctx context.Context, address string, kind Kind, h He
 			verified = n.verifyIntroduction(id, conn, address, h.Address != "")
 		}
 		if !verified {
-			return nil, 0, reply, fmt.Errorf("the node at %s says that it is %s, and %w", address, Name(id), errWrongName)
+			return nil, 0, reply, fmt.Errorf("the node at %s claims to be %s, but %w", address, Name(id), errWrongName)
 		}
 	}
 	return conn, answer, reply, nil
@@ -134,7 +134,7 @@ func (n *Network) Introduce(address string, h Hello) (Reply, error) {
 }
 
 // IntroduceAll calls Introduce for each address in parallel, and returns the replies by
-// address. Nodes that do not answer are left out.
+// address. Nodes that do not respond are omitted.
 func (n *Network) IntroduceAll(addresses []string, h Hello) map[string]Reply {
 	distinct := slices.Compact(slices.Sorted(slices.Values(addresses)))
 	return Gather(distinct, func(address string) (string, Reply, error) {

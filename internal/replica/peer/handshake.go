@@ -80,30 +80,30 @@ type Reply struct {
 	TokensAbove fence.Token `json:"tokensAbove,omitempty"`
 }
 
-// OtherClusterError says that the node at an address belongs to another cluster.
+// OtherClusterError indicates that the node at an address belongs to another cluster.
 type OtherClusterError struct {
 	Node      Endpoint
 	ClusterID string
 }
 
 func (e *OtherClusterError) Error() string {
-	return fmt.Sprintf("node %s at %s is of cluster %s", Name(e.Node.ID), e.Node.Address, e.ClusterID)
+	return fmt.Sprintf("node %s at %s belongs to cluster %s", Name(e.Node.ID), e.Node.Address, e.ClusterID)
 }
 
-// RemovedError says that a member has committed a configuration without this node, at Index.
+// RemovedError indicates that a member has committed a configuration without this node, at Index.
 type RemovedError struct{ Index uint64 }
 
 func (e *RemovedError) Error() string { return "this node is not a member" }
 
-// WrongNodeError says that another node answers at a member's address.
+// WrongNodeError indicates that another node is running at a member's address.
 type WrongNodeError struct{ Want Endpoint }
 
 func (e *WrongNodeError) Error() string {
-	return fmt.Sprintf("what answers at %s is not member %s, or has another data directory", e.Want.Address, Name(e.Want.ID))
+	return fmt.Sprintf("the node at %s is not member %s, or has a different data directory", e.Want.Address, Name(e.Want.ID))
 }
 
-// ErrLegacy says that the other node runs a build without incarnations.
-var ErrLegacy = errors.New("a build from before incarnations answers")
+// ErrLegacy indicates that the other node runs a build without incarnations.
+var ErrLegacy = errors.New("the node runs an old build that predates incarnations")
 
 func readMessage(from io.Reader, to any) error {
 	var size uint16
@@ -111,7 +111,7 @@ func readMessage(from io.Reader, to any) error {
 		return err
 	}
 	if size > maxMessage {
-		return errors.New("too long")
+		return errors.New("handshake message too long")
 	}
 	text := make([]byte, size)
 	if _, err := io.ReadFull(from, text); err != nil {

@@ -9,9 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Each data directory gets a random incarnation when it is created. A member's ID is its name
-// and that incarnation, in raft's configurations, in handshakes and in RPCs. Directories of the
-// first builds have no incarnation; their members use the bare name.
+// Each data directory gets a random incarnation when it is created. A member's ID combines its
+// name and that incarnation, and is used in raft's configurations, handshakes and RPCs.
+// Directories created by the earliest builds have no incarnation, so their members use the bare
+// name.
 const (
 	incarnationSeparator = "#"
 	incarnationLength    = 16 // hexadecimal digits

@@ -22,7 +22,7 @@ import (
 func (n *Network) Listen(listen func(network, address string) (net.Listener, error), address string) error {
 	l, err := listen("tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		err = errors.New("it is in use: another server listens there")
+		err = errors.New("the address is in use by another server")
 	} else if op, ok := errors.AsType[*net.OpError](err); ok {
 		err = op.Err
 	}
@@ -37,7 +37,7 @@ func (n *Network) Listen(listen func(network, address string) (net.Listener, err
 // Accept starts accepting connections in the background.
 func (n *Network) Accept() { n.group.Go(n.accept) }
 
-// Serve starts answering the other members' RPCs in the background.
+// Serve starts serving the other members' RPCs in the background.
 func (n *Network) Serve(service peerpb.PeerServiceServer) {
 	peerpb.RegisterPeerServiceServer(n.server, service)
 	n.group.Go(func() { n.server.Serve(n.accepted[KindPeer]) })
@@ -68,9 +68,9 @@ func (n *Network) accept() {
 		}
 		visit, evicted := strangers.Enter(conn) // always admitted, because no stranger counts as busy
 		if evicted != nil {
-			evicted.Conn.Close() // this ends its goroutine
+			evicted.Conn.Close() // this terminates its goroutine
 			if from := remoteHost(evicted.Conn); n.firstTime("many from " + from) {
-				n.cfg.Logger.Warn("closing connections to the peer port that do not say who they are", zap.String("from", from), zap.Int("moreThan", n.cfg.MaxStrangers))
+				n.cfg.Logger.Warn("too many peer port connections have not completed a handshake; closing some", zap.String("from", from), zap.Int("moreThan", n.cfg.MaxStrangers))
 			}
 		}
 		if !n.Go(func() { n.route(visit) }) {
@@ -162,7 +162,7 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 	case !legacy && h.To != self:
 		if Name(h.To) == Name(self) {
 			if n.firstTime("sought by " + string(h.NodeID)) {
-				logger.Warn("refused a member that looks for this node with another data directory", caller, zap.String("cluster", h.ClusterID))
+				logger.Warn("rejected a member that expects this node to have a different data directory", caller, zap.String("cluster", h.ClusterID))
 			}
 			if n.verify(h.NodeID, conn, "") {
 				node.OnOtherIncarnation(h)
@@ -171,7 +171,7 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 		return answerOther, reply
 	case h.ClusterID != "" && cluster != "" && h.ClusterID != cluster:
 		if n.firstTime("of " + h.ClusterID + " " + string(h.NodeID)) {
-			logger.Warn("refused a node of another cluster", caller, zap.String("cluster", h.ClusterID))
+			logger.Warn("rejected a node from another cluster", caller, zap.String("cluster", h.ClusterID))
 		}
 		return answerStranger, Reply{ClusterID: cluster, NodeID: self}
 	}
@@ -180,7 +180,7 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 		return answerRemoved, Reply{ClusterID: cluster, NodeID: self, Index: index}
 	case !n.verify(h.NodeID, conn, ""):
 		if n.firstTime("certificate of " + string(h.NodeID)) {
-			logger.Warn("refused a node whose certificate does not name it", caller)
+			logger.Warn("rejected a node whose certificate does not name it", caller)
 		}
 		return 0, reply
 	case legacy:
@@ -189,12 +189,12 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 	err := n.cfg.Starts.Record(h.NodeID, h.Start)
 	if stale, ok := errors.AsType[*staleError](err); ok {
 		if n.firstTime(err.Error()) {
-			logger.Warn("refused an old start, or a copy, of a member", zap.Error(err))
+			logger.Warn("rejected a member with a stale or copied data directory", zap.Error(err))
 		}
 		return answerStale, Reply{NodeID: self, Start: Start{Start: stale.last}}
 	}
 	if err != nil {
-		logger.Warn("cannot write down a member's start", zap.Error(err))
+		logger.Warn("failed to record a member's start", zap.Error(err))
 		return 0, reply
 	}
 	return AnswerMember, Reply{ClusterID: cluster, NodeID: self, Start: n.cfg.Start}

@@ -32,8 +32,8 @@ func (fakeNode) AllowsLegacy() bool                { return false }
 
 func (f fakeNode) IsMember(id raft.ServerID) (uint64, bool) { return 7, id != f.removed }
 
-// listening starts a Network on the in-memory network.
-func listening(t *testing.T, name string, node Node) (*Network, Endpoint) {
+// startNetwork starts a Network on the in-memory network.
+func startNetwork(t *testing.T, name string, node Node) (*Network, Endpoint) {
 	t.Helper()
 	starts, err := OpenStarts(t.TempDir(), datadir.WriteFile)
 	if err != nil {
@@ -54,10 +54,11 @@ func listening(t *testing.T, name string, node Node) (*Network, Endpoint) {
 	return n, self
 }
 
-// TestInvalidHandshakeGetsNoAnswer: the port stays silent, and keeps serving members.
+// TestInvalidHandshakeGetsNoAnswer checks that the port ignores invalid handshakes and keeps
+// serving members.
 func TestInvalidHandshakeGetsNoAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, callee := listening(t, "n1", fakeNode{})
+		_, callee := startNetwork(t, "n1", fakeNode{})
 		for _, text := range []string{
 			"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
 			"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
@@ -76,17 +77,17 @@ func TestInvalidHandshakeGetsNoAnswer(t *testing.T) {
 			}
 			conn.Close()
 		}
-		member, _ := listening(t, "n2", fakeNode{})
+		member, _ := startNetwork(t, "n2", fakeNode{})
 		if err := member.Probe(callee, time.Second); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-func TestDialReportsWhyItWasRefused(t *testing.T) {
+func TestDialReportsRejectionReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n1, caller := listening(t, "n1", fakeNode{})
-		_, callee := listening(t, "n2", fakeNode{removed: caller.ID})
+		n1, caller := startNetwork(t, "n1", fakeNode{})
+		_, callee := startNetwork(t, "n2", fakeNode{removed: caller.ID})
 		if err, ok := errors.AsType[*RemovedError](n1.Probe(callee, time.Second)); !ok || err.Index != 7 {
 			t.Errorf("removed caller: %v", err)
 		}

@@ -53,7 +53,7 @@ type Node interface {
 	// OnStale reports that a member has seen a start of this node, last, that the current
 	// one does not follow. It returns the error for Dial.
 	OnStale(this, last uint64) error
-	// OnRemoved reports that a member refused a raft connection with a *RemovedError.
+	// OnRemoved reports that a member rejected a raft connection with a *RemovedError.
 	OnRemoved()
 	// OnRaftClosed reports the end of a raft connection from a member.
 	OnRaftClosed(from raft.ServerID)
@@ -161,7 +161,7 @@ func (t *trackedConn) Close() error {
 	return t.Conn.Close()
 }
 
-// Cancel aborts the calls in flight and refuses new dials. Raft's connections stay open.
+// Cancel aborts the calls in flight and rejects new dials. Raft's connections stay open.
 func (n *Network) Cancel() { n.cancel() }
 
 // Stop closes the port and every connection that could keep raft from shutting down.

@@ -99,16 +99,16 @@ func Call[Request, Response any](n *Network, to Endpoint, timeout time.Duration,
 	return method(peerpb.NewPeerServiceClient(conn), ctx, request)
 }
 
-// About asks a member for its state.
+// About requests a member's state.
 func (n *Network) About(member Endpoint, timeout time.Duration) (*peerpb.AboutResponse, error) {
 	about, err := Call(n, member, timeout, peerpb.PeerServiceClient.About, &peerpb.AboutRequest{})
 	if err == nil && about.GetNodeId() != string(member.ID) {
-		return nil, fmt.Errorf("at %s answers %s", member.Address, about.GetNodeId())
+		return nil, fmt.Errorf("unexpected node at %s: %s", member.Address, about.GetNodeId())
 	}
 	return about, err
 }
 
-// Gather calls ask for all nodes in parallel, and returns the answers that came without an error.
+// Gather calls ask for all nodes in parallel, and returns the successful results.
 func Gather[N any, K comparable, V any](nodes []N, ask func(N) (K, V, error)) map[K]V {
 	answers := make(map[K]V)
 	var mu sync.Mutex

@@ -71,7 +71,7 @@ func OpenStarts(dir string, write func(file string, text []byte) error) (*Starts
 	return s, err
 }
 
-// staleError says that a member's start does not follow its last one.
+// staleError indicates that a member's start does not follow its last one.
 type staleError struct {
 	id         raft.ServerID
 	this, last uint64

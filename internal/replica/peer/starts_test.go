@@ -10,9 +10,9 @@ import (
 	"github.com/distlock/distlock/internal/replica/datadir"
 )
 
-// TestStaleCopyStaysStale: however often an old copy of a directory is started, it
-// does not become the member, also where nobody could tell it so. A member that the
-// others have missed for some starts does.
+// TestStaleCopyStaysStale checks that an old copy of a directory is rejected however often it is
+// started, even if it was never notified that it is stale. A member is still accepted if the
+// others merely missed some of its starts.
 func TestStaleCopyStaysStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := OpenStarts(t.TempDir(), datadir.WriteFile)
@@ -38,7 +38,7 @@ func TestStaleCopyStaysStale(t *testing.T) {
 				t.Fatalf("start %d of a copy from start 3: %v", old.Starts, err)
 			}
 		}
-		for range 2 * startsKept { // so long that nobody remembers
+		for range 2 * startsKept { // more starts than are remembered
 			id.next()
 		}
 		if err := s.Record("n1", id.next()); err != nil {
@@ -47,9 +47,9 @@ func TestStaleCopyStaysStale(t *testing.T) {
 	})
 }
 
-// TestStartsAreRemembered: the starts of other members are on the disk before
-// they are believed.
-func TestStartsAreRemembered(t *testing.T) {
+// TestStartsArePersisted checks that other members' starts are written to disk before they are
+// accepted.
+func TestStartsArePersisted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		for i := range 2 {

@@ -13,8 +13,8 @@ import (
 	"github.com/distlock/distlock/internal/replica/logstore"
 )
 
-// cached returns how many pages of a file are in the kernel's cache.
-func cached(t *testing.T, path string) (n int) {
+// cachedPages returns how many pages of a file are in the kernel's cache.
+func cachedPages(t *testing.T, path string) (n int) {
 	t.Helper()
 	f, err := os.Open(path)
 	if err != nil {
@@ -40,9 +40,10 @@ func cached(t *testing.T, path string) (n int) {
 	return n
 }
 
-// TestAStartReadsTheDisk: after a failed sync the kernel's cache has entries that are not on
-// the disk. A log that went on after them lost what it acknowledged with the cache.
-func TestAStartReadsTheDisk(t *testing.T) {
+// TestStartDropsPageCache checks that a start reads the log from disk. After a failed sync, the
+// page cache has entries that are not on disk, and a log appended after them would lose
+// acknowledged entries.
+func TestStartDropsPageCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, err := os.MkdirTemp("/var/tmp", "distlock") // /tmp may be in memory
 		if err != nil {
@@ -55,21 +56,21 @@ func TestAStartReadsTheDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		log, list := filepath.Join(dir, logstore.NewestSegment(dir)), filepath.Join(dir, datadir.MetaFile)
-		if err := truncate(list); err != nil { // then the start ends before it reads the log
+		if err := truncate(list); err != nil { // so that the start fails before it reads the log
 			t.Fatal(err)
 		}
 		for _, file := range []string{log, list} {
 			if _, err := os.ReadFile(file); err != nil {
 				t.Fatal(err)
 			}
-			if file == log && cached(t, log) == 0 {
-				t.Fatal("nothing is in the cache, whatever a start does")
+			if file == log && cachedPages(t, log) == 0 {
+				t.Fatal("the log is not cached, so the test proves nothing")
 			}
 		}
 		if _, err := tryOpen(Config{Dir: dir}); err == nil {
-			t.Fatal("it started with a damaged list of logstore.Segments")
+			t.Fatal("it started with a damaged segment list")
 		}
-		if n := cached(t, log); n > 0 {
+		if n := cachedPages(t, log); n > 0 {
 			t.Errorf("a start would read %d pages of the log from the cache", n)
 		}
 	})

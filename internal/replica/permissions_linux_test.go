@@ -12,15 +12,15 @@ import (
 	"github.com/distlock/distlock/internal/replica/datadir"
 )
 
-// asNobody runs do as a user who is not root, as far as files are concerned. Without root
-// it runs do as the user of the test.
+// asNobody runs do with the file permissions of an unprivileged user. If the test is not running
+// as root, it runs do as the current user.
 func asNobody(do func()) {
 	if os.Geteuid() != 0 {
 		do()
 		return
 	}
 	done := make(chan struct{})
-	go func() { // whose thread ends with it
+	go func() { // its locked thread exits with it
 		defer close(done)
 		runtime.LockOSThread()
 		syscall.RawSyscall(syscall.SYS_SETFSUID, nobody, 0, 0)
@@ -31,15 +31,16 @@ func asNobody(do func()) {
 
 const nobody = 65534
 
-// TestWhatIsWrongWithTheDirectory is said in one line that names it.
-func TestWhatIsWrongWithTheDirectory(t *testing.T) {
+// TestDirectoryErrorMessages checks that each directory problem is reported in one line that
+// names the directory.
+func TestDirectoryErrorMessages(t *testing.T) {
 	above, err := os.MkdirTemp("", "distlock")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(above) })
 	whole := t.TempDir()
-	synctest.Test(t, func(t *testing.T) { history(t, whole, 5) })
+	synctest.Test(t, func(t *testing.T) { writeGrants(t, whole, 5) })
 	mode := func(file string, mode os.FileMode) func(string) error {
 		return func(dir string) error {
 			found, err := filepath.Glob(filepath.Join(dir, file))

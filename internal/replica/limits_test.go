@@ -20,9 +20,9 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// TestTheFirstLeaderWaitsForNoTimeout: a new cluster elects its first leader
-// without waiting for an election timeout.
-func TestTheFirstLeaderWaitsForNoTimeout(t *testing.T) {
+// TestFirstElectionSkipsTimeout checks that a new cluster elects its first leader without
+// waiting for an election timeout.
+func TestFirstElectionSkipsTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.ElectionTimeout = 5 * time.Minute })
 		l := c.leader()
@@ -30,9 +30,9 @@ func TestTheFirstLeaderWaitsForNoTimeout(t *testing.T) {
 	})
 }
 
-// TestMessagesAreBoundedInBytes: a message to a follower has at least one
-// entry, and no more bytes than a slow link carries in time.
-func TestMessagesAreBoundedInBytes(t *testing.T) {
+// TestAppendEntriesSizeLimit checks that a message to a follower has at least one entry, and
+// otherwise no more bytes than a slow link can carry in time.
+func TestAppendEntriesSizeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		entry := func(n int) *raft.Log { return &raft.Log{Data: make([]byte, n)} }
 		for _, x := range []struct {
@@ -54,21 +54,21 @@ func TestMessagesAreBoundedInBytes(t *testing.T) {
 	})
 }
 
-// TestAFollowerCatchesUpWithLargeEntries: a follower that was down while large
-// entries were written catches up.
-func TestAFollowerCatchesUpWithLargeEntries(t *testing.T) {
+// TestFollowerCatchesUpOnLargeEntries checks that a follower catches up on large entries that
+// were written while it was down.
+func TestFollowerCatchesUpOnLargeEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		cfg := c.stop(c.nodes[c.others(l)[0]])
-		large(t, l.Replica, 40)
+		writeLargeEntries(t, l.Replica, 40)
 		c.start(cfg)
-		c.same(c.leader())
+		c.waitConverged(c.leader())
 	})
 }
 
-// large writes entries of about 128 KiB.
-func large(t *testing.T, r *Replica, n int) {
+// writeLargeEntries writes entries of about 128 KiB.
+func writeLargeEntries(t *testing.T, r *Replica, n int) {
 	t.Helper()
 	text := strings.Repeat("x", 128<<10)
 	for range n {
@@ -78,18 +78,17 @@ func large(t *testing.T, r *Replica, n int) {
 	}
 }
 
-// TestALogOfLargeEntriesIsBounded: the log kept behind a snapshot is bounded in
-// bytes, so that a restart reads no more than a snapshot and twice the log
-// between two snapshots.
-func TestALogOfLargeEntriesIsBounded(t *testing.T) {
+// TestTrailingLogSizeLimit checks that the log kept after a snapshot is limited in bytes, so
+// that a restart reads at most a snapshot and twice the log between two snapshots.
+func TestTrailingLogSizeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const most = 1 << 20
 		cfg := Config{Dir: t.TempDir(), SnapshotBytes: most, SegmentSize: 256 << 10}
 		for range 2 {
 			r := open(t, cfg)
-			large(t, r, 40)
-			time.Sleep(time.Second) // compact looks at the sizes of the entries once a second
-			eventually(t, "the log is cut", func() bool {
+			writeLargeEntries(t, r, 40)
+			time.Sleep(time.Second) // compact checks the entry sizes once a second
+			eventually(t, "the log is compacted", func() bool {
 				if err := r.raft.Snapshot().Error(); err != nil {
 					t.Fatal(err)
 				}
@@ -110,9 +109,8 @@ func TestALogOfLargeEntriesIsBounded(t *testing.T) {
 	})
 }
 
-// TestASnapshotThatFailsIsTold: a snapshot that cannot be written is reported,
-// and tried again.
-func TestASnapshotThatFailsIsTold(t *testing.T) {
+// TestFailedSnapshotIsReported checks that a failed snapshot is counted and retried.
+func TestFailedSnapshotIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := open(t, Config{Dir: dir, SnapshotBytes: 1})
@@ -124,12 +122,12 @@ func TestASnapshotThatFailsIsTold(t *testing.T) {
 			t.Fatal(err)
 		}
 		acquire(t, r, 0)
-		eventually(t, "one has failed", func() bool { return r.FailedSnapshots() > 0 })
-		acquire(t, r, 1) // the log goes on
+		eventually(t, "a snapshot has failed", func() bool { return r.FailedSnapshots() > 0 })
+		acquire(t, r, 1) // the log still works
 		if err := os.Remove(snapshots); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "one is there", func() bool { // with nobody asking for it
+		eventually(t, "a snapshot exists", func() bool { // without being requested
 			list, err := r.disk.Snapshots.List()
 			return err == nil && len(list) > 0
 		})
@@ -139,18 +137,18 @@ func TestASnapshotThatFailsIsTold(t *testing.T) {
 	})
 }
 
-// TestASnapshotOfANewLevelIsTriedAgain: the snapshots that a rise of the level
-// needs are tried again, too.
-func TestASnapshotOfANewLevelIsTriedAgain(t *testing.T) {
+// TestLevelSnapshotIsRetried checks that the snapshots required after a level change are also
+// retried.
+func TestLevelSnapshotIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		n := c.leader()
-		raised(t, n.Replica, machine.NewestLevel)
+		waitForLevel(t, n.Replica, machine.NewestLevel)
 		listed := func() int {
 			list, _ := n.disk.Snapshots.List()
 			return len(list)
 		}
-		eventually(t, "the first are there", func() bool { return listed() == logstore.Kept && !n.fsm.rose.Load() })
+		eventually(t, "the first snapshots exist", func() bool { return listed() == logstore.Kept && !n.fsm.levelRaised.Load() })
 		dir := filepath.Join(n.cfg.Dir, datadir.SnapshotsDir)
 		if err := os.RemoveAll(dir); err != nil {
 			t.Fatal(err)
@@ -158,53 +156,51 @@ func TestASnapshotOfANewLevelIsTriedAgain(t *testing.T) {
 		if err := os.WriteFile(dir, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		n.fsm.rose.Store(true)
-		eventually(t, "one has failed", func() bool { return n.FailedSnapshots() > 0 })
+		n.fsm.levelRaised.Store(true)
+		eventually(t, "a snapshot has failed", func() bool { return n.FailedSnapshots() > 0 })
 		if err := os.Remove(dir); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "they are there", func() bool { return listed() == logstore.Kept })
+		eventually(t, "the snapshots exist", func() bool { return listed() == logstore.Kept })
 	})
 }
 
-// hangs is a log store that hangs at a write of the text "hang", until it is
-// told to go on.
-type hangs struct {
+// hangingLog is a log store that blocks a write containing "hang" until the channel is closed.
+type hangingLog struct {
 	raft.LogStore
-	until chan struct{} // nil while it works
+	until chan struct{} // nil disables hanging
 }
 
-func (h *hangs) StoreLogs(logs []*raft.Log) error {
+func (h *hangingLog) StoreLogs(logs []*raft.Log) error {
 	if until := h.until; until != nil && bytes.Contains(logs[len(logs)-1].Data, []byte("hang")) {
 		<-until
 	}
 	return h.LogStore.StoreLogs(logs)
 }
 
-// TestCloseWithADiskThatHangs: a node whose disk hangs still ends, and says
-// why. Once the disk answers, nothing is left of it: no goroutine, and no lock
-// on the directory.
-func TestCloseWithADiskThatHangs(t *testing.T) {
+// TestCloseWithHungDisk checks that Close returns an error instead of waiting for a hung disk.
+// Once the disk recovers, the node leaves no goroutines and releases the directory lock.
+func TestCloseWithHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		until := make(chan struct{})
 		dir := t.TempDir()
-		r := open(t, Config{Dir: dir, NodeID: "n1", PeerAddress: memnet.Address(), WrapLog: func(l raft.LogStore) raft.LogStore { return &hangs{l, until} }})
-		raised(t, r, machine.NewestLevel) // no other entry is under way
+		r := open(t, Config{Dir: dir, NodeID: "n1", PeerAddress: memnet.Address(), WrapLog: func(l raft.LogStore) raft.LogStore { return &hangingLog{l, until} }})
+		waitForLevel(t, r, machine.NewestLevel) // no other entry is in flight
 		answered := make(chan error, 1)
 		r.Propose(machine.Batch{Commands: []machine.Command{
 			&machine.GrantLease{TTL: 1, Owner: "hang"},
 		}}, func(_ machine.Outcome, err error) { answered <- err })
 		err := r.Close()
-		if err == nil || !strings.Contains(err.Error(), "disk did not answer") {
+		if err == nil || !strings.Contains(err.Error(), "disk is not responding") {
 			t.Errorf("%v", err)
 		}
 		close(until)
 		<-answered
-		opensAgain(t, Config{Dir: dir, NodeID: "n1", PeerAddress: r.cfg.PeerAddress})
+		waitUntilReopenable(t, Config{Dir: dir, NodeID: "n1", PeerAddress: r.cfg.PeerAddress})
 	})
 }
 
-func opensAgain(t *testing.T, cfg Config) {
+func waitUntilReopenable(t *testing.T, cfg Config) {
 	t.Helper()
 	eventually(t, "the directory can be opened again", func() bool {
 		again, err := tryOpen(cfg)
@@ -218,9 +214,10 @@ func opensAgain(t *testing.T, cfg Config) {
 	})
 }
 
-// TestADiskThatHangsAtTheFirstChange of a restored server, which is noted in the directory
-// before: the manager goes on, the disk counts as hanging, and the server can be ended.
-func TestADiskThatHangsAtTheFirstChange(t *testing.T) {
+// TestHungDiskOnFirstChangeAfterRestore hangs the identity write that precedes a restored
+// server's first change. Propose must not block, the disk must count as hung, and Close must
+// return.
+func TestHungDiskOnFirstChangeAfterRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, _ := restoredTwice(t)
 		r := open(t, Config{Dir: dir})
@@ -237,8 +234,8 @@ func TestADiskThatHangsAtTheFirstChange(t *testing.T) {
 		}()
 		<-proposed // the manager does not wait for the disk
 		eventually(t, "the disk counts as hanging", r.Hangs)
-		if err := r.CloseWithin(time.Millisecond); err == nil || !strings.Contains(err.Error(), "disk did not answer") {
-			t.Errorf("it ended with %v", err)
+		if err := r.CloseWithin(time.Millisecond); err == nil || !strings.Contains(err.Error(), "disk is not responding") {
+			t.Errorf("CloseWithin returned %v", err)
 		}
 		for range 2 {
 			if err := <-answered; !errors.Is(err, lease.ErrNotLeader) {
@@ -246,12 +243,13 @@ func TestADiskThatHangsAtTheFirstChange(t *testing.T) {
 			}
 		}
 		close(hung)
-		opensAgain(t, Config{Dir: dir})
+		waitUntilReopenable(t, Config{Dir: dir})
 	})
 }
 
-// TestTheFirstChangesStayInOrder, though they wait until the directory says that it is served.
-func TestTheFirstChangesStayInOrder(t *testing.T) {
+// TestDeferredProposalsStayInOrder checks the order of proposals that wait for the directory to
+// be marked as served.
+func TestDeferredProposalsStayInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, _ := restoredTwice(t)
 		r := open(t, Config{Dir: dir})
@@ -262,7 +260,7 @@ func TestTheFirstChangesStayInOrder(t *testing.T) {
 		for i := range changes {
 			if i == changes/2 {
 				r.dir.saving.Unlock()
-				for r.dir.identity().Unserved { // then those before are still on their way
+				for r.dir.identity().Unserved { // the earlier proposals are now still in flight
 					runtime.Gosched()
 				}
 			}
@@ -285,8 +283,9 @@ func TestTheFirstChangesStayInOrder(t *testing.T) {
 	})
 }
 
-// TestWhatWaitedIsProposedTogether, before the first of it is on the disk.
-func TestWhatWaitedIsProposedTogether(t *testing.T) {
+// TestDeferredProposalsAreSubmittedTogether checks that all deferred proposals are submitted
+// before the first one is on disk.
+func TestDeferredProposalsAreSubmittedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, _ := restoredTwice(t)
 		g := &gate{open: make(chan struct{})}
@@ -310,9 +309,10 @@ func TestWhatWaitedIsProposedTogether(t *testing.T) {
 	})
 }
 
-// TestWhoRestartsOftenTakesSnapshots: what was written before a restart counts, in bytes
-// and in entries. Otherwise the log of a server that never lives long grows for ever.
-func TestWhoRestartsOftenTakesSnapshots(t *testing.T) {
+// TestSnapshotThresholdSurvivesRestarts checks that bytes and entries written before a restart
+// count toward the next snapshot. Otherwise the log of a server that restarts often would grow
+// forever.
+func TestSnapshotThresholdSurvivesRestarts(t *testing.T) {
 	for name, cfg := range map[string]Config{
 		"bytes":   {SnapshotBytes: 5 << 20},
 		"entries": {SnapshotEntries: 30},
@@ -329,7 +329,7 @@ func TestWhoRestartsOftenTakesSnapshots(t *testing.T) {
 				}
 				for life := 1; ; life++ {
 					r := open(t, cfg)
-					large(t, r, 10) // 1.25 MiB
+					writeLargeEntries(t, r, 10) // 1.25 MiB
 					if life == 5 {
 						eventually(t, "a snapshot", func() bool { return snapshots(r) > 0 })
 					}
@@ -344,5 +344,3 @@ func TestWhoRestartsOftenTakesSnapshots(t *testing.T) {
 		})
 	}
 }
-
-// fullStore makes snapshots as raft's store does on a full disk: their end fails, and
