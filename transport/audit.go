@@ -11,8 +11,8 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// auditRefusal records err if it denies access, and returns it.
-func (c *caller) auditRefusal(err error) error {
+// auditDenial records err if it denies access, and returns it.
+func (c *caller) auditDenial(err error) error {
 	e := auth.Event{Principal: c.principal, Outcome: auth.Denied}
 	if denied, ok := errors.AsType[*auth.DeniedError](err); ok {
 		e.Verb, e.Name, e.Reason = denied.Verb, denied.Name, ReasonDenied
@@ -35,8 +35,8 @@ func notOwner(err error) *lease.Refusal {
 	return nil
 }
 
-// auditOwnership records a reply that refuses the use of another principal's lease. A
-// renewal may name 10,000 of them, and is recorded once.
+// auditOwnership records a reply that rejects the use of another principal's lease. A
+// renewal can list 10,000 such leases, but is recorded only once.
 func (c *caller) auditOwnership(reply *lease.Reply) {
 	r := notOwner(reply.Err)
 	if kept := reply.KeptAlive; kept != nil && kept.Gone > 0 {
@@ -45,7 +45,7 @@ func (c *caller) auditOwnership(reply *lease.Reply) {
 		}
 	}
 	if r != nil {
-		c.auditRefusal(r)
+		c.auditDenial(r)
 	}
 }
 
@@ -54,14 +54,14 @@ func (c *caller) auditOwnership(reply *lease.Reply) {
 func (c *caller) mayBreak(op lease.Operation) bool {
 	switch op.(type) {
 	case *lease.ForceReleaseRequest, *lease.RevokeLeaseRequest, *lease.RecallRequest, *lease.UndeclareRequest:
-		return len(c.forceable()) > 0 || c.principal == auth.Anonymous // who may end the holds of other anonymous clients
+		return len(c.forceable()) > 0 || c.principal == auth.Anonymous // anonymous clients can end each other's holds
 	case *lease.ReleaseRequest, *lease.AbandonRequest, *lease.ReleaseClockRequest:
 		return !c.unrestricted && len(c.forceable()) > 0
 	}
 	return false
 }
 
-// breakEvent returns the audit event for an operation, should it break a hold.
+// breakEvent returns the audit event to record if op breaks a hold.
 func (c *caller) breakEvent(op lease.Operation) auth.Event {
 	e := auth.Event{Principal: c.principal, Verb: auth.Force.String(), Outcome: auth.Done, From: c.from()}
 	switch op := op.(type) {
@@ -83,8 +83,7 @@ func (c *caller) breakEvent(op lease.Operation) auth.Event {
 	return e
 }
 
-// auditOutcome records that an operation has broken a hold or deleted a declared lock, or
-// may have.
+// auditOutcome records an operation that broke a hold or deleted a declared lock, or may have.
 func (c *caller) auditOutcome(op lease.Operation, r *lease.Reply) {
 	if r.Broke || r.Err != nil && c.mayBreak(op) {
 		recordBreak(c.gate.Audit, c.breakEvent(op), r)
@@ -97,7 +96,7 @@ func (c *caller) auditOutcome(op lease.Operation, r *lease.Reply) {
 	}
 }
 
-// recordBreak records e with all locks that holders have lost by it, or with an unknown outcome.
+// recordBreak records e with the locks that the operation broke, or with an unknown outcome.
 func recordBreak(a *auth.Audit, e auth.Event, r *lease.Reply) {
 	e.Names = slices.Compact(slices.Sorted(slices.Values(r.BrokenLocks)))
 	if r.Broke || markUnknown(&e, r.Err) {
@@ -105,19 +104,19 @@ func recordBreak(a *auth.Audit, e auth.Event, r *lease.Reply) {
 	}
 }
 
-// markUnknown reports whether err leaves the outcome open, and if so notes that in e. A
-// stopping server refuses new work before trying it.
+// markUnknown reports whether err leaves the outcome unknown, and if so marks e accordingly.
+// ErrStopping alone does not, because a stopping server rejects new work without trying it.
 func markUnknown(e *auth.Event, err error) bool {
-	if err == nil || definite(err) || errors.Is(err, lease.ErrStopping) && !errors.Is(err, lease.ErrOutcomeUnknown) {
+	if err == nil || isDefinite(err) || errors.Is(err, lease.ErrStopping) && !errors.Is(err, lease.ErrOutcomeUnknown) {
 		return false
 	}
 	e.Outcome, e.Reason = auth.Allowed, ReasonOutcomeUnknown
 	return true
 }
 
-// endsOwn reports whether an operation only ends the caller's own holds, as far as this
-// node knows. Most releases do.
-func (c *caller) endsOwn(op lease.Operation) bool {
+// endsOwnHolds reports whether op ends only the caller's own holds, as far as this node
+// knows. That is true of most releases.
+func (c *caller) endsOwnHolds(op lease.Operation) bool {
 	var id lease.ID
 	switch op := op.(type) {
 	case *lease.ReleaseRequest:
@@ -137,12 +136,12 @@ func (c *caller) endsOwn(op lease.Operation) bool {
 	return err == nil && info.Principal == c.principal
 }
 
-// auditAdmin records a membership change or a backup. An incomplete backup has failed,
-// whatever the error.
+// auditAdmin records a membership change or a backup. An incomplete backup always counts as
+// failed, whatever the error.
 func (c *caller) auditAdmin(note, member string, err error) {
 	e := auth.Event{Principal: c.principal, Verb: auth.Admin.String(), Member: member, Outcome: auth.Done, From: c.from(), Note: note}
 	if err != nil && (note == backupNote || !markUnknown(&e, err)) {
-		e.Outcome, e.Reason = auth.Failed, short(err.Error())
+		e.Outcome, e.Reason = auth.Failed, truncateMessage(err.Error())
 	}
 	c.gate.Audit.Record(e)
 }
@@ -166,7 +165,7 @@ func (p *pendingBreaks) add(id uint64, e auth.Event) {
 	p.any.Store(true)
 }
 
-// resolve records the event of the operation that r answers, if there is one.
+// resolve records the pending event for r's operation, if there is one.
 func (p *pendingBreaks) resolve(r *lease.Reply) {
 	if !p.any.Load() {
 		return
@@ -180,7 +179,7 @@ func (p *pendingBreaks) resolve(r *lease.Reply) {
 	}
 }
 
-// close records the remaining events with an unknown outcome, when the stream has ended.
+// close records the remaining events with an unknown outcome. Call it when the stream ends.
 func (p *pendingBreaks) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -19,14 +19,14 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// Access says who may do what. The zero value lets everybody do everything, as
-// anonymous or under the name in their certificate.
+// Access configures authentication, authorization and auditing. The zero value allows
+// everything, and identifies callers by their certificate or as anonymous.
 type Access struct {
-	// Authenticator identifies callers; nil for auth.Standard without tokens.
+	// Authenticator identifies callers; nil means auth.Standard without tokens.
 	Authenticator auth.Authenticator
-	// Policy returns the current policy; nil for none.
+	// Policy returns the current policy; nil means no policy.
 	Policy func() *auth.Policy
-	// Audit records refusals and what operators do; may be nil.
+	// Audit records denied requests and operator actions; may be nil.
 	Audit *auth.Audit
 }
 
@@ -36,7 +36,7 @@ type gate struct {
 	Access
 	m          Manager
 	principals atomic.Pointer[principalCache]
-	level      atomic.Uint32 // the last one that the manager has reported
+	level      atomic.Uint32 // the feature level that the manager last reported
 }
 
 func newGate(a Access, m Manager) *gate {
@@ -49,7 +49,7 @@ func newGate(a Access, m Manager) *gate {
 	return &gate{Access: a, m: m}
 }
 
-// reached reports whether the cluster has reached a level. Levels only rise.
+// reached reports whether the cluster has reached a feature level. Levels never decrease.
 func (g *gate) reached(level machine.Level) bool {
 	if g.level.Load() < uint32(level) {
 		g.level.Store(uint32(g.m.Status().Level))
@@ -64,14 +64,14 @@ const (
 	asMember     = "member:"
 )
 
-// AsMember marks an outgoing call as a member's own, which may do everything.
+// AsMember marks an outgoing call as made by the member itself, which has all rights.
 func AsMember(ctx context.Context) context.Context { return forwardedFor(ctx, asMember) }
 
 func forwardedFor(ctx context.Context, principal string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, principalKey, principal)
 }
 
-// caller is who makes a call, with their rights at the time of authentication.
+// caller is the principal behind a call, with its rights at the time of authentication.
 type caller struct {
 	gate      *gate
 	call      *call
@@ -81,7 +81,8 @@ type caller struct {
 	unrestricted bool
 }
 
-// authenticate returns who makes a call. After an *auth.AuthError, the caller can only be audited.
+// authenticate identifies the caller. After an *auth.AuthError, the result is only valid
+// for auditing.
 func (g *gate) authenticate(call *call) (caller, error) {
 	principal, err := g.principalOf(call)
 	if err != nil {
@@ -114,7 +115,7 @@ func (g *gate) principalOf(call *call) (string, error) {
 		if values := call.headers[principalKey]; len(values) > 0 {
 			return values[0], nil
 		}
-		return auth.Anonymous, nil // a build that knows no principals
+		return auth.Anonymous, nil // forwarded by a build that predates principals
 	}
 	token, err := bearerToken(call.headers["authorization"])
 	if err != nil {
@@ -126,7 +127,7 @@ func (g *gate) principalOf(call *call) (string, error) {
 	}
 	// Uses the process's clock, as TLS does.
 	if ends := c.identity.Expires; c.identityErr == nil && !ends.IsZero() && time.Now().After(ends) {
-		return "", &auth.AuthError{Reason: auth.CertificateExpired, Principal: c.identity.Principal, Message: "the certificate that this connection began with has ended: connect anew with another"}
+		return "", &auth.AuthError{Reason: auth.CertificateExpired, Principal: c.identity.Principal, Message: "this connection's client certificate has expired; reconnect with a new one"}
 	}
 	return c.identity.Principal, c.identityErr
 }
@@ -140,7 +141,7 @@ func bearerToken(values []string) (token string, err error) {
 			continue
 		}
 		if token != "" || rest == "" {
-			return "", &auth.AuthError{Reason: auth.TokenUnknown, Message: "the header authorization must be Bearer and a token"}
+			return "", &auth.AuthError{Reason: auth.TokenUnknown, Message: "the authorization header must have the form Bearer <token>"}
 		}
 		token = rest
 	}
@@ -155,11 +156,11 @@ func (c *caller) from() string {
 	return c.call.conn.remote.String()
 }
 
-// recheckEvery is how long a silent stream may outlive its caller's credentials or rights.
+// recheckEvery is how long an idle stream may outlive its caller's credentials or rights.
 const recheckEvery = 2 * time.Second
 
-// monitor returns a context that ends soon after the caller's credentials expire or
-// permitted fails, with that error as its cause. Call stop when the stream has ended.
+// monitor returns a context that is canceled soon after the caller's credentials expire or
+// permitted fails, with that error as its cause. Call stop when the stream ends.
 func (c caller) monitor(ctx context.Context, permitted func(*caller) error) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var timer *time.Timer
@@ -174,14 +175,14 @@ func (c caller) monitor(ctx context.Context, permitted func(*caller) error) (_ c
 			timer.Reset(recheckEvery)
 		}
 	})
-	timer.Reset(recheckEvery) // only now may the function use timer
+	timer.Reset(recheckEvery) // armed only after timer is assigned, because the callback uses it
 	return ctx, func() {
 		cancel(nil)
 		timer.Stop()
 	}
 }
 
-// accessLost returns the cause with which monitor has ended ctx, or else err.
+// accessLost returns the cause if monitor canceled ctx, and err otherwise.
 func accessLost(ctx context.Context, err error) error {
 	var unknown *auth.AuthError
 	var denied *auth.DeniedError
@@ -191,8 +192,8 @@ func accessLost(ctx context.Context, err error) error {
 	return err
 }
 
-// Admits checks an HTTP request for a page outside the API. Its credentials must be valid,
-// and an admin page needs the verb admin in this node's policy. The error is a status.
+// Admits authorizes an HTTP request for a page outside the API. The credentials must be valid,
+// and an admin page requires the admin verb in this node's policy. The error is a gRPC status.
 func (s *Server) Admits(r *http.Request, admin bool) error {
 	at, _ := netip.ParseAddrPort(r.RemoteAddr)
 	conn := &conn{remote: net.TCPAddrFromAddrPort(at)}
@@ -201,5 +202,5 @@ func (s *Server) Admits(r *http.Request, admin bool) error {
 	if err == nil && admin {
 		err = c.mayAdminister()
 	}
-	return toStatus(c.auditRefusal(err))
+	return toStatus(c.auditDenial(err))
 }

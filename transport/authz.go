@@ -15,13 +15,14 @@ import (
 // permission is what the policy must allow for an operation. The state machine checks
 // the rest: that a lease or hold belongs to the caller.
 type permission struct {
-	verbs []auth.Verb // one of them on name; the first is named in a refusal
+	verbs []auth.Verb // any one of these on name suffices; a denial reports the first
 	name  string
-	// overrides says that the operation may end the holds of others, where the caller has the verb force.
+	// overrides means that the operation may end other principals' holds on locks for which
+	// the caller has the force verb.
 	overrides bool
-	// givesBack exempts the operation from the request rate, unless it has nothing to give back.
-	givesBack bool
-	by        *lease.Caller // the operation's field for its caller; nil for reads
+	// releases exempts the operation from the rate limit, unless it has nothing to release.
+	releases bool
+	by       *lease.Caller // points to the operation's Caller field; nil for reads
 }
 
 var (
@@ -32,8 +33,8 @@ var (
 	needsDeclare        = []auth.Verb{auth.Declare}
 )
 
-// permissionFor is the table from operations to permissions. The operations that create
-// leases have further rules in authorize.
+// permissionFor returns the permission that op requires. authorize applies further rules to
+// operations that create leases.
 func permissionFor(op lease.Operation) permission {
 	switch op := op.(type) {
 	case *lease.AcquireRequest:
@@ -43,13 +44,13 @@ func permissionFor(op lease.Operation) permission {
 	case *lease.KeepAliveRequest:
 		return permission{by: &op.Caller}
 	case *lease.ReleaseRequest:
-		return permission{by: &op.Caller, overrides: true, givesBack: true}
+		return permission{by: &op.Caller, overrides: true, releases: true}
 	case *lease.AbandonRequest:
-		return permission{by: &op.Caller, overrides: true, givesBack: true}
+		return permission{by: &op.Caller, overrides: true, releases: true}
 	case *lease.RevokeLeaseRequest:
-		return permission{by: &op.Caller, overrides: true, givesBack: true}
+		return permission{by: &op.Caller, overrides: true, releases: true}
 	case *lease.ReleaseClockRequest:
-		return permission{by: &op.Caller, verbs: needsAcquireOrForce, name: op.Name, overrides: true, givesBack: true}
+		return permission{by: &op.Caller, verbs: needsAcquireOrForce, name: op.Name, overrides: true, releases: true}
 	case *lease.RecallRequest:
 		return permission{by: &op.Caller, verbs: needsAcquireOrForce, name: op.Name, overrides: true}
 	case *lease.ForceReleaseRequest:
@@ -69,10 +70,10 @@ func permissionFor(op lease.Operation) permission {
 }
 
 // submit prepares an operation for the manager: it checks the policy and the lock names, and
-// records the caller in op. A node that does not lead leaves refusals to the leader.
+// records the caller in op. A follower leaves it to the leader to deny a request.
 func (c *caller) submit(op lease.Operation) error {
 	if err := c.authorize(op); err != nil {
-		return c.refuseAsLeader(err)
+		return c.rejectAsLeader(err)
 	}
 	return c.checkNames(op)
 }
@@ -101,7 +102,7 @@ func (c *caller) authorize(op lease.Operation) error {
 	}
 	var err error
 	switch op := op.(type) {
-	case *lease.KeepAliveRequest: // never counts against the request rate
+	case *lease.KeepAliveRequest: // exempt from the rate limit
 	case *lease.AcquireRequest:
 		if err := c.mayAcquire(op); err != nil {
 			return c.unlessRepeated(op, err)
@@ -111,19 +112,19 @@ func (c *caller) authorize(op lease.Operation) error {
 	case *lease.AbandonRequest:
 		op.CannotAcquire = !c.rights.Any(auth.Acquire, "")
 	default:
-		err = c.has(p)
+		err = c.checkPermission(p)
 	}
 	if err == nil && c.principal != auth.Anonymous && !c.gate.reached(levelApart) {
 		err = c.checkAnonymousOwner(op, p.by)
 	}
-	if err == nil && p.givesBack && c.rights.Caps().RequestsPerSecond > 0 && c.gate.m.Idle(op) {
+	if err == nil && p.releases && c.rights.Caps().RequestsPerSecond > 0 && c.gate.m.Idle(op) {
 		err = c.countRequest()
 	}
 	return err
 }
 
-func (c *caller) has(p permission) error {
-	if !p.givesBack {
+func (c *caller) checkPermission(p permission) error {
+	if !p.releases {
 		if err := c.countRequest(); err != nil {
 			return err
 		}
@@ -173,18 +174,18 @@ func (c *caller) caps() machine.Caps {
 
 func (c *caller) checkDurations(ttl, delay time.Duration) error {
 	caps := c.rights.Caps()
-	if most := caps.MaxTTL; most > 0 && ttl > most {
-		return &lease.InvalidError{Field: "ttl", Msg: "must be at most " + most.String() + " for " + c.principal + ", by the policy"}
+	if limit := caps.MaxTTL; limit > 0 && ttl > limit {
+		return &lease.InvalidError{Field: "ttl", Msg: "must be at most " + limit.String() + " for " + c.principal + " (policy limit)"}
 	}
-	if most := caps.MaxLockDelay; most > 0 && delay > most {
-		return &lease.InvalidError{Field: "lock_delay", Msg: "must be at most " + most.String() + " for " + c.principal + ", by the policy"}
+	if limit := caps.MaxLockDelay; limit > 0 && delay > limit {
+		return &lease.InvalidError{Field: "lock_delay", Msg: "must be at most " + limit.String() + " for " + c.principal + " (policy limit)"}
 	}
 	return nil
 }
 
-// unlessRepeated returns refusal, unless op repeats a request that already waits or holds.
-// A client repeats its request when the connection breaks. If that were refused, the
-// request would keep its queue position, and the lock would be granted to nobody.
+// unlessRepeated returns refusal, unless op retries a request that is already queued or
+// granted. A client retries when its connection breaks. If the retry were rejected, the request
+// would keep its queue position, and the lock would be granted with no client to receive it.
 func (c *caller) unlessRepeated(op *lease.AcquireRequest, refusal error) error {
 	if op.Request == 0 {
 		return refusal
@@ -199,10 +200,10 @@ func (c *caller) unlessRepeated(op *lease.AcquireRequest, refusal error) error {
 	return refusal
 }
 
-// refuseAsLeader audits a refusal and returns it. On a follower it returns a
-// *lease.NotLeaderError instead, because the leader's policy decides. A *lease.Refusal is
-// audited later, like those of the state machine.
-func (c *caller) refuseAsLeader(err error) error {
+// rejectAsLeader audits a rejection and returns it. On a follower it returns a
+// *lease.NotLeaderError instead, because the leader's policy is authoritative. A *lease.Refusal
+// is audited later, like those from the state machine.
+func (c *caller) rejectAsLeader(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -212,17 +213,17 @@ func (c *caller) refuseAsLeader(err error) error {
 	if _, ok := err.(*lease.Refusal); ok {
 		return err
 	}
-	return c.auditRefusal(err)
+	return c.auditDenial(err)
 }
 
-// principalCache holds the state of principals for as long as a policy lasts.
+// principalCache holds per-principal state until the policy changes.
 type principalCache struct {
 	policy *auth.Policy
 	states sync.Map // *auth.Rights to *principalState
 	size   atomic.Int64
 }
 
-// maxPrincipals bounds the cache, because certificates can name any number of principals.
+// maxPrincipals limits the cache size, because certificates can name any number of principals.
 const maxPrincipals = 10_000
 
 type principalState struct {
@@ -254,7 +255,8 @@ func (c *caller) state() *principalState {
 
 var allLocks = []machine.Pattern{{Prefix: true}}
 
-// forceable returns the locks on which the caller may override others. The result is shared.
+// forceable returns the locks on which the caller may end other principals' holds. The result
+// is shared and must not be modified.
 func (c *caller) forceable() []machine.Pattern {
 	if c.unrestricted {
 		return allLocks
@@ -262,7 +264,7 @@ func (c *caller) forceable() []machine.Pattern {
 	return c.state().forceable
 }
 
-// countRequest refuses a request beyond the rate that the policy allows the principal.
+// countRequest enforces the policy's rate limit for the principal.
 func (c *caller) countRequest() error {
 	rate := c.rights.Caps().RequestsPerSecond
 	if rate == 0 {
@@ -275,27 +277,28 @@ func (c *caller) countRequest() error {
 	s.requests = min(float64(rate), s.requests+float64(rate)*now.Sub(s.refilled).Seconds())
 	s.refilled = now
 	if s.requests < 1 {
-		return &lease.ExhaustedError{What: "requests a second of " + c.principal + ", by the policy,", Max: rate}
+		return &lease.ExhaustedError{What: "requests per second for " + c.principal + " (set by the policy)", Max: rate}
 	}
 	s.requests--
 	return nil
 }
 
-// The rest of this file concerns clusters with members of older builds.
+// The rest of this file supports clusters in which some members run older builds.
 const (
-	levelPrincipals = 5 // from here on, leases belong to principals
-	levelApart      = 7 // from here on, the state machine protects the leases of anonymous clients too
+	levelPrincipals = 5 // leases belong to principals
+	levelApart      = 7 // the state machine also protects the leases of anonymous clients
 )
 
-// levelError says that there is a policy, but leases would belong to nobody.
+// levelError reports that a policy is set, but the feature level is too low for leases to
+// have principals.
 type levelError struct{ level machine.Level }
 
 func (e *levelError) Error() string {
-	return "there is a policy, and not every member knows yet whose a lease is (level " + strconv.Itoa(int(e.level)) + " of " + strconv.Itoa(levelPrincipals) + "): ask again, or leave the policy out until all members run this version"
+	return "a policy is set, but not all members support lease ownership yet (level " + strconv.Itoa(int(e.level)) + ", need " + strconv.Itoa(levelPrincipals) + "); retry, or remove the policy until all members run this version"
 }
 
-// checkLevel refuses operations under a policy while leases would belong to nobody: for
-// a moment in a new cluster, and while a member runs an older build.
+// checkLevel rejects operations under a policy until leases can have principals. That is
+// briefly the case in a new cluster, and for as long as a member runs an older build.
 func (g *gate) checkLevel() error {
 	if g.Policy() == nil || g.reached(levelPrincipals) {
 		return nil
@@ -303,8 +306,8 @@ func (g *gate) checkLevel() error {
 	return &levelError{machine.Level(g.level.Load())}
 }
 
-// checkAnonymousOwner refuses an operation on a lease or hold of anonymous clients, as the
-// state machine does from levelApart on. Unlike the machine, it misses concurrent grants.
+// checkAnonymousOwner rejects an operation on an anonymous client's lease or hold, as the state
+// machine does starting at levelApart. Unlike the state machine, it misses concurrent grants.
 func (c *caller) checkAnonymousOwner(op lease.Operation, by *lease.Caller) error {
 	check := func(which machine.Release) error {
 		if which.Lease == 0 && which.Name == "" {
@@ -343,7 +346,7 @@ func (c *caller) checkAnonymousOwner(op lease.Operation, by *lease.Caller) error
 				return err
 			}
 		}
-	// The machine refuses an undeclared lock or a wrong clock, whoever holds the lock.
+	// The state machine rejects an undeclared lock or a mismatched clock regardless of the holder.
 	case *lease.ReleaseClockRequest:
 		if lock, _, err := c.gate.m.StaleLock(op.Name); err == nil && lock.Declared && lock.Clock == op.Clock {
 			return check(machine.Release{Name: op.Name})

@@ -16,25 +16,25 @@ import (
 	"github.com/distlock/distlock/transport/limits"
 )
 
-// judge is a manager that leads or not. An anonymous client holds a/x and r/1
-// together: lease 1, token 1, request 1.
-type judge struct {
+// authzManager is a leader or follower on which an anonymous client holds a/x and r/1
+// together, with lease 1, token 1 and request 1.
+type authzManager struct {
 	manager
 	leads bool
-	below int // its level is so much too low
+	below int // how far its feature level is below levelPrincipals
 }
 
-func (j *judge) Status() lease.Status {
+func (j *authzManager) Status() lease.Status {
 	return lease.Status{Leader: j.leads, Hint: "leader:1", Level: levelPrincipals - machine.Level(j.below)}
 }
 
-func (j *judge) Foreign(by *lease.Caller, which machine.Release) *lease.Refusal {
+func (j *authzManager) Foreign(by *lease.Caller, which machine.Release) *lease.Refusal {
 	return anonymousHold().Foreign(by, &which)
 }
 
-func (j *judge) Repeats(*lease.AcquireRequest) bool { return false }
+func (j *authzManager) Repeats(*lease.AcquireRequest) bool { return false }
 
-func (j *judge) StaleLock(name string) (lease.LockInfo, uint64, error) {
+func (j *authzManager) StaleLock(name string) (lease.LockInfo, uint64, error) {
 	k, _ := anonymousHold().Lock(name)
 	return lease.LockInfo{Lock: k}, 0, nil
 }
@@ -54,7 +54,7 @@ func gateOf(t *testing.T, leads bool, policy string) *gate {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return newGate(Access{Policy: func() *auth.Policy { return p }}, &judge{leads: leads})
+	return newGate(Access{Policy: func() *auth.Policy { return p }}, &authzManager{leads: leads})
 }
 
 const annsPolicy = `
@@ -66,7 +66,7 @@ bindings:
   - {role: r, principals: ["token:ron"]}
 `
 
-// callOn returns a call on a connection of a client or a member, which claims a principal.
+// callOn returns a call on c that claims the given principal in its headers.
 func callOn(c *conn, principal string) *call {
 	c.remote, c.server = &net.TCPAddr{}, &Server{limiter: limits.New(limits.Config{})}
 	if principal == "" {
@@ -93,9 +93,9 @@ func (g *gate) submit(c *call, op lease.Operation) error {
 	return by.submit(op)
 }
 
-// TestTheLeaderJudges: a node that does not lead sends what it would refuse to
-// the leader, whose policy counts; and members are believed, clients are not.
-func TestTheLeaderJudges(t *testing.T) {
+// TestLeaderAuthorizes checks that a follower defers to the leader's policy instead of denying a
+// request, and that a claimed principal is trusted from members but not from clients.
+func TestLeaderAuthorizes(t *testing.T) {
 	member, client := &conn{peer: true}, &conn{identity: auth.Identity{Principal: auth.Anonymous}}
 	acquire := func() lease.Operation { return &lease.AcquireRequest{Names: []string{"a/x"}} }
 	for _, row := range []struct {
@@ -107,9 +107,9 @@ func TestTheLeaderJudges(t *testing.T) {
 		{"a member for ann", callOn(member, "token:ann"), true, ""},
 		{"a member for bob", callOn(member, "token:bob"), true, "token:bob"},
 		{"a member of an older build", callOn(member, ""), true, "anonymous"},
-		{"a client that says that it is ann", callOn(client, "token:ann"), true, "anonymous"},
-		{"a client that says that it is a member", callOn(client, asMember), true, "anonymous"},
-		{"a follower asked by anonymous", callOn(client, ""), false, "leader:1"},
+		{"a client that claims to be ann", callOn(client, "token:ann"), true, "anonymous"},
+		{"a client that claims to be a member", callOn(client, asMember), true, "anonymous"},
+		{"a follower called by an anonymous client", callOn(client, ""), false, "leader:1"},
 	} {
 		err := gateOf(t, row.leads, annsPolicy).submit(row.call, acquire())
 		if (err == nil) != (row.want == "") || err != nil && !strings.Contains(err.Error(), row.want) {
@@ -124,9 +124,9 @@ func TestTheLeaderJudges(t *testing.T) {
 	}
 }
 
-// TestALeaseOfAnonymousClients is theirs as of one principal: another may not use it,
-// whatever locks he may acquire, and end it only if he may break all that it holds.
-func TestALeaseOfAnonymousClients(t *testing.T) {
+// TestAnonymousLeaseIsProtected checks that anonymous clients count as one principal. Another
+// principal may never use their lease, and may end it only if it may break all of its locks.
+func TestAnonymousLeaseIsProtected(t *testing.T) {
 	g := gateOf(t, true, `
 roles:
   all: {rules: [{prefix: "", allow: [acquire, declare]}]}
@@ -139,7 +139,7 @@ bindings:
 `)
 	for _, row := range []struct {
 		op   func() lease.Operation
-		ends bool // or uses it
+		ends bool // the operation ends the hold, as opposed to using the lease
 	}{
 		{func() lease.Operation { return &lease.AcquireRequest{Names: []string{"r/2"}, Lease: 1} }, false},
 		{func() lease.Operation { return &lease.SetMetadataRequest{Name: "r/1", Lease: 1, Token: 1} }, false},
@@ -162,21 +162,21 @@ bindings:
 			}
 		}
 	}
-	// Who asks with a clock that is not the lock's is told that, and not whose it is.
+	// A caller with a mismatched clock gets a clock error, not an ownership error.
 	if err := g.submit(callOn(&conn{peer: true}, "token:all"), &lease.ReleaseClockRequest{Name: "r/1", Clock: 7}); err != nil {
 		t.Errorf("with another clock: %v", err)
 	}
-	free := newGate(Access{}, &judge{leads: true})
+	free := newGate(Access{}, &authzManager{leads: true})
 	if err := free.submit(callOn(&conn{peer: true}, "cert:ann"), &lease.RevokeLeaseRequest{Lease: 1}); err != nil {
 		t.Errorf("without a policy: %v", err)
 	}
 }
 
-// TestBelowTheLevelOfPrincipals a policy lets nobody make a lease that would
-// belong to nobody.
-func TestBelowTheLevelOfPrincipals(t *testing.T) {
+// TestPolicyRequiresPrincipalLevel checks that under a policy no lease can be created until the
+// feature level supports principals.
+func TestPolicyRequiresPrincipalLevel(t *testing.T) {
 	g := gateOf(t, true, annsPolicy)
-	j := g.m.(*judge)
+	j := g.m.(*authzManager)
 	j.below = 1
 	ctx := callOn(&conn{peer: true}, "token:ann")
 	acquire := func() error {
@@ -191,15 +191,15 @@ func TestBelowTheLevelOfPrincipals(t *testing.T) {
 	if err := acquire(); err != nil {
 		t.Errorf("%v", err)
 	}
-	free := newGate(Access{}, &judge{leads: true, below: 1})
+	free := newGate(Access{}, &authzManager{leads: true, below: 1})
 	if err := free.submit(ctx, &lease.AcquireRequest{Names: []string{"a/x"}}); err != nil {
 		t.Errorf("without a policy: %v", err)
 	}
 }
 
-// TestACertificateEnds with the connection that it began.
-func TestACertificateEnds(t *testing.T) {
-	g := newGate(Access{}, &judge{leads: true})
+// TestCertificateExpiresOnOpenConnection checks that expiry is enforced after the handshake too.
+func TestCertificateExpiresOnOpenConnection(t *testing.T) {
+	g := newGate(Access{}, &authzManager{leads: true})
 	c := &conn{identity: auth.Identity{Principal: "cert:ann", Expires: time.Now().Add(time.Hour)}}
 	if by, err := g.authenticate(callOn(c, "")); err != nil || by.principal != "cert:ann" {
 		t.Errorf("%+v, %v", by, err)
@@ -211,8 +211,8 @@ func TestACertificateEnds(t *testing.T) {
 	}
 }
 
-// TestACircleIsHidden where it goes through locks that may not be read.
-func TestACircleIsHidden(t *testing.T) {
+// TestUnreadableLocksAreRedacted covers deadlock cycles and wait timeouts.
+func TestUnreadableLocksAreRedacted(t *testing.T) {
 	g := gateOf(t, true, annsPolicy)
 	c, err := g.authenticate(callOn(&conn{peer: true}, "token:ann"))
 	if err != nil {
@@ -240,8 +240,8 @@ func TestACircleIsHidden(t *testing.T) {
 	}
 }
 
-// TestTheGateCostsNoMemory for a caller that is known.
-func TestTheGateCostsNoMemory(t *testing.T) {
+// TestAuthorizationDoesNotAllocate covers a caller that has been seen before.
+func TestAuthorizationDoesNotAllocate(t *testing.T) {
 	g := gateOf(t, true, annsPolicy)
 	own := callOn(&conn{identity: auth.Identity{Principal: "token:ann"}}, "")
 	op := &lease.AcquireRequest{Names: []string{"a/x"}}
@@ -254,13 +254,13 @@ func TestTheGateCostsNoMemory(t *testing.T) {
 	}
 }
 
-// BenchmarkGate is the cost of finding out who calls and what they may do.
+// BenchmarkGate measures authentication and authorization.
 func BenchmarkGate(b *testing.B) {
 	p, err := auth.Parse([]byte(annsPolicy + "  - {role: a, principals: [\"cert:ann\"]}\n"))
 	if err != nil {
 		b.Fatal(err)
 	}
-	g := newGate(Access{Policy: func() *auth.Policy { return p }}, &judge{leads: true})
+	g := newGate(Access{Policy: func() *auth.Policy { return p }}, &authzManager{leads: true})
 	ctx := callOn(&conn{identity: auth.Identity{Principal: "cert:ann", Expires: time.Now().Add(time.Hour)}}, "")
 	op := &lease.AcquireRequest{Names: []string{"a/x"}}
 	b.ReportAllocs()

@@ -16,7 +16,7 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// benchServer serves a manager over the memory log, without a client.
+// benchServer serves a manager with an in-memory log, and returns a raw gRPC connection to it.
 func benchServer(b testing.TB) *grpc.ClientConn {
 	store := lease.NewStore(0)
 	log := lease.NewMemoryLog(store)
@@ -55,8 +55,7 @@ func benchAcquire(i int) *pb.AcquireRequest {
 	return &pb.AcquireRequest{Names: []string{fmt.Sprintf("orders/%d", i)}, Ttl: durationpb.New(time.Minute), Owner: "host:12345", WaitForever: true}
 }
 
-// BenchmarkUnary measures an acquisition and its release, one call after the
-// other, on client and server together.
+// BenchmarkUnary measures sequential acquire and release calls, including both client and server.
 func BenchmarkUnary(b *testing.B) {
 	locks := pb.NewLockServiceClient(benchServer(b))
 	ctx := context.Background()
@@ -72,20 +71,20 @@ func BenchmarkUnary(b *testing.B) {
 	}
 }
 
-// BenchmarkMultiplex measures acquisitions and their releases, 64 at a time on
-// one stream, on client and server together.
+// BenchmarkMultiplex measures acquisitions and their releases, 64 at a time on one stream,
+// including both client and server.
 func BenchmarkMultiplex(b *testing.B) {
 	pairs := pairsOnStream(b)
 	b.ReportAllocs()
 	b.ResetTimer()
-	for done := 0; done < b.N; done += atATime {
+	for done := 0; done < b.N; done += pairsPerRound {
 		pairs()
 	}
 }
 
-const atATime = 64
+const pairsPerRound = 64
 
-// pairsOnStream returns a function that makes atATime acquisitions and their releases.
+// pairsOnStream returns a function that acquires and releases pairsPerRound locks.
 func pairsOnStream(b testing.TB) func() {
 	s, err := pb.NewStreamServiceClient(benchServer(b)).Multiplex(context.Background())
 	if err != nil {
@@ -111,7 +110,7 @@ func pairsOnStream(b testing.TB) func() {
 	}
 	return func() {
 		acquire, release := &pb.MultiplexRequest{}, &pb.MultiplexRequest{}
-		for i := range atATime {
+		for i := range pairsPerRound {
 			acquire.Operations = append(acquire.Operations, &pb.Operation{Id: uint64(i + 1), Call: &pb.Operation_Acquire{Acquire: benchAcquire(i)}})
 		}
 		round(acquire, func(a *pb.Answer) {
@@ -124,10 +123,10 @@ func pairsOnStream(b testing.TB) func() {
 	}
 }
 
-// TestPairAllocatesLittle fails when something is allocated for each answer: an error
-// that was looked for in answers without one once took 176 bytes of each.
+// TestPairAllocatesLittle catches new per-response allocations, such as an errors.As target that
+// escapes to the heap even when there is no error.
 func TestPairAllocatesLittle(t *testing.T) {
-	if n := testing.AllocsPerRun(200, pairsOnStream(t)) / atATime; n > 33 {
+	if n := testing.AllocsPerRun(200, pairsOnStream(t)) / pairsPerRound; n > 33 {
 		t.Errorf("%v allocations for an acquisition and its release, by client and server together", n)
 	}
 }

@@ -22,13 +22,13 @@ import (
 	"github.com/distlock/distlock/transport/limits"
 )
 
-// call is what the server knows about a gRPC call. Its context carries it.
+// call is the server's state for one gRPC call. It is stored in the call's context.
 type call struct {
 	conn      *conn
 	headers   metadata.MD
 	limited   *limits.Call    // nil for a member's call
-	overLimit bool            // to be refused, because there are too many calls
-	ctx       context.Context // gRPC's own, which does not end when the server begins to stop
+	overLimit bool            // too many calls are in progress, so this one will be rejected
+	ctx       context.Context // gRPC's own context, which is not canceled when shutdown begins
 	caller    caller          // set by the interceptors, except for public methods
 }
 
@@ -48,9 +48,9 @@ func (c *call) header(key string) string {
 	return ""
 }
 
-// neverRefused lists the methods that are served even when there are too many calls: they
-// renew or give back, and never wait for a lock.
-var neverRefused = map[string]bool{
+// exemptFromCallLimit lists the methods that are served even when there are too many calls.
+// They renew or release, and never wait for a lock.
+var exemptFromCallLimit = map[string]bool{
 	pb.LeaseService_KeepAlive_FullMethodName:   true,
 	pb.LeaseService_Revoke_FullMethodName:      true,
 	pb.LockService_Release_FullMethodName:      true,
@@ -59,20 +59,20 @@ var neverRefused = map[string]bool{
 	healthpb.Health_Check_FullMethodName:       true,
 }
 
-// isPublic reports whether everybody may call a method, because it reveals no lock.
+// isPublic reports whether a method is open to any caller. Such methods reveal nothing about locks.
 func isPublic(method string) bool {
 	return strings.HasPrefix(method, "/grpc.health.") || strings.HasPrefix(method, "/grpc.reflection.")
 }
 
 // startCall runs on the connection's reading goroutine when the headers of a call arrive.
-// It leaves refusals to the interceptors: after an error from here, gRPC would keep the
-// timer of the call's deadline for as long as the client has asked.
+// It leaves rejection to the interceptors: if it returned an error, gRPC would keep the call's
+// deadline timer until it fires, and the client chooses that deadline.
 func startCall(ctx context.Context, info *tap.Info) (context.Context, error) {
 	c := &call{conn: connOf(ctx), headers: info.Header}
 	if limited := c.conn.limited; limited != nil {
 		var ok bool
 		c.limited, ok = limited.Admit(info.Header)
-		c.overLimit = !ok && !neverRefused[info.FullMethodName]
+		c.overLimit = !ok && !exemptFromCallLimit[info.FullMethodName]
 	}
 	return context.WithValue(ctx, callKey{}, c), nil
 }
@@ -93,7 +93,7 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 			return nil, err
 		}
 	} else if resp, err = s.serveUnary(ctx, c, req, info, handler); err != nil {
-		return nil, s.refuse(err)
+		return nil, s.reject(err)
 	}
 	return c.prepare(resp)
 }
@@ -111,7 +111,7 @@ func (s *Server) serveUnary(ctx context.Context, c *call, req any, info *grpc.Un
 		return nil, err
 	}
 	defer work.leave()
-	if err := ctx.Err(); err != nil { // it ended while it waited
+	if err := ctx.Err(); err != nil { // canceled while waiting for a worker
 		return nil, err
 	}
 	if err := s.admit(c); err != nil {
@@ -124,28 +124,28 @@ func (s *Server) serveUnary(ctx context.Context, c *call, req any, info *grpc.Un
 	return resp, err
 }
 
-// admit authenticates a call, and refuses one that is meant for another cluster.
+// admit authenticates a call, and rejects it if it is addressed to another cluster.
 func (s *Server) admit(c *call) (err error) {
 	if c.caller, err = s.gate.authenticate(c); err != nil {
-		return c.caller.auditRefusal(err)
+		return c.caller.auditDenial(err)
 	}
 	return s.cluster.check(c, s.cfg.Manager)
 }
 
-// smallRenewal is the number of leases up to which a renewal never waits.
+// smallRenewal is the most leases that a renewal can list and still never wait for memory.
 const smallRenewal = 64
 
-// reserveResponse waits for room for the response to req, if that may be large.
+// reserveResponse reserves memory for the response to req if it may be large, waiting if necessary.
 func reserveResponse(ctx context.Context, c *limits.Call, req any) error {
 	switch r := req.(type) {
-	case *original.EmptyRequest: // lists all locks at once
+	case *original.EmptyRequest: // lists all locks without paging
 		return c.Reserve(ctx, limits.Reads, 8*maxPageBytes)
 	case *pb.ListRequest, *pb.ListLeasesRequest:
 		return c.Reserve(ctx, limits.Reads, maxPageBytes)
 	case *pb.GetRequest, *pb.GetLeaseRequest:
 		return c.Reserve(ctx, limits.Reads, messageBytes)
 	case *pb.KeepAliveRequest:
-		const idBytes, resultBytes = 8, 400 // the result for a lease that is gone says why
+		const idBytes, resultBytes = 8, 400 // the result for an ended lease includes the reason
 		if n := int64(len(r.GetLeaseIds()) + len(r.GetRequestIds())); n > smallRenewal {
 			c.Charge(n * idBytes)
 			return c.Reserve(ctx, limits.Renewals, n*resultBytes)
@@ -154,8 +154,8 @@ func reserveResponse(ctx context.Context, c *limits.Call, req any) error {
 	return nil
 }
 
-// interceptStream wraps every stream, and ends it when the server stops. Streams occupy
-// no worker, because they wait nearly all of the time.
+// interceptStream wraps every stream, and cancels it when the server stops. Streams do not
+// occupy a worker, because they spend nearly all their time waiting.
 func (s *Server) interceptStream(srv any, in grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
 	defer recoverCall(s.cfg.Logger, info.FullMethod, &err)
 	c := callOf(in.Context())
@@ -179,26 +179,26 @@ func (s *Server) interceptStream(srv any, in grpc.ServerStream, info *grpc.Strea
 }
 
 func (s *Server) tooManyCalls() error {
-	return s.refuse(&lease.ExhaustedError{What: "calls under way", Max: s.cfg.MaxCalls})
+	return s.reject(&lease.ExhaustedError{What: "concurrent calls", Max: s.cfg.MaxCalls})
 }
 
-// refuse counts an error response, and returns its status.
-func (s *Server) refuse(err error) error {
+// reject counts an error response and returns its status.
+func (s *Server) reject(err error) error {
 	err = asStatus(err)
 	s.cfg.Refused(reasonOf(err))
 	return err
 }
 
-// recoverCall keeps a panic in one call from ending the server.
+// recoverCall keeps a panic in one call from crashing the server.
 func recoverCall(logger *zap.Logger, method string, err *error) {
 	if p := recover(); p != nil {
-		logger.Error("a call panicked", zap.String("method", method), zap.Any("panic", p), zap.ByteString("stack", debug.Stack()))
-		*err = status.Error(codes.Internal, "the server failed to handle the call; its log says more")
+		logger.Error("call handler panicked", zap.String("method", method), zap.Any("panic", p), zap.ByteString("stack", debug.Stack()))
+		*err = status.Error(codes.Internal, "internal server error; see the server log for details")
 	}
 }
 
-// workers bounds how many requests are processed at once; nil sets no bound. Streams have
-// their own workers, because they carry renewals too.
+// workers limits how many requests are processed concurrently; nil means no limit. Streams have
+// a separate pool, because they also carry renewals.
 type workers chan struct{}
 
 func newWorkers(n int) workers {
@@ -208,7 +208,7 @@ func newWorkers(n int) workers {
 	return make(workers, n)
 }
 
-// forRequest returns the workers that a request needs. A renewal never waits for one.
+// forRequest returns the pool that req must enter. Renewals never wait for a worker.
 func (w workers) forRequest(req any) workers {
 	if _, ok := req.(*pb.KeepAliveRequest); ok {
 		return nil
@@ -234,7 +234,7 @@ func (w workers) leave() {
 	}
 }
 
-// yield frees the worker while wait runs, and then takes one again to finish the request.
+// yield frees the worker while wait runs, and then acquires one again to finish the request.
 func (w workers) yield(wait func()) {
 	w.leave()
 	defer w.enter(context.Background()) // must succeed, because leave follows

@@ -21,7 +21,7 @@ type clusterService struct {
 	backups bound.Count // in progress
 }
 
-// Status is answered by each node, leader or not, from its own state.
+// Status returns this node's own view, whether or not it is the leader.
 func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	st, node := s.cfg.Manager.Status(), s.cfg.Node()
 	out := &pb.StatusResponse{
@@ -59,10 +59,10 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	return out, nil
 }
 
-// Health is answered by each node of itself.
+// Health reports the health of this node only.
 func (s *clusterService) Health(ctx context.Context, r *pb.HealthRequest) (out *pb.HealthResponse, err error) {
 	c := callerOf(ctx)
-	if err := c.auditRefusal(c.mayAdminister()); err != nil {
+	if err := c.auditDenial(c.mayAdminister()); err != nil {
 		return nil, err
 	}
 	if s.cfg.Health == nil {
@@ -72,7 +72,7 @@ func (s *clusterService) Health(ctx context.Context, r *pb.HealthRequest) (out *
 	return out, nil
 }
 
-// WhoAmI is answered by each node, by its own policy.
+// WhoAmI returns the caller's rights under this node's policy.
 func (s *clusterService) WhoAmI(ctx context.Context, _ *pb.WhoAmIRequest) (*pb.WhoAmIResponse, error) {
 	c := callerOf(ctx)
 	out := &pb.WhoAmIResponse{Principal: c.principal}
@@ -84,27 +84,27 @@ func (s *clusterService) WhoAmI(ctx context.Context, _ *pb.WhoAmIRequest) (*pb.W
 	return out, nil
 }
 
-// change makes the change of the members that a request is for. Meanwhile it gives
-// its worker back.
-func (s *clusterService) change(ctx context.Context, req any, fn func(Cluster) error) (err error) {
+// changeMembers authorizes, runs and audits a membership change. It frees the worker while
+// fn runs.
+func (s *clusterService) changeMembers(ctx context.Context, req any, fn func(Cluster) error) (err error) {
 	c := callerOf(ctx)
-	if err := c.refuseAsLeader(c.mayAdminister()); err != nil {
+	if err := c.rejectAsLeader(c.mayAdminister()); err != nil {
 		return err
 	}
 	if s.cfg.Cluster == nil {
-		return &lease.MemberError{Msg: "a server that keeps nothing on disk is alone; start it without --in-memory"}
+		return &lease.MemberError{Msg: "an in-memory server cannot be part of a cluster; start it without --in-memory"}
 	}
 	s.work.yield(func() { err = fn(s.cfg.Cluster) })
-	if !notLeading(err) {
-		note, member := changes(req)
+	if !isNotLeader(err) {
+		note, member := membershipChange(req)
 		c.auditAdmin(note, member, err)
 	}
 	return err
 }
 
-// changes returns the note with which a change of the members is recorded, and the
-// member; "" for other requests.
-func changes(req any) (note, member string) {
+// membershipChange returns the audit note and the member for a membership change, and empty
+// strings for any other request.
+func membershipChange(req any) (note, member string) {
 	switch r := req.(type) {
 	case *pb.AddMemberRequest:
 		return "add", r.GetId()
@@ -120,53 +120,53 @@ func changes(req any) (note, member string) {
 
 func (s *clusterService) AddMember(ctx context.Context, r *pb.AddMemberRequest) (*pb.AddMemberResponse, error) {
 	out := &pb.AddMemberResponse{}
-	return out, s.change(ctx, r, func(c Cluster) (err error) {
+	return out, s.changeMembers(ctx, r, func(c Cluster) (err error) {
 		out.ClusterId, err = c.AddMember(r.GetId(), r.GetPeerAddress(), r.GetClusterId())
 		return err
 	})
 }
 
 func (s *clusterService) PromoteMember(ctx context.Context, r *pb.PromoteMemberRequest) (*pb.PromoteMemberResponse, error) {
-	return &pb.PromoteMemberResponse{}, s.change(ctx, r, func(c Cluster) error { return c.PromoteMember(r.GetId()) })
+	return &pb.PromoteMemberResponse{}, s.changeMembers(ctx, r, func(c Cluster) error { return c.PromoteMember(r.GetId()) })
 }
 
 func (s *clusterService) RemoveMember(ctx context.Context, r *pb.RemoveMemberRequest) (*pb.RemoveMemberResponse, error) {
-	return &pb.RemoveMemberResponse{}, s.change(ctx, r, func(c Cluster) error { return c.RemoveMember(r.GetId()) })
+	return &pb.RemoveMemberResponse{}, s.changeMembers(ctx, r, func(c Cluster) error { return c.RemoveMember(r.GetId()) })
 }
 
 func (s *clusterService) TransferLeadership(ctx context.Context, r *pb.TransferLeadershipRequest) (*pb.TransferLeadershipResponse, error) {
 	out := &pb.TransferLeadershipResponse{}
-	return out, s.change(ctx, r, func(c Cluster) (err error) {
+	return out, s.changeMembers(ctx, r, func(c Cluster) (err error) {
 		out.Leader, err = c.TransferLeadership(r.GetId())
 		return err
 	})
 }
 
 const (
-	// backupChunk is about how much of a backup one message carries.
+	// backupChunk is the approximate size of one backup message.
 	backupChunk = 256 << 10
-	// maxBackups bounds the backups under way: each keeps the state of its
-	// beginning in memory until its client has read everything.
+	// maxBackups limits concurrent backups, because each keeps a snapshot of the state in
+	// memory until its client has read everything.
 	maxBackups = 2
 	backupNote = "backup"
 )
 
 func (s *clusterService) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupServer) (err error) {
 	c := callerOf(stream.Context())
-	if err := c.auditRefusal(c.mayAdminister()); err != nil {
+	if err := c.auditDenial(c.mayAdminister()); err != nil {
 		return err
 	}
 	defer func() { c.auditAdmin(backupNote, "", err) }()
 	if s.cfg.Cluster == nil {
-		return &lease.MemberError{Msg: "a server that keeps nothing on disk has nothing to back up"}
+		return &lease.MemberError{Msg: "an in-memory server has nothing to back up"}
 	}
 	if !s.backups.Enter(maxBackups) {
-		return &lease.ExhaustedError{What: "backups at once", Max: maxBackups}
+		return &lease.ExhaustedError{What: "concurrent backups", Max: maxBackups}
 	}
 	defer s.backups.Leave()
 	ctx, stop := c.monitor(stream.Context(), (*caller).mayAdminister)
 	defer stop()
-	w := bufio.NewWriterSize(chunks{ctx, stream}, backupChunk)
+	w := bufio.NewWriterSize(chunkWriter{ctx, stream}, backupChunk)
 	if err := s.cfg.Cluster.Backup(w); err != nil {
 		return accessLost(ctx, err)
 	}
@@ -177,14 +177,14 @@ func (s *clusterService) Backup(_ *pb.BackupRequest, stream pb.ClusterService_Ba
 	return nil
 }
 
-// chunks sends what is written to it, until ctx says that the caller may not go on.
-type chunks struct {
+// chunkWriter sends each write as a backup message, and fails once the caller loses access.
+type chunkWriter struct {
 	ctx    context.Context
 	stream pb.ClusterService_BackupServer
 }
 
 // Write implements io.Writer. The message has been encoded when it returns.
-func (c chunks) Write(p []byte) (int, error) {
+func (c chunkWriter) Write(p []byte) (int, error) {
 	if err := accessLost(c.ctx, nil); err != nil {
 		return 0, err
 	}

@@ -13,15 +13,15 @@ import (
 	"github.com/distlock/distlock/proto/wire"
 )
 
-// clusterID caches the ID of this cluster. Leases and tokens count from 1 in every
-// cluster, so clients name the cluster that a call is for.
+// clusterID caches this cluster's ID. Lease IDs and tokens start at 1 in every cluster, so
+// clients state which cluster a call is for.
 type clusterID struct {
 	node  func() Node
 	known atomic.Pointer[string]
 }
 
-// get returns the ID. It is "" on an in-memory server, and on a follower of a new
-// cluster that has not learned it yet. Only in the second case is settled false.
+// get returns the ID, which is "" on an in-memory server and on a follower of a new cluster
+// that has not learned it yet. settled is false only in the second case.
 func (c *clusterID) get() (id string, settled bool) {
 	if id := c.known.Load(); id != nil {
 		return *id, true
@@ -33,16 +33,16 @@ func (c *clusterID) get() (id string, settled bool) {
 	return n.ClusterID, settled
 }
 
-// otherClusterError refuses a call that is meant for another cluster.
-type otherClusterError struct{ named, id string }
+// otherClusterError rejects a call that is addressed to another cluster.
+type otherClusterError struct{ requested, id string }
 
 func (e *otherClusterError) Error() string {
-	return "the call is for cluster " + e.named + ", and this is cluster " + e.id + ": nothing was done"
+	return "the call is for cluster " + e.requested + ", but this is cluster " + e.id + "; it was not executed"
 }
 
-// check refuses a call that names another cluster. Only a node that leads or knows a leader
-// is authoritative: the remnant of an old cluster, or a node that does not know its
-// cluster yet, answers that it does not lead. A forwarding member has already checked.
+// check rejects a call that is addressed to another cluster. Only a node that is the leader or
+// knows one is authoritative. A node left over from an old cluster, or one that does not know
+// its cluster yet, returns NOT_LEADER. Forwarded calls were checked by the forwarding member.
 func (c *clusterID) check(call *call, m Manager) error {
 	named := call.headers[wire.ClusterKey]
 	if call.conn.peer || len(named) == 0 {
@@ -58,8 +58,8 @@ func (c *clusterID) check(call *call, m Manager) error {
 	return &otherClusterError{named[0], id}
 }
 
-// announce sends the ID to a client that has named no cluster. It skips what a node
-// answers without a leader, because the node may be the remnant of an old cluster.
+// announce sends the ID to a client that did not specify a cluster. It skips calls that a node
+// can serve without a leader, because the node may be left over from an old cluster.
 func (c *clusterID) announce(ctx context.Context, call *call, method string, req any) {
 	if call.conn.peer || len(call.headers[wire.ClusterKey]) > 0 {
 		return

@@ -17,45 +17,45 @@ import (
 	"github.com/distlock/distlock/proto/wire"
 )
 
-// member is a manager that leads, hears from a leader, or neither. It counts releases.
-type member struct {
+// memberManager is a leader, a follower, or a node without a leader. It counts releases.
+type memberManager struct {
 	manager
 	state    lease.Status
 	released atomic.Int32
 }
 
-func (m *member) Status() lease.Status { return m.state }
+func (m *memberManager) Status() lease.Status { return m.state }
 
-func (m *member) Do(context.Context, lease.Operation) (lease.Reply, error) {
+func (m *memberManager) Do(context.Context, lease.Operation) (lease.Reply, error) {
 	m.released.Add(1)
 	return lease.Reply{}, nil
 }
 
-// TestACallForAnotherClusterIsRefused before anything is done: its numbers are those of
-// other clients here. A member that is alone speaks for no cluster.
-func TestACallForAnotherClusterIsRefused(t *testing.T) {
+// TestCallForOtherClusterIsRejected checks that such a call has no effect, because its lease IDs
+// and tokens belong to other clients here. A member without a leader is not authoritative.
+func TestCallForOtherClusterIsRejected(t *testing.T) {
 	leads, hears, alone := lease.Status{Leader: true}, lease.Status{Hint: "n2:1"}, lease.Status{}
 	for what, c := range map[string]struct {
 		node   Node
 		named  string
 		state  lease.Status
-		reason string // of the refusal; "" for none
-		told   string // the id in the answer's header
+		reason string // of the error; "" for success
+		header string // the cluster ID in the response header
 	}{
-		"its own":                      {Node{ClusterID: "here"}, "here", leads, "", ""},
-		"none named":                   {Node{ClusterID: "here"}, "", leads, "", "here"},
-		"another":                      {Node{ClusterID: "here"}, "there", leads, "OTHER_CLUSTER", ""},
-		"another, at a follower":       {Node{ClusterID: "here"}, "there", hears, "OTHER_CLUSTER", ""},
-		"another, at one that is left": {Node{ClusterID: "here"}, "there", alone, "NOT_LEADER", ""},
-		"before it knows its own":      {Node{}, "there", hears, "NOT_LEADER", ""},
-		"in memory":                    {Node{InMemory: true}, "there", leads, "", ""},
-		"in memory, none named":        {Node{InMemory: true}, "", leads, "", ""},
+		"its own":                   {Node{ClusterID: "here"}, "here", leads, "", ""},
+		"none named":                {Node{ClusterID: "here"}, "", leads, "", "here"},
+		"another":                   {Node{ClusterID: "here"}, "there", leads, "OTHER_CLUSTER", ""},
+		"another, at a follower":    {Node{ClusterID: "here"}, "there", hears, "OTHER_CLUSTER", ""},
+		"another, without a leader": {Node{ClusterID: "here"}, "there", alone, "NOT_LEADER", ""},
+		"before it knows its own":   {Node{}, "there", hears, "NOT_LEADER", ""},
+		"in memory":                 {Node{InMemory: true}, "there", leads, "", ""},
+		"in memory, none named":     {Node{InMemory: true}, "", leads, "", ""},
 	} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := &member{state: c.state}
+				m := &memberManager{state: c.state}
 				r := serve(t, Config{Manager: m, Node: func() Node { return c.node }})
-				ctx := soon(t)
+				ctx := callContext(t)
 				if c.named != "" {
 					ctx = metadata.AppendToOutgoingContext(ctx, wire.ClusterKey, c.named)
 				}
@@ -64,12 +64,12 @@ func TestACallForAnotherClusterIsRefused(t *testing.T) {
 				if reasonOf(err) != c.reason || (err == nil) != (c.reason == "") || (m.released.Load() == 0) != (err != nil) {
 					t.Errorf("%v; released %d times", err, m.released.Load())
 				}
-				if got := append(header.Get(wire.ClusterKey), "")[0]; got != c.told {
-					t.Errorf("the answer is of cluster %q, want %q", got, c.told)
+				if got := append(header.Get(wire.ClusterKey), "")[0]; got != c.header {
+					t.Errorf("the response is from cluster %q, want %q", got, c.header)
 				}
 				if c.reason == ReasonOtherCluster {
 					if info := infoOf(status.Convert(err)); info.GetMetadata()["cluster"] != "here" {
-						t.Errorf("the refusal says %v", info)
+						t.Errorf("the error has details %v", info)
 					}
 				}
 				if c.reason != "" {
@@ -89,12 +89,12 @@ func TestACallForAnotherClusterIsRefused(t *testing.T) {
 	}
 }
 
-// TestAForwardedCallIsNotCheckedAgain: the member that was asked has done that.
-func TestAForwardedCallIsNotCheckedAgain(t *testing.T) {
+// TestForwardedCallSkipsClusterCheck checks that the leader relies on the forwarding member's check.
+func TestForwardedCallSkipsClusterCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		id := &clusterID{node: func() Node { return Node{ClusterID: "here"} }}
 		for _, peer := range []bool{false, true} {
-			err := id.check(&call{conn: &conn{peer: peer}, headers: metadata.Pairs(wire.ClusterKey, "there")}, &member{state: lease.Status{Leader: true}})
+			err := id.check(&call{conn: &conn{peer: peer}, headers: metadata.Pairs(wire.ClusterKey, "there")}, &memberManager{state: lease.Status{Leader: true}})
 			var other *otherClusterError
 			if errors.As(err, &other) == peer {
 				t.Errorf("from a member %v: %v", peer, err)

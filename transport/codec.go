@@ -17,10 +17,9 @@ import (
 	"github.com/distlock/distlock/proto/wire"
 )
 
-// gRPC answers a request that it cannot decode with INTERNAL, before any
-// interceptor. This server answers INVALID_ARGUMENT and names the field: the
-// codec puts the error beside the message instead of failing, and the handler's
-// decoding function takes it from there.
+// gRPC fails an undecodable request with INTERNAL before any interceptor runs. This server
+// returns INVALID_ARGUMENT and names the field instead. To do so, the codec stores the error
+// in an envelope rather than failing, and the handler's decode function returns it.
 
 // envelope carries a message to the codec and an error back.
 type envelope struct {
@@ -28,14 +27,14 @@ type envelope struct {
 	err error
 }
 
-// codec is gRPC's own for protobuf, for requests of at most max bytes.
+// codec wraps gRPC's protobuf codec and limits requests to max bytes.
 type codec struct {
 	encoding.CodecV2
 	max int
 }
 
-// encoded is an encoded message: one that its receiver decodes and whose array
-// it reuses, or one encoded in a wire.Buffer.
+// encoded is a message in wire format: either a request that the receiver decodes itself from
+// a reused slice, or a response in a wire.Buffer.
 type encoded struct{ bytes *[]byte }
 
 // Marshal implements encoding.CodecV2.
@@ -54,28 +53,28 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 	}
 	n := data.Len()
 	if n > c.max {
-		e.err = &lease.InvalidError{Field: "request", Msg: fmt.Sprintf("must be at most %d bytes, and is %d", c.max, n)}
+		e.err = &lease.InvalidError{Field: "request", Msg: fmt.Sprintf("must be at most %d bytes, got %d", c.max, n)}
 	} else if to, ok := e.msg.(encoded); ok {
 		*to.bytes = slices.Grow((*to.bytes)[:0], n)[:n]
 		data.CopyTo(*to.bytes)
 	} else if c.CodecV2.Unmarshal(data, e.msg) != nil {
-		e.err = undecodable(e.msg, data.Materialize())
+		e.err = decodeError(e.msg, data.Materialize())
 	}
 	return nil
 }
 
-// undecodable says why data is not an encoding of msg.
-func undecodable(msg any, data []byte) error {
+// decodeError explains why data is not a valid encoding of msg.
+func decodeError(msg any, data []byte) error {
 	if m, ok := msg.(proto.Message); ok {
-		if field := brokenText(m.ProtoReflect().Descriptor(), data); field != "" {
+		if field := invalidUTF8Field(m.ProtoReflect().Descriptor(), data); field != "" {
 			return &lease.InvalidError{Field: field, Msg: "must be valid UTF-8"}
 		}
 	}
-	return &lease.InvalidError{Field: "request", Msg: "is not a message of this method"}
+	return &lease.InvalidError{Field: "request", Msg: "is not a valid message for this method"}
 }
 
-// brokenText names the first field whose text is not UTF-8, "" for none.
-func brokenText(d protoreflect.MessageDescriptor, data []byte) string {
+// invalidUTF8Field returns the name of the first field that contains invalid UTF-8, or "".
+func invalidUTF8Field(d protoreflect.MessageDescriptor, data []byte) string {
 	for len(data) > 0 {
 		number, kind, n := protowire.ConsumeTag(data)
 		if n < 0 {
@@ -94,8 +93,8 @@ func brokenText(d protoreflect.MessageDescriptor, data []byte) string {
 				if !utf8.Valid(value) {
 					return string(field.Name())
 				}
-			case protoreflect.MessageKind: // for example metadata's entries
-				if brokenText(field.Message(), value) != "" {
+			case protoreflect.MessageKind: // such as a metadata entry
+				if invalidUTF8Field(field.Message(), value) != "" {
 					return string(field.Name())
 				}
 			}
@@ -126,8 +125,8 @@ func withEnvelopes(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
 	return &out
 }
 
-// stream is a server stream that decodes through an envelope, ends with ctx, and reports
-// its messages to the connection's limits.
+// stream is a server stream that decodes through an envelope, uses ctx as its context, and
+// counts its messages against the connection's limits.
 type stream struct {
 	grpc.ServerStream
 	ctx  context.Context
@@ -162,7 +161,7 @@ func (s *stream) SendMsg(msg any) error {
 	return s.ServerStream.SendMsg(out)
 }
 
-// outgoing is an encoded response, which the codec passes to gRPC as it is.
+// outgoing is an encoded response, which the codec passes to gRPC unchanged.
 type outgoing struct{ bytes mem.BufferSlice }
 
 // prepare encodes a response if necessary, and counts it until the client has read it.
@@ -182,7 +181,8 @@ func (c *call) prepare(msg any) (out outgoing, err error) {
 const (
 	// The pool has no buffers between largestPooled and hugePooled.
 	largestPooled, hugePooled = 32 << 10, 1 << 20
-	// messageBytes is where a stream ends a message, so that one more answer fits into largestPooled.
+	// messageBytes is the size at which a stream starts a new message. It leaves space in
+	// largestPooled for one more response.
 	messageBytes = 24 << 10
 )
 

@@ -19,27 +19,26 @@ import (
 	"github.com/distlock/distlock/transport/limits"
 )
 
-// conn is a connection from a client or another member, with all that the server
-// keeps for it.
+// conn is a connection from a client or another member, with the server's state for it.
 type conn struct {
 	net.Conn
 	server   *Server
 	remote   net.Addr
 	limited  *limits.Conn // the same as Conn; nil for a member
 	peer     bool         // from another member
-	inMemory bool         // made by Dial
+	inMemory bool         // created by Dial
 	closed   atomic.Bool  // gRPC closes a lost connection before it cancels the calls on it
 
 	leaf        *x509.Certificate // the client's verified certificate, or nil
-	identity    auth.Identity     // of calls without a token
+	identity    auth.Identity     // used for calls without a token
 	identityErr error
 
-	share     *lease.Share        // of all its Multiplex streams
+	share     *lease.Share        // shared by all its Multiplex streams
 	streams   atomic.Int64        // open Multiplex streams
 	forwarded [lanes]atomic.Int64 // calls being forwarded to the leader
 }
 
-// operationBytes is about the memory of an operation in flight on a stream.
+// operationBytes is the approximate memory cost of one in-flight operation on a stream.
 const operationBytes = 512
 
 // handshake turns an accepted connection into a conn.
@@ -80,7 +79,7 @@ type connAddr struct {
 // RemoteAddr implements net.Conn.
 func (c *conn) RemoteAddr() net.Addr { return connAddr{c.remote, c} }
 
-// connOf returns the connection in a context that gRPC has made for it.
+// connOf returns the connection stored in a context that gRPC created.
 func connOf(ctx context.Context) *conn {
 	p, _ := peer.FromContext(ctx)
 	return p.Addr.(connAddr).conn
@@ -101,11 +100,11 @@ func (c *conn) pace(units int) {
 	}
 }
 
-// clientCancelled reports whether a call that has ended without a response was cancelled
-// by its client, as far as the server can tell. A member sends Abandon instead.
-func (c *conn) clientCancelled() bool { return !c.peer && !c.inMemory && !c.closed.Load() }
+// clientCanceled reports whether a call that ended without a response was canceled by its
+// client, as far as the server can tell. A member sends Abandon instead of canceling.
+func (c *conn) clientCanceled() bool { return !c.peer && !c.inMemory && !c.closed.Load() }
 
-// peerListener marks the connections of other members.
+// peerListener marks the connections it accepts as coming from other members.
 type peerListener struct{ net.Listener }
 
 type peerConn struct{ net.Conn }
@@ -119,7 +118,7 @@ func (l peerListener) Accept() (net.Conn, error) {
 	return peerConn{raw}, nil
 }
 
-// dialedConn is the server's end of a connection that Dial has made.
+// dialedConn is the server's end of a connection created by Dial.
 type dialedConn struct {
 	net.Conn
 	from  net.Addr
@@ -129,22 +128,22 @@ type dialedConn struct {
 // RemoteAddr implements net.Conn.
 func (d dialedConn) RemoteAddr() net.Addr { return d.from }
 
-// Dial returns an in-memory connection for the calls of a client that speaks another
-// protocol. The client has connected from an address, with TLS unless state is nil. It is
-// authenticated, authorized and limited as if it had made this connection itself, but
-// none of its calls counts as cancelled. Dial blocks until Serve runs.
+// Dial returns an in-memory connection for a client that speaks another protocol. from is the
+// client's address, and state is its TLS state, or nil. The client is authenticated, authorized
+// and limited as if it had opened the connection itself, but its calls are never treated as
+// canceled. Dial blocks until Serve is running.
 func (s *Server) Dial(from net.Addr, state *tls.ConnectionState) net.Conn {
 	client, server := net.Pipe()
 	s.inMemory.Put(dialedConn{server, from, state})
 	return client
 }
 
-// refuseFor is how long a connection beyond MaxConnections stays open.
-const refuseFor = time.Second
+// rejectTimeout is how long a connection beyond MaxConnections stays open.
+const rejectTimeout = time.Second
 
-// newRefuser returns a server for connections beyond MaxConnections. It rejects every
-// call, so that their clients learn the reason.
-func (s *Server) newRefuser() *grpc.Server {
+// newRejecter returns a server for connections beyond MaxConnections. It rejects every call,
+// so that clients get a reason instead of a closed connection.
+func (s *Server) newRejecter() *grpc.Server {
 	security := s.cfg.Security
 	security.Began = nil
 	return grpc.NewServer(
@@ -153,10 +152,10 @@ func (s *Server) newRefuser() *grpc.Server {
 			return secured, err
 		})),
 		grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
-			return s.refuse(&lease.ExhaustedError{What: "connections", Max: s.cfg.MaxConnections})
+			return s.reject(&lease.ExhaustedError{What: "connections", Max: s.cfg.MaxConnections})
 		}),
-		grpc.ConnectionTimeout(refuseFor), grpc.MaxConcurrentStreams(8), grpc.MaxHeaderListSize(maxHeaderBytes),
+		grpc.ConnectionTimeout(rejectTimeout), grpc.MaxConcurrentStreams(8), grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10),
-		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: refuseFor, MaxConnectionAgeGrace: refuseFor}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: rejectTimeout, MaxConnectionAgeGrace: rejectTimeout}),
 	)
 }

@@ -17,22 +17,22 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestConnectionsAreBounded: a call on a connection too many is told why. When
-// too many of those are open, further ones are closed at once. A connection
-// without calls makes room.
-func TestConnectionsAreBounded(t *testing.T) {
+// TestConnectionLimit checks that a call on an excess connection gets an error with the reason,
+// that further connections are closed immediately once too many are being rejected, and that
+// an idle connection is evicted for a new one.
+func TestConnectionLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var told atomic.Int64
-		r := serve(t, Config{Manager: running(t), MaxConnections: 2, Refused: func(reason string) {
+		var rejected atomic.Int64
+		r := serve(t, Config{Manager: startManager(t), MaxConnections: 2, Refused: func(reason string) {
 			if reason == ReasonExhausted {
-				told.Add(1)
+				rejected.Add(1)
 			}
 		}})
 		get := func(locks pb.LockServiceClient) error {
 			_, err := locks.Get(t.Context(), &pb.GetRequest{Name: "a"})
 			return err
 		}
-		for range 80 { // whoever only connects keeps nobody out
+		for range 80 { // idle connections do not keep other clients out
 			idle, err := memnet.Dial(t.Context(), r.address)
 			if err != nil {
 				t.Fatal(err)
@@ -53,7 +53,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for range bound.RefusedAtMost + 1 { // one after another, so each is told why
+		for range bound.RefusedAtMost + 1 { // sequentially, so that each gets the reason
 			conn := dial(t, r.address)
 			err := get(pb.NewLockServiceClient(conn))
 			if status.Code(err) != codes.ResourceExhausted || reasonOf(err) != ReasonExhausted {
@@ -62,8 +62,8 @@ func TestConnectionsAreBounded(t *testing.T) {
 			conn.Close()
 			synctest.Wait()
 		}
-		if told.Load() != bound.RefusedAtMost+1 {
-			t.Errorf("counted %d times", told.Load())
+		if rejected.Load() != bound.RefusedAtMost+1 {
+			t.Errorf("counted %d times", rejected.Load())
 		}
 		if err := get(r.locks()); status.Code(err) == codes.ResourceExhausted {
 			t.Errorf("the first connection: %v", err)
@@ -90,7 +90,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 		busy.Close()
 		conn := dial(t, r.address)
 		defer conn.Close()
-		soonTrue(t, "there is room", func() bool {
+		eventually(t, "a new connection is accepted", func() bool {
 			code := status.Code(get(pb.NewLockServiceClient(conn)))
 			return code != codes.ResourceExhausted && code != codes.Unavailable
 		})

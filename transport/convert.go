@@ -19,7 +19,7 @@ import (
 
 func timestamp(ns int64) *timestamppb.Timestamp { return timestamppb.New(time.Unix(0, ns)) }
 
-// duration reads a duration; one out of Go's range is an invalid argument.
+// duration converts d. A value outside time.Duration's range is an invalid argument.
 func duration(field string, d *durationpb.Duration) (time.Duration, error) {
 	if d == nil {
 		return 0, nil
@@ -31,7 +31,7 @@ func duration(field string, d *durationpb.Duration) (time.Duration, error) {
 	return d.AsDuration(), nil
 }
 
-func metas(m map[string]string) []machine.Meta {
+func metaList(m map[string]string) []machine.Meta {
 	if len(m) == 0 {
 		return nil
 	}
@@ -53,9 +53,8 @@ func metaMap(list []machine.Meta) map[string]string {
 	return m
 }
 
-// operations converts requests to the manager's operations. It reuses its
-// memory: an operation is valid until the next one is made. One goroutine may
-// use it.
+// operations converts requests to manager operations. It reuses memory, so an operation is
+// only valid until the next conversion. It is not safe for concurrent use.
 type operations struct {
 	acquire lease.AcquireRequest
 	release lease.ReleaseRequest
@@ -63,10 +62,9 @@ type operations struct {
 	keep    lease.KeepAliveRequest
 }
 
-// of returns the operation that a request of a service asks for. A renewal that another
-// member gets afterwards says what only the context of the call tells here. Errors:
-// *lease.InvalidError.
-func (o *operations) of(ctx context.Context, req any) (lease.Operation, error) {
+// convert returns the operation for a request, or a *lease.InvalidError. For a renewal it also
+// sets req.Recalls from the call's headers, because a forwarded request does not carry them.
+func (o *operations) convert(ctx context.Context, req any) (lease.Operation, error) {
 	switch r := req.(type) {
 	case *pb.AcquireRequest:
 		return &o.acquire, o.fillAcquire(r)
@@ -92,10 +90,10 @@ func (o *operations) of(ctx context.Context, req any) (lease.Operation, error) {
 		return &lease.ForceReleaseRequest{Name: r.GetName(), Token: fence.Token(r.GetToken()), By: r.GetBy()}, nil
 	case *pb.SetMetadataRequest:
 		if r.GetName() == "" {
-			return nil, &lease.InvalidError{Field: "name", Msg: "must be one of the locks of the hold"}
+			return nil, &lease.InvalidError{Field: "name", Msg: "must be one of the hold's locks"}
 		}
 		return &lease.SetMetadataRequest{
-			Lease: lease.ID(r.GetLeaseId()), Name: r.GetName(), Token: fence.Token(r.GetToken()), Metadata: metas(r.GetMetadata()), Replaces: r.GetReplaces(),
+			Lease: lease.ID(r.GetLeaseId()), Name: r.GetName(), Token: fence.Token(r.GetToken()), Metadata: metaList(r.GetMetadata()), Replaces: r.GetReplaces(),
 		}, nil
 	case *pb.RecallRequest:
 		within, err := duration("within", r.GetWithin())
@@ -105,11 +103,11 @@ func (o *operations) of(ctx context.Context, req any) (lease.Operation, error) {
 	case *pb.GrantRequest:
 		ttl, err := duration("ttl", r.GetTtl())
 		return &lease.GrantLeaseRequest{
-			Request: lease.RequestID(r.GetRequestId()), TTL: ttl, Owner: r.GetOwner(), Metadata: metas(r.GetMetadata()),
+			Request: lease.RequestID(r.GetRequestId()), TTL: ttl, Owner: r.GetOwner(), Metadata: metaList(r.GetMetadata()),
 		}, err
 	case *pb.KeepAliveRequest:
 		if len(r.GetLeaseIds())+len(r.GetRequestIds()) > maxKeepAlive {
-			return nil, &lease.InvalidError{Field: "lease_ids", Msg: "must be at most " + strconv.Itoa(maxKeepAlive) + ", with request_ids"}
+			return nil, &lease.InvalidError{Field: "lease_ids", Msg: "must be at most " + strconv.Itoa(maxKeepAlive) + ", including request_ids"}
 		}
 		o.keep.Leases, o.keep.Requests = o.keep.Leases[:0], o.keep.Requests[:0]
 		for _, id := range r.GetLeaseIds() {
@@ -118,17 +116,17 @@ func (o *operations) of(ctx context.Context, req any) (lease.Operation, error) {
 		for _, id := range r.GetRequestIds() {
 			o.keep.Requests = append(o.keep.Requests, lease.RequestID(id))
 		}
-		// Clients that name requests or their cluster are as old as recalls, or younger.
+		// Any client that sends request IDs or a cluster ID is new enough to support recalls.
 		r.Recalls = r.Recalls || len(r.RequestIds) > 0 || len(metadata.ValueFromIncomingContext(ctx, wire.ClusterKey)) > 0
 		o.keep.Recalls = r.Recalls
 		return &o.keep, nil
 	case *pb.RevokeRequest:
 		return &lease.RevokeLeaseRequest{Lease: lease.ID(r.GetLeaseId()), By: r.GetBy()}, nil
 	}
-	return nil, &lease.InvalidError{Field: "call", Msg: "must be one that this server knows"}
+	return nil, &lease.InvalidError{Field: "call", Msg: "must be an operation that this server supports"}
 }
 
-// maxKeepAlive bounds the leases renewed by one message.
+// maxKeepAlive is the most leases that one message can renew.
 const maxKeepAlive = 10_000
 
 func (o *operations) fillAcquire(r *pb.AcquireRequest) error {
@@ -148,7 +146,7 @@ func (o *operations) fillAcquire(r *pb.AcquireRequest) error {
 	case wait < 0:
 		return &lease.InvalidError{Field: "wait", Msg: "must not be negative"}
 	case r.GetWaitForever() && wait != 0:
-		return &lease.InvalidError{Field: "wait", Msg: "is set, and wait_forever too"}
+		return &lease.InvalidError{Field: "wait", Msg: "cannot be combined with wait_forever"}
 	case r.GetWaitForever():
 		wait = lease.WaitForever
 	}
@@ -164,16 +162,16 @@ func (o *operations) fillAcquire(r *pb.AcquireRequest) error {
 		Lease: lease.ID(r.GetLeaseId()), Request: lease.RequestID(r.GetRequestId()),
 		LowestOpen: lease.RequestID(r.GetLowestOpenRequestId()), Attempt: r.GetAttempt(), Names: r.GetNames(), Mode: mode,
 		Limit: r.GetLimit(), Wait: wait, LockDelay: delay, Actor: r.GetActor(),
-		Metadata: metas(r.GetMetadata()), TTL: ttl, Owner: r.GetOwner(), Permits: r.GetPermits(),
+		Metadata: metaList(r.GetMetadata()), TTL: ttl, Owner: r.GetOwner(), Permits: r.GetPermits(),
 	}
 	return nil
 }
 
-// keptAlive is the answer to a renewal. Its error concerns the whole renewal.
-func keptAlive(kept *lease.KeptAlive) (*pb.KeepAliveResponse, error) {
+// keepAliveResponse converts the result of a renewal. An error applies to the whole renewal.
+func keepAliveResponse(kept *lease.KeptAlive) (*pb.KeepAliveResponse, error) {
 	out := &pb.KeepAliveResponse{}
 	for _, k := range kept.Leases {
-		problem, err := problemAlone(k.Err)
+		problem, err := itemProblem(k.Err)
 		if err != nil {
 			return nil, err
 		}
@@ -188,12 +186,12 @@ func keptAlive(kept *lease.KeptAlive) (*pb.KeepAliveResponse, error) {
 			})
 		}
 		for _, r := range kept.Recalls[k.Lease] {
-			result.Recalls = append(result.Recalls, recall(r.Recalled, r.Lease, r.Token, r.Remaining))
+			result.Recalls = append(result.Recalls, recallProto(r.Recalled, r.Lease, r.Token, r.Remaining))
 		}
 		out.Results = append(out.Results, result)
 	}
 	for _, k := range kept.Requests {
-		problem, err := problemAlone(k.Err)
+		problem, err := itemProblem(k.Err)
 		if err != nil {
 			return nil, err
 		}
@@ -208,9 +206,9 @@ func keptAlive(kept *lease.KeptAlive) (*pb.KeepAliveResponse, error) {
 	return out, nil
 }
 
-// recall is the recall of a hold; nil for none. Nobody knows the time left where it
-// is 0.
-func recall(r *machine.Recalled, id lease.ID, token fence.Token, left time.Duration) *pb.Recall {
+// recallProto converts a recall, and returns nil if r is nil. A left of 0 means that the
+// remaining time is unknown.
+func recallProto(r *machine.Recalled, id lease.ID, token fence.Token, left time.Duration) *pb.Recall {
 	if r == nil {
 		return nil
 	}
@@ -223,9 +221,9 @@ func recall(r *machine.Recalled, id lease.ID, token fence.Token, left time.Durat
 	return out
 }
 
-// problemAlone returns the problem of one lease or request among several. An
-// error that is no refusal concerns all of them, and is returned.
-func problemAlone(err error) (*pb.Problem, error) {
+// itemProblem returns the problem for one lease or request in a renewal. Any error other than
+// a *lease.Refusal applies to the whole renewal, and is returned as an error.
+func itemProblem(err error) (*pb.Problem, error) {
 	var refusal *lease.Refusal
 	if errors.As(err, &refusal) {
 		return problemOf(refusal), nil
@@ -236,19 +234,19 @@ func problemAlone(err error) (*pb.Problem, error) {
 func tokenCheck(c lease.TokenCheck) *pb.CheckTokenResponse {
 	out := &pb.CheckTokenResponse{Live: c.Live, CurrentToken: uint64(c.Current), LastToken: uint64(c.Last), Floor: uint64(c.Floor)}
 	if r := c.Recall; r != nil {
-		out.Recall = recall(r.Recalled, r.Lease, r.Token, r.Remaining)
+		out.Recall = recallProto(r.Recalled, r.Lease, r.Token, r.Remaining)
 	}
 	return out
 }
 
-func held(g *machine.Hold, ttl time.Duration) *pb.Hold {
+func holdProto(g *machine.Hold, ttl time.Duration) *pb.Hold {
 	out := wire.NewGranted()
-	fill(out, g, ttl)
+	fillGranted(out, g, ttl)
 	return &out.Hold
 }
 
-// fill puts a hold into an empty answer.
-func fill(p *wire.Granted, g *machine.Hold, ttl time.Duration) {
+// fillGranted writes a hold into an empty response.
+func fillGranted(p *wire.Granted, g *machine.Hold, ttl time.Duration) {
 	out := &p.Hold
 	out.Token, out.LeaseId, out.Mode, out.Permits = uint64(g.Token), uint64(g.Lease), pb.Mode(g.Mode), g.Permits
 	at := time.Unix(0, g.Since)
@@ -271,7 +269,7 @@ func fill(p *wire.Granted, g *machine.Hold, ttl time.Duration) {
 	}
 }
 
-// holders also takes the time left of those that are recalled, by token.
+// holders converts a list of holders. left gives the remaining time of recalled holds by token.
 func holders(list []machine.Holder, left map[fence.Token]time.Duration) []*pb.Holder {
 	var out []*pb.Holder
 	for _, h := range list {
@@ -279,7 +277,7 @@ func holders(list []machine.Holder, left map[fence.Token]time.Duration) []*pb.Ho
 			Token: uint64(h.Token), Floor: uint64(h.Floor), LeaseId: uint64(h.Lease), Owner: h.Owner,
 			Mode: pb.Mode(h.Mode), Since: timestamp(h.Since), Actor: h.Actor, Metadata: metaMap(h.Metadata), Principal: h.Principal,
 			Permits: h.Permits, MetadataRevision: h.MetadataRevision, HandedOverBy: uint64(h.HandedOverBy),
-			Recall: recall(h.Recall, h.Lease, h.Token, left[h.Token]),
+			Recall: recallProto(h.Recall, h.Lease, h.Token, left[h.Token]),
 		}
 		if h.LockDelay > 0 {
 			p.LockDelay = durationpb.New(time.Duration(h.LockDelay))
@@ -318,7 +316,7 @@ func leaseInfo(l lease.LeaseInfo) *pb.Lease {
 		HoldCount: int32(len(l.Holds)), Principal: l.Principal,
 	}
 	for i := range l.Holds[:min(len(l.Holds), machine.MaxListed)] {
-		out.Holds = append(out.Holds, held(&l.Holds[i], 0))
+		out.Holds = append(out.Holds, holdProto(&l.Holds[i], 0))
 	}
 	for _, w := range l.Waits {
 		out.WaitingCount += int32(len(w.Names))
@@ -330,9 +328,9 @@ func leaseInfo(l lease.LeaseInfo) *pb.Lease {
 	return out
 }
 
-// kinds are the machine's events as the API names them. Events of a lease alone
-// concern no lock, and are left out.
-var kinds = map[machine.EventKind]pb.Event_Kind{
+// eventKinds maps state machine events to API events. Lease-only events are omitted, because
+// they concern no lock.
+var eventKinds = map[machine.EventKind]pb.Event_Kind{
 	machine.EventQueued:       pb.Event_KIND_QUEUED,
 	machine.EventGranted:      pb.Event_KIND_GRANTED,
 	machine.EventHoldEnded:    pb.Event_KIND_ENDED,
@@ -345,9 +343,9 @@ var kinds = map[machine.EventKind]pb.Event_Kind{
 	machine.EventRecalled:     pb.Event_KIND_RECALLED,
 }
 
-// event appends an event of the machine, once for each wanted lock in it.
-func event(list []*pb.Event, e lease.Event, wanted func(name string) bool) []*pb.Event {
-	kind, ok := kinds[e.Kind]
+// appendEvent appends one API event for each wanted lock in e.
+func appendEvent(list []*pb.Event, e lease.Event, wanted func(name string) bool) []*pb.Event {
+	kind, ok := eventKinds[e.Kind]
 	if !ok {
 		return list
 	}

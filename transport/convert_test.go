@@ -10,8 +10,8 @@ import (
 	"github.com/distlock/distlock/proto/wire"
 )
 
-// TestWhichClientsUnderstandRecalls: a renewal says so, or has what no client without
-// recalls sends. A member that sends it on says so too.
+// TestWhichClientsUnderstandRecalls checks that a renewal signals recall support explicitly or by
+// using a newer feature, and that the forwarded request signals it too.
 func TestWhichClientsUnderstandRecalls(t *testing.T) {
 	cluster := metadata.MD{wire.ClusterKey: {"c"}}
 	for what, x := range map[string]struct {
@@ -24,9 +24,9 @@ func TestWhichClientsUnderstandRecalls(t *testing.T) {
 		"the client names requests": {nil, &pb.KeepAliveRequest{LeaseIds: []uint64{1}, RequestIds: []uint64{2}}, true},
 		"the client names clusters": {cluster, &pb.KeepAliveRequest{LeaseIds: []uint64{1}}, true},
 	} {
-		op, err := new(operations).of(metadata.NewIncomingContext(t.Context(), x.headers), x.req)
+		op, err := new(operations).convert(metadata.NewIncomingContext(t.Context(), x.headers), x.req)
 		if err != nil || op.(*lease.KeepAliveRequest).Recalls != x.want || x.req.GetRecalls() != x.want {
-			t.Errorf("%s: %v, sent on as %v, %v", what, op, x.req, err)
+			t.Errorf("%s: %v, forwarded as %v, %v", what, op, x.req, err)
 		}
 	}
 }

@@ -24,10 +24,10 @@ import (
 // Domain is the ErrorInfo domain of every error.
 const Domain = "distlock"
 
-// Reasons that do not come from the machine.
+// Reasons that do not come from the state machine.
 const (
 	ReasonWaitTimeout    = "WAIT_TIMEOUT"
-	ReasonExhausted      = string(machine.ReasonExhausted) // also of the server's bounds
+	ReasonExhausted      = string(machine.ReasonExhausted) // also used for the server's own limits
 	ReasonNotLeader      = "NOT_LEADER"
 	ReasonStopping       = "STOPPING"
 	ReasonOutcomeUnknown = "OUTCOME_UNKNOWN"
@@ -39,13 +39,12 @@ const (
 	ReasonMembership     = "MEMBERSHIP"
 	ReasonInternal       = "INTERNAL"
 	ReasonOtherCluster   = "OTHER_CLUSTER"
-	ReasonDenied         = "PERMISSION_DENIED" // by the policy
+	ReasonDenied         = "PERMISSION_DENIED" // denied by the policy
 	ReasonLevel          = "LEVEL_TOO_LOW"
-	ReasonUnimplemented  = "UNIMPLEMENTED" // by the leader
+	ReasonUnimplemented  = "UNIMPLEMENTED" // the leader does not support the call
 )
 
-// codeOf is the one table of reasons: every error that leaves the server has
-// a row.
+// codeOf maps reasons to gRPC codes. Every error that the server returns has an entry.
 var codeOf = map[string]codes.Code{
 	string(machine.ReasonLeaseNotFound):     codes.NotFound,
 	string(machine.ReasonLeaseEnded):        codes.FailedPrecondition,
@@ -88,7 +87,7 @@ var codeOf = map[string]codes.Code{
 	auth.CertificateUnnamed:                 codes.Unauthenticated,
 }
 
-// Status converts an error of the manager to the status that the API returns for it.
+// Status converts a manager error to the status that the API returns for it.
 func Status(err error) error { return toStatus(err) }
 
 // asStatus is toStatus, but keeps an error that is already a status.
@@ -99,8 +98,8 @@ func asStatus(err error) error {
 	return toStatus(err)
 }
 
-// toStatus turns any error of the manager into a status with an ErrorInfo and,
-// where the error is about a lock or lease, a Problem.
+// toStatus converts a manager error to a status with an ErrorInfo. Errors about a lock or
+// lease also get a Problem.
 func toStatus(err error) error {
 	if err == nil {
 		return nil
@@ -110,15 +109,14 @@ func toStatus(err error) error {
 	if problem != nil {
 		list = append(list, protoadapt.MessageV1Of(problem))
 	}
-	s, err2 := status.New(codeOf[info.GetReason()], short(err.Error())).WithDetails(list...)
+	s, err2 := status.New(codeOf[info.GetReason()], truncateMessage(err.Error())).WithDetails(list...)
 	if err2 != nil { // only for codes.OK, which is not in the table
-		return status.Error(codes.Internal, short(err.Error()))
+		return status.Error(codes.Internal, truncateMessage(err.Error()))
 	}
 	return s.Err()
 }
 
-// details returns the details of an error, cut so that they fit into a header;
-// problem is nil where there is nothing to say.
+// details returns an error's details, truncated to fit in a header. The Problem may be nil.
 func details(err error) (*errdetails.ErrorInfo, *pb.Problem) {
 	reason, problem := describe(err)
 	info := &errdetails.ErrorInfo{Reason: reason, Domain: Domain}
@@ -138,33 +136,33 @@ func details(err error) (*errdetails.ErrorInfo, *pb.Problem) {
 	}
 	if problem != nil {
 		problem.Reason = reason
-		fit(problem)
+		shrinkProblem(problem)
 	}
 	return info, problem
 }
 
-// A status travels in HTTP/2 headers, its details in base64 and its message
-// twice, once percent-encoded. Many clients refuse more than 8 KiB of headers.
+// A status is sent in HTTP/2 headers, with its details in base64 and its message twice (once
+// percent-encoded). Many clients reject more than 8 KiB of headers.
 const (
 	maxProblem = 3 << 10
 	maxMessage = 700
 )
 
-// short cuts a message that contains long names.
-func short(message string) string { return cut(message, maxMessage) }
+// truncateMessage limits the length of an error message, which may contain long names.
+func truncateMessage(message string) string { return truncate(message, maxMessage) }
 
-// cut cuts a text to at most most bytes.
-func cut(text string, most int) string {
-	if len(text) <= most {
+// truncate shortens text to the given number of bytes, including an ellipsis.
+func truncate(text string, limit int) string {
+	if len(text) <= limit {
 		return text
 	}
-	return strings.ToValidUTF8(text[:most-len("…")], "") + "…"
+	return strings.ToValidUTF8(text[:limit-len("…")], "") + "…"
 }
 
-// fit shortens a problem's lists, the least important first, and then its texts, until
-// the problem fits. Counts and positions still include what is left out.
-func fit(p *pb.Problem) {
-	for _, less := range []func(*pb.Obstacle){
+// shrinkProblem shortens a problem's lists, least important first, and then its strings, until
+// it fits in maxProblem. Counts and positions still include the omitted entries.
+func shrinkProblem(p *pb.Problem) {
+	for _, shrink := range []func(*pb.Obstacle){
 		func(o *pb.Obstacle) {
 			for _, w := range o.Ahead {
 				w.Metadata = nil
@@ -183,7 +181,7 @@ func fit(p *pb.Problem) {
 			if proto.Size(p) <= maxProblem {
 				return
 			}
-			less(o)
+			shrink(o)
 		}
 	}
 	for len(p.Obstacles) > 1 && proto.Size(p) > maxProblem {
@@ -193,29 +191,29 @@ func fit(p *pb.Problem) {
 		p.Circle = p.Circle[:len(p.Circle)-1]
 	}
 	if proto.Size(p) > maxProblem {
-		cutTexts(p.ProtoReflect())
+		truncateStrings(p.ProtoReflect())
 	}
 }
 
-// cutTexts cuts all texts of a message that can be long, except the names of locks.
-func cutTexts(m protoreflect.Message) {
+// truncateStrings truncates the strings in a message that can be long, except lock names.
+func truncateStrings(m protoreflect.Message) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
 		case f.IsMap(), f.IsList() && f.Message() == nil, f.Name() == "name":
 		case f.Kind() == protoreflect.StringKind:
-			m.Set(f, protoreflect.ValueOfString(cut(v.String(), 128)))
+			m.Set(f, protoreflect.ValueOfString(truncate(v.String(), 128)))
 		case f.IsList():
 			for i := range v.List().Len() {
-				cutTexts(v.List().Get(i).Message())
+				truncateStrings(v.List().Get(i).Message())
 			}
 		case f.Message() != nil:
-			cutTexts(v.Message())
+			truncateStrings(v.Message())
 		}
 		return true
 	})
 }
 
-// describe finds an error's reason in the table, and its problem.
+// describe returns an error's reason, which is a key of codeOf, and its problem.
 func describe(err error) (string, *pb.Problem) {
 	var (
 		held      *lease.HeldError

@@ -28,9 +28,9 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// table maps every error of the manager to its status. The client's tests,
-// which go through a server, cover the reverse.
-var table = []struct {
+// errorTable maps every manager error to its status. The client's tests, which go through a
+// server, cover the reverse mapping.
+var errorTable = []struct {
 	err    error
 	code   codes.Code
 	reason string
@@ -63,7 +63,7 @@ var table = []struct {
 	{lease.ErrStopping, codes.Unavailable, "STOPPING"},
 	{lease.ErrLogFailed, codes.Unavailable, "LOG_FAILED"},
 	{lease.ErrOutcomeUnknown, codes.Unavailable, "OUTCOME_UNKNOWN"},
-	// That the outcome is unknown matters more than the reason for it.
+	// An unknown outcome takes precedence over its cause.
 	{fmt.Errorf("%w: %w", lease.ErrOutcomeUnknown, lease.ErrLogFailed), codes.Unavailable, "OUTCOME_UNKNOWN"},
 	{lease.ErrSuperseded, codes.Aborted, "SUPERSEDED"},
 	{lease.ErrDetached, codes.Canceled, "CANCELED"},
@@ -79,12 +79,12 @@ var table = []struct {
 	{&auth.AuthError{Reason: auth.TokenExpired, Message: "x"}, codes.Unauthenticated, "TOKEN_EXPIRED"},
 	{&auth.AuthError{Reason: auth.CertificateExpired, Message: "x"}, codes.Unauthenticated, "CERTIFICATE_EXPIRED"},
 	{&auth.AuthError{Reason: auth.CertificateUnnamed, Message: "x"}, codes.Unauthenticated, "CERTIFICATE_UNNAMED"},
-	{errors.New("what nobody thought of"), codes.Internal, "INTERNAL"},
+	{errors.New("unexpected error"), codes.Internal, "INTERNAL"},
 }
 
 func TestEveryErrorHasItsCodeAndReason(t *testing.T) {
 	unseen := maps.Clone(codeOf)
-	for _, row := range table {
+	for _, row := range errorTable {
 		for _, err := range []error{row.err, fmt.Errorf("wrapped: %w", row.err)} {
 			s, ok := status.FromError(toStatus(err))
 			if !ok || s.Code() != row.code || s.Message() != err.Error() {
@@ -106,10 +106,10 @@ func TestEveryErrorHasItsCodeAndReason(t *testing.T) {
 		t.Errorf("no error of the table above has reason %s", reason)
 	}
 	if toStatus(nil) != nil {
-		t.Error("no error became one")
+		t.Error("nil was converted to an error")
 	}
 	if info := infoOf(status.Convert(toStatus(&lease.MemberError{Msg: "too few answer", Temporary: true}))); info.GetMetadata()["temporary"] != "true" {
-		t.Errorf("a refusal of now does not say so: %v", info)
+		t.Errorf("a temporary error is not marked as temporary: %v", info)
 	}
 	leader := infoOf(status.Convert(toStatus(&lease.NotLeaderError{Hint: "10.0.0.2:50051"}))).GetMetadata()["leader"]
 	if leader != "10.0.0.2:50051" {
@@ -121,9 +121,9 @@ func TestEveryErrorHasItsCodeAndReason(t *testing.T) {
 	}
 }
 
-// TestEveryReasonOfTheMachineHasARow reads the machine's source, so that a
-// reason added there cannot be forgotten here.
-func TestEveryReasonOfTheMachineHasARow(t *testing.T) {
+// TestEveryMachineReasonHasACode parses the state machine's source, so that a reason added
+// there cannot be forgotten here.
+func TestEveryMachineReasonHasACode(t *testing.T) {
 	file, err := parser.ParseFile(token.NewFileSet(), "../lease/machine/result.go", nil, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -149,9 +149,9 @@ func TestEveryReasonOfTheMachineHasARow(t *testing.T) {
 	}
 }
 
-// TestTheDocumentedTableIsTheTable: the table of reasons and codes in the docs
-// is that of the code, in both directions.
-func TestTheDocumentedTableIsTheTable(t *testing.T) {
+// TestDocumentedReasonsMatchCode checks that the table of reasons and codes in the docs matches
+// codeOf, in both directions.
+func TestDocumentedReasonsMatchCode(t *testing.T) {
 	text, err := os.ReadFile("../docs/api.md")
 	if err != nil {
 		t.Fatal(err)
@@ -186,7 +186,7 @@ func TestTheDocumentedTableIsTheTable(t *testing.T) {
 	}
 }
 
-// canonical is a code's name as the API writes it: NOT_FOUND.
+// canonical returns a code's name as the API spells it, such as NOT_FOUND.
 func canonical(c codes.Code) string {
 	var b strings.Builder
 	for i, r := range c.String() {
@@ -216,7 +216,7 @@ func problemIn(s *status.Status) *pb.Problem {
 	return nil
 }
 
-func TestProblemTellsTheWholeStory(t *testing.T) {
+func TestProblemIncludesAllDetails(t *testing.T) {
 	at := time.Unix(1_700_000_000, 5)
 	got := problemIn(status.Convert(toStatus(&lease.Refusal{
 		Reason: machine.ReasonNotHeld, Name: "a", Lease: 2, Token: 3, Current: 8, Last: 9, GrantedSince: true,
@@ -265,9 +265,8 @@ func TestProblemTellsTheWholeStory(t *testing.T) {
 	}
 }
 
-// TestErrorsFitIntoHeaders builds the largest errors there can be. They must
-// fit into the 8 KiB of headers that many clients accept, and still say who
-// holds the lock.
+// TestErrorsFitIntoHeaders builds the largest possible errors. They must fit in the 8 KiB of
+// headers that many clients accept, and still identify the holder.
 func TestErrorsFitIntoHeaders(t *testing.T) {
 	long := func(n int, with string) string { return strings.Repeat(with, n/len(with)) }
 	meta := []machine.Meta{{Key: "k", Value: long(4090, "m")}}
@@ -309,7 +308,7 @@ func TestErrorsFitIntoHeaders(t *testing.T) {
 				t.Errorf("%T: too much was left out: %v", err, o)
 			}
 		case p.GetReason() == "DEADLOCK" && len(p.GetCircle()) == 0:
-			t.Error("nothing is left of the circle")
+			t.Error("nothing is left of the cycle")
 		}
 	}
 	// An error that fits is not shortened.

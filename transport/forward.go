@@ -32,49 +32,48 @@ import (
 	"github.com/distlock/distlock/proto/wire"
 )
 
-// forwarder sends unary calls that only the leader can answer to the leader,
-// so that any client works with any node.
+// forwarder sends unary calls that only the leader can serve to the leader, so that any client
+// works with any node.
 type forwarder struct {
 	cluster  Cluster
 	m        Manager
 	gate     *gate
 	stopping context.Context
 	work     workers
-	alone    bool // no other node ever leads
-	// leaderless bounds how long a call waits for a leader. After that the client
-	// may find another node that reaches the leader.
-	leaderless time.Duration
-	background sync.WaitGroup // goroutines of waits
-	waits      proxyWaits
-	forwarded  [lanes]bound.Count
+	alone    bool // no other node can become leader
+	// leaderTimeout limits how long a call waits for a leader. After that, the client can try
+	// another node that may reach the leader.
+	leaderTimeout time.Duration
+	background    sync.WaitGroup // goroutines started by waits
+	waits         proxyWaits
+	forwarded     [lanes]bound.Count
 }
 
 func newForwarder(cluster Cluster, m Manager, gate *gate, stopping context.Context, work workers, leaderless time.Duration) *forwarder {
-	f := &forwarder{cluster: cluster, m: m, gate: gate, stopping: stopping, work: work, leaderless: leaderless}
+	f := &forwarder{cluster: cluster, m: m, gate: gate, stopping: stopping, work: work, leaderTimeout: leaderless}
 	f.waits.f = f
 	return f
 }
 
-// Forwarded calls use lanes, each with its own connection to the leader: calls
-// that wait in queues must not use up the connection that renewals need.
+// Forwarded calls are split into lanes, each with its own connection to the leader, so that
+// calls waiting for a lock cannot exhaust the connection that renewals need.
 const (
-	laneKeep = iota // calls that keep or give back: renewals, releases
-	laneCall        // other calls that are answered at once
-	laneWait        // acquisitions that may wait, their renewals and their ends
+	laneRenew = iota // renewals and releases
+	laneCall         // other calls that return immediately
+	laneWait         // acquisitions that may wait, and the calls that renew or abandon them
 	lanes
 )
 
-// maxForwarded bounds the calls under way on one lane; beyond it, and up to
-// mostForwarded, a connection may have its equal part of them. That is less than
-// the leader accepts on one connection, where one call more would wait without a
-// word.
-const maxForwarded, mostForwarded = 8000, 9500
+// maxForwarded limits the concurrent calls on one lane. Above it, only connections within their
+// equal share get more, up to maxForwardedHard. That is below the leader's per-connection
+// stream limit, at which further calls would block without an error.
+const maxForwarded, maxForwardedHard = 8000, 9500
 
-// enter counts a call on a lane, if there is room for it.
+// enter counts a call against a lane's limit, and reports whether it was admitted.
 func (f *forwarder) enter(c *conn, lane int) (leave func(), ok bool) {
 	all, own := &f.forwarded[lane], &c.forwarded[lane]
 	n := own.Add(1)
-	if all.Enter(maxForwarded) || n <= c.server.limiter.Share(maxForwarded) && all.Enter(mostForwarded) {
+	if all.Enter(maxForwarded) || n <= c.server.limiter.Share(maxForwarded) && all.Enter(maxForwardedHard) {
 		return func() {
 			own.Add(-1)
 			all.Leave()
@@ -91,60 +90,60 @@ func laneOf(req any) int {
 			return laneWait
 		}
 	case *pb.KeepAliveRequest, *pb.ReleaseRequest, *pb.AbandonRequest, *pb.RevokeRequest:
-		return laneKeep
+		return laneRenew
 	}
 	return laneCall
 }
 
-// betweenTries is how long a call waits before it asks again.
-const betweenTries = 15 * time.Millisecond
+// retryInterval is how long a call waits before it retries.
+const retryInterval = 15 * time.Millisecond
 
-// unary tries the call here first, which is all when this node leads. As long
-// as the answer is that another node leads, it asks the leader.
+// unary tries the call locally first, which is all it takes if this node is the leader. While
+// the result is NOT_LEADER, it retries at the current leader.
 func (f *forwarder) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (_ any, err error) {
 	c := callerOf(ctx)
 	if f.cluster == nil || c.call.conn.peer {
 		return handler(ctx, req)
 	}
 	work, principal := f.work.forRequest(req), c.principal
-	again := false // a leader's answer was lost, and the request was sent again
+	retried := false // a leader's response was lost, so the request is being retried
 	waited := false
-	acquire := f.name(req)
+	acquire := f.assignRequestID(req)
 	if acquire != nil {
 		defer func() {
-			if err != nil && (again || !definite(err) || waited && notLeading(err)) {
-				f.waits.settle(acquire, principal)
+			if err != nil && (retried || !isDefinite(err) || waited && isNotLeader(err)) {
+				f.waits.abandonLater(acquire, principal)
 			}
 		}()
-		defer f.waits.keep(acquire, principal)()
+		defer f.waits.keepAlive(acquire, principal)()
 	}
 	defer func() {
-		if again && undone(err) {
+		if retried && rejectedUnchecked(err) {
 			err = lease.ErrOutcomeUnknown
 		}
 	}()
-	unheard := false // a leader that an attempt has reached did not answer it
+	unanswered := false // an attempt reached a leader but got no response
 	defer func() {
-		if unheard && !shows(req, err) {
+		if unanswered && !auditedByLeader(req, err) {
 			auditUnanswered(ctx, info.FullMethod, req)
 		}
 	}()
 	began := time.Now()
 	resp, err := handler(ctx, req)
-	waited = time.Since(began) > betweenTries // it may have had a place in a queue
-	until := time.Now().Add(f.leaderless)
+	waited = time.Since(began) > retryInterval // the request may have been queued
+	until := time.Now().Add(f.leaderTimeout)
 	lane := laneOf(req)
-	if notLeading(err) {
+	if isNotLeader(err) {
 		if leave, ok := f.enter(c.call.conn, lane); ok {
 			defer leave()
 		} else {
-			return nil, &lease.ExhaustedError{What: "calls that this node forwards to the leader", Max: maxForwarded}
+			return nil, &lease.ExhaustedError{What: "calls forwarded to the leader", Max: maxForwarded}
 		}
 	}
-	for notLeading(err) && time.Now().Before(until) {
+	for isNotLeader(err) && time.Now().Before(until) {
 		var conn grpc.ClientConnInterface
-		var known error
-		if what := ignoredByFirst(req); what != "" && !f.gate.reached(secondLevel) { // the leader may run the first build
+		var leaderErr error
+		if what := ignoredByFirstBuild(req); what != "" && !f.gate.reached(secondLevel) { // the leader may run the first build
 			err = &lease.LevelError{What: what, Level: machine.Level(f.gate.level.Load()), Needs: secondLevel}
 			break
 		}
@@ -152,62 +151,60 @@ func (f *forwarder) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 			wait, cancel := context.WithDeadline(ctx, until)
 			defer cancel()
 			defer context.AfterFunc(f.stopping, cancel)()
-			var led context.Context
-			if conn, led, known = f.cluster.Leader(wait, lane); known != nil || conn == nil {
+			var leaderCtx context.Context
+			if conn, leaderCtx, leaderErr = f.cluster.Leader(wait, lane); leaderErr != nil || conn == nil {
 				return
 			}
 			began := time.Now()
-			var silent bool
-			resp, silent, err = f.send(ctx, led, conn, principal, info.FullMethod, req)
-			unheard = unheard || silent
-			if errors.Is(err, errAnswerLost) {
-				again = true
+			var noResponse bool
+			resp, noResponse, err = f.send(ctx, leaderCtx, conn, principal, info.FullMethod, req)
+			unanswered = unanswered || noResponse
+			if errors.Is(err, errResponseLost) {
+				retried = true
 				if acquire != nil {
 					acquire.Attempt++
 				}
 			}
-			if time.Since(began) > betweenTries { // it was not refused at once
-				waited, until = true, time.Now().Add(f.leaderless)
+			if time.Since(began) > retryInterval { // not rejected immediately
+				waited, until = true, time.Now().Add(f.leaderTimeout)
 			}
 		})
 		switch {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
-		case f.stopping.Err() != nil && notLeading(err):
+		case f.stopping.Err() != nil && isNotLeader(err):
 			return nil, lease.ErrStopping
-		case known != nil:
+		case leaderErr != nil:
 			return nil, err // there is no leader
-		case conn == nil: // this node leads now, and the call may have waited long
+		case conn == nil: // this node has become leader; credentials may have expired meanwhile
 			fresh, expired := f.gate.authenticate(c.call)
 			if expired != nil {
-				return nil, c.auditRefusal(expired)
+				return nil, c.auditDenial(expired)
 			}
 			*c = fresh
 			resp, err = handler(ctx, req)
 		}
-		if notLeading(err) {
+		if isNotLeader(err) {
 			work.yield(func() {
 				select {
-				case <-time.After(betweenTries):
+				case <-time.After(retryInterval):
 				case <-ctx.Done():
 				}
 			})
 		}
 	}
-	if again && err != nil && endedAlready(err) {
-		// The lost answer was a refusal, or the hold that it granted is over. The
-		// client knows of one attempt only: for the client the outcome is unknown,
-		// until it asks again.
+	if retried && err != nil && isRequestEnded(err) {
+		// Either the lost response was a refusal, or the hold that it granted has ended. The client
+		// knows of only one attempt, so from its point of view the outcome is unknown until it retries.
 		return nil, lease.ErrOutcomeUnknown
 	}
 	return resp, err
 }
 
-// name gives an id to a request without one, so that it can be sent again. If
-// the request is an Acquire, name returns it: this node then has to renew and
-// abandon it, like a client that names its requests. A node that is alone has
-// nobody to send it to.
-func (f *forwarder) name(req any) *pb.AcquireRequest {
+// assignRequestID gives an ID to a request that has none, so that it can be retried. If that
+// request is an Acquire, it is returned, and this node must renew and abandon it as a client
+// with its own request IDs would. A standalone node assigns no IDs, because it never forwards.
+func (f *forwarder) assignRequestID(req any) *pb.AcquireRequest {
 	if f.alone {
 		return nil
 	}
@@ -233,12 +230,12 @@ func (f *forwarder) name(req any) *pb.AcquireRequest {
 	return nil
 }
 
-// secondLevel is the level from which on no member runs the first build.
+// secondLevel is the lowest feature level at which no member runs the first build.
 const secondLevel = machine.FirstLevel + 1
 
-// ignoredByFirst names what the first build would ignore in a request, to report
-// success for something else; "" for nothing. Calls that it lacks it refuses itself.
-func ignoredByFirst(req any) string {
+// ignoredByFirstBuild returns the feature in req that the first build would silently ignore
+// while reporting success, or "". That build rejects unknown methods by itself.
+func ignoredByFirstBuild(req any) string {
 	switch r := req.(type) {
 	case *pb.AcquireRequest:
 		if r.GetPermits() > 1 {
@@ -246,7 +243,7 @@ func ignoredByFirst(req any) string {
 		}
 	case *pb.ReleaseRequest:
 		if r.GetToLeaseId() != 0 {
-			return "hand-overs"
+			return "handovers"
 		}
 	case *pb.ListRequest:
 		if r.GetOwner() != "" || r.GetPrincipal() != "" {
@@ -256,13 +253,12 @@ func ignoredByFirst(req any) string {
 	return ""
 }
 
-// randomLevel is the level at which a request under a lease may have an id that
-// is not a sequence number.
+// randomLevel is the feature level at which requests under an explicit lease may have random
+// IDs instead of sequence numbers.
 const randomLevel = 2
 
-// definite reports whether an error says that nothing was done, and nothing
-// will be.
-func definite(err error) bool {
+// isDefinite reports whether err guarantees that the request did not and will not take effect.
+func isDefinite(err error) bool {
 	reason, _ := describe(err)
 	if _, ok := status.FromError(err); ok {
 		reason = reasonOf(err)
@@ -274,8 +270,8 @@ func definite(err error) bool {
 	return true
 }
 
-// atLeader makes one attempt of this node's own operation: here when this node
-// leads, there when another does.
+// atLeader makes one attempt at an operation that this node originates. It executes here if
+// this node is the leader, and otherwise calls there with a connection to the leader.
 func (f *forwarder) atLeader(ctx context.Context, here lease.Operation, there func(grpc.ClientConnInterface) error) error {
 	conn, _, err := f.cluster.Leader(ctx, laneWait)
 	switch {
@@ -288,12 +284,12 @@ func (f *forwarder) atLeader(ctx context.Context, here lease.Operation, there fu
 	return err
 }
 
-// settle sends Abandon for a request that this node has named, until it is
-// answered; once the server stops, it reports false if that is not at once.
-func (f *forwarder) settle(leaseID, request uint64, principal string) bool {
+// abandonWithRetry sends Abandon for a request whose ID this node assigned, and retries until it
+// succeeds. Once the server is stopping, it returns false after the first failure.
+func (f *forwarder) abandonWithRetry(leaseID, request uint64, principal string) bool {
 	by := lease.Caller{Principal: principal}
-	for pause := betweenTries; ; pause = min(2*pause, time.Second) {
-		ctx, cancel := context.WithTimeout(forwardedFor(context.Background(), principal), max(f.leaderless, time.Second))
+	for pause := retryInterval; ; pause = min(2*pause, time.Second) {
+		ctx, cancel := context.WithTimeout(forwardedFor(context.Background(), principal), max(f.leaderTimeout, time.Second))
 		err := f.atLeader(ctx, &lease.AbandonRequest{Caller: by, Lease: lease.ID(leaseID), Requests: []lease.RequestID{lease.RequestID(request)}},
 			func(conn grpc.ClientConnInterface) error {
 				_, err := pb.NewLockServiceClient(conn).Abandon(ctx, &pb.AbandonRequest{LeaseId: leaseID, RequestId: request})
@@ -311,19 +307,19 @@ func (f *forwarder) settle(leaseID, request uint64, principal string) bool {
 	}
 }
 
-// errAnswerLost is an ErrNotLeader: the call reached a leader, which may have
-// executed it, and the answer was lost.
-var errAnswerLost = fmt.Errorf("%w: its answer was lost", lease.ErrNotLeader)
+// errResponseLost wraps ErrNotLeader. It means that the call reached a leader, which may have
+// executed it, but the response was lost.
+var errResponseLost = fmt.Errorf("%w: the response was lost", lease.ErrNotLeader)
 
-// endedAlready reports whether a request was refused because it has ended.
-func endedAlready(err error) bool {
+// isRequestEnded reports whether a request was rejected because it has already ended.
+func isRequestEnded(err error) bool {
 	var r *lease.Refusal
 	return errors.As(err, &r) && r.Reason == machine.ReasonRequestEnded || reasonOf(err) == string(machine.ReasonRequestEnded)
 }
 
-// notLeading reports whether a call was refused because another node leads:
-// nothing was done.
-func notLeading(err error) bool {
+// isNotLeader reports whether a call was rejected, without effect, because the node is not
+// the leader.
+func isNotLeader(err error) bool {
 	if err == nil {
 		return false
 	}
@@ -333,9 +329,9 @@ func notLeading(err error) bool {
 	return reasonOf(err) == ReasonNotLeader
 }
 
-// undone reports whether an error says that the node which gives it has done nothing, and
-// has not looked whether another one did: a cap names its field, and has looked.
-func undone(err error) bool {
+// rejectedUnchecked reports whether a node rejected a request without checking if an earlier
+// attempt took effect. A policy cap, which is identified by its field, applies after that check.
+func rejectedUnchecked(err error) bool {
 	if err == nil {
 		return false
 	}
@@ -352,8 +348,10 @@ func undone(err error) bool {
 	return false
 }
 
-// lost reports whether a forwarded call ended without the leader's answer.
-func lost(err error) bool { return status.Code(err) == codes.Unavailable && reasonOf(err) == "" }
+// isResponseLost reports whether a forwarded call ended without a response from the leader.
+func isResponseLost(err error) bool {
+	return status.Code(err) == codes.Unavailable && reasonOf(err) == ""
+}
 
 func reasonOf(err error) string {
 	s, ok := status.FromError(err)
@@ -368,8 +366,8 @@ func reasonOf(err error) string {
 	return ""
 }
 
-// repeatable reports whether a request may be sent again when its answer was
-// lost: sent twice, it has the effect of one.
+// repeatable reports whether a request is idempotent, and so can be retried after its response
+// was lost.
 func repeatable(req any) bool {
 	switch r := req.(type) {
 	case *pb.AcquireRequest:
@@ -387,12 +385,12 @@ func repeatable(req any) bool {
 	return false
 }
 
-// send makes the call at the leader, which does nothing when a call's context
-// ends. A client that counts its attempts sends Abandon for an attempt that it
-// gives up. For other clients this node sends it, with the number of this call,
-// so that a later call of the same request is left alone. It reports whether the
-// call reached the leader and was not answered: the leader may have executed it.
-func (f *forwarder) send(ctx, led context.Context, conn grpc.ClientConnInterface, principal, method string, req any) (_ any, unheard bool, _ error) {
+// send makes the call at the leader. The leader does not undo a forwarded call when its context
+// is canceled. A client that numbers its attempts sends Abandon itself when it gives up. For
+// other clients this node sends it, with this call's number, so that a later call for the same
+// request is unaffected. The second result reports that the call reached the leader but got no
+// response, in which case the leader may have executed it.
+func (f *forwarder) send(ctx, leaderCtx context.Context, conn grpc.ClientConnInterface, principal, method string, req any) (_ any, unanswered bool, _ error) {
 	resp, err := newResponse(method)
 	if err != nil {
 		return nil, false, err
@@ -402,9 +400,9 @@ func (f *forwarder) send(ctx, led context.Context, conn grpc.ClientConnInterface
 	for _, end := range []struct {
 		ctx   context.Context
 		cause error
-	}{{ctx, context.Canceled}, {led, lease.ErrNotLeader}, {f.stopping, lease.ErrStopping}} {
-		if _, ok := req.(*pb.TransferLeadershipRequest); ok && end.ctx == led {
-			continue // that the leader changes is its answer
+	}{{ctx, context.Canceled}, {leaderCtx, lease.ErrNotLeader}, {f.stopping, lease.ErrStopping}} {
+		if _, ok := req.(*pb.TransferLeadershipRequest); ok && end.ctx == leaderCtx {
+			continue // a leader change is the expected result
 		}
 		defer context.AfterFunc(end.ctx, func() { cancel(end.cause) })()
 	}
@@ -413,42 +411,42 @@ func (f *forwarder) send(ctx, led context.Context, conn grpc.ClientConnInterface
 	if acquire.GetRequestId() != 0 && acquire.GetAttempt() == 0 {
 		number = strconv.FormatUint(rand.Uint64()|1<<63, 10)
 	}
-	var reached peer.Peer // nobody, where there was no connection
-	err = conn.Invoke(numbered(out, number), method, req, resp, grpc.ForceCodecV2(forwarding{wire.Proto}), grpc.Peer(&reached))
+	var reached peer.Peer // stays empty if no connection was established
+	err = conn.Invoke(withCallNumber(out, number), method, req, resp, grpc.ForceCodecV2(forwardCodec{wire.Proto}), grpc.Peer(&reached))
 	if err == nil {
 		return resp, false, nil
 	}
 	cause := context.Cause(out)
-	unheard = (cause != nil || lost(err)) && reached.Addr != nil
+	unanswered = (cause != nil || isResponseLost(err)) && reached.Addr != nil
 	switch {
 	case errors.Is(cause, lease.ErrStopping):
-		if unheard && acquire == nil { // ErrStopping would say that nothing was done
-			return nil, unheard, lease.ErrOutcomeUnknown
+		if unanswered && acquire == nil { // ErrStopping would imply that the call had no effect
+			return nil, unanswered, lease.ErrOutcomeUnknown
 		}
-		return nil, unheard, lease.ErrStopping
+		return nil, unanswered, lease.ErrStopping
 	case errors.Is(cause, context.Canceled):
-		if number != "" && callOf(ctx).conn.clientCancelled() {
+		if number != "" && callOf(ctx).conn.clientCanceled() {
 			f.abandon(conn, acquire, principal, number)
 		}
-		return nil, unheard, ctx.Err()
-	case cause != nil || lost(err):
+		return nil, unanswered, ctx.Err()
+	case cause != nil || isResponseLost(err):
 		if reached.Addr == nil {
-			return nil, false, lease.ErrNotLeader // it was sent to nobody
+			return nil, false, lease.ErrNotLeader // the request was never sent
 		}
 		if repeatable(req) {
-			return nil, unheard, errAnswerLost // ask the next leader
+			return nil, unanswered, errResponseLost // retry at the next leader
 		}
-		return nil, unheard, lease.ErrOutcomeUnknown
+		return nil, unanswered, lease.ErrOutcomeUnknown
 	case status.Code(err) == codes.Unimplemented:
-		return nil, unheard, errOlderLeader
+		return nil, unanswered, errOlderLeader
 	}
-	return nil, unheard, err
+	return nil, unanswered, err
 }
 
-// shows reports whether the answer to a repeat shows what was done, so that the
-// leader that gave it has that in its audit. Releases and Abandon are answered alike
-// when a leader that was lost has done them before.
-func shows(req any, err error) bool {
+// auditedByLeader reports whether the response to a retry shows what was done, in which case
+// the responding leader has audited it. Release and Abandon do not qualify, because they also
+// succeed if a lost leader already executed them.
+func auditedByLeader(req any, err error) bool {
 	switch req.(type) {
 	case *pb.ReleaseRequest, *pb.AbandonRequest:
 		return false
@@ -457,37 +455,35 @@ func shows(req any, err error) bool {
 }
 
 // auditUnanswered records what a call without a response may have done to other clients or
-// to the cluster, because a lost leader has no audit of it.
+// to the cluster, because the lost leader may not have audited it.
 func auditUnanswered(ctx context.Context, method string, req any) {
 	c := callerOf(ctx)
-	if note, member := changes(req); note != "" && c.rights.May(auth.Admin, "") {
+	if note, member := membershipChange(req); note != "" && c.rights.May(auth.Admin, "") {
 		c.auditAdmin(note, member, lease.ErrOutcomeUnknown)
 		return
 	}
-	op, err := new(operations).of(ctx, req)
+	op, err := new(operations).convert(ctx, req)
 	switch method {
 	case original.Distlock_DeleteLock_FullMethodName:
 		op, err = &lease.UndeclareRequest{Name: req.(*original.Lock).GetKey()}, nil
 	case original.Distlock_ReleaseLock_FullMethodName:
 		op, err = &lease.ReleaseClockRequest{Name: req.(*original.Lock).GetKey()}, nil
 	}
-	if err != nil || c.endsOwn(op) {
+	if err != nil || c.endsOwnHolds(op) {
 		return
 	}
 	c.auditOutcome(op, &lease.Reply{Err: lease.ErrOutcomeUnknown})
 }
 
-// errOlderLeader says that the leader does not know a call: the cluster is being
-// upgraded.
-var errOlderLeader = errors.New("the leader runs an older version, which does not know this call")
+// errOlderLeader means that the leader does not implement a call, which happens during upgrades.
+var errOlderLeader = errors.New("the leader runs an older version that does not support this call")
 
-// forwarding is gRPC's own codec for protobuf, with buffers of the right size:
-// the pool's next one after 32 KiB is 1 MiB, for as long as the leader does not
-// read.
-type forwarding struct{ encoding.CodecV2 }
+// forwardCodec is gRPC's protobuf codec with right-sized buffers. The pool's next size after
+// 32 KiB is 1 MiB, which would stay allocated for as long as the leader does not read.
+type forwardCodec struct{ encoding.CodecV2 }
 
 // Marshal implements encoding.CodecV2.
-func (forwarding) Marshal(v any) (mem.BufferSlice, error) {
+func (forwardCodec) Marshal(v any) (mem.BufferSlice, error) {
 	buf, err := encode(v)
 	if err != nil {
 		return nil, err
@@ -495,18 +491,18 @@ func (forwarding) Marshal(v any) (mem.BufferSlice, error) {
 	return wire.Slice(buf), nil
 }
 
-// callNumberKey is the metadata with which a member numbers the calls of clients that do
-// not count their attempts.
+// callNumberKey is the metadata key under which a member numbers the calls of clients that do
+// not number their own attempts.
 const callNumberKey = "distlock-call"
 
-func numbered(ctx context.Context, number string) context.Context {
+func withCallNumber(ctx context.Context, number string) context.Context {
 	if number == "" {
 		return ctx
 	}
 	return metadata.AppendToOutgoingContext(ctx, callNumberKey, number)
 }
 
-// callNumber returns the number that a member gave a call; 0 for none.
+// callNumber returns the number that a member assigned to a call, or 0.
 func callNumber(ctx context.Context) (n uint64) {
 	if c := callOf(ctx); c.conn.peer {
 		n, _ = strconv.ParseUint(c.header(callNumberKey), 10, 64)
@@ -514,11 +510,11 @@ func callNumber(ctx context.Context) (n uint64) {
 	return n
 }
 
-// abandon ends a wait at the leader after the client has cancelled it.
+// abandon ends a wait at the leader after the client has canceled it.
 func (f *forwarder) abandon(conn grpc.ClientConnInterface, r *pb.AcquireRequest, principal, number string) {
-	ctx, cancel := context.WithTimeout(forwardedFor(context.Background(), principal), f.leaderless)
+	ctx, cancel := context.WithTimeout(forwardedFor(context.Background(), principal), f.leaderTimeout)
 	defer cancel()
-	pb.NewLockServiceClient(conn).Abandon(numbered(ctx, number), &pb.AbandonRequest{LeaseId: r.GetLeaseId(), RequestId: r.GetRequestId()})
+	pb.NewLockServiceClient(conn).Abandon(withCallNumber(ctx, number), &pb.AbandonRequest{LeaseId: r.GetLeaseId(), RequestId: r.GetRequestId()})
 }
 
 // newResponse returns an empty response for a method such as "/distlock.v1.LockService/Get".

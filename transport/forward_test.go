@@ -19,26 +19,25 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// anonymous forwards a call of an anonymous client, on a connection of its own.
+// anonymous forwards an anonymous client's call on a new connection.
 func (f *forwarder) anonymous(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	return f.unary(f.gate.as(ctx, callOn(&conn{}, "")), req, info, handler)
 }
 
-// forgetful is both the leader and the connection to it; its first answer is
-// lost.
-type forgetful struct {
+// lossyLeader acts as both the leader and the connection to it. Its first response is lost.
+type lossyLeader struct {
 	Cluster
 	grpc.ClientConnInterface
-	calls int
-	does  bool // what it is asked for again; otherwise it refuses
-	why   error
+	calls         int
+	retrySucceeds bool // retries succeed; otherwise they are rejected
+	retryErr      error
 }
 
-func (f *forgetful) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
+func (f *lossyLeader) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
 	return f, context.Background(), nil
 }
 
-func (f *forgetful) Invoke(_ context.Context, _ string, _, _ any, opts ...grpc.CallOption) error {
+func (f *lossyLeader) Invoke(_ context.Context, _ string, _, _ any, opts ...grpc.CallOption) error {
 	for _, o := range opts {
 		if to, ok := o.(grpc.PeerCallOption); ok {
 			to.PeerAddr.Addr = &net.TCPAddr{} // it has reached the leader
@@ -49,27 +48,26 @@ func (f *forgetful) Invoke(_ context.Context, _ string, _, _ any, opts ...grpc.C
 		return status.Error(codes.Unavailable, "EOF")
 	}
 	switch {
-	case f.does:
+	case f.retrySucceeds:
 		return nil
-	case f.why != nil:
-		return toStatus(f.why)
+	case f.retryErr != nil:
+		return toStatus(f.retryErr)
 	}
 	return toStatus(&lease.Refusal{Reason: machine.ReasonRequestEnded})
 }
 
-// TestARepeatThatTheClientKnowsNothingOf: the answer to a forwarded request is
-// lost, and this member's repeat hears that the request has ended. A client
-// that asked once must not be told that its request id is an old one.
-func TestARepeatThatTheClientKnowsNothingOf(t *testing.T) {
+// TestHiddenRetryReportsUnknownOutcome checks a forwarded request whose response is lost and whose
+// retry fails with REQUEST_ENDED. The client sent it only once, so it must not get that error.
+func TestHiddenRetryReportsUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		leader := &forgetful{}
+		leader := &lossyLeader{}
 		f := newForwarder(leader, nil, newGate(Access{}, nil), context.Background(), nil, time.Minute)
 		here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
 		_, err := f.anonymous(context.Background(), &pb.AcquireRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, here)
 		if got := reasonOf(asStatus(err)); got != ReasonOutcomeUnknown || leader.calls != 2 {
 			t.Errorf("%d calls, %q: %v", leader.calls, got, err)
 		}
-		// The answer to a first attempt is passed on as it is.
+		// The response to a first attempt is returned unchanged.
 		_, err = f.anonymous(context.Background(), &pb.AcquireRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, here)
 		if got := reasonOf(asStatus(err)); got != string(machine.ReasonRequestEnded) {
 			t.Errorf("%q: %v", got, err)
@@ -77,27 +75,27 @@ func TestARepeatThatTheClientKnowsNothingOf(t *testing.T) {
 	})
 }
 
-// last is a leader that is lost with its first answer, and nobody leads after it.
-type last struct{ forgetful }
+// lastLeader is a leader that fails along with its first response, and has no successor.
+type lastLeader struct{ lossyLeader }
 
-func (l *last) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
+func (l *lastLeader) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
 	if l.calls > 0 {
 		return nil, nil, lease.ErrNotLeader
 	}
 	return l, context.Background(), nil
 }
 
-// TestALostAnswerLeavesDoubt: NOT_LEADER says that nothing was done, and must not be the
-// answer when a leader that was lost may have done it. A recall of whoever holds a lock is
-// not repeated: it could hit the next holder.
-func TestALostAnswerLeavesDoubt(t *testing.T) {
+// TestLostResponseMeansUnknownOutcome checks that NOT_LEADER, which promises that nothing was done,
+// is not returned when a lost leader may have executed the call. A recall without a token is not
+// retried, because it could hit the next holder.
+func TestLostResponseMeansUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
-		for _, leader := range []Cluster{&last{}, &forgetful{does: true}} {
+		for _, leader := range []Cluster{&lastLeader{}, &lossyLeader{retrySucceeds: true}} {
 			f := newForwarder(leader, nil, newGate(Access{}, nil), context.Background(), nil, time.Minute)
 			var req any = &pb.RecallRequest{Name: "a"}
 			method := pb.LockService_Recall_FullMethodName
-			if _, ok := leader.(*last); ok {
+			if _, ok := leader.(*lastLeader); ok {
 				req, method = &pb.GrantRequest{RequestId: 7}, pb.LeaseService_Grant_FullMethodName
 			}
 			_, err := f.anonymous(context.Background(), req, &grpc.UnaryServerInfo{FullMethod: method}, here)
@@ -108,9 +106,9 @@ func TestALostAnswerLeavesDoubt(t *testing.T) {
 	})
 }
 
-// TestARefusedRepeatLeavesDoubt: a leader is lost after it may have done what it was asked
-// for, and the next one refuses the repeat without a look at it.
-func TestARefusedRepeatLeavesDoubt(t *testing.T) {
+// TestRejectedRetryMeansUnknownOutcome checks the case where a lost leader may have executed a
+// request, and the next leader rejects the retry without examining it.
+func TestRejectedRetryMeansUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
 			why  error
@@ -119,10 +117,10 @@ func TestARefusedRepeatLeavesDoubt(t *testing.T) {
 			{lease.ErrStopping, ReasonOutcomeUnknown},
 			{lease.ErrLogFailed, ReasonOutcomeUnknown},
 			{&lease.ExhaustedError{What: "commands that wait for the log", Max: 1}, ReasonOutcomeUnknown},
-			{&lease.Refusal{Reason: machine.ReasonExhausted, Field: "leases", Limit: 1}, ReasonExhausted}, // it has looked
+			{&lease.Refusal{Reason: machine.ReasonExhausted, Field: "leases", Limit: 1}, ReasonExhausted}, // checked for an earlier attempt first
 		} {
-			f := newForwarder(&forgetful{why: c.why}, nil, newGate(Access{}, nil), t.Context(), nil, time.Minute)
-			_, err := f.anonymous(t.Context(), &pb.GrantRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LeaseService_Grant_FullMethodName}, elsewhere)
+			f := newForwarder(&lossyLeader{retryErr: c.why}, nil, newGate(Access{}, nil), t.Context(), nil, time.Minute)
+			_, err := f.anonymous(t.Context(), &pb.GrantRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LeaseService_Grant_FullMethodName}, notLeaderHandler)
 			if got := reasonOf(asStatus(err)); got != c.want {
 				t.Errorf("%v: %q: %v", c.why, got, err)
 			}
@@ -130,33 +128,34 @@ func TestARefusedRepeatLeavesDoubt(t *testing.T) {
 	})
 }
 
-// outlasting is a leader that is at work when the member that has asked it stops.
-type outlasting struct {
-	forgetful
-	stop context.CancelFunc // of the member
+// busyLeader is a leader that is still working on a call when the forwarding member stops.
+type busyLeader struct {
+	lossyLeader
+	stop context.CancelFunc // stops the member
 }
 
-func (o *outlasting) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
+func (o *busyLeader) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
 	return o, context.Background(), nil
 }
 
-func (o *outlasting) Invoke(ctx context.Context, method string, req, resp any, opts ...grpc.CallOption) error {
+func (o *busyLeader) Invoke(ctx context.Context, method string, req, resp any, opts ...grpc.CallOption) error {
 	o.stop()
 	<-ctx.Done()
-	return o.forgetful.Invoke(ctx, method, req, resp, opts...)
+	return o.lossyLeader.Invoke(ctx, method, req, resp, opts...)
 }
 
-// TestAMemberThatStopsLeavesDoubt: STOPPING says that nothing was done, and a client then
-// repeats even what would hit the next holder. The leader may have done it all the same.
-func TestAMemberThatStopsLeavesDoubt(t *testing.T) {
+// TestStoppingMemberMeansUnknownOutcome checks that STOPPING is not returned for a call that the
+// leader may have executed. It promises that nothing was done, so the client would retry even a
+// request that could hit the next holder.
+func TestStoppingMemberMeansUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for method, req := range map[string]any{
 			pb.LockService_ForceRelease_FullMethodName: &pb.ForceReleaseRequest{Name: "a"},
 			pb.LockService_Recall_FullMethodName:       &pb.RecallRequest{Name: "a"},
 		} {
 			stopping, stop := context.WithCancel(t.Context())
-			f := newForwarder(&outlasting{stop: stop}, nil, newGate(Access{}, nil), stopping, nil, time.Minute)
-			_, err := f.anonymous(t.Context(), req, &grpc.UnaryServerInfo{FullMethod: method}, elsewhere)
+			f := newForwarder(&busyLeader{stop: stop}, nil, newGate(Access{}, nil), stopping, nil, time.Minute)
+			_, err := f.anonymous(t.Context(), req, &grpc.UnaryServerInfo{FullMethod: method}, notLeaderHandler)
 			if got := reasonOf(asStatus(err)); got != ReasonOutcomeUnknown {
 				t.Errorf("%s: %q: %v", method, got, err)
 			}
@@ -164,24 +163,24 @@ func TestAMemberThatStopsLeavesDoubt(t *testing.T) {
 	})
 }
 
-// older is a leader that does not know a call, and the connection to it.
-type older struct {
+// olderLeader acts as a leader that implements no calls, and as the connection to it.
+type olderLeader struct {
 	Cluster
 	grpc.ClientConnInterface
 }
 
-func (o older) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
+func (o olderLeader) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
 	return o, context.Background(), nil
 }
 
-func (older) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {
+func (olderLeader) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {
 	return status.Error(codes.Unimplemented, "unknown method Recall for service distlock.v1.LockService")
 }
 
-// TestAnOlderLeaderIsNoBug: the answer says that the leader does not know the call.
-func TestAnOlderLeaderIsNoBug(t *testing.T) {
+// TestOlderLeaderReturnsUnimplemented checks the error for a call that the leader does not support.
+func TestOlderLeaderReturnsUnimplemented(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newForwarder(older{}, nil, newGate(Access{}, nil), context.Background(), nil, time.Second)
+		f := newForwarder(olderLeader{}, nil, newGate(Access{}, nil), context.Background(), nil, time.Second)
 		here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
 		_, err := f.anonymous(context.Background(), &pb.RecallRequest{Name: "a"}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Recall_FullMethodName}, here)
 		if s := asStatus(err); status.Code(s) != codes.Unimplemented || reasonOf(s) != "UNIMPLEMENTED" {
@@ -190,9 +189,9 @@ func TestAnOlderLeaderIsNoBug(t *testing.T) {
 	})
 }
 
-// TestNothingNewIsForwardedToTheFirstBuild: it would ignore the field, and report
-// success.
-func TestNothingNewIsForwardedToTheFirstBuild(t *testing.T) {
+// TestNewFieldsAreNotForwardedToFirstBuild matters because that build would ignore them and
+// report success.
+func TestNewFieldsAreNotForwardedToFirstBuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for method, req := range map[string]any{
 			pb.LockService_Acquire_FullMethodName: &pb.AcquireRequest{RequestId: 1, Permits: 5},
@@ -200,7 +199,7 @@ func TestNothingNewIsForwardedToTheFirstBuild(t *testing.T) {
 			pb.LockService_List_FullMethodName:    &pb.ListRequest{Owner: "ann"},
 		} {
 			for _, below := range []int{levelPrincipals - 1, 0} {
-				f := newForwarder(older{}, nil, newGate(Access{}, &judge{below: below}), context.Background(), nil, time.Second)
+				f := newForwarder(olderLeader{}, nil, newGate(Access{}, &authzManager{below: below}), context.Background(), nil, time.Second)
 				here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
 				_, err := f.anonymous(context.Background(), req, &grpc.UnaryServerInfo{FullMethod: method}, here)
 				var low *lease.LevelError
@@ -212,24 +211,24 @@ func TestNothingNewIsForwardedToTheFirstBuild(t *testing.T) {
 	})
 }
 
-// queueing is a leader where acquisitions wait and all other calls are
-// answered. It counts calls by lane.
-type queueing struct {
+// queueingLeader is a leader on which acquisitions wait and all other calls succeed. It counts
+// calls by lane.
+type queueingLeader struct {
 	Cluster
 	waiting atomic.Int64
 	lanes   [lanes]atomic.Int64
 }
 
-func (q *queueing) Leader(_ context.Context, lane int) (grpc.ClientConnInterface, context.Context, error) {
-	return laned{q, lane}, context.Background(), nil
+func (q *queueingLeader) Leader(_ context.Context, lane int) (grpc.ClientConnInterface, context.Context, error) {
+	return laneConn{q, lane}, context.Background(), nil
 }
 
-type laned struct {
-	*queueing
+type laneConn struct {
+	*queueingLeader
 	lane int
 }
 
-func (l laned) Invoke(ctx context.Context, _ string, req, _ any, _ ...grpc.CallOption) error {
+func (l laneConn) Invoke(ctx context.Context, _ string, req, _ any, _ ...grpc.CallOption) error {
 	l.lanes[l.lane].Add(1)
 	if a, ok := req.(*pb.AcquireRequest); ok && a.GetWaitForever() {
 		l.waiting.Add(1)
@@ -238,15 +237,15 @@ func (l laned) Invoke(ctx context.Context, _ string, req, _ any, _ ...grpc.CallO
 	return nil
 }
 
-func (l laned) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
-	panic("not asked for")
+func (l laneConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	panic("unexpected call")
 }
 
-// TestForwardedWaitsAreBounded: one wait too many is refused at once, and
-// renewals go over another connection than waits.
-func TestForwardedWaitsAreBounded(t *testing.T) {
+// TestForwardedWaitLimit checks that an excess wait is rejected immediately, and that renewals
+// use a different connection than waits.
+func TestForwardedWaitLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		leader := &queueing{}
+		leader := &queueingLeader{}
 		f := newForwarder(leader, nil, newGate(Access{}, nil), context.Background(), nil, time.Second)
 		here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
 		client := callOn(&conn{}, "").conn
@@ -262,18 +261,18 @@ func TestForwardedWaitsAreBounded(t *testing.T) {
 		for i := range maxForwarded {
 			waits.Go(func() { wait(ctx, uint64(i+1)) })
 		}
-		soonTrue(t, "all wait", func() bool { return leader.waiting.Load() == maxForwarded })
+		eventually(t, "all wait", func() bool { return leader.waiting.Load() == maxForwarded })
 		var exhausted *lease.ExhaustedError
-		if err := wait(soon(t), maxForwarded+1); !errors.As(err, &exhausted) {
+		if err := wait(callContext(t), maxForwarded+1); !errors.As(err, &exhausted) {
 			t.Errorf("one more: %v", err)
 		}
-		if err := ask(soon(t), pb.LeaseService_KeepAlive_FullMethodName, &pb.KeepAliveRequest{LeaseIds: []uint64{1}}); err != nil {
+		if err := ask(callContext(t), pb.LeaseService_KeepAlive_FullMethodName, &pb.KeepAliveRequest{LeaseIds: []uint64{1}}); err != nil {
 			t.Error(err)
 		}
-		if err := ask(soon(t), pb.LockService_Get_FullMethodName, &pb.GetRequest{Name: "a"}); err != nil {
+		if err := ask(callContext(t), pb.LockService_Get_FullMethodName, &pb.GetRequest{Name: "a"}); err != nil {
 			t.Error(err)
 		}
-		for lane, want := range map[int]int64{laneKeep: 1, laneCall: 1, laneWait: maxForwarded} {
+		for lane, want := range map[int]int64{laneRenew: 1, laneCall: 1, laneWait: maxForwarded} {
 			if n := leader.lanes[lane].Load(); n != want {
 				t.Errorf("%d calls by lane %d, not %d", n, lane, want)
 			}
@@ -281,7 +280,7 @@ func TestForwardedWaitsAreBounded(t *testing.T) {
 		cancel()
 		waits.Wait()
 		if err := wait(ctx, 1); errors.As(err, &exhausted) {
-			t.Error("there is no room after they have ended")
+			t.Error("the lane is still full after the waits have ended")
 		}
 	})
 }

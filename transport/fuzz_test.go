@@ -32,13 +32,12 @@ func decode(data []byte, msg proto.Message) error {
 	return e.err
 }
 
-// running returns a real manager, with bounds so small that it is full at
-// times.
-func running(f testing.TB) *lease.Manager {
-	return bounded(f, lease.Bounds{MaxLeases: 100, MaxLocks: 100, MaxWaiters: 100})
+// startManager returns a real manager with limits so low that it is sometimes full.
+func startManager(f testing.TB) *lease.Manager {
+	return startManagerWith(f, lease.Bounds{MaxLeases: 100, MaxLocks: 100, MaxWaiters: 100})
 }
 
-func bounded(f testing.TB, bounds lease.Bounds) *lease.Manager {
+func startManagerWith(f testing.TB, bounds lease.Bounds) *lease.Manager {
 	store := lease.NewStore(0)
 	log := lease.NewMemoryLog(store)
 	m, err := lease.New(lease.Config{
@@ -68,9 +67,8 @@ func marshal(f *testing.F, msg proto.Message) []byte {
 	return data
 }
 
-// answeredAny fails the test when a request got an answer that no request may
-// get.
-func answeredAny(t *testing.T, err error) {
+// checkWellFormed fails the test if err is an error that no request should ever get.
+func checkWellFormed(t *testing.T, err error) {
 	t.Helper()
 	if err == nil {
 		return
@@ -81,12 +79,12 @@ func answeredAny(t *testing.T, err error) {
 		t.Fatalf("answered %v: %v", s.Code(), err)
 	}
 	if len(s.Message()) > maxMessage || !utf8.ValidString(s.Message()) {
-		t.Fatalf("the message is no text of at most %d bytes: %q", maxMessage, s.Message())
+		t.Fatalf("the message is not valid UTF-8 of at most %d bytes: %q", maxMessage, s.Message())
 	}
 }
 
-// FuzzAcquireRequest: whatever bytes arrive as an Acquire, the answer is a
-// grant or a proper refusal, and a request that reaches the machine is valid.
+// FuzzAcquireRequest checks that any bytes sent as an Acquire yield a grant or a well-formed
+// error, and that only valid requests reach the state machine.
 func FuzzAcquireRequest(f *testing.F) {
 	for _, r := range []*pb.AcquireRequest{
 		{Names: []string{"a"}, Ttl: protoDuration(time.Second)},
@@ -98,17 +96,17 @@ func FuzzAcquireRequest(f *testing.F) {
 	}
 	f.Add([]byte("\x0a\x02\xff\xfe"))
 	f.Add([]byte("\x0a\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"))
-	m := running(f)
-	// The waiters' calls end at once, so that none stays behind.
+	m := startManager(f)
+	// The context is already canceled, so that no waiter is left behind.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var in pb.AcquireRequest
 		if err := decode(data, &in); err != nil {
-			answeredAny(t, err)
+			checkWellFormed(t, err)
 			return
 		}
-		op, err := new(operations).of(context.Background(), &in)
+		op, err := new(operations).convert(context.Background(), &in)
 		if err != nil {
 			var invalid *lease.InvalidError
 			if !errors.As(err, &invalid) || invalid.Field == "" {
@@ -117,12 +115,12 @@ func FuzzAcquireRequest(f *testing.F) {
 			return
 		}
 		req := op.(*lease.AcquireRequest)
-		req.Attempt = 0 // without an attempt number the end of the call abandons it
+		req.Attempt = 0 // without an attempt number, canceling the call abandons it
 		if req.Mode != machine.Exclusive && req.Mode != machine.Shared || req.Wait < lease.WaitForever {
 			t.Fatalf("converted to %+v", req)
 		}
 		reply, err := m.Do(ctx, req)
-		if answeredAny(t, err); err != nil {
+		if checkWellFormed(t, err); err != nil {
 			return
 		}
 		g := reply.Hold
@@ -157,12 +155,12 @@ func FuzzRequests(f *testing.F) {
 	} {
 		f.Add(uint8(method), marshal(f, r))
 	}
-	m := running(f)
+	m := startManager(f)
 	d := executor{m: m}
 	locks, leases, orig := &lockService{executor: d}, &leaseService{executor: d, cluster: &clusterID{node: func() Node { return Node{} }}}, &originalService{executor: d}
 	ctx := newGate(Access{}, m).as(context.Background(), callOn(&conn{}, ""))
 	f.Fuzz(func(t *testing.T, method uint8, data []byte) {
-		answeredAny(t, []func() error{
+		checkWellFormed(t, []func() error{
 			func() error { return try(ctx, data, &pb.ReleaseRequest{}, locks.Release) },
 			func() error { return try(ctx, data, &pb.AbandonRequest{}, locks.Abandon) },
 			func() error { return try(ctx, data, &pb.GetRequest{}, locks.Get) },

@@ -35,8 +35,8 @@ func serveLimited(t *testing.T, cfg Config, l limits.Config) (*rig, <-chan limit
 	}), evicted
 }
 
-// isIdle checks that no call and no byte is counted.
-func (r *rig) isIdle(t *testing.T) {
+// checkIdle checks that the limiter counts no calls and no bytes.
+func (r *rig) checkIdle(t *testing.T) {
 	t.Helper()
 	synctest.Wait()
 	if calls, bytes := r.limiter.Calls(), r.limiter.Bytes(); calls != 0 || bytes != 0 {
@@ -44,12 +44,11 @@ func (r *rig) isIdle(t *testing.T) {
 	}
 }
 
-// TestCallsAreBounded: one call too many is refused at once, unless it is a
-// renewal or a release, or forwarded by another member. There is room again
-// once others have ended.
-func TestCallsAreBounded(t *testing.T) {
+// TestCallLimit checks that an excess call is rejected immediately, unless it is a renewal, a
+// release, or forwarded by another member. Calls are admitted again once others finish.
+func TestCallLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := serve(t, Config{Manager: running(t), MaxCalls: 3})
+		r := serve(t, Config{Manager: startManager(t), MaxCalls: 3})
 		l, err := memnet.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
@@ -71,31 +70,31 @@ func TestCallsAreBounded(t *testing.T) {
 			}
 		}
 		get := func() error {
-			_, err := r.locks().Get(soon(t), &pb.GetRequest{Name: "a"})
+			_, err := r.locks().Get(callContext(t), &pb.GetRequest{Name: "a"})
 			return err
 		}
 		if err := get(); status.Code(err) != codes.ResourceExhausted || reasonOf(err) != ReasonExhausted {
 			t.Errorf("one more: %v", err)
 		}
-		if _, err := r.leases().KeepAlive(soon(t), &pb.KeepAliveRequest{LeaseIds: []uint64{1}}); err != nil {
+		if _, err := r.leases().KeepAlive(callContext(t), &pb.KeepAliveRequest{LeaseIds: []uint64{1}}); err != nil {
 			t.Errorf("a renewal: %v", err)
 		}
-		if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{LeaseId: 1, Token: 1}); status.Code(err) == codes.ResourceExhausted {
+		if _, err := r.locks().Release(callContext(t), &pb.ReleaseRequest{LeaseId: 1, Token: 1}); status.Code(err) == codes.ResourceExhausted {
 			t.Errorf("a release: %v", err)
 		}
 		peer := dial(t, l.Addr().String())
 		defer peer.Close()
-		if _, err := pb.NewLockServiceClient(peer).Get(soon(t), &pb.GetRequest{Name: "a"}); err != nil {
+		if _, err := pb.NewLockServiceClient(peer).Get(callContext(t), &pb.GetRequest{Name: "a"}); err != nil {
 			t.Errorf("forwarded: %v", err)
 		}
 		cancel()
-		soonTrue(t, "there is room again", func() bool { return get() == nil })
+		eventually(t, "calls are admitted again", func() bool { return get() == nil })
 	})
 }
 
-// TestIdleCallsAreBounded: a call counts from its headers until its response is sent, even
-// if it is never refused. A connection with far too many is closed, and others are not.
-func TestIdleCallsAreBounded(t *testing.T) {
+// TestIdleCallsAreLimited checks that a call counts from its headers until its response is sent,
+// even if it is exempt from rejection. Only the connection with far too many calls is closed.
+func TestIdleCallsAreLimited(t *testing.T) {
 	for name, start := range map[string]func(*http2test.Conn){
 		"unread responses": func(c *http2test.Conn) {
 			c.Call(healthpb.Health_Check_FullMethodName, &healthpb.HealthCheckRequest{})
@@ -105,10 +104,10 @@ func TestIdleCallsAreBounded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const most = 100
-				r, evicted := serveLimited(t, Config{Manager: running(t)}, limits.Config{Calls: most})
-				few := r.byHand(t, http2test.Lazy())
+				r, evicted := serveLimited(t, Config{Manager: startManager(t)}, limits.Config{Calls: most})
+				few := r.dialRaw(t, http2test.Lazy())
 				id := few.Call(healthpb.Health_Check_FullMethodName, &healthpb.HealthCheckRequest{})
-				many := r.byHand(t, http2test.Lazy())
+				many := r.dialRaw(t, http2test.Lazy())
 				for range 2 * most {
 					start(many)
 				}
@@ -122,19 +121,19 @@ func TestIdleCallsAreBounded(t *testing.T) {
 				many.Cut()
 				few.Open(id, 1<<20)
 				few.Ended(id)
-				r.isIdle(t)
+				r.checkIdle(t)
 			})
 		})
 	}
 }
 
-// TestFloodDoesNotStarveOthers: one client can take all calls that the bound allows, and
-// others still get their share.
+// TestFloodDoesNotStarveOthers checks that other clients still get their share when one client
+// uses up the call limit.
 func TestFloodDoesNotStarveOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const most = 128
-		r := serve(t, Config{Manager: bounded(t, lease.Bounds{}), MaxCalls: most})
-		ctx, cancel := context.WithCancel(soon(t))
+		r := serve(t, Config{Manager: startManagerWith(t, lease.Bounds{}), MaxCalls: most})
+		ctx, cancel := context.WithCancel(callContext(t))
 		defer cancel()
 		if _, err := r.locks().Acquire(ctx, benchAcquire(1)); err != nil {
 			t.Fatal(err)
@@ -152,22 +151,22 @@ func TestFloodDoesNotStarveOthers(t *testing.T) {
 			t.Fatalf("one of too many waits: %v", err)
 		}
 		synctest.Wait()
-		if _, err := r.locks().Get(soon(t), &pb.GetRequest{Name: "a"}); err != nil {
+		if _, err := r.locks().Get(callContext(t), &pb.GetRequest{Name: "a"}); err != nil {
 			t.Errorf("another client: %v", err)
 		}
 	})
 }
 
-// TestCallsThatEndAreNotCounted, however they end, while their connection goes
-// on.
-func TestCallsThatEndAreNotCounted(t *testing.T) {
+// TestFinishedCallsAreNotCounted covers every way in which a call can end while its connection
+// stays open.
+func TestFinishedCallsAreNotCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := serve(t, Config{Manager: running(t), MaxStreams: 40})
-		held, err := r.locks().Acquire(soon(t), benchAcquire(1))
+		r := serve(t, Config{Manager: startManager(t), MaxStreams: 40})
+		held, err := r.locks().Acquire(callContext(t), benchAcquire(1))
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := r.byHand(t)
+		c := r.dialRaw(t)
 		go func() {
 			for {
 				if _, err := c.ReadFrame(); err != nil {
@@ -191,7 +190,7 @@ func TestCallsThatEndAreNotCounted(t *testing.T) {
 			switch rng.IntN(8) {
 			case 0: // answered
 				c.Call(healthpb.Health_Check_FullMethodName, &healthpb.HealthCheckRequest{})
-			case 1: // waits until it is cancelled
+			case 1: // waits until it is canceled
 				open = append(open, c.Call(pb.LockService_Acquire_FullMethodName, benchAcquire(1)))
 			case 2: // waits until its deadline
 				id, err := c.Begin(pb.LockService_Acquire_FullMethodName, "grpc-timeout", "2m")
@@ -207,12 +206,12 @@ func TestCallsThatEndAreNotCounted(t *testing.T) {
 				id, err := c.Begin(pb.LockService_Acquire_FullMethodName)
 				check(err)
 				check(c.WriteData(id, true, []byte{0, 0, 0, 0, 200, 1, 2}))
-			case 5: // an incomplete request, until it is cancelled
+			case 5: // an incomplete request, until it is canceled
 				id, err := c.Begin(pb.LockService_Acquire_FullMethodName)
 				check(err)
 				check(c.WriteData(id, false, []byte{0, 0, 0}))
 				open = append(open, id)
-			case 6: // too large: refused before it has arrived
+			case 6: // too large, so rejected before it arrives
 				id, err := c.Begin(pb.LockService_Acquire_FullMethodName)
 				check(err)
 				check(c.WriteData(id, false, []byte{0, 10, 0, 0, 0, 1}))
@@ -225,16 +224,16 @@ func TestCallsThatEndAreNotCounted(t *testing.T) {
 			check(c.WriteRSTStream(id, http2.ErrCodeCancel))
 		}
 		time.Sleep(time.Second) // past the deadlines
-		r.isIdle(t)
-		if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{LeaseId: held.GetHold().GetLeaseId(), Token: held.GetHold().GetToken()}); err != nil {
+		r.checkIdle(t)
+		if _, err := r.locks().Release(callContext(t), &pb.ReleaseRequest{LeaseId: held.GetHold().GetLeaseId(), Token: held.GetHold().GetToken()}); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// TestBufferedRequestsAreBounded: requests that no handler has consumed are bounded for each
-// connection, and for all together.
-func TestBufferedRequestsAreBounded(t *testing.T) {
+// TestBufferedRequestsAreLimited checks the per-connection and total limits on requests that no
+// handler has consumed.
+func TestBufferedRequestsAreLimited(t *testing.T) {
 	const each, total, piece = 1 << 20, 4 << 20, 16 << 10
 	for name, send := range map[string]func(*http2test.Conn){
 		"incomplete requests": func(c *http2test.Conn) {
@@ -247,9 +246,9 @@ func TestBufferedRequestsAreBounded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, evicted := serveLimited(t, Config{Manager: running(t)}, limits.Config{RequestBytes: each, TotalBytes: total})
+				r, evicted := serveLimited(t, Config{Manager: startManager(t)}, limits.Config{RequestBytes: each, TotalBytes: total})
 				fill := func(bytes int) *http2test.Conn {
-					c := r.byHand(t)
+					c := r.dialRaw(t)
 					for range bytes / piece {
 						send(c)
 					}
@@ -260,7 +259,7 @@ func TestBufferedRequestsAreBounded(t *testing.T) {
 				if why := <-evicted; why != limits.SilentCalls {
 					t.Errorf("closed for %s", why)
 				}
-				r.isIdle(t)
+				r.checkIdle(t)
 				largest := fill(each * 7 / 8)
 				for range 7 {
 					fill(each / 2)
@@ -274,12 +273,12 @@ func TestBufferedRequestsAreBounded(t *testing.T) {
 	}
 }
 
-// TestLongStreamsAreNotCounted: what a handler has consumed no longer counts, with or without
-// padding, however much a stream carries in its life.
+// TestLongStreamsAreNotCounted checks that consumed messages stop counting, with or without
+// padding, however much a stream carries over its lifetime.
 func TestLongStreamsAreNotCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, evicted := serveLimited(t, Config{Manager: running(t)}, limits.Config{RequestBytes: 16 << 10})
-		c := r.byHand(t)
+		r, evicted := serveLimited(t, Config{Manager: startManager(t)}, limits.Config{RequestBytes: 16 << 10})
+		c := r.dialRaw(t)
 		id, err := c.Begin(pb.StreamService_Multiplex_FullMethodName)
 		msg, _ := http2test.Message(&pb.MultiplexRequest{Operations: []*pb.Operation{{Id: 1, Call: &pb.Operation_Cancel{Cancel: &pb.CancelRequest{Id: 2}}}}})
 		for n := 0; n < 1000 && err == nil; n++ {
@@ -292,11 +291,11 @@ func TestLongStreamsAreNotCounted(t *testing.T) {
 	})
 }
 
-// TestOrdinaryClientsAreNotSlowed: the most calls that a connection may have are answered,
-// or cancelled, without any pause.
+// TestOrdinaryClientsAreNotSlowed checks that a connection can complete or cancel thousands of
+// concurrent calls without being paused.
 func TestOrdinaryClientsAreNotSlowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := serve(t, Config{Manager: bounded(t, lease.Bounds{})})
+		r := serve(t, Config{Manager: startManagerWith(t, lease.Bounds{})})
 		const calls = 8000
 		began := time.Now()
 		var group sync.WaitGroup
@@ -315,30 +314,29 @@ func TestOrdinaryClientsAreNotSlowed(t *testing.T) {
 		synctest.Wait()
 		cancel()
 		group.Wait()
-		r.isIdle(t)
+		r.checkIdle(t)
 		if took := time.Since(began); took > 0 {
 			t.Errorf("the server paused for %v", took)
 		}
 	})
 }
 
-// TestRenewalsWaitForNoWorker: a renewal is answered while all workers are
-// busy, as a unary call and on a stream.
-func TestRenewalsWaitForNoWorker(t *testing.T) {
+// TestRenewalsNeedNoWorker checks that unary and stream renewals succeed while all workers are busy.
+func TestRenewalsNeedNoWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		busy, done := make(chan struct{}), make(chan struct{})
-		m := running(t)
-		r := serve(t, Config{Workers: 1, Manager: &blocked{m, busy, done}})
+		m := startManager(t)
+		r := serve(t, Config{Workers: 1, Manager: &blockedManager{m, busy, done}})
 		listed := make(chan error, 1)
 		go func() {
-			_, err := r.locks().List(soon(t), &pb.ListRequest{})
+			_, err := r.locks().List(callContext(t), &pb.ListRequest{})
 			listed <- err
 		}()
 		<-busy
-		if _, err := r.leases().KeepAlive(soon(t), &pb.KeepAliveRequest{LeaseIds: []uint64{1}}); err != nil {
+		if _, err := r.leases().KeepAlive(callContext(t), &pb.KeepAliveRequest{LeaseIds: []uint64{1}}); err != nil {
 			t.Error(err)
 		}
-		s, err := pb.NewStreamServiceClient(r.conn).Multiplex(soon(t))
+		s, err := pb.NewStreamServiceClient(r.conn).Multiplex(callContext(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -356,27 +354,27 @@ func TestRenewalsWaitForNoWorker(t *testing.T) {
 	})
 }
 
-// blocked keeps a worker busy with a list.
-type blocked struct {
+// blockedManager keeps a worker busy in a List call.
+type blockedManager struct {
 	Manager
 	busy, done chan struct{}
 }
 
-func (b *blocked) View(ctx context.Context) (lease.View, error) {
+func (b *blockedManager) View(ctx context.Context) (lease.View, error) {
 	close(b.busy)
 	<-b.done
 	return b.Manager.View(ctx)
 }
 
-// TestBackupsAreBounded: each backup under way keeps a copy of the whole state.
-func TestBackupsAreBounded(t *testing.T) {
+// TestBackupLimit checks the limit on concurrent backups, each of which holds a copy of the state.
+func TestBackupLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &backups{began: make(chan struct{}, 10), end: make(chan struct{})}
-		r := serve(t, Config{Manager: running(t), Cluster: c})
+		c := &slowBackups{began: make(chan struct{}, 10), end: make(chan struct{})}
+		r := serve(t, Config{Manager: startManager(t), Cluster: c})
 		client := pb.NewClusterServiceClient(r.conn)
 		var all []pb.ClusterService_BackupClient
 		for range maxBackups {
-			b, err := client.Backup(soon(t), &pb.BackupRequest{})
+			b, err := client.Backup(callContext(t), &pb.BackupRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -384,7 +382,7 @@ func TestBackupsAreBounded(t *testing.T) {
 			all = append(all, b)
 		}
 		more := func() error {
-			b, err := client.Backup(soon(t), &pb.BackupRequest{})
+			b, err := client.Backup(callContext(t), &pb.BackupRequest{})
 			if err == nil {
 				_, err = b.Recv()
 			}
@@ -405,13 +403,13 @@ func TestBackupsAreBounded(t *testing.T) {
 	})
 }
 
-// backups is a cluster whose backups take until end.
-type backups struct {
+// slowBackups is a cluster whose backups block until end is closed.
+type slowBackups struct {
 	Cluster
 	began, end chan struct{}
 }
 
-func (b *backups) Backup(io.Writer) error {
+func (b *slowBackups) Backup(io.Writer) error {
 	b.began <- struct{}{}
 	<-b.end
 	return nil

@@ -18,15 +18,15 @@ import (
 )
 
 const (
-	// maxStreamOperations bounds a stream's unanswered operations and unsent responses. At
-	// the bound, the server stops reading the stream. Waits do not count, because a release
-	// must get past them. The nth stream of a connection gets 1/n of the bound.
+	// maxStreamOperations limits a stream's in-flight operations and unsent responses. At the
+	// limit, the server stops reading the stream. Waits do not count, because a release must be
+	// able to get past them. The nth stream on a connection gets 1/n of the limit.
 	maxStreamOperations = 8192
 	minStreamOperations = 16
-	// maxConnWaits bounds the waiting acquisitions on all streams of a connection, and
+	// maxConnWaits limits the waiting acquisitions on all streams of a connection, and
 	// maxConnOperations its other operations. A message is always accepted as a whole.
 	maxConnWaits, maxConnOperations = 65_536, 16_384
-	// maxOperations bounds one message.
+	// maxOperations limits the operations in one message.
 	maxOperations = 8192
 )
 
@@ -39,21 +39,22 @@ type streamService struct {
 
 type multiplexStream = grpc.BidiStreamingServer[pb.MultiplexRequest, pb.MultiplexResponse]
 
-// Multiplex carries many operations. Its own goroutine writes, another one reads, and both
-// end with the call. They meet in the manager's port, so no operation needs a goroutine.
+// Multiplex serves many operations on one stream. The calling goroutine writes and a second one
+// reads; both exit with the call. They communicate through the manager's port, so operations do
+// not need their own goroutines.
 func (s *streamService) Multiplex(stream multiplexStream) (err error) {
 	call := callOf(stream.Context())
 	ctx, stop := call.caller.monitor(stream.Context(), func(*caller) error { return nil })
 	defer stop()
 	defer func() {
 		if _, ok := errors.AsType[*auth.AuthError](err); ok {
-			call.caller.auditRefusal(err)
+			call.caller.auditDenial(err)
 		}
 	}()
 	nth := int(call.conn.streams.Add(1))
 	defer call.conn.streams.Add(-1)
 	port := s.cfg.Manager.NewPort(max(maxStreamOperations/nth, minStreamOperations), call.conn.share)
-	defer func() { port.Close(call.ctx.Err() != nil && !call.conn.clientCancelled()) }()
+	defer func() { port.Close(call.ctx.Err() != nil && !call.conn.clientCanceled()) }()
 	breaks := &pendingBreaks{audit: s.cfg.Access.Audit}
 	defer breaks.close()
 
@@ -72,12 +73,12 @@ func (s *streamService) Multiplex(stream multiplexStream) (err error) {
 			if !errors.Is(err, io.EOF) && ctx.Err() == nil {
 				return err
 			}
-			draining = true // no more requests: answer those in flight
+			draining = true // no more requests; finish those in flight
 		case <-done:
 			if err := accessLost(ctx, nil); err != nil {
 				return err
 			}
-			// The server is stopping. The manager answers all waiters, and refuses new work.
+			// The server is stopping. The manager responds to all waiters and rejects new work.
 			draining, done, end = true, nil, context.Cause(ctx)
 		case <-call.ctx.Done():
 			return call.ctx.Err()
@@ -98,7 +99,7 @@ type reader struct {
 	ops     operations
 }
 
-// maxIdleBuffer bounds the buffer that a stream keeps between messages.
+// maxIdleBuffer limits the buffer that a stream keeps between messages.
 const maxIdleBuffer = 16 << 10
 
 // run reads messages until the stream ends.
@@ -122,7 +123,7 @@ func (r *reader) run(ctx context.Context) (err error) {
 	}
 }
 
-// submit passes a batch to the port, in pieces if the client has to take turns.
+// submit passes a batch to the port, in chunks if the client is being paced.
 func (r *reader) submit(batch *lease.Batch) {
 	conn := r.caller.call.conn
 	if conn.limited != nil {
@@ -149,25 +150,25 @@ func (r *reader) decode(ctx context.Context) (*lease.Batch, error) {
 	}
 	n, err := r.decoder.Reset(r.data)
 	if err != nil {
-		return nil, undecodable(&pb.MultiplexRequest{}, r.data)
+		return nil, decodeError(&pb.MultiplexRequest{}, r.data)
 	}
 	if n > maxOperations {
-		return nil, &lease.InvalidError{Field: "operations", Msg: "must be at most " + strconv.Itoa(maxOperations) + ", not " + strconv.Itoa(n)}
+		return nil, &lease.InvalidError{Field: "operations", Msg: "must be at most " + strconv.Itoa(maxOperations) + ", got " + strconv.Itoa(n)}
 	}
-	batch, long := r.port.Batch(n), hasLong(r.data)
+	batch, long := r.port.Batch(n), hasLongOperation(r.data)
 	err = r.decoder.Each(func(op *pb.Operation) error { return r.add(ctx, batch, op, long) })
 	if _, invalid := errors.AsType[*lease.InvalidError](err); err != nil && !invalid {
-		err = undecodable(&pb.MultiplexRequest{}, r.data)
+		err = decodeError(&pb.MultiplexRequest{}, r.data)
 	}
 	return batch, err
 }
 
-// add adds an operation to a batch, which does not retain it. long says that its text
-// may exceed a limit.
+// add adds an operation to a batch, which does not retain it. If long is true, the operation's
+// strings may exceed their limits and must be checked.
 func (r *reader) add(ctx context.Context, b *lease.Batch, in *pb.Operation, long bool) error {
 	id := in.GetId()
 	if id == 0 {
-		return &lease.InvalidError{Field: "id", Msg: "must be above 0"}
+		return &lease.InvalidError{Field: "id", Msg: "must be greater than 0"}
 	}
 	if c, ok := in.GetCall().(*pb.Operation_Cancel); ok {
 		b.Cancel(c.Cancel.GetId())
@@ -180,7 +181,7 @@ func (r *reader) add(ctx context.Context, b *lease.Batch, in *pb.Operation, long
 		err = checkText(req)
 	}
 	if err == nil {
-		op, err = r.ops.of(ctx, req)
+		op, err = r.ops.convert(ctx, req)
 	}
 	if err == nil {
 		err = r.caller.submit(op)
@@ -234,10 +235,10 @@ type writer struct {
 	replies []lease.Reply
 	losses  []lease.Loss
 	grant   wire.Granted
-	done    pb.Answer // of a release
+	done    pb.Answer // reused for releases
 }
 
-// flush sends everything that the port has. It blocks while the client does not read.
+// flush sends everything pending on the port. It blocks while the client is not reading.
 func (w *writer) flush() (err error) {
 	w.replies, w.losses = w.port.Take(w.replies, w.losses)
 	recalls := w.port.Recalls()
@@ -287,7 +288,7 @@ func (w *writer) flush() (err error) {
 		}
 	}
 	for _, r := range recalls {
-		if *out, err = wire.AppendRecall(*out, recall(r.Recalled, r.Lease, r.Token, 0)); err != nil {
+		if *out, err = wire.AppendRecall(*out, recallProto(r.Recalled, r.Lease, r.Token, 0)); err != nil {
 			return err
 		}
 	}
@@ -297,7 +298,7 @@ func (w *writer) flush() (err error) {
 	return w.send(out, w.replies[sent:])
 }
 
-// bufferFor returns a buffer for a number of answers, or for a full message.
+// bufferFor returns a buffer sized for the given number of answers, up to a full message.
 func bufferFor(answers int) *[]byte {
 	const answerBytes = 64
 	return wire.Buffer(min(max(wire.SmallBuffer, answerBytes*answers), largestPooled))
@@ -311,11 +312,11 @@ func (w *writer) send(out *[]byte, replies []lease.Reply) error {
 	return nil
 }
 
-// answer returns an answer that is valid until the next call.
+// answer converts a reply. The result is only valid until the next call.
 func (w *writer) answer(r *lease.Reply) *pb.Answer {
 	if r.Hold != nil && r.Err == nil {
 		w.grant.Reset()
-		fill(&w.grant, r.Hold, r.TTL)
+		fillGranted(&w.grant, r.Hold, r.TTL)
 		w.grant.Answer.Id = r.Tag
 		return &w.grant.Answer
 	}
@@ -326,7 +327,7 @@ func (w *writer) answer(r *lease.Reply) *pb.Answer {
 	return answer(r)
 }
 
-// Answers that say only "done" are all the same.
+// Empty results are shared between answers.
 var (
 	released      = &pb.Answer_Release{Release: &pb.ReleaseResponse{}}
 	abandoned     = &pb.Answer_Abandon{Abandon: &pb.AbandonResponse{}}
@@ -359,7 +360,7 @@ func answer(r *lease.Reply) *pb.Answer {
 	case lease.OpCheckToken:
 		out.Result = &pb.Answer_CheckToken{CheckToken: tokenCheck(*r.Check)}
 	case lease.OpKeepAlive:
-		kept, err := keptAlive(r.KeptAlive)
+		kept, err := keepAliveResponse(r.KeptAlive)
 		if err != nil {
 			out.Result = &pb.Answer_Failure{Failure: failure(err)}
 			break
@@ -369,11 +370,11 @@ func answer(r *lease.Reply) *pb.Answer {
 	return out
 }
 
-// failure is like toStatus, as a message.
+// failure is like toStatus, but returns a message for use on a stream.
 func failure(err error) *pb.Failure {
 	info, problem := details(err)
 	return &pb.Failure{
-		Code: int32(codeOf[info.GetReason()]), Message: short(err.Error()), Reason: info.GetReason(),
+		Code: int32(codeOf[info.GetReason()]), Message: truncateMessage(err.Error()), Reason: info.GetReason(),
 		Metadata: info.GetMetadata(), Problem: problem,
 	}
 }

@@ -9,25 +9,25 @@ import (
 
 // Observer receives metrics. Its methods may be called from any goroutine, and must not block.
 type Observer interface {
-	// Answered reports that n requests each took a time from arrival to response. Operations
-	// on a stream count under the equivalent unary method. Calls that may wait for a lock,
-	// and operations that did, are not reported.
+	// Answered reports the latency, from arrival to response, of n requests. Operations on a stream
+	// count under the equivalent unary method. Unary calls that may wait for a lock, and stream
+	// operations that did wait, are not reported.
 	Answered(method string, took time.Duration, n int)
-	// Operated reports that n operations of a kind were answered on a stream.
+	// Operated reports that n operations of one kind completed on a stream.
 	Operated(operation string, n int)
 	// BackedUp reports that a complete backup was sent.
 	BackedUp()
 }
 
-type unobserved struct{}
+type nopObserver struct{}
 
-func (unobserved) Answered(string, time.Duration, int) {}
-func (unobserved) Operated(string, int)                {}
-func (unobserved) BackedUp()                           {}
+func (nopObserver) Answered(string, time.Duration, int) {}
+func (nopObserver) Operated(string, int)                {}
+func (nopObserver) BackedUp()                           {}
 
-// carried are the operations of streams, as the API names them, each with the method
-// that does the same. What is refused before it is tried has none.
-var carried = [...]struct{ name, method string }{
+// streamOps gives the API name and the equivalent unary method of each stream operation.
+// Operations that are rejected before they are attempted have no entry.
+var streamOps = [...]struct{ name, method string }{
 	lease.OpAcquire:      {"acquire", pb.LockService_Acquire_FullMethodName},
 	lease.OpRelease:      {"release", pb.LockService_Release_FullMethodName},
 	lease.OpAbandon:      {"abandon", pb.LockService_Abandon_FullMethodName},
@@ -40,16 +40,16 @@ var carried = [...]struct{ name, method string }{
 	lease.OpRecall:       {"recall", pb.LockService_Recall_FullMethodName},
 }
 
-// observeReplies reports replies, with one call for each run that took equally long. There may
-// be thousands, and those of one message mostly do.
+// observeReplies reports replies, with one call per run of equal latency. There may be
+// thousands of replies, but those from one message usually have the same latency.
 func observeReplies(to Observer, replies []lease.Reply) {
-	var all [len(carried)]struct {
-		answered, alike int
-		took            time.Duration // of those alike
+	var all [len(streamOps)]struct {
+		answered, run int
+		took          time.Duration // latency of the current run
 	}
 	for i := range replies {
 		r := &replies[i]
-		if int(r.Op) >= len(all) || carried[r.Op].name == "" {
+		if int(r.Op) >= len(all) || streamOps[r.Op].name == "" {
 			continue
 		}
 		of := &all[r.Op]
@@ -57,19 +57,19 @@ func observeReplies(to Observer, replies []lease.Reply) {
 		if r.Waited {
 			continue
 		}
-		if r.Took != of.took && of.alike > 0 {
-			to.Answered(carried[r.Op].method, of.took, of.alike)
-			of.alike = 0
+		if r.Took != of.took && of.run > 0 {
+			to.Answered(streamOps[r.Op].method, of.took, of.run)
+			of.run = 0
 		}
 		of.took = r.Took
-		of.alike++
+		of.run++
 	}
 	for op, of := range all {
-		if of.alike > 0 {
-			to.Answered(carried[op].method, of.took, of.alike)
+		if of.run > 0 {
+			to.Answered(streamOps[op].method, of.took, of.run)
 		}
 		if of.answered > 0 {
-			to.Operated(carried[op].name, of.answered)
+			to.Operated(streamOps[op].name, of.answered)
 		}
 	}
 }

@@ -14,35 +14,35 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// told is an Observer that counts what it is told.
-type told struct {
-	unobserved
+// countingObserver is an Observer that counts the reports it receives.
+type countingObserver struct {
+	nopObserver
 	mu     sync.Mutex
 	counts map[string]int
 }
 
-func (o *told) add(what string, n int) {
+func (o *countingObserver) add(what string, n int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.counts[what] += n
 }
 
-func (o *told) Answered(method string, _ time.Duration, n int) { o.add(method, n) }
-func (o *told) Operated(operation string, n int)               { o.add(operation, n) }
+func (o *countingObserver) Answered(method string, _ time.Duration, n int) { o.add(method, n) }
+func (o *countingObserver) Operated(operation string, n int)               { o.add(operation, n) }
 
-func TestCallsAndOperationsAreTold(t *testing.T) {
+func TestCallsAndOperationsAreObserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &told{counts: make(map[string]int)}
-		r := serve(t, Config{Manager: running(t), Observer: o})
-		held, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: durationpb.New(time.Minute)})
+		o := &countingObserver{counts: make(map[string]int)}
+		r := serve(t, Config{Manager: startManager(t), Observer: o})
+		held, err := r.locks().Acquire(callContext(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: durationpb.New(time.Minute)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		// One that may wait says nothing of the server, even if it need not wait.
-		if _, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{"b"}, Ttl: durationpb.New(time.Minute), WaitForever: true}); err != nil {
+		// The latency of a call that may wait is not reported, even if it does not wait.
+		if _, err := r.locks().Acquire(callContext(t), &pb.AcquireRequest{Names: []string{"b"}, Ttl: durationpb.New(time.Minute), WaitForever: true}); err != nil {
 			t.Fatal(err)
 		}
-		stream, err := pb.NewStreamServiceClient(r.conn).Multiplex(soon(t))
+		stream, err := pb.NewStreamServiceClient(r.conn).Multiplex(callContext(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -72,44 +72,44 @@ func TestCallsAndOperationsAreTold(t *testing.T) {
 		}
 		want := map[string]int{
 			"acquire": 2, "release": 1, "check_token": 2,
-			pb.LockService_Acquire_FullMethodName:    2, // one alone, one on the stream
+			pb.LockService_Acquire_FullMethodName:    2, // one unary, one on the stream
 			pb.LockService_Release_FullMethodName:    1,
 			pb.LockService_CheckToken_FullMethodName: 2,
 		}
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if !maps.Equal(o.counts, want) {
-			t.Errorf("told of %v, want %v", o.counts, want)
+			t.Errorf("observed %v, want %v", o.counts, want)
 		}
 	})
 }
 
-// TestEveryOperationIsCounted: by its name in the API.
+// TestEveryOperationIsCounted checks that streamOps lists every operation under its API name.
 func TestEveryOperationIsCounted(t *testing.T) {
 	var names, want []string
-	for _, c := range carried {
+	for _, c := range streamOps {
 		if c.name != "" {
 			names = append(names, c.name)
 		}
 	}
 	calls := (&pb.Operation{}).ProtoReflect().Descriptor().Oneofs().ByName("call").Fields()
 	for i := range calls.Len() {
-		if name := string(calls.Get(i).Name()); name != "cancel" { // which has no answer
+		if name := string(calls.Get(i).Name()); name != "cancel" { // cancel has no response
 			want = append(want, name)
 		}
 	}
 	slices.Sort(names)
 	slices.Sort(want)
 	if !slices.Equal(names, want) {
-		t.Errorf("counted are %v, and there are %v", names, want)
+		t.Errorf("counted operations are %v, want %v", names, want)
 	}
 }
 
-// TestLoad: connections, calls and watches are counted while they are there.
+// TestLoad checks that connections, calls and watches are counted while they are open.
 func TestLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := serve(t, Config{Manager: running(t)})
-		ctx, cancel := context.WithCancel(soon(t))
+		r := serve(t, Config{Manager: startManager(t)})
+		ctx, cancel := context.WithCancel(callContext(t))
 		watch, err := r.locks().Watch(ctx, &pb.WatchRequest{})
 		if err == nil {
 			_, err = watch.Recv()
@@ -122,6 +122,6 @@ func TestLoad(t *testing.T) {
 		}
 		cancel()
 		r.conn.Close()
-		soonTrue(t, "nothing is left", func() bool { return r.Load() == Load{} })
+		eventually(t, "nothing is left", func() bool { return r.Load() == Load{} })
 	})
 }

@@ -18,14 +18,14 @@ import (
 	original "github.com/distlock/distlock/proto/distlock"
 )
 
-// originalService is the protocol of the Python tool of the same name, over
-// declared locks of the same machine.
+// originalService implements the protocol of the original Python tool, using declared locks
+// in the same state machine.
 type originalService struct {
 	original.UnimplementedDistlockServer
 	executor
 }
 
-// do is execute, with the original's name for a lock's name.
+// do is like execute, but errors call the lock name "key", as the original protocol does.
 func (s *originalService) do(ctx context.Context, op lease.Operation) (lease.Reply, error) {
 	reply, err := s.execute(ctx, op)
 	var invalid *lease.InvalidError
@@ -35,7 +35,7 @@ func (s *originalService) do(ctx context.Context, op lease.Operation) (lease.Rep
 	return reply, err
 }
 
-const originalTTL = 60 * time.Second // when a request says 0
+const originalTTL = 60 * time.Second // used when the request specifies 0
 
 func (s *originalService) CreateLock(ctx context.Context, r *original.Lock) (_ *original.EmptyResponse, err error) {
 	_, err = s.do(ctx, &lease.DeclareRequest{Name: r.GetKey()})
@@ -43,14 +43,14 @@ func (s *originalService) CreateLock(ctx context.Context, r *original.Lock) (_ *
 }
 
 func (s *originalService) AcquireLock(ctx context.Context, r *original.AcquireLockRequest) (*original.Lock, error) {
-	const most = int64(lease.MaxDeclaredTTL / time.Second)
+	const maxSeconds = int64(lease.MaxDeclaredTTL / time.Second)
 	ttl, past := originalTTL, time.Duration(0)
 	switch seconds := r.GetExpiresInSeconds(); {
-	case seconds < -most || seconds > most:
-		return nil, &lease.InvalidError{Field: "expires_in_seconds", Msg: fmt.Sprintf("must be from %d to %d, and is %d", -most, most, seconds)}
+	case seconds < -maxSeconds || seconds > maxSeconds:
+		return nil, &lease.InvalidError{Field: "expires_in_seconds", Msg: fmt.Sprintf("must be between %d and %d, got %d", -maxSeconds, maxSeconds, seconds)}
 	case seconds > 0:
 		ttl = time.Duration(seconds) * time.Second
-	case seconds < 0: // granted, and has expired by now
+	case seconds < 0: // granted, but already expired
 		ttl, past = time.Millisecond, time.Duration(-seconds)*time.Second
 	}
 	reply, err := s.do(ctx, &lease.AcquireRequest{
@@ -82,8 +82,8 @@ func expiresAt(ns int64) *timestamppb.Timestamp {
 }
 
 func (s *originalService) ReleaseLock(ctx context.Context, r *original.Lock) (_ *original.EmptyResponse, err error) {
-	// No lock ever has a negative clock; as a very high number it is refused, and
-	// the refusal names both clocks as they are.
+	// No lock has a negative clock. It converts to a huge number and is rejected, and the error
+	// shows the clock as the client sent it.
 	_, err = s.do(ctx, &lease.ReleaseClockRequest{Name: r.GetKey(), Clock: uint64(r.GetClock())})
 	var refusal *lease.Refusal
 	if errors.As(err, &refusal) && refusal.Reason == machine.ReasonClockDisagrees {
@@ -108,7 +108,7 @@ func originalLock(k lease.LockInfo) *original.Lock {
 }
 
 func (s *originalService) ListLocks(ctx context.Context, _ *original.EmptyRequest) (*original.Locks, error) {
-	type made struct {
+	type entry struct {
 		*original.Lock
 		created uint64
 	}
@@ -120,21 +120,21 @@ func (s *originalService) ListLocks(ctx context.Context, _ *original.EmptyReques
 	if err != nil {
 		return nil, err
 	}
-	var all []made
+	var all []entry
 	for from, more := c.rights.Next(auth.Read, ""); more; yieldToOthers(ctx) {
 		var list []lease.LockInfo
-		list, more = view.Locks("", from, piece)
+		list, more = view.Locks("", from, listChunk)
 		for _, k := range list {
-			if from = after(k.Name); k.Declared && c.rights.May(auth.Read, k.Name) {
-				all = append(all, made{originalLock(k), k.Created})
+			if from = successor(k.Name); k.Declared && c.rights.May(auth.Read, k.Name) {
+				all = append(all, entry{originalLock(k), k.Created})
 			}
 		}
 		if more {
-			from, more = c.rights.Next(auth.Read, from) // past what the caller may not read
+			from, more = c.rights.Next(auth.Read, from) // skip locks that the caller may not read
 		}
 	}
-	// In the order of creation, as the original's; they come by name.
-	slices.SortStableFunc(all, func(a, b made) int { return cmp.Compare(a.created, b.created) })
+	// The view is sorted by name, but the original Python tool lists locks in creation order.
+	slices.SortStableFunc(all, func(a, b entry) int { return cmp.Compare(a.created, b.created) })
 	out := &original.Locks{Locks: make([]*original.Lock, len(all))}
 	for i, k := range all {
 		out.Locks[i] = k.Lock

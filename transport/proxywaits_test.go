@@ -16,20 +16,20 @@ import (
 	"github.com/distlock/distlock/transport/limits"
 )
 
-// loaded is a leader where acquisitions wait. It counts the renewals of waits and
-// the leases in them, and abandons answered ones when it is told to.
-type loaded struct {
+// countingLeader is a leader on which acquisitions wait. It counts renewal messages and the
+// requests in them, and blocks Abandon calls until answers is closed.
+type countingLeader struct {
 	Cluster
 	grpc.ClientConnInterface
 	renewals, renewed, abandoning, abandoned atomic.Int64
-	answers                                  chan struct{} // closed: Abandon is answered
+	answers                                  chan struct{} // close to let Abandon return
 }
 
-func (l *loaded) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
+func (l *countingLeader) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
 	return l, context.Background(), nil
 }
 
-func (l *loaded) Invoke(ctx context.Context, _ string, req, _ any, _ ...grpc.CallOption) error {
+func (l *countingLeader) Invoke(ctx context.Context, _ string, req, _ any, _ ...grpc.CallOption) error {
 	switch r := req.(type) {
 	case *pb.AcquireRequest:
 		<-ctx.Done()
@@ -50,13 +50,13 @@ func (l *loaded) Invoke(ctx context.Context, _ string, req, _ any, _ ...grpc.Cal
 	return nil
 }
 
-func elsewhere(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
+func notLeaderHandler(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
 
-// TestNamedWaitsAreRenewedTogether: one message renews all waits that are due, not
-// one each: a member could not keep up with 8,000 waits of 100 ms.
-func TestNamedWaitsAreRenewedTogether(t *testing.T) {
+// TestProxyWaitsAreRenewedInBatches checks that one message renews all waits that are due. With
+// one message each, a member could not keep up with 8,000 waits that have a 100 ms TTL.
+func TestProxyWaitsAreRenewedInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		leader := &loaded{answers: make(chan struct{})}
+		leader := &countingLeader{answers: make(chan struct{})}
 		close(leader.answers)
 		stopping, stop := context.WithCancel(context.Background())
 		f := newForwarder(leader, nil, newGate(Access{}, nil), stopping, nil, time.Second)
@@ -66,50 +66,50 @@ func TestNamedWaitsAreRenewedTogether(t *testing.T) {
 		for range many {
 			waits.Go(func() {
 				f.anonymous(ctx, &pb.AcquireRequest{Ttl: durationpb.New(300 * time.Millisecond), WaitForever: true},
-					&grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, elsewhere)
+					&grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, notLeaderHandler)
 			})
 		}
-		soonTrue(t, "each is renewed a few times", func() bool { return leader.renewed.Load() > 5*many })
+		eventually(t, "each is renewed a few times", func() bool { return leader.renewed.Load() > 5*many })
 		if n, of := leader.renewals.Load(), leader.renewed.Load(); n > of/100 {
 			t.Errorf("%d messages for %d renewals", n, of)
 		}
 		cancel()
 		waits.Wait()
-		soonTrue(t, "each wait is abandoned", func() bool { return leader.abandoned.Load() == many })
-		soonTrue(t, "nothing is renewed any more", func() bool {
+		eventually(t, "each wait is abandoned", func() bool { return leader.abandoned.Load() == many })
+		eventually(t, "nothing is renewed any more", func() bool {
 			f.waits.mu.Lock()
 			defer f.waits.mu.Unlock()
-			return len(f.waits.waits) == 0 && f.waits.giving == 0
+			return len(f.waits.waits) == 0 && f.waits.abandoners == 0
 		})
 		stop()
 		f.background.Wait()
 	})
 }
 
-// TestWhatIsToBeAbandonedIsBounded: waits that end while nobody answers keep a
-// few bytes each, up to a bound, and not a goroutine.
-func TestWhatIsToBeAbandonedIsBounded(t *testing.T) {
+// TestAbandonQueueIsLimited checks that waits that end while no leader responds cost a few bytes
+// each, up to a limit, rather than a goroutine each.
+func TestAbandonQueueIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		leader := &loaded{answers: make(chan struct{})}
+		leader := &countingLeader{answers: make(chan struct{})}
 		stopping, stop := context.WithCancel(context.Background())
 		f := newForwarder(leader, nil, newGate(Access{}, nil), stopping, nil, time.Minute)
-		for i := range uint64(mostSettled + settlers + 1000) {
-			f.waits.settle(&pb.AcquireRequest{RequestId: i + 1}, "")
+		for i := range uint64(maxEnded + maxAbandoners + 1000) {
+			f.waits.abandonLater(&pb.AcquireRequest{RequestId: i + 1}, "")
 		}
-		soonTrue(t, "some are being abandoned", func() bool { return leader.abandoning.Load() == settlers })
+		eventually(t, "some are being abandoned", func() bool { return leader.abandoning.Load() == maxAbandoners })
 		f.waits.mu.Lock()
 		kept := len(f.waits.ended)
 		f.waits.mu.Unlock()
-		if kept > mostSettled {
-			t.Errorf("%d are kept, more than %d", kept, mostSettled)
+		if kept > maxEnded {
+			t.Errorf("%d are kept, more than %d", kept, maxEnded)
 		}
 		close(leader.answers)
-		soonTrue(t, "all that were kept are abandoned", func() bool {
+		eventually(t, "all that were kept are abandoned", func() bool {
 			f.waits.mu.Lock()
 			defer f.waits.mu.Unlock()
-			return f.waits.giving == 0
+			return f.waits.abandoners == 0
 		})
-		if n := leader.abandoned.Load(); n < mostSettled {
+		if n := leader.abandoned.Load(); n < maxEnded {
 			t.Errorf("%d were abandoned", n)
 		}
 		stop()
@@ -117,30 +117,30 @@ func TestWhatIsToBeAbandonedIsBounded(t *testing.T) {
 	})
 }
 
-// TestEachConnectionHasItsPartOfALane: when one client has filled what this
-// node forwards, another one's calls are forwarded all the same.
-func TestEachConnectionHasItsPartOfALane(t *testing.T) {
+// TestEachConnectionGetsShareOfLane checks that a client's calls are still forwarded after another
+// client has filled the lane.
+func TestEachConnectionGetsShareOfLane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newForwarder(&queueing{}, nil, newGate(Access{}, nil), context.Background(), nil, time.Second)
+		f := newForwarder(&queueingLeader{}, nil, newGate(Access{}, nil), context.Background(), nil, time.Second)
 		s := &Server{limiter: limits.New(limits.Config{})}
 		one, other := &conn{server: s}, &conn{server: s}
 		for range 2 {
 			s.limiter.Wrap(nil, nil, nil, nil)
 		}
 		for range maxForwarded {
-			if _, ok := f.enter(one, laneKeep); !ok {
-				t.Fatal("there is no room before the bound")
+			if _, ok := f.enter(one, laneRenew); !ok {
+				t.Fatal("a call below the limit was rejected")
 			}
 		}
-		if _, ok := f.enter(one, laneKeep); ok {
-			t.Error("there is room beyond the bound")
+		if _, ok := f.enter(one, laneRenew); ok {
+			t.Error("a call beyond the limit was admitted")
 		}
-		leave, ok := f.enter(other, laneKeep)
+		leave, ok := f.enter(other, laneRenew)
 		if !ok {
 			t.Fatal("one client has shut out another")
 		}
 		leave()
-		if n := other.forwarded[laneKeep].Load(); n != 0 {
+		if n := other.forwarded[laneRenew].Load(); n != 0 {
 			t.Errorf("%d calls are counted after they have ended", n)
 		}
 	})

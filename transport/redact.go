@@ -10,7 +10,7 @@ import (
 )
 
 // Responses are redacted: a caller never sees the holders and waiters of a lock that it may
-// not read, or such a lock in a deadlock or in another principal's lease. Counts stay.
+// not read, or such a lock in a deadlock or in another principal's lease. Counts are kept.
 
 // redact removes from a reply what its caller may not read.
 func (c *caller) redact(r *lease.Reply) {
@@ -19,7 +19,7 @@ func (c *caller) redact(r *lease.Reply) {
 	}
 	if r.Err != nil {
 		if r.Op == lease.OpRelease {
-			r.Err = c.redactHandOver(r.Err)
+			r.Err = c.redactHandover(r.Err)
 		}
 		r.Err = c.redactError(r.Err)
 	}
@@ -56,7 +56,7 @@ func (c *caller) redactError(err error) error {
 
 func (c *caller) redactRefusal(r *lease.Refusal) *lease.Refusal {
 	out := *r
-	if e := r.Ended; e != nil && e.Principal != "" && e.Principal != c.principal && !c.rights.May(auth.Read, r.Name) { // without a name: everything
+	if e := r.Ended; e != nil && e.Principal != "" && e.Principal != c.principal && !c.rights.May(auth.Read, r.Name) { // an empty name means all locks
 		if r.Reason == machine.ReasonLeaseEnded {
 			return leaseNotFound(r.Lease)
 		}
@@ -66,12 +66,12 @@ func (c *caller) redactRefusal(r *lease.Refusal) *lease.Refusal {
 		if r.Reason == machine.ReasonNotOwner {
 			out.Lease = 0
 			// A caller that may neither read nor acquire a lock must not learn whether it is
-			// held. A caller that may break some locks does learn that a hold has others.
+			// held. A caller that may break some locks does learn that the hold includes other locks.
 			if r.Field == "" && !c.rights.May(auth.Acquire, r.Name) {
 				out.Reason = machine.ReasonNotHeld
 			}
 		}
-		// Of a token that was its own, the caller learns whether another one came after it.
+		// For its own token, the caller may learn whether the lock has been granted since.
 		own := r.Ended != nil && r.Ended.Principal == c.principal
 		out.Current, out.Last, out.GrantedSince = 0, 0, r.GrantedSince && own
 	}
@@ -82,7 +82,7 @@ func (c *caller) redactRefusal(r *lease.Refusal) *lease.Refusal {
 	out.Circle = slices.Clone(r.Circle)
 	for i, l := range out.Circle {
 		switch {
-		case i == 0: // the request itself, and at the end its own actor
+		case i == 0: // the first link is the request itself, and the last is its own actor
 		case i == len(out.Circle)-1:
 			out.Circle[i].Lease = 0
 		case !c.rights.May(auth.Read, l.Name):
@@ -92,9 +92,9 @@ func (c *caller) redactRefusal(r *lease.Refusal) *lease.Refusal {
 	return &out
 }
 
-// redactHandOver redacts a refused hand-over, which lists what else the other client waits
-// for. It removes all details if the caller may not read one of them.
-func (c *caller) redactHandOver(err error) error {
+// redactHandover redacts a rejected handover, whose error lists the other locks that the
+// recipient is waiting for. It removes all details if the caller may not read any one of them.
+func (c *caller) redactHandover(err error) error {
 	var r *lease.Refusal
 	if !errors.As(err, &r) || r.Reason != machine.ReasonLockHeld && r.Reason != machine.ReasonDeadlock {
 		return err
@@ -153,9 +153,9 @@ func (c *caller) redactLease(info *lease.LeaseInfo) bool {
 	return len(info.Holds)+len(info.Waits) > 0
 }
 
-// seesOnly returns the principal whose leases are all that the caller may see; "" if it may
-// see some of others.
-func (c *caller) seesOnly() string {
+// onlyVisiblePrincipal returns the one principal whose leases the caller may see, or "" if the
+// caller may also see other principals' leases.
+func (c *caller) onlyVisiblePrincipal() string {
 	switch {
 	case c.unrestricted || c.rights.Any(auth.Read, "") || c.rights.May(auth.Force, ""):
 		return ""
@@ -165,7 +165,7 @@ func (c *caller) seesOnly() string {
 	return c.principal
 }
 
-// leaseNotFound is also the answer for a lease that the caller may not see.
+// leaseNotFound is also the error for a lease that the caller may not see.
 func leaseNotFound(id lease.ID) *lease.Refusal {
 	return &lease.Refusal{Reason: machine.ReasonLeaseNotFound, Lease: id}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/distlock/distlock/transport/limits"
 )
 
-// large returns a manager with a list of about 1 MiB, and a count of its lists.
-func large() (*manager, *atomic.Int64) {
+// largeListManager returns a manager with a listing of about 1 MiB, and a count of List calls.
+func largeListManager() (*manager, *atomic.Int64) {
 	var asked atomic.Int64
 	list := make([]lease.LockInfo, 250)
 	for i := range list {
@@ -34,8 +34,8 @@ func large() (*manager, *atomic.Int64) {
 	}, &asked
 }
 
-// soonTrue lets time pass until ok.
-func soonTrue(t *testing.T, what string, ok func() bool) {
+// eventually waits until ok returns true.
+func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for until := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(until) {
@@ -44,14 +44,13 @@ func soonTrue(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// TestAnswersThatNobodyReadsAreBounded: while a client does not read its lists,
-// further lists for it wait. A renewal does not wait, and once the client
-// reads, everything is answered.
-func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
+// TestUnreadListsAreLimited checks that a client's List calls wait while it is not reading earlier
+// responses. Renewals do not wait, and all calls complete once the client reads.
+func TestUnreadListsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, asked := large()
+		m, asked := largeListManager()
 		r := serve(t, Config{Manager: m, Workers: 5})
-		l := r.byHand(t, http2test.Lazy())
+		l := r.dialRaw(t, http2test.Lazy())
 		const calls = 200
 		var ids []uint32
 		for range calls {
@@ -60,12 +59,12 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 		const most = 4 << 20 / maxPageBytes
 		synctest.Wait()
 		for range 20 {
-			if _, err := r.locks().List(soon(t), &pb.ListRequest{}); err != nil {
+			if _, err := r.locks().List(callContext(t), &pb.ListRequest{}); err != nil {
 				t.Fatalf("another client: %v", err)
 			}
 		}
 		if n := asked.Load() - 20; n > most {
-			t.Errorf("%d lists were made of which none was read", n)
+			t.Errorf("%d lists were built although none was read", n)
 		}
 		many := &pb.KeepAliveRequest{}
 		for i := range 1000 {
@@ -95,13 +94,13 @@ func TestAnswersThatNobodyReadsAreBounded(t *testing.T) {
 		if n := asked.Load() - 20; n != calls {
 			t.Errorf("%d lists of %d", n, calls)
 		}
-		r.isIdle(t)
+		r.checkIdle(t)
 	})
 }
 
-// TestUnreadRenewalsAreBounded: while a client does not read the response to a large renewal,
-// its next large one waits. Small ones, and other clients, do not.
-func TestUnreadRenewalsAreBounded(t *testing.T) {
+// TestUnreadRenewalsAreLimited checks that a large renewal waits while the response to the previous
+// one is unread. Small renewals and other clients do not wait.
+func TestUnreadRenewalsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var renewals atomic.Int64
 		r := serve(t, Config{Manager: &manager{keep: func(ids []lease.ID) ([]lease.KeepAlive, error) {
@@ -109,7 +108,7 @@ func TestUnreadRenewalsAreBounded(t *testing.T) {
 			return make([]lease.KeepAlive, len(ids)), nil
 		}}})
 		largest := &pb.KeepAliveRequest{LeaseIds: make([]uint64, maxKeepAlive)}
-		l := r.byHand(t, http2test.Lazy())
+		l := r.dialRaw(t, http2test.Lazy())
 		for range 20 {
 			l.Call(pb.LeaseService_KeepAlive_FullMethodName, largest)
 		}
@@ -121,27 +120,27 @@ func TestUnreadRenewalsAreBounded(t *testing.T) {
 		l.Open(small, 1<<20)
 		l.Ended(small)
 		for range 3 {
-			if _, err := r.leases().KeepAlive(soon(t), largest); err != nil {
+			if _, err := r.leases().KeepAlive(callContext(t), largest); err != nil {
 				t.Errorf("another client: %v", err)
 			}
 		}
 		l.Close()
-		r.isIdle(t)
+		r.checkIdle(t)
 	})
 }
 
-// TestSlowReaderIsClosed: a connection is closed when its client reads nothing for
-// readTimeout, and not while it reads a little.
+// TestSlowReaderIsClosed checks that a connection is closed when its client reads nothing for
+// readTimeout, but not while it reads slowly.
 func TestSlowReaderIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, _ := large()
+		m, _ := largeListManager()
 		var evicted atomic.Int64
 		r := serve(t, Config{Manager: m, Refused: func(reason string) {
 			if reason == ReasonSlowReader {
 				evicted.Add(1)
 			}
 		}})
-		l := r.byHand(t, http2test.Lazy())
+		l := r.dialRaw(t, http2test.Lazy())
 		id := l.Call(pb.LockService_List_FullMethodName, &pb.ListRequest{PageSize: 1000})
 		for range 10 {
 			time.Sleep(readTimeout / 2)
@@ -154,17 +153,17 @@ func TestSlowReaderIsClosed(t *testing.T) {
 		if n := evicted.Load(); n != 1 {
 			t.Errorf("%d connections were closed", n)
 		}
-		r.isIdle(t)
+		r.checkIdle(t)
 	})
 }
 
-// TestUnreadListDoesNotBlockForever: behind a proxy, other clients' traffic must not hide
-// a response that keeps their reads waiting.
+// TestUnreadListDoesNotBlockForever checks that, behind a proxy, other clients' traffic does not
+// mask a stalled response that blocks their reads.
 func TestUnreadListDoesNotBlockForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, _ := large()
+		m, _ := largeListManager()
 		r, evicted := serveLimited(t, Config{Manager: m}, limits.Config{})
-		l := r.byHand(t, http2test.Lazy())
+		l := r.dialRaw(t, http2test.Lazy())
 		l.Call(pb.LockService_List_FullMethodName, &pb.ListRequest{PageSize: 1000})
 		read := l.Call(pb.LockService_List_FullMethodName, &pb.ListRequest{PageSize: 1000})
 		for range 4 {
@@ -177,15 +176,15 @@ func TestUnreadListDoesNotBlockForever(t *testing.T) {
 	})
 }
 
-// TestLaggingWatchIsBounded: a watch that is not read keeps little memory, however small its
+// TestLaggingWatchIsLimited checks that an unread watch uses little memory, however small its
 // messages are.
-func TestLaggingWatchIsBounded(t *testing.T) {
+func TestLaggingWatchIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := serve(t, Config{Manager: bounded(t, lease.Bounds{})})
-		r.byHand(t, http2test.Lazy()).Call(pb.LockService_Watch_FullMethodName, &pb.WatchRequest{})
+		r := serve(t, Config{Manager: startManagerWith(t, lease.Bounds{})})
+		r.dialRaw(t, http2test.Lazy()).Call(pb.LockService_Watch_FullMethodName, &pb.WatchRequest{})
 		for i := range 500 {
 			synctest.Wait()
-			if _, err := r.locks().Acquire(soon(t), benchAcquire(i)); err != nil {
+			if _, err := r.locks().Acquire(callContext(t), benchAcquire(i)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -195,15 +194,15 @@ func TestLaggingWatchIsBounded(t *testing.T) {
 	})
 }
 
-// TestUnreadResponsesOfAllConnectionsAreBounded: when memory runs out, the connections with
-// the most unread responses are closed at once, and others are served.
-func TestUnreadResponsesOfAllConnectionsAreBounded(t *testing.T) {
+// TestTotalUnreadResponsesAreLimited checks that when memory runs out, the connections with the
+// most unread responses are closed immediately and others are still served.
+func TestTotalUnreadResponsesAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const total = 8 << 20
-		m, _ := large()
+		m, _ := largeListManager()
 		r, evicted := serveLimited(t, Config{Manager: m}, limits.Config{TotalBytes: total})
 		for range 4 {
-			l := r.byHand(t, http2test.Lazy())
+			l := r.dialRaw(t, http2test.Lazy())
 			for range 25 {
 				l.Call(pb.LockService_List_FullMethodName, &pb.ListRequest{PageSize: 1000})
 			}
@@ -212,7 +211,7 @@ func TestUnreadResponsesOfAllConnectionsAreBounded(t *testing.T) {
 		if len(evicted) != 2 || <-evicted != limits.SlowReader || r.limiter.Bytes() > total {
 			t.Errorf("%d connections were closed, and %d bytes are buffered", len(evicted), r.limiter.Bytes())
 		}
-		if _, err := r.locks().List(soon(t), &pb.ListRequest{}); err != nil {
+		if _, err := r.locks().List(callContext(t), &pb.ListRequest{}); err != nil {
 			t.Errorf("another client: %v", err)
 		}
 	})

@@ -60,7 +60,7 @@ func (m *manager) Do(ctx context.Context, op lease.Operation) (r lease.Reply, er
 
 func (m *manager) View(ctx context.Context) (lease.View, error) { return &view{m: m, ctx: ctx}, nil }
 
-// view is one of a manager whose locks function makes the lists.
+// view is a lease.View that lists locks with its manager's locks function.
 type view struct {
 	lease.View
 	m   *manager
@@ -81,7 +81,7 @@ func (v *view) Confirm(context.Context, []lease.LeaseInfo) error { return v.err 
 
 func (m *manager) Status() lease.Status { return lease.Status{Leader: true, Term: 3} }
 
-// rig is a served Server and a connection to it.
+// rig is a running Server and a connection to it.
 type rig struct {
 	*Server
 	address string
@@ -96,8 +96,8 @@ func serve(t *testing.T, cfg Config) *rig {
 	return serveWith(t, cfg, func(*Server) {})
 }
 
-// serveWith serves, after bounds has changed the server.
-func serveWith(t *testing.T, cfg Config, bounds func(*Server)) *rig {
+// serveWith is like serve, but lets the test modify the server before it starts.
+func serveWith(t *testing.T, cfg Config, configure func(*Server)) *rig {
 	t.Helper()
 	if cfg.Node == nil {
 		cfg.Node = func() Node { return Node{ID: "n1"} }
@@ -108,7 +108,7 @@ func serveWith(t *testing.T, cfg Config, bounds func(*Server)) *rig {
 		t.Fatal(err)
 	}
 	r := &rig{Server: NewServer(cfg), address: l.Addr().String()}
-	bounds(r.Server)
+	configure(r.Server)
 	served := make(chan error, 1)
 	go func() { served <- r.Serve(l) }()
 	r.conn = dial(t, r.address)
@@ -134,14 +134,14 @@ func dial(t *testing.T, address string, opts ...grpc.DialOption) *grpc.ClientCon
 	return conn
 }
 
-// byHand connects to the server a client that speaks HTTP/2 by hand.
-func (r *rig) byHand(t *testing.T, settings ...http2.Setting) *http2test.Conn {
+// dialRaw connects a raw HTTP/2 client to the server.
+func (r *rig) dialRaw(t *testing.T, settings ...http2.Setting) *http2test.Conn {
 	t.Helper()
 	return http2test.DialOn(t, memnet.DialContext, r.address, settings...)
 }
 
-// soon is a context for a call that is expected to be answered at once.
-func soon(t *testing.T) context.Context {
+// callContext returns a context for a call that is expected to return immediately.
+func callContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
 	return ctx

@@ -1,13 +1,13 @@
 // Package transport is the gRPC server. It checks sizes, authenticates, authorizes,
-// converts, and maps errors. The manager decides what locks mean.
+// converts messages, and maps errors. Lock semantics are left to the lease manager.
 //
 // A unary call takes this path:
 //
 //	conn.go      accepts the connection: TLS, then package limits
 //	codec.go     decodes the request and checks its size
 //	call.go      admits the call and authenticates its caller, once
-//	forward.go   retries at the leader if this node does not lead
-//	services.go  converts the request to an operation, and asks the manager
+//	forward.go   retries at the leader if this node is a follower
+//	services.go  converts the request to an operation, and calls the manager
 //	authz.go     checks the operation against the policy
 //	redact.go    removes from the response what the caller may not read
 //
@@ -17,7 +17,7 @@
 // The server trusts other members completely: it neither limits their connections
 // nor checks the principals that they forward.
 //
-// The package is internal to the server and no API: names may change at any time.
+// The package is internal to the server and not a stable API: names may change at any time.
 // Programs that use distlock import client, fence, or proto.
 package transport
 
@@ -64,19 +64,19 @@ type Manager interface {
 	Status() lease.Status
 }
 
-// Cluster is the part of the cluster (which keeps the log) that the transport
+// Cluster is the part of the cluster (which owns the log) that the transport
 // uses. All methods are safe for concurrent use.
 type Cluster interface {
-	// Leader waits until a leader is known. It returns a connection on which the
-	// leader takes forwarded calls, nil when this node leads, and a context that
-	// ends when it is no longer known to lead. Each lane has its own connection.
+	// Leader waits until a leader is known. It returns a connection for forwarding calls, which is
+	// nil if this node is the leader, and a context that is canceled once that node is no longer
+	// known to be the leader. Each lane has its own connection.
 	Leader(ctx context.Context, lane int) (grpc.ClientConnInterface, context.Context, error)
 	Members(ctx context.Context) (list []lease.Member, leader string, term uint64)
 	AddMember(id, peerAddress, clusterID string) (string, error)
 	PromoteMember(id string) error
 	RemoveMember(id string) error
 	TransferLeadership(id string) (string, error)
-	// Backup writes a consistent copy of everything.
+	// Backup writes a consistent copy of the entire state.
 	Backup(to io.Writer) error
 }
 
@@ -86,48 +86,43 @@ type Node struct {
 	ClientAddress          string
 	InMemory               bool
 	StartedAt              time.Time
-	Terms                  []lease.Term    // the last that it has seen since, oldest first
-	Restored               *lease.Restored // nil for a history that does not come from a backup
+	Terms                  []lease.Term    // the latest terms seen since StartedAt, oldest first
+	Restored               *lease.Restored // nil unless the cluster was restored from a backup
 }
 
 // Config configures a Server. Manager, Node and MaxMessageBytes are required.
 type Config struct {
 	Manager  Manager
-	Security Security // of connections of clients; the zero value is plaintext
-	Access   Access   // who may do what; the zero value is everybody everything
-	Cluster  Cluster  // nil where nothing is kept on disk
+	Security Security // for client connections; the zero value is plaintext
+	Access   Access   // the zero value allows everything
+	Cluster  Cluster  // nil for an in-memory server
 	Node     func() Node
-	// Health tells operators how this node fares, with the digest after a log
-	// entry; nil for nothing.
+	// Health returns this node's health report, with the digest at the given log index; may be nil.
 	Health func(digestIndex uint64) *pb.HealthResponse
-	// Alone says that no other node ever leads. Requests without an id are then not
-	// named, which would keep their places in queues when this node is killed.
+	// Alone means that no other node can become leader. The server then assigns no request IDs,
+	// which would make requests keep their queue positions if this node is killed.
 	Alone bool
-	// Leaderless bounds how long a call waits for a leader: a few elections; 0
-	// means 1s.
+	// Leaderless limits how long a call waits for a leader, and should cover a few elections.
+	// 0 means 1s.
 	Leaderless time.Duration
 	Logger     *zap.Logger
-	// Workers bounds the requests being worked on at once; 0 sets no bound. A
-	// request that is parked in a queue or waits for the log does not count.
+	// Workers limits the requests that are processed concurrently; 0 means no limit. Requests
+	// that are waiting for a lock or for the log do not count.
 	Workers int
-	// MaxMessageBytes, above 0, bounds one request. A longer request is refused
-	// with INVALID_ARGUMENT; one of more than four times the bound is refused by
-	// gRPC itself.
+	// MaxMessageBytes limits the size of a request, and must be positive. A larger request is
+	// rejected with INVALID_ARGUMENT, or by gRPC itself if it exceeds four times the limit.
 	MaxMessageBytes int
-	// Refused is called with the reason of each request that is answered with an
-	// error; may be nil. It must not block.
+	// Refused is called with the reason for each request that fails; may be nil. It must not block.
 	Refused func(reason string)
 	// Observer receives the other metrics; may be nil.
 	Observer Observer
-	// MaxStreams bounds the calls under way on one connection; 0 is 10,000.
+	// MaxStreams limits the concurrent calls on one connection; 0 means 10,000.
 	MaxStreams uint32
-	// MaxConnections bounds the connections of clients, with a fair share for each
-	// address (bound.Visits); 0 sets no bound. Calls on connections for which there is
-	// no room are answered RESOURCE_EXHAUSTED.
+	// MaxConnections limits client connections, with a fair share for each address (see
+	// bound.Visits); 0 means no limit. Calls on excess connections fail with RESOURCE_EXHAUSTED.
 	MaxConnections int
-	// MaxCalls bounds the calls under way of all clients, including streams and
-	// waits; 0 sets no bound. Calls beyond it are answered RESOURCE_EXHAUSTED,
-	// except those that renew or give back.
+	// MaxCalls limits the concurrent calls of all clients, including streams and waits; 0 means no
+	// limit. Excess calls fail with RESOURCE_EXHAUSTED, except for renewals and releases.
 	MaxCalls int
 }
 
@@ -141,18 +136,18 @@ type Server struct {
 	work     workers
 	forward  *forwarder
 	limiter  *limits.Limiter
-	inMemory *bound.Handed // accepts the connections of Dial
+	inMemory *bound.Handed // accepts the connections that Dial creates
 
-	connections atomic.Int64 // of clients, without those of Dial
+	connections atomic.Int64 // client connections, excluding those from Dial
 	watches     atomic.Int64
 
-	stopping context.Context // ends when Stop begins
+	stopping context.Context // canceled when Stop begins
 	stop     context.CancelFunc
 }
 
 const (
-	// oversizeFactor is how many times too long a request may be and still be read,
-	// so that the response can say what is wrong.
+	// oversizeFactor is the multiple of the size limit up to which an oversized request is still
+	// read, so that the response can explain the problem.
 	oversizeFactor = 4
 	// streamWindow is how much of a call a client may send before the server reads
 	// it. gRPC raises it for a large message.
@@ -179,7 +174,7 @@ func NewServer(cfg Config) *Server {
 		cfg.Refused = func(string) {}
 	}
 	if cfg.Observer == nil {
-		cfg.Observer = unobserved{}
+		cfg.Observer = nopObserver{}
 	}
 	s := &Server{
 		cfg: cfg, health: health.NewServer(), gate: newGate(cfg.Access, cfg.Manager), cluster: &clusterID{node: cfg.Node},
@@ -228,14 +223,14 @@ func NewServer(cfg Config) *Server {
 func (s *Server) reportEviction(c *limits.Conn, why limits.Reason) {
 	from := zap.Stringer("from", c.RemoteAddr())
 	if why == limits.SlowReader {
-		s.cfg.Logger.Warn("cutting a connection: its client does not read the answers", from)
+		s.cfg.Logger.Warn("closing connection: client is not reading responses", from)
 	} else {
-		s.cfg.Logger.Warn("cutting a connection: its client begins calls, and does not go on with them or read the answers", from)
+		s.cfg.Logger.Warn("closing connection: client starts calls without completing them or reading the responses", from)
 	}
 	s.cfg.Refused(string(why))
 }
 
-// SetServing sets what the health service answers, for the server as a whole
+// SetServing sets the status that the health service reports, for the server as a whole
 // ("") and for each service.
 func (s *Server) SetServing(serving bool) {
 	state := healthpb.HealthCheckResponse_NOT_SERVING
@@ -261,7 +256,7 @@ func (s *Server) Serve(l net.Listener) error {
 	defer s.inMemory.Close()
 	background.Go(func() { s.grpc.Serve(s.inMemory) })
 	if s.cfg.MaxConnections > 0 {
-		overflow, refuser := bound.NewHanded(&net.TCPAddr{}), s.newRefuser()
+		overflow, refuser := bound.NewHanded(&net.TCPAddr{}), s.newRejecter()
 		defer refuser.Stop()
 		background.Go(func() { refuser.Serve(overflow) })
 		l, _ = bound.ListenFairly(l, s.cfg.MaxConnections, overflow.Put)
@@ -269,11 +264,10 @@ func (s *Server) Serve(l net.Listener) error {
 	return s.grpc.Serve(l)
 }
 
-// ServePeers is Serve for connections on which other members forward calls of
-// their clients.
+// ServePeers is like Serve, for connections on which other members forward client calls.
 func (s *Server) ServePeers(l net.Listener) error { return s.grpc.Serve(peerListener{l}) }
 
-// Stop ends the streams, lets other calls finish for as long as ctx allows, and then
+// Stop closes the streams, lets other calls finish for as long as ctx allows, and then
 // cancels them. After it returns, no handler runs.
 func (s *Server) Stop(ctx context.Context) {
 	s.health.Shutdown()
@@ -309,7 +303,7 @@ func (s *Server) Ready(ctx context.Context) error {
 	})
 }
 
-// Load is what clients are using at one moment.
+// Load is a snapshot of the resources that clients are using.
 type Load struct{ Connections, Calls, Watches int }
 
 // Load returns the current load in constant time.

@@ -29,9 +29,9 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestWorkersBoundWhatIsWorkedOn: with a bound of 3, no more than 3 of 20
-// requests are worked on at once; without one, all are.
-func TestWorkersBoundWhatIsWorkedOn(t *testing.T) {
+// TestWorkersLimitConcurrency checks that 3 workers process at most 3 of 20 requests concurrently,
+// and that all 20 run concurrently without a limit.
+func TestWorkersLimitConcurrency(t *testing.T) {
 	const asked = 20
 	for _, bound := range []int{3, 0} {
 		t.Run(fmt.Sprint("bound ", bound), func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestWorkersBoundWhatIsWorkedOn(t *testing.T) {
 						return nil, false, nil
 					},
 				}})
-				ctx := soon(t)
+				ctx := callContext(t)
 				var group sync.WaitGroup
 				for range asked {
 					group.Add(1)
@@ -74,15 +74,15 @@ func TestWorkersBoundWhatIsWorkedOn(t *testing.T) {
 				}
 				group.Wait()
 				if got := int(most.Load()); bound > 0 && got != bound || bound == 0 && got != asked {
-					t.Errorf("%d of %d requests were worked on at once", got, asked)
+					t.Errorf("%d of %d requests were processed concurrently", got, asked)
 				}
 			})
 		})
 	}
 }
 
-// TestWaitingOccupiesNoWorker: with a single worker and many calls parked in a
-// queue or at the log, a release and a read are served.
+// TestWaitingOccupiesNoWorker checks that a single worker serves a release and a read while many
+// calls wait for a lock or for the log.
 func TestWaitingOccupiesNoWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const parked = 50
@@ -101,7 +101,7 @@ func TestWaitingOccupiesNoWorker(t *testing.T) {
 			release: func(context.Context, lease.ReleaseRequest) error { return nil },
 			locks:   func(context.Context, string, int) ([]lease.LockInfo, bool, error) { return nil, false, nil },
 		}})
-		ctx := soon(t)
+		ctx := callContext(t)
 		var group sync.WaitGroup
 		for range parked {
 			group.Add(2)
@@ -122,17 +122,17 @@ func TestWaitingOccupiesNoWorker(t *testing.T) {
 			<-entered
 		}
 		if _, err := r.locks().Release(ctx, &pb.ReleaseRequest{}); err != nil {
-			t.Errorf("release beside %d waiting calls: %v", 2*parked, err)
+			t.Errorf("release alongside %d waiting calls: %v", 2*parked, err)
 		}
 		if _, err := r.locks().List(ctx, &pb.ListRequest{}); err != nil {
-			t.Errorf("list beside %d waiting calls: %v", 2*parked, err)
+			t.Errorf("list alongside %d waiting calls: %v", 2*parked, err)
 		}
 		close(granted)
 		group.Wait()
 	})
 }
 
-// TestPanicEndsOnlyItsCall: the only worker is not lost either.
+// TestPanicEndsOnlyItsCall also checks that a panic does not leak the only worker.
 func TestPanicEndsOnlyItsCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logged := observer.New(zapcore.ErrorLevel)
@@ -141,7 +141,7 @@ func TestPanicEndsOnlyItsCall(t *testing.T) {
 			locks:   func(context.Context, string, int) ([]lease.LockInfo, bool, error) { panic("locks") },
 			release: func(context.Context, lease.ReleaseRequest) error { return nil },
 		}})
-		ctx := soon(t)
+		ctx := callContext(t)
 		for range 3 {
 			if _, err := r.locks().Acquire(ctx, &pb.AcquireRequest{}); status.Code(err) != codes.Internal {
 				t.Fatalf("a panic while waiting was answered %v", err)
@@ -167,14 +167,14 @@ func TestPanicEndsOnlyItsCall(t *testing.T) {
 	})
 }
 
-// raw is a codec that sends bytes as they are.
-type raw struct{}
+// rawCodec sends bytes unchanged.
+type rawCodec struct{}
 
-func (raw) Marshal(v any) ([]byte, error)      { return v.([]byte), nil }
-func (raw) Unmarshal(data []byte, v any) error { *v.(*[]byte) = data; return nil }
-func (raw) Name() string                       { return "proto" }
+func (rawCodec) Marshal(v any) ([]byte, error)      { return v.([]byte), nil }
+func (rawCodec) Unmarshal(data []byte, v any) error { *v.(*[]byte) = data; return nil }
+func (rawCodec) Name() string                       { return "proto" }
 
-// TestUndecodableRequestsAreInvalid: gRPC by itself would say INTERNAL.
+// TestUndecodableRequestsAreInvalid checks for INVALID_ARGUMENT where gRPC would return INTERNAL.
 func TestUndecodableRequestsAreInvalid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := serve(t, Config{Manager: &manager{}, MaxMessageBytes: 1000})
@@ -193,12 +193,12 @@ func TestUndecodableRequestsAreInvalid(t *testing.T) {
 			{"metadata's value", acquire, text(13, string(append(text(1, "k"), text(2, "\xff")...))), "metadata", "metadata: must be valid UTF-8"},
 			{"get", get, text(1, "\xed\xa0\x80"), "name", "name: must be valid UTF-8"},
 			{"the original's key", create, text(1, "\xff"), "key", "key: must be valid UTF-8"},
-			{"garbage", acquire, []byte{0xff, 0xff, 0xff}, "request", "request: is not a message of this method"},
-			{"cut short", acquire, text(1, "name")[:3], "request", "request: is not a message of this method"},
-			{"too long", acquire, text(1, strings.Repeat("n", 998)), "request", "request: must be at most 1000 bytes, and is 1001"},
+			{"garbage", acquire, []byte{0xff, 0xff, 0xff}, "request", "request: is not a valid message for this method"},
+			{"cut short", acquire, text(1, "name")[:3], "request", "request: is not a valid message for this method"},
+			{"too long", acquire, text(1, strings.Repeat("n", 998)), "request", "request: must be at most 1000 bytes, got 1001"},
 		} {
 			var out []byte
-			err := r.conn.Invoke(soon(t), c.method, c.data, &out, grpc.ForceCodec(raw{}))
+			err := r.conn.Invoke(callContext(t), c.method, c.data, &out, grpc.ForceCodec(rawCodec{}))
 			s := status.Convert(err)
 			if s.Code() != codes.InvalidArgument || s.Message() != c.says {
 				t.Errorf("%s: answered %v", c.what, err)
@@ -208,7 +208,7 @@ func TestUndecodableRequestsAreInvalid(t *testing.T) {
 			}
 		}
 		{
-			s, err := r.conn.NewStream(soon(t), &grpc.StreamDesc{ServerStreams: true}, "/distlock.v1.LockService/Watch", grpc.ForceCodec(raw{}))
+			s, err := r.conn.NewStream(callContext(t), &grpc.StreamDesc{ServerStreams: true}, "/distlock.v1.LockService/Watch", grpc.ForceCodec(rawCodec{}))
 			if err != nil {
 				t.Fatalf("watch: %v", err)
 			}
@@ -223,7 +223,7 @@ func TestUndecodableRequestsAreInvalid(t *testing.T) {
 		}
 		{
 			var out []byte
-			err := r.conn.Invoke(soon(t), acquire, text(1, strings.Repeat("n", 5000)), &out, grpc.ForceCodec(raw{}))
+			err := r.conn.Invoke(callContext(t), acquire, text(1, strings.Repeat("n", 5000)), &out, grpc.ForceCodec(rawCodec{}))
 			if status.Code(err) != codes.ResourceExhausted {
 				t.Errorf("far too long: answered %v", err)
 			}
@@ -231,8 +231,8 @@ func TestUndecodableRequestsAreInvalid(t *testing.T) {
 	})
 }
 
-// TestConversionRefuses values that a lease.AcquireRequest cannot have.
-func TestConversionRefuses(t *testing.T) {
+// TestConversionRejectsInvalidValues covers values that a lease.AcquireRequest cannot represent.
+func TestConversionRejectsInvalidValues(t *testing.T) {
 	huge := protoDuration(0)
 	huge.Seconds = 1 << 50
 	for field, r := range map[string]*pb.AcquireRequest{
@@ -241,22 +241,22 @@ func TestConversionRefuses(t *testing.T) {
 		"wait":       {Wait: protoDuration(-1)},
 		"lock_delay": {LockDelay: huge},
 	} {
-		if _, err := new(operations).of(context.Background(), r); problemIn(status.Convert(toStatus(err))).GetField() != field {
+		if _, err := new(operations).convert(context.Background(), r); problemIn(status.Convert(toStatus(err))).GetField() != field {
 			t.Errorf("%v: %v", r, err)
 		}
 	}
-	if _, err := new(operations).of(context.Background(), &pb.AcquireRequest{Wait: protoDuration(1), WaitForever: true}); err == nil {
-		t.Error("wait and wait_forever go together")
+	if _, err := new(operations).convert(context.Background(), &pb.AcquireRequest{Wait: protoDuration(1), WaitForever: true}); err == nil {
+		t.Error("wait and wait_forever were accepted together")
 	}
 	years := 100 * 365 * 24 * time.Hour
-	if op, err := new(operations).of(context.Background(), &pb.AcquireRequest{Ttl: protoDuration(years)}); err != nil || op.(*lease.AcquireRequest).TTL != years {
+	if op, err := new(operations).convert(context.Background(), &pb.AcquireRequest{Ttl: protoDuration(years)}); err != nil || op.(*lease.AcquireRequest).TTL != years {
 		t.Errorf("100 years: %v %v", op, err)
 	}
 }
 
-// TestStreamsPerConnectionAreBounded: further calls wait in the client, and
-// other connections are not affected.
-func TestStreamsPerConnectionAreBounded(t *testing.T) {
+// TestPerConnectionStreamLimit checks that excess calls wait in the client, and that other
+// connections are unaffected.
+func TestPerConnectionStreamLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bound, asked = 4, 12
 		var now, most atomic.Int64
@@ -273,8 +273,8 @@ func TestStreamsPerConnectionAreBounded(t *testing.T) {
 			},
 			release: func(context.Context, lease.ReleaseRequest) error { return nil },
 		}})
-		ctx := soon(t)
-		// The bound reaches the client with the connection's settings.
+		ctx := callContext(t)
+		// The client learns the limit from the connection's settings.
 		if _, err := r.locks().Release(ctx, &pb.ReleaseRequest{}); err != nil {
 			t.Fatal(err)
 		}
@@ -299,49 +299,49 @@ func TestStreamsPerConnectionAreBounded(t *testing.T) {
 		close(proceed)
 		group.Wait()
 		if most.Load() != bound {
-			t.Errorf("%d calls were under way at once on one connection", most.Load())
+			t.Errorf("%d calls ran concurrently on one connection", most.Load())
 		}
 	})
 }
 
-// TestTooManyPingsEndTheConnection, and no other.
-func TestTooManyPingsEndTheConnection(t *testing.T) {
+// TestTooManyPingsCloseTheConnection also checks that other connections are unaffected.
+func TestTooManyPingsCloseTheConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := serve(t, Config{Manager: &manager{
 			release: func(context.Context, lease.ReleaseRequest) error { return nil },
 		}})
-		framer := r.byHand(t)
+		framer := r.dialRaw(t)
 		go func() {
-			for framer.WritePing(false, [8]byte{}) == nil { // until it is cut
+			for framer.WritePing(false, [8]byte{}) == nil { // until the connection is closed
 			}
 		}()
 		for {
 			frame, err := framer.ReadFrame()
 			if err != nil {
-				t.Fatalf("cut without a word: %v", err)
+				t.Fatalf("closed without a GOAWAY: %v", err)
 			}
 			if away, ok := frame.(*http2.GoAwayFrame); ok {
 				if away.ErrCode != http2.ErrCodeEnhanceYourCalm {
-					t.Errorf("sent away with %v", away.ErrCode)
+					t.Errorf("GOAWAY with code %v", away.ErrCode)
 				}
 				break
 			}
 		}
-		if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{}); err != nil {
+		if _, err := r.locks().Release(callContext(t), &pb.ReleaseRequest{}); err != nil {
 			t.Errorf("another connection: %v", err)
 		}
 	})
 }
 
-// TestWindowsAreOfAFixedSize: by default gRPC measures each connection with a
-// ping per message, and lets its window grow up to 16 MiB. A client with huge
-// messages would then keep the server from the others.
-func TestWindowsAreOfAFixedSize(t *testing.T) {
+// TestWindowSizeIsFixed checks that dynamic windows are off. By default gRPC probes each connection
+// with a ping per message and grows its window up to 16 MiB, which would let a client with huge
+// messages starve the others.
+func TestWindowSizeIsFixed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := serve(t, Config{Manager: &manager{
 			release: func(context.Context, lease.ReleaseRequest) error { return nil },
 		}})
-		framer := r.byHand(t)
+		framer := r.dialRaw(t)
 		framer.Call(pb.LockService_Release_FullMethodName, &pb.ReleaseRequest{})
 		window := uint32(0)
 		for answered := false; !answered; {
@@ -366,8 +366,8 @@ func TestWindowsAreOfAFixedSize(t *testing.T) {
 	})
 }
 
-// bulky returns a page of locks; each takes about 800 KiB on the wire.
-func bulky(from string, limit int) ([]lease.LockInfo, bool, error) {
+// bulkyLocks returns a page of locks that each take about 800 KiB on the wire.
+func bulkyLocks(from string, limit int) ([]lease.LockInfo, bool, error) {
 	first := 0
 	fmt.Sscanf(from, "lock-%d", &first)
 	if strings.HasSuffix(from, "\x00") {
@@ -388,20 +388,19 @@ func bulky(from string, limit int) ([]lease.LockInfo, bool, error) {
 	return list, len(list) > 0 && list[len(list)-1].Name != "lock-19", nil
 }
 
-// TestPagesAreBoundedInSize: a client accepts 4 MiB at once by default, and
-// must still see everything.
-func TestPagesAreBoundedInSize(t *testing.T) {
+// TestPageSizeIsLimited checks that a client with the default 4 MiB message limit can list everything.
+func TestPageSizeIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := serve(t, Config{Manager: &manager{
 			locks: func(_ context.Context, from string, limit int) ([]lease.LockInfo, bool, error) {
-				return bulky(from, limit)
+				return bulkyLocks(from, limit)
 			},
 		}})
 		var names []string
 		req := &pb.ListRequest{PageSize: 1000}
 		pages := 0
 		for {
-			resp, err := r.locks().List(soon(t), req)
+			resp, err := r.locks().List(callContext(t), req)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -418,25 +417,25 @@ func TestPagesAreBoundedInSize(t *testing.T) {
 		}
 		for n, name := range names {
 			if want := fmt.Sprintf("lock-%02d", n); name != want {
-				t.Fatalf("place %d has %s, want %s", n, name, want)
+				t.Fatalf("position %d has %s, want %s", n, name, want)
 			}
 		}
 		if len(names) != 20 || pages != 20 {
 			t.Errorf("%d locks in %d pages", len(names), pages)
 		}
 		for _, bad := range []*pb.ListRequest{{PageSize: -1}, {PageSize: 1001}, {PageToken: "%"}} {
-			if _, err := r.locks().List(soon(t), bad); status.Code(err) != codes.InvalidArgument {
+			if _, err := r.locks().List(callContext(t), bad); status.Code(err) != codes.InvalidArgument {
 				t.Errorf("%v: %v", bad, err)
 			}
 		}
 	})
 }
 
-// TestAListOfOneOwner finds an owner whom the answer does not list, and looks at a
-// bounded number of locks, holders and waiters for each page: one may have nothing.
-func TestAListOfOneOwner(t *testing.T) {
+// TestListByOwner checks that the filter finds an owner that the response omits, and that each page
+// scans a limited number of locks, holders and waiters, so a page may be empty.
+func TestListByOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const locks, crowd = 2*maxPieces*piece + 100, maxLooks * 2 / 3
+		const locks, crowd = 2*maxListChunks*listChunk + 100, maxScanned * 2 / 3
 		looked := 0
 		r := serve(t, Config{Manager: &manager{
 			locks: func(_ context.Context, from string, limit int) (list []lease.LockInfo, more bool, err error) {
@@ -467,11 +466,11 @@ func TestAListOfOneOwner(t *testing.T) {
 		empty := 0
 		for req := (&pb.ListRequest{Owner: "ann", Principal: "token:ann"}); ; {
 			before := looked
-			resp, err := r.locks().List(soon(t), req)
+			resp, err := r.locks().List(callContext(t), req)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if looked-before > maxLooks+crowd {
+			if looked-before > maxScanned+crowd {
 				t.Errorf("one page looked at %d holders and waiters", looked-before)
 			}
 			if len(resp.GetLocks()) == 0 {
@@ -490,8 +489,8 @@ func TestAListOfOneOwner(t *testing.T) {
 	})
 }
 
-// TestLeaseOfManyHolds: the answer shows some holds and waits, and counts all.
-func TestLeaseOfManyHolds(t *testing.T) {
+// TestLeaseWithManyHolds checks that the response lists some holds and waits, but counts all.
+func TestLeaseWithManyHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := serve(t, Config{Manager: &manager{lease: func(id lease.ID) (lease.LeaseInfo, error) {
 			info := lease.LeaseInfo{Lease: machine.Lease{ID: id, Holds: make([]machine.Hold, 100_000)}}
@@ -500,7 +499,7 @@ func TestLeaseOfManyHolds(t *testing.T) {
 			}
 			return info, nil
 		}}})
-		resp, err := r.leases().Get(soon(t), &pb.GetLeaseRequest{LeaseId: 4})
+		resp, err := r.leases().Get(callContext(t), &pb.GetLeaseRequest{LeaseId: 4})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -511,9 +510,9 @@ func TestLeaseOfManyHolds(t *testing.T) {
 	})
 }
 
-// TestKeepAliveAnswersEachLease: lost leases are answered with their reason; an
-// error of the whole call is the call's error.
-func TestKeepAliveAnswersEachLease(t *testing.T) {
+// TestKeepAliveReportsEachLease checks that each lost lease is reported with its reason, and that
+// an error that affects all leases fails the whole call.
+func TestKeepAliveReportsEachLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := serve(t, Config{Manager: &manager{keep: func(ids []lease.ID) ([]lease.KeepAlive, error) {
 			if ids[0] == 66 {
@@ -524,7 +523,7 @@ func TestKeepAliveAnswersEachLease(t *testing.T) {
 				{Lease: ids[1], Err: &lease.Refusal{Reason: machine.ReasonLeaseEnded, Lease: ids[1], Ended: &machine.Ended{Cause: machine.EndRevoked, By: "ann"}}},
 			}, nil
 		}}})
-		resp, err := r.leases().KeepAlive(soon(t), &pb.KeepAliveRequest{LeaseIds: []uint64{4, 5}})
+		resp, err := r.leases().KeepAlive(callContext(t), &pb.KeepAliveRequest{LeaseIds: []uint64{4, 5}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -535,10 +534,10 @@ func TestKeepAliveAnswersEachLease(t *testing.T) {
 		if p := list[1].GetProblem(); list[1].GetTtl() != nil || p.GetReason() != "LEASE_ENDED" || p.GetCause() != pb.EndCause_END_CAUSE_REVOKED || p.GetBy() != "ann" {
 			t.Errorf("the lost one: %v", list[1])
 		}
-		if _, err := r.leases().KeepAlive(soon(t), &pb.KeepAliveRequest{LeaseIds: []uint64{66}}); status.Code(err) != codes.Unavailable {
+		if _, err := r.leases().KeepAlive(callContext(t), &pb.KeepAliveRequest{LeaseIds: []uint64{66}}); status.Code(err) != codes.Unavailable {
 			t.Errorf("while stopping: %v", err)
 		}
-		if _, err := r.leases().KeepAlive(soon(t), &pb.KeepAliveRequest{LeaseIds: make([]uint64, maxKeepAlive+1)}); status.Code(err) != codes.InvalidArgument {
+		if _, err := r.leases().KeepAlive(callContext(t), &pb.KeepAliveRequest{LeaseIds: make([]uint64, maxKeepAlive+1)}); status.Code(err) != codes.InvalidArgument {
 			t.Errorf("too many at once: %v", err)
 		}
 	})
@@ -547,7 +546,7 @@ func TestKeepAliveAnswersEachLease(t *testing.T) {
 func TestHealthAndReflection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := serve(t, Config{Manager: &manager{}})
-		ctx := soon(t)
+		ctx := callContext(t)
 		health := healthpb.NewHealthClient(r.conn)
 		for _, serving := range []bool{false, true, false} {
 			want := healthpb.HealthCheckResponse_NOT_SERVING
@@ -586,9 +585,9 @@ func TestHealthAndReflection(t *testing.T) {
 	})
 }
 
-// TestStopIsBounded: a call that does not end is cut, a stream is ended, and
-// no handler is left running.
-func TestStopIsBounded(t *testing.T) {
+// TestStopHonorsDeadline checks that Stop closes streams, cancels a call that does not finish, and
+// leaves no handler running.
+func TestStopHonorsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var left atomic.Bool
 		entered := make(chan struct{})
@@ -600,7 +599,7 @@ func TestStopIsBounded(t *testing.T) {
 				return lease.Hold{}, context.Cause(ctx)
 			},
 		}})
-		watching, err := healthpb.NewHealthClient(r.conn).Watch(soon(t), &healthpb.HealthCheckRequest{})
+		watching, err := healthpb.NewHealthClient(r.conn).Watch(callContext(t), &healthpb.HealthCheckRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -609,7 +608,7 @@ func TestStopIsBounded(t *testing.T) {
 		}
 		cut := make(chan error, 1)
 		go func() {
-			_, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{})
+			_, err := r.locks().Acquire(callContext(t), &pb.AcquireRequest{})
 			cut <- err
 		}()
 		<-entered
@@ -630,8 +629,8 @@ func TestStopIsBounded(t *testing.T) {
 	})
 }
 
-// TestOnlyALostConnectionDetaches: the manager learns whether a client has
-// cancelled, run out of time, or was lost.
+// TestOnlyALostConnectionDetaches checks that the manager learns whether a client canceled, timed
+// out, or lost its connection.
 func TestOnlyALostConnectionDetaches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		entered, causes := make(chan struct{}), make(chan error, 1)
@@ -639,7 +638,7 @@ func TestOnlyALostConnectionDetaches(t *testing.T) {
 			acquire: func(ctx context.Context, _ lease.AcquireRequest) (lease.Hold, error) {
 				select {
 				case entered <- struct{}{}:
-				case <-ctx.Done(): // it came too late for who asked
+				case <-ctx.Done(): // the client has already given up
 					return lease.Hold{}, ctx.Err()
 				}
 				<-ctx.Done()
@@ -657,26 +656,26 @@ func TestOnlyALostConnectionDetaches(t *testing.T) {
 			case <-entered:
 				return done
 			case <-done:
-				return nil // its time was up before it arrived
+				return nil // the call timed out before it arrived
 			}
 		}
 
-		ctx, cancel := context.WithCancel(soon(t))
+		ctx, cancel := context.WithCancel(callContext(t))
 		done := ask(r.conn, ctx)
 		cancel()
 		if cause := <-causes; cause != context.Canceled {
-			t.Errorf("a cancelled call: %v", cause)
+			t.Errorf("a canceled call: %v", cause)
 		}
 		<-done
 
 		done = nil
 		for within := 100 * time.Millisecond; done == nil; within *= 2 { // on a busy machine it may need longer to arrive
-			ctx, cancel = context.WithTimeout(soon(t), within)
+			ctx, cancel = context.WithTimeout(callContext(t), within)
 			defer cancel()
 			done = ask(r.conn, ctx)
 		}
 		if cause := <-causes; cause != context.DeadlineExceeded && cause != context.Canceled { // whichever arrives first
-			t.Errorf("a call out of time: %v", cause)
+			t.Errorf("a timed-out call: %v", cause)
 		}
 		<-done
 
@@ -692,7 +691,7 @@ func TestOnlyALostConnectionDetaches(t *testing.T) {
 			return conn, err
 		}))
 		defer lossy.Close()
-		done = ask(lossy, soon(t))
+		done = ask(lossy, callContext(t))
 		(<-conns).Close()
 		if cause := <-causes; cause != lease.ErrDetached {
 			t.Errorf("a lost connection: %v", cause)
@@ -703,12 +702,11 @@ func TestOnlyALostConnectionDetaches(t *testing.T) {
 	})
 }
 
-// TestAnswersTellTheCluster: the first answer on a stream and each unary
-// renewal name the cluster that answers.
-func TestAnswersTellTheCluster(t *testing.T) {
+// TestResponsesIncludeClusterID covers the first message on a stream and every unary renewal.
+func TestResponsesIncludeClusterID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := func() Node { return Node{ID: "n1", ClusterID: "6fa1"} }
-		r := serve(t, Config{Manager: running(t), Node: node})
+		r := serve(t, Config{Manager: startManager(t), Node: node})
 		kept, err := r.leases().KeepAlive(t.Context(), &pb.KeepAliveRequest{LeaseIds: []uint64{1}})
 		if err != nil || kept.GetClusterId() != "6fa1" {
 			t.Errorf("%v, %v", kept, err)

@@ -22,7 +22,7 @@ const (
 	defaultPage = 100
 	maxPage     = 1000
 
-	// maxPageBytes is about how large a page may grow. Clients accept 4 MiB by default.
+	// maxPageBytes is the approximate size limit of a page. Clients accept 4 MiB by default.
 	maxPageBytes = 128 << 10
 )
 
@@ -34,7 +34,7 @@ type executor struct {
 
 // do converts a request and executes it.
 func (e executor) do(ctx context.Context, req any) (lease.Reply, error) {
-	op, err := new(operations).of(ctx, req)
+	op, err := new(operations).convert(ctx, req)
 	if err != nil {
 		return lease.Reply{}, err
 	}
@@ -64,7 +64,7 @@ type lockService struct {
 }
 
 func (s *lockService) Acquire(ctx context.Context, r *pb.AcquireRequest) (*pb.AcquireResponse, error) {
-	op, err := new(operations).of(ctx, r)
+	op, err := new(operations).convert(ctx, r)
 	if err != nil {
 		return nil, err
 	}
@@ -72,13 +72,13 @@ func (s *lockService) Acquire(ctx context.Context, r *pb.AcquireRequest) (*pb.Ac
 	acquire.Call = callNumber(ctx)
 	conn := callOf(ctx).conn
 	acquire.Forwarded = conn.peer
-	// For clients that do not count their attempts, a lost connection detaches the request,
+	// For clients that do not number their attempts, a lost connection detaches the request,
 	// and a cancellation undoes it.
 	call := ctx
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(call))
 	defer cancel(nil)
 	defer context.AfterFunc(call, func() {
-		if conn.clientCancelled() {
+		if conn.clientCanceled() {
 			cancel(call.Err())
 		} else {
 			cancel(lease.ErrDetached)
@@ -88,7 +88,7 @@ func (s *lockService) Acquire(ctx context.Context, r *pb.AcquireRequest) (*pb.Ac
 	if err != nil {
 		return nil, err
 	}
-	return &pb.AcquireResponse{Hold: held(reply.Hold, reply.TTL)}, nil
+	return &pb.AcquireResponse{Hold: holdProto(reply.Hold, reply.TTL)}, nil
 }
 
 func (s *lockService) Release(ctx context.Context, r *pb.ReleaseRequest) (*pb.ReleaseResponse, error) {
@@ -97,7 +97,7 @@ func (s *lockService) Release(ctx context.Context, r *pb.ReleaseRequest) (*pb.Re
 }
 
 func (s *lockService) Abandon(ctx context.Context, r *pb.AbandonRequest) (*pb.AbandonResponse, error) {
-	op, err := new(operations).of(ctx, r)
+	op, err := new(operations).convert(ctx, r)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ func (s *lockService) Get(ctx context.Context, r *pb.GetRequest) (*pb.GetRespons
 	case err != nil:
 	case stale:
 		c := callerOf(ctx)
-		if err = c.auditRefusal(c.has(permission{verbs: needsRead, name: r.GetName()})); err == nil {
+		if err = c.auditDenial(c.checkPermission(permission{verbs: needsRead, name: r.GetName()})); err == nil {
 			info, revision, err = s.m.StaleLock(r.GetName())
 		}
 	default:
@@ -131,7 +131,7 @@ func (s *lockService) Get(ctx context.Context, r *pb.GetRequest) (*pb.GetRespons
 
 func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResponse, error) {
 	c := callerOf(ctx)
-	size, from, err := page(r.GetPageSize(), r.GetPageToken())
+	size, from, err := parsePage(r.GetPageSize(), r.GetPageToken())
 	if err != nil {
 		return nil, err
 	}
@@ -147,11 +147,11 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 		return nil, err
 	}
 	out := &pb.ListResponse{Revision: view.Revision()}
-	wanted := wanted{owner: r.GetOwner(), principal: r.GetPrincipal()}
+	filter := partyFilter{owner: r.GetOwner(), principal: r.GetPrincipal()}
 	for bytes, pieces := 0, 1; ; pieces++ {
-		list, more := view.Locks(r.GetPrefix(), from, min(piece, size-len(out.Locks)+1))
+		list, more := view.Locks(r.GetPrefix(), from, min(listChunk, size-len(out.Locks)+1))
 		for i, lock := range list {
-			if c.rights.May(auth.Read, lock.Name) && wanted.on(ctx, view, lock.Name) {
+			if c.rights.May(auth.Read, lock.Name) && filter.matches(ctx, view, lock.Name) {
 				if len(out.Locks) == size || bytes > maxPageBytes {
 					out.NextPageToken = pageToken(lock.Name)
 					return out, view.Confirm(ctx, nil)
@@ -159,7 +159,7 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 				info := lockInfo(lock)
 				out.Locks, bytes = append(out.Locks, info), bytes+proto.Size(info)
 			}
-			if wanted.looked > maxLooks {
+			if filter.scanned > maxScanned {
 				list, more = list[:i+1], more || i+1 < len(list)
 				break
 			}
@@ -167,12 +167,12 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 		if !more {
 			return out, view.Confirm(ctx, nil)
 		}
-		// On to the next name that the caller may read. A page token tells where
-		// the next page begins, so it must not have another.
-		if from, more = c.rights.Next(auth.Read, after(list[len(list)-1].Name)); !more || !strings.HasPrefix(from, r.GetPrefix()) {
+		// Skip to the next name that the caller may read. A page token reveals the name at which the
+		// next page starts, so it must never contain an unreadable one.
+		if from, more = c.rights.Next(auth.Read, successor(list[len(list)-1].Name)); !more || !strings.HasPrefix(from, r.GetPrefix()) {
 			return out, view.Confirm(ctx, nil)
 		}
-		if pieces == maxPieces || wanted.looked > maxLooks {
+		if pieces == maxListChunks || filter.scanned > maxScanned {
 			out.NextPageToken = pageToken(from)
 			return out, view.Confirm(ctx, nil)
 		}
@@ -181,31 +181,30 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 }
 
 const (
-	// piece is how many entries of a list are made at once. Others get their turn
-	// between two pieces: a page takes milliseconds.
-	piece = 32
-	// maxPieces bounds how far one call looks for locks that its caller may read, and
-	// that it asks for.
-	maxPieces = 500
-	// maxLooks is after how many holders and waiters one call begins with no other lock,
-	// and looksAtOnce after how many others get their turn.
-	maxLooks    = 100_000
-	looksAtOnce = 1_000
+	// listChunk is how many list entries are built at a time. Other requests get a turn between
+	// chunks, because a whole page takes milliseconds.
+	listChunk = 32
+	// maxListChunks limits how far one call scans for locks that are readable and match its filter.
+	maxListChunks = 500
+	// maxScanned is the number of scanned holders and waiters after which a call starts on no
+	// further lock. It yields to other requests after every scanChunk of them.
+	maxScanned = 100_000
+	scanChunk  = 1_000
 )
 
-// wanted is whose locks a list shows; the zero value is everybody.
-type wanted struct {
+// partyFilter selects locks by their holders and waiters. The zero value matches all locks.
+type partyFilter struct {
 	owner, principal string
-	looked           int // holders and waiters so far
+	scanned          int // holders and waiters examined so far
 }
 
-// on reports whether one of them holds a lock or waits for it.
-func (w *wanted) on(ctx context.Context, view lease.View, name string) (found bool) {
+// matches reports whether a matching client holds or is waiting for the lock.
+func (w *partyFilter) matches(ctx context.Context, view lease.View, name string) (found bool) {
 	if w.owner == "" && w.principal == "" {
 		return true
 	}
 	view.EachParty(name, func(p machine.Party) bool {
-		if w.looked++; w.looked%looksAtOnce == 0 {
+		if w.scanned++; w.scanned%scanChunk == 0 {
 			yieldToOthers(ctx)
 		}
 		found = (w.owner == "" || w.owner == p.Owner) && (w.principal == "" || w.principal == p.Principal)
@@ -214,7 +213,7 @@ func (w *wanted) on(ctx context.Context, view lease.View, name string) (found bo
 	return found
 }
 
-// yieldToOthers lets other requests run between the pieces of a large listing.
+// yieldToOthers lets other requests run between chunks of a large listing.
 func yieldToOthers(ctx context.Context) { callOf(ctx).conn.pace(limits.TurnSize) }
 
 // mayList checks the right to list locks by prefix, before any of them is read.
@@ -223,10 +222,10 @@ func (c *caller) mayList(prefix string, stale bool) error {
 		return err
 	}
 	err := c.rights.CheckAny(auth.Read, prefix)
-	if stale { // this node answers
-		return c.auditRefusal(err)
+	if stale { // served by this node
+		return c.auditDenial(err)
 	}
-	return c.refuseAsLeader(err)
+	return c.rejectAsLeader(err)
 }
 
 // view returns the state that a list shows.
@@ -237,8 +236,8 @@ func (e executor) view(ctx context.Context, stale bool) (lease.View, error) {
 	return e.m.View(ctx)
 }
 
-// after returns the first text after a name, in order.
-func after(name string) string { return name + "\x00" }
+// successor returns the first string that sorts after name.
+func successor(name string) string { return name + "\x00" }
 
 // isStale reports whether the client accepts this node's state, leader or not.
 func isStale(c pb.Consistency) (bool, error) {
@@ -251,18 +250,18 @@ func isStale(c pb.Consistency) (bool, error) {
 	return false, &lease.InvalidError{Field: "consistency", Msg: "must be linearizable or stale"}
 }
 
-// page decodes a page token: the name with which the page begins, or the id after
-// which it does.
-func page(size int32, token string) (int, string, error) {
+// parsePage validates the page size and decodes the page token, which holds either the page's
+// first lock name or the lease ID that precedes the page.
+func parsePage(size int32, token string) (int, string, error) {
 	if size < 0 || size > maxPage {
-		return 0, "", &lease.InvalidError{Field: "page_size", Msg: "must be from 0 to " + strconv.Itoa(maxPage)}
+		return 0, "", &lease.InvalidError{Field: "page_size", Msg: "must be between 0 and " + strconv.Itoa(maxPage)}
 	}
 	if size == 0 {
 		size = defaultPage
 	}
 	at, err := base64.RawURLEncoding.DecodeString(token)
 	if err != nil {
-		return 0, "", &lease.InvalidError{Field: "page_token", Msg: "is not one that this server gave"}
+		return 0, "", &lease.InvalidError{Field: "page_token", Msg: "was not issued by this server"}
 	}
 	return int(size), string(at), nil
 }
@@ -292,11 +291,11 @@ func (s *lockService) Recall(ctx context.Context, r *pb.RecallRequest) (*pb.Reca
 	return &pb.RecallResponse{}, err
 }
 
-// Watch sends events as they come. A slow reader holds up only itself: gRPC's
-// flow control blocks Send, and the watcher keeps only a position.
+// Watch streams events as they occur. A slow reader delays only itself: gRPC's flow control
+// blocks Send, and the watcher stores only a position.
 func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServer) (err error) {
 	c := callerOf(stream.Context())
-	defer func() { c.auditRefusal(err) }()
+	defer func() { c.auditDenial(err) }()
 	mayWatch := func(c *caller) error { return c.rights.CheckAny(auth.Watch, r.GetPrefix()) }
 	if err = mayWatch(c); err == nil {
 		err = c.countRequest()
@@ -341,7 +340,7 @@ func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServe
 		bytes := 0
 		for _, e := range events {
 			first := len(out.Events)
-			out.Events = event(out.Events, e, wanted)
+			out.Events = appendEvent(out.Events, e, wanted)
 			for _, p := range out.Events[first:] {
 				bytes += proto.Size(p)
 			}
@@ -372,11 +371,11 @@ func (s *leaseService) Grant(ctx context.Context, r *pb.GrantRequest) (*pb.Grant
 }
 
 func (s *leaseService) KeepAlive(ctx context.Context, r *pb.KeepAliveRequest) (*pb.KeepAliveResponse, error) {
-	reply, err := executor{m: s.m}.do(ctx, r) // it has no worker
+	reply, err := executor{m: s.m}.do(ctx, r) // renewals occupy no worker
 	if err != nil {
 		return nil, err
 	}
-	kept, err := keptAlive(reply.KeptAlive)
+	kept, err := keepAliveResponse(reply.KeptAlive)
 	if err == nil {
 		kept.ClusterId, _ = s.cluster.get()
 	}
@@ -416,7 +415,7 @@ func (s *leaseService) Get(ctx context.Context, r *pb.GetLeaseRequest) (*pb.GetL
 
 // isHidden reports whether the caller may see nothing of a lease, without reading its holds.
 func (s *leaseService) isHidden(c *caller, id lease.ID, stale bool) bool {
-	only := c.seesOnly()
+	only := c.onlyVisiblePrincipal()
 	if only == "" || !stale && !s.m.Status().Leader {
 		return false
 	}
@@ -426,7 +425,7 @@ func (s *leaseService) isHidden(c *caller, id lease.ID, stale bool) bool {
 
 func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.ListLeasesResponse, error) {
 	c := callerOf(ctx)
-	size, token, err := page(r.GetPageSize(), r.GetPageToken())
+	size, token, err := parsePage(r.GetPageSize(), r.GetPageToken())
 	if err == nil {
 		err = c.countRequest()
 	}
@@ -436,7 +435,7 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 	var after uint64
 	if token != "" {
 		if after, err = strconv.ParseUint(token, 10, 64); err != nil {
-			return nil, &lease.InvalidError{Field: "page_token", Msg: "is not one that this server gave"}
+			return nil, &lease.InvalidError{Field: "page_token", Msg: "was not issued by this server"}
 		}
 	}
 	stale, err := isStale(r.GetConsistency())
@@ -451,7 +450,7 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 	more := true
 	for more && len(list) < size {
 		var next []lease.LeaseInfo
-		if next, more = view.Leases(lease.ID(after), c.seesOnly(), min(piece, size-len(list))); len(next) > 0 {
+		if next, more = view.Leases(lease.ID(after), c.onlyVisiblePrincipal(), min(listChunk, size-len(list))); len(next) > 0 {
 			list, after = append(list, next...), uint64(next[len(next)-1].ID)
 		}
 		yieldToOthers(ctx)
@@ -461,7 +460,7 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 	}
 	out := &pb.ListLeasesResponse{}
 	for i, bytes := 0, 0; i < len(list); i++ {
-		if i%piece == piece-1 {
+		if i%listChunk == listChunk-1 {
 			yieldToOthers(ctx)
 		}
 		if !c.redactLease(&list[i]) {

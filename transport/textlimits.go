@@ -13,22 +13,22 @@ import (
 	"github.com/distlock/distlock/lease"
 )
 
-// A request's text is bounded before anybody asks who calls and what they may do: a
-// refusal names what it is about, in the answer and in the audit.
+// String lengths are checked before authentication and authorization, because a denial quotes
+// parts of the request in both the response and the audit log.
 
-// textLimits has the limits of text fields in bytes, by the name of the field. All
-// other fields have that of a lock's name.
+// textLimits gives the byte limits of string fields by field name. All other fields have the
+// same limit as lock names.
 var textLimits = map[protoreflect.Name]int{
 	"owner": lease.MaxText, "actor": lease.MaxText, "by": lease.MaxText,
 	"reason": lease.MaxReason, "metadata": lease.MaxMetadata,
 	"principal":  maxPrincipal,
-	"page_token": 1 << 10, // a lock's name in base64, and more
+	"page_token": 1 << 10, // a base64 lock name, with headroom
 }
 
 // maxPrincipal is the length of the longest principal: "cert:" and a SPIFFE ID.
 const maxPrincipal = 5 + 2048
 
-// checkText returns a *lease.InvalidError if a text of a request exceeds its limit.
+// checkText returns a *lease.InvalidError if a string in req exceeds its limit.
 func checkText(req any) error {
 	msg, ok := req.(proto.Message)
 	if !ok || proto.Size(msg) <= lease.MaxText { // the lowest limit
@@ -41,17 +41,17 @@ func checkText(req any) error {
 		if !ok {
 			limit = lease.MaxName
 		}
-		field, longest, inAll := string(f.Name()), 0, ""
+		field, longest, inTotal := string(f.Name()), 0, ""
 		switch {
 		case f.IsMap():
-			inAll = " in all"
+			inTotal = " in total"
 			m.Get(f).Map().Range(func(key protoreflect.MapKey, value protoreflect.Value) bool {
 				longest += len(key.String()) + len(value.String())
 				return true
 			})
 		case f.Kind() != protoreflect.StringKind:
 		case f.IsList():
-			field = "name" // of a lock: there are no other lists of text
+			field = "name" // lock names are the only repeated string field
 			for i, list := 0, m.Get(f).List(); i < list.Len(); i++ {
 				longest = max(longest, len(list.Get(i).String()))
 			}
@@ -59,19 +59,19 @@ func checkText(req any) error {
 			longest = len(m.Get(f).String())
 		}
 		if longest > limit {
-			return &lease.InvalidError{Field: field, Msg: fmt.Sprintf("must be at most %d bytes%s, and is %d", limit, inAll, longest)}
+			return &lease.InvalidError{Field: field, Msg: fmt.Sprintf("must be at most %d bytes%s, got %d", limit, inTotal, longest)}
 		}
 	}
 	return nil
 }
 
-// hasLong reports whether an encoded MultiplexRequest has an operation whose text may
-// exceed a limit. Most have none, and need no checkText for each.
-func hasLong(data []byte) bool {
+// hasLongOperation reports whether an encoded MultiplexRequest has an operation whose strings
+// may exceed a limit. Most have none, and can skip checkText.
+func hasLongOperation(data []byte) bool {
 	for len(data) > 0 {
 		number, kind, tag := protowire.ConsumeTag(data)
 		if tag < 0 {
-			return false // the decoder refuses it
+			return false // the decoder will reject it
 		}
 		n := protowire.ConsumeFieldValue(number, kind, data[tag:])
 		if n < 0 || n > lease.MaxText {
@@ -82,10 +82,9 @@ func hasLong(data []byte) bool {
 	return false
 }
 
-// checkNames refuses to make a lock with a control character in its name: a list of such
-// names cannot be told apart from one of others. Locks of older versions may have them, so
-// a request that waits or holds already is repeated as it is, and all other operations
-// take any name.
+// checkNames rejects the creation of a lock whose name contains a control character, because
+// such names make listings ambiguous. Locks created by older versions may have them, so retries
+// of queued or granted requests are allowed, and all other operations accept any name.
 func (c *caller) checkNames(op lease.Operation) error {
 	switch op := op.(type) {
 	case *lease.AcquireRequest:
@@ -106,5 +105,5 @@ func checkName(name string) error {
 		return nil
 	}
 	c, _ := utf8.DecodeRuneInString(name[i:])
-	return &lease.InvalidError{Field: "name", Msg: fmt.Sprintf("must have no control characters: leave out %U, at byte %d", c, i)}
+	return &lease.InvalidError{Field: "name", Msg: fmt.Sprintf("must not contain control characters: remove %U at byte %d", c, i)}
 }

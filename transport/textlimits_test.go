@@ -25,27 +25,29 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// unasked is a manager that says that it leads, and panics when it is asked for anything else.
-type unasked struct{ Manager }
+// statusOnlyManager reports that it is the leader, and panics on any other call.
+type statusOnlyManager struct{ Manager }
 
-func (unasked) Status() lease.Status { return lease.Status{Leader: true, Level: machine.NewestLevel} }
+func (statusOnlyManager) Status() lease.Status {
+	return lease.Status{Leader: true, Level: machine.NewestLevel}
+}
 
-// TestPermissionComesBeforeWork: who may not make a call is refused without a look at any
-// lock, and the audit has a line. A list of the original's once looked at every lock first.
+// TestPermissionComesBeforeWork checks that an unauthorized call is denied and audited before
+// any lock is read.
 func TestPermissionComesBeforeWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, audited := forNobody(t, unasked{})
+		r, audited := serveDenyAll(t, statusOnlyManager{})
 		refused := 0
 		for m := range r.methods(t) {
 			switch m.FullName() {
 			case "distlock.v1.LockService.Release", "distlock.v1.LockService.Abandon", "distlock.v1.LeaseService.KeepAlive",
 				"distlock.v1.LeaseService.Revoke", "distlock.v1.LeaseService.Get", "distlock.v1.LeaseService.List",
-				"distlock.v1.StreamService.Multiplex": // also for what is the caller's own
+				"distlock.v1.StreamService.Multiplex": // always allowed for the caller's own leases
 				continue
-			case "distlock.v1.ClusterService.Status", "distlock.v1.ClusterService.WhoAmI": // for everybody
+			case "distlock.v1.ClusterService.Status", "distlock.v1.ClusterService.WhoAmI": // open to any caller
 				continue
 			}
-			if strings.HasPrefix(string(m.FullName()), "grpc.") { // the same
+			if strings.HasPrefix(string(m.FullName()), "grpc.") { // also open to any caller
 				continue
 			}
 			req := newMessage(t, m.Input())
@@ -58,10 +60,10 @@ func TestPermissionComesBeforeWork(t *testing.T) {
 				}
 			}
 			refused++
-			if err := ask(t, r.conn, m, req.Interface()); status.Code(err) != codes.PermissionDenied {
+			if err := invoke(t, r.conn, m, req.Interface()); status.Code(err) != codes.PermissionDenied {
 				t.Errorf("%s: %v", m.FullName(), err)
 			}
-			time.Sleep(time.Second) // of the bubble: the audit counts what comes faster
+			time.Sleep(time.Second) // fake time; the audit log only counts denials that come faster
 		}
 		if n := strings.Count(audited(), `"reason":"PERMISSION_DENIED"`); refused < 20 || n != refused {
 			t.Errorf("%d lines in the audit for %d refusals", n, refused)
@@ -69,12 +71,12 @@ func TestPermissionComesBeforeWork(t *testing.T) {
 	})
 }
 
-// TestLongTextIsRefusedFirst: in every text field of every method of every service, and of
-// every operation on a stream, before anybody looks at what the caller may do. The answer is
-// short and the audit has no line: both once repeated a name of 1 MB.
-func TestLongTextIsRefusedFirst(t *testing.T) {
+// TestLongTextIsRejectedFirst checks that an oversized string in any field of any method or stream
+// operation is rejected before authorization, so that neither the response nor the audit log
+// echoes it.
+func TestLongTextIsRejectedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, audited := forNobody(t, running(t))
+		r, audited := serveDenyAll(t, startManager(t))
 		asked := 0
 		check := func(what protoreflect.FullName, in protoreflect.MessageDescriptor, ask func(proto.Message) error) {
 			for field, req := range withLongText(t, in) {
@@ -86,11 +88,11 @@ func TestLongTextIsRefusedFirst(t *testing.T) {
 			}
 		}
 		for m := range r.methods(t) {
-			if m.FullName() != "grpc.health.v1.Health.Check" { // its answer does not repeat the name
-				check(m.FullName(), m.Input(), func(req proto.Message) error { return ask(t, r.conn, m, req) })
+			if m.FullName() != "grpc.health.v1.Health.Check" { // its response does not echo the name
+				check(m.FullName(), m.Input(), func(req proto.Message) error { return invoke(t, r.conn, m, req) })
 			}
 		}
-		s, err := pb.NewStreamServiceClient(r.conn).Multiplex(soon(t))
+		s, err := pb.NewStreamServiceClient(r.conn).Multiplex(callContext(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,8 +124,8 @@ func TestLongTextIsRefusedFirst(t *testing.T) {
 	})
 }
 
-// forNobody serves with a policy that allows nothing. audited ends the audit and returns it.
-func forNobody(t *testing.T, m Manager) (r *rig, audited func() string) {
+// serveDenyAll serves with a policy that allows nothing. audited closes the audit log and returns it.
+func serveDenyAll(t *testing.T, m Manager) (r *rig, audited func() string) {
 	path := filepath.Join(t.TempDir(), "audit")
 	audit, err := auth.OpenAudit(path, clockwork.NewRealClock(), zap.NewNop())
 	if err != nil {
@@ -144,7 +146,7 @@ func forNobody(t *testing.T, m Manager) (r *rig, audited func() string) {
 	}
 }
 
-// methods are all that the server has.
+// methods returns all of the server's methods.
 func (r *rig) methods(t *testing.T) iter.Seq[protoreflect.MethodDescriptor] {
 	return func(yield func(protoreflect.MethodDescriptor) bool) {
 		for service := range r.grpc.GetServiceInfo() {
@@ -169,8 +171,8 @@ func newMessage(t *testing.T, d protoreflect.MessageDescriptor) protoreflect.Mes
 	return kind.New()
 }
 
-// withLongText returns messages of a type that each have one text of nearly 1 MB, by the name
-// of its field.
+// withLongText returns one message per string field of d, keyed by field name, with nearly 1 MB
+// in that field.
 func withLongText(t *testing.T, d protoreflect.MessageDescriptor) map[string]proto.Message {
 	long := protoreflect.ValueOfString(strings.Repeat("x", 1_000_000))
 	list := make(map[string]proto.Message)
@@ -194,13 +196,13 @@ func withLongText(t *testing.T, d protoreflect.MessageDescriptor) map[string]pro
 	return list
 }
 
-// ask makes a call and returns its error.
-func ask(t *testing.T, conn *grpc.ClientConn, m protoreflect.MethodDescriptor, req proto.Message) error {
+// invoke makes a call and returns its error.
+func invoke(t *testing.T, conn *grpc.ClientConn, m protoreflect.MethodDescriptor, req proto.Message) error {
 	resp, path := newMessage(t, m.Output()).Interface(), "/"+string(m.Parent().FullName())+"/"+string(m.Name())
 	if !m.IsStreamingServer() {
-		return conn.Invoke(soon(t), path, req, resp)
+		return conn.Invoke(callContext(t), path, req, resp)
 	}
-	s, err := conn.NewStream(soon(t), &grpc.StreamDesc{ServerStreams: true, ClientStreams: m.IsStreamingClient()}, path)
+	s, err := conn.NewStream(callContext(t), &grpc.StreamDesc{ServerStreams: true, ClientStreams: m.IsStreamingClient()}, path)
 	if err == nil {
 		err = s.SendMsg(req)
 	}

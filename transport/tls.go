@@ -62,12 +62,12 @@ func (s Security) handshake(raw net.Conn) (conn net.Conn, state *tls.ConnectionS
 	return conn, state, nil
 }
 
-// explainFailure lets a client learn why its handshake failed. A plaintext client gets an
+// explainFailure tells a client why its handshake failed. A plaintext client gets an
 // HTTP/2 GOAWAY before any settings, so that it sends no request.
 func explainFailure(raw net.Conn, err error) {
 	var plain tls.RecordHeaderError
 	if errors.As(err, &plain) && bytes.HasPrefix(plain.RecordHeader[:], []byte(http2.ClientPreface[:3])) {
-		http2.NewFramer(raw, nil).WriteGoAway(0, http2.ErrCodeInadequateSecurity, []byte("this server wants TLS"))
+		http2.NewFramer(raw, nil).WriteGoAway(0, http2.ErrCodeInadequateSecurity, []byte("this server requires TLS"))
 	}
 	// Closing with unread bytes would reset the connection before the client has read the reason.
 	raw.SetReadDeadline(time.Now().Add(500 * time.Millisecond))
@@ -78,7 +78,7 @@ func explainFailure(raw net.Conn, err error) {
 // or on another one for the same clients.
 func (s *Server) HandshakeFailed(from net.Addr, err error) {
 	var invalid *tls.CertificateVerificationError
-	if errors.As(err, &invalid) || strings.Contains(err.Error(), "client didn't provide a certificate") { // which has no type
+	if errors.As(err, &invalid) || strings.Contains(err.Error(), "client didn't provide a certificate") { // crypto/tls has no type for this error
 		s.gate.Audit.Record(auth.Event{Outcome: auth.Denied, Reason: err.Error(), From: from.String()})
 	}
 }

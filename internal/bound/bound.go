@@ -1,6 +1,5 @@
-// Package bound bounds what one peer can make a server keep: with a count, a
-// listener with a bound on its connections, and a listener that is given its
-// connections.
+// Package bound limits the resources that one peer can tie up on a server. It provides a limited
+// counter, a listener with a fair connection limit, and a listener that is fed its connections.
 package bound
 
 import (
@@ -9,22 +8,22 @@ import (
 	"sync/atomic"
 )
 
-// Count counts what is under way, up to a bound. It may be used from any goroutine.
+// Count counts activities in progress, up to a limit. It is safe for concurrent use.
 type Count struct{ n atomic.Int64 }
 
-// Enter counts one more, if the count stays within most.
-func (c *Count) Enter(most int64) bool {
-	if c.n.Add(1) <= most {
+// Enter increments the count unless that would exceed the limit, and reports whether it did.
+func (c *Count) Enter(limit int64) bool {
+	if c.n.Add(1) <= limit {
 		return true
 	}
 	c.n.Add(-1)
 	return false
 }
 
-// Leave ends one counted Enter.
+// Leave undoes a successful Enter.
 func (c *Count) Leave() { c.n.Add(-1) }
 
-// Handed is a listener for connections that Put gives it.
+// Handed is a listener that accepts the connections passed to Put.
 type Handed struct {
 	addr   net.Addr
 	conns  chan net.Conn
@@ -37,8 +36,7 @@ func NewHanded(addr net.Addr) *Handed {
 	return &Handed{addr: addr, conns: make(chan net.Conn), closed: make(chan struct{})}
 }
 
-// Put waits until the connection was accepted; when the listener is closed, Put
-// closes the connection.
+// Put blocks until conn is accepted. If the listener is closed, Put closes conn.
 func (h *Handed) Put(conn net.Conn) {
 	select {
 	case h.conns <- conn:

@@ -7,19 +7,18 @@ import (
 	"sync"
 )
 
-// Visits bounds connections, with a fair share for each address: one too many
-// replaces the one that has been idle for longest of the address that has the
-// most. So whoever only connects pushes out nobody but himself. It may be used
-// from any goroutine.
+// Visits limits connections, with a fair share for each address. At the limit, a new connection
+// evicts the longest-idle connection of the address that has the most. A client that only opens
+// connections therefore evicts only its own. Visits is safe for concurrent use.
 type Visits struct {
-	most int
+	limit int
 
 	mu      sync.Mutex
 	count   int
 	sources map[netip.Prefix]*source
 }
 
-// source is an address. Its lists are of *Visit, the oldest first.
+// source holds the connections from one address. Its lists contain *Visit, oldest first.
 type source struct {
 	from       netip.Prefix
 	idle, busy list.List
@@ -27,25 +26,25 @@ type source struct {
 
 func (s *source) count() int { return s.idle.Len() + s.busy.Len() }
 
-// Visit is a connection that counts. It is idle at first.
+// Visit is a connection that counts against the limit. It starts out idle.
 type Visit struct {
-	Conn net.Conn
-	used func() bool // see Used
-	all  *Visits
-	of   *source
-	in   *list.List    // of its source
-	at   *list.Element // nil once it has left
+	Conn   net.Conn
+	used   func() bool // see Used
+	all    *Visits
+	source *source
+	list   *list.List    // the source's idle or busy list
+	elem   *list.Element // nil once it has left
 }
 
-// NewVisits returns Visits for up to most connections, at least 1.
-func NewVisits(most int) *Visits {
-	return &Visits{most: most, sources: make(map[netip.Prefix]*source)}
+// NewVisits returns a Visits with the given connection limit, which must be at least 1.
+func NewVisits(limit int) *Visits {
+	return &Visits{limit: limit, sources: make(map[netip.Prefix]*source)}
 }
 
-// Enter lets a connection in, and returns the one that the caller must close for
-// it; nil for none. Where no connection of the address with the most is idle, a
-// busy one goes, if that address still has as many as the new one's: otherwise
-// the new connection has no place, and in is nil.
+// Enter admits a connection. If that evicts another one, the caller must close out.Conn. When the
+// address with the most connections has no idle one, a busy one is evicted, provided that this
+// leaves it with at least as many as the new connection's address. Otherwise the new connection is
+// rejected, and in is nil.
 func (v *Visits) Enter(conn net.Conn) (in, out *Visit) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -54,16 +53,16 @@ func (v *Visits) Enter(conn net.Conn) (in, out *Visit) {
 	if own == nil {
 		own = &source{from: from}
 	}
-	if v.count >= v.most {
-		most := own
+	if v.count >= v.limit {
+		busiest := own
 		for _, s := range v.sources {
-			if s.count() > most.count() {
-				most = s
+			if s.count() > busiest.count() {
+				busiest = s
 			}
 		}
-		first := most.firstIdle()
-		if first == nil && most.count() > own.count()+1 {
-			first = most.busy.Front()
+		first := busiest.firstIdle()
+		if first == nil && busiest.count() > own.count()+1 {
+			first = busiest.busy.Front()
 		}
 		if first == nil {
 			return nil, nil
@@ -71,48 +70,48 @@ func (v *Visits) Enter(conn net.Conn) (in, out *Visit) {
 		out = first.Value.(*Visit)
 		out.leave()
 	}
-	in = &Visit{Conn: conn, all: v, of: own, in: &own.idle}
-	in.at = in.in.PushBack(in)
+	in = &Visit{Conn: conn, all: v, source: own, list: &own.idle}
+	in.elem = in.list.PushBack(in)
 	v.sources[from] = own
 	v.count++
 	return in, out
 }
 
-// firstIdle returns the connection that has been idle for longest, nil for none.
+// firstIdle returns the longest-idle connection, or nil.
 func (s *source) firstIdle() *list.Element {
 	for range s.idle.Len() {
 		first := s.idle.Front()
 		if used := first.Value.(*Visit).used; used == nil || !used() {
 			return first
 		}
-		s.idle.MoveToBack(first) // so that the next search begins with others
+		s.idle.MoveToBack(first) // so that the next search starts elsewhere
 	}
 	return nil
 }
 
-// Used is for a connection that is used too often to call Busy each time: used is
-// called, with a lock held, when the answer matters.
+// Used is an alternative to Busy for connections whose state changes too often. used is called,
+// with a lock held, whenever the connection is considered for eviction.
 func (c *Visit) Used(used func() bool) {
 	c.all.mu.Lock()
 	defer c.all.mu.Unlock()
 	c.used = used
 }
 
-// Busy tells whether the connection is being used.
+// Busy marks the connection as busy or idle.
 func (c *Visit) Busy(busy bool) {
 	c.all.mu.Lock()
 	defer c.all.mu.Unlock()
-	if c.at == nil {
+	if c.elem == nil {
 		return
 	}
-	c.in.Remove(c.at)
-	if c.in = &c.of.idle; busy {
-		c.in = &c.of.busy
+	c.list.Remove(c.elem)
+	if c.list = &c.source.idle; busy {
+		c.list = &c.source.busy
 	}
-	c.at = c.in.PushBack(c)
+	c.elem = c.list.PushBack(c)
 }
 
-// Leave ends the visit; it may have ended already.
+// Leave stops counting the connection. It is idempotent.
 func (c *Visit) Leave() {
 	c.all.mu.Lock()
 	defer c.all.mu.Unlock()
@@ -120,17 +119,17 @@ func (c *Visit) Leave() {
 }
 
 func (c *Visit) leave() {
-	if c.at == nil {
+	if c.elem == nil {
 		return
 	}
-	c.in.Remove(c.at)
-	c.at = nil
-	if c.all.count--; c.of.count() == 0 {
-		delete(c.all.sources, c.of.from)
+	c.list.Remove(c.elem)
+	c.elem = nil
+	if c.all.count--; c.source.count() == 0 {
+		delete(c.all.sources, c.source.from)
 	}
 }
 
-// CountBusy returns how many are being used: the others give way to new ones.
+// CountBusy returns the number of busy connections. The others can be evicted for new ones.
 func (v *Visits) CountBusy() (n int) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -140,22 +139,22 @@ func (v *Visits) CountBusy() (n int) {
 	return n
 }
 
-// RefusedAtMost bounds the connections that refuse handles at the same time:
-// any more are closed without an answer.
+// RefusedAtMost limits how many connections ListenFairly's refuse function handles concurrently.
+// Further connections are closed without a response.
 const RefusedAtMost = 16
 
-// ListenFairly bounds the open connections of a listener as Visits do, which it
-// returns too. Each has the methods Busy and Used of its Visit. A client must not use up
-// what the log needs to go on: a descriptor for each file.
+// ListenFairly limits a listener's open connections with a Visits, which it also returns. Accepted
+// connections have the Busy and Used methods of their Visit. The limit keeps clients from using up
+// the file descriptors that the log needs.
 //
-// A connection without a place is passed to refuse, which owns it and tells its client
-// why. It is closed at once when refuse is nil, or has RefusedAtMost already.
-func ListenFairly(l net.Listener, most int, refuse func(net.Conn)) (net.Listener, *Visits) {
-	v := NewVisits(most)
-	return &fair{Listener: l, visits: v, refuse: refuse}, v
+// A rejected connection is passed to refuse, which takes ownership and reports the reason to the
+// client. It is closed immediately if refuse is nil or already has RefusedAtMost connections.
+func ListenFairly(l net.Listener, limit int, refuse func(net.Conn)) (net.Listener, *Visits) {
+	v := NewVisits(limit)
+	return &fairListener{Listener: l, visits: v, refuse: refuse}, v
 }
 
-type fair struct {
+type fairListener struct {
 	net.Listener
 	visits  *Visits
 	refused Count
@@ -163,7 +162,7 @@ type fair struct {
 }
 
 // Accept implements net.Listener.
-func (l *fair) Accept() (net.Conn, error) {
+func (l *fairListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
 		if err != nil {
@@ -175,49 +174,49 @@ func (l *fair) Accept() (net.Conn, error) {
 		}
 		switch {
 		case in != nil:
-			return &visiting{conn, in}, nil
+			return &visitConn{conn, in}, nil
 		case l.refuse != nil && l.refused.Enter(RefusedAtMost):
-			l.refuse(&counted{Conn: conn, in: &l.refused})
+			l.refuse(&countedConn{Conn: conn, count: &l.refused})
 		default:
 			conn.Close()
 		}
 	}
 }
 
-// counted is a connection that counts until it is closed.
-type counted struct {
+// countedConn is a connection that is counted until it is closed.
+type countedConn struct {
 	net.Conn
-	in   *Count
-	once sync.Once
+	count *Count
+	once  sync.Once
 }
 
 // Close implements net.Conn.
-func (c *counted) Close() error {
+func (c *countedConn) Close() error {
 	err := c.Conn.Close()
-	c.once.Do(c.in.Leave)
+	c.once.Do(c.count.Leave)
 	return err
 }
 
-type visiting struct {
+type visitConn struct {
 	net.Conn
 	visit *Visit
 }
 
-// Busy tells whether the connection is being used.
-func (c *visiting) Busy(busy bool) { c.visit.Busy(busy) }
+// Busy marks the connection as busy or idle.
+func (c *visitConn) Busy(busy bool) { c.visit.Busy(busy) }
 
-// Used gives the connection a function that tells whether it is being used.
-func (c *visiting) Used(used func() bool) { c.visit.Used(used) }
+// Used sets a function that reports whether the connection is in use.
+func (c *visitConn) Used(used func() bool) { c.visit.Used(used) }
 
 // Close implements net.Conn.
-func (c *visiting) Close() error {
+func (c *visitConn) Close() error {
 	err := c.Conn.Close()
 	c.visit.Leave()
 	return err
 }
 
-// PrefixOf returns what counts as one address: for IPv6 the least that one
-// customer has.
+// PrefixOf returns the prefix that counts as one address. For IPv6 that is the /64, the smallest
+// block assigned to one customer.
 func PrefixOf(addr net.Addr) netip.Prefix {
 	tcp, ok := addr.(*net.TCPAddr)
 	if !ok {

@@ -5,51 +5,51 @@ import (
 	"testing"
 )
 
-// from is a connection from a given address.
-type from struct {
+// connFrom is a connection from a given address.
+type connFrom struct {
 	net.Conn
 	host string
 }
 
-func (f from) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(f.host), Port: 4711} }
+func (f connFrom) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(f.host), Port: 4711} }
 
-func TestWhoIsOneTooMany(t *testing.T) {
+func TestListenerEvictsBusiestAddress(t *testing.T) {
 	s := NewVisits(4)
 	var flood []*Visit
 	for range 3 {
-		v, out := s.Enter(from{host: "10.0.0.9"})
+		v, out := s.Enter(connFrom{host: "10.0.0.9"})
 		if out != nil {
-			t.Fatal("closed one while there was room")
+			t.Fatal("evicted a connection below the limit")
 		}
 		flood = append(flood, v)
 	}
-	member, _ := s.Enter(from{host: "10.0.0.1"})
+	member, _ := s.Enter(connFrom{host: "10.0.0.1"})
 	for range 10 {
-		v, out := s.Enter(from{host: "10.0.0.9"})
+		v, out := s.Enter(connFrom{host: "10.0.0.9"})
 		if out != flood[0] {
 			t.Fatalf("closed %v, not the oldest connection of the address with the most", out)
 		}
 		flood = append(flood[1:], v)
 	}
-	if _, out := s.Enter(from{host: "10.0.0.2"}); out != flood[0] {
+	if _, out := s.Enter(connFrom{host: "10.0.0.2"}); out != flood[0] {
 		t.Fatalf("closed %v", out)
 	}
 	member.Leave()
 	member.Leave()
 	flood[0].Leave() // it was closed already
 	if s.count != 3 {
-		t.Errorf("%d are in", s.count)
+		t.Errorf("%d connections are counted", s.count)
 	}
-	if _, out := s.Enter(from{host: "10.0.0.3"}); out != nil || s.count != 4 {
-		t.Errorf("closed %v, %d are in", out, s.count)
+	if _, out := s.Enter(connFrom{host: "10.0.0.3"}); out != nil || s.count != 4 {
+		t.Errorf("closed %v, %d connections are counted", out, s.count)
 	}
 }
 
-// TestABusyConnectionStays, where another of its address is idle, or the new one
-// is of an address that has as many.
-func TestABusyConnectionStays(t *testing.T) {
+// TestBusyConnectionIsKept checks that a busy connection is not evicted if its address has an idle
+// one, or if the new connection's address has as many connections.
+func TestBusyConnectionIsKept(t *testing.T) {
 	s := NewVisits(4)
-	enter := func(host string) (in, out *Visit) { return s.Enter(from{host: host}) }
+	enter := func(host string) (in, out *Visit) { return s.Enter(connFrom{host: host}) }
 	var greedy []*Visit
 	for range 4 {
 		v, _ := enter("10.0.0.9")
@@ -60,38 +60,38 @@ func TestABusyConnectionStays(t *testing.T) {
 		t.Errorf("%d are busy", n)
 	}
 	if in, out := enter("10.0.0.9"); in != nil || out != nil {
-		t.Errorf("%v came in for %v of its own address", in, out)
+		t.Errorf("%v evicted %v from the same address", in, out)
 	}
 	greedy[2].Busy(false)
 	greedy[1].Busy(false)
 	if in, out := enter("10.0.0.9"); in == nil || out != greedy[2] {
-		t.Errorf("%v for %v, not for the one idle for longest", in, out)
+		t.Errorf("%v evicted %v, want the longest-idle connection", in, out)
 	} else {
 		in.Busy(true)
 	}
 	greedy[1].Used(func() bool { return true })
 	if in, out := enter("10.0.0.9"); in != nil || out != nil {
-		t.Errorf("%v came in for %v, which is used", in, out)
+		t.Errorf("%v evicted %v, which is in use", in, out)
 	}
 	greedy[1].Busy(true)
 	greedy[2].Busy(true) // it has left
 	first, out := enter("10.0.0.1")
 	if first == nil || out != greedy[0] {
-		t.Fatalf("%v for %v, not for the oldest of who has all", first, out)
+		t.Fatalf("%v evicted %v, want the busiest address's oldest connection", first, out)
 	}
 	first.Busy(true)
 	second, out := enter("10.0.0.1")
 	if second == nil || out != greedy[3] {
-		t.Fatalf("%v for %v", second, out)
+		t.Fatalf("%v evicted %v", second, out)
 	}
 	second.Busy(true)
 	if in, out := enter("10.0.0.1"); in != nil || out != nil {
-		t.Errorf("%v came in for %v, where both have as many", in, out)
+		t.Errorf("%v evicted %v, although both addresses have equally many", in, out)
 	}
 }
 
-// TestOneAddress: which clients count as one address.
-func TestOneAddress(t *testing.T) {
+// TestPrefixOf checks which clients count as one address.
+func TestPrefixOf(t *testing.T) {
 	for ip, want := range map[string]string{
 		"192.0.2.1": "192.0.2.1/32", "::ffff:192.0.2.1": "192.0.2.1/32", "2001:db8::1:2:3:4": "2001:db8::/64",
 	} {

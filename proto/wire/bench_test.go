@@ -13,8 +13,8 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// BenchmarkMessages measures 32 acquisitions, 32 releases and their answers:
-// encoded by the sender and decoded by the receiver, by hand and by protobuf.
+// BenchmarkMessages measures encoding and decoding 32 acquisitions, 32 releases and their
+// responses, with the hand-written codec and with protobuf.
 func BenchmarkMessages(b *testing.B) {
 	asked, answered := &pb.MultiplexRequest{}, &pb.MultiplexResponse{}
 	for i := uint64(1); i <= 32; i++ {

@@ -11,9 +11,9 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// fields calls fn for each field of a message, with its number or its text,
-// until fn returns false. It reports whether all fields are of these two kinds
-// and sound, and fn accepted them.
+// fields calls fn for each field of a message until fn returns false. It passes a varint as
+// number and a length-delimited value as text, which is nil for a varint. It reports whether all
+// fields are well-formed, have one of these two wire types, and were accepted by fn.
 func fields(data []byte, fn func(field protowire.Number, number uint64, text []byte) bool) bool {
 	for len(data) > 0 {
 		field, kind, n := protowire.ConsumeTag(data)
@@ -41,23 +41,23 @@ func fields(data []byte, fn func(field protowire.Number, number uint64, text []b
 	return true
 }
 
-// Operations reads MultiplexRequests into messages that it reuses. One
-// goroutine may use it.
+// Operations decodes MultiplexRequests into messages that it reuses. It is not safe for
+// concurrent use.
 type Operations struct {
 	data  []byte
 	whole *pb.MultiplexRequest // used instead of data when protobuf has decoded the message
 
-	op      pb.Operation
-	acquire pb.Operation_Acquire
-	release pb.Operation_Release
-	asked   pb.AcquireRequest
-	ended   pb.ReleaseRequest
-	spans   [3]durationpb.Duration
-	owner   string // of the last acquisition: most clients use only one owner
+	op         pb.Operation
+	acquire    pb.Operation_Acquire
+	release    pb.Operation_Release
+	acquireReq pb.AcquireRequest
+	releaseReq pb.ReleaseRequest
+	durations  [3]durationpb.Duration
+	owner      string // cached from the last acquisition, because most clients use only one owner
 }
 
-// Reset starts with a new message, which must not change until the next call,
-// and returns the number of its operations. Error: protobuf's.
+// Reset starts decoding a new message and returns its number of operations, or a protobuf
+// error. data must not change until the next call.
 func (o *Operations) Reset(data []byte) (n int, err error) {
 	o.data, o.whole = data, nil
 	if fields(data, func(field protowire.Number, _ uint64, text []byte) bool {
@@ -71,8 +71,8 @@ func (o *Operations) Reset(data []byte) (n int, err error) {
 	return len(o.whole.GetOperations()), err
 }
 
-// Each calls fn for each operation, which it must not keep, until fn fails.
-// Errors: fn's, protobuf's.
+// Each calls fn for each operation, and stops at the first error from fn or from protobuf.
+// fn must not retain the operation.
 func (o *Operations) Each(fn func(*pb.Operation) error) (err error) {
 	if o.whole != nil {
 		for _, op := range o.whole.GetOperations() {
@@ -84,7 +84,7 @@ func (o *Operations) Each(fn func(*pb.Operation) error) (err error) {
 	}
 	fields(o.data, func(_ protowire.Number, _ uint64, text []byte) bool {
 		op := &o.op
-		if !o.operation(text) {
+		if !o.decodeOperation(text) {
 			op = &pb.Operation{}
 			err = proto.Unmarshal(text, op)
 		}
@@ -96,8 +96,8 @@ func (o *Operations) Each(fn func(*pb.Operation) error) (err error) {
 	return err
 }
 
-// operation decodes an operation into o.op, if it is of a common kind.
-func (o *Operations) operation(data []byte) bool {
+// decodeOperation decodes a common operation into o.op. It returns false for any other.
+func (o *Operations) decodeOperation(data []byte) bool {
 	o.op.Id, o.op.Call = 0, nil
 	return fields(data, func(field protowire.Number, number uint64, text []byte) bool {
 		switch {
@@ -107,18 +107,18 @@ func (o *Operations) operation(data []byte) bool {
 		case text == nil || o.op.Call != nil: // protobuf would merge the second with the first
 			return false
 		case field == 2:
-			o.acquire.Acquire, o.op.Call = &o.asked, &o.acquire
-			return o.acquisition(text)
+			o.acquire.Acquire, o.op.Call = &o.acquireReq, &o.acquire
+			return o.decodeAcquire(text)
 		case field == 3:
-			o.release.Release, o.op.Call = &o.ended, &o.release
-			return o.ending(text)
+			o.release.Release, o.op.Call = &o.releaseReq, &o.release
+			return o.decodeRelease(text)
 		}
 		return false
 	}) && o.op.Call != nil
 }
 
-func (o *Operations) acquisition(data []byte) bool {
-	r := &o.asked
+func (o *Operations) decodeAcquire(data []byte) bool {
+	r := &o.acquireReq
 	r.Names, r.Mode, r.Limit, r.LeaseId, r.Ttl, r.Owner, r.Wait = r.Names[:0], 0, 0, 0, nil, "", nil
 	r.WaitForever, r.LockDelay, r.RequestId, r.LowestOpenRequestId, r.Actor, r.Attempt, r.Permits = false, nil, 0, 0, "", 0, 0
 	return fields(data, func(field protowire.Number, number uint64, text []byte) bool {
@@ -155,16 +155,16 @@ func (o *Operations) acquisition(data []byte) bool {
 		case 1:
 			r.Names = append(r.Names, string(text))
 		case 5:
-			return r.Ttl == nil && o.span(0, &r.Ttl, text)
+			return r.Ttl == nil && o.decodeDuration(0, &r.Ttl, text)
 		case 6:
 			if string(text) != o.owner {
 				o.owner = string(text)
 			}
 			r.Owner = o.owner
 		case 7:
-			return r.Wait == nil && o.span(1, &r.Wait, text)
+			return r.Wait == nil && o.decodeDuration(1, &r.Wait, text)
 		case 9:
-			return r.LockDelay == nil && o.span(2, &r.LockDelay, text)
+			return r.LockDelay == nil && o.decodeDuration(2, &r.LockDelay, text)
 		case 12:
 			r.Actor = string(text)
 		default:
@@ -174,13 +174,13 @@ func (o *Operations) acquisition(data []byte) bool {
 	})
 }
 
-func (o *Operations) span(i int, to **durationpb.Duration, data []byte) bool {
-	*to = &o.spans[i]
-	return span(data, &o.spans[i].Seconds, &o.spans[i].Nanos)
+func (o *Operations) decodeDuration(i int, to **durationpb.Duration, data []byte) bool {
+	*to = &o.durations[i]
+	return decodeTime(data, &o.durations[i].Seconds, &o.durations[i].Nanos)
 }
 
-// span decodes a Duration or a Timestamp.
-func span(data []byte, seconds *int64, nanos *int32) bool {
+// decodeTime decodes a Duration or a Timestamp.
+func decodeTime(data []byte, seconds *int64, nanos *int32) bool {
 	*seconds, *nanos = 0, 0
 	return fields(data, func(field protowire.Number, number uint64, text []byte) bool {
 		switch {
@@ -195,8 +195,8 @@ func span(data []byte, seconds *int64, nanos *int32) bool {
 	})
 }
 
-func (o *Operations) ending(data []byte) bool {
-	r := &o.ended
+func (o *Operations) decodeRelease(data []byte) bool {
+	r := &o.releaseReq
 	r.Token, r.LeaseId, r.Name, r.RequestId, r.ToLeaseId = 0, 0, "", 0, 0
 	return fields(data, func(field protowire.Number, number uint64, text []byte) bool {
 		switch {
@@ -244,7 +244,7 @@ func unmarshalResponse(data []byte, msg *pb.MultiplexResponse) error {
 			msg.Recalls = append(msg.Recalls, recall)
 			return err == nil
 		}
-		a := answer(text)
+		a := decodeAnswer(text)
 		if a == nil {
 			a = &pb.Answer{}
 			err = proto.Unmarshal(text, a)
@@ -255,11 +255,11 @@ func unmarshalResponse(data []byte, msg *pb.MultiplexResponse) error {
 	return err
 }
 
-// released is the answer to every release, which has no content.
+// released is the empty result that all releases share.
 var released = &pb.Answer_Release{Release: &pb.ReleaseResponse{}}
 
-// answer decodes an answer of a common kind; nil for any other.
-func answer(data []byte) (a *pb.Answer) {
+// decodeAnswer decodes a common kind of Answer. It returns nil for any other.
+func decodeAnswer(data []byte) (a *pb.Answer) {
 	var id uint64
 	if !fields(data, func(field protowire.Number, number uint64, text []byte) bool {
 		switch {
@@ -268,7 +268,7 @@ func answer(data []byte) (a *pb.Answer) {
 		case text == nil || a != nil:
 			return false
 		case field == 3:
-			if a = acquired(text); a == nil {
+			if a = decodeAcquired(text); a == nil {
 				return false
 			}
 		case field == 4 && len(text) == 0:
@@ -284,8 +284,8 @@ func answer(data []byte) (a *pb.Answer) {
 	return a
 }
 
-// acquired decodes an AcquireResponse.
-func acquired(data []byte) *pb.Answer {
+// decodeAcquired decodes an AcquireResponse.
+func decodeAcquired(data []byte) *pb.Answer {
 	var g *Granted
 	if !fields(data, func(field protowire.Number, _ uint64, text []byte) bool {
 		if field != 1 || text == nil || g != nil {
@@ -299,13 +299,13 @@ func acquired(data []byte) *pb.Answer {
 	return &g.Answer
 }
 
-// Granted is an Answer with a grant of one lock, all in one allocation.
+// Granted is an Answer that grants one lock, laid out as a single allocation.
 type Granted struct {
 	pb.Answer
 	Hold     pb.Hold
-	TTL      durationpb.Duration   // Hold uses it, once it is set there
-	At       timestamppb.Timestamp // the same
-	Lock     pb.HeldLock           // Hold's first lock, once it is set there
+	TTL      durationpb.Duration   // storage for Hold.Ttl
+	At       timestamppb.Timestamp // storage for Hold.GrantedAt
+	Lock     pb.HeldLock           // storage for Hold's first lock
 	Locks    [1]*pb.HeldLock
 	result   pb.Answer_Acquire
 	response pb.AcquireResponse
@@ -318,7 +318,7 @@ func NewGranted() *Granted {
 	return g
 }
 
-// Reset restores the state that NewGranted makes.
+// Reset restores g to the state that NewGranted returns.
 func (g *Granted) Reset() {
 	g.result.Acquire, g.response.Hold = &g.response, &g.Hold
 	g.Answer.Id, g.Answer.Result = 0, &g.result
@@ -350,7 +350,7 @@ func (g *Granted) decode(data []byte) bool {
 		case 3:
 			first := r.Ttl == nil
 			r.Ttl = &g.TTL
-			return first && span(text, &g.TTL.Seconds, &g.TTL.Nanos)
+			return first && decodeTime(text, &g.TTL.Seconds, &g.TTL.Nanos)
 		case 5:
 			lock := &g.Lock
 			if len(r.Locks) > 0 {
@@ -371,7 +371,7 @@ func (g *Granted) decode(data []byte) bool {
 		case 7:
 			first := r.GrantedAt == nil
 			r.GrantedAt = &g.At
-			return first && span(text, &g.At.Seconds, &g.At.Nanos)
+			return first && decodeTime(text, &g.At.Seconds, &g.At.Nanos)
 		}
 		return false
 	})

@@ -1,8 +1,7 @@
-// Package wire encodes and decodes the messages of a stream by hand where
-// protobuf's reflection and allocations would be most of the cost of an
-// operation: acquisitions, releases and their answers. It leaves everything
-// else, and unusual encodings, to protobuf; the bytes and the messages are the
-// same either way.
+// Package wire is a hand-written codec for the most common stream messages: acquisitions,
+// releases and their responses. For these, protobuf's reflection and allocations would dominate
+// the cost of an operation. Other messages and unusual encodings fall back to protobuf, and the
+// results are identical either way.
 package wire
 
 import (
@@ -17,14 +16,14 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// ClusterKey is the metadata with which a client names the cluster that a call is for, and
-// a server the one that has answered.
+// ClusterKey is the metadata key for a cluster ID. A client sends the cluster that a call is
+// for, and a server returns the cluster that served it.
 const ClusterKey = "distlock-cluster"
 
-// Proto is gRPC's own codec for protobuf.
+// Proto is gRPC's standard protobuf codec.
 var Proto = encoding.GetCodecV2("proto")
 
-// Codec is Proto, except for the messages of a client's stream.
+// Codec is like Proto, but uses the hand-written code for a client's stream messages.
 type Codec struct{ encoding.CodecV2 }
 
 // Marshal implements encoding.CodecV2.
@@ -54,15 +53,15 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	return unmarshalResponse(buf.ReadOnlyData(), msg)
 }
 
-// SmallBuffer is the size of the smallest buffers that gRPC gives back after
-// sending: it leaves those up to 1 KiB to the garbage collector.
+// SmallBuffer is the smallest buffer size in Pool that gRPC returns after sending. gRPC leaves
+// buffers of up to 1 KiB to the garbage collector.
 const SmallBuffer = 1280
 
-// Pool is gRPC's pool, and has buffers for the many small answers besides: the
-// next size of gRPC's is 4 KiB.
+// Pool has the same tiers as gRPC's pool, plus one for the many small responses that would
+// otherwise take 4 KiB each.
 var Pool = mem.NewTieredBufferPool(256, SmallBuffer, 4<<10, 16<<10, 32<<10, 1<<20)
 
-// Buffer returns an empty buffer for about n bytes, for Slice.
+// Buffer returns an empty pooled buffer for about n bytes, to be passed to Slice.
 func Buffer(n int) *[]byte {
 	buf := Pool.Get(n)
 	*buf = (*buf)[:0]
@@ -74,7 +73,7 @@ func Slice(buf *[]byte) mem.BufferSlice {
 	return mem.BufferSlice{mem.NewBuffer(buf, Pool)}
 }
 
-// The field numbers below are those of the .proto files.
+// The field numbers below must match the .proto files.
 
 func appendUint(b []byte, field protowire.Number, v uint64) []byte {
 	if v == 0 {
@@ -90,7 +89,7 @@ func appendString(b []byte, field protowire.Number, v string) []byte {
 	return protowire.AppendString(protowire.AppendTag(b, field, protowire.BytesType), v)
 }
 
-// nest turns what was appended since at into a message in a field.
+// nest wraps b[at:] as an embedded message in the given field.
 func nest(b []byte, at int, field protowire.Number) []byte {
 	size := len(b) - at
 	head := protowire.SizeTag(field) + protowire.SizeVarint(uint64(size))
@@ -101,8 +100,8 @@ func nest(b []byte, at int, field protowire.Number) []byte {
 	return b
 }
 
-// appendSpan appends a Duration or a Timestamp.
-func appendSpan(b []byte, field protowire.Number, s interface {
+// appendTime appends a Duration or a Timestamp.
+func appendTime(b []byte, field protowire.Number, s interface {
 	GetSeconds() int64
 	GetNanos() int32
 }) []byte {
@@ -112,7 +111,7 @@ func appendSpan(b []byte, field protowire.Number, s interface {
 	return nest(b, at, field)
 }
 
-// appendMessage lets protobuf append a message in a field.
+// appendMessage appends m as an embedded message, using protobuf to encode it.
 func appendMessage(b []byte, field protowire.Number, m proto.Message) ([]byte, error) {
 	at := len(b)
 	b, err := proto.MarshalOptions{}.MarshalAppend(b, m)
@@ -122,20 +121,20 @@ func appendMessage(b []byte, field protowire.Number, m proto.Message) ([]byte, e
 	return nest(b, at, field), nil
 }
 
-// AppendOperation appends one operation of a MultiplexRequest. The operation
-// must have no unknown fields: it must be made, not decoded. Error: protobuf's,
-// for text that is not UTF-8.
+// AppendOperation appends one operation to a MultiplexRequest. The operation must have no
+// unknown fields, so it must be constructed rather than decoded. Invalid UTF-8 results in a
+// protobuf error.
 func AppendOperation(b []byte, op *pb.Operation) ([]byte, error) {
 	at := len(b)
 	b = appendUint(b, 1, op.GetId())
 	inner := len(b)
 	switch call := op.GetCall().(type) {
 	case *pb.Operation_Acquire:
-		if r := call.Acquire; len(r.GetMetadata()) == 0 && isText(r.GetNames()...) && isText(r.GetOwner(), r.GetActor()) {
+		if r := call.Acquire; len(r.GetMetadata()) == 0 && validUTF8(r.GetNames()...) && validUTF8(r.GetOwner(), r.GetActor()) {
 			return nest(nest(appendAcquire(b, r), inner, 2), at, 1), nil
 		}
 	case *pb.Operation_Release:
-		if r := call.Release; isText(r.GetName()) {
+		if r := call.Release; validUTF8(r.GetName()) {
 			b = appendUint(b, 1, r.GetToken())
 			b = appendUint(b, 2, r.GetLeaseId())
 			b = appendString(b, 3, r.GetName())
@@ -147,7 +146,7 @@ func AppendOperation(b []byte, op *pb.Operation) ([]byte, error) {
 	return appendMessage(b[:at], 1, op)
 }
 
-func isText(list ...string) bool {
+func validUTF8(list ...string) bool {
 	for _, s := range list {
 		if !utf8.ValidString(s) {
 			return false
@@ -164,15 +163,15 @@ func appendAcquire(b []byte, r *pb.AcquireRequest) []byte {
 	b = appendUint(b, 3, uint64(r.GetLimit()))
 	b = appendUint(b, 4, r.GetLeaseId())
 	if r.GetTtl() != nil {
-		b = appendSpan(b, 5, r.GetTtl())
+		b = appendTime(b, 5, r.GetTtl())
 	}
 	b = appendString(b, 6, r.GetOwner())
 	if r.GetWait() != nil {
-		b = appendSpan(b, 7, r.GetWait())
+		b = appendTime(b, 7, r.GetWait())
 	}
 	b = appendUint(b, 8, protowire.EncodeBool(r.GetWaitForever()))
 	if r.GetLockDelay() != nil {
-		b = appendSpan(b, 9, r.GetLockDelay())
+		b = appendTime(b, 9, r.GetLockDelay())
 	}
 	b = appendUint(b, 10, r.GetRequestId())
 	b = appendUint(b, 11, r.GetLowestOpenRequestId())
@@ -181,8 +180,8 @@ func appendAcquire(b []byte, r *pb.AcquireRequest) []byte {
 	return appendUint(b, 15, uint64(r.GetPermits()))
 }
 
-// AppendAnswer appends one answer of a MultiplexResponse, under the conditions
-// of AppendOperation.
+// AppendAnswer appends one answer to a MultiplexResponse, with the same restrictions as
+// AppendOperation.
 func AppendAnswer(b []byte, a *pb.Answer) ([]byte, error) {
 	at := len(b)
 	b = appendUint(b, 1, a.GetId())
@@ -190,7 +189,7 @@ func AppendAnswer(b []byte, a *pb.Answer) ([]byte, error) {
 	switch r := a.GetResult().(type) {
 	case *pb.Answer_Acquire:
 		g := r.Acquire.GetHold()
-		if g == nil || !lockNames(g) {
+		if g == nil || !hasValidLockNames(g) {
 			break
 		}
 		return nest(nest(nest(appendGrant(b, g), inner, 1), inner, 3), at, 1), nil
@@ -200,7 +199,7 @@ func AppendAnswer(b []byte, a *pb.Answer) ([]byte, error) {
 	return appendMessage(b[:at], 1, a)
 }
 
-func lockNames(g *pb.Hold) bool {
+func hasValidLockNames(g *pb.Hold) bool {
 	for _, k := range g.GetLocks() {
 		if k == nil || !utf8.ValidString(k.GetName()) {
 			return false
@@ -213,7 +212,7 @@ func appendGrant(b []byte, g *pb.Hold) []byte {
 	b = appendUint(b, 1, g.GetToken())
 	b = appendUint(b, 2, g.GetLeaseId())
 	if g.GetTtl() != nil {
-		b = appendSpan(b, 3, g.GetTtl())
+		b = appendTime(b, 3, g.GetTtl())
 	}
 	b = appendUint(b, 4, uint64(g.GetMode()))
 	for _, k := range g.GetLocks() {
@@ -224,16 +223,16 @@ func appendGrant(b []byte, g *pb.Hold) []byte {
 	}
 	b = appendUint(b, 6, g.GetRequestId())
 	if g.GetGrantedAt() != nil {
-		b = appendSpan(b, 7, g.GetGrantedAt())
+		b = appendTime(b, 7, g.GetGrantedAt())
 	}
 	return appendUint(b, 8, uint64(g.GetPermits()))
 }
 
-// AppendCluster appends the id of the cluster to a MultiplexResponse.
+// AppendCluster appends the cluster ID to a MultiplexResponse.
 func AppendCluster(b []byte, id string) []byte { return appendString(b, 3, id) }
 
-// AppendLoss appends one loss of a MultiplexResponse.
+// AppendLoss appends one loss to a MultiplexResponse.
 func AppendLoss(b []byte, l *pb.Loss) ([]byte, error) { return appendMessage(b, 2, l) }
 
-// AppendRecall appends one recall of a MultiplexResponse.
+// AppendRecall appends one recall to a MultiplexResponse.
 func AppendRecall(b []byte, r *pb.Recall) ([]byte, error) { return appendMessage(b, 4, r) }

@@ -82,7 +82,7 @@ func marshal(t testing.TB, m proto.Message) []byte {
 	return data
 }
 
-func flat(s mem.BufferSlice) []byte {
+func flatten(s mem.BufferSlice) []byte {
 	data := s.Materialize()
 	s.Free()
 	return data
@@ -134,7 +134,7 @@ func checkResponse(t *testing.T, data []byte) {
 	}
 }
 
-func TestRequestsAreProtobufs(t *testing.T) {
+func TestRequestsMatchProtobuf(t *testing.T) {
 	var o Operations
 	for _, msg := range requests() {
 		want := marshal(t, msg)
@@ -142,11 +142,11 @@ func TestRequestsAreProtobufs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := flat(got); !bytes.Equal(got, want) {
+		if got := flatten(got); !bytes.Equal(got, want) {
 			t.Errorf("%v\n%x\nprotobuf says\n%x", msg, got, want)
 		}
 		checkRequest(t, &o, want)
-		for i := range want { // cut short, and with a flipped bit
+		for i := range want { // truncated, and with a flipped bit
 			checkRequest(t, &o, want[:i])
 			for bit := range 8 {
 				flipped := bytes.Clone(want)
@@ -157,8 +157,8 @@ func TestRequestsAreProtobufs(t *testing.T) {
 	}
 }
 
-// appended encodes a response piece by piece, as a server does.
-func appended(t *testing.T, msg *pb.MultiplexResponse) (out []byte) {
+// appendResponse encodes a response incrementally, as the server does.
+func appendResponse(t *testing.T, msg *pb.MultiplexResponse) (out []byte) {
 	t.Helper()
 	with := func(more []byte, err error) {
 		if out = more; err != nil {
@@ -178,10 +178,10 @@ func appended(t *testing.T, msg *pb.MultiplexResponse) (out []byte) {
 	return out
 }
 
-func TestResponsesAreProtobufs(t *testing.T) {
+func TestResponsesMatchProtobuf(t *testing.T) {
 	for _, msg := range responses() {
 		want := marshal(t, msg)
-		if got := appended(t, msg); !bytes.Equal(got, want) {
+		if got := appendResponse(t, msg); !bytes.Equal(got, want) {
 			t.Errorf("%v\n%x\nprotobuf says\n%x", msg, got, want)
 		}
 		checkResponse(t, want)
@@ -196,9 +196,8 @@ func TestResponsesAreProtobufs(t *testing.T) {
 	}
 }
 
-// TestUnusualBytes: unusual bytes, such as a repeated or an unknown field, are
-// read as by protobuf: it takes the last value, merges messages, and keeps
-// unknown fields.
+// TestUnusualBytes checks that encodings such as repeated or unknown fields are decoded as protobuf
+// decodes them: the last value wins, messages are merged, and unknown fields are kept.
 func TestUnusualBytes(t *testing.T) {
 	var o Operations
 	field := func(number protowire.Number, inner ...[]byte) []byte {
@@ -211,14 +210,14 @@ func TestUnusualBytes(t *testing.T) {
 	group := append(protowire.AppendTag(nil, 98, protowire.StartGroupType), protowire.AppendTag(nil, 98, protowire.EndGroupType)...)
 	ttl := func(s uint64) []byte { return field(5, number(1, s)) }
 	for _, unusual := range [][]byte{
-		field(1, number(1, 5), number(1, 6)),                                                           // an id twice
+		field(1, number(1, 5), number(1, 6)),                                                           // duplicate ID
 		field(1, number(1, 5), field(2, field(1, []byte("a"))), field(2, field(1, []byte("b")))),       // merged
 		field(1, number(1, 5), field(2, field(1, []byte("a"))), field(3, number(1, 9))),                // the last of two kinds
 		field(1, number(1, 5), field(2, ttl(1), ttl(2), field(5, number(2, 3)))),                       // merged
 		field(1, number(1, 5), field(2, field(1, []byte("a")), fixed)),                                 // unknown
 		field(1, number(1, 5), field(3, number(1, 9), number(77, 1))),                                  // unknown
-		field(1, number(1, 5), field(3, field(1, []byte("x")))),                                        // of the wrong type
-		field(1, number(1, 5), number(2, 1)),                                                           // the same
+		field(1, number(1, 5), field(3, field(1, []byte("x")))),                                        // wrong wire type
+		field(1, number(1, 5), number(2, 1)),                                                           // wrong wire type
 		bytes.Join([][]byte{fixed, field(1, number(1, 5), field(3, number(1, 9))), number(1, 3)}, nil), // fields around the operation
 		field(1, number(1, 5), field(2, field(1, []byte("\xff")))),                                     // not UTF-8
 		field(1, number(1, 5), field(3, field(3, []byte("\xff")))),
@@ -245,8 +244,8 @@ func TestUnusualBytes(t *testing.T) {
 	}
 }
 
-// TestTextIsUTF8: text that is not UTF-8 is refused, as by protobuf.
-func TestTextIsUTF8(t *testing.T) {
+// TestInvalidUTF8IsRejected checks that the encoder rejects invalid UTF-8, as protobuf does.
+func TestInvalidUTF8IsRejected(t *testing.T) {
 	for _, r := range []*pb.AcquireRequest{{Names: []string{"a\xff"}}, {Owner: "\xff"}, {Actor: "\xff"}} {
 		if _, err := AppendOperation(nil, &pb.Operation{Id: 1, Call: &pb.Operation_Acquire{Acquire: r}}); err == nil {
 			t.Errorf("%v was encoded", r)
@@ -262,9 +261,9 @@ func TestTextIsUTF8(t *testing.T) {
 	}
 }
 
-// TestOperationsLeaveNothing: the memory is reused: nothing of one message may
-// appear in the next.
-func TestOperationsLeaveNothing(t *testing.T) {
+// TestReuseDoesNotLeakFields checks that nothing from one message shows up in the next, although
+// Operations reuses its memory.
+func TestReuseDoesNotLeakFields(t *testing.T) {
 	var o Operations
 	list := requests()
 	for i := range list {
@@ -275,7 +274,7 @@ func TestOperationsLeaveNothing(t *testing.T) {
 	}
 }
 
-func TestOperationsEndWithTheFirstError(t *testing.T) {
+func TestEachStopsAtFirstError(t *testing.T) {
 	var o Operations
 	data := marshal(t, &pb.MultiplexRequest{Operations: []*pb.Operation{{Id: 1}, {Id: 2}, {Id: 3}}})
 	for _, data := range [][]byte{data, append(data, 0x78, 1)} { // and with an unknown field
@@ -307,7 +306,7 @@ func FuzzRequest(f *testing.F) {
 		}
 		encoded, err := Codec{Proto}.Marshal(msg)
 		if err == nil {
-			err = proto.Unmarshal(flat(encoded), again)
+			err = proto.Unmarshal(flatten(encoded), again)
 		}
 		if err != nil || !proto.Equal(msg, again) {
 			t.Fatalf("%v became %v: %v", msg, again, err)
@@ -325,21 +324,21 @@ func FuzzResponse(f *testing.F) {
 		if (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, msg) != nil {
 			return
 		}
-		if err := proto.Unmarshal(appended(t, msg), again); err != nil || !proto.Equal(msg, again) {
+		if err := proto.Unmarshal(appendResponse(t, msg), again); err != nil || !proto.Equal(msg, again) {
 			t.Fatalf("%v became %v: %v", msg, again, err)
 		}
 	})
 }
 
-// TestEveryFieldIsCarried: a new field of a message that is encoded by hand
-// must be encoded, decoded and reset here too.
-func TestEveryFieldIsCarried(t *testing.T) {
+// TestEveryFieldRoundTrips fails if a field is added to a hand-encoded message without being
+// encoded, decoded and reset in this package.
+func TestEveryFieldRoundTrips(t *testing.T) {
 	carried := 0
 	for _, op := range []*pb.Operation{
 		{Id: 1, Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{Names: []string{"a"}}}},
 		{Id: 1, Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{Token: 7}}},
 	} {
-		each(op.ProtoReflect(), func(field string) {
+		forEachField(op.ProtoReflect(), func(field string) {
 			carried++
 			data, err := AppendOperation(nil, op)
 			if err != nil {
@@ -384,7 +383,7 @@ func TestEveryFieldIsCarried(t *testing.T) {
 		{Id: 1, Result: &pb.Answer_Acquire{Acquire: &pb.AcquireResponse{Hold: &pb.Hold{Token: 1, Locks: []*pb.HeldLock{{Name: "a"}}}}}},
 		{Id: 1, Result: &pb.Answer_Release{Release: &pb.ReleaseResponse{}}},
 	} {
-		each(a.ProtoReflect(), func(field string) {
+		forEachField(a.ProtoReflect(), func(field string) {
 			carried++
 			data, err := AppendAnswer(nil, a)
 			if err != nil {
@@ -404,23 +403,23 @@ func TestEveryFieldIsCarried(t *testing.T) {
 	}
 }
 
-// each sets every field below a message to some value, one at a time, except
-// those of a oneof, which choose among messages.
-func each(m protoreflect.Message, try func(field string)) {
+// forEachField sets each field under m to some value, one at a time, and calls try. It descends
+// into the selected case of a oneof, but does not change the selection.
+func forEachField(m protoreflect.Message, try func(field string)) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
 		switch {
 		case f.ContainingOneof() != nil && !f.HasOptionalKeyword():
 			if m.Has(f) {
-				each(m.Mutable(f).Message(), try)
+				forEachField(m.Mutable(f).Message(), try)
 			}
 			continue
 		case f.IsList() && f.Kind() == protoreflect.MessageKind && m.Has(f):
-			each(m.Mutable(f).List().Get(0).Message(), try)
+			forEachField(m.Mutable(f).List().Get(0).Message(), try)
 			continue
 		case f.Kind() == protoreflect.MessageKind && !f.IsList() && !f.IsMap() && m.Has(f):
-			each(m.Mutable(f).Message(), try)
+			forEachField(m.Mutable(f).Message(), try)
 			continue
 		}
 		before := m.Has(f)
@@ -455,7 +454,7 @@ func each(m protoreflect.Message, try func(field string)) {
 		case f.Kind() == protoreflect.Int32Kind:
 			m.Set(f, protoreflect.ValueOfInt32(9))
 		default:
-			panic("a kind of field that this test does not know: " + f.Kind().String())
+			panic("unsupported field kind: " + f.Kind().String())
 		}
 		try(string(f.FullName()))
 		if before && !f.IsList() && !f.IsMap() {

@@ -21,17 +21,17 @@ type Call struct {
 	unsent   int64 // the memory of responses that gRPC has not sent
 	reserved [budgets]int64
 	stall    stall
-	sent     chan struct{} // closed when unsent falls; nil while nobody waits for that
+	sent     chan struct{} // closed when unsent decreases; nil if there is no waiter
 }
 
 const (
 	freeHeaders    = 2 << 10 // bytes of a call's headers that do not count
-	headerOverhead = 100     // bytes that a header takes besides its text
+	headerOverhead = 100     // bytes per header in addition to its text
 )
 
-// Admit returns the call whose headers gRPC has just read, and reports whether there
-// is room for it. Beyond Config.Calls, only connections within their equal share get
-// room, so that no client can shut out the others. It must be called from gRPC's tap.
+// Admit returns the call whose headers gRPC has just read, and reports whether it is within
+// the limit. Beyond Config.Calls, only connections within their equal share are admitted, so
+// that no client can starve the others. It must be called from gRPC's tap handle.
 func (c *Conn) Admit(headers metadata.MD) (call *Call, ok bool) {
 	var size int64
 	for key, values := range headers {
@@ -53,7 +53,7 @@ func (call *Call) Charge(n int64) {
 	call.update(func() { call.extra += n })
 }
 
-// Consumed reports that the handler has taken a request message of the given size.
+// Consumed reports that the handler has received a request message of the given size.
 func (call *Call) Consumed(size int) {
 	n := int64(messageHeader + size)
 	call.update(func() {
@@ -119,12 +119,12 @@ func (t *tracker) Put(buf *[]byte) {
 	t.conn.pool.Put(buf)
 }
 
-// A stream waits when its unsent messages take streamBytes, or when it has any and those of
-// its connection take connBytes. gRPC has a similar limit for streams, but counts only the
-// length of messages, which may be a twentieth of their memory.
+// A stream waits when its unsent messages reach streamBytes, or when it has any and the
+// connection's total reaches connBytes. gRPC has a similar limit for streams, but it counts only
+// message lengths, which can be a twentieth of the memory used.
 const streamBytes, connBytes = 48 << 10, 1 << 20
 
-// AwaitRoom waits until a stream may send its next message. Error: ctx's.
+// AwaitRoom waits until a stream may send its next message. It fails only if ctx is done.
 func (call *Call) AwaitRoom(ctx context.Context) error {
 	for call != nil {
 		call.conn.mu.Lock()
@@ -144,7 +144,7 @@ func (call *Call) AwaitRoom(ctx context.Context) error {
 	return nil
 }
 
-// Budget is a connection's room for large responses of one kind.
+// Budget is a connection's memory allowance for one kind of large response.
 type Budget int
 
 // Renewals have their own budget, so that they never wait behind a listing.
@@ -156,9 +156,9 @@ const (
 	budgetBytes = 4 << 20
 )
 
-// Reserve waits until a budget has room for a response of about n bytes, and takes the
-// room until the call ends. So while a client does not read, its further calls wait
-// as small requests instead of large responses. A call may reserve once. Error: ctx's.
+// Reserve waits until a budget can cover a response of about n bytes, and holds the reservation
+// until the call ends. If a client stops reading, its further calls therefore wait as small
+// requests instead of large responses. A call may reserve only once. The error is a context error.
 func (call *Call) Reserve(ctx context.Context, b Budget, n int64) error {
 	if call == nil {
 		return nil
@@ -207,7 +207,7 @@ func (c *Conn) end(id uint32) {
 	delete(c.calls, id)
 	c.limiter.calls.Add(-1)
 	c.count(&c.requests, -call.buffered-call.extra)
-	call.addUnsent(-call.unsent) // gRPC does not return every buffer of a cancelled call
+	call.addUnsent(-call.unsent) // gRPC does not return every buffer of a canceled call
 	call.ended = true
 	for b, n := range call.reserved {
 		if n > 0 {

@@ -34,7 +34,7 @@ type Conn struct {
 
 // Wrap returns conn with limits. abort must close the underlying socket without
 // blocking, held returns the bytes that the server holds for the client outside of
-// gRPC, and pool takes back the buffers passed to Call.Track.
+// gRPC, and pool receives the buffers passed to Call.Track once they are sent.
 func (l *Limiter) Wrap(conn net.Conn, abort func(), held func() int64, pool mem.BufferPool) *Conn {
 	c := &Conn{Conn: conn, limiter: l, abort: abort, held: held, pool: pool, in: newReader(conn), calls: make(map[uint32]*Call)}
 	c.turns = l.turns
@@ -58,7 +58,7 @@ func (c *Conn) evict(why Reason) {
 	if !c.evicted.Swap(true) {
 		c.limiter.cfg.Closed(c, why)
 		c.abort()
-		c.forget() // gRPC notices later, and nobody else must be evicted meanwhile
+		c.forget() // gRPC notices only later, and no other connection should be evicted meanwhile
 	}
 }
 
@@ -85,8 +85,8 @@ func (c *Conn) count(counter *int64, n int64) {
 	}
 }
 
-// backlogged reports whether the client has left so much unfinished or unread that its
-// requests should be read slowly. It would only reconnect if it were closed sooner.
+// backlogged reports whether the client has left so much unfinished or unread that its requests
+// should be throttled. Closing the connection this early would only make it reconnect.
 func (c *Conn) backlogged() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,8 +113,8 @@ func (c *Conn) memory() usage {
 	return u
 }
 
-// stalledFor returns for how long the client has read none of its waiting responses, or
-// nothing of one that keeps other calls waiting for room. Only Run calls it.
+// stalledFor returns how long the client has made no progress on its pending responses, or on
+// any one response that holds a budget reservation and so blocks other calls. Only Run calls it.
 func (c *Conn) stalledFor(now time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,7 +127,7 @@ func (c *Conn) stalledFor(now time.Time) time.Duration {
 	return longest
 }
 
-// stall is since when responses have waited without progress. Progress sets it to zero.
+// stall is the time since which responses have made no progress. Progress resets it to zero.
 type stall time.Time
 
 func (s *stall) duration(now time.Time, waiting bool) time.Duration {

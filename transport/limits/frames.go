@@ -18,7 +18,7 @@ func (h *frameHeader) kind() http2.FrameType  { return http2.FrameType(h[3]) }
 func (h *frameHeader) has(f http2.Flags) bool { return http2.Flags(h[4]).Has(f) }
 func (h *frameHeader) stream() uint32         { return binary.BigEndian.Uint32(h[5:]) &^ (1 << 31) }
 
-// Control frames are all that carry no request: pings, settings, window updates, resets
+// Control frames are frames that carry no request: pings, settings, window updates, resets
 // and so on. They cost the client almost nothing, so they are rate-limited.
 const (
 	controlRate  = 1_000  // per second
@@ -28,7 +28,7 @@ const (
 	controlPerResponse = 4
 )
 
-// pause is how long a connection is not read when its client is over a limit.
+// pause is how long the server stops reading a connection that is over a limit.
 const pause = 50 * time.Millisecond
 
 const (
@@ -42,7 +42,7 @@ type reader struct {
 	begun  bool
 	left   int // bytes of the current frame that gRPC has not read
 
-	newest *Call // opened last
+	newest *Call // the most recently opened call
 
 	control  atomic.Int64 // control frames that count against controlBurst
 	refilled time.Time
@@ -108,7 +108,7 @@ func (c *Conn) received(h *frameHeader, padding int) {
 	r.throttle()
 }
 
-// frameMemory returns about what gRPC allocates for a data frame of n bytes.
+// frameMemory estimates how much gRPC allocates for a data frame of n bytes.
 func frameMemory(n int) int64 {
 	const overhead = 128
 	switch {

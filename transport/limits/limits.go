@@ -1,18 +1,18 @@
-// Package limits bounds what client connections can cost a gRPC server.
+// Package limits caps the resources that client connections can consume on a gRPC server.
 //
-// gRPC accepts any response at once and buffers it until the client reads, buffers
+// gRPC accepts any response immediately and buffers it until the client reads, buffers
 // incomplete requests, and reports neither. So the server wraps each connection in a
 // Conn, which follows the HTTP/2 frame headers in both directions:
 //
 //	Conn.Read      opens a Call, counts its request bytes, and slows down control frames
 //	Conn.Admit     reports whether there are too many calls
-//	Call.Reserve   waits for room for a large response
-//	Call.Consumed  stops counting a request that the handler has taken
+//	Call.Reserve   reserves memory for a large response
+//	Call.Consumed  stops counting a request that the handler has received
 //	Call.Track     counts a response until it is sent
 //	Conn.Write     ends the Call with its last frame
 //
 // A Limiter adds up the calls and bytes of all its connections. When a total is too
-// high, it closes the connections that have the most.
+// high, it closes the connections that use the most.
 //
 // The limits are per connection. They do not defend against a client that opens
 // thousands of connections, or against a flood of valid requests that saturates the log.
@@ -107,7 +107,7 @@ func (l *Limiter) Run(done <-chan struct{}) {
 					c.evict(SlowReader)
 				}
 			}
-			// Refused calls count until their refusal is sent, so a burst may pass.
+			// Rejected calls count until their error is sent, so tolerate a short burst.
 			crowded := l.calls.Load() > 2*l.cfg.Calls
 			if crowded && wasCrowded {
 				l.evictLargest(2*l.cfg.Calls, (*Conn).openCalls)
@@ -124,7 +124,7 @@ func (l *Limiter) list() []*Conn {
 	return slices.Collect(maps.Keys(l.conns))
 }
 
-// usage is how much a connection has of something, and the reason to give if that is too much.
+// usage is a connection's use of one resource, and the reason to report if it is evicted for it.
 type usage struct {
 	conn   *Conn
 	amount int64

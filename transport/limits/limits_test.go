@@ -13,14 +13,14 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// script is a connection whose client has sent a fixed text, and reads everything.
-type script struct {
+// scriptedConn is a connection whose client has sent fixed bytes and reads everything.
+type scriptedConn struct {
 	net.Conn
 	sent io.Reader
 }
 
-func (s script) Read(p []byte) (int, error)  { return s.sent.Read(p) }
-func (s script) Write(p []byte) (int, error) { return len(p), nil }
+func (s scriptedConn) Read(p []byte) (int, error)  { return s.sent.Read(p) }
+func (s scriptedConn) Write(p []byte) (int, error) { return len(p), nil }
 
 func frames(write func(*http2.Framer)) *bytes.Buffer {
 	var b bytes.Buffer
@@ -30,16 +30,16 @@ func frames(write func(*http2.Framer)) *bytes.Buffer {
 
 func wrap(l *Limiter, sent io.Reader) *Conn {
 	sent = io.MultiReader(bytes.NewBufferString(http2.ClientPreface), sent)
-	return l.Wrap(script{sent: sent}, func() {}, func() int64 { return 0 }, mem.DefaultBufferPool())
+	return l.Wrap(scriptedConn{sent: sent}, func() {}, func() int64 { return 0 }, mem.DefaultBufferPool())
 }
 
 func newLimiter() *Limiter {
 	return New(Config{Calls: 100, RequestBytes: 1 << 20, TotalBytes: 1 << 20, ReadTimeout: time.Minute})
 }
 
-// TestCallsAreFollowedByteByByte: frames may be split anywhere, and stream IDs may come in
-// any order, because gRPC ignores the ID of a malformed call.
-func TestCallsAreFollowedByteByByte(t *testing.T) {
+// TestCallsAreTrackedByteByByte checks that frames may be split anywhere, and that stream IDs
+// may come in any order, because gRPC ignores the ID of a malformed call.
+func TestCallsAreTrackedByteByByte(t *testing.T) {
 	sent := frames(func(f *http2.Framer) {
 		for _, id := range []uint32{1001, 1, 3, 5} {
 			f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: []byte("x"), EndHeaders: true})
@@ -109,10 +109,10 @@ func TestResponsesAllowControlFrames(t *testing.T) {
 	})
 }
 
-// TestOnlyHeavyClientsWaitForTurns, and only while a light client is active.
+// TestOnlyHeavyClientsWaitForTurns also checks that they wait only while a light client is active.
 func TestOnlyHeavyClientsWaitForTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns := newTurns() // nobody grants a turn
+		turns := newTurns() // not running, so no turn is granted
 		heavy, light := &pacer{turns: turns}, &pacer{turns: turns}
 		waits := func(p *pacer, units int) bool {
 			began := time.Now()
@@ -134,7 +134,7 @@ func TestOnlyHeavyClientsWaitForTurns(t *testing.T) {
 	})
 }
 
-func TestNobodyWaitsForTurnsAfterShutdown(t *testing.T) {
+func TestNoPacingAfterShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turns, done := newTurns(), make(chan struct{})
 		close(done)

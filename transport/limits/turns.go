@@ -11,7 +11,7 @@ import (
 // turns keeps heavy clients from starving light ones.
 //
 // Go polls the network only when it has run out of runnable goroutines, or every 10 ms.
-// Beside a flood, a light client would wait that long at each step of each request. So
+// During a flood, a light client would wait that long at each step of each request. So
 // while a light client is active, a heavy one does TurnSize units of work and then waits
 // for a turn. The next turn comes when the runtime has polled the network, which turns
 // observes through a pipe.
@@ -29,14 +29,14 @@ const (
 	heavyFor      = 50 * time.Millisecond
 	// lightFor is how long after its last request a light client counts as active.
 	lightFor = 200 * time.Millisecond
-	// maxTurn bounds a turn while the processors stay busy, and maxWait the wait for one.
+	// maxTurn limits a turn while the CPUs stay busy, and maxWait limits the wait for a turn.
 	maxTurn = 20 * time.Millisecond
 	maxWait = time.Second
 )
 
 func newTurns() *turns { return &turns{next: make(chan struct{})} }
 
-// run grants turns until done is closed. After that, or without a pipe, nobody waits for turns.
+// run grants turns until done is closed. After that, or without a pipe, no client waits for a turn.
 func (t *turns) run(done <-chan struct{}) {
 	defer close(t.next)
 	polled, wake, err := os.Pipe()
@@ -87,8 +87,8 @@ func (p *pacer) Paced() bool {
 	return !p.light.Load() && time.Now().UnixNano()-p.turns.lastLight.Load() < int64(lightFor)
 }
 
-// Pace counts units of work for the client, each about as much as a call. After
-// TurnSize of them it lets other goroutines run.
+// Pace counts units of work for the client, where a unit costs about as much as a call. After
+// TurnSize units it lets other goroutines run.
 func (p *pacer) Pace(units int) {
 	if units == 0 || p.work.Add(int64(units)) < TurnSize {
 		return
