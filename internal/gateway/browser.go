@@ -9,26 +9,26 @@ import (
 	"strings"
 )
 
-// Own refuses what pages of others make a browser ask. Such a page may name this
-// server as the place of its own name (DNS rebinding): without TLS, which would
-// notice, the request must name localhost, an IP address or one of hosts.
+// Own rejects cross-origin browser requests. It also defends against DNS rebinding, in which
+// another site points its own name at this server. TLS would detect that, so only plaintext
+// requests must have a Host of localhost, an IP address, or one of hosts.
 func Own(hosts []string, next http.Handler) http.Handler { return guard(hosts, sameOrigin, next) }
 
-// Linked is Own for a page to which others may link: one that says nothing itself,
-// and does nothing without its user.
+// Linked is like Own, but allows other sites to link to the page. The page must contain no data
+// itself, and do nothing without user action.
 func Linked(hosts []string, next http.Handler) http.Handler {
 	return guard(hosts, func(r *http.Request) bool {
 		return sameOrigin(r) || r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document"
 	}, next)
 }
 
-func guard(hosts []string, asks func(*http.Request) bool, next http.Handler) http.Handler {
+func guard(hosts []string, allowed func(*http.Request) bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch name := hostOf(r.Host); {
-		case r.TLS == nil && !known(name, hosts):
-			refuse(w, http.StatusForbidden, "Host", "is %.100q, which this server does not know as its own name: see --http-host", name)
-		case !asks(r):
-			refuse(w, http.StatusForbidden, "Origin", "is another page's: only programs and pages of this server may ask")
+		case r.TLS == nil && !isKnownHost(name, hosts):
+			reject(w, http.StatusForbidden, "Host", "%.100q is not a known name of this server; see --http-host", name)
+		case !allowed(r):
+			reject(w, http.StatusForbidden, "Origin", "cross-origin requests are not allowed")
 		default:
 			next.ServeHTTP(w, r)
 		}
@@ -43,16 +43,16 @@ func hostOf(host string) string {
 	return strings.Trim(host, "[]")
 }
 
-func known(name string, hosts []string) bool {
+func isKnownHost(name string, hosts []string) bool {
 	if _, err := netip.ParseAddr(name); err == nil || strings.EqualFold(name, "localhost") {
 		return true
 	}
 	return slices.ContainsFunc(hosts, func(h string) bool { return strings.EqualFold(h, name) })
 }
 
-// sameOrigin reports whether no browser says that another page asks. Programs
-// send neither header. Browsers send the first one to servers on this machine and by
-// TLS, which may end at a proxy before this server, whose name is then another one.
+// sameOrigin reports whether the request has no browser header that marks it as cross-origin.
+// Other clients send neither header. Browsers send Sec-Fetch-Site to localhost and over TLS. It
+// takes precedence, because TLS may terminate at a proxy that has a different host name.
 func sameOrigin(r *http.Request) bool {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "same-origin", "none":

@@ -7,28 +7,28 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// A line of a .proto file that begins a scope, or names a call or a field.
+// Patterns for .proto lines that open a scope, or declare a method or field.
 var (
 	scopeLine = regexp.MustCompile(`^(?:service|message|enum) (\w+) \{$`)
 	callLine  = regexp.MustCompile(`^rpc (\w+)\(`)
 	fieldLine = regexp.MustCompile(`^[\w.<>, ]+ (\w+) = \d+;`)
 )
 
-// comments returns what the API's source says above each message, call and field,
-// by their names with those of what they are in: "Hold.ttl".
+// comments returns the .proto comment above each message, method and field, keyed by qualified
+// name, such as "Hold.ttl".
 func comments() map[string]string {
 	all := make(map[string]string)
-	var scope, said []string
+	var scope, comment []string
 	for line := range strings.Lines(pb.Source) {
 		line = strings.TrimSpace(line)
 		if text, ok := strings.CutPrefix(line, "//"); ok {
-			said = append(said, strings.TrimSpace(text))
+			comment = append(comment, strings.TrimSpace(text))
 			continue
 		}
 		for _, kind := range []*regexp.Regexp{scopeLine, callLine, fieldLine} {
 			if m := kind.FindStringSubmatch(line); m != nil {
 				scope = append(scope, m[1])
-				all[strings.Join(scope, ".")] = strings.Join(said, " ")
+				all[strings.Join(scope, ".")] = strings.Join(comment, " ")
 				if !strings.HasSuffix(line, "{") {
 					scope = scope[:len(scope)-1]
 				}
@@ -38,7 +38,7 @@ func comments() map[string]string {
 		if line == "}" {
 			scope = scope[:len(scope)-1]
 		}
-		said = nil
+		comment = nil
 	}
 	return all
 }

@@ -15,7 +15,7 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// statuses are those of HTTP for the codes of gRPC, as google.rpc.Code has them.
+// statuses maps gRPC codes to HTTP statuses, as specified by google.rpc.Code.
 var statuses = map[codes.Code]int{
 	codes.InvalidArgument: http.StatusBadRequest, codes.FailedPrecondition: http.StatusBadRequest, codes.OutOfRange: http.StatusBadRequest,
 	codes.Unauthenticated: http.StatusUnauthorized, codes.PermissionDenied: http.StatusForbidden, codes.NotFound: http.StatusNotFound,
@@ -24,15 +24,15 @@ var statuses = map[codes.Code]int{
 	codes.Unimplemented: http.StatusNotImplemented,
 }
 
-// failures are all statuses that a call by its own method may have, beside 200.
-func failures() []int {
+// errorStatuses returns every status other than 200 that a call with the right HTTP method can get.
+func errorStatuses() []int {
 	all := slices.Collect(maps.Values(statuses))
 	all = append(all, http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType, http.StatusInternalServerError)
 	slices.Sort(all)
 	return slices.Compact(all)
 }
 
-// failureOf is an error as the API says it, also on its streams.
+// failureOf converts an error to the API's Failure message, which streams use too.
 func failureOf(err error) *pb.Failure {
 	if errors.Is(err, context.Canceled) {
 		err = status.FromContextError(err).Err()
@@ -49,7 +49,7 @@ func failureOf(err error) *pb.Failure {
 	}
 	switch {
 	case f.Reason != "":
-	case s.Code() == codes.Unavailable: // the connection to the server has ended
+	case s.Code() == codes.Unavailable: // the connection to the gRPC server was lost
 		f.Reason = "OUTCOME_UNKNOWN"
 	case s.Code() == codes.Canceled:
 		f.Reason = "CANCELED"
@@ -59,17 +59,17 @@ func failureOf(err error) *pb.Failure {
 	return f
 }
 
-const invalid = "INVALID_ARGUMENT"
+const reasonInvalid = "INVALID_ARGUMENT"
 
 func invalidFailure(e *FieldError) *pb.Failure {
-	return &pb.Failure{Code: int32(codes.InvalidArgument), Message: e.Error(), Reason: invalid, Problem: &pb.Problem{Reason: invalid, Field: e.Field}}
+	return &pb.Failure{Code: int32(codes.InvalidArgument), Message: e.Error(), Reason: reasonInvalid, Problem: &pb.Problem{Reason: reasonInvalid, Field: e.Field}}
 }
 
-// Fail answers a request with an error: a status of gRPC, or a *FieldError.
+// Fail writes an error response for a gRPC status or a *FieldError.
 func Fail(w http.ResponseWriter, err error) {
 	var own *FieldError
 	if errors.As(err, &own) {
-		refuse(w, http.StatusBadRequest, own.Field, "%s", own.Msg)
+		reject(w, http.StatusBadRequest, own.Field, "%s", own.Msg)
 		return
 	}
 	f := failureOf(err)
@@ -83,10 +83,10 @@ func Fail(w http.ResponseWriter, err error) {
 	write(w, code, append(Marshal(f), '\n'))
 }
 
-// refuse answers a request that is no call.
-func refuse(w http.ResponseWriter, code int, field, format string, args ...any) {
-	if a, ok := w.(*answer); ok {
-		a.refused(invalid)
+// reject writes an error response for a request that never reaches the gRPC server.
+func reject(w http.ResponseWriter, code int, field, format string, args ...any) {
+	if a, ok := w.(*responseWriter); ok {
+		a.refused(reasonInvalid)
 	}
 	write(w, code, append(Marshal(invalidFailure(&FieldError{field, fmt.Sprintf(format, args...)})), '\n'))
 }

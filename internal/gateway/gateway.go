@@ -1,18 +1,17 @@
-// Package gateway serves the API distlock.v1 as JSON over HTTP.
+// Package gateway serves the distlock.v1 API as JSON over HTTP.
 //
-// It is a client of the gRPC server and has no rights of its own: each HTTP
-// connection has its own connection to that server, in memory, on which the
-// client is authenticated, judged and bounded like any other. Of a request's
-// headers only the token goes on, and the cluster that it is for.
+// The gateway is a client of the gRPC server and has no rights of its own. Each HTTP
+// connection gets its own in-memory connection to that server, on which the client is
+// authenticated, authorized and limited like any other. Only two request headers are
+// forwarded: the token and the cluster ID.
 //
 // A request arrives at a Port, passes the browser checks of Own, and reaches api,
 // which decodes it (Unmarshal, fromQuery), makes the gRPC call on the connection's
-// link, and encodes the response (Marshal) or the error (Fail). A room limits how many
-// large bodies are buffered at once.
+// link, and encodes the response (Marshal) or the error (Fail). A bufferLimiter limits
+// how many large bodies are buffered concurrently.
 //
-// The annotations in the .proto files say which call has which path, and the
-// descriptors how its messages look: a new method with one answer needs no code
-// here.
+// Paths come from the annotations in the .proto files and message formats from the
+// descriptors, so a new unary method needs no code here.
 package gateway
 
 import (
@@ -38,10 +37,10 @@ import (
 	"github.com/distlock/distlock/proto/wire"
 )
 
-// method is a call of the API.
+// method is an API method with its HTTP mapping.
 type method struct {
 	protoreflect.MethodDescriptor
-	verb, path string // of HTTP
+	verb, path string // HTTP method and path
 	in, out    protoreflect.MessageType
 }
 
@@ -72,26 +71,26 @@ func methods() (list []*method) {
 func typeOf(d protoreflect.MessageDescriptor) protoreflect.MessageType {
 	t, err := protoregistry.GlobalTypes.FindMessageByName(d.FullName())
 	if err != nil {
-		panic(err) // the package that has the descriptor has the type
+		panic(err) // the package that registers the descriptor also registers the type
 	}
 	return t
 }
 
-// api is the handler of the calls.
+// api is the HTTP handler for API calls.
 type api struct {
-	methods map[string]*method // by path
-	max     int64              // bytes of one request
-	bodies  *room              // for requests that are not small
-	answers *room              // for answers to reads, until they are known to be small
-	clock   clockwork.Clock
-	over    func() error
+	methods   map[string]*method // by path
+	max       int64              // maximum request size in bytes
+	bodies    *bufferLimiter     // for large request bodies
+	responses *bufferLimiter     // for read responses, until they are known to be small
+	clock     clockwork.Clock
+	over      func() error
 }
 
-// New returns the handler of the API, for a Port. A request has at most max
-// bytes. The clock says when silent streams show that they live. over is asked
-// before each call: its error is the answer, and nothing was begun.
+// New returns the API handler for a Port. max limits the request size in bytes, and clock drives
+// the heartbeats on idle streams. over is called before each call; if it returns an error, the
+// client gets that error and the call is not made.
 func New(max int, clock clockwork.Clock, over func() error) http.Handler {
-	a := &api{over: over, methods: make(map[string]*method), max: int64(max), bodies: newRoom(), answers: newRoom(), clock: clock}
+	a := &api{over: over, methods: make(map[string]*method), max: int64(max), bodies: newBufferLimiter(), responses: newBufferLimiter(), clock: clock}
 	for _, m := range methods() {
 		a.methods[m.path] = m
 	}
@@ -105,10 +104,10 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/openapi.json":
 		Page(func(w http.ResponseWriter, _ *http.Request) { write(w, http.StatusOK, document()) })(w, r)
 	case m == nil:
-		refuse(w, http.StatusNotFound, "path", "%.100q is no call: /openapi.json lists them", r.URL.Path)
+		reject(w, http.StatusNotFound, "path", "%.100q is not an API method; see /openapi.json for the list", r.URL.Path)
 	case r.Method != m.verb:
 		w.Header().Set("Allow", m.verb)
-		refuse(w, http.StatusMethodNotAllowed, "method", "must be %s, and is %.20s", m.verb, r.Method)
+		reject(w, http.StatusMethodNotAllowed, "method", "must be %s, got %.20s", m.verb, r.Method)
 	default:
 		if err := a.call(w, r, m); err != nil {
 			Fail(w, err)
@@ -116,19 +115,19 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Page is a handler for what can only be read.
+// Page wraps the handler of a read-only page, and allows only GET and HEAD.
 func Page(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			w.Header().Set("Allow", "GET, HEAD")
-			refuse(w, http.StatusMethodNotAllowed, "method", "must be GET, and is %.20s", r.Method)
+			reject(w, http.StatusMethodNotAllowed, "method", "must be GET, got %.20s", r.Method)
 			return
 		}
 		next(w, r)
 	}
 }
 
-// call makes a call and writes its answer. Its error is to be written.
+// call makes the gRPC call and writes the response. If it returns an error, the caller writes that.
 func (a *api) call(w http.ResponseWriter, r *http.Request, m *method) error {
 	req := m.in.New().Interface()
 	if done, err := a.read(w, r, m, req); done || err != nil {
@@ -138,7 +137,7 @@ func (a *api) call(w http.ResponseWriter, r *http.Request, m *method) error {
 	if err != nil {
 		return err
 	}
-	ctx := calling(r)
+	ctx := outgoingContext(r)
 	switch streamType(m) {
 	case "":
 	case eventStream:
@@ -151,7 +150,7 @@ func (a *api) call(w http.ResponseWriter, r *http.Request, m *method) error {
 	}
 	leave := func() {}
 	if m.verb == http.MethodGet {
-		if leave, err = a.answers.enter(ctx); err != nil {
+		if leave, err = a.responses.enter(ctx); err != nil {
 			return err
 		}
 		defer leave()
@@ -165,41 +164,42 @@ func (a *api) call(w http.ResponseWriter, r *http.Request, m *method) error {
 		w.Header().Set(wire.ClusterKey, id)
 	}
 	body := append(Marshal(resp), '\n')
-	if len(body) <= small {
+	if len(body) <= smallBody {
 		leave()
 	}
-	begin(w, http.StatusOK, body)
-	a.answers.write(w, body)
+	writeHeader(w, http.StatusOK, body)
+	a.responses.write(w, body)
 	return nil
 }
 
-// calling returns the context of a request's call. What is not printable is no
-// token, and no cluster: then the server is shown one that it refuses.
-func calling(r *http.Request) context.Context {
-	said := make(metadata.MD)
-	for name, wrong := range map[string]string{"authorization": "Bearer", wire.ClusterKey: "?"} {
+// outgoingContext returns the context for a request's gRPC call. A header with unprintable
+// characters cannot be a valid token or cluster ID, so it is replaced by a value that the server
+// will reject.
+func outgoingContext(r *http.Request) context.Context {
+	md := make(metadata.MD)
+	for name, placeholder := range map[string]string{"authorization": "Bearer", wire.ClusterKey: "?"} {
 		for _, v := range r.Header.Values(name) {
 			if strings.ContainsFunc(v, func(c rune) bool { return c < ' ' || c > '~' }) {
-				v = wrong
+				v = placeholder
 			}
-			said.Append(name, v)
+			md.Append(name, v)
 		}
 	}
-	return metadata.NewOutgoingContext(r.Context(), said)
+	return metadata.NewOutgoingContext(r.Context(), md)
 }
 
-// read reads the request of a call. done is true when it has been refused.
+// read decodes the request. done is true if read has already written an error response.
 func (a *api) read(w http.ResponseWriter, r *http.Request, m *method, into proto.Message) (done bool, err error) {
 	if m.verb == http.MethodGet {
 		if r.ContentLength != 0 {
-			return false, wrong("request", "must have no body: a GET has its arguments in the query")
+			return false, fieldErrorf("request", "a GET must not have a body; put the arguments in the query string")
 		}
 		err := fromQuery(r.URL.RawQuery, into)
 		if last, ok := into.(*pb.WatchRequest); ok && r.Header.Get(lastEvent) != "" {
-			// A browser's EventSource comes back with the address it had at first.
+			// A browser's EventSource reconnects with its original URL.
 			seen, err := strconv.ParseUint(r.Header.Get(lastEvent), 10, 53)
 			if err != nil {
-				return false, wrong("from_revision", "the header Last-Event-ID must be a revision")
+				return false, fieldErrorf("from_revision", "the Last-Event-ID header must be a revision")
 			}
 			last.FromRevision = seen + 1
 		}
@@ -207,21 +207,21 @@ func (a *api) read(w http.ResponseWriter, r *http.Request, m *method, into proto
 	}
 	switch kind, more, err := mime.ParseMediaType(r.Header.Get("Content-Type")); {
 	case err != nil || kind != "application/json":
-		refuse(w, http.StatusUnsupportedMediaType, "Content-Type", "must be application/json")
+		reject(w, http.StatusUnsupportedMediaType, "Content-Type", "must be application/json")
 		return true, nil
 	case more["charset"] != "" && !strings.EqualFold(more["charset"], "utf-8"):
-		refuse(w, http.StatusUnsupportedMediaType, "Content-Type", "must be application/json in UTF-8")
+		reject(w, http.StatusUnsupportedMediaType, "Content-Type", "must be application/json in UTF-8")
 		return true, nil
 	case r.Header.Get("Content-Encoding") != "":
-		refuse(w, http.StatusUnsupportedMediaType, "Content-Encoding", "must not be there: a body is taken as it is")
+		reject(w, http.StatusUnsupportedMediaType, "Content-Encoding", "is not supported; send the body uncompressed")
 		return true, nil
 	case r.URL.RawQuery != "":
-		return false, wrong("request", "must have no query: a POST has its arguments in the body")
-	case r.ContentLength > a.max && r.Header.Get("Expect") != "": // before the client sends it; others might not hear the answer
-		a.tooLong(w)
+		return false, fieldErrorf("request", "a POST must not have a query string; put the arguments in the body")
+	case r.ContentLength > a.max && r.Header.Get("Expect") != "": // only this client waits before sending; others could miss an early response
+		a.rejectTooLarge(w)
 		return true, nil
 	}
-	if r.ContentLength < 0 || r.ContentLength > small {
+	if r.ContentLength < 0 || r.ContentLength > smallBody {
 		leave, err := a.bodies.enter(r.Context())
 		if err != nil {
 			return false, err
@@ -231,45 +231,45 @@ func (a *api) read(w http.ResponseWriter, r *http.Request, m *method, into proto
 	control := http.NewResponseController(w)
 	var body []byte
 	var long *http.MaxBytesError
-	a.bodies.hold(control.SetReadDeadline, func(next func()) {
+	a.bodies.withDeadlines(control.SetReadDeadline, func(next func()) {
 		next()
 		if body, err = io.ReadAll(http.MaxBytesReader(nil, r.Body, a.max)); errors.As(err, &long) {
-			io.CopyN(io.Discard, r.Body, restRead) // who still sends may not hear the answer
+			io.CopyN(io.Discard, r.Body, maxDrain) // a client that is still sending could miss the response
 		}
 	})
-	control.SetReadDeadline(time.Time{}) // a wait may take longer
+	control.SetReadDeadline(time.Time{}) // waiting for a lock may take longer
 	switch {
 	case errors.As(err, &long):
-		a.tooLong(w)
+		a.rejectTooLarge(w)
 		return true, nil
 	case err != nil:
-		return false, wrong("request", "did not come whole")
+		return false, fieldErrorf("request", "the body is incomplete")
 	}
 	return false, Unmarshal(r.Context(), body, into)
 }
 
-// restRead is how much of a request is read after it was found to be too long.
-const restRead = 8 << 20
+// maxDrain is how much more of an oversized request is read and discarded.
+const maxDrain = 8 << 20
 
-func (a *api) tooLong(w http.ResponseWriter) {
-	refuse(w, http.StatusRequestEntityTooLarge, "request", "must be at most %d bytes", a.max)
+func (a *api) rejectTooLarge(w http.ResponseWriter) {
+	reject(w, http.StatusRequestEntityTooLarge, "request", "must be at most %d bytes", a.max)
 }
 
-// write writes a whole answer, of JSON, which is small.
+// write writes a complete, small JSON response.
 func write(w http.ResponseWriter, status int, body []byte) {
-	extend(w)
-	begin(w, status, body)
+	extendDeadline(w)
+	writeHeader(w, status, body)
 	w.Write(body)
 }
 
-// begin writes what comes before an answer of JSON.
-func begin(w http.ResponseWriter, status int, body []byte) {
+// writeHeader writes the status and headers of a JSON response.
+func writeHeader(w http.ResponseWriter, status int, body []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
 }
 
-// extend gives the client time to read something small.
-func extend(w http.ResponseWriter) {
-	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(patience)) // of the network
+// extendDeadline gives the client time to read a small write.
+func extendDeadline(w http.ResponseWriter) {
+	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(ioTimeout)) // network deadlines use the real clock
 }

@@ -38,10 +38,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-var rewrite = flag.Bool("rewrite", false, "write docs/openapi.json anew")
+var rewrite = flag.Bool("rewrite", false, "regenerate docs/openapi.json")
 
-// TestTheDocumentIsUpToDate: docs/openapi.json is what the server serves.
-func TestTheDocumentIsUpToDate(t *testing.T) {
+// TestOpenAPIIsUpToDate checks that docs/openapi.json matches what the server serves.
+func TestOpenAPIIsUpToDate(t *testing.T) {
 	const file = "../../docs/openapi.json"
 	if *rewrite {
 		if err := os.WriteFile(file, Document(), 0o644); err != nil {
@@ -53,12 +53,12 @@ func TestTheDocumentIsUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(text, Document()) {
-		t.Errorf("%s is another document than the server's: run this test with -args -rewrite", file)
+		t.Errorf("%s is out of date; run this test with -args -rewrite", file)
 	}
 }
 
-// TestEveryCallHasAPath: each method but the stream of many operations, by a GET
-// exactly if it changes nothing.
+// TestEveryCallHasAPath checks that every method except Multiplex has a path, and that exactly the
+// read-only methods use GET.
 func TestEveryCallHasAPath(t *testing.T) {
 	reads := []string{"Get", "List", "CheckToken", "Watch", "Status", "Health", "WhoAmI", "Backup"}
 	services := pb.File_distlock_v1_distlock_proto.Services()
@@ -78,42 +78,42 @@ func TestEveryCallHasAPath(t *testing.T) {
 	}
 }
 
-// TestReadingIsStrict: what the rules of docs/api.md do not have is refused, and
-// the error names the field.
-func TestReadingIsStrict(t *testing.T) {
+// TestUnmarshalIsStrict checks that input outside the rules in docs/api.md is rejected with an
+// error that names the field.
+func TestUnmarshalIsStrict(t *testing.T) {
 	for text, says := range map[string]string{
 		`{"names":["a"],"mode":"shared","ttl":"1m30s","requestId":"18446744073709551615","metadata":{"k":"v"},"waitForever":true,"limit":3}`: "",
 		`{}`:                                     "",
 		` {"names" : [ "\ud83d\ude00\ufffd" ]} `: "",
-		``:                                       "request: is not JSON",
+		``:                                       "request: is not valid JSON",
 		`[]`:                                     "request: must be an object",
 		`null`:                                   "request: must be an object",
-		`{"names":["a"]`:                         "request: is not JSON",
+		`{"names":["a"]`:                         "request: is not valid JSON",
 		`{"names":["a"]} {}`:                     "request: must be one JSON object",
-		`{"name":"a"}`:                           "name: is no field",
-		`{"lock_delay":"1s"}`:                    "lock_delay: is written lockDelay",
+		`{"name":"a"}`:                           "name: is not a field",
+		`{"lock_delay":"1s"}`:                    "lock_delay: must be spelled lockDelay",
 		`{"names":"a"}`:                          "names: must be a list",
-		`{"names":[null]}`:                       "names: must be text",
-		`{"metadata":{"k":null}}`:                "metadata: must be text",
-		`{"owner":null,"owner":"b"}`:             `request: has "owner" twice`,
-		`{"owner"::null}`:                        "request: is not JSON",
-		`{"owner":nil}`:                          "request: is not JSON",
-		`{"name":null}`:                          "name: is no field",
-		`{"ttl":3601}`:                           `ttl: must have a unit, like "3601s" or "3601ms": a number is in seconds, and at most 3600`,
+		`{"names":[null]}`:                       "names: must be a string",
+		`{"metadata":{"k":null}}`:                "metadata: must be a string",
+		`{"owner":null,"owner":"b"}`:             `request: has duplicate key "owner"`,
+		`{"owner"::null}`:                        "request: is not valid JSON",
+		`{"owner":nil}`:                          "request: is not valid JSON",
+		`{"name":null}`:                          "name: is not a field",
+		`{"ttl":3601}`:                           `ttl: must have a unit, like "3601s" or "3601ms": a bare number means seconds and must be at most 3600`,
 		`{"ttl":1e9}`:                            "ttl: must have a unit",
 		`{"ttl":-1}`:                             "ttl: must be a duration like 1m30s",
-		`{"ttl":true}`:                           "ttl: must be text",
-		`{"names":[1]}`:                          "names: must be text",
-		`{"owner":"a","owner":"b"}`:              `request: has "owner" twice`,
-		`{"metadata":{"k":"a","k":"b"}}`:         `metadata: has "k" twice`,
-		`{"metadata":{"k":1}}`:                   "metadata: must be text",
+		`{"ttl":true}`:                           "ttl: must be a string",
+		`{"names":[1]}`:                          "names: must be a string",
+		`{"owner":"a","owner":"b"}`:              `request: has duplicate key "owner"`,
+		`{"metadata":{"k":"a","k":"b"}}`:         `metadata: has duplicate key "k"`,
+		`{"metadata":{"k":1}}`:                   "metadata: must be a string",
 		`{"ttl":"60"}`:                           "ttl: must be a duration like 1m30s",
 		`{"ttl":"1y"}`:                           "ttl: must be a duration like 1m30s",
 		`{"ttl":"+1h"}`:                          "ttl: must be a duration like 1m30s",
 		`{"ttl":".5h"}`:                          "ttl: must be a duration like 1m30s",
 		`{"ttl":"-1h"}`:                          "ttl: must be a duration like 1m30s",
 		`{"ttl":"0"}`:                            "ttl: must be a duration like 1m30s",
-		`{"requestId":7}`:                        "request_id: must be text",
+		`{"requestId":7}`:                        "request_id: must be a string",
 		`{"requestId":"-1"}`:                     "request_id: must be a whole number",
 		`{"leaseId":"7"}`:                        "lease_id: must be a number",
 		`{"leaseId":1.5}`:                        "lease_id: must be a whole number",
@@ -121,14 +121,14 @@ func TestReadingIsStrict(t *testing.T) {
 		`{"leaseId":-1}`:                         "lease_id: must be a whole number",
 		`{"limit":4294967296}`:                   "limit: must be a whole number",
 		`{"mode":"MODE_SHARED"}`:                 "mode: must be exclusive or shared",
-		`{"mode":1}`:                             "mode: must be text",
+		`{"mode":1}`:                             "mode: must be a string",
 		`{"waitForever":"true"}`:                 "wait_forever: must be true or false",
 		"{\"owner\":\"\xff\"}":                   "request: must be valid UTF-8",
-		`{"owner":"\ud800"}`:                     "owner: has half a surrogate pair",
-		`{"owner":"\ude00\ud83d"}`:               "owner: has half a surrogate pair",
-		`{"owner":"\ufffd","names":["\ud83d"]}`:  "names: has half a surrogate pair",
+		`{"owner":"\ud800"}`:                     "owner: contains an unpaired surrogate",
+		`{"owner":"\ude00\ud83d"}`:               "owner: contains an unpaired surrogate",
+		`{"owner":"\ufffd","names":["\ud83d"]}`:  "names: contains an unpaired surrogate",
 		`{"owner":"\\ud800\ufffd"}`:              "",
-		`{"owner":"a",}`:                         "is not JSON",
+		`{"owner":"a",}`:                         "is not valid JSON",
 	} {
 		err := Unmarshal(t.Context(), []byte(text), &pb.AcquireRequest{})
 		if says == "" && err != nil || says != "" && (err == nil || !strings.Contains(err.Error(), says)) {
@@ -137,16 +137,17 @@ func TestReadingIsStrict(t *testing.T) {
 	}
 }
 
-// TestReadingIsLenient: what clients commonly send beside the rules of docs/api.md means
-// the same as what those have.
-// TestNoHiddenCharacters: a terminal obeys C1 control characters, which JSON allows.
-func TestNoHiddenCharacters(t *testing.T) {
+// TestMarshalEscapesInvisibleCharacters matters because JSON allows C1 control characters, which
+// terminals interpret.
+func TestMarshalEscapesInvisibleCharacters(t *testing.T) {
 	if got := string(Marshal(&pb.GetRequest{Name: "a\u009b2J\u202e"})); !strings.HasPrefix(got, `{"name":"a\u009b2J\u202e"`) {
 		t.Error(got)
 	}
 }
 
-func TestReadingIsLenient(t *testing.T) {
+// TestUnmarshalIsLenient checks that common deviations from the rules in docs/api.md decode like
+// their canonical forms.
+func TestUnmarshalIsLenient(t *testing.T) {
 	for text, same := range map[string]string{
 		`{"names":null,"metadata":null,"ttl" : null,"mode":null,"leaseId":null,"requestId":null,"waitForever":null}`: `{}`,
 		"\ufeff" + `{"owner":"\ufeff"}`:        `{"owner":"\ufeff"}`,
@@ -161,9 +162,9 @@ func TestReadingIsLenient(t *testing.T) {
 	}
 }
 
-// TestReadingIsLinear: twice as many strings allocate about twice as much, whatever
-// encoding/json has replaced in them.
-func TestReadingIsLinear(t *testing.T) {
+// TestUnmarshalIsLinear checks that twice as many strings allocate about twice as much, even if
+// they contain replacement characters.
+func TestUnmarshalIsLinear(t *testing.T) {
 	for _, item := range []string{`"a"`, `"\ufffd"`, `"\\ufffd"`, `"\\ud83d\\ude00\ufffd"`} {
 		allocated := func(strings int) uint64 {
 			body := []byte(`{"names":[` + item + string(bytes.Repeat([]byte(","+item), strings-1)) + "]}")
@@ -181,23 +182,23 @@ func TestReadingIsLinear(t *testing.T) {
 	}
 }
 
-// leaving is the context of a client that disconnects after some steps.
-type leaving struct {
+// disconnectingContext is the context of a client that disconnects after a number of steps.
+type disconnectingContext struct {
 	context.Context
 	steps int
 }
 
-func (l *leaving) Err() error {
+func (l *disconnectingContext) Err() error {
 	if l.steps--; l.steps < 0 {
 		return context.Canceled
 	}
 	return nil
 }
 
-// TestReadingEndsWithTheClient: a body is not read on once its client has disconnected.
-func TestReadingEndsWithTheClient(t *testing.T) {
+// TestUnmarshalStopsOnDisconnect checks that decoding stops once the client has disconnected.
+func TestUnmarshalStopsOnDisconnect(t *testing.T) {
 	into := &pb.AcquireRequest{}
-	if err := Unmarshal(&leaving{t.Context(), 10}, []byte(`{"names":["a"`+strings.Repeat(`,"a"`, 100)+"]}"), into); !errors.Is(err, context.Canceled) || len(into.GetNames()) > 10 {
+	if err := Unmarshal(&disconnectingContext{t.Context(), 10}, []byte(`{"names":["a"`+strings.Repeat(`,"a"`, 100)+"]}"), into); !errors.Is(err, context.Canceled) || len(into.GetNames()) > 10 {
 		t.Errorf("%v after %d names", err, len(into.GetNames()))
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -211,7 +212,7 @@ func TestReadingEndsWithTheClient(t *testing.T) {
 	}
 }
 
-// FuzzJSON: what is read is written the same, and read again.
+// FuzzJSON checks that any accepted input round-trips through Marshal and Unmarshal.
 func FuzzJSON(f *testing.F) {
 	f.Add([]byte(`{"names":["a"],"mode":"shared","ttl":"1m30s","requestId":"7","metadata":{"k":"\u2028<"},"limit":3,"attempt":1}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -232,22 +233,22 @@ func FuzzJSON(f *testing.F) {
 	})
 }
 
-// gone is a connection that says when it is closed.
-type gone struct {
+// trackedConn is a connection that signals when it is closed.
+type trackedConn struct {
 	net.Conn
 	from   string
 	closed chan struct{}
 	once   sync.Once
 }
 
-func (g *gone) Close() error {
+func (g *trackedConn) Close() error {
 	g.once.Do(func() { close(g.closed) })
 	return g.Conn.Close()
 }
 
-// served is a Port in front of a gRPC server. It tells the metadata of calls, and
-// the connections that were made for them.
-func served(t *testing.T, listen func(network, address string) (net.Listener, error)) (address string, got <-chan metadata.MD, dialed <-chan *gone) {
+// startGateway starts a Port in front of a stub gRPC server. It reports each call's metadata and
+// each gRPC connection that the Port dials.
+func startGateway(t *testing.T, listen func(network, address string) (net.Listener, error)) (address string, got <-chan metadata.MD, dialed <-chan *trackedConn) {
 	calls := make(chan metadata.MD, 8)
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
 		md, _ := metadata.FromIncomingContext(s.Context())
@@ -259,20 +260,19 @@ func served(t *testing.T, listen func(network, address string) (net.Listener, er
 		}
 		return s.SendMsg(&pb.StatusResponse{})
 	}))
-	address, dialed = servedBy(t, server, listen)
+	address, dialed = startGatewayFor(t, server, listen)
 	return address, calls, dialed
 }
 
-// servedBy is a Port in front of a gRPC server, and the connections that were made for
-// calls.
-func servedBy(t *testing.T, server *grpc.Server, listen func(network, address string) (net.Listener, error)) (address string, dialed <-chan *gone) {
-	conns := make(chan *gone, 8)
+// startGatewayFor starts a Port in front of server, and reports each gRPC connection that it dials.
+func startGatewayFor(t *testing.T, server *grpc.Server, listen func(network, address string) (net.Listener, error)) (address string, dialed <-chan *trackedConn) {
+	conns := make(chan *trackedConn, 8)
 	inside := bound.NewHanded(&net.TCPAddr{})
 	go server.Serve(inside)
 	port := NewPort(New(1<<20, clockwork.NewRealClock(), func() error { return nil }), func(from net.Addr, _ *tls.ConnectionState) net.Conn {
 		ours, theirs := net.Pipe()
 		inside.Put(theirs)
-		conn := &gone{Conn: ours, from: from.String(), closed: make(chan struct{})}
+		conn := &trackedConn{Conn: ours, from: from.String(), closed: make(chan struct{})}
 		conns <- conn
 		return conn
 	}, nil, nil, func(string) {}, log.New(io.Discard, "", 0))
@@ -288,12 +288,12 @@ func servedBy(t *testing.T, server *grpc.Server, listen func(network, address st
 	return l.Addr().String(), conns
 }
 
-// TestEachClientHasItsConnection: what the server bounds by connection is bounded
-// by that of HTTP, and ends with it.
+// TestEachClientHasItsConnection checks that each HTTP connection gets one gRPC connection, which
+// closes with it, so that the server's per-connection limits apply.
 func TestEachClientHasItsConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		address, got, dialed := served(t, memnet.Listen)
-		var made []*gone
+		address, got, dialed := startGateway(t, memnet.Listen)
+		var made []*trackedConn
 		for range 2 {
 			var own string
 			client := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -314,7 +314,7 @@ func TestEachClientHasItsConnection(t *testing.T) {
 			}
 			conn := <-dialed
 			if conn.from != own {
-				t.Errorf("the connection of %s is that of %s", own, conn.from)
+				t.Errorf("client %s got a connection for %s", own, conn.from)
 			}
 			client.CloseIdleConnections()
 			<-conn.closed
@@ -326,12 +326,11 @@ func TestEachClientHasItsConnection(t *testing.T) {
 	})
 }
 
-// TestOnlyTokenAndClusterGoOn: of all that a client can say in headers, the server's
-// calls have the token and the cluster that they are for. Of its answer the cluster comes
-// back.
-func TestOnlyTokenAndClusterGoOn(t *testing.T) {
+// TestOnlyTokenAndClusterAreForwarded checks that no other request header reaches the gRPC server,
+// and that only the cluster ID is copied from the response.
+func TestOnlyTokenAndClusterAreForwarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		address, got, _ := served(t, memnet.Listen)
+		address, got, _ := startGateway(t, memnet.Listen)
 		req, err := http.NewRequest(http.MethodGet, "http://"+address+"/v1/cluster/status", nil)
 		if err != nil {
 			t.Fatal(err)
@@ -354,7 +353,7 @@ func TestOnlyTokenAndClusterGoOn(t *testing.T) {
 			t.Errorf("%v, %v", resp, md)
 		}
 		if to, from := md[wire.ClusterKey], resp.Header.Get("Distlock-Cluster"); !slices.Equal(to, []string{"there"}) || from != "here" || resp.Header.Get("X") != "" {
-			t.Errorf("a call for cluster there is for %q; answered by here, it is by %q: %v", to, from, resp.Header)
+			t.Errorf("request cluster %q, want there; response cluster %q, want here: %v", to, from, resp.Header)
 		}
 		for name, values := range md {
 			if slices.Contains(values, "said") {
@@ -364,14 +363,13 @@ func TestOnlyTokenAndClusterGoOn(t *testing.T) {
 	})
 }
 
-// TestTheDocumentSaysWhatTheSourceDoes: of each call, and of the fields that have
-// comments.
-func TestTheDocumentSaysWhatTheSourceDoes(t *testing.T) {
+// TestProtoCommentsAreExtracted covers methods, messages and fields.
+func TestProtoCommentsAreExtracted(t *testing.T) {
 	all := comments()
 	for name, begins := range map[string]string{
-		"LockService.Acquire": "Acquire takes one or several locks, all at once or none. It answers when they are granted",
-		"AcquireRequest.ttl":  "TTL of a lease of its own.", "Hold": "Hold is an acquisition that has its locks.",
-		"KeepAliveResponse.Request.waiting": "The request waits in its queues.", "BackupResponse.chunk": "The next piece",
+		"LockService.Acquire": "Acquire acquires one or more locks atomically. It returns when they are granted",
+		"AcquireRequest.ttl":  "The TTL of the implicit lease.", "Hold": "Hold is a granted acquisition.",
+		"KeepAliveResponse.Request.waiting": "The request is still queued.", "BackupResponse.chunk": "The next chunk",
 	} {
 		if !strings.HasPrefix(all[name], begins) {
 			t.Errorf("%s: %q", name, all[name])
@@ -379,8 +377,8 @@ func TestTheDocumentSaysWhatTheSourceDoes(t *testing.T) {
 	}
 }
 
-// TestEveryCallIsShown: docs/http.md has a command for each call.
-func TestEveryCallIsShown(t *testing.T) {
+// TestEveryCallIsDocumented checks that docs/http.md has an example command for each call.
+func TestEveryCallIsDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../docs/http.md")
 	if err != nil {
 		t.Fatal(err)
@@ -392,19 +390,19 @@ func TestEveryCallIsShown(t *testing.T) {
 	}
 }
 
-// waited is a context that says when somebody waits for it.
-type waited struct {
+// notifyingContext is a context that reports when Done is called.
+type notifyingContext struct {
 	context.Context
-	tell func()
+	notify func()
 }
 
-func (w waited) Done() <-chan struct{} {
-	w.tell()
+func (w notifyingContext) Done() <-chan struct{} {
+	w.notify()
 	return w.Context.Done()
 }
 
-// TestAPortThatStopsAnswers others for as long as it waits for a slow one.
-func TestAPortThatStopsAnswers(t *testing.T) {
+// TestStoppingPortKeepsServing checks that new requests are served while Stop waits for a slow one.
+func TestStoppingPortKeepsServing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow, goOn := make(chan struct{}), make(chan struct{})
 		pages := http.NewServeMux()
@@ -432,7 +430,7 @@ func TestAPortThatStopsAnswers(t *testing.T) {
 		})
 		<-slow
 		waits := make(chan struct{})
-		all.Go(func() { port.Stop(waited{t.Context(), sync.OnceFunc(func() { close(waits) })}) })
+		all.Go(func() { port.Stop(notifyingContext{t.Context(), sync.OnceFunc(func() { close(waits) })}) })
 		<-waits
 		if err := ask("/quick"); err != nil {
 			t.Error(err)
@@ -442,8 +440,8 @@ func TestAPortThatStopsAnswers(t *testing.T) {
 	})
 }
 
-// TestEveryFailureIsDocumented: docs/http.md and the document of OpenAPI have every
-// status that a call may have.
+// TestEveryFailureIsDocumented checks that docs/http.md and the OpenAPI document list every
+// status that a call can return.
 func TestEveryFailureIsDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../docs/http.md")
 	if err != nil {
@@ -478,26 +476,25 @@ func TestEveryFailureIsDocumented(t *testing.T) {
 	}
 }
 
-// TestTheDocumentDescribesStreams: what is no JSON, and the header with which a
-// browser comes back.
-func TestTheDocumentDescribesStreams(t *testing.T) {
+// TestOpenAPIDescribesStreams covers the non-JSON responses and the Last-Event-ID header.
+func TestOpenAPIDescribesStreams(t *testing.T) {
 	text := string(Document())
-	for _, has := range []string{`"name": "Last-Event-ID"`, `"format": "binary"`, "The data of each is a WatchResponse", `"WatchResponse": {`} {
+	for _, has := range []string{`"name": "Last-Event-ID"`, `"format": "binary"`, "Each event's data is a WatchResponse", `"WatchResponse": {`} {
 		if !strings.Contains(text, has) {
-			t.Errorf("it has no %s", has)
+			t.Errorf("the document lacks %s", has)
 		}
 	}
 	if strings.Contains(text, "BackupResponse") {
-		t.Error("it has a message in which a backup comes by gRPC alone")
+		t.Error("the document includes BackupResponse, which only gRPC uses")
 	}
 }
 
-// TestOneAddressLeavesRoom: whoever keeps connections that do nothing keeps out
-// neither others of that address, nor those of another. It is in no bubble, for its clients
-// have two addresses.
-func TestOneAddressLeavesRoom(t *testing.T) {
+// TestIdleConnectionsDoNotStarveOthers checks that idle connections keep out no client, whether from
+// the same address or another. It uses the real network instead of synctest, because it needs two
+// source addresses.
+func TestIdleConnectionsDoNotStarveOthers(t *testing.T) {
 	const most = 8
-	address, got, dialed := served(t, func(network, address string) (net.Listener, error) {
+	address, got, dialed := startGateway(t, func(network, address string) (net.Listener, error) {
 		l, err := net.Listen(network, address)
 		if err != nil {
 			return nil, err
@@ -530,12 +527,12 @@ func TestOneAddressLeavesRoom(t *testing.T) {
 	}
 	for i := range 5 * most {
 		if i%2 == 0 {
-			dial("127.0.0.1") // and says nothing
+			dial("127.0.0.1") // and sends nothing
 		} else if err := ask(dial("127.0.0.1")); err != nil {
 			t.Fatalf("connection %d of one address: %v", i, err)
 		}
 	}
-	// Requests that never end are not idle: they give way only to another address.
+	// Connections with unfinished requests are not idle, so only another address can evict them.
 	for range most {
 		if _, err := io.WriteString(dial("127.0.0.1"), "GET / HTTP/1.1\r\n"); err != nil {
 			t.Fatal(err)
@@ -548,8 +545,8 @@ func TestOneAddressLeavesRoom(t *testing.T) {
 	}
 }
 
-// TestARefusalRepeatsNoLongKey: a body of 1 MB once had an answer of 2 MB.
-func TestARefusalRepeatsNoLongKey(t *testing.T) {
+// TestErrorDoesNotEchoLongKey checks that a huge key does not produce a huge error response.
+func TestErrorDoesNotEchoLongKey(t *testing.T) {
 	key := strconv.Quote(strings.Repeat("x", 1<<19))
 	for _, body := range []string{"{" + key + ":1}", `{"metadata":{` + key + `:"a",` + key + `:"b"}}`} {
 		if err := Unmarshal(t.Context(), []byte(body), &pb.AcquireRequest{}); err == nil || len(err.Error()) > 200 {

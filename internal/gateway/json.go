@@ -24,11 +24,10 @@ import (
 	"github.com/distlock/distlock/internal/escape"
 )
 
-// The JSON of messages, by the rules of docs/api.md. The descriptors say all
-// that there is to know: a new field needs no code here.
+// This file converts messages to and from JSON, following the rules in docs/api.md. It is driven
+// entirely by descriptors, so a new field needs no code here.
 
-// isID reports whether a field has request ids: they exceed 2^53, so they are
-// text.
+// isID reports whether a field holds request IDs. They exceed 2^53, so JSON carries them as strings.
 func isID(f protoreflect.FieldDescriptor) bool {
 	return strings.HasSuffix(strings.TrimSuffix(string(f.Name()), "s"), "request_id")
 }
@@ -41,12 +40,12 @@ func isTime(f protoreflect.FieldDescriptor) bool {
 	return f.Message() != nil && f.Message().FullName() == "google.protobuf.Timestamp"
 }
 
-// word is how an enum's value is written. What is not set is empty; a mode that
-// is not set is exclusive.
-func word(e protoreflect.EnumDescriptor, n protoreflect.EnumNumber) string {
+// enumName returns the JSON spelling of an enum value. The unspecified value is "", except that
+// an unspecified mode is exclusive.
+func enumName(e protoreflect.EnumDescriptor, n protoreflect.EnumNumber) string {
 	v := e.Values().ByNumber(n)
 	switch {
-	case v == nil: // of a newer build
+	case v == nil: // added by a newer build
 		return strconv.Itoa(int(n))
 	case n == 0 && e.Name() == "Mode":
 		n = 1
@@ -57,14 +56,14 @@ func word(e protoreflect.EnumDescriptor, n protoreflect.EnumNumber) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(string(e.Values().ByNumber(n).Name()), prefix), "_", "-"))
 }
 
-// maxNumber are the bits of the largest number that JSON holds everywhere. A larger
-// one may be another by now.
-const maxNumber = 53
+// maxIntBits is the size of the largest integer that all JSON implementations preserve. A larger
+// one may already have been rounded.
+const maxIntBits = 53
 
-// Marshal returns a message's JSON, without hidden characters.
+// Marshal returns a message's JSON, with invisible characters escaped.
 func Marshal(m proto.Message) []byte {
 	w := writer{}
-	w.out.Grow(proto.Size(m) * 5 / 4) // about right where it matters: for long lists
+	w.out.Grow(proto.Size(m) * 5 / 4) // a good estimate for long lists, where it matters
 	w.text = json.NewEncoder(&w.out)
 	w.text.SetEscapeHTML(false)
 	w.message(m.ProtoReflect())
@@ -73,12 +72,12 @@ func Marshal(m proto.Message) []byte {
 
 type writer struct {
 	out  bytes.Buffer
-	text *json.Encoder // to out
+	text *json.Encoder // writes to out
 }
 
 func (w *writer) string(s string) {
-	w.text.Encode(s)                // a string and a buffer: it cannot fail
-	w.out.Truncate(w.out.Len() - 1) // the end of the line
+	w.text.Encode(s)                // encoding a string to a buffer cannot fail
+	w.out.Truncate(w.out.Len() - 1) // drop the trailing newline
 }
 
 // separate writes the comma before any item of a list or object but the first.
@@ -117,29 +116,29 @@ func (w *writer) message(m protoreflect.Message) {
 			w.out.WriteByte('{')
 			for _, key := range keys {
 				w.key(key)
-				w.one(f.MapValue(), v.Map().Get(protoreflect.ValueOfString(key).MapKey()))
+				w.value(f.MapValue(), v.Map().Get(protoreflect.ValueOfString(key).MapKey()))
 			}
 			w.out.WriteByte('}')
 		case f.IsList():
 			w.out.WriteByte('[')
 			for i := range v.List().Len() {
 				w.separate()
-				w.one(f, v.List().Get(i))
+				w.value(f, v.List().Get(i))
 			}
 			w.out.WriteByte(']')
 		default:
-			w.one(f, v)
+			w.value(f, v)
 		}
 	}
 	w.out.WriteByte('}')
 }
 
-func (w *writer) one(f protoreflect.FieldDescriptor, v protoreflect.Value) {
+func (w *writer) value(f protoreflect.FieldDescriptor, v protoreflect.Value) {
 	switch {
 	case isID(f):
 		w.string(v.String())
 	case f.Enum() != nil:
-		w.string(word(f.Enum(), v.Enum()))
+		w.string(enumName(f.Enum(), v.Enum()))
 	case isDuration(f):
 		w.string(v.Message().Interface().(*durationpb.Duration).AsDuration().String())
 	case isTime(f):
@@ -153,30 +152,29 @@ func (w *writer) one(f protoreflect.FieldDescriptor, v protoreflect.Value) {
 	}
 }
 
-// FieldError says which field of a request is wrong, by its name in the API, and
-// what it must be.
+// FieldError reports an invalid request field, by its API name, and what is wrong with it.
 type FieldError struct{ Field, Msg string }
 
 // Error implements error.
 func (e *FieldError) Error() string { return e.Field + ": " + e.Msg }
 
-func wrong(field, format string, args ...any) error {
+func fieldErrorf(field, format string, args ...any) error {
 	return &FieldError{field, fmt.Sprintf(format, args...)}
 }
 
-// Unmarshal reads a request's JSON into an empty message. It takes nothing that
-// the rules do not have. Errors: *FieldError; that of ctx, once it has ended.
+// Unmarshal decodes a request's JSON into an empty message, and rejects anything that the rules
+// do not allow. It returns a *FieldError, or ctx's error once ctx is done.
 func Unmarshal(ctx context.Context, data []byte, m proto.Message) error {
 	data = bytes.TrimPrefix(data, []byte("\ufeff")) // a byte-order mark, which PowerShell sends
-	if !utf8.Valid(data) {                          // encoding/json would put other characters in its place
-		return wrong("request", "must be valid UTF-8")
+	if !utf8.Valid(data) {                          // encoding/json would silently substitute U+FFFD
+		return fieldErrorf("request", "must be valid UTF-8")
 	}
 	r := reader{json.NewDecoder(bytes.NewReader(data)), ctx, data}
 	r.UseNumber()
 	err := r.message("request", m.ProtoReflect())
 	if err == nil {
 		if _, end := r.Token(); !errors.Is(end, io.EOF) {
-			err = wrong("request", "must be one JSON object, and goes on after it")
+			err = fieldErrorf("request", "must be one JSON object, but has trailing data")
 		}
 	}
 	return err
@@ -185,11 +183,11 @@ func Unmarshal(ctx context.Context, data []byte, m proto.Message) error {
 type reader struct {
 	*json.Decoder
 	ctx context.Context
-	all []byte // what the decoder reads
+	all []byte // the decoder's entire input
 }
 
-// token reads the next token. It looks at no other part of the request, so that the
-// work grows only with its size.
+// token reads the next token. It examines no other part of the request, so that decoding takes
+// linear time.
 func (r reader) token(field string) (json.Token, error) {
 	if err := r.ctx.Err(); err != nil {
 		return nil, err
@@ -197,26 +195,25 @@ func (r reader) token(field string) (json.Token, error) {
 	begin := r.InputOffset()
 	t, err := r.Token()
 	if err != nil {
-		return nil, wrong("request", "is not JSON at byte %d, in %s", r.InputOffset(), field)
+		return nil, fieldErrorf("request", "is not valid JSON at byte %d, in %s", r.InputOffset(), field)
 	}
 	if s, ok := t.(string); ok && strings.ContainsRune(s, utf8.RuneError) && hasLoneSurrogate(r.all[begin:r.InputOffset()]) {
-		return nil, wrong(field, "has half a surrogate pair")
+		return nil, fieldErrorf(field, "contains an unpaired surrogate")
 	}
 	return t, nil
 }
 
-// hasLoneSurrogate reports whether a valid JSON string escapes half a surrogate pair.
-// encoding/json decodes that to utf8.RuneError, so that names that differ would be the
-// same.
+// hasLoneSurrogate reports whether a valid JSON string escapes an unpaired surrogate.
+// encoding/json decodes that to utf8.RuneError, which would make distinct names equal.
 func hasLoneSurrogate(text []byte) bool {
 	for i := 0; i < len(text); i++ {
 		if text[i] != '\\' {
 			continue
 		}
-		switch half := escaped(text[i:]); {
+		switch half := leadingEscape(text[i:]); {
 		case !utf16.IsSurrogate(half):
-			i++ // what is escaped may be a backslash
-		case utf16.DecodeRune(half, escaped(text[i+len(`\uXXXX`):])) == utf8.RuneError:
+			i++ // skip the escaped character, which may be a backslash
+		case utf16.DecodeRune(half, leadingEscape(text[i+len(`\uXXXX`):])) == utf8.RuneError:
 			return true
 		default:
 			i += len(`\uXXXX\uXXXX`) - 1
@@ -225,8 +222,8 @@ func hasLoneSurrogate(text []byte) bool {
 	return false
 }
 
-// escaped returns the character of the escape \uXXXX at the start of text; 0 for none.
-func escaped(text []byte) rune {
+// leadingEscape returns the character of a \uXXXX escape at the start of text, or 0.
+func leadingEscape(text []byte) rune {
 	if !bytes.HasPrefix(text, []byte(`\u`)) {
 		return 0
 	}
@@ -234,14 +231,14 @@ func escaped(text []byte) rune {
 	return rune(n)
 }
 
-// items reads what is between two delimiters.
+// items reads the elements of a list or object, including its delimiters.
 func (r reader) items(field string, begin json.Delim, what string, item func() error) error {
 	t, err := r.token(field)
 	if err != nil {
 		return err
 	}
 	if t != begin {
-		return wrong(field, "must be %s", what)
+		return fieldErrorf(field, "must be %s", what)
 	}
 	for r.More() {
 		if err := item(); err != nil {
@@ -252,7 +249,7 @@ func (r reader) items(field string, begin json.Delim, what string, item func() e
 	return err
 }
 
-// object reads an object's members, each once.
+// object reads an object's members, and rejects duplicate keys.
 func (r reader) object(field string, member func(key string) error) error {
 	seen := make(map[string]bool)
 	return r.items(field, '{', "an object", func() error {
@@ -262,7 +259,7 @@ func (r reader) object(field string, member func(key string) error) error {
 		}
 		key := t.(string)
 		if seen[key] {
-			return wrong(field, "has %.100q twice", key)
+			return fieldErrorf(field, "has duplicate key %.100q", key)
 		}
 		seen[key] = true
 		return member(key)
@@ -276,14 +273,14 @@ func (r reader) message(field string, m protoreflect.Message) error {
 			return err
 		}
 		name := string(f.Name())
-		if null, err := r.null(name); null || err != nil {
+		if null, err := r.skipNull(name); null || err != nil {
 			return err
 		}
 		switch {
 		case f.IsMap():
 			to := m.Mutable(f).Map()
 			return r.object(name, func(key string) error {
-				v, err := r.one(name, f.MapValue(), to.NewValue())
+				v, err := r.value(name, f.MapValue(), to.NewValue())
 				if err == nil {
 					to.Set(protoreflect.ValueOfString(key).MapKey(), v)
 				}
@@ -292,14 +289,14 @@ func (r reader) message(field string, m protoreflect.Message) error {
 		case f.IsList():
 			to := m.Mutable(f).List()
 			return r.items(name, '[', "a list", func() error {
-				v, err := r.one(name, f, to.NewElement())
+				v, err := r.value(name, f, to.NewElement())
 				if err == nil {
 					to.Append(v)
 				}
 				return err
 			})
 		}
-		v, err := r.one(name, f, m.NewField(f))
+		v, err := r.value(name, f, m.NewField(f))
 		if err == nil {
 			m.Set(f, v)
 		}
@@ -307,9 +304,8 @@ func (r reader) message(field string, m protoreflect.Message) error {
 	})
 }
 
-// null skips the value of a field if it is null, which stands for a field that is not
-// set.
-func (r reader) null(field string) (bool, error) {
+// skipNull consumes a field's value if it is null, which means that the field is unset.
+func (r reader) skipNull(field string) (bool, error) {
 	if !bytes.HasPrefix(bytes.TrimLeft(r.all[r.InputOffset():], ": \t\r\n"), []byte("null")) {
 		return false, nil
 	}
@@ -317,19 +313,19 @@ func (r reader) null(field string) (bool, error) {
 	return true, err
 }
 
-// fieldOf returns the field with a name in JSON.
+// fieldOf returns the field with the given JSON name.
 func fieldOf(d protoreflect.MessageDescriptor, key string) (protoreflect.FieldDescriptor, error) {
 	if f := d.Fields().ByJSONName(key); f != nil {
 		return f, nil
 	}
 	if f := d.Fields().ByTextName(key); f != nil {
-		return nil, wrong(key, "is written %s", f.JSONName())
+		return nil, fieldErrorf(key, "must be spelled %s", f.JSONName())
 	}
-	return nil, wrong(fmt.Sprintf("%.100s", key), "is no field of this request")
+	return nil, fieldErrorf(fmt.Sprintf("%.100s", key), "is not a field of this request")
 }
 
-// one reads one value; fresh is an empty one.
-func (r reader) one(field string, f protoreflect.FieldDescriptor, fresh protoreflect.Value) (none protoreflect.Value, err error) {
+// value reads a single value. fresh is an empty value of the field's type.
+func (r reader) value(field string, f protoreflect.FieldDescriptor, fresh protoreflect.Value) (none protoreflect.Value, err error) {
 	if f.Message() != nil && !isDuration(f) && !isTime(f) {
 		return fresh, r.message(field, fresh.Message())
 	}
@@ -337,7 +333,7 @@ func (r reader) one(field string, f protoreflect.FieldDescriptor, fresh protoref
 	if err != nil {
 		return none, err
 	}
-	kind, text := "text", ""
+	kind, text := "a string", ""
 	switch t := t.(type) {
 	case string:
 		text = t
@@ -346,9 +342,9 @@ func (r reader) one(field string, f protoreflect.FieldDescriptor, fresh protoref
 		if isDuration(f) {
 			n, _ := t.Float64()
 			if n > maxSeconds {
-				return none, wrong(field, "must have a unit, like \"%.20ss\" or \"%.20[1]sms\": a number is in seconds, and at most %d", text, maxSeconds)
+				return none, fieldErrorf(field, "must have a unit, like \"%.20ss\" or \"%.20[1]sms\": a bare number means seconds and must be at most %d", text, maxSeconds)
 			}
-			kind, text = "text", strconv.FormatFloat(n, 'f', -1, 64)+"s" // also of 3e1
+			kind, text = "a string", strconv.FormatFloat(n, 'f', -1, 64)+"s" // also normalizes 3e1
 		}
 	case bool:
 		kind, text = "true or false", strconv.FormatBool(t)
@@ -356,58 +352,58 @@ func (r reader) one(field string, f protoreflect.FieldDescriptor, fresh protoref
 		kind = ""
 	}
 	if want := kindOf(f); kind != want {
-		return none, wrong(field, "must be %s", want)
+		return none, fieldErrorf(field, "must be %s", want)
 	}
 	return parse(field, f, text)
 }
 
-// kindOf is the kind of a field's JSON.
+// kindOf returns a field's JSON type, as worded in error messages.
 func kindOf(f protoreflect.FieldDescriptor) string {
 	switch {
 	case f.Kind() == protoreflect.BoolKind:
 		return "true or false"
 	case f.Kind() == protoreflect.StringKind || f.Message() != nil || f.Enum() != nil || isID(f):
-		return "text"
+		return "a string"
 	}
 	return "a number"
 }
 
-// maxSeconds bounds a duration without a unit: more is probably meant in milliseconds,
-// and would keep a lock for hours.
+// maxSeconds limits a duration without a unit. A larger number was probably meant as
+// milliseconds, and would hold a lock for hours.
 const maxSeconds = 3600
 
-// durationText is what a duration has to be. Go reads more: "+1h", ".5h", "0".
+// durationText is the accepted duration syntax. Go would also accept "+1h", ".5h" and "0".
 var durationText = regexp.MustCompile(`^([0-9]+(\.[0-9]+)?(ns|µs|ms|s|m|h))+$`)
 
-// parse reads the text of a value that is no object.
+// parse parses the text of a scalar value.
 func parse(field string, f protoreflect.FieldDescriptor, text string) (none protoreflect.Value, err error) {
 	switch {
 	case isDuration(f):
 		d, err := time.ParseDuration(text)
 		if err != nil || !durationText.MatchString(text) {
-			return none, wrong(field, "must be a duration like 1m30s, and is %.40q", text)
+			return none, fieldErrorf(field, "must be a duration like 1m30s, got %.40q", text)
 		}
 		return protoreflect.ValueOfMessage(durationpb.New(d).ProtoReflect()), nil
 	case isTime(f):
 		at, err := time.Parse(time.RFC3339Nano, text)
 		if err != nil {
-			return none, wrong(field, "must be a time by RFC 3339, and is %.40q", text)
+			return none, fieldErrorf(field, "must be an RFC 3339 time, got %.40q", text)
 		}
 		return protoreflect.ValueOfMessage(timestamppb.New(at).ProtoReflect()), nil
 	case f.Enum() != nil:
-		words := wordsOf(f.Enum())
+		words := enumNames(f.Enum())
 		if i := slices.Index(words, text); i >= 0 {
 			return protoreflect.ValueOfEnum(f.Enum().Values().Get(i + 1).Number()), nil
 		}
-		return none, wrong(field, "must be %s, and is %.40q", strings.Join(words, " or "), text)
+		return none, fieldErrorf(field, "must be %s, got %.40q", strings.Join(words, " or "), text)
 	}
 	integer := func(v protoreflect.Value, bits int, err error) (protoreflect.Value, error) {
 		if err != nil {
-			return none, wrong(field, "must be a whole number of at most %d bits, and is %.40q", bits, text)
+			return none, fieldErrorf(field, "must be a whole number of at most %d bits, got %.40q", bits, text)
 		}
 		return v, nil
 	}
-	bits := maxNumber
+	bits := maxIntBits
 	if isID(f) {
 		bits = 64
 	}
@@ -416,7 +412,7 @@ func parse(field string, f protoreflect.FieldDescriptor, text string) (none prot
 		return protoreflect.ValueOfString(text), nil
 	case protoreflect.BoolKind:
 		if text != "true" && text != "false" {
-			return none, wrong(field, "must be true or false, and is %.40q", text)
+			return none, fieldErrorf(field, "must be true or false, got %.40q", text)
 		}
 		return protoreflect.ValueOfBool(text == "true"), nil
 	case protoreflect.Uint64Kind:
@@ -429,23 +425,22 @@ func parse(field string, f protoreflect.FieldDescriptor, text string) (none prot
 		n, err := strconv.ParseInt(text, 10, 32)
 		return integer(protoreflect.ValueOfInt32(int32(n)), 31, err)
 	}
-	return none, wrong(field, "cannot be set")
+	return none, fieldErrorf(field, "cannot be set")
 }
 
-// wordsOf are the words for an enum's values, without the first: not set.
-func wordsOf(e protoreflect.EnumDescriptor) (list []string) {
+// enumNames returns the JSON spellings of an enum's values, except the unspecified one.
+func enumNames(e protoreflect.EnumDescriptor) (list []string) {
 	for i := 1; i < e.Values().Len(); i++ {
-		list = append(list, word(e, e.Values().Get(i).Number()))
+		list = append(list, enumName(e, e.Values().Get(i).Number()))
 	}
 	return list
 }
 
-// fromQuery reads the arguments of a GET into an empty message. Error:
-// *FieldError.
+// fromQuery decodes a GET's query string into an empty message. Errors are of type *FieldError.
 func fromQuery(query string, m proto.Message) error {
 	values, err := url.ParseQuery(query)
 	if err != nil || !utf8.ValidString(query) {
-		return wrong("request", "has a query that is not percent-encoded UTF-8")
+		return fieldErrorf("request", "the query string must be percent-encoded UTF-8")
 	}
 	to := m.ProtoReflect()
 	for key, list := range values {
@@ -454,9 +449,9 @@ func fromQuery(query string, m proto.Message) error {
 		case err != nil:
 			return err
 		case len(list) > 1:
-			return wrong(string(f.Name()), "is there twice")
+			return fieldErrorf(string(f.Name()), "must not be repeated")
 		case !utf8.ValidString(list[0]):
-			return wrong(string(f.Name()), "must be valid UTF-8")
+			return fieldErrorf(string(f.Name()), "must be valid UTF-8")
 		}
 		v, err := parse(string(f.Name()), f, list[0])
 		if err != nil {

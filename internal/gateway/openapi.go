@@ -12,11 +12,11 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// object is one of JSON's.
+// object is a JSON object.
 type object = map[string]any
 
-// Document returns the OpenAPI 3 document of the API: what the descriptors say,
-// in the JSON of this package. docs/openapi.json is a copy.
+// Document returns the API's OpenAPI 3 document, generated from the descriptors and this
+// package's JSON mapping. docs/openapi.json is a copy.
 func Document() []byte {
 	s := schemas{}
 	paths := object{}
@@ -32,23 +32,23 @@ func Document() []byte {
 		} else {
 			call["requestBody"] = object{"required": true, "content": content("application/json", s.message(m.Input()))}
 		}
-		answers := object{"200": s.answer(m)}
-		for _, status := range failures() {
-			answers[strconv.Itoa(status)] = object{"$ref": "#/components/responses/Failure"}
+		responses := object{"200": s.response(m)}
+		for _, status := range errorStatuses() {
+			responses[strconv.Itoa(status)] = object{"$ref": "#/components/responses/Failure"}
 		}
-		call["responses"] = answers
+		call["responses"] = responses
 		paths[m.path] = object{strings.ToLower(m.verb): call}
 	}
 	text, err := json.MarshalIndent(object{
 		"openapi": "3.0.3",
 		"info": object{
 			"title": "distlock", "version": "v1",
-			"description": "Leases that expire, locks held under them, and fencing tokens that only ever rise.",
+			"description": "Expiring leases, locks held under them, and monotonically increasing fencing tokens.",
 		},
 		"paths":    paths,
 		"security": []object{{}, {"token": []string{}}},
 		"components": object{
-			"schemas": s, "responses": object{"Failure": object{"description": "not done, or not known to be", "content": content("application/json", failure)}},
+			"schemas": s, "responses": object{"Failure": object{"description": "The call failed, or its outcome is unknown.", "content": content("application/json", failure)}},
 			"securitySchemes": object{"token": object{"type": "http", "scheme": "bearer"}},
 		},
 	}, "", "  ")
@@ -60,12 +60,12 @@ func Document() []byte {
 
 var document = sync.OnceValue(Document)
 
-var said = sync.OnceValue(comments)
+var protoComments = sync.OnceValue(comments)
 
-// describe adds what the source says of something to its part of the document. A
-// reference can have no more than itself.
+// describe adds d's .proto comment to its part of the document. References are skipped, because
+// a $ref cannot have sibling keys.
 func describe(part object, d protoreflect.Descriptor) object {
-	if text := said()[strings.TrimPrefix(string(d.FullName()), "distlock.v1.")]; text != "" && part["$ref"] == nil {
+	if text := protoComments()[strings.TrimPrefix(string(d.FullName()), "distlock.v1.")]; text != "" && part["$ref"] == nil {
 		part["description"] = text
 	}
 	return part
@@ -73,7 +73,7 @@ func describe(part object, d protoreflect.Descriptor) object {
 
 func content(kind string, schema object) object { return object{kind: object{"schema": schema}} }
 
-// schemas are those of messages, by name.
+// schemas holds message schemas by name.
 type schemas object
 
 // message returns a reference to a message's schema.
@@ -117,23 +117,23 @@ var requests = func() map[protoreflect.FullName]bool {
 	return all
 }()
 
-func (s schemas) field(f protoreflect.FieldDescriptor, asked bool) object {
+func (s schemas) field(f protoreflect.FieldDescriptor, isRequest bool) object {
 	switch {
 	case f.IsMap():
-		return object{"type": "object", "additionalProperties": s.value(f.MapValue(), asked)}
+		return object{"type": "object", "additionalProperties": s.value(f.MapValue(), isRequest)}
 	case f.IsList():
-		return object{"type": "array", "items": s.value(f, asked)}
+		return object{"type": "array", "items": s.value(f, isRequest)}
 	}
-	return s.value(f, asked)
+	return s.value(f, isRequest)
 }
 
-func (s schemas) value(f protoreflect.FieldDescriptor, asked bool) object {
+func (s schemas) value(f protoreflect.FieldDescriptor, isRequest bool) object {
 	switch {
 	case isID(f):
 		return object{"type": "string", "pattern": "^[0-9]{1,19}$"}
 	case f.Enum() != nil:
-		words := wordsOf(f.Enum())
-		if !asked && word(f.Enum(), 0) == "" {
+		words := enumNames(f.Enum())
+		if !isRequest && enumName(f.Enum(), 0) == "" {
 			words = append(words, "")
 		}
 		return object{"type": "string", "enum": words}
@@ -154,10 +154,10 @@ func (s schemas) value(f protoreflect.FieldDescriptor, asked bool) object {
 	case protoreflect.Uint32Kind:
 		return object{"type": "integer", "minimum": 0, "maximum": 1<<32 - 1}
 	}
-	return object{"type": "integer", "format": "int64", "minimum": 0, "maximum": 1<<maxNumber - 1}
+	return object{"type": "integer", "format": "int64", "minimum": 0, "maximum": 1<<maxIntBits - 1}
 }
 
-// parameters are those of a GET.
+// parameters returns the parameters of a GET method.
 func (s schemas) parameters(m *method) []object {
 	list := []object{}
 	for i := range m.Input().Fields().Len() {
@@ -166,26 +166,26 @@ func (s schemas) parameters(m *method) []object {
 	}
 	if streamType(m) == eventStream {
 		list = append(list, object{"name": lastEvent, "in": "header", "schema": object{
-			"type": "integer", "format": "int64", "minimum": 0, "maximum": 1<<maxNumber - 1,
-			"description": "The id of the last event that the client has seen: the stream goes on after it, whatever fromRevision says. Browsers send it by themselves.",
+			"type": "integer", "format": "int64", "minimum": 0, "maximum": 1<<maxIntBits - 1,
+			"description": "The ID of the last event that the client received. The stream resumes after it, regardless of fromRevision. Browsers send this header automatically.",
 		}})
 	}
 	return list
 }
 
-// answer describes what a call answers. OpenAPI 3.0 has no schema for the events
-// of a stream: they are text, and the description says what is in it.
-func (s schemas) answer(m *method) object {
+// response describes a method's successful response. OpenAPI 3.0 has no schema for stream events,
+// so they are declared as text and explained in the description.
+func (s schemas) response(m *method) object {
 	switch streamType(m) {
 	case "":
-		return object{"description": "done", "content": content("application/json", s.message(m.Output()))}
+		return object{"description": "Success.", "content": content("application/json", s.message(m.Output()))}
 	case eventStream:
 		s.message(m.Output())
 		return object{
-			"description": "Server-sent events, as they happen, until the client or the server ends. The data of each is a " + string(m.Output().Name()) +
-				" in JSON, and the id its revision. An event named failure is the last: its data is a Failure.",
-			"content": object{eventStream: object{"schema": object{"type": "string"}, "example": opening + "id: 7\ndata: {\"events\":[],\"revision\":7}\n\n"}},
+			"description": "Server-sent events, streamed until the client or the server disconnects. Each event's data is a " + string(m.Output().Name()) +
+				" in JSON, and its id is the revision. An event named failure ends the stream; its data is a Failure.",
+			"content": object{eventStream: object{"schema": object{"type": "string"}, "example": retryField + "id: 7\ndata: {\"events\":[],\"revision\":7}\n\n"}},
 		}
 	}
-	return object{"description": "a file", "content": content(streamType(m), object{"type": "string", "format": "binary"})}
+	return object{"description": "The backup file.", "content": content(streamType(m), object{"type": "string", "format": "binary"})}
 }

@@ -16,28 +16,28 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// Port serves HTTP/1.1 and HTTP/2, by TLS where there is one. Its clients'
-// connections have connections to the gRPC server of their own.
+// Port serves HTTP/1.1 and HTTP/2, over TLS if configured. Each client connection gets its own
+// connection to the gRPC server.
 type Port struct {
 	server http.Server
-	tls    func() *tls.Config // nil for none
+	tls    func() *tls.Config // nil disables TLS
 	dial   Dial
 	links  sync.Map       // net.Conn to *link
 	open   sync.WaitGroup // connections
-	busy   atomic.Int64   // requests under way
+	busy   atomic.Int64   // requests in progress
 }
 
-// Dial returns a connection to the gRPC server for the calls of a client, by the
-// address it comes from and its TLS, nil for none.
+// Dial returns a connection to the gRPC server for a client with the given address and TLS state.
+// state is nil for a plaintext client.
 type Dial func(from net.Addr, state *tls.ConnectionState) net.Conn
 
-// NewPort returns a port for pages. secure is asked for each connection; nil for
-// no TLS. failed is told why a connection's handshake has failed. refused is told the
-// reason of each request that no call was made for, so that the gRPC server knows
-// nothing of it. complaints gets what is wrong with clients, and panics.
+// NewPort returns a Port that serves pages. secure returns the TLS configuration for each
+// connection, and is nil for plaintext. failed is notified of failed handshakes. refused receives
+// the reason for each request that is rejected before it reaches the gRPC server. complaints logs
+// client errors and panics.
 func NewPort(pages http.Handler, dial Dial, secure func() *tls.Config, failed func(from net.Addr, err error), refused func(reason string), complaints *log.Logger) *Port {
 	p := &Port{tls: secure, dial: dial}
-	pages = plain(pages, refused)
+	pages = withSecurityHeaders(pages, refused)
 	p.server = http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			p.busy.Add(1)
@@ -54,11 +54,11 @@ func NewPort(pages http.Handler, dial Dial, secure func() *tls.Config, failed fu
 		},
 		ConnState: func(c net.Conn, state http.ConnState) {
 			if state != http.StateClosed {
-				tell(c, state == http.StateActive)
+				reportBusy(c, state == http.StateActive)
 				return
 			}
 			if secured, ok := c.(*tls.Conn); ok {
-				if err := secured.Handshake(); err != nil { // it is not made again: this is how it ended
+				if err := secured.Handshake(); err != nil { // returns the earlier handshake's result
 					failed(c.RemoteAddr(), err)
 				}
 			}
@@ -71,9 +71,9 @@ func NewPort(pages http.Handler, dial Dial, secure func() *tls.Config, failed fu
 	return p
 }
 
-// tell tells the listener, if it asks for that, whether a connection is busy. One
-// that was never used is not.
-func tell(c net.Conn, busy bool) {
+// reportBusy tells the listener whether a connection is busy, if the listener tracks that. A
+// connection that was never used is idle.
+func reportBusy(c net.Conn, busy bool) {
 	if secured, ok := c.(*tls.Conn); ok {
 		c = secured.NetConn()
 	}
@@ -94,14 +94,14 @@ func (p *Port) Serve(l net.Listener) {
 	p.server.Serve(l)
 }
 
-// Stop lets requests under way finish for as long as ctx allows, then cuts them.
-// Until then others are answered too. After it returns no handler runs.
+// Stop lets in-flight requests finish for as long as ctx allows, and then aborts them. New
+// requests are still served while it waits. After it returns, no handler runs.
 func (p *Port) Stop(ctx context.Context) {
-	look := time.NewTicker(time.Millisecond) // at the network, which has no other clock
-	defer look.Stop()
+	poll := time.NewTicker(time.Millisecond) // the network runs on the real clock
+	defer poll.Stop()
 	for p.busy.Load() > 0 && ctx.Err() == nil {
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-ctx.Done():
 		}
 	}
@@ -111,8 +111,7 @@ func (p *Port) Stop(ctx context.Context) {
 	p.open.Wait()
 }
 
-// link is a client's connection, with the one to the gRPC server on which its
-// calls are made.
+// link pairs a client's HTTP connection with the gRPC connection for its calls.
 type link struct {
 	port *Port
 	from net.Addr
@@ -124,8 +123,8 @@ type link struct {
 
 type linkKey struct{}
 
-// linkOf returns the connection for the calls of a request. It closes with the
-// client's. Error: context.Canceled when that is closed already.
+// linkOf returns the gRPC connection for a request, which closes with the client's connection.
+// It returns context.Canceled if that has already closed.
 func linkOf(r *http.Request) (*grpc.ClientConn, error) {
 	k := r.Context().Value(linkKey{}).(*link)
 	k.mu.Lock()
@@ -154,30 +153,30 @@ func (k *link) close() {
 	}
 }
 
-// answer is one to a client. The handlers of this package find it below no other
-// http.ResponseWriter. It is used by pointer, as writers are: runtime/trace compares
-// them, and ends the process where it cannot.
-type answer struct {
+// responseWriter carries the refused callback to this package's handlers, which expect it to be
+// the outermost http.ResponseWriter. It must be used by pointer, because runtime/trace compares
+// writers and crashes the process on an uncomparable one.
+type responseWriter struct {
 	http.ResponseWriter
 	refused func(reason string)
 }
 
 // Unwrap is for http.ResponseController.
-func (a *answer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (a *responseWriter) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
-// plain tells browsers that answers are data: not to be run, shown in a frame of
-// another page, or kept.
-func plain(next http.Handler, refused func(reason string)) http.Handler {
+// withSecurityHeaders tells browsers to treat responses as data, which must not be executed,
+// framed by another page, or cached.
+func withSecurityHeaders(next http.Handler, refused func(reason string)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
-		http.NewResponseController(w).SetWriteDeadline(time.Time{}) // that of the request before
-		w = &answer{w, refused}
+		http.NewResponseController(w).SetWriteDeadline(time.Time{}) // clear the previous request's deadline
+		w = &responseWriter{w, refused}
 		if p := r.URL.Path; !strings.HasPrefix(p, "/") || p != "/" && path.Clean(p) != strings.TrimSuffix(p, "/") {
-			refuse(w, http.StatusNotFound, "path", "must have neither empty parts nor dots") // http.ServeMux would redirect it, by a page
+			reject(w, http.StatusNotFound, "path", "must not contain empty or dot segments") // http.ServeMux would send an HTML redirect
 			return
 		}
 		next.ServeHTTP(w, r)

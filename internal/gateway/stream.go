@@ -18,24 +18,24 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// heartbeat is how often a stream of events sends a comment, for proxies that
-// end silent connections and clients that look for dead ones.
+// heartbeat is how often an event stream sends a comment, so that proxies do not close it as idle
+// and clients can detect a dead connection.
 const heartbeat = 15 * time.Second
 
-// opening tells a client after how many milliseconds it may come back.
-const opening = "retry: 1000\n"
+// retryField tells a client how many milliseconds to wait before reconnecting.
+const retryField = "retry: 1000\n"
 
-// again is how long a watch waits before it looks for a leader again, and how long a
-// client waits at most until its answer begins.
-const again = time.Second
+// retryInterval is how long a watch waits before it looks for a leader again. It is also the
+// longest that a client waits for the response to start.
+const retryInterval = time.Second
 
-// streamed is an answer of a call with many, or how the call ended.
-type streamed struct {
+// streamResult is one message from a streaming call, or the error that ended it.
+type streamResult struct {
 	proto.Message
 	err error
 }
 
-// open begins a call with many answers.
+// open starts a server-streaming call.
 func (a *api) open(ctx context.Context, conn *grpc.ClientConn, m *method, req proto.Message) (grpc.ClientStream, error) {
 	if err := a.over(); err != nil {
 		return nil, err
@@ -44,13 +44,13 @@ func (a *api) open(ctx context.Context, conn *grpc.ClientConn, m *method, req pr
 	if err != nil {
 		return nil, err
 	}
-	if err := s.SendMsg(req); err != nil && !errors.Is(err, io.EOF) { // EOF: RecvMsg says why
+	if err := s.SendMsg(req); err != nil && !errors.Is(err, io.EOF) { // after EOF, RecvMsg returns the real error
 		return nil, err
 	}
 	return s, s.CloseSend()
 }
 
-// backup answers with a file.
+// backup streams the backup file.
 func (a *api) backup(ctx context.Context, w http.ResponseWriter, conn *grpc.ClientConn, m *method, req proto.Message) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -58,14 +58,14 @@ func (a *api) backup(ctx context.Context, w http.ResponseWriter, conn *grpc.Clie
 	if err != nil {
 		return err
 	}
-	defer extend(w) // for the end of the answer
+	defer extendDeadline(w) // for the end of the response
 	for begun := false; ; begun = true {
 		part := &pb.BackupResponse{}
 		switch err := s.RecvMsg(part); {
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil && begun:
-			panic(http.ErrAbortHandler) // so that the client sees that it is not whole
+			panic(http.ErrAbortHandler) // so that the client sees that the file is incomplete
 		case err != nil:
 			return err
 		}
@@ -76,18 +76,17 @@ func (a *api) backup(ctx context.Context, w http.ResponseWriter, conn *grpc.Clie
 	}
 }
 
-// watch answers with server-sent events. A browser's EventSource reconnects only after
-// the status 200: so that is also the answer while there is no leader, and to whatever
-// else passes.
+// watch streams server-sent events. A browser's EventSource reconnects only after status 200, so
+// watch also returns 200 while there is no leader and for other transient errors.
 func (a *api) watch(ctx context.Context, w http.ResponseWriter, conn *grpc.ClientConn, m *method, req proto.Message) error {
 	ctx, cancel := context.WithCancel(ctx)
-	defer extend(w) // for the end of the answer
+	defer extendDeadline(w) // for the end of the response
 	w.Header().Set("Content-Type", eventStream)
-	w.Header().Set("X-Accel-Buffering", "no") // nginx would keep events until it has many
+	w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx buffers the events
 
-	beat := a.clock.NewTicker(again)
+	beat := a.clock.NewTicker(retryInterval)
 	defer beat.Stop()
-	answers, gone := make(chan streamed), make(chan struct{})
+	answers, gone := make(chan streamResult), make(chan struct{})
 	var reader sync.WaitGroup
 	defer reader.Wait()
 	defer cancel()
@@ -95,7 +94,7 @@ func (a *api) watch(ctx context.Context, w http.ResponseWriter, conn *grpc.Clien
 	reader.Go(func() {
 		s, err := a.open(ctx, conn, m, req)
 		for {
-			answer := streamed{m.out.New().Interface(), err}
+			answer := streamResult{m.out.New().Interface(), err}
 			if err == nil {
 				answer.err = s.RecvMsg(answer.Message)
 			}
@@ -111,7 +110,7 @@ func (a *api) watch(ctx context.Context, w http.ResponseWriter, conn *grpc.Clien
 				return
 			}
 			select {
-			case <-a.clock.After(again):
+			case <-a.clock.After(retryInterval):
 			case <-ctx.Done():
 			}
 			s, err = a.open(ctx, conn, m, req)
@@ -120,7 +119,7 @@ func (a *api) watch(ctx context.Context, w http.ResponseWriter, conn *grpc.Clien
 	for begun := false; ; begun = true {
 		var out []byte
 		if !begun {
-			out = []byte(opening)
+			out = []byte(retryField)
 		}
 		var end error
 		select {
@@ -149,8 +148,8 @@ func (a *api) watch(ctx context.Context, w http.ResponseWriter, conn *grpc.Clien
 	}
 }
 
-// leaderless reports whether a call failed because no leader is known. A node that knows
-// one, and has not come as far as the client, says where it is.
+// leaderless reports whether a call failed because no leader is known. A node that knows the
+// leader but lags behind the client includes the leader's address in the error.
 func leaderless(err error) bool {
 	if err == nil {
 		return false
@@ -159,10 +158,10 @@ func leaderless(err error) bool {
 	return f.GetReason() == "NOT_LEADER" && f.GetMetadata()["leader"] == ""
 }
 
-// send writes a part of a stream at once. Between two parts a stream may be
-// silent for as long as it likes: HTTP/2 ends one whose deadline has passed.
+// send writes and flushes part of a stream. It then clears the deadline, because a stream may be
+// idle indefinitely and HTTP/2 would close it when the deadline passes.
 func send(w http.ResponseWriter, part []byte) error {
-	extend(w)
+	extendDeadline(w)
 	_, err := w.Write(part)
 	control := http.NewResponseController(w)
 	return cmp.Or(err, control.Flush(), control.SetWriteDeadline(time.Time{}))
@@ -170,10 +169,10 @@ func send(w http.ResponseWriter, part []byte) error {
 
 const eventStream = "text/event-stream"
 
-// lastEvent is the header of a client that comes back to a stream of events.
+// lastEvent is the header that a client sends when it reconnects to an event stream.
 const lastEvent = "Last-Event-ID"
 
-// streamType is the media type of a call with many answers; "" for one with one.
+// streamType returns the media type of a streaming method, or "" for a unary one.
 func streamType(m *method) string {
 	switch {
 	case !m.IsStreamingServer():

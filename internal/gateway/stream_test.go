@@ -23,12 +23,12 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// watched is a service whose watches have one event.
-type watched struct {
+// oneEventService is a service whose watches send one event.
+type oneEventService struct {
 	pb.UnimplementedLockServiceServer
 }
 
-func (watched) Watch(_ *pb.WatchRequest, s grpc.ServerStreamingServer[pb.WatchResponse]) error {
+func (oneEventService) Watch(_ *pb.WatchRequest, s grpc.ServerStreamingServer[pb.WatchResponse]) error {
 	if err := s.Send(&pb.WatchResponse{Revision: 7}); err != nil {
 		return err
 	}
@@ -36,26 +36,24 @@ func (watched) Watch(_ *pb.WatchRequest, s grpc.ServerStreamingServer[pb.WatchRe
 	return nil
 }
 
-// paper is an answer that tells what is written, and when the client must have
-// read it.
-type paper struct {
+// recordingWriter is an http.ResponseWriter that reports each write and each write deadline.
+type recordingWriter struct {
 	header http.Header
 	wrote  chan string
 	until  chan time.Time
 }
 
-func (p *paper) Header() http.Header                { return p.header }
-func (p *paper) WriteHeader(int)                    {}
-func (p *paper) Write(b []byte) (int, error)        { p.wrote <- string(b); return len(b), nil }
-func (p *paper) Flush()                             {}
-func (p *paper) SetWriteDeadline(t time.Time) error { p.until <- t; return nil }
+func (p *recordingWriter) Header() http.Header                { return p.header }
+func (p *recordingWriter) WriteHeader(int)                    {}
+func (p *recordingWriter) Write(b []byte) (int, error)        { p.wrote <- string(b); return len(b), nil }
+func (p *recordingWriter) Flush()                             {}
+func (p *recordingWriter) SetWriteDeadline(t time.Time) error { p.until <- t; return nil }
 
-// TestASilentStreamLives: it sends a comment now and then, and nothing ends it
-// in between.
-func TestASilentStreamLives(t *testing.T) {
+// TestIdleStreamStaysOpen checks that an idle stream sends heartbeats and has no deadline between them.
+func TestIdleStreamStaysOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := grpc.NewServer()
-		pb.RegisterLockServiceServer(server, watched{})
+		pb.RegisterLockServiceServer(server, oneEventService{})
 		inside := bound.NewHanded(&net.TCPAddr{})
 		go server.Serve(inside)
 		defer server.Stop()
@@ -69,7 +67,7 @@ func TestASilentStreamLives(t *testing.T) {
 		defer cancel()
 
 		clock := clockwork.NewFakeClock()
-		p := &paper{header: make(http.Header), wrote: make(chan string), until: make(chan time.Time)}
+		p := &recordingWriter{header: make(http.Header), wrote: make(chan string), until: make(chan time.Time)}
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
@@ -78,7 +76,7 @@ func TestASilentStreamLives(t *testing.T) {
 		part := func(has string) {
 			t.Helper()
 			if until := <-p.until; until.IsZero() {
-				t.Error("the client may take for ever to read")
+				t.Error("the write has no deadline")
 			}
 			if got := <-p.wrote; !strings.Contains(got, has) {
 				t.Errorf("%q, want %q", got, has)
@@ -87,7 +85,7 @@ func TestASilentStreamLives(t *testing.T) {
 		silent := func() {
 			t.Helper()
 			if until := <-p.until; !until.IsZero() {
-				t.Errorf("the stream may be silent until %v only", until)
+				t.Errorf("the idle stream has a deadline of %v", until)
 			}
 		}
 		part("retry: 1000\nid: 7\ndata: {")
@@ -105,14 +103,14 @@ func TestASilentStreamLives(t *testing.T) {
 	})
 }
 
-// failing is a service whose watches fail, one after the other, and then have an event.
-// Where the error is nil a watch says nothing.
-type failing struct {
+// failingService is a service whose watches fail with each of errs in turn, and then send an
+// event. A nil error makes the watch stay silent.
+type failingService struct {
 	pb.UnimplementedLockServiceServer
 	errs chan error
 }
 
-func (f failing) Watch(_ *pb.WatchRequest, s grpc.ServerStreamingServer[pb.WatchResponse]) error {
+func (f failingService) Watch(_ *pb.WatchRequest, s grpc.ServerStreamingServer[pb.WatchResponse]) error {
 	select {
 	case err := <-f.errs:
 		if err == nil {
@@ -120,13 +118,13 @@ func (f failing) Watch(_ *pb.WatchRequest, s grpc.ServerStreamingServer[pb.Watch
 		}
 		return err
 	default:
-		return watched{}.Watch(nil, s)
+		return oneEventService{}.Watch(nil, s)
 	}
 }
 
-// TestWatchesThatCannotBegin: a browser's EventSource reconnects only after the status
-// 200, so whatever passes by itself has that.
-func TestWatchesThatCannotBegin(t *testing.T) {
+// TestWatchStartupErrors checks that transient errors get status 200, because a browser's
+// EventSource reconnects only after that status.
+func TestWatchStartupErrors(t *testing.T) {
 	fails := func(code codes.Code, reason, leader string) error {
 		s, err := status.New(code, "").WithDetails(&errdetails.ErrorInfo{Reason: reason, Metadata: map[string]string{"leader": leader}})
 		if err != nil {
@@ -140,23 +138,23 @@ func TestWatchesThatCannotBegin(t *testing.T) {
 		status int
 		begins string
 	}{
-		"no leader yet":      {[]error{leaderless, leaderless}, 200, "retry: 1000\n: no leader yet\n\n: no leader yet\n\nid: 7\n"},
-		"no leader, then no": {[]error{leaderless, fails(codes.OutOfRange, "OUT_OF_RANGE", "")}, 200, "retry: 1000\n: no leader yet\n\nevent: failure\n"},
-		"a node behind":      {[]error{fails(codes.Unavailable, "NOT_LEADER", "there")}, 200, "retry: 1000\nevent: failure\n"},
-		"a log that failed":  {[]error{fails(codes.Unavailable, "LOG_FAILED", "")}, 200, "retry: 1000\nevent: failure\n"},
-		"silence":            {[]error{nil}, 200, "retry: 1000\n:\n\n:\n\n"},
-		"a wrong token":      {[]error{fails(codes.Unauthenticated, "TOKEN_UNKNOWN", "")}, 401, "{"},
-		"a wrong revision":   {[]error{fails(codes.OutOfRange, "OUT_OF_RANGE", "")}, 400, "{"},
+		"no leader yet":            {[]error{leaderless, leaderless}, 200, "retry: 1000\n: no leader yet\n\n: no leader yet\n\nid: 7\n"},
+		"no leader, then an error": {[]error{leaderless, fails(codes.OutOfRange, "OUT_OF_RANGE", "")}, 200, "retry: 1000\n: no leader yet\n\nevent: failure\n"},
+		"a lagging node":           {[]error{fails(codes.Unavailable, "NOT_LEADER", "there")}, 200, "retry: 1000\nevent: failure\n"},
+		"a log that failed":        {[]error{fails(codes.Unavailable, "LOG_FAILED", "")}, 200, "retry: 1000\nevent: failure\n"},
+		"silence":                  {[]error{nil}, 200, "retry: 1000\n:\n\n:\n\n"},
+		"an invalid token":         {[]error{fails(codes.Unauthenticated, "TOKEN_UNKNOWN", "")}, 401, "{"},
+		"an invalid revision":      {[]error{fails(codes.OutOfRange, "OUT_OF_RANGE", "")}, 400, "{"},
 	} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				service := failing{errs: make(chan error, len(try.errs))}
+				service := failingService{errs: make(chan error, len(try.errs))}
 				for _, err := range try.errs {
 					service.errs <- err
 				}
 				server := grpc.NewServer()
 				pb.RegisterLockServiceServer(server, service)
-				address, _ := servedBy(t, server, memnet.Listen)
+				address, _ := startGatewayFor(t, server, memnet.Listen)
 				resp, err := (&http.Client{Transport: &http.Transport{DialContext: memnet.DialContext, DisableKeepAlives: true}}).Get("http://" + address + "/v1/locks/watch")
 				if err != nil {
 					t.Fatal(err)
@@ -167,7 +165,7 @@ func TestWatchesThatCannotBegin(t *testing.T) {
 					t.Errorf("%d %q, %v", resp.StatusCode, begins, err)
 				}
 				if resp.StatusCode == 200 && resp.Header.Get("X-Accel-Buffering") != "no" {
-					t.Errorf("nginx would keep the events back: %v", resp.Header)
+					t.Errorf("nginx would buffer the events: %v", resp.Header)
 				}
 			})
 		})

@@ -1,4 +1,4 @@
-"""Hooks of `make openapi`: acquisitions that can be granted, and calls that end."""
+"""Hooks for `make openapi` that make acquisitions grantable and ensure that calls return."""
 
 import schemathesis
 
@@ -9,26 +9,26 @@ def before_call(context, case, kwargs):
         end_watch(case)
     body = case.body
     if isinstance(body, dict) and case.meta.generation.mode.is_negative:
-        refuse_lenient(body)
+        invalidate_lenient(body)
     if case.path != "/v1/locks/acquire" or not isinstance(body, dict) or case.meta.generation.mode.is_negative:
         return
-    body.pop("waitForever", None)  # nobody gives back what it waits for
+    body.pop("waitForever", None)  # nothing would release the lock
     body["wait"] = "10ms"
-    if len(str(body)) % 4:  # of anything else nearly all is out of bounds
+    if len(str(body)) % 4:  # nearly all unmodified requests are out of range
         for name in ("leaseId", "lowestOpenRequestId", "limit", "lockDelay", "requestId"):
             body.pop(name, None)
         body["names"], body["ttl"] = ["abc"[len(str(body)) % 3]], "200ms"
 
 
-def refuse_lenient(body):
-    """Makes wrong what the server accepts beside the document: null, and seconds as numbers."""
+def invalidate_lenient(body):
+    """Invalidates values that the server accepts but the schema omits: null and bare seconds."""
     for name, value in body.items():
         if value is None or name in ("ttl", "wait", "lockDelay", "within") and isinstance(value, (int, float)):
             body[name] = -1.5
 
 
 def end_watch(case):
-    """Asks for a revision that is to come, which is refused: events never end."""
+    """Requests a future revision, which the server rejects, because a watch would never end."""
     for values, name in ((case.query, "fromRevision"), (case.headers, "Last-Event-ID")):
         if str(values.get(name, 0)).isdecimal():
             values[name] = str(2**53 - 2)
