@@ -1,6 +1,5 @@
-// Package clienttest runs a real distlock server inside a test, on a fake
-// clock: leases expire when the test says so, renewals can be paused, and the
-// connection can be cut.
+// Package clienttest runs a real distlock server inside a test, on a fake clock. The test
+// controls when leases expire, and can pause renewals and cut connections.
 package clienttest
 
 import (
@@ -24,12 +23,11 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// Server is a distlock server in this process. Its methods may be called from
-// any goroutine.
+// Server is an in-process distlock server. Its methods are safe for concurrent use.
 type Server struct {
-	// Endpoint is where it listens, on the loopback interface.
+	// Endpoint is the loopback address on which the server listens.
 	Endpoint string
-	// Clock is the clock of the server and of the clients it makes. See Advance.
+	// Clock is shared by the server and the clients that Client returns. See Advance.
 	Clock *clockwork.FakeClock
 
 	connect func(ctx context.Context, network, address string) (net.Conn, error)
@@ -40,15 +38,15 @@ type Server struct {
 	conns  map[net.Conn]struct{}
 }
 
-// Start runs a server, in memory, until the test ends.
+// Start runs an in-memory server until the test ends.
 func Start(t testing.TB) *Server {
 	t.Helper()
 	return start(t, net.Listen, (&net.Dialer{}).DialContext)
 }
 
-// StartInBubble is Start for a test in a synctest bubble, where time stands still while
-// anybody waits for a real socket: server and clients are connected in memory. Only
-// clients that Client makes can reach the server.
+// StartInBubble is like Start, but for a test in a synctest bubble, where time cannot advance
+// while a goroutine is blocked on a real socket. It uses an in-memory network, so only the
+// clients that Client returns can reach the server.
 func StartInBubble(t testing.TB) *Server {
 	t.Helper()
 	return start(t, memnet.Listen, memnet.DialContext)
@@ -77,8 +75,8 @@ func start(t testing.TB, listen func(network, address string) (net.Listener, err
 	return &Server{Endpoint: listener.Addr().String(), Clock: clock, connect: connect, conns: make(map[net.Conn]struct{})}
 }
 
-// Client returns a client of the server on its clock, closed when the test
-// ends. Only clients made here are subject to PauseRenewals and Cut.
+// Client returns a client that uses the server and its clock, and is closed when the test
+// ends. PauseRenewals and Cut affect only clients created by this method.
 func (s *Server) Client(t testing.TB, opts ...client.Option) *client.Client {
 	t.Helper()
 	c, err := client.New([]string{s.Endpoint}, append([]client.Option{
@@ -93,25 +91,25 @@ func (s *Server) Client(t testing.TB, opts ...client.Option) *client.Client {
 	return c
 }
 
-// Advance moves the clock by d in steps small enough that nobody misses a
-// renewal, and lets server and clients act after each step.
+// Advance moves the clock forward by d, in steps small enough that no client misses a
+// renewal. It lets the server and clients run after each step.
 func (s *Server) Advance(d time.Duration) {
 	const step = 50 * time.Millisecond
 	for ; d > 0; d -= step {
 		s.Clock.Advance(min(d, step))
-		time.Sleep(2 * time.Millisecond) // meanwhile real calls get their answers over a real connection
+		time.Sleep(2 * time.Millisecond) // give in-flight calls time to complete
 	}
 }
 
-// PauseRenewals makes every renewal of the server's clients fail, as if the
-// network lost it, until ResumeRenewals.
+// PauseRenewals makes all renewals by the server's clients fail, as if the network had lost
+// them, until ResumeRenewals is called.
 func (s *Server) PauseRenewals() { s.set(func() { s.paused = true }) }
 
-// ResumeRenewals ends PauseRenewals.
+// ResumeRenewals undoes PauseRenewals.
 func (s *Server) ResumeRenewals() { s.set(func() { s.paused = false }) }
 
-// Cut breaks the connections of the server's clients and refuses new ones,
-// until Restore.
+// Cut closes the connections of the server's clients and refuses new ones until Restore is
+// called.
 func (s *Server) Cut() {
 	s.set(func() {
 		s.cut = true
@@ -122,7 +120,7 @@ func (s *Server) Cut() {
 	})
 }
 
-// Restore ends Cut.
+// Restore undoes Cut.
 func (s *Server) Restore() { s.set(func() { s.cut = false }) }
 
 func (s *Server) set(fn func()) {
@@ -177,11 +175,11 @@ func (s *Server) interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc 
 	return p, nil
 }
 
-// pausable answers a stream's renewals itself while they are paused.
+// pausable wraps a stream and fails its renewals locally while they are paused.
 type pausable struct {
 	grpc.ClientStream
 	server *Server
-	in     chan received // from the server, or made here
+	in     chan received // messages from the server, and locally generated failures
 }
 
 type received struct {
@@ -204,14 +202,14 @@ func (p *pausable) SendMsg(m any) error {
 			}})
 		}
 		if len(failed.Answers) > 0 {
-			go p.deliver(received{msg: failed}) // a client receives only once its first message is sent
+			go p.deliver(received{msg: failed}) // a client starts receiving only after it has sent its first message
 		}
 		m = out
 	}
 	return p.ClientStream.SendMsg(m)
 }
 
-// receive passes on what the server sends, until the stream ends.
+// receive forwards the server's messages until the stream ends.
 func (p *pausable) receive() {
 	for {
 		r := received{msg: &pb.MultiplexResponse{}}
@@ -222,7 +220,7 @@ func (p *pausable) receive() {
 	}
 }
 
-// deliver hands r to RecvMsg, unless the stream ends before.
+// deliver passes r to RecvMsg. It reports false if the stream ends first.
 func (p *pausable) deliver(r received) bool {
 	select {
 	case p.in <- r:

@@ -9,15 +9,15 @@ import (
 	"github.com/distlock/distlock/client/clienttest"
 )
 
-// TestStart uses a real network, as programs do that dial the server themselves.
-func TestStart(t *testing.T) { losesALock(t, clienttest.Start(t)) }
+// TestStart checks the server on a real network, which programs that dial it directly need.
+func TestStart(t *testing.T) { checkLockExpires(t, clienttest.Start(t)) }
 
 func TestStartInBubble(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { losesALock(t, clienttest.StartInBubble(t)) })
+	synctest.Test(t, func(t *testing.T) { checkLockExpires(t, clienttest.StartInBubble(t)) })
 }
 
-// losesALock lets a lock expire whose first renewal after a cut is paused.
-func losesALock(t *testing.T, s *clienttest.Server) {
+// checkLockExpires checks that a lock survives a cut and expires while renewals are paused.
+func checkLockExpires(t *testing.T, s *clienttest.Server) {
 	c := s.Client(t)
 	lock, err := c.Acquire(t.Context(), "a", client.TTL(10*time.Second))
 	if err != nil {

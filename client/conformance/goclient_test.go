@@ -17,33 +17,33 @@ import (
 
 const goClientEnv = "DISTLOCK_CONFORMANCE_GO"
 
-// command is a line that a program under test reads. Times are in seconds.
+// command is one line of input to the program under test. Times are in seconds.
 type command struct {
 	ID      int      `json:"id"`
 	Do      string   `json:"do"`
 	Name    string   `json:"name"`
 	TTL     float64  `json:"ttl"`
-	Wait    *float64 `json:"wait"`    // the bound of a wait; none without it
-	Timeout *float64 `json:"timeout"` // of the call
-	Under   string   `json:"under"`   // the lease
-	To      uint64   `json:"to"`      // the lease under which somebody waits
+	Wait    *float64 `json:"wait"`    // the longest wait; unlimited if absent
+	Timeout *float64 `json:"timeout"` // the call's timeout
+	Under   string   `json:"under"`   // the lease's name
+	To      uint64   `json:"to"`      // the lease of the handover's receiver
 	Value   string   `json:"value"`
 }
 
 func seconds(n float64) time.Duration { return time.Duration(n * float64(time.Second)) }
 
-// goProgram is the Go client's program.
+// goProgram is the program under test for the Go client.
 type goProgram struct {
 	client *client.Client
 
 	mu     sync.Mutex
 	locks  map[string]*client.Lock
 	leases map[string]*client.Lease
-	cancel map[string]context.CancelFunc // of acquisitions
-	warned map[string]bool               // names of locks
+	cancel map[string]context.CancelFunc // cancels the acquisition of each lock
+	warned map[string]bool               // by lock name
 }
 
-// goClient does the commands that come in, until none are left.
+// goClient executes the commands from in until the input ends.
 func goClient(ctx context.Context, endpoint string, in io.Reader, out io.Writer, opts ...client.Option) error {
 	p := &goProgram{
 		locks: make(map[string]*client.Lock), leases: make(map[string]*client.Lease),
@@ -85,12 +85,12 @@ func goClient(ctx context.Context, endpoint string, in io.Reader, out io.Writer,
 				a = answer{}
 			}
 			if err != nil {
-				a["error"], a["message"] = word(err), err.Error()
+				a["error"], a["message"] = errorName(err), err.Error()
 				var lost *client.LostError
 				var e *client.Error
 				if errors.As(err, &lost) {
 					a["cause"], a["by"] = lost.Cause, lost.By
-				} else if errors.As(err, &e) { // of a release, before the client has heard of the loss
+				} else if errors.As(err, &e) { // a release that ran before the client learned of the loss
 					a["cause"], a["by"] = e.Cause, e.By
 				}
 			}
@@ -131,7 +131,7 @@ func (p *goProgram) do(ctx context.Context, c command) (answer, error) {
 		return answer{"remaining": lock.Remaining().Seconds()}, nil
 	case "check":
 		return answer{"remaining": lock.Remaining().Seconds()}, lock.Err()
-	case "lost": // waits until the client says so by itself
+	case "lost": // waits until the client reports the loss
 		<-lock.Done()
 		return nil, context.Cause(lock.Context())
 	case "warned":
@@ -158,15 +158,15 @@ func (p *goProgram) do(ctx context.Context, c command) (answer, error) {
 		return nil, err
 	case "close":
 		return nil, p.client.Close()
-	case "block": // the program does nothing else for a time
+	case "block": // keeps the program busy
 		time.Sleep(seconds(c.TTL))
 		return nil, nil
 	}
 	return nil, errors.New("no such command")
 }
 
-// word names an error for scenarios.
-func word(err error) string {
+// errorName returns the name that scenarios use for an error.
+func errorName(err error) string {
 	var lost *client.LostError
 	if errors.As(err, &lost) {
 		return "lost"

@@ -16,17 +16,17 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// plain is everybody else: it asks the server itself, by single calls.
-type plain struct {
+// otherClient plays all other clients. It makes unary calls directly to the server.
+type otherClient struct {
 	ctx    context.Context
 	locks  pb.LockServiceClient
 	leases pb.LeaseServiceClient
 	group  sync.WaitGroup
 }
 
-func newPlain(t testing.TB, conn *grpc.ClientConn) *plain {
+func newOtherClient(t testing.TB, conn *grpc.ClientConn) *otherClient {
 	ctx, cancel := context.WithCancel(context.Background())
-	o := &plain{ctx: ctx, locks: pb.NewLockServiceClient(conn), leases: pb.NewLeaseServiceClient(conn)}
+	o := &otherClient{ctx: ctx, locks: pb.NewLockServiceClient(conn), leases: pb.NewLeaseServiceClient(conn)}
 	t.Cleanup(func() {
 		cancel()
 		o.group.Wait()
@@ -34,7 +34,7 @@ func newPlain(t testing.TB, conn *grpc.ClientConn) *plain {
 	return o
 }
 
-func (o *plain) begin(do string, args answer) <-chan answer {
+func (o *otherClient) begin(do string, args answer) <-chan answer {
 	done := make(chan answer, 1)
 	o.group.Go(func() {
 		a, err := o.do(do, args)
@@ -46,12 +46,12 @@ func (o *plain) begin(do string, args answer) <-chan answer {
 	return done
 }
 
-func (o *plain) do(do string, args answer) (answer, error) {
+func (o *otherClient) do(do string, args answer) (answer, error) {
 	name, _ := args["name"].(string)
 	by, _ := args["by"].(string)
 	owner, _ := args["owner"].(string)
 	if do == "acquire" {
-		// The server makes its lease, which lasts for as long as the scenario.
+		// The implicit lease lasts longer than the scenario.
 		_, err := o.locks.Acquire(o.ctx, &pb.AcquireRequest{Names: []string{name}, Owner: cmp.Or(owner, "other"), Ttl: durationpb.New(time.Hour), WaitForever: true})
 		return answer{}, err
 	}
@@ -68,7 +68,7 @@ func (o *plain) do(do string, args answer) (answer, error) {
 		return a, nil
 	}
 	if len(lock.GetHolders()) == 0 {
-		return nil, fmt.Errorf("nobody holds %s", name)
+		return nil, fmt.Errorf("%s is not held", name)
 	}
 	holder := lock.GetHolders()[0]
 	switch do {
@@ -80,7 +80,7 @@ func (o *plain) do(do string, args answer) (answer, error) {
 		within, _ := args["within"].(float64)
 		to, _ := args["to"].(uint64)
 		_, err = o.locks.Recall(o.ctx, &pb.RecallRequest{Name: name, By: by, Within: durationpb.New(seconds(within)), ToLeaseId: to})
-	case "revoke": // the lease under which it is held
+	case "revoke": // revokes the holder's lease
 		_, err = o.leases.Revoke(o.ctx, &pb.RevokeRequest{LeaseId: holder.GetLeaseId(), By: by})
 	default:
 		err = fmt.Errorf("other %s: no such command", do)
@@ -89,7 +89,7 @@ func (o *plain) do(do string, args answer) (answer, error) {
 }
 
 // waiter returns the lease under which an owner waits for a lock.
-func (o *plain) waiter(name, owner string) (uint64, error) {
+func (o *otherClient) waiter(name, owner string) (uint64, error) {
 	resp, err := o.locks.Get(o.ctx, &pb.GetRequest{Name: name})
 	for _, w := range resp.GetLock().GetWaiters() {
 		if w.GetOwner() == owner {

@@ -33,23 +33,23 @@ import (
 )
 
 var (
-	program = flag.String("program", "", "the client under test: a command with its arguments; by default the Go client's program")
-	without = flag.String("without", "fork", "what the client under test cannot do, with commas between: cancel, fork; scenarios that need it are left out")
+	program = flag.String("program", "", "command line of the client under test (default: the Go client)")
+	without = flag.String("without", "fork", "comma-separated features that the client under test lacks (cancel, fork); scenarios that need them are skipped")
 )
 
-// TestConformance plays every scenario against the client under test. The Go client plays
-// them in virtual time, but for those that only a process of its own can suffer.
+// TestConformance runs every scenario against the client under test. The Go client runs them
+// in virtual time, except for those that send signals and so need a separate process.
 func TestConformance(t *testing.T) {
 	params := testscript.Params{
 		Setup: setUp,
 		Condition: func(of string) (bool, error) {
-			if of == "virtual" { // time passes only while everybody waits
+			if of == "virtual" { // time advances only while all goroutines are blocked
 				return *program == "", nil
 			}
 			return !slices.Contains(strings.Split(*without, ","), of), nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"server": harm, "client": step("client"), "other": step("other"), "until": until, "each": each, "sleep": sleep,
+			"server": injectFault, "client": step("client"), "other": step("other"), "until": until, "each": each, "sleep": sleep,
 		},
 	}
 	files, err := filepath.Glob("scenarios/*.txt")
@@ -74,10 +74,10 @@ func TestConformance(t *testing.T) {
 	testscript.Run(t, params)
 }
 
-// signals matches a scenario that sends the client under test signals.
+// signals matches a scenario that sends signals to the client under test.
 var signals = regexp.MustCompile(`(?m)^client (stop|kill)$`)
 
-// bubble is a test in virtual time, which has no subtests of its own.
+// bubble is a test in virtual time, which cannot have subtests.
 type bubble struct{ *testing.T }
 
 // Run implements testscript.T.
@@ -89,22 +89,22 @@ func (bubble) Parallel() {}
 // Verbose implements testscript.T.
 func (bubble) Verbose() bool { return testing.Verbose() }
 
-// answer is what a program says of a command.
+// answer is a program's response to a command.
 type answer map[string]any
 
-// player does commands: the client under test, or the other one, which is simple
-// and has no faults on its way.
+// player executes commands. It is either the client under test or the other client, which
+// bypasses all faults.
 type player interface {
 	begin(do string, args answer) <-chan answer
 }
 
-// scene is what a scenario plays with.
+// scene holds a running scenario's state.
 type scene struct {
-	server *harmed
+	server *faultyServer
 	client *process
-	other  *plain
+	other  *otherClient
 
-	open map[string]<-chan answer // commands that are not answered, by player and name
+	open map[string]<-chan answer // pending commands, by player and name
 }
 
 func setUp(env *testscript.Env) error {
@@ -115,25 +115,25 @@ func setUp(env *testscript.Env) error {
 		on = nettest.Network{Listen: memnet.Listen, Dial: memnet.DialContext}
 	}
 	s := &scene{server: start(t, on), open: make(map[string]<-chan answer)}
-	s.other = newPlain(t, s.server.direct)
+	s.other = newOtherClient(t, s.server.direct)
 	if virtual {
-		s.client = within(t, s.server.endpoint(0), client.WithClock(clockwork.NewRealClock()), client.WithDialOptions(dialer(on)))
+		s.client = runInProcess(t, s.server.endpoint(0), client.WithClock(clockwork.NewRealClock()), client.WithDialOptions(dialer(on)))
 	} else {
 		var err error
 		if s.client, err = launch(t, s.server.endpoint(0)); err != nil {
 			return err
 		}
 	}
-	env.Values[playing{}] = s
-	return (<-s.client.begin("ready", answer{})).as(nil, false) // the scenario's times begin now
+	env.Values[sceneKey{}] = s
+	return (<-s.client.begin("ready", answer{})).check(nil, false) // the scenario's timing starts here
 }
 
-// playing is the key of a script's scene.
-type playing struct{}
+// sceneKey is the key under which a script stores its scene.
+type sceneKey struct{}
 
-func sceneOf(ts *testscript.TestScript) *scene { return ts.Value(playing{}).(*scene) }
+func sceneOf(ts *testscript.TestScript) *scene { return ts.Value(sceneKey{}).(*scene) }
 
-func harm(ts *testscript.TestScript, _ bool, args []string) {
+func injectFault(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(sceneOf(ts).server.do(args[0], args[1:]...))
 }
 
@@ -149,14 +149,14 @@ func step(who string) func(*testscript.TestScript, bool, []string) {
 	}
 }
 
-// until repeats a command until its answer is as expected.
+// until repeats a command until its response matches.
 func until(ts *testscript.TestScript, neg bool, args []string) {
 	for sceneOf(ts).step(neg, args) != nil {
 		time.Sleep(20 * time.Millisecond)
 	}
 }
 
-// each does a command for each number of a range, as in: each 1-100 client acquire n/%.
+// each runs a command for each number in a range, as in: each 1-100 client acquire n/%.
 func each(ts *testscript.TestScript, neg bool, args []string) {
 	var first, last int
 	if _, err := fmt.Sscanf(args[0], "%d-%d", &first, &last); err != nil {
@@ -168,11 +168,11 @@ func each(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// step does one command, as in
+// step runs one command, such as
 //
 //	client acquire job ttl=2s -> remaining<1500ms
 //
-// A command that ends in & is not waited for: the command "answer" does so later.
+// A command that ends in & runs in the background. The "answer" command waits for it.
 func (s *scene) step(neg bool, args []string) error {
 	line := strings.Join(args, " ")
 	who, do := args[0], args[1]
@@ -184,8 +184,8 @@ func (s *scene) step(neg bool, args []string) error {
 			break
 		}
 	}
-	beside := len(args) > 0 && args[len(args)-1] == "&"
-	if beside {
+	background := len(args) > 0 && args[len(args)-1] == "&"
+	if background {
 		args = args[:len(args)-1]
 	}
 	options := answer{}
@@ -213,18 +213,18 @@ func (s *scene) step(neg bool, args []string) error {
 		}
 		answered = by.begin(do, options)
 	}
-	if beside {
+	if background {
 		s.open[who+name] = answered
 		return nil
 	}
 	a := <-answered
-	if err := a.as(expected, neg); err != nil {
+	if err := a.check(expected, neg); err != nil {
 		return fmt.Errorf("%s: %w: %v", line, err, a)
 	}
 	return nil
 }
 
-// value reads a time as its seconds, and a number as it is.
+// value parses a number, or a duration as seconds. It returns other text unchanged.
 func value(text string) any {
 	if n, err := strconv.ParseFloat(text, 64); err == nil {
 		return n
@@ -237,15 +237,15 @@ func value(text string) any {
 
 var expectation = regexp.MustCompile(`^(\w+)(=|<|>)(.*)$`)
 
-// as compares an answer with what is expected.
-func (a answer) as(expected []string, fails bool) error {
+// check compares a response with the expectations.
+func (a answer) check(expected []string, fails bool) error {
 	if failed := a["error"] != nil; failed != fails {
-		return errors.New("it should be otherwise")
+		return errors.New("unexpected success or failure")
 	}
 	for _, e := range expected {
 		m := expectation.FindStringSubmatch(e)
 		if m == nil {
-			return fmt.Errorf("%q expects nothing", e)
+			return fmt.Errorf("invalid expectation %q", e)
 		}
 		got, wanted := a[m[1]], value(m[3])
 		ok := fmt.Sprint(got) == fmt.Sprint(wanted)
@@ -296,18 +296,18 @@ func launch(t testing.TB, endpoint string) (*process, error) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		p.hear(t, out)
+		p.readResponses(t, out)
 	}()
 	t.Cleanup(func() {
-		syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) // with what it has forked
+		syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) // kill its children too
 		<-ended
 		p.cmd.Wait()
 	})
 	return p, nil
 }
 
-// within plays the Go client's program in this process.
-func within(t testing.TB, endpoint string, opts ...client.Option) *process {
+// runInProcess runs the Go client's program in this process.
+func runInProcess(t testing.TB, endpoint string, opts ...client.Option) *process {
 	in, stdin := io.Pipe()
 	stdout, out := io.Pipe()
 	p := &process{stdin: stdin, open: make(map[int]chan answer)}
@@ -318,7 +318,7 @@ func within(t testing.TB, endpoint string, opts ...client.Option) *process {
 		}
 		out.Close()
 	})
-	group.Go(func() { p.hear(t, stdout) })
+	group.Go(func() { p.readResponses(t, stdout) })
 	t.Cleanup(func() {
 		stdin.Close()
 		group.Wait()
@@ -326,13 +326,13 @@ func within(t testing.TB, endpoint string, opts ...client.Option) *process {
 	return p
 }
 
-// hear passes on what the client under test answers, until it ends.
-func (p *process) hear(t testing.TB, out io.Reader) {
+// readResponses dispatches the program's responses until it exits.
+func (p *process) readResponses(t testing.TB, out io.Reader) {
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
 		var a answer
 		if err := json.Unmarshal(lines.Bytes(), &a); err != nil {
-			t.Errorf("the client under test said %q", lines.Text())
+			t.Errorf("the client under test printed invalid JSON: %q", lines.Text())
 			continue
 		}
 		id, _ := a["id"].(float64)
@@ -347,12 +347,12 @@ func (p *process) hear(t testing.TB, out io.Reader) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, answered := range p.open {
-		answered <- answer{"error": "the client under test has ended"}
+		answered <- answer{"error": "the client under test has exited"}
 	}
 	clear(p.open)
 }
 
-// begin sends a command, or does to the process what it cannot do itself.
+// begin sends a command to the program, or sends it a signal or closes its input.
 func (p *process) begin(do string, args answer) <-chan answer {
 	done := make(chan answer, 1)
 	signals := map[string]syscall.Signal{"stop": syscall.SIGSTOP, "continue": syscall.SIGCONT, "kill": syscall.SIGKILL}
@@ -394,7 +394,7 @@ func TestMain(m *testing.M) {
 	chosen := false
 	flag.Visit(func(f *flag.Flag) { chosen = chosen || f.Name == "test.parallel" })
 	if !chosen {
-		flag.Set("test.parallel", "12") // most of the time they wait
+		flag.Set("test.parallel", "12") // the scenarios mostly sleep
 	}
 	os.Exit(m.Run())
 }

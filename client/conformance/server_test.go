@@ -28,33 +28,32 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// harmed is a real server that can be reached by two endpoints, as if it were two
-// members of a cluster, of which one leads. Connections and operations on the way
-// to it suffer what a scenario says.
-type harmed struct {
-	direct  *grpc.ClientConn // without faults
-	members [2]string        // the addresses of the endpoints, before the network
+// faultyServer is a real server behind two endpoints, which act as two cluster members, one of
+// them the leader. It applies a scenario's faults to connections and operations.
+type faultyServer struct {
+	direct  *grpc.ClientConn // bypasses the faults
+	members [2]string        // the endpoints' real addresses, behind the faulty network
 	net     *nettest.Faulty
 
 	mu     sync.Mutex
-	faults map[string]fault // by operation, as the stream's protocol names them
+	faults map[string]fault // by operation name in the stream protocol
 	mended chan struct{}    // closed by mend
-	ends   time.Duration    // each call is ended after it; 0 for never
+	ends   time.Duration    // each call is reset after this long; 0 for never
 	leader int
 }
 
-// fault is what happens to each operation of a kind.
+// fault describes what happens to every operation of one kind.
 type fault struct {
-	refused bool // it is not done
-	lost    bool // it is done, and its connection breaks before the answer; only once
-	doubted bool // it is done, and the answer is that the time for it was up
-	held    bool // its answer comes when the fault is mended
+	refused bool // it is rejected without being executed
+	lost    bool // it is executed, but the connection breaks before the response; happens once
+	doubted bool // it is executed, but the response reports a timeout
+	held    bool // its response is withheld until mend
 	delay   time.Duration
 }
 
 // start runs a server on a network until the test ends.
-func start(t testing.TB, on nettest.Network) *harmed {
-	h := &harmed{faults: make(map[string]fault), mended: make(chan struct{})}
+func start(t testing.TB, on nettest.Network) *faultyServer {
+	h := &faultyServer{faults: make(map[string]fault), mended: make(chan struct{})}
 	l := listen(t, on)
 	s, err := server.New(server.Config{Listener: l, InMemory: true, DrainTimeout: time.Second, Clock: clockwork.NewRealClock()})
 	if err != nil {
@@ -75,7 +74,7 @@ func start(t testing.TB, on nettest.Network) *harmed {
 	for i := range h.members {
 		l := listen(t, on)
 		h.members[i] = l.Addr().String()
-		member := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, call grpc.ServerStream) error { return h.carry(i, call) }))
+		member := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, call grpc.ServerStream) error { return h.proxy(i, call) }))
 		group.Go(func() { member.Serve(l) })
 		t.Cleanup(member.Stop)
 	}
@@ -83,7 +82,7 @@ func start(t testing.TB, on nettest.Network) *harmed {
 	return h
 }
 
-// dialer makes connections on a network.
+// dialer returns a dial option for the given network.
 func dialer(on nettest.Network) grpc.DialOption {
 	return grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return on.Dial(ctx, "tcp", address) })
 }
@@ -96,16 +95,16 @@ func listen(t testing.TB, on nettest.Network) net.Listener {
 	return l
 }
 
-// endpoint is where a client under test finds a member.
-func (h *harmed) endpoint(member int) string { return h.net.Address(h.members[member]) }
+// endpoint returns the address at which the client under test reaches a member.
+func (h *faultyServer) endpoint(member int) string { return h.net.Address(h.members[member]) }
 
-// do does harm, or mends it.
-func (h *harmed) do(harm string, args ...string) error {
+// do injects a fault, or removes all faults.
+func (h *faultyServer) do(harm string, args ...string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	change := func(fn func(*fault)) error {
 		if len(args) == 0 {
-			return fmt.Errorf("server %s: which operation?", harm)
+			return fmt.Errorf("server %s: missing operation name", harm)
 		}
 		f := h.faults[args[0]]
 		fn(&f)
@@ -127,11 +126,11 @@ func (h *harmed) do(harm string, args ...string) error {
 			return err
 		}
 		return change(func(f *fault) { f.delay = d })
-	case "end": // as a proxy does that bounds the time of a call
+	case "end": // like a proxy that limits the duration of calls
 		d, err := time.ParseDuration(args[len(args)-1])
 		h.ends = d
 		return err
-	case "fail-over": // the other member leads, and all connections break
+	case "fail-over": // the other member becomes the leader, and all connections break
 		h.leader = 1 - h.leader
 		h.net.Reset()
 	case "cut":
@@ -152,13 +151,13 @@ func (h *harmed) do(harm string, args ...string) error {
 		close(h.mended)
 		h.mended = make(chan struct{})
 	default:
-		return fmt.Errorf("server %s: no such harm", harm)
+		return fmt.Errorf("server %s: no such fault", harm)
 	}
 	return nil
 }
 
-// carry passes a call on to the server.
-func (h *harmed) carry(member int, in grpc.ServerStream) error {
+// proxy forwards a call to the server.
+func (h *faultyServer) proxy(member int, in grpc.ServerStream) error {
 	method, _ := grpc.Method(in.Context())
 	h.mu.Lock()
 	leads, leader, ends := member == h.leader, h.endpoint(h.leader), h.ends
@@ -175,7 +174,7 @@ func (h *harmed) carry(member int, in grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
-	c := &call{harmed: h, in: in, out: out, kinds: make(map[uint64]string)}
+	c := &call{faultyServer: h, in: in, out: out, kinds: make(map[uint64]string)}
 	if !strings.HasSuffix(method, "/Multiplex") {
 		c.kind = snake(path.Base(method))
 	}
@@ -183,12 +182,12 @@ func (h *harmed) carry(member int, in grpc.ServerStream) error {
 		return refusal(codes.Unavailable, "STOPPING", "")
 	}
 	ended := make(chan error, 3)
-	go func() { ended <- c.ask() }()
-	go func() { ended <- c.answer() }()
+	go func() { ended <- c.forwardRequests() }()
+	go func() { ended <- c.forwardResponses() }()
 	for {
 		select {
 		case err := <-ended:
-			if err == errAsked {
+			if err == errRequestsDone {
 				continue
 			}
 			return err
@@ -198,29 +197,29 @@ func (h *harmed) carry(member int, in grpc.ServerStream) error {
 	}
 }
 
-// errAsked says that a client has nothing more to ask.
-var errAsked = errors.New("all is asked")
+// errRequestsDone means that the client has finished sending.
+var errRequestsDone = errors.New("the client has finished sending")
 
-// call is a call on its way, or a stream of operations.
+// call is a unary call or a stream that is being proxied.
 type call struct {
-	*harmed
+	*faultyServer
 	in   grpc.ServerStream
 	out  grpc.ClientStream
-	kind string // of a single call
+	kind string // the operation name of a unary call; "" for a stream
 
 	mu    sync.Mutex        // held while sending to the client
-	kinds map[uint64]string // of operations on a stream
+	kinds map[uint64]string // operation names on a stream, by ID
 }
 
-// ask passes on what the client asks. An Empty carries any message, as fields that
-// it does not know.
-func (c *call) ask() error {
+// forwardRequests forwards the client's messages. An Empty can carry any message, as unknown
+// fields.
+func (c *call) forwardRequests() error {
 	for {
 		if c.kind != "" {
 			m := new(emptypb.Empty)
 			if err := c.in.RecvMsg(m); err != nil {
 				c.out.CloseSend()
-				return errAsked
+				return errRequestsDone
 			}
 			c.out.SendMsg(m)
 			continue
@@ -228,7 +227,7 @@ func (c *call) ask() error {
 		m, on, refused := new(pb.MultiplexRequest), new(pb.MultiplexRequest), new(pb.MultiplexResponse)
 		if err := c.in.RecvMsg(m); err != nil {
 			c.out.CloseSend()
-			return errAsked
+			return errRequestsDone
 		}
 		c.mu.Lock()
 		for _, op := range m.GetOperations() {
@@ -251,8 +250,8 @@ func (c *call) ask() error {
 	}
 }
 
-// answer passes on what the server answers, until the call ends.
-func (c *call) answer() error {
+// forwardResponses forwards the server's messages until the call ends.
+func (c *call) forwardResponses() error {
 	for {
 		var m proto.Message = new(emptypb.Empty)
 		kinds := []string{c.kind}
@@ -261,7 +260,7 @@ func (c *call) answer() error {
 		}
 		if err := c.out.RecvMsg(m); err != nil {
 			if c.kind != "" {
-				if lost := c.suffer(kinds); lost != nil {
+				if lost := c.applyFaults(kinds); lost != nil {
 					return lost
 				}
 			}
@@ -285,9 +284,9 @@ func (c *call) answer() error {
 				delete(c.kinds, a.GetId())
 			}
 			c.mu.Unlock()
-			go func() { // a late answer holds up no other
-				if c.suffer(kinds) != nil {
-					return // with the connection
+			go func() { // a delayed response must not block the others
+				if c.applyFaults(kinds) != nil {
+					return // the response is lost with the connection
 				}
 				c.mu.Lock()
 				defer c.mu.Unlock()
@@ -295,27 +294,27 @@ func (c *call) answer() error {
 			}()
 			continue
 		}
-		if err := c.suffer(kinds); err != nil {
+		if err := c.applyFaults(kinds); err != nil {
 			return err
 		}
 		c.in.SendMsg(m)
 	}
 }
 
-// suffer does to an answer what its operations' faults say. Its error ends the call.
-func (c *call) suffer(kinds []string) error {
+// applyFaults applies the faults of the given operations to a response. An error ends the call.
+func (c *call) applyFaults(kinds []string) error {
 	for _, kind := range kinds {
 		f := c.faultOf(kind)
-		c.harmed.mu.Lock()
+		c.faultyServer.mu.Lock()
 		mended := c.mended
 		if f.lost {
 			f.lost = false
 			c.faults[kind] = f
-			c.harmed.mu.Unlock()
+			c.faultyServer.mu.Unlock()
 			c.net.Reset()
 			return status.Error(codes.Unavailable, "the connection was lost")
 		}
-		c.harmed.mu.Unlock()
+		c.faultyServer.mu.Unlock()
 		if f.held {
 			select {
 			case <-mended:
@@ -330,7 +329,7 @@ func (c *call) suffer(kinds []string) error {
 	return nil
 }
 
-func (h *harmed) faultOf(kind string) fault {
+func (h *faultyServer) faultOf(kind string) fault {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.faults[kind]
@@ -348,7 +347,7 @@ func refusal(code codes.Code, reason, leader string) error {
 	return s.Err()
 }
 
-// snake turns KeepAlive into keep_alive.
+// snake converts a name such as KeepAlive to keep_alive.
 func snake(name string) string {
 	var b strings.Builder
 	for i, r := range name {
