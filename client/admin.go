@@ -16,14 +16,14 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// Admin has the operations for operators: on any lease or hold, by number and
-// whoever made it, and on the cluster. It is safe for concurrent use.
+// Admin provides operator commands. They act on the cluster, or on any lease or hold
+// regardless of which client created it. Admin is safe for concurrent use.
 type Admin struct{ c *Client }
 
-// Admin returns the client's administration.
+// Admin returns the operator commands for this client.
 func (c *Client) Admin() Admin { return Admin{c} }
 
-// Grant makes a lease that nobody keeps alive yet, and returns its id.
+// Grant creates a lease and returns its ID. The client does not renew the lease.
 func (a Admin) Grant(ctx context.Context, ttl time.Duration, opts ...GrantOption) (id uint64, err error) {
 	err = a.c.grant(ctx, ttl, opts, func(made uint64, _ *cluster, _ time.Duration) error {
 		id = made
@@ -32,15 +32,18 @@ func (a Admin) Grant(ctx context.Context, ttl time.Duration, opts ...GrantOption
 	return id, err
 }
 
-// Release gives back a hold by name and token, whoever acquired it.
+// Release releases the hold with the given lock name and token, regardless of which client
+// acquired it.
 func (a Admin) Release(ctx context.Context, name string, token fence.Token) error {
 	_, err := a.c.conns.do(ctx, releaseOperation(0, name, token))
 	return err
 }
 
-// ForceRelease breaks the hold with token on a lock, or every hold when token
-// is 0. The holder is shown by; "" means the client's owner. Without a token it is
-// not repeated once a server may have done it: the error is ErrUnavailable then.
+// ForceRelease breaks the hold with the given token, or every hold on the lock if token is
+// 0. The holder sees by as the name of the caller; "" means the client's owner.
+//
+// If token is 0 and a server may already have executed the request, ForceRelease returns
+// ErrUnavailable instead of retrying, because a retry could hit a later holder.
 func (a Admin) ForceRelease(ctx context.Context, name string, token fence.Token, by string) error {
 	_, err := a.c.conns.do(ctx, &pb.Operation{Call: &pb.Operation_ForceRelease{
 		ForceRelease: &pb.ForceReleaseRequest{Name: name, Token: uint64(token), By: cmp.Or(by, a.c.owner)},
@@ -48,24 +51,23 @@ func (a Admin) ForceRelease(ctx context.Context, name string, token fence.Token,
 	return err
 }
 
-// Lease returns a lease. Errors: ErrLeaseGone.
+// Lease returns the lease with the given ID, or ErrLeaseGone if there is none.
 func (a Admin) Lease(ctx context.Context, id uint64, opts ...ReadOption) (LeaseInfo, error) {
 	resp, err := invoke(ctx, &a.c.conns, (*connection).leases, pb.LeaseServiceClient.Get, &pb.GetLeaseRequest{LeaseId: id, Consistency: consistency(opts)})
 	return leaseInfo(resp.GetLease()), err
 }
 
-// Leases returns all leases in order of id.
+// Leases returns all leases, ordered by ID.
 func (a Admin) Leases(ctx context.Context, opts ...ReadOption) iter.Seq2[LeaseInfo, error] {
 	return pages(func(token string) ([]LeaseInfo, string, error) {
 		req := &pb.ListLeasesRequest{PageSize: pageSize, PageToken: token, Consistency: consistency(opts)}
 		resp, err := invoke(ctx, &a.c.conns, (*connection).leases, pb.LeaseServiceClient.List, req)
-		return each(resp.GetLeases(), leaseInfo), resp.GetNextPageToken(), err
+		return mapSlice(resp.GetLeases(), leaseInfo), resp.GetNextPageToken(), err
 	})
 }
 
-// KeepAlive renews leases once and returns the TTL of each, counted from the
-// server's receipt. If a lease is gone, the error is that of the first such
-// lease.
+// KeepAlive renews the given leases once and returns their TTLs, which count from when the
+// server received the request. If any leases are gone, it returns the error for the first.
 func (a Admin) KeepAlive(ctx context.Context, ids ...uint64) ([]time.Duration, error) {
 	answer, err := a.c.conns.do(ctx, keepAliveOperation(&pb.KeepAliveRequest{LeaseIds: ids, Recalls: true}))
 	if err != nil {
@@ -84,28 +86,28 @@ func (a Admin) KeepAlive(ctx context.Context, ids ...uint64) ([]time.Duration, e
 
 func goneError(p *pb.Problem) error {
 	e := &Error{Reason: p.GetReason(), Code: codes.NotFound}
-	e.problem(p)
+	e.setProblem(p)
 	lost := &LostError{Cause: e.Cause, By: e.By, ByPrincipal: e.ByPrincipal, LeaseID: e.LeaseID}
 	if e.Message = lost.Error(); e.Cause == "" {
-		e.Message = "there is no such lease"
+		e.Message = "lease not found"
 	}
 	return e
 }
 
-// Revoke ends a lease; its holds are lost. The holder is shown by; "" means the
-// client's owner.
+// Revoke ends a lease, and all holds under it are lost. The holder sees by as the name of
+// the caller; "" means the client's owner.
 func (a Admin) Revoke(ctx context.Context, id uint64, by string) error {
 	_, err := a.c.conns.do(ctx, revokeOperation(id, cmp.Or(by, a.c.owner)))
 	return err
 }
 
-// Status returns the state of the server that knows most of all endpoints: one whose
-// disk hangs, or that is cut off, may not know who leads. It asks all at once. When one
-// has answered, it waits for the others for up to a second.
+// Status queries all endpoints concurrently and returns the most up-to-date status, because
+// a server that is partitioned or has a stalled disk may not know the current leader. After
+// the first response, it waits up to a second for the others.
 func (a Admin) Status(ctx context.Context) (best Status, err error) {
 	err = a.c.conns.call(ctx, func(ctx context.Context, first *connection) error {
 		conns, _ := a.c.conns.all()
-		if !slices.Contains(conns, first) { // it was dropped meanwhile
+		if !slices.Contains(conns, first) { // it has been dropped since
 			conns = append(conns, first)
 		}
 		ctx, cancel := context.WithCancel(ctx)
@@ -122,7 +124,7 @@ func (a Admin) Status(ctx context.Context) (best Status, err error) {
 				answers <- answer{conn, statusOf(r), err}
 			}()
 		}
-		var failed error // that of the first
+		var failed error // the error from the first connection
 		var enough <-chan time.Time
 		for range conns {
 			select {
@@ -154,7 +156,7 @@ func statusOf(r *pb.StatusResponse) Status {
 		Term: r.GetTerm(), Revision: r.GetRevision(), LastToken: fence.Token(r.GetLastToken()),
 		Leases: r.GetLeases(), Locks: r.GetLocks(), Waiters: r.GetWaiters(), InMemory: r.GetInMemory(),
 		StartedAt: timeOf(r.GetStartedAt()), Level: r.GetLevel(),
-		Members: each(r.GetMembers(), func(m *pb.Member) Member {
+		Members: mapSlice(r.GetMembers(), func(m *pb.Member) Member {
 			return Member{
 				ID: m.GetId(), ClientAddress: m.GetClientAddress(), PeerAddress: m.GetPeerAddress(), Role: m.GetRole(),
 				Leader: m.GetLeader(), Healthy: m.GetHealthy(), AppliedIndex: m.GetAppliedIndex(), Incarnation: m.GetIncarnation(), Version: m.GetVersion(),
@@ -162,7 +164,7 @@ func statusOf(r *pb.StatusResponse) Status {
 			}
 		}),
 	}
-	s.Terms = each(r.GetTerms(), func(t *pb.Term) Term {
+	s.Terms = mapSlice(r.GetTerms(), func(t *pb.Term) Term {
 		return Term{Term: t.GetTerm(), Leader: t.GetLeader(), SeenAt: timeOf(t.GetSeenAt())}
 	})
 	if x := r.GetRestored(); x != nil {
@@ -174,9 +176,9 @@ func statusOf(r *pb.StatusResponse) Status {
 	return s
 }
 
-// Health returns how the server that answers fares, with the digest of its state
-// after a log entry, or after its last one for 0. Errors: ErrDenied; a server of an
-// older build has the code codes.Unimplemented.
+// Health returns the health of the responding server, including the digest of its state as
+// of log entry digestIndex, or as of its last entry if digestIndex is 0. Errors include
+// ErrDenied. An older server returns an *Error with the code codes.Unimplemented.
 func (a Admin) Health(ctx context.Context, digestIndex uint64) (Health, error) {
 	r, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.Health, &pb.HealthRequest{DigestIndex: digestIndex})
 	return healthOf(r), err
@@ -185,8 +187,8 @@ func (a Admin) Health(ctx context.Context, digestIndex uint64) (Health, error) {
 func healthOf(r *pb.HealthResponse) Health {
 	h := Health{
 		NodeID: r.GetNodeId(), Time: timeOf(r.GetTime()), DiskTrouble: r.GetDiskTrouble(), Digest: r.GetDigest(), DigestIndex: r.GetDigestIndex(), DigestBegun: r.GetDigestBegun(),
-		Usage: each(r.GetUsage(), func(u *pb.Usage) Usage { return Usage{Of: u.GetOf(), Used: u.GetUsed(), Most: u.GetMost()} }),
-		Certificates: each(r.GetCertificates(), func(c *pb.Certificate) ShownCertificate {
+		Usage: mapSlice(r.GetUsage(), func(u *pb.Usage) Usage { return Usage{Of: u.GetOf(), Used: u.GetUsed(), Most: u.GetMost()} }),
+		Certificates: mapSlice(r.GetCertificates(), func(c *pb.Certificate) ShownCertificate {
 			return ShownCertificate{To: c.GetTo(), Ends: timeOf(c.GetEnds())}
 		}),
 	}
@@ -199,39 +201,38 @@ func healthOf(r *pb.HealthResponse) Health {
 	return h
 }
 
-// WhoAmI returns who this client has been found to be, and what the policy of the
-// server that answers allows it.
+// WhoAmI returns this client's authenticated principal and its permissions under the
+// responding server's policy.
 func (a Admin) WhoAmI(ctx context.Context) (Identity, error) {
 	r, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.WhoAmI, &pb.WhoAmIRequest{})
-	return Identity{Principal: r.GetPrincipal(), Allowed: each(r.GetAllowed(), func(p *pb.Allowed) Allowed {
+	return Identity{Principal: r.GetPrincipal(), Allowed: mapSlice(r.GetAllowed(), func(p *pb.Allowed) Allowed {
 		return Allowed{Verb: p.GetVerb(), Name: p.GetName(), Prefix: p.GetPrefix()}
 	})}, err
 }
 
-// AddMember makes a node that waits to join a learner of the cluster, or
-// records the new peer address of a stopped member. Errors: ErrMembership.
+// AddMember adds a node that is waiting to join the cluster as a learner, or records the
+// new peer address of a stopped member. Errors include ErrMembership.
 func (a Admin) AddMember(ctx context.Context, id, peerAddress string) error {
 	_, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.AddMember, &pb.AddMemberRequest{Id: id, PeerAddress: peerAddress})
 	return err
 }
 
-// PromoteMember makes a learner that has caught up a voter. Errors:
-// ErrMembership.
+// PromoteMember promotes a caught-up learner to a voter. Errors include ErrMembership.
 func (a Admin) PromoteMember(ctx context.Context, id string) error {
 	_, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.PromoteMember, &pb.PromoteMemberRequest{Id: id})
 	return err
 }
 
-// RemoveMember removes a node from the cluster. Errors: ErrMembership.
+// RemoveMember removes a node from the cluster. Errors include ErrMembership.
 func (a Admin) RemoveMember(ctx context.Context, id string) error {
 	_, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.RemoveMember, &pb.RemoveMemberRequest{Id: id})
 	return err
 }
 
-// TransferLeadership makes another voter the leader, id or, when id is "", the
-// voter that has caught up furthest, and returns the leader's id. The voter is
-// chosen once, before the first request, so that a repeat after a lost answer
-// does not move the leadership again. Errors: ErrMembership.
+// TransferLeadership transfers leadership to the voter id and returns the leader's ID. If
+// id is "", it picks the most up-to-date voter. It picks only once, before the first
+// attempt, so that a retry after a lost response does not move leadership again. Errors
+// include ErrMembership.
 func (a Admin) TransferLeadership(ctx context.Context, id string) (leader string, err error) {
 	if id == "" {
 		s, err := a.Status(ctx)
@@ -244,8 +245,8 @@ func (a Admin) TransferLeadership(ctx context.Context, id string) (leader string
 	return r.GetLeader(), err
 }
 
-// successor returns the healthy voter, other than the leader, that has caught
-// up furthest; "" when there is none, or no leader: the server then says so.
+// successor returns the most up-to-date healthy voter other than the leader. It returns ""
+// if there is no such voter or no leader, which leaves the server to report the error.
 func successor(s Status) string {
 	var best Member
 	for _, m := range s.Members {
@@ -256,8 +257,8 @@ func successor(s Status) string {
 	return best.ID
 }
 
-// Backup writes a backup of everything to w, as of a moment after the call
-// began. When it fails, w has an incomplete backup that cannot be restored.
+// Backup writes a full backup to w, taken at some point after the call began. If it fails,
+// w contains an incomplete backup that cannot be restored.
 func (a Admin) Backup(ctx context.Context, w io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -279,14 +280,14 @@ func (a Admin) Backup(ctx context.Context, w io.Writer) error {
 	}
 	for r := first; err == nil; r, err = stream.Recv() {
 		if _, err := w.Write(r.GetChunk()); err != nil {
-			return &Error{Code: codes.Aborted, Message: "the backup cannot be written: " + err.Error()}
+			return &Error{Code: codes.Aborted, Message: "failed to write the backup: " + err.Error()}
 		}
 	}
 	switch {
 	case errors.Is(err, io.EOF):
 		return nil
 	case first != nil:
-		return &Error{Code: codes.Aborted, Message: "the backup broke off: " + toError(err).Message}
+		return &Error{Code: codes.Aborted, Message: "the backup was interrupted: " + toError(err).Message}
 	}
 	return err
 }

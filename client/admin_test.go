@@ -22,14 +22,14 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// says is a server that knows one thing, or nothing.
-type says struct {
+// statusStub is a server that returns a fixed status, fails, or hangs.
+type statusStub struct {
 	pb.UnimplementedClusterServiceServer
 	*pb.StatusResponse
 	hangs bool
 }
 
-func (s says) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
+func (s statusStub) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	if s.hangs {
 		<-ctx.Done()
 	}
@@ -39,27 +39,27 @@ func (s says) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusRespon
 	return s.StatusResponse, nil
 }
 
-// TestStatusIsThatOfWhoKnowsMost: a member whose disk hangs answers first, and has
-// not heard of the new leader.
-func TestStatusIsThatOfWhoKnowsMost(t *testing.T) {
+// TestStatusReturnsNewestResponse checks that Status ignores a member that responds first
+// but does not know the new leader, as happens when its disk stalls.
+func TestStatusReturnsNewestResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		statusOfN3(t, []says{
+		checkStatusIsFromN3(t, []statusStub{
 			{StatusResponse: &pb.StatusResponse{NodeId: "n1", Term: 2}}, {}, {StatusResponse: &pb.StatusResponse{NodeId: "n2", Term: 3}},
 			{StatusResponse: &pb.StatusResponse{NodeId: "n3", Term: 3, Leader: "n3"}}, {StatusResponse: &pb.StatusResponse{NodeId: "n4", Term: 2, Leader: "n1"}},
 		})
 	})
 }
 
-// TestStatusDoesNotWaitForOne: the first server that is asked hangs for as long as the
-// call may take.
-func TestStatusDoesNotWaitForOne(t *testing.T) {
+// TestStatusDoesNotWaitForHungServer checks that Status succeeds when the first server hangs
+// for the whole call.
+func TestStatusDoesNotWaitForHungServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		statusOfN3(t, []says{{hangs: true}, {StatusResponse: &pb.StatusResponse{NodeId: "n3", Term: 3, Leader: "n3"}}})
+		checkStatusIsFromN3(t, []statusStub{{hangs: true}, {StatusResponse: &pb.StatusResponse{NodeId: "n3", Term: 3, Leader: "n3"}}})
 	})
 }
 
-// statusOfN3 checks that n3's answer is the one that counts.
-func statusOfN3(t *testing.T, servers []says) {
+// checkStatusIsFromN3 checks that Status returns n3's response.
+func checkStatusIsFromN3(t *testing.T, servers []statusStub) {
 	t.Helper()
 	var endpoints []string
 	for _, s := range servers {
@@ -83,9 +83,9 @@ func statusOfN3(t *testing.T, servers []says) {
 	}
 }
 
-// TestABreakHitsNobodyLater: a client does not repeat what it asks of whoever holds a
-// lock once that may have been done: somebody else may hold it by then.
-func TestABreakHitsNobodyLater(t *testing.T) {
+// TestTokenlessBreakIsNotRetried checks that the client does not retry a force-release or
+// recall without a token once it may have been executed, because the holder may have changed.
+func TestTokenlessBreakIsNotRetried(t *testing.T) {
 	for what, ask := range map[string]func(context.Context, *client.Client, fence.Token) error{
 		"force": func(ctx context.Context, c *client.Client, token fence.Token) error {
 			return c.Admin().ForceRelease(ctx, "a", token, "")
@@ -102,12 +102,12 @@ func TestABreakHitsNobodyLater(t *testing.T) {
 					first := acquire(t, other, "a")
 					var next *client.Lock
 					var lost atomic.Bool
-					lose := func() { // the answer, after which the next one holds the lock
+					lose := func() { // the response is lost, and the lock passes to the next holder
 						first.Release(t.Context())
 						next = acquire(t, other, "a")
 						lost.Store(true)
 					}
-					c := s.Client(t, way(unary,
+					c := s.Client(t, withUnaryIf(unary,
 						onCalls(func(ctx context.Context, method string, call func(context.Context) error) error {
 							if err := call(ctx); err != nil || lost.Load() || !unary || strings.HasSuffix(method, "/Status") {
 								return err
@@ -121,13 +121,13 @@ func TestABreakHitsNobodyLater(t *testing.T) {
 								a.Result = failure(codes.Unavailable, "OUTCOME_UNKNOWN").GetResult()
 							}
 						}}).option())...)
-					if err := ask(t.Context(), c, 0); !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), "may have been done") {
+					if err := ask(t.Context(), c, 0); !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), "outcome is unknown") {
 						t.Errorf("%v", err)
 					}
 					if _, recalled := next.Recall(); next.Err() != nil || recalled {
 						t.Errorf("the next holder: %v, recalled %v", next.Err(), recalled)
 					}
-					// With a token a repeat can hit nobody else.
+					// With a token, a retry cannot affect another holder.
 					lost.Store(false)
 					first = next
 					if err := ask(t.Context(), c, first.Token()); err != nil && !errors.Is(err, client.ErrNotHeld) {
@@ -142,16 +142,16 @@ func TestABreakHitsNobodyLater(t *testing.T) {
 	}
 }
 
-// TestABreakGoesToTheNextServer when there is no connection to the first one, which so has
-// done nothing.
-func TestABreakGoesToTheNextServer(t *testing.T) {
+// TestTokenlessBreakFailsOverIfUnsent checks that a force-release without a token goes to the
+// next server if the client could not connect to the first, which cannot have executed it.
+func TestTokenlessBreakFailsOverIfUnsent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		there := startCluster(t)
 		for _, unary := range []bool{false, true} {
-			c, err := newClient([]string{"nobody:1", "somebody:1"}, way(unary, client.WithDialOptions(
+			c, err := newClient([]string{"nobody:1", "somebody:1"}, withUnaryIf(unary, client.WithDialOptions(
 				grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
 					if to == "nobody:1" {
-						return nil, errors.New("nobody answers")
+						return nil, errors.New("no server is listening")
 					}
 					return memnet.DialContext(ctx, "tcp", there)
 				})))...)

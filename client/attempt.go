@@ -16,25 +16,25 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// acquisition is one request for locks, sent in numbered attempts until it is
-// answered. It belongs to the goroutine of its caller.
+// acquisition is one request for locks, sent in numbered attempts until the server
+// responds. Only the caller's goroutine uses it.
 type acquisition struct {
 	c     *Client
 	o     acquireOptions
-	lease *Lease // nil for a lease of its own, or under somebody else's lease
+	lease *Lease // nil for an implicit lease or UnderLeaseID
 
-	cluster *cluster           // that the current attempt is for
-	req     *pb.AcquireRequest // of the current attempt: never changed once it is sent
-	began   time.Duration      // when the caller asked for it; the TTL counts from then
-	sent    time.Duration      // when the current attempt was sent, or earlier
-	asked   bool               // there was an attempt
-	known   bool               // the server may know of an attempt
-	earlier bool               // the same, of an attempt before the current one
-	wait    *wait              // nil while its lease needs no renewal
+	cluster              *cluster           // the cluster that the current attempt targets
+	req                  *pb.AcquireRequest // the current attempt; never modified after it is sent
+	began                time.Duration      // when the caller made the request; the TTL counts from then
+	sent                 time.Duration      // when the current attempt was sent, or earlier
+	attempted            bool               // at least one attempt was made
+	maybeReceived        bool               // the server may have received an attempt
+	earlierMaybeReceived bool               // the server may have received an attempt before the current one
+	wait                 *wait              // nil unless the queued request's lease needs renewing
 
-	untilDeadline time.Duration // how long it may wait, if the context's deadline bounds that; otherwise 0
+	untilDeadline time.Duration // the wait derived from the context's deadline; 0 if that does not apply
 
-	// first holds the messages of the first attempt, which saves their allocations.
+	// first holds the first attempt's messages inline to avoid allocations.
 	first struct {
 		op   pb.Operation
 		call pb.Operation_Acquire
@@ -49,15 +49,15 @@ func (c *Client) newAcquisition(lease *Lease) *acquisition {
 	return &acquisition{c: c, lease: lease, o: acquireOptions{ttl: DefaultTTL, owner: c.owner}}
 }
 
-// makeRequest makes a request that shares nothing with the caller: a message may still
-// be on its way after the call has returned.
+// makeRequest builds a request that shares no memory with the caller, because a message
+// may still be in flight after the call returns.
 func (a *acquisition) makeRequest(names []string) {
 	o, req := &a.o, &a.first.req
 	a.req, a.first.call.Acquire, a.first.op.Call = req, req, &a.first.call
 	req.Names, req.Mode, req.Limit, req.LeaseId = append(a.first.name[:0], names...), pb.Mode_MODE_EXCLUSIVE, o.limit, o.leaseID
 	req.Actor, req.Metadata, req.WaitForever, req.Attempt, req.Permits = o.actor, maps.Clone(o.metadata), o.wait == nil, 1, o.permits
 	if o.value != nil {
-		req.Metadata = with(o.metadata, valueKey, *o.value)
+		req.Metadata = withEntry(o.metadata, valueKey, *o.value)
 	}
 	if o.shared {
 		req.Mode = pb.Mode_MODE_SHARED
@@ -69,41 +69,41 @@ func (a *acquisition) makeRequest(names []string) {
 		a.first.ttl.Seconds, a.first.ttl.Nanos = int64(o.ttl/time.Second), int32(o.ttl%time.Second)
 		req.Ttl, req.Owner = &a.first.ttl, o.owner
 	}
-	a.identify()
+	a.assignRequestID()
 }
 
-// identify gives the request an id of the right kind.
-func (a *acquisition) identify() {
+// assignRequestID gives the request an ID that suits its kind of lease.
+func (a *acquisition) assignRequestID() {
 	switch {
 	case a.lease != nil:
 		a.req.LeaseId = a.lease.ID()
 		a.req.RequestId, a.req.LowestOpenRequestId = a.lease.openRequest()
 	case a.o.leaseID != 0:
-		a.req.RequestId = underRequestID()
+		a.req.RequestId = sharedLeaseRequestID()
 	default:
 		a.req.RequestId = requestID()
 	}
 }
 
-// closeRequest tells the Lease, if there is one, that the request id is finished.
+// closeRequest notifies the Lease, if any, that the request ID will not be used again.
 func (a *acquisition) closeRequest() {
 	if a.lease != nil {
 		a.lease.closeRequest(a.req.GetRequestId())
 	}
 }
 
-// requestID makes a random request id: 1 to 2^63-1.
+// requestID returns a random request ID from 1 to 2^63-1.
 func requestID() uint64 { return rand.Uint64N(1<<63-1) + 1 }
 
-// underRequestID makes a random id for a request under a lease that others may
-// use too: 2^62 to 2^63-1.
-func underRequestID() uint64 { return 1<<62 + rand.Uint64N(1<<62) }
+// sharedLeaseRequestID returns a random ID from 2^62 to 2^63-1, for a request under a
+// lease that other clients may also use.
+func sharedLeaseRequestID() uint64 { return 1<<62 + rand.Uint64N(1<<62) }
 
-// attempt makes one attempt.
+// attempt sends the request once.
 func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemptOptions) (*pb.Hold, error) {
 	op := &a.first.op
 	a.sent = a.began
-	if a.asked {
+	if a.attempted {
 		a.sent = a.c.now()
 		if a.req.GetLeaseId() == 0 {
 			a.cluster = a.c.conns.cluster.Load()
@@ -114,39 +114,39 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 	}
 	if a.o.wait != nil {
 		left := *a.o.wait
-		if a.asked && left > 0 {
-			left = max(left-(a.c.now()-a.began), time.Millisecond) // a repeat keeps its place in the queue
+		if a.attempted && left > 0 {
+			left = max(left-(a.c.now()-a.began), time.Millisecond) // never 0, so that a retry keeps its queue position
 		}
 		a.req.Wait = durationpb.New(left)
 	}
 	opts.cluster = a.cluster
-	repeat := a.asked
-	a.asked, a.earlier = true, a.known
+	repeat := a.attempted
+	a.attempted, a.earlierMaybeReceived = true, a.maybeReceived
 	answer, err := conn.send(ctx, op, opts)
 	if err == nil {
-		a.known = true
+		a.maybeReceived = true
 		return answer.GetAcquire().GetHold(), nil
 	}
 	e := toError(err)
-	// A deposed leader also answers NOT_LEADER to a queued request, which keeps its position.
+	// A deposed leader also returns NOT_LEADER for a queued request, which keeps its position.
 	redirected := e.Reason == "NOT_LEADER" && a.o.wait != nil && *a.o.wait == 0
-	a.known = a.known || !isUnsent(err) && !redirected
+	a.maybeReceived = a.maybeReceived || !isUnsent(err) && !redirected
 	switch {
-	case a.earlier && e.Reason == "RESOURCE_EXHAUSTED" && e.Field == "":
-		// The server is busy, and has not looked for the request, which may have its place
-		// there. A refusal with a field is by a cap, after it has looked.
+	case a.earlierMaybeReceived && e.Reason == "RESOURCE_EXHAUSTED" && e.Field == "":
+		// The server is overloaded and rejected the retry without looking up the request, which
+		// may still be queued. If the error names a field, a quota rejected it after the lookup.
 		return nil, &Error{Code: codes.Unavailable, Reason: e.Reason, Message: e.Message}
 	case repeat && e.Reason == "REQUEST_ENDED":
-		// An earlier attempt, whose answer was lost, was refused. That ended the
-		// request, so it will never be granted. Ask with a new id.
+		// An earlier attempt was refused and its response was lost. The refusal ended the
+		// request, so it will never be granted. Retry with a new ID.
 		a.closeRequest()
 		a.req = proto.CloneOf(a.req)
-		a.identify()
-		a.req.Attempt, a.known = 0, false
-		return nil, errAskAgain
+		a.assignRequestID()
+		a.req.Attempt, a.maybeReceived = 0, false
+		return nil, errRetryAttempt
 	case a.o.leaseID != 0 && a.req.GetRequestId() != 0 && e.Reason == "INVALID_ARGUMENT" && e.Field == "request_id":
-		// An older server, which knows sequence numbers only. It makes an id
-		// itself, and undoes the request when its call ends.
+		// An older server accepts only sequence numbers. Without an ID, it generates one itself
+		// and undoes the request when the call ends.
 		a.req = proto.CloneOf(a.req)
 		a.req.RequestId, a.req.Attempt = 0, 0
 		answer, err = conn.send(ctx, acquireOperation(a.req), opts)
@@ -155,21 +155,21 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 	return nil, err
 }
 
-// isFinal reports whether an error means that the request has ended at the server. A
-// retry can also be refused for its credentials or its content: then the request that an
-// earlier attempt has made may still be queued.
+// isFinal reports whether err means that the request has ended on the server. That is not
+// the case if a retry was rejected for its credentials or content, because the request
+// from an earlier attempt may still be queued.
 func (a *acquisition) isFinal(err error) bool {
-	if !answered(err) || !a.earlier {
-		return answered(err)
+	if !hasFinalResponse(err) || !a.earlierMaybeReceived {
+		return hasFinalResponse(err)
 	}
 	code := toError(err).Code
 	return code == codes.Aborted || code == codes.FailedPrecondition || code == codes.NotFound
 }
 
-// abandon gives the request up in the background, if the server may know of it.
+// abandon cancels the request in the background if the server may have received it.
 func (a *acquisition) abandon() {
 	id, leaseID := a.req.GetRequestId(), a.req.GetLeaseId()
-	if id == 0 || !a.known {
+	if id == 0 || !a.maybeReceived {
 		return
 	}
 	t := task{cluster: a.cluster, op: abandonOperation(&pb.AbandonRequest{RequestId: id, LeaseId: leaseID})}
@@ -186,11 +186,11 @@ func (a *acquisition) abandon() {
 	a.c.cleanup.add(t)
 }
 
-// waitBound sets how long the server lets the request wait, and returns bounds
-// for the whole call and for one attempt; 0 sets no bound. A context's deadline
-// bounds the wait too, a little earlier: then the answer still says what the
-// request waited for.
-func (a *acquisition) waitBound(ctx context.Context) (total, within time.Duration) {
+// configureWait sets how long the server lets the request wait, and returns the timeouts
+// for the whole call and for one attempt (0 for none). If the context has a deadline, the
+// wait ends slightly before it, so that the response can still report what blocked the
+// request.
+func (a *acquisition) configureWait(ctx context.Context) (total, perAttempt time.Duration) {
 	var early time.Duration
 	if deadline, bounded := ctx.Deadline(); bounded {
 		left := time.Until(deadline)
@@ -198,7 +198,7 @@ func (a *acquisition) waitBound(ctx context.Context) (total, within time.Duratio
 	}
 	switch o := &a.o; {
 	case o.wait != nil && *o.wait == 0:
-		return a.c.conns.callTimeout, a.c.conns.attemptTimeout() // answered at once, or lost
+		return a.c.conns.callTimeout, a.c.conns.attemptTimeout() // the response is either immediate or lost
 	case early > 0 && (o.wait == nil || early < *o.wait):
 		a.untilDeadline, o.wait = early, &a.untilDeadline
 		a.req.WaitForever, a.began = false, a.c.now()
@@ -208,16 +208,18 @@ func (a *acquisition) waitBound(ctx context.Context) (total, within time.Duratio
 	return 0, 0
 }
 
-// acquire asks until there is an answer. It asks anew when the request's own lease ended
-// before the caller had the lock, as when this program was stopped for longer than the TTL;
-// and, if it may wait, when others share the lock with another limit, which the server refuses
-// to queue: once they may be gone.
+// acquire runs the acquisition until it has a result. It starts a new request in two cases:
+//
+//   - The implicit lease expired before the caller got the lock, for example because the
+//     process was stopped for longer than the TTL.
+//   - The lock is shared under a different limit, so the server will not queue the request.
+//     If the caller is willing to wait, acquire retries once those holders may have left.
 func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*Lock, error) {
-	o, lease := a.o, a.lease // as the caller gave them: run may shorten the wait
+	o, lease := a.o, a.lease // copy the options, because run may shorten the wait
 	if o.replace != nil && o.leaseID != 0 {
-		return nil, invalid("lease_id", "Replace is for a lock with a lease of its own, not with UnderLeaseID")
+		return nil, invalid("lease_id", "Replace requires an implicit lease and cannot be combined with UnderLeaseID")
 	}
-	holder := fence.MaxToken // that was seen last: not yet
+	holder := fence.MaxToken // the holder seen last; none so far
 	a.began = c.now()
 	for began, last := a.began, false; ; {
 		l, err := a.run(ctx, names)
@@ -226,18 +228,18 @@ func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*
 		}
 		_, lost := errors.AsType[*LostError](err)
 		e := withReason(err, "LIMIT_DISAGREES")
-		over := false // the time to wait
+		over := false // the wait has timed out
 		switch disagrees := e != nil && (last || o.wait == nil || *o.wait > 0); {
 		case disagrees && last:
 			return nil, &Error{Reason: "WAIT_TIMEOUT", Code: codes.DeadlineExceeded, Name: e.Name, Message: fmt.Sprintf("not acquired within %v: %s", o.waited.Round(time.Millisecond), e.Message)}
 		case disagrees:
-			if holder, over = c.otherHolder(ctx, e.Name, holder, o.wait); ctx.Err() != nil {
-				return nil, &notAcquired{err, ctx.Err()}
+			if holder, over = c.waitForHolderChange(ctx, e.Name, holder, o.wait); ctx.Err() != nil {
+				return nil, &notAcquiredError{err, ctx.Err()}
 			}
 		case last, lease != nil, o.leaseID != 0, !lost && !errors.Is(err, ErrLeaseGone):
 			return l, err
-		case ctx.Err() != nil: // its cause may be the loss of another lock
-			return nil, &notAcquired{err, ctx.Err()}
+		case ctx.Err() != nil: // the context's cause may be the loss of a different lock
+			return nil, &notAcquiredError{err, ctx.Err()}
 		}
 		rest := o
 		rest.waited = c.now() - began
@@ -252,18 +254,18 @@ func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*
 	}
 }
 
-// otherHolder waits until the first holder of a lock is not the one that was seen last, for
-// no longer than within, and returns its token, or that the time is over.
-func (c *Client) otherHolder(ctx context.Context, name string, seen fence.Token, within *time.Duration) (holder fence.Token, over bool) {
+// waitForHolderChange waits until the lock's first holder differs from seen, and returns
+// the new holder's token. timedOut reports that within, if it is set, passed first.
+func (c *Client) waitForHolderChange(ctx context.Context, name string, seen fence.Token, within *time.Duration) (holder fence.Token, timedOut bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.accepting, cancel)()
 	if within != nil {
 		timer := time.AfterFunc(*within, cancel)
-		defer func() { over = !timer.Stop() }()
+		defer func() { timedOut = !timer.Stop() }()
 	}
 	for h, err := range c.Observe(ctx, name) {
-		if err != nil { // perhaps it may not read the lock
+		if err != nil { // the client may not be allowed to read the lock
 			sleep(ctx, time.Second)
 			break
 		}
@@ -274,12 +276,12 @@ func (c *Client) otherHolder(ctx context.Context, name string, seen fence.Token,
 	return seen, false
 }
 
-// run sends the request until it is answered or ctx ends.
+// run sends the request until the server responds or ctx is done.
 func (a *acquisition) run(ctx context.Context, names []string) (*Lock, error) {
 	c, o, lease := a.c, &a.o, a.lease
 	a.makeRequest(names)
 	defer a.closeRequest()
-	total, within := a.waitBound(ctx)
+	total, perAttempt := a.configureWait(ctx)
 	if a.cluster = c.conns.cluster.Load(); lease != nil {
 		a.cluster = lease.session.cluster
 	} else if o.leaseID == 0 && (a.o.wait == nil || *a.o.wait > 0) {
@@ -289,77 +291,77 @@ func (a *acquisition) run(ctx context.Context, names []string) (*Lock, error) {
 		return nil, err
 	}
 	defer func() { c.renewal.endRequest(a.wait) }()
-	asked := ctx
-	if total > 0 && within == 0 {
+	callerCtx := ctx
+	if total > 0 && perAttempt == 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, total)
 		defer cancel()
 	}
-	opts := attemptOptions{timeout: within, closing: c.accepting}
+	opts := attemptOptions{timeout: perAttempt, closing: c.accepting}
 	if a.wait != nil {
-		opts.again, opts.againAfter = a.wait.again, min(20*time.Millisecond, o.ttl/8)
+		opts.retry, opts.minRetryDelay = a.wait.retry, min(20*time.Millisecond, o.ttl/8)
 		if deadline, _ := ctx.Deadline(); a.untilDeadline > 0 {
-			// A server that was paused counts from when it read the request, and would say too late
-			// what the request waited for.
+			// A paused server counts the wait from when it reads the request, so its report of
+			// what blocked the request would arrive too late. Retry shortly before the deadline.
 			late := time.Until(deadline) - *a.o.wait
-			again := a.wait.again
+			again := a.wait.retry
 			defer time.AfterFunc(*a.o.wait+late/4, func() { signal(again) }).Stop()
 		}
 	}
-	asking, replaced := ctx, func() error { return nil }
+	retryCtx, stopReplace := ctx, func() error { return nil }
 	if o.replace != nil && a.wait != nil {
-		asking, replaced = c.replacing(ctx, a, *o.replace)
+		retryCtx, stopReplace = c.startReplace(ctx, a, *o.replace)
 	}
 	var grant *pb.Hold
-	err := c.conns.retry(asking, total, func(ctx context.Context, conn *connection) (err error) {
-		if a.wait != nil && a.asked {
+	err := c.conns.retry(retryCtx, total, func(ctx context.Context, conn *connection) (err error) {
+		if a.wait != nil && a.attempted {
 			c.renewal.beginAttempt(a.wait, a.req.GetRequestId())
 		}
-		if o.replace != nil { // later, an older server would not say whether the request waits
+		if o.replace != nil { // check up front: an older server does not report whether a request is queued
 			if err := conn.checkLevel(ctx, "RecallRequest"); err != nil {
-				return unsent{err}
+				return unsentError{err}
 			}
 			if err := a.recordReplaced(ctx, conn); err != nil {
-				return unsent{err}
+				return unsentError{err}
 			}
 		}
 		grant, err = a.attempt(ctx, conn, opts)
 		return err
 	})
-	if refused := replaced(); refused != nil && err != nil {
+	if refused := stopReplace(); refused != nil && err != nil {
 		a.abandon()
 		return nil, refused
 	}
 	if err == nil {
 		var l *Lock
-		if l, err = c.granted(ctx, grant, a); err == nil {
+		if l, err = c.acceptGrant(ctx, grant, a); err == nil {
 			return l, nil
 		}
 	}
 	if !a.isFinal(err) {
 		a.abandon()
 	}
-	if e := withReason(err, "WAIT_TIMEOUT"); e != nil { // the server knows only how long the last attempt could wait
+	if e := withReason(err, "WAIT_TIMEOUT"); e != nil { // the server knows only the last attempt's wait
 		e.Message = fmt.Sprintf("not acquired within %v", (a.o.waited + *a.o.wait).Round(time.Millisecond))
 		if a.untilDeadline > 0 {
-			return nil, &notAcquired{err, context.DeadlineExceeded}
+			return nil, &notAcquiredError{err, context.DeadlineExceeded}
 		}
 	}
 	switch _, lost := errors.AsType[*LostError](err); {
-	case answered(err), lost, errors.Is(err, ErrClosed):
-	case asked.Err() != nil: // a server that waited for the lock would have said so before
-		return nil, &notAcquired{c.conns.asUnavailable(err), asked.Err()}
+	case hasFinalResponse(err), lost, errors.Is(err, ErrClosed):
+	case callerCtx.Err() != nil: // a server that had queued the request would have responded by now
+		return nil, &notAcquiredError{c.conns.asUnavailable(err), callerCtx.Err()}
 	case ctx.Err() != nil && !errors.Is(err, ErrUnavailable):
 		return nil, c.conns.asUnavailable(ctx.Err())
 	}
 	return nil, err
 }
 
-// notAcquired is the error of an acquisition whose context ended: err is what
-// it waited for.
-type notAcquired struct{ err, ctx error }
+// notAcquiredError is the error of an acquisition whose context is done. err describes what
+// the request was waiting for.
+type notAcquiredError struct{ err, ctx error }
 
-func (n *notAcquired) Error() string {
+func (n *notAcquiredError) Error() string {
 	if errors.Is(n.err, ErrUnavailable) {
 		return n.err.Error()
 	}
@@ -369,8 +371,8 @@ func (n *notAcquired) Error() string {
 	return n.err.Error() + ": " + n.ctx.Error()
 }
 
-func (n *notAcquired) Unwrap() []error {
-	if errors.Is(n.err, ErrUnavailable) { // nobody has said that the lock is not free
+func (n *notAcquiredError) Unwrap() []error {
+	if errors.Is(n.err, ErrUnavailable) { // no server reported that the lock is held
 		return []error{n.err, n.ctx}
 	}
 	return []error{n.err, n.ctx, ErrNotAcquired}

@@ -14,14 +14,14 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestAcquireEndsWithTheContextOfALostLock: the cause of that context is a *LostError,
-// which must not be taken for the loss of the request's own lease.
-func TestAcquireEndsWithTheContextOfALostLock(t *testing.T) {
+// TestAcquireStopsWithLostLockContext checks that Acquire does not mistake the context's cause,
+// a *LostError, for the loss of the request's own lease.
+func TestAcquireStopsWithLostLockContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		address := startCluster(t)
 		other := clientOf(t, address)
 		acquire(t, other, "inner")
-		// A busy loop would stop the bubble's time, so count its readings of the clock.
+		// A busy loop would stop time in the bubble, so count the clock readings instead.
 		var readings atomic.Int64
 		start, spins := time.Now(), make(chan struct{})
 		c := clientOf(t, address, client.WithTimeline(func() time.Duration {
@@ -42,7 +42,7 @@ func TestAcquireEndsWithTheContextOfALostLock(t *testing.T) {
 		}
 		select {
 		case <-spins:
-			t.Fatal("Acquire asks again and again")
+			t.Fatal("Acquire is retrying in a busy loop")
 		case err := <-ended:
 			if !errors.Is(err, context.Canceled) || !errors.Is(err, client.ErrNotAcquired) || !errors.Is(err, outer.Err()) {
 				t.Errorf("the error is %v", err)
@@ -51,9 +51,9 @@ func TestAcquireEndsWithTheContextOfALostLock(t *testing.T) {
 	})
 }
 
-// TestTheLossOfAnotherLockKeepsItsName: the context ends between the grant and the
-// question how long its lease has left.
-func TestTheLossOfAnotherLockKeepsItsName(t *testing.T) {
+// TestAcquirePreservesOtherLocksLostError checks that Acquire returns the context's cause
+// unchanged if the context is canceled between the grant and the lease query.
+func TestAcquirePreservesOtherLocksLostError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		address := startCluster(t)
 		lease, err := clientOf(t, address).Grant(t.Context(), time.Minute)

@@ -11,17 +11,17 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// cleanup owns what the server must still be told: requests to abandon, and
-// releases and revocations that were not answered. The client relies on none of
-// these holds any more.
+// cleanup delivers the operations that the client still owes the server: requests to
+// abandon, and releases and revocations that got no response. The client has already
+// stopped relying on the holds involved.
 //
-// One goroutine runs while there are tasks, and retries each until it is answered
-// or obsolete. Close stops that and flushes the rest on its own goroutine.
+// While there are tasks, one goroutine retries each of them until it gets a response or
+// becomes obsolete. Close stops the retries and flushes the rest on its own goroutine.
 type cleanup struct {
 	*env
 	conns   *connections
 	renewal *renewal
-	group   sync.WaitGroup // the goroutine of run
+	group   sync.WaitGroup // tracks the run goroutine
 
 	mu      sync.Mutex // guards what follows
 	tasks   []*task    // oldest first
@@ -31,24 +31,24 @@ type cleanup struct {
 
 // task is one operation for cleanup to deliver.
 type task struct {
-	op       *pb.Operation // a Grant is repeated to learn which lease to end
-	fallback *pb.Operation // the plain release, if op is a hand-over
-	request  uint64        // id of an acquisition with its own lease, which Close abandons in bulk
-	cluster  *cluster      // whose lease ids and tokens op names; nil for the current one
-	session  *session      // the lease that it is under; nil if that is not a session of this client
+	op       *pb.Operation // a Grant is resent to learn which lease to end
+	fallback *pb.Operation // the plain release, if op is a handover
+	request  uint64        // request ID of an acquisition with an implicit lease; Close abandons these in bulk
+	cluster  *cluster      // the cluster that op's lease IDs and tokens belong to; nil for the current one
+	session  *session      // the lease that op is under; nil if this client has no session for it
 	added    time.Duration
-	expires  time.Duration // when the lease has certainly ended, if session is nil; 0 for never
+	expires  time.Duration // if session is nil, when the lease has certainly expired; 0 for never
 
-	// These belong to the goroutine that sends the task.
-	awaySince time.Time // when the receiver of the hand-over was first disconnected
+	// Only the goroutine that sends the task uses these.
+	awaySince time.Time // when the handover's receiver was first found disconnected
 	done      bool
 }
 
-// handOverGrace is how long a lock is kept for a disconnected receiver.
-const handOverGrace = 2 * time.Second
+// handoverGrace is how long a lock is kept for a disconnected receiver.
+const handoverGrace = 2 * time.Second
 
-// receiverAway reports whether a hand-over has failed because its receiver is
-// disconnected and may still come back.
+// receiverAway reports whether a handover failed because its receiver is disconnected
+// and may still reconnect.
 func (t *task) receiverAway(err error) bool {
 	if withReason(err, "WAITER_AWAY") == nil {
 		return false
@@ -56,16 +56,16 @@ func (t *task) receiverAway(err error) bool {
 	if t.awaySince.IsZero() {
 		t.awaySince = time.Now()
 	}
-	return time.Since(t.awaySince) < handOverGrace
+	return time.Since(t.awaySince) < handoverGrace
 }
 
-// needsFallback reports whether a hand-over has failed for good, with the lock still held.
+// needsFallback reports whether a handover failed permanently and the lock is still held.
 func (t *task) needsFallback(err error) bool {
-	return t.fallback != nil && answered(err) && !t.receiverAway(err) && !errors.Is(err, ErrNotHeld) && !errors.Is(err, ErrLeaseGone)
+	return t.fallback != nil && hasFinalResponse(err) && !t.receiverAway(err) && !errors.Is(err, ErrNotHeld) && !errors.Is(err, ErrLeaseGone)
 }
 
-// send delivers a task on the caller's goroutine, until it is answered or ctx ends.
-// If the fallback was needed, refused is the error of the hand-over.
+// send delivers a task on the caller's goroutine, retrying until the server responds or ctx
+// is done. If it had to use the fallback, refused is the handover's error.
 func (q *cleanup) send(ctx context.Context, t *task) (err, refused error) {
 	_, err = q.conns.doIn(ctx, t.cluster, t.op)
 	for t.receiverAway(err) && ctx.Err() == nil {
@@ -145,14 +145,14 @@ func (q *cleanup) run() {
 // attempt sends a task once, and reports whether it is done.
 func (q *cleanup) attempt(t *task) bool {
 	in := cmp.Or(t.cluster, q.conns.cluster.Load())
-	answer, err := q.conns.tryOnce(q.ctx, copyOperation(t.op), attemptOptions{timeout: q.conns.attemptTimeout(), cluster: in}, definite)
+	answer, err := q.conns.tryOnce(q.ctx, copyOperation(t.op), attemptOptions{timeout: q.conns.attemptTimeout(), cluster: in}, isDefinitive)
 	switch id := answer.GetGrant().GetLeaseId(); {
 	case id != 0:
 		return q.attempt(&task{cluster: in, op: abandonOperation(&pb.AbandonRequest{LeaseId: id, EndLease: true})})
 	case t.needsFallback(err):
 		return q.attempt(&task{cluster: in, op: t.fallback})
 	}
-	return err == nil || answered(err) && !t.receiverAway(err)
+	return err == nil || hasFinalResponse(err) && !t.receiverAway(err)
 }
 
 // stop ends the background rounds. Tasks can still be added, for flush.
@@ -162,7 +162,7 @@ func (q *cleanup) stop() {
 	q.stopped = true
 }
 
-// takeAll removes all tasks and returns them. It is for when all sessions end.
+// takeAll removes and returns all tasks. Call it only when all sessions are ending.
 func (q *cleanup) takeAll() []*task {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -171,16 +171,15 @@ func (q *cleanup) takeAll() []*task {
 	return tasks
 }
 
-// maxAbandon bounds the requests in one AbandonRequest.
+// maxAbandon is the maximum number of requests in one AbandonRequest.
 const maxAbandon = 4096
 
-// flush ends the sessions of a closed client and delivers the remaining tasks, as
-// far as ctx allows.
+// flush ends a closed client's sessions and delivers the remaining tasks until ctx is done.
 func (q *cleanup) flush(ctx context.Context, sessions []*session) {
 	var requests []uint64
 	var jobs []func()
 	for _, s := range sessions {
-		if s.own {
+		if s.implicit {
 			requests = append(requests, s.request)
 		} else {
 			jobs = append(jobs, func() { q.endLease(ctx, s.cluster, s.id, s.locksAtClose) })
@@ -188,7 +187,7 @@ func (q *cleanup) flush(ctx context.Context, sessions []*session) {
 	}
 	for _, t := range q.takeAll() {
 		switch {
-		case t.fallback != nil: // an Abandon would hand nothing over
+		case t.fallback != nil: // an Abandon would not hand the lock over
 			jobs = append(jobs, func() { q.send(ctx, &task{op: t.op, fallback: t.fallback, cluster: t.cluster}) })
 		case t.request != 0:
 			requests = append(requests, t.request)
@@ -214,7 +213,7 @@ func (q *cleanup) endLease(ctx context.Context, in *cluster, id uint64, locks []
 	if !errors.Is(err, ErrInvalid) {
 		return
 	}
-	// An older server refuses an Abandon without a request id.
+	// An older server rejects an Abandon without a request ID.
 	var group sync.WaitGroup
 	for _, l := range locks {
 		group.Go(func() { q.conns.doIn(ctx, in, releaseOperation(id, l.names[0], l.token)) })
@@ -223,10 +222,10 @@ func (q *cleanup) endLease(ctx context.Context, in *cluster, id uint64, locks []
 	q.conns.doIn(ctx, in, revokeOperation(id, q.owner))
 }
 
-// abandonMany ends acquisitions that have their own leases.
+// abandonMany abandons acquisitions that have implicit leases.
 func (q *cleanup) abandonMany(ctx context.Context, ids []uint64) {
 	_, err := q.conns.do(ctx, abandonOperation(&pb.AbandonRequest{RequestIds: ids}))
-	if errors.Is(err, ErrInvalid) { // an older server takes one at a time
+	if errors.Is(err, ErrInvalid) { // an older server accepts only one ID per request
 		inParallel(ids, func(id uint64) { q.conns.do(ctx, abandonOperation(&pb.AbandonRequest{RequestId: id})) })
 	}
 }

@@ -1,37 +1,40 @@
-// Package client is the Go client of distlock. It takes locks, keeps their
-// leases alive, and tells its caller in time when a lock is lost.
+// Package client is the Go client for distlock. It acquires locks, renews their
+// leases in the background, and notifies the caller of a loss. When a lease cannot
+// be renewed, the client reports the loss before the server can grant the lock to
+// another client.
 //
 // # Clocks
 //
-// A lock is believed held until the client's send time of the last
-// acknowledged renewal plus five sixths of the TTL. The server counts the whole
-// TTL, from the receipt, so the client stops believing before the server grants
-// the lock to another, even while NTP slews the clocks of both in opposite
-// directions by 8.3 %. Clock readings are never compared across machines. The
-// time includes suspension on Linux, macOS and Windows, but not the time for
-// which a host pauses a virtual machine.
+// The client considers a lock held for five sixths of the TTL, measured from the
+// moment it sent the last acknowledged renewal. The server counts the full TTL from
+// the moment it received that renewal. The client's deadline therefore passes before
+// the server grants the lock again, even while NTP slews the two clocks by 8.3% in
+// opposite directions. Clock readings are never compared across machines. On Linux,
+// macOS and Windows the client's clock counts time spent suspended, but it does not
+// count time during which a host pauses a virtual machine.
 //
-// That is exclusion in time. A process that is paused between looking at its
-// lock and writing can still write late: only a resource that checks the
-// lock's fencing token (package fence) turns that write away.
+// Deadlines alone cannot prevent a late write: a process can be paused between
+// checking its lock and writing. To reject such a write, the resource must check the
+// lock's fencing token (see package fence).
 //
 // # Structure
 //
-// A Client delegates to three owners. Each has its own state, mutex and
-// goroutines. It calls only those listed before it, except through serverEvents:
+// A Client delegates to three components, each with its own state, mutex and
+// goroutines. A component calls only those listed above it, except through
+// serverEvents:
 //
-//	connections  endpoints, streams, retries, liveness checks, the cluster id
+//	connections  endpoints, streams, retries, liveness checks, the cluster ID
 //	renewal      sessions (leases), their locks and deadlines, queued requests
 //	cleanup      requests and leases that must still be abandoned or released
 //
 // Acquire creates an acquisition and registers it with renewal, which keeps its
-// queue position alive. connections.retry sends its attempts, normally on the
-// stream of the current connection. A grant becomes a Lock in a session, which
-// renewal renews, or ends at its deadline. Release ends the session before it
-// sends anything. An Acquire or Release whose outcome is unknown leaves a task
-// with cleanup.
+// queue position alive. connections.retry sends the attempts, normally on the
+// current connection's stream. A grant becomes a Lock in a session. renewal renews
+// the session, and ends it if its deadline passes. Release ends the session before
+// it sends anything. If the outcome of an Acquire or Release is unknown, a cleanup
+// task resolves it in the background.
 //
-// Mutexes are locked in the order connections, cleanup, renewal. None is held
+// The lock order for mutexes is connections, cleanup, renewal. No mutex is held
 // during a network call or a user callback.
 package client
 
@@ -49,11 +52,11 @@ import (
 	"google.golang.org/grpc"
 )
 
-// DefaultEndpoint is where a server started without flags listens.
+// DefaultEndpoint is the address on which a server listens by default.
 const DefaultEndpoint = "localhost:50051"
 
-// Client talks to a distlock server. All methods are safe for concurrent use.
-// Close ends its goroutines.
+// Client is a client for a distlock server or cluster. All methods are safe for
+// concurrent use. Call Close to release its locks and stop its goroutines.
 type Client struct {
 	env
 	conns   connections
@@ -61,25 +64,25 @@ type Client struct {
 	cleanup cleanup
 }
 
-// env is what the parts of a client share. Its fields do not change after New.
+// env is the state that a client's components share. Its fields do not change after New.
 type env struct {
 	clock     clockwork.Clock
-	now       func() time.Duration // the lease clock, which jumps of the wall clock do not affect
+	now       func() time.Duration // the lease clock; unaffected by wall clock jumps
 	owner     string
 	logger    *zap.Logger
 	onWarning func(Warning)
 	callbacks *callbacks
 
-	accepting context.Context // ends when Close begins: nothing more is acquired
-	refuse    context.CancelFunc
-	ctx       context.Context // ends when Close has finished with the server
-	cancel    context.CancelFunc
+	accepting     context.Context // canceled when Close begins, to stop new acquisitions
+	stopAccepting context.CancelFunc
+	ctx           context.Context // canceled when Close has finished talking to the server
+	cancel        context.CancelFunc
 }
 
 // Option configures a Client.
 type Option func(*Client)
 
-// WithClock replaces the clock, for tests.
+// WithClock replaces the client's clock. It is intended for tests.
 func WithClock(clock clockwork.Clock) Option {
 	return func(c *Client) {
 		c.clock = clock
@@ -88,57 +91,63 @@ func WithClock(clock clockwork.Clock) Option {
 	}
 }
 
-// WithOwner sets the owner shown for this client's locks, as free text. The
-// default is the host's name and the process id.
+// WithOwner sets the owner, a free-form label that is shown with this client's
+// locks. The default is the hostname and process ID.
 func WithOwner(owner string) Option { return func(c *Client) { c.owner = owner } }
 
-// WithLogger makes the client log its warnings, and what it retries. The default is
-// log/slog, for warnings alone, unless WithOnWarning is given.
+// WithLogger makes the client log warnings and retries to l. Without a logger, the
+// client logs only warnings, to log/slog, or nothing if WithOnWarning is set.
 func WithLogger(l *zap.Logger) Option { return func(c *Client) { c.logger = l } }
 
-// WithTLS makes the client use TLS.
+// WithTLS makes the client connect over TLS with the given configuration.
 func WithTLS(cfg *tls.Config) Option { return func(c *Client) { c.conns.tls = cfg } }
 
-// WithDialOptions adds options to the gRPC connections.
+// WithDialOptions adds dial options to the client's gRPC connections.
 func WithDialOptions(opts ...grpc.DialOption) Option {
 	return func(c *Client) { c.conns.dialOptions = append(c.conns.dialOptions, opts...) }
 }
 
-// WithOnWarning sets the function called when half of a lease's TTL has passed
-// without a successful renewal, when another cluster answers than before, and
-// when no server has answered for a second, or none listens when the client makes its first
-// call: then once, until a server answers. All callbacks of a client run one
-// after the other, beside everything else: one that takes long delays the others.
+// WithOnWarning sets a callback for warnings. The client calls it when:
+//
+//   - half of a lease's TTL has passed without a successful renewal;
+//   - a different cluster responds than before;
+//   - no server has responded for a second, or none is listening at the client's
+//     first call. This warning is not repeated until a server has responded.
+//
+// A client runs all of its callbacks one at a time on a separate goroutine. A slow
+// callback delays later callbacks, but nothing else.
 func WithOnWarning(fn func(Warning)) Option { return func(c *Client) { c.onWarning = fn } }
 
-// WithCallTimeout bounds calls that do not wait for a lock, retries included,
-// when their context has no deadline. The default is 10 s.
+// WithCallTimeout sets the timeout, including retries, for calls that do not wait for
+// a lock. It applies when the call's context has no deadline. The default is 10 seconds.
 func WithCallTimeout(d time.Duration) Option { return func(c *Client) { c.conns.callTimeout = d } }
 
-// WithNoServerTimeout makes calls return ErrUnavailable after d if nobody listens at any
-// endpoint, and there was no connection yet. The default is to wait for a server as for an
-// answer: it may be about to start.
+// WithNoServerTimeout makes calls return ErrUnavailable after d if the client has never
+// connected and no server is listening on any endpoint. By default a call waits for a
+// server as long as it would wait for a response, because the server may be starting.
 func WithNoServerTimeout(d time.Duration) Option {
 	return func(c *Client) { c.conns.noServerTimeout = d }
 }
 
-// WithUnary sends each operation as a single call instead of on a stream: for
-// proxies that end long streams. It is slower, and the client learns of losses
-// only by its next renewal.
+// WithUnary sends each operation as a unary call instead of on a stream. Use it behind
+// proxies that close long-lived streams. It is slower, and the client does not learn
+// of a lost lock until its next renewal.
 func WithUnary() Option { return func(c *Client) { c.conns.unary = true } }
 
-// Warning says that a lease has not been renewed for half its TTL. With LeaseID
-// 0 its error is a *ClusterError: another cluster answers than before; or
-// ErrUnavailable: a call goes on to look for a server that answers.
+// Warning describes a problem that the client reports through WithOnWarning.
+//
+// If LeaseID is set, that lease has not been renewed for half its TTL. If LeaseID is 0,
+// Err is either a *ClusterError (a different cluster is responding) or matches
+// ErrUnavailable (a call is still looking for a server).
 type Warning struct {
 	LeaseID  uint64
-	Names    []string // of the locks that this client holds under it
+	Names    []string // the locks that this client holds under the lease
 	Deadline time.Time
-	Err      error // of the last answered attempt, if there is one
+	Err      error // the error from the last completed attempt, if any
 	text     string
 }
 
-// warn reports a warning to the log and to the function of WithOnWarning.
+// warn logs a warning and passes it to the WithOnWarning callback.
 func (e *env) warn(text string, w Warning) {
 	w.text = text
 	e.logger.Warn(text, zap.Strings("locks", w.Names), zap.Error(w.Err))
@@ -147,11 +156,11 @@ func (e *env) warn(text string, w Warning) {
 	}
 }
 
-// callbacks runs the user's functions in order, on a goroutine of their own, so
-// that a slow one delays no renewal and no deadline. Close does not wait for that
-// goroutine, because a callback may call Close.
+// callbacks runs the user's callbacks in order on a separate goroutine, so that a slow
+// callback cannot delay renewals or deadlines. Close does not wait for that goroutine,
+// because a callback may call Close.
 type callbacks struct {
-	ctx context.Context // no callback starts after it ends
+	ctx context.Context // no callback starts after it is canceled
 
 	mu      sync.Mutex
 	queue   []func()
@@ -184,8 +193,8 @@ func (q *callbacks) run() {
 	}
 }
 
-// New returns a client of the server or cluster at endpoints (host:port each);
-// none means DefaultEndpoint. It does not connect yet.
+// New returns a client for the server or cluster at the given host:port endpoints. If
+// there are none, it uses DefaultEndpoint. The client does not connect until first use.
 func New(endpoints []string, opts ...Option) (*Client, error) {
 	c := newClient(opts...)
 	if err := c.conns.open(endpoints); err != nil {
@@ -201,7 +210,7 @@ func New(endpoints []string, opts ...Option) (*Client, error) {
 func newClient(opts ...Option) *Client {
 	c := &Client{env: env{clock: clockwork.NewRealClock(), now: boottime()}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.accepting, c.refuse = context.WithCancel(c.ctx)
+	c.accepting, c.stopAccepting = context.WithCancel(c.ctx)
 	c.callbacks = &callbacks{ctx: c.ctx}
 	if host, err := os.Hostname(); err == nil {
 		c.owner = fmt.Sprintf("%s:%d", host, os.Getpid())
@@ -228,18 +237,21 @@ func newClient(opts ...Option) *Client {
 	return c
 }
 
-// Close gives back what this client holds and waits for, within two seconds,
-// and ends its goroutines. Acquisitions under way return ErrClosed. Locks taken
-// with NoRenew or UnderLeaseID stay held, but their contexts end. Close may be called
-// in a callback, and waits for none: one that runs goes on, and no other begins.
+// Close releases the client's locks and leases, abandons its queued requests, and stops
+// its goroutines. It waits up to two seconds for the server. Pending acquisitions return
+// ErrClosed. Locks acquired with NoRenew or UnderLeaseID remain held, but their contexts
+// are canceled.
+//
+// Close may be called from a callback. It does not wait for callbacks: one that is
+// already running continues, and queued ones are dropped.
 func (c *Client) Close() error {
 	c.cleanup.stop()
 	sessions, first := c.renewal.close()
 	if !first {
 		return nil
 	}
-	c.refuse()
-	c.renewal.requests.Wait() // cleanup has the interrupted requests after this
+	c.stopAccepting()
+	c.renewal.requests.Wait() // each interrupted request leaves a cleanup task
 	ctx, cancel := context.WithTimeout(c.ctx, closeTimeout)
 	defer cancel()
 	c.cleanup.flush(ctx, sessions)
@@ -250,7 +262,7 @@ func (c *Client) Close() error {
 	}()
 	select {
 	case <-released:
-		c.cleanup.flush(ctx, nil) // the tasks that those releases have added
+		c.cleanup.flush(ctx, nil) // flush the tasks that those releases added
 	case <-ctx.Done():
 	}
 	err := c.conns.close()
@@ -260,11 +272,11 @@ func (c *Client) Close() error {
 	return err
 }
 
-// closeTimeout bounds how long Close waits for the server.
+// closeTimeout limits how long Close waits for the server.
 const closeTimeout = 2 * time.Second
 
-// sleep waits for d, and reports false if ctx ends first. Like every timeout of
-// a network call, it uses Go's clock and not the lease clock.
+// sleep waits for d and reports false if ctx is done first. Like all network
+// timeouts, it uses Go's clock rather than the lease clock.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -274,7 +286,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// signal wakes the receiver of a channel with a buffer of one, without blocking.
+// signal does a non-blocking send on ch, which must have a buffer of one.
 func signal(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:

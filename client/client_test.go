@@ -28,20 +28,20 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience is how long a test waits for what must come, in the time of its bubble.
-const patience = time.Minute
+// waitTimeout is how long a test waits for an expected event, in bubble time.
+const waitTimeout = time.Minute
 
-// newClient returns a client on the network in memory.
+// newClient returns a client on the in-memory network.
 func newClient(endpoints []string, opts ...client.Option) (*client.Client, error) {
 	return client.New(endpoints, append([]client.Option{client.WithDialOptions(grpc.WithContextDialer(memnet.Dial))}, opts...)...)
 }
 
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for !condition() {
 		if time.Now().After(deadline) {
-			t.Fatal("never: " + what)
+			t.Fatal("timed out waiting until: " + what)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -56,13 +56,13 @@ func acquire(t *testing.T, c *client.Client, name string, opts ...client.Acquire
 	return lock
 }
 
-// lostAs waits for a lock's end and returns its cause.
-func lostAs(t *testing.T, l *client.Lock) *client.LostError {
+// waitForLoss waits until a lock is lost and returns the cause.
+func waitForLoss(t *testing.T, l *client.Lock) *client.LostError {
 	t.Helper()
 	select {
 	case <-l.Done():
-	case <-time.After(patience):
-		t.Fatal("the lock is not lost")
+	case <-time.After(waitTimeout):
+		t.Fatal("the lock was not lost")
 	}
 	var lost *client.LostError
 	if err := l.Err(); !errors.As(err, &lost) || context.Cause(l.Context()) != err {
@@ -104,9 +104,9 @@ func TestAcquireAndRelease(t *testing.T) {
 	})
 }
 
-// TestTwoLocksOfOneClientExclude: two acquisitions of one process exclude each
+// TestAcquisitionsOfOneClientExclude checks that two acquisitions in one process exclude each
 // other.
-func TestTwoLocksOfOneClientExclude(t *testing.T) {
+func TestAcquisitionsOfOneClientExclude(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -117,7 +117,7 @@ func TestTwoLocksOfOneClientExclude(t *testing.T) {
 				defer group.Done()
 				for range 20 {
 					lock := acquire(t, c, "a")
-					if inside++; inside != 1 { // guarded by the lock alone: the race detector judges too
+					if inside++; inside != 1 { // guarded only by the lock, so the race detector checks it too
 						t.Errorf("%d inside", inside)
 					}
 					inside--
@@ -131,7 +131,7 @@ func TestTwoLocksOfOneClientExclude(t *testing.T) {
 	})
 }
 
-func TestRenewalsKeepALockForHours(t *testing.T) {
+func TestRenewalsKeepLockPastItsTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t, client.WithOnWarning(func(w client.Warning) { t.Errorf("warned: %+v", w) }))
@@ -146,9 +146,9 @@ func TestRenewalsKeepALockForHours(t *testing.T) {
 	})
 }
 
-// TestUnreachable: the client warns at half the TTL, and the lock is lost
-// before the server can grant it to another.
-func TestUnreachable(t *testing.T) {
+// TestUnreachableServerWarnsThenLosesLock checks that the client warns at half the TTL, and
+// loses the lock before the server can grant it to another client.
+func TestUnreachableServerWarnsThenLosesLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		var warnings []client.Warning
@@ -177,17 +177,17 @@ func TestUnreachable(t *testing.T) {
 		if err := lock.Err(); err != nil {
 			t.Fatalf("lost too early: %v", err)
 		}
-		s.Advance(110 * time.Millisecond) // a sixth of the TTL is left, less 10 ms
-		if lost := lostAs(t, lock); lost.Cause != client.CauseUnreachable {
+		s.Advance(110 * time.Millisecond) // 10 ms less than a sixth of the TTL is left
+		if lost := waitForLoss(t, lock); lost.Cause != client.CauseUnreachable {
 			t.Fatal(lost)
 		}
-		// The server still has it: the client is the first to give the lock up.
+		// The server still has the hold, because the client's deadline comes first.
 		info, err := c.Get(t.Context(), "a")
 		if err != nil || len(info.Holders) != 1 {
 			t.Fatalf("%+v %v", info, err)
 		}
 		if err := lock.Release(t.Context()); err == nil {
-			t.Error("the release of a lost lock says nothing")
+			t.Error("releasing a lost lock returned no error")
 		}
 	})
 }
@@ -207,16 +207,16 @@ func TestRenewalResumedInTime(t *testing.T) {
 	})
 }
 
-// TestTwoLostRenewals in a row cost nothing: the third comes before a command of distlock
-// run would be stopped, which is a quarter of the TTL before the deadline.
-func TestTwoLostRenewals(t *testing.T) {
+// TestLockSurvivesTwoLostRenewals checks that the third renewal arrives before distlock run
+// would stop its command, which happens a quarter of the TTL before the deadline.
+func TestLockSurvivesTwoLostRenewals(t *testing.T) {
 	for _, ttl := range []time.Duration{time.Second, 30 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			s := clienttest.StartInBubble(t)
 			var sent atomic.Int64
 			c, err := newClient([]string{s.Endpoint}, client.WithClock(clockwork.NewRealClock()), (&tap{out: func(op *pb.Operation) *pb.Answer {
 				if op.GetKeepAlive() != nil && sent.Add(1)%3 != 0 {
-					return silent
+					return dropOperation
 				}
 				return nil
 			}}).option())
@@ -238,9 +238,9 @@ func TestTwoLostRenewals(t *testing.T) {
 	}
 }
 
-// TestAnOutage that begins just before a renewal: a lock outlives a third of its TTL, and
-// after a sixth a command of distlock run has not been asked to end.
-func TestAnOutage(t *testing.T) {
+// TestLockSurvivesOutage checks outages that begin just before a renewal. A lock survives one
+// that lasts a third of its TTL, and distlock run would not stop its command for a sixth.
+func TestLockSurvivesOutage(t *testing.T) {
 	const ttl = 30 * time.Second
 	for outage, least := range map[time.Duration]time.Duration{ttl / 6: ttl / 4, ttl / 3: 0} {
 		synctest.Test(t, func(t *testing.T) {
@@ -269,22 +269,22 @@ func TestLossHasAReason(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.Advance(2 * time.Second)
-		if lost := lostAs(t, lock); lost.Cause != client.CauseForceReleased || lost.By != "ops" {
+		if lost := waitForLoss(t, lock); lost.Cause != client.CauseForceReleased || lost.By != "ops" {
 			t.Fatalf("%+v", lost)
 		}
 		err := lock.Release(t.Context())
 		if err == nil {
-			t.Fatal("the release of a lost lock says nothing")
+			t.Fatal("releasing a lost lock returned no error")
 		}
 		lock = acquire(t, c, "a", client.TTL(3*time.Second))
 		if err := ops.Admin().Revoke(t.Context(), lock.LeaseID(), "them"); err != nil {
 			t.Fatal(err)
 		}
 		s.Advance(2 * time.Second)
-		if lost := lostAs(t, lock); lost.Cause != client.CauseRevoked || lost.By != "them" {
+		if lost := waitForLoss(t, lock); lost.Cause != client.CauseRevoked || lost.By != "them" {
 			t.Fatalf("%+v", lost)
 		}
-		// A release by hand of a lost token says why, and who holds it now.
+		// An admin release of a lost token reports the cause and the current holder.
 		now := acquire(t, c, "a")
 		err = c.Admin().Release(t.Context(), "a", lock.Token())
 		var e *client.Error
@@ -311,12 +311,12 @@ func TestLocksUnderALease(t *testing.T) {
 		if err != nil || b.Name() != "b" || b.Token() <= a.Token() {
 			t.Fatal(b, err)
 		}
-		// A force-release of one lock is noticed too, though its lease lives on.
+		// The client notices a force-release of one lock even though the lease stays alive.
 		if err := ops.Admin().ForceRelease(t.Context(), "a", 0, ""); err != nil {
 			t.Fatal(err)
 		}
 		s.Advance(2 * time.Second)
-		if lost := lostAs(t, a); lost.Cause != client.CauseForceReleased || lost.By != "ops" {
+		if lost := waitForLoss(t, a); lost.Cause != client.CauseForceReleased || lost.By != "ops" {
 			t.Fatalf("%+v", lost)
 		}
 		if b.Err() != nil || lease.Err() != nil {
@@ -339,9 +339,9 @@ func TestLocksUnderALease(t *testing.T) {
 	})
 }
 
-// TestCutConnection: over a lost connection a waiter keeps its place, and a
-// holder its lock.
-func TestCutConnection(t *testing.T) {
+// TestReconnectKeepsLockAndQueuePosition checks that a lost connection costs neither a holder
+// its lock nor a waiter its queue position.
+func TestReconnectKeepsLockAndQueuePosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		holder, c, other := s.Client(t), s.Client(t), s.Client(t)
@@ -374,7 +374,7 @@ func TestCutConnection(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 		s.Restore()
 		var after client.LockInfo
-		eventually(t, "everybody is back", func() bool {
+		eventually(t, "the clients have reconnected", func() bool {
 			after, err = holder.Get(t.Context(), "a")
 			return err == nil
 		})
@@ -400,7 +400,7 @@ func TestCutConnection(t *testing.T) {
 	})
 }
 
-func TestCancelledWaitLeavesTheQueue(t *testing.T) {
+func TestCanceledWaitLeavesTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -426,8 +426,8 @@ func TestCancelledWaitLeavesTheQueue(t *testing.T) {
 	})
 }
 
-// TestWaitedGrantIsConfirmed: the TTL of a grant after a long wait counts from
-// a renewal, not from the old request.
+// TestWaitedGrantIsConfirmed checks that after a long wait, the TTL counts from a renewal
+// rather than from the original request.
 func TestWaitedGrantIsConfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
@@ -569,8 +569,8 @@ func TestListLeasesWatchCheck(t *testing.T) {
 	})
 }
 
-// TestAWatchAtAServerThatIsBehind goes on at another one.
-func TestAWatchAtAServerThatIsBehind(t *testing.T) {
+// TestWatchFailsOverFromLaggingServer checks that a watch moves on to another server.
+func TestWatchFailsOverFromLaggingServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		behind := strings.Replace(s.Endpoint, "127.0.0.1", "localhost", 1)
@@ -578,7 +578,7 @@ func TestAWatchAtAServerThatIsBehind(t *testing.T) {
 			func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 				stream, err := open(ctx, desc, cc, method, opts...)
 				if err == nil && strings.HasSuffix(method, "/Watch") && strings.HasSuffix(cc.Target(), behind) {
-					return resetting{stream, status.Error(codes.Unavailable, "not the leader")}, nil
+					return resetStream{stream, status.Error(codes.Unavailable, "not the leader")}, nil
 				}
 				return stream, err
 			})))
@@ -592,7 +592,7 @@ func TestAWatchAtAServerThatIsBehind(t *testing.T) {
 			t.Fatal(err)
 		}
 		acquire(t, other, "a")
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		for e, err := range c.Watch(ctx, "a", before.Revision+1) {
 			if err != nil || e.Name != "a" {
@@ -603,8 +603,8 @@ func TestAWatchAtAServerThatIsBehind(t *testing.T) {
 	})
 }
 
-// TestAWatchEndsWithItsContext, and with that one's error.
-func TestAWatchEndsWithItsContext(t *testing.T) {
+// TestWatchEndsWithItsContext checks that a watch ends with its context's error.
+func TestWatchEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -625,8 +625,8 @@ func TestAWatchEndsWithItsContext(t *testing.T) {
 	})
 }
 
-// TestCloseInACallback returns, whichever callback it is.
-func TestCloseInACallback(t *testing.T) {
+// TestCloseFromCallback checks that Close returns when it is called from any callback.
+func TestCloseFromCallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, how := range []string{"recall", "renewal", "warning"} {
 			s := clienttest.StartInBubble(t)
@@ -661,15 +661,15 @@ func TestCloseInACallback(t *testing.T) {
 			}
 			select {
 			case <-closed:
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 				t.Fatalf("%s: Close never returns", how)
 			}
 		}
 	})
 }
 
-// TestACallbackThatBlocks does not delay the end of a lock.
-func TestACallbackThatBlocks(t *testing.T) {
+// TestBlockedCallbackDoesNotDelayLoss checks that a lock is lost on time while a callback blocks.
+func TestBlockedCallbackDoesNotDelayLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		blocks := make(chan struct{})
@@ -681,8 +681,8 @@ func TestACallbackThatBlocks(t *testing.T) {
 		s.Advance(4 * time.Second)
 		select {
 		case <-l.Done():
-		case <-time.After(patience):
-			t.Fatal("it is not told of its end")
+		case <-time.After(waitTimeout):
+			t.Fatal("the lock's context was not canceled")
 		}
 	})
 }
@@ -703,10 +703,11 @@ func TestNoServer(t *testing.T) {
 	})
 }
 
-// TestWaitingForAServer: a client warns at once when nobody listens, and once, however many
-// calls wait. It never claims that a lock is not free. WithNoServerTimeout ends the wait, until
-// there was a server: that one may come back.
-func TestWaitingForAServer(t *testing.T) {
+// TestWaitingForServer checks that a client warns immediately when no server is listening, and
+// only once however many calls are waiting. It never reports that the lock is held.
+// WithNoServerTimeout ends the wait, unless the client has connected before, because that
+// server may come back.
+func TestWaitingForServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		absent := func(context.Context, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
@@ -756,7 +757,7 @@ func TestWaitingForAServer(t *testing.T) {
 	})
 }
 
-func TestCloseGivesBack(t *testing.T) {
+func TestCloseReleasesLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c, other := s.Client(t), s.Client(t)
@@ -776,9 +777,9 @@ func TestCloseGivesBack(t *testing.T) {
 	})
 }
 
-// TestGivingUpAGrantThatIsNotConfirmed: a waiter is granted, the renewal that
-// must confirm the grant does not get through, and the caller gives up.
-func TestGivingUpAGrantThatIsNotConfirmed(t *testing.T) {
+// TestCancelReleasesUnconfirmedGrant checks that the client releases a grant if the renewal that
+// should confirm it fails and the caller then cancels.
+func TestCancelReleasesUnconfirmedGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -807,37 +808,36 @@ func TestGivingUpAGrantThatIsNotConfirmed(t *testing.T) {
 		if err := <-got; !errors.Is(err, context.Canceled) {
 			t.Fatal(err)
 		}
-		eventually(t, "the grant is given back", func() bool {
+		eventually(t, "the grant is released", func() bool {
 			info, err := c.Get(t.Context(), "a")
 			return err == nil && len(info.Holders) == 0
 		})
 	})
 }
 
-// forgetful loses the next answer to an acquisition, and its connection.
-type forgetful struct {
+// responseDropper drops the next failure response, along with the connection.
+type responseDropper struct {
 	grpc.ClientStream
 	next *atomic.Bool
 }
 
-func (f forgetful) RecvMsg(m any) error {
+func (f responseDropper) RecvMsg(m any) error {
 	if err := f.ClientStream.RecvMsg(m); err != nil {
 		return err
 	}
 	for _, a := range m.(*pb.MultiplexResponse).GetAnswers() {
 		if a.GetFailure() != nil {
 			if f.next.CompareAndSwap(true, false) {
-				return status.Error(codes.Unavailable, "the answer is lost")
+				return status.Error(codes.Unavailable, "the response was lost")
 			}
 		}
 	}
 	return nil
 }
 
-// TestARefusalWhoseAnswerWasLost: the repeat is told that the request has
-// ended; the caller must hear that the lock is held, with and without a
-// client's lease.
-func TestARefusalWhoseAnswerWasLost(t *testing.T) {
+// TestLostRefusalStillReportsLockHeld checks a retry that finds its request already ended. The
+// caller must get ErrNotAcquired, with both an explicit and an implicit lease.
+func TestLostRefusalStillReportsLockHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		acquire(t, s.Client(t), "a")
@@ -845,22 +845,22 @@ func TestARefusalWhoseAnswerWasLost(t *testing.T) {
 		c := s.Client(t, client.WithDialOptions(grpc.WithChainStreamInterceptor(
 			func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 				stream, err := open(ctx, desc, cc, method, opts...)
-				return forgetful{stream, &lose}, err
+				return responseDropper{stream, &lose}, err
 			})))
 		lease, err := c.Grant(t.Context(), time.Minute)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for name, try := range map[string]func() (*client.Lock, error){
-			"under a lease":           func() (*client.Lock, error) { return lease.TryAcquire(t.Context(), "a") },
-			"with a lease of its own": func() (*client.Lock, error) { return c.TryAcquire(t.Context(), "a") },
+			"under a lease":          func() (*client.Lock, error) { return lease.TryAcquire(t.Context(), "a") },
+			"with an implicit lease": func() (*client.Lock, error) { return c.TryAcquire(t.Context(), "a") },
 		} {
 			lose.Store(true)
 			if _, err := try(); !errors.Is(err, client.ErrNotAcquired) {
 				t.Errorf("%s: %v", name, err)
 			}
 			if lose.Load() {
-				t.Errorf("%s: no answer was lost", name)
+				t.Errorf("%s: no response was lost", name)
 			}
 		}
 		if lock, err := lease.TryAcquire(t.Context(), "b"); err != nil {
@@ -871,13 +871,12 @@ func TestARefusalWhoseAnswerWasLost(t *testing.T) {
 	})
 }
 
-// TestEndpointsAreChecked: an endpoint that can never be reached is refused at
-// once, with the reason.
-func TestEndpointsAreChecked(t *testing.T) {
+// TestEndpointsAreValidated checks that New rejects a malformed endpoint and reports why.
+func TestEndpointsAreValidated(t *testing.T) {
 	for endpoint, why := range map[string]string{
-		"http://h:50051": "it begins with http://", "https://h:1": "it begins with https://", "h": "it has no port", "": "it has no port",
-		"h:": "its port is not a number", "h:99999": "its port is not a number from 1 to 65535", "h:0": "its port", "h:p": "its port",
-		"h:50051/": "its port", "::1": "in brackets", "2001:db8::1:50051": "in brackets", "a/b:1": "that is not a host", "u@h:1": "that is not a host",
+		"http://h:50051": "unexpected scheme http://", "https://h:1": "unexpected scheme https://", "h": "missing port", "": "missing port",
+		"h:": "the port must be a number", "h:99999": "the port must be a number from 1 to 65535", "h:0": "the port", "h:p": "the port",
+		"h:50051/": "the port", "::1": "in brackets", "2001:db8::1:50051": "in brackets", "a/b:1": "invalid host", "u@h:1": "invalid host",
 	} {
 		c, err := client.New([]string{client.DefaultEndpoint, endpoint})
 		if !errors.Is(err, client.ErrInvalid) || !strings.Contains(err.Error(), why) || !strings.Contains(err.Error(), strconv.Quote(endpoint)) {

@@ -2,5 +2,5 @@ package client
 
 import "golang.org/x/sys/unix"
 
-// suspendClock goes on while the machine is suspended.
+// suspendClock keeps running while the machine is suspended.
 const suspendClock = unix.CLOCK_BOOTTIME

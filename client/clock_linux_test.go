@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestBoottimeIsThatOfTheSystem(t *testing.T) {
+func TestBoottimeMatchesSystemClock(t *testing.T) {
 	now := boottime()
 	for range 10_000 {
 		var before, after unix.Timespec
@@ -21,12 +21,12 @@ func TestBoottimeIsThatOfTheSystem(t *testing.T) {
 	}
 }
 
-// TestBoottimeIsReadSeldom, but at once after a suspension, and when the wall clock was
-// set, which looks the same.
-func TestBoottimeIsReadSeldom(t *testing.T) {
+// TestBoottimeIsCached checks that the boot clock is reread only after a suspension, or after
+// the wall clock is set, which looks the same.
+func TestBoottimeIsCached(t *testing.T) {
 	var passed, slept, set time.Duration
 	reads := 0
-	now := seldom(func() (time.Duration, time.Duration) { return passed, 1000*time.Hour + passed + slept + set }, func() time.Duration {
+	now := cachedBootClock(func() (time.Duration, time.Duration) { return passed, 1000*time.Hour + passed + slept + set }, func() time.Duration {
 		reads++
 		return time.Hour + passed + slept
 	})

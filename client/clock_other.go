@@ -8,7 +8,7 @@ import (
 	"github.com/jonboulle/clockwork"
 )
 
-// boottime returns Go's monotonic clock. On Windows it includes suspension.
+// boottime returns Go's monotonic clock. On Windows it includes time spent suspended.
 func boottime() (now func() time.Duration) {
 	clock := clockwork.NewRealClock()
 	start := clock.Now()

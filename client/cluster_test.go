@@ -5,17 +5,17 @@ import (
 	"testing"
 )
 
-// TestAnotherClusterIsToldOnce: a server in memory has no cluster id, and does
-// not count as another cluster. Leases do not outlive a change.
-func TestAnotherClusterIsToldOnce(t *testing.T) {
-	var told []ClusterError
+// TestClusterChangeIsReportedOnce checks that each change causes one warning and ends all
+// leases. An in-memory server has no cluster ID and does not count as a change.
+func TestClusterChangeIsReportedOnce(t *testing.T) {
+	var reported []ClusterError
 	c := newClient(WithOnWarning(func(w Warning) {
 		var other *ClusterError
 		if !errors.As(w.Err, &other) || w.LeaseID != 0 {
 			t.Errorf("%+v", w)
 			return
 		}
-		told = append(told, *other)
+		reported = append(reported, *other)
 	}))
 	defer c.Close()
 	s := &session{id: 1, cluster: c.conns.cluster.Load(), cancel: func(error) {}}
@@ -29,7 +29,7 @@ func TestAnotherClusterIsToldOnce(t *testing.T) {
 	all := make(chan struct{})
 	c.callbacks.add(func() { close(all) })
 	<-all
-	if len(told) != 2 || told[0] != (ClusterError{"a", "b"}) || told[1] != (ClusterError{"b", "a"}) {
-		t.Errorf("%+v", told)
+	if len(reported) != 2 || reported[0] != (ClusterError{"a", "b"}) || reported[1] != (ClusterError{"b", "a"}) {
+		t.Errorf("%+v", reported)
 	}
 }

@@ -14,24 +14,25 @@ import (
 	"github.com/distlock/distlock/proto/wire"
 )
 
-// cluster is a cluster that has answered this client; they are compared by pointer.
-// Lease ids and tokens count from 1 in each cluster, and another one may later answer at
-// the same address. So every call and stream names its cluster, a server of another one
-// refuses it, and an operation with a lease id or token is never sent to another cluster.
+// cluster identifies a cluster that has responded to this client. Clusters are compared by
+// pointer. Lease IDs and tokens start at 1 in every cluster, and a different cluster may
+// later appear at the same address. Every call and stream therefore names its cluster, and
+// servers in other clusters reject it. An operation that contains a lease ID or token is
+// never sent to a different cluster.
 type cluster struct {
-	id string // "" until an answer reports it; guarded by connections.mu
+	id string // "" until a response reports it; guarded by connections.mu
 }
 
 const otherCluster = "OTHER_CLUSTER"
 
-// errOtherCluster is the error of an operation on a lease or token of a cluster that has
+// errOtherCluster is returned for an operation on a lease or token from a cluster that has
 // been replaced.
 var errOtherCluster = &Error{
 	Reason: otherCluster, Code: codes.FailedPrecondition,
-	Message: "another cluster answers than the one that this lease or lock was in: if it is of the new one, repeat",
+	Message: "the cluster has changed since this lease or lock was granted; retry only if it belongs to the new cluster",
 }
 
-// currentCluster returns the cluster that answers now, and its id if that is known.
+// currentCluster returns the current cluster and its ID, if known.
 func (cs *connections) currentCluster() (*cluster, string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -40,7 +41,8 @@ func (cs *connections) currentCluster() (*cluster, string) {
 }
 
 // isClusterBound reports whether an operation changes a lease or hold that it identifies by
-// number. Random request ids mean the same everywhere, and a token check changes nothing.
+// lease ID or token. Random request IDs are safe in any cluster, and a token check is
+// read-only.
 func isClusterBound(op *pb.Operation) bool {
 	switch call := op.GetCall().(type) {
 	case *pb.Operation_Acquire:
@@ -61,14 +63,14 @@ func isClusterBound(op *pb.Operation) bool {
 
 type clusterKey struct{}
 
-// forCluster restricts the calls with a context to one cluster. Other calls go to
-// whichever cluster answers.
+// forCluster returns a context that restricts calls to one cluster. Calls without such a
+// context go to whichever cluster responds.
 func forCluster(ctx context.Context, only *cluster) context.Context {
 	return context.WithValue(ctx, clusterKey{}, only)
 }
 
-// addClusterID adds the id of the target cluster to a call's metadata, if it is known.
-// The ClusterService is about servers, whichever cluster they are in: its target is nil.
+// addClusterID adds the target cluster's ID, if known, to a call's metadata. ClusterService
+// calls address a server regardless of its cluster, so their target is nil.
 func (cs *connections) addClusterID(ctx context.Context, method string) (_ context.Context, target *cluster, added bool, err error) {
 	if !strings.HasPrefix(method, "/distlock.v1.") || strings.HasPrefix(method, "/"+pb.ClusterService_ServiceDesc.ServiceName) {
 		return ctx, nil, false, nil
@@ -83,7 +85,7 @@ func (cs *connections) addClusterID(ctx context.Context, method string) (_ conte
 	return metadata.AppendToOutgoingContext(ctx, wire.ClusterKey, id), target, true, nil
 }
 
-// interceptCall names the cluster of a unary call, or learns its id from the response.
+// interceptCall adds the cluster ID to a unary call, or learns it from the response.
 func (c *connection) interceptCall(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	token := c.pool.token.latest()
 	ctx, target, added, err := c.pool.addClusterID(ctx, method)
@@ -95,7 +97,7 @@ func (c *connection) interceptCall(ctx context.Context, method string, req, repl
 		opts = append(slices.Clip(opts), grpc.Header(&header))
 	}
 	if err := invoke(ctx, method, req, reply, cc, opts...); err != nil {
-		return c.handleRefusal(target, token, err)
+		return c.handleRejection(target, token, err)
 	}
 	if ids := header.Get(wire.ClusterKey); len(ids) > 0 {
 		c.pool.observeCluster(target, ids[0])
@@ -103,7 +105,7 @@ func (c *connection) interceptCall(ctx context.Context, method string, req, repl
 	return nil
 }
 
-// interceptStream names the cluster of a stream.
+// interceptStream adds the cluster ID to a stream.
 func (c *connection) interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	token := c.pool.token.latest()
 	ctx, target, _, err := c.pool.addClusterID(ctx, method)
@@ -112,30 +114,30 @@ func (c *connection) interceptStream(ctx context.Context, desc *grpc.StreamDesc,
 	}
 	stream, err := open(ctx, desc, cc, method, opts...)
 	if err != nil {
-		return nil, c.handleRefusal(target, token, err)
+		return nil, c.handleRejection(target, token, err)
 	}
-	return intercepted{stream, func(err error) error { return c.handleRefusal(target, token, err) }}, nil
+	return interceptedStream{stream, func(err error) error { return c.handleRejection(target, token, err) }}, nil
 }
 
-type intercepted struct {
+type interceptedStream struct {
 	grpc.ClientStream
 	handle func(error) error
 }
 
 // RecvMsg implements grpc.ClientStream. It returns the error that ends the stream.
-func (s intercepted) RecvMsg(m any) error { return s.handle(s.ClientStream.RecvMsg(m)) }
+func (s interceptedStream) RecvMsg(m any) error { return s.handle(s.ClientStream.RecvMsg(m)) }
 
-// handleRefusal reacts to a server that rejects a call's target cluster or its
-// credentials, and returns the error of the call. token is the one from before the call.
-func (c *connection) handleRefusal(target *cluster, token string, err error) error {
+// handleRejection handles a server's rejection of a call's target cluster or credentials,
+// and returns the error for the call. token is the bearer token from before the call.
+func (c *connection) handleRejection(target *cluster, token string, err error) error {
 	switch status.Code(err) {
 	case codes.FailedPrecondition:
 		if e := toError(err); target != nil && e.Reason == otherCluster {
 			c.pool.observeCluster(target, e.cluster)
 		}
 	case codes.Unauthenticated:
-		// If the certificate has expired or the token was replaced, the call is retried on
-		// a new connection or stream, which presents what the files contain now.
+		// If the certificate has expired or the token was replaced, retry the call on a new
+		// connection or stream, which presents the files' current contents.
 		e := toError(err)
 		if e.Reason == "CERTIFICATE_EXPIRED" {
 			c.pool.drop(c)
@@ -147,32 +149,33 @@ func (c *connection) handleRefusal(target *cluster, token string, err error) err
 	return err
 }
 
-// isAuthoritative reports whether a message comes from a server that represents its
-// cluster. A member that does not lead may be a leftover of an old one.
+// isAuthoritative reports whether a message comes from a server that speaks for its
+// cluster. A member that is not the leader may be left over from an old cluster.
 func isAuthoritative(msg *pb.MultiplexResponse) bool {
 	return len(msg.GetLosses())+len(msg.GetRecalls()) > 0 || slices.ContainsFunc(msg.GetAnswers(), func(a *pb.Answer) bool {
-		return a.GetFailure() == nil || definite(failed(a.GetFailure()))
+		return a.GetFailure() == nil || isDefinitive(failureError(a.GetFailure()))
 	})
 }
 
-// observeCluster handles the cluster id in the response to a call that was meant for
-// target. A different id means that all leases are lost: in the new cluster their ids
-// belong to other clients, and must be neither renewed nor ended. An in-memory server has
-// no id.
+// observeCluster handles the cluster ID in the response to a call that was meant for
+// target. A different ID means that all leases are lost. In the new cluster their IDs
+// belong to other clients, so they must not be renewed or ended. An in-memory server has
+// no ID.
 func (cs *connections) observeCluster(target *cluster, id string) {
 	if id == "" {
 		return
 	}
 	if was := cs.switchCluster(target, id); was != "" {
-		cs.warn("another cluster answers", Warning{Err: &ClusterError{Was: was, Is: id}})
+		cs.warn("the cluster has changed", Warning{Err: &ClusterError{Was: was, Is: id}})
 	}
 }
 
-// switchCluster returns the id of the cluster that it has replaced; "" for none.
+// switchCluster makes id the current cluster. It returns the ID of the cluster that this
+// replaced, or "" if there was no change.
 func (cs *connections) switchCluster(target *cluster, id string) (was string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if cs.cluster.Load() != target { // the call is older than the last switch
+	if cs.cluster.Load() != target { // the call predates the last switch
 		return ""
 	}
 	if target.id == "" || target.id == id {
@@ -185,7 +188,7 @@ func (cs *connections) switchCluster(target *cluster, id string) (was string) {
 			continue
 		}
 		if s := c.stream.Load(); s != nil {
-			s.cancel() // the next operation opens one for the new cluster
+			s.cancel() // the next operation opens a stream to the new cluster
 		}
 	}
 	return target.id

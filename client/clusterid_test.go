@@ -22,10 +22,10 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// startCluster runs a server that keeps its history on disk, and so has a cluster's id.
+// startCluster runs a server with a data directory, so that it has a cluster ID.
 func startCluster(t *testing.T) (address string) {
 	t.Helper()
-	dir := t.TempDir() // removed after the server has ended
+	dir := t.TempDir() // removed after the server has stopped
 	l, err := memnet.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -46,14 +46,14 @@ func startCluster(t *testing.T) (address string) {
 	return l.Addr().String()
 }
 
-// moving is an address at which one cluster answers after the other.
-type moving struct {
+// movableAddress is an address that the test can point at different clusters.
+type movableAddress struct {
 	mu    sync.Mutex
-	to    string // "" for nobody
+	to    string // "" for no server
 	conns []net.Conn
 }
 
-func (m *moving) move(to string) {
+func (m *movableAddress) move(to string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.to = to
@@ -63,11 +63,11 @@ func (m *moving) move(to string) {
 	m.conns = nil
 }
 
-func (m *moving) dial(ctx context.Context, _ string) (net.Conn, error) {
+func (m *movableAddress) dial(ctx context.Context, _ string) (net.Conn, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.to == "" {
-		return nil, errors.New("nobody answers")
+		return nil, errors.New("no server is listening")
 	}
 	conn, err := memnet.DialContext(ctx, "tcp", m.to)
 	if err == nil {
@@ -76,7 +76,7 @@ func (m *moving) dial(ctx context.Context, _ string) (net.Conn, error) {
 	return conn, err
 }
 
-func (m *moving) client(t *testing.T, opts ...client.Option) *client.Client {
+func (m *movableAddress) client(t *testing.T, opts ...client.Option) *client.Client {
 	t.Helper()
 	return clientOf(t, "moving:1", append(opts, client.WithDialOptions(grpc.WithContextDialer(m.dial)))...)
 }
@@ -91,11 +91,11 @@ func clientOf(t *testing.T, endpoint string, opts ...client.Option) *client.Clie
 	return c
 }
 
-// TestWhatAnotherClusterHasIsLeftAlone: leases and tokens count from 1 in each cluster.
-// What a client does about its lock in one must not be done to a stranger's in another
-// that answers at the address later: neither when the lock was lost before, nor when this
-// is the first that the other cluster hears of the client.
-func TestWhatAnotherClusterHasIsLeftAlone(t *testing.T) {
+// TestOldLockDoesNotAffectNewCluster checks that an operation on a lock from one cluster never
+// affects a different cluster at the same address, where the same lease ID and token belong to
+// another client. It covers a lock that was already lost, and an operation that is the client's
+// first contact with the new cluster.
+func TestOldLockDoesNotAffectNewCluster(t *testing.T) {
 	acts := map[string]func(context.Context, *client.Client, *client.Lock, *client.Lease) error{
 		"Release": func(ctx context.Context, _ *client.Client, l *client.Lock, _ *client.Lease) error {
 			return l.Release(ctx)
@@ -116,16 +116,16 @@ func TestWhatAnotherClusterHasIsLeftAlone(t *testing.T) {
 		"Close": func(_ context.Context, c *client.Client, _ *client.Lock, _ *client.Lease) error { return c.Close() },
 	}
 	synctest.Test(t, func(t *testing.T) {
-		// Both count alike, because the same is done in both.
+		// Both clusters issue the same IDs, because they see the same operations.
 		here, there := startCluster(t), startCluster(t)
 		for what, act := range acts {
 			for i := range 4 {
 				unary, late := i%2 == 1, i/2 == 1
 				name := fmt.Sprintf("%s, unary %v, late %v", what, unary, late)
-				var at moving
+				var at movableAddress
 				at.move(here)
 				clock, stranger := clockwork.NewFakeClock(), clientOf(t, there)
-				c := at.client(t, way(unary, client.WithClock(clock))...)
+				c := at.client(t, withUnaryIf(unary, client.WithClock(clock))...)
 				take := func(c *client.Client) (*client.Lock, *client.Lease) {
 					lock := acquire(t, c, name, client.TTL(time.Minute))
 					lease, err := c.Grant(t.Context(), time.Minute)
@@ -149,7 +149,7 @@ func TestWhatAnotherClusterHasIsLeftAlone(t *testing.T) {
 					<-lease.Done()
 				}
 				at.move(there)
-				if late { // it hears of the other cluster
+				if late { // the client learns of the new cluster
 					if _, err := c.Get(t.Context(), "a"); err != nil {
 						t.Fatal(err)
 					}
@@ -166,7 +166,7 @@ func TestWhatAnotherClusterHasIsLeftAlone(t *testing.T) {
 					}
 				}
 				if k, err := stranger.Get(t.Context(), "free"); err != nil || len(k.Holders) != 0 {
-					t.Errorf("%s: a lock was taken under the stranger's lease: %+v: %v", name, k.Holders, err)
+					t.Errorf("%s: a lock was acquired under the other client's lease: %+v: %v", name, k.Holders, err)
 				}
 				c.Close()
 				stranger.Close()
@@ -175,9 +175,9 @@ func TestWhatAnotherClusterHasIsLeftAlone(t *testing.T) {
 	})
 }
 
-// TestAServiceOutlivesItsCluster: it checks the tokens that it is shown, and breaks locks by
-// name. Its first call after the cluster was replaced is about the new one.
-func TestAServiceOutlivesItsCluster(t *testing.T) {
+// TestCallsByNameFollowClusterChange checks a service that verifies tokens and breaks locks by
+// name. Its first call after the cluster is replaced must apply to the new cluster.
+func TestCallsByNameFollowClusterChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		here, there := startCluster(t), startCluster(t)
 		for what, ask := range map[string]func(*client.Client, *client.Lock) error{
@@ -196,9 +196,9 @@ func TestAServiceOutlivesItsCluster(t *testing.T) {
 			},
 		} {
 			for _, unary := range []bool{false, true} {
-				var at moving
+				var at movableAddress
 				at.move(here)
-				service := at.client(t, way(unary)...)
+				service := at.client(t, withUnaryIf(unary)...)
 				if _, err := service.Get(t.Context(), "a"); err != nil {
 					t.Fatal(err)
 				}
@@ -207,7 +207,7 @@ func TestAServiceOutlivesItsCluster(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 					defer cancel()
 					_, err := service.Get(ctx, "a")
-					return err != nil && strings.Contains(err.Error(), "nobody answers")
+					return err != nil && strings.Contains(err.Error(), "no server is listening")
 				})
 				at.move(there)
 				lock := acquire(t, clientOf(t, there), fmt.Sprint(what, unary))
@@ -219,16 +219,16 @@ func TestAServiceOutlivesItsCluster(t *testing.T) {
 	})
 }
 
-// TestAWatchEndsWithItsCluster: what happened in another one from the same revision on is
-// not what comes next. A client that only watches does not name the cluster that it means.
-func TestAWatchEndsWithItsCluster(t *testing.T) {
+// TestWatchEndsOnClusterChange checks that a watch does not resume at the same revision in a
+// different cluster, even if the client has only watched and so sends no cluster ID.
+func TestWatchEndsOnClusterChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		here, there := startCluster(t), startCluster(t)
 		for i := range 20 {
 			acquire(t, clientOf(t, there), fmt.Sprint("old ", i))
 		}
 		for _, names := range []bool{false, true} {
-			var at moving
+			var at movableAddress
 			at.move(here)
 			c := at.client(t)
 			if names {
@@ -255,10 +255,10 @@ func TestAWatchEndsWithItsCluster(t *testing.T) {
 	})
 }
 
-// TestALockOfTheNewClusterIsKept: what the other cluster has granted is not lost when its
-// first renewal is answered. On a stream this goes for an older server too, which refuses
-// nothing: its first message says which cluster it is.
-func TestALockOfTheNewClusterIsKept(t *testing.T) {
+// TestLockInNewClusterSurvivesRenewal checks that a lock granted by the new cluster is not lost
+// at its first renewal. On a stream, this also holds for an older server, which rejects nothing
+// but reports its cluster ID in its first message.
+func TestLockInNewClusterSurvivesRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		here, there := startCluster(t), startCluster(t)
 		for _, way := range []struct {
@@ -272,11 +272,11 @@ func TestALockOfTheNewClusterIsKept(t *testing.T) {
 					return open(metadata.NewOutgoingContext(ctx, nil), desc, cc, method, opts...)
 				}))}},
 		} {
-			var at moving
+			var at movableAddress
 			at.move(here)
 			clock, warned := clockwork.NewFakeClock(), make(chan client.Warning, 10)
 			c := at.client(t, append(way.opts, client.WithClock(clock), client.WithOnWarning(func(w client.Warning) { warned <- w }))...)
-			take := func(name string) *client.Lock { // with its first renewal
+			take := func(name string) *client.Lock { // also waits for the first renewal
 				renewed := make(chan time.Time, 10)
 				lock := acquire(t, c, name, client.TTL(time.Hour), client.OnRenew(func(at time.Time) { renewed <- at }))
 				clock.Advance(20 * time.Minute)
@@ -286,13 +286,13 @@ func TestALockOfTheNewClusterIsKept(t *testing.T) {
 				})
 				return lock
 			}
-			old := take("a, " + way.name) // which stays held here
+			old := take("a, " + way.name) // stays held in the first cluster
 			at.move(there)
 			lock := take("b")
 			if err := lock.Err(); err != nil {
 				t.Errorf("%s: %v", way.name, err)
 			}
-			if lost := lostAs(t, old); lost.Cause != client.CauseExpired {
+			if lost := waitForLoss(t, old); lost.Cause != client.CauseExpired {
 				t.Errorf("%s: the old lock: %v", way.name, lost)
 			}
 			var other *client.ClusterError
@@ -302,19 +302,19 @@ func TestALockOfTheNewClusterIsKept(t *testing.T) {
 			if err := lock.Release(t.Context()); err != nil {
 				t.Errorf("%s: %v", way.name, err)
 			}
-			free(t, clientOf(t, there), "b")
+			waitUntilFree(t, clientOf(t, there), "b")
 		}
 	})
 }
 
-// left is what is left of an old cluster: a member of an older build, which is alone. It
-// answers every operation NOT_LEADER, with its own cluster's id.
-type left struct {
+// staleMember is the last member of an old cluster, running an older build. It responds to
+// every operation with NOT_LEADER and its own cluster ID.
+type staleMember struct {
 	pb.UnimplementedStreamServiceServer
 	asked chan struct{}
 }
 
-func (l left) Multiplex(s grpc.BidiStreamingServer[pb.MultiplexRequest, pb.MultiplexResponse]) error {
+func (l staleMember) Multiplex(s grpc.BidiStreamingServer[pb.MultiplexRequest, pb.MultiplexResponse]) error {
 	for {
 		m, err := s.Recv()
 		if err != nil {
@@ -334,19 +334,19 @@ func (l left) Multiplex(s grpc.BidiStreamingServer[pb.MultiplexRequest, pb.Multi
 	}
 }
 
-// TestWhatIsLeftOfAnOldClusterLosesNothing: after `cluster recover` an old member may still
-// run. It does not lead, and so does not speak for who has the client's leases.
-func TestWhatIsLeftOfAnOldClusterLosesNothing(t *testing.T) {
+// TestStaleMemberDoesNotCauseLoss checks an old member that is still running after `cluster
+// recover`. It is not the leader, so its cluster ID must not end the client's leases.
+func TestStaleMemberDoesNotCauseLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, err := memnet.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
 		old, asked := grpc.NewServer(), make(chan struct{}, 1)
-		pb.RegisterStreamServiceServer(old, left{asked: asked})
+		pb.RegisterStreamServiceServer(old, staleMember{asked: asked})
 		go old.Serve(l)
 		defer old.Stop()
-		var at moving
+		var at movableAddress
 		here := startCluster(t)
 		at.move(here)
 		c, err := newClient([]string{"moving:1", l.Addr().String()}, client.WithDialOptions(grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {

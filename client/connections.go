@@ -19,15 +19,15 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// connections owns the way to the servers: the endpoints, a connection to each,
-// its stream, and the identity of the cluster that answers.
+// connections manages the endpoints, the connection and stream to each of them, and the
+// identity of the current cluster.
 //
 // Calls run on their callers' goroutines. One goroutine runs watchLiveness, and
 // each stream has two.
 type connections struct {
 	*env
 	events serverEvents
-	group  sync.WaitGroup // its goroutines; joining requires mu and a live ctx
+	group  sync.WaitGroup // tracks its goroutines; adding one requires mu and a live ctx
 
 	// Set by options.
 	dialOptions     []grpc.DialOption
@@ -38,12 +38,12 @@ type connections struct {
 	noServerTimeout time.Duration // 0 for none
 	unary           bool
 
-	lastTLS     atomic.Pointer[tls.Config] // the last usable content of tlsFiles
-	cluster     atomic.Pointer[cluster]    // the one that answers now, as far as is known; replaced under mu
-	inFlight    atomic.Int64               // calls that wait for an answer
-	shortestTTL atomic.Int64               // of all sessions so far; renewal lowers it
+	lastTLS     atomic.Pointer[tls.Config] // the last valid configuration read from tlsFiles
+	cluster     atomic.Pointer[cluster]    // the cluster that responded most recently; replaced under mu
+	inFlight    atomic.Int64               // calls that are awaiting a response
+	shortestTTL atomic.Int64               // the shortest TTL of any session so far; set by renewal
 	reached     atomic.Bool                // a connection has been established
-	warned      atomic.Bool                // "waiting for a server" was reported, and none has answered since
+	warned      atomic.Bool                // "waiting for a server" was reported, and no server has responded since
 
 	mu        sync.Mutex // guards what follows
 	endpoints []string
@@ -52,7 +52,7 @@ type connections struct {
 	lastAlive time.Time     // when a liveness check last succeeded
 }
 
-// serverEvents receives what servers report unasked.
+// serverEvents receives the notifications that servers push.
 type serverEvents struct {
 	lost     func(*cluster, *pb.Loss)
 	recalled func(*pb.Recall)
@@ -66,7 +66,7 @@ type serverEvents struct {
 type connection struct {
 	*grpc.ClientConn
 	pool     *connections
-	index    int // of the endpoint
+	index    int // index into pool.endpoints
 	endpoint string
 
 	level    serverLevel
@@ -89,11 +89,11 @@ func (cs *connections) open(endpoints []string) error {
 	if len(endpoints) == 0 {
 		endpoints = []string{DefaultEndpoint}
 	}
-	cs.endpoints = each(endpoints, strings.TrimSpace) // of a list such as "a:50051, b:50051"
+	cs.endpoints = mapSlice(endpoints, strings.TrimSpace) // allow lists such as "a:50051, b:50051"
 	cs.conns = make([]*connection, len(endpoints))
 	for _, e := range cs.endpoints {
 		if why := checkEndpoint(e); why != "" {
-			return invalid("endpoint", fmt.Sprintf("endpoint %q: %s; give HOST:PORT, as in %s", e, why, DefaultEndpoint))
+			return invalid("endpoint", fmt.Sprintf("invalid endpoint %q: %s; use HOST:PORT, such as %s", e, why, DefaultEndpoint))
 		}
 	}
 	if err := cs.loadCredentials(); err != nil {
@@ -103,24 +103,24 @@ func (cs *connections) open(endpoints []string) error {
 	return err
 }
 
-// checkEndpoint says why an endpoint can never be reached, or returns "". It does
-// not check that the host exists.
+// checkEndpoint returns the reason that an endpoint is malformed, or "" if it is valid. It
+// does not check that the host exists.
 func checkEndpoint(endpoint string) string {
 	if scheme, _, ok := strings.Cut(endpoint, "://"); ok {
-		return "it begins with " + scheme + "://"
+		return "unexpected scheme " + scheme + "://"
 	}
 	host, port, err := net.SplitHostPort(endpoint)
 	if err != nil {
 		if strings.Count(endpoint, ":") > 1 {
-			return "an address of IPv6 stands in brackets, [::1]:50051"
+			return "put IPv6 addresses in brackets, as in [::1]:50051"
 		}
-		return "it has no port"
+		return "missing port"
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return "its port is not a number from 1 to 65535"
+		return "the port must be a number from 1 to 65535"
 	}
 	if strings.ContainsAny(host, "/@ \t\n") {
-		return "that is not a host"
+		return "invalid host"
 	}
 	return ""
 }
@@ -155,17 +155,17 @@ func (cs *connections) connect(i int) (*connection, error) {
 	if cs.conns[i] != nil {
 		return cs.conns[i], nil
 	}
-	c := &connection{pool: cs, index: i, endpoint: cs.endpoints[i], level: serverLevel{turn: make(chan struct{}, 1)}}
+	c := &connection{pool: cs, index: i, endpoint: cs.endpoints[i], level: serverLevel{sem: make(chan struct{}, 1)}}
 	opts := append([]grpc.DialOption{
-		grpc.WithTransportCredentials(counting{cs.transportCredentials(), &c.level.connected, &cs.reached}),
+		grpc.WithTransportCredentials(countingCredentials{cs.transportCredentials(), &c.level.connects, &cs.reached}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
 			MinConnectTimeout: 2 * time.Second,
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 		grpc.WithDisableServiceConfig(),
-		// HTTPS_PROXY is for the web: a proxy would see plaintext, and a lock
-		// service is near. To use one, give a dialer.
+		// Ignore HTTPS_PROXY, which is meant for web traffic: a lock service is usually nearby,
+		// and the proxy would see plaintext. To use a proxy, pass a dialer.
 		grpc.WithNoProxy(),
 		// With dynamic windows, gRPC would send a ping with every message.
 		grpc.WithStaticStreamWindowSize(1 << 20),
@@ -177,7 +177,7 @@ func (cs *connections) connect(i int) (*connection, error) {
 		opts = append(opts, grpc.WithPerRPCCredentials(cs.token))
 	}
 	var err error
-	c.ClientConn, err = grpc.NewClient("passthrough:///"+strings.ReplaceAll(c.endpoint, "%", "%25"), opts...) // the % of an IPv6 zone
+	c.ClientConn, err = grpc.NewClient("passthrough:///"+strings.ReplaceAll(c.endpoint, "%", "%25"), opts...) // escape the % in an IPv6 zone
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %q: %w", c.endpoint, err)
 	}
@@ -195,7 +195,7 @@ func (cs *connections) drop(c *connection) {
 	c.Close()
 }
 
-// maxEndpoints bounds the endpoints, learned ones included.
+// maxEndpoints limits the number of endpoints, including those learned from redirects.
 const maxEndpoints = 32
 
 // failOver switches to the leader if it is known, otherwise to the next endpoint.
@@ -215,8 +215,8 @@ func (cs *connections) failOver(failed *connection, leader string) {
 	}
 }
 
-// close ends the client's context, waits for the streams and the liveness check,
-// and closes the connections.
+// close cancels the client's context, waits for the streams and the liveness check to
+// stop, and closes the connections.
 func (cs *connections) close() error {
 	cs.mu.Lock()
 	cs.cancel()

@@ -20,7 +20,7 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestDeprecatedLeaseCalls uses the names of earlier releases as their programs do.
+// TestDeprecatedLeaseCalls checks that the deprecated lease methods still work.
 func TestDeprecatedLeaseCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
@@ -62,7 +62,7 @@ func TestDeprecatedLeaseCalls(t *testing.T) {
 		if err := c.ForceRelease(ctx, "b", 0, "eve"); err != nil {
 			t.Errorf("ForceRelease: %v", err)
 		}
-		if lost := lostAs(t, forced); lost.Cause != client.CauseForceReleased || lost.By != "eve" {
+		if lost := waitForLoss(t, forced); lost.Cause != client.CauseForceReleased || lost.By != "eve" {
 			t.Errorf("ForceRelease: %+v", lost)
 		}
 		if err := c.Revoke(ctx, id, ""); err != nil {
@@ -75,7 +75,7 @@ func TestDeprecatedLeaseCalls(t *testing.T) {
 	})
 }
 
-// members is a cluster service that records what it is asked.
+// members is a cluster service that records the requests that it receives.
 type members struct {
 	pb.UnimplementedClusterServiceServer
 	asked []string
@@ -107,7 +107,7 @@ func (m *members) Backup(_ *pb.BackupRequest, out grpc.ServerStreamingServer[pb.
 	return errors.Join(out.Send(&pb.BackupResponse{Chunk: []byte("all ")}), out.Send(&pb.BackupResponse{Chunk: []byte("of it")}))
 }
 
-// TestDeprecatedClusterCalls: they reach the server as they did, with the same arguments.
+// TestDeprecatedClusterCalls checks that the deprecated cluster methods pass on their arguments.
 func TestDeprecatedClusterCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, err := memnet.Listen("tcp", "127.0.0.1:0")
@@ -139,7 +139,7 @@ func TestDeprecatedClusterCalls(t *testing.T) {
 	})
 }
 
-// TestDeprecatedCause: a program that compares a cause with the old name still finds it.
+// TestDeprecatedCause checks that CauseDeleted matches the loss of an undeclared lock.
 func TestDeprecatedCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
@@ -156,7 +156,7 @@ func TestDeprecatedCause(t *testing.T) {
 		if _, err := declared.DeleteLock(t.Context(), &original.Lock{Key: "a"}); err != nil {
 			t.Fatal(err)
 		}
-		if lost := lostAs(t, lock); lost.Cause != client.CauseDeleted {
+		if lost := waitForLoss(t, lock); lost.Cause != client.CauseDeleted {
 			t.Errorf("%+v", lost)
 		}
 	})

@@ -14,26 +14,29 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// ErrRecalled is the cause of a leader's context when somebody asks for the lock to
-// be given back: Lock.Recall says who.
+// ErrRecalled is the cause of a leader's context when its lock is recalled. Lock.Recall
+// returns the details.
 var ErrRecalled = errors.New("recalled")
 
-// Elect campaigns for the lead: for the lock of that name, with a value that others
-// see (Observe). While it leads it runs lead, whose context ends before another may
-// lead, also when no server can be reached. When lead returns after that, Elect
-// campaigns again, whatever was returned; never before. Otherwise it gives the lead
-// up, and returns what lead returned.
+// Elect runs a leader election on the named lock. It acquires the lock, publishes value
+// for other clients to see (see Observe), and calls lead. The context passed to lead is
+// canceled before any other candidate can become leader, even if no server is reachable.
 //
-// The context also ends when the lead is recalled. What is left to do may be done
-// while l.Context() lasts; then the lead goes to whoever asked for it.
+// That context is also canceled when the lock is recalled. lead can then finish its work
+// for as long as l.Context() is live. When it returns, Elect passes the lock to the
+// candidate that requested it.
 //
-// Elect waits until a server knows that the lead is given up, also after ctx has ended,
-// but for no more than two seconds: so a program may exit when it returns.
+// If lead returns after the lock was lost or recalled, Elect discards its result and
+// campaigns again. It never does so while lead is still running. If lead returns for any
+// other reason, Elect resigns and returns lead's result.
 //
-// Its errors are lead's, those of Acquire, and ctx's.
+// Before returning, Elect waits up to two seconds for a server to acknowledge the
+// resignation, even if ctx is done. The program can therefore exit right afterward.
+//
+// The error comes from lead, Acquire or ctx.
 func (c *Client) Elect(ctx context.Context, name, value string, lead func(ctx context.Context, l *Lock) error, opts ...AcquireOption) error {
 	opts = append(slices.Clip(opts), Value(value))
-	for ; ; opts = append(opts, HoldOption(func(o *acquireOptions) { o.replace = nil })) { // only the first time, or two would replace each other for ever
+	for ; ; opts = append(opts, HoldOption(func(o *acquireOptions) { o.replace = nil })) { // replace only once, or two candidates would replace each other forever
 		l, err := c.Acquire(ctx, name, opts...)
 		if err != nil {
 			return err
@@ -46,17 +49,17 @@ func (c *Client) Elect(ctx context.Context, name, value string, lead func(ctx co
 	}
 }
 
-// lead runs fn while the lock is held, nobody asks for it, and ctx lasts, and gives
-// the lock back. deposed says that one of the first two ended it.
+// lead runs fn with a context that is canceled when the lock is lost or recalled or ctx is
+// done, and then releases the lock. deposed reports a loss or a recall.
 func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) (deposed bool, err error) {
 	leading, stop := context.WithCancelCause(l.Context())
 	var waiting sync.WaitGroup
-	defer func() { // also when fn panics
+	defer func() { // runs even if fn panics
 		stop(nil)
 		waiting.Wait()
 		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 		defer cancel()
-		l.GiveBack(within) // an unanswered one goes on in the background
+		l.GiveBack(within) // continues in the background if there is no response
 	}()
 	waiting.Go(func() {
 		select {
@@ -77,12 +80,14 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 	return leading.Err() != nil || l.Err() != nil, err
 }
 
-// Observe yields who holds a lock, with the value beside it (Holder.Value), now and
-// after each change: the zero Holder while nobody does, and of a shared lock who has
-// held it for longest. What changed while the loop was busy is left out; nothing is
-// older than what came before. It goes on over reconnects and changes of the server's
-// leader, until ctx ends or the loop breaks: WithOnWarning tells when no server
-// answers. An error ends it: ctx's, ErrDenied, or ErrUnavailable at the beginning.
+// Observe yields a lock's current holder, including its value (Holder.Value), and yields
+// again after each change. It yields the zero Holder while the lock is free, and the
+// longest-standing holder of a shared lock. Changes that occur while the loop body runs are
+// coalesced, and a result is never older than the previous one.
+//
+// Observe continues across reconnects and server failovers until ctx is done or the loop
+// breaks. Use WithOnWarning to learn when no server responds. An error ends the sequence:
+// the context's error, ErrDenied, or ErrUnavailable if the first read fails.
 func (c *Client) Observe(ctx context.Context, name string) iter.Seq2[Holder, error] {
 	return func(yield func(Holder, error) bool) {
 		var shown Holder
@@ -103,29 +108,29 @@ func (c *Client) Observe(ctx context.Context, name string) iter.Seq2[Holder, err
 				yield(Holder{}, ctx.Err())
 				return
 			}
-			passes := err == nil || errors.Is(err, ErrOutOfRange) || begun && errors.Is(err, ErrUnavailable)
-			if !passes {
+			transient := err == nil || errors.Is(err, ErrOutOfRange) || begun && errors.Is(err, ErrUnavailable)
+			if !transient {
 				yield(Holder{}, err)
 				return
 			}
-			sleep(ctx, betweenWatches)
+			sleep(ctx, watchRetryDelay)
 		}
 	}
 }
 
-// observedFor bounds one watch of an observer. A member that is cut off from the
-// others goes on serving watches, and has nothing to tell.
-const observedFor = 15 * time.Second
+// observeWatchTimeout limits each of an observer's watches, because a partitioned member
+// keeps serving watches but has no events to report.
+const observeWatchTimeout = 15 * time.Second
 
-// observe shows a lock's holder, and again after each event, until the watch ends or
-// show returns false. Each state comes from a read of its own, which has all that was
-// acknowledged before: so none is older than the last, whichever server answers.
+// observe calls show with a lock's holder, and again after each event, until the watch ends
+// or show returns false. Each state comes from a separate linearizable read, so it is never
+// older than the previous one, whichever server responds.
 func (c *Client) observe(ctx context.Context, name string, show func(Holder) bool) error {
 	k, revision, err := c.get(ctx, name, nil)
-	if err != nil || !show(k.first()) {
+	if err != nil || !show(k.firstHolder()) {
 		return err
 	}
-	watched, cancel := context.WithTimeout(ctx, observedFor)
+	watched, cancel := context.WithTimeout(ctx, observeWatchTimeout)
 	defer cancel()
 	stream, _, err := c.conns.watch(watched, name, watchPosition{revision: revision + 1})
 	for err == nil {
@@ -136,7 +141,7 @@ func (c *Client) observe(ctx context.Context, name string, show func(Holder) boo
 		if !slices.ContainsFunc(resp.GetEvents(), func(e *pb.Event) bool { return e.GetName() == name && e.GetRevision() > revision }) {
 			continue
 		}
-		if k, revision, err = c.get(ctx, name, nil); err == nil && !show(k.first()) {
+		if k, revision, err = c.get(ctx, name, nil); err == nil && !show(k.firstHolder()) {
 			return nil
 		}
 	}
@@ -144,14 +149,14 @@ func (c *Client) observe(ctx context.Context, name string, show func(Holder) boo
 	if watched.Err() != nil || isTransport(e) || e.Code == codes.DeadlineExceeded && !errors.Is(err, ErrUnavailable) { // gRPC's clock may be ahead
 		return nil
 	}
-	if errors.Is(err, ErrUnavailable) { // which e alone does not say
+	if errors.Is(err, ErrUnavailable) { // e alone would not match ErrUnavailable
 		return err
 	}
 	return e
 }
 
-// first is the holder with the lowest token; the zero Holder for none.
-func (k LockInfo) first() Holder {
+// firstHolder returns the holder with the lowest token, or the zero Holder if there is none.
+func (k LockInfo) firstHolder() Holder {
 	if len(k.Holders) == 0 {
 		return Holder{}
 	}

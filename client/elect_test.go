@@ -22,9 +22,9 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// lonely returns a client whose machine hears nothing any more once it is cut off,
-// until that is mended; others go on.
-func lonely(t *testing.T, s *clienttest.Server) (c *client.Client, cutOff func() (mend func())) {
+// partitionableClient returns a client that the test can cut off from the server, and later
+// reconnect, without affecting other clients.
+func partitionableClient(t *testing.T, s *clienttest.Server) (c *client.Client, cutOff func() (mend func())) {
 	var mu sync.Mutex
 	var conns []net.Conn
 	off := false
@@ -52,15 +52,15 @@ func lonely(t *testing.T, s *clienttest.Server) (c *client.Client, cutOff func()
 	}
 }
 
-// TestOneLeads: whoever leads is told to end before another leads, also when its
-// machine hears nothing; and it does not campaign again before it has ended.
-func TestOneLeads(t *testing.T) {
+// TestElectHasOneLeaderAtATime checks that a leader loses its lock before another one leads,
+// even when it is partitioned, and does not campaign again until its function has returned.
+func TestElectHasOneLeaderAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
-		first, cutOff := lonely(t, s)
+		first, cutOff := partitionableClient(t, s)
 		second := s.Client(t)
 		ctx, cancel := context.WithCancel(t.Context())
-		var lead atomic.Pointer[client.Lock] // of the first leader
+		var lead atomic.Pointer[client.Lock] // the first leader's lock
 		var begun atomic.Int64
 		slow, late := make(chan struct{}), errors.New("late")
 		var group sync.WaitGroup
@@ -69,10 +69,10 @@ func TestOneLeads(t *testing.T) {
 				lead.Store(l)
 				begun.Add(1)
 				<-ctx.Done()
-				<-slow // it takes its time
+				<-slow // the function is slow to return
 				return late
 			}, client.TTL(3*time.Second))
-			if err != late { // ctx has ended by then
+			if err != late { // ctx is canceled by then
 				t.Errorf("the first: %v", err)
 			}
 		})
@@ -81,8 +81,8 @@ func TestOneLeads(t *testing.T) {
 		led := make(chan struct{})
 		group.Go(func() {
 			err := second.Elect(ctx, "leader", "second", func(ctx context.Context, l *client.Lock) error {
-				if lead.Load().Err() == nil { // it reads the clock, which is faster here than any goroutine
-					t.Error("two lead")
+				if lead.Load().Err() == nil { // Err reads the clock, which here advances faster than any goroutine reacts
+					t.Error("two leaders at the same time")
 				}
 				close(led)
 				return over
@@ -111,7 +111,7 @@ func TestOneLeads(t *testing.T) {
 		}
 		<-led
 		if n := begun.Load(); n != 1 {
-			t.Errorf("the first leads for the %d. time, before it has ended", n)
+			t.Errorf("the first candidate led %d times before its function returned", n)
 		}
 		cancel()
 		close(slow)
@@ -119,10 +119,10 @@ func TestOneLeads(t *testing.T) {
 	})
 }
 
-// TestARecalledLeaderStepsDown: its context ends, the lock is held until it has
-// returned, and then the lead goes to who asked, past those who waited before.
-// Afterwards the first campaigns again, and replaces nobody.
-func TestARecalledLeaderStepsDown(t *testing.T) {
+// TestRecalledLeaderStepsDown checks that a recall cancels the leader's context, that the lock
+// stays held until its function returns, and that the requester then gets the lock ahead of
+// earlier waiters. The old leader campaigns again, without replacing the new one.
+func TestRecalledLeaderStepsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		old, passed, fresh := s.Client(t, client.WithOwner("old")), s.Client(t, client.WithOwner("passed")), s.Client(t, client.WithOwner("fresh"))
@@ -155,14 +155,14 @@ func TestARecalledLeaderStepsDown(t *testing.T) {
 		}
 		eventually(t, "the old one campaigns again", func() bool { k, err := fresh.Get(ctx, "leader"); return err == nil && k.WaiterCount == 2 })
 		if _, asked := l.Recall(); asked {
-			t.Error("it replaces who has replaced it")
+			t.Error("the old leader recalled its successor")
 		}
 	})
 }
 
-// TestElectAtItsEdges: a function that returns at once gives the lead up, one that
-// panics too; and a campaign that ends beside its grant leaves nothing behind.
-func TestElectAtItsEdges(t *testing.T) {
+// TestElectAlwaysReleasesLock checks that Elect releases the lock if the function returns
+// immediately or panics, and if the campaign is canceled just as the lock is granted.
+func TestElectAlwaysReleasesLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c, other := s.Client(t), s.Client(t)
@@ -171,13 +171,13 @@ func TestElectAtItsEdges(t *testing.T) {
 			if err := c.Elect(t.Context(), "a", "", func(context.Context, *client.Lock) error { return want }); err != want {
 				t.Errorf("%v, not %v", err, want)
 			}
-			free(t, other, "a")
+			waitUntilFree(t, other, "a")
 		}
 		func() {
 			defer func() { recover() }()
 			c.Elect(t.Context(), "a", "", func(context.Context, *client.Lock) error { panic(over) })
 		}()
-		free(t, other, "a")
+		waitUntilFree(t, other, "a")
 		for range 30 {
 			held := acquire(t, other, "a")
 			ctx, cancel := context.WithCancel(t.Context())
@@ -188,7 +188,7 @@ func TestElectAtItsEdges(t *testing.T) {
 					return nil
 				})
 			}()
-			waits(t, other, "a", 1)
+			waitForWaiters(t, other, "a", 1)
 			go cancel()
 			if err := held.Release(t.Context()); err != nil {
 				t.Error(err)
@@ -196,25 +196,25 @@ func TestElectAtItsEdges(t *testing.T) {
 			if err := <-ended; !errors.Is(err, context.Canceled) {
 				t.Error(err)
 			}
-			free(t, other, "a")
+			waitUntilFree(t, other, "a")
 		}
 	})
 }
 
-// hasty is a watch whose deadline comes a moment before that of its context.
-type hasty struct {
+// earlyDeadlineStream is a watch that times out just before its context does.
+type earlyDeadlineStream struct {
 	grpc.ClientStream
 	received int
 }
 
-func (h *hasty) RecvMsg(m any) error {
+func (h *earlyDeadlineStream) RecvMsg(m any) error {
 	if h.received++; h.received > 1 {
 		return status.Error(codes.DeadlineExceeded, "context deadline exceeded")
 	}
 	return h.ClientStream.RecvMsg(m)
 }
 
-// TestObserveOutlivesItsWatches: the end of one is no end for the observer.
+// TestObserveOutlivesItsWatches checks that an observer continues after a watch ends.
 func TestObserveOutlivesItsWatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
@@ -223,7 +223,7 @@ func TestObserveOutlivesItsWatches(t *testing.T) {
 			func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 				stream, err := open(ctx, desc, conn, method, opts...)
 				if err == nil && method == pb.LockService_Watch_FullMethodName && watches.Add(1) < 3 {
-					return &hasty{ClientStream: stream}, nil
+					return &earlyDeadlineStream{ClientStream: stream}, nil
 				}
 				return stream, err
 			})))
@@ -238,16 +238,16 @@ func TestObserveOutlivesItsWatches(t *testing.T) {
 				break
 			}
 			group.Go(func() {
-				eventually(t, "it watches anew", func() bool { return watches.Load() >= 3 })
+				eventually(t, "it starts a new watch", func() bool { return watches.Load() >= 3 })
 				acquire(t, other, "a")
 			})
 		}
 	})
 }
 
-// TestObserveIsNeverOlder: an observer sees the newest value in the end, and never an
-// older one, though its connection breaks again and again.
-func TestObserveIsNeverOlder(t *testing.T) {
+// TestObserveNeverGoesBack checks that an observer eventually sees the newest value and never
+// an older one, even though its connection keeps breaking.
+func TestObserveNeverGoesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		holder, observer := s.Client(t), s.Client(t)
@@ -309,11 +309,11 @@ func ExampleClient_Elect() {
 	}
 	defer c.Close()
 
-	// The value tells others where the leader is.
+	// The value tells other clients where to find the leader.
 	err = c.Elect(ctx, "scheduler", "http://10.0.0.7:8080", func(ctx context.Context, l *client.Lock) error {
 		fmt.Println("leading", l.Name())
-		cancel()     // here: the program is to end
-		<-ctx.Done() // or the lead is lost, or somebody asks for it
+		cancel()     // simulate a shutdown
+		<-ctx.Done() // also fires if the lock is lost or recalled
 		return nil
 	})
 	fmt.Println(err)
@@ -341,31 +341,31 @@ func ExampleClient_Observe() {
 			log.Fatal(err)
 		}
 		if h.Token == 0 {
-			fmt.Println("nobody leads")
+			fmt.Println("there is no leader")
 			break
 		}
 		fmt.Println("the leader is at", h.Value())
-		leader.Release(ctx) // here: it ends
+		leader.Release(ctx) // simulate the leader resigning
 	}
 	// Output:
 	// the leader is at http://10.0.0.7:8080
-	// nobody leads
+	// there is no leader
 }
 
-// TestWhoWasReplacedDoesNotReplace its successors, whom a supervisor's restart would end,
-// however many there are and whatever they do to their metadata. It knows that it was replaced,
-// and waits for its turn. Owners with one name cannot be told apart.
-func TestWhoWasReplacedDoesNotReplace(t *testing.T) {
+// TestReplacedOwnerDoesNotReplaceSuccessors checks that a replaced owner gets ErrReplaced and,
+// when a supervisor restarts it, waits in the queue. This holds for any number of successors,
+// even if they change their metadata. Owners with the same name are indistinguishable.
+func TestReplacedOwnerDoesNotReplaceSuccessors(t *testing.T) {
 	for name, test := range map[string]struct {
 		owners []string
-		late   bool // they do not give back in time
+		late   bool // the holders do not release in time
 		asks   bool
 	}{
 		"two":           {owners: []string{"a", "b"}},
 		"three":         {owners: []string{"a", "b", "c"}},
 		"not in time":   {owners: []string{"a", "b"}, late: true},
 		"the same name": {owners: []string{"a", "a"}, asks: true},
-		"somebody new":  {owners: []string{"b", "c", "a"}, asks: true},
+		"a new owner":   {owners: []string{"b", "c", "a"}, asks: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -384,7 +384,7 @@ func TestWhoWasReplacedDoesNotReplace(t *testing.T) {
 							t.Errorf("%v; %v", err, last.Err())
 						}
 						if !errors.Is(last.Err(), client.ErrReplaced) {
-							t.Errorf("it does not know that it was replaced: %v", last.Err())
+							t.Errorf("the error is not ErrReplaced: %v", last.Err())
 						}
 					}
 					holder = <-next
@@ -398,7 +398,7 @@ func TestWhoWasReplacedDoesNotReplace(t *testing.T) {
 				group.Go(func() { again.Acquire(ctx, "a", replace) })
 				time.Sleep(10 * time.Second)
 				if _, asked := holder.Recall(); asked != test.asks {
-					t.Errorf("the holder is asked: %t", asked)
+					t.Errorf("the holder was recalled: %t", asked)
 				}
 				cancel()
 				group.Wait()
@@ -410,8 +410,9 @@ func TestWhoWasReplacedDoesNotReplace(t *testing.T) {
 	}
 }
 
-// TestReplaceUnderAnothersLease is refused: nobody could hand the lock over to it.
-func TestReplaceUnderAnothersLease(t *testing.T) {
+// TestReplaceRejectsUnderLeaseID checks that Replace is rejected with UnderLeaseID, because a
+// holder could not hand the lock over to such a request.
+func TestReplaceRejectsUnderLeaseID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clienttest.StartInBubble(t).Client(t)
 		if _, err := c.Acquire(t.Context(), "a", client.UnderLeaseID(1), client.Replace(client.RecallRequest{})); !errors.Is(err, client.ErrInvalid) {

@@ -17,62 +17,64 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// Sentinel errors, for errors.Is.
+// Sentinel errors. Test for them with errors.Is.
 var (
-	// ErrNotAcquired: the lock is not free, and the caller does not wait, or not
-	// any longer. The *Error explains what blocks it.
+	// ErrNotAcquired means that the lock is not available and the caller did not wait or
+	// stopped waiting. The *Error describes what blocked the request.
 	ErrNotAcquired = errors.New("not acquired")
-	// ErrNotHeld: no live hold has the token; the *Error says why, if remembered.
+	// ErrNotHeld means that no live hold has the token. The *Error reports how the hold
+	// ended, if the server still knows.
 	ErrNotHeld = errors.New("not held")
-	// ErrNotWaiting: a lock was to be handed over to a lease under which nobody
-	// waits for it.
+	// ErrNotWaiting means that a handover failed because no request under the target lease
+	// is waiting for the lock.
 	ErrNotWaiting = errors.New("not waiting")
-	// ErrLeaseGone: the lease has ended, or never existed.
+	// ErrLeaseGone means that the lease has ended or never existed.
 	ErrLeaseGone = errors.New("lease gone")
-	// ErrDeadlock: waiting would close a circle of waiters.
+	// ErrDeadlock means that waiting would create a cycle of waiters.
 	ErrDeadlock = errors.New("deadlock")
-	// ErrInvalid: the request is invalid; the *Error names the field.
+	// ErrInvalid means that the request is invalid. The *Error names the field.
 	ErrInvalid = errors.New("invalid request")
-	// ErrExhausted: one of the server's limits is reached.
+	// ErrExhausted means that the server has reached one of its limits.
 	ErrExhausted = errors.New("limit reached")
-	// ErrUnavailable: no server answered in time. The request may have been
-	// executed.
+	// ErrUnavailable means that no server responded in time. The request may still have
+	// been executed.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrDenied: the server's policy does not allow it, or the lease belongs to
-	// another principal.
+	// ErrDenied means that the server's policy forbids the request, or that the lease
+	// belongs to another principal.
 	ErrDenied = errors.New("not allowed")
-	// ErrUnauthenticated: the server does not accept the token or certificate.
+	// ErrUnauthenticated means that the server rejected the client's token or certificate.
 	ErrUnauthenticated = errors.New("unauthenticated")
-	// ErrLevelTooLow: the server runs an older build than what was asked for needs, or a
-	// member of its cluster does. Nothing was done.
+	// ErrLevelTooLow means that the request needs a newer build than the server, or another
+	// member of its cluster, is running. The request was not executed.
 	ErrLevelTooLow = errors.New("level too low")
-	// ErrOutOfRange: a watch asked for events that are no longer kept.
+	// ErrOutOfRange means that a watch requested events that the server has discarded.
 	ErrOutOfRange = errors.New("events no longer kept")
-	// ErrMembership: this change of the cluster's members is not possible.
+	// ErrMembership means that the requested cluster membership change is not possible.
 	ErrMembership = errors.New("membership")
-	// ErrReleased is Lock.Err after Release.
+	// ErrReleased is returned by Lock.Err after Release.
 	ErrReleased = errors.New("released")
-	// ErrReplaced is Lock.Err of a hold that an acquisition with Replace has asked for. It
-	// is ErrReleased too, or a *LostError if the lock was not given back in time. A program
-	// that acquires the lock again with Replace would end its successor.
-	ErrReplaced = fmt.Errorf("%w, and replaced by another holder", ErrReleased)
-	// ErrClosed: the client has been closed.
+	// ErrReplaced is matched by Lock.Err after an acquisition with Replace has taken over the
+	// lock. The error also matches ErrReleased, or is a *LostError if the holder did not
+	// release the lock in time. Do not reacquire the lock with Replace after this error,
+	// because that could displace the successor.
+	ErrReplaced = fmt.Errorf("%w and replaced by another holder", ErrReleased)
+	// ErrClosed means that the client has been closed.
 	ErrClosed = errors.New("the client is closed")
 )
 
-// Cause says how a hold or lease ended.
+// Cause describes how a hold or lease ended.
 type Cause string
 
-// The causes.
+// The ways in which a hold or lease can end.
 const (
 	CauseReleased      Cause = "released"
 	CauseExpired       Cause = "expired"
 	CauseRevoked       Cause = "revoked"
 	CauseForceReleased Cause = "force-released"
 	CauseUndeclared    Cause = "undeclared"
-	// CauseRecalled: the lock was recalled, and not given back in time.
+	// CauseRecalled means that the lock was recalled and not released in time.
 	CauseRecalled Cause = "recalled"
-	// CauseUnreachable: no renewal was acknowledged before the local deadline.
+	// CauseUnreachable means that no renewal was acknowledged before the local deadline.
 	CauseUnreachable Cause = "unreachable"
 )
 
@@ -85,45 +87,45 @@ var causes = map[pb.EndCause]Cause{
 	pb.EndCause_END_CAUSE_RECALLED:       CauseRecalled,
 }
 
-// ClusterError says that the answering server has another history than the one
-// before: it was restored from a backup, recovered from one survivor, or is
-// another cluster behind the same address. Leases of Was are not known there,
-// and are lost. Only in a restored or recovered history do tokens continue
-// above the earlier ones. The client goes on with Is.
+// ClusterError reports that the responding cluster's ID changed from Was to Is. Either the
+// cluster was restored from a backup or recovered from a surviving member, or a different
+// cluster is running at the same address. The new cluster does not know the old leases,
+// so they are lost. Fencing tokens continue above the old ones only after a restore or
+// recovery. The client continues with the new cluster.
 type ClusterError struct{ Was, Is string }
 
 func (e *ClusterError) Error() string {
-	return "another cluster answers: it was " + e.Was + ", and is " + e.Is
+	return "the cluster ID changed from " + e.Was + " to " + e.Is
 }
 
-// Error is an unsuccessful answer of the server.
+// Error is an error response from the server.
 type Error struct {
 	Reason  string // machine-readable, see docs/api.md; "" for gRPC's own errors
 	Code    codes.Code
 	Message string
-	Leader  string // client address of the leader, when another server leads
+	Leader  string // the leader's client address, if another server is the leader
 
 	Name         string
 	LeaseID      uint64
 	Token        fence.Token
-	Cause        Cause // how the hold or lease ended, when remembered
+	Cause        Cause // how the hold or lease ended, if the server still knows
 	By           string
-	ByPrincipal  string // who has been found to have ended it
+	ByPrincipal  string // the authenticated principal that ended it
 	EndedAt      time.Time
 	CurrentToken fence.Token // highest live token on the lock
-	LastToken    fence.Token // last token granted on it, when known
-	GrantedSince bool        // the lock was granted to somebody since
-	Field        string      // of an invalid request
-	Obstacles    []Obstacle  // what an acquisition waits for
-	ReasonGiven  string      // why it was recalled, in the words of who did
-	Revision     uint64      // of the hold's present metadata
+	LastToken    fence.Token // last token granted on the lock, if known
+	GrantedSince bool        // the lock has been granted again since
+	Field        string      // the invalid field of the request
+	Obstacles    []Obstacle  // what blocks the acquisition
+	ReasonGiven  string      // the reason that was given for the recall
+	Revision     uint64      // the hold's current metadata revision
 
-	cluster string // of the server that refuses what is for another one
-	lasting bool   // a repeat would fail too, until somebody changes flags or files
-	absent  bool   // nobody listens there
+	cluster    string // the server's cluster ID, if it rejected a request meant for another cluster
+	permanent  bool   // retries will fail until flags or files are changed
+	noListener bool   // no server is listening on the endpoint
 }
 
-// Error returns the server's message, one line.
+// Error returns the server's one-line message.
 func (e *Error) Error() string { return e.Message }
 
 var sentinels = map[string]error{
@@ -145,7 +147,7 @@ var sentinels = map[string]error{
 	levelTooLow:          ErrLevelTooLow,
 }
 
-// Is matches the sentinel errors of the package.
+// Is reports whether e matches one of the package's sentinel errors.
 func (e *Error) Is(target error) bool {
 	if s, ok := sentinels[e.Reason]; ok && s == target {
 		return true
@@ -167,21 +169,21 @@ func (e *Error) Is(target error) bool {
 	return false
 }
 
-// unavailable is the error of a call whose time was up before an answer.
-type unavailable struct {
-	all reasons
-	err *Error // one of them
+// unavailableError is the error of a call that gave up before any server responded.
+type unavailableError struct {
+	all endpointErrors
+	err *Error // one of the errors in all
 	ctx error
 }
 
-// Error names each endpoint, and why it did not answer.
-func (u *unavailable) Error() string {
+// Error lists each endpoint and why it did not respond.
+func (u *unavailableError) Error() string {
 	var b strings.Builder
 	before := "no server answered in time: "
 	switch {
-	case u.ctx == nil && u.all.lasting():
-		before = "no connection is possible: "
-	case u.ctx == nil && u.all.absent():
+	case u.ctx == nil && u.all.allPermanent():
+		before = "cannot connect: "
+	case u.ctx == nil && u.all.noListeners():
 		before = "no server at "
 	}
 	for _, r := range u.all {
@@ -191,27 +193,27 @@ func (u *unavailable) Error() string {
 	return b.String()
 }
 
-// Unwrap returns one of the reasons, and the context's error.
-func (u *unavailable) Unwrap() []error { return []error{u.err, u.ctx} }
+// Unwrap returns one of the endpoint errors and the context's error.
+func (u *unavailableError) Unwrap() []error { return []error{u.err, u.ctx} }
 
-// LostError says how a lock or lease was lost. It is the cause of the lock's
-// context.
+// LostError describes how a lock or lease was lost. It is the cause of the lock's or
+// lease's context.
 type LostError struct {
 	Cause Cause
-	By    string // who revoked, force-released or recalled, in their own words
-	// ByPrincipal is who has been found to have done that; "" where it is not known.
+	By    string // self-reported name of the caller that revoked, force-released or recalled it
+	// ByPrincipal is that caller's authenticated principal, or "" if it is unknown.
 	ByPrincipal string
 	Names       []string
 	LeaseID     uint64
 	Token       fence.Token // 0 for a lease
-	Reason      string      // why it was recalled
+	Reason      string      // the reason that was given for the recall
 	replaced    bool        // it was recalled by an acquisition with Replace
 }
 
-// Is matches ErrReplaced.
+// Is reports whether target is ErrReplaced and the lock was lost to a replacement.
 func (e *LostError) Is(target error) bool { return target == ErrReplaced && e.replaced }
 
-// Error says what was lost and how.
+// Error describes what was lost and how.
 func (e *LostError) Error() string {
 	what := fmt.Sprintf("lease %d", e.LeaseID)
 	if len(e.Names) > 0 {
@@ -228,7 +230,7 @@ func (e *LostError) Error() string {
 		}
 	}
 	if e.Cause == CauseRecalled {
-		what += ", and not given back in time"
+		what += " and not released in time"
 	}
 	if e.Reason != "" {
 		what += fmt.Sprintf(" (%q)", e.Reason)
@@ -246,7 +248,7 @@ func invalid(field, message string) *Error {
 	return &Error{Reason: "INVALID_ARGUMENT", Code: codes.InvalidArgument, Field: field, Message: message}
 }
 
-// withReason returns the *Error in err if it has the reason, and nil otherwise.
+// withReason returns the *Error in err if it has the given reason, and nil otherwise.
 func withReason(err error, reason string) *Error {
 	if e, ok := errors.AsType[*Error](err); ok && e.Reason == reason {
 		return e
@@ -254,8 +256,8 @@ func withReason(err error, reason string) *Error {
 	return nil
 }
 
-// definite reports whether an error is the server's final answer to the request.
-func definite(e *Error) bool {
+// isDefinitive reports whether e is the server's final response to the request.
+func isDefinitive(e *Error) bool {
 	switch e.Reason {
 	case "", "OUTCOME_UNKNOWN", "NOT_LEADER", "STOPPING", "LOG_FAILED", "SUPERSEDED", "CANCELED", "DEADLINE_EXCEEDED", "INTERNAL", "RESOURCE_EXHAUSTED":
 		return false
@@ -263,14 +265,14 @@ func definite(e *Error) bool {
 	return true
 }
 
-// answered reports whether a call has failed with the server's final answer. Otherwise
-// the server may have executed the request, or may yet do so.
-func answered(err error) bool {
+// hasFinalResponse reports whether a call failed with a final response from the server. If
+// not, the server may have executed the request or may still execute it.
+func hasFinalResponse(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && definite(e)
+	return ok && isDefinitive(e)
 }
 
-// notExecuted reports whether an error says that the server has done nothing.
+// notExecuted reports whether e guarantees that the server did not execute the request.
 func notExecuted(e *Error) bool {
 	switch e.Reason {
 	case "NOT_LEADER", "STOPPING", "LOG_FAILED", "RESOURCE_EXHAUSTED", otherCluster, levelTooLow:
@@ -279,7 +281,7 @@ func notExecuted(e *Error) bool {
 	return false
 }
 
-// isTransport reports whether a proxy or a lost connection ended the attempt, and not
+// isTransport reports whether e came from a proxy or a lost connection rather than from
 // the server.
 func isTransport(e *Error) bool {
 	return e.Reason == "" && (e.Code == codes.Canceled || e.Code == codes.Internal || e.Code == codes.Unknown || e.Code == codes.Unavailable)
@@ -300,37 +302,37 @@ func toError(err error) *Error {
 		return &Error{Code: codes.Canceled, Message: err.Error()}
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		return &Error{Code: codes.DeadlineExceeded, Message: noAnswer}
+		return &Error{Code: codes.DeadlineExceeded, Message: noResponse}
 	}
-	if u, ok := errors.AsType[unsent](err); ok {
+	if u, ok := errors.AsType[unsentError](err); ok {
 		err = u.error
 	}
 	s, _ := status.FromError(err)
 	e := &Error{Code: s.Code(), Message: s.Message()}
 	if len(s.Details()) == 0 {
-		e.Message, e.lasting = plain(s)
-		e.absent = e.Message == "connection refused" || e.Message == "no such host"
+		e.Message, e.permanent = simplifyStatus(s)
+		e.noListener = e.Message == "connection refused" || e.Message == "no such host"
 	}
 	if e.Code == codes.Internal && strings.Contains(e.Message, "error while marshaling") {
-		// It was never sent: protobuf accepts only UTF-8.
-		return invalid("", errNotText.Message)
+		// The request was never sent, because protobuf accepts only UTF-8 strings.
+		return invalid("", errInvalidUTF8.Message)
 	}
 	for _, d := range s.Details() {
 		switch d := d.(type) {
 		case *errdetails.ErrorInfo:
 			e.Reason, e.Leader, e.cluster = d.GetReason(), d.GetMetadata()["leader"], d.GetMetadata()["cluster"]
 		case *pb.Problem:
-			e.problem(d)
+			e.setProblem(d)
 		}
 	}
 	return e
 }
 
-// plain returns what a status of gRPC's own says at its core: gRPC nests what
-// it knows, as in `connection error: desc = "transport: Error while dialing:
-// dial tcp 10.0.0.1:50051: connect: connection refused"`. It also reports whether
-// a repeat would fail too.
-func plain(s *status.Status) (said string, lasting bool) {
+// simplifyStatus reduces a status that gRPC generated to a short message, and reports
+// whether a retry would fail in the same way. gRPC nests its errors, as in `connection
+// error: desc = "transport: Error while dialing: dial tcp 10.0.0.1:50051: connect:
+// connection refused"`.
+func simplifyStatus(s *status.Status) (message string, permanent bool) {
 	text := s.Message()
 	for {
 		_, inner, ok := strings.Cut(text, "desc = ")
@@ -344,55 +346,55 @@ func plain(s *status.Status) (said string, lasting bool) {
 	}
 	text = strings.TrimPrefix(text, "transport: ")
 	text = strings.TrimPrefix(text, "Error while dialing: ")
-	text = strings.TrimPrefix(dialing.ReplaceAllString(text, ""), "connect: ")
-	text = lookingUp.ReplaceAllString(text, "")
+	text = strings.TrimPrefix(dialPrefix.ReplaceAllString(text, ""), "connect: ")
+	text = lookupPrefix.ReplaceAllString(text, "")
 	if _, alert, ok := strings.Cut(text, "remote error: tls: "); ok {
 		switch {
 		case alert == "certificate required":
-			return "TLS: the server wants a certificate of this client: give --tls-cert and --tls-key", true
+			return "TLS: the server requires a client certificate; set --tls-cert and --tls-key", true
 		case strings.Contains(alert, "certificate"):
-			return "TLS: the server refuses this client's certificate (" + alert + "): give one for clients, not expired, that the server's --tls-client-ca has signed", true
+			return "TLS: the server rejected the client certificate (" + alert + "); use an unexpired client certificate signed by the server's --tls-client-ca", true
 		}
-		return "TLS: the server refuses this client: " + alert, false
+		return "TLS: the server rejected this client: " + alert, false
 	}
 	if _, why, ok := strings.Cut(text, "tls: failed to verify certificate: x509: "); ok {
 		if strings.Contains(why, "unknown authority") {
-			why += ": give the authority of the servers with --tls-ca"
+			why += "; specify the server's CA with --tls-ca"
 		}
-		return "TLS: the server's certificate is refused: " + why, true
+		return "TLS: failed to verify the server's certificate: " + why, true
 	}
 	switch {
 	case strings.Contains(text, "first record does not look like a TLS handshake"):
-		return "the server has no TLS: leave out --tls, --tls-ca, --tls-cert and their variables", true
-	case strings.Contains(text, "http2.GoAwayFrame"): // see transport.wantsTLS
-		return "the server wants TLS: give its authority with --tls-ca", true
+		return "the server does not use TLS; remove --tls, --tls-ca, --tls-cert and their environment variables", true
+	case strings.Contains(text, "http2.GoAwayFrame"): // a TLS server sends GOAWAY to a plaintext client
+		return "the server requires TLS; specify its CA with --tls-ca", true
 	case strings.Contains(text, "looked like an HTTP/1.1 header"):
-		return "it speaks HTTP/1.1, not gRPC", false
-	case strings.HasPrefix(text, "unexpected HTTP status code"): // and then what it answers
+		return "the server speaks HTTP/1.1, not gRPC", false
+	case strings.HasPrefix(text, "unexpected HTTP status code"): // the response's details follow the semicolon
 		text, _, _ = strings.Cut(text, ";")
-		return "it is no gRPC server: " + text, false
+		return "not a gRPC server: " + text, false
 	case strings.Contains(text, "client connection is closing"), strings.Contains(text, "use of closed network connection"):
-		return noAnswer, false // this client, or gRPC, has given it up
+		return noResponse, false // this client or gRPC closed the connection
 	case strings.HasPrefix(text, "error reading server preface: "):
-		return "it closed the connection before it spoke gRPC: it is starting, or wants TLS", false
+		return "the server closed the connection before the gRPC handshake; it may be starting or may require TLS", false
 	case strings.HasPrefix(text, "authentication handshake failed: "):
 		return "TLS: " + strings.TrimPrefix(strings.TrimPrefix(text, "authentication handshake failed: "), "tls: "), false
 	case strings.HasPrefix(text, "error reading from server: "), text == "EOF":
 		return "the connection was lost", false
 	case s.Code() == codes.DeadlineExceeded:
-		return noAnswer, false
+		return noResponse, false
 	}
 	return text, false
 }
 
-const noAnswer = "it does not answer"
+const noResponse = "no response"
 
 var (
-	dialing   = regexp.MustCompile(`^dial \w+( [^ ]+)?: `)
-	lookingUp = regexp.MustCompile(`^lookup [^ ]+( on [^ ]+)?: `)
+	dialPrefix   = regexp.MustCompile(`^dial \w+( [^ ]+)?: `)
+	lookupPrefix = regexp.MustCompile(`^lookup [^ ]+( on [^ ]+)?: `)
 )
 
-func (e *Error) problem(p *pb.Problem) {
+func (e *Error) setProblem(p *pb.Problem) {
 	e.Name, e.LeaseID, e.Token = p.GetName(), p.GetLeaseId(), fence.Token(p.GetToken())
 	e.Cause, e.By, e.ByPrincipal = causes[p.GetCause()], p.GetBy(), p.GetByPrincipal()
 	e.EndedAt = timeOf(p.GetEndedAt())

@@ -12,14 +12,14 @@ import (
 	"github.com/distlock/distlock/client/clienttest"
 )
 
-// endpoint starts a server for the examples below; yours is localhost:50051.
+// endpoint starts a server for the examples. A real server listens on localhost:50051.
 func endpoint() (string, func()) {
 	t := &exampleT{}
 	s := clienttest.Start(t)
 	return s.Endpoint, t.end
 }
 
-// exampleT lets an example use helpers made for tests.
+// exampleT lets the examples use test helpers.
 type exampleT struct {
 	testing.TB
 	cleanups []func()
@@ -50,8 +50,8 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	// Show lock.Pass() to whatever the lock guards, and stop when the lock is
-	// lost: lock.Context() ends then, with the reason as its cause.
+	// Present lock.Pass() to the protected resource, and stop working if the lock is
+	// lost. lock.Context() is then canceled, with the reason as its cause.
 	fmt.Println("holding", lock.Name(), "still:", lock.Err() == nil)
 
 	if err := lock.Release(ctx); err != nil {
@@ -94,7 +94,7 @@ func ExampleClient_AcquireAll() {
 	}
 	defer c.Close()
 
-	// Both or none, under one token: two such requests cannot deadlock.
+	// Acquire both locks atomically, under one token. Two such requests cannot deadlock.
 	lock, err := c.AcquireAll(ctx, []string{"accounts/2", "accounts/1"})
 	if err != nil {
 		log.Fatal(err)
@@ -133,7 +133,7 @@ func ExampleClient_Grant() {
 	}
 	defer c.Close()
 
-	// Many locks that live and die together, for the price of one renewal.
+	// Locks under one lease expire together and need only one renewal.
 	lease, err := c.Grant(ctx, 30*time.Second)
 	if err != nil {
 		log.Fatal(err)

@@ -2,13 +2,12 @@ package client
 
 import "time"
 
-// WithTimeline replaces the clock that counts a machine's sleep.
+// WithTimeline replaces the lease clock, which counts time spent suspended.
 func WithTimeline(now func() time.Duration) Option {
 	return func(c *Client) { c.now = now }
 }
 
-// Unsettled counts the cancels and releases that the server has not
-// acknowledged yet.
+// Unsettled returns the number of pending cleanup tasks.
 func Unsettled(c *Client) int {
 	c.cleanup.mu.Lock()
 	defer c.cleanup.mu.Unlock()

@@ -23,18 +23,18 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// tap sees the operations of a client's streams and their answers, and may
-// answer in place of the server.
+// tap intercepts the operations and responses on a client's streams, and can respond in
+// place of the server.
 type tap struct {
-	// out gets each operation before it is sent. It may return an answer in
-	// place of the server's; silent drops the operation.
+	// out receives each operation before it is sent. It returns nil to send it, a response
+	// to use instead of the server's, or dropOperation.
 	out func(op *pb.Operation) *pb.Answer
-	// in gets each answer, and may delay it.
+	// in receives each response, and may delay it.
 	in func(a *pb.Answer)
 }
 
-// silent, returned by tap.out, stands for no answer.
-var silent = &pb.Answer{}
+// dropOperation is returned by tap.out to drop an operation without a response.
+var dropOperation = &pb.Answer{}
 
 func (p *tap) option() client.Option {
 	return client.WithDialOptions(grpc.WithChainStreamInterceptor(
@@ -43,7 +43,7 @@ func (p *tap) option() client.Option {
 			if err != nil || !strings.HasSuffix(method, "/Multiplex") {
 				return stream, err
 			}
-			t := &tapped{ClientStream: stream, tap: p, made: make(chan *pb.MultiplexResponse, 1000), came: make(chan came)}
+			t := &tapped{ClientStream: stream, tap: p, injected: make(chan *pb.MultiplexResponse, 1000), received: make(chan receivedMessage)}
 			go t.receive()
 			return t, nil
 		}))
@@ -51,12 +51,12 @@ func (p *tap) option() client.Option {
 
 type tapped struct {
 	grpc.ClientStream
-	tap  *tap
-	made chan *pb.MultiplexResponse
-	came chan came
+	tap      *tap
+	injected chan *pb.MultiplexResponse
+	received chan receivedMessage
 }
 
-type came struct {
+type receivedMessage struct {
 	msg *pb.MultiplexResponse
 	err error
 }
@@ -71,7 +71,7 @@ func (t *tapped) SendMsg(m any) error {
 		switch a := t.tap.out(op); a {
 		case nil:
 			pass.Operations = append(pass.Operations, op)
-		case silent:
+		case dropOperation:
 		default:
 			a = proto.CloneOf(a)
 			a.Id = op.GetId()
@@ -79,17 +79,17 @@ func (t *tapped) SendMsg(m any) error {
 		}
 	}
 	if len(made.Answers) > 0 {
-		t.made <- made
+		t.injected <- made
 	}
 	return t.ClientStream.SendMsg(pass)
 }
 
 func (t *tapped) receive() {
 	for {
-		c := came{msg: &pb.MultiplexResponse{}}
+		c := receivedMessage{msg: &pb.MultiplexResponse{}}
 		c.err = t.ClientStream.RecvMsg(c.msg)
 		select {
-		case t.came <- c:
+		case t.received <- c:
 		case <-t.Context().Done():
 			return
 		}
@@ -102,8 +102,8 @@ func (t *tapped) receive() {
 func (t *tapped) RecvMsg(m any) error {
 	var msg *pb.MultiplexResponse
 	select {
-	case msg = <-t.made:
-	case c := <-t.came:
+	case msg = <-t.injected:
+	case c := <-t.received:
 		if c.err != nil {
 			return c.err
 		}
@@ -120,7 +120,7 @@ func (t *tapped) RecvMsg(m any) error {
 	return nil
 }
 
-// onCalls intercepts a client's unary calls; call makes the real one.
+// onCalls intercepts a client's unary calls. call makes the real call.
 func onCalls(fn func(ctx context.Context, method string, call func(context.Context) error) error) client.Option {
 	return client.WithDialOptions(grpc.WithChainUnaryInterceptor(
 		func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
@@ -128,8 +128,8 @@ func onCalls(fn func(ctx context.Context, method string, call func(context.Conte
 		}))
 }
 
-// way returns opts, with WithUnary for a unary client.
-func way(unary bool, opts ...client.Option) []client.Option {
+// withUnaryIf returns opts, plus WithUnary if unary is set.
+func withUnaryIf(unary bool, opts ...client.Option) []client.Option {
 	if unary {
 		opts = append(opts, client.WithUnary())
 	}
@@ -140,8 +140,8 @@ func failure(code codes.Code, reason string) *pb.Answer {
 	return &pb.Answer{Result: &pb.Answer_Failure{Failure: &pb.Failure{Code: int32(code), Reason: reason, Message: reason}}}
 }
 
-// held returns the tokens of a lock's holders and its number of waiters.
-func held(t *testing.T, c *client.Client, name string) (tokens []uint64, waiters int) {
+// lockState returns the tokens of a lock's holders and its number of waiters.
+func lockState(t *testing.T, c *client.Client, name string) (tokens []uint64, waiters int) {
 	t.Helper()
 	info, err := c.Get(t.Context(), name)
 	if err != nil {
@@ -153,10 +153,10 @@ func held(t *testing.T, c *client.Client, name string) (tokens []uint64, waiters
 	return tokens, info.WaiterCount
 }
 
-func waits(t *testing.T, c *client.Client, name string, n int) {
+func waitForWaiters(t *testing.T, c *client.Client, name string, n int) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%d wait for %q", n, name), func() bool {
-		_, waiters := held(t, c, name)
+	eventually(t, fmt.Sprintf("%d requests wait for %q", n, name), func() bool {
+		_, waiters := lockState(t, c, name)
 		return waiters == n
 	})
 }
@@ -171,21 +171,21 @@ func firstInLine(t *testing.T, c *client.Client, name string) uint64 {
 	return info.Waiters[0].LeaseID
 }
 
-func free(t *testing.T, c *client.Client, name string) {
+func waitUntilFree(t *testing.T, c *client.Client, name string) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%q is free", name), func() bool {
-		tokens, waiters := held(t, c, name)
+		tokens, waiters := lockState(t, c, name)
 		return len(tokens) == 0 && waiters == 0
 	})
 }
 
-// TestALeaseOfManyLocks: renewing a lease with more locks than any list shows
-// keeps them all; when many are lost at once, each loss is noticed.
-func TestALeaseOfManyLocks(t *testing.T) {
+// TestLeaseWithManyLocks checks a lease with more locks than a response can list. Renewals keep
+// them all, and the client notices every loss when many are lost together.
+func TestLeaseWithManyLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, unary := range []bool{false, true} {
 			s := clienttest.StartInBubble(t)
-			opts := way(unary)
+			opts := withUnaryIf(unary)
 			c, ops := s.Client(t, opts...), s.Client(t)
 			lease, err := c.Grant(t.Context(), 3*time.Second)
 			if err != nil {
@@ -202,8 +202,8 @@ func TestALeaseOfManyLocks(t *testing.T) {
 				if err := l.Err(); err != nil {
 					t.Fatalf("unary %v: %s: %v", unary, l.Name(), err)
 				}
-				if tokens, _ := held(t, ops, l.Name()); len(tokens) != 1 || tokens[0] != uint64(l.Token()) {
-					t.Fatalf("unary %v: %s: believed with token %d, held with %v", unary, l.Name(), l.Token(), tokens)
+				if tokens, _ := lockState(t, ops, l.Name()); len(tokens) != 1 || tokens[0] != uint64(l.Token()) {
+					t.Fatalf("unary %v: %s: the client has token %d, the server has %v", unary, l.Name(), l.Token(), tokens)
 				}
 			}
 			for _, l := range locks[:120] {
@@ -213,7 +213,7 @@ func TestALeaseOfManyLocks(t *testing.T) {
 			}
 			s.Advance(2 * time.Second)
 			for _, l := range locks[:120] {
-				if lost := lostAs(t, l); lost.Cause != client.CauseForceReleased {
+				if lost := waitForLoss(t, l); lost.Cause != client.CauseForceReleased {
 					t.Fatalf("%+v", lost)
 				}
 			}
@@ -226,9 +226,9 @@ func TestALeaseOfManyLocks(t *testing.T) {
 	})
 }
 
-// TestASupersededAttemptIsTriedAgain: SUPERSEDED does not end the request, and
-// the next attempt's grant is not leaked.
-func TestASupersededAttemptIsTriedAgain(t *testing.T) {
+// TestSupersededAttemptIsRetried checks that SUPERSEDED does not end the request, and that the
+// next attempt's grant is not leaked.
+func TestSupersededAttemptIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		var attempts []uint32
@@ -245,17 +245,16 @@ func TestASupersededAttemptIsTriedAgain(t *testing.T) {
 		if err := lock.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		free(t, s.Client(t), "a")
+		waitUntilFree(t, s.Client(t), "a")
 		if len(attempts) != 2 || attempts[0] != 1 || attempts[1] != 2 {
 			t.Errorf("attempts %v", attempts)
 		}
 	})
 }
 
-// TestAWaitCancelledOverAPartition: however long the server cannot be reached,
-// it hears of the cancel in the end, and the lease keeps no lock that nobody
-// wants.
-func TestAWaitCancelledOverAPartition(t *testing.T) {
+// TestWaitCanceledDuringPartition checks that the server eventually learns of a cancellation,
+// however long it was unreachable, so that the lease holds no unwanted lock.
+func TestWaitCanceledDuringPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		holder := s.Client(t)
@@ -272,7 +271,7 @@ func TestAWaitCancelledOverAPartition(t *testing.T) {
 			_, err := lease.Acquire(ctx, "a")
 			got <- err
 		}()
-		waits(t, holder, "a", 1)
+		waitForWaiters(t, holder, "a", 1)
 		s.Cut()
 		cancel()
 		if err := <-got; !errors.Is(err, context.Canceled) || !errors.Is(err, client.ErrNotAcquired) {
@@ -280,20 +279,20 @@ func TestAWaitCancelledOverAPartition(t *testing.T) {
 		}
 		time.Sleep(3 * callTimeout)
 		s.Restore()
-		waits(t, holder, "a", 0)
+		waitForWaiters(t, holder, "a", 0)
 		if err := lock.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		free(t, holder, "a")
+		waitUntilFree(t, holder, "a")
 		if err := lease.Err(); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// TestAReleaseWithAnEndedContext: the lease lives on, so that only this release
-// frees the lock.
-func TestAReleaseWithAnEndedContext(t *testing.T) {
+// TestReleaseWithCanceledContext checks that the release is still delivered. The lease stays
+// alive, so nothing else would free the lock.
+func TestReleaseWithCanceledContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended, cancel := context.WithCancel(context.Background())
 		cancel()
@@ -301,7 +300,7 @@ func TestAReleaseWithAnEndedContext(t *testing.T) {
 			for _, cut := range []bool{false, true} {
 				s := clienttest.StartInBubble(t)
 				const callTimeout = 500 * time.Millisecond
-				opts := way(unary, client.WithCallTimeout(callTimeout))
+				opts := withUnaryIf(unary, client.WithCallTimeout(callTimeout))
 				c, other := s.Client(t, opts...), s.Client(t)
 				lease, err := c.Grant(t.Context(), time.Hour)
 				if err != nil {
@@ -331,16 +330,16 @@ func TestAReleaseWithAnEndedContext(t *testing.T) {
 					s.Restore()
 				}
 				for _, name := range []string{"under", "own", "others"} {
-					free(t, other, name)
+					waitUntilFree(t, other, name)
 				}
 			}
 		}
 	})
 }
 
-// TestUnderLeaseIDCancelledBesideItsGrant: a lock that is granted while its
-// request is cancelled is released, though the lease lives on.
-func TestUnderLeaseIDCancelledBesideItsGrant(t *testing.T) {
+// TestUnderLeaseIDCancelRacesWithGrant checks that a lock granted during a cancellation is
+// released, even though the lease stays alive.
+func TestUnderLeaseIDCancelRacesWithGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		var mu sync.Mutex
@@ -361,7 +360,7 @@ func TestUnderLeaseIDCancelledBesideItsGrant(t *testing.T) {
 				mu.Unlock()
 				if cancel != nil {
 					cancel()
-					if a.GetId()%2 == 0 { // else the grant comes at about the same time
+					if a.GetId()%2 == 0 { // otherwise the grant arrives at about the same time
 						time.Sleep(time.Millisecond)
 					}
 				}
@@ -372,7 +371,7 @@ func TestUnderLeaseIDCancelledBesideItsGrant(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cancelled := 0
+		canceled := 0
 		for i := range 50 {
 			ctx, cancel := context.WithCancel(t.Context())
 			mu.Lock()
@@ -385,13 +384,13 @@ func TestUnderLeaseIDCancelledBesideItsGrant(t *testing.T) {
 					t.Error(err)
 				}
 			case errors.Is(err, context.Canceled):
-				cancelled++
+				canceled++
 			default:
 				t.Error(err)
 			}
 		}
-		if cancelled == 0 {
-			t.Fatal("none was cancelled")
+		if canceled == 0 {
+			t.Fatal("no request was canceled")
 		}
 		eventually(t, "nothing is held", func() bool {
 			info, err := other.Admin().Lease(t.Context(), id)
@@ -400,10 +399,10 @@ func TestUnderLeaseIDCancelledBesideItsGrant(t *testing.T) {
 	})
 }
 
-// TestAnOldServerUnderLeaseID: an old server takes only sequence numbers as
-// request ids, and makes up an id when it gets none. Then a wait ends with its
-// call, and a grant is released by its token.
-func TestAnOldServerUnderLeaseID(t *testing.T) {
+// TestUnderLeaseIDWithOlderServer checks a server that accepts only sequence numbers as request
+// IDs and generates one if it gets none. A wait then ends with its call, and an unwanted grant
+// is released by its token.
+func TestUnderLeaseIDWithOlderServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		var racing atomic.Pointer[context.CancelFunc]
@@ -435,29 +434,29 @@ func TestAnOldServerUnderLeaseID(t *testing.T) {
 			_, err := c.Acquire(ctx, "a", client.UnderLeaseID(id))
 			got <- err
 		}()
-		waits(t, other, "a", 1)
+		waitForWaiters(t, other, "a", 1)
 		cancel()
 		if err := <-got; !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
-		waits(t, other, "a", 0)
+		waitForWaiters(t, other, "a", 0)
 
 		ctx, cancel = context.WithCancel(t.Context())
 		racing.Store(&cancel)
 		if _, err := c.Acquire(ctx, "b", client.UnderLeaseID(id)); !errors.Is(err, context.Canceled) {
-			t.Errorf("granted beside its cancel: %v", err)
+			t.Errorf("a grant that raced with the cancellation: %v", err)
 		}
-		free(t, other, "b")
+		waitUntilFree(t, other, "b")
 	})
 }
 
-// TestCloseEndsWhatWaits: when Close has returned, the client waits for nothing
-// and holds nothing, no lock-delay runs, and every context has ended.
-func TestCloseEndsWhatWaits(t *testing.T) {
+// TestCloseEndsWaitsAndHolds checks that after Close the client has no queued requests or holds,
+// no lock-delay is running, and every context is canceled.
+func TestCloseEndsWaitsAndHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, unary := range []bool{false, true} {
 			s := clienttest.StartInBubble(t)
-			opts := way(unary)
+			opts := withUnaryIf(unary)
 			other := s.Client(t)
 			c, err := newClient([]string{s.Endpoint}, append(opts, client.WithClock(s.Clock))...)
 			if err != nil {
@@ -490,11 +489,11 @@ func TestCloseEndsWhatWaits(t *testing.T) {
 					ended <- err
 				}()
 			}
-			waits(t, other, "a", 40)
+			waitForWaiters(t, other, "a", 40)
 			if err := c.Close(); err != nil {
 				t.Fatal(err)
 			}
-			if _, waiters := held(t, other, "a"); waiters != 0 {
+			if _, waiters := lockState(t, other, "a"); waiters != 0 {
 				t.Errorf("unary %v: %d wait after Close", unary, waiters)
 			}
 			for range 40 {
@@ -507,7 +506,7 @@ func TestCloseEndsWhatWaits(t *testing.T) {
 			}
 			for _, l := range append(locks, left) {
 				if l.Context().Err() == nil {
-					t.Errorf("%s: its context goes on", l.Name())
+					t.Errorf("%s: its context was not canceled", l.Name())
 				}
 			}
 			for _, l := range locks {
@@ -517,20 +516,20 @@ func TestCloseEndsWhatWaits(t *testing.T) {
 					t.Error("not released")
 				}
 			}
-			if tokens, _ := held(t, other, "left"); len(tokens) != 1 {
-				t.Errorf("a lock that is not to be renewed: held with %v", tokens)
+			if tokens, _ := lockState(t, other, "left"); len(tokens) != 1 {
+				t.Errorf("a NoRenew lock: held with %v", tokens)
 			}
 			if err := first.Release(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			free(t, other, "a")
+			waitUntilFree(t, other, "a")
 		}
 	})
 }
 
-// TestCloseWaitsForWhatIsGivenBack: another goroutine has begun to, and no server has
-// accepted that yet.
-func TestCloseWaitsForWhatIsGivenBack(t *testing.T) {
+// TestCloseWaitsForPendingRelease checks that Close waits for a release or revocation that
+// another goroutine has started and no server has accepted yet.
+func TestCloseWaitsForPendingRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		other := s.Client(t)
@@ -566,9 +565,9 @@ func TestCloseWaitsForWhatIsGivenBack(t *testing.T) {
 			<-asked
 			closed := make(chan struct{})
 			group.Go(func() { c.Close(); close(closed) })
-			select { // time to do wrong: nothing tells that Close waits
+			select { // give Close time to return too early; nothing signals that it is waiting
 			case <-closed:
-				t.Error("Close has not waited")
+				t.Error("Close did not wait")
 			case <-time.After(100 * time.Millisecond):
 			}
 			accepts.Store(true)
@@ -576,15 +575,15 @@ func TestCloseWaitsForWhatIsGivenBack(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			free(t, other, "a")
-			free(t, other, "b")
+			waitUntilFree(t, other, "a")
+			waitUntilFree(t, other, "b")
 		}
 	})
 }
 
-// TestCloseRepeatsWhatIsNotAnswered: a release whose message is lost, and whose context ends
-// when Close has asked for everything else.
-func TestCloseRepeatsWhatIsNotAnswered(t *testing.T) {
+// TestCloseRetriesLostRelease checks that Close retries a release whose message was lost and
+// whose context is canceled after Close has sent everything else.
+func TestCloseRetriesLostRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		asked := make(chan struct{}, 10)
@@ -592,9 +591,9 @@ func TestCloseRepeatsWhatIsNotAnswered(t *testing.T) {
 		c := s.Client(t, (&tap{out: func(op *pb.Operation) *pb.Answer {
 			if op.GetRelease() != nil {
 				asked <- struct{}{}
-				return silent
+				return dropOperation
 			}
-			if op.GetAbandon() != nil { // by Close, for the other lock
+			if op.GetAbandon() != nil { // sent by Close, for the other lock
 				cancel()
 			}
 			return nil
@@ -608,15 +607,15 @@ func TestCloseRepeatsWhatIsNotAnswered(t *testing.T) {
 		if err := <-released; !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
-		if tokens, _ := held(t, s.Client(t), "b"); len(tokens) != 0 {
+		if tokens, _ := lockState(t, s.Client(t), "b"); len(tokens) != 0 {
 			t.Errorf("held with %v after Close", tokens)
 		}
 	})
 }
 
-// TestGrantsWhileTheClientCloses: a grant either reaches its caller and then
-// ends, or is released.
-func TestGrantsWhileTheClientCloses(t *testing.T) {
+// TestGrantRacesWithClose checks that a grant either reaches its caller and then ends, or is
+// released.
+func TestGrantRacesWithClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		other := s.Client(t)
@@ -671,8 +670,8 @@ func TestGrantsWhileTheClientCloses(t *testing.T) {
 	})
 }
 
-// TestALockThatIsNotRenewedEnds at its deadline, and its context with it.
-func TestALockThatIsNotRenewedEnds(t *testing.T) {
+// TestUnrenewedLockExpires checks that such a lock and its context end at the deadline.
+func TestUnrenewedLockExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -688,16 +687,16 @@ func TestALockThatIsNotRenewedEnds(t *testing.T) {
 		}
 		s.Advance(200 * time.Millisecond)
 		for _, l := range []*client.Lock{lock, under} {
-			if lost := lostAs(t, l); lost.Cause != client.CauseUnreachable {
+			if lost := waitForLoss(t, l); lost.Cause != client.CauseUnreachable {
 				t.Errorf("%+v", lost)
 			}
 		}
 	})
 }
 
-// TestAWaitIsRenewed: a waiter keeps its place for many TTLs; a frozen one
-// loses it after one TTL, though its connection is open.
-func TestAWaitIsRenewed(t *testing.T) {
+// TestWaitIsRenewed checks that a waiter keeps its queue position for many TTLs, and that a
+// frozen waiter loses it after one TTL even though its connection stays open.
+func TestWaitIsRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, unary := range []bool{false, true} {
 			s := clienttest.StartInBubble(t)
@@ -715,7 +714,7 @@ func TestAWaitIsRenewed(t *testing.T) {
 			} else {
 				opts = append(opts, (&tap{out: func(*pb.Operation) *pb.Answer {
 					if frozen.Load() {
-						return silent
+						return dropOperation
 					}
 					return nil
 				}}).option())
@@ -728,17 +727,17 @@ func TestAWaitIsRenewed(t *testing.T) {
 				_, err := c.Acquire(ctx, "a", client.TTL(2*time.Second))
 				ended <- err
 			}()
-			waits(t, holder, "a", 1)
-			place := firstInLine(t, holder, "a")
+			waitForWaiters(t, holder, "a", 1)
+			waiterLease := firstInLine(t, holder, "a")
 			s.Advance(10 * time.Second)
-			if info, err := holder.Get(t.Context(), "a"); err != nil || info.WaiterCount != 1 || info.Waiters[0].LeaseID != place {
+			if info, err := holder.Get(t.Context(), "a"); err != nil || info.WaiterCount != 1 || info.Waiters[0].LeaseID != waiterLease {
 				t.Fatalf("unary %v: after five TTLs: %+v %v", unary, info.Waiters, err)
 			}
 			frozen.Store(true)
 			s.Advance(3 * time.Second)
-			eventually(t, "the place is lost", func() bool {
+			eventually(t, "the queue position is lost", func() bool {
 				info, err := holder.Get(t.Context(), "a")
-				return err == nil && (info.WaiterCount == 0 || info.Waiters[0].LeaseID != place) // it may queue again
+				return err == nil && (info.WaiterCount == 0 || info.Waiters[0].LeaseID != waiterLease) // it may queue again
 			})
 			cancel()
 			frozen.Store(false)
@@ -750,8 +749,8 @@ func TestAWaitIsRenewed(t *testing.T) {
 	})
 }
 
-// TestDeadWaitersAreNotServed: the waiters behind dead ones wait for one TTL,
-// not for one after the other.
+// TestDeadWaitersAreNotServed checks that a waiter behind several dead ones waits for one TTL
+// in total, rather than one for each.
 func TestDeadWaitersAreNotServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
@@ -768,12 +767,12 @@ func TestDeadWaitersAreNotServed(t *testing.T) {
 		for i := range 10 {
 			c := s.Client(t, (&tap{out: func(*pb.Operation) *pb.Answer {
 				if frozen.Load() {
-					return silent
+					return dropOperation
 				}
 				return nil
 			}}).option())
 			group.Go(func() { c.Acquire(ctx, "a", client.TTL(2*time.Second)) })
-			waits(t, holder, "a", i+1)
+			waitForWaiters(t, holder, "a", i+1)
 		}
 		c, got := s.Client(t), make(chan time.Time, 1)
 		group.Go(func() {
@@ -782,7 +781,7 @@ func TestDeadWaitersAreNotServed(t *testing.T) {
 			}
 			got <- s.Clock.Now()
 		})
-		waits(t, holder, "a", 11)
+		waitForWaiters(t, holder, "a", 11)
 		frozen.Store(true)
 		from := s.Clock.Now()
 		s.Advance(2500 * time.Millisecond)
@@ -792,14 +791,14 @@ func TestDeadWaitersAreNotServed(t *testing.T) {
 		select {
 		case at := <-got:
 			t.Logf("served %v after the others died", at.Sub(from))
-		case <-time.After(patience):
-			t.Fatal("the living one is not served after the TTL of the dead")
+		case <-time.After(waitTimeout):
+			t.Fatal("the live waiter was not served after the dead waiters expired")
 		}
 	})
 }
 
-// TestAProxyThatEndsCalls costs no waiter its place, and ends no Watch.
-func TestAProxyThatEndsCalls(t *testing.T) {
+// TestProxyThatResetsCalls checks that waiters keep their queue positions and watches continue.
+func TestProxyThatResetsCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		holder := s.Client(t)
@@ -827,7 +826,7 @@ func TestAProxyThatEndsCalls(t *testing.T) {
 			func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
 				stream, err := open(ctx, desc, cc, method, o...)
 				if err == nil && strings.HasSuffix(method, "/Watch") && cuts.Add(1)%2 == 1 {
-					return resetting{stream, reset}, nil
+					return resetStream{stream, reset}, nil
 				}
 				return stream, err
 			}))
@@ -840,14 +839,14 @@ func TestAProxyThatEndsCalls(t *testing.T) {
 			}
 			got <- l
 		}()
-		waits(t, holder, "a", 1)
-		place := firstInLine(t, holder, "a")
+		waitForWaiters(t, holder, "a", 1)
+		waiterLease := firstInLine(t, holder, "a")
 		eventually(t, "five cuts", func() bool { return cuts.Load() >= 5 })
 		if err := lock.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if l := <-got; l.LeaseID() != place {
-			t.Errorf("granted under lease %d, it waited under %d", l.LeaseID(), place)
+		if l := <-got; l.LeaseID() != waiterLease {
+			t.Errorf("granted under lease %d, it waited under %d", l.LeaseID(), waiterLease)
 		}
 
 		from := begun.Revision + 1
@@ -866,16 +865,17 @@ func TestAProxyThatEndsCalls(t *testing.T) {
 	})
 }
 
-// resetting ends a stream after one message.
-type resetting struct {
+// resetStream is a stream on which every receive fails with err.
+type resetStream struct {
 	grpc.ClientStream
 	err error
 }
 
-func (r resetting) RecvMsg(any) error { return r.err }
+func (r resetStream) RecvMsg(any) error { return r.err }
 
-// TestReleaseFromElsewhereIsTold at once, as a release.
-func TestReleaseFromElsewhereIsTold(t *testing.T) {
+// TestReleaseByAnotherClientIsReported checks that the holder is notified immediately, with
+// CauseReleased.
+func TestReleaseByAnotherClientIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c, other := s.Client(t), s.Client(t)
@@ -891,7 +891,7 @@ func TestReleaseFromElsewhereIsTold(t *testing.T) {
 			if err := other.Admin().Release(t.Context(), l.Name(), l.Token()); err != nil {
 				t.Fatal(err)
 			}
-			if lost := lostAs(t, l); lost.Cause != client.CauseReleased {
+			if lost := waitForLoss(t, l); lost.Cause != client.CauseReleased {
 				t.Errorf("%s: %+v", l.Name(), lost)
 			}
 		}
@@ -901,12 +901,12 @@ func TestReleaseFromElsewhereIsTold(t *testing.T) {
 	})
 }
 
-// TestABoundedWaitWithoutAServer ends after its bound and the call timeout, and
-// names each endpoint with its error.
-func TestABoundedWaitWithoutAServer(t *testing.T) {
+// TestTimedWaitWithoutServer checks that the call ends after its wait plus the call timeout,
+// and that the error names each endpoint.
+func TestTimedWaitWithoutServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, unary := range []bool{false, true} {
-			opts := way(unary, client.WithCallTimeout(500*time.Millisecond))
+			opts := withUnaryIf(unary, client.WithCallTimeout(500*time.Millisecond))
 			endpoints := []string{"127.0.0.1:1", "127.0.0.1:2"}
 			c, err := newClient(endpoints, opts...)
 			if err != nil {
@@ -926,8 +926,9 @@ func TestABoundedWaitWithoutAServer(t *testing.T) {
 	})
 }
 
-// TestAWaitUntilADeadline ends like a wait in vain, and says why.
-func TestAWaitUntilADeadline(t *testing.T) {
+// TestWaitUntilContextDeadline checks that the error matches ErrNotAcquired and reports what
+// blocked the request.
+func TestWaitUntilContextDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -936,7 +937,7 @@ func TestAWaitUntilADeadline(t *testing.T) {
 		var ticking sync.WaitGroup
 		defer ticking.Wait()
 		defer cancel()
-		ticking.Go(func() { // the server's clock must reach the bound of the wait
+		ticking.Go(func() { // the server's clock must reach the end of the wait
 			for ctx.Err() == nil {
 				s.Clock.Advance(10 * time.Millisecond)
 				time.Sleep(5 * time.Millisecond)
@@ -948,13 +949,14 @@ func TestAWaitUntilADeadline(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !errors.As(err, &e) || len(e.Obstacles) != 1 || e.Obstacles[0].Holders[0].Owner != "ann" {
-			t.Errorf("%v explains nothing: %+v", err, e)
+			t.Errorf("%v does not name the holder: %+v", err, e)
 		}
 	})
 }
 
-// TestMoreLeasesThanOneMessageHolds: all are renewed.
-func TestMoreLeasesThanOneMessageHolds(t *testing.T) {
+// TestRenewalSpansSeveralMessages checks that all leases are renewed when there are more than
+// one message can hold.
+func TestRenewalSpansSeveralMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -974,7 +976,7 @@ func TestMoreLeasesThanOneMessageHolds(t *testing.T) {
 			})
 		}
 		group.Wait()
-		for range 6 { // two TTLs, in steps that leave time for a renewal of all
+		for range 6 { // two TTLs, in steps that leave time to renew all leases
 			s.Clock.Advance(20 * time.Second)
 			eventually(t, "all are renewed", func() bool {
 				for _, l := range locks {
@@ -993,10 +995,9 @@ func TestMoreLeasesThanOneMessageHolds(t *testing.T) {
 	})
 }
 
-// TestWhenATTLCountsFrom: a TTL counts from the first time its request was
-// sent, however long the answer took and however often the request was
-// repeated.
-func TestWhenATTLCountsFrom(t *testing.T) {
+// TestTTLCountsFromFirstSend checks that a TTL counts from when the request was first sent,
+// regardless of slow responses and retries.
+func TestTTLCountsFromFirstSend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		first := true
@@ -1010,7 +1011,7 @@ func TestWhenATTLCountsFrom(t *testing.T) {
 			if strings.HasSuffix(method, "/Grant") && first {
 				first = false
 				s.Clock.Advance(2 * time.Second)
-				return status.Error(codes.Unavailable, "the answer is lost")
+				return status.Error(codes.Unavailable, "the response was lost")
 			}
 			return err
 		}))
@@ -1031,9 +1032,9 @@ func TestWhenATTLCountsFrom(t *testing.T) {
 	})
 }
 
-// TestARenewalCountsFrom: a renewed TTL counts from when the renewal was sent, for the
-// server may have counted from then.
-func TestARenewalCountsFrom(t *testing.T) {
+// TestRenewalCountsFromSend checks that a renewed TTL counts from when the renewal was sent,
+// because the server may have started counting then.
+func TestRenewalCountsFromSend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		const ttl, late = 12 * time.Second, 3 * time.Second
@@ -1056,9 +1057,9 @@ func TestARenewalCountsFrom(t *testing.T) {
 	})
 }
 
-// TestARepeatWaitsForWhatIsLeft: a repeat waits only for the rest of its bound,
-// and the client never tells the server that an open request is over.
-func TestARepeatWaitsForWhatIsLeft(t *testing.T) {
+// TestRetryWaitsOnlyForRemainingTime checks that a retry waits only for the rest of the wait,
+// and that the client never reports an open request to the server as finished.
+func TestRetryWaitsOnlyForRemainingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		holder := s.Client(t)
@@ -1083,7 +1084,7 @@ func TestARepeatWaitsForWhatIsLeft(t *testing.T) {
 			_, err := lease.Acquire(ctx, "a", client.Wait(30*time.Second))
 			ended <- err
 		}()
-		waits(t, holder, "a", 1)
+		waitForWaiters(t, holder, "a", 1)
 		if _, err := lease.TryAcquire(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
@@ -1104,16 +1105,16 @@ func TestARepeatWaitsForWhatIsLeft(t *testing.T) {
 			t.Errorf("request %d says that %d is the lowest open one, while %d waits", beside.GetRequestId(), beside.GetLowestOpenRequestId(), sent[0].GetRequestId())
 		}
 		mu.Unlock()
-		waits(t, holder, "a", 1)
+		waitForWaiters(t, holder, "a", 1)
 		cancel()
 		<-ended
-		waits(t, holder, "a", 0)
+		waitForWaiters(t, holder, "a", 0)
 	})
 }
 
-// TestAWaitInVainNamesAllOfIt: the caller is told how long it wanted to wait, though the
-// last attempt waited for less.
-func TestAWaitInVainNamesAllOfIt(t *testing.T) {
+// TestWaitTimeoutReportsFullWait checks that the error reports the wait that the caller
+// requested, even though the last attempt waited for less.
+func TestWaitTimeoutReportsFullWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		holder := s.Client(t)
@@ -1128,13 +1129,13 @@ func TestAWaitInVainNamesAllOfIt(t *testing.T) {
 			_, err := c.Acquire(t.Context(), "a", client.Wait(30*time.Second), client.TTL(time.Hour))
 			ended <- err
 		}()
-		waits(t, holder, "a", 1)
+		waitForWaiters(t, holder, "a", 1)
 		for i := range uint32(2) {
 			s.Clock.Advance(10 * time.Second)
 			s.Cut()
 			s.Restore()
 			eventually(t, "the wait is repeated", func() bool { return attempts.Load() == 2+i })
-			waits(t, holder, "a", 1)
+			waitForWaiters(t, holder, "a", 1)
 		}
 		s.Clock.Advance(10 * time.Second)
 		if err := <-ended; !errors.Is(err, client.ErrNotAcquired) || err.Error() != "not acquired within 30s" {
@@ -1143,8 +1144,8 @@ func TestAWaitInVainNamesAllOfIt(t *testing.T) {
 	})
 }
 
-// TestAReleasedLockIsWarnedOfNoMore, though its lease goes on.
-func TestAReleasedLockIsWarnedOfNoMore(t *testing.T) {
+// TestWarningOmitsReleasedLock checks that a lease's warning does not list its released locks.
+func TestWarningOmitsReleasedLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		warned := make(chan client.Warning, 10)
@@ -1169,21 +1170,21 @@ func TestAReleasedLockIsWarnedOfNoMore(t *testing.T) {
 			if len(w.Names) != 1 || w.Names[0] != "kept" {
 				t.Errorf("warned of %v", w.Names)
 			}
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatal("not warned")
 		}
 	})
 }
 
-// TestALeaseIsRevokedAfterItsContextsEnded: not while a caller still believes
-// that it holds a lock.
-func TestALeaseIsRevokedAfterItsContextsEnded(t *testing.T) {
+// TestRevokeCancelsContextsFirst checks that a lease is not revoked on the server while a caller
+// still considers its locks held.
+func TestRevokeCancelsContextsFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		var lease *client.Lease
 		c := s.Client(t, onCalls(func(ctx context.Context, method string, call func(context.Context) error) error {
 			if strings.HasSuffix(method, "/Revoke") && lease.Context().Err() == nil {
-				t.Error("revoked while it is believed")
+				t.Error("the lease was revoked before its context was canceled")
 			}
 			return call(ctx)
 		}))
@@ -1197,7 +1198,7 @@ func TestALeaseIsRevokedAfterItsContextsEnded(t *testing.T) {
 	})
 }
 
-// leases counts the leases that the server has.
+// leases returns the number of leases on the server.
 func leases(t *testing.T, c *client.Client) (n int) {
 	t.Helper()
 	for _, err := range c.Admin().Leases(t.Context()) {
@@ -1209,9 +1210,9 @@ func leases(t *testing.T, c *client.Client) (n int) {
 	return n
 }
 
-// TestARevocationThatIsNotAnswered goes on in the background, and when the client is
-// closed.
-func TestARevocationThatIsNotAnswered(t *testing.T) {
+// TestUnansweredRevokeIsRetried checks that the client retries a revocation in the background
+// and in Close.
+func TestUnansweredRevokeIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, closes := range []bool{false, true} {
 			s := clienttest.StartInBubble(t)
@@ -1220,19 +1221,19 @@ func TestARevocationThatIsNotAnswered(t *testing.T) {
 			var held *client.Lock
 			lost := 1
 			if closes {
-				lost = 2 // the one in the background too
+				lost = 2 // also drop the background attempt
 			}
 			c := s.Client(t, (&tap{out: func(op *pb.Operation) *pb.Answer {
 				if op.GetRevoke() == nil {
 					return nil
 				}
 				if held.Err() == nil {
-					t.Error("the lock is believed while its lease is revoked")
+					t.Error("the lock is still considered held while its lease is being revoked")
 				}
 				cancel()
 				asked <- struct{}{}
 				if lost--; lost >= 0 {
-					return silent
+					return dropOperation
 				}
 				return nil
 			}}).option())
@@ -1251,14 +1252,14 @@ func TestARevocationThatIsNotAnswered(t *testing.T) {
 				<-asked
 				c.Close()
 			}
-			free(t, s.Client(t), "a")
+			waitUntilFree(t, s.Client(t), "a")
 		}
 	})
 }
 
-// TestAGrantThatIsNotAnswered leaves no lease behind: it ends in the background, or
-// when the client is closed.
-func TestAGrantThatIsNotAnswered(t *testing.T) {
+// TestUnansweredGrantLeavesNoLease checks that the client ends the lease in the background or
+// in Close.
+func TestUnansweredGrantLeavesNoLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, closes := range []bool{false, true} {
 			s := clienttest.StartInBubble(t)
@@ -1274,7 +1275,7 @@ func TestAGrantThatIsNotAnswered(t *testing.T) {
 				}
 				cancel()
 				if lost--; lost >= 0 {
-					a.Id = 1 << 60 // nobody waits for that
+					a.Id = 1 << 60 // no caller waits for this ID
 				}
 				asked <- struct{}{}
 			}}).option())
@@ -1292,9 +1293,9 @@ func TestAGrantThatIsNotAnswered(t *testing.T) {
 	})
 }
 
-// TestAGrantThatABusyServerRefuses: the first attempt has made the lease, and only its
-// repeat is refused.
-func TestAGrantThatABusyServerRefuses(t *testing.T) {
+// TestRejectedGrantRetryLeavesNoLease checks the case where the first attempt creates the lease
+// and a busy server rejects the retry.
+func TestRejectedGrantRetryLeavesNoLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		var asked atomic.Int32
@@ -1316,8 +1317,9 @@ func TestAGrantThatABusyServerRefuses(t *testing.T) {
 	})
 }
 
-// TestARefusedGrantIsNotRepeated once the call has ended: no server has done anything.
-func TestARefusedGrantIsNotRepeated(t *testing.T) {
+// TestRejectedGrantNeedsNoCleanup checks that a grant that no server executed leaves no cleanup
+// task.
+func TestRejectedGrantNeedsNoCleanup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refusals := []*pb.Answer{
 			failure(codes.Unavailable, "NOT_LEADER"), failure(codes.Unavailable, "STOPPING"), failure(codes.Unavailable, "LOG_FAILED"),
@@ -1335,15 +1337,15 @@ func TestARefusedGrantIsNotRepeated(t *testing.T) {
 			t.Error(err)
 		}
 		if n := client.Unsettled(c); n != 0 {
-			t.Errorf("%d requests to settle", n)
+			t.Errorf("%d cleanup tasks", n)
 		}
 	})
 }
 
-// TestAReleaseThatIsNotAnsweredEndsTheLease: when a release stays unanswered
-// for a whole TTL of acknowledged renewals, the client stops renewing and
-// revokes nothing. Its locks end at its own deadline, before the server's.
-func TestAReleaseThatIsNotAnsweredEndsTheLease(t *testing.T) {
+// TestUnansweredReleaseLetsLeaseExpire checks that the client stops renewing, without revoking,
+// when a release gets no response for a whole TTL of acknowledged renewals. The lease's locks
+// end at the client's deadline, before the server's.
+func TestUnansweredReleaseLetsLeaseExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		var mu sync.Mutex
@@ -1377,27 +1379,27 @@ func TestAReleaseThatIsNotAnsweredEndsTheLease(t *testing.T) {
 		}
 		for range 400 { // 20s
 			s.Advance(50 * time.Millisecond)
-			if tokens, _ := held(t, other, "kept"); len(tokens) == 0 && kept.Err() == nil {
-				t.Fatal("believed, and free at the server")
+			if tokens, _ := lockState(t, other, "kept"); len(tokens) == 0 && kept.Err() == nil {
+				t.Fatal("the client considers the lock held, but it is free on the server")
 			}
 		}
-		if lost := lostAs(t, kept); lost.Cause != client.CauseUnreachable {
+		if lost := waitForLoss(t, kept); lost.Cause != client.CauseUnreachable {
 			t.Errorf("%+v", lost)
 		}
-		free(t, other, "stuck")
+		waitUntilFree(t, other, "stuck")
 		mu.Lock()
 		defer mu.Unlock()
 		if renewals < 3 {
-			t.Errorf("%d renewals before it gave the lease up", renewals)
+			t.Errorf("%d renewals before the client stopped renewing", renewals)
 		}
 	})
 }
 
-// TestCloseWaitsForNobody: Close does not wait for a server that was never
-// reached.
-func TestCloseWaitsForNobody(t *testing.T) {
+// TestCloseDoesNotWaitForUnreachedServer checks that unsent requests leave nothing for Close to
+// clean up.
+func TestCloseDoesNotWaitForUnreachedServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		silent, err := memnet.Listen("tcp", "127.0.0.1:0") // connections that never come to anything
+		silent, err := memnet.Listen("tcp", "127.0.0.1:0") // never accepts a connection
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -1407,7 +1409,7 @@ func TestCloseWaitsForNobody(t *testing.T) {
 			if i > 1 {
 				endpoint = silent.Addr().String()
 			}
-			opts := way(unary, client.WithCallTimeout(50*time.Millisecond))
+			opts := withUnaryIf(unary, client.WithCallTimeout(50*time.Millisecond))
 			c, err := newClient([]string{endpoint}, opts...)
 			if err != nil {
 				t.Fatal(err)
@@ -1421,7 +1423,7 @@ func TestCloseWaitsForNobody(t *testing.T) {
 				t.Error(err)
 			}
 			if n := client.Unsettled(c); n != 0 {
-				t.Errorf("%s, unary %v: %d requests to settle, none of which was sent", endpoint, unary, n)
+				t.Errorf("%s, unary %v: %d cleanup tasks, but no request was sent", endpoint, unary, n)
 			}
 			if err := c.Close(); err != nil {
 				t.Error(err)
@@ -1430,9 +1432,9 @@ func TestCloseWaitsForNobody(t *testing.T) {
 	})
 }
 
-// TestALockUnderSomebodysLease counts as held as long as the server says that
-// the lease lives, and no longer: an acquisition does not renew it.
-func TestALockUnderSomebodysLease(t *testing.T) {
+// TestUnderLeaseIDFollowsLease checks that the lock is considered held only for as long as the
+// server reports that the lease will live. An acquisition does not renew the lease.
+func TestUnderLeaseIDFollowsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c, keeper := s.Client(t), s.Client(t)
@@ -1458,27 +1460,28 @@ func TestALockUnderSomebodysLease(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.Advance(1500 * time.Millisecond)
-		if lost := lostAs(t, lock); lost.Cause != client.CauseForceReleased {
+		if lost := waitForLoss(t, lock); lost.Cause != client.CauseForceReleased {
 			t.Errorf("%+v", lost)
 		}
 
 		other := acquire(t, c, "b", client.UnderLeaseID(id))
-		for range 100 { // nobody renews the lease any more
+		for range 100 { // no client renews the lease from here on
 			s.Advance(50 * time.Millisecond)
-			if tokens, _ := held(t, keeper, "b"); len(tokens) == 0 && other.Err() == nil {
-				t.Fatal("believed, and free at the server")
+			if tokens, _ := lockState(t, keeper, "b"); len(tokens) == 0 && other.Err() == nil {
+				t.Fatal("the client considers the lock held, but it is free on the server")
 			}
 		}
-		lostAs(t, other)
+		waitForLoss(t, other)
 	})
 }
 
-// TestARefusedRepeatIsGivenUp: what the first attempt has made wait does not wait on.
-func TestARefusedRepeatIsGivenUp(t *testing.T) {
+// TestRejectedRetryAbandonsRequest checks that the request that the first attempt queued leaves
+// the queue.
+func TestRejectedRetryAbandonsRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, refusal := range []*pb.Answer{
 			failure(codes.PermissionDenied, "PERMISSION_DENIED"),
-			failure(codes.InvalidArgument, "INVALID_ARGUMENT"), // a TTL above what is allowed by now
+			failure(codes.InvalidArgument, "INVALID_ARGUMENT"), // the TTL exceeds a limit that has since been lowered
 			failure(codes.Unauthenticated, "TOKEN_UNKNOWN"),
 		} {
 			s := clienttest.StartInBubble(t)
@@ -1495,21 +1498,21 @@ func TestARefusedRepeatIsGivenUp(t *testing.T) {
 				_, err := c.Acquire(t.Context(), "a", client.TTL(time.Hour))
 				ended <- err
 			}()
-			waits(t, other, "a", 1)
+			waitForWaiters(t, other, "a", 1)
 			s.Cut()
 			s.Restore()
 			var e *client.Error
 			if err := <-ended; !errors.As(err, &e) || e.Reason != refusal.GetFailure().GetReason() {
 				t.Error(err)
 			}
-			waits(t, other, "a", 0)
+			waitForWaiters(t, other, "a", 0)
 		}
 	})
 }
 
-// TestABusyServerRefusesARepeat: it is made again until the server finds the request's
-// place. What no server knows yet is refused at once, and so is what a cap forbids.
-func TestABusyServerRefusesARepeat(t *testing.T) {
+// TestBusyServerRejectsRetry checks that the client keeps retrying until the server finds the
+// queued request. A request that no server has seen, or that exceeds a quota, fails immediately.
+func TestBusyServerRejectsRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		other := s.Client(t)
@@ -1548,23 +1551,23 @@ func TestABusyServerRefusesARepeat(t *testing.T) {
 			}
 			ended <- l
 		}()
-		waits(t, other, "a", 1)
-		place := firstInLine(t, other, "a")
+		waitForWaiters(t, other, "a", 1)
+		waiterLease := firstInLine(t, other, "a")
 		s.Cut()
 		s.Restore()
-		eventually(t, "a repeat that is taken", func() bool { return refused.Load() > 3 || len(ended) > 0 })
+		eventually(t, "a retry is accepted", func() bool { return refused.Load() > 3 || len(ended) > 0 })
 		if err := lock.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if l := <-ended; l != nil && l.LeaseID() != place {
-			t.Errorf("granted under lease %d, it waited under %d", l.LeaseID(), place)
+		if l := <-ended; l != nil && l.LeaseID() != waiterLease {
+			t.Errorf("granted under lease %d, it waited under %d", l.LeaseID(), waiterLease)
 		}
 	})
 }
 
-// TestTheEndOfALeaseEndsItsWaits: with an error that says so, and not as if the caller had
-// given up.
-func TestTheEndOfALeaseEndsItsWaits(t *testing.T) {
+// TestLeaseEndFailsItsWaits checks that the waits fail with ErrLeaseGone rather than as if the
+// caller had canceled them.
+func TestLeaseEndFailsItsWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c, other := s.Client(t), s.Client(t)
@@ -1578,7 +1581,7 @@ func TestTheEndOfALeaseEndsItsWaits(t *testing.T) {
 			_, err := lease.Acquire(t.Context(), "a")
 			ended <- err
 		}()
-		waits(t, other, "a", 1)
+		waitForWaiters(t, other, "a", 1)
 		if err := lease.Revoke(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -1591,9 +1594,9 @@ func TestTheEndOfALeaseEndsItsWaits(t *testing.T) {
 	})
 }
 
-// TestALongWaitIsNotWithoutAServer: a connection that breaks after it, and is back at once,
-// is nothing to warn of.
-func TestALongWaitIsNotWithoutAServer(t *testing.T) {
+// TestReconnectAfterLongWaitDoesNotWarn checks that a brief disconnect after a long wait causes
+// no warning.
+func TestReconnectAfterLongWaitDoesNotWarn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		other := s.Client(t)
@@ -1604,8 +1607,8 @@ func TestALongWaitIsNotWithoutAServer(t *testing.T) {
 			_, err := c.Acquire(t.Context(), "a")
 			ended <- err
 		}()
-		waits(t, other, "a", 1)
-		time.Sleep(1100 * time.Millisecond) // longer than a call looks for a server before it warns
+		waitForWaiters(t, other, "a", 1)
+		time.Sleep(1100 * time.Millisecond) // longer than warnAfter
 		s.Cut()
 		s.Restore()
 		if err := lock.Release(t.Context()); err != nil {
@@ -1617,13 +1620,13 @@ func TestALongWaitIsNotWithoutAServer(t *testing.T) {
 	})
 }
 
-// TestACancelledWaitAfterARestart ends with its context's error: the server that was away is
-// back, and the request waits there again.
-func TestACancelledWaitAfterARestart(t *testing.T) {
+// TestCancelAfterRestartReturnsContextError checks that a canceled wait does not return
+// ErrUnavailable once the server is back and the request is queued again.
+func TestCancelAfterRestartReturnsContextError(t *testing.T) {
 	for _, unary := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := clienttest.StartInBubble(t)
-			other, c := s.Client(t), s.Client(t, way(unary)...)
+			other, c := s.Client(t), s.Client(t, withUnaryIf(unary)...)
 			acquire(t, other, "a")
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan error, 1)
@@ -1631,12 +1634,12 @@ func TestACancelledWaitAfterARestart(t *testing.T) {
 				_, err := c.Acquire(ctx, "a")
 				ended <- err
 			}()
-			waits(t, other, "a", 1)
+			waitForWaiters(t, other, "a", 1)
 			s.Cut()
 			time.Sleep(3 * time.Second)
 			s.Restore()
 			time.Sleep(3 * time.Second)
-			waits(t, other, "a", 1)
+			waitForWaiters(t, other, "a", 1)
 			cancel()
 			if err := <-ended; !errors.Is(err, context.Canceled) || errors.Is(err, client.ErrUnavailable) || !errors.Is(err, client.ErrNotAcquired) {
 				t.Errorf("unary %v: %v", unary, err)
@@ -1645,17 +1648,17 @@ func TestACancelledWaitAfterARestart(t *testing.T) {
 	}
 }
 
-// TestCallsWithAnEndedContext say so, and not that no server has answered.
-func TestCallsWithAnEndedContext(t *testing.T) {
+// TestCallsWithDoneContext checks that calls return the context's error, not ErrUnavailable.
+func TestCallsWithDoneContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
-		cancelled, cancel := context.WithCancel(t.Context())
+		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
 		late, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		time.Sleep(2 * time.Second)
-		for _, ctx := range []context.Context{cancelled, late} {
+		for _, ctx := range []context.Context{canceled, late} {
 			lock := acquire(t, c, "held")
 			for name, call := range map[string]func() error{
 				"acquire": func() error { _, err := c.Acquire(ctx, "a"); return err },
@@ -1676,7 +1679,7 @@ func TestCallsWithAnEndedContext(t *testing.T) {
 					t.Errorf("%s, %v: %v", name, ctx.Err(), err)
 				}
 			}
-			if err := lock.Release(ctx); err != nil && !errors.Is(err, ctx.Err()) { // it is sent all the same
+			if err := lock.Release(ctx); err != nil && !errors.Is(err, ctx.Err()) { // the release is sent anyway
 				t.Errorf("release, %v: %v", ctx.Err(), err)
 			}
 		}

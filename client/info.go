@@ -14,19 +14,19 @@ import (
 type LockInfo struct {
 	Name           string
 	Holders        []Holder // in token order; at most 100
-	HolderCount    int      // of all holders
+	HolderCount    int      // total, including unlisted holders
 	Waiters        []Waiter // in queue order; at most 100
-	WaiterCount    int      // of all waiters
-	Limit          uint32   // of its shared holders and waiters; 0 for none
+	WaiterCount    int      // total, including unlisted waiters
+	Limit          uint32   // the limit that its shared holders and waiters use; 0 for none
 	DelayRemaining time.Duration
-	Grace          bool // the grace period after a restore keeps it from being granted, for DelayRemaining
+	Grace          bool // the grace period after a restore blocks grants for DelayRemaining
 	Declared       bool
-	Clock          uint64 // of a declared lock
+	Clock          uint64 // set only for a declared lock
 	LastToken      fence.Token
-	Permits        uint32 // how many of the limit all holders take together; 0 without a limit
+	Permits        uint32 // total permits held; 0 without a limit
 }
 
-// Holder is one hold.
+// Holder describes one hold on a lock.
 type Holder struct {
 	Token     fence.Token
 	Floor     fence.Token
@@ -37,27 +37,27 @@ type Holder struct {
 	Actor     string
 	Metadata  map[string]string
 	LockDelay time.Duration
-	Principal string // who has been found to hold it; "" for a lease from before the cluster knew principals
-	Permits   uint32 // how many of the limit it takes: 1 unless it asked for more
-	// MetadataRevision is 0 for the metadata of the grant; each change gives it a higher one.
+	Principal string // the holder's authenticated principal; "" if the lease predates principals
+	Permits   uint32 // permits held; 1 unless the holder requested more
+	// MetadataRevision is 0 at the grant and increases with each metadata change.
 	MetadataRevision uint64
-	Recall           *Recall     // nil while nobody asks for the lock
+	Recall           *Recall     // nil unless the hold has been recalled
 	HandedOverBy     fence.Token // the hold that was handed over to this one; 0 for none
 }
 
-// Recall is the request to give a hold back, all its locks together.
+// Recall is a request that a holder release its hold, including all locks in it.
 type Recall struct {
 	Token       fence.Token
-	Remaining   time.Duration // that the hold may still last; only the leader knows it
-	Reason      string        // in the words of who asks
-	By          string        // who asks, in their own words
-	ByPrincipal string        // who has been found to ask
-	ToLeaseID   uint64        // whom to hand it over to; 0 for nobody in particular
-	LeaseID     uint64        // of the hold
-	Revision    uint64        // of its event
+	Remaining   time.Duration // time left until the hold ends; only the leader knows it
+	Reason      string        // the reason that the requester gave
+	By          string        // the requester's self-reported name
+	ByPrincipal string        // the requester's authenticated principal
+	ToLeaseID   uint64        // the lease to hand the lock over to; 0 for none
+	LeaseID     uint64        // the holder's lease
+	Revision    uint64        // revision of the recall event
 }
 
-// Waiter is one place in a queue.
+// Waiter describes one request in a lock's queue.
 type Waiter struct {
 	LeaseID  uint64
 	Owner    string
@@ -67,20 +67,20 @@ type Waiter struct {
 	Metadata map[string]string
 	Limit    uint32
 
-	Principal string // who has been found to wait
-	Permits   uint32 // how many of the limit it asks for
+	Principal string // the waiter's authenticated principal
+	Permits   uint32 // permits requested
 }
 
-// Obstacle is what blocks an acquisition at one of its locks.
+// Obstacle describes what blocks an acquisition on one of its locks.
 type Obstacle struct {
 	Name           string
-	Position       int // in the queue, 1 is the head; 0 when not queued
+	Position       int // queue position, starting at 1; 0 if not queued
 	Holders        []Holder
 	HolderCount    int
 	Ahead          []Waiter
 	DelayRemaining time.Duration
 	Limit          uint32
-	Grace          bool // the grace period after a restore keeps it from being granted, for DelayRemaining
+	Grace          bool // the grace period after a restore blocks grants for DelayRemaining
 }
 
 // LeaseInfo is the server's view of a lease.
@@ -93,11 +93,11 @@ type LeaseInfo struct {
 	GrantedAt  time.Time
 	Holds      []Hold   // at most 100
 	WaitingFor []string // at most 100
-	// HoldCount and WaitingCount count all, also those not listed.
+	// HoldCount and WaitingCount are totals, including unlisted entries.
 	HoldCount, WaitingCount int
-	Own                     bool // made with an acquisition, ends with it
+	Own                     bool // an implicit lease, which is created by an acquisition and ends with it
 
-	Principal string // who has been found to have made it; see Holder
+	Principal string // the authenticated principal that created the lease; see Holder.Principal
 }
 
 // Hold is one hold under a lease.
@@ -109,42 +109,42 @@ type Hold struct {
 	Locks     []HeldLock
 	RequestID uint64
 	GrantedAt time.Time
-	Permits   uint32 // how many of the limit it takes
+	Permits   uint32 // permits held
 }
 
-// HeldLock is one lock of a hold.
+// HeldLock is one of the locks in a hold.
 type HeldLock struct {
 	Name  string
 	Floor fence.Token
 }
 
-// Names returns the names of its locks.
-func (h Hold) Names() []string { return each(h.Locks, func(k HeldLock) string { return k.Name }) }
+// Names returns the names of the locks in the hold.
+func (h Hold) Names() []string { return mapSlice(h.Locks, func(k HeldLock) string { return k.Name }) }
 
-// TokenCheck answers CheckToken.
+// TokenCheck is the result of CheckToken.
 type TokenCheck struct {
 	Live         bool
-	CurrentToken fence.Token // highest live token; 0 when nobody holds the lock
-	LastToken    fence.Token // last token granted, when known
-	Floor        fence.Token // lowest live token; 0 when nobody holds the lock
-	Recall       *Recall     // nil unless the holder is asked to give the lock back
+	CurrentToken fence.Token // highest live token; 0 if the lock is free
+	LastToken    fence.Token // last token granted, if known
+	Floor        fence.Token // lowest live token; 0 if the lock is free
+	Recall       *Recall     // nil unless the hold has been recalled
 }
 
-// EventKind says what an event reports.
+// EventKind identifies the type of an Event.
 type EventKind string
 
 // The kinds of events.
 const (
 	EventQueued       EventKind = "queued"
 	EventGranted      EventKind = "granted"
-	EventEnded        EventKind = "ended" // of a hold; Cause says how
+	EventEnded        EventKind = "ended" // a hold ended; see Event.Cause
 	EventAbandoned    EventKind = "abandoned"
 	EventDelayStarted EventKind = "delay-started"
 	EventDelayEnded   EventKind = "delay-ended"
 	EventDeclared     EventKind = "declared"
 	EventUndeclared   EventKind = "undeclared"
-	EventChanged      EventKind = "changed"  // a hold has other metadata, which Get shows
-	EventRecalled     EventKind = "recalled" // a holder was asked to give back what it holds
+	EventChanged      EventKind = "changed"  // a hold's metadata changed; use Get to read it
+	EventRecalled     EventKind = "recalled" // a hold was recalled
 )
 
 var kinds = map[pb.Event_Kind]EventKind{
@@ -160,7 +160,7 @@ var kinds = map[pb.Event_Kind]EventKind{
 	pb.Event_KIND_RECALLED:      EventRecalled,
 }
 
-// Event is one thing that happened to a lock.
+// Event describes one change to a lock.
 type Event struct {
 	Revision uint64
 	Kind     EventKind
@@ -175,13 +175,13 @@ type Event struct {
 	Time     time.Time
 	Delay    time.Duration
 
-	Principal   string // of the lease
-	ByPrincipal string // who has been found to have ended, recalled, declared or undeclared it
+	Principal   string // the lease's principal
+	ByPrincipal string // the authenticated principal that ended, recalled, declared or undeclared it
 
-	Reason string        // of a recall, and of a hold that ended by one
-	Within time.Duration // that a recalled holder may take
+	Reason string        // the recall's reason; also set when a recall ends a hold
+	Within time.Duration // the time that a recalled holder has to release the lock
 
-	HandedOverBy fence.Token // of a grant: the hold that was handed over to it; 0 for none
+	HandedOverBy fence.Token // for a grant, the hold that was handed over; 0 for none
 }
 
 // Status is the state of a server.
@@ -192,89 +192,89 @@ type Status struct {
 	Leases, Locks, Waiters             int64
 	InMemory                           bool
 	StartedAt                          time.Time
-	Level                              uint32 // the level that all members know; 0 from a server that does not report it
+	Level                              uint32 // the feature level that all members support; 0 if the server does not report it
 	Members                            []Member
-	Terms                              []Term    // the last that the server has seen since it started, oldest first
-	Restored                           *Restored // nil for a history that does not come from a backup
+	Terms                              []Term    // the latest terms that the server has seen since it started, oldest first
+	Restored                           *Restored // nil unless the cluster was restored or recovered
 }
 
-// Term says who leads, or has led, in a term of the cluster.
+// Term records the leader of one Raft term.
 type Term struct {
 	Term   uint64
 	Leader string
-	SeenAt time.Time // when the server heard of the leader: of its first one that may be long after the election
+	SeenAt time.Time // when the server learned of the leader; for its first term, possibly long after the election
 }
 
-// NewerThan reports whether s says more of who leads than what another server says:
-// it is of a higher term, or of the same one and names the leader.
+// NewerThan reports whether s has more recent information about the leader than other: it
+// has a higher term, or it has the same term and knows the leader.
 func (s Status) NewerThan(other Status) bool {
 	return cmp.Or(cmp.Compare(s.Term, other.Term), cmp.Compare(len(s.Leader), len(other.Leader))) > 0
 }
 
-// Restored says which backup a history began with, or that it was recovered from a
-// member's data directory: then BackupAt is zero.
+// Restored describes the backup that a cluster was restored from. If BackupAt is zero, the
+// cluster was recovered from a member's data directory instead.
 type Restored struct {
 	At, BackupAt time.Time
-	ClusterID    string      // of the cluster that was backed up
-	TokensAbove  fence.Token // every token of this history is above it
-	// GraceRemaining is what is left of the grace period, in which nothing is granted;
-	// 0 when it is over.
+	ClusterID    string      // ID of the cluster that was backed up
+	TokensAbove  fence.Token // all tokens granted since the restore are higher than this
+	// GraceRemaining is the time left in the grace period, during which no locks are
+	// granted. It is 0 once the grace period is over.
 	GraceRemaining time.Duration
 }
 
 // Member is one node of the cluster.
 type Member struct {
 	ID, ClientAddress, PeerAddress, Role string
-	Leader, Healthy                      bool // healthy: it answers, and has caught up
+	Leader, Healthy                      bool // a healthy member responds and has caught up
 	AppliedIndex                         uint64
-	Incarnation                          string // of its data directory; "" for a directory made by the first builds
-	Version                              string // of its build; "" when it does not answer
+	Incarnation                          string // identifies its data directory; "" if the earliest builds created the directory
+	Version                              string // its build version; "" if it does not respond
 	Policy                               string // its policy's hash; "" without a policy
 }
 
-// Identity is who a client has been found to be.
+// Identity describes a client's authenticated principal and its permissions.
 type Identity struct {
 	Principal string // such as "cert:billing", "token:ci" or "anonymous"
 	Allowed   []Allowed
 }
 
-// Allowed is a verb of the policy, and the locks that it is allowed for.
+// Allowed is one permission: a policy verb and the locks that it applies to.
 type Allowed struct {
 	Verb   string
-	Name   string // of one lock; with Prefix the beginning of the names of some, "" of all
+	Name   string // a lock name, or a name prefix if Prefix is set; the prefix "" matches all locks
 	Prefix bool
 }
 
-// Health is how a server fares: what operators ask about it beside its state.
+// Health holds a server's diagnostics for operators, in addition to its Status.
 type Health struct {
 	NodeID string
-	Time   time.Time // its clock when it answered
-	// Digest is of everything that it has applied, up to an entry of the log:
-	// members with the same DigestBegun and DigestIndex must have the same. "" where
-	// it is not kept.
+	Time   time.Time // the server's clock when it responded
+	// Digest covers everything that the server has applied up to the log entry DigestIndex.
+	// Members with the same DigestBegun and DigestIndex must have the same Digest. It is ""
+	// if the server does not keep one.
 	Digest                   string
 	DigestIndex, DigestBegun uint64
 	Usage                    []Usage
-	Disk                     *Disk  // of the data directory; nil in memory, and for a disk that does not answer
-	DiskTrouble              string // why the disk cannot be written now; "" if it can
+	Disk                     *Disk  // the data directory's disk; nil for an in-memory server or an unresponsive disk
+	DiskTrouble              string // why the disk is currently not writable; "" if it is writable
 	Certificates             []ShownCertificate
 }
 
-// Usage is how much is used of what has a bound.
+// Usage reports the use of a limited resource. Most is the limit.
 type Usage struct {
 	Of         string // leases, locks, waiters, commands, connections, HTTP connections, calls, files
 	Used, Most uint64
 }
 
-// Disk is what a data directory is on, and how long the latest writes to the log
-// took, with their sync.
+// Disk describes the disk that holds a data directory, and the latency of recent log
+// writes, including the sync.
 type Disk struct {
 	FreeBytes, TotalBytes uint64
-	SyncMedian, SyncP99   time.Duration // of as many as Syncs says
+	SyncMedian, SyncP99   time.Duration // computed over the last Syncs writes
 	Syncs                 uint32
 }
 
-// ShownCertificate is one that a server shows.
+// ShownCertificate describes a certificate that a server presents. Ends is its expiry time.
 type ShownCertificate struct {
 	To   string // clients or members
 	Ends time.Time
@@ -283,7 +283,7 @@ type ShownCertificate struct {
 func lockInfo(k *pb.Lock) LockInfo {
 	return LockInfo{
 		Name: k.GetName(), Holders: holders(k.GetHolders()), Waiters: waiters(k.GetWaiters()),
-		HolderCount: max(int(k.GetHolderCount()), len(k.GetHolders())), // an older server does not count them
+		HolderCount: max(int(k.GetHolderCount()), len(k.GetHolders())), // an older server does not report the count
 		WaiterCount: int(k.GetWaiterCount()), Limit: k.GetLimit(), Permits: k.GetPermits(), DelayRemaining: k.GetDelayRemaining().AsDuration(),
 		Declared: k.GetDeclared(), Clock: k.GetClock(), LastToken: fence.Token(k.GetLastToken()), Grace: k.GetGrace(),
 	}
@@ -332,17 +332,17 @@ func leaseInfo(l *pb.Lease) LeaseInfo {
 	for _, g := range l.GetHolds() {
 		out.Holds = append(out.Holds, Hold{
 			Token: fence.Token(g.GetToken()), LeaseID: g.GetLeaseId(), TTL: g.GetTtl().AsDuration(), Shared: g.GetMode() == pb.Mode_MODE_SHARED,
-			Locks:     each(g.GetLocks(), func(k *pb.HeldLock) HeldLock { return HeldLock{k.GetName(), fence.Token(k.GetFloor())} }),
+			Locks:     mapSlice(g.GetLocks(), func(k *pb.HeldLock) HeldLock { return HeldLock{k.GetName(), fence.Token(k.GetFloor())} }),
 			RequestID: g.GetRequestId(), GrantedAt: timeOf(g.GetGrantedAt()), Permits: g.GetPermits(),
 		})
 	}
-	// An older server counts neither.
+	// An older server reports neither count.
 	out.HoldCount = max(int(l.GetHoldCount()), len(out.Holds))
 	out.WaitingCount = max(int(l.GetWaitingCount()), len(out.WaitingFor))
 	return out
 }
 
-// timeOf returns the zero time for a time that is not set.
+// timeOf converts a timestamp. It returns the zero time for nil.
 func timeOf(t *timestamppb.Timestamp) time.Time {
 	if t == nil {
 		return time.Time{}

@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// The JSON of a server's answers is the same here as everywhere (docs/api.md):
-// API names in camel case; numbers as numbers, but request ids as text, because
-// they exceed 2^53; words in lower case; durations as Go writes them and times
-// as RFC 3339. Only durations and times that are not set are left out.
+// These types marshal to the same JSON as the rest of the API (see docs/api.md). Keys are
+// the API names in camel case. Numbers are JSON numbers, except for request IDs, which are
+// strings because they exceed 2^53. Enum values are lowercase, durations use Go's format,
+// and times use RFC 3339. Only unset durations, times and nested objects are omitted.
 
-// field is a name and its value in an object; the value nil leaves it out.
+// field is a member of a JSON object. It is omitted if its value is nil.
 type field struct {
 	name  string
 	value any
 }
 
-// object is a JSON object with its fields in order.
+// object encodes a JSON object with the fields in the given order.
 func object(fields ...field) ([]byte, error) {
 	var out bytes.Buffer
 	e := json.NewEncoder(&out)
@@ -40,156 +40,156 @@ func object(fields ...field) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-func durationIn(name string, d time.Duration) field {
+func durationField(name string, d time.Duration) field {
 	if d == 0 {
 		return field{name, nil}
 	}
 	return field{name, d.String()}
 }
 
-func timeIn(name string, t time.Time) field {
+func timeField(name string, t time.Time) field {
 	if t.IsZero() {
 		return field{name, nil}
 	}
 	return field{name, t.UTC()}
 }
 
-func listIn[T any](name string, list []T) field {
+func listField[T any](name string, list []T) field {
 	if list == nil {
 		list = []T{}
 	}
 	return field{name, list}
 }
 
-func pointerIn[T any](name string, value *T) field {
+func pointerField[T any](name string, value *T) field {
 	if value == nil {
 		return field{name, nil}
 	}
 	return field{name, value}
 }
 
-func mapIn(name string, m map[string]string) field {
+func mapField(name string, m map[string]string) field {
 	if m == nil {
 		m = map[string]string{}
 	}
 	return field{name, m}
 }
 
-func modeIn(shared bool) field {
+func modeField(shared bool) field {
 	if shared {
 		return field{"mode", "shared"}
 	}
 	return field{"mode", "exclusive"}
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (k LockInfo) MarshalJSON() ([]byte, error) {
 	return object(
-		field{"name", k.Name}, listIn("holders", k.Holders), listIn("waiters", k.Waiters), field{"waiterCount", k.WaiterCount},
-		field{"limit", k.Limit}, durationIn("delayRemaining", k.DelayRemaining), field{"declared", k.Declared}, field{"clock", k.Clock},
+		field{"name", k.Name}, listField("holders", k.Holders), listField("waiters", k.Waiters), field{"waiterCount", k.WaiterCount},
+		field{"limit", k.Limit}, durationField("delayRemaining", k.DelayRemaining), field{"declared", k.Declared}, field{"clock", k.Clock},
 		field{"lastToken", uint64(k.LastToken)}, field{"holderCount", k.HolderCount}, field{"permits", k.Permits}, field{"grace", k.Grace},
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (h Holder) MarshalJSON() ([]byte, error) {
 	return object(
 		field{"token", uint64(h.Token)}, field{"floor", uint64(h.Floor)}, field{"leaseId", h.LeaseID}, field{"owner", h.Owner},
-		modeIn(h.Shared), timeIn("since", h.Since), field{"actor", h.Actor}, mapIn("metadata", h.Metadata), durationIn("lockDelay", h.LockDelay),
-		field{"principal", h.Principal}, field{"permits", h.Permits}, field{"metadataRevision", h.MetadataRevision}, pointerIn("recall", h.Recall),
+		modeField(h.Shared), timeField("since", h.Since), field{"actor", h.Actor}, mapField("metadata", h.Metadata), durationField("lockDelay", h.LockDelay),
+		field{"principal", h.Principal}, field{"permits", h.Permits}, field{"metadataRevision", h.MetadataRevision}, pointerField("recall", h.Recall),
 		field{"handedOverBy", uint64(h.HandedOverBy)},
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (r Recall) MarshalJSON() ([]byte, error) {
 	return object(
-		field{"token", uint64(r.Token)}, durationIn("remaining", r.Remaining), field{"reason", r.Reason}, field{"by", r.By},
+		field{"token", uint64(r.Token)}, durationField("remaining", r.Remaining), field{"reason", r.Reason}, field{"by", r.By},
 		field{"byPrincipal", r.ByPrincipal}, field{"toLeaseId", r.ToLeaseID}, field{"leaseId", r.LeaseID}, field{"revision", r.Revision},
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (w Waiter) MarshalJSON() ([]byte, error) {
 	return object(
-		field{"leaseId", w.LeaseID}, field{"owner", w.Owner}, modeIn(w.Shared), timeIn("since", w.Since), field{"actor", w.Actor},
-		mapIn("metadata", w.Metadata), field{"limit", w.Limit}, field{"principal", w.Principal}, field{"permits", w.Permits},
+		field{"leaseId", w.LeaseID}, field{"owner", w.Owner}, modeField(w.Shared), timeField("since", w.Since), field{"actor", w.Actor},
+		mapField("metadata", w.Metadata), field{"limit", w.Limit}, field{"principal", w.Principal}, field{"permits", w.Permits},
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (o Obstacle) MarshalJSON() ([]byte, error) {
 	return object(
-		field{"name", o.Name}, field{"position", o.Position}, listIn("holders", o.Holders), listIn("ahead", o.Ahead),
-		field{"holderCount", o.HolderCount}, durationIn("delayRemaining", o.DelayRemaining), field{"limit", o.Limit},
+		field{"name", o.Name}, field{"position", o.Position}, listField("holders", o.Holders), listField("ahead", o.Ahead),
+		field{"holderCount", o.HolderCount}, durationField("delayRemaining", o.DelayRemaining), field{"limit", o.Limit},
 		field{"grace", o.Grace},
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (l LeaseInfo) MarshalJSON() ([]byte, error) {
 	return object(
-		field{"leaseId", l.ID}, durationIn("ttl", l.TTL), durationIn("remaining", l.Remaining), field{"owner", l.Owner}, mapIn("metadata", l.Metadata),
-		timeIn("grantedAt", l.GrantedAt), listIn("holds", l.Holds), listIn("waitingFor", l.WaitingFor), field{"own", l.Own},
+		field{"leaseId", l.ID}, durationField("ttl", l.TTL), durationField("remaining", l.Remaining), field{"owner", l.Owner}, mapField("metadata", l.Metadata),
+		timeField("grantedAt", l.GrantedAt), listField("holds", l.Holds), listField("waitingFor", l.WaitingFor), field{"own", l.Own},
 		field{"holdCount", l.HoldCount}, field{"waitingCount", l.WaitingCount}, field{"principal", l.Principal},
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (h Hold) MarshalJSON() ([]byte, error) {
 	return object(
-		field{"token", uint64(h.Token)}, field{"leaseId", h.LeaseID}, durationIn("ttl", h.TTL), modeIn(h.Shared), listIn("locks", h.Locks),
-		field{"requestId", strconv.FormatUint(h.RequestID, 10)}, timeIn("grantedAt", h.GrantedAt), field{"permits", h.Permits},
+		field{"token", uint64(h.Token)}, field{"leaseId", h.LeaseID}, durationField("ttl", h.TTL), modeField(h.Shared), listField("locks", h.Locks),
+		field{"requestId", strconv.FormatUint(h.RequestID, 10)}, timeField("grantedAt", h.GrantedAt), field{"permits", h.Permits},
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (k HeldLock) MarshalJSON() ([]byte, error) {
 	return object(field{"name", k.Name}, field{"floor", uint64(k.Floor)})
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (c TokenCheck) MarshalJSON() ([]byte, error) {
 	return object(
 		field{"live", c.Live}, field{"currentToken", uint64(c.CurrentToken)}, field{"lastToken", uint64(c.LastToken)}, field{"floor", uint64(c.Floor)},
-		pointerIn("recall", c.Recall),
+		pointerField("recall", c.Recall),
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (e Event) MarshalJSON() ([]byte, error) {
 	return object(
 		field{"revision", e.Revision}, field{"kind", e.Kind}, field{"name", e.Name}, field{"leaseId", e.LeaseID}, field{"owner", e.Owner},
-		field{"token", uint64(e.Token)}, field{"floor", uint64(e.Floor)}, modeIn(e.Shared), field{"cause", e.Cause}, field{"by", e.By},
-		timeIn("time", e.Time), durationIn("delay", e.Delay), field{"principal", e.Principal}, field{"byPrincipal", e.ByPrincipal},
-		field{"reason", e.Reason}, durationIn("within", e.Within), field{"handedOverBy", uint64(e.HandedOverBy)},
+		field{"token", uint64(e.Token)}, field{"floor", uint64(e.Floor)}, modeField(e.Shared), field{"cause", e.Cause}, field{"by", e.By},
+		timeField("time", e.Time), durationField("delay", e.Delay), field{"principal", e.Principal}, field{"byPrincipal", e.ByPrincipal},
+		field{"reason", e.Reason}, durationField("within", e.Within), field{"handedOverBy", uint64(e.HandedOverBy)},
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (s Status) MarshalJSON() ([]byte, error) {
 	return object(
 		field{"version", s.Version}, field{"nodeId", s.NodeID}, field{"clusterId", s.ClusterID}, field{"leader", s.Leader}, field{"term", s.Term},
 		field{"revision", s.Revision}, field{"lastToken", uint64(s.LastToken)}, field{"leases", s.Leases}, field{"locks", s.Locks},
-		field{"waiters", s.Waiters}, field{"inMemory", s.InMemory}, listIn("members", s.Members), timeIn("startedAt", s.StartedAt),
-		pointerIn("restored", s.Restored), field{"level", s.Level}, listIn("terms", s.Terms),
+		field{"waiters", s.Waiters}, field{"inMemory", s.InMemory}, listField("members", s.Members), timeField("startedAt", s.StartedAt),
+		pointerField("restored", s.Restored), field{"level", s.Level}, listField("terms", s.Terms),
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (t Term) MarshalJSON() ([]byte, error) {
-	return object(field{"term", t.Term}, field{"leader", t.Leader}, timeIn("seenAt", t.SeenAt))
+	return object(field{"term", t.Term}, field{"leader", t.Leader}, timeField("seenAt", t.SeenAt))
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (r Restored) MarshalJSON() ([]byte, error) {
 	return object(
-		timeIn("at", r.At), field{"clusterId", r.ClusterID}, timeIn("backupAt", r.BackupAt), field{"tokensAbove", uint64(r.TokensAbove)},
-		durationIn("graceRemaining", r.GraceRemaining),
+		timeField("at", r.At), field{"clusterId", r.ClusterID}, timeField("backupAt", r.BackupAt), field{"tokensAbove", uint64(r.TokensAbove)},
+		durationField("graceRemaining", r.GraceRemaining),
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (m Member) MarshalJSON() ([]byte, error) {
 	return object(
 		field{"id", m.ID}, field{"clientAddress", m.ClientAddress}, field{"peerAddress", m.PeerAddress}, field{"role", m.Role},
@@ -198,28 +198,28 @@ func (m Member) MarshalJSON() ([]byte, error) {
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (h Health) MarshalJSON() ([]byte, error) {
 	return object(
-		field{"nodeId", h.NodeID}, timeIn("time", h.Time), field{"digest", h.Digest}, field{"digestIndex", h.DigestIndex},
-		field{"digestBegun", h.DigestBegun}, listIn("usage", h.Usage), pointerIn("disk", h.Disk), listIn("certificates", h.Certificates), field{"diskTrouble", h.DiskTrouble},
+		field{"nodeId", h.NodeID}, timeField("time", h.Time), field{"digest", h.Digest}, field{"digestIndex", h.DigestIndex},
+		field{"digestBegun", h.DigestBegun}, listField("usage", h.Usage), pointerField("disk", h.Disk), listField("certificates", h.Certificates), field{"diskTrouble", h.DiskTrouble},
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (u Usage) MarshalJSON() ([]byte, error) {
 	return object(field{"of", u.Of}, field{"used", u.Used}, field{"most", u.Most})
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (d Disk) MarshalJSON() ([]byte, error) {
 	return object(
-		field{"freeBytes", d.FreeBytes}, field{"totalBytes", d.TotalBytes}, durationIn("syncMedian", d.SyncMedian), durationIn("syncP99", d.SyncP99),
+		field{"freeBytes", d.FreeBytes}, field{"totalBytes", d.TotalBytes}, durationField("syncMedian", d.SyncMedian), durationField("syncP99", d.SyncP99),
 		field{"syncs", d.Syncs},
 	)
 }
 
-// MarshalJSON implements json.Marshaler, in the API's form.
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (c ShownCertificate) MarshalJSON() ([]byte, error) {
-	return object(field{"to", c.To}, timeIn("ends", c.Ends))
+	return object(field{"to", c.To}, timeField("ends", c.Ends))
 }

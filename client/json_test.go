@@ -13,12 +13,12 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestOneJSON: the client's types have the JSON of the messages that they come
-// from, which is also that of HTTP, whichever fields are set.
-func TestOneJSON(t *testing.T) {
+// TestJSONMatchesGateway checks that the client's types marshal to the same JSON as the HTTP
+// gateway produces for the corresponding messages, whichever fields are set.
+func TestJSONMatchesGateway(t *testing.T) {
 	for _, try := range []struct {
-		msg  proto.Message
-		told func(proto.Message) any
+		msg     proto.Message
+		convert func(proto.Message) any
 	}{
 		{&pb.Lock{}, func(m proto.Message) any { return lockInfo(m.(*pb.Lock)) }},
 		{&pb.Lease{}, func(m proto.Message) any { return leaseInfo(m.(*pb.Lease)) }},
@@ -33,12 +33,12 @@ func TestOneJSON(t *testing.T) {
 		fillIn(full.ProtoReflect(), &n)
 		for what, m := range map[string]proto.Message{"empty": try.msg, "full": full} {
 			want := gateway.Marshal(m)
-			got, err := json.Marshal(try.told(m))
+			got, err := json.Marshal(try.convert(m))
 			if err != nil {
 				t.Fatal(err)
 			}
 			if !bytes.Equal(got, want) {
-				t.Errorf("%s %T:\n%s, and by the rules\n%s", what, m, got, want)
+				t.Errorf("%s %T:\n%s, want\n%s", what, m, got, want)
 			}
 			var any map[string]any
 			if err := json.Unmarshal(got, &any); err != nil {
@@ -48,7 +48,7 @@ func TestOneJSON(t *testing.T) {
 	}
 }
 
-// TestJSONKeepsText: names may contain anything.
+// TestJSONKeepsText checks that names with special characters survive a round trip.
 func TestJSONKeepsText(t *testing.T) {
 	name := "a\"<&>\\\x01\u2028é"
 	text, err := json.Marshal(LockInfo{Name: name})
@@ -61,7 +61,7 @@ func TestJSONKeepsText(t *testing.T) {
 	}
 }
 
-// fillIn sets all fields of a message, to values that differ.
+// fillIn sets every field of a message to a distinct value.
 func fillIn(m protoreflect.Message, n *int64) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {

@@ -12,21 +12,21 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// Lease is a lease of this client, which keeps it alive and holds locks under
-// it. All methods are safe for concurrent use.
+// Lease is a lease that this client renews and under which it can hold many locks. All
+// methods are safe for concurrent use.
 type Lease struct {
 	client  *Client
 	session *session
 
 	mu     sync.Mutex
-	last   uint64          // highest request id given out
-	lowest uint64          // lowest id that may still be open
-	open   map[uint64]bool // ids whose requests are not answered
+	last   uint64          // highest request ID issued
+	lowest uint64          // lowest request ID that may still be open
+	open   map[uint64]bool // IDs of requests that are awaiting a response
 }
 
-// Grant makes a lease and keeps it alive until Revoke or Close. When it fails
-// without an answer, a lease that the server has made all the same is given back in
-// the background.
+// Grant creates a lease and renews it until Revoke or Close. If Grant fails without a
+// response, the server may still have created the lease, so the client ends it in the
+// background.
 func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...GrantOption) (l *Lease, err error) {
 	err = c.grant(ctx, ttl, opts, func(id uint64, in *cluster, sent time.Duration) error {
 		l = &Lease{client: c, session: &session{id: id, cluster: in, ttl: ttl}, open: make(map[uint64]bool), lowest: 1}
@@ -38,8 +38,8 @@ func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...GrantOpti
 	return l, nil
 }
 
-// grant makes a lease and passes it to accept, with the time from which its TTL counts.
-// The lease ends if the answer does not come, or accept fails.
+// grant creates a lease and passes it to accept, along with the time at which its TTL
+// started. If no response arrives or accept fails, a cleanup task ends the lease.
 func (c *Client) grant(ctx context.Context, ttl time.Duration, opts []GrantOption, accept func(id uint64, in *cluster, sent time.Duration) error) error {
 	if err := c.renewal.beginRequest(nil); err != nil {
 		return err
@@ -52,30 +52,30 @@ func (c *Client) grant(ctx context.Context, ttl time.Duration, opts []GrantOptio
 	op := &pb.Operation{Call: &pb.Operation_Grant{
 		Grant: &pb.GrantRequest{Ttl: durationpb.New(ttl), Owner: o.owner, Metadata: o.metadata, RequestId: requestID()},
 	}}
-	// The first attempt may have made the lease, so the TTL counts from its time.
+	// The first attempt may be the one that creates the lease, so count the TTL from now.
 	sent := c.now()
 	var answer *pb.Answer
 	var in *cluster
-	known := false // the server may have done an attempt
+	known := false // the server may have executed an attempt
 	err := c.conns.retry(ctx, c.conns.callTimeout, func(ctx context.Context, conn *connection) (err error) {
 		in = c.conns.cluster.Load()
 		answer, err = conn.send(ctx, copyOperation(op), attemptOptions{timeout: c.conns.attemptTimeout(), closing: c.accepting})
 		known = known || err == nil || !isUnsent(err) && !notExecuted(toError(err))
 		if err == nil && in != c.conns.cluster.Load() {
-			return errAskAgain // it may be in either cluster
+			return errRetryAttempt // the lease could be in either cluster
 		}
 		return err
 	})
 	if err == nil {
 		err = accept(answer.GetGrant().GetLeaseId(), in, sent)
 	}
-	if err != nil && known && !answered(err) {
+	if err != nil && known && !hasFinalResponse(err) {
 		c.cleanup.add(task{op: op, expires: c.now() + maxLifetime(ttl)})
 	}
 	return c.conns.asUnavailable(err)
 }
 
-// openRequest returns a new request id under the lease, and the lowest open id.
+// openRequest allocates a request ID under the lease, and also returns the lowest open ID.
 func (l *Lease) openRequest() (id, lowest uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,7 +84,7 @@ func (l *Lease) openRequest() (id, lowest uint64) {
 	return l.last, l.lowest
 }
 
-// closeRequest records that a request id will not be sent again.
+// closeRequest records that a request ID will not be sent again.
 func (l *Lease) closeRequest(id uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,13 +94,13 @@ func (l *Lease) closeRequest(id uint64) {
 	}
 }
 
-// ID returns the id of the lease.
+// ID returns the lease ID.
 func (l *Lease) ID() uint64 { return l.session.id }
 
 // TTL returns the TTL of the lease.
 func (l *Lease) TTL() time.Duration { return l.session.ttl }
 
-// Remaining returns how long the lease may still be believed alive if no
+// Remaining returns how much longer the client will consider the lease alive if no
 // renewal succeeds.
 func (l *Lease) Remaining() time.Duration {
 	if l.session.ctx.Err() != nil {
@@ -111,17 +111,18 @@ func (l *Lease) Remaining() time.Duration {
 	return max(l.session.deadline()-l.client.now(), 0)
 }
 
-// Deadline is Remaining as a time, for display.
+// Deadline returns the current time plus Remaining. Use it only for display.
 func (l *Lease) Deadline() time.Time { return l.client.clock.Now().Add(l.Remaining()) }
 
-// Context ends when the lease is lost or revoked; context.Cause says how.
+// Context returns a context that is canceled when the lease is lost or revoked.
+// context.Cause returns the reason.
 func (l *Lease) Context() context.Context { return l.session.ctx }
 
-// Done is Context().Done().
+// Done is shorthand for Context().Done().
 func (l *Lease) Done() <-chan struct{} { return l.session.ctx.Done() }
 
-// Err returns nil while the lease lives; afterwards a *LostError, or
-// ErrReleased.
+// Err returns nil while the lease is alive, a *LostError after it is lost, and
+// ErrReleased after Revoke or Close.
 func (l *Lease) Err() error {
 	if l.session.ctx.Err() == nil && l.Remaining() == 0 && l.session.ctx.Err() == nil {
 		return &LostError{Cause: CauseUnreachable, LeaseID: l.session.id}
@@ -129,13 +130,13 @@ func (l *Lease) Err() error {
 	return context.Cause(l.session.ctx)
 }
 
-// Acquire takes a lock under the lease, as Client.Acquire does. Errors: also
-// ErrLeaseGone, with that of Err.
+// Acquire is like Client.Acquire, but holds the lock under this lease. If the lease has
+// ended, the error matches both ErrLeaseGone and the error that Err returns.
 func (l *Lease) Acquire(ctx context.Context, name string, opts ...LeaseAcquireOption) (*Lock, error) {
 	return l.AcquireAll(ctx, []string{name}, opts...)
 }
 
-// TryAcquire is Acquire that does not wait.
+// TryAcquire is like Acquire, but does not wait.
 func (l *Lease) TryAcquire(ctx context.Context, name string, opts ...LeaseTryAcquireOption) (*Lock, error) {
 	a := l.client.newAcquisition(l)
 	for _, opt := range opts {
@@ -145,7 +146,7 @@ func (l *Lease) TryAcquire(ctx context.Context, name string, opts ...LeaseTryAcq
 	return l.acquire(ctx, []string{name}, a)
 }
 
-// AcquireAll takes several locks under the lease, all at once or none.
+// AcquireAll is like Acquire, but acquires several locks atomically.
 func (l *Lease) AcquireAll(ctx context.Context, names []string, opts ...LeaseAcquireOption) (*Lock, error) {
 	a := l.client.newAcquisition(l)
 	for _, opt := range opts {
@@ -156,30 +157,34 @@ func (l *Lease) AcquireAll(ctx context.Context, names []string, opts ...LeaseAcq
 
 func (l *Lease) acquire(caller context.Context, names []string, a *acquisition) (*Lock, error) {
 	if l.Err() != nil {
-		return nil, l.gone()
+		return nil, l.endedError()
 	}
 	ctx, cancel := context.WithCancelCause(caller)
 	defer cancel(nil)
 	defer context.AfterFunc(l.session.ctx, func() { cancel(context.Cause(l.session.ctx)) })()
 	lock, err := l.client.acquire(ctx, names, a)
-	// The server's answer says more than gone, except after Revoke, which it may overtake.
+	// Prefer the server's error, which has more detail than endedError. The exception is a
+	// local Revoke, which the server's error may race with.
 	if err != nil && caller.Err() == nil && l.session.ctx.Err() != nil && (!errors.Is(err, ErrLeaseGone) || errors.Is(l.Err(), ErrReleased)) {
-		err = l.gone()
+		err = l.endedError()
 	}
 	return lock, err
 }
 
-// gone is the error of an acquisition when the lease has ended.
-func (l *Lease) gone() error {
+// endedError returns the error for an acquisition under a lease that has ended.
+func (l *Lease) endedError() error {
 	if l.client.renewal.isClosed() {
 		return ErrClosed
 	}
 	return fmt.Errorf("%w: %w", ErrLeaseGone, l.Err())
 }
 
-// Revoke ends the lease and the locks still held under it. Their Err is ErrReleased, but
-// the server counts them as lost, so their lock-delays apply: release them first for a clean
-// end. ctx bounds only the wait: an unanswered revocation continues in the background.
+// Revoke ends the lease and all locks still held under it. Their Err methods return
+// ErrReleased, but the server treats the locks as lost, so their lock-delays apply. To
+// avoid that, release the locks first.
+//
+// ctx limits only how long Revoke waits. If the server has not responded by then, the
+// client keeps retrying in the background.
 func (l *Lease) Revoke(ctx context.Context) error {
 	c, s := l.client, l.session
 	state := c.renewal.revoke(s)
@@ -194,7 +199,7 @@ func (l *Lease) Revoke(ctx context.Context) error {
 	if errors.Is(err, errOtherCluster) {
 		return &LostError{Cause: CauseExpired, LeaseID: s.id}
 	}
-	if err != nil && !answered(err) {
+	if err != nil && !hasFinalResponse(err) {
 		c.cleanup.add(task{op: op, session: s, cluster: s.cluster})
 	}
 	return err

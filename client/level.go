@@ -15,39 +15,42 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// need is the level that a server must report before the client sends it something. A
-// server ignores fields that it does not know: it would report success for something
-// else. The zero need is for what an older server refuses, or may ignore.
-type need struct {
+// levelRequirement is the feature level that a server must report before the client sends
+// it a certain request or field. A server ignores unknown fields, so it would execute a
+// different request and report success. The zero value is for requests and fields that an
+// older server rejects or can safely ignore.
+type levelRequirement struct {
 	level uint32
 	what  string
 }
 
-// reported is the level for what every server knows that reports one. The first build
-// reports none. Later ones say themselves what their cluster's level is too low for.
-const reported = 1
+// anyReportedLevel is the requirement for features that exist in every server that reports
+// a level. The first build reports none. Later builds reject a request themselves if their
+// cluster's level is too low for it.
+const anyReportedLevel = 1
 
-// newer lists the requests and fields that servers of the first build lack. A field that a
-// later build adds needs the newest level that its server knows, unless it may be ignored.
-var newer = map[string]need{
+// requiredLevels lists the requests and fields that the first server build lacks. A field
+// added in a later build requires that build's highest level, unless it is safe to ignore.
+var requiredLevels = map[string]levelRequirement{
 	"AcquireRequest.attempt":       {}, // the server undoes the request when its call ends
-	"AcquireRequest.permits":       {reported, "permits"},
-	"ReleaseRequest.request_id":    {}, // a late repeat may be told that the hold has ended
-	"ReleaseRequest.to_lease_id":   {reported, "hand-overs"},
-	"AbandonRequest.request_ids":   {}, // refused without a request_id: see abandonMany
-	"AbandonRequest.end_lease":     {}, // the same: see endLease
-	"ListRequest.owner":            {reported, "lists by owner"},
-	"ListRequest.principal":        {reported, "lists by principal"},
-	"KeepAliveRequest.request_ids": {}, // the wait lives as long as its call
-	"KeepAliveRequest.recalls":     {}, // there are none
-	"SetMetadataRequest":           {reported, "changes of metadata"},
-	"RecallRequest":                {reported, "recalls"},
+	"AcquireRequest.permits":       {anyReportedLevel, "permits"},
+	"ReleaseRequest.request_id":    {}, // a late retry may get an error that the hold has ended
+	"ReleaseRequest.to_lease_id":   {anyReportedLevel, "handovers"},
+	"AbandonRequest.request_ids":   {}, // rejected without a request_id; see abandonMany
+	"AbandonRequest.end_lease":     {}, // likewise; see endLease
+	"ListRequest.owner":            {anyReportedLevel, "lists by owner"},
+	"ListRequest.principal":        {anyReportedLevel, "lists by principal"},
+	"KeepAliveRequest.request_ids": {}, // the wait lasts as long as its call
+	"KeepAliveRequest.recalls":     {}, // the server has no recalls to report
+	"SetMetadataRequest":           {anyReportedLevel, "metadata changes"},
+	"RecallRequest":                {anyReportedLevel, "recalls"},
 	"HealthRequest":                {}, // UNIMPLEMENTED
 	"WhoAmIRequest":                {}, // UNIMPLEMENTED
 }
 
-// newest returns what in a request needs a level, as a key of newer; "" for nothing.
-func newest(req proto.Message) string {
+// gatedFeature returns the requiredLevels key of the part of req that requires a level, or
+// "" if there is none.
+func gatedFeature(req proto.Message) string {
 	switch r := req.(type) {
 	case *pb.AcquireRequest:
 		if r.GetPermits() > 1 {
@@ -72,84 +75,84 @@ func newest(req proto.Message) string {
 	return ""
 }
 
-// newestIn is newest for an operation.
-func newestIn(op *pb.Operation) string {
+// gatedFeatureOf is like gatedFeature, but takes an operation.
+func gatedFeatureOf(op *pb.Operation) string {
 	switch call := op.GetCall().(type) {
 	case *pb.Operation_Acquire:
-		return newest(call.Acquire)
+		return gatedFeature(call.Acquire)
 	case *pb.Operation_Release:
-		return newest(call.Release)
+		return gatedFeature(call.Release)
 	case *pb.Operation_SetMetadata:
-		return newest(call.SetMetadata)
+		return gatedFeature(call.SetMetadata)
 	case *pb.Operation_Recall:
-		return newest(call.Recall)
+		return gatedFeature(call.Recall)
 	}
 	return ""
 }
 
 const levelTooLow = "LEVEL_TOO_LOW"
 
-// serverLevel is the level that the server on a connection reports. A grpc.ClientConn
-// connects again by itself, perhaps to another build.
+// serverLevel caches the level that the server on a connection reports. A grpc.ClientConn
+// reconnects automatically, possibly to a different build.
 type serverLevel struct {
-	connected atomic.Int64  // how often
-	turn      chan struct{} // buffered, one: the call that has put something in may use what follows
-	asked     int64         // connected, when the server said its level; 0 for never
+	connects  atomic.Int64  // number of connections made so far
+	sem       chan struct{} // a cancelable mutex that guards what follows
+	queriedAt int64         // the value of connects when the server reported its level; 0 for never
 	level     uint32
 }
 
-// counting counts the connections that a grpc.ClientConn makes, and notes that the client
-// has made one.
-type counting struct {
+// countingCredentials counts the connections that a grpc.ClientConn makes, and records that
+// the client has connected at least once.
+type countingCredentials struct {
 	credentials.TransportCredentials
-	connected *atomic.Int64
-	reached   *atomic.Bool
+	connects *atomic.Int64
+	reached  *atomic.Bool
 }
 
 // ClientHandshake implements credentials.TransportCredentials.
-func (c counting) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	c.connected.Add(1)
+func (c countingCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	c.connects.Add(1)
 	c.reached.Store(true)
 	return c.TransportCredentials.ClientHandshake(ctx, authority, raw)
 }
 
 // Clone implements credentials.TransportCredentials.
-func (c counting) Clone() credentials.TransportCredentials {
-	return counting{c.TransportCredentials.Clone(), c.connected, c.reached}
+func (c countingCredentials) Clone() credentials.TransportCredentials {
+	return countingCredentials{c.TransportCredentials.Clone(), c.connects, c.reached}
 }
 
-// checkLevel refuses to send what the server on a connection does not know. It asks the
-// server once for each connection.
-func (c *connection) checkLevel(ctx context.Context, newest string) error {
-	if newest == "" {
+// checkLevel returns an error if the server does not support feature, a key of
+// requiredLevels. It queries the server's level once per connection.
+func (c *connection) checkLevel(ctx context.Context, feature string) error {
+	if feature == "" {
 		return nil
 	}
 	s := &c.level
 	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
+	case s.sem <- struct{}{}:
+		defer func() { <-s.sem }()
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
 	}
-	need := newer[newest]
-	rises := s.level > 0 && s.level < need.level
-	if before := s.connected.Load(); s.asked == 0 || s.asked != before || rises || c.GetState() != connectivity.Ready {
+	need := requiredLevels[feature]
+	mayRise := s.level > 0 && s.level < need.level
+	if before := s.connects.Load(); s.queriedAt == 0 || s.queriedAt != before || mayRise || c.GetState() != connectivity.Ready {
 		ctx, cancel := context.WithTimeout(ctx, c.pool.attemptTimeout())
 		defer cancel()
-		said, err := c.admin().Status(ctx, &pb.StatusRequest{})
+		resp, err := c.admin().Status(ctx, &pb.StatusRequest{})
 		if err != nil {
 			return err
 		}
-		s.asked, s.level = s.connected.Load(), said.GetLevel()
-		if s.asked > before+1 { // which of them has answered?
-			s.asked = 0
+		s.queriedAt, s.level = s.connects.Load(), resp.GetLevel()
+		if s.queriedAt > before+1 { // it is unknown which of the new connections responded
+			s.queriedAt = 0
 		}
 	}
 	if s.level >= need.level {
 		return nil
 	}
 	return &Error{
-		Reason: levelTooLow, Code: codes.Unavailable, lasting: s.level == 0,
-		Message: fmt.Sprintf("%s need a server at level %d, and this one is at level %d: upgrade it", need.what, need.level, s.level),
+		Reason: levelTooLow, Code: codes.Unavailable, permanent: s.level == 0,
+		Message: fmt.Sprintf("%s require feature level %d, but the server is at level %d; upgrade the server", need.what, need.level, s.level),
 	}
 }

@@ -23,7 +23,7 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// firstBuild has the requests of the first build, with the highest number of a field.
+// firstBuild lists the first build's requests, each with its highest field number.
 var firstBuild = map[string]protoreflect.FieldNumber{
 	"AbandonRequest": 2, "AcquireRequest": 13, "AddMemberRequest": 3, "BackupRequest": 0, "CheckTokenRequest": 2,
 	"ForceReleaseRequest": 3, "GetLeaseRequest": 2, "GetRequest": 2, "GrantRequest": 4, "KeepAliveRequest": 1,
@@ -31,22 +31,22 @@ var firstBuild = map[string]protoreflect.FieldNumber{
 	"RevokeRequest": 2, "StatusRequest": 0, "TransferLeadershipRequest": 1, "WatchRequest": 2, "MultiplexRequest": 1,
 }
 
-// TestEachNewFieldHasADecision: what the first build of the server ignores is sent only
-// where that does no harm.
-func TestEachNewFieldHasADecision(t *testing.T) {
-	decided := maps.Clone(newer)
+// TestEveryNewFieldHasRequiredLevel checks that requiredLevels covers everything that the first
+// server build ignores, so that the client sends it only where that is harmless.
+func TestEveryNewFieldHasRequiredLevel(t *testing.T) {
+	decided := maps.Clone(requiredLevels)
 	check := func(key string, req proto.Message) {
 		need, ok := decided[key]
 		if !ok {
-			t.Errorf("%s: may an older server ignore it? Add it to newer", key)
+			t.Errorf("%s: may an older server ignore it? Add it to requiredLevels", key)
 		}
 		delete(decided, key)
 		want := ""
 		if need.level > 0 {
 			want = key
 		}
-		if got := newest(req); got != want {
-			t.Errorf("%s: newest returns %q", key, got)
+		if got := gatedFeature(req); got != want {
+			t.Errorf("%s: gatedFeature returns %q", key, got)
 		}
 	}
 	for _, file := range []protoreflect.FileDescriptor{pb.File_distlock_v1_distlock_proto, pb.File_distlock_v1_stream_proto} {
@@ -87,7 +87,7 @@ func example(t *testing.T, d protoreflect.MessageDescriptor) proto.Message {
 	return nil
 }
 
-// fill sets a field to something other than its default.
+// fill sets a field to a non-default value.
 func fill(m protoreflect.Message, field protoreflect.FieldDescriptor) {
 	value := map[protoreflect.Kind]any{
 		protoreflect.Uint32Kind: uint32(2), protoreflect.Uint64Kind: uint64(2), protoreflect.BoolKind: true, protoreflect.StringKind: "x",
@@ -99,12 +99,12 @@ func fill(m protoreflect.Message, field protoreflect.FieldDescriptor) {
 	m.Set(field, protoreflect.ValueOf(value))
 }
 
-// stub is a server at a level that counts its calls, and grants every lock.
+// stub is a server that reports a fixed level, counts its calls and grants every lock.
 type stub struct {
 	pb.UnimplementedLockServiceServer
 	pb.UnimplementedClusterServiceServer
 	level uint32
-	low   func() bool // refuses permits
+	low   func() bool // reports whether to reject permits
 
 	mu    sync.Mutex
 	calls map[string]int
@@ -164,7 +164,7 @@ func (s *stub) serve(t *testing.T, address string) (stop func()) {
 	}
 }
 
-// called returns which methods were called since the last time.
+// called returns the methods that were called since it last ran.
 func (s *stub) called() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -189,9 +189,9 @@ func dialStub(t *testing.T, endpoints []string, opts ...Option) *Client {
 	return c
 }
 
-// TestTheFirstBuildIsAskedNothingNew: it would ignore the field, and report success. The
-// client asks each connection once for the server's level, and only when it matters.
-func TestTheFirstBuildIsAskedNothingNew(t *testing.T) {
+// TestFirstBuildGetsNoNewFields checks that the client sends no field that the server would
+// silently ignore. It queries the level once per connection, and only when needed.
+func TestFirstBuildGetsNoNewFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := &stub{}
 		at := memnet.Address()
@@ -200,7 +200,7 @@ func TestTheFirstBuildIsAskedNothingNew(t *testing.T) {
 		expect := func(s *stub, want ...string) {
 			t.Helper()
 			if got := s.called(); !slices.Equal(got, want) {
-				t.Errorf("the server was asked %q, not %q", got, want)
+				t.Errorf("the server received %q, want %q", got, want)
 			}
 		}
 		l, err := c.Acquire(t.Context(), "a")
@@ -208,7 +208,7 @@ func TestTheFirstBuildIsAskedNothingNew(t *testing.T) {
 			t.Fatal(err)
 		}
 		expect(old, "Acquire")
-		synctest.Wait() // gRPC reports a connection as ready only after it has begun to use it
+		synctest.Wait() // gRPC marks a connection ready only after it has started using it
 		list := func(opt ListOption) (err error) {
 			for _, err = range c.List(t.Context(), "", opt) {
 			}
@@ -216,12 +216,12 @@ func TestTheFirstBuildIsAskedNothingNew(t *testing.T) {
 		}
 		asked := []string{"Status"}
 		for what, do := range map[string]func() error{
-			"permits":             func() error { _, err := c.Acquire(t.Context(), "b", Limit(8), Permits(5)); return err },
-			"recalls":             func() error { _, err := c.Acquire(t.Context(), "b", Replace(RecallRequest{})); return err },
-			"recalls ":            func() error { return c.Recall(t.Context(), "a", RecallRequest{}) },
-			"changes of metadata": func() error { return l.SetValue(t.Context(), "1") },
-			"lists by owner":      func() error { return list(Owner("ann")) },
-			"lists by principal":  func() error { return list(Principal("cert:ann")) },
+			"permits":            func() error { _, err := c.Acquire(t.Context(), "b", Limit(8), Permits(5)); return err },
+			"recalls":            func() error { _, err := c.Acquire(t.Context(), "b", Replace(RecallRequest{})); return err },
+			"recalls ":           func() error { return c.Recall(t.Context(), "a", RecallRequest{}) },
+			"metadata changes":   func() error { return l.SetValue(t.Context(), "1") },
+			"lists by owner":     func() error { return list(Owner("ann")) },
+			"lists by principal": func() error { return list(Principal("cert:ann")) },
 		} {
 			if err := do(); !errors.Is(err, ErrLevelTooLow) || !strings.Contains(err.Error(), strings.TrimSpace(what)) {
 				t.Errorf("%s: %v", what, err)
@@ -229,13 +229,13 @@ func TestTheFirstBuildIsAskedNothingNew(t *testing.T) {
 			expect(old, asked...)
 			asked = nil
 		}
-		// The lock is given back, though not to whom it was meant for.
-		if err := l.HandOver(t.Context(), 2); !errors.Is(err, ErrLevelTooLow) || !strings.Contains(err.Error(), "hand-overs") {
+		// The handover fails, but the lock is still released.
+		if err := l.HandOver(t.Context(), 2); !errors.Is(err, ErrLevelTooLow) || !strings.Contains(err.Error(), "handovers") {
 			t.Error(err)
 		}
 		expect(old, "Release")
 
-		// The next connection may be to another build, and the one after it too.
+		// Each new connection may reach a different build.
 		stop()
 		current := &stub{level: 7}
 		synctest.Wait() // until the client has noticed
@@ -259,8 +259,8 @@ func TestTheFirstBuildIsAskedNothingNew(t *testing.T) {
 	})
 }
 
-// TestAnotherMemberIsNewer: in a cluster that is being upgraded each connection counts.
-func TestAnotherMemberIsNewer(t *testing.T) {
+// TestLevelIsPerConnection checks that during an upgrade the client fails over to a newer member.
+func TestLevelIsPerConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, current := &stub{}, &stub{level: 7}
 		endpoints := []string{memnet.Address(), memnet.Address()}
@@ -276,10 +276,10 @@ func TestAnotherMemberIsNewer(t *testing.T) {
 	})
 }
 
-// TestTheLevelRises: for a moment a new cluster refuses what its members may not know. While
-// a member of an older build keeps the level down, the caller gets the error: after the call
-// timeout, also if it would wait for the lock for ever.
-func TestTheLevelRises(t *testing.T) {
+// TestClientWaitsForLevelToRise checks that the client retries while a new cluster briefly
+// rejects newer features. If an older member holds the level down, the caller gets the error
+// after the call timeout, even if it would wait for the lock forever.
+func TestClientWaitsForLevelToRise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		rises := time.Second

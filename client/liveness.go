@@ -20,9 +20,9 @@ const (
 // wait for a lock has no timeout that would reveal this. A silent server's connection
 // is dropped and the next endpoint is used. Waiters keep their queue positions.
 func (cs *connections) watchLiveness() {
-	// A slow server must not count as silent, or each of its connections would be
-	// dropped before it is of any use. So a probe gets twice the time that the last
-	// one took, once that has succeeded or every endpoint has been silent in a row.
+	// A slow server must not be mistaken for a silent one, or every connection to it would
+	// be dropped before it is of any use. After a probe succeeds, or every endpoint has timed
+	// out in a row, the next probe therefore gets at least twice the time that the last took.
 	var atLeast time.Duration
 	silences := 0
 	for interval := probeInterval; sleep(cs.ctx, interval); {
@@ -39,13 +39,13 @@ func (cs *connections) watchLiveness() {
 		began := time.Now()
 		switch silent, err := cs.probe(conn, timeout); {
 		case silent:
-			cs.logger.Debug("no sign of life", zap.String("endpoint", conn.endpoint), zap.Error(err))
+			cs.logger.Debug("liveness probe timed out", zap.String("endpoint", conn.endpoint), zap.Error(err))
 			cs.drop(conn)
 			cs.failOver(conn, "")
 			if silences++; silences%endpoints != 0 {
 				continue
 			}
-		case err != nil: // an immediate error reaches the calls too
+		case err != nil: // the calls see an immediate error themselves
 			continue
 		default:
 			cs.markAlive()
@@ -69,10 +69,10 @@ func (cs *connections) markAlive() {
 	cs.lastAlive = time.Now()
 }
 
-// wasQueued reports whether an attempt that has just failed with e spent its time
-// waiting for a lock at a live server, and not waiting for a server.
+// wasQueued reports whether an attempt that just failed with e spent its time queued for a
+// lock on a live server, as opposed to waiting for a server.
 func (cs *connections) wasQueued(began time.Time, e *Error) bool {
-	if e.Reason == "NOT_LEADER" { // a member may look for a leader for seconds before it says so
+	if e.Reason == "NOT_LEADER" { // a member may look for a leader for several seconds before it returns this
 		return time.Since(began) > 10*warnAfter
 	}
 	cs.mu.Lock()

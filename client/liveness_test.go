@@ -12,12 +12,12 @@ import (
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
-// TestCallsLeaveASilentServer: a server may have stopped while its kernel still
-// accepts connections: unary calls turn away from it too.
-func TestCallsLeaveASilentServer(t *testing.T) {
+// TestUnaryCallsLeaveSilentServer checks that unary calls fail over from a stopped server whose
+// kernel still accepts connections.
+func TestUnaryCallsLeaveSilentServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
-		silent, err := memnet.Listen("tcp", "127.0.0.1:0") // nobody accepts
+		silent, err := memnet.Listen("tcp", "127.0.0.1:0") // never accepts a connection
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -35,10 +35,9 @@ func TestCallsLeaveASilentServer(t *testing.T) {
 	})
 }
 
-// TestABalancerThatSwallows: a balancer drops the packets of connections that
-// it has forgotten. A client with one endpoint loses no lease: it opens another
-// connection.
-func TestABalancerThatSwallows(t *testing.T) {
+// TestLeaseSurvivesBlackholedConnection checks a load balancer that drops the packets of
+// connections that it has forgotten. A client with one endpoint reconnects and keeps its lease.
+func TestLeaseSurvivesBlackholedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		stop := make(chan struct{})
@@ -88,7 +87,7 @@ type balancer struct {
 	address string
 
 	mu    sync.Mutex
-	now   int // generation of the connections that it knows
+	now   int // the generation of connections that it still forwards
 	conns []net.Conn
 }
 

@@ -11,47 +11,48 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// Lock is a hold on one or several locks. All methods are safe for concurrent
-// use.
+// Lock is a hold on one or more locks. All methods are safe for concurrent use.
 type Lock struct {
 	client  *Client
 	session *session
 	names   []string
-	floors  []fence.Token // by name
+	floors  []fence.Token // parallel to names
 	token   fence.Token
 	leaseID uint64
 	ttl     time.Duration
-	request uint64 // of its grant
+	request uint64 // ID of the request that was granted
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 
 	onRecall func(Recall) // may be nil
 
-	first *Lock // the original of a handle from Share, else nil; it has the state below, except for given
+	original *Lock // the first handle if this one came from Share, else nil; it holds the state below, except released
 
 	// renewal.mu guards these.
-	given    bool              // this handle has been released
-	others   int               // handles that Share has made, and that have not been released
-	recall   *Recall           // the latest; nil while nobody asks for the lock
-	until    time.Duration     // it may be believed held without a renewal, once it is recalled
-	over     time.Duration     // when the recall's time is over
-	asked    chan struct{}     // closed with the first recall; nil before somebody waits for that
-	metadata map[string]string // never changed, but replaced
-	revision uint64            // of the metadata
-	changing chan struct{}     // has an element while a call changes the metadata; nil before the first
+	released       bool              // this handle has been released
+	sharedHandles  int               // number of unreleased handles created by Share
+	recall         *Recall           // the latest recall; nil if there is none
+	trustedUntil   time.Duration     // once recalled, how long the lock is considered held without a renewal
+	recallDeadline time.Duration     // when the recall's deadline passes
+	recallCh       chan struct{}     // closed on the first recall; created lazily by Recalled
+	metadata       map[string]string // replaced, never modified in place
+	revision       uint64            // metadata revision
+	metadataSem    chan struct{}     // serializes metadata updates; created lazily
 }
 
-// Acquire takes a lock. It waits until the lock is granted, ctx ends or Wait
-// has passed. It reconnects and retries by itself: the request keeps its place.
-// When ctx ends, the wait is abandoned, and a grant that came at the same time
-// is undone. Errors: ErrNotAcquired, ErrInvalid, ErrDeadlock, ErrExhausted,
-// ErrUnavailable, ctx's.
+// Acquire acquires the named lock. It blocks until the lock is granted, ctx is done, or
+// the time set by Wait has passed. It reconnects and retries automatically, and the
+// request keeps its queue position. When ctx is done, the client abandons the request
+// and releases any grant that raced with the cancellation.
+//
+// Errors include ErrNotAcquired, ErrInvalid, ErrDeadlock, ErrExhausted, ErrUnavailable
+// and the context's error.
 func (c *Client) Acquire(ctx context.Context, name string, opts ...AcquireOption) (*Lock, error) {
 	return c.AcquireAll(ctx, []string{name}, opts...)
 }
 
-// TryAcquire is Acquire without waiting: when the lock is not free it returns
-// ErrNotAcquired at once.
+// TryAcquire is like Acquire, but returns ErrNotAcquired immediately if the lock is not
+// available.
 func (c *Client) TryAcquire(ctx context.Context, name string, opts ...TryAcquireOption) (*Lock, error) {
 	a := c.newAcquisition(nil)
 	for _, opt := range opts {
@@ -61,8 +62,8 @@ func (c *Client) TryAcquire(ctx context.Context, name string, opts ...TryAcquire
 	return c.acquire(ctx, []string{name}, a)
 }
 
-// AcquireAll takes several locks, all at once or none, under one token. Two
-// such requests cannot deadlock each other.
+// AcquireAll is like Acquire, but acquires several locks atomically under one fencing
+// token. Two AcquireAll requests cannot deadlock each other.
 func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...AcquireOption) (*Lock, error) {
 	a := c.newAcquisition(nil)
 	for _, opt := range opts {
@@ -71,9 +72,9 @@ func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...Acquire
 	return c.acquire(ctx, names, a)
 }
 
-// granted makes a Lock of a grant. When it fails, the client does not hold the
-// grant.
-func (c *Client) granted(ctx context.Context, g *pb.Hold, a *acquisition) (*Lock, error) {
+// acceptGrant turns a grant into a Lock. If it fails, the client does not consider the
+// lock held.
+func (c *Client) acceptGrant(ctx context.Context, g *pb.Hold, a *acquisition) (*Lock, error) {
 	if a.lease != nil {
 		l := newLock(c, g, a, &lockMemory{})
 		return l, c.renewal.join(l, a.lease.session)
@@ -85,10 +86,10 @@ func (c *Client) granted(ctx context.Context, g *pb.Hold, a *acquisition) (*Lock
 	}{}
 	l := newLock(c, g, a, &made.lockMemory)
 	o, s := &a.o, &made.session
-	s.id, s.ttl, s.own, s.request, s.onRenew = l.leaseID, l.ttl, true, l.request, o.onRenew
+	s.id, s.ttl, s.implicit, s.request, s.onRenew = l.leaseID, l.ttl, true, l.request, o.onRenew
 	s.passive, s.followed, s.cluster = o.noRenew || o.leaseID != 0, o.leaseID != 0, a.cluster
 	made.held[0] = l
-	l.session, s.locks = s, made.held[:] // they end together, and share one context
+	l.session, s.locks = s, made.held[:] // the lock and its session share one context
 	var start time.Duration
 	var err error
 	if s.followed {
@@ -96,20 +97,20 @@ func (c *Client) granted(ctx context.Context, g *pb.Hold, a *acquisition) (*Lock
 	} else {
 		start, err = c.renewal.confirmLeaseStart(ctx, s, a.sent)
 	}
-	if err != nil && errors.Is(err, context.Cause(ctx)) { // it may be the loss of another lock
+	if err != nil && errors.Is(err, context.Cause(ctx)) { // the cause may be the loss of a different lock
 		return nil, err
 	}
 	if err == nil {
 		err = c.renewal.add(ctx, s, start, a.wait)
 	}
 	if err != nil {
-		return nil, l.lostAs(err)
+		return nil, l.lossError(err)
 	}
-	a.wait = nil // add has ended it
+	a.wait = nil // add ended the wait
 	return l, nil
 }
 
-// lockMemory has what most locks need, in one allocation.
+// lockMemory lets a single-name Lock and its slices share one allocation.
 type lockMemory struct {
 	lock  Lock
 	name  [1]string
@@ -127,8 +128,8 @@ func newLock(c *Client, g *pb.Hold, a *acquisition, m *lockMemory) *Lock {
 	return l
 }
 
-// lostAs turns the end of a session into the lock's own error.
-func (l *Lock) lostAs(cause error) error {
+// lossError adds this lock's details to the error that ended its session.
+func (l *Lock) lossError(cause error) error {
 	lost, ok := errors.AsType[*LostError](cause)
 	if !ok {
 		return cause
@@ -139,23 +140,25 @@ func (l *Lock) lostAs(cause error) error {
 	return &own
 }
 
-// isReplaced reports whether a waiter has recalled the lock for itself.
+// isReplaced reports whether the lock was recalled for a handover to a specific waiter.
 func (l *Lock) isReplaced() bool { return l.recall != nil && l.recall.ToLeaseID != 0 }
 
-// Name returns the first of the lock's names, in order.
+// Name returns the lock's name. For a hold on several locks, it returns the first in
+// sorted order.
 func (l *Lock) Name() string { return l.names[0] }
 
-// Names returns all names of the lock, in order.
+// Names returns the names of all locks in the hold, in sorted order.
 func (l *Lock) Names() []string { return slices.Clone(l.names) }
 
-// Token returns the fencing token of the grant.
+// Token returns the hold's fencing token.
 func (l *Lock) Token() fence.Token { return l.token }
 
-// Pass returns what to show to the resource that Name guards.
+// Pass returns the pass to present to the resource that the lock protects. For a hold on
+// several locks, it returns the pass for Name.
 func (l *Lock) Pass() fence.Pass { return fence.Pass{Token: l.token, Floor: l.floors[0]} }
 
-// PassFor returns what to show to the resource that name guards; false when the
-// lock does not include name.
+// PassFor returns the pass to present to the resource that the named lock protects. It
+// reports false if the hold does not include that lock.
 func (l *Lock) PassFor(name string) (fence.Pass, bool) {
 	i := slices.Index(l.names, name)
 	if i < 0 {
@@ -164,39 +167,40 @@ func (l *Lock) PassFor(name string) (fence.Pass, bool) {
 	return fence.Pass{Token: l.token, Floor: l.floors[i]}, true
 }
 
-// LeaseID returns the id of the lease under which the lock is held.
+// LeaseID returns the ID of the lease under which the lock is held.
 func (l *Lock) LeaseID() uint64 { return l.leaseID }
 
 // TTL returns the TTL of the lease.
 func (l *Lock) TTL() time.Duration { return l.ttl }
 
-// Remaining returns how long the lock may still be believed held if no renewal
-// succeeds: 0 when it may not be believed held.
+// Remaining returns how much longer the client will consider the lock held if no renewal
+// succeeds. It returns 0 once the lock is lost or released.
 func (l *Lock) Remaining() time.Duration {
 	if l.ctx.Err() != nil {
 		return 0
 	}
 	l.client.renewal.mu.Lock()
 	defer l.client.renewal.mu.Unlock()
-	if l.given {
+	if l.released {
 		return 0
 	}
-	return max(l.hold().deadline()-l.client.now(), 0)
+	return max(l.primary().deadline()-l.client.now(), 0)
 }
 
-// Deadline returns when the lock may no longer be believed held if no renewal
-// succeeds. It is for display only: a jump of the wall clock moves it.
+// Deadline returns the time at which the lock will be lost if no renewal succeeds. Use it
+// only for display, because it shifts when the wall clock jumps.
 func (l *Lock) Deadline() time.Time { return l.client.clock.Now().Add(l.Remaining()) }
 
-// Context ends when the lock is lost or released; context.Cause says how.
+// Context returns a context that is canceled when the lock is lost or released.
+// context.Cause returns the reason.
 func (l *Lock) Context() context.Context { return l.ctx }
 
-// Done is Context().Done().
+// Done is shorthand for Context().Done().
 func (l *Lock) Done() <-chan struct{} { return l.ctx.Done() }
 
-// Err returns nil while the lock is held; afterwards a *LostError, or
-// ErrReleased. It reads the clock itself, so it is right even before the client
-// has noticed that the deadline has passed.
+// Err returns nil while the lock is held, a *LostError after it is lost, and ErrReleased
+// after it is released. Err reads the clock itself, so it reports a missed deadline even
+// before the lock's context is canceled.
 func (l *Lock) Err() error {
 	if l.ctx.Err() != nil {
 		return context.Cause(l.ctx)
@@ -206,58 +210,62 @@ func (l *Lock) Err() error {
 	return l.err()
 }
 
-// err is Err. The caller must hold renewal.mu.
+// err implements Err. The caller must hold renewal.mu.
 func (l *Lock) err() error {
-	switch h := l.hold(); {
+	switch h := l.primary(); {
 	case l.ctx.Err() != nil:
 		return context.Cause(l.ctx)
-	case l.given:
+	case l.released:
 		return ErrReleased
 	case l.client.now() < h.deadline():
 		return nil
 	case h.recall != nil:
-		return h.lostAs(h.recallExpired())
+		return h.lossError(h.recallExpired())
 	}
-	return l.lostAs(&LostError{Cause: CauseUnreachable})
+	return l.lossError(&LostError{Cause: CauseUnreachable})
 }
 
-// Release gives the lock back and ends its context at once, whatever the server
-// answers. It may be repeated. If the lock was lost before, the error says how:
-// a *LostError, or an *Error that is ErrNotHeld. ctx bounds only the wait: an
-// unanswered release goes on in the background.
+// Release releases the lock. It cancels the lock's context immediately, regardless of the
+// server's response, and is safe to call more than once. If the lock was already lost,
+// Release returns the reason: a *LostError, or an *Error that matches ErrNotHeld.
+//
+// ctx limits only how long Release waits. If the server has not responded by then, the
+// client keeps retrying in the background.
 func (l *Lock) Release(ctx context.Context) error {
 	err, _ := l.release(ctx, 0, false)
 	return err
 }
 
-// HandOver is Release to somebody who waits for the lock under a lease: at no moment
-// is the lock free, and those who waited before are passed over. Their
-// Holder.HandedOverBy says so. If it cannot be handed over, because nobody waits
-// there, or for more than this lock gives, it goes to whoever is next, and the error
-// says so: it is ErrNotWaiting, ErrNotAcquired or ErrDeadlock.
+// HandOver releases the lock directly to the waiter with the given lease, ahead of any
+// earlier waiters. The lock is never free in between. The new holder's
+// Holder.HandedOverBy records the handover.
+//
+// The handover can fail, for example because no request is waiting under that lease or the
+// request needs more than this hold frees. HandOver then releases the lock normally and
+// returns ErrNotWaiting, ErrNotAcquired or ErrDeadlock.
 func (l *Lock) HandOver(ctx context.Context, leaseID uint64) error {
 	err, refused := l.release(ctx, leaseID, true)
 	return cmp.Or(err, refused)
 }
 
-// GiveBack is HandOver to whoever has recalled the lock for themselves, and Release
-// otherwise, also if nobody waits there any more.
+// GiveBack hands the lock over to the waiter that the recall names. If there is no such
+// recall, or that waiter has left the queue, it is equivalent to Release.
 func (l *Lock) GiveBack(ctx context.Context) error {
 	r, _ := l.Recall()
 	err, _ := l.release(ctx, r.ToLeaseID, false)
 	return err
 }
 
-// release gives the lock back, to a lease that waits for it unless to is 0: with this
-// handle, if it is the last one, or with all. refused says why it went to whoever is
-// next instead.
+// release releases this handle, or every handle if all is set. When no handle remains, it
+// releases the hold on the server, handing it over to the lease to if that is nonzero. If
+// the handover fails and the lock is released normally, refused is the handover's error.
 func (l *Lock) release(ctx context.Context, to uint64, all bool) (err, refused error) {
 	c, s := l.client, l.session
 	last, state, lost := c.renewal.release(l, all)
 	if last && !state.closed {
 		defer c.renewal.releases.Done()
 	}
-	if !last || state.otherCluster || state.closed && !s.passive { // Close has released what it renewed
+	if !last || state.otherCluster || state.closed && !s.passive { // Close already released the sessions that it renewed
 		return lost, nil
 	}
 	t := task{op: l.releaseOperation(0), session: s, cluster: s.cluster}
@@ -266,13 +274,13 @@ func (l *Lock) release(ctx context.Context, to uint64, all bool) (err, refused e
 	}
 	err, refused = c.cleanup.send(ctx, &t)
 	if errors.Is(err, errOtherCluster) {
-		return cmp.Or(lost, l.lostAs(&LostError{Cause: CauseExpired})), nil
+		return cmp.Or(lost, l.lossError(&LostError{Cause: CauseExpired})), nil
 	}
-	if err != nil && (t.receiverAway(err) || !answered(err)) {
+	if err != nil && (t.receiverAway(err) || !hasFinalResponse(err)) {
 		switch {
-		case s.passive: // somebody else may renew it, so the task never expires
+		case s.passive: // another client may renew the lease, so the task never expires
 			t.session = nil
-		case s.own:
+		case s.implicit:
 			t.request, t.session, t.expires = s.request, nil, c.renewal.latestExpiry(s)
 		}
 		c.cleanup.add(t)
@@ -284,7 +292,7 @@ func (l *Lock) releaseOperation(to uint64) *pb.Operation {
 	op := releaseOperation(l.leaseID, l.names[0], l.token)
 	req := op.GetRelease()
 	req.ToLeaseId = to
-	if !l.session.own || l.session.passive {
+	if !l.session.implicit || l.session.passive {
 		req.RequestId = l.request
 	}
 	return op

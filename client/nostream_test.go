@@ -16,7 +16,7 @@ import (
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
-// raw carries any message without looking into it.
+// raw is a codec that passes messages through undecoded.
 type raw struct{}
 
 func (raw) Marshal(v any) ([]byte, error) { return *v.(*[]byte), nil }
@@ -26,8 +26,7 @@ func (raw) Unmarshal(data []byte, v any) error {
 }
 func (raw) Name() string { return "raw" }
 
-// withoutStream is a proxy that passes on unary calls, and knows no stream. It
-// counts the streams that it is asked for.
+// withoutStream starts a proxy that forwards unary calls, and rejects and counts streams.
 func withoutStream(t *testing.T, server string) (address string, streams *atomic.Int64) {
 	t.Helper()
 	to, err := grpc.NewClient("passthrough:///"+server, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(memnet.Dial))
@@ -62,9 +61,9 @@ func withoutStream(t *testing.T, server string) (address string, streams *atomic
 	return l.Addr().String(), streams
 }
 
-// TestServerWithoutTheStream: a client whose server does not know the stream
-// makes single calls, and does not ask for the stream each time.
-func TestServerWithoutTheStream(t *testing.T) {
+// TestFallbackToUnaryCalls checks that the client uses unary calls if the server does not
+// support the stream, and does not request the stream again for each call.
+func TestFallbackToUnaryCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, err := memnet.Listen("tcp", "127.0.0.1:0")
 		if err != nil {

@@ -2,7 +2,7 @@ package client
 
 import "time"
 
-// DefaultTTL is the TTL of a lock's own lease when none is given.
+// DefaultTTL is the default TTL of a lock's implicit lease.
 const DefaultTTL = 30 * time.Second
 
 type acquireOptions struct {
@@ -16,15 +16,15 @@ type acquireOptions struct {
 	owner     string
 	leaseID   uint64
 	noRenew   bool
-	waited    time.Duration // before this request, in the place of which it is made
+	waited    time.Duration // time already spent on earlier requests that this one replaces
 	onRenew   func(time.Time)
 	onRecall  func(Recall)
 	permits   uint32
-	value     *string        // of the metadata; nil for none
-	replace   *RecallRequest // nil to wait for one's turn
+	value     *string        // the "value" metadata entry; nil for none
+	replace   *RecallRequest // nil to wait in the queue without a recall
 }
 
-// noWait is the wait of TryAcquire. It is never changed.
+// noWait is the zero wait that TryAcquire uses. It must not be modified.
 var noWait time.Duration
 
 type grantOptions struct {
@@ -32,26 +32,26 @@ type grantOptions struct {
 	metadata map[string]string
 }
 
-// Which options a call accepts. An option without a meaning for a call does not
-// compile for it.
+// Each call has its own option interface, so passing an option that does not apply
+// to the call is a compile error.
 type (
-	// AcquireOption says how Client.Acquire and Client.AcquireAll take locks.
+	// AcquireOption is an option for Client.Acquire and Client.AcquireAll.
 	AcquireOption interface{ acquire(*acquireOptions) }
-	// TryAcquireOption says how Client.TryAcquire takes a lock.
+	// TryAcquireOption is an option for Client.TryAcquire.
 	TryAcquireOption interface{ tryAcquire(*acquireOptions) }
-	// LeaseAcquireOption says how Lease.Acquire and Lease.AcquireAll take locks.
+	// LeaseAcquireOption is an option for Lease.Acquire and Lease.AcquireAll.
 	LeaseAcquireOption interface{ leaseAcquire(*acquireOptions) }
-	// LeaseTryAcquireOption says how Lease.TryAcquire takes a lock.
+	// LeaseTryAcquireOption is an option for Lease.TryAcquire.
 	LeaseTryAcquireOption interface{ leaseTryAcquire(*acquireOptions) }
-	// GrantOption describes the lease that Client.Grant or Admin.Grant makes.
+	// GrantOption is an option for Client.Grant and Admin.Grant.
 	GrantOption interface{ grant(*grantOptions) }
-	// ReadOption says how Client.Get, Admin.Lease and Admin.Leases read.
+	// ReadOption is an option for Client.Get, Admin.Lease and Admin.Leases.
 	ReadOption interface{ read(*readOptions) }
-	// ListOption says which locks Client.List returns, and how it reads.
+	// ListOption is an option for Client.List.
 	ListOption interface{ list(*listOptions) }
 )
 
-// HoldOption describes the hold. Every way to take a lock accepts it.
+// HoldOption configures the hold. Every method that acquires a lock accepts it.
 type HoldOption func(*acquireOptions)
 
 func (f HoldOption) acquire(o *acquireOptions)         { f(o) }
@@ -59,38 +59,40 @@ func (f HoldOption) tryAcquire(o *acquireOptions)      { f(o) }
 func (f HoldOption) leaseAcquire(o *acquireOptions)    { f(o) }
 func (f HoldOption) leaseTryAcquire(o *acquireOptions) { f(o) }
 
-// Shared asks for a hold that others may share.
+// Shared requests a shared hold, which can coexist with other shared holds on the lock.
 func Shared() HoldOption { return func(o *acquireOptions) { o.shared = true } }
 
-// Limit asks for a shared hold on a lock with at most n holders at once: a
-// semaphore. All requests for the lock must name the same limit. A call that waits does so
-// until those with another limit are gone, outside of the lock's queue.
+// Limit requests a shared hold on a lock that admits at most n concurrent holders, which
+// makes the lock a semaphore. All requests for the lock must use the same limit. If the
+// lock is in use with a different limit, a blocking call waits outside the lock's queue
+// until those requests are gone.
 func Limit(n uint32) HoldOption {
 	return func(o *acquireOptions) { o.shared, o.limit = true, n }
 }
 
-// Permits takes n of the Limit at once; the default is 1.
+// Permits requests n of the semaphore's permits (see Limit), all together. The default is 1.
 func Permits(n uint32) HoldOption { return func(o *acquireOptions) { o.permits = n } }
 
-// OnRecall is called when somebody asks for the lock to be given back, and again
-// when they ask otherwise: see Lock.Recalled. WithOnWarning says how callbacks run.
+// OnRecall sets a callback that runs when the lock is recalled, and again whenever the
+// recall changes. See Lock.Recalled, and WithOnWarning for how callbacks run.
 func OnRecall(fn func(Recall)) HoldOption { return func(o *acquireOptions) { o.onRecall = fn } }
 
-// Value puts a value beside the lock, for everybody who reads it: see Lock.SetValue. It
-// is the entry "value" of the metadata, which has at most 4 KiB in all.
+// Value publishes a value with the hold, visible to any client that can read the lock.
+// It is stored as the "value" metadata entry and counts toward the 4 KiB metadata limit.
+// Use Lock.SetValue to change it.
 func Value(v string) HoldOption { return func(o *acquireOptions) { o.value = &v } }
 
-// LockDelay keeps the lock from being granted for d after this hold is lost
-// (never after Release). This gives late writes of the holder time to arrive,
-// for resources that cannot check a token.
+// LockDelay prevents the server from granting the lock for d after this hold is lost.
+// It does not apply after Release. Use it for resources that cannot check a fencing
+// token: it gives the holder's in-flight writes time to arrive.
 func LockDelay(d time.Duration) HoldOption { return func(o *acquireOptions) { o.lockDelay = d } }
 
-// Actor names the thread of work that this acquisition belongs to. A request
-// that would close a circle of actors waiting for each other is refused with
-// ErrDeadlock.
+// Actor names the thread of work that this acquisition belongs to, for deadlock
+// detection. A request that would create a cycle of actors waiting for each other
+// fails with ErrDeadlock.
 func Actor(name string) HoldOption { return func(o *acquireOptions) { o.actor = name } }
 
-// MetadataOption is accepted by every way to take a lock, and by Grant.
+// MetadataOption is accepted by Grant and by every method that acquires a lock.
 type MetadataOption map[string]string
 
 func (m MetadataOption) acquire(o *acquireOptions)         { o.metadata = m }
@@ -99,64 +101,66 @@ func (m MetadataOption) leaseAcquire(o *acquireOptions)    { o.metadata = m }
 func (m MetadataOption) leaseTryAcquire(o *acquireOptions) { o.metadata = m }
 func (m MetadataOption) grant(o *grantOptions)             { o.metadata = m }
 
-// Metadata is shown to anybody who reads the lock or lease, or waits behind the
-// hold; at most 4 KiB.
+// Metadata attaches up to 4 KiB of key-value pairs to the hold or lease. They are visible
+// to any client that reads the lock or lease, or that waits behind the hold.
 func Metadata(m map[string]string) MetadataOption { return m }
 
-// WaitOption bounds a wait, for calls that wait.
+// WaitOption is accepted by the methods that wait for a lock.
 type WaitOption time.Duration
 
 func (d WaitOption) acquire(o *acquireOptions)      { o.wait = (*time.Duration)(&d) }
 func (d WaitOption) leaseAcquire(o *acquireOptions) { o.wait = (*time.Duration)(&d) }
 
-// Wait bounds the time in the queue; after d the call returns ErrNotAcquired. If no server
-// answers, it returns ErrUnavailable after d and the time of WithCallTimeout.
+// Wait limits the time spent in the queue: after d, the call returns ErrNotAcquired. If no
+// server responds, the call returns ErrUnavailable after d plus the call timeout (see
+// WithCallTimeout).
 func Wait(d time.Duration) WaitOption { return WaitOption(d) }
 
-// ReplaceOption is accepted by calls that wait, for a lock with a lease of its own.
+// ReplaceOption is accepted by the methods that wait for a lock with an implicit lease.
 type ReplaceOption RecallRequest
 
 func (r ReplaceOption) acquire(o *acquireOptions) { o.replace = (*RecallRequest)(&r) }
 
-// Replace recalls the lock, once this acquisition waits for it, from whoever holds it
-// then, to be handed over to this acquisition: there is never nobody who holds it, and
-// nobody gets it in between. A holder that knows nothing of recalls loses it after
-// r.Within, to whoever is next. r.ToLeaseID is set by the client.
+// Replace takes the lock over from its current holders. Once this acquisition is queued,
+// the client recalls the lock and requests a handover, so the lock is never free and no
+// other waiter gets it in between. A holder that ignores the recall loses the lock after
+// r.Within, and the lock then goes to the next waiter in the queue. The client sets
+// r.ToLeaseID itself. A replaced holder's Lock.Err matches ErrReplaced.
 //
-// Who has been replaced does not replace its successor: an acquisition whose owner
-// (WithOwner, Owner) the holder has replaced waits for its turn. The metadata of the holder
-// lists these owners, as "replaced". ErrReplaced tells that a lock ended so.
+// A replaced owner cannot replace its successor. If the current holder has replaced this
+// acquisition's owner (see WithOwner and Owner), the acquisition waits in the queue as
+// usual. The holder's "replaced" metadata entry lists those owners.
 func Replace(r RecallRequest) ReplaceOption { return ReplaceOption(r) }
 
-// LeaseOption says which lease a lock is held under, and how that lease is kept
-// alive. It is for locks that are not taken under a Lease.
+// LeaseOption selects the lease that a lock is held under and how it is renewed. It
+// applies only to locks that are not acquired through a Lease.
 type LeaseOption func(*acquireOptions)
 
 func (f LeaseOption) acquire(o *acquireOptions)    { f(o) }
 func (f LeaseOption) tryAcquire(o *acquireOptions) { f(o) }
 
-// TTL sets the TTL of the lock's own lease; the default is DefaultTTL. The
-// client renews it each time a third of it has passed, and at least every 30
-// seconds. With a shorter TTL the lock of a dead holder is free sooner, but a
-// shorter pause or partition loses the lock.
+// TTL sets the TTL of the lock's implicit lease. The default is DefaultTTL. The client
+// renews the lease every third of the TTL, and at least every 30 seconds. A shorter TTL
+// frees a dead holder's lock sooner, but it also takes a shorter pause or partition to
+// lose the lock.
 func TTL(d time.Duration) LeaseOption { return func(o *acquireOptions) { o.ttl = d } }
 
-// UnderLeaseID holds the lock under a lease that somebody else keeps alive.
-// This client does not renew it: three times a TTL it asks how long the lease
-// still lives, and believes the lock held until then.
+// UnderLeaseID holds the lock under an existing lease that another process renews. This
+// client does not renew the lease. It queries the remaining time three times per TTL, and
+// considers the lock held for that long.
 func UnderLeaseID(id uint64) LeaseOption { return func(o *acquireOptions) { o.leaseID = id } }
 
-// NoRenew never renews the lock's lease: the lease ends its TTL after the
-// grant, unless somebody else renews it.
+// NoRenew disables renewal of the lock's lease. The lease expires one TTL after the
+// grant, unless another client renews it.
 func NoRenew() LeaseOption { return func(o *acquireOptions) { o.noRenew = true } }
 
-// OnRenew is called after each successful renewal with the new deadline.
-// WithOnWarning says how callbacks run.
+// OnRenew sets a callback that receives the new deadline after each successful renewal.
+// See WithOnWarning for how callbacks run.
 func OnRenew(fn func(deadline time.Time)) LeaseOption {
 	return func(o *acquireOptions) { o.onRenew = fn }
 }
 
-// OwnerOption is accepted by every call that makes a lease, and by Client.List.
+// OwnerOption is accepted by Client.List and by every method that creates a lease.
 type OwnerOption string
 
 func (s OwnerOption) acquire(o *acquireOptions)    { o.owner = string(s) }
@@ -164,7 +168,7 @@ func (s OwnerOption) tryAcquire(o *acquireOptions) { o.owner = string(s) }
 func (s OwnerOption) grant(o *grantOptions)        { o.owner = string(s) }
 func (s OwnerOption) list(o *listOptions)          { o.owner = string(s) }
 
-// Owner replaces the client's owner for the lease that is made. A list has only the
+// Owner overrides the client's owner for the new lease. With Client.List, it selects the
 // locks that the owner holds or waits for.
 func Owner(owner string) OwnerOption { return OwnerOption(owner) }
 
@@ -173,8 +177,8 @@ type PrincipalOption string
 
 func (s PrincipalOption) list(o *listOptions) { o.principal = string(s) }
 
-// Principal lists only the locks that somebody holds or waits for who has been found to
-// be this one, such as "cert:billing"; with Owner, who is both.
+// Principal selects the locks that an authenticated principal, such as "cert:billing",
+// holds or waits for. Combined with Owner, the same holder or waiter must match both.
 func Principal(principal string) PrincipalOption { return PrincipalOption(principal) }
 
 type readOptions struct{ stale bool }
@@ -184,15 +188,16 @@ type listOptions struct {
 	owner, principal string
 }
 
-// StaleOption is accepted by reads.
+// StaleOption is accepted by the methods that read locks and leases.
 type StaleOption struct{}
 
 func (StaleOption) read(o *readOptions) { o.stale = true }
 func (StaleOption) list(o *listOptions) { o.stale = true }
 
-// Stale reads the state of the node that answers, leader or not. That state may
-// be old, but it costs the leader nothing and works without one. Only the
-// leader knows the rest of TTLs; the rest of lock-delays, recalls and the grace
-// period is as last recorded, and may be less. Without Stale, a read includes every
-// change that was acknowledged before it began.
+// Stale reads from whichever node responds, even if it is not the leader. The result may
+// be out of date, but the read puts no load on the leader and works without one. Only the
+// leader knows the remaining TTLs. Other nodes report the remaining time of lock-delays,
+// recalls and the grace period as last recorded, so the actual time may be shorter.
+//
+// Without Stale, a read reflects every change that was acknowledged before it began.
 func Stale() StaleOption { return StaleOption{} }

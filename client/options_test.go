@@ -7,14 +7,14 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// TestOptionsOfEachCall: an option compiles for the calls for which it has a meaning,
-// and for no other.
-func TestOptionsOfEachCall(t *testing.T) {
+// TestOptionsApplyToTheRightCalls checks that each option compiles only for the calls that it
+// applies to.
+func TestOptionsApplyToTheRightCalls(t *testing.T) {
 	hold := [...]bool{true, true, true, true, false, false, false}
 	lease := [...]bool{true, true, false, false, false, false, false}
 	for name, of := range map[string]struct {
 		option any
-		// Acquire, TryAcquire, the same of a lease, Grant, reads, List.
+		// Client.Acquire, Client.TryAcquire, Lease.Acquire, Lease.TryAcquire, Grant, reads, List.
 		want [7]bool
 	}{
 		"Shared":       {client.Shared(), hold},

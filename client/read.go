@@ -13,22 +13,21 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// Get returns a lock. It is no error if nobody holds, waits for or has declared
-// it.
+// Get returns the state of the named lock. It succeeds even if the lock is undeclared and
+// has no holders or waiters.
 func (c *Client) Get(ctx context.Context, name string, opts ...ReadOption) (LockInfo, error) {
 	k, _, err := c.get(ctx, name, opts)
 	return k, err
 }
 
-// get also returns the revision of the answer: what has happened up to it is in
-// there.
+// get is like Get, but also returns the revision that the result reflects.
 func (c *Client) get(ctx context.Context, name string, opts []ReadOption) (k LockInfo, revision uint64, err error) {
 	resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.Get, &pb.GetRequest{Name: name, Consistency: consistency(opts)})
 	return lockInfo(resp.GetLock()), resp.GetRevision(), err
 }
 
-// List returns the locks whose names begin with prefix, in order of name. Each
-// page is consistent in itself.
+// List returns the locks whose names begin with prefix, ordered by name. It fetches them in
+// pages. Each page is a consistent snapshot, but the listing as a whole is not.
 func (c *Client) List(ctx context.Context, prefix string, opts ...ListOption) iter.Seq2[LockInfo, error] {
 	var o listOptions
 	for _, opt := range opts {
@@ -37,15 +36,15 @@ func (c *Client) List(ctx context.Context, prefix string, opts ...ListOption) it
 	return pages(func(token string) ([]LockInfo, string, error) {
 		req := &pb.ListRequest{Prefix: prefix, PageSize: pageSize, PageToken: token, Consistency: o.consistency(), Owner: o.owner, Principal: o.principal}
 		resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.List, req)
-		return each(resp.GetLocks(), lockInfo), resp.GetNextPageToken(), err
+		return mapSlice(resp.GetLocks(), lockInfo), resp.GetNextPageToken(), err
 	})
 }
 
 const pageSize = 500
 
-// CheckToken reports whether a token has a live hold at this moment. A resource
-// that can compare tokens should do that instead: the answer is old when it
-// arrives.
+// CheckToken reports whether token belongs to a live hold on the named lock. The result may
+// be out of date by the time it arrives, so a resource that can compare fencing tokens
+// should do that instead.
 func (c *Client) CheckToken(ctx context.Context, name string, token fence.Token) (TokenCheck, error) {
 	return c.conns.checkToken(ctx, name, token)
 }
@@ -64,12 +63,13 @@ func tokenCheck(r *pb.CheckTokenResponse) TokenCheck {
 	}
 }
 
-// Watch yields the events of locks whose names begin with prefix, starting at
-// revision from (0: from now on), until ctx ends or the loop breaks. It resumes
-// by itself after reconnects. ErrOutOfRange says that events were missed, or that
-// another cluster answers: list anew. ErrUnavailable says that no server has
-// answered for the time of WithCallTimeout: Watch may be called again, from the
-// revision after that of the last event.
+// Watch yields the events for locks whose names begin with prefix, until ctx is done or the
+// loop breaks. It starts at revision from, or with the next event if from is 0, and resumes
+// automatically after reconnects.
+//
+// ErrOutOfRange means that events were missed or that the cluster has changed; call List
+// again to resynchronize. ErrUnavailable means that no server responded within the call
+// timeout (see WithCallTimeout); to resume, call Watch with the last event's revision plus 1.
 func (c *Client) Watch(ctx context.Context, prefix string, from uint64) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -79,7 +79,7 @@ func (c *Client) Watch(ctx context.Context, prefix string, from uint64) iter.Seq
 			_, at.cluster = c.conns.currentCluster()
 		}
 		for {
-			var stream watching
+			var stream watchStream
 			var err error
 			stream, at, err = c.conns.watch(ctx, prefix, at)
 			for err == nil {
@@ -96,7 +96,7 @@ func (c *Client) Watch(ctx context.Context, prefix string, from uint64) iter.Seq
 			}
 			e := toError(err)
 			if stream != nil && ctx.Err() == nil && (isTransport(e) || e.Code == codes.Unavailable) {
-				sleep(ctx, betweenWatches)
+				sleep(ctx, watchRetryDelay)
 				continue
 			}
 			switch {
@@ -111,28 +111,27 @@ func (c *Client) Watch(ctx context.Context, prefix string, from uint64) iter.Seq
 	}
 }
 
-type watching = grpc.ServerStreamingClient[pb.WatchResponse]
+type watchStream = grpc.ServerStreamingClient[pb.WatchResponse]
 
-// watchPosition is where a watch resumes. In each cluster revisions count from 1.
+// watchPosition is where a watch resumes. Revisions start at 1 in every cluster.
 type watchPosition struct {
-	revision uint64 // 0 for the present one
-	cluster  string // its id; "" if that is not known
+	revision uint64 // 0 for the current revision
+	cluster  string // the cluster ID; "" if unknown
 }
 
-// errOtherEvents ends a watch when another cluster answers.
-var errOtherEvents = &Error{
+// errWatchClusterChanged ends a watch when a different cluster responds.
+var errWatchClusterChanged = &Error{
 	Reason: "OUT_OF_RANGE", Code: codes.OutOfRange,
-	Message: "another cluster answers than the one whose events were asked for: list, and watch from there",
+	Message: "the watched cluster has been replaced by a different one; list the locks again and start a new watch",
 }
 
-// watch opens one stream of events, and returns the position where it begins: from, or the
-// present one if from has no revision. A server that is behind refuses, and another one is
-// asked.
-func (cs *connections) watch(ctx context.Context, prefix string, from watchPosition) (stream watching, _ watchPosition, err error) {
-	var first watchPosition // where it begins, by the first server that answered
+// watch opens an event stream and returns its starting position: from, or the current
+// position if from has no revision. If a lagging server rejects the watch, it tries another.
+func (cs *connections) watch(ctx context.Context, prefix string, from watchPosition) (stream watchStream, _ watchPosition, err error) {
+	var first watchPosition // the starting position according to the first server that responded
 	err = cs.call(ctx, func(bounded context.Context, conn *connection) error {
-		// It shows that the server answers, and is a position to resume from in
-		// case the stream breaks before its first event.
+		// The status shows that the server is responsive, and provides a position to resume
+		// from if the stream breaks before its first event.
 		s, err := conn.admin().Status(bounded, &pb.StatusRequest{})
 		begins := watchPosition{from.revision, cmp.Or(s.GetClusterId(), from.cluster)}
 		if err == nil && from.revision == 0 {
@@ -145,13 +144,13 @@ func (cs *connections) watch(ctx context.Context, prefix string, from watchPosit
 			stream, err = conn.locks().Watch(ctx, &pb.WatchRequest{Prefix: prefix, FromRevision: begins.revision})
 		}
 		if err == nil {
-			_, err = stream.Recv() // comes at once, and has no events
+			_, err = stream.Recv() // the first message arrives immediately and has no events
 		}
 		if err != nil {
 			return err
 		}
 		if from.cluster != "" && begins.cluster != from.cluster {
-			return errOtherEvents
+			return errWatchClusterChanged
 		}
 		from = begins
 		return nil
@@ -159,9 +158,8 @@ func (cs *connections) watch(ctx context.Context, prefix string, from watchPosit
 	return stream, from, err
 }
 
-// betweenWatches keeps a server that ends each watch from being asked without
-// end.
-const betweenWatches = 50 * time.Millisecond
+// watchRetryDelay prevents a busy loop when a server closes every watch.
+const watchRetryDelay = 50 * time.Millisecond
 
 func consistency(opts []ReadOption) pb.Consistency {
 	var o readOptions
@@ -200,7 +198,7 @@ func pages[T any](page func(token string) (list []T, next string, err error)) it
 	}
 }
 
-func each[From, To any](list []From, convert func(From) To) []To {
+func mapSlice[From, To any](list []From, convert func(From) To) []To {
 	out := make([]To, len(list))
 	for i, one := range list {
 		out[i] = convert(one)

@@ -16,24 +16,27 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// RecallRequest says what is asked of a lock's holder. The zero value asks every
-// holder, for nobody in particular, and gives no more time than was promised.
+// RecallRequest describes a recall. The zero value recalls every holder, requests no
+// handover, and allows no more time than the holders were already promised.
 type RecallRequest struct {
-	Token  fence.Token   // of the holder who is asked; 0 for every holder
-	Within time.Duration // that the holder may take
+	Token  fence.Token   // the hold to recall; 0 for every hold
+	Within time.Duration // the time that the holder has to release the lock
 	Reason string        // shown to the holder; at most 512 bytes
-	By     string        // who asks, shown to the holder; "" for the client's owner
-	// ToLeaseID is a lease under which somebody waits for the lock: the holder may
-	// hand it over, past those who wait before. 0 for nobody in particular.
+	By     string        // the requester's name, shown to the holder; "" for the client's owner
+	// ToLeaseID is the lease of a waiter to which the holder may hand the lock over, ahead
+	// of earlier waiters. 0 requests no handover.
 	ToLeaseID uint64
 }
 
-// Recall asks the holder of a lock to give back all that it holds with it. The hold
-// ends when Within has passed, but never before its holder stops to believe in it.
-// It does not wait for that. Without a token it is for all who hold the lock, and is
-// not repeated once a server may have done it. Errors: ErrNotHeld, ErrDenied for the
-// lock of another principal that the caller may not break, ErrInvalid,
-// ErrUnavailable.
+// Recall asks a lock's holder to release its hold, including any other locks in that hold.
+// The server ends the hold after r.Within, but never while the holder still considers it
+// held. Recall returns without waiting for the hold to end.
+//
+// If r.Token is 0, the recall applies to all current holders, and the client does not retry
+// once a server may have executed it.
+//
+// Errors include ErrNotHeld, ErrInvalid, ErrUnavailable, and ErrDenied if the hold belongs
+// to another principal and the caller is not allowed to break it.
 func (c *Client) Recall(ctx context.Context, name string, r RecallRequest) error {
 	req := &pb.RecallRequest{Name: name, Token: uint64(r.Token), By: cmp.Or(r.By, c.owner), Reason: r.Reason, ToLeaseId: r.ToLeaseID}
 	if r.Within != 0 {
@@ -43,34 +46,35 @@ func (c *Client) Recall(ctx context.Context, name string, r RecallRequest) error
 	return err
 }
 
-// replacing recalls the locks that an acquisition waits for, beside it. The context
-// that it returns ends when that is refused; done ends it, and returns the refusal.
-func (c *Client) replacing(ctx context.Context, a *acquisition, r RecallRequest) (asking context.Context, done func() error) {
-	asking, cancel := context.WithCancel(ctx)
+// startReplace starts a goroutine that recalls the locks that an acquisition waits for. The
+// returned context is canceled if the recall is rejected. done stops the goroutine and
+// returns the rejection, if any.
+func (c *Client) startReplace(ctx context.Context, a *acquisition, r RecallRequest) (acquireCtx context.Context, done func() error) {
+	acquireCtx, cancel := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	w, names, owner := a.wait, a.req.GetNames(), a.o.owner
 	go func() {
-		err := c.replace(asking, w, names, owner, r)
+		err := c.replace(acquireCtx, w, names, owner, r)
 		if err != nil {
 			cancel()
 		}
 		ended <- err
 	}()
-	return asking, func() error {
+	return acquireCtx, func() error {
 		cancel()
 		return <-ended
 	}
 }
 
-// replace recalls locks once their acquisition waits: before, nobody could hand them
-// over to it. Its error is one that a repeat would have too.
+// replace recalls the locks once their acquisition is queued, because a holder can hand
+// over only to a queued request. It retries transient errors and returns permanent ones.
 func (c *Client) replace(ctx context.Context, w *wait, names []string, owner string, r RecallRequest) error {
 	for {
 		err := c.replaceOnce(ctx, w, names, owner, r)
 		switch {
 		case err == nil, ctx.Err() != nil:
 			return nil
-		case answered(err):
+		case hasFinalResponse(err):
 			return err
 		}
 		if !sleep(ctx, pollInterval) {
@@ -79,7 +83,7 @@ func (c *Client) replace(ctx context.Context, w *wait, names []string, owner str
 	}
 }
 
-var errNotYet = errors.New("the request does not wait yet")
+var errNotQueued = errors.New("the request is not queued yet")
 
 func (c *Client) replaceOnce(ctx context.Context, w *wait, names []string, owner string, r RecallRequest) error {
 	answer, err := c.conns.do(ctx, keepAliveOperation(&pb.KeepAliveRequest{RequestIds: []uint64{c.renewal.requestOf(w)}}))
@@ -88,20 +92,20 @@ func (c *Client) replaceOnce(ctx context.Context, w *wait, names []string, owner
 	}
 	waits := answer.GetKeepAlive().GetRequests()
 	if len(waits) != 1 || waits[0].GetProblem() != nil || !waits[0].GetWaiting() || !waits[0].GetAttached() {
-		return errNotYet
+		return errNotQueued
 	}
 	r.ToLeaseID = waits[0].GetLeaseId()
 	others := make([][]fence.Token, len(names))
 	for i, name := range names {
 		var succeeded bool
-		if others[i], succeeded, err = c.othersOn(ctx, name, owner, r.ToLeaseID); err != nil || succeeded {
+		if others[i], succeeded, err = c.holdersToRecall(ctx, name, owner, r.ToLeaseID); err != nil || succeeded {
 			return err
 		}
 	}
 	for i, name := range names {
 		for _, r.Token = range others[i] {
 			if err := c.Recall(ctx, name, r); errors.Is(err, errOtherCluster) {
-				return errNotYet
+				return errNotQueued
 			} else if err != nil && !errors.Is(err, ErrNotHeld) {
 				return err
 			}
@@ -110,10 +114,11 @@ func (c *Client) replaceOnce(ctx context.Context, w *wait, names []string, owner
 	return nil
 }
 
-// othersOn returns the tokens of a lock's holders: by now the lease itself may be one.
-// To who may not read the lock, or sees only some of them, they are 0, for all.
-// succeeded reports whether one of them has replaced the owner.
-func (c *Client) othersOn(ctx context.Context, name, owner string, id uint64) (tokens []fence.Token, succeeded bool, err error) {
+// holdersToRecall returns the tokens of a lock's holders other than the lease id, which may
+// have been granted the lock by now. If the client cannot read the lock or sees only some
+// holders, it returns the single token 0, which means all holders. succeeded reports
+// whether one of the holders has replaced owner.
+func (c *Client) holdersToRecall(ctx context.Context, name, owner string, id uint64) (tokens []fence.Token, succeeded bool, err error) {
 	k, err := c.Get(ctx, name)
 	if errors.Is(err, ErrDenied) || k.HolderCount > len(k.Holders) {
 		return []fence.Token{0}, false, nil
@@ -121,32 +126,32 @@ func (c *Client) othersOn(ctx context.Context, name, owner string, id uint64) (t
 	for _, h := range k.Holders {
 		if h.LeaseID != id {
 			tokens = append(tokens, h.Token)
-			succeeded = succeeded || h.Owner != owner && slices.Contains(h.replaced(), owner)
+			succeeded = succeeded || h.Owner != owner && slices.Contains(h.replacedOwners(), owner)
 		}
 	}
 	return tokens, succeeded, err
 }
 
-// replacedKey is the key of the metadata that lists the owners whom a holder has replaced,
-// and those whom they had replaced, the latest first. Supervisors restart programs that
-// have ended: without it two of them would replace each other for ever.
+// replacedKey is the metadata key that lists the owners that a holder has replaced, directly
+// or indirectly, most recent first. Supervisors restart programs that exit, so without this
+// list two programs would replace each other forever.
 const replacedKey = "replaced"
 
-// maxReplaced bounds that list.
+// maxReplaced limits the length of that list.
 const maxReplaced = 8
 
-func (h Holder) replaced() []string {
+func (h Holder) replacedOwners() []string {
 	if list := h.Metadata[replacedKey]; list != "" {
 		return strings.Split(list, ", ")
 	}
 	return nil
 }
 
-// recordReplaced sets replacedKey of an acquisition with Replace, before its first attempt.
-// Owners with the same name as its own cannot be told apart, and are left out. An error is
-// one that another attempt may not have.
+// recordReplaced sets the replacedKey entry for an acquisition with Replace, before its
+// first attempt. It omits owners that have the same name as the acquisition's own, because
+// they are indistinguishable. It returns only transient errors.
 func (a *acquisition) recordReplaced(ctx context.Context, conn *connection) error {
-	if _, set := a.req.GetMetadata()[replacedKey]; set || a.asked {
+	if _, set := a.req.GetMetadata()[replacedKey]; set || a.attempted {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.c.conns.attemptTimeout())
@@ -158,7 +163,7 @@ func (a *acquisition) recordReplaced(ctx context.Context, conn *connection) erro
 			return err
 		}
 		for _, h := range lockInfo(resp.GetLock()).Holders {
-			for _, owner := range append([]string{h.Owner}, h.replaced()...) {
+			for _, owner := range append([]string{h.Owner}, h.replacedOwners()...) {
 				if owner != "" && owner != a.o.owner && !strings.Contains(owner, ", ") && !slices.Contains(owners, owner) {
 					owners = append(owners, owner)
 				}
@@ -172,7 +177,7 @@ func (a *acquisition) recordReplaced(ctx context.Context, conn *connection) erro
 	return nil
 }
 
-// withReplaced adds the list of replacedKey to metadata, unless that has one or has no room.
+// withReplaced adds the replacedKey entry to metadata, unless it exists or would not fit.
 func withReplaced(metadata map[string]string, list string) map[string]string {
 	size := len(replacedKey) + len(list)
 	for k, v := range metadata {
@@ -181,38 +186,38 @@ func withReplaced(metadata map[string]string, list string) map[string]string {
 	if _, set := metadata[replacedKey]; set || list == "" || size > maxMetadata {
 		return metadata
 	}
-	return with(metadata, replacedKey, list)
+	return withEntry(metadata, replacedKey, list)
 }
 
-// maxMetadata is how much metadata a server accepts, in bytes.
+// maxMetadata is the server's metadata size limit, in bytes.
 const maxMetadata = 4 << 10
 
-// Recalled is closed when somebody asks for the lock to be given back: Recall says
-// who, and why. The lock is still held, and Deadline says for how long. Release
-// gives it back, HandOver to one who waits.
+// Recalled returns a channel that is closed when the lock is recalled. Recall reports the
+// requester and the reason. The lock remains held until Deadline. Call Release to release
+// it, or HandOver to pass it to a waiter.
 func (l *Lock) Recalled() <-chan struct{} {
-	l = l.hold()
+	l = l.primary()
 	l.client.renewal.mu.Lock()
 	defer l.client.renewal.mu.Unlock()
-	if l.asked == nil {
-		if l.asked = make(chan struct{}); l.recall != nil {
-			close(l.asked)
+	if l.recallCh == nil {
+		if l.recallCh = make(chan struct{}); l.recall != nil {
+			close(l.recallCh)
 		}
 	}
-	return l.asked
+	return l.recallCh
 }
 
-// Recall returns the latest request to give the lock back, with the time that remains
-// for that now; false for none.
+// Recall returns the lock's latest recall, with Remaining updated to the current time. It
+// reports false if the lock has not been recalled.
 func (l *Lock) Recall() (Recall, bool) {
-	l = l.hold()
+	l = l.primary()
 	l.client.renewal.mu.Lock()
 	defer l.client.renewal.mu.Unlock()
 	if l.recall == nil {
 		return Recall{}, false
 	}
 	r := *l.recall
-	r.Remaining = max(l.over-l.client.now(), 0)
+	r.Remaining = max(l.recallDeadline-l.client.now(), 0)
 	return r, true
 }
 
@@ -220,19 +225,19 @@ func (l *Lock) Recall() (Recall, bool) {
 // must hold renewal.mu.
 func (l *Lock) deadline() time.Duration {
 	if l.recall != nil {
-		return l.until
+		return l.trustedUntil
 	}
 	return l.session.deadline()
 }
 
-// recallExpired is the loss of a recalled lock that was not given back in time.
+// recallExpired returns the error for a recalled lock that was not released in time.
 func (l *Lock) recallExpired() *LostError {
 	return &LostError{Cause: CauseRecalled, By: l.recall.By, ByPrincipal: l.recall.ByPrincipal, Reason: l.recall.Reason, LeaseID: l.leaseID}
 }
 
-// applyRecalls applies s.recalls, which come from the answer to a request that was sent
-// at some time. A recall never moves a lock's deadline before the one already promised,
-// which is 0 for a new lock. The caller must hold r.mu.
+// applyRecalls applies s.recalls, which came in the response to a request sent at time
+// sent. A recall never moves a lock's deadline earlier than promised, the previous
+// deadline (0 for a new lock). The caller must hold r.mu.
 func (r *renewal) applyRecalls(s *session, sent, promised time.Duration) {
 	if len(s.recalls) == 0 { // nearly always
 		return
@@ -247,31 +252,31 @@ func (r *renewal) applyRecalls(s *session, sent, promised time.Duration) {
 			continue
 		}
 		if was == nil {
-			l.until = promised
+			l.trustedUntil = promised
 			s.recalled = append(s.recalled, l)
-			if l.asked != nil {
-				close(l.asked)
+			if l.recallCh != nil {
+				close(l.recallCh)
 			}
 		}
 		l.recall = recall
-		// The next renewals say anew how much time is left, so the margin is for a TTL at most.
-		l.over = max(l.until, sent+recall.Remaining-margin(min(recall.Remaining, s.ttl)))
-		l.until = max(l.until, min(s.deadline(), l.over))
+		// Each renewal reports the remaining time again, so the margin need cover only one TTL.
+		l.recallDeadline = max(l.trustedUntil, sent+recall.Remaining-margin(min(recall.Remaining, s.ttl)))
+		l.trustedUntil = max(l.trustedUntil, min(s.deadline(), l.recallDeadline))
 		if l.onRecall != nil && (was == nil || was.Revision != recall.Revision) {
 			r.callbacks.add(func() { l.onRecall(*recall) })
 		}
 	}
 }
 
-// enforceRecalls ends the locks that were not given back in time, and returns when the
-// next one ends, if that is before at. The caller must hold r.mu.
+// enforceRecalls ends the recalled locks that were not released in time. It returns the
+// next recall deadline or at, whichever is earlier. The caller must hold r.mu.
 func (r *renewal) enforceRecalls(s *session, now, at time.Duration) time.Duration {
 	for _, l := range s.recalled {
 		switch {
 		case l.ctx.Err() != nil:
-		case now < l.until:
-			at = min(at, l.until)
-		case s.own:
+		case now < l.trustedUntil:
+			at = min(at, l.trustedUntil)
+		case s.implicit:
 			r.end(s, l.recallExpired())
 			return at
 		default:
@@ -282,8 +287,8 @@ func (r *renewal) enforceRecalls(s *session, now, at time.Duration) time.Duratio
 	return at
 }
 
-// handleRecall makes the renewal of a lease due at once, or the query of a followed one,
-// when the server reports a recall: the answer says how much time there is.
+// handleRecall handles a recall that the server pushed. It schedules an immediate renewal,
+// or a query for a followed lease, because only that response includes the remaining time.
 func (r *renewal) handleRecall(recall *pb.Recall) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

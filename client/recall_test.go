@@ -14,18 +14,18 @@ import (
 	"github.com/distlock/distlock/client/clienttest"
 )
 
-// TestARecalledLock is held for as long as its holder was given, and ends at its
-// holder before another gets it.
-func TestARecalledLock(t *testing.T) {
+// TestRecalledLockEndsAtDeadline checks that a recalled lock stays held for the time allowed,
+// and that its holder loses it before another client gets it.
+func TestRecalledLockEndsAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c, other := s.Client(t), s.Client(t, client.WithOwner("ops"))
-		var told atomic.Int64
+		var callbacks atomic.Int64
 		lease, err := c.Grant(t.Context(), 3*time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}
-		own := acquire(t, c, "own", client.TTL(3*time.Second), client.OnRecall(func(client.Recall) { told.Add(1) }))
+		own := acquire(t, c, "own", client.TTL(3*time.Second), client.OnRecall(func(client.Recall) { callbacks.Add(1) }))
 		under, err := lease.Acquire(t.Context(), "under")
 		if err != nil {
 			t.Fatal(err)
@@ -34,17 +34,17 @@ func TestARecalledLock(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// Somebody else renews the lease of this one.
+		// A different client renews this lock's lease.
 		followed := acquire(t, other, "followed", client.UnderLeaseID(lease.ID()))
 		for _, l := range []*client.Lock{own, under} {
 			if err := other.Recall(t.Context(), l.Name(), client.RecallRequest{Within: 20 * time.Second, Reason: "maintenance"}); err != nil {
 				t.Fatal(err)
 			}
-			s.Advance(1100 * time.Millisecond) // for the next renewal: the server may tell another who uses the lease
+			s.Advance(1100 * time.Millisecond) // wait for a renewal, because the server may push to another user of the lease
 			select {
 			case <-l.Recalled():
-			case <-time.After(patience):
-				t.Fatal("never told")
+			case <-time.After(waitTimeout):
+				t.Fatal("the holder was not notified")
 			}
 			if r, ok := l.Recall(); !ok || r.By != "ops" || r.Reason != "maintenance" || r.Token != l.Token() || r.Remaining <= 15*time.Second || r.Remaining > 20*time.Second || l.Remaining() > 3*time.Second {
 				t.Errorf("%+v", r)
@@ -53,7 +53,7 @@ func TestARecalledLock(t *testing.T) {
 		if err := other.Recall(t.Context(), "followed", client.RecallRequest{}); err != nil {
 			t.Fatal(err)
 		}
-		if n := told.Load(); n != 1 {
+		if n := callbacks.Load(); n != 1 {
 			t.Errorf("OnRecall was called %d times", n)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -71,12 +71,12 @@ func TestARecalledLock(t *testing.T) {
 				t.Errorf("%s after 16 s of 20: %v", l.Name(), l.Err())
 			}
 		}
-		if lost := lostAs(t, followed); lost.Cause != client.CauseRecalled {
+		if lost := waitForLoss(t, followed); lost.Cause != client.CauseRecalled {
 			t.Errorf("%+v", lost)
 		}
 		s.Advance(6 * time.Second)
 		for _, l := range []*client.Lock{own, under} {
-			if lost := lostAs(t, l); lost.Cause != client.CauseRecalled || lost.By != "ops" || lost.Reason != "maintenance" {
+			if lost := waitForLoss(t, l); lost.Cause != client.CauseRecalled || lost.By != "ops" || lost.Reason != "maintenance" {
 				t.Errorf("%+v", lost)
 			}
 		}
@@ -88,9 +88,9 @@ func TestARecalledLock(t *testing.T) {
 	})
 }
 
-// TestARecalledHolderOfMany: a server lists 100 of a lock's holders. One that comes
-// after them, under a lease that somebody else renews, hears of a recall too.
-func TestARecalledHolderOfMany(t *testing.T) {
+// TestRecallReachesUnlistedHolder checks that a holder beyond the 100 that a server lists is
+// notified of a recall, even under a lease that another client renews.
+func TestRecallReachesUnlistedHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c, other := s.Client(t), s.Client(t, client.WithOwner("ops"))
@@ -110,8 +110,8 @@ func TestARecalledHolderOfMany(t *testing.T) {
 		s.Advance(1100 * time.Millisecond)
 		select {
 		case <-last.Recalled():
-		case <-time.After(patience):
-			t.Fatal("never told")
+		case <-time.After(waitTimeout):
+			t.Fatal("the holder was not notified")
 		}
 		if r, ok := last.Recall(); !ok || r.By != "ops" || r.Reason != "maintenance" || r.Remaining <= 50*time.Second || r.Remaining > time.Minute {
 			t.Errorf("%+v", r)
@@ -119,9 +119,9 @@ func TestARecalledHolderOfMany(t *testing.T) {
 	})
 }
 
-// TestAMissedRecall: when the holder's connection was lost, or the leader has changed, nobody
-// can push the recall. However long the TTL is, the holder learns of it soon.
-func TestAMissedRecall(t *testing.T) {
+// TestMissedRecallArrivesWithRenewal checks that a holder soon learns of a recall, however long
+// its TTL, when a reconnect or leader change keeps the server from pushing it.
+func TestMissedRecallArrivesWithRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		l := acquire(t, s.Client(t), "a", client.TTL(time.Hour))
@@ -137,8 +137,8 @@ func TestAMissedRecall(t *testing.T) {
 	})
 }
 
-// TestHandOverToNobody releases the lock all the same, and says so.
-func TestHandOverToNobody(t *testing.T) {
+// TestHandOverWithoutWaiter checks that HandOver releases the lock and returns ErrNotWaiting.
+func TestHandOverWithoutWaiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -155,9 +155,9 @@ func TestHandOverToNobody(t *testing.T) {
 	})
 }
 
-// TestValuesThatOverlap: whatever comes of calls that overlap or are given up, the
-// next one counts.
-func TestValuesThatOverlap(t *testing.T) {
+// TestSetValueAfterCanceledCalls checks that a call takes effect regardless of earlier calls
+// that overlapped or were canceled.
+func TestSetValueAfterCanceledCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -167,7 +167,7 @@ func TestValuesThatOverlap(t *testing.T) {
 			group.Go(func() {
 				ctx, cancel := context.WithCancel(t.Context())
 				go cancel()
-				l.SetValue(ctx, "given up") // perhaps
+				l.SetValue(ctx, "given up") // may or may not take effect
 			})
 		}
 		group.Wait()
@@ -181,8 +181,8 @@ func TestValuesThatOverlap(t *testing.T) {
 	})
 }
 
-// TestAValueOfFourKiB: with its key it may have 4 KiB, and not a byte more.
-func TestAValueOfFourKiB(t *testing.T) {
+// TestValueSizeLimit checks that a value and its key may total exactly 4 KiB.
+func TestValueSizeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -201,12 +201,13 @@ func TestAValueOfFourKiB(t *testing.T) {
 			t.Errorf("%v: %d bytes", err, len(k.Holders[0].Value()))
 		}
 		if _, err := c.TryAcquire(t.Context(), "a"); !errors.Is(err, client.ErrNotAcquired) {
-			t.Errorf("a refusal beside it: %v", err)
+			t.Errorf("TryAcquire behind the large value: %v", err)
 		}
 	})
 }
 
-// TestPermits: a wide acquisition waits for room, and none overtakes it.
+// TestPermits checks that a request for several permits waits until enough are free, and that
+// smaller requests do not overtake it.
 func TestPermits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
@@ -232,9 +233,9 @@ func TestPermits(t *testing.T) {
 	})
 }
 
-// TestANewLimit of a semaphore in use waits for those with the old one, and for no longer than
-// it may. Without a wait it is refused.
-func TestANewLimit(t *testing.T) {
+// TestNewLimitWaitsForOldHolders checks that a request with a different limit waits, up to its
+// timeout, until the holders with the old limit are gone. Without a wait, it is rejected.
+func TestNewLimitWaitsForOldHolders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -260,7 +261,7 @@ func TestANewLimit(t *testing.T) {
 		for range 3 {
 			group.Go(func() { acquire(t, c, "pool", client.Limit(3)) })
 		}
-		group.Go(func() { // nor does it outlive its client
+		group.Go(func() { // closing the client also ends the wait
 			closed := s.Client(t)
 			time.AfterFunc(time.Second, func() { closed.Close() })
 			if _, err := closed.Acquire(t.Context(), "pool", client.Limit(3)); !errors.Is(err, client.ErrClosed) {

@@ -13,12 +13,12 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// renewal owns what the client believes it holds or waits for: sessions with their
-// locks and deadlines, and waits. It alone decides how long a lock is trusted.
+// renewal tracks what the client holds or waits for: sessions with their locks and
+// deadlines, and waits. It alone decides how long a lock is considered held.
 //
-// One goroutine, run, enforces the deadlines and starts a goroutine for each message
-// that is due. Callers add and end sessions on their own goroutines, and the streams'
-// receivers report losses and recalls.
+// One goroutine, run, enforces the deadlines and starts a goroutine for each message that
+// is due. Callers add and end sessions on their own goroutines, and the streams' receivers
+// report losses and recalls.
 type renewal struct {
 	*env
 	conns     *connections
@@ -26,15 +26,15 @@ type renewal struct {
 	freeWaits sync.Pool      // waits that have ended, for reuse
 	group     sync.WaitGroup // run and the goroutines that it starts
 
-	// Close waits for these calls. Joining requires mu and !closed.
+	// Close waits for these calls. Adding one requires mu and !closed.
 	requests sync.WaitGroup // acquisitions and grants
 	releases sync.WaitGroup // releases and revocations
 
 	// mu guards what follows, and the mutable fields of every session, wait and Lock.
-	// Their contexts are cancelled only while it is held.
+	// Their contexts are canceled only while it is held.
 	mu       sync.Mutex
-	sessions map[uint64]*session   // those that this client renews, by lease id
-	passive  map[*session]struct{} // those that it does not; several may share a lease
+	sessions map[uint64]*session   // sessions that this client renews, by lease ID
+	passive  map[*session]struct{} // sessions that it does not renew; several may share a lease
 	waits    wait                  // head of the circular list of waits
 	wakeAt   time.Duration         // when run next checks the sessions
 	closed   bool
@@ -43,7 +43,7 @@ type renewal struct {
 func (r *renewal) init(e *env, conns *connections) {
 	r.env, r.conns, r.wake = e, conns, make(chan struct{}, 1)
 	r.sessions, r.passive = make(map[uint64]*session), make(map[*session]struct{})
-	r.waits.before, r.waits.after = &r.waits, &r.waits
+	r.waits.prevWait, r.waits.nextWait = &r.waits, &r.waits
 }
 
 // session is the client's view of a lease.
@@ -51,10 +51,10 @@ type session struct {
 	id       uint64
 	cluster  *cluster
 	ttl      time.Duration
-	own      bool   // it belongs to one acquisition, and ends with its lock
+	implicit bool   // the lease belongs to one acquisition and ends with its lock
 	passive  bool   // this client does not renew it
-	followed bool   // somebody else renews it, so the client asks how long it has left
-	request  uint64 // id of the acquisition, if own
+	followed bool   // another client renews it, so this client polls the remaining time
+	request  uint64 // the acquisition's request ID, if implicit
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
 	onRenew  func(time.Time)
@@ -72,20 +72,20 @@ type session struct {
 
 	tasks        []time.Duration // when each of its cleanup tasks was added, oldest first
 	stopped      bool            // a task is older than the TTL: let the lease expire, which ends the unwanted request
-	knownLosses  uint64          // how many losses under it the server has reported
+	knownLosses  uint64          // number of lost holds that the server has reported for the lease
 	locksAtClose []*Lock
 
-	recalls    []*Recall     // listed in the answer to the last renewal
-	recalled   []*Lock       // those of its locks that are to be given back
+	recalls    []*Recall     // from the last renewal response
+	recalled   []*Lock       // its locks that have been recalled
 	recalledAt time.Duration // when the server last pushed a recall, which lacks the remaining time
 }
 
-// margin covers clocks that are slewed in opposite directions by up to 8.3 % each, as
+// margin allows for clocks that are slewed in opposite directions by up to 8.3% each, as
 // chrony may do by default: the client's runs at 0.917 of the true rate, the server's at 1.083.
 func margin(ttl time.Duration) time.Duration { return ttl / 6 }
 
-// maxLifetime is how long after the send of its last renewal a lease has certainly ended,
-// by a client's clock that is fast while the server's is slow.
+// maxLifetime is the time after the last renewal was sent by which a lease has certainly
+// expired, even if the client's clock runs fast and the server's runs slow.
 func maxLifetime(ttl time.Duration) time.Duration { return ttl + ttl/5 }
 
 // deadline is when the client stops trusting the lease, on the lease clock.
@@ -101,8 +101,8 @@ func (r *renewal) beginRequest(w *wait) error {
 	}
 	r.requests.Add(1)
 	if w != nil {
-		w.before, w.after = &r.waits, r.waits.after
-		w.before.after, w.after.before = w, w
+		w.prevWait, w.nextWait = &r.waits, r.waits.nextWait
+		w.prevWait.nextWait, w.nextWait.prevWait = w, w
 		r.wakeBy(w.next)
 	}
 	return nil
@@ -166,7 +166,7 @@ func (r *renewal) join(l *Lock, s *session) error {
 	l.session = s
 	l.ctx, l.cancel = context.WithCancelCause(s.ctx)
 	if s.ended {
-		l.cancel(l.lostAs(context.Cause(s.ctx)))
+		l.cancel(l.lossError(context.Cause(s.ctx)))
 		return context.Cause(l.ctx)
 	}
 	s.locks = append(s.locks, l)
@@ -186,7 +186,7 @@ func (r *renewal) end(s *session, cause error) {
 		delete(r.sessions, s.id)
 	}
 	for _, l := range s.locks {
-		l.cancel(l.lostAs(cause))
+		l.cancel(l.lossError(cause))
 	}
 	s.locks = nil
 	s.cancel(cause)
@@ -225,13 +225,13 @@ func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, los
 	if !l.dropHandle(all) {
 		return false, state, lost
 	}
-	l = l.hold()
+	l = l.primary()
 	cause := ErrReleased
 	if l.isReplaced() {
 		cause = ErrReplaced
 	}
 	l.cancel(cause)
-	if s := l.session; s.own {
+	if s := l.session; s.implicit {
 		r.end(s, cause)
 	} else {
 		s.locks = slices.DeleteFunc(s.locks, func(k *Lock) bool { return k == l })
@@ -239,8 +239,8 @@ func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, los
 	return true, r.beginRelease(l.session), lost
 }
 
-// close ends all sessions, and returns those that the client has renewed, in order
-// of id. first is false if it was called before.
+// close ends all sessions and returns those that this client was renewing, ordered by ID.
+// first is false if close was already called.
 func (r *renewal) close() (renewed []*session, first bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -265,8 +265,8 @@ func (r *renewal) isClosed() bool {
 	return r.closed
 }
 
-// handleClusterChange loses all sessions. It publishes the new cluster in the same
-// critical section, so that every session is always in the current cluster.
+// handleClusterChange marks all sessions as lost. It publishes the new cluster in the same
+// critical section, so that every session always belongs to the current cluster.
 func (r *renewal) handleClusterChange(publish func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -277,7 +277,7 @@ func (r *renewal) handleClusterChange(publish func()) {
 	}
 }
 
-// handleLoss applies a loss that a server of some cluster reports.
+// handleLoss applies a loss reported by a server in the cluster from.
 func (r *renewal) handleLoss(from *cluster, l *pb.Loss) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -298,11 +298,11 @@ func (r *renewal) lose(s *session, l *pb.Loss) {
 	}
 }
 
-// endLock ends the lock with a token. The caller must hold renewal.mu.
+// endLock ends the lock with the given token. The caller must hold renewal.mu.
 func (s *session) endLock(token fence.Token, lost *LostError) {
 	s.locks = slices.DeleteFunc(s.locks, func(l *Lock) bool {
 		if l.token == token {
-			l.cancel(l.lostAs(lost))
+			l.cancel(l.lossError(lost))
 		}
 		return l.token == token
 	})
@@ -334,7 +334,7 @@ func (r *renewal) mayBeAlive(s *session) bool {
 	return !s.gone && (!s.ended && !s.stopped || r.now() <= s.tried+maxLifetime(s.ttl))
 }
 
-// latestExpiry returns when a lease that is no longer renewed has certainly ended.
+// latestExpiry returns the time by which the lease will have expired if it is not renewed.
 func (r *renewal) latestExpiry(s *session) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -16,18 +16,17 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestAClientWithoutAServerIsIdle: an attempt to renew that fails at once is not
-// repeated at once. It was, with a TTL of 12 s or more: a processor was busy for as
-// long as a client waited without a server.
-func TestAClientWithoutAServerIsIdle(t *testing.T) {
+// TestFailedRenewalDoesNotSpin checks that a renewal that fails immediately is not retried
+// immediately, which would keep a CPU busy while the client waits without a server.
+func TestFailedRenewalDoesNotSpin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := clockwork.NewFakeClock()
 		var tries atomic.Int64
-		const most = 100 // it is about 20
+		const most = 100 // about 20 are expected
 		c, err := New([]string{"127.0.0.1:1"}, WithClock(clock), WithDialOptions(grpc.WithContextDialer(memnet.Dial), grpc.WithChainStreamInterceptor(
 			func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 				if tries.Add(1) > most {
-					<-ctx.Done() // time passes only while all wait
+					<-ctx.Done() // time advances only while all goroutines are blocked
 				}
 				return open(ctx, desc, cc, method, opts...)
 			})))
@@ -45,7 +44,7 @@ func TestAClientWithoutAServerIsIdle(t *testing.T) {
 		tried := func() (is bool) {
 			c.renewal.mu.Lock()
 			defer c.renewal.mu.Unlock()
-			return c.renewal.waits.after != &c.renewal.waits && c.renewal.waits.after.sent > 0
+			return c.renewal.waits.nextWait != &c.renewal.waits && c.renewal.waits.nextWait.sent > 0
 		}
 		for n := 0; !tried(); n++ {
 			if n == 10_000 {
@@ -54,21 +53,21 @@ func TestAClientWithoutAServerIsIdle(t *testing.T) {
 			clock.Advance(10 * time.Millisecond)
 			time.Sleep(time.Millisecond)
 		}
-		time.Sleep(100 * time.Millisecond) // of which the client's clock knows nothing
+		time.Sleep(100 * time.Millisecond) // does not advance the client's clock
 		if n := tries.Load(); n > most {
 			t.Errorf("it tried more than %d times", most)
 		}
 	})
 }
 
-// TestLateRenewalsTravelApart: a renewal that is answered only once it is in
-// the log delays no other.
-func TestLateRenewalsTravelApart(t *testing.T) {
+// TestLateRenewalsAreBatchedSeparately checks that renewals that the server must write to its
+// log first do not delay the others.
+func TestLateRenewalsAreBatchedSeparately(t *testing.T) {
 	const ttl = 9 * time.Second
 	now := 100 * time.Second
 	at := func(id uint64, ago time.Duration) *session { return &session{id: id, ttl: ttl, sent: now - ago} }
 	waiting := func(request uint64, ago time.Duration) *wait {
-		return &wait{request: request, ttl: ttl, since: now - ago}
+		return &wait{request: request, ttl: ttl, lastAcked: now - ago}
 	}
 	list := makeBatches(now,
 		[]*session{at(1, 3*time.Second), at(2, 5*time.Second), at(3, 4*time.Second), at(4, ttl/2)},
@@ -92,15 +91,15 @@ func TestLateRenewalsTravelApart(t *testing.T) {
 	}
 }
 
-// TestARenewalBetweenTwoLosses: the server tells first that a hold is lost, and then its
-// lease. A renewal that was answered before may be handled between them, and finds no lock.
-func TestARenewalBetweenTwoLosses(t *testing.T) {
+// TestRenewalBetweenTwoLosses checks a renewal response that is handled after the loss of a
+// hold but before the loss of its lease, and so finds no lock.
+func TestRenewalBetweenTwoLosses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, err := New([]string{"127.0.0.1:1"}, WithDialOptions(grpc.WithContextDialer(memnet.Dial)))
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &session{id: 1, cluster: c.conns.cluster.Load(), ttl: time.Minute, own: true, onRenew: func(time.Time) {}}
+		s := &session{id: 1, cluster: c.conns.cluster.Load(), ttl: time.Minute, implicit: true, onRenew: func(time.Time) {}}
 		l := &Lock{client: c, session: s, token: 7, names: []string{"a"}}
 		s.locks = []*Lock{l}
 		if err := c.renewal.add(t.Context(), s, c.now(), nil); err != nil {
@@ -114,13 +113,13 @@ func TestARenewalBetweenTwoLosses(t *testing.T) {
 		if !errors.As(l.Err(), &lost) || lost.Cause != CauseForceReleased {
 			t.Errorf("%v", l.Err())
 		}
-		c.Close() // not deferred: a panic above would leave the client locked
+		c.Close() // not deferred, because a panic above would leave the mutex locked
 	})
 }
 
-// TestAReleaseWhileAnotherClusterAnswers of a lock under a Lease: what tells that the lease
-// was in another cluster belongs to renewal.mu. Only the race detector sees it.
-func TestAReleaseWhileAnotherClusterAnswers(t *testing.T) {
+// TestReleaseRacesWithClusterChange checks that releasing a lock under a Lease compares
+// clusters while holding renewal.mu. Only the race detector can detect a failure.
+func TestReleaseRacesWithClusterChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, err := New([]string{"127.0.0.1:1"}, WithDialOptions(grpc.WithContextDialer(memnet.Dial)), WithCallTimeout(time.Millisecond))
 		if err != nil {
@@ -144,9 +143,9 @@ func TestAReleaseWhileAnotherClusterAnswers(t *testing.T) {
 	})
 }
 
-// TestSessionKnowsItsOldestTask: that task decides when renewals stop, and tasks finish
-// in any order.
-func TestSessionKnowsItsOldestTask(t *testing.T) {
+// TestSessionTracksOldestTask checks that a session tracks its oldest task, which decides when
+// renewals stop, whatever order the tasks finish in.
+func TestSessionTracksOldestTask(t *testing.T) {
 	var r renewal
 	s := &session{}
 	for _, added := range []time.Duration{1, 2, 2, 3, 4} {
@@ -159,8 +158,8 @@ func TestSessionKnowsItsOldestTask(t *testing.T) {
 	}
 }
 
-// TestLossFromReplacedClusterIsIgnored: a stream to the old cluster may still deliver a
-// loss whose lease id now belongs to a session in the new one.
+// TestLossFromReplacedClusterIsIgnored checks a loss that a stream to the old cluster delivers
+// after its lease ID has been reused by a session in the new cluster.
 func TestLossFromReplacedClusterIsIgnored(t *testing.T) {
 	c := newClient(WithOnWarning(func(Warning) {}))
 	defer c.conns.close()

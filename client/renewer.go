@@ -11,34 +11,34 @@ import (
 )
 
 const (
-	// longestSleep bounds how long the renewer sleeps: timers do not count the time
-	// that a machine is suspended, so it must check often.
+	// longestSleep limits how long the renewer sleeps. It must check often, because timers
+	// do not count the time that a machine spends suspended.
 	longestSleep = time.Second
-	// maxKeepAlive bounds the leases in one message.
+	// maxKeepAlive is the maximum number of leases in one message.
 	maxKeepAlive = 10_000
 	// pollInterval is the pause between the attempts of a caller that polls the server.
 	pollInterval = 20 * time.Millisecond
 )
 
-// renewAfter is the time between renewals. It has an upper bound, because a server cannot
-// push a recall or a loss after a change of leader or connection: then only the answer to
-// the next renewal reports it.
+// renewAfter is the interval between renewals. It is capped because a server cannot push a
+// recall or loss after the leader or connection changes, so the client learns of it only
+// from the next renewal response.
 func renewAfter(ttl time.Duration) time.Duration { return min(ttl/3, 30*time.Second) }
 
-// repeatAfter is how long a renewal may go unanswered before another one is sent beside it.
-// Two may be lost in a row: the third leaves at half the TTL, and distlock run stops its
-// command a twelfth later.
+// repeatAfter is how long the client waits for a renewal response before it sends another
+// renewal concurrently. This tolerates two lost renewals in a row: the third is sent at half
+// the TTL, and distlock run stops its command a twelfth of the TTL later.
 func repeatAfter(ttl time.Duration) time.Duration { return ttl / 12 }
 
 // retryAfter is the pause after a renewal has failed.
 func retryAfter(ttl time.Duration) time.Duration { return min(ttl/20, 500*time.Millisecond) }
 
-// nearlyDue reports whether a renewal is due or nearly so, which lets one message carry
-// many. The tolerance is an eighth of the time since the last one, so that an attempt
-// which failed at once is not repeated at once.
+// nearlyDue reports whether a renewal is due or almost due, which lets one message carry
+// many renewals. The tolerance is an eighth of the interval since the last renewal, so that
+// an attempt that fails immediately is not retried immediately.
 func nearlyDue(now, next, last time.Duration) bool { return now >= next-(next-last)/8 }
 
-// run is the renewer. It ends with Close.
+// run is the renewer's loop. It exits when the client is closed.
 func (r *renewal) run() {
 	timer := r.clock.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -64,12 +64,12 @@ func (r *renewal) run() {
 type batch struct {
 	sessions []*session
 	waits    []*wait
-	requests []uint64 // the ids that the waits had when the batch was made
+	requests []uint64 // the waits' request IDs when the batch was built
 	timeout  time.Duration
 }
 
-// due ends the leases that are past their deadline and warns of those in danger. It
-// returns what to renew now, which leases to ask about, and how long to sleep afterwards.
+// due ends the leases that are past their deadline and warns about those at risk. It returns
+// the batches to renew now, the followed leases to query, and how long to sleep afterward.
 func (r *renewal) due() (batches []*batch, follow []*session, pause time.Duration) {
 	var warnings []Warning
 	var sessions []*session
@@ -97,7 +97,7 @@ func (r *renewal) due() (batches []*batch, follow []*session, pause time.Duratio
 			r.end(s, &LostError{Cause: CauseUnreachable, LeaseID: s.id})
 			continue
 		}
-		if s.late(now) && !s.warned {
+		if s.pastHalfTTL(now) && !s.warned {
 			s.warned = true
 			warnings = append(warnings, Warning{LeaseID: s.id, Names: s.names(), Deadline: r.wallTime(s.deadline()), Err: s.lastErr})
 		} else if !s.warned {
@@ -113,10 +113,10 @@ func (r *renewal) due() (batches []*batch, follow []*session, pause time.Duratio
 		}
 		wakeAt = min(wakeAt, s.next)
 	}
-	for w := r.waits.after; w != &r.waits; w = w.after {
+	for w := r.waits.nextWait; w != &r.waits; w = w.nextWait {
 		switch {
 		case w.inFlight:
-		case nearlyDue(now, w.next, max(w.sent, w.since)):
+		case nearlyDue(now, w.next, max(w.sent, w.lastAcked)):
 			w.inFlight, w.sent = true, now
 			waits = append(waits, w)
 		default:
@@ -127,16 +127,15 @@ func (r *renewal) due() (batches []*batch, follow []*session, pause time.Duratio
 	r.wakeAt = wakeAt
 	r.mu.Unlock()
 	for _, w := range warnings {
-		r.warn("no renewal for half the TTL", w)
+		r.warn("lease not renewed for half its TTL", w)
 	}
 	return batches, follow, max(wakeAt-now, time.Millisecond)
 }
 
-// makeBatches groups what is due into messages. The TTLs (or the paces of waits) in
-// one message are similar, because the client waits for its answer only as long
-// as the shortest of them allows. Leases whose TTL is half gone get their own
-// message: the server answers that only once it is in its log. The caller must
-// hold renewal.mu.
+// makeBatches groups the due renewals into messages. Each message holds similar TTLs (scaled
+// TTLs for waits), because the shortest one determines the message's timeout. Leases that
+// are past half their TTL get a separate message, because the server responds to those only
+// after it has written the renewal to its log. The caller must hold renewal.mu.
 func makeBatches(now time.Duration, sessions []*session, waits []*wait) (list []*batch) {
 	var b *batch
 	var shortest time.Duration
@@ -149,26 +148,26 @@ func makeBatches(now time.Duration, sessions []*session, waits []*wait) (list []
 		}
 	}
 	slices.SortFunc(sessions, func(a, b *session) int {
-		return cmp.Or(compareBool(a.late(now), b.late(now)), cmp.Compare(a.ttl, b.ttl), cmp.Compare(a.id, b.id))
+		return cmp.Or(compareBool(a.pastHalfTTL(now), b.pastHalfTTL(now)), cmp.Compare(a.ttl, b.ttl), cmp.Compare(a.id, b.id))
 	})
 	for _, s := range sessions {
-		makeRoom(s.ttl, s.late(now))
+		makeRoom(s.ttl, s.pastHalfTTL(now))
 		b.sessions = append(b.sessions, s)
 	}
 	b = nil
 	slices.SortFunc(waits, func(a, b *wait) int {
-		return cmp.Or(compareBool(a.late(now), b.late(now)), cmp.Compare(a.pace(), b.pace()), cmp.Compare(a.request, b.request))
+		return cmp.Or(compareBool(a.pastHalfTTL(now), b.pastHalfTTL(now)), cmp.Compare(a.scaledTTL(), b.scaledTTL()), cmp.Compare(a.request, b.request))
 	})
 	for _, w := range waits {
-		makeRoom(w.pace(), w.late(now))
+		makeRoom(w.scaledTTL(), w.pastHalfTTL(now))
 		b.waits, b.requests = append(b.waits, w), append(b.requests, w.request)
 	}
 	return list
 }
 
-// late reports whether half of the TTL has gone.
-func (s *session) late(now time.Duration) bool { return now >= s.sent+s.ttl/2 }
-func (w *wait) late(now time.Duration) bool    { return now >= w.since+w.ttl/2 }
+// pastHalfTTL reports whether half the TTL has passed since the last acknowledged renewal.
+func (s *session) pastHalfTTL(now time.Duration) bool { return now >= s.sent+s.ttl/2 }
+func (w *wait) pastHalfTTL(now time.Duration) bool    { return now >= w.lastAcked+w.ttl/2 }
 
 // compareBool sorts false before true.
 func compareBool(a, b bool) int {
@@ -197,7 +196,7 @@ func (r *renewal) renew(b *batch) {
 	req, opts := &pb.KeepAliveRequest{RequestIds: b.requests, Recalls: true}, attemptOptions{timeout: b.timeout}
 	r.mu.Lock()
 	for _, s := range b.sessions {
-		req.LeaseIds, opts.cluster = append(req.LeaseIds, s.id), s.cluster // all that were due at once are in one cluster
+		req.LeaseIds, opts.cluster = append(req.LeaseIds, s.id), s.cluster // all sessions in a batch belong to one cluster
 		s.tried = r.now()
 	}
 	r.mu.Unlock()
@@ -208,7 +207,7 @@ func (r *renewal) renew(b *batch) {
 	signal(r.wake)
 }
 
-// keepAlive makes one attempt of a renewal, and returns the time from just before its send.
+// keepAlive makes one renewal attempt. sent is the time just before the request was sent.
 func (r *renewal) keepAlive(ctx context.Context, req *pb.KeepAliveRequest, opts attemptOptions) (sent time.Duration, resp *pb.KeepAliveResponse, err error) {
 	sent = r.now()
 	target := cmp.Or(opts.cluster, r.conns.cluster.Load())
@@ -219,13 +218,13 @@ func (r *renewal) keepAlive(ctx context.Context, req *pb.KeepAliveRequest, opts 
 	resp = answer.GetKeepAlive()
 	r.conns.observeCluster(target, resp.GetClusterId())
 	if len(resp.GetResults()) != len(req.GetLeaseIds()) {
-		return sent, nil, errors.New("the server answered another number of renewals")
+		return sent, nil, errors.New("the server returned the wrong number of renewal results")
 	}
 	return sent, resp, nil
 }
 
-// applyRenewal applies the answer to a batch, or its failure. It returns the sessions
-// that have lost more locks than the answer names.
+// applyRenewal applies a batch's response or error. It returns the sessions that have lost
+// more locks than the response lists.
 func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveResponse, err error) (doubtful []*session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -238,23 +237,23 @@ func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveR
 			s.next = min(s.next, now+retryAfter(s.ttl))
 		case resp.Results[i].GetProblem() != nil:
 			lost := lostError(resp.Results[i].GetProblem(), s.id)
-			lost.Cause = cmp.Or(lost.Cause, CauseExpired) // it ended so long ago that the server has forgotten how
+			lost.Cause = cmp.Or(lost.Cause, CauseExpired) // the lease ended so long ago that the server does not know how
 			s.gone = true
 			r.end(s, lost)
 		default:
 			before := s.deadline()
 			s.sent, s.next = sent, sent+renewAfter(s.ttl)
-			if s.recalledAt > sent { // the answer may not list that recall
+			if s.recalledAt > sent { // the response may predate that recall
 				s.next = now
 			}
 			s.warned, s.lastErr = false, nil
-			s.recalls = each(resp.Results[i].GetRecalls(), recall)
+			s.recalls = mapSlice(resp.Results[i].GetRecalls(), recall)
 			r.applyRecalls(s, sent, before)
 			s.stopped = len(s.tasks) > 0 && s.tasks[0] < sent-s.ttl
 			if r.applyLosses(s, resp.Results[i]) {
 				doubtful = append(doubtful, s)
 			}
-			if s.onRenew != nil && len(s.locks) > 0 { // the loss of its lock may arrive before that of the lease
+			if s.onRenew != nil && len(s.locks) > 0 { // the lock's loss may arrive before the lease's
 				deadline := r.wallTime(s.locks[0].deadline())
 				r.callbacks.add(func() { s.onRenew(deadline) })
 			}
@@ -270,8 +269,8 @@ func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveR
 	return doubtful
 }
 
-// applyLosses ends the locks that a renewal reports as lost while their lease lives on.
-// It reports whether more were lost than the answer names. The caller must hold r.mu.
+// applyLosses ends the locks that a renewal reports as lost under a live lease. It reports
+// whether more locks were lost than the response lists. The caller must hold r.mu.
 func (r *renewal) applyLosses(s *session, result *pb.KeepAliveResponse_Result) bool {
 	for _, l := range result.GetLost() {
 		if l.GetToken() != 0 {
@@ -283,7 +282,7 @@ func (r *renewal) applyLosses(s *session, result *pb.KeepAliveResponse_Result) b
 	return s.knownLosses-before > uint64(len(result.GetLost()))
 }
 
-// checkHolds asks for each lock of a session whether it is still held.
+// checkHolds checks with the server whether each of a session's locks is still held.
 func (r *renewal) checkHolds(s *session) {
 	for _, l := range r.locksOf(s) {
 		check, err := r.conns.checkToken(r.ctx, l.names[0], l.token)
@@ -300,13 +299,13 @@ func (r *renewal) checkHolds(s *session) {
 	}
 }
 
-// follow asks about a lock whose lease somebody else renews: how long the lease has
-// left, and whether the lock is still held or has been recalled.
+// follow polls a lock whose lease another client renews. It queries the lease's remaining
+// time, and whether the lock is still held or has been recalled.
 func (r *renewal) follow(s *session) {
 	locks := r.locksOf(s)
 	sent, err := r.queryLeaseStart(r.ctx, s)
 	check, asked := TokenCheck{Live: true}, r.now()
-	if err == nil && len(locks) > 0 { // it has one lock at most
+	if err == nil && len(locks) > 0 { // the session has at most one lock
 		check, err = r.conns.checkToken(r.ctx, locks[0].names[0], locks[0].token)
 	}
 	defer signal(r.wake)
@@ -332,8 +331,8 @@ func (r *renewal) follow(s *session) {
 	}
 }
 
-// queryLeaseStart asks how long a followed lease has left, and returns the time from
-// which a TTL with that end counts.
+// queryLeaseStart queries a followed lease's remaining time, and returns the start of a
+// full TTL that would expire at the same moment.
 func (r *renewal) queryLeaseStart(ctx context.Context, s *session) (start time.Duration, err error) {
 	err = r.conns.call(ctx, func(ctx context.Context, conn *connection) error {
 		sent := r.now()
@@ -344,9 +343,9 @@ func (r *renewal) queryLeaseStart(ctx context.Context, s *session) (start time.D
 	return start, err
 }
 
-// confirmLeaseStart returns the time from which the TTL of a new session counts, given
-// when its request was sent. If the request has waited, the client does not know when
-// the TTL began: then it renews the lease and counts from that.
+// confirmLeaseStart returns the start of a new session's TTL, given when its request was
+// sent. If the request was queued for a while, the client cannot know when the TTL started,
+// so it renews the lease and counts from that renewal.
 func (r *renewal) confirmLeaseStart(ctx context.Context, s *session, sent time.Duration) (time.Duration, error) {
 	for r.now()-sent > s.ttl/4 {
 		req := &pb.KeepAliveRequest{LeaseIds: []uint64{s.id}, Recalls: true}
@@ -355,13 +354,13 @@ func (r *renewal) confirmLeaseStart(ctx context.Context, s *session, sent time.D
 		case err == nil && resp.Results[0].GetProblem() != nil:
 			return 0, lostError(resp.Results[0].GetProblem(), s.id)
 		case err == nil:
-			s.recalls = each(resp.Results[0].GetRecalls(), recall)
+			s.recalls = mapSlice(resp.Results[0].GetRecalls(), recall)
 			return at, nil
 		case ctx.Err() != nil:
 			return 0, context.Cause(ctx)
 		case errors.Is(err, ErrClosed):
 			return 0, err
-		case errors.Is(err, ErrLeaseGone): // another cluster answers
+		case errors.Is(err, ErrLeaseGone): // the cluster has changed
 			return 0, &LostError{Cause: CauseExpired}
 		case r.now()-sent > s.ttl && !errors.Is(err, ErrUnavailable) && !isDeadline(err):
 			return 0, err

@@ -16,9 +16,9 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// refusing is a server that refuses every message of a stream unread, as a
-// stopping server does. It calls told for each acquisition.
-func refusing(conn net.Conn, told func(*pb.AcquireRequest)) {
+// refuseStreams acts as a stopping server, which resets every stream without processing it.
+// It calls onAcquire for each acquisition that it receives.
+func refuseStreams(conn net.Conn, onAcquire func(*pb.AcquireRequest)) {
 	defer conn.Close()
 	if _, err := io.ReadFull(conn, make([]byte, len(http2.ClientPreface))); err != nil {
 		return
@@ -51,7 +51,7 @@ func refusing(conn net.Conn, told func(*pb.AcquireRequest)) {
 			if proto.Unmarshal(got[5:], &msg) == nil {
 				for _, op := range msg.GetOperations() {
 					if a := op.GetAcquire(); a != nil {
-						told(a)
+						onAcquire(a)
 					}
 				}
 			}
@@ -60,9 +60,8 @@ func refusing(conn net.Conn, told func(*pb.AcquireRequest)) {
 	}
 }
 
-// TestStreamsAreNotReplayed: gRPC must not resend messages of a stream: while
-// it waits for a connection to do so, it would block all senders. The client
-// repeats them, as further attempts.
+// TestStreamsAreNotReplayed checks that gRPC does not resend a stream's messages, which would
+// block all senders while it waits for a connection. The client retries them as new attempts.
 func TestStreamsAreNotReplayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, err := memnet.Listen("tcp", "127.0.0.1:0")
@@ -79,7 +78,7 @@ func TestStreamsAreNotReplayed(t *testing.T) {
 				if err != nil {
 					return
 				}
-				group.Go(func() { refusing(conn, func(a *pb.AcquireRequest) { attempts <- a.GetAttempt() }) })
+				group.Go(func() { refuseStreams(conn, func(a *pb.AcquireRequest) { attempts <- a.GetAttempt() }) })
 			}
 		})
 		c, err := newClient([]string{l.Addr().String()})
@@ -87,7 +86,7 @@ func TestStreamsAreNotReplayed(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		done := make(chan struct{})
 		go func() {

@@ -15,13 +15,13 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// maxAttempt bounds one attempt of a call that the server answers at once.
+// maxAttempt is the longest timeout for one attempt of a non-blocking call.
 const maxAttempt = 5 * time.Second
 
 func (cs *connections) attemptTimeout() time.Duration { return min(maxAttempt, cs.callTimeout) }
 
-// call makes a call that a server answers at once. It tries the endpoints until
-// the call succeeds, fails for good or times out.
+// call makes a non-blocking call. It tries the endpoints until the call succeeds, fails
+// permanently or times out.
 func (cs *connections) call(ctx context.Context, fn func(context.Context, *connection) error) error {
 	return cs.asUnavailable(cs.retry(ctx, cs.callTimeout, func(ctx context.Context, conn *connection) error {
 		ctx, cancel := context.WithTimeout(ctx, cs.attemptTimeout())
@@ -30,12 +30,12 @@ func (cs *connections) call(ctx context.Context, fn func(context.Context, *conne
 	}))
 }
 
-// invoke is call for one unary method of a service.
+// invoke uses call to invoke a service's unary method.
 func invoke[Service any, Req, Resp proto.Message](ctx context.Context, cs *connections, service func(*connection) Service,
 	method func(Service, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req,
 ) (resp Resp, err error) {
 	err = cs.call(ctx, func(ctx context.Context, conn *connection) (err error) {
-		if err = conn.checkLevel(ctx, newest(req)); err == nil {
+		if err = conn.checkLevel(ctx, gatedFeature(req)); err == nil {
 			resp, err = method(service(conn), ctx, req)
 		}
 		return err
@@ -43,15 +43,16 @@ func invoke[Service any, Req, Resp proto.Message](ctx context.Context, cs *conne
 	return resp, err
 }
 
-// do is call for an operation whose lease ids and tokens belong to the current cluster.
+// do sends a non-blocking operation, with retries. The operation's lease IDs and tokens must
+// belong to the current cluster.
 func (cs *connections) do(ctx context.Context, op *pb.Operation) (*pb.Answer, error) {
 	return cs.doIn(ctx, cs.cluster.Load(), op)
 }
 
-// doIn is do for a given cluster, which may have been replaced.
+// doIn is like do, but for a given cluster, which may have been replaced.
 func (cs *connections) doIn(ctx context.Context, in *cluster, op *pb.Operation) (answer *pb.Answer, err error) {
 	err = cs.retry(ctx, cs.callTimeout, func(ctx context.Context, conn *connection) (err error) {
-		if op.Id != 0 { // it was on a stream before
+		if op.Id != 0 { // it has already been sent on a stream
 			op = copyOperation(op)
 		}
 		answer, err = conn.send(ctx, op, attemptOptions{timeout: cs.attemptTimeout(), cluster: in})
@@ -83,13 +84,13 @@ func (cs *connections) tryOnce(ctx context.Context, op *pb.Operation, opts attem
 	return nil, e
 }
 
-// endedBefore is the error of a call whose context had ended before it began: no server
-// had time to answer.
-type endedBefore struct{ error }
+// expiredContextError is the error of a call whose context was done before the call began,
+// so that no server had time to respond.
+type expiredContextError struct{ error }
 
 // asUnavailable converts a timeout without any response to ErrUnavailable.
 func (cs *connections) asUnavailable(err error) error {
-	if before, ok := errors.AsType[endedBefore](err); ok {
+	if before, ok := errors.AsType[expiredContextError](err); ok {
 		return before.error
 	}
 	if err == nil || !isDeadline(err) || errors.Is(err, ErrUnavailable) {
@@ -97,12 +98,12 @@ func (cs *connections) asUnavailable(err error) error {
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	e := &Error{Code: codes.Unavailable, Message: noAnswer}
-	return &unavailable{reasons{{cs.endpoints[cs.current], e}}, e, err}
+	e := &Error{Code: codes.Unavailable, Message: noResponse}
+	return &unavailableError{endpointErrors{{cs.endpoints[cs.current], e}}, e, err}
 }
 
-// targetsCurrentHolders reports whether an operation applies to whoever holds a lock
-// when it arrives. A retry could hit a later holder.
+// targetsCurrentHolders reports whether an operation applies to the holders that a lock has
+// when the operation arrives. A retry could hit a later holder.
 func targetsCurrentHolders(op *pb.Operation) bool {
 	return op.GetForceRelease() != nil && op.GetForceRelease().GetToken() == 0 ||
 		op.GetRecall() != nil && op.GetRecall().GetToken() == 0
@@ -115,22 +116,22 @@ func forbidRetry(e *Error) error {
 	}
 	return &Error{
 		Reason: "OUTCOME_UNKNOWN", Code: codes.Aborted,
-		Message: "it may have been done or not, and a repeat could hit the next holder: look at the lock, then name its token (" + e.Message + ")",
+		Message: "the outcome is unknown, and a retry could affect the next holder; check the lock, then retry with its token (" + e.Message + ")",
 	}
 }
 
-// retry makes attempts until one succeeds, fails for good, or ctx ends. If ctx
-// has no deadline, it also ends after the timeout, unless that is 0. The first
-// attempt must enforce the timeout itself, which saves most calls a timer.
+// retry makes attempts until one succeeds or fails permanently, or ctx is done. If ctx has
+// no deadline and timeout is nonzero, it also stops after timeout. The first attempt must
+// enforce the timeout itself, which saves most calls a timer.
 func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt func(context.Context, *connection) error) error {
 	cs.inFlight.Add(1)
 	defer cs.inFlight.Add(-1)
 	pause := 10 * time.Millisecond
-	var last reasons
+	var last endpointErrors
 	ended := ctx.Err() != nil
 	began := time.Now()
-	var away time.Time // since when no server answers
-	var low time.Time  // since when the level is too low
+	var unreachableSince time.Time // when the servers stopped responding
+	var tooLowSince time.Time      // when the level was first found too low
 	for tries := 1; ; tries++ {
 		if tries == 2 && timeout > 0 {
 			if _, bounded := ctx.Deadline(); !bounded {
@@ -159,70 +160,70 @@ func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt
 		}
 		e := toError(err)
 		clusterChanged := e.Reason == otherCluster && e != errOtherCluster
-		if clusterChanged { // the next attempt is for the cluster that answers, if it may be
+		if clusterChanged { // the next attempt targets the new cluster, if the operation allows that
 			e = &Error{Code: codes.Unavailable, Message: e.Message}
 		}
 		if ctx.Err() != nil {
 			if e.Code != codes.DeadlineExceeded && e.Code != codes.Canceled {
-				if definite(e) {
+				if isDefinitive(e) {
 					return e
 				}
 				last.add(conn.endpoint, e)
 			}
 			if ended {
-				return endedBefore{context.Cause(ctx)}
+				return expiredContextError{context.Cause(ctx)}
 			}
-			return last.ended(ctx)
+			return last.contextError(ctx)
 		}
-		if e == errAskAgain {
+		if e == errRetryAttempt {
 			continue
 		}
 		if isTransport(e) || e.Reason == "SUPERSEDED" {
-			e = &Error{Code: codes.Unavailable, Message: e.Message, Leader: e.Leader, lasting: e.lasting, absent: e.absent}
+			e = &Error{Code: codes.Unavailable, Message: e.Message, Leader: e.Leader, permanent: e.permanent, noListener: e.noListener}
 		}
 		if !mayRetry(e) {
 			return e
 		}
 		last.add(conn.endpoint, e)
 		tooLow := e.Reason == levelTooLow
-		if tooLow && low.IsZero() {
-			low = time.Now()
+		if tooLow && tooLowSince.IsZero() {
+			tooLowSince = time.Now()
 		}
-		if lasting := len(last) >= endpoints && last.lasting(); tooLow && (lasting || time.Since(low) >= cs.callTimeout) {
-			return e // an older member may keep the level down for long
-		} else if lasting {
-			return &unavailable{last, e, nil}
+		if permanent := len(last) >= endpoints && last.allPermanent(); tooLow && (permanent || time.Since(tooLowSince) >= cs.callTimeout) {
+			return e // an older member may hold the level down for a long time
+		} else if permanent {
+			return &unavailableError{last, e, nil}
 		}
-		absent := !cs.reached.Load() && len(last) >= endpoints && last.absent()
+		absent := !cs.reached.Load() && len(last) >= endpoints && last.noListeners()
 		if absent && cs.noServerTimeout > 0 && time.Since(began) >= cs.noServerTimeout {
-			return &unavailable{last, e, nil}
+			return &unavailableError{last, e, nil}
 		}
 		cs.logger.Debug("retrying", zap.String("endpoint", conn.endpoint), zap.Error(err))
-		busy := e.Reason == "RESOURCE_EXHAUSTED" || clusterChanged || tooLow && !e.lasting // another server would not help
+		busy := e.Reason == "RESOURCE_EXHAUSTED" || clusterChanged || tooLow && !e.permanent // another server would not help
 		if !busy {
 			cs.failOver(conn, e.Leader)
 		}
-		if away.IsZero() && e.Message == noAnswer {
-			away = tried
+		if unreachableSince.IsZero() && e.Message == noResponse {
+			unreachableSince = tried
 		}
-		if away.IsZero() || cs.wasQueued(tried, e) {
-			away = time.Now()
+		if unreachableSince.IsZero() || cs.wasQueued(tried, e) {
+			unreachableSince = time.Now()
 		}
-		if (time.Since(away) >= warnAfter || absent && cs.noServerTimeout == 0) && cs.warned.CompareAndSwap(false, true) {
-			cs.warn("waiting for a server", Warning{Err: &unavailable{slices.Clone(last), e, nil}})
+		if (time.Since(unreachableSince) >= warnAfter || absent && cs.noServerTimeout == 0) && cs.warned.CompareAndSwap(false, true) {
+			cs.warn("waiting for a server", Warning{Err: &unavailableError{slices.Clone(last), e, nil}})
 		}
 		wait := pause/2 + rand.N(pause/2)
 		if tries%endpoints != 0 && !busy { // another endpoint may be better
 			wait = time.Millisecond
 		} else {
-			pause = min(pause*5/4, 500*time.Millisecond/time.Duration(endpoints)) // slowly: an election takes some 0.2 s
+			pause = min(pause*5/4, 500*time.Millisecond/time.Duration(endpoints)) // back off slowly, because an election takes only about 0.2 s
 		}
 		select {
 		case <-ctx.Done():
 			if tooLow {
 				return e
 			}
-			return last.ended(ctx)
+			return last.contextError(ctx)
 		case <-cs.ctx.Done():
 			return ErrClosed
 		case <-time.After(wait):
@@ -233,40 +234,41 @@ func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt
 // warnAfter is how long a call looks for a server before it warns.
 const warnAfter = time.Second
 
-// reasons says, for each endpoint, why it did not answer.
-type reasons []reason
+// endpointErrors records the latest error from each endpoint.
+type endpointErrors []endpointError
 
-type reason struct {
+type endpointError struct {
 	endpoint string
 	err      *Error
 }
 
-func (r *reasons) add(endpoint string, e *Error) {
+func (r *endpointErrors) add(endpoint string, e *Error) {
 	for i := range *r {
 		if (*r)[i].endpoint == endpoint {
 			(*r)[i].err = e
 			return
 		}
 	}
-	*r = append(*r, reason{endpoint, e})
+	*r = append(*r, endpointError{endpoint, e})
 }
 
-// lasting reports whether no endpoint will answer, however often it is asked.
-func (r reasons) lasting() bool {
-	return !slices.ContainsFunc(r, func(one reason) bool { return !one.err.lasting })
+// allPermanent reports whether every endpoint failed in a way that retries cannot fix.
+func (r endpointErrors) allPermanent() bool {
+	return !slices.ContainsFunc(r, func(one endpointError) bool { return !one.err.permanent })
 }
 
-// absent reports whether nobody listens at any endpoint.
-func (r reasons) absent() bool {
-	return !slices.ContainsFunc(r, func(one reason) bool { return !one.err.absent })
+// noListeners reports whether no server is listening on any endpoint.
+func (r endpointErrors) noListeners() bool {
+	return !slices.ContainsFunc(r, func(one endpointError) bool { return !one.err.noListener })
 }
 
-// ended is the error of a call whose context has ended: its own, and the reasons, if
-// there are any, unless the caller has cancelled it. Then a server may well be there.
-func (r reasons) ended(ctx context.Context) error {
+// contextError returns the error for a call whose context is done: the context's cause, plus
+// any endpoint errors. It omits those if the caller canceled the call, because a server may
+// well be available.
+func (r endpointErrors) contextError(ctx context.Context) error {
 	for _, one := range r {
 		if mayRetry(one.err) && ctx.Err() != context.Canceled {
-			return &unavailable{r, &Error{Code: codes.Unavailable, Message: one.err.Message}, context.Cause(ctx)}
+			return &unavailableError{r, &Error{Code: codes.Unavailable, Message: one.err.Message}, context.Cause(ctx)}
 		}
 	}
 	return context.Cause(ctx)

@@ -10,24 +10,24 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestWhenACallWarns: when no server has answered for a second, and not because it has waited
-// for a lock for long, with a server.
-func TestWhenACallWarns(t *testing.T) {
+// TestCallWarnsOnlyWithoutServer checks that a call warns when no server has responded for a
+// second, but not because it was queued on a live server for a long time.
+func TestCallWarnsOnlyWithoutServer(t *testing.T) {
 	type attempt struct {
-		lasts, alive time.Duration // alive is when the server last gave a sign of life; 0 for never
+		lasts, alive time.Duration // alive is when the last liveness probe succeeded; 0 for never
 		err          error
 	}
 	const long = time.Hour
 	noLeader := &Error{Code: codes.Unavailable, Reason: "NOT_LEADER", Message: "this node knows no leader"}
 	broken := status.Error(codes.Unavailable, "connection reset by peer")
-	closing := status.Error(codes.Canceled, "grpc: the client connection is closing") // by this client
+	closing := status.Error(codes.Canceled, "grpc: the client connection is closing") // closed by this client
 	for what, test := range map[string]struct {
 		warns    bool
 		attempts []attempt
 	}{
 		"a short break after a long wait":           {false, []attempt{{0, 0, noLeader}, {long, long, broken}, {0, 0, broken}}},
 		"the leader changes after a long wait":      {false, []attempt{{0, 0, noLeader}, {long, long, noLeader}, {0, 0, noLeader}}},
-		"the certificate ends after a long wait":    {false, []attempt{{long, long, closing}, {0, 0, broken}}},
+		"the certificate expires after a long wait": {false, []attempt{{long, long, closing}, {0, 0, broken}}},
 		"the server falls silent after a long wait": {true, []attempt{{0, 0, noLeader}, {long, long - time.Second, closing}}},
 		"a silent server":                           {true, []attempt{{1200 * time.Millisecond, 0, closing}, {0, 0, broken}}},
 		"a server that answers no call":             {true, []attempt{{maxAttempt, maxAttempt, context.DeadlineExceeded}}},
@@ -65,8 +65,9 @@ func TestWhenACallWarns(t *testing.T) {
 	}
 }
 
-// TestAConnectionThatIsLeftIsForgotten: a client that runs for long makes many.
-func TestAConnectionThatIsLeftIsForgotten(t *testing.T) {
+// TestDroppedConnectionIsForgotten checks that the client keeps no state for a dropped
+// connection, because a long-running client makes many.
+func TestDroppedConnectionIsForgotten(t *testing.T) {
 	c, err := New([]string{"127.0.0.1:1"})
 	if err != nil {
 		t.Fatal(err)

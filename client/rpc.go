@@ -16,39 +16,39 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// attemptOptions says how long an attempt waits for its answer, apart from its
-// context, and which cluster it is for.
+// attemptOptions specifies the cluster that an attempt targets, and what ends the attempt
+// apart from its context.
 type attemptOptions struct {
-	timeout    time.Duration   // 0 for none
-	again      <-chan struct{} // signals that the answer will not come, so another attempt is needed; may be nil
-	againAfter time.Duration   // again is not signalled sooner
-	closing    context.Context // ends the attempt with ErrClosed; may be nil
-	cluster    *cluster        // whose lease ids and tokens the operation names; nil for any
+	timeout       time.Duration   // 0 for none
+	retry         <-chan struct{} // signals that no response will come and another attempt is needed; may be nil
+	minRetryDelay time.Duration   // retry is not signaled sooner than this
+	closing       context.Context // ends the attempt with ErrClosed; may be nil
+	cluster       *cluster        // the cluster that the operation's lease IDs and tokens belong to; nil for any
 }
 
-// unsent is the error of an attempt that was never handed to a connection.
-type unsent struct{ error }
+// unsentError wraps the error of an attempt that was never handed to a connection.
+type unsentError struct{ error }
 
-// Unwrap returns the error itself.
-func (u unsent) Unwrap() error { return u.error }
+// Unwrap returns the wrapped error.
+func (u unsentError) Unwrap() error { return u.error }
 
 func isUnsent(err error) bool {
-	_, ok := errors.AsType[unsent](err)
+	_, ok := errors.AsType[unsentError](err)
 	return ok
 }
 
-// errAskAgain ends an attempt whose answer goes to another attempt.
-var errAskAgain = &Error{Code: codes.Unavailable, Message: "the server answers another attempt"}
+// errRetryAttempt ends an attempt so that a new attempt can receive the response.
+var errRetryAttempt = &Error{Code: codes.Unavailable, Message: "superseded by another attempt"}
 
-// send makes one attempt of an operation, on the stream if possible. Its error is a
-// status or a reason to stop waiting, and is unsent if the server cannot know of the
-// attempt.
+// send makes one attempt of an operation, on the stream if possible. Its error is a status
+// or the reason that it stopped waiting, wrapped in unsentError if the server cannot have
+// received the attempt.
 func (c *connection) send(ctx context.Context, op *pb.Operation, opts attemptOptions) (*pb.Answer, error) {
 	if !validText(op) {
-		return nil, unsent{errNotText}
+		return nil, unsentError{errInvalidUTF8}
 	}
-	if err := c.checkLevel(ctx, newestIn(op)); err != nil {
-		return nil, unsent{err}
+	if err := c.checkLevel(ctx, gatedFeatureOf(op)); err != nil {
+		return nil, unsentError{err}
 	}
 	if !isClusterBound(op) {
 		opts.cluster = nil
@@ -58,10 +58,10 @@ func (c *connection) send(ctx context.Context, op *pb.Operation, opts attemptOpt
 	}
 	s, err := c.openStream()
 	if err != nil {
-		return nil, unsent{err}
+		return nil, unsentError{err}
 	}
 	if opts.cluster != nil && opts.cluster != s.cluster {
-		return nil, unsent{errOtherCluster}
+		return nil, unsentError{errOtherCluster}
 	}
 	answer, err := s.do(ctx, op, opts)
 	if status.Code(err) == codes.Unimplemented {
@@ -71,7 +71,7 @@ func (c *connection) send(ctx context.Context, op *pb.Operation, opts attemptOpt
 	return answer, err
 }
 
-// sendUnary sends an operation as a single call.
+// sendUnary sends an operation as a unary call.
 func (c *connection) sendUnary(ctx context.Context, op *pb.Operation, opts attemptOptions) (*pb.Answer, error) {
 	if opts.cluster != nil {
 		ctx = forCluster(ctx, opts.cluster)
@@ -81,7 +81,7 @@ func (c *connection) sendUnary(ctx context.Context, op *pb.Operation, opts attem
 		ctx, stop = context.WithTimeout(ctx, opts.timeout)
 		defer stop()
 	}
-	if opts.again != nil || opts.closing != nil {
+	if opts.retry != nil || opts.closing != nil {
 		var cancel context.CancelCauseFunc
 		ctx, cancel = context.WithCancelCause(ctx)
 		defer opts.watch(ctx, cancel)()
@@ -91,19 +91,19 @@ func (c *connection) sendUnary(ctx context.Context, op *pb.Operation, opts attem
 	if err == nil {
 		return answer, nil
 	}
-	if cause := context.Cause(ctx); cause == errAskAgain || cause == ErrClosed {
+	if cause := context.Cause(ctx); cause == errRetryAttempt || cause == ErrClosed {
 		err = cause
 	}
 	if server.Addr == nil { // gRPC sets it once the call has a connection
-		err = unsent{err}
+		err = unsentError{err}
 	}
 	return nil, err
 }
 
-// watch cancels a call with the reason to stop waiting for it. The returned
-// function ends the watch, and the context.
+// watch cancels a call, with the matching cause, when opts signals a retry or a close. The
+// returned function stops watching and cancels the context.
 func (opts attemptOptions) watch(ctx context.Context, cancel context.CancelCauseFunc) func() {
-	if opts.again == nil { // answered soon, or lost
+	if opts.retry == nil { // a non-blocking call
 		stop := context.AfterFunc(opts.closing, func() { cancel(ErrClosed) })
 		return func() {
 			stop()
@@ -116,11 +116,11 @@ func (opts attemptOptions) watch(ctx context.Context, cancel context.CancelCause
 	}
 	done := make(chan struct{})
 	// Only calls that wait longer than most need this goroutine.
-	late := time.AfterFunc(opts.againAfter, func() {
+	late := time.AfterFunc(opts.minRetryDelay, func() {
 		defer close(done)
 		select {
-		case <-opts.again:
-			cancel(errAskAgain)
+		case <-opts.retry:
+			cancel(errRetryAttempt)
 		case <-closed:
 			cancel(ErrClosed)
 		case <-ctx.Done():
@@ -167,12 +167,12 @@ func (c *connection) callMethod(ctx context.Context, op *pb.Operation, opt grpc.
 		resp, err := c.leases().Revoke(ctx, r.Revoke, opt)
 		return &pb.Answer{Result: &pb.Answer_Revoke{Revoke: resp}}, err
 	}
-	return nil, status.Error(codes.Unimplemented, "not an operation of this client")
+	return nil, status.Error(codes.Unimplemented, "the client does not support this operation")
 }
 
-// errNotText says that text is not UTF-8. Protobuf would refuse the whole
-// message, and with it the stream that other operations use.
-var errNotText = invalid("", "a name or other text of the request is not valid UTF-8")
+// errInvalidUTF8 rejects a request before it is sent. Protobuf would reject the whole
+// message, which would break the stream that other operations share.
+var errInvalidUTF8 = invalid("", "a name or other string in the request is not valid UTF-8")
 
 func validText(op *pb.Operation) bool {
 	switch call := op.GetCall().(type) {
@@ -198,8 +198,7 @@ func validText(op *pb.Operation) bool {
 	return err == nil
 }
 
-// copyOperation returns an operation for sending once more: the one that was sent may
-// still be on its way.
+// copyOperation copies an operation for a retry, because the original may still be in flight.
 func copyOperation(op *pb.Operation) *pb.Operation { return &pb.Operation{Call: op.Call} }
 
 func acquireOperation(r *pb.AcquireRequest) *pb.Operation {

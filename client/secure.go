@@ -19,23 +19,23 @@ import (
 	"github.com/distlock/distlock/internal/userfile"
 )
 
-// TLSFiles names files in PEM. They are read again for each connection, so that
-// they can be replaced while the client runs. While they cannot be used, it goes on with
-// what they had, and logs a warning.
+// TLSFiles names the PEM files to use for TLS. The client rereads them for each connection,
+// so they can be replaced while it runs. If they are unreadable or invalid at that point, it
+// logs a warning and uses their previous contents.
 type TLSFiles struct {
-	CA   string // the authorities of servers; "" for the system's
+	CA   string // CA certificates that verify the servers; "" for the system roots
 	Cert string // the client's certificate; "" for none
-	Key  string // its key, which others must not be able to read
+	Key  string // the certificate's private key; must not be readable by other users
 }
 
-// WithTLSFiles makes the client use TLS, with what the files say. New fails when
-// it cannot read them.
+// WithTLSFiles makes the client connect over TLS using the given files. New fails if it
+// cannot read them.
 func WithTLSFiles(f TLSFiles) Option { return func(c *Client) { c.conns.tlsFiles = &f } }
 
-// WithTokenFile makes the client show the token in a file, which others must not
-// be able to read. The file is read again when it has changed. The client sends
-// the token only over TLS, and to servers on this machine. New fails when it
-// cannot read the file.
+// WithTokenFile makes the client authenticate with the bearer token in file, which must not
+// be readable by other users. The client rereads the file when it changes, and sends the
+// token only over TLS or to a server on the same machine. New fails if it cannot read the
+// file.
 func WithTokenFile(file string) Option {
 	return func(c *Client) { c.conns.token = &tokenFile{file: file} }
 }
@@ -47,18 +47,18 @@ func (f *TLSFiles) config() (*tls.Config, error) {
 	}
 	cfg := &tls.Config{RootCAs: m.Roots, MinVersion: tls.VersionTLS12}
 	if m.Pair != nil {
-		// It is shown also to a server that names other authorities, which then says
-		// what is wrong: without a certificate this client would be anonymous.
+		// Present the certificate even if the server lists other CAs, so that the server reports
+		// the mismatch. Without a certificate, the client would silently be anonymous.
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return m.Pair, nil }
 	}
 	return cfg, nil
 }
 
-// transportCredentials are how the client's connections begin.
+// transportCredentials returns the credentials for new connections.
 func (cs *connections) transportCredentials() credentials.TransportCredentials {
 	switch {
 	case cs.tlsFiles != nil:
-		return fromFiles{credentials.NewTLS(nil), cs}
+		return reloadingTLS{credentials.NewTLS(nil), cs}
 	case cs.tls != nil:
 		return credentials.NewTLS(cs.tls)
 	}
@@ -67,7 +67,7 @@ func (cs *connections) transportCredentials() credentials.TransportCredentials {
 
 // loadCredentials reads the files for the first time.
 func (cs *connections) loadCredentials() error {
-	wrong := func(field string, err error) error {
+	invalidFile := func(field string, err error) error {
 		if path, ok := errors.AsType[*fs.PathError](err); ok {
 			err = fmt.Errorf("%s: %w", path.Path, path.Err)
 		}
@@ -75,51 +75,51 @@ func (cs *connections) loadCredentials() error {
 	}
 	if cs.tlsFiles != nil {
 		if (cs.tlsFiles.Cert == "") != (cs.tlsFiles.Key == "") {
-			return wrong("tls_cert", errors.New("a certificate and its key belong together"))
+			return invalidFile("tls_cert", errors.New("a TLS certificate and its key must be set together"))
 		}
 		cfg, err := cs.tlsFiles.config()
 		if err != nil {
-			return wrong("tls", err)
+			return invalidFile("tls", err)
 		}
 		cs.lastTLS.Store(cfg)
 	}
 	if cs.token != nil {
 		if _, err := cs.token.read(); err != nil {
-			return wrong("token_file", err)
+			return invalidFile("token_file", err)
 		}
 	}
 	return nil
 }
 
-// fromFiles is TLS with files that are read for each connection.
-type fromFiles struct {
+// reloadingTLS is TLS that rereads its files for each connection.
+type reloadingTLS struct {
 	credentials.TransportCredentials
 	cs *connections
 }
 
 // ClientHandshake implements credentials.TransportCredentials.
-func (f fromFiles) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (f reloadingTLS) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	cfg, err := f.cs.tlsFiles.config()
 	if err == nil {
 		f.cs.lastTLS.Store(cfg)
 	} else {
-		f.cs.logger.Warn("the TLS files cannot be used: connecting with what they had", zap.Error(err))
+		f.cs.logger.Warn("failed to reload the TLS files; connecting with their previous contents", zap.Error(err))
 		cfg = f.cs.lastTLS.Load()
 	}
 	return credentials.NewTLS(cfg).ClientHandshake(ctx, authority, raw)
 }
 
 // Clone implements credentials.TransportCredentials.
-func (f fromFiles) Clone() credentials.TransportCredentials { return f }
+func (f reloadingTLS) Clone() credentials.TransportCredentials { return f }
 
-// plaintext is no TLS. It remembers whether a connection leaves this machine.
+// plaintext disables TLS. It records whether each connection stays on this machine.
 type plaintext struct {
 	credentials.TransportCredentials
 }
 
 type plaintextInfo struct {
 	credentials.CommonAuthInfo
-	near bool // the server is on this machine
+	local bool // the server is on this machine
 }
 
 // AuthType implements credentials.AuthInfo.
@@ -127,13 +127,13 @@ func (plaintextInfo) AuthType() string { return "plaintext" }
 
 // ClientHandshake implements credentials.TransportCredentials.
 func (p plaintext) ClientHandshake(_ context.Context, _ string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return raw, plaintextInfo{credentials.CommonAuthInfo{SecurityLevel: credentials.NoSecurity}, onThisMachine(raw.RemoteAddr())}, nil
+	return raw, plaintextInfo{credentials.CommonAuthInfo{SecurityLevel: credentials.NoSecurity}, isLocalAddr(raw.RemoteAddr())}, nil
 }
 
 // Clone implements credentials.TransportCredentials.
 func (p plaintext) Clone() credentials.TransportCredentials { return p }
 
-func onThisMachine(a net.Addr) bool {
+func isLocalAddr(a net.Addr) bool {
 	switch a := a.(type) {
 	case *net.TCPAddr:
 		return a.IP.IsLoopback()
@@ -143,17 +143,17 @@ func onThisMachine(a net.Addr) bool {
 	return false
 }
 
-// tokenFile shows the token in a file with each call.
+// tokenFile adds the bearer token from a file to each call.
 type tokenFile struct {
 	file string
 
 	mu    sync.Mutex
-	seen  fs.FileInfo // of the file as it was read
-	value string      // of the header
+	seen  fs.FileInfo // the file's state when it was last read
+	value string      // the authorization header's value
 }
 
-// errPlaintextToken says that a token was not sent.
-var errPlaintextToken = invalid("token_file", "a token is sent over TLS, or to a server on this machine, and this connection is neither: use TLS")
+// errPlaintextToken is returned instead of sending a token over an insecure connection.
+var errPlaintextToken = invalid("token_file", "refusing to send the token to a remote server without TLS; enable TLS")
 
 // GetRequestMetadata implements credentials.PerRPCCredentials.
 func (t *tokenFile) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
@@ -161,7 +161,7 @@ func (t *tokenFile) GetRequestMetadata(ctx context.Context, _ ...string) (map[st
 	switch auth := info.AuthInfo.(type) {
 	case credentials.TLSInfo:
 	case plaintextInfo:
-		if !auth.near {
+		if !auth.local {
 			return nil, errPlaintextToken
 		}
 	default:
@@ -175,10 +175,10 @@ func (t *tokenFile) GetRequestMetadata(ctx context.Context, _ ...string) (map[st
 }
 
 // RequireTransportSecurity implements credentials.PerRPCCredentials.
-// GetRequestMetadata requires it, except to servers on this machine.
+// GetRequestMetadata enforces TLS itself, so that it can exempt servers on this machine.
 func (t *tokenFile) RequireTransportSecurity() bool { return false }
 
-// latest returns the header's value as it was read last; "" for no token.
+// latest returns the most recently read header value, or "" if there is no token.
 func (t *tokenFile) latest() string {
 	if t == nil {
 		return ""
@@ -188,7 +188,7 @@ func (t *tokenFile) latest() string {
 	return t.value
 }
 
-// replaced reports whether the file has another token than before.
+// replaced reports whether the file's token differs from before.
 func (t *tokenFile) replaced(before string) bool {
 	if t == nil {
 		return false
@@ -197,8 +197,8 @@ func (t *tokenFile) replaced(before string) bool {
 	return err == nil && now != before
 }
 
-// read returns the header's value: while the file cannot be read, as when it is being
-// replaced, that of the token read last.
+// read returns the header value. While the file is unreadable, for example because it is
+// being replaced, it returns the previous value.
 func (t *tokenFile) read() (string, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -223,7 +223,7 @@ func (t *tokenFile) refresh() error {
 	}
 	token := bytes.TrimSpace(userfile.Unmarked(text))
 	if len(token) == 0 || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return fmt.Errorf("%s must have one token, and nothing else", t.file)
+		return fmt.Errorf("%s must contain exactly one token and nothing else", t.file)
 	}
 	t.seen, t.value = info, "Bearer "+string(token)
 	return nil

@@ -24,8 +24,8 @@ import (
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
-// certificate is one with which a client's first connection began. Once it has ended
-// the server refuses all calls there.
+// certificate simulates the certificate of a client's first connection. Once it has expired,
+// all calls on that connection are rejected.
 type certificate struct {
 	first atomic.Pointer[grpc.ClientConn]
 	ended context.Context
@@ -35,7 +35,7 @@ func (c *certificate) refuses(conn *grpc.ClientConn, err error) error {
 	if c.first.CompareAndSwap(nil, conn); c.first.Load() != conn || c.ended.Err() == nil {
 		return err
 	}
-	s, _ := status.New(codes.Unauthenticated, "the certificate has ended").WithDetails(&errdetails.ErrorInfo{Reason: "CERTIFICATE_EXPIRED"})
+	s, _ := status.New(codes.Unauthenticated, "the certificate has expired").WithDetails(&errdetails.ErrorInfo{Reason: "CERTIFICATE_EXPIRED"})
 	return s.Err()
 }
 
@@ -75,14 +75,15 @@ func (s certified) RecvMsg(m any) error {
 	return err
 }
 
-// TestACertificateEnds: the client connects anew, and loses neither locks nor places.
-func TestACertificateEnds(t *testing.T) {
+// TestReconnectAfterCertificateExpires checks that the client reconnects and keeps its locks
+// and queue positions.
+func TestReconnectAfterCertificateExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, unary := range []bool{false, true} {
 			s := clienttest.StartInBubble(t)
 			ended, end := context.WithCancel(t.Context())
 			defer end()
-			c, other := s.Client(t, way(unary, (&certificate{ended: ended}).option())...), s.Client(t)
+			c, other := s.Client(t, withUnaryIf(unary, (&certificate{ended: ended}).option())...), s.Client(t)
 			held, waited := acquire(t, c, "a", client.TTL(3*time.Second)), acquire(t, other, "b", client.TTL(time.Hour))
 			got := make(chan *client.Lock, 1)
 			go func() {
@@ -92,8 +93,8 @@ func TestACertificateEnds(t *testing.T) {
 				}
 				got <- l
 			}()
-			waits(t, other, "b", 1)
-			place := firstInLine(t, other, "b")
+			waitForWaiters(t, other, "b", 1)
+			waiterLease := firstInLine(t, other, "b")
 			end()
 			s.Advance(7 * time.Second)
 			if err := held.Err(); err != nil {
@@ -102,32 +103,32 @@ func TestACertificateEnds(t *testing.T) {
 			if err := waited.Release(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if l := <-got; l != nil && l.LeaseID() != place {
-				t.Errorf("unary %v: granted under lease %d, it waited under %d", unary, l.LeaseID(), place)
+			if l := <-got; l != nil && l.LeaseID() != waiterLease {
+				t.Errorf("unary %v: granted under lease %d, it waited under %d", unary, l.LeaseID(), waiterLease)
 			}
 		}
 	})
 }
 
-// guarded is a server that knows some tokens.
-type guarded struct {
+// tokenServer is a server that requires bearer tokens.
+type tokenServer struct {
 	t        *testing.T
 	server   *server.Server
 	clock    *clockwork.FakeClock
 	endpoint string
-	tokens   string // the server's file
-	token    string // the client's
+	tokens   string // the server's token file
+	token    string // the client's token file
 }
 
-func startGuarded(t *testing.T) *guarded {
+func startTokenServer(t *testing.T) *tokenServer {
 	listener, err := memnet.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	g := &guarded{t: t, clock: clockwork.NewFakeClock(), endpoint: listener.Addr().String(), tokens: filepath.Join(dir, "tokens"), token: filepath.Join(dir, "token")}
-	g.knows("old")
-	g.shows("old")
+	g := &tokenServer{t: t, clock: clockwork.NewFakeClock(), endpoint: listener.Addr().String(), tokens: filepath.Join(dir, "tokens"), token: filepath.Join(dir, "token")}
+	g.acceptTokens("old")
+	g.setClientToken("old")
 	if g.server, err = server.New(server.Config{Listener: listener, InMemory: true, Clock: g.clock, Tokens: g.tokens, DrainTimeout: time.Second}); err != nil {
 		t.Fatal(err)
 	}
@@ -143,15 +144,15 @@ func startGuarded(t *testing.T) *guarded {
 	return g
 }
 
-func (g *guarded) write(file, text string) {
+func (g *tokenServer) write(file, text string) {
 	g.t.Helper()
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		g.t.Fatal(err)
 	}
 }
 
-// knows sets the tokens that the server knows, all of one principal.
-func (g *guarded) knows(tokens ...string) {
+// acceptTokens sets the tokens that the server accepts, all for one principal.
+func (g *tokenServer) acceptTokens(tokens ...string) {
 	g.t.Helper()
 	var text string
 	for _, token := range tokens {
@@ -163,13 +164,13 @@ func (g *guarded) knows(tokens ...string) {
 	}
 }
 
-// shows sets the token that the clients show.
-func (g *guarded) shows(token string) {
+// setClientToken sets the token that the clients send.
+func (g *tokenServer) setClientToken(token string) {
 	g.t.Helper()
 	g.write(g.token, token+"\n")
 }
 
-func (g *guarded) client(opts ...client.Option) *client.Client {
+func (g *tokenServer) client(opts ...client.Option) *client.Client {
 	g.t.Helper()
 	c, err := newClient([]string{g.endpoint}, append(opts, client.WithClock(g.clock), client.WithTokenFile(g.token))...)
 	if err != nil {
@@ -179,11 +180,11 @@ func (g *guarded) client(opts ...client.Option) *client.Client {
 	return c
 }
 
-// TestATokenIsReplaced while a request waits: it goes on with the new one. Without a new
-// one it ends.
-func TestATokenIsReplaced(t *testing.T) {
+// TestTokenRotationDuringWait checks that a queued request continues with the new token, and
+// fails if the client has no valid one.
+func TestTokenRotationDuringWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t)
+		g := startTokenServer(t)
 		var streams atomic.Int64
 		holder, c := g.client(), g.client(client.WithDialOptions(grpc.WithChainStreamInterceptor(
 			func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
@@ -200,10 +201,10 @@ func TestATokenIsReplaced(t *testing.T) {
 			ended <- err
 		}
 		go wait()
-		waits(t, holder, "a", 1)
-		g.knows("old", "new")
-		g.shows("new")
-		g.knows("new")
+		waitForWaiters(t, holder, "a", 1)
+		g.acceptTokens("old", "new")
+		g.setClientToken("new")
+		g.acceptTokens("new")
 		g.clock.Advance(20 * time.Second) // the wait is renewed
 		eventually(t, "a new stream", func() bool { return streams.Load() == 2 || len(ended) > 0 })
 		if err := lock.Release(t.Context()); err != nil {
@@ -215,8 +216,8 @@ func TestATokenIsReplaced(t *testing.T) {
 
 		acquire(t, holder, "a", client.TTL(time.Hour))
 		go wait()
-		waits(t, holder, "a", 1)
-		g.knows("another")
+		waitForWaiters(t, holder, "a", 1)
+		g.acceptTokens("another")
 		g.clock.Advance(20 * time.Second)
 		if err := <-ended; !errors.Is(err, client.ErrUnauthenticated) {
 			t.Error(err)
@@ -224,10 +225,11 @@ func TestATokenIsReplaced(t *testing.T) {
 	})
 }
 
-// TestATokenFileIsAwayForAMoment: the client goes on with the token that it has read.
-func TestATokenFileIsAwayForAMoment(t *testing.T) {
+// TestMissingTokenFileKeepsLastToken checks that the client keeps using the token that it last
+// read while the file is empty or missing.
+func TestMissingTokenFileKeepsLastToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t)
+		g := startTokenServer(t)
 		c := g.client()
 		acquire(t, c, "a")
 		for _, away := range []func(){
@@ -235,15 +237,15 @@ func TestATokenFileIsAwayForAMoment(t *testing.T) {
 			func() { os.Remove(g.token) },
 		} {
 			away()
-			if tokens, _ := held(t, c, "a"); len(tokens) != 1 {
+			if tokens, _ := lockState(t, c, "a"); len(tokens) != 1 {
 				t.Errorf("held with %v", tokens)
 			}
 		}
 		if _, err := client.New(nil, client.WithTokenFile(g.token)); err == nil {
-			t.Error("a client begins without its token")
+			t.Error("New succeeded without a token file")
 		}
-		g.knows("new")
-		g.shows("new")
-		held(t, c, "a")
+		g.acceptTokens("new")
+		g.setClientToken("new")
+		lockState(t, c, "a")
 	})
 }

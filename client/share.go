@@ -1,28 +1,29 @@
 package client
 
-// Share returns another handle of the same hold, for code that was written for a
-// reentrant lock: it calls Share where it took the lock again, and Release as before.
-// The lock is given back when every handle has been released. Until then they have one
-// context, which HandOver by any of them ends for all. A handle of a lock that was
-// lost or released is so too.
+// Share returns another handle to the same hold, for code that expects a reentrant lock.
+// Call Share instead of acquiring the lock again, and call Release on each handle.
 //
-// Only the client counts: for the server two acquisitions always exclude each other,
-// because it cannot know which of them belong together.
+// The lock is released when its last handle is released. Until then, all handles share one
+// context. HandOver on any handle releases all of them. Sharing a lost or released handle
+// returns a handle in the same state.
+//
+// Handles are counted only in the client. On the server, two acquisitions always exclude
+// each other, because it cannot know which ones belong together.
 func (l *Lock) Share() *Lock {
 	l.client.renewal.mu.Lock()
 	defer l.client.renewal.mu.Unlock()
 	other := *l
-	other.first = l.hold()
-	if !l.given {
-		other.first.others++
+	other.original = l.primary()
+	if !l.released {
+		other.original.sharedHandles++
 	}
 	return &other
 }
 
-// hold returns the first handle, which has the state of the hold.
-func (l *Lock) hold() *Lock {
-	if l.first != nil {
-		return l.first
+// primary returns the first handle, which holds the state that all handles share.
+func (l *Lock) primary() *Lock {
+	if l.original != nil {
+		return l.original
 	}
 	return l
 }
@@ -30,13 +31,13 @@ func (l *Lock) hold() *Lock {
 // dropHandle releases this handle, or all handles of its hold, and reports whether none
 // is left. The caller must hold renewal.mu.
 func (l *Lock) dropHandle(all bool) bool {
-	h := l.hold()
-	if !l.given && l != h {
-		h.others--
+	h := l.primary()
+	if !l.released && l != h {
+		h.sharedHandles--
 	}
-	l.given = true
+	l.released = true
 	if all {
-		h.given, h.others = true, 0
+		h.released, h.sharedHandles = true, 0
 	}
-	return h.given && h.others == 0
+	return h.released && h.sharedHandles == 0
 }

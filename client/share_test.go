@@ -16,8 +16,8 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestSharedHandles: the lock is given back with the last handle, each counts once,
-// and a hand-over or a loss ends all.
+// TestSharedHandles checks that the lock is released with its last handle, that each handle
+// counts once, and that a handover or loss ends all handles.
 func TestSharedHandles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
@@ -36,21 +36,21 @@ func TestSharedHandles(t *testing.T) {
 			t.Errorf("a released handle: %v", l.Err())
 		}
 		if inner.Err() != nil || inner.Context().Err() != nil {
-			t.Errorf("the other ends with it: %v", inner.Err())
+			t.Errorf("releasing one handle ended the other: %v", inner.Err())
 		}
 		if err := inner.SetValue(t.Context(), "2"); err != nil {
 			t.Error(err)
 		}
-		if tokens, _ := held(t, other, "a"); len(tokens) != 1 {
-			t.Fatal("given back too early")
+		if tokens, _ := lockState(t, other, "a"); len(tokens) != 1 {
+			t.Fatal("released too early")
 		}
 		if err := inner.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if inner.Context().Err() == nil {
-			t.Error("the context goes on")
+			t.Error("the context was not canceled")
 		}
-		free(t, other, "a")
+		waitUntilFree(t, other, "a")
 
 		l = acquire(t, c, "a")
 		inner = l.Share()
@@ -61,7 +61,7 @@ func TestSharedHandles(t *testing.T) {
 		if err := inner.HandOver(t.Context(), 77); !errors.Is(err, client.ErrNotWaiting) || !errors.Is(l.Err(), client.ErrReleased) {
 			t.Errorf("%v, %v", err, l.Err())
 		}
-		free(t, other, "a")
+		waitUntilFree(t, other, "a")
 
 		l = acquire(t, c, "a")
 		inner = l.Share()
@@ -69,33 +69,33 @@ func TestSharedHandles(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, x := range []*client.Lock{l, inner} {
-			if lost := lostAs(t, x); lost.Cause != client.CauseForceReleased {
+			if lost := waitForLoss(t, x); lost.Cause != client.CauseForceReleased {
 				t.Errorf("%+v", lost)
 			}
 		}
 	})
 }
 
-// passedOver waits for the lock until ctx ends, and must not get it.
-func passedOver(t *testing.T, ctx context.Context, c *client.Client) {
+// expectPassedOver waits for the lock until ctx is done, and fails the test if it gets it.
+func expectPassedOver(t *testing.T, ctx context.Context, c *client.Client) {
 	if l, err := c.Acquire(ctx, "a"); err == nil {
-		t.Errorf("who came before gets the lock, with token %d", l.Token())
+		t.Errorf("the earlier waiter got the lock, with token %d", l.Token())
 	}
 }
 
-// TestAHandOverThatIsNotAnswered goes on in the background, also when the client is
-// closed: the lock never goes to who came before the one that was named.
-func TestAHandOverThatIsNotAnswered(t *testing.T) {
+// TestUnansweredHandOverIsRetried checks that the client retries a handover in the background
+// and in Close, so that the lock never goes to an earlier waiter.
+func TestUnansweredHandOverIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, closes := range []bool{false, true} {
 			s := clienttest.StartInBubble(t)
-			old, cutOff := lonely(t, s)
+			old, cutOff := partitionableClient(t, s)
 			passed, fresh := s.Client(t, client.WithOwner("passed")), s.Client(t, client.WithOwner("fresh"))
 			l := acquire(t, old, "a", client.TTL(time.Hour))
 			ctx, cancel := context.WithCancel(t.Context())
 			var group sync.WaitGroup
-			group.Go(func() { passedOver(t, ctx, passed); cancel() })
-			waits(t, fresh, "a", 1)
+			group.Go(func() { expectPassedOver(t, ctx, passed); cancel() })
+			waitForWaiters(t, fresh, "a", 1)
 			got := make(chan *client.Lock)
 			go func() {
 				next, _ := fresh.Acquire(ctx, "a", client.Replace(client.RecallRequest{Within: time.Hour}))
@@ -108,12 +108,12 @@ func TestAHandOverThatIsNotAnswered(t *testing.T) {
 			stop()
 			if closes {
 				group.Go(func() { old.Close() })
-				time.Sleep(20 * time.Millisecond) // it may have begun, or not
+				time.Sleep(20 * time.Millisecond) // Close may or may not have started
 			}
 			mend()
 			next := <-got
 			if next == nil {
-				t.Fatal("it never gets the lock")
+				t.Fatal("the successor did not get the lock")
 			}
 			if k, err := fresh.Get(ctx, "a"); err != nil || k.Holders[0].Token != next.Token() || k.Holders[0].HandedOverBy != l.Token() {
 				t.Errorf("closes %v: %v %+v", closes, err, k.Holders)
@@ -124,9 +124,9 @@ func TestAHandOverThatIsNotAnswered(t *testing.T) {
 	})
 }
 
-// TestAHandOverToWhoIsAway: the lock is kept for who has asked for it and lost the
-// connection, as all have when another leader is elected.
-func TestAHandOverToWhoIsAway(t *testing.T) {
+// TestHandOverWaitsForDisconnectedWaiter checks that the lock is kept for a receiver that has
+// lost its connection, as all clients do when the leader changes.
+func TestHandOverWaitsForDisconnectedWaiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		answered := make(chan struct{})
@@ -137,14 +137,14 @@ func TestAHandOverToWhoIsAway(t *testing.T) {
 			}
 		}}).option())
 		passed := s.Client(t)
-		fresh, cutOff := lonely(t, s)
+		fresh, cutOff := partitionableClient(t, s)
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup
 		defer group.Wait()
 		defer cancel()
 		l := acquire(t, old, "a", client.TTL(time.Hour))
-		group.Go(func() { passedOver(t, ctx, passed); cancel() })
-		waits(t, passed, "a", 1)
+		group.Go(func() { expectPassedOver(t, ctx, passed); cancel() })
+		waitForWaiters(t, passed, "a", 1)
 		got := make(chan *client.Lock)
 		go func() {
 			next, _ := fresh.Acquire(ctx, "a", client.TTL(time.Hour), client.Replace(client.RecallRequest{Within: time.Hour}))
@@ -152,7 +152,7 @@ func TestAHandOverToWhoIsAway(t *testing.T) {
 		}()
 		<-l.Recalled()
 		mend := cutOff()
-		time.Sleep(50 * time.Millisecond) // the server sees it, and tells nobody
+		time.Sleep(50 * time.Millisecond) // let the server notice; nothing signals that it has
 		group.Go(func() {
 			<-answered
 			mend()
@@ -167,8 +167,9 @@ func TestAHandOverToWhoIsAway(t *testing.T) {
 	})
 }
 
-// TestAReplacementOfMany asks all holders, also those that the server does not list.
-func TestAReplacementOfMany(t *testing.T) {
+// TestReplaceRecallsUnlistedHolders checks that Replace recalls all holders, including those
+// that the server does not list.
+func TestReplaceRecallsUnlistedHolders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		old, fresh := s.Client(t), s.Client(t)
@@ -194,19 +195,19 @@ func TestAReplacementOfMany(t *testing.T) {
 	})
 }
 
-// TestAReplacementThatLosesAReply ends the same way, whichever reply is lost.
-func TestAReplacementThatLosesAReply(t *testing.T) {
+// TestReplaceSurvivesLostResponse checks that the outcome is the same whichever response is lost.
+func TestReplaceSurvivesLostResponse(t *testing.T) {
 	for what, is := range map[string]func(*pb.Answer) bool{
-		"a grant":     func(a *pb.Answer) bool { return a.GetAcquire() != nil },
-		"a renewal":   func(a *pb.Answer) bool { return a.GetKeepAlive() != nil },
-		"a recall":    func(a *pb.Answer) bool { return a.GetRecall() != nil },
-		"a hand-over": func(a *pb.Answer) bool { return a.GetRelease() != nil },
+		"a grant":    func(a *pb.Answer) bool { return a.GetAcquire() != nil },
+		"a renewal":  func(a *pb.Answer) bool { return a.GetKeepAlive() != nil },
+		"a recall":   func(a *pb.Answer) bool { return a.GetRecall() != nil },
+		"a handover": func(a *pb.Answer) bool { return a.GetRelease() != nil },
 	} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := clienttest.StartInBubble(t)
 				var lost atomic.Int64
-				lossy := func() client.Option { // loses the first
+				lossy := func() client.Option { // drops the first matching response
 					var once sync.Once
 					return (&tap{in: func(a *pb.Answer) {
 						if is(a) {
@@ -223,15 +224,15 @@ func TestAReplacementThatLosesAReply(t *testing.T) {
 				var group sync.WaitGroup
 				defer group.Wait()
 				defer cancel()
-				group.Go(func() { passedOver(t, ctx, passed); cancel() })
-				waits(t, passed, "a", 1)
+				group.Go(func() { expectPassedOver(t, ctx, passed); cancel() })
+				waitForWaiters(t, passed, "a", 1)
 				given := make(chan error)
 				go func() {
 					<-l.Recalled()
 					given <- l.GiveBack(ctx)
 				}()
 				replaced := make(chan struct{})
-				group.Go(func() { // a renewal is repeated after a pause
+				group.Go(func() { // a renewal is retried only after a pause
 					for {
 						select {
 						case <-replaced:

@@ -20,39 +20,37 @@ import (
 )
 
 const (
-	// maxMessage is about how large a message of gathered operations grows.
+	// maxMessage is the approximate size limit for a message of batched operations.
 	maxMessage = 256 << 10
-	// maxGathered bounds the operations in one.
+	// maxGathered is the maximum number of operations in one message.
 	maxGathered = 4096
-	// maxOnStream is the size above which an operation is sent as a single call:
-	// one that the server finds too large would end the stream for all.
+	// maxOnStream is the size above which an operation is sent as a unary call. If the server
+	// found it too large, it would close the stream that all operations share.
 	maxOnStream = 128 << 10
 )
 
-// stream carries the client's operations on one connection: operations that
-// arrive while a message is being sent leave together in the next one. Its
-// first error ends it for good; every waiting attempt gets that error, and the
-// next operation gets a new stream. Two goroutines belong to it, one that sends
-// and one that receives.
+// stream carries the client's operations on one connection. Operations that arrive while a
+// message is being sent are batched into the next message. The first error closes the stream
+// permanently: every pending attempt gets that error, and the next operation opens a new
+// stream. Each stream has one goroutine that sends and one that receives.
 type stream struct {
 	conn    *connection
-	cluster *cluster // that all its operations are for
+	cluster *cluster // the cluster that all its operations target
 	ctx     context.Context
 	cancel  context.CancelFunc
-	wake    chan struct{} // buffered, one: there is something to send
+	wake    chan struct{} // buffer of one; signals that there is something to send
 
-	// What attempts wait on, for reuse: channels once they were answered, and
-	// timers, because a context with a deadline costs five times as much. They
-	// belong to the stream, so that a client in a test's bubble of time keeps its
-	// own.
+	// Pools of response channels and timers. Attempts use timers because a context with a
+	// deadline costs five times as much. The pools are per stream, so that a client in a
+	// synctest bubble does not share them with other clients.
 	answers, timers sync.Pool
 
 	mu    sync.Mutex
-	last  uint64 // last id issued
-	sent  uint64 // last id taken from the queue; ids leave it in order
+	last  uint64 // last ID issued
+	sent  uint64 // last ID removed from the queue; IDs leave it in order
 	queue []*pb.Operation
-	open  map[uint64]chan *pb.Answer // unanswered operations, by id; the channel is nil when nobody waits
-	err   error                      // why it ended
+	open  map[uint64]chan *pb.Answer // pending operations by ID; the channel is nil if no caller is waiting
+	err   error                      // why the stream ended
 }
 
 // openStream returns a connection's stream to the current cluster.
@@ -80,10 +78,10 @@ func (c *connection) openStream() (*stream, error) {
 func (s *stream) run() {
 	ctx := s.ctx
 	defer s.cancel()
-	// When a server has not looked at a message, gRPC sends what it has kept
-	// again on another connection, and blocks Send until there is one. It must
-	// keep nothing: the caller knows better where to ask again. Only the first
-	// message is sent like that, before anybody receives.
+	// If the server did not process a message, gRPC replays its buffered messages on another
+	// connection and blocks Send until it has one. Disable that buffer, because the caller
+	// knows better where to retry. gRPC can still replay the first message, which is why
+	// receiving starts only after it is sent.
 	rpc, err := pb.NewStreamServiceClient(s.conn).Multiplex(ctx, grpc.ForceCodecV2(wire.Codec{CodecV2: wire.Proto}), grpc.MaxRetryRPCBufferSize(0))
 	if err != nil {
 		s.end(err)
@@ -99,7 +97,7 @@ func (s *stream) run() {
 			}
 			return
 		}
-		// Let others that are about to ask join this message.
+		// Yield, so that other goroutines can add their operations to this message.
 		runtime.Gosched()
 		for msg := s.gather(); msg != nil; msg = s.gather() {
 			err := rpc.Send(msg)
@@ -111,14 +109,14 @@ func (s *stream) run() {
 				})
 			}
 			if err != nil {
-				<-ctx.Done() // receive finds out why
+				<-ctx.Done() // receive reports the error
 				return
 			}
 		}
 	}
 }
 
-// gather makes a message of the queued operations; nil when there are none.
+// gather builds a message from the queued operations. It returns nil if there are none.
 func (s *stream) gather() *pb.MultiplexRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,14 +131,14 @@ func (s *stream) gather() *pb.MultiplexRequest {
 	msg := &pb.MultiplexRequest{Operations: s.queue[:n:n]}
 	s.sent = s.queue[n-1].Id
 	if s.queue = s.queue[n:]; len(s.queue) == 0 {
-		s.queue = make([]*pb.Operation, 0, n) // the next message is likely to be as long
+		s.queue = make([]*pb.Operation, 0, n) // the next message is likely to be the same size
 	}
 	return msg
 }
 
 func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]) error {
 	cs := s.conn.pool
-	clusterID := "" // as the server reports it, until one of its messages is authoritative
+	clusterID := "" // reported by the server, but held back until a message is authoritative
 	for msg := new(pb.MultiplexResponse); ; msg.Reset() {
 		if err := rpc.RecvMsg(msg); err != nil {
 			return err
@@ -158,8 +156,8 @@ func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.Mu
 			case waits != nil:
 				waits <- a
 			case ok && a.GetAcquire().GetHold().GetRequestId() == 0 && a.GetAcquire() != nil:
-				// Cancelled, and granted at the same time. Without a request id nobody
-				// could abandon it.
+				// The grant raced with a cancellation. It has no request ID, so it cannot be
+				// abandoned and must be released.
 				undo = append(undo, a.GetAcquire().GetHold())
 			}
 		}
@@ -176,15 +174,15 @@ func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.Mu
 	}
 }
 
-// end fails everything that still waits.
+// end closes the stream and fails all pending operations.
 func (s *stream) end(err error) {
 	s.conn.stream.CompareAndSwap(s, nil)
 	switch code := status.Code(err); {
 	case s.conn.pool.ctx.Err() != nil:
 		err = ErrClosed
 	case err == io.EOF, code == codes.Canceled, code == codes.Internal, code == codes.Unknown:
-		// Whatever broke the stream, its operations may be tried again.
-		why, _ := plain(status.Convert(err))
+		// Whatever broke the stream, its operations can be retried.
+		why, _ := simplifyStatus(status.Convert(err))
 		err = status.Error(codes.Unavailable, "the stream ended: "+why)
 	}
 	s.mu.Lock()
@@ -198,18 +196,17 @@ func (s *stream) end(err error) {
 	s.open, s.queue = nil, nil
 }
 
-// post queues an operation. Its answer goes to waits, a buffered channel that
-// is closed instead when the stream ends. The id is for cancelling the
-// operation.
+// post queues an operation and returns an ID with which to cancel it. The response is sent
+// to the buffered channel waits. If the stream ends first, waits is closed.
 func (s *stream) post(op *pb.Operation, waits chan *pb.Answer) (id uint64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err != nil {
-		return 0, unsent{s.err}
+		return 0, unsentError{s.err}
 	}
 	s.last++
 	op.Id = s.last
-	if _, cancels := op.Call.(*pb.Operation_Cancel); !cancels { // a Cancel is not answered
+	if _, cancels := op.Call.(*pb.Operation_Cancel); !cancels { // a Cancel gets no response
 		s.open[op.Id] = waits
 	}
 	s.queue = append(s.queue, op)
@@ -219,9 +216,9 @@ func (s *stream) post(op *pb.Operation, waits chan *pb.Answer) (id uint64, err e
 	return op.Id, nil
 }
 
-// forget is called by a caller that no longer waits for an operation, and reports
-// whether the server will never see it. A queued Acquire or Grant is dropped; anything
-// else is still sent.
+// forget records that the caller has stopped waiting for an operation, and reports whether
+// the server will never see it. A queued Acquire or Grant is dropped. Any other operation is
+// still sent.
 func (s *stream) forget(id uint64, op *pb.Operation) (dropped bool) {
 	acquire := op.GetAcquire() != nil
 	s.mu.Lock()
@@ -240,8 +237,8 @@ func (s *stream) forget(id uint64, op *pb.Operation) (dropped bool) {
 	return dropped
 }
 
-// do makes one attempt of an operation. The operation is sent even if ctx has
-// ended; an Acquire that nobody waits for any more is cancelled.
+// do makes one attempt of an operation. The operation is sent even if ctx is done, but an
+// Acquire is canceled once its caller stops waiting.
 func (s *stream) do(ctx context.Context, op *pb.Operation, opts attemptOptions) (*pb.Answer, error) {
 	waits, ok := s.answers.Get().(chan *pb.Answer)
 	if !ok {
@@ -252,7 +249,7 @@ func (s *stream) do(ctx context.Context, op *pb.Operation, opts attemptOptions) 
 		s.answers.Put(waits)
 		return nil, err
 	}
-	var bound <-chan time.Time
+	var timeout <-chan time.Time
 	if opts.timeout > 0 {
 		timer, ok := s.timers.Get().(*time.Timer)
 		if ok {
@@ -260,7 +257,7 @@ func (s *stream) do(ctx context.Context, op *pb.Operation, opts attemptOptions) 
 		} else {
 			timer = time.NewTimer(opts.timeout)
 		}
-		bound = timer.C
+		timeout = timer.C
 		defer func() {
 			timer.Stop()
 			s.timers.Put(timer)
@@ -276,42 +273,42 @@ func (s *stream) do(ctx context.Context, op *pb.Operation, opts attemptOptions) 
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			if id > s.sent {
-				return nil, unsent{s.err}
+				return nil, unsentError{s.err}
 			}
 			return nil, s.err
 		}
 		s.answers.Put(waits)
 		if f := a.GetFailure(); f != nil {
-			return nil, failed(f)
+			return nil, failureError(f)
 		}
 		return a, nil
 	case <-ctx.Done():
 		err = status.FromContextError(ctx.Err()).Err()
-	case <-bound:
+	case <-timeout:
 		err = status.FromContextError(context.DeadlineExceeded).Err()
-	case <-opts.again:
-		err = errAskAgain
+	case <-opts.retry:
+		err = errRetryAttempt
 	case <-closed:
 		err = ErrClosed
 	}
 	if s.forget(id, op) {
-		err = unsent{err}
+		err = unsentError{err}
 	}
 	return nil, err
 }
 
-// failed is the error that a single call would have had.
-func failed(f *pb.Failure) *Error {
+// failureError converts a stream failure to the error that a unary call would have returned.
+func failureError(f *pb.Failure) *Error {
 	e := &Error{
 		Code: codes.Code(f.GetCode()), Message: f.GetMessage(), Reason: f.GetReason(), Leader: f.GetMetadata()["leader"],
 	}
 	if f.GetProblem() != nil {
-		e.problem(f.GetProblem())
+		e.setProblem(f.GetProblem())
 	}
 	return e
 }
 
-// sizeOf returns about the size of an operation in a message.
+// sizeOf estimates the encoded size of an operation.
 func sizeOf(op *pb.Operation) int {
 	const small = 32
 	switch call := op.GetCall().(type) {

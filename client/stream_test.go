@@ -14,8 +14,9 @@ import (
 	"github.com/distlock/distlock/client/clienttest"
 )
 
-// TestLossIsToldAtOnce: the clock stands still, so that no renewal can tell.
-func TestLossIsToldAtOnce(t *testing.T) {
+// TestLossIsPushed checks that the stream reports a loss. The clock is stopped, so no renewal
+// can report it.
+func TestLossIsPushed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c, ops := s.Client(t), s.Client(t, client.WithOwner("ops"))
@@ -45,7 +46,7 @@ func TestLossIsToldAtOnce(t *testing.T) {
 			under:   {Cause: client.CauseForceReleased, By: "ops"},
 			revoked: {Cause: client.CauseRevoked, By: "them"},
 		} {
-			if lost := lostAs(t, lock); lost.Cause != want.Cause || lost.By != want.By {
+			if lost := waitForLoss(t, lock); lost.Cause != want.Cause || lost.By != want.By {
 				t.Errorf("%s: %+v", lock.Name(), lost)
 			}
 		}
@@ -55,8 +56,8 @@ func TestLossIsToldAtOnce(t *testing.T) {
 	})
 }
 
-// TestManyCallersOnOneStream: each gets its own answer, whatever becomes of
-// the others and of the connection.
+// TestManyCallersOnOneStream checks that each caller gets its own response, regardless of what
+// happens to the other callers and the connection.
 func TestManyCallersOnOneStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
@@ -68,7 +69,7 @@ func TestManyCallersOnOneStream(t *testing.T) {
 				defer group.Done()
 				for n := range 10 {
 					if i == 0 && n%2 == 1 {
-						s.Cut() // while others wait for answers
+						s.Cut() // while other callers wait for responses
 						s.Restore()
 					}
 					own, shared := fmt.Sprint("own", i), fmt.Sprint("shared", i%8)
@@ -107,8 +108,8 @@ func TestManyCallersOnOneStream(t *testing.T) {
 	})
 }
 
-// TestTextThatIsNone: invalid text fails only its own call.
-func TestTextThatIsNone(t *testing.T) {
+// TestInvalidTextFailsOnlyItsCall checks that invalid or oversized text does not break the stream.
+func TestInvalidTextFailsOnlyItsCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c := s.Client(t)
@@ -148,13 +149,12 @@ func TestTextThatIsNone(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := <-got; err != nil {
-			t.Errorf("another's wait on the same stream: %v", err)
+			t.Errorf("another caller's wait on the same stream: %v", err)
 		}
 	})
 }
 
-// TestUnary covers calls without a stream; there the next renewal tells of a
-// loss.
+// TestUnary checks a client without a stream, which learns of a loss from its next renewal.
 func TestUnary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
@@ -176,7 +176,7 @@ func TestUnary(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.Advance(2 * time.Second)
-		if lost := lostAs(t, lock); lost.Cause != client.CauseForceReleased || lost.By != "ops" {
+		if lost := waitForLoss(t, lock); lost.Cause != client.CauseForceReleased || lost.By != "ops" {
 			t.Errorf("%+v", lost)
 		}
 		if err := acquire(t, c, "b").Release(t.Context()); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/distlock/distlock/client/clienttest"
 )
 
-// sleeper is the clock of a machine that sleeps when the test tells it to.
+// sleeper is the clock of a machine that the test can suspend.
 type sleeper struct {
 	start time.Time
 	slept atomic.Int64
@@ -19,10 +19,9 @@ type sleeper struct {
 
 func (s *sleeper) now() time.Duration { return time.Since(s.start) + time.Duration(s.slept.Load()) }
 
-// TestTheMachineSleeps: a lock held before the sleep is lost when next looked
-// at, and the TTL of the first grant after the sleep counts from after the
-// sleep.
-func TestTheMachineSleeps(t *testing.T) {
+// TestSuspendedMachineLosesLock checks that a lock held across a suspension is lost at the next
+// check, and that the TTL of the first grant afterward counts from after the suspension.
+func TestSuspendedMachineLosesLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := clienttest.StartInBubble(t)
 		machine := &sleeper{start: time.Now()}
@@ -42,7 +41,7 @@ func TestTheMachineSleeps(t *testing.T) {
 		machine.slept.Add(int64(time.Hour))
 		var lost *client.LostError
 		if err := l.Err(); !errors.As(err, &lost) || lost.Cause != client.CauseUnreachable {
-			t.Fatalf("a lock that was slept over: %v", err)
+			t.Fatalf("a lock held across the suspension: %v", err)
 		}
 	})
 }

@@ -17,14 +17,14 @@ import (
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
-// TestATokenStaysOnThisMachine: without TLS, a client sends its token to a server on this
-// machine, and to no other.
-func TestATokenStaysOnThisMachine(t *testing.T) {
+// TestPlaintextTokenStaysLocal checks that without TLS, the client sends its token only to a
+// server on the same machine.
+func TestPlaintextTokenStaysLocal(t *testing.T) {
 	token := filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(token, []byte("dlk_secret\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for address, want := range map[string]string{"127.0.0.1:7": "sent: Bearer dlk_secret", "192.0.2.1:7": "a token is sent over TLS"} {
+	for address, want := range map[string]string{"127.0.0.1:7": "sent: Bearer dlk_secret", "192.0.2.1:7": "refusing to send the token"} {
 		synctest.Test(t, func(t *testing.T) {
 			listener, err := memnet.Listen("tcp", address)
 			if err != nil {

@@ -9,11 +9,11 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// valueKey is the key of the metadata that has a lock's value.
+// valueKey is the metadata key that holds a lock's value.
 const valueKey = "value"
 
-// with returns a copy of metadata with one more entry.
-func with(metadata map[string]string, key, value string) map[string]string {
+// withEntry returns a copy of metadata with key set to value.
+func withEntry(metadata map[string]string, key, value string) map[string]string {
 	m := maps.Clone(metadata)
 	if m == nil {
 		m = make(map[string]string, 1)
@@ -22,34 +22,34 @@ func with(metadata map[string]string, key, value string) map[string]string {
 	return m
 }
 
-// Value returns the value that the holder has put beside the lock; "" for none.
+// Value returns the value that the holder published, or "" if there is none.
 func (h Holder) Value() string { return h.Metadata[valueKey] }
 
-// SetValue replaces the value that everybody sees who reads the lock: where a leader
-// is reached, or how far a work is. It is one entry of the metadata. Errors: as of
-// SetMetadata.
+// SetValue replaces the hold's published value, such as a leader's address or a job's
+// progress. The value is one metadata entry, visible to any client that can read the lock.
+// SetValue returns the same errors as SetMetadata.
 func (l *Lock) SetValue(ctx context.Context, value string) error {
-	return l.change(ctx, func(m map[string]string) map[string]string { return with(m, valueKey, value) })
+	return l.updateMetadata(ctx, func(m map[string]string) map[string]string { return withEntry(m, valueKey, value) })
 }
 
-// SetMetadata replaces the metadata of the lock, at most 4 KiB. Calls follow one
-// another in the order in which they began. Errors: as of Err, ErrNotHeld, ErrInvalid,
-// ErrUnavailable, ctx's.
+// SetMetadata replaces the hold's metadata, which is limited to 4 KiB. Concurrent calls are
+// applied in the order in which they began. Errors include those of Err, ErrNotHeld,
+// ErrInvalid, ErrUnavailable and the context's error.
 func (l *Lock) SetMetadata(ctx context.Context, metadata map[string]string) error {
 	metadata = maps.Clone(metadata)
-	return l.change(ctx, func(old map[string]string) map[string]string { return withReplaced(metadata, old[replacedKey]) })
+	return l.updateMetadata(ctx, func(old map[string]string) map[string]string { return withReplaced(metadata, old[replacedKey]) })
 }
 
-// change replaces the metadata by what become makes of it. It waits for earlier calls:
-// the repeat of one whose answer was lost would undo this one.
-func (l *Lock) change(ctx context.Context, become func(map[string]string) map[string]string) error {
+// updateMetadata replaces the metadata with the result of update. It waits for earlier calls
+// to finish, because an earlier call that retries after a lost response would undo this one.
+func (l *Lock) updateMetadata(ctx context.Context, update func(map[string]string) map[string]string) error {
 	c, handle := l.client, l
-	l = l.hold()
+	l = l.primary()
 	c.renewal.mu.Lock()
-	if l.changing == nil {
-		l.changing = make(chan struct{}, 1)
+	if l.metadataSem == nil {
+		l.metadataSem = make(chan struct{}, 1)
 	}
-	changing := l.changing
+	changing := l.metadataSem
 	c.renewal.mu.Unlock()
 	select {
 	case changing <- struct{}{}:
@@ -60,7 +60,7 @@ func (l *Lock) change(ctx context.Context, become func(map[string]string) map[st
 		return context.Cause(ctx)
 	}
 	c.renewal.mu.Lock()
-	metadata, revision := become(l.metadata), l.revision
+	metadata, revision := update(l.metadata), l.revision
 	c.renewal.mu.Unlock()
 	for {
 		if err := handle.Err(); err != nil {
@@ -82,7 +82,7 @@ func (l *Lock) change(ctx context.Context, become func(map[string]string) map[st
 		case e == nil, e.Revision == revision:
 			return err
 		}
-		revision = e.Revision // an abandoned call came first
+		revision = e.Revision // an abandoned call was applied first
 		c.renewal.mu.Lock()
 		l.revision = revision
 		c.renewal.mu.Unlock()

@@ -6,40 +6,40 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// wait is an unanswered acquisition with a lease of its own: the client renews
-// the lease by the request id, so that its place in the queue does not depend
-// on one connection. renewal.mu guards its fields.
+// wait is a pending acquisition with an implicit lease. The client renews the lease by
+// request ID, so that the queue position does not depend on any one connection.
+// renewal.mu guards the fields.
 type wait struct {
-	request  uint64
-	ttl      time.Duration
-	next     time.Duration // when to renew
-	sent     time.Duration // when the last renewal was sent
-	since    time.Duration // when the last answered renewal was sent
-	inFlight bool
-	slack    uint8         // how often the time for an answer was doubled
-	asked    time.Duration // when the current attempt was made
-	repeats  uint8         // attempts made because the previous one got no answer
-	again    chan struct{} // buffered, one: the current attempt will get no answer
+	request      uint64
+	ttl          time.Duration
+	next         time.Duration // when to renew
+	sent         time.Duration // when the last renewal was sent
+	lastAcked    time.Duration // when the last acknowledged renewal was sent
+	inFlight     bool
+	timeoutShift uint8         // how many times the renewal timeout has been doubled
+	attemptedAt  time.Duration // when the current attempt was made
+	repeats      uint8         // attempts made because the previous one got no response
+	retry        chan struct{} // buffer of one; signals that the current attempt will get no response
 
-	before, after *wait // in renewal's list of waits; nil when it is over
+	prevWait, nextWait *wait // links in renewal's list of waits; nil once the wait has ended
 }
 
-// newWait returns the wait of a request that began at some time, for beginRequest.
+// newWait returns a wait to pass to beginRequest. began is when the request started.
 func (r *renewal) newWait(request uint64, ttl, began time.Duration) *wait {
 	w, ok := r.freeWaits.Get().(*wait)
 	if !ok {
-		w = &wait{again: make(chan struct{}, 1)}
+		w = &wait{retry: make(chan struct{}, 1)}
 	}
-	*w = wait{request: request, ttl: ttl, next: began + ttl/3, since: began, asked: began, again: w.again}
+	*w = wait{request: request, ttl: ttl, next: began + ttl/3, lastAcked: began, attemptedAt: began, retry: w.retry}
 	return w
 }
 
-// beginAttempt records that a wait's acquisition is sent again. Its request id changes
+// beginAttempt records that a wait's acquisition is sent again. Its request ID changes
 // if the earlier request has ended.
 func (r *renewal) beginAttempt(w *wait, request uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	w.request, w.asked = request, r.now()
+	w.request, w.attemptedAt = request, r.now()
 	w.drain()
 }
 
@@ -58,9 +58,9 @@ func (r *renewal) lastRenewal(w *wait) time.Duration {
 
 // endWait stops renewing a wait. The caller must hold r.mu.
 func (r *renewal) endWait(w *wait) {
-	w.before.after, w.after.before = w.after, w.before
-	w.before, w.after = nil, nil
-	if !w.inFlight { // nobody else uses it: most are never renewed
+	w.prevWait.nextWait, w.nextWait.prevWait = w.nextWait, w.prevWait
+	w.prevWait, w.nextWait = nil, nil
+	if !w.inFlight { // safe to reuse, which is the common case: most waits are never renewed
 		w.drain()
 		r.freeWaits.Put(w)
 	}
@@ -69,47 +69,47 @@ func (r *renewal) endWait(w *wait) {
 // drain drops a signal that was meant for an earlier attempt.
 func (w *wait) drain() {
 	select {
-	case <-w.again:
+	case <-w.retry:
 	default:
 	}
 }
 
-// applyRenewal applies the answer to a renewal; nil for none. The caller must
-// hold renewal.mu.
+// applyRenewal applies a renewal response. r is nil if there was none. The caller must hold
+// renewal.mu.
 func (w *wait) applyRenewal(now time.Duration, request uint64, r *pb.KeepAliveResponse_Request) {
 	w.inFlight = false
-	if w.request != request || w.after == nil {
+	if w.request != request || w.nextWait == nil {
 		return
 	}
 	if r == nil {
-		// A server that is far away needs longer. It has renewed the wait all the
-		// same, and would for ever keep a grant that this client never hears of.
-		if w.next = now + retryAfter(w.ttl); w.pace() < 3*maxAttempt {
-			w.slack++
+		// A distant server needs a longer timeout. It may still have renewed the wait, and could
+		// otherwise keep alive forever a grant that this client never learns about.
+		if w.next = now + retryAfter(w.ttl); w.scaledTTL() < 3*maxAttempt {
+			w.timeoutShift++
 		}
 		return
 	}
-	w.next, w.since = w.sent+w.ttl/3, w.sent
+	w.next, w.lastAcked = w.sent+w.ttl/3, w.sent
 	if now-w.sent < w.ttl/3 {
-		w.slack = 0
+		w.timeoutShift = 0
 	}
 	if r.GetProblem() == nil && r.GetWaiting() && r.GetAttached() {
 		w.repeats = 0
 		return
 	}
-	// The request was granted, has ended, has not arrived, or waits without a
-	// call: another attempt finds out, unless the answer to this one is on its
-	// way. Each time that answer gets twice as long; otherwise it would never
-	// arrive where a round trip takes longer than a renewal.
-	if w.sent < w.asked || now < w.asked+min(20*time.Millisecond, w.ttl/8)<<w.repeats {
+	// The request was granted, has ended, has not arrived, or is queued with no call attached.
+	// Make another attempt to find out which, unless the current attempt's response may still
+	// be in flight. The time allowed for that response doubles with each attempt. Otherwise it
+	// would never arrive when an attempt takes longer than a renewal.
+	if w.sent < w.attemptedAt || now < w.attemptedAt+min(20*time.Millisecond, w.ttl/8)<<w.repeats {
 		return
 	}
 	if w.repeats < 8 { // 5 s
 		w.repeats++
 	}
-	signal(w.again)
+	signal(w.retry)
 }
 
-// pace is used as the TTL of a wait: an answer to a renewal may take a third of
-// it.
-func (w *wait) pace() time.Duration { return w.ttl << w.slack }
+// scaledTTL is the TTL from which a wait's renewal timeout is derived. The timeout is a
+// third of it.
+func (w *wait) scaledTTL() time.Duration { return w.ttl << w.timeoutShift }

@@ -7,8 +7,8 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// waiting returns a client whose time the test sets, and a wait of that client.
-func waiting(ttl time.Duration) (c *Client, w *wait, now *time.Duration) {
+// newTestWait returns a client whose clock the test controls, and a wait on that client.
+func newTestWait(ttl time.Duration) (c *Client, w *wait, now *time.Duration) {
 	now = new(time.Duration)
 	*now = time.Minute
 	c = newClient(WithTimeline(func() time.Duration { return *now }))
@@ -17,12 +17,12 @@ func waiting(ttl time.Duration) (c *Client, w *wait, now *time.Duration) {
 	return c, w, now
 }
 
-// TestAnAnswerFromFarAwayIsWaitedForLonger: the server may have acted although
-// its answer comes too late. A client so far away that every answer came too
-// late would renew, for ever, a grant that it does not know of.
-func TestAnAnswerFromFarAwayIsWaitedForLonger(t *testing.T) {
+// TestWaitRenewalTimeoutGrows checks that the timeout grows when responses arrive too late. The
+// server may still have renewed the wait, so a distant client could otherwise renew forever a
+// grant that it does not know about.
+func TestWaitRenewalTimeoutGrows(t *testing.T) {
 	const ttl = 900 * time.Millisecond
-	_, w, now := waiting(ttl)
+	_, w, now := newTestWait(ttl)
 	patience := func() time.Duration { return makeBatches(*now, nil, []*wait{w})[0].timeout }
 	if got := patience(); got != ttl/3 {
 		t.Errorf("at first %v", got)
@@ -53,27 +53,27 @@ func TestAnAnswerFromFarAwayIsWaitedForLonger(t *testing.T) {
 	}
 }
 
-// TestAnAttemptHasTimeForItsAnswer: a renewal may tell that the server waits
-// for another attempt. If the client gave an attempt up each time, it would
-// never be answered when an answer takes longer than a renewal.
-func TestAnAttemptHasTimeForItsAnswer(t *testing.T) {
+// TestAttemptGetsTimeForItsResponse checks that the client does not restart an attempt every
+// time a renewal suggests it. Otherwise an attempt that takes longer than a renewal would never
+// complete.
+func TestAttemptGetsTimeForItsResponse(t *testing.T) {
 	const ttl = 900 * time.Millisecond
-	c, w, now := waiting(ttl)
-	const there = 700 * time.Millisecond // there and back
+	c, w, now := newTestWait(ttl)
+	const there = 700 * time.Millisecond // round-trip time
 	attempts := 0
 	attempt := func() {
 		c.renewal.beginAttempt(w, 7)
 		attempts++
 	}
 	attempt()
-	for granted := w.asked + there; *now < granted; {
+	for granted := w.attemptedAt + there; *now < granted; {
 		w.sent = *now
-		*now += there / 5 // a renewal is answered sooner, as nothing is written to the log
+		*now += there / 5 // a renewal is faster, because it writes nothing to the log
 		w.applyRenewal(*now, 7, &pb.KeepAliveResponse_Request{})
 		select {
-		case <-w.again:
+		case <-w.retry:
 			attempt()
-			granted = w.asked + there
+			granted = w.attemptedAt + there
 		default:
 		}
 		if attempts > 10 {
@@ -89,8 +89,8 @@ func TestAnAttemptHasTimeForItsAnswer(t *testing.T) {
 	*now += time.Minute
 	w.applyRenewal(*now, 7, &pb.KeepAliveResponse_Request{})
 	select {
-	case <-w.again:
-		t.Error("asked again because of a renewal that is older than the attempt")
+	case <-w.retry:
+		t.Error("retried because of a renewal that is older than the attempt")
 	default:
 	}
 }

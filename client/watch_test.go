@@ -14,9 +14,9 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestAWatchBeginsWithItsLoop: what happens while the server that has said the present
-// revision is lost, and another one is asked, is not left out.
-func TestAWatchBeginsWithItsLoop(t *testing.T) {
+// TestWatchKeepsStartRevisionOnRetry checks that a watch misses no events if the server that
+// reported the current revision fails and the client has to retry.
+func TestWatchKeepsStartRevisionOnRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		other, tries := s.Client(t), 0
@@ -33,7 +33,7 @@ func TestAWatchBeginsWithItsLoop(t *testing.T) {
 			})))
 		for e, err := range c.Watch(t.Context(), "", 0) {
 			if err != nil || e.Name != "first" {
-				t.Errorf("it begins with %q, %v", e.Name, err)
+				t.Errorf("the first event is for %q, %v", e.Name, err)
 			}
 			break
 		}
