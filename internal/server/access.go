@@ -6,27 +6,27 @@ import (
 	"github.com/distlock/distlock/internal/auth"
 )
 
-// access is who may do what, and what is recorded of it.
+// access holds the access policy, the tokens and the audit log.
 type access struct {
-	policy atomic.Pointer[auth.Policy] // nil where everybody may do everything
+	policy atomic.Pointer[auth.Policy] // nil allows everything
 	tokens *auth.Tokens
 	audit  *auth.Audit
 }
 
-// open reads the files of the policy and the tokens, and returns all that is wrong.
-func (a *access) open(cfg *Config) (list []*reloaded, faults []error) {
+// open loads the policy and token files, checks the audit log path, and returns all errors.
+func (a *access) open(cfg *Config) (list []*reloadable, errs []error) {
 	if cfg.Policy != "" {
-		list = append(list, &reloaded{name: "policy", what: "the rules of the policy", files: []string{cfg.Policy}, read: func() error {
+		list = append(list, &reloadable{name: "policy", what: "policy", files: []string{cfg.Policy}, read: func() error {
 			p, err := auth.Load(cfg.Policy)
 			if err != nil {
-				return err // and the policy that there is stays: nil would allow everything
+				return err // keep the current policy, because nil would allow everything
 			}
 			a.policy.Store(p)
 			return nil
 		}})
 	}
 	if cfg.Tokens != "" {
-		list = append(list, &reloaded{name: "tokens", what: "the tokens", files: []string{cfg.Tokens}, read: func() error {
+		list = append(list, &reloadable{name: "tokens", what: "tokens", files: []string{cfg.Tokens}, read: func() error {
 			if a.tokens == nil {
 				var err error
 				a.tokens, err = auth.LoadTokens(cfg.Tokens, cfg.Clock)
@@ -37,13 +37,13 @@ func (a *access) open(cfg *Config) (list []*reloaded, faults []error) {
 	}
 	for _, r := range list {
 		if err := r.load(); err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 		}
 	}
 	if err := auth.CheckAudit(cfg.AuditLog); err != nil {
-		faults = append(faults, err)
+		errs = append(errs, err)
 	}
-	return list, faults
+	return list, errs
 }
 
 func (a *access) recordReload(name string, err error) {

@@ -29,17 +29,17 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// guarded is a server with a policy and tokens.
-type guarded struct {
+// authRig is a server with a policy and tokens.
+type authRig struct {
 	*rig
 	policy string
 	tokens map[string]string // by name
 }
 
-func startGuarded(t *testing.T, policy string, names ...string) *guarded {
+func startWithPolicy(t *testing.T, policy string, names ...string) *authRig {
 	t.Helper()
 	dir := t.TempDir()
-	g := &guarded{policy: filepath.Join(dir, "policy.yaml"), tokens: make(map[string]string)}
+	g := &authRig{policy: filepath.Join(dir, "policy.yaml"), tokens: make(map[string]string)}
 	var lines strings.Builder
 	for _, name := range names {
 		text, entry := auth.NewToken(name, time.Time{})
@@ -50,18 +50,18 @@ func startGuarded(t *testing.T, policy string, names ...string) *guarded {
 	if err := os.WriteFile(file, []byte(lines.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	g.write(t, policy)
+	g.writePolicy(t, policy)
 	g.rig = start(t, func(cfg *Config) {
 		cfg.InMemory, cfg.DataDir = false, filepath.Join(dir, "data")
 		cfg.Policy, cfg.Tokens, cfg.AuditLog = g.policy, file, filepath.Join(dir, "audit")
 		cfg.HTTPAddress, cfg.Pprof = "127.0.0.1:0", true
 	})
-	g.raised() // until then leases would belong to nobody
+	g.awaitNewestLevel() // at lower levels, leases have no principal
 	return g
 }
 
-// audited stops the server, and returns its audit.
-func (g *guarded) audited(t *testing.T) string {
+// stopAndReadAudit stops the server and returns its audit log.
+func (g *authRig) stopAndReadAudit(t *testing.T) string {
 	t.Helper()
 	g.stop()
 	text, err := os.ReadFile(filepath.Join(filepath.Dir(g.policy), "audit"))
@@ -71,15 +71,15 @@ func (g *guarded) audited(t *testing.T) string {
 	return string(text)
 }
 
-func (g *guarded) write(t *testing.T, policy string) {
+func (g *authRig) writePolicy(t *testing.T, policy string) {
 	t.Helper()
 	if err := os.WriteFile(g.policy, []byte(policy), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// as is a context of a principal: token:NAME, or anonymous.
-func (g *guarded) as(t *testing.T, principal string) context.Context {
+// as returns a context that authenticates as principal, which is token:NAME or anonymous.
+func (g *authRig) as(t *testing.T, principal string) context.Context {
 	ctx := soon(t)
 	if name, ok := strings.CutPrefix(principal, "token:"); ok {
 		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+g.tokens[name])
@@ -87,21 +87,21 @@ func (g *guarded) as(t *testing.T, principal string) context.Context {
 	return ctx
 }
 
-// ways are the ways in by which something can be asked, each with the verb that
-// it needs; they leave nothing behind that another call would meet.
-var ways = []struct {
+// entryPoints lists the ways to make a request, each with the verb that it requires. None of them
+// leaves state behind that would affect another call.
+var entryPoints = []struct {
 	name string
 	verb string
 	ask  func(ctx context.Context, r *rig, name string) error
 }{
 	{"Acquire", "acquire", func(ctx context.Context, r *rig, name string) error {
-		return r.takeAndGiveBack(ctx, name)
+		return r.acquireAndRelease(ctx, name)
 	}},
 	{"Acquire of two", "acquire", func(ctx context.Context, r *rig, name string) error {
-		return r.takeAndGiveBack(ctx, name, name+"/also")
+		return r.acquireAndRelease(ctx, name, name+"/also")
 	}},
 	{"Acquire on a stream", "acquire", func(ctx context.Context, r *rig, name string) error {
-		return r.streamed(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{
+		return r.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{
 			Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), RequestId: rand.Uint64N(1 << 60),
 		}}}, true)
 	}},
@@ -110,7 +110,7 @@ var ways = []struct {
 		return err
 	}},
 	{"SetMetadata on a stream", "acquire", func(ctx context.Context, r *rig, name string) error {
-		return r.streamed(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_SetMetadata{SetMetadata: &pb.SetMetadataRequest{Name: name, Token: 1 << 52}}}, false)
+		return r.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_SetMetadata{SetMetadata: &pb.SetMetadataRequest{Name: name, Token: 1 << 52}}}, false)
 	}},
 	{"Get", "read", func(ctx context.Context, r *rig, name string) error {
 		_, err := r.locks().Get(ctx, &pb.GetRequest{Name: name})
@@ -125,14 +125,14 @@ var ways = []struct {
 		return err
 	}},
 	{"CheckToken on a stream", "read", func(ctx context.Context, r *rig, name string) error {
-		return r.streamed(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: name, Token: 1}}}, false)
+		return r.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: name, Token: 1}}}, false)
 	}},
 	{"ForceRelease", "force", func(ctx context.Context, r *rig, name string) error {
 		_, err := r.locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: name})
 		return err
 	}},
 	{"ForceRelease on a stream", "force", func(ctx context.Context, r *rig, name string) error {
-		return r.streamed(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name}}}, false)
+		return r.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name}}}, false)
 	}},
 	{"the original's CreateLock", "declare", func(ctx context.Context, r *rig, name string) error {
 		_, err := r.original().CreateLock(ctx, &original.Lock{Key: name})
@@ -151,24 +151,24 @@ var ways = []struct {
 		return err
 	}},
 	{"Acquire by HTTP", "acquire", func(ctx context.Context, r *rig, name string) error {
-		got := r.askAs(ctx, "/v1/locks/acquire", fmt.Sprintf(`{"names":[%q],"ttl":"1m","requestId":"%d"}`, name, rand.Uint64N(1<<60)+1))
+		got := r.doHTTPAs(ctx, "/v1/locks/acquire", fmt.Sprintf(`{"names":[%q],"ttl":"1m","requestId":"%d"}`, name, rand.Uint64N(1<<60)+1))
 		if _, id, _ := strings.Cut(got.body, `"leaseId":`); got.code == http.StatusOK {
 			id, _, _ = strings.Cut(id, ",")
-			return r.askAs(ctx, "/v1/leases/revoke", `{"leaseId":`+id+`}`).err()
+			return r.doHTTPAs(ctx, "/v1/leases/revoke", `{"leaseId":`+id+`}`).err()
 		}
 		return got.err()
 	}},
 	{"Get by HTTP", "read", func(ctx context.Context, r *rig, name string) error {
-		return r.askAs(ctx, "/v1/locks/get?name="+url.QueryEscape(name), "").err()
+		return r.doHTTPAs(ctx, "/v1/locks/get?name="+url.QueryEscape(name), "").err()
 	}},
 	{"ForceRelease by HTTP", "force", func(ctx context.Context, r *rig, name string) error {
-		return r.askAs(ctx, "/v1/locks/force-release", fmt.Sprintf(`{"name":%q}`, name)).err()
+		return r.doHTTPAs(ctx, "/v1/locks/force-release", fmt.Sprintf(`{"name":%q}`, name)).err()
 	}},
 	{"Backup by HTTP", "admin", func(ctx context.Context, r *rig, _ string) error {
-		return r.askAs(ctx, "/v1/cluster/backup", "").err()
+		return r.doHTTPAs(ctx, "/v1/cluster/backup", "").err()
 	}},
 	{"profiles", "admin", func(ctx context.Context, r *rig, _ string) error {
-		return r.askAs(ctx, "/debug/pprof/cmdline", "").err()
+		return r.doHTTPAs(ctx, "/debug/pprof/cmdline", "").err()
 	}},
 	{"TransferLeadership", "admin", func(ctx context.Context, r *rig, _ string) error {
 		_, err := r.cluster().TransferLeadership(ctx, &pb.TransferLeadershipRequest{})
@@ -191,7 +191,7 @@ var ways = []struct {
 	}},
 }
 
-func (r *rig) takeAndGiveBack(ctx context.Context, names ...string) error {
+func (r *rig) acquireAndRelease(ctx context.Context, names ...string) error {
 	resp, err := r.locks().Acquire(ctx, &pb.AcquireRequest{Names: names, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 	if err != nil {
 		return err
@@ -200,17 +200,16 @@ func (r *rig) takeAndGiveBack(ctx context.Context, names ...string) error {
 	return err
 }
 
-// streamed makes one operation on a stream of its own, and gives back what that
-// has granted.
-func (r *rig) streamed(ctx context.Context, op *pb.Operation, giveBack bool) error {
+// streamOne runs one operation on a new stream. If release is set, it releases any resulting hold.
+func (r *rig) streamOne(ctx context.Context, op *pb.Operation, release bool) error {
 	s, err := pb.NewStreamServiceClient(r.conn).Multiplex(ctx)
 	if err != nil {
 		return err
 	}
 	defer s.CloseSend()
-	ask := func(op *pb.Operation) (*pb.Answer, error) {
+	send := func(op *pb.Operation) (*pb.Answer, error) {
 		if err := s.Send(&pb.MultiplexRequest{Operations: []*pb.Operation{op}}); err != nil && !errors.Is(err, io.EOF) {
-			return nil, err // EOF: Recv says why it has ended
+			return nil, err // after EOF, Recv returns the actual error
 		}
 		for {
 			resp, err := s.Recv()
@@ -222,31 +221,31 @@ func (r *rig) streamed(ctx context.Context, op *pb.Operation, giveBack bool) err
 			}
 		}
 	}
-	a, err := ask(op)
+	a, err := send(op)
 	if err != nil {
 		return err
 	}
 	if f := a.GetFailure(); f != nil {
 		return status.Error(codes.Code(f.GetCode()), f.GetMessage())
 	}
-	if hold := a.GetAcquire().GetHold(); giveBack && hold != nil {
-		_, err = ask(&pb.Operation{Id: 2, Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{LeaseId: hold.GetLeaseId(), Token: hold.GetToken()}}})
+	if hold := a.GetAcquire().GetHold(); release && hold != nil {
+		_, err = send(&pb.Operation{Id: 2, Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{LeaseId: hold.GetLeaseId(), Token: hold.GetToken()}}})
 	}
 	return err
 }
 
-// TestEveryWayIn: for random policies, every way to ask is refused exactly where
-// a naive reading of the policy's file says so.
-func TestEveryWayIn(t *testing.T) {
+// TestEveryEntryPointEnforcesPolicy checks, for random policies, that every entry point denies
+// exactly the requests that a naive reading of the policy denies.
+func TestEveryEntryPointEnforcesPolicy(t *testing.T) {
 	for seed := range explore.Seeds(t, 2) {
-		synctest.Test(t, func(t *testing.T) { everyWayIn(t, rand.New(rand.NewPCG(seed, 2))) })
+		synctest.Test(t, func(t *testing.T) { checkEntryPoints(t, rand.New(rand.NewPCG(seed, 2))) })
 	}
 }
 
-func everyWayIn(t *testing.T, random *rand.Rand) {
+func checkEntryPoints(t *testing.T, random *rand.Rand) {
 	names := []string{"a", "a/", "a/b", "ab", "b"}
 	principals := []string{"token:ann", "token:bob", "anonymous"}
-	g := startGuarded(t, "roles: {}\nbindings: []\n", "ann", "bob")
+	g := startWithPolicy(t, "roles: {}\nbindings: []\n", "ann", "bob")
 	verbs := []string{"acquire", "read", "watch", "force", "declare", "admin"}
 	type rule struct {
 		name   string
@@ -285,7 +284,7 @@ func everyWayIn(t *testing.T, random *rand.Rand) {
 			fmt.Fprintf(&bindings, "  - {role: r%d, principals: [%q]}\n", r, who)
 		}
 		text := "roles:\n" + roles.String() + "bindings:\n" + bindings.String()
-		g.write(t, text)
+		g.writePolicy(t, text)
 		g.Reload()
 		may := func(who, verb, name string) bool {
 			return slices.ContainsFunc(rules[who], func(r rule) bool {
@@ -299,7 +298,7 @@ func everyWayIn(t *testing.T, random *rand.Rand) {
 			})
 		}
 		for _, who := range principals {
-			for _, way := range ways {
+			for _, way := range entryPoints {
 				name := names[random.IntN(len(names))]
 				asked := []string{name}
 				if way.name == "Acquire of two" {
@@ -314,23 +313,23 @@ func everyWayIn(t *testing.T, random *rand.Rand) {
 				}
 				err := way.ask(g.as(t, who), g.rig, name)
 				if got := status.Code(err) != codes.PermissionDenied; got != want {
-					t.Fatalf("policy %d: %s asks %s of %q: %v; want it allowed: %v\n%s", n, who, way.name, name, err, want, text)
+					t.Fatalf("policy %d: %s calls %s on %q: %v; want allowed: %v\n%s", n, who, way.name, name, err, want, text)
 				}
 				if err != nil && !want && !strings.Contains(err.Error(), who) {
-					t.Errorf("the refusal does not name %s: %v", who, err)
+					t.Errorf("the error does not name %s: %v", who, err)
 				}
 			}
-			// Lists show what may be read, and are refused where that is nothing.
+			// List returns only readable locks, and is denied only if nothing is readable.
 			for _, k := range names {
 				g.original().CreateLock(g.as(t, who), &original.Lock{Key: k})
 			}
 			resp, err := g.locks().List(g.as(t, who), &pb.ListRequest{})
 			if status.Code(err) == codes.PermissionDenied && slices.ContainsFunc(names, func(k string) bool { return may(who, "read", k) }) {
-				t.Fatalf("policy %d: %s may list nothing: %v\n%s", n, who, err, text)
+				t.Fatalf("policy %d: List was denied to %s: %v\n%s", n, who, err, text)
 			}
 			for _, k := range resp.GetLocks() {
 				if !may(who, "read", k.GetName()) {
-					t.Fatalf("policy %d: %s is listed %q\n%s", n, who, k.GetName(), text)
+					t.Fatalf("policy %d: List by %s returned %q\n%s", n, who, k.GetName(), text)
 				}
 			}
 		}
@@ -347,31 +346,31 @@ bindings:
   - {role: operator, principals: ["token:op"]}
 `
 
-// TestWhatMayNotBeReadIsHidden: in refusals, timeouts, deadlocks and listings.
-func TestWhatMayNotBeReadIsHidden(t *testing.T) {
+// TestUnreadableLocksAreRedacted checks that errors and listings hide what the caller may not read.
+func TestUnreadableLocksAreRedacted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "bob", "op")
+		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
 		ann, bob, op := g.as(t, "token:ann"), g.as(t, "token:bob"), g.as(t, "token:op")
 		ttl := durationpb.New(time.Minute)
 		held, err := g.locks().Acquire(bob, &pb.AcquireRequest{Names: []string{"b/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: ttl, Owner: "bob's secret", Metadata: map[string]string{"k": "bob's secret"}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		tells := func(what string, err error) {
+		checkRedacted := func(what string, err error) {
 			t.Helper()
 			if err == nil {
 				t.Errorf("%s: no error", what)
 				return
 			}
 			if text := fmt.Sprint(err, status.Convert(err).Details()); strings.Contains(text, "secret") {
-				t.Errorf("%s tells %s", what, text)
+				t.Errorf("%s reveals %s", what, text)
 			}
 		}
 		_, err = g.locks().Acquire(ann, &pb.AcquireRequest{Names: []string{"b/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: ttl})
-		tells("a refusal", err)
+		checkRedacted("a refusal", err)
 		_, err = g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{"b/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: ttl})
 		if text := fmt.Sprint(status.Convert(err).Details()); !strings.Contains(text, "secret") {
-			t.Errorf("an operator is told %v", text)
+			t.Errorf("the operator got %v", text)
 		}
 		id := held.GetHold().GetLeaseId()
 		if _, err := g.leases().Get(ann, &pb.GetLeaseRequest{LeaseId: id}); status.Code(err) != codes.NotFound {
@@ -389,12 +388,12 @@ func TestWhatMayNotBeReadIsHidden(t *testing.T) {
 	})
 }
 
-// TestWhatBelongsToWhom: nobody renews, releases, revokes or abandons another's,
-// except whoever may break it.
-func TestWhatBelongsToWhom(t *testing.T) {
+// TestOnlyOwnerOrOperatorEndsHold checks that a principal cannot renew, release or revoke another
+// principal's hold, and that an operator with the force verb can end it.
+func TestOnlyOwnerOrOperatorEndsHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "bob", "op")
-		take := func(who string) *pb.Hold {
+		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
+		acquire := func(who string) *pb.Hold {
 			t.Helper()
 			resp, err := g.locks().Acquire(g.as(t, who), &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), RequestId: rand.Uint64N(1<<60) + 1})
 			if err != nil {
@@ -423,12 +422,12 @@ func TestWhatBelongsToWhom(t *testing.T) {
 				return err
 			}},
 		} {
-			h := take("token:ann")
+			h := acquire("token:ann")
 			if err := row.ask(g.as(t, "token:bob"), h); status.Code(err) != codes.PermissionDenied {
 				t.Errorf("bob: %s: %v", row.name, err)
 			}
 			want := codes.PermissionDenied
-			if row.name == "Release by token" { // who may not read is not told that somebody holds it
+			if row.name == "Release by token" { // a caller without read access must not learn that the lock is held
 				want = codes.FailedPrecondition
 			}
 			if err := row.ask(g.as(t, "anonymous"), h); status.Code(err) != want {
@@ -446,8 +445,8 @@ func TestWhatBelongsToWhom(t *testing.T) {
 				t.Errorf("an operator: %s: %v", row.name, err)
 			}
 		}
-		// What is denied, and what an operator does to others, is recorded.
-		text := g.audited(t)
+		// Denials, and an operator's actions on other principals' holds, are audited.
+		text := g.stopAndReadAudit(t)
 		for _, want := range []string{`"principal":"token:bob"`, `"reason":"NOT_OWNER"`, `"outcome":"denied"`, `"principal":"token:op","verb":"force","name":"a/x","names":["a/x"],"outcome":"done"`} {
 			if !strings.Contains(text, want) {
 				t.Errorf("the audit has no %s:\n%s", want, text)
@@ -456,70 +455,70 @@ func TestWhatBelongsToWhom(t *testing.T) {
 	})
 }
 
-// TestAPolicyThatIsWrong refuses the start; at a reload the old one stays.
-func TestAPolicyThatIsWrong(t *testing.T) {
+// TestInvalidPolicy checks that an invalid policy fails startup, and that a reload keeps the old one.
+func TestInvalidPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "bob", "op")
-		g.write(t, "roles: nonsense\n")
+		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
+		g.writePolicy(t, "roles: nonsense\n")
 		g.Reload()
-		if err := g.takeAndGiveBack(g.as(t, "token:ann"), "a/x"); err != nil {
-			t.Errorf("what was allowed: %v", err)
+		if err := g.acquireAndRelease(g.as(t, "token:ann"), "a/x"); err != nil {
+			t.Errorf("previously allowed request: %v", err)
 		}
-		if err := g.takeAndGiveBack(g.as(t, "token:ann"), "c"); status.Code(err) != codes.PermissionDenied {
-			t.Errorf("what was not: %v", err)
+		if err := g.acquireAndRelease(g.as(t, "token:ann"), "c"); status.Code(err) != codes.PermissionDenied {
+			t.Errorf("previously denied request: %v", err)
 		}
 		cfg := inMemory()
 		cfg.Policy = g.policy
 		if _, err := New(cfg); err == nil || !strings.Contains(err.Error(), g.policy) {
-			t.Errorf("a start: %v", err)
+			t.Errorf("startup: %v", err)
 		}
 		if err := os.Remove(g.policy); err != nil {
 			t.Fatal(err)
 		}
 		g.Reload()
-		if err := g.takeAndGiveBack(g.as(t, "token:ann"), "c"); status.Code(err) != codes.PermissionDenied {
+		if err := g.acquireAndRelease(g.as(t, "token:ann"), "c"); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("without the file: %v", err)
 		}
 	})
 }
 
-// TestTokensThatAreWrong: an unknown token is refused, and is not anonymous. Other schemes
-// are ignored.
-func TestTokensThatAreWrong(t *testing.T) {
+// TestInvalidTokens checks that an unknown token is rejected rather than treated as anonymous, and
+// that other authorization schemes are ignored.
+func TestInvalidTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles+"  - {role: a, principals: [anonymous]}\n", "ann")
-		if err := g.takeAndGiveBack(g.as(t, "anonymous"), "a/x"); err != nil {
+		g := startWithPolicy(t, twoRoles+"  - {role: a, principals: [anonymous]}\n", "ann")
+		if err := g.acquireAndRelease(g.as(t, "anonymous"), "a/x"); err != nil {
 			t.Fatal(err)
 		}
-		if err := g.takeAndGiveBack(metadata.AppendToOutgoingContext(soon(t), "authorization", "Basic YTpi"), "a/x"); err != nil {
+		if err := g.acquireAndRelease(metadata.AppendToOutgoingContext(soon(t), "authorization", "Basic YTpi"), "a/x"); err != nil {
 			t.Error(err)
 		}
 		for _, header := range []string{"Bearer dlk_unknown", "Bearer ", "x", ""} {
 			ctx := metadata.AppendToOutgoingContext(soon(t), "authorization", header)
-			err := g.takeAndGiveBack(ctx, "a/x")
+			err := g.acquireAndRelease(ctx, "a/x")
 			if status.Code(err) != codes.Unauthenticated || strings.Contains(fmt.Sprint(err), "dlk_") {
 				t.Errorf("%q: %v", header, err)
 			}
-			if err := g.streamed(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: "a/x", Token: 1}}}, false); status.Code(err) != codes.Unauthenticated {
+			if err := g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: "a/x", Token: 1}}}, false); status.Code(err) != codes.Unauthenticated {
 				t.Errorf("%q on a stream: %v", header, err)
 			}
 		}
 		if resp, err := healthpb.NewHealthClient(g.conn).Check(metadata.AppendToOutgoingContext(soon(t), "authorization", "Bearer x"), &healthpb.HealthCheckRequest{}); err != nil || resp.GetStatus() != healthpb.HealthCheckResponse_SERVING {
-			t.Errorf("health is for everybody: %v, %v", resp, err)
+			t.Errorf("health check with an invalid token: %v, %v", resp, err)
 		}
-		// Nobody says who they are by what members say to each other.
+		// A client cannot claim an identity with the metadata that members use among themselves.
 		ctx := metadata.AppendToOutgoingContext(soon(t), "distlock-principal", "token:op")
-		if err := g.takeAndGiveBack(ctx, "c"); status.Code(err) != codes.PermissionDenied {
+		if err := g.acquireAndRelease(ctx, "c"); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("with a member's metadata: %v", err)
 		}
 	})
 }
 
-// TestAWatchIsJudgedAgain when the policy changes, and shows only what may be
-// watched.
-func TestAWatchIsJudgedAgain(t *testing.T) {
+// TestWatchIsReauthorized checks that a watch shows only permitted locks, and is authorized again
+// when the policy changes.
+func TestWatchIsReauthorized(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "bob", "op")
+		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
 		w, err := g.locks().Watch(g.as(t, "token:ann"), &pb.WatchRequest{})
 		if err == nil {
 			_, err = w.Recv()
@@ -529,7 +528,7 @@ func TestAWatchIsJudgedAgain(t *testing.T) {
 		}
 		op := g.as(t, "token:op")
 		for _, name := range []string{"b/x", "c", "a/x"} {
-			if err := g.takeAndGiveBack(op, name); err != nil {
+			if err := g.acquireAndRelease(op, name); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -545,7 +544,7 @@ func TestAWatchIsJudgedAgain(t *testing.T) {
 				seen = true
 			}
 		}
-		g.write(t, strings.ReplaceAll(twoRoles, "token:ann", "token:other"))
+		g.writePolicy(t, strings.ReplaceAll(twoRoles, "token:ann", "token:other"))
 		g.Reload()
 		resp, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 		if err != nil {
@@ -568,11 +567,10 @@ func TestAWatchIsJudgedAgain(t *testing.T) {
 	})
 }
 
-// TestCaps: what one principal may ask for is bounded, and what keeps and gives
-// back is not.
+// TestCaps checks that a principal's requests are capped, except for renewals and releases.
 func TestCaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles+"caps:\n  - {principals: [\"token:ann\"], max-ttl: 10s, max-lock-delay: 1s, requests-per-second: 5}\n", "ann", "bob", "op")
+		g := startWithPolicy(t, twoRoles+"caps:\n  - {principals: [\"token:ann\"], max-ttl: 10s, max-lock-delay: 1s, requests-per-second: 5}\n", "ann", "bob", "op")
 		ask := func(who string, ttl, delay time.Duration) (*pb.Hold, error) {
 			resp, err := g.locks().Acquire(g.as(t, who), &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_SHARED, Ttl: durationpb.New(ttl), LockDelay: durationpb.New(delay)})
 			return resp.GetHold(), err
@@ -597,7 +595,7 @@ func TestCaps(t *testing.T) {
 			}
 		}
 		if refused == 0 || held == nil {
-			t.Fatalf("%d of 50 were refused", refused)
+			t.Fatalf("%d of 50 were rejected", refused)
 		}
 		if _, err := g.leases().KeepAlive(g.as(t, "token:ann"), &pb.KeepAliveRequest{LeaseIds: []uint64{held.GetLeaseId()}}); err != nil {
 			t.Errorf("a renewal: %v", err)
@@ -613,12 +611,11 @@ func TestCaps(t *testing.T) {
 	})
 }
 
-// TestCapsOnWhatIsThereAtOnce: leases and waiting requests are counted for each
-// principal, exactly, also when they are asked for at once; what has ended
-// makes room.
-func TestCapsOnWhatIsThereAtOnce(t *testing.T) {
+// TestLeaseAndWaiterCaps checks that leases and waiters are counted exactly per principal, even for
+// concurrent requests, and that ended ones stop counting.
+func TestLeaseAndWaiterCaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles+"caps:\n  - {principals: [\"token:ann\"], max-leases: 3, max-waiters: 1}\n", "ann", "bob", "op")
+		g := startWithPolicy(t, twoRoles+"caps:\n  - {principals: [\"token:ann\"], max-leases: 3, max-waiters: 1}\n", "ann", "bob", "op")
 		ask := func(ctx context.Context, name string) (*pb.Hold, error) {
 			resp, err := g.locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), Wait: durationpb.New(time.Minute)})
 			return resp.GetHold(), err
@@ -657,7 +654,7 @@ func TestCapsOnWhatIsThereAtOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// One waits, another may not, and one that need not wait may.
+		// One request may wait and a second may not, but one that need not wait succeeds.
 		ctx, cancel := context.WithCancel(g.as(t, "token:ann"))
 		waits := make(chan error, 1)
 		go func() { _, err := ask(ctx, "a/of bob"); waits <- err }()
@@ -671,10 +668,10 @@ func TestCapsOnWhatIsThereAtOnce(t *testing.T) {
 			}
 		}
 		if _, err := ask(g.as(t, "token:ann"), "a/of bob"); status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "1 waiters at once") {
-			t.Errorf("a second that waits: %v", err)
+			t.Errorf("a second waiter: %v", err)
 		}
 		if _, err := ask(g.as(t, "token:ann"), "a/free"); err != nil {
-			t.Errorf("one that need not wait: %v", err)
+			t.Errorf("a request that need not wait: %v", err)
 		}
 		cancel()
 		if err := <-waits; status.Code(err) != codes.Canceled {
@@ -683,14 +680,14 @@ func TestCapsOnWhatIsThereAtOnce(t *testing.T) {
 	})
 }
 
-// TestARepeatIsNotJudgedAnew: a request that waits or holds is answered as what it is
-// when its client repeats it, whatever was taken from the client since. Nothing else is.
-func TestARepeatIsNotJudgedAnew(t *testing.T) {
+// TestRetryIsNotReauthorized checks that a retry of a waiting or granted request still succeeds
+// after the client's permissions or caps were reduced. Other requests get no such exemption.
+func TestRetryIsNotReauthorized(t *testing.T) {
 	const roles = "roles:\n  a: {rules: [{prefix: \"\", allow: [acquire]}]}\nbindings:\n  - {role: operator, principals: [anonymous]}\n"
 	const before = roles + "  - {role: a, principals: [\"token:ann\", \"token:bob\"]}\n"
 	for what, c := range map[string]struct {
 		policy string
-		code   codes.Code // of what is new
+		code   codes.Code // expected for new requests
 	}{
 		"a right was removed":      {roles, codes.PermissionDenied},
 		"max-ttl was lowered":      {before + "caps: [{principals: [\"token:*\"], max-ttl: 1s}]\n", codes.InvalidArgument},
@@ -698,7 +695,7 @@ func TestARepeatIsNotJudgedAnew(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := startGuarded(t, before, "ann", "bob")
+				g := startWithPolicy(t, before, "ann", "bob")
 				ask := func(who, name string, id uint64, attempt uint32) (*pb.Hold, error) {
 					resp, err := g.locks().Acquire(g.as(t, who), &pb.AcquireRequest{
 						Names: []string{name}, Ttl: durationpb.New(time.Minute), RequestId: id, Attempt: attempt, WaitForever: true,
@@ -716,20 +713,20 @@ func TestARepeatIsNotJudgedAnew(t *testing.T) {
 				first := g.queue(g.as(t, "token:ann"), g.locks(), &pb.AcquireRequest{
 					Names: []string{"x"}, Ttl: durationpb.New(time.Minute), RequestId: 7, Attempt: 1, WaitForever: true,
 				})
-				g.write(t, c.policy)
+				g.writePolicy(t, c.policy)
 				g.Reload()
-				second := make(chan answer, 1)
+				second := make(chan acquireResult, 1)
 				go func() {
 					h, err := ask("token:ann", "x", 7, 2)
-					second <- answer{h, err}
+					second <- acquireResult{h, err}
 				}()
 				select {
-				case a := <-first: // superseded: the repeat waits in its place
+				case a := <-first: // superseded: the retry takes over its queue position
 					if status.Code(a.err) != codes.Aborted {
 						t.Fatal(a.err)
 					}
 				case a := <-second:
-					t.Fatalf("the repeat of what waits: %v", a.err)
+					t.Fatalf("retry of a waiting request: %v", a.err)
 				}
 				if _, err := g.locks().Release(g.as(t, "anonymous"), &pb.ReleaseRequest{LeaseId: held.GetLeaseId(), Token: held.GetToken()}); err != nil {
 					t.Fatal(err)
@@ -740,19 +737,19 @@ func TestARepeatIsNotJudgedAnew(t *testing.T) {
 				}
 				for i := range uint32(5) {
 					if h, err := ask("token:ann", "x", 7, 3+i); err != nil || h.GetToken() != granted.grant.GetToken() {
-						t.Fatalf("the repeat of what holds: %v, %v", h, err)
+						t.Fatalf("retry of a granted request: %v, %v", h, err)
 					}
 				}
 				if c.code == codes.OK {
 					return
 				}
 				for what, ask := range map[string]func() (*pb.Hold, error){
-					"of another principal": func() (*pb.Hold, error) { return ask("token:bob", "x", 7, 9) },
-					"of what has ended":    func() (*pb.Hold, error) { return ask("token:ann", "ended", 5, 2) },
+					"by another principal": func() (*pb.Hold, error) { return ask("token:bob", "x", 7, 9) },
+					"of an ended request":  func() (*pb.Hold, error) { return ask("token:ann", "ended", 5, 2) },
 					"with another lock":    func() (*pb.Hold, error) { return ask("token:ann", "y", 7, 9) },
 				} {
 					if _, err := ask(); status.Code(err) != c.code {
-						t.Errorf("a repeat %s: %v, want %v", what, err, c.code)
+						t.Errorf("retry %s: %v, want %v", what, err, c.code)
 					}
 				}
 			})
@@ -760,11 +757,11 @@ func TestARepeatIsNotJudgedAnew(t *testing.T) {
 	}
 }
 
-// TestForceIsForAllOfAHold: whoever may break one of its locks and not the other
-// breaks neither.
-func TestForceIsForAllOfAHold(t *testing.T) {
+// TestForceRequiresAllLocksOfHold checks that a caller who may break only one of a hold's locks
+// breaks none of them.
+func TestForceRequiresAllLocksOfHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, "roles:\n  oncall: {rules: [{prefix: \"a/\", allow: [read, force, declare]}]}\n"+
+		g := startWithPolicy(t, "roles:\n  oncall: {rules: [{prefix: \"a/\", allow: [read, force, declare]}]}\n"+
 			"bindings:\n  - {role: oncall, principals: [\"token:oncall\"]}\n  - {role: operator, principals: [\"token:op\"]}\n", "oncall", "op")
 		oncall, op := g.as(t, "token:oncall"), g.as(t, "token:op")
 		if _, err := g.original().CreateLock(op, &original.Lock{Key: "a/x"}); err != nil {
@@ -780,7 +777,7 @@ func TestForceIsForAllOfAHold(t *testing.T) {
 				return err
 			},
 			"ForceRelease on a stream": func() error {
-				return g.streamed(oncall, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: "a/x"}}}, false)
+				return g.streamOne(oncall, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: "a/x"}}}, false)
 			},
 			"Revoke": func() error {
 				_, err := g.leases().Revoke(oncall, &pb.RevokeRequest{LeaseId: resp.GetHold().GetLeaseId()})
@@ -797,16 +794,16 @@ func TestForceIsForAllOfAHold(t *testing.T) {
 		}
 		check, err := g.locks().CheckToken(op, &pb.CheckTokenRequest{Name: "secrets", Token: resp.GetHold().GetToken()})
 		if err != nil || !check.GetLive() {
-			t.Errorf("the lock that nobody may break is gone: %v, %v", check, err)
+			t.Errorf("the protected lock was released: %v, %v", check, err)
 		}
 	})
 }
 
-// TestPagesTellNoHiddenNames: a list shows all that may be read, and where its
-// next page begins tells nothing else.
-func TestPagesTellNoHiddenNames(t *testing.T) {
+// TestPageTokensHideUnreadableNames checks that a paged listing returns every readable lock, and
+// that its page tokens reveal no other names.
+func TestPageTokensHideUnreadableNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "bob", "op")
+		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
 		op := g.as(t, "token:op")
 		var want []string
 		for _, name := range []string{"a", "a/1", "a/2", "a/3", "aa-secret", "b/secret", "b/secret2", "secret", "zz-secret"} {
@@ -843,13 +840,13 @@ func TestPagesTellNoHiddenNames(t *testing.T) {
 	})
 }
 
-// TestStrangersLearnNothing of locks that they may neither read nor take: not
-// whether they are held, by which token, or who has ended what.
-func TestStrangersLearnNothing(t *testing.T) {
+// TestUnauthorizedCallerLearnsNothing checks that a caller who may neither read nor acquire a lock
+// cannot find out whether it is held, with which token, or who ended a hold.
+func TestUnauthorizedCallerLearnsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "op")
+		g := startWithPolicy(t, twoRoles, "ann", "op")
 		op, nobody := g.as(t, "token:op"), g.as(t, "anonymous")
-		take := func(name string) *pb.Hold {
+		acquire := func(name string) *pb.Hold {
 			t.Helper()
 			resp, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 			if err != nil {
@@ -860,13 +857,13 @@ func TestStrangersLearnNothing(t *testing.T) {
 		if _, err := g.original().CreateLock(op, &original.Lock{Key: "c/declared"}); err != nil {
 			t.Fatal(err)
 		}
-		take("c/held")
-		gone := take("c/gone")
+		acquire("c/held")
+		gone := acquire("c/gone")
 		if _, err := g.locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: "c/gone", By: "HR"}); err != nil {
 			t.Fatal(err)
 		}
-		// told is what a refusal says, without what the caller has said himself.
-		told := func(err error, own ...string) string {
+		// errorText returns an error's text and details, without the values that the caller sent.
+		errorText := func(err error, own ...string) string {
 			text := fmt.Sprint(err, status.Convert(err).Details())
 			for _, word := range own {
 				text = strings.ReplaceAll(text, word, "…")
@@ -875,27 +872,27 @@ func TestStrangersLearnNothing(t *testing.T) {
 		}
 		release := func(name string, lease, token uint64) string {
 			_, err := g.locks().Release(nobody, &pb.ReleaseRequest{Name: name, LeaseId: lease, Token: token})
-			return told(err, name, fmt.Sprint("token ", token), fmt.Sprint("token:", token), fmt.Sprint("lease_id:", lease))
+			return errorText(err, name, fmt.Sprint("token ", token), fmt.Sprint("token:", token), fmt.Sprint("lease_id:", lease))
 		}
 		if a, b := release("c/held", 0, 1), release("c/none", 0, 99); a != b {
-			t.Errorf("a release tells a lock that is held from one that is not:\n%s\n%s", a, b)
+			t.Errorf("Release distinguishes a held lock from a free one:\n%s\n%s", a, b)
 		}
-		clean := take("c/clean")
+		clean := acquire("c/clean")
 		if _, err := g.locks().Release(op, &pb.ReleaseRequest{LeaseId: clean.GetLeaseId(), Token: clean.GetToken()}); err != nil {
 			t.Fatal(err)
 		}
 		if a, b := release("c/clean", 0, uint64(clean.GetToken())), release("c/none", 0, 99); a != b {
-			t.Errorf("a release tells a lock that was held from one that was not:\n%s\n%s", a, b)
+			t.Errorf("Release distinguishes a previously held lock from an unknown one:\n%s\n%s", a, b)
 		}
 		if text := release("x", gone.GetLeaseId(), gone.GetToken()); strings.Contains(text, "HR") || strings.Contains(text, "gone") {
-			t.Errorf("a release tells %s", text)
+			t.Errorf("Release reveals %s", text)
 		}
 		kept, err := g.leases().KeepAlive(nobody, &pb.KeepAliveRequest{LeaseIds: []uint64{gone.GetLeaseId(), 12345}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if a, b := kept.GetResults()[0].GetProblem(), kept.GetResults()[1].GetProblem(); a.GetReason() != b.GetReason() || strings.Contains(fmt.Sprint(a), "HR") {
-			t.Errorf("a renewal tells a lease that there was from one that there was not: %v, %v", a, b)
+			t.Errorf("KeepAlive distinguishes an ended lease from an unknown one: %v, %v", a, b)
 		}
 		for _, ask := range []func(string) error{
 			func(name string) error {
@@ -907,20 +904,20 @@ func TestStrangersLearnNothing(t *testing.T) {
 				return err
 			},
 		} {
-			if a, b := told(ask("c/declared"), "c/declared"), told(ask("c/none"), "c/none"); a != b {
-				t.Errorf("the original's protocol tells a declared lock from one that is not:\n%s\n%s", a, b)
+			if a, b := errorText(ask("c/declared"), "c/declared"), errorText(ask("c/none"), "c/none"); a != b {
+				t.Errorf("the original protocol distinguishes a declared lock from an unknown one:\n%s\n%s", a, b)
 			}
 		}
 	})
 }
 
-// TestTheAuditHasEveryBreak, once, by whichever way it comes, and nothing that
-// was no break. The client and the command line use streams.
-func TestTheAuditHasEveryBreak(t *testing.T) {
+// TestEveryBreakIsAuditedOnce checks that each way of breaking a lock adds one audit entry, and that
+// other calls add none. It includes streams, which the Go client and the CLI use.
+func TestEveryBreakIsAuditedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "op")
+		g := startWithPolicy(t, twoRoles, "ann", "op")
 		ann, op := g.as(t, "token:ann"), g.as(t, "token:op")
-		take := func(name string) *pb.Hold {
+		acquire := func(name string) *pb.Hold {
 			t.Helper()
 			resp, err := g.locks().Acquire(ann, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), LockDelay: durationpb.New(time.Minute)})
 			if err != nil {
@@ -946,47 +943,48 @@ func TestTheAuditHasEveryBreak(t *testing.T) {
 				return err
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				return g.streamed(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name, By: "ticket 1"}}}, false)
+				return g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name, By: "ticket 1"}}}, false)
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				return g.streamed(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: h.GetLeaseId()}}}, false)
+				return g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: h.GetLeaseId()}}}, false)
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				return g.streamed(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{Name: name, Token: h.GetToken()}}}, false)
+				return g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{Name: name, Token: h.GetToken()}}}, false)
 			},
 		}
 		for i, ask := range breaks {
 			name := fmt.Sprint("a/", i)
-			h := take(name)
+			h := acquire(name)
 			if err := ask(op, h, name); err != nil {
 				t.Fatalf("%d: %v", i, err)
 			}
-			// It is a loss: the lock-delay begins.
+			// A break counts as a loss, so the lock-delay starts.
 			if _, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)}); status.Code(err) != codes.Aborted {
 				t.Errorf("%d: the lock has no delay: %v", i, err)
 			}
-			// Once more, there is nothing to break; and what is one's own is no break.
+			// Neither of these is a break: the hold has already ended, or belongs to the caller.
 			ask(op, h, name)
-			ask(ann, take(name+"/own"), name+"/own")
+			ask(ann, acquire(name+"/own"), name+"/own")
 		}
-		// So has a recall: the hold ends by it, sooner or later.
-		take("a/recalled")
+		// A recall is audited too, because it eventually ends the hold.
+		acquire("a/recalled")
 		for _, who := range []context.Context{ann, op} {
 			if _, err := g.locks().Recall(who, &pb.RecallRequest{Name: "a/recalled", Within: durationpb.New(time.Minute)}); err != nil {
 				t.Errorf("a recall: %v", err)
 			}
 		}
-		text := g.audited(t)
+		text := g.stopAndReadAudit(t)
 		if n := strings.Count(text, `"principal":"token:op","verb":"force"`); n != len(breaks)+1 || strings.Count(text, `"outcome":"done"`) != n || !strings.Contains(text, `"note":"ticket 1"`) {
 			t.Errorf("%d breaks, want %d:\n%s", n, len(breaks)+1, text)
 		}
 	})
 }
 
-// TestTheAuditHasAWaitThatWasEnded by somebody else, and who waited hears by whom.
-func TestTheAuditHasAWaitThatWasEnded(t *testing.T) {
+// TestForcedAbandonIsAudited checks that ending another principal's wait is audited, and that the
+// waiter learns who ended it.
+func TestForcedAbandonIsAudited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, `
+		g := startWithPolicy(t, `
 roles:
   waits: {rules: [{prefix: "", allow: [acquire]}]}
   breaks: {rules: [{prefix: "", allow: [force]}]}
@@ -1005,31 +1003,32 @@ bindings:
 		for _, abandon := range []func(ctx context.Context, r *pb.AbandonRequest) error{
 			func(ctx context.Context, r *pb.AbandonRequest) error { _, err := g.locks().Abandon(ctx, r); return err },
 			func(ctx context.Context, r *pb.AbandonRequest) error {
-				return g.streamed(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Abandon{Abandon: r}}, false)
+				return g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Abandon{Abandon: r}}, false)
 			},
 		} {
-			for who, told := range map[string]string{"token:oncall": "ended by token:oncall", "token:ann": "the request has ended"} {
+			for who, want := range map[string]string{"token:oncall": "ended by token:oncall", "token:ann": "the request has ended"} {
 				id++
 				waits := g.queue(ann, g.locks(), &pb.AcquireRequest{Names: []string{"x"}, LeaseId: lease.GetLeaseId(), RequestId: id, Attempt: 1, WaitForever: true})
 				if err := abandon(g.as(t, who), &pb.AbandonRequest{LeaseId: lease.GetLeaseId(), RequestId: id}); err != nil {
 					t.Fatal(err)
 				}
-				if a := <-waits; a.err == nil || !strings.Contains(a.err.Error(), told) {
+				if a := <-waits; a.err == nil || !strings.Contains(a.err.Error(), want) {
 					t.Errorf("%s ends the wait: %v", who, a.err)
 				}
 			}
 		}
-		text := g.audited(t)
+		text := g.stopAndReadAudit(t)
 		if want := fmt.Sprintf(`"principal":"token:oncall","verb":"force","names":["x"],"lease":%d,"outcome":"done"`, lease.GetLeaseId()); strings.Count(text, want) != 2 || strings.Count(text, `"verb":"force"`) != 2 {
-			t.Errorf("not %s twice, and no other break, in\n%s", want, text)
+			t.Errorf("want %s twice, and no other break, in\n%s", want, text)
 		}
 	})
 }
 
-// TestTheAuditNamesEveryLockOfABreak: a hold ends as a whole, whichever lock was asked for.
-func TestTheAuditNamesEveryLockOfABreak(t *testing.T) {
+// TestAuditListsAllLocksOfBrokenHold checks that the audit entry lists every lock of the hold,
+// whichever one the request named, because a hold ends as a whole.
+func TestAuditListsAllLocksOfBrokenHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "op")
+		g := startWithPolicy(t, twoRoles, "ann", "op")
 		ann, op := g.as(t, "token:ann"), g.as(t, "token:op")
 		breaks := []func(h *pb.Hold, name string) error{
 			func(h *pb.Hold, name string) error {
@@ -1041,7 +1040,7 @@ func TestTheAuditNamesEveryLockOfABreak(t *testing.T) {
 				return err
 			},
 			func(h *pb.Hold, name string) error {
-				return g.streamed(op, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name}}}, false)
+				return g.streamOne(op, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name}}}, false)
 			},
 			func(h *pb.Hold, name string) error {
 				_, err := g.leases().Revoke(op, &pb.RevokeRequest{LeaseId: h.GetLeaseId()})
@@ -1062,20 +1061,20 @@ func TestTheAuditNamesEveryLockOfABreak(t *testing.T) {
 				t.Fatalf("%d: %v", i, err)
 			}
 		}
-		text := g.audited(t)
+		text := g.stopAndReadAudit(t)
 		for i := range breaks {
 			if want := fmt.Sprintf(`"names":["a/%d/x","a/%d/y","a/%d/z"]`, i, i, i); strings.Count(text, want) != 1 {
-				t.Errorf("not %s once in\n%s", want, text)
+				t.Errorf("want %s once in\n%s", want, text)
 			}
 		}
 	})
 }
 
-// TestAHandOverTellsNoOtherLocks: the waiter's request is somebody else's, and may be for
-// locks that the holder may neither read nor acquire.
-func TestAHandOverTellsNoOtherLocks(t *testing.T) {
+// TestHandoverErrorsHideOtherLocks checks that a failed handover does not reveal the waiter's other
+// locks, which the holder may not be allowed to read.
+func TestHandoverErrorsHideOtherLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, `
+		g := startWithPolicy(t, `
 roles:
   pub: {rules: [{prefix: "pub/", allow: [acquire, read]}]}
 bindings:
@@ -1083,8 +1082,8 @@ bindings:
   - {role: pub, principals: ["token:ann"]}
 `, "ann")
 		ann, op := g.as(t, "token:ann"), g.as(t, "anonymous")
-		// waits makes a request wait, and returns its lease.
-		waits := func(actor string, names ...string) uint64 {
+		// enqueue queues a request and returns its lease.
+		enqueue := func(actor string, names ...string) uint64 {
 			lease, err := g.leases().Grant(op, &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
 			if err != nil {
 				t.Fatal(err)
@@ -1092,36 +1091,36 @@ bindings:
 			g.queue(op, g.locks(), &pb.AcquireRequest{Names: names, Actor: actor, LeaseId: lease.GetLeaseId(), RequestId: 1, Attempt: 1, WaitForever: true})
 			return lease.GetLeaseId()
 		}
-		// told is what ann hears when she hands her hold over.
-		told := func(h *pb.Hold, to uint64) []string {
+		// handoverErrors returns the errors that ann gets when she hands over her hold.
+		handoverErrors := func(h *pb.Hold, to uint64) []string {
 			r := &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken(), ToLeaseId: to}
 			_, err := g.locks().Release(ann, r)
-			streamed := g.streamed(ann, &pb.Operation{Id: 1, Call: &pb.Operation_Release{Release: r}}, false)
+			streamed := g.streamOne(ann, &pb.Operation{Id: 1, Call: &pb.Operation_Release{Release: r}}, false)
 			return []string{fmt.Sprint(err, status.Convert(err).Details()), fmt.Sprint(streamed)}
 		}
 		held, open := g.hold(t, "token:ann", "pub/held"), g.hold(t, "token:ann", "pub/open")
 		g.hold(t, "anonymous", "secret/x")
 		g.hold(t, "anonymous", "pub/x")
-		for _, text := range told(held, waits("", "pub/held", "secret/x")) {
+		for _, text := range handoverErrors(held, enqueue("", "pub/held", "secret/x")) {
 			if strings.Contains(text, "secret") || !strings.Contains(text, "waits for a lock that is not free") {
-				t.Errorf("it is held: %s", text)
+				t.Errorf("an unreadable lock is held: %s", text)
 			}
 		}
-		for _, text := range told(open, waits("", "pub/open", "pub/x")) {
+		for _, text := range handoverErrors(open, enqueue("", "pub/open", "pub/x")) {
 			if !strings.Contains(text, `lock "pub/x" is not free`) {
-				t.Errorf("what may be read is not told: %s", text)
+				t.Errorf("the error omits a readable lock: %s", text)
 			}
 		}
-		// Whoever is passed would wait for v, which waits for the secret that u holds.
+		// The bypassed waiter u would wait for v, which waits for the secret lock that u holds.
 		circle := g.hold(t, "token:ann", "pub/circle")
 		resp, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{"secret/u"}, Actor: "secret u", Ttl: durationpb.New(time.Minute)})
 		if err != nil {
 			t.Fatal(resp, err)
 		}
-		waits("secret u", "pub/circle")
-		to := waits("secret v", "pub/circle")
-		waits("secret v", "secret/u")
-		for _, text := range told(circle, to) {
+		enqueue("secret u", "pub/circle")
+		to := enqueue("secret v", "pub/circle")
+		enqueue("secret v", "secret/u")
+		for _, text := range handoverErrors(circle, to) {
 			if strings.Contains(text, "secret") || !strings.Contains(text, "would deadlock") {
 				t.Errorf("a deadlock: %s", text)
 			}
@@ -1129,11 +1128,11 @@ bindings:
 	})
 }
 
-// TestHowAnothersHoldEndedIsHidden from who names its token or lease, which are easily
-// guessed, with a lock that is his own business.
-func TestHowAnothersHoldEndedIsHidden(t *testing.T) {
+// TestEndOfAnotherPrincipalsHoldIsHidden checks that a caller cannot learn how a hold ended by
+// combining its token or lease ID, which are easy to guess, with a lock that the caller may access.
+func TestEndOfAnotherPrincipalsHoldIsHidden(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, `
+		g := startWithPolicy(t, `
 roles:
   a: {rules: [{prefix: "a/", allow: [acquire, read, force]}]}
 bindings:
@@ -1179,19 +1178,20 @@ bindings:
 		} {
 			err := ask()
 			if text := fmt.Sprint(err, status.Convert(err).Details()); err == nil || strings.Contains(text, "HR") || strings.Contains(text, "token:op") {
-				t.Errorf("%s tells %s", what, text)
+				t.Errorf("%s reveals %s", what, text)
 			}
 		}
 		if _, err := g.leases().Get(g.as(t, "anonymous"), &pb.GetLeaseRequest{LeaseId: alone.GetLeaseId()}); err == nil || !strings.Contains(err.Error(), "HR") {
-			t.Errorf("who may read everything is not told: %v", err)
+			t.Errorf("a caller who may read everything got no details: %v", err)
 		}
 	})
 }
 
-// TestALeaseWithoutLocks is seen by who may read everything, or may end it.
-func TestALeaseWithoutLocks(t *testing.T) {
+// TestVisibilityOfLeaseWithoutLocks checks that such a lease is visible only to callers who may
+// read everything or may end it.
+func TestVisibilityOfLeaseWithoutLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, `
+		g := startWithPolicy(t, `
 roles:
   reads: {rules: [{prefix: "", allow: [read]}]}
   breaks: {rules: [{prefix: "", allow: [force]}]}
@@ -1221,10 +1221,10 @@ bindings:
 	})
 }
 
-// TestEachRefusalIsAuditedOnce, by single calls, on streams, and of renewals.
-func TestEachRefusalIsAuditedOnce(t *testing.T) {
+// TestEachDenialIsAuditedOnce covers unary calls, stream operations and renewals.
+func TestEachDenialIsAuditedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "bob", "op")
+		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
 		ann, bob := g.as(t, "token:ann"), g.as(t, "token:bob")
 		resp, err := g.locks().Acquire(ann, &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 		if err != nil {
@@ -1232,9 +1232,9 @@ func TestEachRefusalIsAuditedOnce(t *testing.T) {
 		}
 		keep := &pb.KeepAliveRequest{LeaseIds: []uint64{resp.GetHold().GetLeaseId()}}
 		g.locks().Get(bob, &pb.GetRequest{Name: "a/x"})
-		g.streamed(bob, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: "a/x", Token: 1}}}, false)
+		g.streamOne(bob, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: "a/x", Token: 1}}}, false)
 		g.leases().KeepAlive(bob, keep)
-		g.streamed(bob, &pb.Operation{Id: 1, Call: &pb.Operation_KeepAlive{KeepAlive: keep}}, false)
+		g.streamOne(bob, &pb.Operation{Id: 1, Call: &pb.Operation_KeepAlive{KeepAlive: keep}}, false)
 		w, err := g.locks().Watch(bob, &pb.WatchRequest{Prefix: "c/"})
 		if err == nil {
 			_, err = w.Recv()
@@ -1242,14 +1242,14 @@ func TestEachRefusalIsAuditedOnce(t *testing.T) {
 		if status.Code(err) != codes.PermissionDenied {
 			t.Error(err)
 		}
-		text := g.audited(t)
+		text := g.stopAndReadAudit(t)
 		if n := strings.Count(text, `"outcome":"denied"`); n != 5 || strings.Count(text, "NOT_OWNER") != 2 {
-			t.Errorf("%d refusals, want 5:\n%s", n, text)
+			t.Errorf("%d denials, want 5:\n%s", n, text)
 		}
 	})
 }
 
-// anonymousClients is a policy for those, and for others who try what they have.
+// anonymousClients is a policy with anonymous clients, and principals that each have a single verb.
 const anonymousClients = `
 roles:
   all: {rules: [{prefix: "", allow: [acquire, declare]}]}
@@ -1266,8 +1266,8 @@ bindings:
   - {role: operator, principals: ["token:op"]}
 `
 
-// hold takes locks as somebody.
-func (g *guarded) hold(t *testing.T, who string, names ...string) *pb.Hold {
+// hold acquires locks as the given principal.
+func (g *authRig) hold(t *testing.T, who string, names ...string) *pb.Hold {
 	t.Helper()
 	resp, err := g.locks().Acquire(g.as(t, who), &pb.AcquireRequest{Names: names, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 	if err != nil {
@@ -1276,8 +1276,8 @@ func (g *guarded) hold(t *testing.T, who string, names ...string) *pb.Hold {
 	return resp.GetHold()
 }
 
-// holds reports whether a hold is still there.
-func (g *guarded) holds(t *testing.T, name string, h *pb.Hold) bool {
+// holds reports whether a hold is still live.
+func (g *authRig) holds(t *testing.T, name string, h *pb.Hold) bool {
 	t.Helper()
 	check, err := g.locks().CheckToken(g.as(t, "token:op"), &pb.CheckTokenRequest{Name: name, Token: h.GetToken()})
 	if err != nil {
@@ -1286,11 +1286,11 @@ func (g *guarded) holds(t *testing.T, name string, h *pb.Hold) bool {
 	return check.GetLive()
 }
 
-// TestAnAnonymousHoldEndsAsAWhole: a right to one of its locks ends it no more than
-// that of a named principal.
-func TestAnAnonymousHoldEndsAsAWhole(t *testing.T) {
+// TestEndingAnonymousHoldRequiresAllLocks checks that permission on one lock is not enough to end an
+// anonymous hold on several, just as for a named principal's hold.
+func TestEndingAnonymousHoldRequiresAllLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, anonymousClients, "declares", "acquires", "breaks", "op")
+		g := startWithPolicy(t, anonymousClients, "declares", "acquires", "breaks", "op")
 		if _, err := g.original().CreateLock(g.as(t, "anonymous"), &original.Lock{Key: "pub/a"}); err != nil {
 			t.Fatal(err)
 		}
@@ -1325,17 +1325,16 @@ func TestAnAnonymousHoldEndsAsAWhole(t *testing.T) {
 		if err := deleteLock(g.as(t, "anonymous")); err != nil {
 			t.Errorf("anonymous clients: %v", err)
 		}
-		if n := strings.Count(g.audited(t), `"outcome":"denied"`); n != 3 {
-			t.Errorf("%d refusals in the audit, want 3", n)
+		if n := strings.Count(g.stopAndReadAudit(t), `"outcome":"denied"`); n != 3 {
+			t.Errorf("%d denials in the audit log, want 3", n)
 		}
 	})
 }
 
-// TestWhoMayNothingTouchesNoLease, also where it holds nothing, and anonymous clients
-// made it.
-func TestWhoMayNothingTouchesNoLease(t *testing.T) {
+// TestUnauthorizedCallerCannotTouchLease uses an anonymous lease that holds no locks.
+func TestUnauthorizedCallerCannotTouchLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, anonymousClients, "nobody", "op")
+		g := startWithPolicy(t, anonymousClients, "nobody", "op")
 		ctx := g.as(t, "token:nobody")
 		lease, err := g.leases().Grant(g.as(t, "anonymous"), &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
 		if err != nil {
@@ -1357,11 +1356,11 @@ func TestWhoMayNothingTouchesNoLease(t *testing.T) {
 	})
 }
 
-// TestARenewalTellsNoNames of the locks that anonymous clients hold, to who guesses
-// the ids of leases.
-func TestARenewalTellsNoNames(t *testing.T) {
+// TestLeaseErrorsHideLockNames checks that guessing a lease ID does not reveal which locks an
+// anonymous client holds.
+func TestLeaseErrorsHideLockNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, anonymousClients, "acquires")
+		g := startWithPolicy(t, anonymousClients, "acquires")
 		id := g.hold(t, "anonymous", "payroll").GetLeaseId()
 		ctx := g.as(t, "token:acquires")
 		for what, ask := range map[string]func() (any, error){
@@ -1373,17 +1372,17 @@ func TestARenewalTellsNoNames(t *testing.T) {
 		} {
 			resp, err := ask()
 			if text := fmt.Sprint(resp, err, status.Convert(err).Details()); strings.Contains(text, "payroll") || !strings.Contains(text, "NOT_OWNER") {
-				t.Errorf("%s tells %s", what, text)
+				t.Errorf("%s reveals %s", what, text)
 			}
 		}
 	})
 }
 
-// TestHowAnAnonymousHoldEndedIsHidden from who tries its token and lease: both are
-// numbers that are easily guessed.
-func TestHowAnAnonymousHoldEndedIsHidden(t *testing.T) {
+// TestEndOfAnonymousHoldIsHidden checks that a caller cannot learn how a hold ended by trying its
+// token and lease ID, which are easy to guess.
+func TestEndOfAnonymousHoldIsHidden(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, anonymousClients, "nobody", "op")
+		g := startWithPolicy(t, anonymousClients, "nobody", "op")
 		released, broken, revoked := g.hold(t, "anonymous", "secret/1"), g.hold(t, "anonymous", "secret/2"), g.hold(t, "anonymous", "secret/3")
 		own, op, ctx := g.as(t, "anonymous"), g.as(t, "token:op"), g.as(t, "token:nobody")
 		_, err := g.locks().Release(own, &pb.ReleaseRequest{LeaseId: released.GetLeaseId(), Token: released.GetToken()})
@@ -1395,25 +1394,25 @@ func TestHowAnAnonymousHoldEndedIsHidden(t *testing.T) {
 		for _, h := range []*pb.Hold{released, broken, revoked} {
 			_, err := g.locks().Release(ctx, &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken()})
 			if text := fmt.Sprint(err, status.Convert(err).Details()); !strings.Contains(text, "NOT_HELD") || strings.Contains(text, "secret") {
-				t.Errorf("a release of token %d tells %s", h.GetToken(), text)
+				t.Errorf("a release of token %d reveals %s", h.GetToken(), text)
 			}
 			if _, err := g.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId()}); status.Code(err) != codes.NotFound {
 				t.Errorf("a revocation of lease %d: %v", h.GetLeaseId(), err)
 			}
 		}
 		if _, err := g.locks().Release(own, &pb.ReleaseRequest{LeaseId: released.GetLeaseId(), Token: released.GetToken()}); err != nil {
-			t.Errorf("its client's repeat: %v", err)
+			t.Errorf("the owner's retry: %v", err)
 		}
 	})
 }
 
-// TestEachLeaseIsRenewedByItself: one that may not be renewed takes no other with it;
-// and as for every principal, who may no longer acquire a lock may still keep it.
-func TestEachLeaseIsRenewedByItself(t *testing.T) {
+// TestRenewalsAreAuthorizedPerLease checks that one denied renewal does not fail the others in its
+// request, and that a principal can keep a lock after losing permission to acquire it.
+func TestRenewalsAreAuthorizedPerLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, "bindings: [{role: operator, principals: [anonymous, \"token:ann\"]}]\n", "ann", "bob")
+		g := startWithPolicy(t, "bindings: [{role: operator, principals: [anonymous, \"token:ann\"]}]\n", "ann", "bob")
 		list := []uint64{g.hold(t, "anonymous", "keep").GetLeaseId(), g.hold(t, "anonymous", "old").GetLeaseId(), g.hold(t, "token:ann", "ann's").GetLeaseId()}
-		g.write(t, "roles:\n  a: {rules: [{prefix: keep, allow: [acquire]}]}\nbindings: [{role: a, principals: [anonymous]}]\n")
+		g.writePolicy(t, "roles:\n  a: {rules: [{prefix: keep, allow: [acquire]}]}\nbindings: [{role: a, principals: [anonymous]}]\n")
 		g.Reload()
 		for who, want := range map[string][]string{
 			"anonymous": {"", "", "NOT_OWNER"},
@@ -1438,11 +1437,11 @@ func TestEachLeaseIsRenewedByItself(t *testing.T) {
 	})
 }
 
-// TestForceEndsWhatAnonymousClientsHave, by each call that ends what a named principal
-// has, and the audit has it.
-func TestForceEndsWhatAnonymousClientsHave(t *testing.T) {
+// TestForceEndsAnonymousHolds checks that each call that can break a named principal's hold also
+// breaks an anonymous one, and is audited.
+func TestForceEndsAnonymousHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, anonymousClients, "oncall", "op")
+		g := startWithPolicy(t, anonymousClients, "oncall", "op")
 		ctx := g.as(t, "token:oncall")
 		h := g.hold(t, "anonymous", "recalled")
 		if _, err := g.locks().Recall(ctx, &pb.RecallRequest{Name: "recalled", Within: durationpb.New(time.Minute)}); err != nil {
@@ -1459,17 +1458,17 @@ func TestForceEndsWhatAnonymousClientsHave(t *testing.T) {
 		if kept, err := g.leases().KeepAlive(ctx, &pb.KeepAliveRequest{LeaseIds: []uint64{h.GetLeaseId()}}); err != nil || kept.GetResults()[0].GetProblem().GetReason() != "NOT_OWNER" {
 			t.Errorf("force renews: %v, %v", kept, err)
 		}
-		if text := g.audited(t); strings.Count(text, `"outcome":"done"`) != 3 {
+		if text := g.stopAndReadAudit(t); strings.Count(text, `"outcome":"done"`) != 3 {
 			t.Errorf("not every break is in the audit:\n%s", text)
 		}
 	})
 }
 
-// TestASilentStreamEnds with the right to it, and says why: nothing happens on it
-// that would show.
-func TestASilentStreamEnds(t *testing.T) {
+// TestIdleStreamEndsWhenAccessIsRevoked checks that a stream without any traffic is closed with an
+// explanatory error when its caller loses access.
+func TestIdleStreamEndsWhenAccessIsRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "op")
+		g := startWithPolicy(t, twoRoles, "ann", "op")
 		w, err := g.locks().Watch(g.as(t, "token:ann"), &pb.WatchRequest{Prefix: "a/"})
 		if err == nil {
 			_, err = w.Recv()
@@ -1481,7 +1480,7 @@ func TestASilentStreamEnds(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		g.write(t, strings.ReplaceAll(twoRoles, "token:ann", "token:other"))
+		g.writePolicy(t, strings.ReplaceAll(twoRoles, "token:ann", "token:other"))
 		g.Reload()
 		if _, err := w.Recv(); status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), "token:ann may not watch") {
 			t.Errorf("the watch: %v", err)
@@ -1496,12 +1495,12 @@ func TestASilentStreamEnds(t *testing.T) {
 	})
 }
 
-// TestACallerWithNothingCostsNothing: calls that give back what their caller does not have
-// are not written to the log, count for its cap, and make nobody else's requests forgotten.
-func TestACallerWithNothingCostsNothing(t *testing.T) {
+// TestNoOpReleasesAreCheap covers calls that release something that the caller does not hold. They
+// must not be written to the log or evict other callers' request IDs, and must count toward the cap.
+func TestNoOpReleasesAreCheap(t *testing.T) {
 	const caps = "caps:\n  - {principals: [\"token:slow\"], requests-per-second: 1}\n"
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles+caps, "ann", "none", "slow")
+		g := startWithPolicy(t, twoRoles+caps, "ann", "none", "slow")
 		ann, none, slow := g.as(t, "token:ann"), g.as(t, "token:none"), g.as(t, "token:slow")
 		late := &pb.AcquireRequest{Names: []string{"a/x"}, Ttl: durationpb.New(time.Minute), RequestId: 7, Attempt: 1}
 		held, err := g.locks().Acquire(ann, late)
@@ -1519,7 +1518,7 @@ func TestACallerWithNothingCostsNothing(t *testing.T) {
 			}
 			return s.GetMembers()[0].GetAppliedIndex()
 		}
-		time.Sleep(10 * time.Second) // the applied index follows the answers
+		time.Sleep(10 * time.Second) // the applied index lags behind the responses
 		before := written()
 		many := make([]uint64, 4096)
 		for i := range 34 {
@@ -1539,7 +1538,7 @@ func TestACallerWithNothingCostsNothing(t *testing.T) {
 				return err
 			}, codes.OK},
 			"Abandon on a stream": {func(ctx context.Context) error {
-				return g.streamed(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Abandon{Abandon: &pb.AbandonRequest{RequestId: 8}}}, false)
+				return g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Abandon{Abandon: &pb.AbandonRequest{RequestId: 8}}}, false)
 			}, codes.OK},
 			"Abandon of another's lease": {func(ctx context.Context) error {
 				_, err := g.locks().Abandon(ctx, &pb.AbandonRequest{LeaseId: live.GetLeaseId(), EndLease: true})
@@ -1571,14 +1570,16 @@ func TestACallerWithNothingCostsNothing(t *testing.T) {
 	})
 }
 
-// TestABackupIsJudgedAgain: it ends when its caller loses the right, or the token.
-func TestABackupIsJudgedAgain(t *testing.T) {
+// TestBackupIsReauthorized checks that a backup stops when its caller's permission or token is revoked.
+func TestBackupIsReauthorized(t *testing.T) {
 	for what, c := range map[string]struct {
-		take func(t *testing.T, g *guarded)
-		code codes.Code
+		revoke func(t *testing.T, g *authRig)
+		code   codes.Code
 	}{
-		"the right": {func(t *testing.T, g *guarded) { g.write(t, strings.ReplaceAll(twoRoles, "token:op", "token:other")) }, codes.PermissionDenied},
-		"the token": {func(t *testing.T, g *guarded) {
+		"the right": {func(t *testing.T, g *authRig) {
+			g.writePolicy(t, strings.ReplaceAll(twoRoles, "token:op", "token:other"))
+		}, codes.PermissionDenied},
+		"the token": {func(t *testing.T, g *authRig) {
 			if err := os.WriteFile(g.cfg.Tokens, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -1586,8 +1587,8 @@ func TestABackupIsJudgedAgain(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := startGuarded(t, twoRoles, "ann", "op")
-				for i := range 1000 { // more than is sent ahead of the client
+				g := startWithPolicy(t, twoRoles, "ann", "op")
+				for i := range 1000 { // more than flow control lets the server send ahead
 					_, err := g.locks().Acquire(g.as(t, "token:ann"), &pb.AcquireRequest{
 						Names: []string{fmt.Sprint("a/", i)}, Ttl: durationpb.New(time.Hour), Metadata: map[string]string{"k": strings.Repeat("x", 4000)},
 					})
@@ -1602,9 +1603,9 @@ func TestABackupIsJudgedAgain(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				c.take(t, g)
+				c.revoke(t, g)
 				g.Reload()
-				time.Sleep(3 * time.Second) // a look each two seconds
+				time.Sleep(3 * time.Second) // access is rechecked every two seconds
 				for err == nil {
 					_, err = backup.Recv()
 				}

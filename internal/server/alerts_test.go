@@ -29,23 +29,23 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// scrape is what a server served at a time.
+// scrape is the text of a scrape and its time.
 type scrape struct {
 	text string
 	at   time.Time
 }
 
-func (r *rig) scraped() scrape {
+func (r *rig) scrapeNow() scrape {
 	r.t.Helper()
 	text, _ := r.scrape("/metrics")
 	return scrape{text, r.cfg.Clock.Now()}
 }
 
-// until scrapes until a line is served that matches.
-func (r *rig) until(line string) scrape {
+// scrapeUntil scrapes until a line matches the given regular expression.
+func (r *rig) scrapeUntil(line string) scrape {
 	r.t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		s := r.scraped()
+		s := r.scrapeNow()
 		if regexp.MustCompile("(?m)^" + line + "$").MatchString(s.text) {
 			return s
 		}
@@ -55,28 +55,28 @@ func (r *rig) until(line string) scrape {
 	}
 }
 
-// fault is what a server served before and after something went wrong.
+// fault holds scrapes from before and after an injected failure.
 type fault struct {
-	alerts        []string // that must fire, and no others
+	alerts        []string // exactly these must fire
 	before, after scrape
-	goesOn        bool          // what came between the scrapes comes again each minute
-	later         time.Duration // nothing happens for so long
+	repeats       bool          // the change between the scrapes repeats every minute
+	later         time.Duration // idle time after the fault
 }
 
 // minutes is how long each fault lasts.
 const minutes = 60
 
-// group makes a test for promtool of a fault.
+// group converts a fault to a promtool test group.
 func (f fault) group(name string, used *regexp.Regexp) map[string]any {
 	var input []map[string]string
-	before := values(f.before.text)
-	for series, value := range values(f.after.text) {
+	before := parseValues(f.before.text)
+	for series, value := range parseValues(f.after.text) {
 		metric, _, _ := strings.Cut(series, "{")
 		if !used.MatchString(metric) {
 			continue
 		}
 		first, step := value, 0.0
-		if f.goesOn {
+		if f.repeats {
 			first, step = before[series], value-before[series]
 		}
 		if strings.HasSuffix(metric, "_timestamp_seconds") { // promtool's time begins at 0
@@ -106,8 +106,8 @@ func (f fault) group(name string, used *regexp.Regexp) map[string]any {
 
 func number(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
 
-// values are those of each series in a text for Prometheus.
-func values(text string) map[string]float64 {
+// parseValues returns the value of each series in a scrape.
+func parseValues(text string) map[string]float64 {
 	all := make(map[string]float64)
 	for _, line := range regexp.MustCompile(`(?m)^(\w+(?:\{.*\})?) (\S+)$`).FindAllStringSubmatch(text, -1) {
 		all[line[1]], _ = strconv.ParseFloat(line[2], 64)
@@ -115,22 +115,21 @@ func values(text string) map[string]float64 {
 	return all
 }
 
-// leading starts a server that serves metrics, and waits until it leads.
-func leading(t *testing.T, set ...func(*Config)) *rig {
+// startLeader starts a server that exports metrics, and waits until it is the leader.
+func startLeader(t *testing.T, set ...func(*Config)) *rig {
 	t.Helper()
-	r := start(t, append(set, watched)...)
-	r.until("distlock_leader 1")
+	r := start(t, append(set, withMetrics)...)
+	r.scrapeUntil("distlock_leader 1")
 	return r
 }
 
-// TestEveryAlertFires: each fault is made with real servers, what they serve is
-// given to promtool, and it fires the alerts that are for the fault and no
-// others.
+// TestEveryAlertFires injects each fault into real servers, feeds their metrics to promtool, and
+// checks that exactly the expected alerts fire.
 func TestEveryAlertFires(t *testing.T) {
 	var mu sync.Mutex
 	faults := make(map[string]fault)
 	t.Run("faults", func(t *testing.T) {
-		breaks := func(name string, fn func(t *testing.T, f *fault)) {
+		inject := func(name string, fn func(t *testing.T, f *fault)) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				f := fault{alerts: []string{"Distlock" + name}}
@@ -140,20 +139,20 @@ func TestEveryAlertFires(t *testing.T) {
 				faults[name] = f
 			})
 		}
-		breaks("none", func(t *testing.T, f *fault) {
-			f.after.text, f.after.at, f.alerts = served(t), time.Now(), nil
+		inject("none", func(t *testing.T, f *fault) {
+			f.after.text, f.after.at, f.alerts = scrapeAllMetrics(t), time.Now(), nil
 		})
 		t.Run("cluster", func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				for name, f := range ofCluster(t) {
+				for name, f := range clusterFaults(t) {
 					mu.Lock()
 					faults[name] = f
 					mu.Unlock()
 				}
 			})
 		})
-		breaks("MemberDiffers", func(t *testing.T, f *fault) {
+		inject("MemberDiffers", func(t *testing.T, f *fault) {
 			f.alerts = append(f.alerts, "DistlockMemberDown") // it stops
 			all := startThree(t)
 			l := all.leader()
@@ -162,98 +161,98 @@ func TestEveryAlertFires(t *testing.T) {
 				&machine.Acquire{Request: 99, Names: []string{"spoilt"}, Mode: machine.Exclusive, TTL: machine.Duration(time.Hour)},
 			}})
 			l.acquire("a", time.Hour)
-			for f.after = l.until(`distlock_differing_members 1`); !down.MatchString(f.after.text); time.Sleep(10 * time.Millisecond) {
-				f.after = l.until(`distlock_differing_members 1`)
+			for f.after = l.scrapeUntil(`distlock_differing_members 1`); !down.MatchString(f.after.text); time.Sleep(10 * time.Millisecond) {
+				f.after = l.scrapeUntil(`distlock_differing_members 1`)
 			}
 			if err := bad.stop(); err == nil {
 				t.Error("the member that differs has not stopped")
 			}
 		})
-		breaks("DiskFull", func(t *testing.T, f *fault) {
-			r := leading(t, durable(t.TempDir()), func(c *Config) {
-				c.space = func(string) (free, size uint64) { return 500 << 20, 100 << 30 }
+		inject("DiskFull", func(t *testing.T, f *fault) {
+			r := startLeader(t, durable(t.TempDir()), func(c *Config) {
+				c.diskSpace = func(string) (free, size uint64) { return 500 << 20, 100 << 30 }
 			})
-			f.after = r.until("distlock_disk_free_bytes .*")
+			f.after = r.scrapeUntil("distlock_disk_free_bytes .*")
 		})
-		breaks("DiskHangs", func(t *testing.T, f *fault) {
-			d := &disk{}
-			r := leading(t, durable(t.TempDir()), d.config)
-			d.takes.Store(int64(10 * time.Second))
+		inject("DiskHangs", func(t *testing.T, f *fault) {
+			d := &slowDisk{}
+			r := startLeader(t, durable(t.TempDir()), d.config)
+			d.delay.Store(int64(10 * time.Second))
 			var waits errgroup
 			waits.run(func() error {
 				_, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Hour)})
 				return err
 			})
-			f.after = r.until(`distlock_write_under_way_seconds ([6-9]|\d\d)\..*`)
-			d.takes.Store(0)
+			f.after = r.scrapeUntil(`distlock_write_under_way_seconds ([6-9]|\d\d)\..*`)
+			d.delay.Store(0)
 			if err := waits.wait(); err != nil {
 				t.Error(err)
 			}
 		})
-		breaks("Snapshots", func(t *testing.T, f *fault) {
+		inject("Snapshots", func(t *testing.T, f *fault) {
 			dir := t.TempDir()
-			r := leading(t, durable(dir), func(c *Config) { c.SnapshotBytes = 1 })
-			f.before, f.goesOn = r.scraped(), true
+			r := startLeader(t, durable(dir), func(c *Config) { c.SnapshotBytes = 1 })
+			f.before, f.repeats = r.scrapeNow(), true
 			snapshots := filepath.Join(dir, "snapshots")
 			if err := errors.Join(os.RemoveAll(snapshots), os.WriteFile(snapshots, nil, 0o600)); err != nil {
 				t.Fatal(err)
 			}
 			r.acquire("a", time.Hour)
-			f.after = r.until("distlock_failed_snapshots_total [1-9]")
+			f.after = r.scrapeUntil("distlock_failed_snapshots_total [1-9]")
 		})
 		slow := func(t *testing.T, f *fault, takes time.Duration) {
-			d := &disk{}
-			r := leading(t, durable(t.TempDir()), d.config, func(c *Config) { c.Clock = clockwork.NewRealClock() }).raised()
-			f.before, f.goesOn = r.scraped(), true
-			d.takes.Store(int64(takes))
+			d := &slowDisk{}
+			r := startLeader(t, durable(t.TempDir()), d.config, func(c *Config) { c.Clock = clockwork.NewRealClock() }).awaitNewestLevel()
+			f.before, f.repeats = r.scrapeNow(), true
+			d.delay.Store(int64(takes))
 			r.acquire("a", time.Hour)
-			f.after = r.scraped()
+			f.after = r.scrapeNow()
 		}
-		breaks("FsyncSlow", func(t *testing.T, f *fault) { slow(t, f, 150*time.Millisecond) })
-		breaks("CommitSlow", func(t *testing.T, f *fault) {
+		inject("FsyncSlow", func(t *testing.T, f *fault) { slow(t, f, 150*time.Millisecond) })
+		inject("CommitSlow", func(t *testing.T, f *fault) {
 			f.alerts = append(f.alerts, "DistlockFsyncSlow")
 			slow(t, f, 850*time.Millisecond)
 		})
-		breaks("LimitNear", func(t *testing.T, f *fault) {
-			r := leading(t, func(c *Config) { c.Bounds.MaxLeases = 10 })
+		inject("LimitNear", func(t *testing.T, f *fault) {
+			r := startLeader(t, func(c *Config) { c.Bounds.MaxLeases = 10 })
 			for i := range 9 {
 				r.acquire(fmt.Sprint(i), time.Hour)
 			}
-			f.after = r.scraped()
+			f.after = r.scrapeNow()
 		})
-		breaks("LocksExpire", func(t *testing.T, f *fault) {
-			r := leading(t)
-			f.before, f.goesOn = r.scraped(), true
+		inject("LocksExpire", func(t *testing.T, f *fault) {
+			r := startLeader(t)
+			f.before, f.repeats = r.scrapeNow(), true
 			for i := range 30 {
 				r.acquire(fmt.Sprint(i), time.Minute)
 			}
 			r.clock.Advance(2 * time.Minute)
-			f.after = r.until(`distlock_lost_total\{cause="expired",what="hold"\} 30`)
+			f.after = r.scrapeUntil(`distlock_lost_total\{cause="expired",what="hold"\} 30`)
 		})
-		breaks("OldestWaiter", func(t *testing.T, f *fault) {
-			r := leading(t)
+		inject("OldestWaiter", func(t *testing.T, f *fault) {
+			r := startLeader(t)
 			r.acquire("a", 24*time.Hour)
 			ctx, cancel := context.WithCancel(soon(t))
 			waiting := r.queue(ctx, r.locks(), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute), WaitForever: true})
 			r.clock.Advance(2 * time.Hour)
-			f.after = r.until("distlock_oldest_waiter_seconds 7200")
+			f.after = r.scrapeUntil("distlock_oldest_waiter_seconds 7200")
 			cancel()
 			<-waiting
 		})
-		breaks("ClientsCut", func(t *testing.T, f *fault) {
-			r := leading(t)
-			f.before, f.goesOn = r.scraped(), true
+		inject("ClientsCut", func(t *testing.T, f *fault) {
+			r := startLeader(t)
+			f.before, f.repeats = r.scrapeNow(), true
 			c := http2test.DialOn(t, memnet.DialContext, r.Addr().String())
-			for err := error(nil); err == nil; { // requests that never come whole
+			for err := error(nil); err == nil; { // requests that are never completed
 				var id uint32
 				if id, err = c.Begin(pb.LockService_Acquire_FullMethodName); err == nil {
 					err = c.WriteData(id, false, append([]byte{0, 0, 64, 0, 0}, make([]byte, 16<<10-6)...))
 				}
 			}
-			f.after = r.until(`distlock_refused_total\{reason="SILENT_CALLS"\} 1`)
+			f.after = r.scrapeUntil(`distlock_refused_total\{reason="SILENT_CALLS"\} 1`)
 		})
-		breaks("BackupOld", func(t *testing.T, f *fault) {
-			r := leading(t, durable(t.TempDir()), func(c *Config) { c.Clock = clockwork.NewRealClock() })
+		inject("BackupOld", func(t *testing.T, f *fault) {
+			r := startLeader(t, durable(t.TempDir()), func(c *Config) { c.Clock = clockwork.NewRealClock() })
 			r.acquire("a", time.Minute)
 			backup, err := r.cluster().Backup(soon(t), &pb.BackupRequest{})
 			for err == nil {
@@ -262,35 +261,35 @@ func TestEveryAlertFires(t *testing.T) {
 			if !errors.Is(err, io.EOF) {
 				t.Fatal(err)
 			}
-			f.after, f.later = r.scraped(), 3*24*time.Hour
+			f.after, f.later = r.scrapeNow(), 3*24*time.Hour
 		})
-		breaks("CertificateEnds", func(t *testing.T, f *fault) {
+		inject("CertificateEnds", func(t *testing.T, f *fault) {
 			m := makeCertificates(t, time.Now().Add(-355*24*time.Hour))
-			r := leading(t, func(c *Config) {
+			r := startLeader(t, func(c *Config) {
 				c.Clock, c.TLSCert, c.TLSKey = clockwork.NewRealClock(), m.file("server.crt"), m.file("server.key")
 			})
-			f.after = r.until("distlock_certificate_expiry_timestamp_seconds.*")
+			f.after = r.scrapeUntil("distlock_certificate_expiry_timestamp_seconds.*")
 		})
-		breaks("ReloadFailed", func(t *testing.T, f *fault) {
+		inject("ReloadFailed", func(t *testing.T, f *fault) {
 			m := makeCertificates(t, time.Now())
-			r := leading(t, func(c *Config) {
+			r := startLeader(t, func(c *Config) {
 				c.Clock, c.TLSCert, c.TLSKey = clockwork.NewRealClock(), m.file("server.crt"), m.file("server.key")
 			})
-			r.until("distlock_last_reload_successful.* 1")
+			r.scrapeUntil("distlock_last_reload_successful.* 1")
 			if err := os.WriteFile(m.file("server.crt"), nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
 			r.Reload()
-			f.after = r.scraped()
+			f.after = r.scrapeNow()
 		})
-		breaks("AuditFails", func(t *testing.T, f *fault) {
-			r := leading(t, func(c *Config) { c.AuditLog = "/dev/full" })
-			f.before, f.goesOn = r.scraped(), true
+		inject("AuditFails", func(t *testing.T, f *fault) {
+			r := startLeader(t, func(c *Config) { c.AuditLog = "/dev/full" })
+			f.before, f.repeats = r.scrapeNow(), true
 			r.acquire("a", time.Minute)
 			if _, err := r.locks().ForceRelease(soon(t), &pb.ForceReleaseRequest{Name: "a"}); err != nil {
 				t.Fatal(err)
 			}
-			f.after = r.until("distlock_audit_lost_total [1-9].*")
+			f.after = r.scrapeUntil("distlock_audit_lost_total [1-9].*")
 		})
 	})
 	if t.Failed() {
@@ -311,7 +310,7 @@ func TestEveryAlertFires(t *testing.T) {
 		names = slices.DeleteFunc(names, func(alert string) bool { return slices.Contains(f.alerts, alert) })
 	}
 	if len(names) > 0 {
-		t.Errorf("no fault is for %v", names)
+		t.Errorf("no fault triggers %v", names)
 	}
 	alerts, err := filepath.Abs("../../docs/deploy/prometheus/alerts.yml")
 	if err != nil {
@@ -333,25 +332,25 @@ func TestEveryAlertFires(t *testing.T) {
 
 var down = regexp.MustCompile(`(?m)^distlock_member_up\{.*\} 0$`)
 
-// three are the members of a cluster.
-type three []*rig
+// trio is a three-member cluster.
+type trio []*rig
 
 // startThree starts a cluster whose members serve metrics.
-func startThree(t *testing.T) (all three) {
+func startThree(t *testing.T) (all trio) {
 	members := map[string]string{"n1": memnet.Address(), "n2": memnet.Address(), "n3": memnet.Address()}
 	for id, address := range members {
-		all = append(all, start(t, durable(filepath.Join(t.TempDir(), "data")), watched, func(c *Config) {
+		all = append(all, start(t, durable(filepath.Join(t.TempDir(), "data")), withMetrics, func(c *Config) {
 			c.NodeID, c.PeerAddress, c.InitialCluster, c.ElectionTimeout = id, address, members, 2*time.Second
 		}))
 	}
 	for _, r := range all {
-		r.raised()
+		r.awaitNewestLevel()
 	}
 	return all
 }
 
-// leader puts the leader first, and returns it.
-func (all three) leader() *rig {
+// leader moves the leader to the front and returns it.
+func (all trio) leader() *rig {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		for i, r := range all {
 			if r.manager.Status().Leader {
@@ -360,34 +359,33 @@ func (all three) leader() *rig {
 			}
 		}
 	}
-	all[0].t.Fatal("nobody leads")
+	all[0].t.Fatal("no leader was elected")
 	return nil
 }
 
-// ofCluster makes the faults of a cluster, one after the other, until nobody
-// leads.
-func ofCluster(t *testing.T) map[string]fault {
+// clusterFaults injects successive faults into one cluster, until it has no leader.
+func clusterFaults(t *testing.T) map[string]fault {
 	rigs := startThree(t)
-	// followed is what the leader serves once both others have answered it.
-	followed := func() scrape {
-		for ; ; time.Sleep(10 * time.Millisecond) { // each time with whoever leads then
-			s := rigs.leader().scraped()
+	// scrapeHealthy scrapes the leader once both other members have responded to it.
+	scrapeHealthy := func() scrape {
+		for ; ; time.Sleep(10 * time.Millisecond) { // the leader may change between iterations
+			s := rigs.leader().scrapeNow()
 			if strings.Contains(s.text, "\ndistlock_leader 1\n") && strings.Count(s.text, "\ndistlock_member_up{") == 3 && !down.MatchString(s.text) {
 				return s
 			}
 		}
 	}
 	faults := make(map[string]fault)
-	changes := fault{alerts: []string{"DistlockLeaderChanges"}, goesOn: true}
-	changes.before = followed()
-	// Leadership goes away and comes back, because counters of two servers cannot be compared.
+	changes := fault{alerts: []string{"DistlockLeaderChanges"}, repeats: true}
+	changes.before = scrapeHealthy()
+	// Transfer leadership away and back, because two servers' counters cannot be compared.
 	first := rigs.leader()
 	for _, to := range []*rig{rigs[1], first} {
 		if _, err := rigs.leader().replica.TransferLeadership(to.cfg.NodeID); err != nil {
 			t.Fatal(err)
 		}
-		to.until("distlock_leader 1")
-		changes.after = followed()
+		to.scrapeUntil("distlock_leader 1")
+		changes.after = scrapeHealthy()
 	}
 	faults["leader changes"] = changes
 
@@ -396,18 +394,18 @@ func ofCluster(t *testing.T) map[string]fault {
 	}
 	lags := regexp.MustCompile(`(?m)^distlock_member_lag_entries\S* (5[0-9][1-9]|[6-9]..|\d{4,})$`)
 	l := rigs.leader()
-	for i := 0; !lags.MatchString(l.scraped().text); i++ {
+	for i := 0; !lags.MatchString(l.scrapeNow().text); i++ {
 		time.Sleep(10 * time.Millisecond)
 		for n := range 50 {
 			l.acquire(fmt.Sprint(i, n), time.Hour)
 		}
 	}
-	faults["a member is lost"] = fault{alerts: []string{"DistlockMemberDown", "DistlockMemberBehind"}, after: l.until(`distlock_member_up\{.*\} 0`)}
+	faults["a member is lost"] = fault{alerts: []string{"DistlockMemberDown", "DistlockMemberBehind"}, after: l.scrapeUntil(`distlock_member_up\{.*\} 0`)}
 
 	gone := slices.IndexFunc(rigs, func(r *rig) bool { return r != l && !r.draining.Load() })
 	if err := rigs[gone].stop(); err != nil {
 		t.Fatal(err)
 	}
-	faults["most members are lost"] = fault{alerts: []string{"DistlockNoLeader"}, after: l.until("distlock_leader 0")}
+	faults["most members are lost"] = fault{alerts: []string{"DistlockNoLeader"}, after: l.scrapeUntil("distlock_leader 0")}
 	return faults
 }

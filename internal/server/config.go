@@ -21,95 +21,92 @@ import (
 	"github.com/distlock/distlock/lease"
 )
 
-// Config configures a Server. A field's zero value means its default, see
-// Defaults.
+// Config configures a Server. A zero field selects the default; see Defaults.
 type Config struct {
-	Address string // "[::]" or an IP or host name
-	Port    int    // 0 takes any free port
+	Address string // "[::]", an IP address or a host name
+	Port    int    // 0 picks a free port
 	// Listener, when set, is used instead of Address and Port.
 	Listener net.Listener
 
-	// DataDir is the directory of the durable log; default: distlock-data, or
-	// distlock-data-PORT where a server on another port has taken that.
+	// DataDir is the directory of the durable log. The default is distlock-data, or
+	// distlock-data-PORT if a server on another port has claimed that.
 	DataDir  string
 	InMemory bool // keep nothing on disk; DataDir is not used
 
 	// SnapshotBytes is how much is written to the log between snapshots.
 	SnapshotBytes int64
 
-	// For a member of a cluster; a server without PeerAddress is alone.
-	NodeID         string            // default: the data directory's, n1 in a new one
+	// These fields configure a cluster member. A server without PeerAddress is standalone.
+	NodeID         string            // default: the ID in the data directory, or n1 for a new one
 	PeerAddress    string            // where the other members reach this node
 	PeerListen     string            // where to listen for them; default PeerAddress
-	InitialCluster map[string]string // peer addresses by node id, of a new cluster
-	Moved          map[string]string // of members that have moved while there is no leader
+	InitialCluster map[string]string // peer addresses of a new cluster, by node ID
+	Moved          map[string]string // new peer addresses of members that moved while there is no leader
 	Join           string            // client address of a member of the cluster to join
-	Learner        bool              // join without a vote
-	// AdvertiseAddress is where clients reach this node; default: the address it
-	// listens on or, if that is every address, the peer address's host.
+	Learner        bool              // join as a non-voting member
+	// AdvertiseAddress is where clients reach this node. The default is the listen address or,
+	// if that is a wildcard address, the host of the peer address.
 	AdvertiseAddress string
 	ElectionTimeout  time.Duration
 
-	// Files in PEM. They are read again when they change, and by Reload.
-	// TLSCert and TLSKey serve clients by TLS. TLSClientCA are the authorities of
-	// clients' certificates; TLSClientAuth says whether a client has to show one:
-	// "none", "optional" (what is shown is verified; the default with
-	// TLSClientCA), or "require".
+	// TLSCert and TLSKey enable TLS for clients. TLSClientCA holds the CAs that sign client
+	// certificates. TLSClientAuth says whether a client must present a certificate: "none",
+	// "optional" (verified if presented; the default with TLSClientCA) or "require".
+	//
+	// All TLS files are PEM. They are reloaded when they change, and by Reload.
 	TLSCert, TLSKey            string
 	TLSClientCA, TLSClientAuth string
-	// TLSTrustDomain are the authorities of SPIFFE trust domains, by domain. Each signs the
-	// IDs of its domain alone, and those are signed by nobody else.
+	// TLSTrustDomain maps SPIFFE trust domains to their CA files. A domain's CAs may sign only
+	// IDs in that domain, and no other CA may sign those IDs.
 	TLSTrustDomain map[string]string
-	// TLSMode "optional" accepts clients without TLS on the same port, "require",
-	// the default, does not.
+	// TLSMode is "require" (the default) or "optional", which also accepts plaintext clients on
+	// the same port.
 	TLSMode string
-	// PeerCert, PeerKey and PeerCA are for the traffic between members: each side
-	// shows a certificate, which PeerCA has signed and which names the member.
+	// PeerCert, PeerKey and PeerCA enable mutual TLS between members. Each side presents a
+	// certificate that names the member and is signed by PeerCA.
 	PeerCert, PeerKey, PeerCA string
-	// Policy is the file that says who may do what, Tokens that of the tokens'
-	// hashes; default: everybody may do everything. AuditLog is the file of the
-	// audit, "-" for standard output; default: the log.
+	// Policy is the access policy file, and Tokens is the file of token hashes. By default, every
+	// caller may do everything. AuditLog is the audit log file, or "-" for standard output. By
+	// default, audit events go to the server's log.
 	Policy, Tokens, AuditLog string
-	// InsecurePeers lets a member run without them where others than this machine
-	// reach its peer port.
+	// InsecurePeers lets a member run without peer certificates even if other machines can reach
+	// its peer port.
 	InsecurePeers bool
 
-	// MaxWorkers bounds the requests being worked on at once; 0 for no bound.
+	// MaxWorkers limits the requests that are processed concurrently; 0 means no limit.
 	MaxWorkers int
-	// MaxConnections bounds the connections of clients; 0 means as many as the
-	// limit of open files leaves.
+	// MaxConnections limits client connections; 0 means as many as the open file limit allows.
 	MaxConnections  int
-	MaxCalls        int // under way, of all clients
-	MaxMessageBytes int // of one request
+	MaxCalls        int // calls in flight, across all clients
+	MaxMessageBytes int // per request
 	Bounds          lease.Bounds
-	// DrainTimeout bounds how long calls under way may take to finish when the
-	// server stops.
+	// DrainTimeout limits how long in-flight calls may take to finish during shutdown.
 	DrainTimeout time.Duration
 
 	Logger  *zap.Logger     // default: none
-	Clock   clockwork.Clock // default: the real one
+	Clock   clockwork.Clock // default: the real clock
 	Version string
 
-	// HTTPAddress is where the API is served as JSON over HTTP, with metrics and
-	// health (host:port); default: nowhere. HTTPOptional lets the server do without
-	// if that address is taken. HTTPHost has names by which clients may ask there,
-	// beside localhost, IP addresses, and those in other fields.
+	// HTTPAddress (host:port) serves the JSON API, metrics and health checks; it is off by
+	// default. With HTTPOptional, the server starts without HTTP if that address is in use.
+	// HTTPHost lists the host names that clients may use there, in addition to localhost, IP
+	// addresses and the names in other fields.
 	HTTPAddress  string
 	HTTPOptional bool
 	HTTPHost     []string
-	// MetricsAddress is where metrics and health alone are served (host:port);
-	// default: nowhere. With Pprof, Go's profiles are served at both addresses.
+	// MetricsAddress (host:port) serves only metrics and health checks; it is off by default.
+	// With Pprof, both addresses also serve Go profiles.
 	MetricsAddress string
 	Pprof          bool
 
-	// Listen and Dial replace the network in tests; default: package net's.
+	// Listen and Dial replace the network in tests. They default to package net.
 	Listen func(network, address string) (net.Listener, error)
 	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// In tests, space replaces the file system's word, and wrapLog is put in front of
-	// the log's files.
-	space   func(dir string) (free, size uint64)
-	wrapLog func(raft.LogStore) raft.LogStore
+	// In tests, diskSpace fakes the file system's free space and size, and wrapLog wraps the
+	// log store.
+	diskSpace func(dir string) (free, size uint64)
+	wrapLog   func(raft.LogStore) raft.LogStore
 }
 
 // Defaults returns the fields whose default is not their zero value.
@@ -117,30 +114,30 @@ func Defaults() Config {
 	return Config{
 		Address: "[::]", SnapshotBytes: 64 << 20, ElectionTimeout: 200 * time.Millisecond,
 		MaxCalls: 100_000, MaxMessageBytes: 1 << 20, Bounds: lease.DefaultBounds(), DrainTimeout: 5 * time.Second,
-		Logger: zap.NewNop(), Clock: clockwork.NewRealClock(), Listen: net.Listen, Dial: (&net.Dialer{}).DialContext, space: spaceOf,
+		Logger: zap.NewNop(), Clock: clockwork.NewRealClock(), Listen: net.Listen, Dial: (&net.Dialer{}).DialContext, diskSpace: diskSpace,
 	}
 }
 
-// FieldError says which field of a Config is wrong, and why.
+// FieldError reports which field of a Config is invalid, and why.
 type FieldError struct {
-	msg string // with the names of fields in braces
+	msg string // field names appear in braces
 }
 
-func wrong(format string, args ...any) error { return &FieldError{fmt.Sprintf(format, args...)} }
+func fieldErrorf(format string, args ...any) error { return &FieldError{fmt.Sprintf(format, args...)} }
 
 // Error uses the field names of Config.
 func (e *FieldError) Error() string { return e.Named(func(field string) string { return field }) }
 
 var fieldName = regexp.MustCompile(`\{[A-Z]\w*\}`)
 
-// Named returns the message with other names for the fields, such as their flags.
+// Named returns the message with each field name replaced by name(field), such as its flag.
 func (e *FieldError) Named(name func(field string) string) string {
 	return fieldName.ReplaceAllStringFunc(e.msg, func(field string) string { return name(strings.Trim(field, "{}")) })
 }
 
-// normalize sets the defaults and checks every field. It returns what is wrong,
-// each a *FieldError: of rules about the same fields, the first that is broken.
-func (c *Config) normalize() (faults []error) {
+// normalize applies the defaults and validates every field. Each error is a *FieldError. For a
+// group of related fields, only the first violated rule is reported.
+func (c *Config) normalize() (errs []error) {
 	d := Defaults()
 	c.Address = cmp.Or(c.Address, d.Address)
 	c.SnapshotBytes, c.ElectionTimeout = cmp.Or(c.SnapshotBytes, d.SnapshotBytes), cmp.Or(c.ElectionTimeout, d.ElectionTimeout)
@@ -155,8 +152,8 @@ func (c *Config) normalize() (faults []error) {
 	if c.Dial == nil {
 		c.Dial = d.Dial
 	}
-	if c.space == nil {
-		c.space = d.space
+	if c.diskSpace == nil {
+		c.diskSpace = d.diskSpace
 	}
 	for _, n := range []struct {
 		field string
@@ -168,7 +165,7 @@ func (c *Config) normalize() (faults []error) {
 		{"MaxPending", int64(c.Bounds.MaxPending)}, {"MaxNamesPerCall", int64(c.Bounds.MaxNamesPerCall)},
 	} {
 		if n.value < 0 {
-			faults = append(faults, wrong("{%s} must not be negative, and is %d", n.field, n.value))
+			errs = append(errs, fieldErrorf("{%s} must not be negative, got %d", n.field, n.value))
 		}
 	}
 	for _, n := range []struct {
@@ -178,16 +175,16 @@ func (c *Config) normalize() (faults []error) {
 		{"DrainTimeout", c.DrainTimeout}, {"MinTTL", c.Bounds.MinTTL}, {"MaxTTL", c.Bounds.MaxTTL}, {"MaxLockDelay", c.Bounds.MaxLockDelay},
 	} {
 		if n.value < 0 {
-			faults = append(faults, wrong("{%s} must not be negative, and is %v", n.field, n.value))
+			errs = append(errs, fieldErrorf("{%s} must not be negative, got %v", n.field, n.value))
 		}
 	}
-	if faults != nil {
-		return faults
+	if errs != nil {
+		return errs
 	}
 	c.Bounds = c.Bounds.WithDefaults()
 	for _, check := range []func() error{c.checkListening, c.checkHTTP, c.checkPorts, c.checkMember, c.checkTLS, c.checkPeerTLS} {
 		if err := check(); err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 		}
 	}
 	c.TLSMode = cmp.Or(c.TLSMode, tlsModeRequire)
@@ -197,67 +194,67 @@ func (c *Config) normalize() (faults []error) {
 			c.TLSClientAuth = clientAuthOptional
 		}
 	}
-	return faults
+	return errs
 }
 
 func (c *Config) checkListening() error {
 	host, port, err := net.SplitHostPort(c.Address)
 	switch b := c.Bounds; {
 	case err == nil:
-		return wrong("{Address} has no port, and is %q: give {Address} %s {Port} %s", c.Address, cmp.Or(host, "::"), port)
+		return fieldErrorf("{Address} must not include a port, got %q; use {Address} %s {Port} %s", c.Address, cmp.Or(host, "::"), port)
 	case c.Port < 0 || c.Port > 65535:
-		return wrong("{Port} must be from 0 to 65535, and is %d", c.Port)
+		return fieldErrorf("{Port} must be between 0 and 65535, got %d", c.Port)
 	case c.MaxMessageBytes > 64<<20:
-		return wrong("{MaxMessageBytes} must be at most 64 MiB, and is %d bytes", c.MaxMessageBytes)
+		return fieldErrorf("{MaxMessageBytes} must be at most 64 MiB, got %d bytes", c.MaxMessageBytes)
 	case b.MaxTTL < b.MinTTL:
-		return wrong("{MinTTL} must be at most {MaxTTL}, and they are %v and %v", b.MinTTL, b.MaxTTL)
+		return fieldErrorf("{MinTTL} must not exceed {MaxTTL}, got %v and %v", b.MinTTL, b.MaxTTL)
 	}
 	return nil
 }
 
-// checkHTTP checks the fields of what is served by HTTP.
+// checkHTTP validates the HTTP and metrics fields.
 func (c *Config) checkHTTP() error {
 	for _, name := range c.HTTPHost {
 		if _, err := netip.ParseAddr(name); err != nil && (name == "" || strings.ContainsAny(name, ":/*[] ")) {
-			return wrong("{HTTPHost} must be names without ports, and has %q", name)
+			return fieldErrorf("{HTTPHost} must list host names without ports, got %q", name)
 		}
 	}
 	if c.Pprof && c.MetricsAddress == "" && c.HTTPAddress == "" {
-		return wrong("{Pprof} needs {HTTPAddress} or {MetricsAddress} HOST:PORT, where the profiles are served")
+		return fieldErrorf("{Pprof} requires {HTTPAddress} or {MetricsAddress} HOST:PORT to serve the profiles on")
 	}
-	return checkAddresses([]address{{"HTTPAddress", c.HTTPAddress, 0}, {"MetricsAddress", c.MetricsAddress, 0}})
+	return checkAddresses([]addressField{{"HTTPAddress", c.HTTPAddress, 0}, {"MetricsAddress", c.MetricsAddress, 0}})
 }
 
-// address is a field with one; "" for none.
-type address struct {
+// addressField is a Config field that holds an address. An empty value means that it is unset.
+type addressField struct {
 	field, value string
-	least        int // port: 1 where others are to find it
+	minPort      int // 1 for an address that others connect to, otherwise 0
 }
 
-func checkAddresses(list []address) error {
+func checkAddresses(list []addressField) error {
 	for _, a := range list {
-		if a.value != "" && !isAddress(a.value, a.least) {
-			return wrong("{%s} must be HOST:PORT with a port from %d to 65535, and is %q", a.field, a.least, a.value)
+		if a.value != "" && !isAddress(a.value, a.minPort) {
+			return fieldErrorf("{%s} must be HOST:PORT with a port between %d and 65535, got %q", a.field, a.minPort, a.value)
 		}
 	}
 	return nil
 }
 
-// isAddress reports whether a text is HOST:PORT, with a port from least on. Others
-// look for a host only where that is above 0.
-func isAddress(text string, least int) bool {
+// isAddress reports whether text is HOST:PORT with a port of at least minPort. The host may be
+// empty only if minPort is 0, because other machines do not connect to such an address.
+func isAddress(text string, minPort int) bool {
 	host, service, err := net.SplitHostPort(text)
-	port, unknown := net.LookupPort("tcp", service)
-	return err == nil && unknown == nil && port >= least && (host != "" || least == 0)
+	port, portErr := net.LookupPort("tcp", service)
+	return err == nil && portErr == nil && port >= minPort && (host != "" || minPort == 0)
 }
 
-// checkPorts finds two addresses of this server that cannot both be listened on.
+// checkPorts rejects two listen addresses that conflict with each other.
 func (c *Config) checkPorts() error {
-	type place struct{ field, host, port string }
-	var taken []place
+	type listenAddr struct{ field, host, port string }
+	var addrs []listenAddr
 	add := func(field, address string) {
 		if host, port, err := net.SplitHostPort(address); err == nil && port != "0" {
-			taken = append(taken, place{field, host, port})
+			addrs = append(addrs, listenAddr{field, host, port})
 		}
 	}
 	if c.Listener == nil {
@@ -272,36 +269,36 @@ func (c *Config) checkPorts() error {
 	} else {
 		add("PeerAddress", c.PeerAddress)
 	}
-	for i, a := range taken {
-		for _, b := range taken[:i] {
-			if a.port == b.port && (isEverywhere(a.host) || isEverywhere(b.host) || sameHost(a.host, b.host)) {
-				return wrong("{%s} and {%s} have the same port, %s", b.field, a.field, a.port)
+	for i, a := range addrs {
+		for _, b := range addrs[:i] {
+			if a.port == b.port && (isWildcard(a.host) || isWildcard(b.host) || sameHost(a.host, b.host)) {
+				return fieldErrorf("{%s} and {%s} use the same port, %s", b.field, a.field, a.port)
 			}
 		}
 	}
 	return nil
 }
 
-// sameHost reports whether a server listens on the same address for both, as localhost
-// and 127.0.0.1 are.
+// sameHost reports whether two hosts resolve to the same listen address, as localhost and
+// 127.0.0.1 do.
 func sameHost(a, b string) bool {
 	if a == b {
 		return true
 	}
-	one, err := net.ResolveIPAddr("ip", a)
-	two, none := net.ResolveIPAddr("ip", b)
-	return err == nil && none == nil && one.String() == two.String()
+	ipA, errA := net.ResolveIPAddr("ip", a)
+	ipB, errB := net.ResolveIPAddr("ip", b)
+	return errA == nil && errB == nil && ipA.String() == ipB.String()
 }
 
-// isEverywhere reports whether a server listens on all addresses of a host's name.
-func isEverywhere(host string) bool {
+// isWildcard reports whether listening on host means listening on all addresses.
+func isWildcard(host string) bool {
 	ip, _ := netip.ParseAddr(host)
 	return host == "" || ip.IsUnspecified()
 }
 
-// checkMember checks the fields of a cluster's member.
+// checkMember validates the cluster membership fields.
 func (c *Config) checkMember() error {
-	if err := checkAddresses([]address{
+	if err := checkAddresses([]addressField{
 		{"PeerAddress", c.PeerAddress, 1}, {"PeerListen", c.PeerListen, 0}, {"Join", c.Join, 1}, {"AdvertiseAddress", c.AdvertiseAddress, 1},
 	}); err != nil {
 		return err
@@ -312,67 +309,67 @@ func (c *Config) checkMember() error {
 	}{{"InitialCluster", c.InitialCluster}, {"Moved", c.Moved}} {
 		for _, id := range slices.Sorted(maps.Keys(list.members)) {
 			if !isAddress(list.members[id], 1) || id == "" {
-				return wrong("{%s} must be ID=HOST:PORT,ID=HOST:PORT,..., and has %q", list.field, id+"="+list.members[id])
+				return fieldErrorf("{%s} must have the form ID=HOST:PORT,ID=HOST:PORT,..., got %q", list.field, id+"="+list.members[id])
 			}
 		}
 	}
 	switch {
 	case c.PeerAddress == "" && (c.InitialCluster != nil || c.Moved != nil || c.Join != "" || c.PeerListen != ""):
-		return wrong("a member of a cluster needs {PeerAddress} HOST:PORT, where the others reach it")
+		return fieldErrorf("a cluster member requires {PeerAddress} HOST:PORT, the address at which the other members reach it")
 	case c.NodeID == "" && (c.InitialCluster != nil || c.Join != ""):
-		return wrong("a member of a cluster needs a {NodeID}")
+		return fieldErrorf("a cluster member requires {NodeID}")
 	case c.InitialCluster != nil && c.Join != "":
-		return wrong("{InitialCluster} is for a new cluster and {Join} for one that runs; give one of them")
+		return fieldErrorf("{InitialCluster} and {Join} cannot be combined: the first creates a cluster, the second joins an existing one")
 	case c.InitialCluster != nil && c.InitialCluster[c.NodeID] != c.PeerAddress:
-		return wrong("{InitialCluster} must name this node as {NodeID} and {PeerAddress} do: %s=%s", c.NodeID, c.PeerAddress)
+		return fieldErrorf("{InitialCluster} must include this node's {NodeID} and {PeerAddress}: %s=%s", c.NodeID, c.PeerAddress)
 	case c.PeerAddress != "" && c.InMemory:
-		return wrong("a member of a cluster keeps its log on disk; leave {InMemory} or {PeerAddress} out")
+		return fieldErrorf("{InMemory} and {PeerAddress} cannot be combined: a cluster member must keep its log on disk")
 	case c.ElectionTimeout < 50*time.Millisecond || c.ElectionTimeout > time.Minute:
-		return wrong("{ElectionTimeout} must be from 50ms to 1m, and is %v", c.ElectionTimeout)
+		return fieldErrorf("{ElectionTimeout} must be between 50ms and 1m, got %v", c.ElectionTimeout)
 	}
-	if field, far := c.farPeer(); far != "" && c.PeerCert+c.PeerKey+c.PeerCA == "" && !c.InsecurePeers {
-		return wrong("other machines reach {"+field+"} %s, and without certificates everybody who does can act as a member: give {PeerCert}, {PeerKey} and {PeerCA} ('distlock cert peer' makes them), or {InsecurePeers} on a network of your own", far)
+	if field, remote := c.remotePeerAddress(); remote != "" && c.PeerCert+c.PeerKey+c.PeerCA == "" && !c.InsecurePeers {
+		return fieldErrorf("other machines can reach {"+field+"} %s, and without certificates any of them can act as a member; set {PeerCert}, {PeerKey} and {PeerCA} (create them with 'distlock cert peer'), or use {InsecurePeers} on a private network", remote)
 	}
 	return nil
 }
 
-// checkTLS checks the fields of TLS for clients.
+// checkTLS validates the client TLS fields.
 func (c *Config) checkTLS() error {
 	_, known := clientAuths[c.TLSClientAuth]
 	switch {
 	case (c.TLSCert == "") != (c.TLSKey == ""):
-		return wrong("{TLSCert} and {TLSKey} belong together")
+		return fieldErrorf("{TLSCert} and {TLSKey} must be set together")
 	case c.TLSCert == "" && (c.TLSClientCA != "" || c.TLSTrustDomain != nil || c.TLSClientAuth != "" || c.TLSMode != ""):
-		return wrong("{TLSClientCA}, {TLSTrustDomain}, {TLSClientAuth} and {TLSMode} need {TLSCert} and {TLSKey}")
+		return fieldErrorf("{TLSClientCA}, {TLSTrustDomain}, {TLSClientAuth} and {TLSMode} require {TLSCert} and {TLSKey}")
 	case c.TLSMode != "" && c.TLSMode != tlsModeRequire && c.TLSMode != tlsModeOptional:
-		return wrong("{TLSMode} must be require or optional, and is %q", c.TLSMode)
+		return fieldErrorf("{TLSMode} must be require or optional, got %q", c.TLSMode)
 	case c.TLSClientAuth != "" && !known:
-		return wrong("{TLSClientAuth} must be none, optional or require, and is %q", c.TLSClientAuth)
+		return fieldErrorf("{TLSClientAuth} must be none, optional or require, got %q", c.TLSClientAuth)
 	case c.TLSClientCA == "" && c.TLSTrustDomain == nil && c.TLSClientAuth != "" && c.TLSClientAuth != clientAuthNone:
-		return wrong("{TLSClientAuth} %s needs {TLSClientCA}, the authority of the clients' certificates", c.TLSClientAuth)
+		return fieldErrorf("{TLSClientAuth} %s requires {TLSClientCA}, the CA that signs client certificates", c.TLSClientAuth)
 	}
 	for domain := range c.TLSTrustDomain {
 		if err := auth.CheckTrustDomain(domain); err != nil {
-			return wrong("{TLSTrustDomain}: %v", err)
+			return fieldErrorf("{TLSTrustDomain}: %v", err)
 		}
 	}
 	return nil
 }
 
-// checkPeerTLS checks those of TLS between members.
+// checkPeerTLS validates the peer TLS fields.
 func (c *Config) checkPeerTLS() error {
 	switch {
 	case (c.PeerCert == "") != (c.PeerKey == "") || (c.PeerCert == "") != (c.PeerCA == ""):
-		return wrong("{PeerCert}, {PeerKey} and {PeerCA} belong together")
+		return fieldErrorf("{PeerCert}, {PeerKey} and {PeerCA} must be set together")
 	case c.PeerCert != "" && c.PeerAddress == "":
-		return wrong("{PeerCert} needs {PeerAddress}: a server that is alone has no members to talk to")
+		return fieldErrorf("{PeerCert} requires {PeerAddress}: a standalone server has no peers")
 	}
 	return nil
 }
 
-// farPeer returns an address of a member that is not on loopback, and the field
-// that has it; "" for none.
-func (c *Config) farPeer() (field, address string) {
+// remotePeerAddress returns the first peer address that is not a loopback address, and the name
+// of its field. Both are empty if there is none.
+func (c *Config) remotePeerAddress() (field, address string) {
 	for _, a := range [][2]string{{"PeerAddress", c.PeerAddress}, {"PeerListen", c.PeerListen}} {
 		if a[1] != "" && !onLoopback(a[1]) {
 			return a[0], a[1]

@@ -15,24 +15,24 @@ import (
 
 const defaultDataDir = "distlock-data"
 
-// dataDirOf is the data directory of a server that was told of none: so that
-// several, on ports of their own, can be started in one directory, and each
-// finds its data again. It is base if the server on that port took base first,
-// or nobody has so far; otherwise base-PORT. It makes and marks base if it
-// takes it.
-func dataDirOf(base string, port int) (string, error) {
+// dataDirForPort picks the data directory for a server that has none configured. It lets servers
+// on different ports start in the same working directory and each find its own data again.
+//
+// The result is base if this port has claimed it or it is still unclaimed, and base-PORT otherwise.
+// An unclaimed base is created and claimed.
+func dataDirForPort(base string, port int) (string, error) {
 	own := fmt.Sprintf("%s-%d", base, port)
-	switch taken, err := claimedPort(base); {
-	case err == nil && taken == port:
+	switch claimed, err := claimedPort(base); {
+	case err == nil && claimed == port:
 		return base, nil
 	case exists(own):
 		return own, nil
 	case err != nil:
 		return "", err
-	case taken >= 0:
+	case claimed >= 0:
 		return own, nil
 	}
-	if used, err := replica.InUse(base); err != nil || used { // by a server that was told of it
+	if used, err := replica.InUse(base); err != nil || used { // in use by a server with an explicit --data-dir
 		return own, err
 	}
 	if err := os.MkdirAll(base, 0o700); err != nil {
@@ -41,11 +41,11 @@ func dataDirOf(base string, port int) (string, error) {
 	if err := claimDir(base, port); err != nil {
 		return "", err
 	}
-	taken, err := claimedPort(base)
-	if err != nil || taken == port {
+	claimed, err := claimedPort(base)
+	if err != nil || claimed == port {
 		return base, err
 	}
-	return own, nil // another was faster
+	return own, nil // another server claimed it first
 }
 
 func exists(name string) bool {
@@ -53,7 +53,7 @@ func exists(name string) bool {
 	return err == nil
 }
 
-// claimedPort is the port of the server that took the directory; -1 for none.
+// claimedPort returns the port of the server that claimed dir, or -1 if it is unclaimed.
 func claimedPort(dir string) (int, error) {
 	file := filepath.Join(dir, replica.PortFile)
 	text, err := os.ReadFile(file)
@@ -63,16 +63,15 @@ func claimedPort(dir string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	line, whole := strings.CutSuffix(string(text), "\n") // half a port is another port
+	line, complete := strings.CutSuffix(string(text), "\n") // a truncated number would be a different port
 	port, err := strconv.ParseUint(strings.TrimSpace(line), 10, 16)
-	if err != nil || !whole {
-		return 0, fmt.Errorf("%s must have the port of the server whose data it is, in a whole line: write that into it, or give --data-dir", file)
+	if err != nil || !complete {
+		return 0, fmt.Errorf("%s must contain one complete line with the port of the server that owns this data; fix the file, or set --data-dir", file)
 	}
 	return int(port), nil
 }
 
-// claimDir marks the directory as that port's, unless it is another's. The mark
-// appears with its content, or not at all.
+// claimDir claims dir for port unless it is already claimed. The port file is created atomically.
 func claimDir(dir string, port int) error {
 	f, err := os.CreateTemp(dir, replica.PortFile+"-*")
 	if err != nil {
@@ -100,11 +99,11 @@ func (s *Server) chooseDataDir() (err error) {
 		}
 		return err
 	}
-	if s.cfg.DataDir, err = dataDirOf(defaultDataDir, s.cfg.Port); err != nil {
+	if s.cfg.DataDir, err = dataDirForPort(defaultDataDir, s.cfg.Port); err != nil {
 		return fmt.Errorf("data directory %s: %w", defaultDataDir, err)
 	}
 	if s.cfg.DataDir != defaultDataDir && !exists(s.cfg.DataDir) {
-		s.cfg.Logger.Warn("a data directory is made for this port, as a server on another port has the usual one; --data-dir chooses",
+		s.cfg.Logger.Warn("creating a separate data directory for this port because a server on another port owns the default one; use --data-dir to choose another",
 			zap.String("dataDir", s.cfg.DataDir), zap.String("usual", defaultDataDir))
 	}
 	return nil

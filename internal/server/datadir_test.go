@@ -10,11 +10,11 @@ import (
 	"github.com/distlock/distlock/internal/replica"
 )
 
-func TestDataDirOf(t *testing.T) {
+func TestDataDirForPort(t *testing.T) {
 	base := filepath.Join(t.TempDir(), "data")
 	check := func(port int, want string) {
 		t.Helper()
-		if got, err := dataDirOf(base, port); got != want || err != nil {
+		if got, err := dataDirForPort(base, port); got != want || err != nil {
 			t.Errorf("port %d: %s, %v; want %s", port, got, err, want)
 		}
 	}
@@ -22,8 +22,8 @@ func TestDataDirOf(t *testing.T) {
 	check(2, base+"-2")
 	check(1, base)
 
-	// A directory of an earlier build has no mark: the first takes it, except one
-	// that has its own.
+	// A directory from an older version has no port file. The first server claims it, unless that
+	// server already has its own directory.
 	if err := os.Remove(filepath.Join(base, replica.PortFile)); err != nil {
 		t.Fatal(err)
 	}
@@ -34,19 +34,19 @@ func TestDataDirOf(t *testing.T) {
 	check(3, base)
 	check(1, base+"-1")
 
-	for _, damaged := range []string{"x", "", "500"} { // the last is half of a port
+	for _, damaged := range []string{"x", "", "500"} { // the last is a truncated port
 		if err := os.WriteFile(filepath.Join(base, replica.PortFile), []byte(damaged), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := dataDirOf(base, 4); err == nil {
-			t.Errorf("with the mark %q: %s", damaged, got)
+		if got, err := dataDirForPort(base, 4); err == nil {
+			t.Errorf("with the port file %q: %s", damaged, got)
 		}
 	}
 	check(2, base+"-2") // has its own
 }
 
-// TestDataDirInUse: a directory that a server uses which was told of it is not
-// taken.
+// TestDataDirInUse checks that a directory is not claimed while a server with an explicit DataDir
+// is using it.
 func TestDataDirInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		base := filepath.Join(t.TempDir(), "data")
@@ -57,20 +57,20 @@ func TestDataDirInUse(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer s.Close()
-		if got, err := dataDirOf(base, 1); got != base+"-1" || err != nil {
+		if got, err := dataDirForPort(base, 1); got != base+"-1" || err != nil {
 			t.Errorf("%s, %v", got, err)
 		}
 	})
 }
 
-// TestDataDirOfMany that start at once: one takes the directory.
-func TestDataDirOfMany(t *testing.T) {
+// TestConcurrentDataDirClaims checks that exactly one of many concurrent servers claims the directory.
+func TestConcurrentDataDirClaims(t *testing.T) {
 	base := filepath.Join(t.TempDir(), "data")
 	var group sync.WaitGroup
 	took := make(chan int, 50)
 	for port := range cap(took) {
 		group.Go(func() {
-			if got, err := dataDirOf(base, port); err != nil {
+			if got, err := dataDirForPort(base, port); err != nil {
 				t.Error(err)
 			} else if got == base {
 				took <- port
@@ -79,10 +79,10 @@ func TestDataDirOfMany(t *testing.T) {
 	}
 	group.Wait()
 	if len(took) != 1 {
-		t.Errorf("%d took it", len(took))
+		t.Errorf("%d servers claimed it", len(took))
 	}
 	entries, err := os.ReadDir(base)
-	if err != nil || len(entries) > 2 { // the mark, and perhaps the lock
+	if err != nil || len(entries) > 2 { // the port file, and perhaps the lock file
 		t.Errorf("%v, %v", entries, err)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// methods are all of the API and of the original's protocol.
+// methods returns all methods of the native API and of the original protocol.
 func methods() (list []protoreflect.MethodDescriptor) {
 	for _, file := range []protoreflect.FileDescriptor{pb.File_distlock_v1_distlock_proto, original.File_distlock_distlock_proto} {
 		for i := range file.Services().Len() {
@@ -42,11 +42,11 @@ func invoke(ctx context.Context, t *testing.T, conn *grpc.ClientConn, m protoref
 	return conn.Invoke(ctx, fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name()), req.Interface(), newMessage(t, m.Output()).Interface())
 }
 
-// TestNoErrorTellsWhatMayNotBeRead: who may do anything with a lock but read it learns from
-// no call by which lease, with which token or by whom it is held.
-func TestNoErrorTellsWhatMayNotBeRead(t *testing.T) {
+// TestErrorsNeverRevealUnreadableHolds checks that no call reveals a lock's lease, token or holder to
+// a caller without the read verb, whatever other verbs the caller has.
+func TestErrorsNeverRevealUnreadableHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, `
+		g := startWithPolicy(t, `
 roles:
   blind: {rules: [{prefix: "b/", allow: [acquire, watch, force, declare]}]}
   acquires: {rules: [{prefix: "b/", allow: [acquire]}]}
@@ -59,17 +59,17 @@ bindings:
   - {role: all, principals: [anonymous]}
   - {role: operator, principals: ["token:op"]}
 `, "blind", "acquires", "breaks", "nobody", "op")
-		for range 150 { // so that no other number is like those of what is held
-			if err := g.takeAndGiveBack(g.as(t, "token:op"), "x"); err != nil {
+		for range 150 { // advance the counters, so that the hidden numbers are distinctive
+			if err := g.acquireAndRelease(g.as(t, "token:op"), "x"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, err := g.leases().Grant(g.as(t, "token:op"), &pb.GrantRequest{Ttl: span(time.Hour)}); err != nil { // nor a lease's like its token
+		if _, err := g.leases().Grant(g.as(t, "token:op"), &pb.GrantRequest{Ttl: span(time.Hour)}); err != nil { // make lease IDs differ from tokens
 			t.Fatal(err)
 		}
 		g.lockedBy(t, "token:op", "b/op", "secret/1")
 		g.lockedBy(t, "anonymous", "b/anonymous", "secret/2")
-		asked := 0
+		failures := 0
 		for _, lock := range []string{"b/op", "b/anonymous"} {
 			held := g.holder(t, lock)
 			for _, who := range []string{"token:blind", "token:acquires", "token:breaks", "token:nobody"} {
@@ -95,14 +95,14 @@ bindings:
 						if err == nil {
 							continue
 						}
-						asked++
+						failures++
 						hidden := []string{fmt.Sprint(held.GetLeaseId()), "hidden", "secret/", "token:op"}
 						if token != held.GetToken() {
 							hidden = append(hidden, fmt.Sprint(held.GetToken()))
 						}
 						text := fmt.Sprint(err, status.Convert(err).Details())
 						if i := slices.IndexFunc(hidden, func(s string) bool { return strings.Contains(text, s) }); i >= 0 {
-							t.Errorf("%s by %s, with token %d, tells %s: %s", m.FullName(), who, token, hidden[i], text)
+							t.Errorf("%s by %s, with token %d, reveals %s: %s", m.FullName(), who, token, hidden[i], text)
 						}
 					}
 				}
@@ -111,14 +111,14 @@ bindings:
 				t.Errorf("%s was taken from its holder", lock)
 			}
 		}
-		if asked < 200 {
-			t.Errorf("%d errors", asked)
+		if failures < 200 {
+			t.Errorf("%d errors", failures)
 		}
 	})
 }
 
-// lockedBy holds locks under a lease that is not made for them.
-func (g *guarded) lockedBy(t *testing.T, who string, names ...string) {
+// lockedBy acquires locks under an explicit lease.
+func (g *authRig) lockedBy(t *testing.T, who string, names ...string) {
 	t.Helper()
 	lease, err := g.leases().Grant(g.as(t, who), &pb.GrantRequest{Ttl: span(time.Hour), Owner: "hidden"})
 	if err != nil {
@@ -130,7 +130,7 @@ func (g *guarded) lockedBy(t *testing.T, who string, names ...string) {
 }
 
 // holder returns the holder of a lock.
-func (g *guarded) holder(t *testing.T, name string) *pb.Holder {
+func (g *authRig) holder(t *testing.T, name string) *pb.Holder {
 	t.Helper()
 	resp, err := g.locks().Get(g.as(t, "token:op"), &pb.GetRequest{Name: name})
 	if err != nil || len(resp.GetLock().GetHolders()) != 1 {

@@ -15,7 +15,7 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// recovered stops the server, and starts it as a new cluster, in its grace period.
+// recovered stops the server and restarts it as a new cluster, which begins in its grace period.
 func (r *rig) recovered(t *testing.T) *rig {
 	t.Helper()
 	if err := r.stop(); err != nil {
@@ -27,63 +27,63 @@ func (r *rig) recovered(t *testing.T) *rig {
 	return start(t, func(c *Config) {
 		c.InMemory, c.DataDir = false, r.cfg.DataDir
 		c.Policy, c.Tokens, c.AuditLog = r.cfg.Policy, r.cfg.Tokens, r.cfg.AuditLog
-	}).raised()
+	}).awaitNewestLevel()
 }
 
-// TestFreeingALockTakesForce: in the grace period a lock that nobody holds is freed only
-// by who may break it, and the audit has that.
-func TestFreeingALockTakesForce(t *testing.T) {
+// TestFreeingLockInGracePeriodRequiresForce checks that freeing an unheld lock during the grace
+// period requires the force verb, and is audited.
+func TestFreeingLockInGracePeriodRequiresForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "op")
+		g := startWithPolicy(t, twoRoles, "ann", "op")
 		g.rig = g.recovered(t)
 		free := func(who string) error {
 			_, err := g.locks().ForceRelease(g.as(t, who), &pb.ForceReleaseRequest{Name: "a/1", By: "ticket 1"})
 			return err
 		}
-		take := func() error {
+		acquire := func() error {
 			_, err := g.locks().Acquire(g.as(t, "token:ann"), &pb.AcquireRequest{Names: []string{"a/1"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 			return err
 		}
 		if err := free("token:ann"); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("freed without the right to force: %v", err)
 		}
-		if err := take(); status.Code(err) != codes.Aborted || !strings.Contains(err.Error(), "the cluster was restored") {
+		if err := acquire(); status.Code(err) != codes.Aborted || !strings.Contains(err.Error(), "the cluster was restored") {
 			t.Errorf("in the grace period: %v", err)
 		}
 		if err := free("token:op"); err != nil {
 			t.Error(err)
 		}
-		if err := take(); err != nil {
+		if err := acquire(); err != nil {
 			t.Errorf("after it was freed: %v", err)
 		}
-		text := g.audited(t)
+		text := g.stopAndReadAudit(t)
 		for _, want := range []string{
 			`"principal":"token:ann","verb":"force","name":"a/1","outcome":"denied"`,
 			`"principal":"token:op","verb":"force","name":"a/1","outcome":"done"`,
 		} {
 			if strings.Count(text, want) != 1 {
-				t.Errorf("the audit has not once %s:\n%s", want, text)
+				t.Errorf("want %s once in the audit log:\n%s", want, text)
 			}
 		}
 	})
 }
 
-// TestOriginalInTheGracePeriod: its clients see a lock that is not acquired, as if somebody
-// else held it, until the time is over.
-func TestOriginalInTheGracePeriod(t *testing.T) {
+// TestOriginalInGracePeriod checks that clients of the original protocol cannot acquire a lock
+// until the grace period ends, as if another client held it.
+func TestOriginalInGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, durable(filepath.Join(t.TempDir(), "data"))).raised()
+		r := start(t, durable(filepath.Join(t.TempDir(), "data"))).awaitNewestLevel()
 		r.create("k")
-		before := r.take("k", 20)
+		before := r.acquireOriginal("k", 20)
 		r = r.recovered(t)
-		got := r.take("k", 5)
+		got := r.acquireOriginal("k", 5)
 		if got.GetAcquired() || got.GetClock() <= before.GetClock() {
 			t.Errorf("acquired in the grace period: %v, before %v", got, before)
 		}
 		if k, err := r.original().GetLock(soon(t), &original.Lock{Key: "k"}); err != nil || k.GetAcquired() || k.GetClock() != got.GetClock() {
 			t.Errorf("%v %v", k, err)
 		}
-		// The holder of before is refused, as one who has lost the lock.
+		// The previous holder is treated as having lost the lock.
 		_, err := r.original().ReleaseLock(soon(t), &original.Lock{Key: "k", Clock: before.GetClock()})
 		if status.Code(err) != codes.Aborted {
 			t.Errorf("the old holder's release: %v", err)
@@ -92,7 +92,7 @@ func TestOriginalInTheGracePeriod(t *testing.T) {
 			r.clock.Advance(time.Second)
 			synctest.Wait()
 		}
-		if after := r.take("k", 5); !after.GetAcquired() || after.GetClock() != got.GetClock()+1 {
+		if after := r.acquireOriginal("k", 5); !after.GetAcquired() || after.GetClock() != got.GetClock()+1 {
 			t.Errorf("after the grace period: %v, in it %v", after, got)
 		}
 	})

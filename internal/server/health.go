@@ -18,21 +18,21 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// latest has the latest durations of something that one goroutine does. Others
-// may read it at any time.
-type latest struct {
+// recentDurations is a ring buffer of durations, with one writer and any number of concurrent
+// readers.
+type recentDurations struct {
 	list  [1024]atomic.Int64
 	count atomic.Uint64
 }
 
-func (l *latest) add(d time.Duration) {
+func (l *recentDurations) add(d time.Duration) {
 	n := l.count.Load()
 	l.list[n%uint64(len(l.list))].Store(int64(d))
 	l.count.Store(n + 1)
 }
 
-// sorted returns them, the shortest first.
-func (l *latest) sorted() []time.Duration {
+// sorted returns the recorded durations in ascending order.
+func (l *recentDurations) sorted() []time.Duration {
 	list := make([]time.Duration, min(l.count.Load(), uint64(len(l.list))))
 	for i := range list {
 		list[i] = time.Duration(l.list[i].Load())
@@ -41,7 +41,7 @@ func (l *latest) sorted() []time.Duration {
 	return list
 }
 
-// usage is how much is used of what has a bound.
+// usage returns the current usage of each limited resource.
 func (s *Server) usage() []metrics.Limit {
 	st, load, b := s.manager.Status(), s.transport.Load(), s.manager.Bounds()
 	list := []metrics.Limit{
@@ -50,17 +50,18 @@ func (s *Server) usage() []metrics.Limit {
 		{Of: "connections", Used: load.Connections, Most: s.maxConnections()}, {Of: "calls", Used: load.Calls, Most: s.cfg.MaxCalls},
 	}
 	if s.http.visits != nil {
-		list = append(list, metrics.Limit{Of: "HTTP connections", Used: s.http.visits.CountBusy(), Most: s.files.http})
+		list = append(list, metrics.Limit{Of: "HTTP connections", Used: s.http.visits.CountBusy(), Most: s.budget.http})
 	}
 	return list
 }
 
-// healthReport answers an operator, with the digest after a log entry; 0 for the last.
+// healthReport builds the response to a Health call. It includes the digest at log index
+// digestIndex, or the latest digest if that is 0.
 func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
 	out := &pb.HealthResponse{NodeId: s.node().ID}
 	used := s.usage()
-	if open, err := os.ReadDir("/proc/self/fd"); err == nil { // Linux has it
-		used = append(used, metrics.Limit{Of: "files", Used: len(open), Most: openFiles()})
+	if open, err := os.ReadDir("/proc/self/fd"); err == nil { // available on Linux
+		used = append(used, metrics.Limit{Of: "files", Used: len(open), Most: openFileLimit()})
 	}
 	for _, u := range used {
 		out.Usage = append(out.Usage, &pb.Usage{Of: u.Of, Used: uint64(u.Used), Most: uint64(u.Most)})
@@ -73,31 +74,31 @@ func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
 		}
 	}
 	if s.replica != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), readyWithin)
+		ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 		defer cancel()
 		if err := s.replica.Writes(ctx); err != nil {
 			out.DiskTrouble = err.Error()
 		}
 	}
-	for _, p := range []*secured{&s.secure.clients, &s.secure.peers} {
+	for _, p := range []*portTLS{&s.tls.clients, &s.tls.peers} {
 		if p.source() != nil {
-			out.Certificates = append(out.Certificates, &pb.Certificate{To: p.to, Ends: timestamppb.New(p.ends())})
+			out.Certificates = append(out.Certificates, &pb.Certificate{To: p.audience, Ends: timestamppb.New(p.expiresAt())})
 		}
 	}
 	if s.replica != nil {
 		out.DigestBegun, out.DigestIndex, out.Digest = s.replica.Digest(digestIndex)
 	}
-	out.Time = timestamppb.New(s.cfg.Clock.Now()) // last: little passes before the client has it
+	out.Time = timestamppb.New(s.cfg.Clock.Now()) // set last, to be as fresh as possible when the client receives it
 	return out
 }
 
-// readyWithin is how long a leader may take to confirm that it leads, and a disk
-// to write.
-const readyWithin = time.Second
+// readyTimeout is how long the leader may take to confirm its leadership, and the disk to
+// complete a write.
+const readyTimeout = time.Second
 
 // ready returns nil if a lock can be granted through this node now, and otherwise the reason.
-// Concurrent calls share one check. A follower's disk need not work, because the other members are
-// enough.
+// Concurrent calls share one check. A follower is ready even if its disk has failed, because the
+// other members can commit without it.
 func (s *Server) ready(ctx context.Context) error {
 	if s.draining.Load() {
 		return lease.ErrStopping
@@ -105,18 +106,18 @@ func (s *Server) ready(ctx context.Context) error {
 	if err := s.log.Err(); err != nil {
 		return err
 	}
-	answer := s.asked.DoChan("", func() (any, error) {
-		ctx, cancel := context.WithTimeout(context.Background(), readyWithin)
+	result := s.readyChecks.DoChan("", func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 		defer cancel()
 		err := s.transport.Ready(ctx)
 		switch code := status.Code(err); {
 		case errors.Is(err, context.DeadlineExceeded), errors.Is(err, lease.ErrNotLeader), code == codes.DeadlineExceeded, code == codes.Unavailable:
-			err = errors.New("no leader answers")
+			err = errors.New("no leader is reachable")
 		}
 		leads := s.manager.Status().Leader
 		if s.replica != nil && (leads || err != nil && s.replica.Hangs()) {
-			if hangs := s.replica.Writes(ctx); hangs != nil {
-				err = hangs
+			if diskErr := s.replica.Writes(ctx); diskErr != nil {
+				err = diskErr
 			}
 		}
 		if s.replica != nil && leads && err == nil {
@@ -125,7 +126,7 @@ func (s *Server) ready(ctx context.Context) error {
 		return nil, err
 	})
 	select {
-	case r := <-answer:
+	case r := <-result:
 		return r.Err
 	case <-ctx.Done():
 		return ctx.Err()
@@ -136,10 +137,10 @@ func (s *Server) ready(ctx context.Context) error {
 const diskCheckInterval = 250 * time.Millisecond
 
 // updateServingStatus makes the health service report SERVING while a leader is known, unless this
-// node leads and its disk hangs. It returns when stopping or loop ends.
+// node is the leader and its disk hangs. It returns when stopping or loop is canceled.
 func (s *Server) updateServingStatus(stopping, loop context.Context) {
-	look := time.NewTicker(diskCheckInterval) // real time: the disk has no other clock
-	defer look.Stop()
+	ticker := time.NewTicker(diskCheckInterval) // not cfg.Clock, because disk stalls are measured in real time
+	defer ticker.Stop()
 	for stopping.Err() == nil {
 		leader, led, err := s.replica.Leader(loop, 0)
 		if err != nil {
@@ -150,7 +151,7 @@ func (s *Server) updateServingStatus(stopping, loop context.Context) {
 		select {
 		case <-led.Done():
 			s.transport.SetServing(false)
-		case <-look.C:
+		case <-ticker.C:
 		case <-stopping.Done():
 		case <-loop.Done():
 			return

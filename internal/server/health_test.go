@@ -9,12 +9,12 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestHealth: a server tells operators what its disk, clock and bounds are like.
+// TestHealth checks that a server reports its disk, clock, limits and digest.
 func TestHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &disk{}
-		d.takes.Store(int64(time.Millisecond))
-		r := start(t, durable(t.TempDir()), d.config, func(c *Config) { c.Bounds.MaxLeases = 7 }).raised()
+		d := &slowDisk{}
+		d.delay.Store(int64(time.Millisecond))
+		r := start(t, durable(t.TempDir()), d.config, func(c *Config) { c.Bounds.MaxLeases = 7 }).awaitNewestLevel()
 		r.acquire("a", time.Minute)
 		h, err := r.cluster().Health(soon(t), &pb.HealthRequest{})
 		if err != nil {
@@ -45,7 +45,7 @@ func TestHealth(t *testing.T) {
 			t.Errorf("%v, %v: the digest after an entry changes", again, err)
 		}
 		if last, err := r.cluster().Health(soon(t), &pb.HealthRequest{}); err != nil || last.GetDigest() == h.GetDigest() {
-			t.Errorf("%v, %v: the digest stays", last, err)
+			t.Errorf("%v, %v: the digest did not change", last, err)
 		}
 
 		memory := start(t)
@@ -55,9 +55,9 @@ func TestHealth(t *testing.T) {
 	})
 }
 
-// TestLatest keeps the last ones only.
-func TestLatest(t *testing.T) {
-	l := &latest{}
+// TestRecentDurations checks that only the most recent values are kept.
+func TestRecentDurations(t *testing.T) {
+	l := &recentDurations{}
 	if got := l.sorted(); len(got) != 0 {
 		t.Errorf("%v", got)
 	}

@@ -19,66 +19,66 @@ import (
 	"github.com/distlock/distlock/transport"
 )
 
-// web is a port that serves HTTP. There are up to two: one for everything, and
-// one for metrics and health alone.
-type web struct {
-	net.Listener // nil for none
+// httpPort is a port that serves HTTP. A server has up to two: one that serves everything, and one
+// for metrics and health checks only.
+type httpPort struct {
+	net.Listener // nil if the port is not open
 	visits       *bound.Visits
 	port         *gateway.Port
 	serving      sync.WaitGroup
 }
 
-func (w *web) address() net.Addr {
+func (w *httpPort) address() net.Addr {
 	if w.Listener == nil {
 		return nil
 	}
 	return w.Addr()
 }
 
-// listenWeb opens the ports for HTTP.
-func (s *Server) listenWeb() (err error) {
+// listenHTTP opens the HTTP ports.
+func (s *Server) listenHTTP() (err error) {
 	if s.cfg.MetricsAddress != "" {
 		l, err := s.listenOn(s.cfg.MetricsAddress)
 		if err != nil {
 			return fmt.Errorf("metrics: %w", err)
 		}
-		s.scraped.Listener, _ = bound.ListenFairly(l, s.files.metrics, nil)
+		s.metricsPort.Listener, _ = bound.ListenFairly(l, s.budget.metrics, nil)
 	}
 	if s.cfg.HTTPAddress != "" {
 		l, err := s.listenOn(s.cfg.HTTPAddress)
 		switch {
 		case err == nil:
-			s.http.Listener, s.http.visits = bound.ListenFairly(l, s.files.http, nil)
+			s.http.Listener, s.http.visits = bound.ListenFairly(l, s.budget.http, nil)
 		case s.cfg.HTTPOptional:
-			s.noHTTP = err
+			s.httpErr = err
 		default:
 			return fmt.Errorf("HTTP: %w", err)
 		}
 	}
-	if s.http.Listener != nil || s.scraped.Listener != nil {
+	if s.http.Listener != nil || s.metricsPort.Listener != nil {
 		s.metrics = metrics.New(metrics.Config{
-			Version: s.cfg.Version, Status: s.status, Causes: causes(), Reasons: []string{transport.ReasonSlowReader, transport.ReasonSilentCalls},
+			Version: s.cfg.Version, Status: s.status, Causes: lossCauses(), Reasons: []string{transport.ReasonSlowReader, transport.ReasonSilentCalls},
 		})
 	}
 	return nil
 }
 
-// startWeb serves by HTTP until stopWeb.
-func (s *Server) startWeb() {
-	for _, w := range []*web{&s.http, &s.scraped} {
+// startHTTP serves the HTTP ports until stopHTTP is called.
+func (s *Server) startHTTP() {
+	for _, w := range []*httpPort{&s.http, &s.metricsPort} {
 		if w.Listener == nil {
 			continue
 		}
-		w.port = gateway.NewPort(s.pages(w == &s.http), s.transport.Dial, s.secure.clients.source(), s.transport.HandshakeFailed, s.metrics.Refused, log.New(httpErrorLog{s.cfg.Logger}, "", 0))
+		w.port = gateway.NewPort(s.httpHandler(w == &s.http), s.transport.Dial, s.tls.clients.source(), s.transport.HandshakeFailed, s.metrics.Refused, log.New(httpErrorLog{s.cfg.Logger}, "", 0))
 		w.serving.Go(func() { w.port.Serve(w.Listener) })
 	}
 }
 
-// stopWeb lets the answers go out that there are until ctx ends, and cuts everything
-// else. It comes last: whoever asks a server that stops hears that it does.
-func (s *Server) stopWeb(ctx context.Context) {
+// stopHTTP lets pending responses finish until ctx is done, and closes all other connections. It
+// is the last step of shutdown, so that until then HTTP clients learn that the server is stopping.
+func (s *Server) stopHTTP(ctx context.Context) {
 	var group sync.WaitGroup
-	for _, w := range []*web{&s.http, &s.scraped} {
+	for _, w := range []*httpPort{&s.http, &s.metricsPort} {
 		if w.port != nil {
 			group.Go(func() { w.port.Stop(ctx); w.serving.Wait() })
 		}
@@ -86,36 +86,36 @@ func (s *Server) stopWeb(ctx context.Context) {
 	group.Wait()
 }
 
-// pages are what a port serves. Health may be asked for by any name of this machine,
-// and so may metrics where there is nothing else: whoever opens a port for them names
-// the server as Prometheus finds it.
-func (s *Server) pages(api bool) http.Handler {
+// httpHandler returns the handler for the API port or the metrics port. Health checks accept any
+// Host header. So does /metrics on the metrics port, because Prometheus addresses the server by
+// whatever name it has discovered.
+func (s *Server) httpHandler(api bool) http.Handler {
 	hosts := append([]string{hostOf(s.cfg.HTTPAddress), hostOf(s.cfg.AdvertiseAddress)}, s.cfg.HTTPHost...)
-	pages := http.NewServeMux()
-	pages.HandleFunc("/livez", gateway.Page(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "alive") }))
-	pages.HandleFunc("/readyz", gateway.Page(func(w http.ResponseWriter, r *http.Request) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/livez", gateway.Page(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "alive") }))
+	mux.HandleFunc("/readyz", gateway.Page(func(w http.ResponseWriter, r *http.Request) {
 		if err := s.ready(r.Context()); err != nil {
 			http.Error(w, "not ready: "+err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 		fmt.Fprintln(w, "ready")
 	}))
-	shown := s.metrics.Handler(s.cfg.Pprof)
-	scraped := http.Handler(gateway.Page(s.authorized(false, shown).ServeHTTP))
+	metricsHandler := s.metrics.Handler(s.cfg.Pprof)
+	metricsPage := http.Handler(gateway.Page(s.authorized(false, metricsHandler).ServeHTTP))
 	if api {
-		scraped = gateway.Own(hosts, scraped)
+		metricsPage = gateway.Own(hosts, metricsPage)
 	}
-	pages.Handle("/metrics", scraped)
+	mux.Handle("/metrics", metricsPage)
 	if s.cfg.Pprof {
-		pages.Handle("/debug/pprof/", gateway.Own(hosts, s.authorized(true, shown)))
+		mux.Handle("/debug/pprof/", gateway.Own(hosts, s.authorized(true, metricsHandler)))
 	}
 	if api {
-		pages.Handle("/", gateway.Own(hosts, gateway.New(s.cfg.MaxMessageBytes, s.cfg.Clock, s.errIfDraining)))
-		shown := gateway.Page(console.New().ServeHTTP)
-		pages.Handle("/{$}", gateway.Linked(hosts, shown))
-		pages.Handle(console.Path, gateway.Own(hosts, shown))
+		mux.Handle("/", gateway.Own(hosts, gateway.New(s.cfg.MaxMessageBytes, s.cfg.Clock, s.errIfDraining)))
+		consolePage := gateway.Page(console.New().ServeHTTP)
+		mux.Handle("/{$}", gateway.Linked(hosts, consolePage))
+		mux.Handle(console.Path, gateway.Own(hosts, consolePage))
 	}
-	return pages
+	return mux
 }
 
 // errIfDraining returns the error for HTTP calls once the server is stopping.
@@ -141,14 +141,15 @@ func (s *Server) authorized(admin bool, next http.Handler) http.Handler {
 	})
 }
 
-// httpErrorLog receives net/http's log. A panic is an error; everything else is a client's fault.
+// httpErrorLog receives net/http's log. It logs panics as errors, and everything else at debug
+// level, because clients cause it.
 type httpErrorLog struct{ *zap.Logger }
 
 // Write implements io.Writer.
 func (c httpErrorLog) Write(line []byte) (int, error) {
 	text := strings.TrimSpace(string(line))
 	if strings.Contains(text, "panic") {
-		c.Error("a request by HTTP panicked", zap.String("stack", text))
+		c.Error("HTTP handler panicked", zap.String("stack", text))
 	} else {
 		c.Debug(text)
 	}

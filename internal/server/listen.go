@@ -13,9 +13,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// listenOn opens a port for clients. Where a host name leads to this machine alone, as
-// localhost does, it listens on the IPv4 and the IPv6 loopback address: many clients
-// try only the first that the name has for them.
+// listenOn opens a client port. If the host is a name that resolves to loopback, such as
+// localhost, it listens on both the IPv4 and the IPv6 loopback address, because many clients try
+// only the first address that the name resolves to.
 func (s *Server) listenOn(address string) (net.Listener, error) {
 	first, err := s.cfg.Listen("tcp", address)
 	if err != nil {
@@ -31,33 +31,33 @@ func (s *Server) listenOn(address string) (net.Listener, error) {
 	}
 	second, err := s.cfg.Listen("tcp", other)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		s.cfg.Logger.Warn("another program listens on one address of this host name: clients may reach it instead", zap.String("name", address), zap.String("taken", other))
+		s.cfg.Logger.Warn("another program is listening on one of this host name's addresses; clients may reach it instead of distlock", zap.String("name", address), zap.String("taken", other))
 	}
-	if err != nil { // most often, this machine has no such address
+	if err != nil { // usually this machine does not have that address
 		return first, nil
 	}
-	return &pair{Listener: first, second: second, accepted: make(chan accepted), closed: make(chan struct{})}, nil
+	return &dualListener{Listener: first, second: second, accepted: make(chan acceptResult), closed: make(chan struct{})}, nil
 }
 
-// pair is two listeners as one, with the address of the first.
-type pair struct {
+// dualListener combines two listeners, and reports the address of the first.
+type dualListener struct {
 	net.Listener
 	second   net.Listener
-	accepted chan accepted
+	accepted chan acceptResult
 	closed   chan struct{}
 
-	begin, end sync.Once
+	startOnce, closeOnce sync.Once
 }
 
-// accepted is what a listener's Accept has returned.
-type accepted struct {
+// acceptResult is the result of one Accept call.
+type acceptResult struct {
 	conn net.Conn
 	err  error
 }
 
 // Accept implements net.Listener.
-func (p *pair) Accept() (net.Conn, error) {
-	p.begin.Do(func() {
+func (p *dualListener) Accept() (net.Conn, error) {
+	p.startOnce.Do(func() {
 		go p.accept(p.Listener)
 		go p.accept(p.second)
 	})
@@ -69,12 +69,12 @@ func (p *pair) Accept() (net.Conn, error) {
 	}
 }
 
-// accept passes on what one listener accepts, until the pair is closed.
-func (p *pair) accept(l net.Listener) {
+// accept forwards the connections of l until p is closed.
+func (p *dualListener) accept(l net.Listener) {
 	for {
 		conn, err := l.Accept()
 		select {
-		case p.accepted <- accepted{conn, err}:
+		case p.accepted <- acceptResult{conn, err}:
 		case <-p.closed:
 			if err == nil {
 				conn.Close()
@@ -85,8 +85,8 @@ func (p *pair) accept(l net.Listener) {
 }
 
 // Close implements net.Listener.
-func (p *pair) Close() error {
-	p.end.Do(func() { close(p.closed) })
+func (p *dualListener) Close() error {
+	p.closeOnce.Do(func() { close(p.closed) })
 	return errors.Join(p.Listener.Close(), p.second.Close())
 }
 
@@ -100,14 +100,14 @@ func (s *Server) listen() error {
 	}
 	address := net.JoinHostPort(host, strconv.Itoa(s.cfg.Port))
 	if host == "::" {
-		host = "" // the same, and also works without IPv6
+		host = "" // equivalent, but also works without IPv6
 	}
 	l, err := s.listenOn(net.JoinHostPort(host, strconv.Itoa(s.cfg.Port)))
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%s is in use: another server listens there; choose another with --port", address)
+		return fmt.Errorf("%s is in use by another server; choose a different port with --port", address)
 	case err != nil:
-		if op, ok := errors.AsType[*net.OpError](err); ok { // drop what op repeats
+		if op, ok := errors.AsType[*net.OpError](err); ok { // op would repeat the address
 			err = op.Err
 		}
 		return fmt.Errorf("cannot listen on %s: %w", address, err)
@@ -118,7 +118,7 @@ func (s *Server) listen() error {
 
 func (s *Server) closeListeners() error {
 	err := s.listener.Close()
-	for _, w := range []*web{&s.http, &s.scraped} {
+	for _, w := range []*httpPort{&s.http, &s.metricsPort} {
 		if w.Listener != nil {
 			err = errors.Join(err, w.Close())
 		}
@@ -135,7 +135,7 @@ func (s *Server) clientAddress() string {
 	if err != nil {
 		return s.Addr().String()
 	}
-	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() { // nobody can connect to that
+	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() { // clients cannot connect to a wildcard address
 		if peer, _, err := net.SplitHostPort(s.cfg.PeerAddress); err == nil {
 			host = peer
 		} else if name, err := os.Hostname(); err == nil {

@@ -12,9 +12,9 @@ import (
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
-// TestLocalhostIsTwoAddresses: clients that try only one of them reach every port of a
-// server at localhost. Where another program has the second, the server uses the first.
-func TestLocalhostIsTwoAddresses(t *testing.T) {
+// TestLocalhostListensOnBothLoopbacks checks that every port is reachable over both IPv4 and IPv6.
+// If another program is using the second address, the server uses only the first.
+func TestLocalhostListensOnBothLoopbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const v4, v6 = "127.0.0.1", "::1"
 		_, taken, _ := net.SplitHostPort(memnet.Address())

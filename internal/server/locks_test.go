@@ -33,15 +33,15 @@ func TestAcquireAndRelease(t *testing.T) {
 		if len(g.GetLocks()) != 2 || g.GetLocks()[0].GetName() != "a" || g.GetLocks()[0].GetFloor() != g.GetToken() {
 			t.Errorf("locks %v", g.GetLocks())
 		}
-		// A repeat finds the same grant.
+		// A retry returns the same grant.
 		again, err := r.locks().Acquire(ctx, req)
 		if err != nil || again.GetHold().GetToken() != g.GetToken() || again.GetHold().GetLeaseId() != g.GetLeaseId() {
-			t.Errorf("the repeat got %v, %v", again, err)
+			t.Errorf("the retry got %v, %v", again, err)
 		}
 		if h := r.get("b").GetHolders(); len(h) != 1 || h[0].GetOwner() != "me" || h[0].GetMetadata()["host"] != "h" || h[0].GetToken() != g.GetToken() {
 			t.Errorf("holders %v", h)
 		}
-		// So does a repeat of the release.
+		// Retrying the release also succeeds.
 		for range 2 {
 			if _, err := r.locks().Release(ctx, &pb.ReleaseRequest{Name: "a", Token: g.GetToken(), LeaseId: g.GetLeaseId()}); err != nil {
 				t.Fatal(err)
@@ -50,9 +50,9 @@ func TestAcquireAndRelease(t *testing.T) {
 		if r.live("b", g.GetToken()) {
 			t.Error("b is still held")
 		}
-		// A late duplicate of the request is not granted anew.
+		// A late duplicate of the request is not granted again.
 		_, err = r.locks().Acquire(ctx, req)
-		refused(t, err, codes.FailedPrecondition, "REQUEST_ENDED")
+		checkError(t, err, codes.FailedPrecondition, "REQUEST_ENDED")
 		if next := r.acquire("a", time.Second); next.GetToken() <= g.GetToken() {
 			t.Errorf("token %d after %d", next.GetToken(), g.GetToken())
 		}
@@ -79,20 +79,20 @@ func TestSharedAndSemaphore(t *testing.T) {
 			t.Errorf("first %v, second %v: the floor is the lowest live token", first, second)
 		}
 		_, err = share("s", 2)
-		if p := refused(t, err, codes.Aborted, "LOCK_HELD"); p.GetObstacles()[0].GetHolderCount() != 2 || p.GetObstacles()[0].GetLimit() != 2 {
+		if p := checkError(t, err, codes.Aborted, "LOCK_HELD"); p.GetObstacles()[0].GetHolderCount() != 2 || p.GetObstacles()[0].GetLimit() != 2 {
 			t.Errorf("obstacles %v", p.GetObstacles())
 		}
 		_, err = share("s", 3)
-		if p := refused(t, err, codes.FailedPrecondition, "LIMIT_DISAGREES"); p.GetLimit() != 2 || p.GetAskedLimit() != 3 {
+		if p := checkError(t, err, codes.FailedPrecondition, "LIMIT_DISAGREES"); p.GetLimit() != 2 || p.GetAskedLimit() != 3 {
 			t.Errorf("limits %d and %d", p.GetLimit(), p.GetAskedLimit())
 		}
 		_, err = share("s", 0)
-		refused(t, err, codes.FailedPrecondition, "LIMIT_DISAGREES")
+		checkError(t, err, codes.FailedPrecondition, "LIMIT_DISAGREES")
 	})
 }
 
-// TestExpiry: a lease never expires early, but soon after its TTL, and its end
-// is reported as an expiry.
+// TestExpiry checks that a lease expires shortly after its TTL and never before, and that the cause
+// is reported as expiry.
 func TestExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
@@ -101,21 +101,21 @@ func TestExpiry(t *testing.T) {
 		w := r.watch("a", 0)
 		r.clock.Advance(5*time.Second - time.Millisecond)
 		if !r.live("a", g.GetToken()) {
-			t.Fatal("ended before its time")
+			t.Fatal("the lease expired early")
 		}
 		r.clock.Advance(11 * time.Millisecond)
 		if e := w.expect(pb.Event_KIND_ENDED); e.GetCause() != pb.EndCause_END_CAUSE_EXPIRED || e.GetToken() != g.GetToken() {
 			t.Errorf("ended as %v", e)
 		}
 		_, err := r.locks().Release(ctx, &pb.ReleaseRequest{Name: "a", Token: g.GetToken(), LeaseId: g.GetLeaseId()})
-		p := refused(t, err, codes.FailedPrecondition, "NOT_HELD")
+		p := checkError(t, err, codes.FailedPrecondition, "NOT_HELD")
 		if p.GetCause() != pb.EndCause_END_CAUSE_EXPIRED || p.GetGrantedSince() || p.GetCurrentToken() != 0 || p.GetEndedAt().AsTime().Before(r.clock.Now().Add(-time.Second)) {
-			t.Errorf("told %v", p)
+			t.Errorf("problem: %v", p)
 		}
 		next := r.acquire("a", time.Minute)
 		_, err = r.locks().Release(ctx, &pb.ReleaseRequest{Name: "a", Token: g.GetToken()})
-		if p := refused(t, err, codes.FailedPrecondition, "NOT_HELD"); !p.GetGrantedSince() || p.GetCurrentToken() != next.GetToken() {
-			t.Errorf("told %v", p)
+		if p := checkError(t, err, codes.FailedPrecondition, "NOT_HELD"); !p.GetGrantedSince() || p.GetCurrentToken() != next.GetToken() {
+			t.Errorf("problem: %v", p)
 		}
 		resp, err := r.leases().KeepAlive(ctx, &pb.KeepAliveRequest{LeaseIds: []uint64{g.GetLeaseId(), next.GetLeaseId()}})
 		if err != nil {
@@ -130,12 +130,12 @@ func TestExpiry(t *testing.T) {
 	})
 }
 
-// TestWaitersAreServedInOrder and one at a time.
+// TestWaitersAreServedInOrder checks that waiters get the lock one at a time, in arrival order.
 func TestWaitersAreServedInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		g := r.acquire("a", time.Minute)
-		var waiting []<-chan answer
+		var waiting []<-chan acquireResult
 		for n := range 5 {
 			waiting = append(waiting, r.queue(soon(t), r.locks(), &pb.AcquireRequest{
 				Names: []string{"a"}, Ttl: span(time.Minute), Owner: fmt.Sprint(n), WaitForever: true,
@@ -157,9 +157,9 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	})
 }
 
-// TestAWaitThatEndsExplainsItself: who holds it, who is ahead, and how long a
-// lock-delay lasts.
-func TestAWaitThatEndsExplainsItself(t *testing.T) {
+// TestWaitTimeoutReportsObstacles checks that the error names the holders, the waiters ahead, and
+// the remaining lock-delay.
+func TestWaitTimeoutReportsObstacles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		ctx := soon(t)
@@ -172,7 +172,7 @@ func TestAWaitThatEndsExplainsItself(t *testing.T) {
 		r.queue(ctx, r.locks(), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Hour), Owner: "bob", WaitForever: true})
 		late := r.queue(ctx, r.locks(), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Hour), Owner: "eve", Wait: span(3 * time.Second)})
 		r.clock.Advance(3*time.Second + 10*time.Millisecond)
-		p := refused(t, (<-late).err, codes.Aborted, "WAIT_TIMEOUT")
+		p := checkError(t, (<-late).err, codes.Aborted, "WAIT_TIMEOUT")
 		o := p.GetObstacles()
 		if len(o) != 1 || o[0].GetName() != "a" || o[0].GetPosition() != 2 || len(o[0].GetAhead()) != 1 || o[0].GetAhead()[0].GetOwner() != "bob" {
 			t.Fatalf("explained as %v", o)
@@ -183,7 +183,7 @@ func TestAWaitThatEndsExplainsItself(t *testing.T) {
 		if n := r.get("a").GetWaiterCount(); n != 1 {
 			t.Errorf("%d still wait", n)
 		}
-		// Its holder is lost: the lock stays closed for the lock-delay.
+		// After its holder is lost, the lock stays unavailable for the lock-delay.
 		w := r.watch("a", 0)
 		if _, err := r.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: held.GetHold().GetLeaseId(), By: "op"}); err != nil {
 			t.Fatal(err)
@@ -191,12 +191,12 @@ func TestAWaitThatEndsExplainsItself(t *testing.T) {
 		w.expect(pb.Event_KIND_ENDED, pb.Event_KIND_DELAY_STARTED)
 		r.clock.Advance(10 * time.Second)
 		_, err = r.locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Hour)})
-		p = refused(t, err, codes.Aborted, "LOCK_HELD")
+		p = checkError(t, err, codes.Aborted, "LOCK_HELD")
 		if left := p.GetObstacles()[0].GetDelayRemaining().AsDuration(); left != 20*time.Second {
 			t.Errorf("the lock-delay lasts for another %v", left)
 		}
 		if left := r.get("a").GetDelayRemaining().AsDuration(); left != 20*time.Second {
-			t.Errorf("and so says get: %v", left)
+			t.Errorf("Get reports a remaining lock-delay of %v", left)
 		}
 		r.clock.Advance(20*time.Second + 10*time.Millisecond)
 		w.expect(pb.Event_KIND_DELAY_ENDED)
@@ -206,13 +206,13 @@ func TestAWaitThatEndsExplainsItself(t *testing.T) {
 	})
 }
 
-// TestCancelledWaitLeavesTheQueue; a waiter whose connection is lost keeps its
-// place, and finds it again by its request id.
-func TestCancelledWaitLeavesTheQueue(t *testing.T) {
+// TestCanceledWaitLeavesQueue also checks that a waiter whose connection is lost keeps its queue
+// position, and reclaims it with its request ID.
+func TestCanceledWaitLeavesQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		g := r.acquire("a", time.Hour)
-		lost, cut := r.lossy()
+		lost, cut := r.dialLossy()
 		req := &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute), Owner: "first", WaitForever: true, RequestId: 5}
 		first := r.queue(soon(t), pb.NewLockServiceClient(lost), req)
 		ctx, cancel := context.WithCancel(soon(t))
@@ -230,18 +230,18 @@ func TestCancelledWaitLeavesTheQueue(t *testing.T) {
 			t.Errorf("the cut call got %v", a)
 		}
 		third := r.queue(soon(t), r.locks(), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute), Owner: "third", WaitForever: true})
-		// The repeat is answered though "third" has come since.
-		again := make(chan answer, 1)
+		// The retry gets the lock, although "third" was queued in the meantime.
+		again := make(chan acquireResult, 1)
 		go func() {
 			resp, err := r.locks().Acquire(soon(t), req)
-			again <- answer{resp.GetHold(), err}
+			again <- acquireResult{resp.GetHold(), err}
 		}()
 		if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{Name: "a", Token: g.GetToken()}); err != nil {
 			t.Fatal(err)
 		}
 		a := <-again
 		if a.err != nil || !r.live("a", a.grant.GetToken()) {
-			t.Fatalf("the repeat got %v", a)
+			t.Fatalf("the retry got %v", a)
 		}
 		select {
 		case b := <-third:
@@ -251,15 +251,15 @@ func TestCancelledWaitLeavesTheQueue(t *testing.T) {
 	})
 }
 
-// TestALostWaiterLeavesAfterOneTTL when nobody comes back for its place.
-func TestALostWaiterLeavesAfterOneTTL(t *testing.T) {
+// TestDisconnectedWaiterLeavesAfterTTL checks that a waiter that never reconnects leaves the queue.
+func TestDisconnectedWaiterLeavesAfterTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		r.acquire("a", time.Hour)
-		lost, cut := r.lossy()
+		lost, cut := r.dialLossy()
 		done := r.queue(soon(t), pb.NewLockServiceClient(lost), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(2 * time.Second), WaitForever: true, RequestId: 5})
 		w := r.watch("a", 0)
-		// As long as its call waits the server keeps its lease alive.
+		// The server keeps the lease alive for as long as the call is waiting.
 		r.clock.Advance(time.Minute)
 		if n := r.get("a").GetWaiterCount(); n != 1 {
 			t.Fatalf("%d wait", n)
@@ -276,27 +276,27 @@ func TestALostWaiterLeavesAfterOneTTL(t *testing.T) {
 	})
 }
 
-func TestDeadlockIsNamed(t *testing.T) {
+func TestDeadlockReportsCycle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		ctx := soon(t)
-		take := func(name, actor string, wait bool) *pb.AcquireRequest {
+		request := func(name, actor string, wait bool) *pb.AcquireRequest {
 			return &pb.AcquireRequest{Names: []string{name}, Ttl: span(time.Hour), Actor: actor, WaitForever: wait}
 		}
 		for name, actor := range map[string]string{"a": "x", "b": "y"} {
-			if _, err := r.locks().Acquire(ctx, take(name, actor, false)); err != nil {
+			if _, err := r.locks().Acquire(ctx, request(name, actor, false)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		r.queue(ctx, r.locks(), take("b", "x", true))
-		_, err := r.locks().Acquire(ctx, take("a", "y", true))
-		p := refused(t, err, codes.Aborted, "DEADLOCK")
+		r.queue(ctx, r.locks(), request("b", "x", true))
+		_, err := r.locks().Acquire(ctx, request("a", "y", true))
+		p := checkError(t, err, codes.Aborted, "DEADLOCK")
 		var actors []string
 		for _, l := range p.GetCircle() {
 			actors = append(actors, l.GetActor())
 		}
 		if !slices.Contains(actors, "x") || !slices.Contains(actors, "y") {
-			t.Errorf("the circle is %v", p.GetCircle())
+			t.Errorf("the cycle is %v", p.GetCircle())
 		}
 	})
 }
@@ -311,7 +311,7 @@ func TestLeases(t *testing.T) {
 		}
 		id := made.GetLeaseId()
 		if again, err := r.leases().Grant(ctx, &pb.GrantRequest{Ttl: span(time.Minute), Owner: "me", Metadata: map[string]string{"k": "v"}, RequestId: 9}); err != nil || again.GetLeaseId() != id {
-			t.Errorf("the repeat made lease %d, %v", again.GetLeaseId(), err)
+			t.Errorf("the retry created lease %d, %v", again.GetLeaseId(), err)
 		}
 		under, err := r.locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{"a", "b"}, LeaseId: id, RequestId: 1, LowestOpenRequestId: 1})
 		if err != nil {
@@ -335,19 +335,19 @@ func TestLeases(t *testing.T) {
 			}
 		}
 		_, err = r.leases().Get(ctx, &pb.GetLeaseRequest{LeaseId: id})
-		if p := refused(t, err, codes.FailedPrecondition, "LEASE_ENDED"); p.GetCause() != pb.EndCause_END_CAUSE_REVOKED || p.GetBy() != "op" {
-			t.Errorf("told %v", p)
+		if p := checkError(t, err, codes.FailedPrecondition, "LEASE_ENDED"); p.GetCause() != pb.EndCause_END_CAUSE_REVOKED || p.GetBy() != "op" {
+			t.Errorf("problem: %v", p)
 		}
 		_, err = r.locks().Release(ctx, &pb.ReleaseRequest{LeaseId: id, Token: under.GetHold().GetToken()})
-		if p := refused(t, err, codes.FailedPrecondition, "NOT_HELD"); p.GetBy() != "op" {
-			t.Errorf("told %v", p)
+		if p := checkError(t, err, codes.FailedPrecondition, "NOT_HELD"); p.GetBy() != "op" {
+			t.Errorf("problem: %v", p)
 		}
 		_, err = r.leases().Get(ctx, &pb.GetLeaseRequest{LeaseId: id + 1000})
-		refused(t, err, codes.NotFound, "LEASE_NOT_FOUND")
+		checkError(t, err, codes.NotFound, "LEASE_NOT_FOUND")
 		_, err = r.locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{"a"}, LeaseId: id + 1000})
-		refused(t, err, codes.NotFound, "LEASE_NOT_FOUND")
+		checkError(t, err, codes.NotFound, "LEASE_NOT_FOUND")
 		_, err = r.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: id + 1000})
-		refused(t, err, codes.NotFound, "LEASE_NOT_FOUND")
+		checkError(t, err, codes.NotFound, "LEASE_NOT_FOUND")
 	})
 }
 
@@ -360,11 +360,11 @@ func TestForceRelease(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := r.locks().Release(ctx, &pb.ReleaseRequest{Name: "a", Token: g.GetToken(), LeaseId: g.GetLeaseId()})
-		if p := refused(t, err, codes.FailedPrecondition, "NOT_HELD"); p.GetCause() != pb.EndCause_END_CAUSE_FORCE_RELEASED || p.GetBy() != "op" {
-			t.Errorf("told %v", p)
+		if p := checkError(t, err, codes.FailedPrecondition, "NOT_HELD"); p.GetCause() != pb.EndCause_END_CAUSE_FORCE_RELEASED || p.GetBy() != "op" {
+			t.Errorf("problem: %v", p)
 		}
 		_, err = r.locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: "a", By: "op"})
-		refused(t, err, codes.FailedPrecondition, "NOT_HELD")
+		checkError(t, err, codes.FailedPrecondition, "NOT_HELD")
 	})
 }
 
@@ -431,9 +431,9 @@ func TestListInPages(t *testing.T) {
 	})
 }
 
-// TestTheLocksOfOneOwner: a list for an owner or a principal has also the locks that
-// show only others, for they have more holders than an answer.
-func TestTheLocksOfOneOwner(t *testing.T) {
+// TestListByOwnerOrPrincipal checks that the filter also finds a lock that has more holders than a
+// response can show, even if the matching holder is not among those shown.
+func TestListByOwnerOrPrincipal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		for n := range 150 {
@@ -454,8 +454,8 @@ func TestTheLocksOfOneOwner(t *testing.T) {
 	})
 }
 
-// TestBadInput: every request is refused with the field named and one line,
-// and nothing has changed.
+// TestBadInput checks that each invalid request is rejected with a one-line error that names the
+// field, and changes nothing.
 func TestBadInput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
@@ -473,28 +473,28 @@ func TestBadInput(t *testing.T) {
 			what, field string
 			call        func(context.Context) error
 		}{
-			{"no name", "names", r.try(ok(func(q *pb.AcquireRequest) { q.Names = nil }))},
-			{"empty name", "name", r.try(ok(func(q *pb.AcquireRequest) { q.Names = []string{""} }))},
-			{"name of 513 bytes", "name", r.try(ok(func(q *pb.AcquireRequest) { q.Names = []string{strings.Repeat("n", 513)} }))},
-			{"65 names", "names", r.try(ok(func(q *pb.AcquireRequest) { q.Names = strings.Split(strings.Repeat("n", 65), "") }))},
-			{"a name twice", "names", r.try(ok(func(q *pb.AcquireRequest) { q.Names = []string{"a", "b", "a"} }))},
-			{"no TTL", "ttl", r.try(ok(func(q *pb.AcquireRequest) { q.Ttl = nil }))},
-			{"TTL 0", "ttl", r.try(ok(func(q *pb.AcquireRequest) { q.Ttl = span(0) }))},
-			{"negative TTL", "ttl", r.try(ok(func(q *pb.AcquireRequest) { q.Ttl = span(-time.Second) }))},
-			{"TTL of 100 years", "ttl", r.try(ok(func(q *pb.AcquireRequest) { q.Ttl = span(100 * 365 * 24 * time.Hour) }))},
-			{"TTL beyond time", "ttl", r.try(ok(func(q *pb.AcquireRequest) { q.Ttl = &durationpb.Duration{Seconds: 1 << 40} }))},
-			{"limit of an exclusive lock", "limit", r.try(ok(func(q *pb.AcquireRequest) { q.Limit = 2 }))},
-			{"unknown mode", "mode", r.try(ok(func(q *pb.AcquireRequest) { q.Mode = 7 }))},
-			{"negative wait", "wait", r.try(ok(func(q *pb.AcquireRequest) { q.Wait = span(-1) }))},
-			{"negative lock-delay", "lock_delay", r.try(ok(func(q *pb.AcquireRequest) { q.LockDelay = span(-1) }))},
-			{"lock-delay of a day", "lock_delay", r.try(ok(func(q *pb.AcquireRequest) { q.LockDelay = span(24 * time.Hour) }))},
-			{"metadata over 4 KiB", "metadata", r.try(ok(func(q *pb.AcquireRequest) { q.Metadata = map[string]string{"k": strings.Repeat("v", 4096)} }))},
-			{"1 MiB of metadata", "request", r.try(ok(func(q *pb.AcquireRequest) { q.Metadata = map[string]string{"k": strings.Repeat("v", 1<<20)} }))},
-			{"owner over 256 bytes", "owner", r.try(ok(func(q *pb.AcquireRequest) { q.Owner = strings.Repeat("o", 257) }))},
-			{"actor over 256 bytes", "actor", r.try(ok(func(q *pb.AcquireRequest) { q.Actor = strings.Repeat("o", 257) }))},
-			{"request id of the server's", "request_id", r.try(ok(func(q *pb.AcquireRequest) { q.RequestId = 1 << 63 }))},
-			{"TTL and lease", "ttl", r.try(ok(func(q *pb.AcquireRequest) { q.LeaseId = 1 }))},
-			{"lowest open without lease", "lowest_open_request_id", r.try(ok(func(q *pb.AcquireRequest) { q.RequestId, q.LowestOpenRequestId = 5, 4 }))},
+			{"no name", "names", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Names = nil }))},
+			{"empty name", "name", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Names = []string{""} }))},
+			{"name of 513 bytes", "name", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Names = []string{strings.Repeat("n", 513)} }))},
+			{"65 names", "names", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Names = strings.Split(strings.Repeat("n", 65), "") }))},
+			{"a name twice", "names", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Names = []string{"a", "b", "a"} }))},
+			{"no TTL", "ttl", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Ttl = nil }))},
+			{"TTL 0", "ttl", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Ttl = span(0) }))},
+			{"negative TTL", "ttl", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Ttl = span(-time.Second) }))},
+			{"TTL of 100 years", "ttl", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Ttl = span(100 * 365 * 24 * time.Hour) }))},
+			{"TTL that overflows", "ttl", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Ttl = &durationpb.Duration{Seconds: 1 << 40} }))},
+			{"limit of an exclusive lock", "limit", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Limit = 2 }))},
+			{"unknown mode", "mode", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Mode = 7 }))},
+			{"negative wait", "wait", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Wait = span(-1) }))},
+			{"negative lock-delay", "lock_delay", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.LockDelay = span(-1) }))},
+			{"lock-delay of a day", "lock_delay", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.LockDelay = span(24 * time.Hour) }))},
+			{"metadata over 4 KiB", "metadata", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Metadata = map[string]string{"k": strings.Repeat("v", 4096)} }))},
+			{"1 MiB of metadata", "request", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Metadata = map[string]string{"k": strings.Repeat("v", 1<<20)} }))},
+			{"owner over 256 bytes", "owner", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Owner = strings.Repeat("o", 257) }))},
+			{"actor over 256 bytes", "actor", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.Actor = strings.Repeat("o", 257) }))},
+			{"request ID in the server's range", "request_id", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.RequestId = 1 << 63 }))},
+			{"TTL and lease", "ttl", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.LeaseId = 1 }))},
+			{"lowest open without lease", "lowest_open_request_id", r.acquireCall(ok(func(q *pb.AcquireRequest) { q.RequestId, q.LowestOpenRequestId = 5, 4 }))},
 			{"release of token 0", "token", func(ctx context.Context) error {
 				_, err := r.locks().Release(ctx, &pb.ReleaseRequest{Name: "semaphore"})
 				return err
@@ -511,7 +511,7 @@ func TestBadInput(t *testing.T) {
 				_, err := r.locks().Get(ctx, &pb.GetRequest{})
 				return err
 			}},
-			{"force-release by a novel", "by", func(ctx context.Context) error {
+			{"force-release with an oversized by", "by", func(ctx context.Context) error {
 				_, err := r.locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: "semaphore", By: strings.Repeat("b", 257)})
 				return err
 			}},
@@ -523,7 +523,7 @@ func TestBadInput(t *testing.T) {
 				_, err := r.leases().Grant(ctx, &pb.GrantRequest{})
 				return err
 			}},
-			{"revoke by a novel", "by", func(ctx context.Context) error {
+			{"revoke with an oversized by", "by", func(ctx context.Context) error {
 				_, err := r.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: 1, By: strings.Repeat("b", 257)})
 				return err
 			}},
@@ -533,7 +533,7 @@ func TestBadInput(t *testing.T) {
 			}},
 		} {
 			err := c.call(soon(t))
-			p := refused(t, err, codes.InvalidArgument, "INVALID_ARGUMENT")
+			p := checkError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT")
 			if p.GetField() != c.field {
 				t.Errorf("%s: field %q (%v), want %q", c.what, p.GetField(), err, c.field)
 			}
@@ -551,15 +551,15 @@ func TestBadInput(t *testing.T) {
 	})
 }
 
-func (r *rig) try(req *pb.AcquireRequest) func(context.Context) error {
+func (r *rig) acquireCall(req *pb.AcquireRequest) func(context.Context) error {
 	return func(ctx context.Context) error {
 		_, err := r.locks().Acquire(ctx, req)
 		return err
 	}
 }
 
-// TestBoundsOfTheServer: a refusal names the bound that is reached.
-func TestBoundsOfTheServer(t *testing.T) {
+// TestServerLimits checks that the error names the limit that was reached.
+func TestServerLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t, func(c *Config) { c.Bounds.MaxLeases, c.Bounds.MaxLocks, c.Bounds.MaxWaiters = 4, 3, 1 })
 		ctx := soon(t)
@@ -567,7 +567,7 @@ func TestBoundsOfTheServer(t *testing.T) {
 			r.acquire(name, time.Hour)
 		}
 		_, err := r.locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{"d"}, Ttl: span(time.Hour)})
-		refused(t, err, codes.ResourceExhausted, "RESOURCE_EXHAUSTED")
+		checkError(t, err, codes.ResourceExhausted, "RESOURCE_EXHAUSTED")
 		if m := status.Convert(err).Message(); m != "the server's limit of 3 locks is reached" {
 			t.Errorf("message %q", m)
 		}
@@ -576,7 +576,7 @@ func TestBoundsOfTheServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = r.leases().Grant(ctx, &pb.GrantRequest{Ttl: span(time.Hour)})
-		refused(t, err, codes.ResourceExhausted, "RESOURCE_EXHAUSTED")
+		checkError(t, err, codes.ResourceExhausted, "RESOURCE_EXHAUSTED")
 		if _, err := r.locks().Release(ctx, &pb.ReleaseRequest{Name: "c", Token: r.get("c").GetHolders()[0].GetToken()}); err != nil {
 			t.Fatal(err)
 		}
@@ -585,18 +585,18 @@ func TestBoundsOfTheServer(t *testing.T) {
 		}
 		r.queue(ctx, r.locks(), wait())
 		_, err = r.locks().Acquire(ctx, wait())
-		refused(t, err, codes.ResourceExhausted, "RESOURCE_EXHAUSTED")
+		checkError(t, err, codes.ResourceExhausted, "RESOURCE_EXHAUSTED")
 	})
 }
 
-// TestAFullQueueNeverBlocksARelease, even with a single worker.
-func TestAFullQueueNeverBlocksARelease(t *testing.T) {
+// TestFullQueueNeverBlocksRelease checks that waiters do not starve a release, even with one worker.
+func TestFullQueueNeverBlocksRelease(t *testing.T) {
 	for _, workers := range []int{1, 0} {
 		t.Run(fmt.Sprint("workers ", workers), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := start(t, func(c *Config) { c.MaxWorkers = workers })
 				g := r.acquire("a", time.Hour)
-				var waiting []<-chan answer
+				var waiting []<-chan acquireResult
 				for range 30 {
 					waiting = append(waiting, r.queue(soon(t), r.locks(), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Hour), WaitForever: true}))
 				}
@@ -646,7 +646,7 @@ func TestWatch(t *testing.T) {
 		if e := resumed.expect(pb.Event_KIND_GRANTED); e.GetName() != "jobs/a" {
 			t.Errorf("event %v", e)
 		}
-		// A watch can go on from the revision of a list.
+		// A watch can continue from the revision of a listing.
 		list, err := r.locks().List(ctx, &pb.ListRequest{Prefix: "jobs/"})
 		if err != nil {
 			t.Fatal(err)
@@ -660,13 +660,13 @@ func TestWatch(t *testing.T) {
 		if err == nil {
 			_, err = stream.Recv()
 		}
-		refused(t, err, codes.OutOfRange, "OUT_OF_RANGE")
+		checkError(t, err, codes.OutOfRange, "OUT_OF_RANGE")
 	})
 }
 
-// TestAQuietWatchCanResume: it is told how far the store has come, so that a
-// break after many events of other locks does not cost it its place.
-func TestAQuietWatchCanResume(t *testing.T) {
+// TestIdleWatchCanResume checks that an idle watch receives the current revision, so that it can
+// resume after many events on other locks.
+func TestIdleWatchCanResume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		ctx := soon(t)
@@ -699,20 +699,20 @@ func TestAQuietWatchCanResume(t *testing.T) {
 	})
 }
 
-// TestASlowWatcherHoldsUpNobody: the server keeps only its position, and tells
-// it when it has fallen too far behind.
-func TestASlowWatcherHoldsUpNobody(t *testing.T) {
+// TestSlowWatcherBlocksNoOtherClient checks that the server keeps only a slow watcher's position,
+// and ends the watch with an error once it has fallen too far behind.
+func TestSlowWatcherBlocksNoOtherClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		// A window of fixed size, so that flow control stops the stream soon.
+		// Use a fixed window size, so that flow control soon blocks the stream.
 		narrow := r.dial(grpc.WithInitialWindowSize(64<<10), grpc.WithInitialConnWindowSize(64<<10))
 		stream, err := pb.NewLockServiceClient(narrow).Watch(ctx, &pb.WatchRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := stream.Recv(); err != nil { // the watch is in place, and its client reads no more
+		if _, err := stream.Recv(); err != nil { // the watch is established; stop reading from it
 			t.Fatal(err)
 		}
 		cycle := func(names []string) error {
@@ -723,7 +723,7 @@ func TestASlowWatcherHoldsUpNobody(t *testing.T) {
 			_, err = r.locks().Release(ctx, &pb.ReleaseRequest{Name: names[0], Token: resp.GetHold().GetToken()})
 			return err
 		}
-		// Each cycle makes some 40 KiB of events: more than the window takes.
+		// Each cycle produces about 40 KiB of events, so these cycles overflow the window.
 		var long []string
 		for n := range 64 {
 			long = append(long, fmt.Sprintf("%s-%02d", strings.Repeat("n", 480), n))
@@ -733,9 +733,9 @@ func TestASlowWatcherHoldsUpNobody(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// Then more events than the ring keeps: it drops whole batches, and exceeds its
-		// bound by up to one batch. Quickly, for the server cuts the connection of a
-		// client that reads nothing for half a minute.
+		// Now produce more events than the ring keeps. It drops whole batches, so it can exceed its
+		// limit by one batch. This must be quick, because the server disconnects a client that
+		// reads nothing for 30 seconds.
 		r.cycles(2 * 16_384 / 4)
 		var last uint64
 		for err == nil {
@@ -748,6 +748,6 @@ func TestASlowWatcherHoldsUpNobody(t *testing.T) {
 				last = e.GetRevision()
 			}
 		}
-		refused(t, err, codes.OutOfRange, "OUT_OF_RANGE")
+		checkError(t, err, codes.OutOfRange, "OUT_OF_RANGE")
 	})
 }

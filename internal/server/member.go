@@ -19,9 +19,9 @@ import (
 	"github.com/distlock/distlock/transport"
 )
 
-// handOver hands the leadership over, if this node has it. It gives up when ctx
-// ends.
-func (s *Server) handOver(ctx context.Context) {
+// transferLeadership transfers leadership to another member if this node is the leader. It gives
+// up when ctx is done.
+func (s *Server) transferLeadership(ctx context.Context) {
 	done := make(chan error, 1)
 	go func() {
 		_, err := s.replica.TransferLeadership("")
@@ -30,62 +30,61 @@ func (s *Server) handOver(ctx context.Context) {
 	select {
 	case err := <-done:
 		if err != nil && !errors.Is(err, lease.ErrNotLeader) {
-			s.cfg.Logger.Info("the leadership was not handed over", zap.Error(err))
+			s.cfg.Logger.Info("leadership transfer failed", zap.Error(err))
 		}
 	case <-ctx.Done():
-		s.cfg.Logger.Warn("the leadership was not handed over in time")
+		s.cfg.Logger.Warn("leadership transfer timed out")
 	}
 }
 
-// joinRetryInterval is how long a node waits before it asks the cluster again.
+// joinRetryInterval is the delay between attempts to join the cluster.
 const joinRetryInterval = 200 * time.Millisecond
 
-// deniedRetryInterval is how long it waits when it may not add itself: an operator
-// has to, and each question is a line in the cluster's audit.
+// deniedRetryInterval is the delay after the cluster denies the join request. It is long because
+// an operator has to add the node, and every attempt adds a line to the cluster's audit log.
 const deniedRetryInterval = time.Minute
 
-// join makes this node the kind of member that its flags ask for: it gets
-// itself added as a learner, and asks to become a voter once it has caught up.
-// It ends when that is done, or with ctx; it fails when the cluster refuses for
-// good.
+// join brings this node into the role that its flags specify. The node is added as a learner, and
+// requests promotion to voter once it has caught up. join returns nil when that is done or ctx is
+// canceled, and an error if the cluster rejects the node permanently.
 func (s *Server) join(ctx context.Context) error {
-	said, added := "", false
-	news := func(text string) bool { // a reason is logged once
-		was := said
-		said = text
-		return text != was
+	lastReason, added := "", false
+	isNew := func(text string) bool { // each reason is logged only once
+		prev := lastReason
+		lastReason = text
+		return text != prev
 	}
-	var again time.Time // not before it may ask to be added
+	var retryAt time.Time // the earliest time for the next join request
 	for {
 		role := s.replica.Role()
 		switch {
-		case role == "" && s.cfg.Join != "" && !added && !s.cfg.Clock.Now().Before(again): // once: if it is removed meanwhile, that was meant
-			err := s.askToJoin(ctx)
+		case role == "" && s.cfg.Join != "" && !added && !s.cfg.Clock.Now().Before(retryAt): // join only once: a later removal is deliberate
+			err := s.requestJoin(ctx)
 			if ctx.Err() != nil {
 				return nil
 			}
 			if added = err == nil; !added {
 				text := status.Convert(err).Message()
-				if hungUp(text) { // each time in other words, with another port of this machine
-					text = "it closes the connection: it is starting, or this is its --peer-address; --join needs the address for clients, with its --port"
+				if isConnectionClosed(text) { // the original text varies between attempts and includes the local port
+					text = "the server closed the connection: either it is still starting, or this is its --peer-address; --join requires the client address (its --port)"
 				}
 				switch code := status.Code(err); {
 				case code == codes.PermissionDenied, code == codes.Unauthenticated:
-					again = s.cfg.Clock.Now().Add(deniedRetryInterval)
-					if news(text) {
-						s.cfg.Logger.Info(fmt.Sprintf("waits to be added by an operator: distlock cluster add %s %s (%s: %s)", s.replica.NodeID(), s.cfg.PeerAddress, s.cfg.Join, text))
+					retryAt = s.cfg.Clock.Now().Add(deniedRetryInterval)
+					if isNew(text) {
+						s.cfg.Logger.Info(fmt.Sprintf("waiting to be added by an operator: distlock cluster add %s %s (%s: %s)", s.replica.NodeID(), s.cfg.PeerAddress, s.cfg.Join, text))
 					}
-				case final(err):
+				case isPermanent(err):
 					return fmt.Errorf("cannot join the cluster at %s: %s", s.cfg.Join, text)
 				default:
-					if news(text) {
-						s.cfg.Logger.Warn("cannot join the cluster yet: trying again", zap.String("join", s.cfg.Join), zap.String("error", text))
+					if isNew(text) {
+						s.cfg.Logger.Warn("cannot join the cluster yet; retrying", zap.String("join", s.cfg.Join), zap.String("error", text))
 					}
 				}
 			}
 		case role == "":
 		case role == lease.RoleLearner && s.cfg.Join != "" && !s.cfg.Learner:
-			s.askForVote(ctx)
+			s.requestPromotion(ctx)
 		default:
 			return nil
 		}
@@ -97,9 +96,9 @@ func (s *Server) join(ctx context.Context) error {
 	}
 }
 
-// final reports whether the cluster refuses to add this node for good. A refusal because
-// too few members answer is not, nor what a proxy says that has no server.
-func final(err error) bool {
+// isPermanent reports whether the cluster has rejected this node permanently. A rejection because
+// too few members are reachable is temporary, as is an error from a proxy without a backend.
+func isPermanent(err error) bool {
 	s := status.Convert(err)
 	for _, d := range s.Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetMetadata()["temporary"] != "" {
@@ -115,15 +114,15 @@ func final(err error) bool {
 	return false
 }
 
-// hungUp reports whether a call failed because the connection was accepted, and then
-// closed. So a port for members answers all but members.
-func hungUp(text string) bool {
+// isConnectionClosed reports whether a call failed because the server accepted the connection and
+// then closed it, which is how a peer port treats non-members.
+func isConnectionClosed(text string) bool {
 	return strings.HasSuffix(strings.TrimRight(text, `"`), "EOF") || strings.Contains(text, "broken pipe") || strings.Contains(text, "connection reset by peer")
 }
 
-// askToJoin asks the member that the flags name to add this node.
-func (s *Server) askToJoin(ctx context.Context) error {
-	conn, err := grpc.NewClient("passthrough:///"+s.cfg.Join, grpc.WithTransportCredentials(s.secure.asClient()), grpc.WithDisableServiceConfig(),
+// requestJoin asks the member at cfg.Join to add this node.
+func (s *Server) requestJoin(ctx context.Context) error {
+	conn, err := grpc.NewClient("passthrough:///"+s.cfg.Join, grpc.WithTransportCredentials(s.tls.clientCredentials()), grpc.WithDisableServiceConfig(),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return s.cfg.Dial(ctx, "tcp", address) }))
 	if err != nil {
 		return err
@@ -140,10 +139,10 @@ func (s *Server) askToJoin(ctx context.Context) error {
 	return s.replica.Joined(resp.GetClusterId())
 }
 
-// askForVote asks the leader to promote this learner, which it does once the learner has caught up.
-func (s *Server) askForVote(ctx context.Context) {
+// requestPromotion asks the leader to promote this learner, which succeeds once it has caught up.
+func (s *Server) requestPromotion(ctx context.Context) {
 	conn, _, err := s.replica.Leader(ctx, 0)
-	if err == nil && conn != nil { // nil: this node leads
+	if err == nil && conn != nil { // conn is nil if this node is the leader
 		_, err = pb.NewClusterServiceClient(conn).PromoteMember(transport.AsMember(ctx), &pb.PromoteMemberRequest{Id: s.replica.MemberID()})
 	}
 	if err == nil {

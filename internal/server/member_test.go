@@ -21,10 +21,10 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestJoinAtAPortForMembers: who is to join at a member's peer address is told once
-// which address it needs, though each attempt fails in other words. These are the kernel's,
-// so the test is in no bubble.
-func TestJoinAtAPortForMembers(t *testing.T) {
+// TestJoinAtPeerPortWarnsOnce checks that a node that tries to join through a peer address logs one
+// helpful warning, although the error text varies between attempts. The errors come from the
+// kernel, so the test runs outside a synctest bubble.
+func TestJoinAtPeerPortWarnsOnce(t *testing.T) {
 	port, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestJoinAtAPortForMembers(t *testing.T) {
 			if err != nil {
 				return
 			}
-			conn.Read(make([]byte, 17+i%2*4096)) // what is left unread makes it a reset
+			conn.Read(make([]byte, 17+i%2*4096)) // unread data turns the close into a reset
 			conn.Close()
 		}
 	}()
@@ -51,25 +51,25 @@ func TestJoinAtAPortForMembers(t *testing.T) {
 	if err := r.stop(); err != nil {
 		t.Fatal(err)
 	}
-	var said []string
+	var reasons []string
 	for _, e := range seen.All() {
 		if strings.Contains(e.Message, "cannot join the cluster yet") {
-			said = append(said, e.ContextMap()["error"].(string))
+			reasons = append(reasons, e.ContextMap()["error"].(string))
 		}
 	}
-	if len(said) != 1 || !strings.Contains(said[0], "--peer-address") {
-		t.Errorf("%d lines: %q", len(said), said)
+	if len(reasons) != 1 || !strings.Contains(reasons[0], "--peer-address") {
+		t.Errorf("%d lines: %q", len(reasons), reasons)
 	}
 }
 
-// cluster answers a node that asks to be added with its list of errors, one after another.
-type cluster struct {
+// fakeCluster responds to successive AddMember calls with the errors in its list.
+type fakeCluster struct {
 	pb.UnimplementedClusterServiceServer
 	answers []error
-	asked   chan struct{} // closed with the last answer
+	asked   chan struct{} // closed with the last response
 }
 
-func (c *cluster) AddMember(context.Context, *pb.AddMemberRequest) (*pb.AddMemberResponse, error) {
+func (c *fakeCluster) AddMember(context.Context, *pb.AddMemberRequest) (*pb.AddMemberResponse, error) {
 	err := c.answers[0]
 	if c.answers = c.answers[1:]; len(c.answers) == 0 {
 		close(c.asked)
@@ -77,9 +77,9 @@ func (c *cluster) AddMember(context.Context, *pb.AddMemberRequest) (*pb.AddMembe
 	return nil, err
 }
 
-// TestJoinUntilRefusedForGood: a node that is to join a cluster goes on trying, with a
-// warning, while that cannot be reached or cannot add it now.
-func TestJoinUntilRefusedForGood(t *testing.T) {
+// TestJoinRetriesUntilPermanentError checks that a joining node logs a warning and retries while
+// the cluster is unreachable or temporarily unable to add it.
+func TestJoinRetriesUntilPermanentError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tooFew, err := status.New(codes.FailedPrecondition, "only 1 of 2 voters").WithDetails(&errdetails.ErrorInfo{Metadata: map[string]string{"temporary": "true"}})
 		if err != nil {
@@ -90,8 +90,8 @@ func TestJoinUntilRefusedForGood(t *testing.T) {
 		r := start(t, durable(filepath.Join(t.TempDir(), "data")), func(c *Config) {
 			c.NodeID, c.PeerAddress, c.Join, c.Logger = "n2", memnet.Address(), address, zap.New(logs)
 		})
-		time.Sleep(time.Minute) // nobody listens there
-		there := &cluster{asked: make(chan struct{}), answers: []error{
+		time.Sleep(time.Minute) // nothing listens there yet
+		fake := &fakeCluster{asked: make(chan struct{}), answers: []error{
 			status.Error(codes.Unavailable, "no leader"),
 			tooFew.Err(),
 			status.Error(codes.Unimplemented, "unexpected HTTP status code received from server: 404 (Not Found)"),
@@ -102,15 +102,15 @@ func TestJoinUntilRefusedForGood(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := grpc.NewServer()
-		pb.RegisterClusterServiceServer(s, there)
+		pb.RegisterClusterServiceServer(s, fake)
 		go s.Serve(port)
 		defer s.Stop()
-		<-there.asked
+		<-fake.asked
 		synctest.Wait()
 		if err := r.stop(); err == nil || !strings.Contains(err.Error(), "cannot join the cluster at "+address+": it has another directory") {
-			t.Errorf("refused for good, it ended with %v", err)
+			t.Errorf("after a permanent rejection, Run returned %v", err)
 		}
-		if n := seen.FilterMessage("cannot join the cluster yet: trying again").Len(); n != 4 {
+		if n := seen.FilterMessage("cannot join the cluster yet; retrying").Len(); n != 4 {
 			t.Errorf("%d warnings for 4 reasons: %v", n, seen.All())
 		}
 	})

@@ -8,16 +8,16 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// causes are those of a loss.
-func causes() (list []string) {
+// lossCauses returns the names of the causes for which a lease or hold can be lost.
+func lossCauses() (list []string) {
 	for _, c := range []machine.EndCause{machine.EndExpired, machine.EndRevoked, machine.EndForceReleased, machine.EndUndeclared, machine.EndRecalled} {
 		list = append(list, c.String())
 	}
 	return list
 }
 
-// status returns the state that metrics show. It waits for nothing but short
-// locks, and takes as long with many leases as with few.
+// status returns the state that the metrics export. It takes only briefly held mutexes, and its
+// cost does not depend on the number of leases.
 func (s *Server) status() metrics.Status {
 	st, load := s.manager.Status(), s.transport.Load()
 	out := metrics.Status{
@@ -37,22 +37,22 @@ func (s *Server) status() metrics.Status {
 	return out
 }
 
-func (s *Server) maxConnections() int { return cmp.Or(s.cfg.MaxConnections, s.files.connections) }
+func (s *Server) maxConnections() int { return cmp.Or(s.cfg.MaxConnections, s.budget.connections) }
 
-// measure looks at the data directory now and then, until ctx ends. A file
-// system that hangs holds up this goroutine, and no scrape.
-func (s *Server) measure(ctx context.Context) {
-	next := s.cfg.Clock.NewTicker(betweenLooks)
-	defer next.Stop()
+// pollDataDir measures the data directory periodically until ctx is canceled. A hung file system
+// then blocks only this goroutine, and never a scrape.
+func (s *Server) pollDataDir(ctx context.Context) {
+	ticker := s.cfg.Clock.NewTicker(pollInterval)
+	defer ticker.Stop()
 	for {
 		sizes := s.replica.Sizes()
 		d := &metrics.Data{Log: sizes.Log, Snapshots: sizes.Snapshots, SnapshotAt: sizes.SnapshotAt, Behind: sizes.Behind}
-		d.Free, d.Size = s.cfg.space(s.cfg.DataDir)
+		d.Free, d.Size = s.cfg.diskSpace(s.cfg.DataDir)
 		s.data.Store(d)
 		select {
 		case <-ctx.Done():
 			return
-		case <-next.Chan():
+		case <-ticker.Chan():
 		}
 	}
 }

@@ -11,14 +11,14 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// watched makes a server serve metrics.
-func watched(c *Config) { c.MetricsAddress = "127.0.0.1:0" }
+// withMetrics enables a server's metrics port.
+func withMetrics(c *Config) { c.MetricsAddress = "127.0.0.1:0" }
 
-// scrape reads a path of the server's metrics, and its status.
+// scrape fetches a path from the metrics port, and returns the body and the status code.
 func (r *rig) scrape(path string) (string, int) {
 	r.t.Helper()
 	scheme := "http://"
-	if r.secure.clients.source() != nil {
+	if r.tls.clients.source() != nil {
 		scheme = "https://"
 	}
 	req, err := http.NewRequestWithContext(soon(r.t), http.MethodGet, scheme+r.MetricsAddr().String()+path, nil)
@@ -39,16 +39,16 @@ func (r *rig) scrape(path string) (string, int) {
 
 func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, durable(t.TempDir()), watched)
+		r := start(t, durable(t.TempDir()), withMetrics)
 		held := r.acquire("a", time.Hour)
 		r.acquire("b", time.Minute)
 		if _, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute)}); err == nil {
 			t.Fatal("granted twice")
 		}
 		p := multiplex(t, soon(t), r.conn)
-		p.ask(acquireOp(1, "a", true), acquireOp(2, "a", false))
-		p.hear(1)
-		r.waiters("a", 1)
+		p.send(acquireOp(1, "a", true), acquireOp(2, "a", false))
+		p.receive(1)
+		r.checkWaiters("a", 1)
 		text, _ := r.scrape("/metrics")
 		for _, line := range []string{
 			"distlock_grants_total 2", "distlock_leases 3", "distlock_locks 2", "distlock_holds 2", "distlock_waiters 1",
@@ -60,27 +60,27 @@ func TestMetrics(t *testing.T) {
 				t.Errorf("no line %q", line)
 			}
 		}
-		p.ask(releaseOp(3, held))
-		p.hear(2)
+		p.send(releaseOp(3, held))
+		p.receive(2)
 		r.clock.Advance(2 * time.Minute)
 		synctest.Wait()
 		text, _ = r.scrape("/metrics")
 		if !strings.Contains(text, "distlock_expiry_lag_seconds_count 2\n") || !strings.Contains(text, `distlock_lost_total{cause="expired",what="lease"} 2`+"\n") {
-			t.Error("not both expiries are counted")
+			t.Error("want both expiries to be counted")
 		}
 		if !strings.Contains(text, "distlock_wait_seconds_count 1\n") || strings.Contains(text, "distlock_fsync_seconds_count 0\n") ||
 			strings.Contains(text, "distlock_commit_seconds_count 0\n") || strings.Contains(text, "distlock_batch_commands_count 0\n") {
 			t.Error("waits, syncs, commits or batches are not counted")
 		}
 		if _, code := r.scrape("/debug/pprof/"); code != http.StatusNotFound {
-			t.Errorf("profiles that nobody asked for: %d", code)
+			t.Errorf("profiles without Pprof: %d", code)
 		}
 	})
 }
 
-// TestProfilesOnlyWhenAskedFor is in no bubble: a profile of the process waits for real time.
-func TestProfilesOnlyWhenAskedFor(t *testing.T) {
-	r := start(t, overTCP, watched, func(c *Config) { c.Pprof = true })
+// TestPprof runs outside a synctest bubble, because profiling the process takes real time.
+func TestPprof(t *testing.T) {
+	r := start(t, overTCP, withMetrics, func(c *Config) { c.Pprof = true })
 	for _, profile := range []string{"goroutine?debug=1", "heap", "trace?seconds=0.05", "profile?seconds=1"} {
 		if text, code := r.scrape("/debug/pprof/" + profile); code != http.StatusOK || text == "" {
 			t.Errorf("%s: status %d, %d bytes", profile, code, len(text))

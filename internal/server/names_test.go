@@ -17,11 +17,11 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestControlCharactersInNames: nothing makes a lock with one any more. What an older
-// version has made can be renewed, repeated, listed, released and deleted.
+// TestControlCharactersInNames checks that no call creates a lock with such a name, and that one
+// created by an older version can still be renewed, retried, listed, released and deleted.
 func TestControlCharactersInNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, func(cfg *Config) { cfg.HTTPAddress = "127.0.0.1:0" }).raised()
+		r := start(t, func(cfg *Config) { cfg.HTTPAddress = "127.0.0.1:0" }).awaitNewestLevel()
 		for _, c := range []string{"\x00", "\n", "\x1b", "\x7f", "\u0085"} {
 			name := "a" + c + "b"
 			for what, ask := range map[string]func() error{
@@ -30,10 +30,10 @@ func TestControlCharactersInNames(t *testing.T) {
 					return err
 				},
 				"Acquire on a stream": func() error {
-					return r.streamed(soon(t), &pb.Operation{Id: 1, Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{Names: []string{name}, Ttl: span(time.Minute)}}}, false)
+					return r.streamOne(soon(t), &pb.Operation{Id: 1, Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{Names: []string{name}, Ttl: span(time.Minute)}}}, false)
 				},
 				"Acquire by HTTP": func() error {
-					got := r.askAs(soon(t), "/v1/locks/acquire", fmt.Sprintf(`{"names":["a\u%04xb"],"ttl":"1m"}`, []rune(c)[0]))
+					got := r.doHTTPAs(soon(t), "/v1/locks/acquire", fmt.Sprintf(`{"names":["a\u%04xb"],"ttl":"1m"}`, []rune(c)[0]))
 					if got.code != http.StatusBadRequest {
 						return fmt.Errorf("%d: %s", got.code, got.body)
 					}
@@ -55,12 +55,12 @@ func TestControlCharactersInNames(t *testing.T) {
 		}
 
 		const old = "orders/x\x00payments/main"
-		asked := &lease.AcquireRequest{Caller: lease.Caller{Principal: "anonymous"}, Names: []string{old}, Request: 1, Attempt: 1, TTL: time.Minute}
-		held, err := r.manager.Do(soon(t), asked)
+		req := &lease.AcquireRequest{Caller: lease.Caller{Principal: "anonymous"}, Names: []string{old}, Request: 1, Attempt: 1, TTL: time.Minute}
+		held, err := r.manager.Do(soon(t), req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		waits := *asked
+		waits := *req
 		waits.Request, waits.Wait = 2, lease.WaitForever
 		go r.manager.Do(soon(t), &waits)
 		synctest.Wait()
@@ -69,17 +69,17 @@ func TestControlCharactersInNames(t *testing.T) {
 		if err != nil || kept.GetResults()[0].GetProblem() != nil || !kept.GetRequests()[0].GetWaiting() {
 			t.Errorf("renewed: %v, %v", kept, err)
 		}
-		repeat := func(request uint64) <-chan answer {
-			done := make(chan answer, 1)
+		repeat := func(request uint64) <-chan acquireResult {
+			done := make(chan acquireResult, 1)
 			go func() {
 				resp, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{old}, Ttl: span(time.Minute), RequestId: request, Attempt: 2, WaitForever: request == 2})
-				done <- answer{resp.GetHold(), err}
+				done <- acquireResult{resp.GetHold(), err}
 			}()
 			synctest.Wait()
 			return done
 		}
 		if a := <-repeat(1); a.err != nil || a.grant.GetToken() != token {
-			t.Errorf("the repeat of what holds: %v, %v", a.grant, a.err)
+			t.Errorf("retry of a granted request: %v, %v", a.grant, a.err)
 		}
 		next := repeat(2)
 		list, err := r.locks().List(soon(t), &pb.ListRequest{Prefix: "orders/"})
@@ -90,7 +90,7 @@ func TestControlCharactersInNames(t *testing.T) {
 			t.Errorf("released: %v", err)
 		}
 		if a := <-next; a.err != nil || !r.live(old, a.grant.GetToken()) {
-			t.Errorf("the repeat of what waits: %v", a.err)
+			t.Errorf("retry of a waiting request: %v", a.err)
 		}
 		_, err = r.locks().ForceRelease(soon(t), &pb.ForceReleaseRequest{Name: old})
 		_, err2 := r.manager.Do(soon(t), &lease.DeclareRequest{Name: old})

@@ -15,15 +15,15 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// says checks an error's code and its text, letter by letter.
-func says(t *testing.T, err error, code codes.Code, text string) {
+// checkMessage checks an error's code and exact message.
+func checkMessage(t *testing.T, err error, code codes.Code, text string) {
 	t.Helper()
 	if s := status.Convert(err); s.Code() != code || s.Message() != text {
-		t.Errorf("answered %v %q, want %v %q", s.Code(), s.Message(), code, text)
+		t.Errorf("got %v %q, want %v %q", s.Code(), s.Message(), code, text)
 	}
 }
 
-func (r *rig) take(key string, seconds int64) *original.Lock {
+func (r *rig) acquireOriginal(key string, seconds int64) *original.Lock {
 	r.t.Helper()
 	k, err := r.original().AcquireLock(soon(r.t), &original.AcquireLockRequest{Key: key, ExpiresInSeconds: seconds})
 	if err != nil {
@@ -39,17 +39,17 @@ func (r *rig) create(key string) {
 	}
 }
 
-// shows checks a lock as the original's clients see it.
-func (r *rig) shows(key string, acquired bool, clock int64, expires time.Time) {
+// checkOriginalLock checks a lock as clients of the original protocol see it.
+func (r *rig) checkOriginalLock(key string, acquired bool, clock int64, expires time.Time) {
 	r.t.Helper()
 	got, err := r.original().GetLock(soon(r.t), &original.Lock{Key: key})
 	if err != nil {
 		r.t.Fatalf("get %s: %v", key, err)
 	}
-	r.same(got, key, acquired, clock, expires)
+	r.checkLockFields(got, key, acquired, clock, expires)
 }
 
-func (r *rig) same(got *original.Lock, key string, acquired bool, clock int64, expires time.Time) {
+func (r *rig) checkLockFields(got *original.Lock, key string, acquired bool, clock int64, expires time.Time) {
 	r.t.Helper()
 	if got.GetKey() != key || got.GetAcquired() != acquired || got.GetClock() != clock || got.GetExpiresAt() == nil || !got.GetExpiresAt().AsTime().Equal(expires) {
 		r.t.Errorf("%v, want %s acquired=%v clock=%d expires_at=%v", got, key, acquired, clock, expires.UTC())
@@ -62,7 +62,7 @@ func TestOriginalLockFromCreationToDeletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		o, ctx := r.original(), soon(t)
-		missing := func(err error) { t.Helper(); says(t, err, codes.NotFound, "A lock with key k does not exist") }
+		missing := func(err error) { t.Helper(); checkMessage(t, err, codes.NotFound, "A lock with key k does not exist") }
 		_, err := o.GetLock(ctx, &original.Lock{Key: "k"})
 		missing(err)
 		_, err = o.AcquireLock(ctx, &original.AcquireLockRequest{Key: "k"})
@@ -74,23 +74,23 @@ func TestOriginalLockFromCreationToDeletion(t *testing.T) {
 
 		r.create("k")
 		_, err = o.CreateLock(ctx, &original.Lock{Key: "k"})
-		says(t, err, codes.AlreadyExists, "A lock with key k already exists")
-		r.shows("k", false, 0, epoch)
+		checkMessage(t, err, codes.AlreadyExists, "A lock with key k already exists")
+		r.checkOriginalLock("k", false, 0, epoch)
 
-		// Free: the next clock, and 60 seconds when none are named.
+		// A free lock gets the next clock value, and a default of 60 seconds.
 		minute := r.clock.Now().Add(time.Minute)
-		r.same(r.take("k", 0), "k", true, 1, minute)
-		r.shows("k", true, 1, minute)
-		// Held: never blocks, and shows the holder's clock and time.
+		r.checkLockFields(r.acquireOriginal("k", 0), "k", true, 1, minute)
+		r.checkOriginalLock("k", true, 1, minute)
+		// Acquiring a held lock never blocks, and returns the holder's clock and expiry.
 		r.clock.Advance(time.Second)
-		r.same(r.take("k", 5), "k", false, 1, minute)
+		r.checkLockFields(r.acquireOriginal("k", 5), "k", false, 1, minute)
 
 		_, err = o.ReleaseLock(ctx, &original.Lock{Key: "k", Clock: 7})
-		says(t, err, codes.Aborted, "Could not release lock: Tried to release lock at clock 1, but given clock 7. Perhaps client is out of sync?")
+		checkMessage(t, err, codes.Aborted, "Could not release lock: Tried to release lock at clock 1, but given clock 7. Perhaps client is out of sync?")
 		_, err = o.ReleaseLock(ctx, &original.Lock{Key: "k", Clock: -1})
-		says(t, err, codes.Aborted, "Could not release lock: Tried to release lock at clock 1, but given clock -1. Perhaps client is out of sync?")
-		r.shows("k", true, 1, minute)
-		for range 2 { // released, and released again
+		checkMessage(t, err, codes.Aborted, "Could not release lock: Tried to release lock at clock 1, but given clock -1. Perhaps client is out of sync?")
+		r.checkOriginalLock("k", true, 1, minute)
+		for range 2 { // releasing twice succeeds
 			if _, err := o.ReleaseLock(ctx, &original.Lock{Key: "k", Clock: 1}); err != nil {
 				t.Fatal(err)
 			}
@@ -99,10 +99,10 @@ func TestOriginalLockFromCreationToDeletion(t *testing.T) {
 			}
 		}
 
-		// Expired: free for the next, and its own release still succeeds.
+		// An expired lock is free for the next client, and the old holder's release still succeeds.
 		w := r.watch("k", 0)
 		soonOver := r.clock.Now().Add(5 * time.Second)
-		r.same(r.take("k", 5), "k", true, 2, soonOver)
+		r.checkLockFields(r.acquireOriginal("k", 5), "k", true, 2, soonOver)
 		r.clock.Advance(5*time.Second + 10*time.Millisecond)
 		w.await(pb.Event_KIND_ENDED)
 		if got, err := o.GetLock(ctx, &original.Lock{Key: "k"}); err != nil || got.GetAcquired() || got.GetClock() != 2 {
@@ -111,48 +111,48 @@ func TestOriginalLockFromCreationToDeletion(t *testing.T) {
 		if _, err := o.ReleaseLock(ctx, &original.Lock{Key: "k", Clock: 2}); err != nil {
 			t.Errorf("release after expiry: %v", err)
 		}
-		r.same(r.take("k", 5), "k", true, 3, r.clock.Now().Add(5*time.Second))
+		r.checkLockFields(r.acquireOriginal("k", 5), "k", true, 3, r.clock.Now().Add(5*time.Second))
 		_, err = o.ReleaseLock(ctx, &original.Lock{Key: "k", Clock: 2})
-		says(t, err, codes.Aborted, "Could not release lock: Tried to release lock at clock 3, but given clock 2. Perhaps client is out of sync?")
+		checkMessage(t, err, codes.Aborted, "Could not release lock: Tried to release lock at clock 3, but given clock 2. Perhaps client is out of sync?")
 
-		// Deleted while held; its clock is forgotten.
+		// Deleting a held lock resets its clock.
 		if _, err := o.DeleteLock(ctx, &original.Lock{Key: "k"}); err != nil {
 			t.Fatal(err)
 		}
 		_, err = o.GetLock(ctx, &original.Lock{Key: "k"})
 		missing(err)
 		r.create("k")
-		r.shows("k", false, 0, epoch)
-		r.same(r.take("k", 5), "k", true, 1, r.clock.Now().Add(5*time.Second))
+		r.checkOriginalLock("k", false, 0, epoch)
+		r.checkLockFields(r.acquireOriginal("k", 5), "k", true, 1, r.clock.Now().Add(5*time.Second))
 	})
 }
 
-func TestOriginalRefusesWhatNoLockCanBe(t *testing.T) {
+func TestOriginalRejectsInvalidArguments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		o, ctx := r.original(), soon(t)
 		r.create("k")
 		_, err := o.CreateLock(ctx, &original.Lock{})
-		if p := refused(t, err, codes.InvalidArgument, "INVALID_ARGUMENT"); p.GetField() != "key" {
+		if p := checkError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT"); p.GetField() != "key" {
 			t.Errorf("field %q", p.GetField())
 		}
 		for _, seconds := range []int64{100*365*24*3600 + 1, math.MaxInt64, math.MinInt64} {
 			_, err = o.AcquireLock(ctx, &original.AcquireLockRequest{Key: "k", ExpiresInSeconds: seconds})
-			if p := refused(t, err, codes.InvalidArgument, "INVALID_ARGUMENT"); p.GetField() != "expires_in_seconds" {
+			if p := checkError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT"); p.GetField() != "expires_in_seconds" {
 				t.Errorf("%d seconds: field %q", seconds, p.GetField())
 			}
 		}
-		r.shows("k", false, 0, epoch)
+		r.checkOriginalLock("k", false, 0, epoch)
 	})
 }
 
-// TestOriginalListsItsOwn: all locks that the original's clients created, in
-// order, and none that only our clients use.
-func TestOriginalListsItsOwn(t *testing.T) {
+// TestOriginalListsOnlyDeclaredLocks checks that ListLocks returns the locks created through the
+// original protocol, in creation order, and none that only native clients use.
+func TestOriginalListsOnlyDeclaredLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		const count = 2500                     // more than a page
-		for n := count - 100; n < count; n++ { // in an order of its own
+		for n := count - 100; n < count; n++ { // creation order differs from name order
 			r.create(fmt.Sprintf("k%05d", n))
 		}
 		var group errgroup
@@ -170,7 +170,7 @@ func TestOriginalListsItsOwn(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.acquire("k00000-ours", time.Hour)
-		r.take("k00007", 30)
+		r.acquireOriginal("k00007", 30)
 		list, err := r.original().ListLocks(soon(t), &original.EmptyRequest{})
 		if err != nil {
 			t.Fatal(err)
@@ -181,25 +181,25 @@ func TestOriginalListsItsOwn(t *testing.T) {
 		seen := make(map[string]bool)
 		for n, k := range list.GetLocks() {
 			if want := fmt.Sprintf("k%05d", count-100+n); n < 100 && k.GetKey() != want || k.GetAcquired() != (k.GetKey() == "k00007") || seen[k.GetKey()] {
-				t.Fatalf("place %d has %v", n, k)
+				t.Fatalf("position %d has %v", n, k)
 			}
 			seen[k.GetKey()] = true
 		}
 	})
 }
 
-// TestOriginalAndOursExcludeEachOther: one machine behind both protocols.
-func TestOriginalAndOursExcludeEachOther(t *testing.T) {
+// TestOriginalAndNativeClientsExcludeEachOther checks that both protocols share one state machine.
+func TestOriginalAndNativeClientsExcludeEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		ctx := soon(t)
 		r.create("k")
-		theirs := r.take("k", 30)
+		theirs := r.acquireOriginal("k", 30)
 		_, err := r.locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{"k"}, Ttl: span(time.Minute)})
-		refused(t, err, codes.Aborted, "LOCK_HELD")
+		checkError(t, err, codes.Aborted, "LOCK_HELD")
 		k := r.get("k")
 		if !k.GetDeclared() || k.GetClock() != 1 || len(k.GetHolders()) != 1 || k.GetHolders()[0].GetToken() == 0 {
-			t.Errorf("our clients see %v", k)
+			t.Errorf("native clients see %v", k)
 		}
 		ours := r.queue(ctx, r.locks(), &pb.AcquireRequest{Names: []string{"k"}, Ttl: span(time.Minute), WaitForever: true})
 		if _, err := r.original().ReleaseLock(ctx, &original.Lock{Key: "k", Clock: theirs.GetClock()}); err != nil {
@@ -207,54 +207,54 @@ func TestOriginalAndOursExcludeEachOther(t *testing.T) {
 		}
 		a := <-ours
 		if a.err != nil || a.grant.GetToken() <= k.GetHolders()[0].GetToken() {
-			t.Fatalf("our waiter got %v", a)
+			t.Fatalf("the native waiter got %v", a)
 		}
-		// Every grant raises the clock, whoever asked for it.
-		r.same(r.take("k", 30), "k", false, 2, r.clock.Now().Add(time.Minute))
-		// A delete by the original's client ends our hold, with that cause.
+		// Every grant advances the clock, regardless of the protocol.
+		r.checkLockFields(r.acquireOriginal("k", 30), "k", false, 2, r.clock.Now().Add(time.Minute))
+		// DeleteLock ends the native hold, and is reported as the cause.
 		if _, err := r.original().DeleteLock(ctx, &original.Lock{Key: "k"}); err != nil {
 			t.Fatal(err)
 		}
 		_, err = r.locks().Release(ctx, &pb.ReleaseRequest{Name: "k", Token: a.grant.GetToken(), LeaseId: a.grant.GetLeaseId()})
-		if p := refused(t, err, codes.FailedPrecondition, "NOT_HELD"); p.GetCause() != pb.EndCause_END_CAUSE_UNDECLARED {
-			t.Errorf("told %v", p)
+		if p := checkError(t, err, codes.FailedPrecondition, "NOT_HELD"); p.GetCause() != pb.EndCause_END_CAUSE_UNDECLARED {
+			t.Errorf("problem: %v", p)
 		}
-		// A lock that only our clients use does not exist for the original's.
+		// A lock that only native clients use does not exist in the original protocol.
 		r.acquire("mine", time.Minute)
 		_, err = r.original().GetLock(ctx, &original.Lock{Key: "mine"})
-		says(t, err, codes.NotFound, "A lock with key mine does not exist")
+		checkMessage(t, err, codes.NotFound, "A lock with key mine does not exist")
 		_, err = r.original().AcquireLock(ctx, &original.AcquireLockRequest{Key: "mine"})
-		says(t, err, codes.NotFound, "A lock with key mine does not exist")
+		checkMessage(t, err, codes.NotFound, "A lock with key mine does not exist")
 	})
 }
 
-// TestOriginalOutlivesARestart: a lock keeps its clock and its hold.
-func TestOriginalOutlivesARestart(t *testing.T) {
+// TestOriginalSurvivesRestart checks that a lock keeps its clock and its hold.
+func TestOriginalSurvivesRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		r := start(t, durable(dir))
 		r.create("k")
-		r.take("k", 30)
+		r.acquireOriginal("k", 30)
 		if _, err := r.original().ReleaseLock(soon(t), &original.Lock{Key: "k", Clock: 1}); err != nil {
 			t.Fatal(err)
 		}
-		held := r.take("k", 30)
+		held := r.acquireOriginal("k", 30)
 		if err := r.stop(); err != nil {
 			t.Fatal(err)
 		}
 		r = start(t, durable(dir))
-		r.shows("k", true, 2, held.GetExpiresAt().AsTime())
+		r.checkOriginalLock("k", true, 2, held.GetExpiresAt().AsTime())
 		if _, err := r.original().ReleaseLock(soon(t), &original.Lock{Key: "k", Clock: 2}); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.take("k", 30); !got.GetAcquired() || got.GetClock() != 3 {
+		if got := r.acquireOriginal("k", 30); !got.GetAcquired() || got.GetClock() != 3 {
 			t.Errorf("after the restart: %v", got)
 		}
 	})
 }
 
-// TestOriginalUnderContention: one at a time, with strictly rising clocks, in
-// both of the server's modes.
+// TestOriginalUnderContention checks mutual exclusion and strictly increasing clocks, with and
+// without a worker limit.
 func TestOriginalUnderContention(t *testing.T) {
 	for _, workers := range []int{5, 0} {
 		t.Run(fmt.Sprint("workers ", workers), func(t *testing.T) {

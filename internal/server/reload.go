@@ -17,44 +17,44 @@ import (
 	"github.com/distlock/distlock/internal/userfile"
 )
 
-// reloaded is something that is read from files, and again when they change.
-// Once Run has begun, it belongs to its own goroutine, see attend: a file
-// system that hangs holds up nothing else.
-type reloaded struct {
-	name  string // for metrics and the audit
-	what  string // for messages, in the plural
-	files []string
-	read  func() error // keeps what it has read, or changes nothing
-	seen  []version
-	wrong error // what was wrong with the files when they were last read
+// reloadable is configuration that is read from files and reloaded when they change. Once Run has
+// started, only its own goroutine touches it (see serveReloads), so that a hung file system blocks
+// nothing else.
+type reloadable struct {
+	name    string // for metrics and the audit log
+	what    string // for log lines and errors
+	files   []string
+	read    func() error // applies the files' contents, or changes nothing on error
+	seen    []fileVersion
+	lastErr error // the result of the last read
 
-	asked chan look
-	late  atomic.Bool // it has been told that the reading under way hangs
+	requests        chan reloadRequest
+	timeoutReported atomic.Bool // a timeout has been reported for the read in progress
 }
 
-// look asks for the files to be read.
-type look struct {
-	always bool // also if they have not changed
-	done   chan struct{}
+// reloadRequest asks a reloadable's goroutine to check its files.
+type reloadRequest struct {
+	force bool // reload even if the files are unchanged
+	done  chan struct{}
 }
 
 // load reads the files.
-func (r *reloaded) load() error {
-	r.seen = r.versions() // first: what changes meanwhile is read again
-	r.wrong = r.read()
-	return r.wrong
+func (r *reloadable) load() error {
+	r.seen = r.versions() // before the read, so that a concurrent change triggers another reload
+	r.lastErr = r.read()
+	return r.lastErr
 }
 
-// version tells one version of a file from another. A time of change would not: copies may
-// keep it.
-type version struct {
+// fileVersion identifies one version of a file. It does not use the modification time, because
+// copying a file can preserve that.
+type fileVersion struct {
 	mode    fs.FileMode
 	content [sha256.Size]byte // zero for a file that cannot be read
 }
 
-func (r *reloaded) versions() (list []version) {
+func (r *reloadable) versions() (list []fileVersion) {
 	for _, file := range r.files {
-		var v version
+		var v fileVersion
 		if info, err := os.Stat(file); err == nil {
 			v.mode = info.Mode()
 		}
@@ -66,86 +66,84 @@ func (r *reloaded) versions() (list []version) {
 	return list
 }
 
-// changed reports whether a file is another than when it was last read, or
-// found to be wrong.
-func (r *reloaded) changed() bool { return !slices.Equal(r.seen, r.versions()) }
+// changed reports whether any file has changed since the last attempt to load it.
+func (r *reloadable) changed() bool { return !slices.Equal(r.seen, r.versions()) }
 
-// Reload reads anew what can change while the server runs. A file that is wrong
-// changes nothing but the log. Any goroutine may call it while Run runs.
+// Reload rereads the certificates, the policy and the tokens, and reopens the audit log. An invalid
+// file is logged and has no other effect. Any goroutine may call Reload while Run is running.
 func (s *Server) Reload() {
-	if len(s.reloaded) == 0 {
-		s.cfg.Logger.Info("there is nothing to reload")
+	if len(s.reloadables) == 0 {
+		s.cfg.Logger.Info("nothing to reload")
 	}
-	s.readFiles(context.Background(), true)
+	s.reloadAll(context.Background(), true)
 	if err := s.access.audit.Reopen(); err != nil {
-		s.cfg.Logger.Error("the audit goes on in the file that it has open", zap.Error(err))
+		s.cfg.Logger.Error("failed to reopen the audit log; still writing to the open file", zap.Error(err))
 	}
 }
 
-// readWithin is how long files are waited for.
-const readWithin = 5 * time.Second
+// reloadTimeout is how long reloadAll waits for the files to be read.
+const reloadTimeout = 5 * time.Second
 
-var errLate = errors.New("the files cannot be read in time: does their file system hang?")
+var errReloadTimeout = errors.New("timed out reading the files; check whether their file system is hung")
 
-// readFiles has all files looked at, and waits until that is done, but not for
-// one that hangs.
-func (s *Server) readFiles(ctx context.Context, always bool) {
-	ctx, cancel := clockwork.WithTimeout(ctx, s.cfg.Clock, readWithin)
+// reloadAll checks all reloadable files concurrently, and waits for at most reloadTimeout.
+func (s *Server) reloadAll(ctx context.Context, force bool) {
+	ctx, cancel := clockwork.WithTimeout(ctx, s.cfg.Clock, reloadTimeout)
 	defer cancel()
 	var group sync.WaitGroup
-	for _, r := range s.reloaded {
+	for _, r := range s.reloadables {
 		group.Go(func() {
-			l := look{always, make(chan struct{})}
+			req := reloadRequest{force, make(chan struct{})}
 			select {
-			case r.asked <- l:
+			case r.requests <- req:
 				select {
-				case <-l.done:
+				case <-req.done:
 					return
 				case <-ctx.Done():
 				}
 			case <-ctx.Done():
 			}
-			if errors.Is(ctx.Err(), context.DeadlineExceeded) && (!r.late.Swap(true) || always) {
-				s.reportReload(r, errLate)
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) && (!r.timeoutReported.Swap(true) || force) {
+				s.reportReload(r, errReloadTimeout)
 			}
 		})
 	}
 	group.Wait()
 }
 
-// serveReloads reads the files of r when it is asked, until ctx ends.
-func (s *Server) serveReloads(ctx context.Context, r *reloaded) {
+// serveReloads handles the reload requests for r until ctx is canceled.
+func (s *Server) serveReloads(ctx context.Context, r *reloadable) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case l := <-r.asked:
-			late := r.late.Swap(false) // and told so: then it is told that they can be read again
-			s.reload(r, l.always || late)
-			close(l.done)
+		case req := <-r.requests:
+			timedOut := r.timeoutReported.Swap(false) // after a reported timeout, force a reload to report the recovery
+			s.reload(r, req.force || timedOut)
+			close(req.done)
 		}
 	}
 }
 
-// reload reads files that have changed, or were wrong: time may have mended
-// that, or another file. What is still wrong in the same way is not told again.
-func (s *Server) reload(r *reloaded, always bool) {
-	before, news := r.wrong, always || r.changed()
-	if !news && before == nil {
+// reload rereads files that have changed or that failed to load. Unchanged files can become valid
+// with time, or through a change to another file. An unchanged error is not reported again.
+func (s *Server) reload(r *reloadable, force bool) {
+	prevErr, changed := r.lastErr, force || r.changed()
+	if !changed && prevErr == nil {
 		return
 	}
 	err := r.load()
-	if news || err == nil || err.Error() != before.Error() {
+	if changed || err == nil || err.Error() != prevErr.Error() {
 		s.reportReload(r, err)
 	}
 }
 
-// reportReload records the result of a reload in the log, the metrics and the audit.
-func (s *Server) reportReload(r *reloaded, err error) {
+// reportReload records the result of a reload in the log, the metrics and the audit log.
+func (s *Server) reportReload(r *reloadable, err error) {
 	if err != nil {
-		s.cfg.Logger.Error("files are wrong: the server goes on with what they said before", zap.String("what", r.what), zap.Error(err))
+		s.cfg.Logger.Error("reload failed; still using the previous files", zap.String("what", r.what), zap.Error(err))
 	} else {
-		s.cfg.Logger.Info("files are loaded", zap.String("what", r.what))
+		s.cfg.Logger.Info("files reloaded", zap.String("what", r.what))
 	}
 	if s.metrics != nil {
 		s.metrics.Reloaded(r.name, err)
@@ -153,21 +151,20 @@ func (s *Server) reportReload(r *reloaded, err error) {
 	s.access.recordReload(r.name, err)
 }
 
-// betweenLooks is how often the files are looked at.
-const betweenLooks = 10 * time.Second
+// pollInterval is how often the reloadable files and the data directory are checked.
+const pollInterval = 10 * time.Second
 
-// pollFiles reads files that have changed, and warns of certificates that end
-// soon, until ctx ends.
+// pollFiles reloads changed files and warns about expiring certificates until ctx is canceled.
 func (s *Server) pollFiles(ctx context.Context) {
-	next := s.cfg.Clock.NewTicker(betweenLooks)
-	defer next.Stop()
+	ticker := s.cfg.Clock.NewTicker(pollInterval)
+	defer ticker.Stop()
 	for {
-		s.readFiles(ctx, false)
+		s.reloadAll(ctx, false)
 		s.warnOfExpiry()
 		select {
 		case <-ctx.Done():
 			return
-		case <-next.Chan():
+		case <-ticker.Chan():
 		}
 	}
 }

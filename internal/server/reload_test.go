@@ -22,8 +22,8 @@ import (
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
-// told counts the lines of the log that have a text, in their message or error.
-func told(logs *observer.ObservedLogs, text string) (n int) {
+// countLogs counts the log entries whose message, error or "what" field contains text.
+func countLogs(logs *observer.ObservedLogs, text string) (n int) {
 	for _, e := range logs.All() {
 		line := e.Message
 		for _, f := range e.Context {
@@ -41,9 +41,9 @@ func told(logs *observer.ObservedLogs, text string) (n int) {
 	return n
 }
 
-// TestAReadThatHangs holds up neither the other files nor the end of the server,
-// and is told once, or when somebody asks.
-func TestAReadThatHangs(t *testing.T) {
+// TestHungReadBlocksNothingElse checks that a hung read delays neither other files nor shutdown. It
+// is logged once, and again for each explicit Reload.
+func TestHungReadBlocksNothingElse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zapcore.InfoLevel)
 		clock := clockwork.NewFakeClock()
@@ -54,9 +54,9 @@ func TestAReadThatHangs(t *testing.T) {
 			t.Fatal(err)
 		}
 		hangs, reads := make(chan struct{}), make(chan struct{}, 10)
-		s.reloaded = []*reloaded{
-			{name: "a", what: "the hanging", asked: make(chan look), read: func() error { <-hangs; return nil }},
-			{name: "b", what: "the others", asked: make(chan look), read: func() error { reads <- struct{}{}; return nil }},
+		s.reloadables = []*reloadable{
+			{name: "a", what: "the hanging", requests: make(chan reloadRequest), read: func() error { <-hangs; return nil }},
+			{name: "b", what: "the others", requests: make(chan reloadRequest), read: func() error { reads <- struct{}{}; return nil }},
 		}
 		ctx, cancel := context.WithCancel(context.Background())
 		ended := make(chan error, 1)
@@ -66,19 +66,19 @@ func TestAReadThatHangs(t *testing.T) {
 			go func() { s.Reload(); close(done) }()
 			<-reads
 			synctest.Wait()
-			clock.Advance(readWithin)
+			clock.Advance(reloadTimeout)
 			<-done
 		}
-		if n := told(logs, "what they said before: the hanging: the files cannot be read in time"); n < 2 {
-			t.Errorf("told %d times: %v", n, logs.All())
+		if n := countLogs(logs, "the previous files: the hanging: timed out reading the files"); n < 2 {
+			t.Errorf("logged %d times: %v", n, logs.All())
 		}
-		before := told(logs, "what they said before: the hanging")
-		for range 10 { // looks, of which nobody has asked for one
-			clock.Advance(betweenLooks)
+		before := countLogs(logs, "the previous files: the hanging")
+		for range 10 { // periodic polls, not explicit reloads
+			clock.Advance(pollInterval)
 			synctest.Wait()
 		}
-		if n := told(logs, "what they said before: the hanging"); n != before {
-			t.Errorf("told %d times more", n-before)
+		if n := countLogs(logs, "the previous files: the hanging"); n != before {
+			t.Errorf("logged %d more times", n-before)
 		}
 		cancel()
 		if err := <-ended; err != nil {
@@ -88,9 +88,9 @@ func TestAReadThatHangs(t *testing.T) {
 	})
 }
 
-// TestAReadThatHungIsOver: once the files can be read again, the metrics say so,
-// though the files have not changed.
-func TestAReadThatHungIsOver(t *testing.T) {
+// TestRecoveryFromHungReadIsReported checks that the metrics recover once the files are readable
+// again, although the files have not changed.
+func TestRecoveryFromHungReadIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock, hangs := clockwork.NewFakeClock(), make(chan struct{})
 		cfg := inMemory()
@@ -99,7 +99,7 @@ func TestAReadThatHungIsOver(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.reloaded = []*reloaded{{name: "a", what: "the files", asked: make(chan look), read: func() error { <-hangs; return nil }}}
+		s.reloadables = []*reloadable{{name: "a", what: "the files", requests: make(chan reloadRequest), read: func() error { <-hangs; return nil }}}
 		ctx, cancel := context.WithCancel(context.Background())
 		ended := make(chan error, 1)
 		go func() { ended <- s.Run(ctx) }()
@@ -108,11 +108,11 @@ func TestAReadThatHungIsOver(t *testing.T) {
 		shows := func(value string) {
 			t.Helper()
 			synctest.Wait()
-			clock.Advance(betweenLooks)
+			clock.Advance(pollInterval)
 			synctest.Wait()
 			text, _ := r.scrape("/metrics")
 			if !strings.Contains(text, `distlock_last_reload_successful{what="a"} `+value+"\n") {
-				t.Fatalf("it is not %s", value)
+				t.Fatalf("distlock_last_reload_successful is not %s", value)
 			}
 		}
 		shows("0")
@@ -125,14 +125,14 @@ func TestAReadThatHungIsOver(t *testing.T) {
 	})
 }
 
-// made is a directory with the certificates of a small cluster.
-type made struct {
+// certDir is a directory with the certificates of a small cluster.
+type certDir struct {
 	t   *testing.T
 	dir string
 }
 
-func makeCertificates(t *testing.T, now time.Time) made {
-	m := made{t, t.TempDir()}
+func makeCertificates(t *testing.T, now time.Time) certDir {
+	m := certDir{t, t.TempDir()}
 	o := pki.Options{Now: func() time.Time { return now }}
 	must := func(_ pki.Written, err error) {
 		t.Helper()
@@ -152,9 +152,9 @@ func makeCertificates(t *testing.T, now time.Time) made {
 	return m
 }
 
-func (m made) file(name string) string { return filepath.Join(m.dir, name) }
+func (m certDir) file(name string) string { return filepath.Join(m.dir, name) }
 
-func (m made) copy(from, to string) {
+func (m certDir) copy(from, to string) {
 	m.t.Helper()
 	text, err := os.ReadFile(from)
 	if err != nil {
@@ -165,7 +165,7 @@ func (m made) copy(from, to string) {
 	}
 }
 
-// handshake connects to the server by TLS.
+// handshake connects to the server over TLS.
 func (r *rig) handshake(at net.Addr, cfg *tls.Config) (*tls.Conn, error) {
 	conn, err := r.cfg.Dial(r.t.Context(), "tcp", at.String())
 	if err != nil {
@@ -179,9 +179,9 @@ func (r *rig) handshake(at net.Addr, cfg *tls.Config) (*tls.Conn, error) {
 	return c, nil
 }
 
-// TestWrongCertificates: at a reload they change nothing, and are told; at a start
-// they are refused, but for those that have expired.
-func TestWrongCertificates(t *testing.T) {
+// TestInvalidCertificates checks that a reload logs invalid certificates and ignores them, and that
+// startup rejects them unless they have merely expired.
+func TestInvalidCertificates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		now := time.Now()
 		m, old := makeCertificates(t, now), makeCertificates(t, now.Add(-400*24*time.Hour))
@@ -229,14 +229,14 @@ func TestWrongCertificates(t *testing.T) {
 		}
 		good := shown()
 		for _, row := range []struct{ name, from, to, says string }{
-			{"a client's as the server's", m.file("bob"), "cert", "is a client's certificate (bob), and must be a server's"},
-			{"one that has expired", old.file("server"), "cert", "cert.crt has expired on"},
-			{"a leaf as an authority", m.file("bob"), "clients ca", "has a client's certificate (bob), and must have the authority"},
-			{"a copy that is cut off", m.file("cut"), "clients ca", "is cut off or damaged"},
+			{"a client certificate as the server's", m.file("bob"), "cert", "is a client's certificate (bob), but must be a server certificate"},
+			{"one that has expired", old.file("server"), "cert", "cert.crt expired on"},
+			{"a leaf as a CA", m.file("bob"), "clients ca", "contains a client's certificate (bob), but must contain the CA"},
+			{"a truncated file", m.file("cut"), "clients ca", "is cut off or damaged"},
 			{"another member's", m.file("n2"), "peer", "the certificate names member n2, and must name n1"},
-			{"a client's as a member's", m.file("bob"), "peer", "is a client's certificate (bob), and must be a member's"},
-			{"the clients' authority as the members'", m.file("server"), "peers ca", "must have the authority that signs the certificates of members"},
-			{"another authority as the members'", old.file("peer-ca"), "peers ca", "is not signed by the members' authority"},
+			{"a client certificate as a member's", m.file("bob"), "peer", "is a client's certificate (bob), but must be a peer certificate"},
+			{"a server certificate as the peer CA", m.file("server"), "peers ca", "must contain the CA that signs certificates for members"},
+			{"an unrelated peer CA", old.file("peer-ca"), "peers ca", "is not signed by the peer CA"},
 		} {
 			place()
 			m.copy(row.from+".crt", row.to+".crt")
@@ -244,11 +244,11 @@ func TestWrongCertificates(t *testing.T) {
 				m.copy(row.from+".key", row.to+".key")
 			}
 			r.Reload()
-			if told(logs, "what they said before: ") == 0 || told(logs, row.says) == 0 {
+			if countLogs(logs, "the previous files: ") == 0 || countLogs(logs, row.says) == 0 {
 				t.Errorf("%s: the log does not say %q: %v", row.name, row.says, logs.TakeAll())
 			}
 			if shown() != good {
-				t.Errorf("%s: another certificate is shown", row.name)
+				t.Errorf("%s: the server presents a different certificate", row.name)
 			}
 			logs.TakeAll()
 			cfg := config()
@@ -263,7 +263,7 @@ func TestWrongCertificates(t *testing.T) {
 				ended := make(chan error, 1)
 				go func() { ended <- s.Run(ctx) }()
 				synctest.Wait()
-				if told(logs, row.says) == 0 {
+				if countLogs(logs, row.says) == 0 {
 					t.Errorf("%s: the log does not say %q: %v", row.name, row.says, logs.All())
 				}
 				cancel()
@@ -273,20 +273,20 @@ func TestWrongCertificates(t *testing.T) {
 				continue
 			}
 			if err == nil || !strings.Contains(err.Error(), row.says) || strings.Contains(err.Error(), "\n") {
-				t.Errorf("%s: a start: %v", row.name, err)
+				t.Errorf("%s: startup: %v", row.name, err)
 			}
 			if err == nil {
 				s.Close()
 			}
 			if _, err := os.Stat(cfg.DataDir); !os.IsNotExist(err) {
-				t.Errorf("%s: a data directory was made: %v", row.name, err)
+				t.Errorf("%s: a data directory was created: %v", row.name, err)
 			}
 		}
 	})
 }
 
-// TestWhatWasWrongIsReadAgain, though its file is as it was: time has mended it.
-func TestWhatWasWrongIsReadAgain(t *testing.T) {
+// TestFailedReloadIsRetried checks that an unchanged certificate is loaded once it becomes valid.
+func TestFailedReloadIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := clockwork.NewFakeClockAt(time.Now())
 		m, later := makeCertificates(t, clock.Now()), makeCertificates(t, clock.Now().Add(time.Hour))
@@ -298,36 +298,36 @@ func TestWhatWasWrongIsReadAgain(t *testing.T) {
 		m.copy(later.file("server.crt"), "server.crt")
 		m.copy(later.file("server.key"), "server.key")
 		r.Reload()
-		before := told(logs, "is not valid before")
+		before := countLogs(logs, "is not valid before")
 		if before == 0 {
 			t.Fatal(logs.All())
 		}
 		for range 5 {
-			r.readFiles(t.Context(), false)
+			r.reloadAll(t.Context(), false)
 		}
 		clock.Advance(time.Hour)
-		r.readFiles(t.Context(), false)
-		if told(logs, "files are loaded: the certificates for clients") == 0 {
-			t.Error("they are not loaded once they are valid")
+		r.reloadAll(t.Context(), false)
+		if countLogs(logs, "files reloaded: certificates for clients") == 0 {
+			t.Error("the certificates were not loaded after they became valid")
 		}
-		if n := told(logs, "is not valid before"); n != before {
-			t.Errorf("told %d times more", n-before)
+		if n := countLogs(logs, "is not valid before"); n != before {
+			t.Errorf("logged %d more times", n-before)
 		}
 	})
 }
 
-// TestAChangeThatKeepsItsTime is noticed, though the file has the same size too.
-func TestAChangeThatKeepsItsTime(t *testing.T) {
+// TestReloadDetectsChangeWithSameModTime uses a change that also keeps the file's size.
+func TestReloadDetectsChangeWithSameModTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann")
+		g := startWithPolicy(t, twoRoles, "ann")
 		then := time.Now().Add(-time.Hour)
 		hash := func(policy string) string {
 			t.Helper()
-			g.write(t, policy)
+			g.writePolicy(t, policy)
 			if err := os.Chtimes(g.policy, then, then); err != nil {
 				t.Fatal(err)
 			}
-			g.readFiles(t.Context(), false)
+			g.reloadAll(t.Context(), false)
 			return g.access.policy.Load().Hash()
 		}
 		if hash(twoRoles) == hash(strings.ReplaceAll(twoRoles, "token:ann", "token:eve")) {
@@ -336,13 +336,13 @@ func TestAChangeThatKeepsItsTime(t *testing.T) {
 	})
 }
 
-// TestAReplacedAuthorityIsForNewConnections: who has a certificate of the old one begins none,
-// and goes on with one that stands, as docs/certificates.md says.
-func TestAReplacedAuthorityIsForNewConnections(t *testing.T) {
+// TestReplacedCAAffectsOnlyNewConnections checks that a client with a certificate from the old CA
+// cannot connect, but keeps an existing connection, as docs/certificates.md says.
+func TestReplacedCAAffectsOnlyNewConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, next := makeCertificates(t, time.Now()), makeCertificates(t, time.Now())
 		r := start(t, func(c *Config) {
-			byHTTP(c)
+			withHTTP(c)
 			c.TLSCert, c.TLSKey, c.TLSClientCA = m.file("server.crt"), m.file("server.key"), m.file("ca.crt")
 		})
 		pair, err := tls.LoadX509KeyPair(m.file("bob.crt"), m.file("bob.key"))
@@ -360,34 +360,34 @@ func TestAReplacedAuthorityIsForNewConnections(t *testing.T) {
 				return err
 			}
 			defer resp.Body.Close()
-			_, err = io.Copy(io.Discard, resp.Body) // then the connection is used again
+			_, err = io.Copy(io.Discard, resp.Body) // so that the connection is reused
 			return err
 		}
-		stands := client()
-		if err := ask(stands); err != nil {
+		existing := client()
+		if err := ask(existing); err != nil {
 			t.Fatal(err)
 		}
 		m.copy(next.file("ca.crt"), "ca.crt")
-		r.readFiles(t.Context(), false)
+		r.reloadAll(t.Context(), false)
 		if err := ask(client()); err == nil {
-			t.Error("a connection began with a certificate of the old authority")
+			t.Error("a new connection succeeded with a certificate from the old CA")
 		}
-		if err := ask(stands); err != nil {
-			t.Errorf("a connection that stands has ended: %v", err)
+		if err := ask(existing); err != nil {
+			t.Errorf("the existing connection failed: %v", err)
 		}
 	})
 }
 
-// TestRefusedCertificatesAreAudited, though nobody is known by them, and a
-// missing one too, on the port for HTTP as on that for gRPC; a client that breaks
-// off is not.
-func TestRefusedCertificatesAreAudited(t *testing.T) {
+// TestRejectedCertificatesAreAudited checks that invalid and missing client certificates are audited
+// on both the gRPC and HTTP ports, although they identify no principal. A handshake that the client
+// aborts is not audited.
+func TestRejectedCertificatesAreAudited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		now := time.Now()
 		m, other := makeCertificates(t, now), makeCertificates(t, now)
 		audit := filepath.Join(t.TempDir(), "audit")
 		r := start(t, func(c *Config) {
-			byHTTP(c)
+			withHTTP(c)
 			c.Clock, c.AuditLog = clockwork.NewFakeClockAt(now), audit
 			c.TLSCert, c.TLSKey, c.TLSClientCA, c.TLSClientAuth = m.file("server.crt"), m.file("server.key"), m.file("ca.crt"), clientAuthRequire
 		})
@@ -415,7 +415,7 @@ func TestRefusedCertificatesAreAudited(t *testing.T) {
 				t.Error("an unknown server was accepted")
 			}
 		}
-		synctest.Wait() // the audit ends before HTTP does
+		synctest.Wait() // the audit log closes before HTTP stops
 		if err := r.stop(); err != nil {
 			t.Fatal(err)
 		}
@@ -436,7 +436,7 @@ func TestRefusedCertificatesAreAudited(t *testing.T) {
 		}
 		for _, want := range []string{"unknown authority", "didn't provide a certificate"} {
 			if strings.Count(string(text), want) != 2 {
-				t.Errorf("not %s twice in\n%s", want, text)
+				t.Errorf("want %s twice in\n%s", want, text)
 			}
 		}
 	})

@@ -33,7 +33,7 @@ type rig struct {
 	t     *testing.T
 	clock *clockwork.FakeClock
 	conn  *grpc.ClientConn
-	stop  func() error // ends the server as SIGTERM does, and returns what Run returned
+	stop  func() error // stops the server as SIGTERM does, and returns Run's result
 }
 
 func (r *rig) locks() pb.LockServiceClient       { return pb.NewLockServiceClient(r.conn) }
@@ -41,16 +41,15 @@ func (r *rig) leases() pb.LeaseServiceClient     { return pb.NewLeaseServiceClie
 func (r *rig) cluster() pb.ClusterServiceClient  { return pb.NewClusterServiceClient(r.conn) }
 func (r *rig) original() original.DistlockClient { return original.NewDistlockClient(r.conn) }
 
-// inMemory returns the configuration of a server that keeps its log in memory, and whose
-// network is in memory too.
+// inMemory returns the configuration of a server with an in-memory log and an in-memory network.
 func inMemory() Config {
 	return Config{Address: "127.0.0.1", InMemory: true, Version: "test", Listen: memnet.Listen, Dial: memnet.DialContext}
 }
 
-// overTCP gives a server the network of the kernel. Its test must not be in a bubble.
+// overTCP makes a server use the real network. The test must not run in a synctest bubble.
 func overTCP(c *Config) { c.Listen, c.Dial = nil, nil }
 
-// start runs a server in memory, unless set says otherwise.
+// start runs a server, which is in memory unless the set functions change that.
 func start(t *testing.T, set ...func(*Config)) *rig {
 	t.Helper()
 	r := &rig{t: t, clock: clockwork.NewFakeClock()}
@@ -85,14 +84,14 @@ func start(t *testing.T, set ...func(*Config)) *rig {
 	return r
 }
 
-// raised waits until the server is at the newest level; a new history begins at
-// the first.
-func (r *rig) raised() *rig {
+// awaitNewestLevel waits until the server reaches the newest feature level. A new cluster starts
+// at the first level.
+func (r *rig) awaitNewestLevel() *rig {
 	r.t.Helper()
 	for until := time.Now().Add(time.Minute); ; time.Sleep(2 * time.Millisecond) {
 		s, err := r.cluster().Status(soon(r.t), &pb.StatusRequest{})
 		switch {
-		case err != nil && status.Code(err) != codes.Unavailable: // a new member alone leads after a second
+		case err != nil && status.Code(err) != codes.Unavailable: // a new single-member cluster needs a second to elect its leader
 			r.t.Fatal(err)
 		case machine.Level(s.GetLevel()) == machine.NewestLevel:
 			return r
@@ -122,9 +121,8 @@ func (r *rig) dial(opts ...grpc.DialOption) *grpc.ClientConn {
 	return conn
 }
 
-// lossy returns a connection to the server, and cut, which breaks it as a
-// network does.
-func (r *rig) lossy() (conn *grpc.ClientConn, cut func()) {
+// dialLossy returns a connection to the server, and a function that cuts it like a network failure.
+func (r *rig) dialLossy() (conn *grpc.ClientConn, cut func()) {
 	conns := make(chan net.Conn, 8)
 	conn = r.dial(grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 		c, err := r.cfg.Dial(ctx, "tcp", address)
@@ -136,7 +134,7 @@ func (r *rig) lossy() (conn *grpc.ClientConn, cut func()) {
 	return conn, func() { (<-conns).Close() }
 }
 
-// soon is a context for what is expected to happen at once.
+// soon returns a context for a call that should complete promptly.
 func soon(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
@@ -145,7 +143,7 @@ func soon(t *testing.T) context.Context {
 
 func span(d time.Duration) *durationpb.Duration { return durationpb.New(d) }
 
-// acquire takes a lock with a lease of its own, at once.
+// acquire acquires a lock with an implicit lease, without waiting.
 func (r *rig) acquire(name string, ttl time.Duration) *pb.Hold {
 	r.t.Helper()
 	resp, err := r.locks().Acquire(soon(r.t), &pb.AcquireRequest{Names: []string{name}, Ttl: span(ttl), Owner: "holder"})
@@ -155,20 +153,20 @@ func (r *rig) acquire(name string, ttl time.Duration) *pb.Hold {
 	return resp.GetHold()
 }
 
-type answer struct {
+type acquireResult struct {
 	grant *pb.Hold
 	err   error
 }
 
-// queue sends a request that has to wait, and returns once it does: its event comes before
-// the server has told the request's connection of it.
-func (r *rig) queue(ctx context.Context, locks pb.LockServiceClient, req *pb.AcquireRequest) <-chan answer {
+// queue sends a request that has to wait, and returns once it is waiting. The event alone is not
+// enough, because it is published before the server notifies the request's connection.
+func (r *rig) queue(ctx context.Context, locks pb.LockServiceClient, req *pb.AcquireRequest) <-chan acquireResult {
 	r.t.Helper()
 	w := r.watch(req.GetNames()[0], 0)
-	done := make(chan answer, 1)
+	done := make(chan acquireResult, 1)
 	go func() {
 		resp, err := locks.Acquire(ctx, req)
-		done <- answer{resp.GetHold(), err}
+		done <- acquireResult{resp.GetHold(), err}
 	}()
 	w.await(pb.Event_KIND_QUEUED)
 	synctest.Wait()
@@ -193,7 +191,7 @@ func (r *rig) live(name string, token uint64) bool {
 	return resp.GetLive()
 }
 
-// watcher follows locks.
+// watcher reads the events of a watch.
 type watcher struct {
 	t       *testing.T
 	stream  pb.LockService_WatchClient
@@ -202,7 +200,7 @@ type watcher struct {
 	at      uint64 // revision
 }
 
-// watch starts a watch, which is in place when watch returns.
+// watch starts a watch, and returns once it is established.
 func (r *rig) watch(prefix string, from uint64) *watcher {
 	r.t.Helper()
 	ctx, cancel := context.WithCancel(soon(r.t))
@@ -215,7 +213,7 @@ func (r *rig) watch(prefix string, from uint64) *watcher {
 		r.t.Fatalf("watch %q from %d: %v", prefix, from, err)
 	}
 	if len(first.GetEvents()) > 0 {
-		r.t.Fatalf("the first answer has events: %v", first)
+		r.t.Fatalf("the first response has events: %v", first)
 	}
 	return &watcher{t: r.t, stream: stream, cancel: cancel, at: first.GetRevision()}
 }
@@ -234,7 +232,7 @@ func (w *watcher) next() *pb.Event {
 	return e
 }
 
-// await reads on to the next event of a kind.
+// await skips to the next event of the given kind.
 func (w *watcher) await(kind pb.Event_Kind) *pb.Event {
 	w.t.Helper()
 	for {
@@ -244,7 +242,7 @@ func (w *watcher) await(kind pb.Event_Kind) *pb.Event {
 	}
 }
 
-// expect reads exactly these kinds.
+// expect checks that the next events have exactly these kinds, and returns the last.
 func (w *watcher) expect(kinds ...pb.Event_Kind) (last *pb.Event) {
 	w.t.Helper()
 	for _, kind := range kinds {
@@ -255,8 +253,8 @@ func (w *watcher) expect(kinds ...pb.Event_Kind) (last *pb.Event) {
 	return last
 }
 
-// refused checks an error's code and reason, and returns its problem.
-func refused(t *testing.T, err error, code codes.Code, reason string) *pb.Problem {
+// checkError checks an error's code and reason, and returns its Problem detail.
+func checkError(t *testing.T, err error, code codes.Code, reason string) *pb.Problem {
 	t.Helper()
 	s := status.Convert(err)
 	var got string
@@ -270,24 +268,24 @@ func refused(t *testing.T, err error, code codes.Code, reason string) *pb.Proble
 		}
 	}
 	if s.Code() != code || got != reason {
-		t.Fatalf("refused with %v %s (%v), want %v %s", s.Code(), got, err, code, reason)
+		t.Fatalf("got %v %s (%v), want %v %s", s.Code(), got, err, code, reason)
 	}
 	return problem
 }
 
-// disk is in front of a log's files, where each write takes a time.
-type disk struct {
+// slowDisk wraps a log store and delays each write.
+type slowDisk struct {
 	raft.LogStore
-	takes atomic.Int64 // a time.Duration
+	delay atomic.Int64 // a time.Duration
 }
 
-func (d *disk) config(c *Config) {
+func (d *slowDisk) config(c *Config) {
 	c.wrapLog = func(l raft.LogStore) raft.LogStore { d.LogStore = l; return d }
 }
 
 // StoreLogs implements raft.LogStore.
-func (d *disk) StoreLogs(logs []*raft.Log) error {
-	time.Sleep(time.Duration(d.takes.Load()))
+func (d *slowDisk) StoreLogs(logs []*raft.Log) error {
+	time.Sleep(time.Duration(d.delay.Load()))
 	return d.LogStore.StoreLogs(logs)
 }
 

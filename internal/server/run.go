@@ -12,71 +12,70 @@ import (
 	"github.com/distlock/distlock/internal/replica"
 )
 
-// Run serves until ctx ends, then drains and returns nil. When the log fails it
-// returns why. In every case the log is closed and the port free when it
-// returns.
+// Run serves requests until ctx is canceled, then drains and returns nil. If the log fails, Run
+// returns that error. In either case, the log and the ports are closed when it returns.
 func (s *Server) Run(ctx context.Context) error {
-	s.announce()
+	s.logStartup()
 	loop, stopLoop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopLoop()
-	stopping, stop := context.WithCancel(ctx) // ends when this node no longer reports that it serves
+	stopping, stop := context.WithCancel(ctx) // canceled when this node stops reporting SERVING
 	defer stop()
 
-	all := &parts{failed: make(chan error, 1)}
-	s.startWeb()
-	all.start(func() error {
+	tasks := &taskGroup{failed: make(chan error, 1)}
+	s.startHTTP()
+	tasks.start(func() error {
 		err := s.manager.Run(loop)
 		if err == nil && loop.Err() == nil {
 			err = errors.New("the log was closed")
 		}
 		return err
 	})
-	s.startServing(all, stopping, loop)
-	all.start(func() error { s.pollFiles(loop); return nil })
+	s.startServing(tasks, stopping, loop)
+	tasks.start(func() error { s.pollFiles(loop); return nil })
 	var readers sync.WaitGroup
-	for _, r := range s.reloaded {
+	for _, r := range s.reloadables {
 		readers.Go(func() { s.serveReloads(loop, r) })
 	}
 	if s.replica != nil {
-		readers.Go(func() { s.measure(loop) })
+		readers.Go(func() { s.pollDataDir(loop) })
 	}
 
 	var err error
 	select {
 	case <-ctx.Done():
-	case err = <-all.failed:
+	case err = <-tasks.failed:
 	}
-	empty := errors.Is(err, replica.ErrDirectoryGone) && s.replica.Alone()
-	if empty { // a supervisor would start it again without its directory, and it would grant the same locks
+	dirGone := errors.Is(err, replica.ErrDirectoryGone) && s.replica.Alone()
+	if dirGone { // do not exit: a supervisor would restart the server empty, and it would grant the same locks again
 		<-ctx.Done()
 	}
 	stop()
 	s.draining.Store(true)
-	bounded, cancel := context.WithTimeout(context.Background(), s.cfg.DrainTimeout)
+	drainCtx, cancel := context.WithTimeout(context.Background(), s.cfg.DrainTimeout)
 	defer cancel()
 	s.transport.SetServing(false)
 	if err == nil {
-		s.cfg.Logger.Info("stopping: calls under way may finish", zap.Duration("within", s.cfg.DrainTimeout))
+		s.cfg.Logger.Info("shutting down; waiting for in-flight calls", zap.Duration("within", s.cfg.DrainTimeout))
 		if s.isMember() {
-			s.handOver(bounded)
+			s.transferLeadership(drainCtx)
 		}
 		s.manager.Drain()
 	}
-	s.transport.Stop(bounded)
-	answers, cut := context.WithTimeout(context.Background(), minCloseTime) // by HTTP, while the rest ends
-	defer cut()
+	s.transport.Stop(drainCtx)
+	httpCtx, cancelHTTP := context.WithTimeout(context.Background(), minCloseTime) // HTTP responses drain during the remaining steps
+	defer cancelHTTP()
 	stopLoop()
-	all.group.Wait()
+	tasks.group.Wait()
 	s.listener.Close()
-	if closeErr := s.closeLog(bounded); closeErr != nil && err == nil {
+	if closeErr := s.closeLog(drainCtx); closeErr != nil && err == nil {
 		err = closeErr
 	}
-	if auditErr := s.access.audit.Close(bounded); auditErr != nil {
-		s.cfg.Logger.Warn("the audit may lack its last lines", zap.Error(auditErr))
+	if auditErr := s.access.audit.Close(drainCtx); auditErr != nil {
+		s.cfg.Logger.Warn("the last audit log entries may have been lost", zap.Error(auditErr))
 	}
 	s.waitForReaders(&readers)
-	s.stopWeb(answers)
-	if empty { // it stopped on request, and the error is in the log
+	s.stopHTTP(httpCtx)
+	if dirGone { // the shutdown was requested, and the error has already been logged
 		err = nil
 	}
 	if err == nil {
@@ -85,24 +84,24 @@ func (s *Server) Run(ctx context.Context) error {
 	return err
 }
 
-// startServing starts the parts that serve clients and members. They end with loop. Once
-// stopping has ended, the health service no longer reports that this node serves.
-func (s *Server) startServing(all *parts, stopping, loop context.Context) {
+// startServing starts the tasks that serve clients and peers. They exit when loop is canceled.
+// Once stopping is canceled, the health service stops reporting SERVING.
+func (s *Server) startServing(tasks *taskGroup, stopping, loop context.Context) {
 	reportHealth := func() error { s.updateServingStatus(stopping, loop); return nil }
 	if s.isMember() {
-		all.start(s.serve)
-		all.start(func() error { return s.transport.ServePeers(s.replica.Forwarded()) })
-		all.start(reportHealth)
-		all.start(func() error { return s.join(loop) })
+		tasks.start(s.serve)
+		tasks.start(func() error { return s.transport.ServePeers(s.replica.Forwarded()) })
+		tasks.start(reportHealth)
+		tasks.start(func() error { return s.join(loop) })
 		return
 	}
-	all.start(func() error {
-		// Calls that arrive before the log leads wait in the listen queue.
+	tasks.start(func() error {
+		// Calls that arrive before this server becomes leader wait in the listen queue.
 		select {
 		case <-s.manager.Ready():
 			s.transport.SetServing(true)
 			if s.replica != nil {
-				all.start(reportHealth)
+				tasks.start(reportHealth)
 			}
 		case <-loop.Done():
 		}
@@ -113,18 +112,18 @@ func (s *Server) startServing(all *parts, stopping, loop context.Context) {
 // serve serves clients until the transport stops.
 func (s *Server) serve() error {
 	if err := s.transport.Serve(s.listener); err != nil {
-		return fmt.Errorf("serving on %s ended: %w", s.Addr(), err)
+		return fmt.Errorf("failed to serve on %s: %w", s.Addr(), err)
 	}
 	return nil
 }
 
-// closeLog closes the log. It waits for a hanging disk as long as the drain
-// lasts, and at least minCloseTime.
-func (s *Server) closeLog(bounded context.Context) error {
+// closeLog closes the log. If the disk hangs, it waits until the drain deadline, but for at least
+// minCloseTime.
+func (s *Server) closeLog(drainCtx context.Context) error {
 	if s.replica == nil {
 		return s.log.Close()
 	}
-	deadline, _ := bounded.Deadline()
+	deadline, _ := drainCtx.Deadline()
 	return s.replica.CloseWithin(max(time.Until(deadline), minCloseTime))
 }
 
@@ -141,14 +140,14 @@ func (s *Server) waitForReaders(readers *sync.WaitGroup) {
 	}
 }
 
-// parts runs the server's long-lived goroutines and keeps their first error.
-type parts struct {
+// taskGroup runs the server's long-lived goroutines and keeps their first error.
+type taskGroup struct {
 	group  sync.WaitGroup
-	failed chan error // buffered, one: the first error
+	failed chan error // holds the first error
 }
 
-// start runs a part, which returns nil when it is done or told to end. An error stops the server.
-func (p *parts) start(run func() error) {
+// start runs a task, which returns nil when it finishes or is canceled. An error stops the server.
+func (p *taskGroup) start(run func() error) {
 	p.group.Go(func() {
 		if err := run(); err != nil {
 			select {

@@ -1,5 +1,5 @@
-// Package server assembles a distlock server. The command and every end-to-end test use the
-// same assembly. New checks a Config and opens the ports and the log, and Run serves:
+// Package server assembles a distlock server, for the command and for every end-to-end test.
+// New validates a Config and opens the ports and the log, and Run serves requests:
 //
 //	gRPC client ------------------> transport.Server -> lease.Manager -> lease.Log
 //	HTTP client -> gateway.Port ----^                                    (memory, or replica.Replica)
@@ -30,43 +30,43 @@ import (
 	"github.com/distlock/distlock/transport"
 )
 
-// Server is a distlock server. New makes it, Run runs it once.
+// Server is a distlock server. Create it with New, and call Run at most once.
 type Server struct {
 	cfg       Config
 	listener  net.Listener
 	store     *lease.Store
 	log       lease.Log
-	replica   *replica.Replica // nil in memory
+	replica   *replica.Replica // nil for an in-memory server
 	manager   *lease.Manager
 	transport *transport.Server
 	started   time.Time
-	files     files
-	secure    secure
+	budget    fileBudget
+	tls       tlsState
 	access    access
-	syncs     latest // durations of disk syncs
+	syncs     recentDurations // durations of disk syncs
 
-	reloaded []*reloaded
+	reloadables []*reloadable
 
-	metrics  *metrics.Metrics // nil without HTTP
-	http     web
-	noHTTP   error                        // why there is none, though it was configured
-	scraped  web                          // for metrics and health alone
-	asked    singleflight.Group           // whether this node is ready
-	data     atomic.Pointer[metrics.Data] // as measure has found it
-	draining atomic.Bool
+	metrics     *metrics.Metrics // nil if no HTTP port is open
+	http        httpPort
+	httpErr     error                        // why the optional HTTP port could not be opened
+	metricsPort httpPort                     // serves only metrics and health checks
+	readyChecks singleflight.Group           // merges concurrent readiness checks
+	data        atomic.Pointer[metrics.Data] // the latest result of pollDataDir
+	draining    atomic.Bool
 }
 
-// New opens the log and the port. Errors are one line each, fit for a user;
-// *FieldError when cfg is wrong. All that Check finds are joined.
+// New opens the ports and the log. It joins all errors that Check would return. Each error is a
+// single line that can be shown to a user, and an invalid field of cfg yields a *FieldError.
 func New(cfg Config) (*Server, error) {
-	s, faults := prepare(cfg)
-	if faults != nil {
-		return nil, errors.Join(faults...)
+	s, errs := prepare(cfg)
+	if errs != nil {
+		return nil, errors.Join(errs...)
 	}
 	if err := s.listen(); err != nil {
 		return nil, err
 	}
-	if err := s.listenWeb(); err != nil {
+	if err := s.listenHTTP(); err != nil {
 		return nil, errors.Join(err, s.closeListeners())
 	}
 	var err error
@@ -74,7 +74,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, errors.Join(err, s.closeListeners())
 	}
 	if s.metrics != nil {
-		for _, r := range s.reloaded {
+		for _, r := range s.reloadables {
 			s.metrics.Loaded(r.name)
 		}
 	}
@@ -84,47 +84,48 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Check returns all that New would refuse in cfg and in the files that it names, as far
-// as that can be seen without opening the log or a port. It changes nothing.
+// Check returns all errors in cfg, and in the files that it names, that can be detected without
+// opening the log or a port. It has no side effects.
 func Check(cfg Config) []error {
-	_, faults := prepare(cfg)
-	return faults
+	_, errs := prepare(cfg)
+	return errs
 }
 
 // prepare does the part of New that has no side effects.
 func prepare(cfg Config) (*Server, []error) {
-	if faults := cfg.normalize(); faults != nil {
-		return nil, faults
+	if errs := cfg.normalize(); errs != nil {
+		return nil, errs
 	}
-	s := &Server{cfg: cfg, listener: cfg.Listener, started: cfg.Clock.Now(), files: shareFiles(cfg.HTTPAddress != "", cfg.MaxConnections)}
-	var faults []error
-	if room := s.files.connections; cfg.MaxConnections > room {
-		faults = append(faults, fmt.Errorf("the limit of open files leaves room for %d connections of clients, and %d are asked for: raise it (ulimit -n), or give a lower --max-connections", room, cfg.MaxConnections))
+	s := &Server{cfg: cfg, listener: cfg.Listener, started: cfg.Clock.Now(), budget: newFileBudget(cfg.HTTPAddress != "", cfg.MaxConnections)}
+	var errs []error
+	if available := s.budget.connections; cfg.MaxConnections > available {
+		errs = append(errs, fmt.Errorf("the open file limit allows only %d client connections, but %d were requested; raise the limit (ulimit -n) or lower --max-connections", available, cfg.MaxConnections))
 	}
 	if !cfg.InMemory {
 		err := replica.Check(cmp.Or(cfg.DataDir, defaultDataDir), cfg.NodeID)
-		var name interface{ WrongUsage() }
-		if errors.As(err, &name) {
-			err = wrong("{NodeID}: %v", err)
+		var usage interface{ WrongUsage() }
+		if errors.As(err, &usage) {
+			err = fieldErrorf("{NodeID}: %v", err)
 		}
 		if err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 		}
 	}
-	secured, insecure := s.secure.open(&s.cfg)
-	known, unknown := s.access.open(&s.cfg)
-	faults = slices.Concat(faults, insecure, unknown)
-	s.reloaded = append(secured, known...)
-	for _, r := range s.reloaded {
-		r.asked = make(chan look)
+	tlsFiles, tlsErrs := s.tls.open(&s.cfg)
+	accessFiles, accessErrs := s.access.open(&s.cfg)
+	errs = slices.Concat(errs, tlsErrs, accessErrs)
+	s.reloadables = append(tlsFiles, accessFiles...)
+	for _, r := range s.reloadables {
+		r.requests = make(chan reloadRequest)
 	}
-	return s, faults
+	return s, errs
 }
 
-// openLog opens the log: in memory, or a replica in the data directory.
+// openLog opens an in-memory log, or a replica in the data directory.
 func (s *Server) openLog() error {
 	if s.cfg.InMemory {
-		// Nothing stores the counters, so they start at the time to keep rising across restarts.
+		// The counters are not persisted. Seeding them from the clock keeps them increasing
+		// across restarts.
 		s.store = lease.NewStore(uint64(max(s.cfg.Clock.Now().UnixMicro(), 0)))
 		s.log = lease.NewMemoryLog(s.store)
 		return nil
@@ -138,9 +139,9 @@ func (s *Server) openLog() error {
 		synced = func(took time.Duration) { s.syncs.add(took); s.metrics.Synced(took) }
 	}
 	r, err := replica.Open(replica.Config{
-		MaxStrangers: s.files.strangers, Dir: s.cfg.DataDir, Store: s.store, Logger: s.cfg.Logger, Version: s.cfg.Version, SnapshotBytes: s.cfg.SnapshotBytes,
+		MaxStrangers: s.budget.handshakes, Dir: s.cfg.DataDir, Store: s.store, Logger: s.cfg.Logger, Version: s.cfg.Version, SnapshotBytes: s.cfg.SnapshotBytes,
 		NodeID: s.cfg.NodeID, PeerAddress: s.cfg.PeerAddress, PeerListen: s.cfg.PeerListen,
-		InitialCluster: s.cfg.InitialCluster, Moved: s.cfg.Moved, Join: s.cfg.Join != "", PeerTLS: s.secure.peers.source(),
+		InitialCluster: s.cfg.InitialCluster, Moved: s.cfg.Moved, Join: s.cfg.Join != "", PeerTLS: s.tls.peers.source(),
 		ElectionTimeout: s.cfg.ElectionTimeout, ClientAddress: s.clientAddress(), Synced: synced,
 		Policy: func() string { return s.access.policy.Load().Hash() }, WrapLog: s.cfg.wrapLog,
 		Listen: s.cfg.Listen, Dial: s.cfg.Dial,
@@ -148,10 +149,10 @@ func (s *Server) openLog() error {
 	if err != nil {
 		return err
 	}
-	s.secure.member = r
-	if s.secure.peers.source() != nil {
-		if err := s.secure.peers.fits(s.secure.peers.read.Load()); err != nil {
-			return errors.Join(fmt.Errorf("the certificates for members: %w", err), r.Close())
+	s.tls.member = r
+	if s.tls.peers.source() != nil {
+		if err := s.tls.peers.validate(s.tls.peers.material.Load()); err != nil {
+			return errors.Join(fmt.Errorf("certificates for members: %w", err), r.Close())
 		}
 	}
 	if err := r.ForeignPeers(); err != nil {
@@ -171,7 +172,7 @@ func (s *Server) open() (err error) {
 		Node: s.node, Health: s.healthReport, Logger: s.cfg.Logger,
 		MaxConnections: s.maxConnections(), MaxCalls: s.cfg.MaxCalls, Workers: s.cfg.MaxWorkers, MaxMessageBytes: s.cfg.MaxMessageBytes,
 		Access:   transport.Access{Authenticator: auth.NewStandard(s.access.tokens, s.cfg.Clock), Policy: s.access.policy.Load, Audit: s.access.audit},
-		Security: transport.Security{TLS: s.secure.clients.source(), Plaintext: s.cfg.TLSMode == tlsModeOptional},
+		Security: transport.Security{TLS: s.tls.clients.source(), Plaintext: s.cfg.TLSMode == tlsModeOptional},
 	}
 	if s.metrics != nil {
 		leases.Observer, config.Observer = s.metrics, s.metrics
@@ -202,8 +203,8 @@ func (s *Server) node() transport.Node {
 	return n
 }
 
-// isMember reports whether this server belongs to a cluster. A single server leads as soon as
-// it has read its log.
+// isMember reports whether this server belongs to a cluster. A standalone server becomes leader
+// as soon as it has read its log.
 func (s *Server) isMember() bool { return s.cfg.PeerAddress != "" }
 
 // Addr returns the address the server listens on.
@@ -212,44 +213,44 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 // Tidy compacts the server's tables. Call it when the server is idle.
 func (s *Server) Tidy() { s.manager.Tidy() }
 
-// HTTPAddr returns where the API is served by HTTP; nil for nowhere.
+// HTTPAddr returns the address of the HTTP API, or nil if it is not served.
 func (s *Server) HTTPAddr() net.Addr { return s.http.address() }
 
-// MetricsAddr returns where metrics and health alone are served; nil for nowhere.
-func (s *Server) MetricsAddr() net.Addr { return s.scraped.address() }
+// MetricsAddr returns the address of the metrics and health port, or nil if there is none.
+func (s *Server) MetricsAddr() net.Addr { return s.metricsPort.address() }
 
 // Close closes a server that was never run.
 func (s *Server) Close() error {
-	s.transport.Stop(context.Background()) // nothing is under way
+	s.transport.Stop(context.Background()) // no calls are in flight
 	return errors.Join(s.closeListeners(), s.log.Close(), s.access.audit.Close(context.Background()))
 }
 
-// announce logs what this server serves and where.
-func (s *Server) announce() {
+// logStartup logs the server's addresses and storage mode, and warns about risky settings.
+func (s *Server) logStartup() {
 	durability, dir := "every acknowledged change is synced to disk", s.cfg.DataDir
 	if s.cfg.InMemory {
-		durability, dir = "in memory: a restart forgets everything but the order of tokens", ""
-	} else if whole, err := filepath.Abs(dir); err == nil {
-		dir = whole
+		durability, dir = "in memory: a restart loses all state, but fencing tokens keep increasing", ""
+	} else if abs, err := filepath.Abs(dir); err == nil {
+		dir = abs
 	}
 	fields := []zap.Field{zap.Stringer("address", s.Addr()), zap.String("dataDir", dir),
 		zap.String("durability", durability), zap.String("version", s.cfg.Version)}
 	if s.isMember() {
 		fields = append(fields, zap.String("node", s.replica.NodeID()), zap.String("peerAddress", s.cfg.PeerAddress))
 	}
-	reached := !onLoopback(s.Addr().String())
+	exposed := !onLoopback(s.Addr().String())
 	if s.http.Listener != nil {
 		fields = append(fields, zap.Stringer("http", s.HTTPAddr()))
-		reached = reached || !onLoopback(s.HTTPAddr().String())
+		exposed = exposed || !onLoopback(s.HTTPAddr().String())
 	}
-	if s.scraped.Listener != nil {
+	if s.metricsPort.Listener != nil {
 		fields = append(fields, zap.Stringer("metrics", s.MetricsAddr()))
 	}
-	s.cfg.Logger.Info("distlock serves", fields...)
-	if s.noHTTP != nil {
-		s.cfg.Logger.Warn("nothing is served by HTTP: the usual address is not free; --http-address chooses another, or none", zap.Error(s.noHTTP))
+	s.cfg.Logger.Info("distlock started", fields...)
+	if s.httpErr != nil {
+		s.cfg.Logger.Warn("HTTP is disabled because the default address is unavailable; set --http-address to another address, or to none", zap.Error(s.httpErr))
 	}
-	if s.secure.clients.source() == nil && reached {
-		s.cfg.Logger.Warn("everybody who reaches this address can take and break locks: see --tls-cert, or --address 127.0.0.1")
+	if s.tls.clients.source() == nil && exposed {
+		s.cfg.Logger.Warn("listening without TLS: anyone who can connect can acquire and break locks; see --tls-cert, or use --address 127.0.0.1")
 	}
 }

@@ -19,58 +19,58 @@ import (
 	"github.com/distlock/distlock/internal/tlsfiles"
 )
 
-// secure is the TLS of a server, for its clients and for other members. New
-// connections use what its files say.
-type secure struct {
-	clients, peers secured
-	member         *replica.Replica // nil before it is open
-	warned         time.Time        // when certificates that end soon were last told
+// tlsState holds the TLS configuration of the client and peer ports. Reloaded files apply to new
+// connections.
+type tlsState struct {
+	clients, peers portTLS
+	member         *replica.Replica // nil until the log is open
+	lastWarning    time.Time        // when the last expiry warning was logged
 }
 
-// secured is one port with TLS, or without.
-type secured struct {
-	to    string // whom this node's certificate is shown to
-	files tlsfiles.Files
-	more  []string                       // other files that make reads
-	fits  func(*tlsfiles.Material) error // whether they are for this port
-	make  func(*tlsfiles.Material) (*tls.Config, error)
-	read  atomic.Pointer[tlsfiles.Material] // nil without TLS
-	now   atomic.Pointer[tls.Config]
+// portTLS is the TLS configuration of one port. TLS may be disabled.
+type portTLS struct {
+	audience    string // "clients" or "members"
+	files       tlsfiles.Files
+	extraFiles  []string                       // other files that buildConfig reads
+	validate    func(*tlsfiles.Material) error // checks that the files suit this port
+	buildConfig func(*tlsfiles.Material) (*tls.Config, error)
+	material    atomic.Pointer[tlsfiles.Material] // nil without TLS
+	config      atomic.Pointer[tls.Config]
 }
 
-// source returns the configuration for one more connection; nil without TLS.
-func (s *secured) source() func() *tls.Config {
-	if s.read.Load() == nil {
+// source returns a function that yields the configuration for a new connection, or nil without TLS.
+func (s *portTLS) source() func() *tls.Config {
+	if s.material.Load() == nil {
 		return nil
 	}
-	return s.now.Load
+	return s.config.Load
 }
 
-// ends returns when this node's certificate does.
-func (s *secured) ends() time.Time { return s.read.Load().Pair.Leaf.NotAfter }
+// expiresAt returns when this node's certificate expires.
+func (s *portTLS) expiresAt() time.Time { return s.material.Load().Pair.Leaf.NotAfter }
 
 // open reads the files for the first time. It returns nil without TLS.
-func (s *secured) open(clock clockwork.Clock) (*reloaded, error) {
+func (s *portTLS) open(clock clockwork.Clock) (*reloadable, error) {
 	if s.files == (tlsfiles.Files{}) {
 		return nil, nil
 	}
-	r := &reloaded{name: "certificates for " + s.to, what: "the certificates for " + s.to, files: append([]string{s.files.Cert, s.files.Key, s.files.CA}, s.more...), read: func() error {
+	r := &reloadable{name: "certificates for " + s.audience, what: "certificates for " + s.audience, files: append([]string{s.files.Cert, s.files.Key, s.files.CA}, s.extraFiles...), read: func() error {
 		m, err := s.files.Read()
 		if err == nil {
-			err = s.fits(m)
+			err = s.validate(m)
 		}
-		if err == nil && s.read.Load() != nil { // at the start nothing better is there, and the clock may be wrong: see warnOfExpiry
+		if err == nil && s.material.Load() != nil { // not at startup: there is no fallback, and the clock may be wrong (see warnOfExpiry)
 			err = m.InTime(clock.Now())
 		}
 		if err != nil {
 			return err
 		}
-		made, err := s.make(m)
+		config, err := s.buildConfig(m)
 		if err != nil {
 			return err
 		}
-		s.now.Store(made)
-		s.read.Store(m)
+		s.config.Store(config)
+		s.material.Store(m)
 		return nil
 	}}
 	if err := r.load(); err != nil {
@@ -79,43 +79,42 @@ func (s *secured) open(clock clockwork.Clock) (*reloaded, error) {
 	return r, nil
 }
 
-// open reads all files for the first time, and returns all that is wrong.
-func (s *secure) open(cfg *Config) (list []*reloaded, faults []error) {
-	s.clients.to, s.clients.files = "clients", tlsfiles.Files{Cert: cfg.TLSCert, Key: cfg.TLSKey, CA: cfg.TLSClientCA}
-	s.clients.fits = func(m *tlsfiles.Material) error {
-		if err := checkUsage(m, "a server's: 'distlock cert server' makes one", x509.ExtKeyUsageServerAuth); err != nil {
+// open reads the files of both ports for the first time, and returns all errors.
+func (s *tlsState) open(cfg *Config) (list []*reloadable, errs []error) {
+	s.clients.audience, s.clients.files = "clients", tlsfiles.Files{Cert: cfg.TLSCert, Key: cfg.TLSKey, CA: cfg.TLSClientCA}
+	s.clients.validate = func(m *tlsfiles.Material) error {
+		if err := checkUsage(m, "a server certificate; create one with 'distlock cert server'", x509.ExtKeyUsageServerAuth); err != nil {
 			return err
 		}
-		return checkAuthorities(m, "clients")
+		return checkCAs(m, "clients")
 	}
-	s.clients.more = slices.Collect(maps.Values(cfg.TLSTrustDomain))
-	s.clients.make = func(m *tlsfiles.Material) (*tls.Config, error) {
-		trust, err := readTrust(cfg.TLSTrustDomain, m.Authorities)
+	s.clients.extraFiles = slices.Collect(maps.Values(cfg.TLSTrustDomain))
+	s.clients.buildConfig = func(m *tlsfiles.Material) (*tls.Config, error) {
+		cas, err := readClientCAs(cfg.TLSTrustDomain, m.Authorities)
 		if err != nil {
 			return nil, err
 		}
 		return &tls.Config{
-			Certificates: []tls.Certificate{*m.Pair}, ClientCAs: trust.pool(), VerifyConnection: trust.verify, ClientAuth: clientAuths[cfg.TLSClientAuth],
+			Certificates: []tls.Certificate{*m.Pair}, ClientCAs: cas.pool(), VerifyConnection: cas.verify, ClientAuth: clientAuths[cfg.TLSClientAuth],
 			MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"},
-			// What a ticket has proved is proved anew on each connection: the
-			// authorities may have changed.
+			// Verify the client certificate on every connection, because the CAs may have changed.
 			SessionTicketsDisabled: true,
 		}, nil
 	}
-	s.peers.to, s.peers.files = "members", tlsfiles.Files{Cert: cfg.PeerCert, Key: cfg.PeerKey, CA: cfg.PeerCA}
-	s.peers.fits = func(m *tlsfiles.Material) error { return s.fitsMember(m, cfg) }
-	s.peers.make = func(m *tlsfiles.Material) (*tls.Config, error) {
+	s.peers.audience, s.peers.files = "members", tlsfiles.Files{Cert: cfg.PeerCert, Key: cfg.PeerKey, CA: cfg.PeerCA}
+	s.peers.validate = func(m *tlsfiles.Material) error { return s.checkPeerCertificates(m, cfg) }
+	s.peers.buildConfig = func(m *tlsfiles.Material) (*tls.Config, error) {
 		return &tls.Config{Certificates: []tls.Certificate{*m.Pair}, RootCAs: m.Roots, MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true}, nil
 	}
-	for _, p := range []*secured{&s.clients, &s.peers} {
+	for _, p := range []*portTLS{&s.clients, &s.peers} {
 		r, err := p.open(cfg.Clock)
 		if err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 		} else if r != nil {
 			list = append(list, r)
 		}
 	}
-	return list, faults
+	return list, errs
 }
 
 // The values of Config.TLSClientAuth.
@@ -135,7 +134,7 @@ const (
 	tlsModeOptional = "optional"
 )
 
-// A certificate that ends within expirySoon is reported every expiryWarningInterval.
+// A certificate that expires within expirySoon causes a warning every expiryWarningInterval.
 const (
 	expirySoon            = 30 * 24 * time.Hour
 	expiryWarningInterval = 24 * time.Hour
@@ -144,38 +143,38 @@ const (
 // warnOfExpiry exports when the certificates expire, and warns if that is soon.
 func (s *Server) warnOfExpiry() {
 	now := s.cfg.Clock.Now()
-	again := now.Sub(s.secure.warned) >= expiryWarningInterval
-	for _, p := range []*secured{&s.secure.clients, &s.secure.peers} {
+	due := now.Sub(s.tls.lastWarning) >= expiryWarningInterval
+	for _, p := range []*portTLS{&s.tls.clients, &s.tls.peers} {
 		if p.source() == nil {
 			continue
 		}
 		if s.metrics != nil {
-			s.metrics.Certificate(p.to, p.ends())
+			s.metrics.Certificate(p.audience, p.expiresAt())
 		}
-		left := p.ends().Sub(now)
-		switch wrong := p.read.Load().InTime(now); {
-		case !again:
-		case wrong != nil:
-			s.secure.warned = now
-			s.cfg.Logger.Warn("certificates cannot be used now", zap.String("for", p.to), zap.Error(wrong))
+		left := p.expiresAt().Sub(now)
+		switch err := p.material.Load().InTime(now); {
+		case !due:
+		case err != nil:
+			s.tls.lastWarning = now
+			s.cfg.Logger.Warn("certificates are expired or not yet valid", zap.String("for", p.audience), zap.Error(err))
 		case left < expirySoon:
-			s.secure.warned = now
-			s.cfg.Logger.Warn("a certificate ends soon", zap.String("shownTo", p.to), zap.Time("ends", p.ends()), zap.Duration("left", left.Truncate(time.Second)))
+			s.tls.lastWarning = now
+			s.cfg.Logger.Warn("certificate expires soon", zap.String("shownTo", p.audience), zap.Time("ends", p.expiresAt()), zap.Duration("left", left.Truncate(time.Second)))
 		}
 	}
 }
 
-// asClient is how this node calls another one on its port for clients, which it
-// takes to be like its own.
-func (s *secure) asClient() credentials.TransportCredentials {
+// clientCredentials returns the credentials for calling another node's client port. It assumes
+// that the other node's TLS setup matches this node's.
+func (s *tlsState) clientCredentials() credentials.TransportCredentials {
 	if s.clients.source() == nil {
 		return insecure.NewCredentials()
 	}
-	return credentials.NewTLS(&tls.Config{RootCAs: s.clients.read.Load().Roots, MinVersion: tls.VersionTLS12})
+	return credentials.NewTLS(&tls.Config{RootCAs: s.clients.material.Load().Roots, MinVersion: tls.VersionTLS12})
 }
 
-// onLoopback reports whether only this machine reaches an address, HOST:PORT. A
-// name other than localhost may mean anything.
+// onLoopback reports whether a HOST:PORT address is reachable only from this machine. It treats
+// every name other than localhost as remote, because the name could resolve to anything.
 func onLoopback(address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

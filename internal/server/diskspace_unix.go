@@ -4,9 +4,9 @@ package server
 
 import "golang.org/x/sys/unix"
 
-// spaceOf returns the bytes that are free for this user in the file system of a
-// directory, and its size; 0 and 0 if it does not say.
-func spaceOf(dir string) (free, size uint64) {
+// diskSpace returns the bytes available to this user in dir's file system, and the file system's
+// size. Both are 0 if they cannot be determined.
+func diskSpace(dir string) (free, size uint64) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
 		return 0, 0

@@ -27,8 +27,8 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestStopKeepsEverything: a stop drains at once, waiters are sent away with
-// UNAVAILABLE and find their place after the restart, in the order they had.
+// TestStopKeepsEverything checks that shutdown drains promptly, that waiters get UNAVAILABLE, and
+// that they keep their queue positions across the restart.
 func TestStopKeepsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -36,7 +36,7 @@ func TestStopKeepsEverything(t *testing.T) {
 		g := r.acquire("a", time.Minute)
 		first := &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute), Owner: "first", WaitForever: true, RequestId: 1}
 		second := &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute), Owner: "second", WaitForever: true, RequestId: 2}
-		waiting := []<-chan answer{r.queue(soon(t), r.locks(), first), r.queue(soon(t), r.locks(), second)}
+		waiting := []<-chan acquireResult{r.queue(soon(t), r.locks(), first), r.queue(soon(t), r.locks(), second)}
 		watching, err := r.locks().Watch(soon(t), &pb.WatchRequest{})
 		if err != nil {
 			t.Fatal(err)
@@ -60,10 +60,10 @@ func TestStopKeepsEverything(t *testing.T) {
 			t.Errorf("with waiters and watchers the stop took %v", took)
 		}
 		for _, done := range waiting {
-			refused(t, (<-done).err, codes.Unavailable, "STOPPING")
+			checkError(t, (<-done).err, codes.Unavailable, "STOPPING")
 		}
 		_, err = watching.Recv()
-		refused(t, err, codes.Unavailable, "STOPPING")
+		checkError(t, err, codes.Unavailable, "STOPPING")
 		for { // perhaps NOT_SERVING first
 			resp, err := health.Recv()
 			if status.Code(err) == codes.Unavailable {
@@ -78,14 +78,13 @@ func TestStopKeepsEverything(t *testing.T) {
 		if !r.live("a", g.GetToken()) {
 			t.Fatal("the grant is gone")
 		}
-		// The waiters come back in reverse order, and are served in their old
-		// order.
-		again := map[string]<-chan answer{}
+		// The waiters reconnect in reverse order, but are served in their original order.
+		again := map[string]<-chan acquireResult{}
 		for _, req := range []*pb.AcquireRequest{second, first} {
-			done := make(chan answer, 1)
+			done := make(chan acquireResult, 1)
 			go func() {
 				resp, err := r.locks().Acquire(soon(t), req)
-				done <- answer{resp.GetHold(), err}
+				done <- acquireResult{resp.GetHold(), err}
 			}()
 			again[req.GetOwner()] = done
 		}
@@ -102,12 +101,12 @@ func TestStopKeepsEverything(t *testing.T) {
 	})
 }
 
-// TestRestartGivesLeasesTheirFullTTL: after a restart a lease has its full TTL,
-// or only what was left if nobody had renewed it for long; then it expires.
-func TestRestartGivesLeasesTheirFullTTL(t *testing.T) {
+// TestLeaseTTLAfterRestart checks that a lease gets its full TTL after a restart, or only its
+// remaining time if it had not been renewed for a long time, and then expires.
+func TestLeaseTTLAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		r := start(t, durable(dir)).raised()
+		r := start(t, durable(dir)).awaitNewestLevel()
 		old := r.acquire("old", 10*time.Second)
 		r.clock.Advance(9 * time.Second)
 		fresh := r.acquire("fresh", 10*time.Second)
@@ -132,8 +131,8 @@ func TestRestartGivesLeasesTheirFullTTL(t *testing.T) {
 	})
 }
 
-// TestTokensRiseOverRestarts, also of a server in memory.
-func TestTokensRiseOverRestarts(t *testing.T) {
+// TestTokensIncreaseAcrossRestarts covers both durable and in-memory servers.
+func TestTokensIncreaseAcrossRestarts(t *testing.T) {
 	dir := t.TempDir()
 	for name, set := range map[string]func(*Config){
 		"durable":   durable(dir),
@@ -157,7 +156,7 @@ func TestTokensRiseOverRestarts(t *testing.T) {
 					if err := r.stop(); err != nil {
 						t.Fatal(err)
 					}
-					time.Sleep(time.Millisecond) // a start takes longer
+					time.Sleep(time.Millisecond) // a real restart takes longer than this
 				}
 			})
 		})
@@ -168,7 +167,7 @@ func TestStatusAndStartLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logged := observer.New(zapcore.InfoLevel)
 		dir := t.TempDir()
-		r := start(t, durable(dir), func(c *Config) { c.Logger = zap.New(core) }).raised() // then it has its cluster id
+		r := start(t, durable(dir), func(c *Config) { c.Logger = zap.New(core) }).awaitNewestLevel() // after this it has a cluster ID
 		r.acquire("a", time.Minute)
 		s, err := r.cluster().Status(soon(t), &pb.StatusRequest{})
 		if err != nil {
@@ -180,7 +179,7 @@ func TestStatusAndStartLine(t *testing.T) {
 			m[0].GetRole() != "voter" || m[0].GetClientAddress() != r.Addr().String() || m[0].GetAppliedIndex() == 0 {
 			t.Errorf("status %v", s)
 		}
-		lines := logged.FilterMessage("distlock serves").All()
+		lines := logged.FilterMessage("distlock started").All()
 		if len(lines) != 1 {
 			t.Fatalf("%d start lines", len(lines))
 		}
@@ -191,9 +190,9 @@ func TestStatusAndStartLine(t *testing.T) {
 	})
 }
 
-// TestNewSaysWhatIsWrong in one line that a user can act on. It is in no bubble: the kernel
-// refuses the addresses.
-func TestNewSaysWhatIsWrong(t *testing.T) {
+// TestStartupErrors checks that New returns actionable one-line errors. It runs outside a synctest
+// bubble, because the address errors come from the kernel.
+func TestStartupErrors(t *testing.T) {
 	dir := t.TempDir()
 	r := start(t, overTCP, durable(dir))
 	_, taken, _ := net.SplitHostPort(r.Addr().String())
@@ -244,7 +243,7 @@ func TestNewSaysWhatIsWrong(t *testing.T) {
 	if err := everywhere.Close(); err != nil {
 		t.Error(err)
 	}
-	// A failed start leaves neither port nor directory taken.
+	// A failed start leaves no port or directory in use.
 	again, err := New(Config{Address: "127.0.0.1", DataDir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
@@ -254,9 +253,9 @@ func TestNewSaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// TestStrangersHurtNobody: garbage, HTTP/1, and connections that say nothing
-// or stop in the middle.
-func TestStrangersHurtNobody(t *testing.T) {
+// TestBadConnectionsDoNotAffectClients covers garbage, HTTP/1, and connections that send nothing
+// or stall partway.
+func TestBadConnectionsDoNotAffectClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
 		address := r.Addr().String()
@@ -294,13 +293,13 @@ func TestStrangersHurtNobody(t *testing.T) {
 			io.WriteString(conn, garbage)
 			conn.SetReadDeadline(time.Now().Add(time.Hour))
 			if garbage[0] == 'G' {
-				// The server need not answer HTTP/1, but must end the connection.
+				// The server need not respond to HTTP/1, but must close the connection.
 				if resp, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
 					resp.Body.Close()
 				}
 			}
 			if _, err := io.Copy(io.Discard, conn); os.IsTimeout(err) {
-				t.Errorf("%.20q is not cut off", garbage)
+				t.Errorf("%.20q was not disconnected", garbage)
 			}
 			conn.Close()
 		}
@@ -313,10 +312,10 @@ func TestStrangersHurtNobody(t *testing.T) {
 	})
 }
 
-// TestWhoseDirectoryIsRemovedStays: a lone server whose data directory was removed refuses
-// everything, and runs until it is told to end: started again it would be empty, and grant the
-// same locks with the same tokens.
-func TestWhoseDirectoryIsRemovedStays(t *testing.T) {
+// TestServerStaysUpAfterDataDirRemoval checks that a standalone server whose data directory was
+// removed rejects all lock calls but keeps running until it is stopped. If it were restarted, it
+// would be empty and would grant the same locks with the same tokens.
+func TestServerStaysUpAfterDataDirRemoval(t *testing.T) {
 	for name, set := range map[string]func(*Config){
 		"alone":                      func(*Config) {},
 		"alone, with a peer address": func(c *Config) { c.PeerAddress = memnet.Address() },
@@ -324,7 +323,7 @@ func TestWhoseDirectoryIsRemovedStays(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dir := filepath.Join(t.TempDir(), "data")
-				r := start(t, durable(dir), set).raised()
+				r := start(t, durable(dir), set).awaitNewestLevel()
 				r.acquire("a", time.Minute)
 				watch, err := r.locks().Watch(soon(t), &pb.WatchRequest{})
 				if err == nil {
@@ -342,14 +341,14 @@ func TestWhoseDirectoryIsRemovedStays(t *testing.T) {
 						break
 					}
 					if time.Now().After(until) {
-						t.Fatalf("it is not refused: %v", err)
+						t.Fatalf("Get was not rejected: %v", err)
 					}
 				}
 				if _, err := watch.Recv(); !says(err) {
-					t.Errorf("who watches hears %v", err)
+					t.Errorf("the watch ended with %v", err)
 				}
 				if err := r.ready(soon(t)); !says(err) {
-					t.Errorf("it is not ready: %v", err)
+					t.Errorf("ready returned %v", err)
 				}
 				if s, err := r.cluster().Status(soon(t), &pb.StatusRequest{}); err != nil || s.GetLeader() != "" {
 					t.Errorf("%q leads, %v", s.GetLeader(), err)
@@ -359,19 +358,18 @@ func TestWhoseDirectoryIsRemovedStays(t *testing.T) {
 					_, err = saved.Recv()
 				}
 				if err != nil {
-					t.Errorf("it has the only copy, and gives no backup: %v", err)
+					t.Errorf("failed to back up the only copy: %v", err)
 				}
 				if err := r.stop(); err != nil {
-					t.Errorf("it ended with %v", err)
+					t.Errorf("Run returned %v", err)
 				}
 			})
 		})
 	}
 }
 
-// TestRunEndsWithTheLog: when the log stops under it the server says so, and
-// does not hang.
-func TestRunEndsWithTheLog(t *testing.T) {
+// TestRunFailsWhenLogCloses checks that Run returns an error instead of hanging.
+func TestRunFailsWhenLogCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := New(inMemory())
 		if err != nil {

@@ -32,32 +32,32 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// byHTTP makes a server that speaks HTTP.
-func byHTTP(c *Config) { c.HTTPAddress = "127.0.0.1:0" }
+// withHTTP enables a server's HTTP port.
+func withHTTP(c *Config) { c.HTTPAddress = "127.0.0.1:0" }
 
-// asked is what a request was answered.
-type asked struct {
+// httpResult is the response to an HTTP request.
+type httpResult struct {
 	code   int
 	body   string
 	header http.Header
 }
 
-func (a asked) reason() string {
+func (a httpResult) reason() string {
 	var f struct{ Reason string }
 	json.Unmarshal([]byte(a.body), &f)
 	return f.Reason
 }
 
-// client returns a client by HTTP, which makes a connection for each request.
+// client returns an HTTP client that opens a new connection for each request.
 func (r *rig) client() *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DialContext: r.cfg.Dial, DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 	}}
 }
 
-// ask makes one request by HTTP, on a connection of its own; a body makes it a
-// POST. set may change it.
-func (r *rig) ask(ctx context.Context, path, body string, set ...func(*http.Request)) asked {
+// doHTTP makes one HTTP request on a new connection. It is a POST if it has a body. The set
+// functions can modify the request.
+func (r *rig) doHTTP(ctx context.Context, path, body string, set ...func(*http.Request)) httpResult {
 	r.t.Helper()
 	verb := http.MethodGet
 	if body != "" {
@@ -75,25 +75,25 @@ func (r *rig) ask(ctx context.Context, path, body string, set ...func(*http.Requ
 	}
 	resp, err := r.client().Do(req)
 	if err != nil {
-		return asked{body: err.Error()}
+		return httpResult{body: err.Error()}
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return asked{resp.StatusCode, string(text), resp.Header}
+	return httpResult{resp.StatusCode, string(text), resp.Header}
 }
 
-// askAs is ask with the token of a context for gRPC.
-func (r *rig) askAs(ctx context.Context, path, body string) asked {
+// doHTTPAs is like doHTTP, but sends the token from the gRPC metadata in ctx.
+func (r *rig) doHTTPAs(ctx context.Context, path, body string) httpResult {
 	r.t.Helper()
 	shown, _ := metadata.FromOutgoingContext(ctx)
-	return r.ask(ctx, path, body, func(r *http.Request) { r.Header["Authorization"] = shown["authorization"] })
+	return r.doHTTP(ctx, path, body, func(r *http.Request) { r.Header["Authorization"] = shown["authorization"] })
 }
 
-// err is the error that a call by gRPC would have.
-func (a asked) err() error {
+// err returns the error that the equivalent gRPC call would return.
+func (a httpResult) err() error {
 	var f struct {
 		Code    codes.Code
 		Message string
@@ -107,11 +107,11 @@ func (a asked) err() error {
 	return status.Error(f.Code, f.Message)
 }
 
-// TestHTTPHasTheAPI: what is done by HTTP is the same as by gRPC, in one JSON.
-func TestHTTPHasTheAPI(t *testing.T) {
+// TestHTTPAPI checks that HTTP calls behave like their gRPC equivalents, with one JSON format.
+func TestHTTPAPI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, byHTTP)
-		got := r.ask(soon(t), "/v1/locks/acquire", `{"names":["orders/42"],"ttl":"1m30s","owner":"a <b> & c","requestId":"9007199254740993"}`)
+		r := start(t, withHTTP)
+		got := r.doHTTP(soon(t), "/v1/locks/acquire", `{"names":["orders/42"],"ttl":"1m30s","owner":"a <b> & c","requestId":"9007199254740993"}`)
 		if got.code != http.StatusOK || !strings.Contains(got.body, `"ttl":"1m30s"`) || !strings.Contains(got.body, `"requestId":"9007199254740993"`) {
 			t.Fatalf("%+v", got)
 		}
@@ -121,7 +121,7 @@ func TestHTTPHasTheAPI(t *testing.T) {
 		if err := json.Unmarshal([]byte(got.body), &answer); err != nil || !r.live("orders/42", answer.Hold.Token) {
 			t.Fatalf("%+v, %v", answer, err)
 		}
-		got = r.ask(soon(t), "/v1/locks/acquire", `{"names":["orders/42"],"ttl":"1m"}`)
+		got = r.doHTTP(soon(t), "/v1/locks/acquire", `{"names":["orders/42"],"ttl":"1m"}`)
 		var failure struct {
 			Reason, Message string
 			Problem         struct {
@@ -155,53 +155,53 @@ func TestHTTPHasTheAPI(t *testing.T) {
 			{"/v1/locks/acquire", "", 405, "method: must be POST"},
 			{"/v1/locks/get", "{}", 405, "method: must be GET"},
 		} {
-			if got := r.ask(soon(t), try.path, try.body); got.code != try.code || !strings.Contains(got.body, try.has) {
+			if got := r.doHTTP(soon(t), try.path, try.body); got.code != try.code || !strings.Contains(got.body, try.has) {
 				t.Errorf("%s %.80s: %d %.300s, want %d with %s", try.path, try.body, got.code, got.body, try.code, try.has)
 			}
 		}
 	})
 }
 
-// TestHTTPIsNotForOthersPages: what a page of somebody else can make a browser
-// ask is refused, and changes nothing.
-func TestHTTPIsNotForOthersPages(t *testing.T) {
+// TestHTTPRejectsCrossOriginRequests checks that requests that another site can make a browser send
+// are rejected and change nothing.
+func TestHTTPRejectsCrossOriginRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, byHTTP, func(c *Config) { c.HTTPHost, c.Pprof = []string{"locks.example.com"}, true })
-		<-r.manager.Ready() // /readyz answers before that
+		r := start(t, withHTTP, func(c *Config) { c.HTTPHost, c.Pprof = []string{"locks.example.com"}, true })
+		<-r.manager.Ready() // before that, /readyz would report not ready
 		header := func(name, value string) func(*http.Request) {
 			return func(r *http.Request) { r.Header.Set(name, value) }
 		}
 		host := func(name string) func(*http.Request) { return func(r *http.Request) { r.Host = name } }
-		const take = `{"names":["a"],"ttl":"1m"}`
+		const acquireBody = `{"names":["a"],"ttl":"1m"}`
 		for what, try := range map[string]struct {
 			path, body string
 			set        func(*http.Request)
 			code       int
 		}{
-			"a form":                                {"/v1/locks/acquire", take, header("Content-Type", "text/plain"), 415},
-			"no type":                               {"/v1/locks/acquire", take, header("Content-Type", ""), 415},
-			"another origin":                        {"/v1/locks/acquire", take, header("Origin", "http://evil.example.com"), 403},
-			"a sandboxed page":                      {"/v1/locks/acquire", take, header("Origin", "null"), 403},
-			"another port":                          {"/v1/locks/acquire", take, header("Origin", "http://127.0.0.1:1"), 403},
-			"a picture":                             {"/v1/cluster/backup", "", header("Sec-Fetch-Site", "cross-site"), 403},
-			"a name of their own":                   {"/v1/locks/acquire", take, host("evil.example.com:50080"), 403},
-			"a name of their own, read":             {"/v1/locks/list", "", host("evil.example.com"), 403},
-			"profiles by such a name":               {"/debug/pprof/cmdline", "", host("evil.example.com"), 403},
-			"metrics by such a name":                {"/metrics", "", host("evil.example.com"), 403},
-			"metrics for a picture":                 {"/metrics", "", header("Sec-Fetch-Site", "cross-site"), 403},
-			"metrics for Prometheus":                {"/metrics", "", host("locks.example.com:50080"), 200},
-			"localhost":                             {"/v1/locks/list", "", host("localhost:1"), 200},
-			"IPv6":                                  {"/v1/locks/list", "", host("[::1]:1"), 200},
-			"a name that was given":                 {"/v1/locks/list", "", host("Locks.example.com:1"), 200},
-			"its own page":                          {"/v1/locks/list", "", header("Origin", "http://"+r.HTTPAddr().String()), 200},
-			"its page, by TLS that ends at a proxy": {"/v1/locks/list", "", header("Origin", "https://"+r.HTTPAddr().String()), 200},
+			"a form":                          {"/v1/locks/acquire", acquireBody, header("Content-Type", "text/plain"), 415},
+			"no type":                         {"/v1/locks/acquire", acquireBody, header("Content-Type", ""), 415},
+			"another origin":                  {"/v1/locks/acquire", acquireBody, header("Origin", "http://evil.example.com"), 403},
+			"a sandboxed page":                {"/v1/locks/acquire", acquireBody, header("Origin", "null"), 403},
+			"another port":                    {"/v1/locks/acquire", acquireBody, header("Origin", "http://127.0.0.1:1"), 403},
+			"an image":                        {"/v1/cluster/backup", "", header("Sec-Fetch-Site", "cross-site"), 403},
+			"a foreign host":                  {"/v1/locks/acquire", acquireBody, host("evil.example.com:50080"), 403},
+			"a foreign host, read":            {"/v1/locks/list", "", host("evil.example.com"), 403},
+			"profiles for a foreign host":     {"/debug/pprof/cmdline", "", host("evil.example.com"), 403},
+			"metrics for a foreign host":      {"/metrics", "", host("evil.example.com"), 403},
+			"metrics as an image":             {"/metrics", "", header("Sec-Fetch-Site", "cross-site"), 403},
+			"metrics for Prometheus":          {"/metrics", "", host("locks.example.com:50080"), 200},
+			"localhost":                       {"/v1/locks/list", "", host("localhost:1"), 200},
+			"IPv6":                            {"/v1/locks/list", "", host("[::1]:1"), 200},
+			"a configured host":               {"/v1/locks/list", "", host("Locks.example.com:1"), 200},
+			"its own page":                    {"/v1/locks/list", "", header("Origin", "http://"+r.HTTPAddr().String()), 200},
+			"its own page behind a TLS proxy": {"/v1/locks/list", "", header("Origin", "https://"+r.HTTPAddr().String()), 200},
 			"the same, by the proxy's name": {"/v1/locks/list", "", func(r *http.Request) {
 				r.Header.Set("Origin", "https://locks.example.com")
 				r.Header.Set("Sec-Fetch-Site", "same-origin")
 			}, 200},
 			"health by any name": {"/readyz", "", host("pod-1.example.com"), 200},
 		} {
-			got := r.ask(soon(t), try.path, try.body, try.set)
+			got := r.doHTTP(soon(t), try.path, try.body, try.set)
 			if got.code != try.code {
 				t.Errorf("%s: %d %s, want %d", what, got.code, got.body, try.code)
 			}
@@ -210,29 +210,29 @@ func TestHTTPIsNotForOthersPages(t *testing.T) {
 			}
 		}
 		if n := r.get("a").GetHolderCount(); n != 0 {
-			t.Errorf("%d have it", n)
+			t.Errorf("the lock has %d holders", n)
 		}
-		if text := r.ask(soon(t), "/metrics", "").body; !strings.Contains(text, `distlock_refused_total{reason="INVALID_ARGUMENT"} 11`) {
-			t.Errorf("11 were refused:\n%s", text)
+		if text := r.doHTTP(soon(t), "/metrics", "").body; !strings.Contains(text, `distlock_refused_total{reason="INVALID_ARGUMENT"} 11`) {
+			t.Errorf("want 11 rejected requests:\n%s", text)
 		}
 	})
 }
 
-// TestTheBoundOfHTTPConnections follows that of all clients, and shows in usage.
-func TestTheBoundOfHTTPConnections(t *testing.T) {
+// TestHTTPConnectionLimit checks that the limit derives from MaxConnections and appears in usage.
+func TestHTTPConnectionLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, byHTTP, func(c *Config) { c.MaxConnections = 64 })
+		r := start(t, withHTTP, func(c *Config) { c.MaxConnections = 64 })
 		if list := r.usage(); !slices.Contains(list, metrics.Limit{Of: "HTTP connections", Used: 0, Most: 8}) {
 			t.Errorf("%+v", list)
 		}
 	})
 }
 
-// TestTheConsoleIsServed: at /, with a policy of its own. Others may link to it, but
-// not show it in a page of theirs, and a name that is not this server's has none.
-func TestTheConsoleIsServed(t *testing.T) {
+// TestConsoleIsServed checks that the console is served at / with its own content security policy.
+// Other sites may link to it but not embed it, and it is not served for a foreign host name.
+func TestConsoleIsServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, byHTTP)
+		r := start(t, withHTTP)
 		link := func(r *http.Request) {
 			r.Header.Set("Sec-Fetch-Site", "cross-site")
 			r.Header.Set("Sec-Fetch-Mode", "navigate")
@@ -243,19 +243,19 @@ func TestTheConsoleIsServed(t *testing.T) {
 			set        func(*http.Request)
 			code       int
 		}{
-			"the page":               {"/", "", func(*http.Request) {}, 200},
-			"by a link":              {"/", "", link, 200},
-			"in a frame":             {"/", "", func(r *http.Request) { link(r); r.Header.Set("Sec-Fetch-Dest", "iframe") }, 403},
-			"by another name":        {"/", "", func(r *http.Request) { r.Host = "evil.example.com" }, 403},
-			"a file":                 {"/console/main.js", "", func(*http.Request) {}, 200},
-			"a file, in their page":  {"/console/main.js", "", func(r *http.Request) { r.Header.Set("Sec-Fetch-Site", "cross-site") }, 403},
-			"no file":                {"/console/none.js", "", func(*http.Request) {}, 404},
-			"a form":                 {"/", "a=b", func(*http.Request) {}, 405},
-			"a link to a call":       {"/v1/cluster/backup", "", link, 403},
-			"no page, and no call":   {"/locks", "", func(*http.Request) {}, 404},
-			"who asks, from outside": {"/v1/cluster/who-am-i", "", func(r *http.Request) { r.Header.Set("Origin", "http://evil.example.com") }, 403},
+			"the page":              {"/", "", func(*http.Request) {}, 200},
+			"by a link":             {"/", "", link, 200},
+			"in a frame":            {"/", "", func(r *http.Request) { link(r); r.Header.Set("Sec-Fetch-Dest", "iframe") }, 403},
+			"by another name":       {"/", "", func(r *http.Request) { r.Host = "evil.example.com" }, 403},
+			"a file":                {"/console/main.js", "", func(*http.Request) {}, 200},
+			"a file, in their page": {"/console/main.js", "", func(r *http.Request) { r.Header.Set("Sec-Fetch-Site", "cross-site") }, 403},
+			"no file":               {"/console/none.js", "", func(*http.Request) {}, 404},
+			"a form":                {"/", "a=b", func(*http.Request) {}, 405},
+			"a link to a call":      {"/v1/cluster/backup", "", link, 403},
+			"no page, and no call":  {"/locks", "", func(*http.Request) {}, 404},
+			"cross-origin who-am-i": {"/v1/cluster/who-am-i", "", func(r *http.Request) { r.Header.Set("Origin", "http://evil.example.com") }, 403},
 		} {
-			got := r.ask(soon(t), try.path, try.body, try.set)
+			got := r.doHTTP(soon(t), try.path, try.body, try.set)
 			if got.code != try.code {
 				t.Errorf("%s: %d %s, want %d", what, got.code, got.body, try.code)
 			}
@@ -266,18 +266,18 @@ func TestTheConsoleIsServed(t *testing.T) {
 	})
 }
 
-// TestWhoAmI: everybody learns who they are and what they may do, and a wrong token
-// is nobody.
+// TestWhoAmI checks that every caller can see its principal and permissions, and that an invalid
+// token is rejected.
 func TestWhoAmI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "op")
+		g := startWithPolicy(t, twoRoles, "ann", "op")
 		for token, want := range map[string]string{
 			"":               `{"principal":"anonymous","allowed":[]}`,
 			g.tokens["ann"]:  `{"principal":"token:ann","allowed":[{"verb":"acquire","name":"a/","prefix":true},`,
 			g.tokens["op"]:   `{"principal":"token:op","allowed":[{"verb":"acquire","name":"","prefix":true},`,
 			"dlk_" + "wrong": `"reason":"TOKEN_UNKNOWN"`,
 		} {
-			got := g.ask(soon(t), "/v1/cluster/who-am-i", "", func(r *http.Request) {
+			got := g.doHTTP(soon(t), "/v1/cluster/who-am-i", "", func(r *http.Request) {
 				if token != "" {
 					r.Header.Set("Authorization", "Bearer "+token)
 				}
@@ -289,64 +289,64 @@ func TestWhoAmI(t *testing.T) {
 	})
 }
 
-// TestAnHTTPRequestThatEnds keeps its place in the queue, like a call whose
-// connection was lost, until its repeat or Abandon.
-func TestAnHTTPRequestThatEnds(t *testing.T) {
+// TestCanceledHTTPRequestKeepsQueuePosition checks that the request stays queued until it is retried
+// or abandoned, like a gRPC call whose connection was lost.
+func TestCanceledHTTPRequestKeepsQueuePosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, byHTTP)
+		r := start(t, withHTTP)
 		held := r.acquire("a", time.Hour)
 		const wait = `{"names":["a"],"ttl":"1m","waitForever":true,"requestId":"7"}`
 		w := r.watch("a", 0)
 		ctx, cancel := context.WithCancel(soon(t))
-		ended := make(chan asked, 1)
-		go func() { ended <- r.ask(ctx, "/v1/locks/acquire", wait) }()
+		ended := make(chan httpResult, 1)
+		go func() { ended <- r.doHTTP(ctx, "/v1/locks/acquire", wait) }()
 		place := w.await(pb.Event_KIND_QUEUED).GetLeaseId()
-		synctest.Wait() // the event comes before the manager knows of the lease, and could renew it
+		synctest.Wait() // the event is published before the manager knows the lease and can renew it
 		cancel()
 		<-ended
 		synctest.Wait()
 		kept, err := r.leases().KeepAlive(soon(t), &pb.KeepAliveRequest{RequestIds: []uint64{7}})
 		if err != nil || !kept.GetRequests()[0].GetWaiting() || kept.GetRequests()[0].GetAttached() {
-			t.Fatalf("it does not wait alone: %v, %v", kept, err)
+			t.Fatalf("want a detached waiter: %v, %v", kept, err)
 		}
-		again := make(chan asked, 1)
-		go func() { again <- r.ask(soon(t), "/v1/locks/acquire", wait) }()
+		again := make(chan httpResult, 1)
+		go func() { again <- r.doHTTP(soon(t), "/v1/locks/acquire", wait) }()
 		if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{Token: held.GetToken(), Name: "a"}); err != nil {
 			t.Fatal(err)
 		}
 		if e := w.await(pb.Event_KIND_GRANTED); e.GetLeaseId() != place {
-			t.Errorf("lease %d has the lock, and %d had the place", e.GetLeaseId(), place)
+			t.Errorf("lease %d has the lock, and %d had the queue position", e.GetLeaseId(), place)
 		}
 		if got := <-again; got.code != 200 {
-			t.Errorf("the repeat: %+v", got)
+			t.Errorf("the retry: %+v", got)
 		}
-		if got := r.ask(soon(t), "/v1/locks/abandon", `{"requestId":"7"}`); got.code != 200 || r.get("a").GetHolderCount() != 0 {
+		if got := r.doHTTP(soon(t), "/v1/locks/abandon", `{"requestId":"7"}`); got.code != 200 || r.get("a").GetHolderCount() != 0 {
 			t.Errorf("abandoned: %+v, and %v", got, r.get("a"))
 		}
 	})
 }
 
-// TestAnHTTPRequestWithoutAnIDEnds with its connection: nobody could ask for it
-// again.
-func TestAnHTTPRequestWithoutAnIDEnds(t *testing.T) {
+// TestCanceledHTTPRequestWithoutIDLeavesQueue checks that a request without a request ID ends with
+// its connection, because it could never be retried.
+func TestCanceledHTTPRequestWithoutIDLeavesQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, byHTTP)
+		r := start(t, withHTTP)
 		r.acquire("a", time.Hour)
 		ctx, cancel := context.WithCancel(soon(t))
-		ended := make(chan asked, 1)
-		go func() { ended <- r.ask(ctx, "/v1/locks/acquire", `{"names":["a"],"ttl":"1m","waitForever":true}`) }()
-		r.waiters("a", 1)
+		ended := make(chan httpResult, 1)
+		go func() { ended <- r.doHTTP(ctx, "/v1/locks/acquire", `{"names":["a"],"ttl":"1m","waitForever":true}`) }()
+		r.checkWaiters("a", 1)
 		cancel()
 		<-ended
-		r.waiters("a", 0)
+		r.checkWaiters("a", 0)
 	})
 }
 
-// TestHTTPKnowsWhoAsks: by the token, and by nothing else that a client can say.
-func TestHTTPKnowsWhoAsks(t *testing.T) {
+// TestHTTPAuthentication checks that the bearer token identifies the caller, and no other header does.
+func TestHTTPAuthentication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startGuarded(t, twoRoles, "ann", "op")
-		const take = `{"names":["a/1"],"ttl":"1m"}`
+		g := startWithPolicy(t, twoRoles, "ann", "op")
+		const acquireBody = `{"names":["a/1"],"ttl":"1m"}`
 		header := func(name, value string) func(*http.Request) {
 			return func(r *http.Request) {
 				if value != "" {
@@ -360,42 +360,41 @@ func TestHTTPKnowsWhoAsks(t *testing.T) {
 			code   int
 			reason string
 		}{
-			"nobody":          {nil, 403, "PERMISSION_DENIED"},
-			"a wrong token":   {[]func(*http.Request){header("Authorization", "Bearer wrong")}, 401, "TOKEN_UNKNOWN"},
-			"no text":         {[]func(*http.Request){header("Authorization", "Bearer \xff")}, 401, "TOKEN_UNKNOWN"},
-			"two tokens":      {[]func(*http.Request){header("Authorization", op), header("Authorization", op)}, 401, "TOKEN_UNKNOWN"},
-			"a password":      {[]func(*http.Request){header("Authorization", "Basic YTpi")}, 403, "PERMISSION_DENIED"},
-			"no scheme":       {[]func(*http.Request){header("Authorization", g.tokens["ann"])}, 401, "TOKEN_UNKNOWN"},
-			"a cookie":        {[]func(*http.Request){header("Cookie", "authorization="+op)}, 403, "PERMISSION_DENIED"},
-			"a member's word": {[]func(*http.Request){header("Distlock-Principal", "token:op"), header("Grpc-Metadata-Distlock-Principal", "token:op"), header("Grpc-Metadata-Authorization", op)}, 403, "PERMISSION_DENIED"},
-			"a token":         {[]func(*http.Request){header("Authorization", "Bearer "+g.tokens["ann"])}, 200, ""},
+			"no credentials":        {nil, 403, "PERMISSION_DENIED"},
+			"an invalid token":      {[]func(*http.Request){header("Authorization", "Bearer wrong")}, 401, "TOKEN_UNKNOWN"},
+			"invalid UTF-8":         {[]func(*http.Request){header("Authorization", "Bearer \xff")}, 401, "TOKEN_UNKNOWN"},
+			"two tokens":            {[]func(*http.Request){header("Authorization", op), header("Authorization", op)}, 401, "TOKEN_UNKNOWN"},
+			"a password":            {[]func(*http.Request){header("Authorization", "Basic YTpi")}, 403, "PERMISSION_DENIED"},
+			"no scheme":             {[]func(*http.Request){header("Authorization", g.tokens["ann"])}, 401, "TOKEN_UNKNOWN"},
+			"a cookie":              {[]func(*http.Request){header("Cookie", "authorization="+op)}, 403, "PERMISSION_DENIED"},
+			"forged member headers": {[]func(*http.Request){header("Distlock-Principal", "token:op"), header("Grpc-Metadata-Distlock-Principal", "token:op"), header("Grpc-Metadata-Authorization", op)}, 403, "PERMISSION_DENIED"},
+			"a token":               {[]func(*http.Request){header("Authorization", "Bearer "+g.tokens["ann"])}, 200, ""},
 		} {
-			if got := g.ask(soon(t), "/v1/locks/acquire", take, try.set...); got.code != try.code || got.reason() != try.reason {
+			if got := g.doHTTP(soon(t), "/v1/locks/acquire", acquireBody, try.set...); got.code != try.code || got.reason() != try.reason {
 				t.Errorf("%s: %d %s, want %d %s", what, got.code, got.body, try.code, try.reason)
 			}
 		}
-		if got := g.ask(soon(t), "/v1/cluster/who-am-i", "", header("Authorization", "Basic YTpi"), header("Authorization", op)); !strings.Contains(got.body, `"token:op"`) {
+		if got := g.doHTTP(soon(t), "/v1/cluster/who-am-i", "", header("Authorization", "Basic YTpi"), header("Authorization", op)); !strings.Contains(got.body, `"token:op"`) {
 			t.Errorf("with a password and a token: %+v", got)
 		}
 		resp, err := g.locks().Get(g.as(t, "token:op"), &pb.GetRequest{Name: "a/1"})
 		if h := resp.GetLock().GetHolders(); len(h) != 1 || h[0].GetPrincipal() != "token:ann" {
 			t.Errorf("held by %v, %v", h, err)
 		}
-		// Metrics are for everybody who does not show what is wrong.
+		// Metrics are open to every caller that does not present an invalid token.
 		for token, code := range map[string]int{"": 200, "Basic YTpi": 200, "Bearer wrong": 401, op: 200} {
-			if got := g.ask(soon(t), "/metrics", "", header("Authorization", token)); got.code != code {
+			if got := g.doHTTP(soon(t), "/metrics", "", header("Authorization", token)); got.code != code {
 				t.Errorf("metrics with %.10q: %d", token, got.code)
 			}
-			if got := g.ask(soon(t), "/readyz", "", header("Authorization", token)); got.code != 200 {
+			if got := g.doHTTP(soon(t), "/readyz", "", header("Authorization", token)); got.code != 200 {
 				t.Errorf("readiness with %.10q: %+v", token, got)
 			}
 		}
 	})
 }
 
-// TestHTTPByTLS: the port for HTTP has the certificates of the one for gRPC, and
-// so has that for metrics.
-func TestHTTPByTLS(t *testing.T) {
+// TestHTTPOverTLS checks that the HTTP and metrics ports use the gRPC port's certificates.
+func TestHTTPOverTLS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "pki")
 		if _, err := pki.Init(dir, pki.Options{}); err != nil {
@@ -412,7 +411,7 @@ func TestHTTPByTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		in := func(name string) string { return filepath.Join(dir, name) }
-		s := start(t, byHTTP, watched, func(c *Config) {
+		s := start(t, withHTTP, withMetrics, func(c *Config) {
 			c.Clock = clockwork.NewRealClock()
 			c.TLSCert, c.TLSKey, c.TLSClientCA = in("server.crt"), in("server.key"), in("ca.crt")
 		})
@@ -453,7 +452,7 @@ func TestHTTPByTLS(t *testing.T) {
 			if err == nil {
 				resp.Body.Close()
 				if resp.StatusCode == 200 {
-					t.Errorf("%v answers without TLS", at)
+					t.Errorf("%v responds without TLS", at)
 				}
 			}
 		}
@@ -462,83 +461,83 @@ func TestHTTPByTLS(t *testing.T) {
 
 func TestReadiness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, byHTTP, durable(t.TempDir()))
+		r := start(t, withHTTP, durable(t.TempDir()))
 		<-r.manager.Ready()
-		if got := r.ask(soon(t), "/readyz", ""); got.code != 200 || got.body != "ready\n" {
+		if got := r.doHTTP(soon(t), "/readyz", ""); got.code != 200 || got.body != "ready\n" {
 			t.Errorf("%+v", got)
 		}
-		if got := r.ask(soon(t), "/livez", ""); got.code != 200 {
+		if got := r.doHTTP(soon(t), "/livez", ""); got.code != 200 {
 			t.Errorf("%+v", got)
 		}
 		r.draining.Store(true)
-		if got := r.ask(soon(t), "/v1/locks/acquire", `{"names":["a"],"ttl":"1m"}`); got.code != 503 || got.reason() != "STOPPING" {
+		if got := r.doHTTP(soon(t), "/v1/locks/acquire", `{"names":["a"],"ttl":"1m"}`); got.code != 503 || got.reason() != "STOPPING" {
 			t.Errorf("a call while stopping: %+v", got)
 		}
-		if got := r.ask(soon(t), "/v1/locks/watch", ""); got.code != 200 || !strings.Contains(got.body, `"reason":"STOPPING"`) {
-			t.Errorf("a watch while stopping: %+v", got) // after another status no browser would reconnect
+		if got := r.doHTTP(soon(t), "/v1/locks/watch", ""); got.code != 200 || !strings.Contains(got.body, `"reason":"STOPPING"`) {
+			t.Errorf("a watch while stopping: %+v", got) // browsers do not reconnect after any other status
 		}
-		if got := r.ask(soon(t), "/readyz", ""); got.code != 503 || !strings.Contains(got.body, "shutting down") {
+		if got := r.doHTTP(soon(t), "/readyz", ""); got.code != 503 || !strings.Contains(got.body, "shutting down") {
 			t.Errorf("while stopping: %+v", got)
 		}
 	})
 }
 
-// closing is a log that says when it is to close, and waits until it may.
-type closing struct {
+// blockingCloseLog is a log whose Close signals that it was called, and then waits to be released.
+type blockingCloseLog struct {
 	lease.Log
-	asked, may chan struct{}
+	called, proceed chan struct{}
 }
 
-func (c closing) Close() error {
-	close(c.asked)
-	<-c.may
+func (c blockingCloseLog) Close() error {
+	close(c.called)
+	<-c.proceed
 	return c.Log.Close()
 }
 
-// TestWhoeverAsksAServerThatStopsHearsSo: until nothing else is left of it, though
-// somebody watches. Whoever balances load must not take it for one that is lost.
-func TestWhoeverAsksAServerThatStopsHearsSo(t *testing.T) {
+// TestHTTPReportsShutdownUntilExit checks that HTTP keeps reporting the shutdown to the very end, even
+// with an open watch, so that a load balancer does not mistake it for a crash.
+func TestHTTPReportsShutdownUntilExit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, byHTTP, watched)
+		r := start(t, withHTTP, withMetrics)
 		events, err := r.client().Get("http://" + r.HTTPAddr().String() + "/v1/locks/watch")
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer events.Body.Close()
-		log := closing{r.log, make(chan struct{}), make(chan struct{})}
+		log := blockingCloseLog{r.log, make(chan struct{}), make(chan struct{})}
 		r.log = log
-		goOn := sync.OnceFunc(func() { close(log.may) })
-		defer goOn()
+		resume := sync.OnceFunc(func() { close(log.proceed) })
+		defer resume()
 		stopped := make(chan error, 1)
 		go func() { stopped <- r.stop() }()
-		<-log.asked
-		if got := r.ask(soon(t), "/readyz", ""); got.code != 503 || !strings.Contains(got.body, "shutting down") {
+		<-log.called
+		if got := r.doHTTP(soon(t), "/readyz", ""); got.code != 503 || !strings.Contains(got.body, "shutting down") {
 			t.Errorf("%+v", got)
 		}
-		if got := r.ask(soon(t), "/v1/locks/list", ""); got.code != 503 || got.reason() != "STOPPING" {
+		if got := r.doHTTP(soon(t), "/v1/locks/list", ""); got.code != 503 || got.reason() != "STOPPING" {
 			t.Errorf("a call: %+v", got)
 		}
 		if text, code := r.scrape("/readyz"); code != 503 {
-			t.Errorf("by the port for metrics: %d %s", code, text)
+			t.Errorf("on the metrics port: %d %s", code, text)
 		}
 		if text, code := r.scrape("/metrics"); code != 200 {
 			t.Errorf("metrics: %d %s", code, text)
 		}
-		goOn()
+		resume()
 		if err := <-stopped; err != nil {
 			t.Fatal(err)
 		}
-		if got := r.ask(soon(t), "/readyz", ""); got.code != 0 {
+		if got := r.doHTTP(soon(t), "/readyz", ""); got.code != 0 {
 			t.Errorf("after it has stopped: %+v", got)
 		}
 	})
 }
 
-// TestHTTPStreams: events come as they happen, from where the client has been; a
-// stream that cannot go on says why; and a backup comes whole.
+// TestHTTPStreams checks that events arrive live and resume from the client's last event, that a
+// failed stream reports the reason, and that a backup arrives intact.
 func TestHTTPStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, byHTTP, durable(t.TempDir()))
+		r := start(t, withHTTP, durable(t.TempDir()))
 		r.acquire("a/1", time.Minute)
 		follow := func(path, last string) *bufio.Scanner {
 			req, err := http.NewRequestWithContext(soon(t), http.MethodGet, "http://"+r.HTTPAddr().String()+path, nil)
@@ -580,10 +579,10 @@ func TestHTTPStreams(t *testing.T) {
 		if missed := until(again, `"name":"a/3"`); strings.Contains(missed, `"name":"a/2"`) {
 			t.Errorf("after %s comes %s", id, missed)
 		}
-		if got := r.ask(soon(t), "/v1/locks/watch?fromRevision=9007199254740991", ""); got.code != 400 || got.reason() != "OUT_OF_RANGE" {
+		if got := r.doHTTP(soon(t), "/v1/locks/watch?fromRevision=9007199254740991", ""); got.code != 400 || got.reason() != "OUT_OF_RANGE" {
 			t.Errorf("%+v", got)
 		}
-		got := r.ask(soon(t), "/v1/cluster/backup", "")
+		got := r.doHTTP(soon(t), "/v1/cluster/backup", "")
 		if got.code != 200 || got.header.Get("Content-Type") != "application/octet-stream" {
 			t.Errorf("%d %v", got.code, got.header)
 		}
@@ -598,13 +597,12 @@ func TestHTTPStreams(t *testing.T) {
 	})
 }
 
-// TestHTTPRequestsThatAreOdd: what other clients than the usual ones send is
-// answered with the status that docs/http.md has for it.
-func TestHTTPRequestsThatAreOdd(t *testing.T) {
+// TestUnusualHTTPRequests checks that unusual requests get the status that docs/http.md specifies.
+func TestUnusualHTTPRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, byHTTP)
+		r := start(t, withHTTP)
 		const local, json = "Host: localhost\r\n", "Host: localhost\r\nContent-Type: application/json\r\n"
-		take := func(name string) string { return `{"names":["` + name + `"],"ttl":"1m"}` }
+		acquireBody := func(name string) string { return `{"names":["` + name + `"],"ttl":"1m"}` }
 		post := func(header, body string) string {
 			return fmt.Sprintf("POST /v1/locks/acquire HTTP/1.1\r\n%s%sContent-Length: %d\r\n\r\n%s", json, header, len(body), body)
 		}
@@ -613,28 +611,28 @@ func TestHTTPRequestsThatAreOdd(t *testing.T) {
 		}
 		for what, try := range map[string]struct {
 			sent string
-			want []string // the answers' first lines, and parts of them
+			want []string // a prefix of each response's status
 		}{
-			"HTTP/1.0":                  {"GET /v1/locks/list HTTP/1.0\r\n\r\n", []string{"200 OK"}},
-			"two at once":               {post("", take("a")) + post("", take("b")), []string{"200 OK", "200 OK"}},
-			"a whole address":           {"GET http://localhost/v1/locks/list HTTP/1.1\r\n" + local + "\r\n", []string{"200 OK"}},
-			"another's whole address":   {"GET http://evil.example.com/v1/locks/list HTTP/1.1\r\n" + local + "\r\n", []string{"403 Forbidden"}},
-			"asking first":              {post("Expect: 100-continue\r\n", take("c")), []string{"100 Continue", "200 OK"}},
-			"asking first for too much": {"POST /v1/locks/acquire HTTP/1.1\r\n" + json + "Expect: 100-continue\r\nContent-Length: 30000000\r\n\r\n", []string{"413 Request"}},
+			"HTTP/1.0":                {"GET /v1/locks/list HTTP/1.0\r\n\r\n", []string{"200 OK"}},
+			"pipelined":               {post("", acquireBody("a")) + post("", acquireBody("b")), []string{"200 OK", "200 OK"}},
+			"an absolute URL":         {"GET http://localhost/v1/locks/list HTTP/1.1\r\n" + local + "\r\n", []string{"200 OK"}},
+			"a foreign absolute URL":  {"GET http://evil.example.com/v1/locks/list HTTP/1.1\r\n" + local + "\r\n", []string{"403 Forbidden"}},
+			"100-continue":            {post("Expect: 100-continue\r\n", acquireBody("c")), []string{"100 Continue", "200 OK"}},
+			"100-continue, too large": {"POST /v1/locks/acquire HTTP/1.1\r\n" + json + "Expect: 100-continue\r\nContent-Length: 30000000\r\n\r\n", []string{"413 Request"}},
 			"a token in the trailer": {"POST /v1/locks/acquire HTTP/1.1\r\n" + json + "Transfer-Encoding: chunked\r\nTrailer: Authorization\r\n\r\n" +
-				fmt.Sprintf("%x\r\n%s\r\n0\r\nAuthorization: Bearer x\r\n\r\n", len(take("d")), take("d")), []string{"200 OK"}},
-			"in UTF-8, as it says":      {kind("application/json; charset=UTF-8", take("f")), []string{"200 OK"}},
-			"in UTF-16, as it says":     {kind("application/json; charset=utf-16", take("g")), []string{"415 Unsupported"}},
-			"an empty part of a path":   {"GET //v1//locks/list HTTP/1.1\r\n" + local + "\r\n", []string{"404 Not"}},
+				fmt.Sprintf("%x\r\n%s\r\n0\r\nAuthorization: Bearer x\r\n\r\n", len(acquireBody("d")), acquireBody("d")), []string{"200 OK"}},
+			"declared as UTF-8":         {kind("application/json; charset=UTF-8", acquireBody("f")), []string{"200 OK"}},
+			"declared as UTF-16":        {kind("application/json; charset=utf-16", acquireBody("g")), []string{"415 Unsupported"}},
+			"an empty path segment":     {"GET //v1//locks/list HTTP/1.1\r\n" + local + "\r\n", []string{"404 Not"}},
 			"dots in a path":            {"GET /v1/leases/../locks/list HTTP/1.1\r\n" + local + "\r\n", []string{"404 Not"}},
 			"no path":                   {"GET * HTTP/1.1\r\n" + local + "\r\n", []string{"404 Not"}},
-			"compressed":                {post("Content-Encoding: gzip\r\n", take("e")), []string{"415 Unsupported"}},
+			"compressed":                {post("Content-Encoding: gzip\r\n", acquireBody("e")), []string{"415 Unsupported"}},
 			"HEAD of a page":            {"HEAD /openapi.json HTTP/1.1\r\n" + local + "\r\n", []string{"200 OK"}},
 			"HEAD of a call":            {"HEAD /v1/locks/watch HTTP/1.1\r\n" + local + "\r\n", []string{"405 Method"}},
 			"DELETE of a page":          {"DELETE /readyz HTTP/1.1\r\n" + local + "\r\n", []string{"405 Method"}},
 			"POST to the document":      {"POST /openapi.json HTTP/1.1\r\n" + local + "Content-Length: 0\r\n\r\n", []string{"405 Method"}},
-			"an event beyond all":       {"GET /v1/locks/watch HTTP/1.1\r\n" + local + "Last-Event-ID: 18446744073709551615\r\n\r\n", []string{"400 Bad"}},
-			"an event that is to come":  {"GET /v1/locks/watch HTTP/1.1\r\n" + local + "Last-Event-ID: 9007199254740991\r\n\r\n", []string{"400 Bad"}},
+			"the maximum event ID":      {"GET /v1/locks/watch HTTP/1.1\r\n" + local + "Last-Event-ID: 18446744073709551615\r\n\r\n", []string{"400 Bad"}},
+			"a future event ID":         {"GET /v1/locks/watch HTTP/1.1\r\n" + local + "Last-Event-ID: 9007199254740991\r\n\r\n", []string{"400 Bad"}},
 			"headers that are too long": {"GET /livez HTTP/1.1\r\n" + local + "X: " + strings.Repeat("a", 20<<10) + "\r\n\r\n", []string{"431 Request"}},
 		} {
 			conn, err := r.cfg.Dial(t.Context(), "tcp", r.HTTPAddr().String())
@@ -667,11 +665,11 @@ func TestHTTPRequestsThatAreOdd(t *testing.T) {
 	})
 }
 
-// TestTheUsualHTTPAddressIsTaken: then a server does without, and says so. An
-// address that was given must be free.
-func TestTheUsualHTTPAddressIsTaken(t *testing.T) {
+// TestDefaultHTTPAddressInUse checks that the server then starts without HTTP and logs a warning. An
+// explicitly configured address must be free.
+func TestDefaultHTTPAddressInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first := start(t, byHTTP)
+		first := start(t, withHTTP)
 		taken := first.HTTPAddr().String()
 		core, logged := observer.New(zapcore.WarnLevel)
 		second := start(t, func(c *Config) { c.HTTPAddress, c.HTTPOptional, c.Logger = taken, true, zap.New(core) })
@@ -684,7 +682,7 @@ func TestTheUsualHTTPAddressIsTaken(t *testing.T) {
 		s, err := New(cfg)
 		if err == nil {
 			s.Close()
-			t.Fatal("two servers have one address")
+			t.Fatal("two servers listen on the same address")
 		}
 		if !strings.Contains(err.Error(), taken) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%v", err)

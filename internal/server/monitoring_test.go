@@ -20,9 +20,8 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// served returns what a server serves for Prometheus that has everything there
-// is a metric for.
-func served(t *testing.T) string {
+// scrapeAllMetrics returns a scrape of a server that is set up to export every metric.
+func scrapeAllMetrics(t *testing.T) string {
 	t.Helper()
 	m, address, clock := makeCertificates(t, time.Now()), memnet.Address(), clockwork.NewFakeClockAt(time.Now())
 	r := start(t, func(c *Config) {
@@ -32,12 +31,12 @@ func served(t *testing.T) string {
 			TLSCert: m.file("server.crt"), TLSKey: m.file("server.key"), TLSMode: tlsModeOptional,
 			PeerCert: m.file("n1.crt"), PeerKey: m.file("n1.key"), PeerCA: m.file("peer-ca.crt"), SnapshotBytes: 1,
 		}
-	}).raised()
+	}).awaitNewestLevel()
 	r.Reload()
 	held := r.acquire("a", time.Minute)
 	p := multiplex(t, soon(t), r.conn)
-	p.ask(releaseOp(1, held))
-	p.hear(1)
+	p.send(releaseOp(1, held))
+	p.receive(1)
 	backup, err := r.cluster().Backup(soon(t), &pb.BackupRequest{})
 	for err == nil {
 		_, err = backup.Recv()
@@ -46,7 +45,7 @@ func served(t *testing.T) string {
 		t.Fatal(err)
 	}
 	for until := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		clock.Advance(betweenLooks)
+		clock.Advance(pollInterval)
 		if text, _ := r.scrape("/metrics"); strings.Contains(text, "\ndistlock_snapshot_timestamp_seconds ") {
 			return text
 		}
@@ -56,9 +55,9 @@ func served(t *testing.T) string {
 	}
 }
 
-// series are the labels' values of each metric in a text for Prometheus. A
-// histogram has its name, and those of its parts.
-func series(t *testing.T, text string) map[string]map[string][]string {
+// parseSeries returns the label values of each metric in a scrape. A histogram appears under its
+// base name and under the names of its parts.
+func parseSeries(t *testing.T, text string) map[string]map[string][]string {
 	t.Helper()
 	all := make(map[string]map[string][]string)
 	for _, line := range regexp.MustCompile(`(?m)^(\w+)(?:\{(.*)\})? \S+$`).FindAllStringSubmatch(text, -1) {
@@ -79,14 +78,14 @@ func series(t *testing.T, text string) map[string]map[string][]string {
 	return all
 }
 
-// unserved says what an expression asks for that no server serves: a metric, a
-// label, or a label's value; "" for nothing.
-func unserved(expr string, all map[string]map[string][]string) string {
+// findMissing returns a metric, label or label value that expr uses but the server does not export,
+// or "" if there is none.
+func findMissing(expr string, all map[string]map[string][]string) string {
 	found := regexp.MustCompile(`\b((?:distlock|process|go)_\w+)(?:\{([^}]*)\})?`).FindAllStringSubmatch(expr, -1)
 	if len(found) == 0 {
 		return "any metric"
 	}
-	known := []string{"limit"} // of label_replace, too
+	known := []string{"limit"} // label_replace also creates it
 	for _, m := range found {
 		labels := all[m[1]]
 		if labels == nil {
@@ -117,7 +116,7 @@ func unserved(expr string, all map[string]map[string][]string) string {
 	return ""
 }
 
-func file(t *testing.T, path ...string) string {
+func readDoc(t *testing.T, path ...string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(append([]string{"..", "..", "docs"}, path...)...))
 	if err != nil {
@@ -126,7 +125,7 @@ func file(t *testing.T, path ...string) string {
 	return string(text)
 }
 
-// rule is one of docs/deploy/prometheus/alerts.yml.
+// rule is an alerting rule in docs/deploy/prometheus/alerts.yml.
 type rule struct {
 	Alert, Expr         string
 	Labels, Annotations map[string]string
@@ -135,7 +134,7 @@ type rule struct {
 func rules(t *testing.T) (list []rule) {
 	t.Helper()
 	var all struct{ Groups []struct{ Rules []rule } }
-	if err := yaml.Unmarshal([]byte(file(t, "deploy", "prometheus", "alerts.yml")), &all); err != nil {
+	if err := yaml.Unmarshal([]byte(readDoc(t, "deploy", "prometheus", "alerts.yml")), &all); err != nil {
 		t.Fatal(err)
 	}
 	for _, g := range all.Groups {
@@ -147,14 +146,14 @@ func rules(t *testing.T) (list []rule) {
 	return list
 }
 
-// TestAlertsAndDashboardAskForWhatIsServed: every metric, with its labels. An
-// alert that asks for another would never fire.
-func TestAlertsAndDashboardAskForWhatIsServed(t *testing.T) {
+// TestAlertsAndDashboardUseExportedMetrics checks every metric and label in their queries. An alert
+// on a metric that does not exist would never fire.
+func TestAlertsAndDashboardUseExportedMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := series(t, served(t))
+		all := parseSeries(t, scrapeAllMetrics(t))
 		for _, r := range rules(t) {
-			if what := unserved(r.Expr, all); what != "" {
-				t.Errorf("%s asks for %s, which is not served", r.Alert, what)
+			if what := findMissing(r.Expr, all); what != "" {
+				t.Errorf("%s uses %s, which is not exported", r.Alert, what)
 			}
 		}
 		var dashboard struct {
@@ -163,7 +162,7 @@ func TestAlertsAndDashboardAskForWhatIsServed(t *testing.T) {
 				Targets     []struct{ Expr string }
 			}
 		}
-		if err := json.Unmarshal([]byte(file(t, "deploy", "prometheus", "dashboard.json")), &dashboard); err != nil {
+		if err := json.Unmarshal([]byte(readDoc(t, "deploy", "prometheus", "dashboard.json")), &dashboard); err != nil {
 			t.Fatal(err)
 		}
 		panels, shown := 0, ""
@@ -177,8 +176,8 @@ func TestAlertsAndDashboardAskForWhatIsServed(t *testing.T) {
 			}
 			for _, target := range p.Targets {
 				shown += target.Expr + "\n"
-				if what := unserved(target.Expr, all); what != "" {
-					t.Errorf("the panel %s asks for %s, which is not served", p.Title, what)
+				if what := findMissing(target.Expr, all); what != "" {
+					t.Errorf("the panel %s uses %s, which is not exported", p.Title, what)
 				}
 			}
 		}
@@ -192,18 +191,19 @@ func TestAlertsAndDashboardAskForWhatIsServed(t *testing.T) {
 				}
 			}
 		}
-		for _, name := range regexp.MustCompile("`(distlock_\\w+)").FindAllStringSubmatch(file(t, "operations.md"), -1) {
+		for _, name := range regexp.MustCompile("`(distlock_\\w+)").FindAllStringSubmatch(readDoc(t, "operations.md"), -1) {
 			if all[name[1]] == nil {
-				t.Errorf("docs/operations.md speaks of %s, which is not served", name[1])
+				t.Errorf("docs/operations.md mentions %s, which is not exported", name[1])
 			}
 		}
 	})
 }
 
-// TestTheRunbookHasEveryAlert, and nothing else; and each alert leads there.
-func TestTheRunbookHasEveryAlert(t *testing.T) {
+// TestRunbookCoversEveryAlert checks that alerts and runbook entries match one to one, and that
+// each alert links to its entry.
+func TestRunbookCoversEveryAlert(t *testing.T) {
 	entries := make(map[string]string)
-	for _, entry := range strings.Split(file(t, "runbook.md"), "\n## ")[1:] {
+	for _, entry := range strings.Split(readDoc(t, "runbook.md"), "\n## ")[1:] {
 		name, text, _ := strings.Cut(entry, "\n")
 		entries[name] = text
 	}
@@ -216,20 +216,20 @@ func TestTheRunbookHasEveryAlert(t *testing.T) {
 			}
 		}
 		if r.Annotations["summary"] == "" || r.Annotations["description"] == "" || r.Labels["severity"] != "page" && r.Labels["severity"] != "ticket" {
-			t.Errorf("%s does not say enough: %+v", r.Alert, r)
+			t.Errorf("%s lacks a summary, description or severity: %+v", r.Alert, r)
 		}
 		if !strings.HasSuffix(r.Annotations["runbook_url"], "/docs/runbook.md#"+strings.ToLower(r.Alert)) {
-			t.Errorf("%s leads to %s", r.Alert, r.Annotations["runbook_url"])
+			t.Errorf("%s links to %s", r.Alert, r.Annotations["runbook_url"])
 		}
 	}
 	for name := range entries {
-		t.Errorf("docs/runbook.md has an entry for %s, which is no alert", name)
+		t.Errorf("docs/runbook.md has an entry for %s, which is not an alert", name)
 	}
 }
 
 func TestMetricsFollowTheConventions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		text := served(t)
+		text := scrapeAllMetrics(t)
 		problems, err := promlint.New(strings.NewReader(text)).Lint()
 		if err != nil {
 			t.Fatal(err)
@@ -240,7 +240,7 @@ func TestMetricsFollowTheConventions(t *testing.T) {
 			}
 		}
 		for _, m := range regexp.MustCompile(`(?m)^# HELP (distlock_\w+) .* since the start\.\n# TYPE \w+ gauge$`).FindAllStringSubmatch(text, -1) {
-			t.Errorf("%s is a count, and no counter", m[1])
+			t.Errorf("%s is cumulative, but is not a counter", m[1])
 		}
 		if names := regexp.MustCompile(`(?m)^# TYPE distlock_`).FindAllString(text, -1); len(names) < 40 {
 			t.Errorf("only %d metrics were served", len(names))

@@ -32,29 +32,29 @@ import (
 	"github.com/distlock/distlock/lease"
 )
 
-// spent counts what calls make a server do.
-type spent struct {
+// costMeter measures the work that calls cause in a server.
+type costMeter struct {
 	raft.LogStore
-	entries, logged atomic.Int64 // of the replicated log; bytes of the server's own
-	audit           string       // its file
+	entries, logged atomic.Int64 // replicated log entries; bytes of log output
+	audit           string       // path of the audit log
 }
 
 // StoreLogs implements raft.LogStore.
-func (s *spent) StoreLogs(logs []*raft.Log) error {
+func (s *costMeter) StoreLogs(logs []*raft.Log) error {
 	s.entries.Add(int64(len(logs)))
 	return s.LogStore.StoreLogs(logs)
 }
 
 // Write implements io.Writer, for the logger.
-func (s *spent) Write(line []byte) (int, error) {
+func (s *costMeter) Write(line []byte) (int, error) {
 	s.logged.Add(int64(len(line)))
 	return len(line), nil
 }
 
-func (s *spent) Sync() error { return nil }
+func (s *costMeter) Sync() error { return nil }
 
-// total is all there is so far. Allocations stand for work: looking at a lock takes some.
-func (s *spent) total(t *testing.T) [5]int64 {
+// total returns the costs so far. Allocations are a proxy for work, because reading a lock allocates.
+func (s *costMeter) total(t *testing.T) [5]int64 {
 	synctest.Wait()
 	info, err := os.Stat(s.audit)
 	if err != nil {
@@ -65,18 +65,17 @@ func (s *spent) total(t *testing.T) [5]int64 {
 	return [...]int64{s.entries.Load(), s.logged.Load(), info.Size(), int64(m.TotalAlloc), int64(m.Mallocs)}
 }
 
-// TestWhoMayNothingCostsLittle: for every method and every HTTP route, what a caller without
-// permissions asks for, with text and lists up to the documented limits, takes memory, lines
-// in the audit and the log, and work that do not depend on what the server has, and writes
-// nothing to the replicated log.
-func TestWhoMayNothingCostsLittle(t *testing.T) {
+// TestUnauthorizedRequestsAreCheap sends requests up to the documented size limits to every method
+// and HTTP route, as a caller without permissions. Their cost in memory, work, audit entries and
+// log lines must not depend on the server's state, and they must not write to the replicated log.
+func TestUnauthorizedRequestsAreCheap(t *testing.T) {
 	defer flag.Set("rapid.checks", flag.Lookup("rapid.checks").Value.String())
-	flag.Set("rapid.checks", "4") // of about 120 requests each
+	flag.Set("rapid.checks", "4") // each makes about 120 requests
 	explore.Check(t, 1, func(rt *rapid.T) {
-		var list []asking
+		var list []unauthorizedCall
 		for _, m := range methods() {
-			call := asking{what: string(m.FullName()), req: drawn(rt, t, m.Input())}
-			call.ask = func(ctx context.Context, r *rig) int { return answered(ctx, r, m, call.req) }
+			call := unauthorizedCall{what: string(m.FullName()), req: drawRequest(rt, t, m.Input())}
+			call.ask = func(ctx context.Context, r *rig) int { return responseSize(ctx, r, m, call.req) }
 			list = append(list, call)
 			rule, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
 			if path := rule.GetGet() + rule.GetPost(); path != "" {
@@ -87,41 +86,41 @@ func TestWhoMayNothingCostsLittle(t *testing.T) {
 				} else {
 					path += "?" + query(call.req)
 				}
-				call.ask = func(ctx context.Context, r *rig) int { return len(r.askAs(ctx, path, body).body) }
+				call.ask = func(ctx context.Context, r *rig) int { return len(r.doHTTPAs(ctx, path, body).body) }
 				list = append(list, call)
 			}
 		}
 		for _, path := range []string{"/", "/livez", "/metrics", "/debug/pprof/cmdline", "/openapi.json", "/v1/none"} {
-			list = append(list, asking{what: path, ask: func(ctx context.Context, r *rig) int { r.askAs(ctx, path, ""); return 0 }})
+			list = append(list, unauthorizedCall{what: path, ask: func(ctx context.Context, r *rig) int { r.doHTTPAs(ctx, path, ""); return 0 }})
 		}
-		var wrong []string
-		synctest.Test(t, func(t *testing.T) { wrong = costs(t, list) })
-		if len(wrong) > 0 {
-			rt.Fatalf("%s", strings.Join(wrong, "\n"))
+		var problems []string
+		synctest.Test(t, func(t *testing.T) { problems = findCostlyCalls(t, list) })
+		if len(problems) > 0 {
+			rt.Fatalf("%s", strings.Join(problems, "\n"))
 		}
 	})
 }
 
-// asking is a request of a caller without permissions.
-type asking struct {
+// unauthorizedCall is a request from a caller without permissions.
+type unauthorizedCall struct {
 	what string
 	req  proto.Message
-	ask  func(ctx context.Context, r *rig) (answer int) // its size
+	ask  func(ctx context.Context, r *rig) (answer int) // returns the response size
 }
 
-// costs makes requests of a server with many locks, and returns which of them cost too much.
-func costs(t *testing.T, list []asking) (wrong []string) {
+// findCostlyCalls sends the requests to a server with many locks, and reports those that cost too much.
+func findCostlyCalls(t *testing.T, list []unauthorizedCall) (problems []string) {
 	dir := t.TempDir()
-	s := &spent{audit: filepath.Join(dir, "audit")}
+	s := &costMeter{audit: filepath.Join(dir, "audit")}
 	policy := filepath.Join(dir, "policy.yaml")
 	if err := os.WriteFile(policy, []byte("roles: {}\nbindings: []\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r := start(t, byHTTP, durable(filepath.Join(dir, "data")), func(c *Config) {
+	r := start(t, withHTTP, durable(filepath.Join(dir, "data")), func(c *Config) {
 		c.Policy, c.AuditLog, c.Pprof = policy, s.audit, true
 		c.wrapLog = func(l raft.LogStore) raft.LogStore { s.LogStore = l; return s }
 		c.Logger = zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), s, zap.DebugLevel))
-	}).raised()
+	}).awaitNewestLevel()
 	for i := range uint64(heldLeases) {
 		op := &lease.AcquireRequest{Caller: lease.Caller{Principal: "token:op"}, TTL: time.Hour, Owner: "op"}
 		for n := range 64 {
@@ -131,13 +130,13 @@ func costs(t *testing.T, list []asking) (wrong []string) {
 			t.Fatal(reply.Hold, err)
 		}
 	}
-	r.ask(soon(t), "/openapi.json", "") // it is made once
+	r.doHTTP(soon(t), "/openapi.json", "") // generated on first use
 	for i, call := range slices.Concat(list, list) {
 		ctx := soon(t)
 		if i >= len(list) {
 			ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer dlk_unknown")
 		}
-		time.Sleep(time.Second) // of the bubble, so that the audit leaves no line out
+		time.Sleep(time.Second) // fake time, so that the audit log skips no entry
 		before := s.total(t)
 		answer := call.ask(ctx, r)
 		after := s.total(t)
@@ -153,18 +152,18 @@ func costs(t *testing.T, list []asking) (wrong []string) {
 			{"allocations", 5_000 + request},
 		} {
 			if used := after[i] - before[i]; used > c.most {
-				wrong = append(wrong, fmt.Sprintf("%s: %d %s, want at most %d, for %d bytes: %.200v", call.what, used, c.of, c.most, request, call.req))
+				problems = append(problems, fmt.Sprintf("%s: %d %s, want at most %d, for %d bytes: %.200v", call.what, used, c.of, c.most, request, call.req))
 			}
 		}
 		if most := 8<<10 + 10*request; int64(answer) > most {
-			wrong = append(wrong, fmt.Sprintf("%s: an answer of %d bytes, want at most %d, for %d bytes", call.what, answer, most, request))
+			problems = append(problems, fmt.Sprintf("%s: a response of %d bytes, want at most %d, for %d bytes", call.what, answer, most, request))
 		}
 	}
-	return wrong
+	return problems
 }
 
-// sizeOf is the size of a request in bytes, where each id in a list counts for 100: it is 20
-// bytes of JSON, and the answer may have a refusal for each.
+// sizeOf returns a request's size in bytes. Each ID in a list counts as 100, because it takes 20
+// bytes of JSON and the response may contain an error for it.
 func sizeOf(req proto.Message) int64 {
 	if req == nil {
 		return 0
@@ -179,11 +178,12 @@ func sizeOf(req proto.Message) int64 {
 	return int64(n)
 }
 
-// heldLeases are the leases of costs, with 64 locks each, and the ids from 1 on as leases and tokens.
+// heldLeases is how many leases findCostlyCalls creates, each with 64 locks. Their IDs and tokens
+// start at 1.
 const heldLeases = 600
 
-// answered makes a call, and returns the size of its error, or of the first answer.
-func answered(ctx context.Context, r *rig, m protoreflect.MethodDescriptor, req proto.Message) int {
+// responseSize makes a call, and returns the size of its error or its first response.
+func responseSize(ctx context.Context, r *rig, m protoreflect.MethodDescriptor, req proto.Message) int {
 	resp, path := newMessage(r.t, m.Output()).Interface(), fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name())
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -191,7 +191,7 @@ func answered(ctx context.Context, r *rig, m protoreflect.MethodDescriptor, req 
 	if m.IsStreamingServer() {
 		var s grpc.ClientStream
 		if s, err = r.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, path); err == nil {
-			s.SendMsg(req) // RecvMsg says why it fails
+			s.SendMsg(req) // RecvMsg returns any error
 			s.CloseSend()
 			err = s.RecvMsg(resp)
 		}
@@ -204,9 +204,9 @@ func answered(ctx context.Context, r *rig, m protoreflect.MethodDescriptor, req 
 	return proto.Size(resp)
 }
 
-// drawn returns a request whose texts and lists are up to the limits of docs/api.md, and
-// which may name what somebody else has.
-func drawn(rt *rapid.T, t *testing.T, d protoreflect.MessageDescriptor) proto.Message {
+// drawRequest returns a random request with strings and lists up to the limits in docs/api.md. It
+// may refer to another principal's locks and leases.
+func drawRequest(rt *rapid.T, t *testing.T, d protoreflect.MessageDescriptor) proto.Message {
 	text := func(most int) protoreflect.Value {
 		with := rapid.SampledFrom([]string{"x", "é", "\"", "\x00", "/"}).Draw(rt, "text")
 		n := rapid.SampledFrom([]int{0, 1, most}).Draw(rt, "length")
@@ -224,7 +224,7 @@ func drawn(rt *rapid.T, t *testing.T, d protoreflect.MessageDescriptor) proto.Me
 			return rapid.SampledFrom([]uint64{0, 1, heldLeases, 1 << 52}).Draw(rt, string(f.Name()))
 		}
 		switch {
-		case f.ContainingOneof() != nil || f.Name() == "distlock": // of an operation, below
+		case f.ContainingOneof() != nil || f.Name() == "distlock": // set with the operations below
 		case f.IsMap():
 			m.Mutable(f).Map().Set(protoreflect.ValueOfString("k").MapKey(), text(most-1))
 		case f.IsList() && f.Kind() == protoreflect.StringKind:
@@ -241,10 +241,10 @@ func drawn(rt *rapid.T, t *testing.T, d protoreflect.MessageDescriptor) proto.Me
 				op, calls := newMessage(t, f.Message()), f.Message().Oneofs().ByName("call").Fields()
 				op.Set(f.Message().Fields().ByName("id"), protoreflect.ValueOfUint64(uint64(id+1)))
 				call := calls.Get(rapid.IntRange(0, calls.Len()-1).Draw(rt, "call"))
-				op.Set(call, protoreflect.ValueOfMessage(drawn(rt, t, call.Message()).ProtoReflect()))
+				op.Set(call, protoreflect.ValueOfMessage(drawRequest(rt, t, call.Message()).ProtoReflect()))
 				m.Mutable(f).List().Append(protoreflect.ValueOfMessage(op))
 			}
-		case f.Name() == "page_token" && rapid.IntRange(0, 3).Draw(rt, "page") > 0: // any other is refused at once
+		case f.Name() == "page_token" && rapid.IntRange(0, 3).Draw(rt, "page") > 0: // usually empty, because a random token is rejected immediately
 		case f.Kind() == protoreflect.StringKind:
 			if m.Set(f, text(most)); f.Name() == "name" || f.Name() == "key" {
 				if rapid.Bool().Draw(rt, "held") {
@@ -264,7 +264,7 @@ func drawn(rt *rapid.T, t *testing.T, d protoreflect.MessageDescriptor) proto.Me
 	return m.Interface()
 }
 
-// query returns a request as the arguments of a GET.
+// query encodes a request as a URL query string.
 func query(req proto.Message) string {
 	values := make(url.Values)
 	req.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {

@@ -1,0 +1,21 @@
+package server
+
+import "testing"
+
+func TestSplitFileLimit(t *testing.T) {
+	for limit, want := range map[int]fileBudget{
+		64:      {8, 8, 4, 0},
+		128:     {72, 12, 4, 0},
+		1024:    {683, 102, 32, 0},
+		4096:    {3072, 256, 64, 0},
+		1 << 20: {1<<20 - 1024, 256, 64, 0},
+	} {
+		got := splitFileLimit(limit)
+		if got != want {
+			t.Errorf("limit %d: %+v, want %+v", limit, got, want)
+		}
+		if reserved := limit - got.connections - got.handshakes - got.metrics - 16; reserved < 20 {
+			t.Errorf("limit %d: only %d are left for files and members", limit, reserved)
+		}
+	}
+}
