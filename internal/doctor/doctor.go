@@ -1,9 +1,9 @@
 // Package doctor diagnoses a cluster from the machine where it runs.
 //
 // Examine probes the endpoints, then the members that they report, all concurrently,
-// and records one Server per client port and one Peer per peer port. Report.judge turns
+// and records one Server per client port and one Peer per peer port. Report.diagnose turns
 // these into Findings, each of which says what is wrong and what to do. The examination
-// ends within Config.Within even if a server hangs.
+// finishes within Config.Within even if a server hangs.
 package doctor
 
 import (
@@ -18,51 +18,51 @@ import (
 	"github.com/distlock/distlock/internal/tlsfiles"
 )
 
-// Config says what to examine, and by what right.
+// Config says what to examine, and with which credentials.
 type Config struct {
 	Endpoints []string
-	// Client returns a client of one server, for whoever asks.
+	// Client returns a client for one server, with the user's credentials.
 	Client func(address string, opts ...client.Option) (*client.Client, error)
-	// TLS are the files for connections with TLS; nil for connections without.
+	// TLS holds the files for TLS connections; nil means plaintext.
 	TLS *client.TLSFiles
-	// Within bounds the examination.
+	// Within is the time limit for the whole examination.
 	Within time.Duration
-	// Dial replaces the network in tests; default: package net's.
+	// Dial replaces the network in tests. It defaults to package net.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Report is what was found.
+// Report is the result of an examination.
 type Report struct {
-	Leader    string          `json:"leader"` // "" for none that most members name
+	Leader    string          `json:"leader"` // "" if most members report no leader
 	ClusterID string          `json:"clusterId"`
 	Findings  []Finding       `json:"findings"`
-	Members   []client.Member `json:"members"` // as the member sees them that knows most
+	Members   []client.Member `json:"members"` // as reported by the most up-to-date member
 	Servers   []*Server       `json:"servers"`
 	Peers     []*Peer         `json:"peers"`
 }
 
-// Server is what an address of the port for clients is like.
+// Server is the result of probing a client address.
 type Server struct {
 	Address  string   `json:"address"`
-	Endpoint bool     `json:"endpoint"` // given, and not only told by a member
-	Hosts    []string `json:"hosts"`    // what its name resolves to; none for an IP address
-	Proxy    string   `json:"proxy"`    // which gRPC's own clients would use to get there, by the environment
-	Trouble  Trouble  `json:"trouble"`  // why it does not answer; "" if it does
-	Why      string   `json:"why"`      // the same, as the network says it
+	Endpoint bool     `json:"endpoint"` // given by the user, not only reported by a member
+	Hosts    []string `json:"hosts"`    // what its name resolves to; empty for an IP address
+	Proxy    string   `json:"proxy"`    // the proxy that standard gRPC clients would use, per the environment
+	Trouble  Trouble  `json:"trouble"`  // why it does not respond; "" if it does
+	Why      string   `json:"why"`      // the underlying error text
 	Shown    *Shown   `json:"shown,omitempty"`
 
-	Nodes  []string       `json:"nodes"` // that have answered there, on several connections
+	Nodes  []string       `json:"nodes"` // the nodes that responded there, over several connections
 	Status *client.Status `json:"status,omitempty"`
 	Health *client.Health `json:"health,omitempty"`
-	Unseen Trouble        `json:"unseen"` // why there is no Health
-	Took   string         `json:"took"`   // to answer one call
-	// Ahead is by how much the server's clock is ahead of this one at least; below 0
-	// it is behind. "" where that is not known.
+	Unseen Trouble        `json:"unseen"` // why Health is missing
+	Took   string         `json:"took"`   // the latency of one call
+	// Ahead is the minimum amount by which the server's clock is ahead of the local clock. It is
+	// negative if the server's clock is behind, and "" if unknown.
 	Ahead string `json:"ahead"`
 	ahead time.Duration
 }
 
-// node is who answers; "" for nobody.
+// node returns the ID of the node that responded, or "" if none did.
 func (s *Server) node() string {
 	if s.Status == nil {
 		return ""
@@ -70,15 +70,15 @@ func (s *Server) node() string {
 	return s.Status.NodeID
 }
 
-// hangs reports whether it says that its disk cannot be written.
-func (s *Server) hangs() bool { return s.Health != nil && s.Health.DiskTrouble != "" }
+// diskFailed reports whether the server says that it cannot write to its disk.
+func (s *Server) diskFailed() bool { return s.Health != nil && s.Health.DiskTrouble != "" }
 
-// gone reports whether it says that its data directory is not where it was.
-func (s *Server) gone() bool {
-	return s.hangs() && strings.Contains(s.Health.DiskTrouble, "was removed, moved or replaced")
+// dataDirGone reports whether the server says that its data directory was removed or moved.
+func (s *Server) dataDirGone() bool {
+	return s.diskFailed() && strings.Contains(s.Health.DiskTrouble, "was removed, moved or replaced")
 }
 
-// Peer is what a member's port for other members is like.
+// Peer is the result of probing a member's peer port.
 type Peer struct {
 	Node    string   `json:"node"`
 	Address string   `json:"address"`
@@ -88,7 +88,7 @@ type Peer struct {
 	Shown   *Shown   `json:"shown,omitempty"` // nil without TLS
 }
 
-// Shown is a certificate that a server has shown.
+// Shown describes a certificate that a server presented.
 type Shown struct {
 	Names  []string  `json:"names"`
 	Issuer string    `json:"issuer"`
@@ -96,28 +96,28 @@ type Shown struct {
 	Ends   time.Time `json:"ends"`
 }
 
-// Trouble is a reason for having no answer.
+// Trouble is the reason why a probe failed.
 type Trouble string
 
-// The troubles.
+// The values of Trouble.
 const (
-	Unresolved   Trouble = "unresolved"    // the name has no address
-	Unreachable  Trouble = "unreachable"   // no connection
-	Silent       Trouble = "silent"        // a connection, and not a word
-	NotHTTP2     Trouble = "not HTTP/2"    // closed or answered in another protocol
-	HTTP1        Trouble = "HTTP/1.1"      // a web server, or a proxy
-	WantsTLS     Trouble = "wants TLS"     // and was called without
-	WithoutTLS   Trouble = "without TLS"   // and was called with it
-	Untrusted    Trouble = "untrusted"     // another authority has signed its certificate
-	Misnamed     Trouble = "misnamed"      // its certificate is not for the name in use
-	OutOfDate    Trouble = "out of date"   // its certificate has ended, or has not begun
-	Unknown      Trouble = "unknown"       // it does not accept who asks
-	Denied       Trouble = "denied"        // who asks may not see this
-	OlderVersion Trouble = "older version" // it does not know the question
-	Failed       Trouble = "failed"        // another error
+	Unresolved   Trouble = "unresolved"    // the name does not resolve
+	Unreachable  Trouble = "unreachable"   // the connection failed
+	Silent       Trouble = "silent"        // connected, but received nothing
+	NotHTTP2     Trouble = "not HTTP/2"    // the server closed the connection or spoke another protocol
+	HTTP1        Trouble = "HTTP/1.1"      // a web server or a proxy
+	WantsTLS     Trouble = "wants TLS"     // the server requires TLS, but the probe used plaintext
+	WithoutTLS   Trouble = "without TLS"   // the probe used TLS, but the server does not
+	Untrusted    Trouble = "untrusted"     // the certificate is signed by an unknown CA
+	Misnamed     Trouble = "misnamed"      // the certificate is not valid for the host name
+	OutOfDate    Trouble = "out of date"   // the certificate is expired or not yet valid
+	Unknown      Trouble = "unknown"       // the server rejected the caller's credentials
+	Denied       Trouble = "denied"        // the caller lacks permission
+	OlderVersion Trouble = "older version" // the server does not implement the call
+	Failed       Trouble = "failed"        // any other error
 )
 
-// Examine asks all servers and members. It fails only where Config is wrong.
+// Examine probes all endpoints and members. It returns an error only if cfg is invalid.
 func Examine(ctx context.Context, cfg Config) (*Report, error) {
 	material := &tlsfiles.Material{}
 	if cfg.TLS != nil {
@@ -133,14 +133,14 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 	defer cancel()
 	x := &examiner{cfg: cfg, tls: material}
 	r := &Report{Members: []client.Member{}}
-	// A member that knows no leader needs a second to say so.
-	atOnce := max(cfg.Within/4, min(cfg.Within/2, 2*time.Second))
-	r.Servers, _ = x.probe(ctx, atOnce, cfg.Endpoints, nil)
+	// A member without a leader takes a second to report that.
+	roundTimeout := max(cfg.Within/4, min(cfg.Within/2, 2*time.Second))
+	r.Servers, _ = x.probe(ctx, roundTimeout, cfg.Endpoints, nil)
 	for _, s := range r.Servers {
 		s.Endpoint = true
 	}
-	r.meet()
-	// The members that no endpoint is, and all ports between members.
+	r.updateMembers()
+	// Probe the members that are not among the endpoints, and all peer ports.
 	var others []string
 	for _, m := range r.Members {
 		known := slices.ContainsFunc(r.Servers, func(s *Server) bool { return s.Address == m.ClientAddress })
@@ -149,12 +149,12 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 		}
 	}
 	peered := slices.DeleteFunc(slices.Clone(r.Members), func(m client.Member) bool { return m.PeerAddress == "" })
-	servers, peers := x.probe(ctx, atOnce, others, peered)
+	servers, peers := x.probe(ctx, roundTimeout, others, peered)
 	r.Servers, r.Peers = append(r.Servers, servers...), peers
-	r.meet()
-	x.again(ctx, r)
-	r.meet()
-	r.judge(time.Now())
+	r.updateMembers()
+	x.recheck(ctx, r)
+	r.updateMembers()
+	r.diagnose(time.Now())
 	return r, nil
 }
 
@@ -165,17 +165,17 @@ func (x *examiner) probe(ctx context.Context, timeout time.Duration, addresses [
 	servers, peers := make([]*Server, len(addresses)), make([]*Peer, len(members))
 	var group sync.WaitGroup
 	for i, address := range addresses {
-		group.Go(func() { servers[i] = x.server(ctx, address) })
+		group.Go(func() { servers[i] = x.probeServer(ctx, address) })
 	}
 	for i, m := range members {
-		group.Go(func() { peers[i] = x.peer(ctx, m.ID, m.PeerAddress) })
+		group.Go(func() { peers[i] = x.probePeer(ctx, m.ID, m.PeerAddress) })
 	}
 	group.Wait()
 	return servers, peers
 }
 
-// meet takes the members from the server that knows most.
-func (r *Report) meet() {
+// updateMembers takes the member list from the most up-to-date server.
+func (r *Report) updateMembers() {
 	var best *client.Status
 	for _, s := range r.Servers {
 		if s.Status != nil && (best == nil || s.Status.NewerThan(*best)) {
@@ -186,30 +186,30 @@ func (r *Report) meet() {
 		return
 	}
 	r.Leader, r.ClusterID, r.Members = best.Leader, best.ClusterID, slices.Clone(best.Members)
-	// Of a member that does not answer them, the others do not know where clients
-	// reach it: it may answer here, or be the one endpoint on its host that nobody is.
-	lost := func(m client.Member) bool { return m.ClientAddress == "" }
+	// The cluster does not know the client address of a member that it cannot reach. Infer it: the
+	// member may have responded to a probe, or be the only unclaimed endpoint on its host.
+	lacksAddress := func(m client.Member) bool { return m.ClientAddress == "" }
 	for i, m := range r.Members {
-		if !lost(m) {
+		if !lacksAddress(m) {
 			continue
 		}
-		host, its := hostOf(m.PeerAddress), []*Server(nil)
+		host, candidates := hostOf(m.PeerAddress), []*Server(nil)
 		for _, s := range r.Servers {
-			nobody := s.Status == nil && hostOf(s.Address) == host && !slices.ContainsFunc(r.Members, func(m client.Member) bool {
-				return m.ClientAddress == s.Address || m.PeerAddress == s.Address || m.ID != r.Members[i].ID && lost(m) && hostOf(m.PeerAddress) == host
+			unclaimed := s.Status == nil && hostOf(s.Address) == host && !slices.ContainsFunc(r.Members, func(m client.Member) bool {
+				return m.ClientAddress == s.Address || m.PeerAddress == s.Address || m.ID != r.Members[i].ID && lacksAddress(m) && hostOf(m.PeerAddress) == host
 			})
-			if s.node() == m.ID || nobody {
-				its = append(its, s)
+			if s.node() == m.ID || unclaimed {
+				candidates = append(candidates, s)
 			}
 		}
-		if len(its) == 1 {
-			r.Members[i].ClientAddress = its[0].Address
+		if len(candidates) == 1 {
+			r.Members[i].ClientAddress = candidates[0].Address
 		}
 	}
 }
 
-// byNode returns one server for each member that has answered; of several
-// addresses, one with Health.
+// byNode returns one Server for each member that responded. If a member has several addresses, it
+// prefers one with Health.
 func (r *Report) byNode() map[string]*Server {
 	all := make(map[string]*Server)
 	for _, s := range r.Servers {
@@ -220,20 +220,20 @@ func (r *Report) byNode() map[string]*Server {
 	return all
 }
 
-// again asks a second time where answers of different moments cannot be compared:
-// for digests after the same entry, and for the leader during an election.
-func (x *examiner) again(ctx context.Context, r *Report) {
+// recheck queries servers again if their responses date from different moments and cannot be
+// compared. It fetches the digests at a common log index, and rereads the leader during an election.
+func (x *examiner) recheck(ctx context.Context, r *Report) {
 	servers := r.byNode()
-	least, leaders := uint64(0), make(map[string]bool)
+	lowestIndex, leaders := uint64(0), make(map[string]bool)
 	for _, s := range servers {
 		leaders[s.Status.Leader] = true
-		if h := s.Health; h != nil && h.Digest != "" && (least == 0 || h.DigestIndex < least) {
-			least = h.DigestIndex
+		if h := s.Health; h != nil && h.Digest != "" && (lowestIndex == 0 || h.DigestIndex < lowestIndex) {
+			lowestIndex = h.DigestIndex
 		}
 	}
 	var group sync.WaitGroup
 	for _, s := range servers {
-		digest := s.Health != nil && s.Health.Digest != "" && s.Health.DigestIndex != least
+		digest := s.Health != nil && s.Health.Digest != "" && s.Health.DigestIndex != lowestIndex
 		if !digest && len(leaders) < 2 {
 			continue
 		}
@@ -244,14 +244,14 @@ func (x *examiner) again(ctx context.Context, r *Report) {
 			}
 			defer c.Close()
 			if digest {
-				h, err := c.Admin().Health(ctx, least)
+				h, err := c.Admin().Health(ctx, lowestIndex)
 				if s.Health.Digest = ""; err == nil {
 					s.Health.Digest, s.Health.DigestIndex, s.Health.DigestBegun = h.Digest, h.DigestIndex, h.DigestBegun
 				}
 			}
 			if len(leaders) > 1 {
-				if again, err := c.Admin().Status(ctx); err == nil {
-					s.Status = &again
+				if status, err := c.Admin().Status(ctx); err == nil {
+					s.Status = &status
 				}
 			}
 		})

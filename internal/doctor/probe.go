@@ -30,32 +30,32 @@ import (
 	"github.com/distlock/distlock/internal/tlsfiles"
 )
 
-// examiner asks servers. Its methods may be called from several goroutines.
+// examiner probes servers. Its methods are safe for concurrent use.
 type examiner struct {
 	cfg Config
 	tls *tlsfiles.Material
 }
 
-// connections is how many times a server is asked who it is: a proxy before several
-// members sends some of them elsewhere.
+// connections is how many connections query each address for its node ID. This detects a proxy
+// that spreads connections over several members.
 const connections = 4
 
-// server examines an address of the port for clients.
-func (x *examiner) server(ctx context.Context, address string) *Server {
+// probeServer examines a client address.
+func (x *examiner) probeServer(ctx context.Context, address string) *Server {
 	s := &Server{Address: address, Proxy: proxyFor(address), Nodes: []string{}}
 	var err error
 	if s.Hosts, err = resolve(ctx, hostOf(address)); err != nil {
-		s.Trouble, s.Why = Unresolved, why(err)
+		s.Trouble, s.Why = Unresolved, rootCause(err)
 		return s
 	}
-	s.Trouble, s.Why = x.begins(ctx, address, s)
-	if s.Trouble == NotHTTP2 { // or one that has just ended, or begun
-		s.Trouble, s.Why = x.begins(ctx, address, s)
+	s.Trouble, s.Why = x.detectProtocol(ctx, address, s)
+	if s.Trouble == NotHTTP2 { // retry, because the server may have just stopped or started
+		s.Trouble, s.Why = x.detectProtocol(ctx, address, s)
 	}
 	if s.Trouble != "" {
 		return s
 	}
-	// The port speaks HTTP/2: what does it say?
+	// The port speaks HTTP/2, so query its status.
 	var mu sync.Mutex // guards s.Nodes; only the first connection sets the other fields
 	var group sync.WaitGroup
 	for i := range connections {
@@ -68,7 +68,7 @@ func (x *examiner) server(ctx context.Context, address string) *Server {
 			}
 			if err != nil {
 				if i == 0 {
-					s.Trouble, s.Why = troubleOf(err), why(err)
+					s.Trouble, s.Why = classifyCallError(err), rootCause(err)
 				}
 				return
 			}
@@ -89,23 +89,23 @@ func (x *examiner) server(ctx context.Context, address string) *Server {
 
 // readHealth records the server's health, response time and clock offset.
 func (s *Server) readHealth(ctx context.Context, c *client.Client) {
-	asked := time.Now()
+	sent := time.Now()
 	health, err := c.Admin().Health(ctx, 0)
-	answered := time.Now()
-	s.Unseen, s.Took = troubleOf(err), brief(answered.Sub(asked))
+	received := time.Now()
+	s.Unseen, s.Took = classifyCallError(err), formatDuration(received.Sub(sent))
 	if err == nil {
-		s.ahead = aheadOf(health.Time, asked, answered)
+		s.ahead = clockOffset(health.Time, sent, received)
 		s.Health, s.Ahead = &health, s.ahead.String()
 	}
 }
 
-// aheadOf returns by how much a clock is ahead at least, that was read between two
-// times of this one; below 0 it is behind.
-func aheadOf(read, asked, answered time.Time) time.Duration {
-	return max(read.Sub(answered), 0) + min(read.Sub(asked), 0)
+// clockOffset returns the minimum amount by which a remote clock is ahead of the local one, given
+// that it was read between sent and received. The result is negative if it is behind.
+func clockOffset(remote, sent, received time.Time) time.Duration {
+	return max(remote.Sub(received), 0) + min(remote.Sub(sent), 0)
 }
 
-// dialer connects to one of a name's addresses, the nth, or else to the next.
+// dialer returns a dial function that tries hosts in order, starting with the nth.
 func (x *examiner) dialer(hosts []string, n int) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, address string) (conn net.Conn, err error) {
 		_, port, err := net.SplitHostPort(address)
@@ -124,7 +124,7 @@ func (x *examiner) dialer(hosts []string, n int) func(context.Context, string) (
 	}
 }
 
-// resolve returns the addresses of a name, and none for what is an address.
+// resolve returns the addresses of a host name, or an empty list for an IP address.
 func resolve(ctx context.Context, host string) ([]string, error) {
 	if _, err := netip.ParseAddr(host); err == nil || host == "" {
 		return []string{}, nil
@@ -133,58 +133,58 @@ func resolve(ctx context.Context, host string) ([]string, error) {
 	return append([]string{}, list...), err
 }
 
-// proxyFor returns the proxy, without its password, that the environment names for
-// an address: gRPC's own clients use it, ours do not.
+// proxyFor returns the proxy that the environment sets for an address, without its password.
+// Standard gRPC clients use that proxy, but distlock's clients do not.
 func proxyFor(address string) string {
 	env := httpproxy.FromEnvironment()
-	env.HTTPSProxy = cmp.Or(os.Getenv("grpc_proxy"), env.HTTPSProxy, os.Getenv("http_proxy")) // Go's takes the second only
+	env.HTTPSProxy = cmp.Or(os.Getenv("grpc_proxy"), env.HTTPSProxy, os.Getenv("http_proxy")) // grpc-go reads only HTTPS_PROXY
 	env.NoProxy = cmp.Or(os.Getenv("no_grpc_proxy"), env.NoProxy)
-	if of, err := env.ProxyFunc()(&url.URL{Scheme: "https", Host: address}); err == nil && of != nil {
-		return of.Host
+	if proxy, err := env.ProxyFunc()(&url.URL{Scheme: "https", Host: address}); err == nil && proxy != nil {
+		return proxy.Host
 	}
 	return ""
 }
 
-// begins connects to a port for clients as they do, and finds out what it speaks.
-func (x *examiner) begins(ctx context.Context, address string, s *Server) (Trouble, string) {
+// detectProtocol connects to a client port as a client would, and determines what it speaks.
+func (x *examiner) detectProtocol(ctx context.Context, address string, s *Server) (Trouble, string) {
 	conn, err := x.connect(ctx, address)
 	if err != nil {
-		return Unreachable, why(err)
+		return Unreachable, rootCause(err)
 	}
 	defer conn.Close()
 	if x.cfg.TLS == nil {
-		trouble, said := speaks(conn)
+		trouble, detail := probeHTTP2(conn)
 		if trouble == WantsTLS || trouble == NotHTTP2 {
-			if again, err := x.connect(ctx, address); err == nil {
-				if s.Shown, _ = shownOn(ctx, again, address); s.Shown != nil {
+			if retry, err := x.connect(ctx, address); err == nil {
+				if s.Shown, _ = fetchCertificate(ctx, retry, address); s.Shown != nil {
 					trouble = WantsTLS
 				}
 			}
 		}
-		return trouble, said
+		return trouble, detail
 	}
-	secure := tls.Client(conn, x.config(hostOf(address)))
+	secure := tls.Client(conn, x.tlsConfig(hostOf(address)))
 	if err := secure.HandshakeContext(ctx); err != nil {
 		var plain tls.RecordHeaderError
 		if errors.As(err, &plain) {
-			return WithoutTLS, why(err)
+			return WithoutTLS, rootCause(err)
 		}
-		return troubleWith(err), why(err)
+		return classifyConnError(err), rootCause(err)
 	}
 	chain := secure.ConnectionState().PeerCertificates
 	s.Shown = describe(chain[0])
-	if trouble, said := verify(chain, x.tls.Roots, hostOf(address)); trouble != "" {
-		if secure.ConnectionState().NegotiatedProtocol == "" { // as a member's port for the others
-			return NotHTTP2, "it speaks TLS, and offers no HTTP/2"
+	if trouble, detail := verify(chain, x.tls.Roots, hostOf(address)); trouble != "" {
+		if secure.ConnectionState().NegotiatedProtocol == "" { // typical of a peer port
+			return NotHTTP2, "it speaks TLS but does not offer HTTP/2"
 		}
-		return trouble, said
+		return trouble, detail
 	}
-	return speaks(secure)
+	return probeHTTP2(secure)
 }
 
-// config is for looking at certificates: they are verified afterwards, and nothing
-// secret is sent.
-func (x *examiner) config(host string) *tls.Config {
+// tlsConfig returns a configuration for inspecting certificates. Skipping verification is safe,
+// because the caller verifies the chain afterward and sends nothing secret.
+func (x *examiner) tlsConfig(host string) *tls.Config {
 	return &tls.Config{ServerName: host, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			if x.tls.Pair == nil {
@@ -194,9 +194,9 @@ func (x *examiner) config(host string) *tls.Config {
 		}}
 }
 
-// shownOn returns the certificate that a port shows to a client without any, and
+// fetchCertificate returns the certificate that a port presents to a client without one, and
 // closes the connection.
-func shownOn(ctx context.Context, conn net.Conn, address string) (*Shown, error) {
+func fetchCertificate(ctx context.Context, conn net.Conn, address string) (*Shown, error) {
 	defer conn.Close()
 	secure := tls.Client(conn, &tls.Config{ServerName: hostOf(address), InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 	if err := secure.HandshakeContext(ctx); err != nil {
@@ -214,32 +214,32 @@ func (x *examiner) connect(ctx context.Context, address string) (net.Conn, error
 	return conn, err
 }
 
-// speaks begins HTTP/2 on a connection, and says what answers if that does not.
-func speaks(conn net.Conn) (Trouble, string) {
+// probeHTTP2 starts HTTP/2 on a connection. If that fails, it reports what responded instead.
+func probeHTTP2(conn net.Conn) (Trouble, string) {
 	if _, err := io.WriteString(conn, http2.ClientPreface); err != nil {
-		return troubleWith(err), why(err)
+		return classifyConnError(err), rootCause(err)
 	}
 	framer := http2.NewFramer(conn, nil)
 	if err := framer.WriteSettings(); err != nil {
-		return troubleWith(err), why(err)
+		return classifyConnError(err), rootCause(err)
 	}
 	from := bufio.NewReader(io.LimitReader(conn, 1<<16))
 	first, err := from.Peek(5)
-	const alert = 21 // of TLS (RFC 8446, 5.1)
+	const alert = 21 // the TLS record type (RFC 8446, 5.1)
 	switch {
 	case err != nil:
-		return troubleWith(err), why(err)
+		return classifyConnError(err), rootCause(err)
 	case bytes.Equal(first, []byte("HTTP/")):
 		line, _ := from.ReadString('\n')
 		return HTTP1, fmt.Sprintf("%.60s", strings.TrimSpace(line))
 	case first[0] == alert:
 		return WantsTLS, ""
 	}
-	answers := http2.NewFramer(nil, from)
-	answers.SetMaxReadFrameSize(1 << 14) // what HTTP/2 allows at the beginning; other protocols seem to say more
-	frame, err := answers.ReadFrame()
+	responses := http2.NewFramer(nil, from)
+	responses.SetMaxReadFrameSize(1 << 14) // HTTP/2's initial limit; other protocols parse as larger frames
+	frame, err := responses.ReadFrame()
 	if err != nil {
-		return troubleWith(err), why(err)
+		return classifyConnError(err), rootCause(err)
 	}
 	if away, ok := frame.(*http2.GoAwayFrame); ok {
 		if away.ErrCode == http2.ErrCodeInadequateSecurity {
@@ -250,66 +250,66 @@ func speaks(conn net.Conn) (Trouble, string) {
 	return "", ""
 }
 
-// verify says what a client would have against a server's certificate.
+// verify reports why a client would reject a server's certificate, if it would.
 func verify(chain []*x509.Certificate, roots *x509.CertPool, host string) (Trouble, string) {
-	between := x509.NewCertPool()
+	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {
-		between.AddCert(c)
+		intermediates.AddCert(c)
 	}
-	_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, DNSName: host, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
+	_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, DNSName: host, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
 	var misnamed x509.HostnameError
 	var invalid x509.CertificateInvalidError
 	switch {
 	case err == nil:
 		return "", ""
 	case errors.As(err, &misnamed):
-		return Misnamed, why(err)
+		return Misnamed, rootCause(err)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return OutOfDate, why(err)
+		return OutOfDate, rootCause(err)
 	}
-	return Untrusted, why(err)
+	return Untrusted, rootCause(err)
 }
 
 func describe(c *x509.Certificate) *Shown {
 	return &Shown{Names: pki.Names(c), Issuer: c.Issuer.CommonName, From: c.NotBefore.UTC(), Ends: c.NotAfter.UTC()}
 }
 
-// peer examines a member's port for other members. It says nothing there but the
-// beginning of TLS, which the port takes for a stranger's mistake and forgets.
-func (x *examiner) peer(ctx context.Context, node, address string) *Peer {
+// probePeer examines a member's peer port. It only attempts a TLS handshake, which the member
+// treats as a stray connection and ignores.
+func (x *examiner) probePeer(ctx context.Context, node, address string) *Peer {
 	p := &Peer{Node: node, Address: address}
 	var err error
 	if p.Hosts, err = resolve(ctx, hostOf(address)); err != nil {
-		p.Trouble, p.Why = Unresolved, why(err)
+		p.Trouble, p.Why = Unresolved, rootCause(err)
 		return p
 	}
 	conn, err := x.connect(ctx, address)
 	if err != nil {
-		p.Trouble, p.Why = Unreachable, why(err)
+		p.Trouble, p.Why = Unreachable, rootCause(err)
 		return p
 	}
-	if p.Shown, err = shownOn(ctx, conn, address); err != nil && troubleWith(err) == Silent {
-		p.Trouble, p.Why = Silent, why(err)
+	if p.Shown, err = fetchCertificate(ctx, conn, address); err != nil && classifyConnError(err) == Silent {
+		p.Trouble, p.Why = Silent, rootCause(err)
 	}
-	return p // without TLS the port closes the connection
+	return p // a peer port without TLS closes the connection
 }
 
-// troubleWith tells why a connection has failed that had begun: NotHTTP2 where the
-// server is none of distlock's.
-func troubleWith(err error) Trouble {
+// classifyConnError classifies the failure of an established connection. NotHTTP2 means that the
+// server is not a distlock server.
+func classifyConnError(err error) Trouble {
 	var timeout interface{ Timeout() bool }
 	var alert *net.OpError
 	switch {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return Silent
-	case errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Err.Error(), "certificate"): // an alert of TLS, which has no type
+	case errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Err.Error(), "certificate"): // TLS alerts have no exported type
 		return Unknown
 	}
 	return NotHTTP2
 }
 
-// troubleOf sorts the errors of calls.
-func troubleOf(err error) Trouble {
+// classifyCallError classifies the error of an API call.
+func classifyCallError(err error) Trouble {
 	var e *client.Error
 	switch {
 	case err == nil:
@@ -326,8 +326,8 @@ func troubleOf(err error) Trouble {
 	return Failed
 }
 
-// why is the innermost reason of an error, in few words.
-func why(err error) string {
+// rootCause returns a short description of the innermost cause of err.
+func rootCause(err error) string {
 	var op *net.OpError
 	var name *net.DNSError
 	var number syscall.Errno
@@ -337,7 +337,7 @@ func why(err error) string {
 	case errors.As(err, &number):
 		return number.Error()
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
-		return "no answer in time"
+		return "timed out"
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return "the connection was closed"
 	case errors.As(err, &op):

@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// listen serves each connection with what a server does that is none of ours.
+// listen starts a fake, non-distlock server that handles each connection with serve.
 func listen(t *testing.T, serve func(net.Conn)) string {
 	t.Helper()
 	l, err := memnet.Listen("tcp", "127.0.0.1:0")
@@ -51,13 +51,13 @@ func listen(t *testing.T, serve func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// TestTroubles: whatever answers at an endpoint is told by its name, and nothing
-// holds the examination up beyond its time.
-func TestTroubles(t *testing.T) {
-	synctest.Test(t, troubles)
+// TestProbeClassifiesEndpoints checks that each kind of endpoint gets the right Trouble, and that
+// none delays the examination beyond its time limit.
+func TestProbeClassifiesEndpoints(t *testing.T) {
+	synctest.Test(t, testProbeClassifiesEndpoints)
 }
 
-func troubles(t *testing.T) {
+func testProbeClassifiesEndpoints(t *testing.T) {
 	unstarted := func() *httptest.Server {
 		l, err := memnet.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -73,7 +73,7 @@ func troubles(t *testing.T) {
 	secure.StartTLS()
 	defer secure.Close()
 	gone := listen(t, func(net.Conn) {})
-	members := listen(t, func(c net.Conn) { // a port for other members has TLS, and no HTTP/2
+	members := listen(t, func(c net.Conn) { // like a peer port: TLS without HTTP/2
 		if tls.Server(c, &tls.Config{Certificates: secure.TLS.Certificates}).Handshake() != nil {
 			c.Close()
 		}
@@ -114,16 +114,16 @@ func troubles(t *testing.T) {
 	}
 }
 
-// TestANameThatIsNoName is in no bubble: the resolver belongs to the process.
-func TestANameThatIsNoName(t *testing.T) {
+// TestUnresolvableName runs outside a synctest bubble, because the resolver is process-wide.
+func TestUnresolvableName(t *testing.T) {
 	r, err := Examine(t.Context(), Config{Endpoints: []string{"no name:1"}, Within: time.Hour})
 	if err != nil || r.Servers[0].Trouble != Unresolved {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
 
-// TestProxyIsNamed, without its password.
-func TestProxyIsNamed(t *testing.T) {
+// TestProxyFor checks that the proxy is reported without its password.
+func TestProxyFor(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://user:secret@proxy.example:3128")
 	t.Setenv("NO_PROXY", "near.example")
 	for address, want := range map[string]string{"db.example:50051": "proxy.example:3128", "near.example:50051": "", "127.0.0.1:50051": ""} {
@@ -133,12 +133,12 @@ func TestProxyIsNamed(t *testing.T) {
 	}
 }
 
-// TestAheadOf: only what the way there and back cannot explain is a difference.
-func TestAheadOf(t *testing.T) {
-	answered := now.Add(time.Second)
+// TestClockOffset checks that only a difference that the round trip cannot explain is reported.
+func TestClockOffset(t *testing.T) {
+	received := now.Add(time.Second)
 	for read, want := range map[time.Duration]time.Duration{0: 0, time.Second / 2: 0, time.Second: 0, 5 * time.Second: 4 * time.Second, -3 * time.Second: -3 * time.Second} {
-		if got := aheadOf(now.Add(read), now, answered); got != want {
-			t.Errorf("read %v after the question: %v, want %v", read, got, want)
+		if got := clockOffset(now.Add(read), now, received); got != want {
+			t.Errorf("read %v after the request: %v, want %v", read, got, want)
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 
 var now = time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC)
 
-// well is what is found of three members with nothing wrong.
-func well() *Report {
+// healthyReport returns the probe results for a healthy three-member cluster.
+func healthyReport() *Report {
 	r := &Report{}
 	var members []client.Member
 	for i := 1; i <= 3; i++ {
@@ -39,15 +39,15 @@ func well() *Report {
 		})
 		r.Peers = append(r.Peers, &Peer{Node: m.ID, Address: m.PeerAddress, Shown: shown("distlock://peer/" + m.ID)})
 	}
-	r.meet()
+	r.updateMembers()
 	return r
 }
 
-// TestJudge: each fault is found, named, and nothing else is.
-func TestJudge(t *testing.T) {
+// TestDiagnose checks that each fault produces the expected findings and no others.
+func TestDiagnose(t *testing.T) {
 	for name, c := range map[string]struct {
-		harm func(*Report)
-		want []string // result, what it is about, check, and a part of what it says
+		fault func(*Report)
+		want  []string // the result, subject and check, followed by part of the message
 	}{
 		"nothing": {func(*Report) {}, nil},
 		"a member that is down": {func(r *Report) {
@@ -58,87 +58,87 @@ func TestJudge(t *testing.T) {
 				s.Status.Members = append([]client.Member{}, s.Status.Members...)
 				s.Status.Members[2] = client.Member{ID: "n3", PeerAddress: "n3.example:50052", Role: "voter"}
 			}
-			r.meet()
-		}, []string{"wrong n3 clients n3.example:50051 and n3.example:50052 cannot be reached: connection refused"}},
+			r.updateMembers()
+		}, []string{"wrong n3 clients cannot reach n3.example:50051 and n3.example:50052: connection refused"}},
 		"a member that is behind": {func(r *Report) { r.Members[1].Healthy, r.Members[1].AppliedIndex = false, 10 },
 			[]string{"wrong n2 member 90 log entries behind"}},
-		"a member that the others do not believe": {func(r *Report) {
+		"a member that the others do not trust": {func(r *Report) {
 			r.Members[1].Healthy, r.Members[1].Version = false, ""
 			r.Peers[1].Shown.Issuer = "another"
-		}, []string{"hint cluster peer certificate n1 ca, n2 another, n3 ca", "wrong n2 member does not answer the other members"}},
+		}, []string{"hint cluster peer certificate n1 ca, n2 another, n3 ca", "wrong n2 member does not respond to the other members"}},
 		"peer ports behind a firewall": {func(r *Report) {
-			r.Peers[1] = &Peer{Node: "n2", Address: "n2.example:50052", Trouble: Unreachable, Why: "no answer in time"}
+			r.Peers[1] = &Peer{Node: "n2", Address: "n2.example:50052", Trouble: Unreachable, Why: "timed out"}
 		},
-			[]string{"hint n2 peers cannot be reached from here"}},
+			[]string{"hint n2 peers cannot reach n2.example:50052 from this machine"}},
 		"another policy":  {func(r *Report) { r.Members[2].Policy = "" }, []string{"wrong cluster policy n1 abc, n2 abc, n3 none"}},
 		"another version": {func(r *Report) { r.Members[2].Version = "v1.1.0" }, []string{"hint cluster version n3 v1.1.0"}},
 		"no leader": {func(r *Report) {
 			for _, s := range r.Servers {
 				s.Status.Leader = ""
 			}
-			r.meet()
+			r.updateMembers()
 		}, []string{"wrong cluster leader there is no leader"}},
-		"two leaders":     {func(r *Report) { r.Servers[2].Status.Leader = "n3" }, []string{"wrong cluster leader n1 n1, n2 n1, n3 n3"}},
-		"another state":   {func(r *Report) { r.Servers[1].Health.Digest = "e" }, []string{"wrong cluster state n1 d, n2 e, n3 d"}},
-		"another moment":  {func(r *Report) { r.Servers[1].Health.Digest, r.Servers[1].Health.DigestIndex = "e", 99 }, nil},
-		"another cluster": {func(r *Report) { r.Servers[1].Status.ClusterID = "x" }, []string{"wrong cluster cluster n2.example:50051 x"}},
-		"a full disk":     {func(r *Report) { r.Servers[0].Health.Disk.FreeBytes = 500 << 20 }, []string{"wrong n1 disk 500 MiB of 100 GiB"}},
-		"a disk that fills": {func(r *Report) { r.Servers[0].Health.Disk.FreeBytes = 5 << 30 },
+		"two leaders":                  {func(r *Report) { r.Servers[2].Status.Leader = "n3" }, []string{"wrong cluster leader n1 n1, n2 n1, n3 n3"}},
+		"another state":                {func(r *Report) { r.Servers[1].Health.Digest = "e" }, []string{"wrong cluster state n1 d, n2 e, n3 d"}},
+		"digests at different indexes": {func(r *Report) { r.Servers[1].Health.Digest, r.Servers[1].Health.DigestIndex = "e", 99 }, nil},
+		"another cluster":              {func(r *Report) { r.Servers[1].Status.ClusterID = "x" }, []string{"wrong cluster cluster n2.example:50051 x"}},
+		"a full disk":                  {func(r *Report) { r.Servers[0].Health.Disk.FreeBytes = 500 << 20 }, []string{"wrong n1 disk 500 MiB of 100 GiB"}},
+		"a nearly full disk": {func(r *Report) { r.Servers[0].Health.Disk.FreeBytes = 5 << 30 },
 			[]string{"hint n1 disk 5 GiB of 100 GiB"}},
-		"the port for HTTP": {func(r *Report) {
+		"the HTTP port": {func(r *Report) {
 			r.Servers = append(r.Servers, &Server{Address: "n1.example:50080", Endpoint: true, Trouble: OlderVersion, Why: "404"})
-		}, []string{"wrong n1.example:50080 clients n1.example:50080 is no server of distlock: 404"}},
-		"the port for members": {func(r *Report) {
+		}, []string{"wrong n1.example:50080 clients n1.example:50080 is not a distlock server: 404"}},
+		"the peer port": {func(r *Report) {
 			r.Servers = append(r.Servers, &Server{Address: "n1.example:50052", Endpoint: true, Trouble: NotHTTP2})
-		}, []string{"wrong n1.example:50052 clients n1.example:50052 is where n1 talks to other members"}},
+		}, []string{"wrong n1.example:50052 clients n1.example:50052 is the peer address of n1"}},
 		"a member that hangs": {func(r *Report) {
 			r.Servers[2].Trouble, r.Peers[2].Trouble = Silent, Silent
-		}, []string{"wrong n3 clients connections to n3.example:50051 and n3.example:50052 are accepted, and never answered"}},
+		}, []string{"wrong n3 clients connections to n3.example:50051 and n3.example:50052 are accepted but get no response"}},
 		"a disk that hangs": {func(r *Report) {
 			r.Servers[0].Health.DiskTrouble = "the disk hangs: a write has taken 3s so far"
 			for _, s := range r.Servers {
 				s.Status.Members = slices.Clone(s.Status.Members)
 				s.Status.Members[0].Healthy, s.Status.Members[0].Version = false, ""
 			}
-			r.meet()
+			r.updateMembers()
 		}, []string{"wrong n1 disk the disk hangs: a write has taken 3s"}},
-		"a slow disk":            {func(r *Report) { r.Servers[0].Health.Disk.SyncP99 = 234567 * time.Microsecond }, []string{"hint n1 fsync 230ms"}},
-		"a slow disk, it seems":  {func(r *Report) { r.Servers[0].Health.Disk.SyncP99, r.Servers[0].Health.Disk.Syncs = time.Second, 20 }, nil},
-		"many leases":            {func(r *Report) { r.Servers[0].Health.Usage[0].Used = 80 }, []string{"hint n1 limits 80 of at most 100 leases"}},
-		"no more files":          {func(r *Report) { r.Servers[0].Health.Usage[1].Used = 99 }, []string{"wrong n1 limits 99 of at most 100 files"}},
-		"a clock that is ahead":  {func(r *Report) { r.Servers[0].ahead = 90 * time.Second }, []string{"hint n1 clock 1m30s ahead"}},
-		"a clock that is behind": {func(r *Report) { r.Servers[0].ahead = -90 * time.Second }, []string{"hint n1 clock 1m30s behind"}},
-		"a certificate that ends now": {func(r *Report) { r.Servers[0].Shown.Ends = now.AddDate(0, 0, 3) },
-			[]string{"wrong n1 certificate ends on 2027-01-13, in 3 days; for n1.example, signed by ca"}},
-		"a certificate that ends soon": {func(r *Report) { r.Peers[0].Shown.Ends = now.AddDate(0, 0, 20) }, []string{"hint n1 peer certificate in 20 days"}},
-		"a new certificate of a short life": {func(r *Report) { r.Peers[0].Shown.From, r.Peers[0].Shown.Ends = now, now.Add(24*time.Hour) },
+		"a slow disk":                       {func(r *Report) { r.Servers[0].Health.Disk.SyncP99 = 234567 * time.Microsecond }, []string{"hint n1 fsync 230ms"}},
+		"too few syncs to call a disk slow": {func(r *Report) { r.Servers[0].Health.Disk.SyncP99, r.Servers[0].Health.Disk.Syncs = time.Second, 20 }, nil},
+		"many leases":                       {func(r *Report) { r.Servers[0].Health.Usage[0].Used = 80 }, []string{"hint n1 limits 80 of at most 100 leases"}},
+		"no more files":                     {func(r *Report) { r.Servers[0].Health.Usage[1].Used = 99 }, []string{"wrong n1 limits 99 of at most 100 files"}},
+		"a clock that is ahead":             {func(r *Report) { r.Servers[0].ahead = 90 * time.Second }, []string{"hint n1 clock 1m30s ahead"}},
+		"a clock that is behind":            {func(r *Report) { r.Servers[0].ahead = -90 * time.Second }, []string{"hint n1 clock 1m30s behind"}},
+		"a certificate about to expire": {func(r *Report) { r.Servers[0].Shown.Ends = now.AddDate(0, 0, 3) },
+			[]string{"wrong n1 certificate expires on 2027-01-13, in 3 days; for n1.example, signed by ca"}},
+		"a certificate that expires soon": {func(r *Report) { r.Peers[0].Shown.Ends = now.AddDate(0, 0, 20) }, []string{"hint n1 peer certificate in 20 days"}},
+		"a new short-lived certificate": {func(r *Report) { r.Peers[0].Shown.From, r.Peers[0].Shown.Ends = now, now.Add(24*time.Hour) },
 			[]string{"hint n1 peer certificate in 24 hours"}},
-		"a certificate that only the server tells": {func(r *Report) {
+		"a certificate that only the server reports": {func(r *Report) {
 			r.Peers[0] = &Peer{Node: "n1", Trouble: Unreachable}
 			r.Servers[0].Health.Certificates = []client.ShownCertificate{{To: "members", Ends: now.Add(-time.Hour)}}
-		}, []string{"wrong n1 peer certificate has ended", "hint n1 peers from here"}},
+		}, []string{"wrong n1 peer certificate expired on", "hint n1 peers from this machine"}},
 		"another member's certificate": {func(r *Report) { r.Peers[0].Shown.Names = []string{"distlock://peer/n2"} },
-			[]string{"wrong n1 peer certificate that of another member"}},
-		"an expired certificate": {func(r *Report) { r.Servers[0].Trouble = OutOfDate }, []string{"wrong n1 clients its certificate is valid from"}},
-		"another authority":      {func(r *Report) { r.Servers[0].Trouble = Untrusted }, []string{"wrong n1 clients not trusted here"}},
-		"another name":           {func(r *Report) { r.Servers[0].Trouble = Misnamed }, []string{"wrong n1 clients not for n1.example"}},
-		"a proxy before all":     {func(r *Report) { r.Servers[0].Nodes = []string{"n1", "n2"} }, []string{"wrong n1 names n1 and n2 answer there"}},
-		"a name for several": {func(r *Report) {
+			[]string{"wrong n1 peer certificate another member's certificate"}},
+		"an expired certificate":  {func(r *Report) { r.Servers[0].Trouble = OutOfDate }, []string{"wrong n1 clients its certificate is valid only from"}},
+		"an unknown CA":           {func(r *Report) { r.Servers[0].Trouble = Untrusted }, []string{"wrong n1 clients not a trusted CA"}},
+		"another name":            {func(r *Report) { r.Servers[0].Trouble = Misnamed }, []string{"wrong n1 clients not valid for n1.example"}},
+		"a proxy in front of all": {func(r *Report) { r.Servers[0].Nodes = []string{"n1", "n2"} }, []string{"wrong n1 names n1 and n2 respond there"}},
+		"one name for several members": {func(r *Report) {
 			s := *r.Servers[0]
 			s.Address, s.Nodes, s.Shown = "all.example:50051", []string{"n1", "n2"}, nil
 			r.Servers = append(r.Servers, &s)
-		}, []string{"hint all.example:50051 names n1 and n2 answer there"}},
-		"an address of another": {func(r *Report) { r.Servers[0].Status.NodeID = "n2" }, []string{"wrong n1 names n2 answers there"}},
-		"a name that means here": {func(r *Report) { r.Servers[0].Hosts = []string{"127.0.1.1"} },
-			[]string{"hint n1 names the name n1.example means this machine here (127.0.1.1)"}},
-		"a peer's name that means here": {func(r *Report) { r.Peers[0].Address, r.Peers[0].Hosts = "one:50052", []string{"127.0.1.1"} },
-			[]string{"hint n1 names the name one means this machine here (127.0.1.1)"}},
-		"a proxy of the environment": {func(r *Report) { r.Servers[0].Proxy = "proxy:3128" }, []string{"hint n1 proxy proxy:3128"}},
-		"an address that only its machine reaches": {func(r *Report) {
+		}, []string{"hint all.example:50051 names n1 and n2 respond there"}},
+		"another member's address": {func(r *Report) { r.Servers[0].Status.NodeID = "n2" }, []string{"wrong n1 names n2 responds there"}},
+		"a name that resolves to loopback": {func(r *Report) { r.Servers[0].Hosts = []string{"127.0.1.1"} },
+			[]string{"hint n1 names n1.example resolves to a loopback address on this machine (127.0.1.1)"}},
+		"a peer name that resolves to loopback": {func(r *Report) { r.Peers[0].Address, r.Peers[0].Hosts = "one:50052", []string{"127.0.1.1"} },
+			[]string{"hint n1 names one resolves to a loopback address on this machine (127.0.1.1)"}},
+		"a proxy in the environment": {func(r *Report) { r.Servers[0].Proxy = "proxy:3128" }, []string{"hint n1 proxy proxy:3128"}},
+		"an advertised loopback address": {func(r *Report) {
 			r.Members[0].ClientAddress = "127.0.0.1:50051"
 			r.Servers = append(r.Servers, &Server{Address: "127.0.0.1:50051", Trouble: Unreachable, Why: "connection refused"})
-		}, []string{"hint n1 clients 127.0.0.1:50051 cannot be reached", "wrong n1 names sends clients to 127.0.0.1:50051"}},
-		"no right to see it": {func(r *Report) {
+		}, []string{"hint n1 clients cannot reach 127.0.0.1:50051", "wrong n1 names redirects clients to 127.0.0.1:50051"}},
+		"no permission to read health": {func(r *Report) {
 			for _, s := range r.Servers {
 				s.Health, s.Unseen = nil, Denied
 			}
@@ -149,20 +149,20 @@ func TestJudge(t *testing.T) {
 				s.Status.Restored = &client.Restored{GraceRemaining: 90 * time.Second}
 			}
 		}, []string{"hint cluster restored no lock is granted for another 1m30s"}},
-		"a restore of long ago": {func(r *Report) { r.Servers[0].Status.Restored = &client.Restored{} }, nil},
-		"two voters":            {func(r *Report) { r.Members[2].Role = "learner" }, []string{"hint cluster voters 2 voters"}},
-		"in memory":             {func(r *Report) { r.Servers[0].Status.InMemory = true }, []string{"hint n1 disk nothing on disk"}},
+		"a restore long ago": {func(r *Report) { r.Servers[0].Status.Restored = &client.Restored{} }, nil},
+		"two voters":         {func(r *Report) { r.Members[2].Role = "learner" }, []string{"hint cluster voters 2 voters"}},
+		"in memory":          {func(r *Report) { r.Servers[0].Status.InMemory = true }, []string{"hint n1 disk nothing on disk"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := well()
-			c.harm(r)
-			r.judge(now)
+			r := healthyReport()
+			c.fault(r)
+			r.diagnose(now)
 			var got []string
 			for _, f := range r.Findings {
 				if f.Result != Fine {
 					got = append(got, fmt.Sprintf("%s %s %s: %s", f.Result, f.About, f.Check, f.Says))
 					if f.Do == "" {
-						t.Errorf("%s: and what to do?", f.Says)
+						t.Errorf("%s: no advice", f.Says)
 					}
 				}
 			}
@@ -186,11 +186,11 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// TestWhatAllMembersHaveIsShown: their version, policy and state are among what is
-// fine.
-func TestWhatAllMembersHaveIsShown(t *testing.T) {
-	r := well()
-	r.judge(now)
+// TestSharedValuesAreReported checks that the common version, policy and state appear among the
+// passing checks.
+func TestSharedValuesAreReported(t *testing.T) {
+	r := healthyReport()
+	r.diagnose(now)
 	got := make(map[string]string)
 	for _, f := range r.Findings {
 		if f.Result == Fine && f.About == Cluster {
@@ -198,40 +198,40 @@ func TestWhatAllMembersHaveIsShown(t *testing.T) {
 		}
 	}
 	for check, value := range map[string]string{"version": "v1.0.0", "policy": "abc", "state": "d"} {
-		if want := "the same everywhere: " + value; got[check] != want {
+		if want := "the same on all members: " + value; got[check] != want {
 			t.Errorf("%s: %q, want %q", check, got[check], want)
 		}
 	}
 }
 
-// TestAdviceWithoutADirectory: a member whose data directory is gone is replaced, if others have
-// everything. A lone one has the only copy.
-func TestAdviceWithoutADirectory(t *testing.T) {
+// TestAdviceForLostDataDir checks that the advice is to replace the member if others have the data,
+// and to take a backup if it has the only copy.
+func TestAdviceForLostDataDir(t *testing.T) {
 	for voters, want := range map[int]string{3: "if that is lost: distlock cluster remove n1", 1: "distlock cluster backup FILE"} {
-		r := well()
+		r := healthyReport()
 		r.Members = r.Members[:voters]
 		r.Servers[0].Health.DiskTrouble = "the disk cannot be written: data directory d was removed, moved or replaced under this server"
-		r.judge(now)
+		r.diagnose(now)
 		if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Check == "disk" && strings.Contains(f.Do, want) }) {
-			t.Errorf("with %d voters nobody says %q: %+v", voters, want, r.Findings)
+			t.Errorf("with %d voters no finding advises %q: %+v", voters, want, r.Findings)
 		}
 	}
 }
 
-// TestAdviceWithoutALeader: none could remove a member.
-func TestAdviceWithoutALeader(t *testing.T) {
+// TestAdviceWithoutLeader checks that removing a member is advised only if there is a leader.
+func TestAdviceWithoutLeader(t *testing.T) {
 	for leader, want := range map[string]string{"": "distlock cluster recover", "n1": "distlock cluster remove n3"} {
-		r := well()
+		r := healthyReport()
 		for _, s := range r.Servers {
 			s.Status.Leader = leader
 		}
 		r.Servers = r.Servers[:2]
 		r.Peers[2] = &Peer{Node: "n3", Address: "n3.example:50052", Trouble: Unreachable, Why: "connection refused"}
-		r.meet()
+		r.updateMembers()
 		r.Members[2].Healthy = false
-		r.judge(now)
+		r.diagnose(now)
 		if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.About == "n3" && strings.Contains(f.Do, want) }) {
-			t.Errorf("with the leader %q nobody says %q: %+v", leader, want, r.Findings)
+			t.Errorf("with the leader %q no finding advises %q: %+v", leader, want, r.Findings)
 		}
 	}
 }

@@ -1,0 +1,566 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock/client"
+)
+
+// Result is the outcome of a check.
+type Result string
+
+// The values of Result, most severe first.
+const (
+	Wrong  Result = "wrong"  // locks are at risk, or will be
+	Hint   Result = "hint"   // worth knowing, but possibly intentional
+	Unseen Result = "unseen" // the caller lacks permission, or the server cannot report it
+	Fine   Result = "fine"
+)
+
+var severityOrder = []Result{Wrong, Hint, Unseen, Fine}
+
+// Compare orders results with the most severe first.
+func Compare(a, b Result) int { return slices.Index(severityOrder, a) - slices.Index(severityOrder, b) }
+
+// Finding is the result of one check.
+type Finding struct {
+	About  string `json:"about"` // a member, an address that belongs to no single member, or Cluster
+	Check  string `json:"check"`
+	Result Result `json:"result"`
+	Says   string `json:"says"`
+	Do     string `json:"do"` // "" if no action is needed
+}
+
+// Cluster is the About value of findings that concern the whole cluster.
+const Cluster = "cluster"
+
+// Worst returns the most severe result.
+func (r *Report) Worst() Result {
+	worst := Fine
+	for _, f := range r.Findings {
+		if Compare(f.Result, worst) < 0 {
+			worst = f.Result
+		}
+	}
+	return worst
+}
+
+func (r *Report) add(result Result, about, check, advice, format string, args ...any) {
+	r.Findings = append(r.Findings, Finding{about, check, result, fmt.Sprintf(format, args...), advice})
+}
+
+// Thresholds for the checks.
+const (
+	expiryHint     = 30 * 24 * time.Hour // the same as for the server's own warning
+	expiryCritical = 7 * 24 * time.Hour
+	usageCritical  = 90 // percent of a limit
+	usageHint      = 75
+	freeCritical   = 1 << 30 // bytes; enough for a snapshot and its log
+	freeHint       = 10 << 30
+	slowSync       = 100 * time.Millisecond
+	minSyncSamples = 100 // fewer samples give no meaningful 99th percentile
+	maxClockOffset = time.Second
+)
+
+// diagnose turns the probe results into findings. They are grouped by subject, with the most
+// severe first.
+func (r *Report) diagnose(now time.Time) {
+	r.Findings = []Finding{}
+	for _, s := range r.Servers {
+		r.checkServer(s, now)
+	}
+	for _, p := range r.Peers {
+		r.checkPeer(p, now)
+	}
+	servers := r.byNode()
+	for _, node := range slices.Sorted(maps.Keys(servers)) {
+		r.checkHealth(node, servers[node], now)
+	}
+	r.reportUnseen(servers)
+	r.checkMembers(servers)
+	r.checkConsistency(servers)
+	worst := make(map[string]Result)
+	for _, f := range r.Findings {
+		if was, ok := worst[f.About]; !ok || Compare(f.Result, was) < 0 {
+			worst[f.About] = f.Result
+		}
+	}
+	slices.SortStableFunc(r.Findings, func(a, b Finding) int {
+		return cmp.Or(Compare(worst[a.About], worst[b.About]), strings.Compare(a.About, b.About), Compare(a.Result, b.Result))
+	})
+}
+
+// member returns what the cluster knows about a member; the zero value if it is unknown.
+func (r *Report) member(node string) client.Member {
+	for _, m := range r.Members {
+		if m.ID == node {
+			return m
+		}
+	}
+	return client.Member{}
+}
+
+// subject returns the member that a client address belongs to, or the address itself if it belongs
+// to no single member.
+func (r *Report) subject(s *Server) string {
+	for _, m := range r.Members {
+		if m.ClientAddress == s.Address {
+			return m.ID
+		}
+	}
+	if len(s.Nodes) > 1 {
+		return s.Address
+	}
+	return cmp.Or(s.node(), s.Address)
+}
+
+func (r *Report) voters() (n int) {
+	for _, m := range r.Members {
+		if m.Role == "voter" {
+			n++
+		}
+	}
+	return n
+}
+
+// peerOf returns the probe result for a member's peer port, or nil if there is none.
+func (r *Report) peerOf(node string) *Peer {
+	for _, p := range r.Peers {
+		if p.Node == node {
+			return p
+		}
+	}
+	return nil
+}
+
+// removalAdvice explains how the cluster can continue without a member.
+func (r *Report) removalAdvice(node string) string {
+	if r.Leader == "" {
+		return "restart other members until there is a leader; only if a majority is permanently lost: distlock cluster recover"
+	}
+	return "distlock cluster remove " + node
+}
+
+const noResponseFormat = "connections to %s are accepted but get no response"
+
+const startingOrHungAdvice = "check its log: it may be starting and waiting for other members; otherwise the process or machine is hung, so restart it"
+
+const noProxyAdvice = "give each member its own address, with no proxy in between"
+
+func (r *Report) checkServer(s *Server, now time.Time) {
+	about := r.subject(s)
+	const check = "clients"
+	fail := func(do, says string, args ...any) { r.add(Wrong, about, check, do, says, args...) }
+	for _, m := range r.Members {
+		if m.PeerAddress == s.Address && s.Trouble != "" {
+			fail("clients must use "+cmp.Or(m.ClientAddress, "its --port"), "%s is the peer address of %s", s.Address, m.ID)
+			return
+		}
+	}
+	_, responded := r.byNode()[about]
+	addresses, restartAdvice := s.Address, "start the server there, or correct the address"
+	if p := r.peerOf(about); p != nil && p.Trouble == s.Trouble {
+		addresses, restartAdvice = addresses+" and "+p.Address, "restart it with its data directory; if that is lost: "+r.removalAdvice(about)
+	}
+	switch s.Trouble {
+	case "":
+		r.add(Fine, about, check, "", "%s responded in %s", s.Address, s.Took)
+	case Unresolved, Unreachable:
+		says, do := fmt.Sprintf("cannot reach %s: %s", addresses, s.Why), restartAdvice
+		if s.Trouble == Unresolved {
+			says, do = fmt.Sprintf("cannot resolve %s from this machine: %s", hostOf(s.Address), s.Why), "correct the name, or this machine's DNS settings"
+		}
+		switch m := r.member(about); {
+		case responded: // this member responded at another address
+			r.add(Hint, about, check, "clients are redirected there when it is the leader; start it with an --advertise-address that they can reach", "%s", says)
+		case m.Healthy:
+			fail("the other members can reach it; check for a firewall, or correct its --advertise-address", "%s", says)
+		default:
+			fail(do, "%s", says)
+		}
+	case Silent:
+		fail(startingOrHungAdvice, noResponseFormat, addresses)
+	case HTTP1:
+		fail("distlock requires HTTP/2; "+noProxyAdvice, "%s responded with HTTP/1.1 (%s), so it is a web server or a proxy", s.Address, s.Why)
+	case NotHTTP2:
+		fail("check that this is distlock's --port and not its --peer-address", "%s is not a distlock server: %s", s.Address, s.Why)
+	case OlderVersion: // every distlock version implements Status
+		fail("check that this is distlock's --port and not its --http-address", "%s is not a distlock server: %s", s.Address, s.Why)
+	case WantsTLS:
+		says := s.Address + " requires TLS"
+		if s.Shown != nil {
+			says += fmt.Sprintf("; its certificate is %s", s.Shown)
+		}
+		fail("pass that CA's certificate with --tls-ca", "%s", says)
+	case WithoutTLS:
+		fail("omit --tls and the TLS files, or start the server with --tls-cert", "%s does not use TLS", s.Address)
+	case Untrusted:
+		fail("pass that CA's certificate with --tls-ca", "the certificate of %s is %s, which is not a trusted CA", s.Address, s.Shown)
+	case Misnamed:
+		fail("use one of the names in the certificate, or issue a new one: distlock cert server --host "+hostOf(s.Address), "the certificate of %s is %s, and is not valid for %s", s.Address, s.Shown, hostOf(s.Address))
+	case OutOfDate:
+		fail("check the local clock, or renew the certificate: distlock cert server --renew", "%s cannot be used: its certificate is valid only from %s to %s", s.Address, s.Shown.From.Format(time.RFC3339), s.Shown.Ends.Format(time.RFC3339))
+	case Unknown:
+		fail("pass other credentials with --token-file or --tls-cert", "%s rejected your credentials: %s", s.Address, s.Why)
+	default:
+		fail("fix the error; if the cause is not on this machine, check the server's log", "the request to %s failed: %s", s.Address, s.Why)
+	}
+	if s.Trouble == "" && s.Shown != nil {
+		r.checkExpiry(about, "certificate", s.Shown.String(), "renew it: distlock cert server --renew", s.Shown.From, s.Shown.Ends, now)
+	}
+	r.checkRouting(s, about)
+}
+
+// checkExpiry reports how soon a certificate expires.
+func (r *Report) checkExpiry(about, check, what, do string, from, ends, now time.Time) {
+	left := ends.Sub(now)
+	days := fmt.Sprintf("expires on %s, in %s; %s", formatDate(ends), formatLongDuration(left), what)
+	switch {
+	case left <= 0:
+		r.add(Wrong, about, check, do, "expired on %s; %s", formatDate(ends), what)
+	case left < expiryCritical && (from.IsZero() || left < ends.Sub(from)/3): // a short-lived certificate may be brand new
+		r.add(Wrong, about, check, do, "%s", days)
+	case left < expiryHint:
+		r.add(Hint, about, check, do, "%s", days)
+	default:
+		r.add(Fine, about, check, "", "%s", days)
+	}
+}
+
+// String describes the certificate's names and issuer.
+func (s *Shown) String() string {
+	return fmt.Sprintf("for %s, signed by %s", strings.Join(s.Names, " "), s.Issuer)
+}
+
+// formatLongDuration formats a duration in days, hours or minutes.
+func formatLongDuration(d time.Duration) string {
+	switch {
+	case d >= 48*time.Hour:
+		return fmt.Sprintf("%d days", d/(24*time.Hour))
+	case d >= 2*time.Hour:
+		return fmt.Sprintf("%d hours", d/time.Hour)
+	}
+	return fmt.Sprintf("%d min", d/time.Minute)
+}
+
+func formatDate(t time.Time) string { return t.UTC().Format(time.DateOnly) }
+
+// checkRouting checks how clients get to a server: its host name and any proxies.
+func (r *Report) checkRouting(s *Server, about string) {
+	if s.Proxy != "" {
+		r.add(Hint, about, "proxy", "add "+hostOf(s.Address)+" to NO_PROXY for clients in other languages; distlock's own clients ignore proxies",
+			"the environment makes gRPC connect to %s through the proxy %s", s.Address, s.Proxy)
+	}
+	m := r.member(about)
+	switch advertised := m.ClientAddress == s.Address; {
+	case len(s.Nodes) > 1 && advertised:
+		r.add(Wrong, about, "names", noProxyAdvice, "%s is shared by several members: %s respond there", s.Address, strings.Join(s.Nodes, " and "))
+	case len(s.Nodes) > 1:
+		r.add(Hint, about, "names", "give clients every member's address as an endpoint, so that they can skip a failed member",
+			"%s is shared by several members: %s respond there", s.Address, strings.Join(s.Nodes, " and "))
+	case advertised && s.node() != "" && s.node() != about:
+		r.add(Wrong, about, "names", "correct the --advertise-address of one of them", "%s is the address of %s, but %s responds there", s.Address, about, s.node())
+	}
+	host := hostOf(s.Address)
+	r.checkHost(about, host, s.Hosts)
+	if !s.Endpoint && isLoopback(host) && slices.ContainsFunc(r.Servers, func(s *Server) bool { return s.Endpoint && s.Trouble == "" && !isLocal(s) }) {
+		r.add(Wrong, about, "names", "start it with an --advertise-address that other machines can reach", "it redirects clients to %s, which is reachable only from its own machine", s.Address)
+	}
+}
+
+// checkHost checks what a host name resolves to. For an IP address, hosts is empty.
+func (r *Report) checkHost(about, host string, hosts []string) {
+	if len(hosts) > 0 && host != "localhost" && !slices.ContainsFunc(hosts, func(h string) bool { return !isLoopback(h) }) {
+		r.add(Hint, about, "names", "correct /etc/hosts, or use a name that resolves the same way on every machine", "%s resolves to a loopback address on this machine (%s)", host, strings.Join(hosts, " "))
+	} else if len(hosts) > 0 {
+		r.add(Fine, about, "names", "", "%s resolves to %s", host, strings.Join(hosts, " "))
+	}
+}
+
+func isLoopback(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.IsLoopback()
+}
+
+// isLocal reports whether a server is reached through a loopback address.
+func isLocal(s *Server) bool {
+	return isLoopback(hostOf(s.Address)) || len(s.Hosts) > 0 && isLoopback(s.Hosts[0])
+}
+
+// peerNamePrefix precedes the node ID in a peer certificate.
+const peerNamePrefix = "distlock://peer/"
+
+func (r *Report) checkPeer(p *Peer, now time.Time) {
+	const check = "peers"
+	m := r.member(p.Node)
+	for _, s := range r.Servers {
+		if p.Trouble != "" && r.subject(s) == p.Node && s.Trouble == p.Trouble { // already reported with the client port
+			return
+		}
+	}
+	if !slices.ContainsFunc(r.Servers, func(s *Server) bool { return hostOf(s.Address) == hostOf(p.Address) }) {
+		r.checkHost(p.Node, hostOf(p.Address), p.Hosts)
+	}
+	switch {
+	case p.Trouble == "" && p.Shown == nil:
+		r.add(Fine, p.Node, check, "", "%s responds, without TLS", p.Address)
+	case p.Trouble == "":
+		r.add(Fine, p.Node, check, "", "%s responds, with TLS", p.Address)
+		if i := slices.IndexFunc(p.Shown.Names, func(name string) bool { return strings.HasPrefix(name, peerNamePrefix) }); i >= 0 && p.Shown.Names[i] != peerNamePrefix+p.Node {
+			r.add(Wrong, p.Node, "peer certificate", "issue one for this member: distlock cert peer "+p.Node, "%s presents another member's certificate: %s", p.Address, p.Shown)
+			return
+		}
+		r.checkExpiry(p.Node, "peer certificate", p.Shown.String(), "renew it: distlock cert peer "+p.Node+" --renew", p.Shown.From, p.Shown.Ends, now)
+	case p.Trouble == Silent:
+		r.add(Wrong, p.Node, check, startingOrHungAdvice, noResponseFormat, p.Address)
+	case m.Healthy && len(r.Members) > 1:
+		r.add(Hint, p.Node, check, "no action is needed if only members should reach it, because they can", "cannot reach %s from this machine: %s", p.Address, p.Why)
+	default:
+		r.add(Wrong, p.Node, check, "restart the member with its data directory; if that is lost: "+r.removalAdvice(p.Node)+"; if it is running, check for a firewall or a different --peer-address",
+			"cannot reach %s: %s", p.Address, p.Why)
+	}
+}
+
+func (r *Report) checkHealth(node string, s *Server, now time.Time) {
+	h := s.Health
+	if s.Status.InMemory {
+		r.add(Hint, node, "disk", "start it with --data-dir unless this is a test", "it stores nothing on disk, so a restart loses all locks")
+	}
+	if h == nil {
+		return
+	}
+	switch off := s.ahead.Abs().Round(100 * time.Millisecond); {
+	case off < maxClockOffset:
+		r.add(Fine, node, "clock", "", "matches the local clock to within %s", s.Took)
+	case s.ahead > 0:
+		r.add(Hint, node, "clock", "synchronize the clocks: leases do not depend on them, but certificates, tokens and logs do", "its clock is %s ahead of the local clock", off)
+	default:
+		r.add(Hint, node, "clock", "synchronize the clocks: leases do not depend on them, but certificates, tokens and logs do", "its clock is %s behind the local clock", off)
+	}
+	if s.diskFailed() {
+		do := "fix the disk, and blocked requests will resume; check for a disconnected network disk or a frozen file system"
+		switch {
+		case s.dataDirGone() && r.voters() == 1:
+			do = "put its data directory back before restarting it, because with an empty one it would grant the same locks again. " +
+				"If the directory is lost, take a backup while the server is still running: distlock cluster backup FILE; then stop it, run distlock cluster restore FILE --data-dir DIR, and start it with that directory"
+		case s.dataDirGone():
+			do = "restart it with its original data directory; if that is lost: " + r.removalAdvice(node)
+		}
+		r.add(Wrong, node, "disk", do, "%s", h.DiskTrouble)
+	}
+	if d := h.Disk; d != nil {
+		free := fmt.Sprintf("%s of %s free", formatSize(d.FreeBytes), formatSize(d.TotalBytes))
+		const do = "free up space: the server stops when its disk is full"
+		switch {
+		case d.FreeBytes < freeCritical:
+			r.add(Wrong, node, "disk", do, "%s", free)
+		case d.FreeBytes < freeHint && d.FreeBytes < d.TotalBytes/10:
+			r.add(Hint, node, "disk", do, "%s", free)
+		default:
+			r.add(Fine, node, "disk", "", "%s", free)
+		}
+		took := fmt.Sprintf("median write time %s, 99th percentile %s (last %d writes)", formatDuration(d.SyncMedian), formatDuration(d.SyncP99), d.Syncs)
+		if d.Syncs >= minSyncSamples && d.SyncP99 > slowSync {
+			r.add(Hint, node, "fsync", "move the data directory to a faster or dedicated disk, because every grant waits for a write", "%s", took)
+		} else if d.Syncs > 0 {
+			r.add(Fine, node, "fsync", "", "%s", took)
+		}
+	}
+	var low []string
+	for _, u := range h.Usage {
+		percent := int(float64(u.Used) * 100 / float64(max(u.Most, 1)))
+		if percent < usageHint {
+			low = append(low, fmt.Sprintf("%s %d %%", u.Of, percent))
+			continue
+		}
+		result, do := Hint, "look for clients that use too many, or raise --max-"+u.Of
+		if percent >= usageCritical {
+			result = Wrong
+		}
+		switch u.Of {
+		case "files":
+			do = "raise the open file limit (ulimit -n)"
+		case "HTTP connections":
+			do = "look for clients that use too many, or raise --max-connections (HTTP gets one eighth of it)"
+		case "commands": // commands waiting for the log
+			do = "give the server a faster disk or CPU, or reduce the load"
+		}
+		r.add(result, node, "limits", do, "%d of at most %d %s (%d %%)", u.Used, u.Most, u.Of, percent)
+	}
+	if len(low) > 0 {
+		r.add(Fine, node, "limits", "", "%s", strings.Join(low, ", "))
+	}
+	for _, c := range h.Certificates { // for certificates that the probe could not see
+		if p := r.peerOf(node); c.To == "members" && (p == nil || p.Shown == nil) {
+			r.checkExpiry(node, "peer certificate", "as reported by the member", "renew it: distlock cert peer "+node+" --renew", time.Time{}, c.Ends, now)
+		}
+	}
+}
+
+// formatDuration formats a duration with two significant digits.
+func formatDuration(d time.Duration) string {
+	unit := time.Duration(1)
+	for d/unit >= 100 {
+		unit *= 10
+	}
+	return d.Round(unit).String()
+}
+
+func formatSize(bytes uint64) string {
+	units := []string{"KiB", "MiB", "GiB", "TiB"}
+	n, unit := float64(bytes)/1024, 0
+	for n >= 1024 && unit < len(units)-1 {
+		n, unit = n/1024, unit+1
+	}
+	return fmt.Sprintf("%.3g %s", n, units[unit])
+}
+
+// reportUnseen adds one finding per reason for the members whose health could not be read.
+func (r *Report) reportUnseen(servers map[string]*Server) {
+	byTrouble := make(map[Trouble][]string)
+	for _, node := range slices.Sorted(maps.Keys(servers)) {
+		if s := servers[node]; s.Unseen != "" {
+			byTrouble[s.Unseen] = append(byTrouble[s.Unseen], node)
+		}
+	}
+	const what = "the disk, fsync, clock, limits and state of "
+	for _, why := range slices.Sorted(maps.Keys(byTrouble)) {
+		nodes := strings.Join(byTrouble[why], ", ")
+		switch why {
+		case Denied:
+			r.add(Unseen, Cluster, "rights", "use credentials with the admin verb: --token-file or --tls-cert", "you do not have permission to see %s", what+nodes)
+		case OlderVersion:
+			r.add(Unseen, Cluster, "version", "upgrade it", "an older server version does not report %s", what+nodes)
+		default:
+			r.add(Unseen, Cluster, "health", "try again with a longer --timeout", "got no response about %s", what+nodes)
+		}
+	}
+}
+
+func (r *Report) checkMembers(servers map[string]*Server) {
+	furthest, voters := uint64(0), r.voters()
+	stuckVoter := "" // the only voter, if its disk prevents it from leading
+	for _, m := range r.Members {
+		furthest = max(furthest, m.AppliedIndex)
+		if s := servers[m.ID]; voters == 1 && m.Role == "voter" && s != nil && s.diskFailed() {
+			stuckVoter = m.ID
+		}
+	}
+	for _, m := range r.Members {
+		role := m.Role
+		if m.Leader {
+			role += ", leader"
+		}
+		s := servers[m.ID]
+		switch {
+		case s != nil && s.diskFailed(): // the disk finding explains why it lags or does not respond
+		case m.Healthy:
+			r.add(Fine, m.ID, "member", "", "%s, %d log entries behind", role, furthest-m.AppliedIndex)
+		case m.Version != "": // it responds
+			r.add(Wrong, m.ID, "member", "wait; if it does not catch up, its disk or network is too slow", "%s, %d log entries behind", role, furthest-m.AppliedIndex)
+		case r.peerOf(m.ID) == nil || r.peerOf(m.ID).Trouble == "": // otherwise the peer port finding explains it
+			r.add(Wrong, m.ID, "member", "check that the members can reach each other's --peer-address and trust each other's certificates; their logs give the reason", "%s, does not respond to the other members", role)
+		}
+	}
+	switch {
+	case len(r.Members) == 0: // no server responded, and the other findings explain why
+	case r.Leader == "" && stuckVoter != "":
+		r.add(Wrong, Cluster, "leader", "fix the disk of "+stuckVoter+", the only voter; no locks are granted until then", "there is no leader")
+	case r.Leader == "":
+		r.add(Wrong, Cluster, "leader", fmt.Sprintf("restart members until %d voters are running; no locks are granted until then. If their peer addresses have changed, start them all with --moved", voters/2+1), "there is no leader")
+	default:
+		r.add(Fine, Cluster, "leader", "", "%s", r.Leader)
+	}
+	if voters > 0 && voters%2 == 0 {
+		r.add(Hint, Cluster, "voters", "add a voter, or demote one to a learner", "%d voters tolerate no more failures than %d", voters, voters-1)
+	}
+}
+
+// byMember has one value for each member that reports one.
+type byMember map[string]string
+
+// same returns the value that all members share ("" if there are none) and true, or
+// else a list of the members with their values.
+func (values byMember) same() (string, bool) {
+	var list, distinct []string
+	for _, node := range slices.Sorted(maps.Keys(values)) {
+		value := cmp.Or(values[node], "none")
+		list, distinct = append(list, node+" "+value), append(distinct, value)
+	}
+	if distinct = slices.Compact(distinct); len(distinct) < 2 {
+		return cmp.Or(distinct...), true
+	}
+	return strings.Join(list, ", "), false
+}
+
+// checkConsistency compares what the members report.
+func (r *Report) checkConsistency(servers map[string]*Server) {
+	for _, node := range slices.Sorted(maps.Keys(servers)) {
+		if s := servers[node].Status; s.Restored != nil && s.Restored.GraceRemaining > 0 {
+			r.add(Hint, Cluster, "restored", "wait, or free single locks: distlock lock release NAME --force",
+				"no lock is granted for another %s, because the cluster was restored and clients of the old cluster may still hold them", s.Restored.GraceRemaining.Round(time.Second))
+			break
+		}
+	}
+	versions, policies, issuers := byMember{}, byMember{}, byMember{}
+	for _, m := range r.Members {
+		if m.Version != "" { // it responds
+			versions[m.ID], policies[m.ID] = m.Version, m.Policy
+		}
+		if p := r.peerOf(m.ID); p != nil && p.Shown != nil {
+			issuers[m.ID] = p.Shown.Issuer
+		}
+	}
+	const everywhere = "the same on all members: %s"
+	if list, ok := versions.same(); !ok {
+		r.add(Hint, Cluster, "version", "finish the upgrade; until then, all members behave like the oldest version", "the members run different versions: %s", list)
+	} else if list != "" {
+		r.add(Fine, Cluster, "version", "", everywhere, list)
+	}
+	if list, ok := policies.same(); !ok {
+		r.add(Wrong, Cluster, "policy", "give all members the same policy file", "the members have different policies: %s", list)
+	} else if list != "" {
+		r.add(Fine, Cluster, "policy", "", everywhere, list)
+	}
+	if list, ok := issuers.same(); !ok {
+		r.add(Hint, Cluster, "peer certificate", "make sure that every --peer-ca file contains all of these CAs, as during a CA rotation", "the peer certificates are signed by different CAs: %s", list)
+	}
+	clusters, answers := make(map[string]bool), []string(nil)
+	for _, s := range r.Servers { // by address, because two clusters may use the same node IDs
+		if s.Status != nil && (s.Status.ClusterID != "" || s.Status.InMemory) { // a new member may not know it yet
+			clusters[cmp.Or(s.Status.ClusterID, s.Status.StartedAt.String())] = true
+			answers = append(answers, s.Address+" "+cmp.Or(s.Status.ClusterID, "in memory"))
+		}
+	}
+	if len(clusters) > 1 {
+		r.add(Wrong, Cluster, "cluster", "list only one cluster in --endpoints: a lock that is held in one cluster is free in the other", "several different clusters responded: %s", strings.Join(answers, ", "))
+		return // the remaining checks would compare different clusters
+	}
+	leaders, digests := byMember{}, byMember{}
+	byStart := make(map[[2]uint64]bool)
+	for node, s := range servers {
+		if !s.diskFailed() { // otherwise its status is out of date
+			leaders[node] = s.Status.Leader
+		}
+		if h := s.Health; h != nil && h.Digest != "" {
+			digests[node] = h.Digest
+			byStart[[2]uint64{h.DigestBegun, h.DigestIndex}] = true
+		}
+	}
+	if list, ok := leaders.same(); !ok {
+		r.add(Wrong, Cluster, "leader", "try again in a moment; if this persists, some members cannot reach each other", "the members report different leaders: %s", list)
+	}
+	switch list, ok := digests.same(); {
+	case len(byStart) != 1: // nothing to compare
+	case !ok:
+		r.add(Wrong, Cluster, "state", "this indicates a faulty disk or memory, or a bug; the member that differs from the majority stops by itself and must be replaced", "the members' states differ: %s", list)
+	default:
+		r.add(Fine, Cluster, "state", "", everywhere, list)
+	}
+}
