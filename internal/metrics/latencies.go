@@ -8,16 +8,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// latencies is a histogram with one label. Prometheus' own takes each value alone,
-// which costs too much for the operations on streams.
+// latencies is a histogram with one label that can record many equal values in one call. The
+// Prometheus histogram records values one at a time, which is too slow for stream operations.
 type latencies struct {
-	desc *prometheus.Desc
-	mu   sync.Mutex
-	by   map[string]*latency
+	desc    *prometheus.Desc
+	mu      sync.Mutex
+	byLabel map[string]*latency
 }
 
 type latency struct {
-	buckets [len(latencyBounds) + 1]uint64 // the last one is for what took longer
+	buckets [len(latencyBounds) + 1]uint64 // the last bucket is for overflow
 	sum     time.Duration
 }
 
@@ -27,21 +27,21 @@ var latencyBounds = [...]time.Duration{
 }
 
 func newLatencies(desc *prometheus.Desc) *latencies {
-	return &latencies{desc: desc, by: make(map[string]*latency)}
+	return &latencies{desc: desc, byLabel: make(map[string]*latency)}
 }
 
-// add adds n values.
+// add records the same duration n times.
 func (l *latencies) add(label string, took time.Duration, n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	of := l.by[label]
-	if of == nil {
-		of = &latency{}
-		l.by[label] = of
+	h := l.byLabel[label]
+	if h == nil {
+		h = &latency{}
+		l.byLabel[label] = h
 	}
 	bucket, _ := slices.BinarySearch(latencyBounds[:], took)
-	of.buckets[bucket] += uint64(n)
-	of.sum += took * time.Duration(n)
+	h.buckets[bucket] += uint64(n)
+	h.sum += took * time.Duration(n)
 }
 
 // Describe implements prometheus.Collector.
@@ -49,24 +49,24 @@ func (l *latencies) Describe(out chan<- *prometheus.Desc) { out <- l.desc }
 
 // Collect implements prometheus.Collector.
 func (l *latencies) Collect(out chan<- prometheus.Metric) {
-	for label, of := range l.copied() {
+	for label, h := range l.snapshot() {
 		upTo, count := make(map[float64]uint64), uint64(0)
 		for i, bound := range latencyBounds {
-			count += of.buckets[i]
+			count += h.buckets[i]
 			upTo[bound.Seconds()] = count
 		}
-		count += of.buckets[len(latencyBounds)]
-		out <- prometheus.MustNewConstHistogram(l.desc, count, of.sum.Seconds(), upTo, label)
+		count += h.buckets[len(latencyBounds)]
+		out <- prometheus.MustNewConstHistogram(l.desc, count, h.sum.Seconds(), upTo, label)
 	}
 }
 
-// copied returns the histograms as they are now: nobody waits for a scrape.
-func (l *latencies) copied() map[string]latency {
+// snapshot copies the histograms, so that a scrape does not block add.
+func (l *latencies) snapshot() map[string]latency {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	by := make(map[string]latency, len(l.by))
-	for label, of := range l.by {
-		by[label] = *of
+	by := make(map[string]latency, len(l.byLabel))
+	for label, h := range l.byLabel {
+		by[label] = *h
 	}
 	return by
 }

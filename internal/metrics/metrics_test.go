@@ -7,11 +7,10 @@ import (
 	"time"
 )
 
-// TestNothingIsAllocated: what is told of each operation costs a few atomic
-// additions, and no garbage.
-func TestNothingIsAllocated(t *testing.T) {
+// TestRecordingDoesNotAllocate checks that the per-operation methods create no garbage.
+func TestRecordingDoesNotAllocate(t *testing.T) {
 	m := New(Config{Status: func() Status { return Status{} }})
-	for what, tell := range map[string]func(){
+	for what, record := range map[string]func(){
 		"Granted":   func() { m.Granted(time.Second) },
 		"Expired":   func() { m.Expired(time.Second) },
 		"Lost":      func() { m.Lost(true, "expired") },
@@ -21,15 +20,15 @@ func TestNothingIsAllocated(t *testing.T) {
 		"Operated":  func() { m.Operated("acquire", 3) },
 		"Refused":   func() { m.Refused("LOCK_HELD") },
 	} {
-		if n := testing.AllocsPerRun(100, tell); n != 0 {
+		if n := testing.AllocsPerRun(100, record); n != 0 {
 			t.Errorf("%s allocates %v times", what, n)
 		}
 	}
 }
 
-// TestLatenciesAreAHistogram: a bucket has what took as long as its bound and
-// all that was faster, and what was slower than any bound counts too.
-func TestLatenciesAreAHistogram(t *testing.T) {
+// TestLatencyHistogram checks that buckets are cumulative and include their upper bound, and that
+// values above the highest bound are counted.
+func TestLatencyHistogram(t *testing.T) {
 	m := New(Config{Status: func() Status { return Status{} }})
 	m.Answered("/a.B/C", 100*time.Microsecond, 2)
 	m.Answered("/a.B/C", 101*time.Microsecond, 3)

@@ -1,6 +1,6 @@
-# Alerts of distlock. One job of Prometheus is one server or one cluster.
-# severity is "page" for what needs somebody now, "ticket" for what can wait for
-# the next working day. docs/runbook.md says of each what to do.
+# Alerting rules for distlock. Use one Prometheus job per server or cluster.
+# Severity "page" needs immediate attention, and "ticket" can wait until the next
+# working day. docs/runbook.md explains how to respond to each alert.
 groups:
   - name: distlock
     rules:
@@ -12,8 +12,8 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: '{{ with $labels.job }}No server of {{ . }}{{ else }}No distlock server{{ end }} grants locks'
-          description: For a minute no member has led, or none can be scraped. Nobody gets a lock, and holders cannot renew.
+          summary: '{{ with $labels.job }}{{ . }}{{ else }}distlock{{ end }} has no leader'
+          description: For one minute, there has been no leader or no member could be scraped. Clients cannot acquire locks or renew leases.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocknoleader
 
       - alert: DistlockMemberDown
@@ -21,8 +21,8 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: Member {{ $labels.member }} of {{ $labels.job }} does not answer
-          description: The cluster goes on without it, and stops when as many more are lost as leave no majority.
+          summary: Member {{ $labels.member }} of {{ $labels.job }} is not responding
+          description: The cluster continues without it, but will stop if further failures leave it without a majority.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockmemberdown
 
       - alert: DistlockMemberBehind
@@ -31,23 +31,23 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Member {{ $labels.member }} of {{ $labels.job }} is behind
-          description: It lacks {{ $value | humanize }} entries of the log, and cannot take over until it has them.
+          description: It is missing {{ $value | humanize }} log entries, and cannot become leader until it catches up.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockmemberbehind
 
       - alert: DistlockMemberDiffers
         expr: max by (job) (max_over_time(distlock_differing_members[15m])) > 0
         labels: {severity: page}
         annotations:
-          summary: A member of {{ $labels.job }} has another state than the others
-          description: It has stopped for good, because its memory or disk is damaged, or because of a bug.
+          summary: The state of a member of {{ $labels.job }} differs from the others
+          description: The member has stopped permanently. The cause is faulty memory, a faulty disk or a bug.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockmemberdiffers
 
       - alert: DistlockLeaderChanges
-        expr: quantile by (job) (0.5, delta(distlock_term[15m])) > 4 # the median: a new member begins at 0
+        expr: quantile by (job) (0.5, delta(distlock_term[15m])) > 4 # the median, because a new member starts at term 0
         labels: {severity: ticket}
         annotations:
           summary: The leader of {{ $labels.job }} changes often
-          description: There were {{ $value | humanize }} elections in 15 minutes. Each stops grants for about half a second.
+          description: There were {{ $value | humanize }} elections in 15 minutes. Each one pauses grants for about half a second.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockleaderchanges
 
       - alert: DistlockDiskFull
@@ -59,7 +59,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: The disk of {{ $labels.instance }} is nearly full
-          description: Less than 1 GB is free, or nothing will be within a day. The server stops at the first write that fails.
+          description: Less than 1 GB is free, or the disk will be full within a day. The server stops at the first failed write.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockdiskfull
 
       - alert: DistlockDiskHangs
@@ -67,8 +67,8 @@ groups:
         for: 30s
         labels: {severity: page}
         annotations:
-          summary: The disk of {{ $labels.instance }} hangs
-          description: A write has taken {{ $value | humanizeDuration }} so far. Where no other member can lead, nobody gets a lock.
+          summary: The disk of {{ $labels.instance }} is hung
+          description: A write has been in progress for {{ $value | humanizeDuration }}. Unless another member can become leader, no locks are granted.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockdiskhangs
 
       - alert: DistlockSnapshots
@@ -76,8 +76,8 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $labels.instance }} writes no snapshots'
-          description: Its log grows until it can, and a restart takes longer.
+          summary: '{{ $labels.instance }} is not writing snapshots'
+          description: Its log keeps growing until a snapshot succeeds, which makes restarts slower.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocksnapshots
 
       - alert: DistlockFsyncSlow
@@ -86,7 +86,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: The disk of {{ $labels.instance }} is slow
-          description: One in a hundred writes takes {{ $value | humanizeDuration }} or longer. Every grant waits for one.
+          description: The 99th percentile write latency is {{ $value | humanizeDuration }}. Every grant waits for a write.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockfsyncslow
 
       - alert: DistlockCommitSlow
@@ -94,8 +94,8 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Locks of {{ $labels.job }} are granted slowly
-          description: One in a hundred changes takes {{ $value | humanizeDuration }} or longer until a majority has it.
+          summary: '{{ $labels.job }} is granting locks slowly'
+          description: The 99th percentile latency of committing a change to a majority is {{ $value | humanizeDuration }}.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockcommitslow
 
       - alert: DistlockLimitNear
@@ -106,8 +106,8 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $labels.instance }} is near its limit of {{ $labels.limit }}'
-          description: '{{ $value | humanizePercentage }} are used. Beyond the limit, requests are refused.'
+          summary: '{{ $labels.instance }} is near its limit on {{ $labels.limit }}'
+          description: '{{ $value | humanizePercentage }} of the limit is in use. Requests over the limit are rejected.'
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocklimitnear
 
       - alert: DistlockLocksExpire
@@ -117,24 +117,24 @@ groups:
           sum by (job) (increase(distlock_lost_total{what="hold",cause="expired"}[15m])) > 0.05 * sum by (job) (increase(distlock_grants_total[15m]))
         labels: {severity: ticket}
         annotations:
-          summary: Many locks of {{ $labels.job }} expire
-          description: '{{ $value | humanize }} locks were lost in 15 minutes because their holders did not renew them: these have crashed, hang, or cannot reach the server.'
+          summary: Many locks are expiring in {{ $labels.job }}
+          description: '{{ $value | humanize }} locks were lost in 15 minutes because they were not renewed. Their holders have crashed, are hung, or cannot reach the server.'
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocklocksexpire
 
       - alert: DistlockOldestWaiter
         expr: distlock_oldest_waiter_seconds > 3600
         labels: {severity: ticket}
         annotations:
-          summary: Somebody has waited for a lock of {{ $labels.job }} for {{ $value | humanizeDuration }}
-          description: Its holder may hang while its client still renews. Programs that stand by for a lock wait for long on purpose; raise the bound for them.
+          summary: A client has been waiting for a lock in {{ $labels.job }} for {{ $value | humanizeDuration }}
+          description: The holder may be hung while its client keeps renewing the lease. Standby programs wait for a long time by design; if you run any, raise the threshold.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockoldestwaiter
 
       - alert: DistlockClientsCut
         expr: sum by (job, instance) (increase(distlock_refused_total{reason=~"SLOW_READER|SILENT_CALLS"}[15m])) > 3
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $labels.instance }} cuts clients off'
-          description: '{{ $value | humanize }} connections in 15 minutes, because their clients do not read the answers or do not go on with what they begin.'
+          summary: '{{ $labels.instance }} is disconnecting clients'
+          description: '{{ $value | humanize }} connections were closed in 15 minutes because their clients did not read responses or did not finish sending requests.'
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockclientscut
 
       - alert: DistlockBackupOld
@@ -142,7 +142,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old
-          description: There were backups in the last two weeks, and none in the last two days. Where none are made, this is silent.
+          description: There were backups in the last two weeks, but none in the last two days. This alert stays silent if you take no backups.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockbackupold
 
       - alert: DistlockCertificateEnds
@@ -150,8 +150,8 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: The certificate that {{ $labels.instance }} shows to {{ $labels.to }} ends in {{ $value | humanizeDuration }}
-          description: After that nobody accepts it, and the connections fail.
+          summary: The certificate that {{ $labels.instance }} presents to {{ $labels.to }} expires in {{ $value | humanizeDuration }}
+          description: Once it expires, it will be rejected and connections will fail.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockcertificateends
 
       - alert: DistlockReloadFailed
@@ -159,14 +159,14 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $labels.instance }} cannot use its {{ $labels.what }}'
-          description: It goes on with what the files said before. A restart would fail.
+          summary: '{{ $labels.instance }} failed to reload its {{ $labels.what }}'
+          description: The server is still using the previous files. A restart would fail.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockreloadfailed
 
       - alert: DistlockAuditFails
         expr: increase(distlock_audit_lost_total[15m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: The audit of {{ $labels.instance }} lacks events
-          description: '{{ $value | humanize }} events were not written in 15 minutes.'
+          summary: The audit log of {{ $labels.instance }} is missing events
+          description: '{{ $value | humanize }} events could not be written in the last 15 minutes.'
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockauditfails

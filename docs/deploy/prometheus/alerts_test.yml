@@ -1,11 +1,11 @@
 # promtool test rules alerts_test.yml
 #
-# When alerts must stay silent, and what one says. That each fires when it must,
-# TestEveryAlertFires holds with what real servers serve.
+# These tests mainly check when alerts must stay silent, and the text of one alert.
+# TestEveryAlertFires uses metrics from real servers to check that each alert fires.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
-  - name: an election, a restart, and a busy minute wake nobody
+  - name: an election, a restart and a busy minute trigger no alert
     interval: 15s
     input_series:
       - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x40 0x200'}
@@ -23,7 +23,7 @@ tests:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 28m, exp_samples: []}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 60m, exp_samples: []}
 
-  - name: an alert names who it is about
+  - name: an alert names its subject
     interval: 1m
     input_series:
       - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x20'}
@@ -39,16 +39,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: locks, instance: a, limit: leases}
             exp_annotations:
-              summary: a is near its limit of leases
-              description: 90% are used. Beyond the limit, requests are refused.
+              summary: a is near its limit on leases
+              description: 90% of the limit is in use. Requests over the limit are rejected.
               runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocklimitnear
           - exp_labels: {severity: ticket, job: locks, instance: a, limit: open files}
             exp_annotations:
-              summary: a is near its limit of open files
-              description: 95% are used. Beyond the limit, requests are refused.
+              summary: a is near its limit on open files
+              description: 95% of the limit is in use. Requests over the limit are rejected.
               runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocklimitnear
 
-  - name: a cluster that is dead is missed, whoever else is served
+  - name: a dead cluster is detected even while other clusters are healthy
     interval: 5m
     input_series:
       - {series: 'distlock_leader{job="orders",instance="a"}', values: '1x3 stale'}
@@ -67,7 +67,7 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="DistlockNoLeader"}', value: 1}]}
 
-  - name: what a new server writes first says nothing of the day
+  - name: the initial writes of a new server do not predict a full disk
     interval: 1m
     input_series:
       - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x1000'}
@@ -78,7 +78,7 @@ tests:
       - {expr: *firing, eval_time: 5h30m, exp_samples: []}
       - {expr: *firing, eval_time: 8h, exp_samples: []}
 
-  - name: a disk that fills within the day
+  - name: a disk that will be full within a day
     interval: 1m
     input_series:
       - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x1000'}
@@ -86,7 +86,7 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 7h, exp_samples: [{labels: '{alertname="DistlockDiskFull",job="locks"}', value: 1}]}
 
-  - name: a server that restarts no longer serves when its last backup was, and the alert remembers
+  - name: the backup alert fires even if a restart has cleared the backup timestamp
     interval: 1h
     input_series:
       - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x72'}
