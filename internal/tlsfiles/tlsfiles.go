@@ -1,4 +1,4 @@
-// Package tlsfiles reads certificates, keys and authorities from files.
+// Package tlsfiles reads TLS certificates, keys and CAs from files.
 package tlsfiles
 
 import (
@@ -11,20 +11,20 @@ import (
 	"github.com/distlock/distlock/internal/userfile"
 )
 
-// Files are the files of one side of a connection, all in PEM. Cert and Key
-// belong together; either both or CA may be "".
+// Files names the PEM files for one side of a connection. Cert and Key must be set together.
+// That pair and CA are both optional.
 type Files struct {
-	Cert string // the certificate, and those between it and its authority
-	Key  string // its key, which others must not be able to read
-	CA   string // the authorities to believe; there may be several
+	Cert string // the certificate, followed by any intermediates
+	Key  string // its private key, which must not be world-readable
+	CA   string // one or more trusted CAs
 }
 
-// Material is what the files say. Nobody may change it.
+// Material is the parsed content of Files. It must not be modified.
 type Material struct {
 	Files       Files
 	Pair        *tls.Certificate    // nil without Cert
-	Authorities []*x509.Certificate // none without CA
-	Roots       *x509.CertPool      // the same; nil without CA
+	Authorities []*x509.Certificate // empty without CA
+	Roots       *x509.CertPool      // Authorities as a pool; nil without CA
 }
 
 // Read reads the files.
@@ -64,29 +64,29 @@ func (f Files) Read() (*Material, error) {
 	return m, nil
 }
 
-// InTime says what cannot be used at a time, as it has expired or is not valid
-// yet; nil for nothing. Of several authorities one is enough.
+// InTime returns an error if the certificate is expired or not yet valid at the given time, or if
+// none of the CAs is valid then.
 func (m *Material) InTime(now time.Time) error {
 	if m.Pair != nil {
-		if err := inTime(m.Files.Cert, m.Pair.Leaf, now); err != nil {
+		if err := checkValidity(m.Files.Cert, m.Pair.Leaf, now); err != nil {
 			return err
 		}
 	}
 	var err error
 	for _, c := range m.Authorities {
-		if err = inTime(m.Files.CA, c, now); err == nil {
+		if err = checkValidity(m.Files.CA, c, now); err == nil {
 			return nil
 		}
 	}
 	return err
 }
 
-func inTime(file string, c *x509.Certificate, now time.Time) error {
+func checkValidity(file string, c *x509.Certificate, now time.Time) error {
 	switch {
 	case now.After(c.NotAfter):
-		return fmt.Errorf("%s has expired on %s: renew it", file, c.NotAfter.UTC().Format(time.RFC3339))
+		return fmt.Errorf("%s expired on %s; renew it", file, c.NotAfter.UTC().Format(time.RFC3339))
 	case now.Before(c.NotBefore):
-		return fmt.Errorf("%s is not valid before %s: is the clock right?", file, c.NotBefore.UTC().Format(time.RFC3339))
+		return fmt.Errorf("%s is not valid before %s; check the system clock", file, c.NotBefore.UTC().Format(time.RFC3339))
 	}
 	return nil
 }

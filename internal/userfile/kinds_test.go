@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// TestOnlyRegularFiles are read, also through links, as Kubernetes mounts them.
+// TestOnlyRegularFiles checks that only regular files are read, including through symbolic links,
+// which is how Kubernetes mounts them.
 func TestOnlyRegularFiles(t *testing.T) {
 	dir := t.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }

@@ -1,5 +1,5 @@
-// Package userfile reads the files that people write for distlock: policies,
-// tokens, certificates and keys.
+// Package userfile reads the files that users provide to distlock: policies, tokens, certificates
+// and keys. It rejects files with unsafe permissions.
 package userfile
 
 import (
@@ -14,11 +14,10 @@ import (
 	"time"
 )
 
-// Most bounds what a file may have, in bytes.
+// Most is the maximum file size in bytes.
 const Most = 16 << 20
 
-// OpenError says that everybody on the machine can change a file, or use the
-// secret in it.
+// OpenError reports that any local user can modify a file, or read the secret in it.
 type OpenError struct {
 	File   string
 	Mode   fs.FileMode
@@ -27,24 +26,24 @@ type OpenError struct {
 
 func (e *OpenError) Error() string {
 	if e.Secret {
-		return fmt.Sprintf("%s can be read or changed by everybody (mode %04o): take that away with chmod o-rwx, or mount it with the mode 0440", e.File, e.Mode.Perm())
+		return fmt.Sprintf("%s is accessible to all users (mode %04o); run chmod o-rwx on it, or mount it with mode 0440", e.File, e.Mode.Perm())
 	}
-	return fmt.Sprintf("%s can be changed by everybody (mode %04o): take that away with chmod o-w", e.File, e.Mode.Perm())
+	return fmt.Sprintf("%s is writable by all users (mode %04o); fix this with chmod o-w", e.File, e.Mode.Perm())
 }
 
-// Read reads a file that everybody may read. One that everybody can change is
-// refused with an *OpenError. Its group may: files that are mounted into
-// containers often belong to root and a group.
+// Read reads a file that may be world-readable. It rejects a world-writable file with an
+// *OpenError. Group write permission is allowed, because files mounted into containers often
+// belong to root and a group.
 func Read(file string) ([]byte, error) { return read(file, false) }
 
-// ReadWhole is Read for a file that decides who may do what. While its last line has no end,
-// somebody may be writing it: it is read again until it stays the same. Without the end of a
-// prefix, of a token's time, or of the settings, it would allow more than was written.
+// ReadWhole is like Read, for files that control access. A missing final newline may mean that the
+// file is still being written, so ReadWhole rereads it until it stops changing. A truncated prefix,
+// token expiry or list of settings could grant more access than intended.
 func ReadWhole(file string) ([]byte, error) {
 	text, err := Read(file)
 	for err == nil && len(text) > 0 && text[len(text)-1] != '\n' {
 		before := text
-		time.Sleep(settles) // of the process that writes it
+		time.Sleep(settleTime) // give the writer time to continue
 		if text, err = Read(file); bytes.Equal(text, before) {
 			break
 		}
@@ -52,28 +51,27 @@ func ReadWhole(file string) ([]byte, error) {
 	return text, err
 }
 
-// settles is how long a file stays the same that nobody writes.
-const settles = 100 * time.Millisecond
+// settleTime is how long a file must stay unchanged to be considered complete.
+const settleTime = 100 * time.Millisecond
 
-// ReadSecret reads a file with a secret: everybody may neither change nor read
-// it.
+// ReadSecret reads a file that contains a secret. It rejects a file that is accessible to all users.
 func ReadSecret(file string) ([]byte, error) { return read(file, true) }
 
 func read(file string, secret bool) ([]byte, error) {
-	info, err := os.Stat(file) // not opened yet: a pipe would wait for its writer
+	info, err := os.Stat(file) // before opening it, because opening a pipe blocks until it has a writer
 	if err != nil {
-		return nil, &fs.PathError{Op: "open", Path: file, Err: errors.Unwrap(err)} // the same in users' words
+		return nil, &fs.PathError{Op: "open", Path: file, Err: errors.Unwrap(err)} // "open" means more to users than "stat"
 	}
-	closed := fs.FileMode(0o002)
+	forbidden := fs.FileMode(0o002)
 	if secret {
-		closed = 0o007
+		forbidden = 0o007
 	}
 	switch mode := info.Mode(); {
 	case mode.IsDir():
-		return nil, fmt.Errorf("%s is a directory, and must be a file", file)
+		return nil, fmt.Errorf("%s is a directory, not a file", file)
 	case !mode.IsRegular():
-		return nil, fmt.Errorf("%s is a pipe or device, and must be a regular file", file)
-	case mode.Perm()&closed != 0 && runtime.GOOS != "windows": // where modes say nothing
+		return nil, fmt.Errorf("%s is a pipe or device, not a regular file", file)
+	case mode.Perm()&forbidden != 0 && runtime.GOOS != "windows": // modes are meaningless on Windows
 		return nil, &OpenError{file, mode, secret}
 	}
 	f, err := os.Open(file)
@@ -86,34 +84,33 @@ func read(file string, secret bool) ([]byte, error) {
 		return nil, err
 	}
 	if len(text) > Most {
-		return nil, fmt.Errorf("%s has more than %d MiB: it must be another file", file, Most>>20)
+		return nil, fmt.Errorf("%s is larger than %d MiB; check that it is the right file", file, Most>>20)
 	}
 	return text, nil
 }
 
-// Unmarked is a text without the byte-order mark that some editors put before
-// it.
+// Unmarked returns text without the byte order mark that some editors add.
 func Unmarked(text []byte) []byte { return bytes.TrimPrefix(text, []byte("\ufeff")) }
 
-// TokenPrefix begins every token that distlock makes.
+// TokenPrefix is the prefix of every token that distlock generates.
 const TokenPrefix = "dlk_"
 
-var aToken = regexp.MustCompile(TokenPrefix + `[0-9A-Za-z_-]{16,}`)
+var tokenPattern = regexp.MustCompile(TokenPrefix + `[0-9A-Za-z_-]{16,}`)
 
-// HasToken reports whether a text has what looks like a token.
-func HasToken(text string) bool { return aToken.MatchString(text) }
+// HasToken reports whether text contains something that looks like a token.
+func HasToken(text string) bool { return tokenPattern.MatchString(text) }
 
-// FileError is a mistake in a file that a person wrote. Its text has no tokens, which may
-// be in the wrong place, or the wrong file.
+// FileError is an error in a file that a user wrote. Error redacts tokens, because the user may
+// have put one in the wrong place or the wrong file.
 type FileError struct {
-	File    string // its path; empty where only its text is known
-	Line    int    // counted from 1; 0 for the whole file
+	File    string // the path; empty if only the content is known
+	Line    int    // 1-based; 0 if the error concerns the whole file
 	Message string // what is wrong, and what to do
 }
 
 // Error implements error.
 func (e *FileError) Error() string {
-	message := aToken.ReplaceAllLiteralString(e.Message, "(a token)")
+	message := tokenPattern.ReplaceAllLiteralString(e.Message, "(a token)")
 	switch {
 	case e.File != "" && e.Line > 0:
 		return fmt.Sprintf("%s:%d: %s", e.File, e.Line, message)

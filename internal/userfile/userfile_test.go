@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// TestWhoCanUseIt: a file that everybody can change is refused, and one with a
-// secret also if everybody can read it.
-func TestWhoCanUseIt(t *testing.T) {
+// TestFilePermissions checks that a world-writable file is rejected, and that a secret is also
+// rejected if it is world-readable.
+func TestFilePermissions(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(file, []byte("text"), 0o600); err != nil {
 		t.Fatal(err)
@@ -32,7 +32,7 @@ func TestWhoCanUseIt(t *testing.T) {
 			read func(string) ([]byte, error)
 			ok   bool
 			do   string
-		}{{Read, row.public, "chmod o-w"}, {ReadSecret, row.secret, "chmod o-rwx, or mount it with the mode 0440"}} {
+		}{{Read, row.public, "chmod o-w"}, {ReadSecret, row.secret, "chmod o-rwx on it, or mount it with mode 0440"}} {
 			text, err := way.read(file)
 			var open *OpenError
 			if (err == nil) != way.ok || err != nil && (!errors.As(err, &open) || !strings.HasSuffix(err.Error(), way.do) || !strings.Contains(err.Error(), file)) || way.ok && string(text) != "text" {
@@ -45,8 +45,8 @@ func TestWhoCanUseIt(t *testing.T) {
 	}
 }
 
-// TestALargeFile is not read to its end; sparse here, so that it costs nothing.
-func TestALargeFile(t *testing.T) {
+// TestOversizedFileIsRejected checks that reading stops at the size limit. The files are sparse.
+func TestOversizedFileIsRejected(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "policy")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -55,14 +55,14 @@ func TestALargeFile(t *testing.T) {
 		if err := os.Truncate(file, size); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Read(file); (err == nil) != ok || err != nil && !strings.Contains(err.Error(), "more than 16 MiB") {
+		if _, err := Read(file); (err == nil) != ok || err != nil && !strings.Contains(err.Error(), "larger than 16 MiB") {
 			t.Errorf("%d bytes: %v", size, err)
 		}
 	}
 }
 
-// TestAFileThatIsBeingWritten is read when it is whole.
-func TestAFileThatIsBeingWritten(t *testing.T) {
+// TestReadWholeWaitsForWriter checks that a file is read only after its writer has finished.
+func TestReadWholeWaitsForWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "policy")
 		write := func(text string) {
@@ -72,9 +72,9 @@ func TestAFileThatIsBeingWritten(t *testing.T) {
 		}
 		write("prefix: o")
 		go func() {
-			time.Sleep(settles / 2)
+			time.Sleep(settleTime / 2)
 			write("prefix: ord")
-			time.Sleep(settles)
+			time.Sleep(settleTime)
 			write("prefix: orders/")
 		}()
 		if text, err := ReadWhole(file); err != nil || string(text) != "prefix: orders/" {

@@ -1,5 +1,5 @@
-// Package yamlfile reads the YAML that people write for distlock: strictly, and with the
-// line of each mistake, which is a *userfile.FileError.
+// Package yamlfile strictly parses the YAML files that users write for distlock. Each error is a
+// *userfile.FileError that carries the line number.
 package yamlfile
 
 import (
@@ -18,14 +18,14 @@ import (
 	"github.com/distlock/distlock/internal/userfile"
 )
 
-// Most bounds a file, in bytes.
+// Most is the maximum file size in bytes.
 const Most = 1 << 20
 
-// Parse returns the content of the one document in a text; nil for an empty one. What
-// says in words what it is.
+// Parse returns the content of the single document in text, or nil if text is empty. what
+// describes the file in error messages.
 func Parse(text []byte, what string) (*yaml.Node, error) {
 	if len(text) > Most {
-		return nil, &userfile.FileError{Message: fmt.Sprintf("%s has at most %d bytes, and this one has %d", what, Most, len(text))}
+		return nil, &userfile.FileError{Message: fmt.Sprintf("%s must be at most %d bytes, got %d", what, Most, len(text))}
 	}
 	d := yaml.NewDecoder(bytes.NewReader(text))
 	var document, second yaml.Node
@@ -33,53 +33,53 @@ func Parse(text []byte, what string) (*yaml.Node, error) {
 	case errors.Is(err, io.EOF):
 		return nil, nil
 	case err != nil:
-		return nil, syntax(text, err)
+		return nil, syntaxError(text, err)
 	}
 	if err := d.Decode(&second); err == nil {
-		return nil, Wrong(&second, "%s is one document: leave out the line '---' before this one", what)
+		return nil, Wrong(&second, "%s must be a single document; remove the '---' line before this one", what)
 	} else if !errors.Is(err, io.EOF) {
-		return nil, syntax(text, err)
+		return nil, syntaxError(text, err)
 	}
 	return document.Content[0], nil
 }
 
-// syntaxLine finds the line in an error of the YAML library, which has no type for it.
+// syntaxLine extracts the line number from a YAML library error, which has no structured type.
 var syntaxLine = regexp.MustCompile(`^yaml: line (\d+): (.*)$`)
 
-// tabbed is a line that is indented with a tab.
-var tabbed = regexp.MustCompile(`^ *\t`)
+// tabIndented matches a line that is indented with a tab.
+var tabIndented = regexp.MustCompile(`^ *\t`)
 
-func syntax(text []byte, err error) error {
-	wrong := &userfile.FileError{Message: strings.TrimPrefix(err.Error(), "yaml: ")}
+func syntaxError(text []byte, err error) error {
+	fileErr := &userfile.FileError{Message: strings.TrimPrefix(err.Error(), "yaml: ")}
 	if m := syntaxLine.FindStringSubmatch(err.Error()); m != nil {
-		wrong.Line, _ = strconv.Atoi(m[1])
-		wrong.Message = m[2]
-		if strings.HasPrefix(m[2], "did not find expected") { // the library counts these from 0
-			wrong.Line++
+		fileErr.Line, _ = strconv.Atoi(m[1])
+		fileErr.Message = m[2]
+		if strings.HasPrefix(m[2], "did not find expected") { // the library numbers lines from 0 in these errors
+			fileErr.Line++
 		}
 	}
-	if strings.HasPrefix(wrong.Message, "found a tab character") { // told of a line before it
+	if strings.HasPrefix(fileErr.Message, "found a tab character") { // the library reports an earlier line
 		for i, line := range bytes.Split(text, []byte("\n")) {
-			if i+1 >= wrong.Line && tabbed.Match(line) {
-				wrong.Line = i + 1
+			if i+1 >= fileErr.Line && tabIndented.Match(line) {
+				fileErr.Line = i + 1
 				break
 			}
 		}
 	}
-	if slices.Contains(signs, wrong.Message) {
-		wrong.Line = max(wrong.Line, 1) // the library leaves out the first
-		wrong.Message += ": text that begins with a sign must be in quotes, and tabs do not indent"
+	if slices.Contains(specialCharErrors, fileErr.Message) {
+		fileErr.Line = max(fileErr.Line, 1) // the library omits the number of the first line
+		fileErr.Message += "; quote values that start with a special character, and indent with spaces, not tabs"
 	}
-	wrong.Message = "not YAML: " + wrong.Message
-	return wrong
+	fileErr.Message = "invalid YAML: " + fileErr.Message
+	return fileErr
 }
 
-// signs are the library's words for what a sign such as [ or - began, and a tab.
-var signs = []string{
+// specialCharErrors are the library's messages for a stray tab or special character such as [ or -.
+var specialCharErrors = []string{
 	"did not find expected node content", "found character that cannot start any token", "block sequence entries are not allowed in this context",
 }
 
-// Wrong is a mistake at a node.
+// Wrong returns an error located at the given node.
 func Wrong(at *yaml.Node, format string, args ...any) error {
 	return &userfile.FileError{Line: at.Line, Message: fmt.Sprintf(format, args...)}
 }
@@ -90,12 +90,12 @@ func Text(n *yaml.Node, what string) (string, error) {
 		return n.Value, nil
 	}
 	if n.Kind == yaml.ScalarNode && n.Value != "" {
-		return "", Wrong(n, "%s must be text, and is %s: put it in quotes", what, Shown(n))
+		return "", Wrong(n, "%s must be a string, but is %s; put it in quotes", what, Shown(n))
 	}
-	return "", Wrong(n, "%s must be text, and is %s", what, Shown(n))
+	return "", Wrong(n, "%s must be a string, but is %s", what, Shown(n))
 }
 
-// Shown is what a node is, for people.
+// Shown describes a node for an error message.
 func Shown(n *yaml.Node) string {
 	switch n.Kind {
 	case yaml.MappingNode:
@@ -103,7 +103,7 @@ func Shown(n *yaml.Node) string {
 	case yaml.SequenceNode:
 		return "a list"
 	case yaml.AliasNode:
-		return "an alias (write it out)"
+		return "an alias (write out its value)"
 	}
 	if n.Value == "" && n.Tag == "!!null" {
 		return "empty"
@@ -114,12 +114,11 @@ func Shown(n *yaml.Node) string {
 // Pair is a key of a mapping with its value.
 type Pair struct{ Key, Value *yaml.Node }
 
-// Pairs are those of a mapping. One with an error has a key that is no text, or is there
-// twice.
+// Pairs iterates over a mapping. It yields an error for a key that is a duplicate or not a string.
 func Pairs(n *yaml.Node, what string) iter.Seq2[Pair, error] {
 	return func(yield func(Pair, error) bool) {
 		if n.Kind != yaml.MappingNode || n.Tag != "!!map" {
-			yield(Pair{}, Wrong(n, "%s must be a mapping of keys to values, and is %s", what, Shown(n)))
+			yield(Pair{}, Wrong(n, "%s must be a mapping of keys to values, but is %s", what, Shown(n)))
 			return
 		}
 		lines := make(map[string]int)
@@ -127,7 +126,7 @@ func Pairs(n *yaml.Node, what string) iter.Seq2[Pair, error] {
 			key := n.Content[i]
 			_, err := Text(key, "a key")
 			if line, twice := lines[key.Value]; twice && err == nil {
-				err = Wrong(key, "%q is there twice, first in line %d", key.Value, line)
+				err = Wrong(key, "duplicate key %q, first defined on line %d", key.Value, line)
 			} else if err == nil {
 				lines[key.Value] = key.Line
 			}
@@ -141,7 +140,7 @@ func Pairs(n *yaml.Node, what string) iter.Seq2[Pair, error] {
 // EachItem calls do for each item of a list.
 func EachItem(n *yaml.Node, what string, do func(*yaml.Node) error) error {
 	if n.Kind != yaml.SequenceNode || n.Tag != "!!seq" {
-		return Wrong(n, "%s must be a list, and is %s", what, Shown(n))
+		return Wrong(n, "%s must be a list, but is %s", what, Shown(n))
 	}
 	for _, item := range n.Content {
 		if err := do(item); err != nil {
