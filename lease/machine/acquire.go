@@ -7,13 +7,13 @@ import (
 )
 
 func (m *Machine) acquire(c *Acquire) Result {
-	if field := c.invalid(); field != "" {
+	if field := c.invalidField(); field != "" {
 		return invalid(field, c.Lease)
 	}
 	var l *lease
 	if c.Lease == 0 {
-		if id, ok := m.made(m.by.Principal, c.Request); ok {
-			return m.again(c, id, m.acquisition(id, c.Request))
+		if id, ok := m.leaseForRequest(m.by.Principal, c.Request); ok {
+			return m.retryResult(c, id, m.acquisition(id, c.Request))
 		}
 		if end := m.memory.request(m.by.Principal, c.Request); end != nil {
 			return refuse(Refusal{Reason: ReasonRequestEnded, Lease: end.lease, Token: end.token, Ended: end.ended()})
@@ -22,10 +22,10 @@ func (m *Machine) acquire(c *Acquire) Result {
 		if l = m.lease(c.Lease); l == nil {
 			return Result{Refusal: m.LeaseGone(c.Lease)}
 		}
-		if m.foreign(l) { // Force ends what others have, and never adds to it
+		if m.foreign(l) { // // Force allows ending other principals' holds, never adding to them
 			return notOwner(l, c.Names[0])
 		}
-		if l.own() {
+		if l.implicit() {
 			return invalid("lease_id", l.id)
 		}
 		if c.Request < AnonymousRequest {
@@ -40,9 +40,9 @@ func (m *Machine) acquire(c *Acquire) Result {
 			}
 		}
 		if a := m.acquisition(l.id, c.Request); a != nil {
-			return m.again(c, l.id, a)
+			return m.retryResult(c, l.id, a)
 		}
-		if !m.canEnd(l, c.Request) { // a request may begin only if its end can be remembered
+		if !m.canRecordEnd(l, c.Request) { // // accept a request only if its end can be recorded
 			return invalid("request_id", l.id)
 		}
 	}
@@ -71,23 +71,23 @@ func (m *Machine) acquire(c *Acquire) Result {
 			if k := m.lock(r.Name); k != nil {
 				r.Clock, r.ExpiresAt = k.clock, k.expires
 			}
-			r.Current, _ = m.live(r.Name)
+			r.Current, _ = m.liveTokens(r.Name)
 			return m.refuseAcquire(c, l, r)
 		}
 		if c.Actor != "" {
-			circle, known := m.circle(c)
+			cycle, known := m.findCycle(c)
 			switch {
-			case circle != nil:
-				return m.refuseAcquire(c, l, Refusal{Reason: ReasonDeadlock, Name: circle[0].Name, Circle: circle})
+			case cycle != nil:
+				return m.refuseAcquire(c, l, Refusal{Reason: ReasonDeadlock, Name: cycle[0].Name, Circle: cycle})
 			case !known:
 				return m.refuseAcquire(c, l, Refusal{Reason: ReasonDeadlockUnknown, Name: c.Names[0]})
 			}
 		}
 	}
-	if r := m.capped(l == nil, !free); r != nil {
+	if r := m.checkCaps(l == nil, !free); r != nil {
 		return m.refuseAcquire(c, l, *r)
 	}
-	m.places++
+	m.lastPosition++
 	var a *acquisition
 	if l == nil {
 		l = &lease{terms: m.terms.of(leaseTerms{c.Owner, c.TTL, m.by.Principal})}
@@ -97,21 +97,21 @@ func (m *Machine) acquire(c *Acquire) Result {
 	} else {
 		a = &acquisition{request: c.Request}
 	}
-	a.lease, a.place, a.since = l.id, m.places, m.stamp
-	a.terms = termsOf(c.Mode, c.Limit, c.several(), c.LockDelay, c.Actor, c.Metadata, m.level.declared(c))
+	a.lease, a.position, a.since = l.id, m.lastPosition, m.stamp
+	a.terms = termsOf(c.Mode, c.Limit, c.multiPermits(), c.LockDelay, c.Actor, c.Metadata, m.level.declared(c))
 	a.setNames(c.Names)
 	if !free {
-		m.enterQueues(l, a)
+		m.enqueue(l, a)
 		return Result{Lease: l.id, Waiting: true}
 	}
-	hold := one(&m.holdArray, together)
+	hold := allocOne(&m.holdArray, allocChunk)
 	*hold = a.hold(m.grant(l, a))
 	return Result{Lease: l.id, Hold: hold}
 }
 
-// invalid names the field that makes a request invalid. Requests are validated
-// upstream; this check protects the machine's own tables.
-func (c *Acquire) invalid() string {
+// invalidField returns the name of the first invalid field, or "". Requests are validated
+// upstream; this check only protects the machine's tables.
+func (c *Acquire) invalidField() string {
 	switch {
 	case len(c.Names) == 0 || c.Names[0] == "":
 		return "names"
@@ -143,30 +143,30 @@ func strictlySorted(names []string) bool {
 	return true
 }
 
-// several is how many permits a request takes, if more than one; else 0.
-func (c *Acquire) several() uint32 {
+// multiPermits returns the number of permits requested if it exceeds one, and otherwise 0.
+func (c *Acquire) multiPermits() uint32 {
 	if c.Permits == 1 {
 		return 0
 	}
 	return c.Permits
 }
 
-// refuseAcquire refuses a request and ends its id: a late duplicate that
-// arrives when the lock is free must not be granted either.
+// refuseAcquire refuses a request and marks its ID as ended, so that a late duplicate is not
+// granted once the lock is free.
 func (m *Machine) refuseAcquire(c *Acquire, l *lease, r Refusal) Result {
 	if l != nil {
 		r.Lease = l.id
-		m.endedUnder(l, c.Request)
+		m.markEnded(l, c.Request)
 	} else if c.Request < AnonymousRequest {
 		m.rememberRequest(c.Request)
 	}
 	return refuse(r)
 }
 
-// equal reports whether a request asks for the same as an acquisition. How long
-// it waits, and which requests are open, may differ.
-func (m *Machine) equal(c *Acquire, id LeaseID, a *acquisition) bool {
-	if !slices.Equal(a.names(), c.Names) || a.mode != c.Mode || a.limit != c.Limit || a.permits != c.several() || a.delay != c.LockDelay ||
+// matchesRequest reports whether c has the same parameters as an existing acquisition. Wait
+// and LowestOpen may differ.
+func (m *Machine) matchesRequest(c *Acquire, id LeaseID, a *acquisition) bool {
+	if !slices.Equal(a.names(), c.Names) || a.mode != c.Mode || a.limit != c.Limit || a.permits != c.multiPermits() || a.delay != c.LockDelay ||
 		a.actor != c.Actor || !slices.Equal(a.metadata, c.Metadata) || a.declared != m.level.declared(c) {
 		return false
 	}
@@ -177,20 +177,20 @@ func (m *Machine) equal(c *Acquire, id LeaseID, a *acquisition) bool {
 	return l.owner() == c.Owner && l.ttl() == c.TTL
 }
 
-// Repeats reports whether a request is a repeat of one of the same principal that
-// waits or holds: Acquire answers it with what is there.
+// Repeats reports whether c retries a waiting or granted request of the same principal. Such
+// an Acquire only returns the existing acquisition's state.
 func (m *Machine) Repeats(c *Acquire) bool {
 	id := c.Lease
 	if id == 0 {
-		id, _ = m.made(c.Principal, c.Request)
+		id, _ = m.leaseForRequest(c.Principal, c.Request)
 	}
 	l, a := m.lease(id), m.acquisition(id, c.Request)
-	return a != nil && l.own() == (c.Lease == 0) && l.principal() == c.Principal && m.equal(c, id, a)
+	return a != nil && l.implicit() == (c.Lease == 0) && l.principal() == c.Principal && m.matchesRequest(c, id, a)
 }
 
-// again answers a repeat of a request that is waiting or granted.
-func (m *Machine) again(c *Acquire, id LeaseID, a *acquisition) Result {
-	if a == nil || !m.equal(c, id, a) {
+// retryResult returns the result for a retry of a waiting or granted request.
+func (m *Machine) retryResult(c *Acquire, id LeaseID, a *acquisition) Result {
+	if a == nil || !m.matchesRequest(c, id, a) {
 		return refuse(Refusal{Reason: ReasonRequestMismatch, Lease: id})
 	}
 	if c.Lease == 0 {
@@ -237,8 +237,7 @@ func (a *acquisition) clock(i int) uint64 {
 	return a.clocks[i]
 }
 
-// admits reports whether the lock has room for one more holder, apart from its
-// queue.
+// admits reports whether the lock can accept another holder, ignoring its queue.
 func (k *lock) admits(mode Mode, limit, permits uint32) bool {
 	switch {
 	case k.delays > 0:
@@ -251,32 +250,32 @@ func (k *lock) admits(mode Mode, limit, permits uint32) bool {
 	return limit == 0 || int64(k.holders)+int64(k.extra)+max(int64(permits), 1) <= int64(limit)
 }
 
-// grant gives an acquisition its locks, all of which admit it, under the next
-// token. The caller owns the record a, so grant may change it. It returns the
-// event's list of locks, which nobody may change.
+// grant grants an acquisition with the next token. All of its locks must admit it, and the
+// caller must own the record a, which grant modifies. The returned list is shared with the
+// event and must not be modified.
 func (m *Machine) grant(l *lease, a *acquisition) []HeldLock {
 	m.minted++
 	a.token, a.since = fence.Token(m.minted), m.stamp
 	for i, name := range a.names() {
 		k := m.editLock(name)
 		m.eachHolder(name, k, func(other *acquisition) bool {
-			a.setFloor(i, other.token) // shared with others: the lowest of their tokens
+			a.setFloor(i, other.token) // // a shared hold's floor is the lowest live token
 			return false
 		})
 		m.addHolder(name, k, a)
 		if a.mode == Shared {
-			k.share(1, a.limit, a.more())
+			k.addShared(1, a.limit, a.extraPermits())
 		}
 		if k.declared {
 			k.setClock(k.clock+1, m.stamp+int64(l.ttl()))
 			a.setClock(i, k.clock)
 		}
-		m.memory.granted(name, a.token)
+		m.memory.recordGrant(name, a.token)
 	}
-	m.enter(l, a)
+	m.insert(l, a)
 	m.addToken(l, a)
 	m.grants++
-	if l.own() {
+	if l.implicit() {
 		m.unmark(l.id)
 	}
 	e := m.emitAcquisition(EventGranted, l, a)
@@ -298,8 +297,8 @@ func (a *acquisition) setClock(i int, clock uint64) {
 	a.editTerms().clocks = clocks
 }
 
-// live returns the highest and the lowest token that hold a lock now.
-func (m *state) live(name string) (highest, lowest fence.Token) {
+// liveTokens returns the highest and lowest tokens among a lock's current holders.
+func (m *state) liveTokens(name string) (highest, lowest fence.Token) {
 	switch k := m.lock(name); {
 	case k == nil || k.holders == 0:
 		return 0, 0

@@ -9,9 +9,9 @@ func do(m *Machine, c Command) Result {
 	return m.Apply(Batch{Commands: []Command{c}}).Results[0]
 }
 
-// TestAbandonedIDsAreBounded: a client that abandons ever more ids, none next
-// to another, is refused at some point, and its state can still be restored.
-func TestAbandonedIDsAreBounded(t *testing.T) {
+// TestAbandonedIDsAreLimited checks that a client that keeps abandoning non-adjacent IDs is
+// eventually rejected, and that the state can still be restored.
+func TestAbandonedIDsAreLimited(t *testing.T) {
 	m := New(0)
 	id := do(m, &GrantLease{TTL: 1}).Lease
 	refused := 0
@@ -21,21 +21,20 @@ func TestAbandonedIDsAreBounded(t *testing.T) {
 		}
 	}
 	if refused != 100_000-maxSpans {
-		t.Errorf("%d of 100,000 refused, beyond a bound of %d", refused, maxSpans)
+		t.Errorf("%d of 100,000 rejected with a limit of %d", refused, maxSpans)
 	}
 	m = restored(t, snapshotOf(t, m))
 	for i := range RequestID(100_000) {
 		r := do(m, &Acquire{Lease: id, Request: 2*i + 1, Names: []string{"a"}, Mode: Exclusive})
 		want := ReasonRequestEnded
 		if i >= maxSpans {
-			want = ReasonInvalid // refused: there is no room to record its end
+			want = ReasonInvalid // // its end cannot be recorded
 		}
 		if r.Refusal == nil || r.Refusal.Reason != want {
 			t.Fatalf("request %d: %+v", 2*i+1, r)
 		}
 	}
-	// An id that joins two runs is always taken, and then there is room for a
-	// request again.
+	// An ID that joins two spans is always accepted, which frees capacity for a new request.
 	for i := range RequestID(10) {
 		if r := do(m, &Abandon{Lease: id, Request: 2*i + 2}); r.Refusal != nil {
 			t.Fatalf("%+v", r.Refusal)
@@ -46,8 +45,9 @@ func TestAbandonedIDsAreBounded(t *testing.T) {
 	}
 }
 
-// TestOneLongWaitCostsNothing, however many requests begin and end beside it.
-func TestOneLongWaitCostsNothing(t *testing.T) {
+// TestLongWaitKeepsOneSpan checks that a long wait does not make the spans grow, no matter how
+// many other requests start and end.
+func TestLongWaitKeepsOneSpan(t *testing.T) {
 	m := New(0)
 	id := do(m, &GrantLease{TTL: 1}).Lease
 	do(m, &Acquire{Request: 1, Names: []string{"held"}, Mode: Exclusive, TTL: 1})
@@ -75,9 +75,9 @@ func TestOneLongWaitCostsNothing(t *testing.T) {
 	}
 }
 
-// TestAReleaseOfAForgottenTokenIsRefused: a client must not hear that its hold
-// was released when it had been lost.
-func TestAReleaseOfAForgottenTokenIsRefused(t *testing.T) {
+// TestReleaseOfForgottenLostHoldFails checks that a release never reports success for a lost
+// hold, even after its tombstone is gone.
+func TestReleaseOfForgottenLostHoldFails(t *testing.T) {
 	m := New(0)
 	id := do(m, &GrantLease{TTL: 1}).Lease
 	other := do(m, &GrantLease{TTL: 1}).Lease
@@ -107,26 +107,26 @@ func TestAReleaseOfAForgottenTokenIsRefused(t *testing.T) {
 	do(m, &Forget{Through: ^uint64(0)})
 	for _, m := range []*Machine{m, restored(t, snapshotOf(t, m))} {
 		for what, c := range map[string]*Release{
-			"its own, force-released before 64 others": {Lease: id, Name: "a1", Token: first.Token, Request: 1},
-			"the same, without its request":            {Lease: id, Name: "a1", Token: first.Token},
-			"the same, from elsewhere":                 {Name: "a1", Token: first.Token},
-			"of another lease, which expired":          {Lease: id, Name: "theirs", Token: theirs.Token},
-			"the same, from elsewhere, ":               {Name: "theirs", Token: theirs.Token},
-			"one that nobody ever had":                 {Lease: id, Token: 1 << 40},
+			"force-released before 64 others":       {Lease: id, Name: "a1", Token: first.Token, Request: 1},
+			"force-released, without a request ID":  {Lease: id, Name: "a1", Token: first.Token},
+			"force-released, by token alone":        {Name: "a1", Token: first.Token},
+			"held by another lease, which expired":  {Lease: id, Name: "theirs", Token: theirs.Token},
+			"held by another lease, by token alone": {Name: "theirs", Token: theirs.Token},
+			"never granted":                         {Lease: id, Token: 1 << 40},
 		} {
 			if r := do(m, c); r.Refusal == nil || r.Refusal.Reason != ReasonNotHeld {
 				t.Errorf("%s: %+v", what, r)
 			}
 		}
 		if r := do(m, &Release{Lease: id, Token: released.Token, Request: 66}); r.Refusal != nil {
-			t.Errorf("one that it did release, repeated: %+v", r.Refusal)
+			t.Errorf("retry of a successful release: %+v", r.Refusal)
 		}
 	}
 }
 
-// TestHoldsThatAreBrokenTogether end before any waiter is granted: the next
-// holder's floor is not the token of a hold that is about to end.
-func TestHoldsThatAreBrokenTogether(t *testing.T) {
+// TestForceReleaseEndsAllHoldsBeforeGranting checks that the next holder's floor is not the
+// token of a hold that the same command ends.
+func TestForceReleaseEndsAllHoldsBeforeGranting(t *testing.T) {
 	m := New(0)
 	for request := RequestID(1); request <= 4; request++ {
 		id := do(m, &GrantLease{TTL: 1}).Lease
@@ -146,9 +146,9 @@ func TestHoldsThatAreBrokenTogether(t *testing.T) {
 	}
 }
 
-// TestMoreThanAreListed: a lock counts all of its holders with their permits, and shows
-// each holder and waiter to who asks for all.
-func TestMoreThanAreListed(t *testing.T) {
+// TestUnlistedHoldersAreCounted checks that a lock counts all holders and permits beyond
+// MaxListed, and that EachParty visits every holder and waiter.
+func TestUnlistedHoldersAreCounted(t *testing.T) {
 	m := New(0)
 	for request := RequestID(1); request <= 300; request++ {
 		permits := uint32(1)
@@ -164,7 +164,7 @@ func TestMoreThanAreListed(t *testing.T) {
 		n := 0
 		m.EachParty("a", func(p Party) bool {
 			if n++; p.Owner != fmt.Sprint(n) || (p.Token != 0) != (n <= 150) {
-				t.Errorf("place %d has %+v", n, p)
+				t.Errorf("position %d has %+v", n, p)
 			}
 			return n < most
 		})
@@ -174,9 +174,9 @@ func TestMoreThanAreListed(t *testing.T) {
 	}
 }
 
-// TestAGrantLetsThoseBehindItIn: a shared grant lets the waiters behind it in,
-// at each of its locks.
-func TestAGrantLetsThoseBehindItIn(t *testing.T) {
+// TestSharedGrantUnblocksWaitersBehindIt checks that a shared grant advances the queues of all
+// its locks.
+func TestSharedGrantUnblocksWaitersBehindIt(t *testing.T) {
 	m := New(0)
 	ask := func(request RequestID, mode Mode, names ...string) Result {
 		return do(m, &Acquire{Request: request, Names: names, Mode: mode, TTL: 1, Wait: true})
@@ -194,9 +194,9 @@ func TestAGrantLetsThoseBehindItIn(t *testing.T) {
 	}
 }
 
-// TestAnEqualRepeatIsEqualInEverything: a repeat that differs in any field is
-// refused as a mismatch.
-func TestAnEqualRepeatIsEqualInEverything(t *testing.T) {
+// TestRetryMustMatchEveryField checks that a retry that differs in any field is rejected as a
+// mismatch.
+func TestRetryMustMatchEveryField(t *testing.T) {
 	base := Acquire{
 		Request: 1, Names: []string{"a", "b"}, Mode: Shared, Limit: 3, TTL: 10, Owner: "o", LockDelay: 5,
 		Actor: "x", Metadata: []Meta{{Key: "k", Value: "v"}},
@@ -242,9 +242,9 @@ func TestAnEqualRepeatIsEqualInEverything(t *testing.T) {
 	}
 }
 
-// TestRequestsAbandonedTogether end before any waiter is granted: none of them
-// is granted in between, and the new holder's floor is not one of their tokens.
-func TestRequestsAbandonedTogether(t *testing.T) {
+// TestAbandonAllEndsRequestsBeforeGranting checks that none of the abandoned requests is
+// granted midway, and that the new holder's floor is not one of their tokens.
+func TestAbandonAllEndsRequestsBeforeGranting(t *testing.T) {
 	m := New(0)
 	for request := RequestID(1); request <= 4; request++ {
 		do(m, &Acquire{Request: request, Names: []string{"a"}, Mode: Shared, Limit: 2, TTL: 1, Wait: true})
@@ -260,9 +260,9 @@ func TestRequestsAbandonedTogether(t *testing.T) {
 	}
 }
 
-// TestAReleaseUnderAnothersRequest: a release of a remembered token is judged
-// by that token, whatever has become of the request named beside it.
-func TestAReleaseUnderAnothersRequest(t *testing.T) {
+// TestReleaseWithUnrelatedRequestID checks that the release of a remembered token depends only
+// on that token, not on the state of the request that it names.
+func TestReleaseWithUnrelatedRequestID(t *testing.T) {
 	m := New(0)
 	id := do(m, &GrantLease{TTL: 1}).Lease
 	g := do(m, &Acquire{Request: 1, Names: []string{"a"}, Mode: Exclusive, TTL: 1}).Hold

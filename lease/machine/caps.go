@@ -1,60 +1,59 @@
 package machine
 
-// Caps bound what one principal may have at once. 0 is no bound.
+// Caps limit what one principal may have at a time. 0 means no limit.
 type Caps struct {
-	Leases  uint32 // also those made with an acquisition
-	Waiters uint32 // requests that wait
+	Leases  uint32 // // including implicit leases
+	Waiters uint32 // // waiting requests
 }
 
-// share is what a principal has at present.
-type share struct {
+// usage counts a principal's current leases and waiters.
+type usage struct {
 	principal       string
 	leases, waiters uint32
 }
 
-// shareOf returns the counters of a principal. An empty share is dropped only when
-// another principal follows, so that a lone client does not allocate one per lease.
-func (m *Machine) shareOf(principal string) *share {
-	if s := m.latest; s != nil {
+// usageOf returns a principal's counters. An empty entry is dropped only when another
+// principal is looked up, so a lone client does not allocate one per lease.
+func (m *Machine) usageOf(principal string) *usage {
+	if s := m.lastUsage; s != nil {
 		if s.principal == principal {
 			return s
 		}
 		if s.leases == 0 && s.waiters == 0 {
-			delete(m.shares, s.principal)
+			delete(m.usage, s.principal)
 		}
 	}
-	if m.latest = m.shares[principal]; m.latest == nil {
-		m.latest = &share{principal: principal}
-		m.shares[principal] = m.latest
+	if m.lastUsage = m.usage[principal]; m.lastUsage == nil {
+		m.lastUsage = &usage{principal: principal}
+		m.usage[principal] = m.lastUsage
 	}
-	return m.latest
+	return m.lastUsage
 }
 
-// countLease counts a lease that begins (1) or ends (-1). Leases without a principal
-// have no caps.
+// countLease counts a new (1) or ended (-1) lease. Leases without a principal have no caps.
 func (m *Machine) countLease(l *lease, n int32) {
 	if p := l.principal(); p != "" {
-		m.shareOf(p).leases += uint32(n)
+		m.usageOf(p).leases += uint32(n)
 	}
 }
 
-// countWait counts a wait that begins (1) or ends (-1).
+// countWait counts a new (1) or ended (-1) wait.
 func (m *Machine) countWait(l *lease, n int32) {
 	m.waits += int(n)
 	if p := l.principal(); p != "" {
-		m.shareOf(p).waiters += uint32(n)
+		m.usageOf(p).waiters += uint32(n)
 	}
 }
 
-// capped returns the refusal of a command that would take its caller above one
-// of its caps; nil for none.
-func (m *Machine) capped(lease, waits bool) *Refusal {
+// checkCaps returns a refusal if the command would exceed one of its caller's caps, and
+// otherwise nil.
+func (m *Machine) checkCaps(lease, waits bool) *Refusal {
 	caps := m.by.Caps
 	if caps == (Caps{}) {
 		return nil
 	}
-	var has share
-	if s := m.shares[m.by.Principal]; s != nil {
+	var has usage
+	if s := m.usage[m.by.Principal]; s != nil {
 		has = *s
 	}
 	switch {

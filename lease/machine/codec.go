@@ -8,22 +8,21 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// ErrCorrupt says that bytes are not an encoding this package wrote.
+// ErrCorrupt means that the input is not a valid encoding.
 var ErrCorrupt = errors.New("corrupt encoding")
 
 func corrupt(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), ErrCorrupt)
 }
 
-// ErrUnknownCommand says that a batch has a command, or a form of encoding,
-// that this version does not know. A newer version wrote it: the node must
-// stop rather than diverge from those that know it.
-var ErrUnknownCommand = errors.New("a command of a newer version")
+// ErrUnknownCommand means that a batch uses a command or encoding from a newer version. The
+// node must stop, or it would diverge from the members that understand it.
+var ErrUnknownCommand = errors.New("unknown command from a newer version")
 
 // batchVersion is the first byte of an encoded batch.
 const batchVersion = 1
 
-// The kinds of commands, as encoded. A number is never reused.
+// Encoded command kinds. Numbers are never reused.
 const (
 	kindGrantLease = 1 + iota
 	kindRevokeLease
@@ -39,22 +38,22 @@ const (
 	kindForget
 	kindAbandonAll
 	kindEndWait
-	kindReleaseRequest // a Release that names its request
+	kindReleaseRequest // // a Release with a request ID
 	kindMark
 	kindClear
-	kindAs             // the caller, before the command
-	kindAcquirePermits // an Acquire of several permits
+	kindAs             // // a caller, which precedes its command
+	kindAcquirePermits // // an Acquire with more than one permit
 	kindHandOver
 	kindSetMetadata
 	kindRecall
 	kindEndRecall
-	kindMarkRecalls // a Mark of recalls, too
-	kindAsApart     // kindAs, of a caller with Apart
+	kindMarkRecalls // // a Mark that includes recalls
+	kindAsApart     // // kindAs with Caller.Apart set
 	kindGrace
 )
 
-// AppendBatch appends the encoding of a batch: unsigned varints, and strings
-// with their length before them.
+// AppendBatch appends the encoding of a batch, which consists of varints and length-prefixed
+// strings.
 func AppendBatch(dst []byte, b *Batch) []byte {
 	e := encoder{append(dst, batchVersion)}
 	e.int(b.Stamp)
@@ -79,7 +78,7 @@ func DecodeBatch(src []byte) (Batch, error) {
 		b.Commands = append(b.Commands, d.command())
 	}
 	if d.err == nil && len(d.b) > 0 {
-		d.err = corrupt("%d bytes follow the batch", len(d.b))
+		d.err = corrupt("%d trailing bytes after the batch", len(d.b))
 	}
 	if d.err != nil {
 		return Batch{}, d.err
@@ -88,7 +87,7 @@ func DecodeBatch(src []byte) (Batch, error) {
 }
 
 func (e *encoder) command(c Command) {
-	if by := CallerOf(c); by != nil && by.known() {
+	if by := CallerOf(c); by != nil && by.isSet() {
 		if by.Apart {
 			e.byte(kindAsApart)
 		} else {
@@ -236,30 +235,30 @@ func (e *encoder) command(c Command) {
 		e.byte(kindGrace)
 		e.int(int64(c.Left))
 	default:
-		panic("machine: a command outside the closed set")
+		panic("machine: unknown command type")
 	}
 }
 
 func (d *decoder) command() Command {
 	kind := d.byte()
 	if kind != kindAs && kind != kindAsApart {
-		return d.plain(kind)
+		return d.commandBody(kind)
 	}
 	by := d.caller()
 	by.Apart = kind == kindAsApart
-	c := d.plain(d.byte())
+	c := d.commandBody(d.byte())
 	switch {
 	case d.err != nil:
 	case c.caller() == nil:
-		d.fail("a caller of a command that has none")
+		d.fail("caller on a command that takes none")
 	default:
 		*c.caller() = by
 	}
 	return c
 }
 
-// plain reads a command without its caller.
-func (d *decoder) plain(kind byte) Command {
+// commandBody reads a command without its caller.
+func (d *decoder) commandBody(kind byte) Command {
 	switch kind {
 	case kindGrantLease:
 		return &GrantLease{Request: RequestID(d.uint()), TTL: Duration(d.int()), Owner: d.string(), Metadata: d.metadata()}
@@ -274,7 +273,7 @@ func (d *decoder) plain(kind byte) Command {
 				c.Recalls = append(c.Recalls, RecallMark{fence.Token(d.uint()), d.uint(), Duration(d.int())})
 			}
 			if len(c.Recalls) == 0 {
-				d.fail("marks of no recall")
+				d.fail("empty list of recall marks")
 			}
 		}
 		c.Term = d.uint()
@@ -288,10 +287,10 @@ func (d *decoder) plain(kind byte) Command {
 	case kindClear:
 		return &Clear{Leases: decodeIDs[LeaseID](d)}
 	case kindAcquire, kindAcquirePermits:
-		c := one(&d.acquires, d.left)
+		c := allocOne(&d.acquires, d.left)
 		if kind == kindAcquirePermits {
 			if c.Permits = uint32(d.below(1 << 32)); c.Permits < 2 {
-				d.fail("an acquisition of no several permits")
+				d.fail("multi-permit acquisition with fewer than 2 permits")
 			}
 		}
 		c.Lease, c.Request, c.LowestOpen = LeaseID(d.uint()), RequestID(d.uint()), RequestID(d.uint())
@@ -303,7 +302,7 @@ func (d *decoder) plain(kind byte) Command {
 		c.Actor = d.string()
 		c.Metadata = d.metadata()
 		c.TTL = Duration(d.int())
-		c.Owner = d.sameString(&d.owner)
+		c.Owner = d.cachedString(&d.owner)
 		return c
 	case kindAbandon:
 		return &Abandon{Lease: LeaseID(d.uint()), Request: RequestID(d.uint())}
@@ -315,11 +314,11 @@ func (d *decoder) plain(kind byte) Command {
 	case kindEndWait:
 		return &EndWait{Lease: LeaseID(d.uint()), Request: RequestID(d.uint())}
 	case kindRelease, kindReleaseRequest:
-		c := one(&d.releases, d.left)
+		c := allocOne(&d.releases, d.left)
 		c.Lease, c.Name, c.Token = LeaseID(d.uint()), d.string(), fence.Token(d.uint())
 		if kind == kindReleaseRequest {
 			if c.Request = RequestID(d.uint()); c.Request == 0 {
-				d.fail("a release that names no request")
+				d.fail("release without a request ID")
 			}
 		}
 		return c
@@ -392,8 +391,8 @@ func (e *encoder) metadata(list []Meta) {
 	}
 }
 
-// principal writes a principal: a number, 0 for none, 1 for Anonymous, which is
-// frequent, otherwise the length of its text and 1.
+// principal writes 0 for no principal and 1 for Anonymous, which is common. For any other
+// principal it writes the length plus 1, followed by the text.
 func (e *encoder) principal(p string) {
 	switch p {
 	case "":
@@ -409,7 +408,7 @@ func (e *encoder) principal(p string) {
 func (e *encoder) caller(c *Caller) {
 	e.principal(c.Principal)
 	capped := c.Caps != Caps{}
-	n := uint64(len(c.Force)) << 1 // the last bit: there are caps
+	n := uint64(len(c.Force)) << 1 // // the low bit is set if caps follow
 	if capped {
 		n++
 	}
@@ -434,28 +433,28 @@ func (e *encoder) bools(list ...bool) {
 	e.byte(v)
 }
 
-// decoder reads what encoder wrote; after an error it returns zeros.
+// decoder reads what encoder wrote. After an error it returns zero values.
 type decoder struct {
 	b   []byte
 	err error
 
-	// Of a batch: its most frequent commands are allocated together.
+	// State for decoding a batch. The most common commands are allocated in chunks.
 	left     int // commands left, including the one being decoded
 	acquires []Acquire
 	releases []Release
-	names    []string // of acquisitions of one lock
-	owner    string   // of the last acquisition: most in a batch have the same owner
-	by       Caller   // of the last command that has one
+	names    []string // // backs the names of single-lock acquisitions
+	owner    string   // // the previous acquisition's owner, which most of a batch shares
+	by       Caller   // // the most recently decoded caller
 	byBytes  []byte   // its encoding
 }
 
-// together is how many commands of a batch are made in one allocation.
-const together = 16
+// allocChunk is the number of commands allocated at a time.
+const allocChunk = 16
 
-// one returns a new element of a list; a full list is replaced by a new one.
-func one[T any](list *[]T, left int) *T {
+// allocOne returns a new element from list, and replaces the list when it is full.
+func allocOne[T any](list *[]T, left int) *T {
 	if len(*list) == cap(*list) {
-		*list = make([]T, 0, max(1, min(left, together)))
+		*list = make([]T, 0, max(1, min(left, allocChunk)))
 	}
 	*list = (*list)[:len(*list)+1]
 	return &(*list)[len(*list)-1]
@@ -470,7 +469,7 @@ func (d *decoder) fail(what string) {
 
 func (d *decoder) byte() byte {
 	if len(d.b) == 0 {
-		d.fail("short of a byte")
+		d.fail("unexpected end of input")
 		return 0
 	}
 	v := d.b[0]
@@ -481,7 +480,7 @@ func (d *decoder) byte() byte {
 func (d *decoder) uint() uint64 {
 	v, n := binary.Uvarint(d.b)
 	if n <= 0 {
-		d.fail("not a number")
+		d.fail("invalid varint")
 		return 0
 	}
 	d.b = d.b[n:]
@@ -491,7 +490,7 @@ func (d *decoder) uint() uint64 {
 func (d *decoder) int() int64 {
 	v, n := binary.Varint(d.b)
 	if n <= 0 {
-		d.fail("not a number")
+		d.fail("invalid varint")
 		return 0
 	}
 	d.b = d.b[n:]
@@ -501,20 +500,20 @@ func (d *decoder) int() int64 {
 func (d *decoder) below(limit uint64) uint64 {
 	v := d.uint()
 	if v >= limit {
-		d.fail("a number out of range")
+		d.fail("number out of range")
 		return 0
 	}
 	return v
 }
 
-// count reads the length of a list whose elements take at least size bytes
-// each, so that a forged length cannot make the decoder allocate much.
-func (d *decoder) count(size int) int { return d.fits(d.uint(), size) }
+// count reads the length of a list whose elements take at least size bytes each. It checks the
+// length, so that a forged one cannot cause a large allocation.
+func (d *decoder) count(size int) int { return d.checkLength(d.uint(), size) }
 
-// fits checks the length of a list, whose items have at least size bytes.
-func (d *decoder) fits(v uint64, size int) int {
+// checkLength checks that the remaining input can hold v elements of at least size bytes.
+func (d *decoder) checkLength(v uint64, size int) int {
 	if v > uint64(len(d.b)/size) {
-		d.fail("a list longer than its bytes")
+		d.fail("list length exceeds the input")
 		return 0
 	}
 	return int(v)
@@ -533,7 +532,7 @@ func (d *decoder) strings() []string {
 		return nil
 	}
 	if n == 1 { // the machine keeps no list for a single name
-		name := one(&d.names, d.left)
+		name := allocOne(&d.names, d.left)
 		*name = d.string()
 		return d.names[len(d.names)-1 : len(d.names) : len(d.names)]
 	}
@@ -544,8 +543,8 @@ func (d *decoder) strings() []string {
 	return list
 }
 
-// sameString is string for a text that often equals the last one.
-func (d *decoder) sameString(last *string) string {
+// cachedString reads a string, and avoids the allocation if it equals *last.
+func (d *decoder) cachedString(last *string) string {
 	n := d.count(1)
 	if string(d.b[:n]) != *last {
 		*last = string(d.b[:n])
@@ -561,19 +560,19 @@ func (d *decoder) principal() string {
 	case n == 1:
 		return Anonymous
 	case n-1 > uint64(len(d.b)):
-		d.fail("a text longer than its bytes")
+		d.fail("string length exceeds the input")
 		return ""
 	default:
 		p := string(d.b[:n-1])
 		if d.b = d.b[n-1:]; p == Anonymous {
-			d.fail("a principal in another form")
+			d.fail("non-canonical principal encoding")
 		}
 		return p
 	}
 }
 
-// caller reads a caller. The one before was often the same: then nothing is
-// allocated.
+// caller reads a caller. It allocates nothing if the caller equals the previous one, which is
+// common.
 func (d *decoder) caller() Caller {
 	if n := len(d.byBytes); n > 0 && len(d.b) >= n && string(d.b[:n]) == string(d.byBytes) {
 		d.b = d.b[n:]
@@ -582,7 +581,7 @@ func (d *decoder) caller() Caller {
 	from := d.b
 	c := Caller{Principal: d.principal()}
 	v := d.uint()
-	if n := d.fits(v>>1, 2); n > 0 {
+	if n := d.checkLength(v>>1, 2); n > 0 {
 		c.Force = make([]Pattern, n)
 		for i := range c.Force {
 			c.Force[i].Name = d.string()
@@ -594,11 +593,11 @@ func (d *decoder) caller() Caller {
 	}
 	if v&1 != 0 {
 		if c.Caps = (Caps{uint32(d.below(1 << 32)), uint32(d.below(1 << 32))}); c.Caps == (Caps{}) {
-			d.fail("caps that say nothing")
+			d.fail("empty caps")
 		}
 	}
-	if !c.known() {
-		d.fail("a caller that says nothing")
+	if !c.isSet() {
+		d.fail("empty caller")
 	}
 	if d.err == nil {
 		d.by, d.byBytes = c, from[:len(from)-len(d.b)]

@@ -19,8 +19,8 @@ var (
 	apart   = Caller{Principal: "cert:a", Force: someone.Force, Apart: true}
 )
 
-// every has one of each command, every field set.
-var every = []Command{
+// allCommands has one of each command, with every field set.
+var allCommands = []Command{
 	&GrantLease{Caller: someone, Request: 1, TTL: 2, Owner: "o", Metadata: []Meta{{"k", "v"}}},
 	&RevokeLease{Caller: someone, Lease: 1 << 60, By: "b"},
 	&ExpireLeases{Leases: []LeaseID{1, 2, 1 << 52}, Term: 9},
@@ -43,7 +43,7 @@ var every = []Command{
 }
 
 func TestCodecRoundTrip(t *testing.T) {
-	for _, c := range every {
+	for _, c := range allCommands {
 		v := reflect.ValueOf(c).Elem()
 		for i := range v.NumField() {
 			if v.Field(i).IsZero() {
@@ -51,7 +51,7 @@ func TestCodecRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	want := Batch{Stamp: -5, Commands: every}
+	want := Batch{Stamp: -5, Commands: allCommands}
 	b := AppendBatch([]byte("before"), &want)[len("before"):]
 	got, err := DecodeBatch(b)
 	if err != nil || !reflect.DeepEqual(got, want) {
@@ -63,7 +63,7 @@ func TestCodecRoundTrip(t *testing.T) {
 		}
 	}
 	if _, err := DecodeBatch(append(b, 0)); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("a byte more: %v", err)
+		t.Errorf("a trailing byte: %v", err)
 	}
 	b[0]++
 	if _, err := DecodeBatch(b); !errors.Is(err, ErrUnknownCommand) {
@@ -74,8 +74,8 @@ func TestCodecRoundTrip(t *testing.T) {
 	}
 }
 
-// full returns a machine with something in every table and every field.
-func full(t testing.TB) *Machine {
+// populated returns a machine with data in every table and field.
+func populated(t testing.TB) *Machine {
 	m := New(0)
 	m.Apply(Batch{Stamp: 1, Term: 1, Commands: []Command{
 		&GrantLease{Request: 50, TTL: 9, Owner: "o", Metadata: []Meta{{"k", "v"}}},
@@ -120,7 +120,7 @@ func full(t testing.TB) *Machine {
 }
 
 func TestSnapshotRoundTrip(t *testing.T) {
-	m := full(t)
+	m := populated(t)
 	b := snapshotOf(t, m)
 	back := restored(t, b)
 	if !bytes.Equal(snapshotOf(t, back), b) || show(&back.state) != show(&m.state) {
@@ -128,7 +128,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	}
 	for i := range b {
 		if _, err := Restore(bytes.NewReader(b[:i]).Read); err == nil {
-			t.Fatalf("the first %d of %d bytes were taken for a snapshot", i, len(b))
+			t.Fatalf("the first %d of %d bytes were accepted as a snapshot", i, len(b))
 		}
 	}
 	// Restore reads no byte past the snapshot's end.
@@ -143,10 +143,10 @@ func TestSnapshotRoundTrip(t *testing.T) {
 }
 
 func FuzzDecodeBatch(f *testing.F) {
-	for _, c := range every {
+	for _, c := range allCommands {
 		f.Add(AppendBatch(nil, &Batch{Stamp: 1, Commands: []Command{c}}))
 	}
-	f.Add(AppendBatch(nil, &Batch{Stamp: 1, Commands: every}))
+	f.Add(AppendBatch(nil, &Batch{Stamp: 1, Commands: allCommands}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		batch, err := DecodeBatch(b)
 		if err != nil {
@@ -159,15 +159,15 @@ func FuzzDecodeBatch(f *testing.F) {
 		if err != nil || !reflect.DeepEqual(again, batch) {
 			t.Fatalf("%+v came back as %+v, %v", batch, again, err)
 		}
-		// Whatever was decoded can be applied, and leaves a state that is sound.
-		m := full(t)
+		// Any decoded batch can be applied, and leaves a consistent state.
+		m := populated(t)
 		m.Apply(batch)
 		restored(t, snapshotOf(t, m))
 	})
 }
 
 func FuzzRestore(f *testing.F) {
-	f.Add(snapshotOf(f, full(f)))
+	f.Add(snapshotOf(f, populated(f)))
 	f.Add(snapshotOf(f, New(1<<50)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := Restore(bytes.NewReader(b).Read)
@@ -178,15 +178,14 @@ func FuzzRestore(f *testing.F) {
 		if !bytes.Equal(snapshotOf(t, restored(t, once)), once) {
 			t.Fatal("a restored snapshot does not restore to itself")
 		}
-		// Whatever was restored can be worked with.
-		m.Apply(Batch{Term: 1, Commands: every})
+		// Any restored machine is usable.
+		m.Apply(Batch{Term: 1, Commands: allCommands})
 		show(&m.state)
 	})
 }
 
-// TestMemoryIsBounded: the end of a request is remembered until at least
-// MinRemembered others have ended; a machine restored from a snapshot forgets
-// it at the same moment.
+// TestMemoryIsBounded checks that an ended request is remembered until at least MinRemembered
+// others have ended, and that a restored machine forgets it at the same point.
 func TestMemoryIsBounded(t *testing.T) {
 	m := New(0)
 	twin := m
@@ -204,14 +203,14 @@ func TestMemoryIsBounded(t *testing.T) {
 		}
 		oldest := RequestID(i + 2 - n)
 		if m.memory.request("", oldest) == nil || twin.memory.request("", oldest) == nil || m.memory.request("", oldest-1) != nil || twin.memory.request("", oldest-1) != nil {
-			t.Fatal("it is not the oldest that were dropped")
+			t.Fatal("the dropped tombstones are not the oldest")
 		}
 	}
 	if largest < 2*MinRemembered-1 {
 		t.Errorf("at most %d remembered", largest)
 	}
 	if !bytes.Equal(snapshotOf(t, m), snapshotOf(t, twin)) {
-		t.Error("they differ")
+		t.Error("the snapshots differ")
 	}
 	for through := m.revision + 1; m.Counts().Remembered > 0; through++ {
 		for _, x := range []*Machine{m, twin} {
@@ -219,16 +218,16 @@ func TestMemoryIsBounded(t *testing.T) {
 		}
 	}
 	if twin.Counts().Remembered != 0 || m.memory.request("", 3*MinRemembered) != nil {
-		t.Error("not all is forgotten")
+		t.Error("tombstones remain after Forget")
 	}
 }
 
-// TestRememberedNamesAreBounded: what has ended with long names is remembered for less
-// long; a machine restored from a snapshot forgets it at the same moment.
+// TestRememberedNamesAreBounded checks that tombstones with long names are dropped sooner, and
+// that a restored machine drops them at the same point.
 func TestRememberedNamesAreBounded(t *testing.T) {
 	defer func(was uint64) { maxNames = was }(maxNames)
 	maxNames = 1 << 20
-	m := NewAt(0, 5) // which has no bound
+	m := NewAt(0, 5) // // level 5 has no limit
 	twin := m
 	var names []string
 	for i := range 64 {
@@ -246,7 +245,7 @@ func TestRememberedNamesAreBounded(t *testing.T) {
 			x.Apply(Batch{Commands: []Command{&Acquire{Request: RequestID(i + 1), Names: names, Mode: Exclusive, TTL: 1}}})
 			x.Apply(Batch{Commands: []Command{&RevokeLease{Lease: LeaseID(i + 1)}}})
 			if x.memory.request("", RequestID(i+1)) == nil {
-				t.Fatal("the last is not remembered")
+				t.Fatal("the latest request is not remembered")
 			}
 		}
 		if n := m.Counts().Remembered; n > 2*(int(maxNames)/each+1)+before || n != twin.Counts().Remembered || i+1 == holds && n < int(maxNames)/each {
@@ -254,13 +253,13 @@ func TestRememberedNamesAreBounded(t *testing.T) {
 		}
 	}
 	if !bytes.Equal(snapshotOf(t, m), snapshotOf(t, twin)) || !bytes.Equal(snapshotOf(t, m), snapshotOf(t, restored(t, snapshotOf(t, m)))) {
-		t.Error("they differ")
+		t.Error("the snapshots differ")
 	}
 }
 
-// TestForgetOverGenerations: Forget drops the oldest ends, across both
+// TestForgetSpansGenerations checks that Forget drops the oldest tombstones across both
 // generations.
-func TestForgetOverGenerations(t *testing.T) {
+func TestForgetSpansGenerations(t *testing.T) {
 	m := New(0)
 	var ends []uint64 // revision at the end of lock i
 	const n = MinRemembered + 1000
@@ -289,7 +288,7 @@ func TestForgetOverGenerations(t *testing.T) {
 	}
 }
 
-func TestTokensEndBelowTwoToThe53(t *testing.T) {
+func TestTokensStopAtMaxToken(t *testing.T) {
 	m := New(uint64(fence.MaxToken) - 1)
 	out := m.Apply(Batch{Commands: []Command{
 		&Acquire{Request: 1, Names: []string{"a"}, Mode: Exclusive, TTL: 1},
@@ -327,8 +326,8 @@ func BenchmarkAcquireRelease(b *testing.B) {
 	}
 }
 
-// BenchmarkWorkers is what the machine does for many workers that acquire a lock of
-// their own and release it: batches of 64 commands, by ids that nobody can foresee.
+// BenchmarkWorkers measures many workers that each acquire and release their own lock, in
+// batches of 64 commands with random request IDs.
 func BenchmarkWorkers(b *testing.B) {
 	for _, workers := range []int{64, 512} {
 		b.Run(fmt.Sprint(workers), func(b *testing.B) {
@@ -418,8 +417,7 @@ func BenchmarkSnapshot(b *testing.B) {
 	}
 }
 
-// BenchmarkHeld reports the memory that the machine keeps for a lease with one
-// lock.
+// BenchmarkHeld reports the machine's memory use per lease with one lock.
 func BenchmarkHeld(b *testing.B) {
 	const n = 100_000
 	var before, after runtime.MemStats
@@ -443,11 +441,11 @@ func BenchmarkHeld(b *testing.B) {
 	b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/n, "B/lease")
 }
 
-// TestCommandsOfABatchAreApart: decoding allocates commands in groups, and they
-// must not share anything.
-func TestCommandsOfABatchAreApart(t *testing.T) {
+// TestDecodedCommandsDoNotAlias checks that commands that are allocated in one chunk share no
+// memory.
+func TestDecodedCommandsDoNotAlias(t *testing.T) {
 	var want Batch
-	for i := range 3*together + 1 {
+	for i := range 3*allocChunk + 1 {
 		owner := []string{"o", "o", "p", ""}[i%4]
 		want.Commands = append(want.Commands,
 			&Acquire{Request: RequestID(i + 1), Names: []string{fmt.Sprint("a", i)}, Mode: Exclusive, TTL: 1, Owner: owner},
@@ -463,6 +461,6 @@ func TestCommandsOfABatchAreApart(t *testing.T) {
 		}
 	}
 	if !reflect.DeepEqual(got, want) {
-		t.Error("a name was written over another's")
+		t.Error("appending to one command's names overwrote another's")
 	}
 }

@@ -2,30 +2,28 @@ package machine
 
 import "slices"
 
-// A request would deadlock if it had to wait for its own actor: for a hold or a
-// waiter of the actor, or for an acquisition that itself waits for one, and so
-// on. At each of its locks a waiting acquisition is blocked by the holders and
-// by the waiters ahead; the search only follows the next waiter ahead, and from
-// the head of the queue the holders. The actor of a blocking acquisition may
-// itself wait with another acquisition. A hold without an actor assumes nothing
-// and ends the path; a waiter without one is really blocked, so the path goes
-// on through it.
+// A request would deadlock if it had to wait, directly or transitively, for a hold or waiter
+// of its own actor. At each of its locks, a waiter is blocked by the holders and by the
+// waiters ahead of it. The search follows only the next waiter ahead, and the holders from the
+// head of the queue. It also follows the other waits of each blocking acquisition's actor. A
+// hold without an actor ends the path, because nothing is known about its holder. A waiter
+// without an actor is known to be blocked, so the path continues through it.
 //
-// An actor is its principal's: nobody else can claim to be it, and so have others
-// refused.
+// Actors are scoped to their principal, so a caller cannot get another principal's requests
+// refused by using its actor name.
 //
-// Edges only disappear between requests (queues only shrink ahead of a waiter),
-// so looking when a request enters is enough.
+// Between requests, edges only disappear, because a queue only shrinks ahead of a waiter. It
+// is therefore enough to search when a request arrives.
 
-// maxSteps bounds how many of these relations one request's search looks at,
-// from either end: about a millisecond.
+// maxSteps limits the edges that one request's search visits from either end, which takes
+// about a millisecond.
 const maxSteps = 4096
 
-// circle returns the deadlock that a request would close, nil for none. known
-// is false when the bound was reached first. It searches from both ends in
-// turn, with more steps each time: the end with the smaller graph decides.
-func (m *Machine) circle(c *Acquire) (path []Link, known bool) {
-	if firstFrom(m.actors, m.actorFor(c), 0) == nil {
+// findCycle returns the deadlock cycle that a request would complete, or nil. known is false
+// if the step limit was reached first. It alternates between both ends with a growing step
+// budget, so the end with the smaller graph decides.
+func (m *Machine) findCycle(c *Acquire) (path []Link, known bool) {
+	if firstFrom(m.actors, m.requestActor(c), 0) == nil {
 		return nil, true // nothing waits for an actor without acquisitions
 	}
 	for steps := 64; ; steps *= 4 {
@@ -40,7 +38,7 @@ func (m *Machine) circle(c *Acquire) (path []Link, known bool) {
 	}
 }
 
-// actorKey is an actor's key in the table of actors; "" for no actor.
+// actorKey returns an actor's key in the actors table, or "" for no actor.
 func actorKey(principal, actor string) string {
 	if actor == "" || principal == "" {
 		return actor
@@ -56,29 +54,29 @@ func (m *state) actorOf(a *acquisition) string {
 	return actorKey(m.lease(a.lease).principal(), a.actor)
 }
 
-// actorFor returns the key of the actor for which a request is made.
-func (m *state) actorFor(c *Acquire) string {
+// requestActor returns the key of a request's actor.
+func (m *state) requestActor(c *Acquire) string {
 	if l := m.lease(c.Lease); l != nil {
 		return actorKey(l.principal(), c.Actor)
 	}
 	return actorKey(m.level.CallerOf(c).Principal, c.Actor)
 }
 
-// waiting is a step of a search: an acquisition that waits, with the lock and
-// the step that led to it.
-type waiting struct {
+// searchStep is a waiting acquisition that a search has reached, with the lock and the step
+// that led to it.
+type searchStep struct {
 	acq   *acquisition // nil for the request itself
-	by    string       // the lock; forward: where the step before waits; backward: where this one waits
-	from  int          // the step before; -1 for none
+	by    string       // // the lock that the previous step (forward) or this one (backward) waits for
+	from  int          // // index of the previous step; -1 for none
 	front *acquisition // backward: the acquisition in front of this one
 }
 
-// search is a walk along the waiting acquisitions.
+// search is a breadth-first traversal of the wait-for graph.
 type search struct {
 	m      *Machine
-	list   []waiting
-	seen   map[uint64]bool // places
-	actors map[string]bool // whose acquisitions were looked at
+	list   []searchStep
+	seen   map[uint64]bool // // visited acquisitions, by position
+	actors map[string]bool // // visited actors
 	left   int             // steps left
 }
 
@@ -86,9 +84,9 @@ func (m *Machine) newSearch(steps int) *search {
 	return &search{m: m, seen: make(map[uint64]bool), actors: make(map[string]bool), left: steps}
 }
 
-func (s *search) push(w waiting) {
-	if !s.seen[w.acq.place] {
-		s.seen[w.acq.place] = true
+func (s *search) push(w searchStep) {
+	if !s.seen[w.acq.position] {
+		s.seen[w.acq.position] = true
 		s.list = append(s.list, w)
 	}
 }
@@ -98,26 +96,27 @@ func (s *search) pushWaits(actor, name string, from int) {
 	if actor == "" || s.actors[actor] {
 		return
 	}
-	s.eachOf(actor, func(a *acquisition) bool {
+	s.visitActor(actor, func(a *acquisition) bool {
 		if a.token == 0 {
-			s.push(waiting{acq: a, by: name, from: from})
+			s.push(searchStep{acq: a, by: name, from: from})
 		}
 		return true
 	})
 }
 
-// forward searches ahead of the request for an acquisition of its actor.
+// forward searches what the request would wait for, looking for an acquisition of its own
+// actor.
 func (m *Machine) forward(c *Acquire, steps int) (path []Link, known bool) {
-	s, own := m.newSearch(steps), m.actorFor(c)
-	s.list = append(s.list, waiting{from: -1})
+	s, own := m.newSearch(steps), m.requestActor(c)
+	s.list = append(s.list, searchStep{from: -1})
 	for i := 0; i < len(s.list); i++ {
 		names, before := c.Names, ^uint64(0)
 		if a := s.list[i].acq; a != nil {
-			names, before = a.names(), a.place
+			names, before = a.names(), a.position
 		}
 		for _, name := range names {
 			var found *acquisition
-			s.m.inFront(name, before, func(y *acquisition) bool {
+			s.m.eachBlocker(name, before, func(y *acquisition) bool {
 				if s.left--; s.left < 0 {
 					return false
 				}
@@ -127,13 +126,13 @@ func (m *Machine) forward(c *Acquire, steps int) (path []Link, known bool) {
 					return false
 				}
 				if y.token == 0 {
-					s.push(waiting{acq: y, by: name, from: i})
+					s.push(searchStep{acq: y, by: name, from: i})
 				}
 				s.pushWaits(actor, name, i)
 				return s.left >= 0
 			})
 			if found != nil {
-				return s.ahead(c, i, name, found), true
+				return s.cyclePath(c, i, name, found), true
 			}
 			if s.left < 0 {
 				return nil, false
@@ -143,23 +142,23 @@ func (m *Machine) forward(c *Acquire, steps int) (path []Link, known bool) {
 	return nil, true
 }
 
-// crossed returns the deadlock that a hand-over would close, from the hold a to
-// the waiter w; nil for none. Those whom w passes then wait for it, so its actor
-// must not wait for one of them.
-func (m *Machine) crossed(a, w *acquisition) (path []Link, known bool) {
+// findHandOverCycle returns the deadlock cycle that a handover from hold a to waiter w would
+// complete, or nil. The waiters that w overtakes then wait for w, so its actor must not be
+// waiting for any of them.
+func (m *Machine) findHandOverCycle(a, w *acquisition) (path []Link, known bool) {
 	own := m.actorOf(w)
 	if own == "" {
 		return nil, true
 	}
 	s := m.newSearch(maxSteps)
-	s.seen[w.place] = true // it waits no more
+	s.seen[w.position] = true // // w stops waiting
 	s.pushWaits(own, "", -1)
 	for i := 0; i < len(s.list) && s.left >= 0; i++ {
 		x := s.list[i].acq
 		for _, name := range x.names() {
-			if x.place < w.place && slices.Contains(w.names(), name) {
+			if x.position < w.position && slices.Contains(w.names(), name) {
 				if from := s.list[i].from; from >= 0 {
-					path = s.ahead(&Acquire{}, from, s.list[i].by, x)
+					path = s.cyclePath(&Acquire{}, from, s.list[i].by, x)
 				} else {
 					path = []Link{{Actor: x.actor, Lease: x.lease}}
 				}
@@ -170,26 +169,26 @@ func (m *Machine) crossed(a, w *acquisition) (path []Link, known bool) {
 			look = func(y *acquisition) bool {
 				s.left--
 				switch {
-				case y == w: // out of this queue
-					m.inFront(name, w.place, look)
+				case y == w: // // w leaves this queue
+					m.eachBlocker(name, w.position, look)
 					return s.left >= 0
-				case y == a: // over
+				case y == a: // // a is released
 					return s.left >= 0
 				case y.token == 0:
-					s.push(waiting{acq: y, by: name, from: i})
+					s.push(searchStep{acq: y, by: name, from: i})
 				}
 				s.pushWaits(m.actorOf(y), name, i)
 				return s.left >= 0
 			}
-			m.inFront(name, x.place, look)
+			m.eachBlocker(name, x.position, look)
 		}
 	}
 	return nil, s.left >= 0
 }
 
-// inFront calls fn for the acquisitions directly in front of a waiter (by its
-// place) at a lock, until fn returns false.
-func (m *state) inFront(name string, before uint64, fn func(*acquisition) bool) {
+// eachBlocker calls fn for the acquisitions directly ahead of a queue position at a lock,
+// until fn returns false.
+func (m *state) eachBlocker(name string, before uint64, fn func(*acquisition) bool) {
 	if next := lastBefore(m.queues, name, before); next != nil {
 		fn(next)
 		return
@@ -197,9 +196,9 @@ func (m *state) inFront(name string, before uint64, fn func(*acquisition) bool) 
 	m.eachHolder(name, m.lock(name), fn)
 }
 
-// eachOf marks an actor as visited, and calls fn for its acquisitions until it
-// returns false or no steps are left.
-func (s *search) eachOf(actor string, fn func(*acquisition) bool) {
+// visitActor marks an actor as visited and calls fn for its acquisitions, until fn returns
+// false or the steps run out.
+func (s *search) visitActor(actor string, fn func(*acquisition) bool) {
 	s.actors[actor] = true
 	for a := range entries(s.m.actors, actor) {
 		if s.left--; s.left < 0 || !fn(a) {
@@ -208,17 +207,16 @@ func (s *search) eachOf(actor string, fn func(*acquisition) bool) {
 	}
 }
 
-// ahead returns the circle: from the request over the steps to i, to own.
-func (s *search) ahead(c *Acquire, i int, name string, own *acquisition) (path []Link) {
-	last := uint64(0) // place of the link before
+// cyclePath returns the cycle from the request, through the steps that lead to i, to own.
+func (s *search) cyclePath(c *Acquire, i int, name string, own *acquisition) (path []Link) {
+	last := uint64(0) // // position of the previous link
 	for ; i >= 0; i = s.list[i].from {
 		link := Link{Actor: c.Actor, Name: name, Lease: c.Lease}
 		before := ^uint64(0)
 		if a := s.list[i].acq; a != nil {
-			link.Actor, link.Lease, before = a.actor, a.lease, a.place
+			link.Actor, link.Lease, before = a.actor, a.lease, a.position
 		}
-		// What is in front of a waiter is also in front of everyone behind that
-		// waiter in the same queue.
+		// Whatever blocks a waiter also blocks the waiters behind it in the same queue.
 		if n := len(path); n > 0 && path[n-1].Name == name && last < before {
 			path = path[:n-1]
 		}
@@ -229,14 +227,14 @@ func (s *search) ahead(c *Acquire, i int, name string, own *acquisition) (path [
 	return append(path, Link{Actor: own.actor, Lease: own.lease})
 }
 
-// backward searches, behind the acquisitions of the request's actor, for a lock
-// of the request.
+// backward searches what waits for the acquisitions of the request's actor, looking for one of
+// the requested locks.
 func (m *Machine) backward(c *Acquire, steps int) (path []Link, known bool) {
-	s, own := m.newSearch(steps), m.actorFor(c)
+	s, own := m.newSearch(steps), m.requestActor(c)
 	var met *acquisition
 	var at string
-	// blocks adds the waiters directly behind an acquisition. It reports false
-	// when the search is over.
+	// blocks adds the waiters directly behind an acquisition. It returns false when the search
+	// is finished.
 	blocks := func(a *acquisition, from int) bool {
 		for _, name := range a.names() {
 			if s.left--; s.left < 0 {
@@ -246,15 +244,15 @@ func (m *Machine) backward(c *Acquire, steps int) (path []Link, known bool) {
 				met, at = a, name
 				return false
 			}
-			if w := m.behind(name, a); w != nil {
-				s.push(waiting{w, name, from, a})
+			if w := m.nextWaiter(name, a); w != nil {
+				s.push(searchStep{w, name, from, a})
 			}
 		}
 		return true
 	}
 	// all calls blocks for every acquisition of an actor.
 	all := func(actor string, from int) {
-		s.eachOf(actor, func(a *acquisition) bool { return blocks(a, from) })
+		s.visitActor(actor, func(a *acquisition) bool { return blocks(a, from) })
 	}
 	all(own, -1)
 	last := -1
@@ -285,10 +283,10 @@ func (m *Machine) backward(c *Acquire, steps int) (path []Link, known bool) {
 	return nil, true
 }
 
-// behind returns the waiter directly behind an acquisition at a lock, or nil.
-func (m *state) behind(name string, a *acquisition) *acquisition {
+// nextWaiter returns the waiter directly behind an acquisition at a lock, or nil.
+func (m *state) nextWaiter(name string, a *acquisition) *acquisition {
 	if a.token != 0 {
 		return firstFrom(m.queues, name, 0)
 	}
-	return firstFrom(m.queues, name, a.place+1)
+	return firstFrom(m.queues, name, a.position+1)
 }

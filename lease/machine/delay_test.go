@@ -2,9 +2,9 @@ package machine
 
 import "testing"
 
-// TestDelayedLockKnowsItsLastToken: a lock that exists only because of its
-// lock-delay still tells its last token.
-func TestDelayedLockKnowsItsLastToken(t *testing.T) {
+// TestDelayedLockKeepsLastToken checks that a lock that exists only because of a lock-delay
+// still reports its last token.
+func TestDelayedLockKeepsLastToken(t *testing.T) {
 	m := New(0)
 	m.Apply(Batch{Commands: []Command{
 		&Acquire{Request: 1, Names: []string{"a"}, Mode: Exclusive, TTL: 1, LockDelay: 5},
@@ -16,8 +16,8 @@ func TestDelayedLockKnowsItsLastToken(t *testing.T) {
 	}
 }
 
-// TestCountsWaitersOnce: an acquisition that waits for several locks counts as
-// one waiter.
+// TestCountsWaitersOnce checks that an acquisition that waits for several locks counts as one
+// waiter.
 func TestCountsWaitersOnce(t *testing.T) {
 	m := New(0)
 	m.Apply(Batch{Commands: []Command{
@@ -25,13 +25,13 @@ func TestCountsWaitersOnce(t *testing.T) {
 		&Acquire{Request: 2, Names: []string{"a", "b", "c"}, Mode: Exclusive, TTL: 1, Wait: true},
 	}})
 	if n := m.Counts().Waiters; n != 1 {
-		t.Fatalf("%d waiters, one acquisition waits", n)
+		t.Fatalf("%d waiters, want 1", n)
 	}
 }
 
-// TestALockThatComesBackKnowsItsLastToken: the token of a lost hold is known
-// even if the lock did not exist in between.
-func TestALockThatComesBackKnowsItsLastToken(t *testing.T) {
+// TestRecreatedLockKeepsLastToken checks that a lost hold's token is remembered even if the
+// lock was deleted in between.
+func TestRecreatedLockKeepsLastToken(t *testing.T) {
 	m := New(0)
 	m.Apply(Batch{Commands: []Command{
 		&Acquire{Request: 1, Names: []string{"a"}, Mode: Exclusive, TTL: 1},
@@ -43,8 +43,8 @@ func TestALockThatComesBackKnowsItsLastToken(t *testing.T) {
 	}
 }
 
-// TestARepeatedGrantLeaseMustMatch in its TTL and its owner.
-func TestARepeatedGrantLeaseMustMatch(t *testing.T) {
+// TestGrantLeaseRetryMustMatch checks that a retry must have the same TTL and owner.
+func TestGrantLeaseRetryMustMatch(t *testing.T) {
 	m := New(0)
 	for _, c := range []struct {
 		grant  GrantLease

@@ -1,14 +1,13 @@
 package machine
 
-// span is a run of sequence numbers under a lease that have ended. Most
-// requests end in order, so a lease has few spans, however many requests have
-// ended.
+// span is a run of ended sequence numbers under a lease. Most requests end in order, so a
+// lease has few spans no matter how many requests have ended.
 type span struct {
 	lease    LeaseID
 	from, to RequestID // inclusive
 }
 
-// maxSpans bounds the spans of one lease: a million bytes of its snapshot.
+// maxSpans limits the spans of one lease, to about a megabyte in a snapshot.
 const maxSpans = 1 << 16
 
 func lessSpan(a, b span) bool {
@@ -18,7 +17,7 @@ func lessSpan(a, b span) bool {
 	return a.from < b.from
 }
 
-// spanAt returns the last span of a lease that begins at or before an id.
+// spanAt returns the lease's last span that starts at or before req.
 func (m *state) spanAt(id LeaseID, req RequestID) (s span, ok bool) {
 	m.ended.Descend(span{lease: id, from: req}, func(found span) bool {
 		s, ok = found, found.lease == id
@@ -27,8 +26,8 @@ func (m *state) spanAt(id LeaseID, req RequestID) (s span, ok bool) {
 	return s, ok
 }
 
-// endedAt reports whether a sequence number has ended under a live session.
-func (m *state) endedAt(l *lease, req RequestID) bool {
+// sequenceEnded reports whether a sequence number has ended under a live explicit lease.
+func (m *state) sequenceEnded(l *lease, req RequestID) bool {
 	if req < l.session.lowest {
 		return true
 	}
@@ -43,8 +42,8 @@ func (m *state) spansOf(id LeaseID) func(yield func(span) bool) {
 	}
 }
 
-// addEnded notes that a sequence number has ended. It does nothing if that
-// needs another span and the lease has too many.
+// addEnded records that a sequence number has ended. It does nothing if that needs a new span
+// and the lease is at its limit.
 func (m *Machine) addEnded(l *lease, req RequestID) {
 	before, joinsBefore := m.spanAt(l.id, req)
 	if joinsBefore && req <= before.to {
@@ -55,7 +54,7 @@ func (m *Machine) addEnded(l *lease, req RequestID) {
 	joined := span{lease: l.id, from: req, to: req}
 	more := int32(1)
 	if joinsBefore {
-		joined.from = before.from // takes its place
+		joined.from = before.from // // replaces before
 		more--
 	}
 	if joinsAfter {
@@ -76,7 +75,7 @@ func (m *Machine) addEnded(l *lease, req RequestID) {
 	}
 }
 
-// raiseLowest moves the lowest open sequence number up.
+// raiseLowest advances the lowest open sequence number.
 func (m *Machine) raiseLowest(l *lease, lowest RequestID) *lease {
 	if lowest <= l.session.lowest {
 		return l
@@ -87,7 +86,7 @@ func (m *Machine) raiseLowest(l *lease, lowest RequestID) *lease {
 	return m.setSession(l, &seq)
 }
 
-// dropSpans drops a lease's spans below an id.
+// dropSpans drops a lease's spans below an ID.
 func (m *Machine) dropSpans(id LeaseID, seq *session, below RequestID) {
 	for seq.spans > 0 {
 		var first span
@@ -107,18 +106,17 @@ func (m *Machine) dropSpans(id LeaseID, seq *session, below RequestID) {
 	}
 }
 
-// hasEnded reports whether a request under a live session has ended.
+// hasEnded reports whether a request under a live explicit lease has ended.
 func (m *Machine) hasEnded(l *lease, req RequestID) bool {
 	if m.level.IsRandom(req) {
 		return m.memory.requestUnder(l.id, req) != nil
 	}
-	return m.endedAt(l, req)
+	return m.sequenceEnded(l, req)
 }
 
-// canEnd reports whether the end of a request that does not exist yet can be
-// remembered.
-func (m *Machine) canEnd(l *lease, req RequestID) bool {
-	if m.level.IsRandom(req) || req >= AnonymousRequest || !m.level.spansFull(l.session) || m.endedAt(l, req) {
+// canRecordEnd reports whether the machine has capacity to record the end of a new request.
+func (m *Machine) canRecordEnd(l *lease, req RequestID) bool {
+	if m.level.IsRandom(req) || req >= AnonymousRequest || !m.level.spansFull(l.session) || m.sequenceEnded(l, req) {
 		return true
 	}
 	before, ok := m.spanAt(l.id, req)
@@ -126,15 +124,14 @@ func (m *Machine) canEnd(l *lease, req RequestID) bool {
 	return after || ok && before.to+1 == req
 }
 
-// endedUnder marks a request as ended under a live lease, so that a late
-// duplicate is refused.
-func (m *Machine) endedUnder(l *lease, req RequestID) {
+// markEnded marks a request under a live lease as ended, so that a late duplicate is rejected.
+func (m *Machine) markEnded(l *lease, req RequestID) {
 	switch {
-	case l.own() || req == 0 || req >= AnonymousRequest:
+	case l.implicit() || req == 0 || req >= AnonymousRequest:
 	case m.level.IsRandom(req):
 		if m.memory.requestUnder(l.id, req) == nil {
 			who := m.handleOf(parties{principal: m.level.principalOfRandom(l)})
-			m.remember(&past{revision: m.revision, lease: l.id, request: req, cause: EndReleased, parties: who, at: m.stamp})
+			m.remember(&tombstone{revision: m.revision, lease: l.id, request: req, cause: EndReleased, parties: who, at: m.stamp})
 		}
 	case req >= l.session.lowest:
 		m.addEnded(l, req)

@@ -8,21 +8,20 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// HistoryGap is how much a new history raises a counter of which nobody knows how far
-// the old history has come: at 100,000 grants a second that needs five years to reach
-// it, and some 500 restores fit below fence.MaxToken.
+// HistoryGap is how much a new history raises a counter whose final value in the old history
+// is unknown. At 100,000 grants per second, the old history would need five years to close the
+// gap, and about 500 restores fit below fence.MaxToken.
 const HistoryGap = 1 << 44
 
-// ErrTokensExhausted says that there is no room for the tokens of another
-// history.
+// ErrTokensExhausted means that too few tokens remain for another history.
 var ErrTokensExhausted = fmt.Errorf("the tokens of a new history would exceed %d", fence.MaxToken)
 
-// NewHistory starts a new history from the state of a backup: the history that
-// was backed up may have gone on. All leases end. Tokens, lease ids, revisions
-// and the clocks of declared locks go on above above, which is above anything that
-// the old history can have given out; a counter that has come further is raised by
-// HistoryGap. It returns the token that all new ones are above. Only the owning goroutine
-// may call it. Errors: ErrTokensExhausted, with nothing changed.
+// NewHistory starts a new history from a backup, whose own history may have continued after
+// the backup was taken. It ends all leases. Tokens, lease IDs, revisions and the clocks of
+// declared locks continue from above, which must exceed anything that the old history could
+// have issued. A counter that has already reached above is raised by HistoryGap instead.
+// NewHistory returns a token that all new tokens exceed, or ErrTokensExhausted without
+// changing anything. Only the owning goroutine may call it.
 func (m *Machine) NewHistory(above fence.Token, stamp int64) (fence.Token, error) {
 	raised := func(counter uint64) uint64 {
 		if counter < uint64(above) {
@@ -49,8 +48,8 @@ func (m *Machine) NewHistory(above fence.Token, stamp int64) (fence.Token, error
 	return fence.Token(minted), nil
 }
 
-// KeepDelays adds the lock-delays of a later state of the old history, and those that the
-// end of its holds would begin. Only the owning goroutine may call it, after NewHistory.
+// KeepDelays adds the lock-delays from a later state of the old history, including those that
+// losing its holds would start. Only the owning goroutine may call it, after NewHistory.
 func (m *Machine) KeepDelays(later *View) {
 	keep := func(name string, d Duration) {
 		if k := m.lock(name); k == nil || !slices.ContainsFunc(m.delaysOf(name, k, MaxListed), func(had Delay) bool { return had.Duration >= d }) {

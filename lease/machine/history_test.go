@@ -9,8 +9,8 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// TestNewHistory: a cluster that begins from a backup uses no token, id or
-// revision that the old history may have given out after the backup.
+// TestNewHistory checks that a restored cluster reuses no token, ID or revision that the old
+// history may have issued after the backup.
 func TestNewHistory(t *testing.T) {
 	m := New(0)
 	m.Apply(Batch{Commands: []Command{
@@ -23,7 +23,7 @@ func TestNewHistory(t *testing.T) {
 	}})
 	before := snapshotOf(t, m)
 	if _, err := m.NewHistory(fence.MaxToken, 7); !errors.Is(err, ErrTokensExhausted) || !bytes.Equal(snapshotOf(t, m), before) {
-		t.Fatalf("without room for tokens: %v, or something was changed", err)
+		t.Fatalf("with tokens exhausted: got %v, or the state changed", err)
 	}
 	revision, ids := m.Revision(), m.leaseIDs
 	above, err := m.NewHistory(1, 7)
@@ -53,8 +53,8 @@ func TestNewHistory(t *testing.T) {
 	}
 }
 
-// TestKeepDelays: a new history delays the locks that the old one delayed since the backup,
-// or would have, each once.
+// TestKeepDelays checks that a new history delays, once each, the locks that the old one has
+// delayed or would have delayed since the backup.
 func TestKeepDelays(t *testing.T) {
 	acquire := func(request RequestID, name string, delay Duration) *Acquire {
 		return &Acquire{Request: request, Names: []string{name}, Mode: Exclusive, TTL: 1, LockDelay: delay}

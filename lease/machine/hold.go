@@ -6,14 +6,14 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// note has what few holds have, by token in a table of its own: the records of
-// all others stay small. It is replaced, never changed.
+// note holds the fields that few holds need. Notes have their own table, keyed by token, to
+// keep all other records small. A note is replaced, never modified.
 type note struct {
-	lease    LeaseID     // whose hold it is
+	lease    LeaseID     // // the hold's lease
 	recall   *Recalled   // nil for none
-	revision uint64      // of metadata; 0 while it is that of the grant
-	replaced uint64      // the revision before it, by which a repeat of the change is known
-	metadata []Meta      // once it was changed
+	revision uint64      // // metadata revision; 0 for the grant's metadata
+	replaced uint64      // // previous revision, used to recognize a retry
+	metadata []Meta      // // set once revision is not 0
 	handedBy fence.Token // the hold that was handed over to this one
 }
 
@@ -22,7 +22,7 @@ func (m *state) note(token fence.Token) note {
 	return n
 }
 
-// metadataOf returns the present metadata of a hold.
+// metadataOf returns a hold's current metadata.
 func (n *note) metadataOf(a *acquisition) []Meta {
 	if n.revision != 0 {
 		return n.metadata
@@ -33,11 +33,11 @@ func (n *note) metadataOf(a *acquisition) []Meta {
 func (m *Machine) setMetadata(c *SetMetadata) Result {
 	which := &Release{Lease: c.Lease, Name: c.Name, Token: c.Token}
 	a, l := m.findHoldAndLease(which)
-	if l != nil && m.foreign(l) { // Force ends what others have, and never changes it
+	if l != nil && m.foreign(l) { // // Force allows ending other principals' holds, never modifying them
 		return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: c.Name, Token: c.Token})
 	}
 	if a == nil {
-		gone := m.released(which, l)
+		gone := m.releaseEnded(which, l)
 		if gone.Refusal == nil {
 			gone.Refusal = m.notHeld(which, &Ended{Cause: EndReleased})
 		}
@@ -45,13 +45,13 @@ func (m *Machine) setMetadata(c *SetMetadata) Result {
 	}
 	n := m.note(a.token)
 	switch {
-	case n.revision != 0 && n.replaced == c.Replaces && slices.Equal(n.metadata, c.Metadata): // a repeat
+	case n.revision != 0 && n.replaced == c.Replaces && slices.Equal(n.metadata, c.Metadata): // // a retry
 		return Result{Revision: n.revision}
 	case n.revision != c.Replaces:
 		return refuse(Refusal{Reason: ReasonRevisionDisagrees, Lease: l.id, Name: a.names()[0], Token: a.token, Clock: n.revision, AskedClock: c.Replaces})
 	}
-	// Also when nothing changes: or an older call that names the same revision, and
-	// arrives late, would undo this one.
+	// Advance the revision even if the metadata is unchanged. Otherwise a delayed older call
+	// that replaces the same revision would undo this one.
 	n.lease, n.metadata, n.replaced = l.id, c.Metadata, n.revision
 	m.emitAcquisition(EventChanged, l, a).ByPrincipal = m.by.Principal
 	n.revision = m.revision
@@ -63,18 +63,18 @@ func (m *Machine) recall(c *Recall) Result {
 	if c.Within < 0 {
 		return invalid("within", 0)
 	}
-	list := m.heldBy(c.Name, c.Token)
+	list := m.matchingHolds(c.Name, c.Token)
 	if len(list) == 0 {
 		return m.noneHeld(c.Name, c.Token)
 	}
-	if r := m.mayBreak(list, c.Name); r != nil {
+	if r := m.checkBreak(list, c.Name); r != nil {
 		return Result{Refusal: r}
 	}
 	for _, a := range list {
-		m.broke = m.broke || m.anothers(m.lease(a.lease)) // for the audit: it ends, one way or another
+		m.broke = m.broke || m.createdByOther(m.lease(a.lease)) // // for the audit log: the hold will end either way
 		n := m.note(a.token)
 		r := &Recalled{ID: m.revision + 1, Within: c.Within, By: c.By, ByPrincipal: m.by.Principal, Reason: c.Reason, To: c.To}
-		if n.recall != nil { // its time only becomes shorter, so that an old mark still holds
+		if n.recall != nil { // // the time only shrinks, so an existing mark stays valid
 			r.Within, r.Left = min(r.Within, n.recall.Within), n.recall.Left
 		}
 		n.lease, n.recall = a.lease, r
@@ -91,40 +91,40 @@ func (m *Machine) endRecall(c *EndRecall, term uint64) Result {
 	if c.Term != term || a == nil || n.recall == nil || n.recall.ID != c.Recall {
 		return Result{}
 	}
-	m.ending, m.by = n.recall, &Caller{Principal: n.recall.ByPrincipal} // who recalled it ends it
+	m.enforcedRecall, m.by = n.recall, &Caller{Principal: n.recall.ByPrincipal} // // attribute the end to the recaller
 	m.breakHolds([]*acquisition{a}, EndRecalled, n.recall.By)
 	return Result{}
 }
 
-// EachRecall calls fn for every recalled hold, with its lease, whether that was
-// made with the hold, and its TTL, until fn returns false.
+// EachRecall calls fn for every recalled hold, until fn returns false. It passes the hold's
+// lease, whether that lease is implicit, and its TTL.
 func (m *state) EachRecall(fn func(id LeaseID, own bool, ttl Duration, token fence.Token, r *Recalled) bool) {
 	m.notes.Scan(func(token fence.Token, n note) bool {
 		if n.recall == nil {
 			return true
 		}
 		l := m.lease(n.lease)
-		return fn(l.id, l.own(), l.ttl(), token, n.recall)
+		return fn(l.id, l.implicit(), l.ttl(), token, n.recall)
 	})
 }
 
-// WaitersFor returns the requests of a lease that wait for a lock of the hold with
-// a token, in order of arrival.
+// WaitersFor returns the requests of lease id that wait for a lock of the hold that c names,
+// in order of arrival.
 func (m *Machine) WaitersFor(c *Release, id LeaseID) (list []RequestID) {
 	a, l := m.findHold(c), m.lease(id)
 	if a == nil || l == nil {
 		return nil
 	}
-	for _, w := range m.ofLease(l) {
-		if w.token == 0 && w.wants(a) {
+	for _, w := range m.acquisitionsOf(l) {
+		if w.token == 0 && w.overlaps(a) {
 			list = append(list, w.request)
 		}
 	}
 	return list
 }
 
-// wants reports whether two acquisitions have a lock in common.
-func (a *acquisition) wants(b *acquisition) bool {
+// overlaps reports whether two acquisitions have a lock in common.
+func (a *acquisition) overlaps(b *acquisition) bool {
 	return slices.ContainsFunc(a.names(), func(name string) bool { return slices.Contains(b.names(), name) })
 }
 
@@ -134,10 +134,10 @@ func (m *Machine) handOver(c *HandOver) Result {
 	}
 	a := m.findHold(&c.Release)
 	if a == nil || c.Request != 0 && c.Lease == 0 {
-		return m.release(&c.Release) // the repeat of one that was done, or a refusal
+		return m.release(&c.Release) // // a retry of a completed handover, or a refusal
 	}
 	l := m.lease(a.lease)
-	if m.foreign(l) || m.anothers(l) { // that would break the hold: a lock-delay may follow
+	if m.foreign(l) || m.createdByOther(l) { // // this would break the hold, which may start a lock-delay
 		return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: c.Name, Token: c.Token})
 	}
 	if m.minted >= maxTokens {
@@ -146,16 +146,16 @@ func (m *Machine) handOver(c *HandOver) Result {
 	refusal := &Refusal{Reason: ReasonNotWaiting, Lease: c.To, Name: a.names()[0], Token: a.token}
 	for _, req := range c.Waiters {
 		w := m.acquisition(c.To, req)
-		if w == nil || w.token != 0 || !w.wants(a) {
+		if w == nil || w.token != 0 || !w.overlaps(a) {
 			continue
 		}
-		r := m.unfit(a, w)
+		r := m.checkHandOver(a, w)
 		if r == nil {
 			m.end(l, a, c.Lease == 0)
-			m.grantNext(w)
+			m.grantWaiter(w)
 			m.events[len(m.events)-1].HandedBy = a.token
 			m.notes.Set(fence.Token(m.minted), note{lease: w.lease, handedBy: a.token})
-			m.dirty = append(m.dirty, w.names()...) // those behind it, where it was first
+			m.dirty = append(m.dirty, w.names()...) // // queues that w headed may advance
 			m.settle()
 			return Result{}
 		}
@@ -166,9 +166,8 @@ func (m *Machine) handOver(c *HandOver) Result {
 	return Result{Refusal: refusal}
 }
 
-// unfit says why a waiter cannot be granted in the place of a hold; nil when it
-// can.
-func (m *Machine) unfit(a, w *acquisition) *Refusal {
+// checkHandOver returns why waiter w cannot be granted in place of hold a, or nil if it can.
+func (m *Machine) checkHandOver(a, w *acquisition) *Refusal {
 	var held []string
 	for _, name := range w.names() {
 		k := m.lock(name)
@@ -183,26 +182,26 @@ func (m *Machine) unfit(a, w *acquisition) *Refusal {
 		}
 	}
 	if held != nil {
-		r := &Refusal{Reason: ReasonLockHeld, Name: held[0], Lease: w.lease, Explain: m.obstacles(held, w.mode, w.limit, w.permits, w.place)}
-		r.Current, _ = m.live(r.Name)
+		r := &Refusal{Reason: ReasonLockHeld, Name: held[0], Lease: w.lease, Explain: m.obstacles(held, w.mode, w.limit, w.permits, w.position)}
+		r.Current, _ = m.liveTokens(r.Name)
 		return r
 	}
-	switch circle, known := m.crossed(a, w); {
-	case circle != nil:
-		return &Refusal{Reason: ReasonDeadlock, Name: circle[0].Name, Lease: w.lease, Circle: circle}
+	switch cycle, known := m.findHandOverCycle(a, w); {
+	case cycle != nil:
+		return &Refusal{Reason: ReasonDeadlock, Name: cycle[0].Name, Lease: w.lease, Circle: cycle}
 	case !known:
 		return &Refusal{Reason: ReasonDeadlockUnknown, Name: a.names()[0], Lease: w.lease}
 	}
 	return nil
 }
 
-// without is the lock as it will be when a hold on it has ended.
+// without returns the lock as it will be after hold a has ended.
 func (k *lock) without(a *acquisition) *lock {
 	left := *k
 	left.sole = nil
 	left.holders--
 	if a.mode == Shared {
-		left.share(-1, k.limit, -a.more())
+		left.addShared(-1, k.limit, -a.extraPermits())
 	}
 	return &left
 }

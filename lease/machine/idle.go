@@ -1,11 +1,11 @@
 package machine
 
-// Idle returns the result of a command that would change nothing, because its caller
-// has nothing of what it names and may not end it either. It reports false for all other
-// commands, and for some that would change nothing.
+// Idle returns the result of a command that would be a no-op because its caller neither owns
+// nor may end what it names. It returns false for all other commands, including some other
+// no-ops.
 //
-// Abandon notes an unknown request, so that a late acquisition is refused. With
-// cannotAcquire that is refused anyway, and Abandon changes nothing.
+// Abandon records an unknown request so that a late acquisition is rejected. With
+// cannotAcquire the acquisition is rejected anyway, so Abandon counts as a no-op.
 //
 // Only the owning goroutine may call it. It changes no state.
 func (m *Machine) Idle(cmd Command, cannotAcquire bool) (r Result, idle bool) {
@@ -41,7 +41,7 @@ func (m *Machine) Idle(cmd Command, cannotAcquire bool) (r Result, idle bool) {
 			return m.setMetadata(c), true
 		}
 	case *Recall:
-		if list := m.heldBy(c.Name, c.Token); len(list) == 0 || m.mayBreak(list, c.Name) != nil {
+		if list := m.matchingHolds(c.Name, c.Token); len(list) == 0 || m.checkBreak(list, c.Name) != nil {
 			return m.recall(c), true
 		}
 	}
@@ -60,7 +60,7 @@ func (m *Machine) idleAbandon(id LeaseID, requests []RequestID, endLease, cannot
 		return Result{}, false
 	}
 	for _, req := range requests {
-		if _, live := m.made(m.by.Principal, req); live || !cannotAcquire && m.memory.request(m.by.Principal, req) == nil {
+		if _, live := m.leaseForRequest(m.by.Principal, req); live || !cannotAcquire && m.memory.request(m.by.Principal, req) == nil {
 			return Result{}, false
 		}
 	}

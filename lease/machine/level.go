@@ -19,14 +19,14 @@ type Level uint32
 // The levels, and what each one added.
 const (
 	FirstLevel      Level = 1
-	levelBounds     Level = 2 // AbandonAll, EndWait, Release.Request, random request ids; bounds on spans and searches
+	levelBounds     Level = 2 // AbandonAll, EndWait, Release.Request, random request IDs; limits on spans and searches
 	levelMarks      Level = 3 // Mark and Clear
 	levelCreated    Level = 4 // Lock.Created; clock 0 releases nothing
-	levelPrincipals Level = 5 // a lease belongs to the principal that made it
-	LevelRecalls    Level = 6 // Recall, EndRecall, HandOver, SetMetadata, permits; a bound on remembered names
+	levelPrincipals Level = 5 // // a lease belongs to the principal that created it
+	LevelRecalls    Level = 6 // Recall, EndRecall, HandOver, SetMetadata, permits; a limit on remembered names
 	levelApart      Level = 7 // Caller.Apart
 	levelGrace      Level = 8 // Grace; the longest TTL is recorded
-	levelFairMemory Level = 9 // a busy principal does not displace what others have ended
+	levelFairMemory Level = 9 // // a busy principal does not evict other principals' tombstones
 
 	NewestLevel Level = 9
 )
@@ -57,11 +57,11 @@ func (l Level) Supports(c Command) bool {
 	return true
 }
 
-// unsupported refuses a command that the level does not support.
+// unsupported rejects a command that the level does not support.
 func unsupported(c Command) Result {
 	switch c := c.(type) {
 	case *Acquire:
-		return invalid(cmp.Or(c.invalid(), "level"), c.Lease)
+		return invalid(cmp.Or(c.invalidField(), "level"), c.Lease)
 	case *Release:
 		return invalid("request_id", c.Lease)
 	}
@@ -92,15 +92,15 @@ func (l Level) laterTables() (list []snapshotTable) {
 	return list
 }
 
-// Level 2. At level 1 all request ids under a lease are sequence numbers, and a
-// window bounds them instead of a limit on spans. Deadlock searches have no
-// bound, fewer losses are recorded, and a repeat may differ in Declared.
+// Level 2. At level 1, all request IDs under a lease are sequence numbers, limited by a window
+// instead of a span count. Deadlock searches are unlimited, fewer losses are recorded, and a
+// retry may differ in Declared.
 
 // maxOutstanding is the size of the window above a lease's lowest open request.
 const maxOutstanding = 1 << 16
 
-// IsRandom reports whether a request under a lease has a random id instead of a
-// sequence number.
+// IsRandom reports whether a request under a lease has a random ID instead of a sequence
+// number.
 func (l Level) IsRandom(req RequestID) bool {
 	return req >= RandomRequest && req < AnonymousRequest && l >= levelBounds
 }
@@ -120,7 +120,7 @@ func (l Level) declared(c *Acquire) bool { return c.Declared && l >= levelBounds
 
 // releaseByTokenIsLoss reports whether the client of a lease is notified when
 // its hold is released by token alone.
-func (l Level) releaseByTokenIsLoss(of *lease) bool { return of.own() || l >= levelBounds }
+func (l Level) releaseByTokenIsLoss(of *lease) bool { return of.implicit() || l >= levelBounds }
 
 // countDropped counts a loss that no longer fits into the session's list.
 func (l Level) countDropped(s *session, token fence.Token) {
@@ -136,9 +136,8 @@ const (
 	snapshotLeveled = 3 // the level follows
 )
 
-// ErrLevel says that a snapshot is of a machine at a level that this build does
-// not know.
-var ErrLevel = fmt.Errorf("a level above %d, the highest that this build knows: %w", NewestLevel, ErrUnknownCommand)
+// ErrLevel means that a snapshot uses a level that this build does not support.
+var ErrLevel = fmt.Errorf("this build supports levels only up to %d: %w", NewestLevel, ErrUnknownCommand)
 
 func (l Level) encodeVersion(e *encoder) {
 	if l < levelBounds {
@@ -161,15 +160,15 @@ func readVersion(r *reader) (Level, error) {
 	switch {
 	case r.err != nil:
 	case level > uint64(NewestLevel):
-		return 0, fmt.Errorf("a snapshot at level %d: %w", level, ErrLevel)
+		return 0, fmt.Errorf("snapshot at level %d: %w", level, ErrLevel)
 	case level < uint64(levelBounds):
-		return 0, fmt.Errorf("a snapshot at level %d: %w", level, ErrCorrupt)
+		return 0, fmt.Errorf("snapshot at level %d: %w", level, ErrCorrupt)
 	}
 	return Level(level), nil
 }
 
-// hasInlineSpans reports whether a lease's record lists its ended requests, one by
-// one. Later levels have a table of spans.
+// hasInlineSpans reports whether a lease's record lists its ended requests individually. Later
+// levels use a table of spans.
 func (l Level) hasInlineSpans(s *session) bool { return l < levelBounds && s.spans > 0 }
 
 func (m *state) encodeInlineSpans(e *encoder, id LeaseID) {
@@ -256,7 +255,7 @@ func (l Level) decodeCreated(d *decoder, t *traits) {
 	}
 }
 
-// Level 5. Below it callers are ignored, and anybody may use any lease.
+// Level 5. Below it callers are ignored, and any client may use any lease.
 
 // HasPrincipals reports whether leases belong to principals.
 func (l Level) HasPrincipals() bool { return l >= levelPrincipals }
@@ -289,7 +288,7 @@ func (l Level) decodePrincipal(d *decoder) string {
 
 // Level 6. Below it the names in a generation are not counted, so it never ends early.
 
-func (l Level) nameBytes(p *past) uint64 {
+func (l Level) nameBytes(p *tombstone) uint64 {
 	if l < LevelRecalls {
 		return 0
 	}
@@ -318,10 +317,10 @@ func (l Level) detectsIdle() bool { return l >= levelApart }
 
 func (l Level) recordsTTLs() bool { return l >= levelGrace }
 
-// Level 9. Below it a generation is dropped with all its pasts, and a request with
-// a random id is remembered without its principal.
+// Level 9. Below it a generation is dropped with all its tombstones, and a request with a
+// random ID is remembered without its principal.
 
-func (l Level) carriesPasts() bool { return l >= levelFairMemory }
+func (l Level) carriesTombstones() bool { return l >= levelFairMemory }
 
 func (l Level) principalOfRandom(of *lease) string {
 	if l < levelFairMemory {
@@ -330,9 +329,9 @@ func (l Level) principalOfRandom(of *lease) string {
 	return of.principal()
 }
 
-// maySkip reports whether a snapshot's pasts may have a gap between two numbers.
-// From level 6 on a generation may end early. From level 9 on it may forget its
-// first pasts before the previous generation is forgotten.
+// maySkip reports whether the tombstone numbers in a snapshot may jump between from and to.
+// From level 6, a generation may end early. From level 9, its first tombstones may be
+// forgotten before the previous generation is.
 func (l Level) maySkip(from, to uint64) bool {
 	return to > from && (l >= LevelRecalls && to%MinRemembered == 0 || l >= levelFairMemory && to/MinRemembered != from/MinRemembered)
 }

@@ -12,19 +12,19 @@ import (
 	"testing"
 )
 
-// TestTheFirstLevelIsWhatItWas: at the first level this build does the same as
-// the build before it, to the byte, as both may be members of one cluster. That
-// build wrote testdata/level1.gz: 300 sequences of random commands, each
-// command with the checksum of the snapshot after it.
-func TestTheFirstLevelIsWhatItWas(t *testing.T) {
+// TestFirstLevelMatchesRecording checks that level 1 behaves byte for byte like the build that
+// supports only that level, because both may run in one cluster. That build wrote
+// testdata/level1.gz, which has 300 sequences of random commands with the snapshot checksum
+// after each command.
+func TestFirstLevelMatchesRecording(t *testing.T) {
 	if sequences, steps := replay(t, "testdata/level1.gz"); sequences != 300 || steps < 10_000 {
 		t.Errorf("%d sequences of %d steps", sequences, steps)
 	}
 }
 
-// TestEveryLevelKeepsItsBytes: testdata/levels.gz has 15 such sequences for each of
-// the levels 1 to 9. Never record it again: released levels must not change.
-func TestEveryLevelKeepsItsBytes(t *testing.T) {
+// TestEveryLevelMatchesRecording checks that levels 1 to 9 match testdata/levels.gz, which has
+// 15 such sequences per level. Never regenerate it: released levels must not change.
+func TestEveryLevelMatchesRecording(t *testing.T) {
 	if sequences, steps := replay(t, "testdata/levels.gz"); sequences != 135 || steps != 135*50 {
 		t.Errorf("%d sequences of %d steps", sequences, steps)
 	}
@@ -66,15 +66,16 @@ func replay(t *testing.T, path string) (sequences, steps int) {
 			t.Fatal(err)
 		}
 		if got := fmt.Sprintf("%016x", sum.Sum64()); got != want {
-			t.Fatalf("sequence %d: after %T%+v: %+v: another state", sequences, batch.Commands[0], batch.Commands[0], out.Results[0])
+			t.Fatalf("sequence %d: after %T%+v: %+v: the snapshot differs", sequences, batch.Commands[0], batch.Commands[0], out.Results[0])
 		}
 		steps++
 	}
 	return sequences, steps
 }
 
-// TestTheLevelIsKept: a snapshot keeps the level, and Raise never lowers it.
-func TestTheLevelIsKept(t *testing.T) {
+// TestSnapshotKeepsLevel checks that a snapshot preserves the level, and that Raise never
+// lowers it.
+func TestSnapshotKeepsLevel(t *testing.T) {
 	for level := FirstLevel; level <= NewestLevel; level++ {
 		m := restored(t, snapshotOf(t, NewAt(7, level)))
 		if m.Level() != level {
@@ -84,13 +85,13 @@ func TestTheLevelIsKept(t *testing.T) {
 	m := NewAt(0, NewestLevel)
 	m.Raise(FirstLevel)
 	if m.Level() != NewestLevel {
-		t.Errorf("the level sank to %d", m.Level())
+		t.Errorf("Raise lowered the level to %d", m.Level())
 	}
 }
 
-// TestCreationIsKept: from level 4 on a declared lock knows when it was
-// declared, also after a snapshot. Below it none does, before and after.
-func TestCreationIsKept(t *testing.T) {
+// TestDeclaredLockRecordsCreation checks that from level 4, a declared lock records its
+// creation revision, also across snapshots. Locks declared below level 4 never have one.
+func TestDeclaredLockRecordsCreation(t *testing.T) {
 	created := func(m *Machine, name string) uint64 {
 		t.Helper()
 		k, ok := m.Lock(name)
@@ -116,6 +117,6 @@ func TestCreationIsKept(t *testing.T) {
 	}
 	m.Apply(Batch{Term: 1, Stamp: 1, Commands: []Command{&Undeclare{Name: "m"}, &Declare{Name: "m"}}})
 	if created(m, "m") <= created(m, "b") {
-		t.Error("a lock that was declared again is as old as before")
+		t.Error("a redeclared lock kept its old creation revision")
 	}
 }

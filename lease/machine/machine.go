@@ -9,9 +9,9 @@
 //
 //	DecodeBatch -> Batch -> Machine.Apply -> Outcome{Results, Events}
 //
-// A Machine belongs to one goroutine. Copy gives another goroutine a View in
-// constant time: the tables are copy-on-write, and a record is replaced, never
-// changed, once a view may have it.
+// A Machine belongs to one goroutine. Copy gives another goroutine a View in constant time:
+// the tables are copy-on-write, and a record that a view may share is replaced, never
+// modified.
 //
 // The machine trusts the Caller of a command, and checks only what its own tables
 // depend on: authentication and size limits are the server's job. Like package
@@ -28,148 +28,146 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// Machine is the replicated state. Apply is its only way to change.
+// Machine is the replicated state. It changes only through Apply.
 type Machine struct {
 	state
 
-	// For look-ups only, so not ordered and not in a View.
-	tokens   map[fence.Token]*acquisition // granted ones under leases of clients
-	own      tokenSet                     // of those with a lease of their own, which hold finds by lease or lock
-	requests map[RequestID]LeaseID        // live leases by the request that made them
-	sameIDs  map[requestOf]LeaseID        // those whose id is another's in requests; nil while there are none
-	shares   map[string]*share            // of the principals that have something
-	latest   *share                       // the share used last, which stays in shares even when empty; may be nil
-	terms    lately[leaseTerms]
-	parties  lately[parties]
+	// Lookup tables, which are unordered and not part of a View.
+	tokens    map[fence.Token]*acquisition // // holds under explicit leases
+	implicit  tokenSet                     // // holds with implicit leases, which hold finds by lease or lock
+	requests  map[RequestID]LeaseID        // // live leases, by the request that created them
+	sameIDs   map[requestKey]LeaseID       // // leases whose request ID collides with one in requests; usually nil
+	usage     map[string]*usage            // // by principal, for those with leases or waiters
+	lastUsage *usage                       // // the last entry used, which stays in usage even when empty; may be nil
+	terms     handleCache[leaseTerms]
+	parties   handleCache[parties]
 
-	// Arrays from which events and results take their parts, to save allocations.
+	// Backing arrays for events and results, to save allocations.
 	lockArray []HeldLock
 	holdArray []Hold
 
-	// Of the batch being applied.
-	stamp  int64
-	by     *Caller   // of the command being applied; never nil
-	broke  bool      // it has ended what another principal had
-	ending *Recalled // the recall that it ends
-	events []Event
-	dirty  []string // locks to settle once the command is done
+	// State of the batch being applied.
+	stamp          int64
+	by             *Caller   // // the current command's caller; never nil
+	broke          bool      // // the command ended another principal's lease, hold or wait
+	enforcedRecall *Recalled // // the recall that the command enforces
+	events         []Event
+	dirty          []string // locks to settle once the command is done
 }
 
-// View is a Machine as it was when Copy made it: any goroutine may list and
-// snapshot it while the Machine goes on.
+// View is a point-in-time copy of a Machine. Any goroutine may read or snapshot it while the
+// Machine continues to change.
 type View struct{ state }
 
-// state is the part of a Machine that can be read, with the methods for that.
-// The tables are copy-on-write. Keys stand beside the pointers to records, so
-// that a search touches no record on its way. What most leases and locks have
-// exactly once is in their record: an own lease's acquisition, a lock's sole
-// holder.
+// state is the readable part of a Machine. Its tables are copy-on-write. Keys are stored next
+// to the record pointers, so a search does not dereference records. The common one-to-one
+// relations are stored inline: an implicit lease's acquisition, and a lock's sole holder.
 type state struct {
-	level    Level
-	minted   uint64 // highest token minted
-	leaseIDs uint64 // highest lease id minted
-	revision uint64 // of the last event
-	places   uint64 // highest place in a queue given out
+	level        Level
+	minted       uint64 // highest token minted
+	leaseIDs     uint64 // // highest lease ID minted
+	revision     uint64 // // revision of the last event
+	lastPosition uint64 // // highest queue position assigned
 
-	waits  int // acquisitions that wait
-	grants int // acquisitions that are granted
-	holds  int // locks held, each counted once for each holder
+	waits  int // // waiting acquisitions
+	grants int // // granted acquisitions
+	holds  int // // (lock, holder) pairs
 
 	leases  *btree.Map[LeaseID, *lease]
-	acqs    *btree.BTreeG[under]          // under leases of clients, by lease, request
+	acqs    *btree.BTreeG[leaseEntry]     // // acquisitions under explicit leases, by lease and request
 	locks   *btree.Map[string, *lock]     // by name
-	holders *btree.BTreeG[place]          // of locks with several holders, by lock name, token
-	queues  *btree.BTreeG[place]          // by lock name, place
-	actors  *btree.BTreeG[place]          // acquisitions by actor, place
-	ended   *btree.BTreeG[span]           // sequence numbers, by lease
-	delays  *btree.BTreeG[delayOf]        // lock-delays by lock name, id
-	marks   *btree.Map[LeaseID, Duration] // the time left of leases, see Mark
-	notes   *btree.Map[fence.Token, note] // what few holds have
+	holders *btree.BTreeG[indexEntry]     // // by lock name and token, for locks with several holders
+	queues  *btree.BTreeG[indexEntry]     // // by lock name and position
+	actors  *btree.BTreeG[indexEntry]     // // acquisitions by actor and position
+	ended   *btree.BTreeG[span]           // // ended sequence numbers, by lease
+	delays  *btree.BTreeG[delayEntry]     // // lock-delays by lock name and ID
+	marks   *btree.Map[LeaseID, Duration] // // remaining lease times; see Mark
+	notes   *btree.Map[fence.Token, note] // // rarely used fields of holds
 	memory  memory
 	grace   grace
 }
 
-// lease is the record of a live lease: an own lease, which is made and ends
-// with an acquisition, or the lease of a client's session.
+// lease is the record of a live lease. An implicit lease is created and ended with one
+// acquisition. An explicit lease is created by GrantLease and has a session.
 type lease struct {
 	id      LeaseID
 	terms   unique.Handle[leaseTerms]
 	since   int64       // stamp of its grant
-	session *session    // nil for an own lease
-	acq     acquisition // of an own lease
+	session *session    // // nil for an implicit lease
+	acq     acquisition // // implicit leases only
 }
 
 // leaseTerms are fields that many leases have in common.
 type leaseTerms struct {
 	owner     string
 	ttl       Duration
-	principal string // to whom it belongs; "" when it was made without one
+	principal string // // the owning principal; "" if created without one
 }
 
-// lately makes handles, and has the last one: the same values mostly come many times in
-// a row, and making a handle costs as much as a search in a table.
-type lately[T comparable] struct {
+// handleCache interns values and caches the last handle. The same value usually occurs many
+// times in a row, and interning costs as much as a table lookup.
+type handleCache[T comparable] struct {
 	value  T
 	handle unique.Handle[T]
 }
 
-func (l *lately[T]) of(value T) unique.Handle[T] {
+func (l *handleCache[T]) of(value T) unique.Handle[T] {
 	if value != l.value || l.handle == (unique.Handle[T]{}) {
 		l.value, l.handle = value, unique.Make(value)
 	}
 	return l.handle
 }
 
-func (l *lease) owner() string { return l.terms.Value().owner }
-func (l *lease) ttl() Duration { return l.terms.Value().ttl }
-func (l *lease) own() bool     { return l.session == nil }
+func (l *lease) owner() string  { return l.terms.Value().owner }
+func (l *lease) ttl() Duration  { return l.terms.Value().ttl }
+func (l *lease) implicit() bool { return l.session == nil }
 
 func (l *lease) principal() string { return l.terms.Value().principal }
 
-// request is the request that made the lease; 0 for none.
+// request returns the request that created the lease, or 0.
 func (l *lease) request() RequestID {
-	if l.own() {
+	if l.implicit() {
 		return l.acq.request
 	}
 	return l.session.request
 }
 
-// session has the fields of a client's lease. It is replaced, never changed.
+// session holds the fields of an explicit lease. It is replaced, never modified.
 type session struct {
-	request  RequestID // the request that made the lease
+	request  RequestID // // the request that created the lease
 	metadata []Meta
-	after    fence.Token // highest token minted before the lease was made
+	after    fence.Token // // highest token minted before the lease was created
 
-	// What it remembers of its requests (RIFL).
-	lowest RequestID // sequence numbers below it are refused
-	spans  int32     // number of its spans in the table: sequence numbers from lowest on that have ended
+	// Duplicate detection for requests (RIFL).
+	lowest RequestID // // lower sequence numbers are rejected
+	spans  int32     // // number of spans in the ended table, all at or above lowest
 
-	// Holds lost under the live lease, oldest first; how many older ones were
-	// left out, and their highest token.
+	// The latest holds lost under the live lease, oldest first, followed by the number of
+	// older losses that were dropped and their highest token.
 	lost      []Lost
 	dropped   uint64
 	droppedTo fence.Token
 }
 
-// maxLost bounds the lost holds that are remembered per lease.
+// maxLost limits the lost holds that are remembered per lease.
 const maxLost = 64
 
-// acquisition is one request for locks, waiting (token 0) or granted. It is
-// replaced by a new record at its grant.
+// acquisition is one request for locks, either waiting (token 0) or granted. The grant
+// replaces the record with a new one.
 type acquisition struct {
-	lease   LeaseID
-	request RequestID
-	place   uint64 // in its queues; order of arrival in the whole store
-	token   fence.Token
-	since   int64 // stamp of when it joined its queues, or of its grant
-	*terms        // never nil; replaced, never changed
-	name    [1]string
+	lease    LeaseID
+	request  RequestID
+	position uint64 // // queue position: the store-wide order of arrival
+	token    fence.Token
+	since    int64 // stamp of when it joined its queues, or of its grant
+	*terms         // // never nil; replaced, never modified
+	name     [1]string
 }
 
-// names are the requested locks, in order. Nobody may change them.
+// names returns the requested locks in order. The slice must not be modified.
 func (a *acquisition) names() []string {
-	if a.several != nil {
-		return a.several
+	if a.allNames != nil {
+		return a.allNames
 	}
 	return a.name[:]
 }
@@ -179,7 +177,7 @@ func (a *acquisition) setNames(names []string) {
 		a.name[0] = names[0]
 		return
 	}
-	a.editTerms().several = names
+	a.editTerms().allNames = names
 }
 
 // editTerms gives the acquisition its own copy of its terms, and returns it.
@@ -188,76 +186,76 @@ func (a *acquisition) editTerms() *terms {
 	return a.terms
 }
 
-// terms are the terms of an acquisition. Most have plain terms and share them.
+// terms are the parameters of an acquisition. Most acquisitions share plainTerms.
 type terms struct {
 	mode     Mode
 	limit    uint32
 	delay    Duration
 	actor    string
 	declared bool   // every lock had to be declared
-	permits  uint32 // of the limit; 0 for one
+	permits  uint32 // // 0 means 1
 	metadata []Meta
-	several  []string      // the locks, when there are more than one
+	allNames []string      // // the locks, if there is more than one
 	floors   []fence.Token // by name, when they differ from token
 	clocks   []uint64      // by name, when a lock is declared
 }
 
-var plain = [...]*terms{Exclusive: {mode: Exclusive}, Shared: {mode: Shared}}
+var plainTerms = [...]*terms{Exclusive: {mode: Exclusive}, Shared: {mode: Shared}}
 
 func termsOf(mode Mode, limit, permits uint32, delay Duration, actor string, metadata []Meta, declared bool) *terms {
 	if limit == 0 && delay == 0 && actor == "" && len(metadata) == 0 && !declared {
-		return plain[mode]
+		return plainTerms[mode]
 	}
 	return &terms{mode: mode, limit: limit, permits: permits, delay: delay, actor: actor, metadata: metadata, declared: declared}
 }
 
-// lock is the record of a lock that is held, waited for, delayed or declared.
-// Its name is its key in the table.
+// lock is the record of a lock that is held, awaited, delayed or declared. Its name is its key
+// in the table.
 type lock struct {
 	sole    *acquisition // the holder, while holders is 1
-	*traits              // never nil; replaced, never changed
+	*traits              // // never nil; replaced, never modified
 	holders int32
 	waiters int32
 }
 
-// traits are fields that most locks do not need: those share noTraits.
+// traits holds the fields that most locks do not need. Those locks share noTraits.
 type traits struct {
-	shared   int32  // holders and waiters in shared mode: while > 0 limit applies
+	shared   int32  // // number of shared holders and waiters
 	limit    uint32 // meaningful while shared > 0
 	declared bool
-	extra    uint32      // permits that its holders have beyond one each
-	created  uint64      // the revision of its declaration; 0 for one below level 4
-	delays   int32       // in the table
-	clock    uint64      // of a declared lock
-	expires  int64       // of a declared lock's last grant
+	extra    uint32      // // permits held beyond one per holder
+	created  uint64      // // revision of the declaration; 0 if declared below level 4
+	delays   int32       // // number of entries in the delays table
+	clock    uint64      // // declared locks only
+	expires  int64       // // declared locks only: when the last grant expires
 	last     fence.Token // last token granted on it, unless the sole holder has it
 }
 
 var noTraits = &traits{}
 
-// editTraits gives the lock, which the caller owns, its own copy of its traits, and
-// returns it.
+// editTraits gives the lock a private copy of its traits and returns it. The caller must own
+// the lock record.
 func (l *lock) editTraits() *traits {
 	l.traits = new(*l.traits)
 	return l.traits
 }
 
-// share counts n more holders or waiters in shared mode, which agree on a
-// limit, and the permits that holders have beyond one each.
-func (l *lock) share(n int32, limit uint32, extra int64) {
+// addShared adds n shared holders or waiters, which all have the same limit, and extra permits
+// beyond one per holder.
+func (l *lock) addShared(n int32, limit uint32, extra int64) {
 	t := l.editTraits()
 	t.shared, t.limit, t.extra = t.shared+n, limit, uint32(int64(t.extra)+extra)
 }
 
-// more is how many permits beyond one a shared acquisition takes.
-func (a *acquisition) more() int64 { return max(int64(a.permits), 1) - 1 }
+// extraPermits returns how many permits beyond the first a shared acquisition uses.
+func (a *acquisition) extraPermits() int64 { return max(int64(a.permits), 1) - 1 }
 
 func (l *lock) setClock(clock uint64, expires int64) {
 	t := l.editTraits()
 	t.clock, t.expires = clock, expires
 }
 
-// last is the last token granted on the lock, if remembered.
+// last returns the last token granted on the lock, if remembered.
 func (l *lock) last() fence.Token {
 	if l.sole != nil {
 		return max(l.sole.token, l.traits.last)
@@ -271,7 +269,7 @@ func (l *lock) setLast(last fence.Token) {
 	}
 }
 
-// mode is the mode that the holders share; there must be at least one.
+// mode returns the holders' mode. The lock must have at least one holder.
 func (l *lock) mode() Mode {
 	if l.sole != nil {
 		return l.sole.mode
@@ -279,24 +277,24 @@ func (l *lock) mode() Mode {
 	return Shared // several holders are always shared
 }
 
-// place is an acquisition's entry in an ordered table: of a lock's holders by
-// token, of its queue or of an actor's by place.
-type place struct {
+// indexEntry is an acquisition's entry in the holders table, where n is its token, or in the
+// queues or actors table, where n is its position.
+type indexEntry struct {
 	key string
 	n   uint64
 	acq *acquisition
 }
 
 // entries yields the acquisitions under a key of a table, in order.
-func entries(t *btree.BTreeG[place], key string) func(yield func(*acquisition) bool) {
+func entries(t *btree.BTreeG[indexEntry], key string) func(yield func(*acquisition) bool) {
 	return func(yield func(*acquisition) bool) {
-		t.Ascend(place{key: key}, func(p place) bool { return p.key == key && yield(p.acq) })
+		t.Ascend(indexEntry{key: key}, func(p indexEntry) bool { return p.key == key && yield(p.acq) })
 	}
 }
 
 // firstFrom returns the first acquisition under a key whose number is at least n, or nil.
-func firstFrom(t *btree.BTreeG[place], key string, n uint64) (a *acquisition) {
-	t.Ascend(place{key: key, n: n}, func(p place) bool {
+func firstFrom(t *btree.BTreeG[indexEntry], key string, n uint64) (a *acquisition) {
+	t.Ascend(indexEntry{key: key, n: n}, func(p indexEntry) bool {
 		if p.key == key {
 			a = p.acq
 		}
@@ -306,8 +304,8 @@ func firstFrom(t *btree.BTreeG[place], key string, n uint64) (a *acquisition) {
 }
 
 // lastBefore returns the last acquisition under a key whose number is below n, or nil.
-func lastBefore(t *btree.BTreeG[place], key string, n uint64) (a *acquisition) {
-	t.Descend(place{key: key, n: n}, func(p place) bool {
+func lastBefore(t *btree.BTreeG[indexEntry], key string, n uint64) (a *acquisition) {
+	t.Descend(indexEntry{key: key, n: n}, func(p indexEntry) bool {
 		if p.key == key && p.n < n {
 			a = p.acq
 		}
@@ -316,21 +314,21 @@ func lastBefore(t *btree.BTreeG[place], key string, n uint64) (a *acquisition) {
 	return a
 }
 
-// delayOf is a lock-delay's entry in the table.
-type delayOf struct {
+// delayEntry is an entry in the delays table.
+type delayEntry struct {
 	name string
 	Delay
 }
 
-func lessDelay(a, b delayOf) bool {
+func lessDelay(a, b delayEntry) bool {
 	if a.name != b.name {
 		return a.name < b.name
 	}
 	return a.ID < b.ID
 }
 
-// under is an acquisition's entry in the table of acquisitions.
-type under struct {
+// leaseEntry is an entry in the acqs table.
+type leaseEntry struct {
 	lease   LeaseID
 	request RequestID
 	acq     *acquisition
@@ -340,35 +338,35 @@ func table[T any](less func(a, b T) bool) *btree.BTreeG[T] {
 	return btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
 }
 
-func lessPlace(a, b place) bool {
+func lessIndexEntry(a, b indexEntry) bool {
 	if a.key != b.key {
 		return a.key < b.key
 	}
 	return a.n < b.n
 }
 
-func lessUnder(a, b under) bool {
+func lessLeaseEntry(a, b leaseEntry) bool {
 	if a.lease != b.lease {
 		return a.lease < b.lease
 	}
 	return a.request < b.request
 }
 
-// New returns an empty machine at the newest level. Its first token, lease id and
-// revision are base+1.
+// New returns an empty machine at the newest level. Its first token, lease ID and revision are
+// base+1.
 func New(base uint64) *Machine { return NewAt(base, NewestLevel) }
 
-// NewAt is New at a level.
+// NewAt is like New, but starts at the given level.
 func NewAt(base uint64, level Level) *Machine {
 	return &Machine{
 		state: state{
 			level: level, minted: base, leaseIDs: base, revision: base,
 			leases:  &btree.Map[LeaseID, *lease]{},
-			acqs:    table(lessUnder),
+			acqs:    table(lessLeaseEntry),
 			locks:   &btree.Map[string, *lock]{},
-			holders: table(lessPlace),
-			queues:  table(lessPlace),
-			actors:  table(lessPlace),
+			holders: table(lessIndexEntry),
+			queues:  table(lessIndexEntry),
+			actors:  table(lessIndexEntry),
 			ended:   table(lessSpan),
 			delays:  table(lessDelay),
 			marks:   &btree.Map[LeaseID, Duration]{},
@@ -377,14 +375,14 @@ func NewAt(base uint64, level Level) *Machine {
 			grace:   grace{freed: &btree.Map[string, struct{}]{}},
 		},
 		tokens:   make(map[fence.Token]*acquisition),
-		own:      make(tokenSet),
+		implicit: make(tokenSet),
 		requests: make(map[RequestID]LeaseID),
-		shares:   make(map[string]*share),
+		usage:    make(map[string]*usage),
 		by:       &noCaller,
 	}
 }
 
-// Copy returns a view. Its cost does not depend on the size.
+// Copy returns a view in constant time.
 func (m *Machine) Copy() *View {
 	v := &View{m.state}
 	v.leases, v.acqs, v.locks = m.leases.IsoCopy(), m.acqs.IsoCopy(), m.locks.IsoCopy()
@@ -418,7 +416,7 @@ func (m *Machine) apply(c Command, term uint64, r *Result) {
 		*r = unsupported(c)
 		return
 	}
-	m.by, m.broke, m.ending = m.level.CallerOf(c), false, nil
+	m.by, m.broke, m.enforcedRecall = m.level.CallerOf(c), false, nil
 	before := len(m.events)
 	*r = m.execute(c, term)
 	if !m.broke {
@@ -443,7 +441,7 @@ func (m *Machine) execute(c Command, term uint64) Result {
 	case *ExpireLeases:
 		return m.expireLeases(c, term)
 	case *Mark:
-		return m.noteMarks(c, term)
+		return m.recordMarks(c, term)
 	case *Clear:
 		return m.clearMarks(c)
 	case *Acquire:
@@ -479,10 +477,10 @@ func (m *Machine) execute(c Command, term uint64) Result {
 		m.rotateTTLs()
 		return Result{}
 	case *Grace:
-		return m.passGrace(c)
+		return m.updateGrace(c)
 	}
-	// The decoder lets no other command through, and the set is closed.
-	panic("machine: a command outside the closed set")
+	// The set of commands is closed, and the decoder rejects unknown ones.
+	panic("machine: unknown command type")
 }
 
 // emit appends an event with the next revision. Events are large, so the caller
@@ -506,7 +504,7 @@ func (m *Machine) emitLock(kind EventKind, name string) *Event {
 // emitLease emits an event about a lease.
 func (m *Machine) emitLease(kind EventKind, l *lease) *Event {
 	e, terms := m.emit(kind), l.terms.Value()
-	e.Lease, e.Request, e.Own = l.id, l.request(), l.own()
+	e.Lease, e.Request, e.Own = l.id, l.request(), l.implicit()
 	e.Owner, e.Principal = terms.owner, terms.principal
 	return e
 }
@@ -517,7 +515,7 @@ func (m *Machine) emitAcquisition(kind EventKind, l *lease, a *acquisition) *Eve
 	e.Request, e.Token, e.Mode = a.request, a.token, a.mode
 	n := len(a.names())
 	if n > cap(m.lockArray) {
-		m.lockArray = make([]HeldLock, 0, max(n, 2*together))
+		m.lockArray = make([]HeldLock, 0, max(n, 2*allocChunk))
 	}
 	e.Locks, m.lockArray = a.appendLocks(m.lockArray[:0:n]), m.lockArray[n:n]
 	return e
@@ -527,13 +525,13 @@ func (m *Machine) emitAcquisition(kind EventKind, l *lease, a *acquisition) *Eve
 func (m *Machine) setCause(e *Event, cause EndCause, by string) {
 	e.Cause, e.By, e.ByPrincipal = cause, by, m.by.Principal
 	if cause == EndRecalled {
-		e.Recall = m.ending
+		e.Recall = m.enforcedRecall
 	}
 }
 
 func refuse(r Refusal) Result { return Result{Refusal: &r} }
 
-// invalid refuses a command because of one of its fields.
+// invalid rejects a command because of an invalid field.
 func invalid(field string, id LeaseID) Result {
 	return refuse(Refusal{Reason: ReasonInvalid, Field: field, Lease: id})
 }
@@ -545,62 +543,60 @@ func (m *state) lease(id LeaseID) *lease {
 
 // acquisition returns the acquisition of a lease and request, or nil.
 func (m *state) acquisition(id LeaseID, req RequestID) *acquisition {
-	if l := m.lease(id); l != nil && l.own() {
+	if l := m.lease(id); l != nil && l.implicit() {
 		if l.acq.request == req {
 			return &l.acq
 		}
 		return nil
 	}
-	u, _ := m.acqs.Get(under{lease: id, request: req})
+	u, _ := m.acqs.Get(leaseEntry{lease: id, request: req})
 	return u.acq
 }
 
-// enter puts an acquisition into the tables: under its lease and request, and
-// under its actor. An own lease has the acquisition in its record, so the lease
-// is entered.
-func (m *Machine) enter(l *lease, a *acquisition) {
+// insert adds an acquisition to the tables, by lease and request and by actor. An implicit
+// lease embeds its acquisition, so in that case it stores the lease.
+func (m *Machine) insert(l *lease, a *acquisition) {
 	if a.actor != "" {
-		m.actors.Set(place{actorKey(l.principal(), a.actor), a.place, a})
+		m.actors.Set(indexEntry{actorKey(l.principal(), a.actor), a.position, a})
 	}
-	if l.own() {
+	if l.implicit() {
 		m.leases.Set(l.id, l)
 		return
 	}
-	m.acqs.Set(under{a.lease, a.request, a})
+	m.acqs.Set(leaseEntry{a.lease, a.request, a})
 }
 
-// remove is the reverse of enter. The caller must also drop an own lease.
+// remove is the reverse of insert. The caller must also drop an implicit lease.
 func (m *Machine) remove(l *lease, a *acquisition) {
 	if a.actor != "" {
-		m.actors.Delete(place{key: actorKey(l.principal(), a.actor), n: a.place})
+		m.actors.Delete(indexEntry{key: actorKey(l.principal(), a.actor), n: a.position})
 	}
-	if !l.own() {
-		m.acqs.Delete(under{lease: a.lease, request: a.request})
+	if !l.implicit() {
+		m.acqs.Delete(leaseEntry{lease: a.lease, request: a.request})
 	}
 }
 
 func (m *state) eachLease(yield func(LeaseID, *lease) bool) { m.leases.Scan(yield) }
 func (m *state) eachLock(yield func(string, *lock) bool)    { m.locks.Scan(yield) }
 
-// eachOf calls fn for a lease's acquisitions in order of request, until it
-// returns false.
-func (m *state) eachOf(l *lease, fn func(*acquisition) bool) {
-	if l.own() {
+// eachOfLease calls fn for a lease's acquisitions in request order, until fn returns false.
+func (m *state) eachOfLease(l *lease, fn func(*acquisition) bool) {
+	if l.implicit() {
 		fn(&l.acq)
 		return
 	}
-	m.acqs.Ascend(under{lease: l.id}, func(u under) bool { return u.lease == l.id && fn(u.acq) })
+	m.acqs.Ascend(leaseEntry{lease: l.id}, func(u leaseEntry) bool { return u.lease == l.id && fn(u.acq) })
 }
 
-// ofLease returns the lease's acquisitions by token, then place: the order of their
-// events.
-func (m *state) ofLease(l *lease) (list []*acquisition) {
-	m.eachOf(l, func(a *acquisition) bool {
+// acquisitionsOf returns a lease's acquisitions sorted by token and then position, which is
+// the order of their events.
+func (m *state) acquisitionsOf(l *lease) (list []*acquisition) {
+	m.eachOfLease(l, func(a *acquisition) bool {
 		list = append(list, a)
 		return true
 	})
 	slices.SortFunc(list, func(a, b *acquisition) int {
-		return cmp.Or(cmp.Compare(a.token, b.token), cmp.Compare(a.place, b.place))
+		return cmp.Or(cmp.Compare(a.token, b.token), cmp.Compare(a.position, b.position))
 	})
 	return list
 }
@@ -617,16 +613,16 @@ func (m *state) eachHolder(name string, k *lock, fn func(*acquisition) bool) {
 	}
 }
 
-// addHolder adds a new grant to a lock that the caller owns.
+// addHolder adds a new grant to a lock record that the caller owns.
 func (m *Machine) addHolder(name string, k *lock, a *acquisition) {
 	if k.sole != nil {
-		m.holders.Set(place{name, uint64(k.sole.token), k.sole})
+		m.holders.Set(indexEntry{name, uint64(k.sole.token), k.sole})
 		k.sole = nil
 	}
 	if k.holders == 0 {
 		k.sole = a
 	} else {
-		m.holders.Set(place{name, uint64(a.token), a})
+		m.holders.Set(indexEntry{name, uint64(a.token), a})
 	}
 	k.setLast(a.token)
 	k.holders++
@@ -643,10 +639,10 @@ func (m *Machine) removeHolder(name string, k *lock, a *acquisition) {
 		k.setLast(last)
 		return
 	}
-	m.holders.Delete(place{key: name, n: uint64(a.token)})
+	m.holders.Delete(indexEntry{key: name, n: uint64(a.token)})
 	if k.holders == 1 {
 		k.sole = firstFrom(m.holders, name, 0)
-		m.holders.Delete(place{key: name, n: uint64(k.sole.token)})
+		m.holders.Delete(indexEntry{key: name, n: uint64(k.sole.token)})
 	}
 }
 
@@ -656,38 +652,40 @@ func (m *state) holder(name string, token fence.Token) *acquisition {
 	if k != nil && k.sole != nil && k.sole.token == token {
 		return k.sole
 	}
-	p, _ := m.holders.Get(place{key: name, n: uint64(token)})
+	p, _ := m.holders.Get(indexEntry{key: name, n: uint64(token)})
 	return p.acq
 }
 
-// hold returns the live hold with a token, or nil. The caller knows its lease or
-// one of its locks; if both are given, the lease must be right.
+// hold returns the live hold with a token, or nil. The caller must supply its lease or one of
+// its locks. If both are given, the lease must match.
 func (m *Machine) hold(id LeaseID, name string, token fence.Token) *acquisition {
-	if !m.own.has(token) {
+	if !m.implicit.has(token) {
 		return m.tokens[token]
 	}
 	if id == 0 {
 		return m.holder(name, token)
 	}
-	if l := m.lease(id); l != nil && l.own() && l.acq.token == token {
+	if l := m.lease(id); l != nil && l.implicit() && l.acq.token == token {
 		return &l.acq
 	}
 	return nil
 }
 
-// held reports whether there is a live hold with a token.
-func (m *Machine) held(token fence.Token) bool { return m.own.has(token) || m.tokens[token] != nil }
+// isHeld reports whether a live hold has the token.
+func (m *Machine) isHeld(token fence.Token) bool {
+	return m.implicit.has(token) || m.tokens[token] != nil
+}
 
-// addToken makes a granted acquisition known by its token.
+// addToken indexes a granted acquisition by its token.
 func (m *Machine) addToken(l *lease, a *acquisition) {
-	if l.own() {
-		m.own.add(a.token)
+	if l.implicit() {
+		m.implicit.add(a.token)
 	} else {
 		m.tokens[a.token] = a
 	}
 }
 
-// tokenSet is a set of tokens: a bit for each, in words of 64 neighbours.
+// tokenSet is a sparse bitmap of tokens, in words of 64.
 type tokenSet map[fence.Token]uint64
 
 func (s tokenSet) has(t fence.Token) bool { return s[t/64]>>(t%64)&1 == 1 }
@@ -701,8 +699,8 @@ func (s tokenSet) remove(t fence.Token) {
 	}
 }
 
-// editLock returns a copy of the lock for changes, or a new lock, and puts it
-// in the table. The copy belongs to the caller until the next Copy.
+// editLock stores a mutable copy of a lock, or a new lock, in the table and returns it. The
+// caller owns the record until the next Copy.
 func (m *Machine) editLock(name string) *lock {
 	fresh := &lock{traits: noTraits}
 	if old, ok := m.locks.Set(name, fresh); ok {
@@ -723,7 +721,7 @@ func (l *lock) onlyHeldOnce() bool {
 	return l.holders == 1 && l.waiters == 0 && l.delays == 0 && !l.declared
 }
 
-// dropIfIdle forgets a lock that nothing keeps in existence.
+// dropIfIdle deletes a lock that has no holders, waiters or delays and is not declared.
 func (m *Machine) dropIfIdle(name string, l *lock) {
 	if l.holders == 0 && l.waiters == 0 && l.delays == 0 && !l.declared {
 		m.locks.Delete(name)

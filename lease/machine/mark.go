@@ -1,15 +1,14 @@
 package machine
 
-// A renewal does not reach the log, so only the leader knows how much of a
-// lease's time is left, and the next leader would give it its full TTL again. A
-// mark bounds that: the recorded time left of a lease that nobody renews.
-// Leaving out a mark is always safe. But a mark must be removed before more
-// time is acknowledged: Clear does that for a renewal, and the machine itself
-// where a grant, or the repeat of a request, acknowledges a TTL.
+// Renewals are not logged, so only the leader knows a lease's remaining time, and a new leader
+// would restart the full TTL. A mark limits that by recording the remaining time of a lease
+// that is not being renewed. Omitting a mark is always safe, but a mark must be removed before
+// more time is acknowledged. Clear does that for a renewal. The machine does it itself when a
+// grant or a retry acknowledges a TTL.
 
-// noteMarks records the marks. Marks of another term come from a leader that
-// was replaced, whose successor may have renewed the leases since.
-func (m *Machine) noteMarks(c *Mark, term uint64) Result {
+// recordMarks records marks. It ignores marks from another term, because the next leader may
+// have renewed the leases since.
+func (m *Machine) recordMarks(c *Mark, term uint64) Result {
 	if c.Term != term {
 		return Result{}
 	}
@@ -19,7 +18,7 @@ func (m *Machine) noteMarks(c *Mark, term uint64) Result {
 		}
 	}
 	for _, k := range c.Delays {
-		if d, ok := m.delays.Get(delayOf{k.Name, Delay{ID: k.Delay}}); ok {
+		if d, ok := m.delays.Get(delayEntry{k.Name, Delay{ID: k.Delay}}); ok {
 			d.Left = max(k.Left, 1)
 			m.delays.Set(d)
 		}
@@ -42,9 +41,9 @@ func (m *Machine) clearMarks(c *Clear) Result {
 	return Result{}
 }
 
-// unmark is called wherever a lease gets its full TTL, and at its end.
+// unmark must be called whenever a lease gets its full TTL, and when it ends.
 func (m *Machine) unmark(id LeaseID) { m.marks.Delete(id) }
 
-// EachMark calls fn for every marked lease, with the time left at its mark,
-// until fn returns false.
+// EachMark calls fn for every marked lease with its recorded remaining time, until fn returns
+// false.
 func (m *state) EachMark(fn func(id LeaseID, left Duration) bool) { m.marks.Scan(fn) }

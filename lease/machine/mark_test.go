@@ -2,9 +2,9 @@ package machine
 
 import "testing"
 
-// TestWhatAcknowledgesATTLClearsTheMark: a command that acknowledges a lease's
-// TTL clears its mark: otherwise a later leader would end the lease too early.
-func TestWhatAcknowledgesATTLClearsTheMark(t *testing.T) {
+// TestAcknowledgingTTLClearsMark checks that a command that acknowledges a lease's TTL clears
+// its mark. Otherwise a later leader would expire the lease too early.
+func TestAcknowledgingTTLClearsMark(t *testing.T) {
 	grant := &GrantLease{Request: 7, TTL: 10}
 	own := &Acquire{Request: 8, Names: []string{"own"}, Mode: Exclusive, TTL: 10}
 	waits := &Acquire{Request: 9, Names: []string{"own"}, Mode: Exclusive, TTL: 10, Wait: true}
@@ -12,14 +12,14 @@ func TestWhatAcknowledgesATTLClearsTheMark(t *testing.T) {
 		command Command
 		clears  LeaseID // 0 for none
 	}{
-		"a repeated grant":                 {grant, 1},
-		"a repeated acquisition":           {own, 2},
-		"a wait that is taken up again":    {waits, 3},
-		"the grant of one that waited":     {&Release{Name: "own", Token: 1}, 3},
-		"a renewal":                        {&Clear{Leases: []LeaseID{1}}, 1},
-		"an acquisition under the lease":   {&Acquire{Lease: 1, Request: 1, Names: []string{"x"}, Mode: Exclusive}, 0},
-		"a repeat that asks for something": {&Acquire{Request: 8, Names: []string{"other"}, Mode: Exclusive, TTL: 10}, 0},
-		"a mark of a leader before":        {&Mark{Term: 1, Leases: []LeaseMark{{1, 99}}}, 0},
+		"a GrantLease retry":             {grant, 1},
+		"an Acquire retry":               {own, 2},
+		"a resumed wait":                 {waits, 3},
+		"a grant to a waiter":            {&Release{Name: "own", Token: 1}, 3},
+		"a renewal":                      {&Clear{Leases: []LeaseID{1}}, 1},
+		"an acquisition under the lease": {&Acquire{Lease: 1, Request: 1, Names: []string{"x"}, Mode: Exclusive}, 0},
+		"a mismatched retry":             {&Acquire{Request: 8, Names: []string{"other"}, Mode: Exclusive, TTL: 10}, 0},
+		"a mark from an earlier term":    {&Mark{Term: 1, Leases: []LeaseMark{{1, 99}}}, 0},
 	} {
 		t.Run(what, func(t *testing.T) {
 			m := New(0)

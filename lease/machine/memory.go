@@ -10,45 +10,44 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// MinRemembered is how many of the requests, leases and holds that ended last
-// are remembered at least, until Forget or until the names of others have maxNames;
-// at most twice as many are. From level 9 on some of them can be older ones, of
-// principals that have few, see carry.
+// MinRemembered is the minimum number of recently ended requests, leases and holds that the
+// machine remembers, unless Forget drops them or their lock names reach maxNames. At most
+// twice as many are remembered. From level 9, some of them may be older entries of low-volume
+// principals; see carryOver.
 const MinRemembered = 1 << 16
 
-// maxNames is when a generation has enough, in bytes of the names of its holds. It
-// is a variable for tests.
+// maxNames is the total size of lock names, in bytes, at which a generation is full. It is a
+// variable for tests.
 var maxNames uint64 = 64 << 20
 
-// pastsTogether is the number of pasts in a chunk. It divides MinRemembered.
-const pastsTogether = 1 << 8
+// tombstonesPerChunk must divide MinRemembered.
+const tombstonesPerChunk = 1 << 8
 
-// past is something that ended and is remembered: a request with an own lease,
-// a request with a random id under a lease, a lease, a lost hold, or several of
-// them at once.
-type past struct {
-	n        uint64 // number in order of end
-	revision uint64 // of the store at the end
+// tombstone records the end of a request with an implicit lease, a request with a random ID
+// under a lease, a lease, or a lost hold. One tombstone may cover several of these.
+type tombstone struct {
+	n        uint64 // // sequence number, in order of ending
+	revision uint64 // // store revision when it ended
 	lease    LeaseID
 	leaseEnd bool // the lease ended, not only a hold under it
 	request  RequestID
 	token    fence.Token
-	names    []string // of the hold, when it was lost
+	names    []string // // the hold's locks
 	cause    EndCause
-	parties  unique.Handle[parties] // use who and partiesOf
+	parties  unique.Handle[parties] // // access through attribution and partiesOf
 	at       int64
 }
 
-// parties say whose a past is, and who ended it, for what reason. Many pasts have the same ones.
+// parties records who owned something, who ended it, and why. Many tombstones share one value.
 type parties struct{ principal, by, byPrincipal, reason string }
 
-// partiesOf returns the parties of the end of a lease, or of a hold under it, by
-// the command being applied.
+// partiesOf returns the parties for a lease, or a hold under it, that the current command
+// ends.
 func (m *Machine) partiesOf(l *lease, by string) unique.Handle[parties] {
-	return m.handleOf(parties{l.principal(), by, m.by.Principal, m.reason()})
+	return m.handleOf(parties{l.principal(), by, m.by.Principal, m.recallReason()})
 }
 
-// handleOf returns the zero handle for nobody.
+// handleOf interns w. It returns the zero handle if w is empty.
 func (m *Machine) handleOf(w parties) (h unique.Handle[parties]) {
 	if w != (parties{}) {
 		h = m.parties.of(w)
@@ -56,68 +55,67 @@ func (m *Machine) handleOf(w parties) (h unique.Handle[parties]) {
 	return h
 }
 
-func (p *past) who() parties {
+func (p *tombstone) attribution() parties {
 	if p.parties == (unique.Handle[parties]{}) {
 		return parties{}
 	}
 	return p.parties.Value()
 }
 
-func (p *past) ended() *Ended {
-	w := p.who()
+func (p *tombstone) ended() *Ended {
+	w := p.attribution()
 	return &Ended{Cause: p.cause, By: w.by, At: p.at, Revision: p.revision, Principal: w.principal, ByPrincipal: w.byPrincipal, Reason: w.reason}
 }
 
-// underLease reports whether the past is of a request under a lease that may
-// still live.
-func (p *past) underLease() bool { return p.request != 0 && p.lease != 0 && !p.leaseEnd }
+// underLease reports whether the tombstone is for a request under a lease that may still be
+// live.
+func (p *tombstone) underLease() bool { return p.request != 0 && p.lease != 0 && !p.leaseEnd }
 
-// lost reports whether the past is of a hold that did not end cleanly.
-func (p *past) lost() bool { return p.token != 0 && p.cause != EndReleased }
+// lost reports whether the tombstone is for a hold that did not end cleanly.
+func (p *tombstone) lost() bool { return p.token != 0 && p.cause != EndReleased }
 
-// memory remembers pasts in the order of their end, and finds them by lease,
-// request and token. It keeps two generations, each of up to MinRemembered
-// pasts, or fewer with long names. When a third begins, the first is dropped as a whole with its indexes,
-// which is cheaper than removing each past from them.
+// memory stores tombstones in order of ending, and indexes them by lease, request and token.
+// It keeps two generations of up to MinRemembered tombstones each, or fewer if names are long.
+// When a third generation starts, the oldest is dropped whole with its indexes, which is
+// cheaper than deleting entries one by one.
 type memory struct {
-	count      uint64 // the n of the last one
+	count      uint64 // // n of the latest tombstone
 	young, old generation
 }
 
-// generation is MinRemembered consecutive pasts, less forgotten ones. A View
-// has them without the indexes.
+// generation holds up to MinRemembered consecutive tombstones. A View has the tombstones but
+// not the indexes.
 type generation struct {
-	// The pasts from first on and before next; none when both are equal. The
-	// first chunk begins at a multiple of pastsTogether, so no chunk is ever
-	// copied to make room. A past in a chunk is never changed.
+	// The generation holds the tombstones numbered [first, next). The first chunk starts at a
+	// multiple of tombstonesPerChunk, so chunks never need to be copied. A tombstone in a
+	// chunk is never modified.
 	first, next uint64
-	chunks      []*[pastsTogether]past
-	names       uint64 // bytes of its pasts' names since level 6, also of forgotten ones
-	// traces keep the last token of every lock that had a lost hold of this
-	// generation, so that the holder can be told whether the lock was granted
-	// since.
+	chunks      []*[tombstonesPerChunk]tombstone
+	names       uint64 // // bytes of lock names, including forgotten ones (since level 6)
+	// traces holds the last token of every lock that had a lost hold in this generation, so
+	// that the former holder can learn whether the lock has been granted since.
 	traces *btree.Map[string, fence.Token]
 
-	// The indexes have the pasts from began on, also forgotten ones.
-	began   uint64
-	indexes [3]index
+	// The indexes cover the tombstones from indexStart on, including forgotten ones.
+	indexStart uint64
+	indexes    [3]index
 
-	// The weights are of the pasts from weighed on, also forgotten ones; owners numbers
-	// their principals.
-	weighed uint64
-	weights []weight
-	owners  map[string]uint32
+	// weights covers the tombstones from weightStart on, including forgotten ones. owners
+	// assigns a number to each of their principals.
+	weightStart uint64
+	weights     []weight
+	owners      map[string]uint32
 }
 
 // The indexes of a generation.
 const (
-	ofLeases = iota
-	ofRequests
-	ofTokens
+	leaseIndex = iota
+	requestIndex
+	tokenIndex
 )
 
-// requestOf is what a request is remembered by: whose it is, or under which lease.
-type requestOf struct {
+// requestKey identifies a remembered request, by its principal or by its lease.
+type requestKey struct {
 	principal string
 	lease     LeaseID
 	request   RequestID
@@ -129,13 +127,13 @@ func newGeneration() generation {
 	return generation{traces: &btree.Map[string, fence.Token]{}}
 }
 
-// view returns the part of the memory that a View has.
+// view returns the part of the memory that a View needs.
 func (m *memory) view() memory {
 	return memory{count: m.count, young: m.young.view(), old: m.old.view()}
 }
 
 func (g *generation) view() generation {
-	// Clipped: the machine and the view must not see what the other appends.
+	// Clip the slice, so that the machine and the view do not see each other's appends.
 	return generation{first: g.first, next: g.next, chunks: slices.Clip(g.chunks), names: g.names, traces: g.traces.IsoCopy()}
 }
 
@@ -143,8 +141,8 @@ func (m *memory) len() int { return m.old.len() + m.young.len() }
 
 func (g *generation) len() int { return int(g.next - g.first) }
 
-// each calls fn for the pasts in order, until it returns false.
-func (m *memory) each(fn func(*past) bool) {
+// each calls fn for the tombstones in order, until fn returns false.
+func (m *memory) each(fn func(*tombstone) bool) {
 	for _, g := range []*generation{&m.old, &m.young} {
 		for n := g.first; n < g.next; n++ {
 			if !fn(g.at(n)) {
@@ -154,37 +152,36 @@ func (m *memory) each(fn func(*past) bool) {
 	}
 }
 
-// rememberRequest remembers the end of a request of the caller's that never got
-// its own lease.
+// rememberRequest records the end of a request whose lease was never created.
 func (m *Machine) rememberRequest(req RequestID) {
-	m.remember(&past{
+	m.remember(&tombstone{
 		revision: m.revision, request: req, cause: EndReleased, parties: m.handleOf(parties{principal: m.by.Principal}), at: m.stamp,
 	})
 }
 
-func (m *Machine) remember(p *past) {
+func (m *Machine) remember(p *tombstone) {
 	if m.memory.young.names >= maxNames {
-		m.memory.count |= MinRemembered - 1 // the next number begins a generation
+		m.memory.count |= MinRemembered - 1 // // the next number starts a new generation
 	}
-	if m.level.carriesPasts() && (m.memory.count+1)%MinRemembered == 0 {
-		m.memory.carry()
+	if m.level.carriesTombstones() && (m.memory.count+1)%MinRemembered == 0 {
+		m.memory.carryOver()
 	}
 	m.memory.remember(p)
 	m.memory.young.names += m.level.nameBytes(p)
 }
 
-func (p *past) nameBytes() (n uint64) {
+func (p *tombstone) nameBytes() (n uint64) {
 	for _, name := range p.names {
 		n += uint64(len(name))
 	}
 	return n
 }
 
-// carry begins a generation with those pasts of the dropped one whose principals have
-// few there: a principal that ends a lot makes the machine forget its own.
-func (m *memory) carry() {
+// carryOver starts a new generation with the dropped generation's tombstones from low-volume
+// principals, so that a busy principal evicts only its own.
+func (m *memory) carryOver() {
 	dropped := m.old
-	for _, p := range dropped.ofLight() {
+	for _, p := range dropped.toCarry() {
 		p.n = m.count + 1
 		m.add(&p)
 		m.young.names += p.nameBytes()
@@ -197,17 +194,17 @@ func (m *memory) carry() {
 	}
 }
 
-// maxCarried bounds the weight of what a generation begins with, so that the command
-// which begins it takes little longer than others.
+// maxCarried limits the weight carried into a new generation, so that the command that starts
+// it is not much slower than others.
 const maxCarried = MinRemembered / 4
 
-// ofLight returns the pasts of the principals that have no more than their fair share of
-// maxCarried, in order. What some leave of their shares is shared among the others.
-func (g *generation) ofLight() (list []past) {
+// toCarry returns, in order, the tombstones of the principals that are within their fair share
+// of maxCarried. Unused shares are divided among the other principals.
+func (g *generation) toCarry() (list []tombstone) {
 	if g.len() == 0 {
 		return nil
 	}
-	weights := g.weights[g.first-g.weighed:] // without forgotten ones, which a restored machine does not have
+	weights := g.weights[g.first-g.weightStart:] // // skip forgotten tombstones, which a restored machine lacks
 	sums := make([]uint64, len(g.owners))
 	for _, w := range weights {
 		sums[w.owner] += uint64(w.weight)
@@ -234,24 +231,24 @@ func (g *generation) ofLight() (list []past) {
 	return list
 }
 
-// weight is what a past counts in the share of its principal.
+// weight is how much a tombstone counts against its principal's share.
 type weight struct{ owner, weight uint32 }
 
-// weigh records the weight of a new past.
-func (g *generation) weigh(p *past) {
+// recordWeight records the weight of a new tombstone.
+func (g *generation) recordWeight(p *tombstone) {
 	if g.len() == 0 {
-		g.weighed, g.weights, g.owners = p.n, g.weights[:0], make(map[string]uint32)
+		g.weightStart, g.weights, g.owners = p.n, g.weights[:0], make(map[string]uint32)
 	}
 	g.weights = append(g.weights, weight{g.ownerOf(p), uint32(1 + p.nameBytes()*MinRemembered/maxNames)})
 }
 
-// ownerOf returns the number of a new past's principal, which is usually that of
-// the previous past.
-func (g *generation) ownerOf(p *past) uint32 {
+// ownerOf returns the number of a new tombstone's principal, which is usually the same as the
+// previous tombstone's.
+func (g *generation) ownerOf(p *tombstone) uint32 {
 	if g.len() > 0 && g.at(g.next-1).parties == p.parties {
 		return g.weights[len(g.weights)-1].owner
 	}
-	principal := p.who().principal
+	principal := p.attribution().principal
 	owner, known := g.owners[principal]
 	if !known {
 		owner = uint32(len(g.owners))
@@ -260,7 +257,7 @@ func (g *generation) ownerOf(p *past) uint32 {
 	return owner
 }
 
-func (m *memory) remember(p *past) {
+func (m *memory) remember(p *tombstone) {
 	p.n = m.count + 1
 	m.add(p)
 	if p.lost() {
@@ -270,72 +267,72 @@ func (m *memory) remember(p *past) {
 	}
 }
 
-// add stores a past and indexes it.
-func (m *memory) add(p *past) {
+// add stores and indexes a tombstone.
+func (m *memory) add(p *tombstone) {
 	if p.n/MinRemembered != m.count/MinRemembered {
 		m.old, m.young = m.young, m.old
 		m.young.clear()
 	}
 	m.count = p.n
 	m.young.append(p)
-	m.young.index()
+	m.young.indexLast()
 }
 
-// index enters the last past into the indexes, which are made anew when they become
-// too small.
-func (g *generation) index() {
+// indexLast indexes the latest tombstone, and rebuilds the indexes when they are too small.
+func (g *generation) indexLast() {
 	size := len(g.indexes[0].slots)
-	if 2*(g.next-g.began) <= uint64(size) {
-		g.enter(g.at(g.next - 1))
+	if 2*(g.next-g.indexStart) <= uint64(size) {
+		g.addToIndexes(g.at(g.next - 1))
 		return
 	}
 	for i := range g.indexes {
-		g.indexes[i] = newIndex(max(2*size, pastsTogether))
+		g.indexes[i] = newIndex(max(2*size, tombstonesPerChunk))
 	}
-	g.began = g.first
+	g.indexStart = g.first
 	for n := g.first; n < g.next; n++ {
-		g.enter(g.at(n))
+		g.addToIndexes(g.at(n))
 	}
 }
 
-func (g *generation) enter(p *past) {
+func (g *generation) addToIndexes(p *tombstone) {
 	place := uint32(p.n % MinRemembered)
 	if p.leaseEnd {
-		g.indexes[ofLeases].put(hashMinted(uint64(p.lease)), place)
+		g.indexes[leaseIndex].put(hashMinted(uint64(p.lease)), place)
 	}
 	if p.request != 0 {
-		g.indexes[ofRequests].put(p.requestOf().hash(), place)
+		g.indexes[requestIndex].put(p.requestKey().hash(), place)
 	}
 	if p.token != 0 {
-		g.indexes[ofTokens].put(hashMinted(uint64(p.token)), place)
+		g.indexes[tokenIndex].put(hashMinted(uint64(p.token)), place)
 	}
 }
 
-func (p *past) requestOf() requestOf {
+func (p *tombstone) requestKey() requestKey {
 	if p.underLease() {
-		return requestOf{lease: p.lease, request: p.request}
+		return requestKey{lease: p.lease, request: p.request}
 	}
-	return requestOf{principal: p.who().principal, request: p.request}
+	return requestKey{principal: p.attribution().principal, request: p.request}
 }
 
-func (g *generation) append(p *past) {
-	g.weigh(p)
+func (g *generation) append(p *tombstone) {
+	g.recordWeight(p)
 	if g.len() == 0 {
-		g.first, g.next, g.began = p.n, p.n, p.n
+		g.first, g.next, g.indexStart = p.n, p.n, p.n
 	}
 	at := g.chunkOf(p.n)
 	if at == len(g.chunks) {
-		g.chunks = append(g.chunks, new([pastsTogether]past))
+		g.chunks = append(g.chunks, new([tombstonesPerChunk]tombstone))
 	}
-	g.chunks[at][p.n%pastsTogether] = *p
+	g.chunks[at][p.n%tombstonesPerChunk] = *p
 	g.next++
 }
 
-// chunkOf returns the index of the chunk of a number, once there is a first
-// chunk.
-func (g *generation) chunkOf(n uint64) int { return int(n/pastsTogether - g.first/pastsTogether) }
+// chunkOf returns the index of the chunk for tombstone n. The generation's first must be set.
+func (g *generation) chunkOf(n uint64) int {
+	return int(n/tombstonesPerChunk - g.first/tombstonesPerChunk)
+}
 
-// clear empties a generation; views may have its pasts.
+// clear empties a generation. Views may still share its chunks.
 func (g *generation) clear() {
 	g.first, g.next, g.chunks, g.names = 0, 0, nil, 0
 	g.traces = &btree.Map[string, fence.Token]{}
@@ -344,29 +341,29 @@ func (g *generation) clear() {
 	}
 }
 
-// forget drops the pasts up to a revision. Indexes and traces are dropped with
-// the last past of a generation.
+// forget drops the tombstones up to a revision. A generation's indexes and traces are dropped
+// with its last tombstone.
 func (m *memory) forget(through uint64) {
 	for _, g := range []*generation{&m.old, &m.young} {
 		n := g.first + uint64(sort.Search(g.len(), func(i int) bool { return g.at(g.first+uint64(i)).revision > through }))
 		if n < g.next {
 			g.chunks, g.first = g.chunks[g.chunkOf(n):], n
-			continue // the next one may begin with older pasts, see carry
+			continue // // the next generation may start with older tombstones; see carryOver
 		}
 		g.clear()
 	}
 }
 
-// at returns the past with number n, or nil when it is forgotten or n is 0.
-func (g *generation) at(n uint64) *past {
+// at returns tombstone n, or nil if it is forgotten or n is 0.
+func (g *generation) at(n uint64) *tombstone {
 	if n < g.first || n >= g.next {
 		return nil
 	}
-	return &g.chunks[g.chunkOf(n)][n%pastsTogether]
+	return &g.chunks[g.chunkOf(n)][n%tombstonesPerChunk]
 }
 
-// find returns the past that an index has under a hash, and that is the right one.
-func (m *memory) find(by int, hash uint64, right func(*past) bool) *past {
+// find returns the latest tombstone under hash in index by for which right returns true.
+func (m *memory) find(by int, hash uint64, right func(*tombstone) bool) *tombstone {
 	for _, g := range [2]*generation{&m.young, &m.old} {
 		begin := g.first &^ (MinRemembered - 1)
 		place, ok := g.indexes[by].last(hash, func(place uint32) bool {
@@ -380,37 +377,37 @@ func (m *memory) find(by int, hash uint64, right func(*past) bool) *past {
 	return nil
 }
 
-func (m *memory) lease(id LeaseID) *past {
-	return m.find(ofLeases, hashMinted(uint64(id)), func(p *past) bool { return p.leaseEnd && p.lease == id })
+func (m *memory) lease(id LeaseID) *tombstone {
+	return m.find(leaseIndex, hashMinted(uint64(id)), func(p *tombstone) bool { return p.leaseEnd && p.lease == id })
 }
 
-func (m *memory) token(token fence.Token) *past {
-	return m.find(ofTokens, hashMinted(uint64(token)), func(p *past) bool { return p.token == token })
+func (m *memory) token(token fence.Token) *tombstone {
+	return m.find(tokenIndex, hashMinted(uint64(token)), func(p *tombstone) bool { return p.token == token })
 }
 
-// request returns the past of a principal's request, or of one made without a
+// request returns the tombstone of a principal's request, or of a request made without a
 // principal.
-func (m *memory) request(principal string, id RequestID) *past {
-	if m.find(ofRequests, requestOf{request: id}.hash(), func(p *past) bool { return p.request == id }) == nil {
-		return nil // a new id, as most are, takes one search instead of two
+func (m *memory) request(principal string, id RequestID) *tombstone {
+	if m.find(requestIndex, requestKey{request: id}.hash(), func(p *tombstone) bool { return p.request == id }) == nil {
+		return nil // // most IDs are new, and need one lookup instead of two
 	}
-	if p := m.requestOf(requestOf{principal: principal, request: id}); p != nil || principal == "" {
+	if p := m.exactRequest(requestKey{principal: principal, request: id}); p != nil || principal == "" {
 		return p
 	}
-	return m.requestOf(requestOf{request: id})
+	return m.exactRequest(requestKey{request: id})
 }
 
-func (m *memory) requestUnder(id LeaseID, req RequestID) *past {
-	return m.requestOf(requestOf{lease: id, request: req})
+func (m *memory) requestUnder(id LeaseID, req RequestID) *tombstone {
+	return m.exactRequest(requestKey{lease: id, request: req})
 }
 
-// requestOf returns the past of exactly this request.
-func (m *memory) requestOf(r requestOf) *past {
-	return m.find(ofRequests, r.hash(), func(p *past) bool { return p.request == r.request && p.requestOf() == r })
+// exactRequest returns the tombstone with exactly this key.
+func (m *memory) exactRequest(r requestKey) *tombstone {
+	return m.find(requestIndex, r.hash(), func(p *tombstone) bool { return p.request == r.request && p.requestKey() == r })
 }
 
-// granted notes a grant on a lock that may have had a remembered lost hold.
-func (m *memory) granted(name string, token fence.Token) {
+// recordGrant updates a lock's trace, if it has one.
+func (m *memory) recordGrant(name string, token fence.Token) {
 	for _, g := range []*generation{&m.young, &m.old} {
 		if _, ok := g.traces.Get(name); ok {
 			g.traces.Set(name, token)

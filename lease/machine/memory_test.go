@@ -10,16 +10,16 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// TestMemoryFinds holds the indexes against maps, while generations come and go, and
-// with ids that would meet in a bad table: in any order, far apart, and the same for many
-// leases and principals.
-func TestMemoryFinds(t *testing.T) {
+// TestMemoryIndexesMatchMaps checks that the indexes agree with plain maps as generations
+// rotate. It uses IDs that would collide in a poor hash table: unordered, widely spaced, and
+// shared by many leases and principals.
+func TestMemoryIndexesMatchMaps(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	principals := []string{"", Anonymous, "cert:a", "token:b"}
 	for _, step := range []uint64{1, 16, 2 * MinRemembered} {
 		m := newMemory()
-		leases, tokens, requests := map[LeaseID]uint64{}, map[fence.Token]uint64{}, map[requestOf]uint64{}
-		check := func(what string, got *past, n uint64) {
+		leases, tokens, requests := map[LeaseID]uint64{}, map[fence.Token]uint64{}, map[requestKey]uint64{}
+		check := func(what string, got *tombstone, n uint64) {
 			t.Helper()
 			if kept := m.old.at(n) != nil || m.young.at(n) != nil; (got != nil) != kept || got != nil && got.n != n {
 				t.Fatalf("step %d: %s of %d is %+v, kept %v", step, what, n, got, kept)
@@ -30,9 +30,9 @@ func TestMemoryFinds(t *testing.T) {
 			if r.IntN(4) == 0 {
 				id = r.Uint64N(1<<50) | 1<<51
 			}
-			p := past{revision: i, lease: LeaseID(id), cause: EndReleased}
+			p := tombstone{revision: i, lease: LeaseID(id), cause: EndReleased}
 			switch r.IntN(4) {
-			case 0: // a request under a lease, maybe not for the first time
+			case 0: // // a request under a lease, possibly a duplicate
 				p.lease, p.request = LeaseID(r.Uint64N(50)*step+1), RandomRequest+RequestID(r.Uint64N(100))
 			case 1: // one that never had a lease
 				p.lease, p.request = 0, RequestID(1+r.Uint64N(1<<40))
@@ -45,7 +45,7 @@ func TestMemoryFinds(t *testing.T) {
 			if p.leaseEnd {
 				leases[p.lease], tokens[p.token] = i, i
 			}
-			requests[p.requestOf()] = i
+			requests[p.requestKey()] = i
 			if i%30_011 == 0 {
 				m.forget(i - r.Uint64N(MinRemembered))
 			}
@@ -62,9 +62,9 @@ func TestMemoryFinds(t *testing.T) {
 				check("the token", m.token(token), n)
 			}
 			for req, n := range requests {
-				check("the request", m.requestOf(req), n)
+				check("the request", m.exactRequest(req), n)
 			}
-			for range 1000 { // never there
+			for range 1000 { // // never added
 				id := r.Uint64N(1<<50) | 1<<52
 				if p := m.lease(LeaseID(id)); p != nil {
 					t.Fatalf("lease %d: %+v", id, p)
@@ -74,16 +74,16 @@ func TestMemoryFinds(t *testing.T) {
 	}
 }
 
-// TestAFloodIsForgottenItself: whoever ends as much as it can, by whatever command, makes
-// the machine forget its own, and nobody else's. A machine restored from a snapshot does
-// the same. Below level 9 the last are remembered, whoever ended them.
-func TestAFloodIsForgottenItself(t *testing.T) {
+// TestFloodEvictsOnlyItsOwnTombstones checks that a principal that floods the memory, with any
+// command, evicts only its own tombstones, also on a restored machine. Below level 9 the
+// latest tombstones are kept, whoever owns them.
+func TestFloodEvictsOnlyItsOwnTombstones(t *testing.T) {
 	const few, each = 100, 512
 	ann, bob := Caller{Principal: "cert:ann"}, Caller{Principal: "cert:bob"}
 	for _, c := range []struct {
 		name  string
 		level Level
-		times RequestID // MinRemembered
+		times RequestID // // in multiples of MinRemembered
 		begin []Command
 		flood func(i RequestID) []Command
 	}{
@@ -141,10 +141,10 @@ func TestAFloodIsForgottenItself(t *testing.T) {
 			x.Apply(Batch{Commands: []Command{&Forget{Through: through}}})
 		}
 		if m.memory.request(ann.Principal, 1) != nil {
-			t.Errorf("%s: Forget does not find what was carried on", c.name)
+			t.Errorf("%s: Forget missed the carried-over tombstones", c.name)
 		}
 		if !bytes.Equal(snapshotOf(t, m), snapshotOf(t, twin)) || !bytes.Equal(snapshotOf(t, m), snapshotOf(t, restored(t, snapshotOf(t, m)))) {
-			t.Errorf("%s: they differ", c.name)
+			t.Errorf("%s: the snapshots differ", c.name)
 		}
 	}
 }

@@ -17,28 +17,27 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// oracle is a second, plain implementation of the machine: lists and linear
-// scans, no index, no order of settling. It shares only the command types with
-// the machine.
+// oracle is a naive second implementation of the machine, with lists and linear scans, no
+// indexes and no settling order. It shares only the command types with the machine.
 type oracle struct {
-	level    Level
-	leases   []*oLease
-	acqs     []*oAcq // in order of arrival
-	delays   map[string][]uint64
-	declared map[string]*uint64 // clock
-	ended    map[oRequest]bool  // ended requests that had a lease of their own
-	gone     map[LeaseID]oEnd
-	ends     map[fence.Token]oEnd
-	mintedBy map[fence.Token]LeaseID
-	marks    map[LeaseID]Duration
-	short    map[uint64]Duration // delays that are marked
-	max      fence.Token
-	revision uint64             // before the command
-	by       Caller             // of the command
-	said     string             // By of the same, if it is a ForceRelease
-	owners   map[LeaseID]string // of all leases there ever were
-	grace    Duration
-	freed    map[string]bool
+	level      Level
+	leases     []*oLease
+	acqs       []*oAcq // in order of arrival
+	delays     map[string][]uint64
+	declared   map[string]*uint64 // clock
+	ended      map[oRequest]bool  // // ended requests with implicit leases
+	gone       map[LeaseID]oEnd
+	ends       map[fence.Token]oEnd
+	mintedBy   map[fence.Token]LeaseID
+	marks      map[LeaseID]Duration
+	delayMarks map[uint64]Duration // // marked delays
+	max        fence.Token
+	revision   uint64             // before the command
+	by         Caller             // // the command's caller
+	statedBy   string             // // the command's By, if it is a ForceRelease
+	owners     map[LeaseID]string // // principals of all leases, including ended ones
+	grace      Duration
+	freed      map[string]bool
 }
 
 type oRequest struct {
@@ -47,23 +46,23 @@ type oRequest struct {
 }
 
 type oLease struct {
-	id     LeaseID
-	own    bool
-	owner  string
-	req    RequestID
-	lowest RequestID
-	ended  map[RequestID]bool
-	ttl    Duration
-	losses uint64
+	id       LeaseID
+	implicit bool
+	owner    string
+	req      RequestID
+	lowest   RequestID
+	ended    map[RequestID]bool
+	ttl      Duration
+	losses   uint64
 }
 
 // oEnd is how a lease or a hold has ended.
 type oEnd struct {
-	cause EndCause
-	by    string // principal
-	lease LeaseID
-	names []string // of the hold; of a lease, if it was an acquisition's own
-	said  string   // who broke it, in his own words
+	cause    EndCause
+	by       string // principal
+	lease    LeaseID
+	names    []string // // the hold's locks; for a lease, set only if it was implicit
+	statedBy string   // // ForceRelease.By
 }
 
 type oAcq struct {
@@ -73,9 +72,9 @@ type oAcq struct {
 	floors []fence.Token
 	clocks []uint64
 
-	metadata []Meta       // the present ones
-	revision uint64       // of them
-	change   *SetMetadata // the last one
+	metadata []Meta       // // current metadata
+	revision uint64       // // metadata revision
+	change   *SetMetadata // // the last change
 	handedBy fence.Token
 	recall   *oRecall
 }
@@ -94,7 +93,7 @@ func newOracle(level Level) *oracle {
 		level:  level,
 		delays: map[string][]uint64{}, declared: map[string]*uint64{}, ended: map[oRequest]bool{}, owners: map[LeaseID]string{},
 		gone: map[LeaseID]oEnd{}, ends: map[fence.Token]oEnd{}, mintedBy: map[fence.Token]LeaseID{},
-		marks: map[LeaseID]Duration{}, short: map[uint64]Duration{}, freed: map[string]bool{},
+		marks: map[LeaseID]Duration{}, delayMarks: map[uint64]Duration{}, freed: map[string]bool{},
 	}
 }
 
@@ -164,19 +163,19 @@ func (o *oracle) end(a *oAcq, cause EndCause) {
 	if a.token == 0 {
 		return
 	}
-	o.ends[a.token] = oEnd{cause, o.by.Principal, a.lease, a.c.Names, o.said}
+	o.ends[a.token] = oEnd{cause, o.by.Principal, a.lease, a.c.Names, o.statedBy}
 	if a.c.LockDelay > 0 && cause != EndReleased && cause != EndUndeclared {
 		for _, name := range a.c.Names {
-			o.delays[name] = append(o.delays[name], 0) // its id is learnt from the event
+			o.delays[name] = append(o.delays[name], 0) // // its ID comes from the event
 		}
 	}
 }
 
 func (o *oracle) endLease(l *oLease, cause EndCause) {
-	end := oEnd{cause, o.by.Principal, l.id, nil, o.said}
+	end := oEnd{cause, o.by.Principal, l.id, nil, o.statedBy}
 	for _, a := range slices.Clone(o.acqs) {
 		if a.lease == l.id {
-			if l.own {
+			if l.implicit {
 				end.names = a.c.Names
 			}
 			o.end(a, cause)
@@ -185,36 +184,35 @@ func (o *oracle) endLease(l *oLease, cause EndCause) {
 	o.leases = slices.DeleteFunc(o.leases, func(x *oLease) bool { return x == l })
 	o.gone[l.id] = end
 	delete(o.marks, l.id)
-	if l.own {
+	if l.implicit {
 		o.ended[oRequest{l.owner, l.req}] = true
 	}
 }
 
-// mine reports whether the caller may use a lease in its own right.
-func (o *oracle) mine(l *oLease) bool {
+// usable reports whether the caller may use a lease without force.
+func (o *oracle) usable(l *oLease) bool {
 	if o.level >= 7 && o.by.Apart && o.by.Principal != "" && o.by.Principal != Anonymous {
 		return l.owner == o.by.Principal
 	}
 	return l.owner == "" || l.owner == Anonymous || l.owner == o.by.Principal
 }
 
-// anothers reports whether ending something of the lease breaks it.
-func (o *oracle) anothers(id LeaseID) bool {
+// createdByOther reports whether ending something under the lease counts as breaking it.
+func (o *oracle) createdByOther(id LeaseID) bool {
 	return o.owners[id] != "" && o.owners[id] != o.by.Principal
 }
 
-// knows reports whether the caller may learn how something ended.
-func (o *oracle) knows(e oEnd) bool {
+// mayLearnEnd reports whether the caller may learn how something ended.
+func (o *oracle) mayLearnEnd(e oEnd) bool {
 	owner := o.owners[e.lease]
 	if named := o.by.Principal != "" && o.by.Principal != Anonymous; named && (owner == "" || owner == Anonymous) {
-		owner = "the anonymous clients" // whose leases are everybody's only while they live
+		owner = "the anonymous clients" // // any caller may use their leases, but only while those are live
 	}
-	return e.by == o.by.Principal || o.may(&oLease{owner: owner}, &oAcq{c: &Acquire{Names: e.names}})
+	return e.by == o.by.Principal || o.mayEnd(&oLease{owner: owner}, &oAcq{c: &Acquire{Names: e.names}})
 }
 
-// may reports whether the caller may end something of a lease that has these
-// acquisitions.
-func (o *oracle) may(l *oLease, acqs ...*oAcq) bool {
+// mayEnd reports whether the caller may end these acquisitions of a lease.
+func (o *oracle) mayEnd(l *oLease, acqs ...*oAcq) bool {
 	covered := func(name string) bool {
 		for _, p := range o.by.Force {
 			if p.Name == name || p.Prefix && len(p.Name) <= len(name) && p.Name == name[:len(p.Name)] {
@@ -223,7 +221,7 @@ func (o *oracle) may(l *oLease, acqs ...*oAcq) bool {
 		}
 		return false
 	}
-	if o.mine(l) {
+	if o.usable(l) {
 		return true
 	}
 	named := false
@@ -239,9 +237,9 @@ func (o *oracle) may(l *oLease, acqs ...*oAcq) bool {
 
 func (o *oracle) mayRequest(l *oLease, req RequestID) bool {
 	if a := o.find(l.id, req); a != nil {
-		return o.may(l, a)
+		return o.mayEnd(l, a)
 	}
-	return o.may(l)
+	return o.mayEnd(l)
 }
 
 func (o *oracle) mayLease(l *oLease) bool {
@@ -251,15 +249,15 @@ func (o *oracle) mayLease(l *oLease) bool {
 			list = append(list, a)
 		}
 	}
-	return o.may(l, list...)
+	return o.mayEnd(l, list...)
 }
 
-// made returns the lease that a request of the caller's made, or one without a
-// principal; ended says that the request has ended.
-func (o *oracle) made(req RequestID) (id LeaseID, ended bool) {
+// leaseForRequest returns the lease created by the caller's request, or by one without a
+// principal. ended reports whether the request has ended.
+func (o *oracle) leaseForRequest(req RequestID) (id LeaseID, ended bool) {
 	for _, p := range []string{o.by.Principal, ""} {
 		for _, l := range o.leases {
-			if l.own && l.req == req && l.owner == p {
+			if l.implicit && l.req == req && l.owner == p {
 				return l.id, false
 			}
 		}
@@ -270,57 +268,57 @@ func (o *oracle) made(req RequestID) (id LeaseID, ended bool) {
 	return 0, false
 }
 
-// giveBack ends an acquisition, and its own lease, for the cause.
-func (o *oracle) giveBack(a *oAcq, cause EndCause) {
+// endWithLease ends an acquisition and its implicit lease.
+func (o *oracle) endWithLease(a *oAcq, cause EndCause) {
 	l := o.lease(a.lease)
-	if cause == EndReleased && a.token != 0 && o.anothers(l.id) {
+	if cause == EndReleased && a.token != 0 && o.createdByOther(l.id) {
 		cause = EndForceReleased
 	}
-	if l.own {
+	if l.implicit {
 		o.endLease(l, cause)
 		return
 	}
-	if cause != EndReleased || a.token != 0 && !o.mine(l) {
+	if cause != EndReleased || a.token != 0 && !o.usable(l) {
 		l.losses++
 	}
 	o.end(a, cause)
 	l.ended[a.c.Request] = true
 }
 
-// answer is what the oracle expects of a command.
-type answer struct {
+// expectation is the result that the oracle expects from a command.
+type expectation struct {
 	reason   Reason
 	waiting  bool
 	granted  bool
 	lease    LeaseID // 0: a new one, or none
-	revision uint64  // of metadata
+	revision uint64  // // metadata revision
 }
 
-func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) answer {
-	o.by, o.said = Caller{}, ""
+func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) expectation {
+	o.by, o.statedBy = Caller{}, ""
 	if by := CallerOf(c); by != nil && o.level >= 5 {
 		o.by = *by
 	}
 	switch c := c.(type) {
 	case *GrantLease:
-		if o.capped(true, false) {
-			return answer{reason: ReasonExhausted}
+		if o.exceedsCaps(true, false) {
+			return expectation{reason: ReasonExhausted}
 		}
 		o.leases = append(o.leases, &oLease{id: nextLease, owner: o.by.Principal, ended: map[RequestID]bool{}, ttl: c.TTL})
 		o.owners[nextLease] = o.by.Principal
-		return answer{lease: nextLease}
+		return expectation{lease: nextLease}
 	case *RevokeLease:
 		if l := o.lease(c.Lease); l != nil {
 			if !o.mayLease(l) {
-				return answer{reason: ReasonNotOwner}
+				return expectation{reason: ReasonNotOwner}
 			}
 			o.endLease(l, EndRevoked)
-			return answer{lease: c.Lease}
+			return expectation{lease: c.Lease}
 		}
-		if e := o.gone[c.Lease]; e.cause == EndRevoked && o.knows(e) {
-			return answer{lease: c.Lease}
+		if e := o.gone[c.Lease]; e.cause == EndRevoked && o.mayLearnEnd(e) {
+			return expectation{lease: c.Lease}
 		}
-		return answer{reason: o.leaseGone(c.Lease)}
+		return expectation{reason: o.leaseGone(c.Lease)}
 	case *ExpireLeases:
 		if c.Term == term {
 			for _, id := range c.Leases {
@@ -331,7 +329,7 @@ func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) answer {
 		}
 	case *Mark:
 		if o.level < 3 {
-			return answer{reason: ReasonInvalid}
+			return expectation{reason: ReasonInvalid}
 		}
 		for _, k := range c.Leases {
 			if o.lease(k.Lease) != nil && c.Term == term {
@@ -340,7 +338,7 @@ func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) answer {
 		}
 		for _, k := range c.Delays {
 			if slices.Contains(o.delays[k.Name], k.Delay) && c.Term == term {
-				o.short[k.Delay] = k.Left
+				o.delayMarks[k.Delay] = k.Left
 			}
 		}
 		for _, k := range c.Recalls {
@@ -350,7 +348,7 @@ func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) answer {
 		}
 	case *Clear:
 		if o.level < 3 {
-			return answer{reason: ReasonInvalid}
+			return expectation{reason: ReasonInvalid}
 		}
 		for _, id := range c.Leases {
 			delete(o.marks, id)
@@ -359,12 +357,12 @@ func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) answer {
 		return o.acquire(c, nextLease)
 	case *Abandon:
 		if l := o.lease(c.Lease); l != nil && !o.mayRequest(l, c.Request) {
-			return answer{reason: ReasonNotOwner}
+			return expectation{reason: ReasonNotOwner}
 		}
 		o.abandon(c)
 	case *AbandonAll:
 		if o.level < 2 {
-			return answer{reason: ReasonInvalid}
+			return expectation{reason: ReasonInvalid}
 		}
 		if l := o.lease(c.Lease); l != nil {
 			ok := !c.EndLease || o.mayLease(l)
@@ -372,7 +370,7 @@ func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) answer {
 				ok = ok && o.mayRequest(l, id)
 			}
 			if !ok {
-				return answer{reason: ReasonNotOwner}
+				return expectation{reason: ReasonNotOwner}
 			}
 		}
 		for _, id := range c.Requests {
@@ -380,48 +378,48 @@ func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) answer {
 		}
 		if l := o.lease(c.Lease); l != nil && c.EndLease {
 			cause := EndReleased
-			if o.anothers(l.id) {
+			if o.createdByOther(l.id) {
 				cause = EndRevoked
 			}
 			o.endLease(l, cause)
 		}
 	case *EndWait:
 		if o.level < 2 {
-			return answer{reason: ReasonInvalid}
+			return expectation{reason: ReasonInvalid}
 		}
 		return o.endWait(c)
 	case *Release:
-		return answer{reason: o.release(c)}
+		return expectation{reason: o.release(c)}
 	case *HandOver:
 		if o.level < 6 || c.To == 0 {
-			return answer{reason: ReasonInvalid}
+			return expectation{reason: ReasonInvalid}
 		}
-		return answer{reason: o.handOver(c)}
+		return expectation{reason: o.handOver(c)}
 	case *SetMetadata:
 		if o.level < 6 {
-			return answer{reason: ReasonInvalid}
+			return expectation{reason: ReasonInvalid}
 		}
 		return o.setMetadata(c)
 	case *Recall:
 		if o.level < 6 {
-			return answer{reason: ReasonInvalid}
+			return expectation{reason: ReasonInvalid}
 		}
-		return answer{reason: o.recall(c)}
+		return expectation{reason: o.recall(c)}
 	case *EndRecall:
 		if o.level < 6 {
-			return answer{reason: ReasonInvalid}
+			return expectation{reason: ReasonInvalid}
 		}
 		for _, a := range slices.Clone(o.acqs) {
 			if a.token == c.Token && a.token != 0 && a.recall != nil && a.recall.id == c.Recall && c.Term == term {
 				o.by = Caller{Principal: a.recall.by}
-				o.giveBack(a, EndRecalled)
+				o.endWithLease(a, EndRecalled)
 			}
 		}
 	case *ForceRelease:
-		return answer{reason: o.force(c)}
+		return expectation{reason: o.force(c)}
 	case *Grace:
 		if o.level < 8 {
-			return answer{reason: ReasonInvalid}
+			return expectation{reason: ReasonInvalid}
 		}
 		if o.grace = min(o.grace, c.Left); o.grace == 0 {
 			o.freed = map[string]bool{}
@@ -432,45 +430,44 @@ func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) answer {
 		}
 	case *Declare:
 		if o.declared[c.Name] != nil {
-			return answer{reason: ReasonLockDeclared}
+			return expectation{reason: ReasonLockDeclared}
 		}
 		o.declared[c.Name] = new(uint64)
 	case *Undeclare:
 		if o.declared[c.Name] == nil {
-			return answer{reason: ReasonLockNotDeclared}
+			return expectation{reason: ReasonLockNotDeclared}
 		}
 		if !o.mayBreak(c.Name, 0) {
-			return answer{reason: ReasonNotOwner}
+			return expectation{reason: ReasonNotOwner}
 		}
 		delete(o.declared, c.Name)
 		o.breakAll(c.Name, 0, EndUndeclared)
 	case *ReleaseClock:
 		clock := o.declared[c.Name]
 		if clock == nil {
-			return answer{reason: ReasonLockNotDeclared}
+			return expectation{reason: ReasonLockNotDeclared}
 		}
 		if *clock != c.Clock {
-			return answer{reason: ReasonClockDisagrees}
+			return expectation{reason: ReasonClockDisagrees}
 		}
 		if c.Clock == 0 && o.level >= 4 {
-			return answer{}
+			return expectation{}
 		}
 		for _, a := range o.acqs {
 			if i := slices.Index(a.c.Names, c.Name); a.token != 0 && i >= 0 && a.clocks[i] == c.Clock {
-				if !o.may(o.lease(a.lease), a) {
-					return answer{reason: ReasonNotOwner}
+				if !o.mayEnd(o.lease(a.lease), a) {
+					return expectation{reason: ReasonNotOwner}
 				}
-				o.giveBack(a, EndReleased)
+				o.endWithLease(a, EndReleased)
 				break
 			}
 		}
 	}
-	return answer{}
+	return expectation{}
 }
 
-// capped reports whether a new lease, or a wait, is one more than the caller's
-// caps allow.
-func (o *oracle) capped(lease, waits bool) bool {
+// exceedsCaps reports whether a new lease or wait would exceed the caller's caps.
+func (o *oracle) exceedsCaps(lease, waits bool) bool {
 	var leases, waiters uint32
 	for _, l := range o.leases {
 		if l.owner != "" && l.owner == o.by.Principal {
@@ -493,36 +490,36 @@ func (o *oracle) leaseGone(id LeaseID) Reason {
 	return ReasonLeaseNotFound
 }
 
-func (o *oracle) acquire(c *Acquire, nextLease LeaseID) answer {
+func (o *oracle) acquire(c *Acquire, nextLease LeaseID) expectation {
 	if c.Permits > 1 && (o.level < 6 || c.Permits > c.Limit) {
-		return answer{reason: ReasonInvalid}
+		return expectation{reason: ReasonInvalid}
 	}
 	var l *oLease
 	id := c.Lease
 	if id == 0 {
 		var ended bool
-		if id, ended = o.made(c.Request); ended {
-			return answer{reason: ReasonRequestEnded}
+		if id, ended = o.leaseForRequest(c.Request); ended {
+			return expectation{reason: ReasonRequestEnded}
 		}
 	} else {
 		if l = o.lease(id); l == nil {
-			return answer{reason: o.leaseGone(id)}
+			return expectation{reason: o.leaseGone(id)}
 		}
-		if !o.mine(l) {
-			return answer{reason: ReasonNotOwner}
+		if !o.usable(l) {
+			return expectation{reason: ReasonNotOwner}
 		}
-		if l.own {
-			return answer{reason: ReasonInvalid}
+		if l.implicit {
+			return expectation{reason: ReasonInvalid}
 		}
 		random := c.Request >= RandomRequest && o.level >= 2
 		if !random {
 			l.lowest = max(l.lowest, c.LowestOpen)
 		}
 		if !random && c.Request < l.lowest || l.ended[c.Request] {
-			return answer{reason: ReasonRequestEnded}
+			return expectation{reason: ReasonRequestEnded}
 		}
 		if o.level < 2 && c.Request > l.lowest+maxOutstanding {
-			return answer{reason: ReasonInvalid}
+			return expectation{reason: ReasonInvalid}
 		}
 	}
 	if a := o.find(id, c.Request); id != 0 && a != nil {
@@ -535,20 +532,20 @@ func (o *oracle) acquire(c *Acquire, nextLease LeaseID) answer {
 			same.TTL, same.Owner = c.TTL, c.Owner
 		}
 		if !reflect.DeepEqual(&same, c) {
-			return answer{reason: ReasonRequestMismatch}
+			return expectation{reason: ReasonRequestMismatch}
 		}
 		if c.Lease == 0 {
 			delete(o.marks, id)
 		}
-		return answer{lease: id, waiting: a.token == 0, granted: a.token != 0}
+		return expectation{lease: id, waiting: a.token == 0, granted: a.token != 0}
 	}
-	no := func(r Reason) answer {
+	no := func(r Reason) expectation {
 		if l != nil {
 			l.ended[c.Request] = true
 		} else {
 			o.ended[oRequest{o.by.Principal, c.Request}] = true
 		}
-		return answer{reason: r}
+		return expectation{reason: r}
 	}
 	for _, name := range c.Names {
 		if c.Declared && o.declared[name] == nil {
@@ -567,19 +564,19 @@ func (o *oracle) acquire(c *Acquire, nextLease LeaseID) answer {
 	if blocked && c.Actor != "" && o.reaches(c.Names, nil, o.actor(l, c), map[*oAcq]bool{}) {
 		return no(ReasonDeadlock)
 	}
-	if o.capped(l == nil, blocked) {
+	if o.exceedsCaps(l == nil, blocked) {
 		return no(ReasonExhausted)
 	}
 	if l == nil {
 		o.owners[nextLease] = o.by.Principal
-		l = &oLease{id: nextLease, own: true, owner: o.by.Principal, req: c.Request, ended: map[RequestID]bool{}, ttl: c.TTL}
+		l = &oLease{id: nextLease, implicit: true, owner: o.by.Principal, req: c.Request, ended: map[RequestID]bool{}, ttl: c.TTL}
 		o.leases = append(o.leases, l)
 	}
 	o.acqs = append(o.acqs, &oAcq{lease: l.id, c: c, metadata: c.Metadata})
-	return answer{lease: l.id, waiting: blocked, granted: !blocked}
+	return expectation{lease: l.id, waiting: blocked, granted: !blocked}
 }
 
-// actor is for whom a request is made: an actor is its principal's.
+// actor returns a request's actor, scoped to its principal.
 func (o *oracle) actor(l *oLease, c *Acquire) [2]string {
 	switch {
 	case c.Actor == "":
@@ -624,7 +621,7 @@ func (o *oracle) abandon(c *Abandon) {
 	id := c.Lease
 	if id == 0 {
 		var ended bool
-		if id, ended = o.made(c.Request); id == 0 {
+		if id, ended = o.leaseForRequest(c.Request); id == 0 {
 			if !ended {
 				o.ended[oRequest{o.by.Principal, c.Request}] = true
 			}
@@ -632,47 +629,47 @@ func (o *oracle) abandon(c *Abandon) {
 		}
 	}
 	if a := o.find(id, c.Request); a != nil {
-		o.giveBack(a, EndReleased)
-	} else if l := o.lease(id); l != nil && !l.own {
+		o.endWithLease(a, EndReleased)
+	} else if l := o.lease(id); l != nil && !l.implicit {
 		l.ended[c.Request] = true
 	}
 }
 
-func (o *oracle) endWait(c *EndWait) answer {
+func (o *oracle) endWait(c *EndWait) expectation {
 	id := c.Lease
 	l, ended := o.lease(c.Lease), false
 	if id == 0 {
-		id, ended = o.made(c.Request)
+		id, ended = o.leaseForRequest(c.Request)
 	} else if l != nil && !o.mayRequest(l, c.Request) {
-		return answer{reason: ReasonNotOwner}
+		return expectation{reason: ReasonNotOwner}
 	}
 	a := o.find(id, c.Request)
 	switch {
 	case id != 0 && a != nil && a.token != 0:
-		return answer{lease: id, granted: true}
+		return expectation{lease: id, granted: true}
 	case id != 0 && a != nil:
-		o.giveBack(a, EndReleased)
-		return answer{lease: id}
+		o.endWithLease(a, EndReleased)
+		return expectation{lease: id}
 	case ended:
-		return answer{reason: ReasonRequestEnded}
+		return expectation{reason: ReasonRequestEnded}
 	case c.Lease == 0:
-		return answer{reason: ReasonRequestNotFound}
+		return expectation{reason: ReasonRequestNotFound}
 	case l == nil:
-		return answer{reason: o.leaseGone(c.Lease)}
-	case !l.own && (l.ended[c.Request] || c.Request < l.lowest):
-		return answer{reason: ReasonRequestEnded}
+		return expectation{reason: o.leaseGone(c.Lease)}
+	case !l.implicit && (l.ended[c.Request] || c.Request < l.lowest):
+		return expectation{reason: ReasonRequestEnded}
 	}
-	return answer{reason: ReasonRequestNotFound}
+	return expectation{reason: ReasonRequestNotFound}
 }
 
-// handOver grants a waiter in the place of a hold. It tries each on a copy of
-// the list without the hold, where the waiter is the first of all.
+// handOver grants a waiter in place of a hold. It tries each waiter on a copy of the list
+// without the hold, as if the waiter were first in the queue.
 func (o *oracle) handOver(c *HandOver) Reason {
 	a := o.holding(c.Token, c.Name)
 	if a == nil || c.Lease != 0 && a.lease != c.Lease || c.Request != 0 && (c.Lease == 0 || c.Request != a.c.Request) {
 		return o.release(&c.Release)
 	}
-	if !o.mine(o.lease(a.lease)) || o.anothers(a.lease) {
+	if !o.usable(o.lease(a.lease)) || o.createdByOther(a.lease) {
 		return ReasonNotOwner
 	}
 	why := ReasonNotWaiting
@@ -685,12 +682,12 @@ func (o *oracle) handOver(c *HandOver) Reason {
 			continue
 		}
 		before := o.acqs
-		o.remove2(a)
+		o.removeFromCopy(a)
 		fits := true
 		for _, name := range w.c.Names {
 			one := *w.c
 			one.Names = []string{name}
-			var ahead []*oAcq // whom it may pass
+			var ahead []*oAcq // // excludes the waiters that it may overtake
 			if slices.Contains(a.c.Names, name) {
 				ahead = slices.DeleteFunc(slices.Clone(o.acqs), func(x *oAcq) bool { return x.token == 0 })
 			} else {
@@ -705,7 +702,7 @@ func (o *oracle) handOver(c *HandOver) Reason {
 		if !fits {
 			why2 = ReasonLockHeld
 		} else if w.c.Actor != "" {
-			// Its actor must not wait, also through others, for one whom it passes.
+			// Its actor must not wait, even transitively, for a waiter that it overtakes.
 			passed := map[*oAcq]bool{}
 			for _, x := range o.acqs {
 				if x == w {
@@ -713,8 +710,8 @@ func (o *oracle) handOver(c *HandOver) Reason {
 				}
 				passed[x] = x.token == 0 && shares(x)
 			}
-			o.remove2(w)
-			if o.meets(o.actor(o.lease(w.lease), w.c), passed, map[*oAcq]bool{}) {
+			o.removeFromCopy(w)
+			if o.dependsOn(o.actor(o.lease(w.lease), w.c), passed, map[*oAcq]bool{}) {
 				why2 = ReasonDeadlock
 			}
 		}
@@ -726,10 +723,10 @@ func (o *oracle) handOver(c *HandOver) Reason {
 			continue
 		}
 		if l := o.lease(a.lease); c.Lease == 0 {
-			l.losses++ // counts only for a client's lease
+			l.losses++ // // counts only for an explicit lease
 		}
-		o.giveBack(a, EndReleased)
-		o.remove2(w)
+		o.endWithLease(a, EndReleased)
+		o.removeFromCopy(w)
 		w.handedBy = a.token
 		o.acqs = append([]*oAcq{w}, o.acqs...)
 		return ""
@@ -737,14 +734,14 @@ func (o *oracle) handOver(c *HandOver) Reason {
 	return why
 }
 
-// remove2 is remove for a list that others have.
-func (o *oracle) remove2(a *oAcq) {
+// removeFromCopy is like remove, but leaves the old slice intact.
+func (o *oracle) removeFromCopy(a *oAcq) {
 	o.acqs = slices.DeleteFunc(slices.Clone(o.acqs), func(x *oAcq) bool { return x == a })
 }
 
-// meets reports whether an actor waits, also through others, for a wait that is
-// in the set or is one itself.
-func (o *oracle) meets(actor [2]string, set, seen map[*oAcq]bool) bool {
+// dependsOn reports whether one of an actor's waits is in set, or waits for one that is,
+// possibly transitively.
+func (o *oracle) dependsOn(actor [2]string, set, seen map[*oAcq]bool) bool {
 	var from func(w *oAcq) bool
 	from = func(w *oAcq) bool {
 		if seen[w] {
@@ -761,7 +758,7 @@ func (o *oracle) meets(actor [2]string, set, seen map[*oAcq]bool) bool {
 			if !slices.ContainsFunc(x.c.Names, func(n string) bool { return slices.Contains(w.c.Names, n) }) {
 				continue
 			}
-			if x.token == 0 && from(x) || x.c.Actor != "" && o.meets(o.actor(o.lease(x.lease), x.c), set, seen) {
+			if x.token == 0 && from(x) || x.c.Actor != "" && o.dependsOn(o.actor(o.lease(x.lease), x.c), set, seen) {
 				return true
 			}
 		}
@@ -775,7 +772,7 @@ func (o *oracle) meets(actor [2]string, set, seen map[*oAcq]bool) bool {
 	return false
 }
 
-func (o *oracle) setMetadata(c *SetMetadata) answer {
+func (o *oracle) setMetadata(c *SetMetadata) expectation {
 	a := o.holding(c.Token, c.Name)
 	if a != nil && c.Lease != 0 && a.lease != c.Lease {
 		a = nil
@@ -785,17 +782,17 @@ func (o *oracle) setMetadata(c *SetMetadata) answer {
 		l = o.lease(a.lease)
 	}
 	switch {
-	case l != nil && !o.mine(l):
-		return answer{reason: ReasonNotOwner}
+	case l != nil && !o.usable(l):
+		return expectation{reason: ReasonNotOwner}
 	case a == nil:
-		return answer{reason: ReasonNotHeld}
-	case a.change != nil && a.change.Replaces == c.Replaces && reflect.DeepEqual(a.metadata, c.Metadata): // it again
+		return expectation{reason: ReasonNotHeld}
+	case a.change != nil && a.change.Replaces == c.Replaces && reflect.DeepEqual(a.metadata, c.Metadata): // // a retry
 	case a.revision != c.Replaces:
-		return answer{reason: ReasonRevisionDisagrees}
+		return expectation{reason: ReasonRevisionDisagrees}
 	default:
 		a.metadata, a.revision, a.change = c.Metadata, o.revision+1, c
 	}
-	return answer{revision: a.revision}
+	return expectation{revision: a.revision}
 }
 
 func (o *oracle) recall(c *Recall) Reason {
@@ -832,22 +829,22 @@ func (o *oracle) release(c *Release) Reason {
 	}
 	l := o.lease(c.Lease)
 	switch {
-	case a != nil && !o.may(o.lease(a.lease), a):
+	case a != nil && !o.mayEnd(o.lease(a.lease), a):
 		return ReasonNotOwner
-	case a == nil && l != nil && c.Name != "" && !o.may(l, &oAcq{c: &Acquire{Names: []string{c.Name}}}):
+	case a == nil && l != nil && c.Name != "" && !o.mayEnd(l, &oAcq{c: &Acquire{Names: []string{c.Name}}}):
 		return ReasonNotOwner
-	case a == nil && l != nil && c.Name == "" && !o.may(l):
+	case a == nil && l != nil && c.Name == "" && !o.mayEnd(l):
 		return ReasonNotOwner
 	}
 	if a != nil {
-		if l := o.lease(a.lease); c.Lease == 0 && o.level >= 2 && !o.anothers(l.id) {
-			l.losses++ // counts only for a client's lease
+		if l := o.lease(a.lease); c.Lease == 0 && o.level >= 2 && !o.createdByOther(l.id) {
+			l.losses++ // // counts only for an explicit lease
 		}
-		o.giveBack(a, EndReleased)
+		o.endWithLease(a, EndReleased)
 		return ""
 	}
 	if e, was := o.ends[c.Token]; was && (c.Lease == 0 || c.Lease == e.lease) && (c.Name == "" || slices.Contains(e.names, c.Name)) &&
-		o.knows(e) && e.cause == EndReleased {
+		o.mayLearnEnd(e) && e.cause == EndReleased {
 		return ""
 	}
 	return ReasonNotHeld
@@ -856,7 +853,7 @@ func (o *oracle) release(c *Release) Reason {
 // mayBreak reports whether the caller may end every hold on a lock.
 func (o *oracle) mayBreak(name string, token fence.Token) bool {
 	for _, a := range o.acqs {
-		if a.token != 0 && slices.Contains(a.c.Names, name) && (token == 0 || a.token == token) && !o.may(o.lease(a.lease), a) {
+		if a.token != 0 && slices.Contains(a.c.Names, name) && (token == 0 || a.token == token) && !o.mayEnd(o.lease(a.lease), a) {
 			return false
 		}
 	}
@@ -864,7 +861,7 @@ func (o *oracle) mayBreak(name string, token fence.Token) bool {
 }
 
 func (o *oracle) force(c *ForceRelease) Reason {
-	o.said = c.By
+	o.statedBy = c.By
 	if !o.mayBreak(c.Name, c.Token) {
 		return ReasonNotOwner
 	}
@@ -873,8 +870,8 @@ func (o *oracle) force(c *ForceRelease) Reason {
 			o.freed[c.Name] = true
 			return ""
 		}
-		if e := o.ends[c.Token]; e.cause == EndForceReleased && slices.Contains(e.names, c.Name) && e.said == c.By && e.by == o.by.Principal {
-			return "" // again
+		if e := o.ends[c.Token]; e.cause == EndForceReleased && slices.Contains(e.names, c.Name) && e.statedBy == c.By && e.by == o.by.Principal {
+			return "" // // a retry
 		}
 		return ReasonNotHeld
 	}
@@ -885,15 +882,15 @@ func (o *oracle) breakAll(name string, token fence.Token, cause EndCause) bool {
 	any := false
 	for _, a := range slices.Clone(o.acqs) {
 		if a.token != 0 && slices.Contains(a.c.Names, name) && (token == 0 || a.token == token) {
-			o.giveBack(a, cause)
+			o.endWithLease(a, cause)
 			any = true
 		}
 	}
 	return any
 }
 
-// settle grants whatever can be granted, in any order: the outcome is the same.
-// It learns the tokens from the machine, and checks them against the rules.
+// settle grants whatever can be granted. The order does not affect the outcome. It takes the
+// tokens from the machine, and checks them against the rules.
 func (o *oracle) settle(t interface{ Fatalf(string, ...any) }, m *Machine) {
 	before := o.max
 	for again := true; again; {
@@ -913,7 +910,7 @@ func (o *oracle) settle(t interface{ Fatalf(string, ...any) }, m *Machine) {
 			if o.mintedBy[a.token] != 0 {
 				t.Fatalf("token %d minted twice", a.token)
 			}
-			if o.lease(a.lease).own {
+			if o.lease(a.lease).implicit {
 				delete(o.marks, a.lease)
 			}
 			o.mintedBy[a.token], o.max = a.lease, max(o.max, a.token)
@@ -963,7 +960,7 @@ func (o *oracle) show() string {
 	var b strings.Builder
 	b.WriteString(showGrace(o.grace, slices.Sorted(maps.Keys(o.freed))))
 	for _, l := range o.leases {
-		fmt.Fprintf(&b, "lease %d own=%v%s%s\n", l.id, l.own, showOwner(l.owner), showLeft(o.marks[l.id]))
+		fmt.Fprintf(&b, "lease %d own=%v%s%s\n", l.id, l.implicit, showOwner(l.owner), showLeft(o.marks[l.id]))
 	}
 	var names []string
 	for _, a := range o.acqs {
@@ -1003,7 +1000,7 @@ func (o *oracle) show() string {
 		slices.Sort(ids)
 		fmt.Fprintf(&b, " delays%v", ids)
 		for _, id := range ids {
-			b.WriteString(showLeft(o.short[id]))
+			b.WriteString(showLeft(o.delayMarks[id]))
 		}
 		fmt.Fprintln(&b)
 	}
@@ -1100,9 +1097,9 @@ func restored(t interface{ Fatalf(string, ...any) }, b []byte) *Machine {
 	return m
 }
 
-// deadlockIsFound looks for the deadlock that a request would close from both
-// ends: both searches must agree, and the cycle that they find must be real.
-func deadlockIsFound(t interface{ Fatalf(string, ...any) }, m *Machine, c Command) {
+// checkDeadlockSearch searches for a request's deadlock from both ends. The searches must
+// agree, and any cycle that they find must be real.
+func checkDeadlockSearch(t interface{ Fatalf(string, ...any) }, m *Machine, c Command) {
 	a, ok := c.(*Acquire)
 	if !ok || a.Actor == "" {
 		return
@@ -1119,20 +1116,20 @@ func deadlockIsFound(t interface{ Fatalf(string, ...any) }, m *Machine, c Comman
 			}
 		}
 		if n := len(path); n > 0 && (n < 2 || path[0].Actor != a.Actor || path[n-1].Actor != a.Actor) {
-			t.Fatalf("%+v: %v is no circle", a, path)
+			t.Fatalf("%+v: %v is not a cycle", a, path)
 		}
 	}
 }
 
-// waitsFor reports whether one link of a deadlock cycle is true: the first link
-// is the request's own.
+// waitsFor reports whether one link of a deadlock cycle is real. The first link is the request
+// itself.
 func (m *Machine) waitsFor(c *Acquire, link, next Link, first bool) bool {
 	of := func(a *acquisition, l Link) bool { return a.actor == l.Actor && (l.Actor != "" || a.lease == l.Lease) }
 	before := []uint64{}
 	if first {
 		before = append(before, math.MaxUint64)
 	} else {
-		m.queues.Scan(func(p place) bool {
+		m.queues.Scan(func(p indexEntry) bool {
 			if p.key == link.Name && of(p.acq, link) {
 				before = append(before, p.n)
 			}
@@ -1145,7 +1142,7 @@ func (m *Machine) waitsFor(c *Acquire, link, next Link, first bool) bool {
 			found = found || of(h, next)
 			return true
 		})
-		m.queues.Ascend(place{key: link.Name}, func(p place) bool {
+		m.queues.Ascend(indexEntry{key: link.Name}, func(p indexEntry) bool {
 			found = found || p.key == link.Name && p.n < n && of(p.acq, next)
 			return p.key == link.Name
 		})
@@ -1156,8 +1153,8 @@ func (m *Machine) waitsFor(c *Acquire, link, next Link, first bool) bool {
 	return false
 }
 
-// drawAs draws a command, and who asks for it.
-func drawAs(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command {
+// drawWithCaller draws a command and its caller.
+func drawWithCaller(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command {
 	c := draw(t, m, delays, tokens)
 	by := CallerOf(c)
 	if by == nil {
@@ -1197,11 +1194,11 @@ func draw(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command
 		return &ForceRelease{Name: name()}
 	case k > 46:
 		return &Grace{Left: Duration(rapid.IntRange(0, 5).Draw(t, "left"))}
-	case k > 43: // a hold is handed over to one that waits
+	case k > 43: // // a handover to a waiter
 		c := &HandOver{Release: Release{Token: token(), Name: name()}, To: leaseID()}
 		if rapid.IntRange(0, 5).Draw(t, "fits") > 0 {
 			var waits []*acquisition
-			m.queues.Scan(func(p place) bool { waits = append(waits, p.acq); return true })
+			m.queues.Scan(func(p indexEntry) bool { waits = append(waits, p.acq); return true })
 			if len(waits) == 0 {
 				return c
 			}
@@ -1361,13 +1358,13 @@ func draw(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command
 	return &Undeclare{Name: name()}
 }
 
-// TestOracle runs random sequences against the machine and the oracle. At
-// every step the machine also goes through its codec, a snapshot and a
-// restore: same commands, same bytes. An exploration runs more of them.
+// TestOracle checks that the machine and the oracle agree on random command sequences. At
+// every step a twin also goes through the codec, a snapshot and a restore, and must produce
+// the same bytes. An exploration run tries more sequences.
 func TestOracle(t *testing.T) {
 	explore.Check(t, 2, func(t *rapid.T) {
 		level := rapid.SampledFrom([]Level{1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 9, 9}).Draw(t, "level")
-		rises := level >= 4 && level < NewestLevel && rapid.Bool().Draw(t, "rises") // on the way
+		rises := level >= 4 && level < NewestLevel && rapid.Bool().Draw(t, "rises") // // raise the level midway
 		m, twin, o := NewAt(0, level), NewAt(0, level), newOracle(level)
 		if level == NewestLevel && rapid.Bool().Draw(t, "grace") {
 			o.grace = 9
@@ -1382,23 +1379,23 @@ func TestOracle(t *testing.T) {
 				m.Raise(o.level)
 				twin.Raise(o.level)
 			}
-			c := drawAs(t, m, delays, fence.Token(m.minted))
+			c := drawWithCaller(t, m, delays, fence.Token(m.minted))
 			batch := Batch{Stamp: int64(step), Commands: []Command{c}}
 			decoded, err := DecodeBatch(AppendBatch(nil, &batch))
 			if err != nil {
 				t.Fatalf("%+v: %v", c, err)
 			}
 			batch.Term, decoded.Term = 1, 1
-			// A copy does not change while the machine goes on.
+			// A copy must not change when the machine does.
 			before := show(&m.state)
 			copied, was := m.Copy(), snapshotOf(t, m)
-			deadlockIsFound(t, m, c)
+			checkDeadlockSearch(t, m, c)
 			o.revision = m.revision
 			want := o.apply(c, 1, LeaseID(m.leaseIDs+1))
 			foreseen, idle := m.Idle(c, false)
 			out := m.Apply(batch)
 			if idle && (!reflect.DeepEqual(foreseen, out.Results[0]) || !bytes.Equal(snapshotOf(t, m), was)) {
-				t.Fatalf("step %d %T%+v: it was to change nothing and be answered %+v, not %+v", step, c, c, foreseen, out.Results[0])
+				t.Fatalf("step %d %T%+v: Idle predicted a no-op with result %+v, got %+v", step, c, c, foreseen, out.Results[0])
 			}
 			if !bytes.Equal(snapshotOf(t, copied), was) {
 				t.Fatalf("step %d %T%+v: a copy changed:\n%s\nwas\n%s", step, c, c, show(&copied.state), before)
@@ -1422,7 +1419,7 @@ func TestOracle(t *testing.T) {
 					t.Fatalf("step %d %T%+v: %+v: the lease is %q's", step, c, c, e, o.owners[e.Lease])
 				}
 				if e.Cause != 0 && e.ByPrincipal != o.by.Principal {
-					t.Fatalf("step %d %T%+v: %+v: it was %q", step, c, c, e, o.by.Principal)
+					t.Fatalf("step %d %T%+v: %+v: want ByPrincipal %q", step, c, c, e, o.by.Principal)
 				}
 				if e.Kind == EventDelayStarted {
 					delays = append(delays, EndDelay{Name: e.Locks[0].Name, Delay: e.Delay.ID})
@@ -1430,7 +1427,7 @@ func TestOracle(t *testing.T) {
 					if i := slices.Index(list, 0); i >= 0 {
 						list[i] = e.Delay.ID
 					} else {
-						t.Fatalf("step %d: a delay on %s that should not be", step, e.Locks[0].Name)
+						t.Fatalf("step %d: unexpected delay on %s", step, e.Locks[0].Name)
 					}
 				}
 			}
@@ -1445,7 +1442,7 @@ func TestOracle(t *testing.T) {
 				t.Fatalf("step %d %T%+v\nmachine:\n%s\noracle:\n%s", step, c, c, a, b)
 			}
 			for _, l := range o.leases {
-				if _, n := m.Losses(l.id); !l.own && n != l.losses {
+				if _, n := m.Losses(l.id); !l.implicit && n != l.losses {
 					t.Fatalf("step %d %T%+v: lease %d has %d losses, want %d", step, c, c, l.id, n, l.losses)
 				}
 			}

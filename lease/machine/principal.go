@@ -5,37 +5,37 @@ import (
 	"strings"
 )
 
-// Caller says who asks for a command. The zero value is nobody in particular.
-// (Level 5; below it the machine does not look at it.)
+// Caller identifies who issued a command. The zero value is an unspecified caller. (Level 5;
+// lower levels ignore it.)
 type Caller struct {
-	// Principal is who calls, as the server has found out: "cert:alice",
-	// "token:ci", Anonymous; "" when nobody has asked.
+	// Principal is the identity that the server established, such as "cert:alice", "token:ci"
+	// or Anonymous. It is "" if the caller was not identified.
 	Principal string
-	// Force names the locks on which the caller may end what others have. It is
-	// kept, and shared between commands: nobody may change it.
+	// Force lists the locks on which the caller may end other principals' holds and waits. The
+	// slice is retained and shared between commands, so it must not be modified.
 	Force []Pattern
-	// Caps are those of the principal.
+	// Caps are the principal's limits.
 	Caps Caps
-	// Apart leaves what anonymous clients have to these, as what any other principal
-	// has: there is a policy. Without it that is everybody's. (Level 7; below it commands
-	// do not look at it, and the server asks Foreign before.)
+	// Apart protects anonymous clients' leases like those of any other principal. It is set
+	// when a policy is in force; without it, any caller may use them. (Level 7. At lower
+	// levels commands ignore it, and the server calls Foreign first.)
 	Apart bool
 }
 
 // noCaller is the caller of commands that have none. It is never modified.
 var noCaller Caller
 
-// Anonymous is the principal of a caller that has not said who it is.
+// Anonymous is the principal of an unauthenticated caller.
 const Anonymous = "anonymous"
 
-// Pattern stands for one lock, or with Prefix for all locks whose names begin
-// with Name: "" with Prefix is everything.
+// Pattern matches one lock or, with Prefix, all locks whose names start with Name. An empty
+// Name with Prefix matches every lock.
 type Pattern struct {
 	Name   string
 	Prefix bool
 }
 
-// Matches reports whether the pattern stands for a lock.
+// Matches reports whether the pattern matches a lock name.
 func (p Pattern) Matches(name string) bool {
 	if p.Prefix {
 		return strings.HasPrefix(name, p.Name)
@@ -43,19 +43,18 @@ func (p Pattern) Matches(name string) bool {
 	return name == p.Name
 }
 
-// CallerOf returns the caller of a command, for reading or changing; nil for a
-// command that has none.
+// CallerOf returns a pointer to a command's caller, or nil if the command has none.
 func CallerOf(c Command) *Caller { return c.caller() }
 
 func (c *Caller) caller() *Caller { return c }
 
-func (c *Caller) known() bool {
+func (c *Caller) isSet() bool {
 	return c.Principal != "" || len(c.Force) > 0 || c.Caps != Caps{}
 }
 
-// overrides reports whether the caller may override others on every one of the
-// locks. No locks at all take a pattern for everything.
-func (c *Caller) overrides(names []string) bool {
+// mayForce reports whether Force covers every one of the locks. An empty list requires a
+// pattern that matches everything.
+func (c *Caller) mayForce(names []string) bool {
 	for _, name := range names {
 		if !slices.ContainsFunc(c.Force, func(p Pattern) bool { return p.Matches(name) }) {
 			return false
@@ -64,31 +63,30 @@ func (c *Caller) overrides(names []string) bool {
 	return len(names) > 0 || slices.Contains(c.Force, Pattern{Prefix: true})
 }
 
-// Owns reports whether a caller may use a lease in its own right: it made the lease, or
-// nobody in particular did, or it is gone. The manager asks for renewals, which are not
-// commands.
+// Owns reports whether a caller may use a lease without force: the caller created it, it is
+// unclaimed, or it has ended. The manager checks this for renewals, which are not commands.
 func (m *state) Owns(by *Caller, id LeaseID) bool {
 	l := m.lease(id)
 	return l == nil || l.usableBy(by)
 }
 
-// Foreign refuses a caller who is not anonymous what anonymous clients have, as
-// commands refuse what any other principal has: unless the caller overrides others
-// on every lock concerned. Below level 7 commands take what is unclaimed for everybody's,
-// so where there is a policy the server asks here first.
+// Foreign denies an authenticated caller access to anonymous clients' leases, unless it may
+// use force on every lock involved. Commands already apply that rule to other principals'
+// leases, but below level 7 they let any caller use unclaimed ones. The server therefore calls
+// Foreign first when a policy is in force.
 //
-// It is about the hold or the request that which names, or about all that its
-// lease has. Without a lease it is about the hold with a token on a lock, or about
-// all holds on it.
+// The check covers the hold or request that which names, or else everything under its lease.
+// Without a lease, it covers the hold with the token on the named lock, or all holds on that
+// lock if the token is 0.
 func (m *Machine) Foreign(by *Caller, which *Release) *Refusal {
 	refused := func(id LeaseID, names []string) *Refusal {
-		if l := m.lease(id); l == nil || !unclaimed(l.principal()) || by.overrides(names) {
+		if l := m.lease(id); l == nil || !unclaimed(l.principal()) || by.mayForce(names) {
 			return nil
 		}
 		return &Refusal{Reason: ReasonNotOwner, Lease: id, Name: which.Name, Token: which.Token}
 	}
 	if which.Lease == 0 {
-		for _, a := range m.heldBy(which.Name, which.Token) {
+		for _, a := range m.matchingHolds(which.Name, which.Token) {
 			if r := refused(a.lease, a.names()); r != nil {
 				return r
 			}
@@ -102,9 +100,9 @@ func (m *Machine) Foreign(by *Caller, which *Release) *Refusal {
 	var names []string
 	switch {
 	case which.Token != 0:
-		names = which.concerns(m.findHold(which))
+		names = which.affectedLocks(m.findHold(which))
 	case which.Request != 0:
-		names = which.concerns(m.acquisition(l.id, which.Request))
+		names = which.affectedLocks(m.acquisition(l.id, which.Request))
 	default:
 		names = m.namesOf(l)
 	}
@@ -113,15 +111,15 @@ func (m *Machine) Foreign(by *Caller, which *Release) *Refusal {
 
 // namesOf returns the locks that a lease holds or waits for.
 func (m *Machine) namesOf(l *lease) (names []string) {
-	m.eachOf(l, func(a *acquisition) bool {
+	m.eachOfLease(l, func(a *acquisition) bool {
 		names = append(names, a.names()...)
 		return true
 	})
 	return names
 }
 
-// unclaimed reports whether something was made without a principal, or by somebody
-// who did not say who he is. It is everybody's, but for callers with Apart.
+// unclaimed reports whether a principal is missing or anonymous. Any caller without Apart may
+// use an unclaimed lease.
 func unclaimed(principal string) bool { return principal == "" || principal == Anonymous }
 
 func (l *lease) usableBy(by *Caller) bool {
@@ -129,27 +127,27 @@ func (l *lease) usableBy(by *Caller) bool {
 	return p == by.Principal || unclaimed(p) && (!by.Apart || unclaimed(by.Principal))
 }
 
-// anothers reports whether somebody else than the caller made a lease. Whoever
-// ends it, or a hold under it, breaks it.
-func (m *Machine) anothers(l *lease) bool {
+// createdByOther reports whether a principal other than the caller created a lease. Ending
+// such a lease, or a hold under it, counts as breaking it.
+func (m *Machine) createdByOther(l *lease) bool {
 	p := l.principal()
 	return p != "" && p != m.by.Principal
 }
 
-// knows reports whether the caller may learn how something ended. That changes the
-// answer and no state, so what anonymous clients had is theirs here too. Where there is
-// no policy, everybody overrides others.
-func (m *Machine) knows(p *past) bool {
-	w := p.who()
-	return unclaimed(w.principal) && unclaimed(m.by.Principal) || w.principal == m.by.Principal || w.byPrincipal == m.by.Principal || m.by.overrides(p.names)
+// mayLearnEnd reports whether the caller may learn how something ended. This affects only the
+// response, not the state, so it always keeps anonymous clients' tombstones apart. Without a
+// policy, every caller has Force on all locks.
+func (m *Machine) mayLearnEnd(p *tombstone) bool {
+	w := p.attribution()
+	return unclaimed(w.principal) && unclaimed(m.by.Principal) || w.principal == m.by.Principal || w.byPrincipal == m.by.Principal || m.by.mayForce(p.names)
 }
 
-// foreign reports whether a lease belongs to another than the caller.
+// foreign reports whether the caller is barred from using a lease.
 func (m *Machine) foreign(l *lease) bool { return !l.usableBy(m.by) }
 
-// mayEnd reports whether the caller may end what a lease has on some locks.
+// mayEnd reports whether the caller may end a lease's holds and waits on the named locks.
 func (m *Machine) mayEnd(l *lease, names []string) bool {
-	return !m.foreign(l) || m.by.overrides(names)
+	return !m.foreign(l) || m.by.mayForce(names)
 }
 
 // mayEndRequest reports whether the caller may end a request under a lease.
@@ -164,7 +162,7 @@ func (m *Machine) mayEndRequest(l *lease, req RequestID) bool {
 // mayEndLease reports whether the caller may end a lease with everything under
 // it.
 func (m *Machine) mayEndLease(l *lease) bool {
-	return !m.foreign(l) || m.by.overrides(m.namesOf(l))
+	return !m.foreign(l) || m.by.mayForce(m.namesOf(l))
 }
 
 // mayAbandon reports whether the caller may end requests under a lease, and with
@@ -180,11 +178,11 @@ func notOwner(l *lease, name string) Result {
 	return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: name})
 }
 
-// Requests are told apart by the principal that made them, so two principals
-// with the same random id do not meet. That happens only on purpose, so the
-// usual index is by id alone, and another has the rest.
+// Request IDs are scoped to their principal, so two principals can use the same random ID.
+// That only happens deliberately, so the main index is keyed by ID alone, and sameIDs holds
+// the collisions.
 
-// index enters the request that made a lease.
+// index indexes a lease by the request that created it.
 func (m *Machine) index(l *lease) {
 	req := l.request()
 	if req == 0 {
@@ -195,9 +193,9 @@ func (m *Machine) index(l *lease) {
 		return
 	}
 	if m.sameIDs == nil {
-		m.sameIDs = make(map[requestOf]LeaseID)
+		m.sameIDs = make(map[requestKey]LeaseID)
 	}
-	m.sameIDs[requestOf{principal: l.principal(), request: req}] = l.id
+	m.sameIDs[requestKey{principal: l.principal(), request: req}] = l.id
 }
 
 // unindex is the reverse of index.
@@ -207,13 +205,13 @@ func (m *Machine) unindex(l *lease) {
 		delete(m.requests, req)
 		return
 	}
-	delete(m.sameIDs, requestOf{principal: l.principal(), request: req})
+	delete(m.sameIDs, requestKey{principal: l.principal(), request: req})
 }
 
-// made returns the live lease that a principal's request made. A request made
-// without a principal is found by every principal that has not used its id: its
-// repeat may come when the level has risen.
-func (m *Machine) made(principal string, req RequestID) (LeaseID, bool) {
+// leaseForRequest returns the live lease that a principal's request created. A request made
+// without a principal matches any principal that has not used its ID, because the retry may
+// arrive after the level was raised.
+func (m *Machine) leaseForRequest(principal string, req RequestID) (LeaseID, bool) {
 	first, ok := m.requests[req]
 	if !ok && len(m.sameIDs) == 0 {
 		return 0, false
@@ -222,10 +220,10 @@ func (m *Machine) made(principal string, req RequestID) (LeaseID, bool) {
 		if ok && m.lease(first).principal() == p {
 			return first, true
 		}
-		if id, found := m.sameIDs[requestOf{principal: p, request: req}]; found {
+		if id, found := m.sameIDs[requestKey{principal: p, request: req}]; found {
 			return id, true
 		}
-		if m.memory.requestOf(requestOf{principal: p, request: req}) != nil {
+		if m.memory.exactRequest(requestKey{principal: p, request: req}) != nil {
 			break
 		}
 	}

@@ -13,11 +13,11 @@ var (
 	alice    = Caller{Principal: "cert:alice"}
 	bob      = Caller{Principal: "cert:bob"}
 	nobody   = Caller{}
-	everyone = []Pattern{{Prefix: true}}
+	allLocks = []Pattern{{Prefix: true}}
 )
 
-// with returns a caller that may override others on some locks.
-func with(c Caller, force ...Pattern) Caller {
+// withForce returns a caller that may use force on some locks.
+func withForce(c Caller, force ...Pattern) Caller {
 	c.Force = force
 	return c
 }
@@ -56,12 +56,11 @@ func TestPatterns(t *testing.T) {
 	}
 }
 
-// owned is a machine in which alice has, in order: lease 1 of her session, with
-// a hold on a and b (token 1, request 1), a hold on c (token 2, request 2) and a
-// wait for d (request 3); lease 2 of an acquisition of d (token 3, request 11);
-// lease 3 of a session without locks; lease 4 of an acquisition of the declared
-// k (token 4, request 12).
-func owned(t *testing.T, by Caller) *Machine {
+// ownedBy returns a machine in which the caller has, in order: explicit lease 1, with a hold
+// on a and b (token 1, request 1), a hold on c (token 2, request 2) and a wait for d (request
+// 3); implicit lease 2, holding d (token 3, request 11); explicit lease 3, without locks; and
+// implicit lease 4, holding the declared lock k (token 4, request 12).
+func ownedBy(t *testing.T, by Caller) *Machine {
 	m := New(0)
 	for i, r := range doAll(m,
 		&GrantLease{Caller: by, Request: 10, TTL: 9},
@@ -80,9 +79,9 @@ func owned(t *testing.T, by Caller) *Machine {
 	return m
 }
 
-// TestOwnership: each command on what is alice's is refused to bob and to
-// nobody, and changes nothing; alice may, and so may bob with patterns for every
-// lock concerned, but not with fewer.
+// TestOwnership checks that every command on alice's leases is rejected, without effect, for
+// bob and for an unspecified caller. It is allowed for alice, and for bob only if his Force
+// covers every lock involved.
 func TestOwnership(t *testing.T) {
 	name := func(names ...string) (list []Pattern) {
 		for _, n := range names {
@@ -92,42 +91,42 @@ func TestOwnership(t *testing.T) {
 	}
 	for what, test := range map[string]struct {
 		command func(Caller) Command
-		enough  []Pattern // nil: no pattern is
+		enough  []Pattern // // nil if no pattern is enough
 		few     []Pattern
 	}{
-		"revoke a lease":       {func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 1} }, name("a", "b", "c", "d"), name("a", "b", "c")},
-		"revoke an own lease":  {func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 2} }, name("d"), name("a")},
-		"revoke without locks": {func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 3} }, everyone, []Pattern{{"a", true}, {"", false}}},
+		"revoke a lease":           {func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 1} }, name("a", "b", "c", "d"), name("a", "b", "c")},
+		"revoke an implicit lease": {func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 2} }, name("d"), name("a")},
+		"revoke without locks":     {func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 3} }, allLocks, []Pattern{{"a", true}, {"", false}}},
 		"acquire": {func(by Caller) Command {
 			return &Acquire{Caller: by, Lease: 1, Request: 9, LowestOpen: 3, Names: []string{"x"}, Mode: Exclusive}
-		}, nil, everyone},
+		}, nil, allLocks},
 		"acquire again": {func(by Caller) Command {
 			return &Acquire{Caller: by, Lease: 1, Request: 2, Names: []string{"c"}, Mode: Exclusive}
-		}, nil, everyone},
+		}, nil, allLocks},
 		"acquire what is held": {func(by Caller) Command {
 			return &Acquire{Caller: by, Lease: 3, Request: 9, Names: []string{"a"}, Mode: Exclusive, Wait: true}
-		}, nil, everyone},
-		"abandon a hold":       {func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 1} }, name("a", "b"), name("b")},
-		"abandon a wait":       {func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 3} }, name("d"), name("a", "b", "c")},
-		"abandon what is new":  {func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 7} }, everyone, name("a", "b", "c", "d")},
-		"abandon by own lease": {func(by Caller) Command { return &Abandon{Caller: by, Lease: 2, Request: 11} }, name("d"), name("a")},
-		"abandon several":      {func(by Caller) Command { return &AbandonAll{Caller: by, Lease: 1, Requests: []RequestID{2, 1}} }, name("a", "b", "c"), name("c", "b")},
-		"abandon one twice":    {func(by Caller) Command { return &AbandonAll{Caller: by, Lease: 1, Requests: []RequestID{2, 2}} }, name("c"), name("b")},
-		"end a lease":          {func(by Caller) Command { return &AbandonAll{Caller: by, Lease: 1, EndLease: true} }, name("a", "b", "c", "d"), name("b", "c", "d")},
-		"end a wait":           {func(by Caller) Command { return &EndWait{Caller: by, Lease: 1, Request: 3} }, name("d"), name("c")},
-		"release":              {func(by Caller) Command { return &Release{Caller: by, Lease: 1, Token: 1} }, name("a", "b"), name("a")},
-		"release by token":     {func(by Caller) Command { return &Release{Caller: by, Name: "a", Token: 1} }, name("a", "b"), name("a")},
-		"release own by token": {func(by Caller) Command { return &Release{Caller: by, Name: "d", Token: 3} }, []Pattern{{"", true}}, name("a")},
-		"release by request":   {func(by Caller) Command { return &Release{Caller: by, Lease: 1, Token: 2, Request: 2} }, name("c"), name("a")},
-		"break":                {func(by Caller) Command { return &ForceRelease{Caller: by, Name: "a"} }, name("a", "b"), name("a")},
-		"break by token":       {func(by Caller) Command { return &ForceRelease{Caller: by, Name: "b", Token: 1} }, name("a", "b"), name("b")},
-		"undeclare":            {func(by Caller) Command { return &Undeclare{Caller: by, Name: "k"} }, name("k"), name("a")},
-		"release by clock":     {func(by Caller) Command { return &ReleaseClock{Caller: by, Name: "k", Clock: 1} }, []Pattern{{"k", true}}, []Pattern{{"k/", true}}},
+		}, nil, allLocks},
+		"abandon a hold":             {func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 1} }, name("a", "b"), name("b")},
+		"abandon a wait":             {func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 3} }, name("d"), name("a", "b", "c")},
+		"abandon an unknown request": {func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 7} }, allLocks, name("a", "b", "c", "d")},
+		"abandon by implicit lease":  {func(by Caller) Command { return &Abandon{Caller: by, Lease: 2, Request: 11} }, name("d"), name("a")},
+		"abandon several":            {func(by Caller) Command { return &AbandonAll{Caller: by, Lease: 1, Requests: []RequestID{2, 1}} }, name("a", "b", "c"), name("c", "b")},
+		"abandon one twice":          {func(by Caller) Command { return &AbandonAll{Caller: by, Lease: 1, Requests: []RequestID{2, 2}} }, name("c"), name("b")},
+		"end a lease":                {func(by Caller) Command { return &AbandonAll{Caller: by, Lease: 1, EndLease: true} }, name("a", "b", "c", "d"), name("b", "c", "d")},
+		"end a wait":                 {func(by Caller) Command { return &EndWait{Caller: by, Lease: 1, Request: 3} }, name("d"), name("c")},
+		"release":                    {func(by Caller) Command { return &Release{Caller: by, Lease: 1, Token: 1} }, name("a", "b"), name("a")},
+		"release by token":           {func(by Caller) Command { return &Release{Caller: by, Name: "a", Token: 1} }, name("a", "b"), name("a")},
+		"release implicit by token":  {func(by Caller) Command { return &Release{Caller: by, Name: "d", Token: 3} }, []Pattern{{"", true}}, name("a")},
+		"release by request":         {func(by Caller) Command { return &Release{Caller: by, Lease: 1, Token: 2, Request: 2} }, name("c"), name("a")},
+		"break":                      {func(by Caller) Command { return &ForceRelease{Caller: by, Name: "a"} }, name("a", "b"), name("a")},
+		"break by token":             {func(by Caller) Command { return &ForceRelease{Caller: by, Name: "b", Token: 1} }, name("a", "b"), name("b")},
+		"undeclare":                  {func(by Caller) Command { return &Undeclare{Caller: by, Name: "k"} }, name("k"), name("a")},
+		"release by clock":           {func(by Caller) Command { return &ReleaseClock{Caller: by, Name: "k", Clock: 1} }, []Pattern{{"k", true}}, []Pattern{{"k/", true}}},
 	} {
 		t.Run(what, func(t *testing.T) {
-			refused := []Caller{bob, nobody, with(bob, test.few...), {Principal: Anonymous}}
+			refused := []Caller{bob, nobody, withForce(bob, test.few...), {Principal: Anonymous}}
 			for _, by := range refused {
-				m := owned(t, alice)
+				m := ownedBy(t, alice)
 				before := snapshotOf(t, m)
 				out := m.Apply(Batch{Term: 1, Stamp: 2, Commands: []Command{test.command(by)}})
 				r := out.Results[0].Refusal
@@ -143,18 +142,18 @@ func TestOwnership(t *testing.T) {
 			}
 			allowed := []Caller{alice}
 			if test.enough != nil {
-				allowed = append(allowed, with(bob, test.enough...), with(nobody, test.enough...))
+				allowed = append(allowed, withForce(bob, test.enough...), withForce(nobody, test.enough...))
 			}
 			for _, by := range allowed {
-				m := owned(t, alice)
+				m := ownedBy(t, alice)
 				r := doAll(m, test.command(by))[0]
 				if r.Refusal != nil && r.Refusal.Reason == ReasonNotOwner {
 					t.Errorf("by %+v: %v", by, r.Refusal)
 				}
 			}
-			// What was made without a principal is anybody's.
+			// Any caller may use a lease that was created without a principal.
 			for _, by := range []Caller{bob, nobody} {
-				if r := doAll(owned(t, nobody), test.command(by))[0]; r.Refusal != nil && r.Refusal.Reason == ReasonNotOwner {
+				if r := doAll(ownedBy(t, nobody), test.command(by))[0]; r.Refusal != nil && r.Refusal.Reason == ReasonNotOwner {
 					t.Errorf("without an owner, by %+v: %v", by, r.Refusal)
 				}
 			}
@@ -162,9 +161,9 @@ func TestOwnership(t *testing.T) {
 	}
 }
 
-// TestBelowLevelFiveNobodyOwns: callers are not looked at, and the state is the
-// same as without them.
-func TestBelowLevelFiveNobodyOwns(t *testing.T) {
+// TestCallersAreIgnoredBelowLevelFive checks that callers affect neither results nor state
+// below level 5.
+func TestCallersAreIgnoredBelowLevelFive(t *testing.T) {
 	for level := FirstLevel; level < 5; level++ {
 		m, plain := NewAt(0, level), NewAt(0, level)
 		for _, c := range []struct{ as, without Command }{
@@ -180,9 +179,9 @@ func TestBelowLevelFiveNobodyOwns(t *testing.T) {
 	}
 }
 
-// TestRequestsOfPrincipalsDoNotMeet: two principals with the same random id have
-// nothing to do with each other, while both live, and when they have ended.
-func TestRequestsOfPrincipalsDoNotMeet(t *testing.T) {
+// TestRequestIDsAreScopedToPrincipal checks that two principals can use the same random ID
+// independently, both while the requests are live and after they end.
+func TestRequestIDsAreScopedToPrincipal(t *testing.T) {
 	m := New(0)
 	acquire := func(by Caller, lock string) Command {
 		return &Acquire{Caller: by, Request: 7, Names: []string{lock}, Mode: Exclusive, TTL: 9}
@@ -201,9 +200,9 @@ func TestRequestsOfPrincipalsDoNotMeet(t *testing.T) {
 	check("first", holds)
 	check("again", holds)
 	if r := doAll(m, &EndWait{Caller: Caller{Principal: "cert:carol"}, Request: 7})[0]; reasonOf(r) != ReasonRequestNotFound {
-		t.Errorf("a stranger's: %+v", r)
+		t.Errorf("another principal: %+v", r)
 	}
-	// The one that the index by id alone has ends first.
+	// The request in the main index ends first.
 	doAll(m, &Abandon{Caller: alice, Request: 7})
 	check("after alice's end", func(i int, r Result) bool { return i == 0 && reasonOf(r) == ReasonRequestEnded || i > 0 && holds(i, r) })
 	doAll(m, &AbandonAll{Caller: bob, Requests: []RequestID{7}})
@@ -214,12 +213,12 @@ func TestRequestsOfPrincipalsDoNotMeet(t *testing.T) {
 		t.Errorf("%+v, %v, %v", m.Counts(), m.requests, m.sameIDs)
 	}
 	if r := doAll(m, acquire(Caller{Principal: "cert:carol"}, "c"))[0]; r.Hold == nil {
-		t.Errorf("a stranger's: %+v", r)
+		t.Errorf("another principal: %+v", r)
 	}
 }
 
-// TestGrantsOfLeasesDoNotMeet: the same for leases.
-func TestGrantsOfLeasesDoNotMeet(t *testing.T) {
+// TestGrantLeaseIDsAreScopedToPrincipal checks that the same holds for GrantLease.
+func TestGrantLeaseIDsAreScopedToPrincipal(t *testing.T) {
 	m := New(0)
 	grant := func(by Caller, req RequestID) Result {
 		return doAll(m, &GrantLease{Caller: by, Request: req, TTL: 9})[0]
@@ -236,9 +235,9 @@ func TestGrantsOfLeasesDoNotMeet(t *testing.T) {
 	}
 }
 
-// TestRequestsFromBeforeTheRise: what was asked without a principal is found by
-// a repeat with one, live or ended.
-func TestRequestsFromBeforeTheRise(t *testing.T) {
+// TestRetryFindsRequestWithoutPrincipal checks that a retry with a principal finds a live or
+// ended request that was made without one before the level rose.
+func TestRetryFindsRequestWithoutPrincipal(t *testing.T) {
 	m := NewAt(0, 4)
 	grant, own := &GrantLease{Request: 1, TTL: 9}, &Acquire{Request: 2, Names: []string{"a"}, Mode: Exclusive, TTL: 9}
 	ended := &Acquire{Request: 3, Names: []string{"b"}, Mode: Exclusive, TTL: 9}
@@ -253,7 +252,7 @@ func TestRequestsFromBeforeTheRise(t *testing.T) {
 		m = restored(t, snapshotOf(t, m))
 	}
 	if l, _ := m.Lease(1); l.Principal != "" {
-		t.Errorf("a repeat made the lease %q's", l.Principal)
+		t.Errorf("a retry assigned the lease to %q", l.Principal)
 	}
 	doAll(m, &Abandon{Caller: bob, Request: 2})
 	if r := doAll(m, own)[0]; reasonOf(r) != ReasonRequestEnded {
@@ -261,10 +260,10 @@ func TestRequestsFromBeforeTheRise(t *testing.T) {
 	}
 }
 
-// TestPrincipalsAreShown: views, events and what is remembered name the
-// principals, also after a snapshot.
-func TestPrincipalsAreShown(t *testing.T) {
-	m := restored(t, snapshotOf(t, owned(t, alice)))
+// TestPrincipalsAreReported checks that views, events and tombstones name the principals, also
+// after a snapshot.
+func TestPrincipalsAreReported(t *testing.T) {
+	m := restored(t, snapshotOf(t, ownedBy(t, alice)))
 	if l, _ := m.Lease(1); l.Principal != alice.Principal {
 		t.Errorf("%+v", l)
 	}
@@ -294,8 +293,8 @@ func TestPrincipalsAreShown(t *testing.T) {
 		return kinds
 	}
 	kinds := who(m.Apply(Batch{Commands: []Command{
-		&ForceRelease{Caller: with(bob, everyone...), Name: "c", By: "to fix it"}, &Undeclare{Caller: with(bob, everyone...), Name: "k"}, &Declare{Caller: bob, Name: "n"},
-		&RevokeLease{Caller: with(bob, everyone...), Lease: 2},
+		&ForceRelease{Caller: withForce(bob, allLocks...), Name: "c", By: "to fix it"}, &Undeclare{Caller: withForce(bob, allLocks...), Name: "k"}, &Declare{Caller: bob, Name: "n"},
+		&RevokeLease{Caller: withForce(bob, allLocks...), Lease: 2},
 		&GrantLease{Caller: alice, TTL: 1},
 	}}).Events)
 	if want := []EventKind{
@@ -324,15 +323,15 @@ func TestPrincipalsAreShown(t *testing.T) {
 	}
 }
 
-// TestAForcedEndIsALoss: who has the lease is told of a hold that another
-// principal released or abandoned.
-func TestAForcedEndIsALoss(t *testing.T) {
-	by := with(bob, everyone...)
+// TestForcedEndIsRecordedAsLoss checks that a lease records a loss when another principal
+// releases or abandons its hold.
+func TestForcedEndIsRecordedAsLoss(t *testing.T) {
+	by := withForce(bob, allLocks...)
 	for _, c := range []Command{
 		&Release{Caller: by, Lease: 1, Token: 2}, &Release{Caller: by, Name: "c", Token: 2}, &Abandon{Caller: by, Lease: 1, Request: 2},
 		&AbandonAll{Caller: by, Lease: 1, Requests: []RequestID{2}},
 	} {
-		m := owned(t, alice)
+		m := ownedBy(t, alice)
 		out := m.Apply(Batch{Commands: []Command{c}})
 		lost, n := m.Losses(1)
 		if len(out.Events) != 1 || !out.Events[0].Elsewhere || n != 1 || lost[0].Token != 2 || lost[0].Ended.Cause != EndForceReleased || lost[0].Ended.ByPrincipal != bob.Principal {
@@ -340,16 +339,16 @@ func TestAForcedEndIsALoss(t *testing.T) {
 		}
 	}
 	for _, by := range []Caller{alice, by} {
-		out := owned(t, alice).Apply(Batch{Commands: []Command{&AbandonAll{Caller: by, Lease: 1, EndLease: true}}})
+		out := ownedBy(t, alice).Apply(Batch{Commands: []Command{&AbandonAll{Caller: by, Lease: 1, EndLease: true}}})
 		if last := out.Events[len(out.Events)-1]; last.Kind != EventLeaseEnded || last.Elsewhere != (by.Principal == bob.Principal) {
 			t.Errorf("%+v", last)
 		}
 	}
 }
 
-// TestCallersInABatch: a caller costs nothing where there is none, little where
-// it is anonymous, and no allocation where it is the one of the command before.
-func TestCallersInABatch(t *testing.T) {
+// TestCallerEncodingCost checks that an absent caller takes no bytes, an anonymous one takes
+// few, and a repeated one needs no allocation.
+func TestCallerEncodingCost(t *testing.T) {
 	encoded := func(by Caller, n int) []byte {
 		b := batchOf(n)
 		for _, c := range b.Commands {
@@ -376,18 +375,19 @@ func TestCallersInABatch(t *testing.T) {
 	}
 }
 
-// TestCallersInOneFormOnly: what no encoder writes is refused.
-func TestCallersInOneFormOnly(t *testing.T) {
+// TestNonCanonicalCallersAreRejected checks that the decoder rejects callers that the encoder
+// never writes.
+func TestNonCanonicalCallersAreRejected(t *testing.T) {
 	forget := []byte{kindForget, 1}
 	for what, b := range map[string][]byte{
-		"a caller that says nothing":           append([]byte{kindAs, 0, 0}, kindDeclare, 1, 'a'),
-		"anonymous in letters":                 append(append([]byte{kindAs, 10}, Anonymous...), 0, kindDeclare, 1, 'a'),
-		"two callers":                          {kindAs, 1, 0, kindAs, 1, 0, kindDeclare, 1, 'a'},
-		"a caller of the manager's own":        append([]byte{kindAs, 1, 0}, forget...),
-		"a principal longer than the entry":    {kindAs, 99, 'a'},
-		"a pattern with an unknown flag":       {kindAs, 1, 2, 1, 'a', 2, kindDeclare, 1, 'a'},
-		"more patterns than there is room for": {kindAs, 1, 198, 1, 'a', 1},
-		"caps that say nothing":                {kindAs, 1, 1, 0, 0, kindDeclare, 1, 'a'},
+		"an empty caller":                   append([]byte{kindAs, 0, 0}, kindDeclare, 1, 'a'),
+		"anonymous spelled out":             append(append([]byte{kindAs, 10}, Anonymous...), 0, kindDeclare, 1, 'a'),
+		"two callers":                       {kindAs, 1, 0, kindAs, 1, 0, kindDeclare, 1, 'a'},
+		"a caller on a manager command":     append([]byte{kindAs, 1, 0}, forget...),
+		"a principal longer than the entry": {kindAs, 99, 'a'},
+		"a pattern with an unknown flag":    {kindAs, 1, 2, 1, 'a', 2, kindDeclare, 1, 'a'},
+		"more patterns than input":          {kindAs, 1, 198, 1, 'a', 1},
+		"empty caps":                        {kindAs, 1, 1, 0, 0, kindDeclare, 1, 'a'},
 	} {
 		if got, err := DecodeBatch(append([]byte{batchVersion, 0, 1}, b...)); err == nil {
 			t.Errorf("%s: %+v", what, got.Commands[0])
@@ -395,9 +395,10 @@ func TestCallersInOneFormOnly(t *testing.T) {
 	}
 }
 
-// TestNobodyGuessesTheNextLease: ids and tokens count up, so somebody without any right can
-// name what is being granted to an anonymous client before that has its answer.
-func TestNobodyGuessesTheNextLease(t *testing.T) {
+// TestGuessedAnonymousLeaseIsProtected checks that a caller without permissions cannot use an
+// anonymous client's lease. IDs and tokens are sequential, so it can guess them before that
+// client receives its response.
+func TestGuessedAnonymousLeaseIsProtected(t *testing.T) {
 	mallory := Caller{Principal: "cert:mallory", Apart: true}
 	force := mallory
 	force.Force = []Pattern{{"r/", true}}
@@ -407,7 +408,7 @@ func TestNobodyGuessesTheNextLease(t *testing.T) {
 		&Release{Caller: mallory, Lease: 1, Token: 1},
 		&SetMetadata{Caller: mallory, Name: "r/1", Token: 1},
 		&Recall{Caller: mallory, Name: "r/1", Token: 1, Within: 1},
-		&ForceRelease{Caller: force, Name: "r/1"}, // the hold is of a/x, too
+		&ForceRelease{Caller: force, Name: "r/1"}, // // the hold also includes a/x
 	} {
 		m := New(0)
 		out := m.Apply(Batch{Commands: []Command{
@@ -419,9 +420,9 @@ func TestNobodyGuessesTheNextLease(t *testing.T) {
 	}
 }
 
-// TestNobodyTakesAHoldFromBeforePrincipals: what was made below level 5 has no principal.
-// From level 7 on somebody without any right hands it to nobody, least of all to himself.
-func TestNobodyTakesAHoldFromBeforePrincipals(t *testing.T) {
+// TestHoldWithoutPrincipalCannotBeStolen checks that from level 7, a caller without
+// permissions cannot hand over a hold that was granted below level 5, which has no principal.
+func TestHoldWithoutPrincipalCannotBeStolen(t *testing.T) {
 	mallory := Caller{Principal: "cert:mallory", Apart: true}
 	m := NewAt(0, 4)
 	doAll(m, &Acquire{Request: 7, Names: []string{"a"}, Mode: Exclusive, TTL: 9})
@@ -435,14 +436,14 @@ func TestNobodyTakesAHoldFromBeforePrincipals(t *testing.T) {
 	}
 }
 
-// TestForeign: what anonymous clients have, and what was made before there were
-// principals, is refused to others exactly as commands refuse them alice's.
+// TestForeign checks that anonymous and principal-less leases are denied to other callers in
+// exactly the cases in which commands deny them alice's.
 func TestForeign(t *testing.T) {
 	anonymous := Caller{Principal: Anonymous}
 	for _, c := range []struct {
 		which   Release
 		command func(Caller) Command
-		locks   []string // that it is about
+		locks   []string // // the locks involved
 	}{
 		{Release{Lease: 1}, func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 1} }, []string{"a", "b", "c", "d"}},
 		{Release{Lease: 2}, func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 2} }, []string{"d"}},
@@ -459,30 +460,30 @@ func TestForeign(t *testing.T) {
 		{Release{Name: "k"}, func(by Caller) Command { return &Undeclare{Caller: by, Name: "k"} }, []string{"k"}},
 		{Release{Name: "none"}, func(by Caller) Command { return &ForceRelease{Caller: by, Name: "none"} }, nil},
 	} {
-		callers := []Caller{bob, with(bob, everyone...), with(bob, Pattern{"a", false})}
+		callers := []Caller{bob, withForce(bob, allLocks...), withForce(bob, Pattern{"a", false})}
 		var all []Pattern
 		for _, name := range c.locks {
 			all = append(all, Pattern{Name: name})
 		}
-		for _, by := range append(callers, with(bob, all...)) {
-			want := reasonOf(doAll(owned(t, alice), c.command(by))[0]) == ReasonNotOwner
+		for _, by := range append(callers, withForce(bob, all...)) {
+			want := reasonOf(doAll(ownedBy(t, alice), c.command(by))[0]) == ReasonNotOwner
 			for _, maker := range []Caller{anonymous, nobody} {
-				if r := owned(t, maker).Foreign(&by, &c.which); (r != nil) != want || want && (r.Reason != ReasonNotOwner || r.Lease == 0) {
+				if r := ownedBy(t, maker).Foreign(&by, &c.which); (r != nil) != want || want && (r.Reason != ReasonNotOwner || r.Lease == 0) {
 					t.Errorf("%+v by %+v: %v; refused for alice's: %v", c.which, by, r, want)
 				}
 				apart := by
 				apart.Apart = true
-				if got := reasonOf(doAll(owned(t, maker), c.command(apart))[0]) == ReasonNotOwner; got != want {
+				if got := reasonOf(doAll(ownedBy(t, maker), c.command(apart))[0]) == ReasonNotOwner; got != want {
 					t.Errorf("%+v by %+v, apart: refused: %v; for alice's: %v", c.which, by, got, want)
 				}
 			}
-			if r := owned(t, alice).Foreign(&by, &c.which); r != nil {
+			if r := ownedBy(t, alice).Foreign(&by, &c.which); r != nil {
 				t.Errorf("%+v: alice's, which commands refuse: %v", c.which, r)
 			}
 		}
 	}
 	for _, maker := range []Caller{anonymous, nobody} {
-		m, apart := owned(t, maker), bob
+		m, apart := ownedBy(t, maker), bob
 		apart.Apart = true
 		if !m.Owns(&bob, 1) || m.Owns(&apart, 1) || !m.Owns(&Caller{Principal: Anonymous, Apart: true}, 1) || !m.Owns(&apart, 99) {
 			t.Errorf("made by %q: bob renews it: %v, and apart: %v", maker.Principal, m.Owns(&bob, 1), m.Owns(&apart, 1))
@@ -490,9 +491,9 @@ func TestForeign(t *testing.T) {
 	}
 }
 
-// TestAnActorIsItsPrincipals: who claims to be another's actor has nobody
-// refused for it.
-func TestAnActorIsItsPrincipals(t *testing.T) {
+// TestActorsAreScopedToPrincipal checks that using another principal's actor name does not
+// cause false deadlocks.
+func TestActorsAreScopedToPrincipal(t *testing.T) {
 	acquire := func(by Caller, req RequestID, name, actor string) Command {
 		return &Acquire{Caller: by, Request: req, Names: []string{name}, Mode: Exclusive, TTL: 9, Wait: true, Actor: actor}
 	}
@@ -510,10 +511,10 @@ func TestAnActorIsItsPrincipals(t *testing.T) {
 	}
 }
 
-// TestHowItEndedIsNotForEverybody: who asks by somebody else's token is told the
-// same whether or not there was such a hold.
-func TestHowItEndedIsNotForEverybody(t *testing.T) {
-	m := owned(t, alice)
+// TestEndCauseIsHiddenFromOthers checks that a caller that names another principal's token
+// gets the same response whether or not that hold existed.
+func TestEndCauseIsHiddenFromOthers(t *testing.T) {
+	m := ownedBy(t, alice)
 	doAll(m, &Release{Caller: alice, Lease: 1, Token: 2}, &RevokeLease{Caller: alice, Lease: 2})
 	for _, c := range []struct {
 		Command
@@ -522,7 +523,7 @@ func TestHowItEndedIsNotForEverybody(t *testing.T) {
 	}{
 		{&Release{Name: "c", Token: 2}, bob, ReasonNotHeld},
 		{&Release{Name: "c", Token: 2}, alice, ""},
-		{&Release{Name: "c", Token: 2}, with(bob, Pattern{Name: "c"}), ""},
+		{&Release{Name: "c", Token: 2}, withForce(bob, Pattern{Name: "c"}), ""},
 		{&RevokeLease{Lease: 2}, bob, ReasonLeaseEnded},
 		{&RevokeLease{Lease: 2}, alice, ""},
 	} {

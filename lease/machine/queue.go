@@ -2,68 +2,67 @@ package machine
 
 import "slices"
 
-// enterQueues gives an acquisition its place in the queue of each of its locks,
-// in one step: because requests enter atomically, two of them cannot deadlock
-// each other.
-func (m *Machine) enterQueues(l *lease, a *acquisition) {
+// enqueue adds an acquisition to the queues of all its locks in one step. Because requests are
+// enqueued atomically, two of them cannot deadlock each other.
+func (m *Machine) enqueue(l *lease, a *acquisition) {
 	for _, name := range a.names() {
 		k := m.editLock(name)
 		k.waiters++
 		if a.mode == Shared {
-			k.share(1, a.limit, 0)
+			k.addShared(1, a.limit, 0)
 		}
-		m.queues.Set(place{name, a.place, a})
+		m.queues.Set(indexEntry{name, a.position, a})
 	}
-	m.enter(l, a)
+	m.insert(l, a)
 	m.countWait(l, 1)
 	m.emitAcquisition(EventQueued, l, a)
 }
 
-// dequeue takes an acquisition of a lease out of its queues.
+// dequeue removes an acquisition from its queues.
 func (m *Machine) dequeue(l *lease, a *acquisition) {
 	m.countWait(l, -1)
 	for _, name := range a.names() {
 		k := m.editLock(name)
 		k.waiters--
 		if a.mode == Shared {
-			k.share(-1, k.limit, 0)
+			k.addShared(-1, k.limit, 0)
 		}
-		m.queues.Delete(place{key: name, n: a.place})
+		m.queues.Delete(indexEntry{key: name, n: a.position})
 		m.dropIfIdle(name, k)
 	}
 }
 
-// leaveQueues ends a waiting acquisition without a grant. The caller settles.
-func (m *Machine) leaveQueues(l *lease, a *acquisition, cause EndCause, by string) {
+// cancelWait ends a waiting acquisition without a grant. The caller must call settle.
+func (m *Machine) cancelWait(l *lease, a *acquisition, cause EndCause, by string) {
 	m.dequeue(l, a)
 	m.remove(l, a)
 	m.dirty = append(m.dirty, a.names()...)
 	m.setCause(m.emitAcquisition(EventAbandoned, l, a), cause, by)
 }
 
-// endHold ends a granted acquisition. Its locks are delayed if it was lost.
-// The caller settles.
+// endHold ends a granted acquisition, and starts its lock-delays if it was lost. The caller
+// must call settle.
 func (m *Machine) endHold(l *lease, a *acquisition, cause EndCause, by string) {
 	delayed := cause != EndReleased && cause != EndUndeclared && a.delay > 0
 	for _, name := range a.names() {
 		if !delayed && m.lock(name).onlyHeldOnce() {
 			m.locks.Delete(name)
 			m.holds--
-			continue // nobody waits for it
+			continue // // it has no waiters
 		}
 		m.dirty = append(m.dirty, name)
 		k := m.editLock(name)
 		m.removeHolder(name, k, a)
 		if a.mode == Shared {
-			k.share(-1, k.limit, -a.more())
+			k.addShared(-1, k.limit, -a.extraPermits())
 		}
 		if !delayed {
 			m.dropIfIdle(name, k)
 		}
 	}
 	m.remove(l, a)
-	if l.own() {
-		m.own.remove(a.token)
+	if l.implicit() {
+		m.implicit.remove(a.token)
 	} else {
 		delete(m.tokens, a.token)
 	}
@@ -76,22 +75,21 @@ func (m *Machine) endHold(l *lease, a *acquisition, cause EndCause, by string) {
 			m.startDelay(name, a.delay)
 		}
 	}
-	if !l.own() { // an own lease is remembered together with its one hold
-		m.remember(&past{revision: rev, lease: l.id, token: a.token, names: a.names(), cause: cause, parties: m.partiesOf(l, by), at: m.stamp})
+	if !l.implicit() { // // an implicit lease shares a tombstone with its hold
+		m.remember(&tombstone{revision: rev, lease: l.id, token: a.token, names: a.names(), cause: cause, parties: m.partiesOf(l, by), at: m.stamp})
 	}
 }
 
 func (m *Machine) startDelay(name string, d Duration) {
-	// The delay's id is its event's revision: unique, and the same on every
-	// replica.
+	// The delay's ID is its event's revision, which is unique and the same on every replica.
 	delay := Delay{ID: m.revision + 1, Duration: d, Since: m.stamp}
 	m.editLock(name).editTraits().delays++
-	m.delays.Set(delayOf{name, delay})
+	m.delays.Set(delayEntry{name, delay})
 	m.emitLock(EventDelayStarted, name).Delay = &delay
 }
 
 func (m *Machine) endDelay(c *EndDelay) Result {
-	ended, ok := m.delays.Delete(delayOf{c.Name, Delay{ID: c.Delay}})
+	ended, ok := m.delays.Delete(delayEntry{c.Name, Delay{ID: c.Delay}})
 	if !ok {
 		return Result{}
 	}
@@ -104,12 +102,12 @@ func (m *Machine) endDelay(c *EndDelay) Result {
 	return Result{}
 }
 
-// delaysOf lists the latest lock-delays of a lock, in order, at most limit.
+// delaysOf returns up to limit of a lock's latest lock-delays, in order.
 func (m *state) delaysOf(name string, k *lock, limit int) (list []Delay) {
 	if k == nil || k.delays == 0 {
 		return nil
 	}
-	m.delays.Descend(delayOf{name, Delay{ID: ^uint64(0)}}, func(d delayOf) bool {
+	m.delays.Descend(delayEntry{name, Delay{ID: ^uint64(0)}}, func(d delayEntry) bool {
 		if d.name != name || len(list) == limit {
 			return false
 		}
@@ -120,10 +118,9 @@ func (m *state) delaysOf(name string, k *lock, limit int) (list []Delay) {
 	return list
 }
 
-// settle grants everything that has become grantable at the locks in m.dirty,
-// in the order in which they became dirty. A queue moves from its head only: a
-// head that still waits for another lock keeps its place and blocks those
-// behind it.
+// settle grants every waiter that has become grantable at the locks in m.dirty, in the order
+// in which they became dirty. A queue advances only from its head: a head that still waits for
+// another lock keeps its position and blocks the waiters behind it.
 func (m *Machine) settle() {
 	for i := 0; i < len(m.dirty); i++ {
 		name := m.dirty[i]
@@ -132,7 +129,7 @@ func (m *Machine) settle() {
 			if a == nil || !m.grantable(a) {
 				break
 			}
-			m.grantNext(a)
+			m.grantWaiter(a)
 			for _, other := range a.names() {
 				if other != name {
 					m.dirty = append(m.dirty, other)
@@ -143,17 +140,18 @@ func (m *Machine) settle() {
 	m.dirty = m.dirty[:0]
 }
 
-// grantNext grants a waiter, whose locks all admit it.
-func (m *Machine) grantNext(a *acquisition) {
-	l, fresh := m.toChange(a)
+// grantWaiter grants a waiter. All of its locks must admit it.
+func (m *Machine) grantWaiter(a *acquisition) {
+	l, fresh := m.editAcquisition(a)
 	m.dequeue(l, a)
 	m.grant(l, fresh)
 }
 
-// toChange returns copies, for changes, of an acquisition and of its own lease.
-func (m *Machine) toChange(a *acquisition) (*lease, *acquisition) {
+// editAcquisition returns a mutable copy of an acquisition, along with its lease. An implicit
+// lease is copied too.
+func (m *Machine) editAcquisition(a *acquisition) (*lease, *acquisition) {
 	l := m.lease(a.lease)
-	if l.own() {
+	if l.implicit() {
 		fresh := *l
 		return &fresh, &fresh.acq
 	}
@@ -169,8 +167,8 @@ func (m *Machine) head(name string) *acquisition {
 	return firstFrom(m.queues, name, 0)
 }
 
-// grantable reports whether a waiting acquisition is at the head of each of
-// its queues and each lock has room for it.
+// grantable reports whether a waiter is at the head of all its queues and every lock admits
+// it.
 func (m *Machine) grantable(a *acquisition) bool {
 	if m.minted >= maxTokens {
 		return false

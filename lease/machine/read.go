@@ -32,16 +32,16 @@ func (m *state) TTL(id LeaseID) (Duration, bool) {
 	return l.ttl(), true
 }
 
-// Lease shows a live lease.
+// Lease returns the state of a live lease.
 func (m *state) Lease(id LeaseID) (Lease, bool) {
 	l := m.lease(id)
 	if l == nil {
 		return Lease{}, false
 	}
-	return m.show(l), true
+	return m.describeLease(l), true
 }
 
-// PrincipalOf returns the principal of a live lease; false when there is none.
+// PrincipalOf returns a live lease's principal, or false if the lease is not live.
 func (m *state) PrincipalOf(id LeaseID) (string, bool) {
 	l := m.lease(id)
 	if l == nil {
@@ -50,12 +50,12 @@ func (m *state) PrincipalOf(id LeaseID) (string, bool) {
 	return l.principal(), true
 }
 
-func (m *state) show(l *lease) Lease {
-	out := Lease{ID: l.id, TTL: l.ttl(), Owner: l.owner(), Principal: l.principal(), Since: l.since, Own: l.own(), Request: l.request()}
-	if !l.own() {
+func (m *state) describeLease(l *lease) Lease {
+	out := Lease{ID: l.id, TTL: l.ttl(), Owner: l.owner(), Principal: l.principal(), Since: l.since, Own: l.implicit(), Request: l.request()}
+	if !l.implicit() {
 		out.Metadata = l.session.metadata
 	}
-	for _, a := range m.ofLease(l) {
+	for _, a := range m.acquisitionsOf(l) {
 		if a.token == 0 {
 			out.Waits = append(out.Waits, Wait{Request: a.request, Names: a.names(), Mode: a.mode, Since: a.since})
 		} else {
@@ -65,25 +65,25 @@ func (m *state) show(l *lease) Lease {
 	return out
 }
 
-// AscendLeases calls fn for the leases with an id above after, in order,
-// until it returns false. Unless principal is "", those of others have only their id.
+// AscendLeases calls fn in order for the leases with an ID above after, until fn returns
+// false. If principal is set, other principals' leases have only their ID.
 func (m *state) AscendLeases(after LeaseID, principal string, fn func(Lease) bool) {
 	m.leases.Ascend(after+1, func(_ LeaseID, l *lease) bool {
 		if principal != "" && l.principal() != principal {
 			return fn(Lease{ID: l.id})
 		}
-		return fn(m.show(l))
+		return fn(m.describeLease(l))
 	})
 }
 
-// EachLease calls fn for every live lease, in order of id, until fn returns
-// false. lossy reports whether Losses has some.
+// EachLease calls fn for every live lease in ID order, until fn returns false. lossy reports
+// whether the lease has any Losses.
 func (m *state) EachLease(fn func(id LeaseID, ttl Duration, lossy bool) bool) {
-	m.leases.Scan(func(_ LeaseID, l *lease) bool { return fn(l.id, l.ttl(), !l.own() && len(l.session.lost) > 0) })
+	m.leases.Scan(func(_ LeaseID, l *lease) bool { return fn(l.id, l.ttl(), !l.implicit() && len(l.session.lost) > 0) })
 }
 
-// RequestGone returns the refusal for a principal's request with an own lease
-// that Find does not find, with what is remembered of it.
+// RequestGone returns the refusal for a request with an implicit lease that Find does not
+// find, including how it ended if that is remembered.
 func (m *Machine) RequestGone(principal string, req RequestID) *Refusal {
 	if end := m.memory.request(principal, req); end != nil {
 		return &Refusal{Reason: ReasonRequestEnded, Lease: end.lease, Token: end.token, Ended: end.ended()}
@@ -91,13 +91,13 @@ func (m *Machine) RequestGone(principal string, req RequestID) *Refusal {
 	return &Refusal{Reason: ReasonRequestNotFound}
 }
 
-// EachWaiter calls fn for every waiting acquisition, until fn returns false.
-// own reports whether its lease was made with it, and principal whose that is.
+// EachWaiter calls fn for every waiting acquisition, until fn returns false. own reports
+// whether its lease is implicit, and principal is the lease's principal.
 func (m *state) EachWaiter(fn func(id LeaseID, own bool, request RequestID, principal string) bool) {
-	m.queues.Scan(func(p place) bool {
+	m.queues.Scan(func(p indexEntry) bool {
 		if a := p.acq; p.key == a.names()[0] {
 			l := m.lease(a.lease)
-			return fn(a.lease, l.own(), a.request, l.principal())
+			return fn(a.lease, l.implicit(), a.request, l.principal())
 		}
 		return true
 	})
@@ -105,14 +105,14 @@ func (m *state) EachWaiter(fn func(id LeaseID, own bool, request RequestID, prin
 
 // EachDelay calls fn for every lock-delay that has not ended.
 func (m *state) EachDelay(fn func(name string, d Delay) bool) {
-	m.delays.Scan(func(d delayOf) bool { return fn(d.name, d.Delay) })
+	m.delays.Scan(func(d delayEntry) bool { return fn(d.name, d.Delay) })
 }
 
-// Find returns an acquisition that waits or is granted. Lease 0 means a request
-// of a principal with an own lease, or one made without a principal.
+// Find returns a waiting or granted acquisition. Lease 0 selects a request with an implicit
+// lease, made by principal or without a principal.
 func (m *Machine) Find(principal string, id LeaseID, req RequestID) (Result, bool) {
 	if id == 0 {
-		own, ok := m.made(principal, req)
+		own, ok := m.leaseForRequest(principal, req)
 		if !ok {
 			return Result{}, false
 		}
@@ -125,17 +125,17 @@ func (m *Machine) Find(principal string, id LeaseID, req RequestID) (Result, boo
 	return a.result(), true
 }
 
-// Explain says what a waiting acquisition waits for; nil when it does not.
+// Explain returns what blocks a waiting acquisition, or nil if it is not waiting.
 func (m *state) Explain(id LeaseID, req RequestID) []Obstacle {
 	a := m.acquisition(id, req)
 	if a == nil || a.token != 0 {
 		return nil
 	}
-	return m.obstacles(a.names(), a.mode, a.limit, a.permits, a.place)
+	return m.obstacles(a.names(), a.mode, a.limit, a.permits, a.position)
 }
 
-// obstacles lists what blocks a request at each of its locks. before is its
-// place in the queues, or the highest number when it is in none.
+// obstacles lists what blocks a request at each of its locks. before is its queue position, or
+// the maximum uint64 if it is not queued.
 func (m *state) obstacles(names []string, mode Mode, limit, permits uint32, before uint64) []Obstacle {
 	var list []Obstacle
 	for _, name := range names {
@@ -148,7 +148,7 @@ func (m *state) obstacles(names []string, mode Mode, limit, permits uint32, befo
 		}
 		ahead := int(k.waiters)
 		if before != ^uint64(0) {
-			ahead = m.rank(place{key: name, n: before}) - m.rank(place{key: name})
+			ahead = m.rank(indexEntry{key: name, n: before}) - m.rank(indexEntry{key: name})
 		}
 		if ahead == 0 && k.admits(mode, limit, permits) && grace == 0 {
 			continue
@@ -157,22 +157,22 @@ func (m *state) obstacles(names []string, mode Mode, limit, permits uint32, befo
 		if before != ^uint64(0) {
 			o.Position = ahead + 1
 		}
-		o.Holders, o.Ahead = m.showHolders(name, k, MaxExplained), m.showWaiters(name, min(ahead, MaxExplained))
+		o.Holders, o.Ahead = m.describeHolders(name, k, MaxExplained), m.describeWaiters(name, min(ahead, MaxExplained))
 		list = append(list, o)
 	}
 	return list
 }
 
-// rank counts the places before one in the table of all queues, in O(log² n).
-func (m *state) rank(p place) int {
+// rank counts the entries before p in the queues table, in O(log² n).
+func (m *state) rank(p indexEntry) int {
 	return sort.Search(m.queues.Len(), func(i int) bool {
 		at, _ := m.queues.GetAt(i)
-		return !lessPlace(at, p)
+		return !lessIndexEntry(at, p)
 	})
 }
 
-// showHolders lists the first holders of a lock, at most limit.
-func (m *state) showHolders(name string, k *lock, limit int) (list []Holder) {
+// describeHolders returns up to limit of a lock's first holders.
+func (m *state) describeHolders(name string, k *lock, limit int) (list []Holder) {
 	m.eachHolder(name, k, func(a *acquisition) bool {
 		l, n := m.lease(a.lease), m.note(a.token)
 		list = append(list, Holder{
@@ -186,8 +186,8 @@ func (m *state) showHolders(name string, k *lock, limit int) (list []Holder) {
 	return list
 }
 
-// showWaiters lists the first waiters of a lock, at most limit.
-func (m *state) showWaiters(name string, limit int) (list []Waiter) {
+// describeWaiters returns up to limit of a lock's first waiters.
+func (m *state) describeWaiters(name string, limit int) (list []Waiter) {
 	for a := range entries(m.queues, name) {
 		if len(list) == limit {
 			break
@@ -201,20 +201,20 @@ func (m *state) showWaiters(name string, limit int) (list []Waiter) {
 	return list
 }
 
-// Lock shows a lock; false when nothing keeps it in existence.
+// Lock returns the state of a lock, and whether the lock exists.
 func (m *state) Lock(name string) (Lock, bool) {
 	k := m.lock(name)
 	if k == nil {
 		return Lock{Name: name, Last: m.memory.last(name), Grace: m.graceOf(name)}, false
 	}
-	return m.showLock(name, k), true
+	return m.describeLock(name, k), true
 }
 
-func (m *state) showLock(name string, k *lock) Lock {
+func (m *state) describeLock(name string, k *lock) Lock {
 	out := Lock{
 		Name: name, Delays: m.delaysOf(name, k, MaxListed), Declared: k.declared, Created: k.created, Clock: k.clock, ExpiresAt: k.expires,
 		Last: k.last(), HolderCount: int(k.holders), WaiterCount: int(k.waiters), Grace: m.graceOf(name),
-		Holders: m.showHolders(name, k, MaxListed), Waiters: m.showWaiters(name, MaxListed),
+		Holders: m.describeHolders(name, k, MaxListed), Waiters: m.describeWaiters(name, MaxListed),
 	}
 	if k.shared > 0 {
 		if out.Limit = k.limit; k.limit > 0 {
@@ -224,8 +224,8 @@ func (m *state) showLock(name string, k *lock) Lock {
 	return out
 }
 
-// EachParty calls fn for all holders and then all waiters of a lock, also those that
-// Lock does not list, until it returns false.
+// EachParty calls fn for all holders and then all waiters of a lock, including those that Lock
+// omits, until fn returns false.
 func (m *state) EachParty(name string, fn func(Party) bool) {
 	more := true
 	yield := func(a *acquisition) bool {
@@ -241,13 +241,13 @@ func (m *state) EachParty(name string, fn func(Party) bool) {
 // AscendLocks calls fn for the locks with a name of at least from, in order,
 // until it returns false.
 func (m *state) AscendLocks(from string, fn func(Lock) bool) {
-	m.locks.Ascend(from, func(name string, k *lock) bool { return fn(m.showLock(name, k)) })
+	m.locks.Ascend(from, func(name string, k *lock) bool { return fn(m.describeLock(name, k)) })
 }
 
-// Live returns the highest and the lowest token that hold a lock, 0 when it is
-// free; whether token is one of them; and the last one granted, when known.
+// Live returns the highest and lowest tokens holding a lock (0 if it is free), whether token
+// holds it, and the last token granted, if known.
 func (m *state) Live(name string, token fence.Token) (highest, lowest fence.Token, live bool, last fence.Token) {
-	highest, lowest = m.live(name)
+	highest, lowest = m.liveTokens(name)
 	return highest, lowest, m.holder(name, token) != nil, m.lastOn(name)
 }
 
@@ -297,32 +297,32 @@ func (e *Ended) String() string {
 func (r *Refusal) Error() string {
 	switch r.Reason {
 	case ReasonLeaseNotFound:
-		return fmt.Sprintf("there is no lease %d", r.Lease)
+		return fmt.Sprintf("lease %d not found", r.Lease)
 	case ReasonLeaseEnded:
 		return fmt.Sprintf("lease %d has ended: %v", r.Lease, r.Ended)
 	case ReasonRequestEnded:
 		if e := r.Ended; e != nil && e.ByPrincipal != "" && e.ByPrincipal != e.Principal {
 			return "the request was ended by " + e.ByPrincipal
 		}
-		return "the request has ended: use a new request id"
+		return "the request has ended; use a new request ID"
 	case ReasonRequestNotFound:
-		return "there is no such request: it has not arrived, or is forgotten"
+		return "request not found: it has not arrived, or it ended too long ago"
 	case ReasonRequestMismatch:
-		return "the request id was used for a different request"
+		return "the request ID was used for a different request"
 	case ReasonLockHeld:
-		if r.Name == "" { // hidden from who hands over
-			return fmt.Sprintf("the hold is not handed over: lease %d waits for a lock that is not free", r.Lease)
+		if r.Name == "" { // // redacted for the caller
+			return fmt.Sprintf("cannot hand over the hold: lease %d waits for a lock that is not free", r.Lease)
 		}
-		return fmt.Sprintf("lock %q is not free: %s", r.Name, why(r.Explain))
+		return fmt.Sprintf("lock %q is not free: %s", r.Name, describeObstacles(r.Explain))
 	case ReasonLimitDisagrees:
-		return fmt.Sprintf("lock %q is shared with limit %s, the request has limit %s", r.Name, limited(r.Limit), limited(r.Asked))
+		return fmt.Sprintf("lock %q is shared with limit %s, but the request has limit %s", r.Name, formatLimit(r.Limit), formatLimit(r.Asked))
 	case ReasonDeadlock:
 		if r.Name == "" {
-			return fmt.Sprintf("the hold is not handed over: to grant it to lease %d would deadlock", r.Lease)
+			return fmt.Sprintf("cannot hand over the hold: granting it to lease %d would deadlock", r.Lease)
 		}
-		return fmt.Sprintf("waiting for lock %q would deadlock: %s", r.Name, circled(r.Circle))
+		return fmt.Sprintf("waiting for lock %q would deadlock: %s", r.Name, describeCycle(r.Circle))
 	case ReasonDeadlockUnknown:
-		return fmt.Sprintf("lock %q: too many wait for each other to find out whether to wait for it would deadlock; try again when fewer do", r.Name)
+		return fmt.Sprintf("lock %q: the wait-for graph is too large to check for deadlock; retry when there are fewer waiters", r.Name)
 	case ReasonNotHeld:
 		return r.notHeld()
 	case ReasonLockNotDeclared:
@@ -332,29 +332,29 @@ func (r *Refusal) Error() string {
 	case ReasonClockDisagrees:
 		return fmt.Sprintf("A lock with key %s has clock %d, the release has clock %d", r.Name, r.Clock, r.AskedClock)
 	case ReasonRevisionDisagrees:
-		return fmt.Sprintf("the metadata of token %d was changed since: it has revision %d, not %d", r.Token, r.Clock, r.AskedClock)
+		return fmt.Sprintf("the metadata of token %d has changed: it has revision %d, not %d", r.Token, r.Clock, r.AskedClock)
 	case ReasonNotWaiting:
-		return fmt.Sprintf("lock %q is not handed over: lease %d does not wait for it", r.Name, r.Lease)
+		return fmt.Sprintf("cannot hand over lock %q: lease %d is not waiting for it", r.Name, r.Lease)
 	case ReasonWaiterAway:
-		return fmt.Sprintf("lock %q is not handed over: lease %d waits for it, and has no connection", r.Name, r.Lease)
+		return fmt.Sprintf("cannot hand over lock %q: lease %d is waiting for it but is not connected", r.Name, r.Lease)
 	case ReasonTokensExhausted:
 		return "the store has no tokens left"
 	case ReasonNotOwner:
-		if r.Lease == 0 { // hidden from who may not read the lock
+		if r.Lease == 0 { // // redacted: the caller may not read the lock
 			if r.Field == "force" {
 				return fmt.Sprintf("lock %q is held by another principal, together with a lock on which you may not use force", r.Name)
 			}
 			return fmt.Sprintf("lock %q is held by another principal", r.Name)
 		}
 		if r.Field == "force" {
-			return fmt.Sprintf("lock %q: lease %d belongs to another principal, and its hold has a lock on which you may not use force", r.Name, r.Lease)
+			return fmt.Sprintf("lock %q: lease %d belongs to another principal, and its hold includes a lock on which you may not use force", r.Name, r.Lease)
 		}
 		if r.Name != "" {
 			return fmt.Sprintf("lock %q: lease %d belongs to another principal", r.Name, r.Lease)
 		}
 		return fmt.Sprintf("lease %d belongs to another principal", r.Lease)
 	case ReasonExhausted:
-		return fmt.Sprintf("the policy allows the caller %d %s at once, and there are as many", r.Limit, r.Field)
+		return fmt.Sprintf("the caller has reached its policy limit of %d %s", r.Limit, r.Field)
 	case ReasonInvalid:
 		return r.Field + " is not valid"
 	}
@@ -366,7 +366,7 @@ func (r *Refusal) notHeld() string {
 	fmt.Fprintf(&b, "token %d does not hold", r.Token)
 	if r.Token == 0 {
 		b.Reset()
-		b.WriteString("nobody holds")
+		b.WriteString("no client holds")
 	}
 	if r.Name != "" {
 		fmt.Fprintf(&b, " lock %q", r.Name)
@@ -379,24 +379,24 @@ func (r *Refusal) notHeld() string {
 	switch {
 	case r.Current != 0:
 		fmt.Fprintf(&b, "; token %d holds it now", r.Current)
-	case r.GrantedSince && r.Last == 0: // hidden from who may not read the lock
-		b.WriteString("; it was granted since")
+	case r.GrantedSince && r.Last == 0: // // redacted: the caller may not read the lock
+		b.WriteString("; it has since been granted again")
 	case r.GrantedSince:
-		fmt.Fprintf(&b, "; it was granted since, last with token %d", r.Last)
+		fmt.Fprintf(&b, "; it has since been granted again, most recently with token %d", r.Last)
 	}
 	return b.String()
 }
 
-func limited(n uint32) string {
+func formatLimit(n uint32) string {
 	if n == 0 {
 		return "none"
 	}
 	return fmt.Sprint(n)
 }
 
-func why(list []Obstacle) string {
+func describeObstacles(list []Obstacle) string {
 	if len(list) == 0 {
-		return "it is being granted to another"
+		return "it is being granted to another client"
 	}
 	o := list[0]
 	switch {
@@ -411,7 +411,7 @@ func why(list []Obstacle) string {
 		}
 		return fmt.Sprintf("held%s with token %d", who, h.Token)
 	case o.HolderCount > 0:
-		return "held by somebody whom you may not see"
+		return "held by a client that you may not see"
 	case o.Grace > 0:
 		return "the cluster was restored, and clients of the old cluster may still hold it"
 	case len(o.Delays) > 0:
@@ -420,12 +420,12 @@ func why(list []Obstacle) string {
 	return fmt.Sprintf("%d requests are ahead", len(o.Ahead))
 }
 
-func circled(circle []Link) string {
-	parts := make([]string, 0, len(circle))
-	for _, l := range circle {
+func describeCycle(cycle []Link) string {
+	parts := make([]string, 0, len(cycle))
+	for _, l := range cycle {
 		actor := l.Actor
-		if l == (Link{}) { // hidden from who asks
-			parts = append(parts, "somebody whom you may not see waits for a lock held or awaited by")
+		if l == (Link{}) { // // redacted for the caller
+			parts = append(parts, "a client that you may not see waits for a lock held or awaited by")
 			continue
 		}
 		if actor == "" {

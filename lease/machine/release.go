@@ -8,13 +8,13 @@ import (
 
 const maxTokens = uint64(fence.MaxToken)
 
-// abandon ends requests, and with endLease their lease.
+// abandon ends requests and, if endLease is set, their lease.
 func (m *Machine) abandon(id LeaseID, requests []RequestID, endLease bool) Result {
 	if l := m.lease(id); l != nil && !m.mayAbandon(l, requests, endLease) {
 		return notOwner(l, "")
 	}
-	// All ends come first: a lock that one of them leaves must not go to a
-	// waiter that another of them takes away.
+	// End all requests before granting, so that a freed lock does not go to a waiter that the
+	// same command abandons.
 	var refusal *Refusal
 	for _, req := range requests {
 		if refusal = m.endRequest(id, req); refusal != nil {
@@ -23,7 +23,7 @@ func (m *Machine) abandon(id LeaseID, requests []RequestID, endLease bool) Resul
 	}
 	if l := m.lease(id); l != nil && endLease && refusal == nil {
 		cause := EndReleased
-		if m.anothers(l) {
+		if m.createdByOther(l) {
 			cause, m.broke = EndRevoked, true
 		}
 		m.endLease(l, cause, "")
@@ -33,13 +33,13 @@ func (m *Machine) abandon(id LeaseID, requests []RequestID, endLease bool) Resul
 	return Result{Refusal: refusal}
 }
 
-// endRequest ends a request in any state. The caller has checked whose it is,
-// and settles.
+// endRequest ends a request in any state. The caller must check ownership first and call
+// settle afterward.
 func (m *Machine) endRequest(id LeaseID, req RequestID) *Refusal {
 	if id == 0 {
-		own, ok := m.made(m.by.Principal, req)
+		own, ok := m.leaseForRequest(m.by.Principal, req)
 		if !ok {
-			// Not here yet, or ended: a later Acquire must be refused.
+			// The request has not arrived or has ended. Either way, reject a later Acquire.
 			if req != 0 && req < AnonymousRequest && m.memory.request(m.by.Principal, req) == nil {
 				m.rememberRequest(req)
 			}
@@ -54,11 +54,11 @@ func (m *Machine) endRequest(id LeaseID, req RequestID) *Refusal {
 	switch a := m.acquisition(id, req); {
 	case a != nil:
 		m.end(l, a, false)
-	case l.own():
-	case !m.canEnd(l, req):
+	case l.implicit():
+	case !m.canRecordEnd(l, req):
 		return &Refusal{Reason: ReasonInvalid, Field: "request_id", Lease: l.id}
 	default:
-		m.endedUnder(l, req)
+		m.markEnded(l, req)
 	}
 	return nil
 }
@@ -70,7 +70,7 @@ func (m *Machine) endWait(c *EndWait) Result {
 	}
 	switch found, ok := m.Find(m.by.Principal, c.Lease, c.Request); {
 	case found.Waiting:
-		m.giveBack(m.lease(found.Lease), m.acquisition(found.Lease, c.Request))
+		m.endAndSettle(m.lease(found.Lease), m.acquisition(found.Lease, c.Request))
 		return Result{Lease: found.Lease}
 	case ok:
 		return found
@@ -78,25 +78,24 @@ func (m *Machine) endWait(c *EndWait) Result {
 		return Result{Refusal: m.RequestGone(m.by.Principal, c.Request)}
 	case l == nil:
 		return Result{Refusal: m.LeaseGone(c.Lease)}
-	case !l.own() && c.Request < AnonymousRequest && m.hasEnded(l, c.Request):
+	case !l.implicit() && c.Request < AnonymousRequest && m.hasEnded(l, c.Request):
 		return refuse(Refusal{Reason: ReasonRequestEnded, Lease: c.Lease})
 	}
 	return refuse(Refusal{Reason: ReasonRequestNotFound, Lease: c.Lease})
 }
 
-// giveBack ends an acquisition, waiting or granted, cleanly; an own lease ends
-// with it.
-func (m *Machine) giveBack(l *lease, a *acquisition) {
+// endAndSettle cleanly ends a waiting or granted acquisition, along with its implicit lease.
+func (m *Machine) endAndSettle(l *lease, a *acquisition) {
 	m.end(l, a, false)
 	m.settle()
 }
 
-// end is giveBack without settling. With byToken the caller knew the token but
-// not the lease: then the client of the lease has lost the hold, though cleanly.
-// If another principal made the lease, the hold or the wait is broken.
+// end is endAndSettle without the settling. byToken means that the caller named the token but
+// not the lease, so the lease's client has lost the hold, although cleanly. If another
+// principal created the lease, the hold or wait counts as broken.
 func (m *Machine) end(l *lease, a *acquisition, byToken bool) {
 	cause, elsewhere := EndReleased, a.token != 0 && byToken
-	if m.anothers(l) {
+	if m.createdByOther(l) {
 		m.broke = true
 		if a.token != 0 {
 			cause, elsewhere = EndForceReleased, true
@@ -107,26 +106,26 @@ func (m *Machine) end(l *lease, a *acquisition, byToken bool) {
 	m.events[len(m.events)-1].Elsewhere = elsewhere
 }
 
-// recordEnd updates the lease of an acquisition that has just ended: an own lease ends
-// too, and any other remembers the request, and the hold if its client lost it.
+// recordEnd updates the lease of an acquisition that has just ended. An implicit lease ends
+// too. An explicit lease records the request, and the hold if it was lost.
 func (m *Machine) recordEnd(l *lease, a *acquisition, cause EndCause, by string, lost bool) {
-	if l.own() {
+	if l.implicit() {
 		m.dropLease(l, cause, by)
 		return
 	}
 	if lost {
-		end := Ended{Cause: cause, By: by, ByPrincipal: m.by.Principal, Reason: m.reason(), At: m.stamp, Revision: m.revision}
+		end := Ended{Cause: cause, By: by, ByPrincipal: m.by.Principal, Reason: m.recallReason(), At: m.stamp, Revision: m.revision}
 		l = m.recordLost(l, Lost{a.token, end})
 	}
-	m.endedUnder(l, a.request)
+	m.markEnded(l, a.request)
 }
 
-// reason is why a recall that has run out was made; "" for other ends.
-func (m *Machine) reason() string {
-	if m.ending == nil {
+// recallReason returns the reason for the recall being enforced, or "".
+func (m *Machine) recallReason() string {
+	if m.enforcedRecall == nil {
 		return ""
 	}
-	return m.ending.Reason
+	return m.enforcedRecall.Reason
 }
 
 func (m *Machine) release(c *Release) Result {
@@ -134,7 +133,7 @@ func (m *Machine) release(c *Release) Result {
 		return invalid("request_id", c.Lease)
 	}
 	a, l := m.findHoldAndLease(c)
-	if l != nil && m.foreign(l) && !m.by.overrides(c.concerns(a)) {
+	if l != nil && m.foreign(l) && !m.by.mayForce(c.affectedLocks(a)) {
 		return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: c.Name, Token: c.Token})
 	}
 	if a != nil {
@@ -142,16 +141,16 @@ func (m *Machine) release(c *Release) Result {
 		m.settle()
 		return Result{}
 	}
-	return m.released(c, l)
+	return m.releaseEnded(c, l)
 }
 
-// released answers a release of a hold that is gone: done, if it was given back
-// before. l is the lease that it names, if that lives.
-func (m *Machine) released(c *Release, l *lease) Result {
-	if l != nil && !l.own() {
+// releaseEnded returns the result of releasing a hold that has already ended. It succeeds if
+// the hold was released cleanly. l is the lease that c names, or nil if that is not live.
+func (m *Machine) releaseEnded(c *Release, l *lease) Result {
+	if l != nil && !l.implicit() {
 		for _, lost := range l.session.lost {
 			if lost.Token == c.Token && lost.Ended.Cause != EndReleased {
-				if p := m.memory.token(c.Token); m.anothers(l) && (p == nil || !m.knows(p)) {
+				if p := m.memory.token(c.Token); m.createdByOther(l) && (p == nil || !m.mayLearnEnd(p)) {
 					return Result{Refusal: m.notHeld(c, nil)}
 				}
 				end := lost.Ended
@@ -160,9 +159,9 @@ func (m *Machine) released(c *Release, l *lease) Result {
 			}
 		}
 	}
-	if p := m.memory.token(c.Token); p != nil && (c.Lease == 0 || p.lease == c.Lease) && p.on(c.Name) {
+	if p := m.memory.token(c.Token); p != nil && (c.Lease == 0 || p.lease == c.Lease) && p.involves(c.Name) {
 		switch {
-		case !m.knows(p):
+		case !m.mayLearnEnd(p):
 			return Result{Refusal: m.notHeld(c, nil)}
 		case p.cause == EndReleased:
 			return Result{}
@@ -171,19 +170,19 @@ func (m *Machine) released(c *Release, l *lease) Result {
 	}
 	switch {
 	case l == nil:
-		if p := m.memory.lease(c.Lease); p != nil && m.knows(p) {
+		if p := m.memory.lease(c.Lease); p != nil && m.mayLearnEnd(p) {
 			return Result{Refusal: m.notHeld(c, p.ended())}
 		}
-	case c.Request != 0 && !l.own() && !m.held(c.Token) && m.memory.token(c.Token) == nil && uint64(c.Token) <= m.minted &&
+	case c.Request != 0 && !l.implicit() && !m.isHeld(c.Token) && m.memory.token(c.Token) == nil && uint64(c.Token) <= m.minted &&
 		c.Token > max(l.session.after, l.session.droppedTo) && m.hasEnded(l, c.Request):
-		return Result{} // released before, so long ago that it is forgotten
+		return Result{} // // released so long ago that the tombstone is gone
 	}
 	return Result{Refusal: m.notHeld(c, nil)}
 }
 
-// concerns returns the locks that a release is about: all those of the hold, or
-// the one that it names if there is no hold.
-func (c *Release) concerns(a *acquisition) []string {
+// affectedLocks returns all locks of the hold or, if there is no hold, the lock that the
+// release names.
+func (c *Release) affectedLocks(a *acquisition) []string {
 	switch {
 	case a != nil:
 		return a.names()
@@ -193,11 +192,11 @@ func (c *Release) concerns(a *acquisition) []string {
 	return nil
 }
 
-func (p *past) on(name string) bool {
+func (p *tombstone) involves(name string) bool {
 	return name == "" || slices.Contains(p.names, name)
 }
 
-// findHold finds the live hold that a release means, or nil.
+// findHold returns the live hold that a release refers to, or nil.
 func (m *Machine) findHold(c *Release) *acquisition {
 	a := m.hold(c.Lease, c.Name, c.Token)
 	if a == nil || c.Lease != 0 && c.Lease != a.lease || c.Name != "" && !slices.Contains(a.names(), c.Name) ||
@@ -207,8 +206,8 @@ func (m *Machine) findHold(c *Release) *acquisition {
 	return a
 }
 
-// findHoldAndLease also returns the hold's lease, or without a hold the lease that
-// the release names. Either may be nil.
+// findHoldAndLease is like findHold, but also returns the hold's lease or, if there is no
+// hold, the lease that c names. Either result may be nil.
 func (m *Machine) findHoldAndLease(c *Release) (*acquisition, *lease) {
 	if a := m.findHold(c); a != nil {
 		return a, m.lease(a.lease)
@@ -216,14 +215,15 @@ func (m *Machine) findHoldAndLease(c *Release) (*acquisition, *lease) {
 	return nil, m.lease(c.Lease)
 }
 
-// notHeld says why a token has no live hold, and gives the lock's state.
+// notHeld returns a refusal that explains why a token has no live hold and includes the lock's
+// state.
 func (m *Machine) notHeld(c *Release, end *Ended) *Refusal {
 	r := &Refusal{Reason: ReasonNotHeld, Name: c.Name, Lease: c.Lease, Token: c.Token, Ended: end}
-	if p := m.memory.token(c.Token); c.Name == "" && p != nil && len(p.names) > 0 && m.knows(p) {
+	if p := m.memory.token(c.Token); c.Name == "" && p != nil && len(p.names) > 0 && m.mayLearnEnd(p) {
 		r.Name = p.names[0]
 	}
 	if r.Name != "" {
-		r.Current, _ = m.live(r.Name)
+		r.Current, _ = m.liveTokens(r.Name)
 		r.Last = m.lastOn(r.Name)
 		r.GrantedSince = c.Token != 0 && r.Last > c.Token
 	}
@@ -238,25 +238,25 @@ func (m *state) lastOn(name string) fence.Token {
 }
 
 func (m *Machine) forceRelease(c *ForceRelease) Result {
-	list := m.heldBy(c.Name, c.Token)
+	list := m.matchingHolds(c.Name, c.Token)
 	if len(list) == 0 {
 		if c.Token == 0 && m.grace.left > 0 {
-			return m.free(c.Name)
+			return m.exemptFromGrace(c.Name)
 		}
-		if p := m.memory.token(c.Token); p != nil && p.cause == EndForceReleased && p.on(c.Name) && p.who().by == c.By && p.who().byPrincipal == m.by.Principal {
-			return Result{} // the caller's own repeat: the first answer was lost
+		if p := m.memory.token(c.Token); p != nil && p.cause == EndForceReleased && p.involves(c.Name) && p.attribution().by == c.By && p.attribution().byPrincipal == m.by.Principal {
+			return Result{} // // a retry by the same caller, whose first response was lost
 		}
 		return m.noneHeld(c.Name, c.Token)
 	}
-	if r := m.mayBreak(list, c.Name); r != nil {
+	if r := m.checkBreak(list, c.Name); r != nil {
 		return Result{Refusal: r}
 	}
 	m.breakHolds(list, EndForceReleased, c.By)
 	return Result{}
 }
 
-// heldBy returns the hold with a token on a lock, or every one for token 0.
-func (m *state) heldBy(name string, token fence.Token) []*acquisition {
+// matchingHolds returns the hold with a token on a lock, or all holds if token is 0.
+func (m *state) matchingHolds(name string, token fence.Token) []*acquisition {
 	if token == 0 {
 		return m.holdersOf(name)
 	}
@@ -266,10 +266,10 @@ func (m *state) heldBy(name string, token fence.Token) []*acquisition {
 	return nil
 }
 
-// noneHeld refuses a command for the holders of a lock that has none.
+// noneHeld rejects a command that matches no hold on a lock.
 func (m *Machine) noneHeld(name string, token fence.Token) Result {
 	var end *Ended
-	if p := m.memory.token(token); p != nil && p.on(name) { // of other locks the caller may have no business with
+	if p := m.memory.token(token); p != nil && p.involves(name) { // // the caller may not be allowed to read other locks
 		end = p.ended()
 	}
 	return Result{Refusal: m.notHeld(&Release{Name: name, Token: token}, end)}
@@ -283,9 +283,9 @@ func (m *state) holdersOf(name string) (list []*acquisition) {
 	return list
 }
 
-// mayBreak refuses the caller who may not override others on every lock of
-// every hold: a hold ends as a whole.
-func (m *Machine) mayBreak(list []*acquisition, name string) *Refusal {
+// checkBreak returns a refusal unless the caller may end every hold. It checks all locks of
+// each hold, because a hold ends as a whole.
+func (m *Machine) checkBreak(list []*acquisition, name string) *Refusal {
 	for _, a := range list {
 		if l := m.lease(a.lease); !m.mayEnd(l, a.names()) {
 			return &Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: name, Field: "force"}
@@ -294,12 +294,11 @@ func (m *Machine) mayBreak(list []*acquisition, name string) *Refusal {
 	return nil
 }
 
-// breakHolds ends holds against their holders' will. All of them end before any
-// waiter is granted.
+// breakHolds forcibly ends holds. All of them end before any waiter is granted.
 func (m *Machine) breakHolds(list []*acquisition, cause EndCause, by string) {
 	for _, a := range list {
 		l := m.lease(a.lease)
-		m.broke = true // whoever made the lease: this is what the command is for
+		m.broke = true // // even if the caller owns the lease
 		m.endHold(l, a, cause, by)
 		m.recordEnd(l, a, cause, by, true)
 	}
@@ -324,7 +323,7 @@ func (m *Machine) undeclare(c *Undeclare) Result {
 	if k == nil || !k.declared {
 		return refuse(Refusal{Reason: ReasonLockNotDeclared, Name: c.Name})
 	}
-	if r := m.mayBreak(m.holdersOf(c.Name), c.Name); r != nil {
+	if r := m.checkBreak(m.holdersOf(c.Name), c.Name); r != nil {
 		return Result{Refusal: r}
 	}
 	k = m.editLock(c.Name)
@@ -349,17 +348,17 @@ func (m *Machine) releaseClock(c *ReleaseClock) Result {
 	}
 	a := m.holdAt(c.Name, c.Clock)
 	if a == nil {
-		return Result{} // expired or released before; the original succeeds too
+		return Result{} // // already expired or released; the original Python tool succeeds too
 	}
 	l := m.lease(a.lease)
 	if !m.mayEnd(l, a.names()) {
 		return notOwner(l, c.Name)
 	}
-	m.giveBack(l, a)
+	m.endAndSettle(l, a)
 	return Result{}
 }
 
-// holdAt returns the hold that got a clock of a declared lock, or nil.
+// holdAt returns the hold on a declared lock that was granted with clock, or nil.
 func (m *Machine) holdAt(lock string, clock uint64) *acquisition {
 	for _, a := range m.holdersOf(lock) {
 		if a.clock(slices.Index(a.names(), lock)) == clock {

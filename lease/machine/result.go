@@ -11,135 +11,134 @@ type Outcome struct {
 	Term    uint64 // of the batch's log entry
 }
 
-// Result answers one command. Refusal is nil when the command was done.
+// Result is the result of one command. Refusal is nil if the command succeeded.
 type Result struct {
 	Refusal *Refusal
-	// Lease is set by GrantLease, and by Acquire (its own lease or the one
-	// named), granted or waiting.
+	// Lease is set by GrantLease, and by a granted or waiting Acquire to its implicit or named
+	// lease.
 	Lease LeaseID
-	// Hold is set by an Acquire that is granted, at once or by an earlier
-	// attempt with the same request id. Nil while it waits.
+	// Hold is set if an Acquire was granted, either immediately or on an earlier attempt with
+	// the same request ID. It is nil while the request waits.
 	Hold *Hold
-	// Revision is set by SetMetadata: of the hold's metadata now.
+	// Revision is set by SetMetadata to the current metadata revision.
 	Revision uint64
-	// Waiting is true for an Acquire that has a place in its queues.
+	// Waiting is true for a queued Acquire.
 	Waiting bool
-	// Broke is true for a command that has ended what another principal had.
+	// Broke is true if the command ended another principal's lease, hold or wait.
 	Broke bool
-	// BrokenLocks are those of the holds and waits that it has ended, and of the holds that
-	// it has recalled. There may be none, and one may be there twice.
+	// BrokenLocks lists the locks of the holds and waits that the command ended or recalled.
+	// It may be empty or contain duplicates.
 	BrokenLocks []string
 }
 
-// Hold is an acquisition that has its locks.
+// Hold is a granted acquisition.
 type Hold struct {
 	Lease   LeaseID
 	Request RequestID
 	Token   fence.Token
 	Mode    Mode
-	Permits uint32 // how many of the limit it takes; 1 where nothing was said
+	Permits uint32 // // permits held; 1 by default
 	Since   int64  // wall clock stamp of the grant, for display
 	Locks   []HeldLock
 }
 
-// HeldLock is one lock of a grant with the floor it had at that moment.
+// HeldLock is one lock of a grant, with its floor at the time of the grant.
 type HeldLock struct {
 	Name  string
 	Floor fence.Token
-	Clock uint64 // of a declared lock; 0 otherwise
+	Clock uint64 // // declared locks only; 0 otherwise
 }
 
-// Reason is the machine-readable cause of a refusal, the same word in every
+// Reason is the machine-readable cause of a refusal. The same strings are used in every
 // package and on the wire.
 type Reason string
 
-// The reasons for which the machine refuses a command.
+// The reasons for which the machine rejects a command.
 const (
 	ReasonLeaseNotFound     Reason = "LEASE_NOT_FOUND"    // never existed, or forgotten
 	ReasonLeaseEnded        Reason = "LEASE_ENDED"        // Refusal.Ended says why
 	ReasonRequestEnded      Reason = "REQUEST_ENDED"      // a late duplicate of a request that has ended
-	ReasonRequestNotFound   Reason = "REQUEST_NOT_FOUND"  // never came, or is forgotten
-	ReasonRequestMismatch   Reason = "REQUEST_MISMATCH"   // the id was used for a different request
+	ReasonRequestNotFound   Reason = "REQUEST_NOT_FOUND"  // // never arrived, or forgotten
+	ReasonRequestMismatch   Reason = "REQUEST_MISMATCH"   // // the ID was used for a different request
 	ReasonLockHeld          Reason = "LOCK_HELD"          // not free, and the caller would not wait; Refusal.Explain
 	ReasonLimitDisagrees    Reason = "LIMIT_DISAGREES"    // Refusal.Limit is the lock's, Refusal.Asked the request's
 	ReasonDeadlock          Reason = "DEADLOCK"           // Refusal.Circle
-	ReasonDeadlockUnknown   Reason = "DEADLOCK_UNKNOWN"   // too many acquisitions wait for each other to find out
+	ReasonDeadlockUnknown   Reason = "DEADLOCK_UNKNOWN"   // // the wait-for graph is too large to search
 	ReasonNotHeld           Reason = "NOT_HELD"           // Refusal.Ended says why when remembered
-	ReasonLockNotDeclared   Reason = "LOCK_NOT_DECLARED"  // the original's protocol only
+	ReasonLockNotDeclared   Reason = "LOCK_NOT_DECLARED"  // // original protocol only
 	ReasonLockDeclared      Reason = "LOCK_DECLARED"      // declared twice
 	ReasonClockDisagrees    Reason = "CLOCK_DISAGREES"    // Refusal.Clock is the lock's, Refusal.AskedClock the request's
-	ReasonRevisionDisagrees Reason = "REVISION_DISAGREES" // of metadata: Refusal.Clock is the hold's, Refusal.AskedClock the request's
-	ReasonNotWaiting        Reason = "NOT_WAITING"        // a hold was to be handed over to a lease for which no call waits
-	ReasonWaiterAway        Reason = "WAITER_AWAY"        // the same, and the lease has a place in the queue: try again soon
+	ReasonRevisionDisagrees Reason = "REVISION_DISAGREES" // // Refusal.Clock is the hold's metadata revision, Refusal.AskedClock the request's
+	ReasonNotWaiting        Reason = "NOT_WAITING"        // // the handover target is not waiting for the lock
+	ReasonWaiterAway        Reason = "WAITER_AWAY"        // // the handover target is queued but has no waiting call; retry soon
 	ReasonTokensExhausted   Reason = "TOKENS_EXHAUSTED"   // the counter reached 2^53
 	ReasonNotOwner          Reason = "NOT_OWNER"          // the lease belongs to another principal
-	ReasonExhausted         Reason = "RESOURCE_EXHAUSTED" // a cap of the caller's is reached: Refusal.Limit of Refusal.Field
-	ReasonInvalid           Reason = "INVALID_ARGUMENT"   // Refusal.Field; validation upstream already refuses these
+	ReasonExhausted         Reason = "RESOURCE_EXHAUSTED" // // the caller reached a cap: Refusal.Limit of Refusal.Field
+	ReasonInvalid           Reason = "INVALID_ARGUMENT"   // // Refusal.Field; upstream validation normally catches these
 )
 
-// Refusal is a refused command; it changed nothing. It is an error.
+// Refusal is the error for a rejected command, which changed nothing.
 type Refusal struct {
 	Reason       Reason
-	Name         string      // the lock concerned, if one
-	Lease        LeaseID     // the lease concerned, if one
-	Token        fence.Token // the token concerned, if one
+	Name         string      // // the lock involved, if any
+	Lease        LeaseID     // // the lease involved, if any
+	Token        fence.Token // // the token involved, if any
 	Ended        *Ended      // why a lease or hold is gone, when remembered
 	Current      fence.Token // highest token live on Name now; 0 when free
 	Last         fence.Token // last token granted on Name, when known
 	GrantedSince bool        // whether Name was granted to anyone after Token
 	Limit        uint32
 	Asked        uint32
-	Clock        uint64 // of a declared lock, or the revision of a hold's metadata
+	Clock        uint64 // // a declared lock's clock, or a hold's metadata revision
 	AskedClock   uint64
-	ExpiresAt    int64      // of a declared lock that is held, for display
-	Field        string     // of the request; "force" where the caller may override others on some locks, and not on all
+	ExpiresAt    int64      // // when the hold on a declared lock expires, for display
+	Field        string     // // a request field, or "force" if Force covers only some of the locks
 	Explain      []Obstacle // why a request would have to wait
-	Circle       []Link     // the deadlock, link by link, ending where it began
+	Circle       []Link     // // the deadlock cycle, ending where it began
 }
 
 // EndCause says how a lease or a hold ended.
 type EndCause uint8
 
-// The causes of an end. Released is clean; all others are losses.
+// The end causes. EndReleased is clean; all others are losses.
 const (
 	EndReleased EndCause = 1 + iota
 	EndExpired
 	EndRevoked
 	EndForceReleased
 	EndUndeclared
-	EndRecalled // not given back in time
+	EndRecalled // // recalled and not released in time
 )
 
-// Ended remembers the end of a lease or hold.
+// Ended describes how a lease or hold ended.
 type Ended struct {
 	Cause    EndCause
-	By       string // who revoked, force-released or recalled, in the caller's own words
-	Reason   string // of a recall
+	By       string // // who revoked, force-released or recalled it, as stated by the caller
+	Reason   string // // the reason for a recall
 	At       int64  // wall clock stamp, for display
 	Revision uint64
-	// Principal is whose it was. It is not kept with a lease's losses, which are
-	// the lease's.
+	// Principal is the owning principal. It is not stored with a lease's losses, where it is
+	// the same as the lease's.
 	Principal string
-	// ByPrincipal is the principal whose command was the end; "" for an expiry,
-	// and below level 5.
+	// ByPrincipal is the principal whose command ended it. It is "" for an expiry and below
+	// level 5.
 	ByPrincipal string
 }
 
 // Obstacle is what blocks a request at one of its locks.
 type Obstacle struct {
 	Name     string
-	Position int      // place in the lock's queue, 1 is the head; 0 when not queued
+	Position int      // // queue position, starting at 1; 0 if not queued
 	Ahead    []Waiter // at most MaxExplained of those ahead
 	Holders  []Holder // at most MaxExplained
 	Delays   []Delay  // at most MaxExplained, the latest
 	Limit    uint32
-	// HolderCount counts all holders, also those left out of Holders.
+	// HolderCount counts all holders, including those omitted from Holders.
 	HolderCount int
-	Grace       Duration // of the grace period, if it keeps the lock from being granted: what was left when last recorded
+	Grace       Duration // // remaining grace period as last recorded, if it blocks the lock
 }
 
-// MaxExplained bounds the holders, waiters and lock-delays listed in one
-// explanation.
+// MaxExplained limits the holders, waiters and lock-delays listed in one explanation.
 const MaxExplained = 16
 
 // Link is one step of a deadlock: Actor, through its request, waits on Name
@@ -154,7 +153,7 @@ type Link struct {
 type Holder struct {
 	Lease     LeaseID
 	Owner     string
-	Principal string // of the lease
+	Principal string // // the lease's principal
 	Request   RequestID
 	Token     fence.Token
 	Floor     fence.Token
@@ -162,35 +161,35 @@ type Holder struct {
 	Since     int64 // stamp of the grant: nanoseconds since 1970 by the leader's clock, for display
 	LockDelay Duration
 	Actor     string
-	Metadata  []Meta // of the acquisition
-	// MetadataRevision is what SetMetadata answered last; 0 for the metadata of
-	// the grant.
+	Metadata  []Meta // // the acquisition's metadata
+	// MetadataRevision is the revision that the last SetMetadata returned, or 0 for the
+	// grant's metadata.
 	MetadataRevision uint64
-	Permits          uint32      // of the limit
+	Permits          uint32      // // permits held
 	HandedOverBy     fence.Token // the hold that was handed over to this one; 0 for none
 	Recall           *Recalled   // nil for none
 }
 
-// Recalled is the recall of a hold. Nobody may change it.
+// Recalled describes the recall of a hold. It must not be modified.
 type Recalled struct {
 	ID          uint64 // the revision of its event
 	Within      Duration
-	By          string // who asks, in the caller's own words
+	By          string // // who requested the recall, as stated by the caller
 	ByPrincipal string
 	Reason      string
-	To          LeaseID  // to whom the holder may hand over; 0 for nobody in particular
-	Left        Duration // the time left at its last mark; 0 for no mark
+	To          LeaseID  // // suggested handover target; 0 for none
+	Left        Duration // // remaining time at the last mark; 0 if unmarked
 }
 
-// Waiter is one place in a lock's queue.
+// Waiter is one entry in a lock's queue.
 type Waiter struct {
 	Lease     LeaseID
 	Owner     string
-	Principal string // of the lease
+	Principal string // // the lease's principal
 	Request   RequestID
 	Mode      Mode
 	Limit     uint32
-	Permits   uint32 // of the limit
+	Permits   uint32 // // permits requested
 	Since     int64  // stamp of when it joined the queue
 	Actor     string
 	Metadata  []Meta
@@ -200,8 +199,8 @@ type Waiter struct {
 type Delay struct {
 	ID       uint64
 	Duration Duration
-	Since    int64    // stamp of its beginning
-	Left     Duration // the time left at its last mark; 0 for no mark
+	Since    int64    // // stamp of its start
+	Left     Duration // // remaining time at the last mark; 0 if unmarked
 }
 
 // Lock is the state of one lock.
@@ -210,19 +209,19 @@ type Lock struct {
 	Holders  []Holder // in token order, at most MaxListed
 	Waiters  []Waiter // in queue order, at most MaxListed
 	Delays   []Delay  // at most MaxListed, the latest
-	Limit    uint32   // of its shared holders and waiters; 0 for none
+	Limit    uint32   // // the limit of its shared holders and waiters; 0 for none
 	Declared bool
 	Created  uint64 // revision at which it was declared; 0 when that was below level 4
-	Clock    uint64 // of a declared lock
-	// ExpiresAt is the grant stamp plus TTL of the last grant of a declared
-	// lock, in nanoseconds since 1970, for display in the original's protocol.
+	Clock    uint64 // // declared locks only
+	// ExpiresAt is the stamp plus the TTL of a declared lock's last grant, in nanoseconds
+	// since 1970. The original protocol displays it.
 	ExpiresAt int64
 	Last      fence.Token // last token granted, when known
-	// HolderCount and WaiterCount count all, also those not listed.
+	// HolderCount and WaiterCount include those that are not listed.
 	HolderCount, WaiterCount int
-	Permits                  uint32 // how many of the limit all holders take together; 0 without a limit
-	// Grace is what was left of the grace period when last recorded; 0 when it does
-	// not keep the lock from being granted.
+	Permits                  uint32 // // total permits held; 0 without a limit
+	// Grace is the remaining grace period as last recorded, or 0 if it does not block the
+	// lock.
 	Grace Duration
 }
 
@@ -233,7 +232,7 @@ type Party struct {
 	Owner, Principal string
 }
 
-// MaxListed bounds the holders and waiters listed with a lock.
+// MaxListed limits the holders and waiters listed with a lock.
 const MaxListed = 100
 
 // Lease is the state of one lease.
@@ -243,16 +242,15 @@ type Lease struct {
 	Owner    string
 	Metadata []Meta
 	Since    int64     // stamp of its grant
-	Own      bool      // made with an acquisition, ends with it
-	Request  RequestID // of the GrantLease or Acquire that made it
+	Own      bool      // // implicit: created and ended with an acquisition
+	Request  RequestID // // the GrantLease or Acquire that created it
 	Holds    []Hold    // in token order
 	Waits    []Wait    // in order of request
-	// Principal is who made it, and to whom it belongs; "" for a lease that
-	// anybody may use.
+	// Principal created and owns the lease. If it is "", any caller may use the lease.
 	Principal string
 }
 
-// Wait is an acquisition that has a place in its queues.
+// Wait is a queued acquisition.
 type Wait struct {
 	Request RequestID
 	Names   []string
@@ -260,8 +258,7 @@ type Wait struct {
 	Since   int64 // stamp of when it joined its queues
 }
 
-// Lost is a hold under a live lease that ended without the word of the lease's
-// client.
+// Lost is a hold under a live lease that ended without the lease's client releasing it.
 type Lost struct {
 	Token fence.Token
 	Ended Ended
@@ -282,22 +279,21 @@ const (
 	EventDelayEnded             // Name in Locks[0], Delay
 	EventDeclared               // Name in Locks[0]
 	EventUndeclared             // Name in Locks[0]
-	EventChanged                // Token, Locks: the hold has other metadata
+	EventChanged                // // Token, Locks: the hold's metadata changed
 	EventRecalled               // Token, Locks, Recall
 )
 
-// Event reports one thing that happened. Locks is shared and never changed. The
-// ring for watchers has thousands of events, so the small fields stand
-// together.
+// Event reports one state change. Locks is shared and must not be modified. The watch ring
+// holds thousands of events, so the small fields are grouped to avoid padding.
 type Event struct {
-	Revision uint64 // store-wide, rises by one with every event
+	Revision uint64 // // store-wide; increases by one with every event
 	Kind     EventKind
 	Mode     Mode
 	Cause    EndCause
-	Own      bool // the lease was made with an acquisition
-	// Elsewhere: a hold was released by its token alone, or by another principal,
-	// not by the client of its lease; or a lease was ended by another principal.
-	// For an own lease, the event of the lease's end says so.
+	Own      bool // // the lease is implicit
+	// Elsewhere means that the lease's client did not cause the end: a hold was released by
+	// token alone or by another principal, or a lease was ended by another principal. For an
+	// implicit lease, it is set on the EventLeaseEnded.
 	Elsewhere bool
 	Lease     LeaseID
 	Request   RequestID
@@ -309,7 +305,7 @@ type Event struct {
 	Delay     *Delay    // EventDelayStarted, EventDelayEnded
 	Recall    *Recalled // EventRecalled, and an end with the cause EndRecalled
 	Stamp     int64
-	Principal string      // of the lease
+	Principal string      // // the lease's principal
 	HandedBy  fence.Token // EventGranted: the hold that was handed over to this one; 0 for none
 	// ByPrincipal is the principal whose command ended, declared or undeclared
 	// something; "" for an expiry, and below level 5.
@@ -320,5 +316,5 @@ type Event struct {
 type Counts struct {
 	Leases, Locks, Waiters, Holds, Remembered int
 
-	Marks int // of leases
+	Marks int // // marked leases
 }

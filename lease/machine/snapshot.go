@@ -10,27 +10,26 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// chunkSize is about how much Snapshot emits at a time.
+// chunkSize is roughly how many bytes Snapshot emits at a time.
 const chunkSize = 64 << 10
 
-// A snapshot is a header (version and counters) and then, table by table, the
-// number of records and each record after its length. Tables that can be
-// derived (holders, queues, actors, requests, the indexes of the memory) are
-// not written but rebuilt.
+// A snapshot is a header (version and counters) followed by the tables. Each table is a record
+// count followed by length-prefixed records. Derived tables (holders, queues, actors, requests
+// and the tombstone indexes) are rebuilt instead of written.
 
-// Snapshot writes the state as versioned bytes, in chunks that are only valid
-// during the call. Equal states are equal bytes. It fails only if emit does.
+// Snapshot writes the state in a versioned encoding. Each chunk is valid only during the call
+// to emit. Equal states produce equal bytes. It fails only if emit does.
 func (m *state) Snapshot(emit func(chunk []byte) error) error {
 	w := &writer{emit: emit, out: encoder{make([]byte, 0, chunkSize+4096)}}
 	m.level.encodeVersion(&w.out)
-	for _, n := range []uint64{m.minted, m.leaseIDs, m.revision, m.places, m.memory.count} {
+	for _, n := range []uint64{m.minted, m.leaseIDs, m.revision, m.lastPosition, m.memory.count} {
 		w.out.uint(n)
 	}
 	m.level.encodeNameBytes(&w.out, m.memory.young.names)
 	writeMap(w, m.leases, m.encodeLease)
 	writeTable(w, m.waits+m.grants, m.eachAcquisition, encodeAcquisition)
 	writeMap(w, m.locks, m.encodeLock)
-	writeTable(w, m.memory.len(), m.memory.each, m.encodePast)
+	writeTable(w, m.memory.len(), m.memory.each, m.encodeTombstone)
 	for _, g := range []*generation{&m.memory.old, &m.memory.young} {
 		writeMap(w, g.traces, func(e *encoder, name string, last fence.Token) {
 			e.string(name)
@@ -49,9 +48,9 @@ type snapshotTable struct {
 	read  func(*Machine, *reader)
 }
 
-// Restore reads a snapshot through read, which is an io.Reader's Read. It
-// reads no byte past the snapshot's end. Errors are read's own, ErrCorrupt or
-// ErrUnknownCommand (a snapshot of a newer version).
+// Restore reads a snapshot through read, which is an io.Reader's Read method. It never reads
+// past the end of the snapshot. It returns read's errors, ErrCorrupt, or ErrUnknownCommand for
+// a snapshot from a newer version.
 func Restore(read func(p []byte) (int, error)) (*Machine, error) {
 	r := &reader{read: read}
 	level, err := readVersion(r)
@@ -60,7 +59,7 @@ func Restore(read func(p []byte) (int, error)) (*Machine, error) {
 	}
 	m := NewAt(0, level)
 	var remembered uint64
-	for _, n := range []*uint64{&m.minted, &m.leaseIDs, &m.revision, &m.places, &remembered} {
+	for _, n := range []*uint64{&m.minted, &m.leaseIDs, &m.revision, &m.lastPosition, &remembered} {
 		*n = r.uint()
 	}
 	names := level.readNameBytes(r)
@@ -68,7 +67,7 @@ func Restore(read func(p []byte) (int, error)) (*Machine, error) {
 		l := m.decodeLease(d)
 		addInOrder(d, m.leases, l.id, l)
 		m.countLease(l, 1)
-		if !l.own() {
+		if !l.implicit() {
 			m.index(l)
 		}
 	})
@@ -89,9 +88,9 @@ func Restore(read func(p []byte) (int, error)) (*Machine, error) {
 // readLocks reads the acquisitions and the locks, and rebuilds the tables that are
 // derived from them.
 func (m *Machine) readLocks(r *reader) {
-	var before under
+	var before leaseEntry
 	holders := make(map[string]*acquisition) // the last holder read for a lock
-	extra := make(map[string]int64)          // permits of its holders beyond one each
+	extra := make(map[string]int64)          // // permits held beyond one per holder
 	r.table(func(d *decoder) {
 		a := m.decodeAcquisition(d)
 		if d.err != nil {
@@ -99,56 +98,56 @@ func (m *Machine) readLocks(r *reader) {
 		}
 		l := m.lease(a.lease)
 		switch {
-		case l == nil || l.own() && l.acq.terms != nil:
-			d.fail("an acquisition without a lease")
+		case l == nil || l.implicit() && l.acq.terms != nil:
+			d.fail("acquisition without a lease")
 			return
-		case l.own():
+		case l.implicit():
 			l.acq = *a
 			a = &l.acq
 			m.index(l)
 		}
-		entry := under{a.lease, a.request, a}
-		if !lessUnder(before, entry) {
+		entry := leaseEntry{a.lease, a.request, a}
+		if !lessLeaseEntry(before, entry) {
 			d.fail("records out of order")
 		}
 		before = entry
-		if !l.own() {
+		if !l.implicit() {
 			m.acqs.Set(entry)
 		}
 		if a.actor != "" {
-			m.actors.Set(place{actorKey(l.principal(), a.actor), a.place, a})
+			m.actors.Set(indexEntry{actorKey(l.principal(), a.actor), a.position, a})
 		}
 		if a.token == 0 {
 			m.countWait(l, 1)
 			for _, name := range a.names() {
-				m.queues.Set(place{name, a.place, a})
+				m.queues.Set(indexEntry{name, a.position, a})
 			}
 			return
 		}
 		m.grants++
-		if m.held(a.token) {
+		if m.isHeld(a.token) {
 			d.fail("two acquisitions with one token")
 		}
 		m.addToken(l, a)
 		for _, name := range a.names() {
 			m.holds++
-			if a.more() > 0 {
-				extra[name] += a.more()
+			if a.extraPermits() > 0 {
+				extra[name] += a.extraPermits()
 			}
 			other := holders[name]
 			if other == nil {
 				holders[name] = a
 				continue
 			}
-			m.holders.Set(place{name, uint64(other.token), other})
-			m.holders.Set(place{name, uint64(a.token), a})
+			m.holders.Set(indexEntry{name, uint64(other.token), other})
+			m.holders.Set(indexEntry{name, uint64(a.token), a})
 		}
 	})
 	r.table(func(d *decoder) {
 		name, k, last, mode := m.decodeLock(d)
 		holder := holders[name]
 		if (holder != nil) != (k.holders > 0) || holder != nil && holder.mode != mode {
-			d.fail("a lock that does not match its holders")
+			d.fail("lock does not match its holders")
 			return
 		}
 		if k.holders == 1 {
@@ -156,18 +155,18 @@ func (m *Machine) readLocks(r *reader) {
 		}
 		k.setLast(last)
 		if more := extra[name]; more > int64(k.limit) {
-			d.fail("a lock with more permits than its limit")
+			d.fail("lock has more permits than its limit")
 		} else if more > 0 {
-			k.share(0, k.limit, more)
+			k.addShared(0, k.limit, more)
 		}
 		addInOrder(d, m.locks, name, k)
 	})
 }
 
-// readMemory reads the pasts and the traces. count and names are from the header.
+// readMemory reads the tombstones and traces. count and names come from the header.
 func (m *Machine) readMemory(r *reader, count, names uint64) {
 	r.table(func(d *decoder) {
-		p := m.decodePast(d)
+		p := m.decodeTombstone(d)
 		if m.memory.len() > 0 && p.n != m.memory.count+1 && !m.level.maySkip(m.memory.count, p.n) {
 			d.fail("records out of order")
 			return
@@ -175,7 +174,7 @@ func (m *Machine) readMemory(r *reader, count, names uint64) {
 		m.memory.add(&p)
 	})
 	if r.err == nil && m.memory.len() > 0 && m.memory.count != count {
-		r.err = corrupt("not all that ended is there")
+		r.err = corrupt("missing tombstones")
 	}
 	m.memory.count, m.memory.young.names = count, names
 	for _, g := range []*generation{&m.memory.old, &m.memory.young} {
@@ -205,7 +204,7 @@ func (m *Machine) readMarks(r *reader) {
 		id, left := LeaseID(d.uint()), Duration(d.int())
 		addInOrder(d, m.marks, id, left)
 		if m.lease(id) == nil || left < 1 {
-			d.fail("a mark without a lease")
+			d.fail("mark without a lease")
 		}
 	})
 }
@@ -216,8 +215,8 @@ func (m *Machine) readNotes(r *reader) {
 	r.table(func(d *decoder) {
 		token, n := decodeNote(d)
 		addInOrder(d, m.notes, token, n)
-		if !m.held(token) {
-			d.fail("a note without a hold")
+		if !m.isHeld(token) {
+			d.fail("note without a hold")
 		}
 	})
 	if m.notes.Len() == 0 {
@@ -241,15 +240,15 @@ func (m *state) writeGrace(w *writer) {
 func (m *Machine) readGrace(r *reader) {
 	for _, d := range []*Duration{&m.grace.left, &m.grace.recent, &m.grace.earlier} {
 		if *d = Duration(r.uint()); *d < 0 && r.err == nil {
-			r.err = corrupt("a time out of range")
+			r.err = corrupt("duration out of range")
 		}
 	}
 	m.grace.forgets = r.uint()
 	r.table(func(d *decoder) { addInOrder(d, m.grace.freed, d.string(), struct{}{}) })
 }
 
-// addInOrder adds a record to a table, and fails unless it comes after all others:
-// a duplicate, for example, would be in the derived tables twice.
+// addInOrder adds a record to a table, and fails unless its key is the highest so far. This
+// rejects duplicates, which would appear twice in the derived tables.
 func addInOrder[K ~uint64 | ~string, T any](d *decoder, t *btree.Map[K, T], key K, value T) {
 	if last, _, ok := t.Max(); ok && key <= last {
 		d.fail("records out of order")
@@ -257,29 +256,29 @@ func addInOrder[K ~uint64 | ~string, T any](d *decoder, t *btree.Map[K, T], key 
 	t.Set(key, value)
 }
 
-// check compares the tables that were read with the rebuilt ones, so that no
-// machine starts from a damaged snapshot that contradicts itself.
+// check compares the decoded tables with the rebuilt ones, so that a machine never starts from
+// an inconsistent snapshot.
 func (m *Machine) check() error {
 	for id, l := range m.eachLease {
 		if uint64(id) > m.leaseIDs {
-			return corrupt("lease %d was never made", id)
+			return corrupt("lease %d is above the lease counter", id)
 		}
-		if l.own() && l.acq.terms == nil {
-			return corrupt("lease %d is without its acquisition", id)
+		if l.implicit() && l.acq.terms == nil {
+			return corrupt("lease %d is missing its acquisition", id)
 		}
 	}
 	places := 0
 	for a := range m.eachAcquisition {
 		places += len(a.names())
-		if uint64(a.token) > m.minted || a.place > m.places {
-			return corrupt("an acquisition of lease %d was never made", a.lease)
+		if uint64(a.token) > m.minted || a.position > m.lastPosition {
+			return corrupt("an acquisition of lease %d is above the token or position counter", a.lease)
 		}
 		if !strictlySorted(a.names()) {
 			return corrupt("an acquisition of lease %d names a lock twice", a.lease)
 		}
 	}
 	if places != m.holds+m.queues.Len() {
-		return corrupt("two acquisitions with one place")
+		return corrupt("two acquisitions with one queue position")
 	}
 	holders, waiters := 0, 0
 	for name, k := range m.eachLock {
@@ -289,7 +288,7 @@ func (m *Machine) check() error {
 		holders, waiters = holders+int(k.holders), waiters+int(k.waiters)
 	}
 	if holders != m.holds || waiters != m.queues.Len() {
-		return corrupt("holders or waiters of a lock that is not there")
+		return corrupt("holders or waiters of a missing lock")
 	}
 	return nil
 }
@@ -319,7 +318,7 @@ func (m *state) matchesTables(name string, k *lock) bool {
 func (m *state) eachAcquisition(fn func(*acquisition) bool) {
 	m.leases.Scan(func(_ LeaseID, l *lease) bool {
 		more := true
-		m.eachOf(l, func(a *acquisition) bool {
+		m.eachOfLease(l, func(a *acquisition) bool {
 			more = fn(a)
 			return more
 		})
@@ -333,13 +332,13 @@ func (m *state) encodeLease(e *encoder, _ LeaseID, l *lease) {
 	e.string(l.owner())
 	m.level.encodePrincipal(e, l.principal())
 	s := l.session
-	if l.own() {
+	if l.implicit() {
 		s = &session{request: l.acq.request}
 	}
 	e.metadata(s.metadata)
 	e.int(l.since)
 	used := s.lowest > 0 || m.level.hasInlineSpans(s) || len(s.lost) > 0
-	e.bools(l.own(), used)
+	e.bools(l.implicit(), used)
 	e.uint(uint64(s.request))
 	e.uint(uint64(s.after))
 	if !used {
@@ -397,8 +396,8 @@ func (m *Machine) decodeSpan(d *decoder) {
 	switch {
 	case d.err != nil:
 		return
-	case l == nil || l.own():
-		d.fail("an ended request without a lease")
+	case l == nil || l.implicit():
+		d.fail("ended request without a lease")
 	case s.from < l.session.lowest || s.to < s.from || s.to >= AnonymousRequest,
 		ok && (s.lease < last.lease || s.lease == last.lease && s.from <= last.to+1):
 		d.fail("requests out of order")
@@ -411,7 +410,7 @@ func (m *Machine) decodeSpan(d *decoder) {
 func encodeAcquisition(e *encoder, a *acquisition) {
 	e.uint(uint64(a.lease))
 	e.uint(uint64(a.request))
-	e.uint(a.place)
+	e.uint(a.position)
 	e.uint(uint64(a.token))
 	e.strings(a.names())
 	e.bools(a.floors != nil, a.clocks != nil, a.declared, a.permits > 0)
@@ -458,13 +457,13 @@ func decodeNote(d *decoder) (fence.Token, note) {
 			ID: d.uint(), Within: Duration(d.int()), By: d.string(), ByPrincipal: d.principal(), Reason: d.string(), To: LeaseID(d.uint()), Left: Duration(d.int()),
 		}
 	} else if more || n.handedBy == 0 && n.revision == 0 {
-		d.fail("a note that says nothing")
+		d.fail("empty note")
 	}
 	return token, n
 }
 
 func (m *Machine) decodeAcquisition(d *decoder) *acquisition {
-	a := &acquisition{lease: LeaseID(d.uint()), request: RequestID(d.uint()), place: d.uint(), token: fence.Token(d.uint())}
+	a := &acquisition{lease: LeaseID(d.uint()), request: RequestID(d.uint()), position: d.uint(), token: fence.Token(d.uint())}
 	names := d.strings()
 	hasFloors, hasClocks, declared, several := d.fourBools()
 	var floors []fence.Token
@@ -487,16 +486,16 @@ func (m *Machine) decodeAcquisition(d *decoder) *acquisition {
 	var permits uint32
 	if several {
 		if permits = uint32(d.below(1 << 32)); permits < 2 || permits > limit {
-			d.fail("permits that cannot be")
+			d.fail("invalid permit count")
 		}
 	}
 	if mode != Exclusive && mode != Shared || len(names) == 0 {
-		d.fail("an acquisition that cannot be")
+		d.fail("invalid acquisition")
 		return a
 	}
 	a.terms = termsOf(mode, limit, permits, delay, actor, metadata, declared)
 	if !m.level.supportsTerms(a.terms) {
-		d.fail("an acquisition of a higher level")
+		d.fail("acquisition requires a higher level")
 	}
 	if hasFloors || hasClocks {
 		t := a.editTerms()
@@ -511,7 +510,7 @@ func (m *state) encodeLock(e *encoder, name string, k *lock) {
 	e.uint(uint64(k.holders))
 	e.uint(uint64(k.waiters))
 	e.uint(uint64(k.shared))
-	// A limit without meaning is written as 0: equal states, equal bytes.
+	// Write an unused limit as 0, so that equal states produce equal bytes.
 	var limit uint32
 	if k.shared > 0 {
 		limit = k.limit
@@ -554,7 +553,7 @@ func (m *Machine) decodeLock(d *decoder) (string, *lock, fence.Token, Mode) {
 		}
 		last = delay.ID
 		t.delays++
-		m.delays.Set(delayOf{name, delay})
+		m.delays.Set(delayEntry{name, delay})
 	}
 	t.clock, t.expires = d.uint(), d.int()
 	if t != *noTraits {
@@ -563,7 +562,7 @@ func (m *Machine) decodeLock(d *decoder) (string, *lock, fence.Token, Mode) {
 	return name, k, fence.Token(d.uint()), mode
 }
 
-func (m *state) encodePast(e *encoder, p *past) {
+func (m *state) encodeTombstone(e *encoder, p *tombstone) {
 	e.uint(p.n)
 	e.uint(p.revision)
 	e.uint(uint64(p.lease))
@@ -572,7 +571,7 @@ func (m *state) encodePast(e *encoder, p *past) {
 	e.uint(uint64(p.token))
 	e.strings(p.names)
 	e.byte(byte(p.cause))
-	who := p.who()
+	who := p.attribution()
 	e.string(who.by)
 	e.int(p.at)
 	m.level.encodePrincipal(e, who.principal)
@@ -582,8 +581,8 @@ func (m *state) encodePast(e *encoder, p *past) {
 	}
 }
 
-func (m *Machine) decodePast(d *decoder) past {
-	p := past{n: d.uint(), revision: d.uint(), lease: LeaseID(d.uint())}
+func (m *Machine) decodeTombstone(d *decoder) tombstone {
+	p := tombstone{n: d.uint(), revision: d.uint(), lease: LeaseID(d.uint())}
 	p.leaseEnd, _ = d.bools()
 	p.request, p.token, p.names = RequestID(d.uint()), fence.Token(d.uint()), d.strings()
 	p.cause = EndCause(d.byte())
@@ -651,21 +650,21 @@ type reader struct {
 
 const maxRecord = 16 << 20
 
-func (r *reader) full(p []byte) {
+func (r *reader) readFull(p []byte) {
 	for len(p) > 0 && r.err == nil {
 		n, err := r.read(p)
 		p = p[n:]
 		if err != nil && len(p) > 0 {
 			r.err = err
 		} else if n == 0 && err == nil {
-			r.err = corrupt("the snapshot is cut short")
+			r.err = corrupt("truncated snapshot")
 		}
 	}
 }
 
 func (r *reader) byte() byte {
 	r.one[0] = 0
-	r.full(r.one[:])
+	r.readFull(r.one[:])
 	return r.one[0]
 }
 
@@ -681,7 +680,7 @@ func (r *reader) uint() uint64 {
 			return v
 		}
 	}
-	r.err = corrupt("not a number")
+	r.err = corrupt("invalid varint")
 	return 0
 }
 
@@ -689,19 +688,19 @@ func (r *reader) table(decode func(*decoder)) {
 	for n := r.uint(); n > 0 && r.err == nil; n-- {
 		size := r.uint()
 		if size > maxRecord {
-			r.err = corrupt("a record of %d bytes", size)
+			r.err = corrupt("oversized record of %d bytes", size)
 		}
 		if r.err != nil {
 			return
 		}
 		r.buf = slices.Grow(r.buf[:0], int(size))[:size]
-		if r.full(r.buf); r.err != nil {
+		if r.readFull(r.buf); r.err != nil {
 			return
 		}
 		d := &decoder{b: r.buf}
 		decode(d)
 		if d.err == nil && len(d.b) > 0 {
-			d.fail("bytes follow a record")
+			d.fail("trailing bytes after a record")
 		}
 		if r.err == nil {
 			r.err = d.err

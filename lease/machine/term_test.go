@@ -2,9 +2,9 @@ package machine
 
 import "testing"
 
-// TestAnExpiryOfAnotherTermDoesNothing: only the leader of the term in which it
-// is applied knows how long a lease still lives.
-func TestAnExpiryOfAnotherTermDoesNothing(t *testing.T) {
+// TestExpiryFromAnotherTermIsIgnored checks that an expiry takes effect only in its own term,
+// because only that term's leader knows the remaining time.
+func TestExpiryFromAnotherTermIsIgnored(t *testing.T) {
 	m := New(0)
 	id := m.Apply(Batch{Term: 3, Commands: []Command{&GrantLease{TTL: 1}}}).Results[0].Lease
 	for _, proposed := range []uint64{2, 4} {
@@ -15,6 +15,6 @@ func TestAnExpiryOfAnotherTermDoesNothing(t *testing.T) {
 	}
 	m.Apply(Batch{Term: 3, Commands: []Command{&ExpireLeases{Leases: []LeaseID{id}, Term: 3}}})
 	if _, live := m.TTL(id); live {
-		t.Fatal("proposed and applied in one term: the lease lives on")
+		t.Fatal("proposed and applied in one term: the lease is still live")
 	}
 }

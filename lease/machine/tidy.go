@@ -2,25 +2,25 @@ package machine
 
 import "github.com/tidwall/btree"
 
-// Tidying is how far the tables of one Machine have been tidied; the zero value
-// begins. A node of a table that was split keeps the array of before, half of it
-// unused, while a copy of the node has no more than it needs: so all nodes of the
-// two large tables are copied once. Nobody can see a difference.
+// Tidying tracks the progress of compacting one Machine's tables; start with the zero value. A
+// B-tree node that was split keeps its old array, half of it unused, whereas a copied node
+// allocates only what it needs. Tidying therefore copies every node of the two large tables
+// once. The visible state does not change.
 type Tidying struct {
 	begun, leases bool // the leases are done
 	lease         LeaseID
 	lock          string
 }
 
-// tidiedTogether bounds the records of a step, to some tens of microseconds.
-const tidiedTogether = 1 << 9
+// tidyStepSize limits the records per step, so that a step takes tens of microseconds.
+const tidyStepSize = 1 << 9
 
-// Tidy does the next step, and reports whether there is another. Only the owning
-// goroutine may call it.
+// Tidy runs the next step and reports whether more remain. Only the owning goroutine may call
+// it.
 func (m *Machine) Tidy(t *Tidying) (more bool) {
 	if !t.begun {
 		t.begun = true
-		m.leases.IsoCopy() // from now on the tables copy each node before they change it
+		m.leases.IsoCopy() // // makes the tables copy each node before modifying it
 		m.locks.IsoCopy()
 	}
 	if !t.leases {
@@ -30,11 +30,11 @@ func (m *Machine) Tidy(t *Tidying) (more bool) {
 	return tidy(m.locks, &t.lock)
 }
 
-// tidy copies the nodes of some records from next on, and moves next.
+// tidy copies the nodes for one step's records, starting at next, and advances next.
 func tidy[K ~uint64 | ~string, T any](table *btree.Map[K, T], next *K) (more bool) {
 	n := 0
 	table.AscendMut(*next, func(key K, _ T) bool {
-		*next, more = key, n == tidiedTogether
+		*next, more = key, n == tidyStepSize
 		n++
 		return !more
 	})

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestTidyChangesNothing tidies while the machine goes on, and while a view has its
-// tables.
+// TestTidyChangesNothing checks that tidying has no visible effect, even while commands are
+// applied and a view shares the tables.
 func TestTidyChangesNothing(t *testing.T) {
 	snapshot := func(v *View) []byte {
 		var all bytes.Buffer
@@ -23,7 +23,7 @@ func TestTidyChangesNothing(t *testing.T) {
 	acquire := func(i int) {
 		both(&Acquire{Request: RequestID(i + 1), Names: []string{fmt.Sprint("lock/", i)}, Mode: Exclusive, TTL: 1})
 	}
-	const n = 5 * tidiedTogether
+	const n = 5 * tidyStepSize
 	for i := range n {
 		acquire(i)
 	}
@@ -34,7 +34,7 @@ func TestTidyChangesNothing(t *testing.T) {
 		acquire(n + steps)
 		both(&RevokeLease{Lease: LeaseID(steps * 100)})
 	}
-	if steps < 2*n/tidiedTogether {
+	if steps < 2*n/tidyStepSize {
 		t.Errorf("only %d steps for %d leases and locks", steps, n)
 	}
 	if !bytes.Equal(snapshot(view), before) {

@@ -12,11 +12,11 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the transcripts anew from what the machine does")
+var rewrite = flag.Bool("rewrite", false, "regenerate the transcripts from the machine's output")
 
-// TestTranscripts runs testdata/*.txt: commands, then ----, then the machine's
-// answers, events and state. Arguments are key=value; a blank line ends a step.
-// Regenerate with -rewrite and read the difference.
+// TestTranscripts runs testdata/*.txt. Each step has commands, then ----, then the machine's
+// results, events and state. Arguments are key=value, and a blank line ends a step. Regenerate
+// the files with -rewrite and review the diff.
 func TestTranscripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -36,7 +36,7 @@ func TestTranscripts(t *testing.T) {
 				return
 			}
 			if got != string(text) {
-				t.Errorf("%s differs from what the machine does (-rewrite, then read the difference):\n%s", file, got)
+				t.Errorf("%s differs from the machine's output (run with -rewrite and review the diff):\n%s", file, got)
 			}
 		})
 	}

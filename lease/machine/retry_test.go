@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// TestALateDuplicateIsRefusedAfterARestore: what a lease remembers of its
-// requests is part of a snapshot.
-func TestALateDuplicateIsRefusedAfterARestore(t *testing.T) {
+// TestLateDuplicateIsRejectedAfterRestore checks that a snapshot includes a lease's ended
+// requests.
+func TestLateDuplicateIsRejectedAfterRestore(t *testing.T) {
 	m := New(0)
 	id := m.Apply(Batch{Commands: []Command{&GrantLease{TTL: 1}}}).Results[0].Lease
 	acquire := func(m *Machine, r RequestID) Result {
@@ -42,9 +42,9 @@ func TestALateDuplicateIsRefusedAfterARestore(t *testing.T) {
 	}
 }
 
-// TestForceReleaseIsRepeated: whoever has lost the answer asks again, and is not told that
-// he was too late. Another is: he must not believe that the lock is free by his own deed.
-func TestForceReleaseIsRepeated(t *testing.T) {
+// TestForceReleaseRetrySucceeds checks that a retry by the same caller succeeds. The same
+// request from another caller fails, because that caller did not free the lock.
+func TestForceReleaseRetrySucceeds(t *testing.T) {
 	m := New(0)
 	hold := m.Apply(Batch{Commands: []Command{&Acquire{Request: 1, Names: []string{"a"}, Mode: Exclusive, TTL: 1}}}).Results[0].Hold
 	for range 2 {
