@@ -9,17 +9,17 @@ import (
 
 const (
 	maxAbandoned = 4096 // requests in one AbandonRequest
-	abandonChunk = 256  // in one command
+	abandonChunk = 256  // // requests in one command
 )
 
-var invalidRequest = &InvalidError{Field: "request_id", Msg: "must be the request id of the acquisition, from 1 to 2^63-1"}
+var invalidRequest = &InvalidError{Field: "request_id", Msg: "must be the acquisition's request ID, from 1 to 2^63-1"}
 
 func (r *AbandonRequest) task(m *Manager) (task, error) {
 	switch {
 	case len(r.Requests) > maxAbandoned:
-		return nil, invalid("request_ids", "must be at most %d", maxAbandoned)
+		return nil, invalid("request_ids", "must have at most %d entries", maxAbandoned)
 	case r.EndLease && r.Lease == 0:
-		return nil, invalid("lease_id", "must be the lease to end")
+		return nil, invalid("lease_id", "is required to end a lease")
 	case len(r.Requests) == 0 && !r.EndLease:
 		return nil, invalidRequest
 	}
@@ -58,25 +58,25 @@ func (r *AbandonRequest) task(m *Manager) (task, error) {
 	return &callGroup{requester: requester{weight: 1 + int64(len(r.Requests))/64}, calls: list}, nil
 }
 
-// callGroup is an operation of several commands. It is answered when all of them are.
+// callGroup is an operation made of several commands. It completes when all of them have.
 type callGroup struct {
 	requester
 	calls []*call
-	open  int   // commands without an answer
-	err   error // of a command that failed; ErrOutcomeUnknown takes precedence
+	open  int   // // commands that have not completed
+	err   error // // a failed command's error; ErrOutcomeUnknown takes precedence
 	broke bool
-	locks []string // that were broken
+	locks []string // // broken locks
 }
 
 func (g *callGroup) handle(l *loop) {
 	g.open = len(g.calls)
 	for _, c := range g.calls {
-		c.editExtras().part = g
+		c.editExtras().group = g
 		c.handle(l)
 	}
 }
 
-func (g *callGroup) answer(l *loop, op Op, r *machine.Result, err error) {
+func (g *callGroup) complete(l *loop, op Op, r *machine.Result, err error) {
 	g.broke, g.locks = g.broke || r.Broke, append(g.locks, r.BrokenLocks...)
 	if err != nil && !errors.Is(g.err, ErrOutcomeUnknown) {
 		g.err = err

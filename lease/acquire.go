@@ -18,31 +18,31 @@ func (r *AcquireRequest) task(m *Manager) (task, error) {
 			return nil, err
 		}
 	}
-	made := &struct { // one allocation
+	alloc := &struct { // one allocation
 		call
 		cmd  machine.Acquire
 		name [1]string
 	}{}
-	names := append(made.name[:0], r.Names...)
+	names := append(alloc.name[:0], r.Names...)
 	slices.Sort(names)
 	for i := 1; i < len(names); i++ {
 		if names[i] == names[i-1] {
-			return nil, invalid("names", "must name each lock once, and have %q twice", names[i])
+			return nil, invalid("names", "must not contain duplicates, but %q appears twice", names[i])
 		}
 	}
 	request, lowest, attempt := r.Request, r.LowestOpen, r.Attempt
 	if request == 0 || r.Lease != 0 && request >= machine.RandomRequest && !m.store.Level().IsRandom(request) {
 		request, lowest, attempt = RequestID(rand.Uint64())|machine.AnonymousRequest, 0, 0
 	}
-	made.cmd = machine.Acquire{
+	alloc.cmd = machine.Acquire{
 		Caller: r.Caller, Lease: r.Lease, Request: request, LowestOpen: lowest,
 		Names: names, Mode: cmp.Or(r.Mode, machine.Exclusive), Limit: r.Limit, Permits: r.Permits,
 		Wait: r.Wait != 0, LockDelay: machine.Duration(r.LockDelay), Actor: r.Actor, Declared: r.Declared,
 		Metadata: sortedMetadata(r.Metadata), TTL: machine.Duration(r.TTL), Owner: r.Owner,
 	}
-	c := &made.call
-	c.cmd, c.op, c.weight = &made.cmd, OpAcquire, int64(len(names)+len(r.Metadata))
-	c.key, c.bound, c.attempt, c.forwarded = waiter{lease: r.Lease, request: request}, r.Wait, attempt, r.Forwarded
+	c := &alloc.call
+	c.cmd, c.op, c.weight = &alloc.cmd, OpAcquire, int64(len(names)+len(r.Metadata))
+	c.key, c.timeout, c.attempt, c.forwarded = waiter{lease: r.Lease, request: request}, r.Wait, attempt, r.Forwarded
 	if r.Call != 0 {
 		c.editExtras().serial = r.Call
 	}
@@ -61,7 +61,7 @@ func (l *loop) finishAcquire(c *call, cmd *machine.Acquire, hold *machine.Hold, 
 			delete(l.waiting.newest, c.key)
 		}
 		if timeout, ok := reply.Err.(*WaitTimeoutError); ok {
-			m, view, at := l.m, x.before, c.place()
+			m, view, at := l.m, x.before, c.acquisitionID()
 			reply.finish = func() { timeout.Explain = m.explain(view.Explain(at.lease, at.request)) }
 		}
 		return
@@ -97,7 +97,7 @@ func (m *Manager) refusalError(r *Refusal) error {
 
 func (b *Bounds) checkAcquire(r *AcquireRequest) error {
 	if len(r.Names) == 0 || len(r.Names) > b.MaxNamesPerCall {
-		return invalid("names", "must be 1 to %d locks, not %d", b.MaxNamesPerCall, len(r.Names))
+		return invalid("names", "must list 1 to %d locks, not %d", b.MaxNamesPerCall, len(r.Names))
 	}
 	for _, name := range r.Names {
 		if err := checkName("name", name); err != nil {
@@ -108,21 +108,21 @@ func (b *Bounds) checkAcquire(r *AcquireRequest) error {
 	case r.Mode > machine.Shared:
 		return invalid("mode", "must be exclusive or shared")
 	case r.Limit > 0 && r.Mode != machine.Shared:
-		return invalid("limit", "goes with shared mode only")
+		return invalid("limit", "requires shared mode")
 	case r.Permits > 1 && r.Limit == 0:
-		return invalid("permits", "must be at most the limit, which is none, and is %d", r.Permits)
+		return invalid("permits", "must be 1 without a limit, not %d", r.Permits)
 	case r.Permits > 1 && r.Permits > r.Limit:
-		return invalid("permits", "must be at most the limit, which is %d, and is %d", r.Limit, r.Permits)
+		return invalid("permits", "must be at most the limit of %d, not %d", r.Limit, r.Permits)
 	case r.Wait < 0 && r.Wait != WaitForever:
-		return invalid("wait", "must not be negative, and is %v", r.Wait)
+		return invalid("wait", "must not be negative, but is %v", r.Wait)
 	case r.LockDelay < 0 || r.LockDelay > b.MaxLockDelay:
-		return invalid("lock_delay", "must be from 0 to %v, and is %v", b.MaxLockDelay, r.LockDelay)
+		return invalid("lock_delay", "must be from 0 to %v, not %v", b.MaxLockDelay, r.LockDelay)
 	case r.LowestOpen > 0 && (r.Lease == 0 || r.LowestOpen > r.Request):
-		return invalid("lowest_open_request_id", "goes with lease_id, and is at most request_id")
+		return invalid("lowest_open_request_id", "requires lease_id and must not exceed request_id")
 	case r.Lease != 0 && (r.TTL != 0 || r.Owner != ""):
-		return invalid("ttl", "ttl and owner are the lease's: leave them out with lease_id")
-	case r.Lease == 0 && r.Declared && (r.TTL <= 0 || r.TTL > MaxDeclaredTTL): // the original protocol has no bounds
-		return invalid("ttl", "must be positive and at most %v, and is %v", MaxDeclaredTTL, r.TTL)
+		return invalid("ttl", "ttl and owner cannot be combined with lease_id, because the lease sets them")
+	case r.Lease == 0 && r.Declared && (r.TTL <= 0 || r.TTL > MaxDeclaredTTL): // // the original protocol has no TTL limits
+		return invalid("ttl", "must be positive and at most %v, not %v", MaxDeclaredTTL, r.TTL)
 	case r.Lease == 0 && !r.Declared:
 		if err := b.checkTTL(r.TTL); err != nil {
 			return err
@@ -131,8 +131,8 @@ func (b *Bounds) checkAcquire(r *AcquireRequest) error {
 	return cmp.Or(checkRequestID(r.Request), checkText("owner", r.Owner), checkText("actor", r.Actor), checkMetadata(r.Metadata))
 }
 
-// Repeats reports whether an acquisition repeats one of the same caller that waits or
-// holds, see machine.Repeats. It reads this node's state, which may be stale.
+// Repeats reports whether r retries a waiting or granted acquisition of the same caller; see
+// machine.Repeats. It reads this node's state, which may be stale.
 func (m *Manager) Repeats(r *AcquireRequest) (repeats bool) {
 	t, err := r.task(m)
 	if err != nil {

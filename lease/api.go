@@ -7,28 +7,28 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// The manager uses these types of the machine under its own names.
+// Aliases for the machine's types.
 type (
-	// ID names a lease.
+	// ID identifies a lease.
 	ID = machine.LeaseID
-	// RequestID names an acquisition.
+	// RequestID identifies an acquisition.
 	RequestID = machine.RequestID
 	// Mode is exclusive or shared.
 	Mode = machine.Mode
 	// Refusal is the machine's error.
 	Refusal = machine.Refusal
-	// Event is one thing that happened.
+	// Event is one state change.
 	Event = machine.Event
-	// Caller says who asks, and on which locks it may override others.
+	// Caller identifies who issued a request, and on which locks it may use force.
 	Caller = machine.Caller
-	// Pattern stands for the locks of a Caller.
+	// Pattern matches lock names in Caller.Force.
 	Pattern = machine.Pattern
 )
 
-// WaitForever as AcquireRequest.Wait means a wait without a bound.
+// WaitForever is the AcquireRequest.Wait value for a wait without a timeout.
 const WaitForever time.Duration = -1
 
-// GrantLeaseRequest asks for a lease.
+// GrantLeaseRequest creates a lease.
 type GrantLeaseRequest struct {
 	Caller   Caller
 	Request  RequestID // random, so that a retry finds the lease; 0 for none
@@ -37,29 +37,28 @@ type GrantLeaseRequest struct {
 	Metadata []machine.Meta
 }
 
-// AcquireRequest asks for one or several locks, all at once or none.
+// AcquireRequest acquires one or more locks atomically.
 type AcquireRequest struct {
 	Caller     Caller
-	Lease      ID        // 0: make a lease of its own from TTL and Owner
-	Request    RequestID // 0: the manager makes an anonymous one
+	Lease      ID        // // 0 creates an implicit lease from TTL and Owner
+	Request    RequestID // // if 0, the manager generates an anonymous ID
 	LowestOpen RequestID
-	// Attempt numbers the calls for one Request, from 1. When two of them wait,
-	// the one with the lower number gets ErrSuperseded; a call that ends undoes
-	// nothing. 0: the caller does not number its calls, and a cancelled call is
-	// undone.
+	// Attempt numbers the calls for one Request, starting at 1. If two of them wait, the lower
+	// one gets ErrSuperseded, and canceling a call undoes nothing. 0 means that the caller
+	// does not count attempts, so a canceled call is undone.
 	Attempt uint32
-	// Call names this call of a request that does not count attempts, for an
-	// AbandonRequest of the same Call; 0: the manager makes one.
+	// Call identifies this call of a request that does not count attempts, for use in
+	// AbandonRequest.Call. If it is 0, the manager generates one.
 	Call uint64
-	// Forwarded says that another member sent the request on, and may have added the
-	// attempt itself.
+	// Forwarded means that another member forwarded the request, and may have set Attempt
+	// itself.
 	Forwarded bool
 	Names     []string // any order; sorted by the manager; no duplicates
 	Mode      Mode
 	Limit     uint32
-	// Permits is how many of Limit it takes, on each lock; 0 means 1.
+	// Permits is the number of permits to acquire on each lock; 0 means 1.
 	Permits uint32
-	// Wait bounds the time in the queue: 0 for no wait, WaitForever for no bound.
+	// Wait limits the time in the queue: 0 for no wait, WaitForever for no timeout.
 	Wait      time.Duration
 	LockDelay time.Duration
 	Actor     string
@@ -70,44 +69,44 @@ type AcquireRequest struct {
 	Declared bool
 }
 
-// Hold is an acquisition that has its locks.
+// Hold is a granted acquisition.
 type Hold struct {
 	machine.Hold
-	TTL time.Duration // of the lease
+	TTL time.Duration // // the lease's TTL
 }
 
-// ReleaseRequest gives a hold back.
+// ReleaseRequest releases a hold.
 type ReleaseRequest struct {
 	Caller Caller
-	Lease  ID     // 0: whichever lease holds the token
+	Lease  ID     // // 0 matches any lease
 	Name   string // optional with Lease; must be one of the hold's locks
 	Token  fence.Token
-	// Request is the request id of the grant; optional, and only with Lease. With
-	// it a repeated release is answered correctly, however much has ended since.
+	// Request is the grant's request ID. It is optional and requires Lease. With it, a retry
+	// gets the correct result even after the release has been forgotten.
 	Request RequestID
-	// To hands the hold over to a waiter of this lease, past those ahead of it: at
-	// no moment is the lock free. A call must wait for the grant, at this node. If
-	// it cannot be, nothing is released. 0: to whoever is next. Errors: *Refusal
-	// NOT_WAITING, DEADLOCK; *HeldError.
+	// To atomically hands the hold over to a waiter of this lease, ahead of the rest of the
+	// queue, so the lock is never free. The waiter must have a call waiting on this node. If
+	// the handover is not possible, nothing is released. 0 grants the next waiter as usual.
+	// Errors: *Refusal NOT_WAITING, DEADLOCK; *HeldError.
 	To ID
 }
 
-// SetMetadataRequest replaces the metadata of a hold; Reply.Revision is what the
-// next one has to replace. Errors: *Refusal REVISION_DISAGREES, NOT_HELD.
+// SetMetadataRequest replaces a hold's metadata. Pass Reply.Revision as Replaces in the next
+// request. Errors: *Refusal REVISION_DISAGREES, NOT_HELD.
 type SetMetadataRequest struct {
 	Caller   Caller
-	Lease    ID     // 0: whichever lease holds the token
+	Lease    ID     // // 0 matches any lease
 	Name     string // optional with Lease; must be one of the hold's locks
 	Token    fence.Token
 	Metadata []machine.Meta
-	// Replaces is the Reply.Revision of the SetMetadataRequest before; 0 for the
-	// metadata of the grant.
+	// Replaces is the Reply.Revision of the previous SetMetadataRequest, or 0 for the grant's
+	// metadata.
 	Replaces uint64
 }
 
-// RecallRequest asks the holder with Token on a lock, or every holder when Token
-// is 0, to give the whole acquisition back. It ends when Within has passed, but
-// not before what the holder was promised without the recall.
+// RecallRequest asks the holder with Token on a lock, or every holder if Token is 0, to
+// release its whole acquisition. The hold ends after Within, but not before the lease time
+// that the holder was already promised.
 type RecallRequest struct {
 	Caller Caller
 	Name   string
@@ -118,12 +117,12 @@ type RecallRequest struct {
 	To     ID     // the lease to which the holder may hand over; 0 for none
 }
 
-// Recall is a recalled hold, as its holder is told.
+// Recall is a recall as reported to the holder.
 type Recall struct {
 	Lease ID
 	Token fence.Token
-	// Remaining is counted from the receipt of the renewal or check. It is 0 in a push,
-	// which only makes the client renew at once: the answer gives the time.
+	// Remaining counts from the receipt of the renewal or check. It is 0 in a push, which only
+	// prompts the client to renew immediately and read the time from the response.
 	Remaining time.Duration
 	*machine.Recalled
 }
@@ -131,15 +130,15 @@ type Recall struct {
 // AbandonRequest ends requests, whether they wait or hold. It always succeeds.
 type AbandonRequest struct {
 	Caller   Caller
-	Lease    ID // 0 for requests with leases of their own
+	Lease    ID // // 0 for requests with implicit leases
 	Requests []RequestID
 	// EndLease also ends the lease, cleanly: no lock-delay.
 	EndLease bool
-	// Call, allowed with one request only, abandons the request only if this call
-	// is its newest.
+	// Call, if set, abandons the request only if this is its newest call. It is allowed only
+	// with a single request.
 	Call uint64
-	// CannotAcquire says that the policy lets the caller acquire nothing: an unknown
-	// request need not be remembered, because its late acquisition is refused anyway.
+	// CannotAcquire means that the policy does not let the caller acquire any lock. An unknown
+	// request then need not be remembered, because a late acquisition is rejected anyway.
 	CannotAcquire bool
 }
 
@@ -159,46 +158,46 @@ type RevokeLeaseRequest struct {
 	By     string
 }
 
-// KeepAliveRequest renews leases, and the leases made with acquisitions (named
-// by request id) that have not been answered. Each lives for its TTL from now.
+// KeepAliveRequest renews leases for a full TTL. Requests identifies implicit leases by
+// request ID, for acquisitions that have no response yet.
 type KeepAliveRequest struct {
 	Caller   Caller
 	Leases   []ID
 	Requests []RequestID
-	// Recalls says that the client understands recalls: it relies on a recalled hold
-	// for no longer than the answer allows. See refuseOldClient.
+	// Recalls means that the client supports recalls, and relies on a recalled hold no longer
+	// than the response allows. See rejectOldClient.
 	Recalls bool
 }
 
-// KeptAlive answers a KeepAliveRequest, in the order asked.
+// KeptAlive is the response to a KeepAliveRequest, in request order.
 type KeptAlive struct {
 	Leases   []KeepAlive
 	Requests []KeepWaiting
-	// Recalls are the recalled holds of the leases, those of Requests included; nil
-	// for none. A renewal promises no more for such a hold than its Remaining. All
-	// of them are in each answer, also those whose grant the client has not heard
-	// of yet: it must keep them until then.
+	// Recalls lists the recalled holds of the leases, including those of Requests, or is nil.
+	// A renewal guarantees such a hold only for its Remaining time. Every response lists all
+	// recalls, even for grants that the client has not received yet; the client must keep
+	// those until the grant arrives.
 	Recalls map[ID][]Recall
 	Gone    int // how many of Leases have an Err
 }
 
-// KeepAlive is the answer to the renewal of one lease.
+// KeepAlive is the result of renewing one lease.
 type KeepAlive struct {
 	Lease ID
-	TTL   time.Duration // counted from the receipt of the renewal; of a lease made with an acquisition that is recalled, at most what the recall leaves
-	Err   error         // *Refusal when the lease is gone or another principal's; ErrOutcomeUnknown: ask again
-	// Lost lists the holds that were lost last, at most 64: holds ended by anyone
-	// but the client that has the live lease. LostCount counts all.
+	TTL   time.Duration // // counts from the renewal's receipt; a recall caps it for an implicit lease
+	Err   error         // // *Refusal if the lease has ended or is another principal's; retry on ErrOutcomeUnknown
+	// Lost lists the latest holds, at most 64, that ended under the live lease without its
+	// client releasing them. LostCount is the total.
 	Lost      []machine.Lost
 	LostCount uint64
 }
 
-// KeepWaiting is the answer to the renewal of an acquisition's own lease.
+// KeepWaiting is the result of renewing an acquisition's implicit lease.
 type KeepWaiting struct {
 	Request  RequestID
 	Lease    ID // 0 when the request is not known
 	TTL      time.Duration
-	Waiting  bool  // it waits in its queues; otherwise it was granted
+	Waiting  bool  // // still queued; otherwise granted
 	Attached bool  // a call waits for the grant
 	Err      error // *Refusal: REQUEST_ENDED, REQUEST_NOT_FOUND
 }
@@ -209,20 +208,19 @@ type CheckTokenRequest struct {
 	Token fence.Token
 }
 
-// LockRequest asks for one lock. It is no error if nobody holds, waits for or
-// has declared the lock.
+// LockRequest reads one lock. A lock that does not exist is not an error.
 type LockRequest struct{ Name string }
 
-// LeaseRequest asks for one lease.
+// LeaseRequest reads one lease.
 type LeaseRequest struct{ Lease ID }
 
-// DeclareRequest makes a lock exist without a holder.
+// DeclareRequest creates a lock without a holder.
 type DeclareRequest struct {
 	Caller Caller
 	Name   string
 }
 
-// UndeclareRequest forgets a declared lock; its holds are lost.
+// UndeclareRequest deletes a declared lock. Its holds are lost.
 type UndeclareRequest struct {
 	Caller Caller
 	Name   string
@@ -235,28 +233,27 @@ type ReleaseClockRequest struct {
 	Clock  uint64
 }
 
-// LeaseInfo is a lease with what only the leader's clock knows.
+// LeaseInfo is a lease with its remaining time, which only the leader knows.
 type LeaseInfo struct {
 	machine.Lease
 	Remaining time.Duration // until the deadline, as of the reply
 }
 
-// LockInfo is a lock with what only the leader's clock knows.
+// LockInfo is a lock with its remaining times, which only the leader knows.
 type LockInfo struct {
 	machine.Lock
-	DelayRemaining time.Duration // of the longest lock-delay, or of the grace period; 0 for none
-	// RecallRemaining has the time left of the recalled holders, by token; nil for
-	// none.
+	DelayRemaining time.Duration // // the longest lock-delay or the grace period; 0 for none
+	// RecallRemaining maps the tokens of recalled holders to their remaining times, or is nil.
 	RecallRemaining map[fence.Token]time.Duration
 }
 
-// TokenCheck answers CheckToken.
+// TokenCheck is the response to a CheckTokenRequest.
 type TokenCheck struct {
 	Live    bool        // the token belongs to a live hold on the lock
-	Current fence.Token // highest live token; 0 when nobody holds the lock
+	Current fence.Token // // highest live token; 0 if the lock is free
 	Last    fence.Token // last token granted, when known
-	Floor   fence.Token // lowest live token; 0 when nobody holds the lock
-	Recall  *Recall     // of the hold; nil for none
+	Floor   fence.Token // // lowest live token; 0 if the lock is free
+	Recall  *Recall     // // the hold's recall; nil for none
 }
 
 // Explanation says why an acquisition waits. It accompanies WaitTimeoutError
@@ -272,8 +269,7 @@ type Obstacle struct {
 	RecallRemaining map[fence.Token]time.Duration // as in LockInfo
 }
 
-// Bounds are what a manager accepts. The zero value of a field takes the
-// default that DefaultBounds gives.
+// Bounds are a manager's limits. A zero field takes its value from DefaultBounds.
 type Bounds struct {
 	MinTTL, MaxTTL  time.Duration
 	MaxLockDelay    time.Duration
@@ -284,7 +280,7 @@ type Bounds struct {
 	MaxPending      int // commands that wait for the log; see Manager.checkBacklog
 }
 
-// DefaultBounds are the bounds of a server started without flags.
+// DefaultBounds returns the limits of a server started without flags.
 func DefaultBounds() Bounds {
 	return Bounds{
 		MinTTL: 100 * time.Millisecond, MaxTTL: 24 * time.Hour,

@@ -13,30 +13,29 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// attempt is the nth call of request 1, for lock a, with a lease of its own.
+// attempt makes the nth call of request 1 for lock a, with an implicit lease.
 func (r *rig) attempt(ctx context.Context, n uint32, wait time.Duration) (Hold, error) {
 	return r.Acquire(ctx, AcquireRequest{Request: 1, Attempt: n, Names: []string{"a"}, TTL: time.Minute, Wait: wait})
 }
 
-// TestTheEndOfAnAttemptUndoesNothing ends the first call of a request at each
-// step of its way, before or after its repeat has come: the repeat gets the
-// grant, and keeps it.
-func TestTheEndOfAnAttemptUndoesNothing(t *testing.T) {
+// TestCanceledAttemptUndoesNothing checks that a retry gets and keeps the grant when the first
+// call is canceled at any stage, before or after the retry arrives.
+func TestCanceledAttemptUndoesNothing(t *testing.T) {
 	for _, counted := range []bool{true, false} {
 		for _, step := range []string{"pending", "in flight", "parked", "granted"} {
 			for _, after := range []bool{true, false} {
 				if !counted && !after {
-					continue // no repeat has come yet, so nothing can be undone wrongly
+					continue // // there is no retry yet, so undoing is correct
 				}
 				t.Run(fmt.Sprint("counted ", counted, " ", step, " after ", after), func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) { endOfAnAttempt(t, counted, step, after) })
+					synctest.Test(t, func(t *testing.T) { testCanceledAttempt(t, counted, step, after) })
 				})
 			}
 		}
 	}
 }
 
-func endOfAnAttempt(t *testing.T, counted bool, step string, after bool) {
+func testCanceledAttempt(t *testing.T, counted bool, step string, after bool) {
 	r, l := startScript(t)
 	defer r.stop()
 	number := func(n uint32) uint32 {
@@ -45,7 +44,7 @@ func endOfAnAttempt(t *testing.T, counted bool, step string, after bool) {
 		}
 		return 0
 	}
-	holder, err := r.own("a", time.Hour, 0, 9)
+	holder, err := r.acquireImplicit("a", time.Hour, 0, 9)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,8 +62,8 @@ func endOfAnAttempt(t *testing.T, counted bool, step string, after bool) {
 	first := background(func() (Hold, error) { return r.attempt(ctx, number(1), WaitForever) })
 	synctest.Wait()
 	if step == "granted" {
-		// The caller goes while its answer is on its way.
-		p := l.take()
+		// The caller cancels while its reply is in transit.
+		p := l.nextBatch()
 		out := l.store.Apply(p.batch)
 		r.inbox.put(onLoop(func() { cancel() }))
 		p.done(out, nil)
@@ -80,13 +79,13 @@ func endOfAnAttempt(t *testing.T, counted bool, step string, after bool) {
 	synctest.Wait()
 	l.catchUp()
 	if step != "granted" {
-		pendingNow(t, second, "the repeat")
+		checkPending(t, second, "the retry")
 		r.release(holder)
 	}
 	<-first
 	got := <-second
 	if got.err != nil {
-		if !counted && step == "granted" { // its grant was undone before the repeat came
+		if !counted && step == "granted" { // // its grant was undone before the retry arrived
 			if reason(got.err) != machine.ReasonRequestEnded {
 				t.Fatal(got.err)
 			}
@@ -96,25 +95,26 @@ func endOfAnAttempt(t *testing.T, counted bool, step string, after bool) {
 	}
 	synctest.Wait()
 	if check, err := r.CheckToken(t.Context(), "a", got.value.Token); err != nil || !check.Live {
-		t.Fatalf("the repeat was told that it holds the lock: %+v %v", check, err)
+		t.Fatalf("the retry was granted, but its token is not live: %+v %v", check, err)
 	}
 }
 
-// TestALateAttemptDisplacesNoLaterOne: the first call arrives after its repeat.
-func TestALateAttemptDisplacesNoLaterOne(t *testing.T) {
+// TestLateAttemptDoesNotReplaceRetry checks that an attempt that arrives after its retry is
+// superseded.
+func TestLateAttemptDoesNotReplaceRetry(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		holder, err := r.own("a", time.Hour, 0, 9)
+		holder, err := r.acquireImplicit("a", time.Hour, 0, 9)
 		if err != nil {
 			t.Fatal(err)
 		}
 		second := background(func() (Hold, error) { return r.attempt(context.Background(), 2, WaitForever) })
-		pendingNow(t, second, "the repeat")
+		checkPending(t, second, "the retry")
 		for _, late := range []uint32{1, 0} {
 			if _, err := r.attempt(context.Background(), late, WaitForever); !errors.Is(err, ErrSuperseded) {
 				t.Fatalf("attempt %d: %v", late, err)
 			}
 		}
-		pendingNow(t, second, "the repeat")
+		checkPending(t, second, "the retry")
 		third := background(func() (Hold, error) { return r.attempt(context.Background(), 3, WaitForever) })
 		if got := <-second; !errors.Is(got.err, ErrSuperseded) {
 			t.Fatal(got.err)
@@ -126,15 +126,13 @@ func TestALateAttemptDisplacesNoLaterOne(t *testing.T) {
 	})
 }
 
-// TestAWaitLivesForItsTTL: a waiter that numbers its attempts renews its wait
-// by its request id. One that stops renewing leaves the queue after its TTL,
-// even if its connection lives. One whose call has ended keeps its place just
-// as long.
-func TestAWaitLivesForItsTTL(t *testing.T) {
+// TestUnrenewedWaitExpires checks that a waiter that counts attempts renews by request ID, and
+// leaves the queue one TTL after its last renewal, whether or not its call is still connected.
+func TestUnrenewedWaitExpires(t *testing.T) {
 	for _, connected := range []bool{true, false} {
 		t.Run(fmt.Sprint("connected ", connected), func(t *testing.T) {
 			bubble(t, func(t *testing.T, r *rig) {
-				if _, err := r.own("a", time.Hour, 0, 9); err != nil {
+				if _, err := r.acquireImplicit("a", time.Hour, 0, 9); err != nil {
 					t.Fatal(err)
 				}
 				ctx, cancel := context.WithCancel(context.Background())
@@ -164,21 +162,22 @@ func TestAWaitLivesForItsTTL(t *testing.T) {
 				}
 				got := <-wait
 				if connected && reason(got.err) != machine.ReasonLeaseEnded || !connected && !errors.Is(got.err, context.Canceled) {
-					t.Errorf("answered %v", got.err)
+					t.Errorf("the call returned %v", got.err)
 				}
 				if k := keep(); reason(k.Err) != machine.ReasonRequestEnded {
 					t.Errorf("%+v", k)
 				}
 				if k, _ := r.Do(t.Context(), &KeepAliveRequest{Requests: []RequestID{77}}); reason(k.KeptAlive.Requests[0].Err) != machine.ReasonRequestNotFound {
-					t.Errorf("of a request that never came: %+v", k.KeptAlive.Requests)
+					t.Errorf("unknown request: %+v", k.KeptAlive.Requests)
 				}
 			})
 		})
 	}
 }
 
-// TestARenewedWaitThatWasGranted tells its caller to ask again.
-func TestARenewedWaitThatWasGranted(t *testing.T) {
+// TestRenewalReportsGrantedWait checks that renewing a granted request reports that it is not
+// waiting, so that the client retries to get the grant.
+func TestRenewalReportsGrantedWait(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		if _, err := r.attempt(t.Context(), 1, 0); err != nil {
 			t.Fatal(err)
@@ -193,19 +192,19 @@ func TestARenewedWaitThatWasGranted(t *testing.T) {
 	})
 }
 
-// TestAnExpiryThatTheLogRefuses: the log refuses an expiry while this node goes
-// on leading. A request repeated meanwhile keeps its lease for a whole TTL when
-// it is in the log by then, and is refused when the expiry is tried again before
-// it; it is never acknowledged and then ended.
-func TestAnExpiryThatTheLogRefuses(t *testing.T) {
+// TestRetryAfterRejectedExpiry checks that a retry is never acknowledged and then expired
+// early when the log rejects an expiry without a leader change. A retry that is already in the
+// log keeps the lease for a full TTL; otherwise the expiry is proposed again first, and the
+// retry fails.
+func TestRetryAfterRejectedExpiry(t *testing.T) {
 	for _, logged := range []bool{true, false} {
-		t.Run(fmt.Sprint("repeat in the log ", logged), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { refusedExpiry(t, logged) })
+		t.Run(fmt.Sprint("retry in the log ", logged), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testRejectedExpiry(t, logged) })
 		})
 	}
 }
 
-func refusedExpiry(t *testing.T, logged bool) {
+func testRejectedExpiry(t *testing.T, logged bool) {
 	store, overlap := NewStore(0), 100
 	if logged {
 		overlap = 1
@@ -256,16 +255,15 @@ func refusedExpiry(t *testing.T, logged bool) {
 	}
 	time.Sleep(time.Minute - tick)
 	if !live() {
-		t.Fatalf("granted for a minute, and gone %v later", time.Since(repeated))
+		t.Fatalf("granted for a minute, but gone %v later", time.Since(repeated))
 	}
 	time.Sleep(3 * tick)
 	if live() {
-		t.Fatalf("granted for a minute, and there %v later", time.Since(repeated))
+		t.Fatalf("granted for a minute, but still live %v later", time.Since(repeated))
 	}
 }
 
-// TestARepeatWhoseLeaseIsBeingEnded is not acknowledged.
-func TestARepeatWhoseLeaseIsBeingEnded(t *testing.T) {
+func TestRetryIsNotAcknowledgedWhileLeaseExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
@@ -275,7 +273,7 @@ func TestARepeatWhoseLeaseIsBeingEnded(t *testing.T) {
 		l.holding(true, false)
 		again := background(func() (Hold, error) { return r.attempt(context.Background(), 2, 0) })
 		synctest.Wait()
-		p := l.take() // the repeat is in the log, and its answer takes long
+		p := l.nextBatch() // // the retry is in the log, and its result is delayed
 		out := l.store.Apply(p.batch)
 		time.Sleep(time.Minute + tick)
 		synctest.Wait()
@@ -291,16 +289,19 @@ func TestARepeatWhoseLeaseIsBeingEnded(t *testing.T) {
 	})
 }
 
-// TestAStreamIDThatIsUsedTwice ends the stream: its client could not tell the
-// answers apart, and the first waiter would never be answered.
-func TestAStreamIDThatIsUsedTwice(t *testing.T) {
+// TestDuplicateTagFailsPort checks that reusing a tag fails the port. The client could not
+// tell the replies apart, and the first waiter would never complete.
+func TestDuplicateTagFailsPort(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p := r.NewPort(100, NewShare(100, 1000))
-		submit(t, p, func(b *Batch) { b.Acquire(1, own(1, 0, "a")); b.Acquire(2, own(2, WaitForever, "a")) })
+		submit(t, p, func(b *Batch) {
+			b.Acquire(1, implicitRequest(1, 0, "a"))
+			b.Acquire(2, implicitRequest(2, WaitForever, "a"))
+		})
 		if got, _ := replies(t, p); len(got) != 1 {
 			t.Fatalf("%+v", got)
 		}
-		submit(t, p, func(b *Batch) { b.Acquire(2, own(3, WaitForever, "a")) })
+		submit(t, p, func(b *Batch) { b.Acquire(2, implicitRequest(3, WaitForever, "a")) })
 		synctest.Wait()
 		var invalid *InvalidError
 		if !errors.As(p.Err(), &invalid) || invalid.Field != "id" {
@@ -314,15 +315,16 @@ func TestAStreamIDThatIsUsedTwice(t *testing.T) {
 	})
 }
 
-// TestCancelledAcquisitionsKeepTheirWeight until their outcome is known: a
-// client that acquires and cancels at once stays within its stream's bound.
-func TestCancelledAcquisitionsKeepTheirWeight(t *testing.T) {
+// TestCanceledAcquisitionsKeepTheirWeight checks that canceled acquisitions count as load
+// until their outcome is known, so that a client that acquires and immediately cancels stays
+// within its port's limit.
+func TestCanceledAcquisitionsKeepTheirWeight(t *testing.T) {
 	for _, number := range []uint32{0, 1} {
 		t.Run(fmt.Sprint("attempt ", number), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r, l := startScript(t)
 				defer r.stop()
-				if _, err := r.own("a", time.Hour, 0, 9); err != nil {
+				if _, err := r.acquireImplicit("a", time.Hour, 0, 9); err != nil {
 					t.Fatal(err)
 				}
 				p := r.NewPort(10, NewShare(100, 1000))
@@ -336,7 +338,7 @@ func TestCancelledAcquisitionsKeepTheirWeight(t *testing.T) {
 					defer close(done)
 					for i := uint64(1); i < 1000; i++ {
 						b := p.Batch(2)
-						ask := own(RequestID(i+100), WaitForever, "a")
+						ask := implicitRequest(RequestID(i+100), WaitForever, "a")
 						ask.Attempt = number
 						b.Acquire(i, ask)
 						b.Cancel(i)
@@ -349,7 +351,7 @@ func TestCancelledAcquisitionsKeepTheirWeight(t *testing.T) {
 				}()
 				synctest.Wait()
 				if submitted > 10 {
-					t.Errorf("%d acquisitions under way on a stream of 10", submitted)
+					t.Errorf("%d outstanding acquisitions on a port with a limit of 10", submitted)
 				}
 				cancel()
 				<-done
@@ -360,22 +362,22 @@ func TestCancelledAcquisitionsKeepTheirWeight(t *testing.T) {
 						t.Errorf("%d: %v", tag, reply.Err)
 					}
 				}
-				if len(got) != submitted || p.under.Load() != 0 || p.parked != 0 {
-					t.Errorf("%d of %d answered, weight %d, %d parked", len(got), submitted, p.under.Load(), p.parked)
+				if len(got) != submitted || p.load.Load() != 0 || p.parked != 0 {
+					t.Errorf("%d of %d answered, weight %d, %d parked", len(got), submitted, p.load.Load(), p.parked)
 				}
 			})
 		})
 	}
 }
 
-// TestSeveralCommandsInDoubt: what is abandoned in several commands may be done as long as
-// one of them may be, whatever the others were refused for.
-func TestSeveralCommandsInDoubt(t *testing.T) {
+// TestCallGroupPrefersOutcomeUnknown checks that an operation of several commands reports an
+// unknown outcome if any command does, regardless of other errors.
+func TestCallGroupPrefersOutcomeUnknown(t *testing.T) {
 	for _, errs := range [][]error{{ErrStopping, ErrOutcomeUnknown, nil}, {ErrOutcomeUnknown, nil, ErrStopping}} {
 		done := make(chan Reply, 1)
 		s := &callGroup{requester: requester{done: done}, open: len(errs)}
 		for _, err := range errs {
-			s.answer(nil, OpAbandon, &machine.Result{}, err)
+			s.complete(nil, OpAbandon, &machine.Result{}, err)
 		}
 		if reply := <-done; !errors.Is(reply.Err, ErrOutcomeUnknown) {
 			t.Errorf("%v: %v", errs, reply.Err)

@@ -34,8 +34,8 @@ func benchManager(b *testing.B, commands ...machine.Command) *Manager {
 	return m
 }
 
-// BenchmarkAcquireRelease is a grant and its release, by 64 callers on locks
-// of their own, over the memory log.
+// BenchmarkAcquireRelease measures a grant and its release on the memory log, with 64 callers
+// that each use their own lock.
 func BenchmarkAcquireRelease(b *testing.B) {
 	m := benchManager(b)
 	ctx := context.Background()
@@ -58,13 +58,13 @@ func BenchmarkAcquireRelease(b *testing.B) {
 	})
 }
 
-// BenchmarkPort is a grant and its release through a Port, over the memory log.
+// BenchmarkPort measures a grant and its release through a Port, on the memory log.
 func BenchmarkPort(b *testing.B) {
 	for _, workers := range []int{1, 64} {
 		b.Run(fmt.Sprint(workers), func(b *testing.B) {
 			p := benchManager(b).NewPort(1000, NewShare(1000, 1000))
 			defer p.Close(false)
-			by := Caller{Principal: machine.Anonymous, Force: anybody.Force}
+			by := Caller{Principal: machine.Anonymous, Force: superuser.Force}
 			acquires, releases := make([]AcquireRequest, workers), make([]ReleaseRequest, workers)
 			for i := range acquires {
 				acquires[i] = AcquireRequest{Caller: by, Names: []string{fmt.Sprint("lock", i)}, TTL: time.Minute, Wait: WaitForever, Attempt: 1}
@@ -126,8 +126,8 @@ func BenchmarkKeepAlive(b *testing.B) {
 	})
 }
 
-// BenchmarkLead begins a leadership over a million leases, and reports the
-// memory that the manager keeps for each.
+// BenchmarkLead measures becoming leader with a million leases, and reports the manager's
+// memory use per lease.
 func BenchmarkLead(b *testing.B) {
 	const n = 1_000_000
 	commands := make([]machine.Command, n)
@@ -148,7 +148,7 @@ func BenchmarkLead(b *testing.B) {
 	l, term := newLoop(m), uint64(0)
 	for b.Loop() {
 		term++
-		l.lead(Leadership{Leader: true, Term: term})
+		l.changeLeadership(Leadership{Leader: true, Term: term})
 	}
 	runtime.GC()
 	runtime.ReadMemStats(&after)

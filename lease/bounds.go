@@ -11,7 +11,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// Limits of a name, a text, the reason of a recall and metadata, in bytes.
+// Size limits in bytes for lock names, text fields, recall reasons and metadata.
 const (
 	MaxName     = 512
 	MaxText     = 256
@@ -19,12 +19,12 @@ const (
 	MaxMetadata = 4096
 )
 
-// MaxDeclaredTTL bounds the TTL of the original protocol's acquire: 100 years,
-// so that deadlines fit into 64 bits.
+// MaxDeclaredTTL limits the TTL in the original protocol to 100 years, so that deadlines fit
+// in 64 bits.
 const MaxDeclaredTTL = 100 * 365 * 24 * time.Hour
 
-// requireLevel refuses an operation that members with an older build would not
-// understand. Only the leader has applied the whole log and knows the level.
+// requireLevel rejects an operation that members with an older build would not understand.
+// Only the leader has applied the whole log and knows the current level.
 func (m *Manager) requireLevel(level machine.Level, what string) error {
 	if m.store.Level() >= level {
 		return nil
@@ -44,14 +44,14 @@ func invalid(field, format string, args ...any) error {
 
 func (b *Bounds) checkTTL(ttl time.Duration) error {
 	if ttl < b.MinTTL || ttl > b.MaxTTL {
-		return invalid("ttl", "must be from %v to %v, and is %v", b.MinTTL, b.MaxTTL, ttl)
+		return invalid("ttl", "must be from %v to %v, not %v", b.MinTTL, b.MaxTTL, ttl)
 	}
 	return nil
 }
 
 func checkName(field, s string) error {
 	if s == "" {
-		return invalid(field, "must not be empty: a lock's name is 1 to %d bytes", MaxName)
+		return invalid(field, "must not be empty: a lock name is 1 to %d bytes", MaxName)
 	}
 	return checkString(field, s, MaxName)
 }
@@ -61,7 +61,7 @@ func checkText(field, s string) error { return checkString(field, s, MaxText) }
 func checkString(field, s string, limit int) error {
 	switch {
 	case len(s) > limit:
-		return invalid(field, "must be at most %d bytes, and is %d", limit, len(s))
+		return invalid(field, "must be at most %d bytes, not %d", limit, len(s))
 	case !utf8.ValidString(s):
 		return invalid(field, "must be valid UTF-8")
 	}
@@ -75,7 +75,7 @@ func checkMetadata(list []machine.Meta) error {
 		}
 	}
 	if size := metadataSize(list); size > MaxMetadata {
-		return invalid("metadata", "must be at most %d bytes in all, and is %d", MaxMetadata, size)
+		return invalid("metadata", "must be at most %d bytes in total, not %d", MaxMetadata, size)
 	}
 	return nil
 }
@@ -103,7 +103,7 @@ func sortedMetadata(list []machine.Meta) []machine.Meta {
 	return out
 }
 
-// WithDefaults returns the bounds with the default for every field that is 0.
+// WithDefaults returns b with every zero field set to its default.
 func (b Bounds) WithDefaults() Bounds {
 	d := DefaultBounds()
 	return Bounds{

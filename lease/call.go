@@ -14,37 +14,37 @@ type call struct {
 	requester
 	cmd      machine.Command
 	extra    *callExtras // nil for most calls
-	reserved usage       // until the command's result is known
+	reserved usage       // // capacity reserved until the result is known
 	op       Op
 
-	answered      bool
-	granted       bool // it was answered without an error
+	completed     bool
+	granted       bool // // it completed without an error
 	cannotAcquire bool // see AbandonRequest.CannotAcquire
 
 	// The remaining fields belong to an Acquire.
 	key        waiter
-	bound      time.Duration // of the wait; WaitForever for none
+	timeout    time.Duration // // wait timeout, or WaitForever
 	attempt    uint32
 	forwarded  bool // see AcquireRequest.Forwarded
 	onPort     bool // its port counts it as parked
 	left       bool // its caller has stopped waiting
-	undone     bool // the command that undoes it is pending or in the log
-	abandoning bool // its Abandon is in the log, and undoes a grant that comes first
+	undone     bool // // the command that undoes it is pending or in flight
+	abandoning bool // // its Abandon is in flight, and undoes any grant that precedes it
 }
 
-// callExtras has the fields that most calls lack, to keep those calls small.
+// callExtras holds the fields that most calls lack, to keep those calls small.
 type callExtras struct {
 	serial uint64 // identifies a call of a request that does not count attempts
 
 	// Set for an Acquire that waits.
 	leaseID ID
-	wait    *timer        // nil if the wait has no bound
+	wait    *timer        // // nil if the wait has no timeout
 	entry   *list.Element // in waitingCalls.order
 	arrived time.Duration // when the first call of its request arrived
 	before  *machine.View // the state before the wait timed out, for the explanation
 
-	part   *callGroup    // the operation that this command is part of
-	ends   *call         // the call whose wait this command ends at its bound
+	group  *callGroup    // the operation that this command is part of
+	ends   *call         // // the timed-out call whose wait this command ends
 	undoes *call         // the call that this command undoes, because its caller left
 	renews *confirmation // the renewal whose marks this command clears
 }
@@ -71,23 +71,23 @@ func (c *call) editExtras() *callExtras {
 	return c.extra
 }
 
-// asked reports whether the call is a client's, and not the manager's own.
-func (c *call) asked() bool { return c.port != nil || c.done != nil || c.extras().part != nil }
+// fromClient reports whether a client issued the call, rather than the manager itself.
+func (c *call) fromClient() bool { return c.port != nil || c.done != nil || c.extras().group != nil }
 
 // acquires reports whether the call is an Acquire.
 func (c *call) acquires() bool { return c.op == OpAcquire }
 
-// hasID reports whether an Acquire has an id by which it may be repeated.
+// hasID reports whether an Acquire has a client-supplied ID, and so can be retried.
 func (c *call) hasID() bool { return c.key.request < machine.AnonymousRequest }
 
-// makesLease reports whether the command makes a lease.
+// makesLease reports whether the command creates a lease.
 func (c *call) makesLease() bool {
 	return c.op == OpGrantLease || c.acquires() && c.key.lease == 0
 }
 
-// handle takes a command in: it refuses it, answers it without the log, or admits it.
+// handle rejects a new command, completes it without the log, or admits it.
 func (c *call) handle(l *loop) {
-	l.identify(c)
+	l.normalizeCaller(c)
 	serial := c.extras().serial
 	switch err := l.servingErr(); {
 	case err != nil:
@@ -95,13 +95,13 @@ func (c *call) handle(l *loop) {
 	case l.draining:
 		c.fail(l, ErrStopping)
 	case c.op == OpAbandon && serial != 0 && l.waiting.newest[c.key] != serial:
-		c.answer(l, &noResult, nil) // a later call has taken over the request
+		c.complete(l, &noResult, nil) // a later call has taken over the request
 	case !l.confirmIfIdle(c):
 		c.admit(l)
 	}
 }
 
-// admit adds a command to the next batch, unless a limit refuses it.
+// admit adds a command to the next batch, unless that would exceed a limit.
 func (c *call) admit(l *loop) {
 	err := l.checkConnQuota(c)
 	if err == nil && c.acquires() && c.port != nil {
@@ -123,9 +123,9 @@ func (c *call) admit(l *loop) {
 	l.enqueue(c)
 }
 
-// identify reduces a command's caller to what the cluster's level knows. Only the
-// loop can do that: a node that has just become leader may have been behind.
-func (l *loop) identify(c *call) {
+// normalizeCaller reduces a command's caller to the fields that the cluster's level supports.
+// This must run on the loop, because a node that has just become leader may have been behind.
+func (l *loop) normalizeCaller(c *call) {
 	by := machine.CallerOf(c.cmd)
 	if known := l.m.store.Level().CallerOf(c.cmd); known != by {
 		*by = *known
@@ -138,25 +138,25 @@ func (l *loop) identify(c *call) {
 // noResult stands for the result of a command that was not applied. It is never modified.
 var noResult machine.Result
 
-func (c *call) fail(l *loop, err error) { c.answer(l, &noResult, err) }
+func (c *call) fail(l *loop, err error) { c.complete(l, &noResult, err) }
 
-// answer replies to the caller; only the first answer counts.
-func (c *call) answer(l *loop, r *machine.Result, err error) {
+// complete replies to the caller. Only the first completion has any effect.
+func (c *call) complete(l *loop, r *machine.Result, err error) {
 	x := c.extras()
 	if x.undoes != nil { // whether or not undoing succeeded
 		x.undoes.fail(l, context.Canceled)
 		return
 	}
-	if c.answered {
+	if c.completed {
 		return
 	}
-	c.answered, c.granted = true, err == nil
+	c.completed, c.granted = true, err == nil
 	switch {
 	case x.renews != nil:
-		x.renews.answer(l, err)
-	case x.part != nil:
-		x.part.answer(l, c.op, r, err)
-	case c.asked():
+		x.renews.complete(l, err)
+	case x.group != nil:
+		x.group.complete(l, c.op, r, err)
+	case c.fromClient():
 		reply := Reply{Op: c.op, Err: err, Broke: r.Broke, BrokenLocks: r.BrokenLocks, Revision: r.Revision}
 		switch cmd := c.cmd.(type) {
 		case *machine.Acquire:
@@ -178,22 +178,22 @@ func (c *call) committed(l *loop, r *machine.Result, serving bool) {
 	case c.left && !c.undone:
 		c.fail(l, context.Canceled)
 	case r.Refusal != nil:
-		c.answer(l, r, l.m.refusalError(r.Refusal))
-	case c.left: // the command that undoes it answers it
-	case c.makesLease() && !l.renewOnRepeat(r.Lease):
-		c.fail(l, ErrOutcomeUnknown) // its lease is being ended
+		c.complete(l, r, l.m.refusalError(r.Refusal))
+	case c.left: // // the undo command completes it
+	case c.makesLease() && !l.renewOnRetry(r.Lease):
+		c.fail(l, ErrOutcomeUnknown) // // its lease is expiring
 	case !r.Waiting:
 		if r.Hold != nil {
 			l.m.observer.Granted(0)
 		}
-		c.answer(l, r, nil)
+		c.complete(l, r, nil)
 	case l.failed != nil:
 		c.fail(l, l.failed)
 	case !serving:
 		c.fail(l, &NotLeaderError{Hint: l.hint})
 	case l.draining:
 		c.fail(l, ErrStopping)
-	case !c.answered:
+	case !c.completed:
 		c.editExtras().leaseID = r.Lease
 		l.park(c)
 	}

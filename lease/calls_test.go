@@ -23,8 +23,8 @@ func (r *rig) release(g Hold) {
 	}
 }
 
-// empty fails the test unless no lease, lock, waiter or hold is left.
-func (r *rig) empty() {
+// checkEmpty fails the test if any lease, lock, waiter or hold remains.
+func (r *rig) checkEmpty() {
 	r.t.Helper()
 	synctest.Wait()
 	if s := r.Status(); s.Leases != 0 || s.Locks != 0 || s.Waiters != 0 || s.Holds != 0 {
@@ -34,16 +34,16 @@ func (r *rig) empty() {
 
 func TestWaitersAreServedOnceInOrder(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Minute, 0, 0)
+		g, err := r.acquireImplicit("a", time.Minute, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		const n = 100
 		served := make(chan Hold, n)
-		var waits []<-chan answer[Hold]
+		var waits []<-chan callResult[Hold]
 		for i := range n {
 			waits = append(waits, background(func() (Hold, error) {
-				g, err := r.own("a", time.Minute, WaitForever, RequestID(i+1))
+				g, err := r.acquireImplicit("a", time.Minute, WaitForever, RequestID(i+1))
 				served <- g
 				return g, err
 			}))
@@ -55,18 +55,18 @@ func TestWaitersAreServedOnceInOrder(t *testing.T) {
 				t.Fatalf("%d were woken by one release", len(served))
 			}
 			if g = <-served; g.Request != RequestID(i+1) {
-				t.Fatalf("request %d was served in place %d", g.Request, i+1)
+				t.Fatalf("request %d was served at position %d", g.Request, i+1)
 			}
 			if a := <-waits[i]; a.err != nil {
 				t.Fatal(a.err)
 			}
 		}
 		r.release(g)
-		r.empty()
+		r.checkEmpty()
 	})
 }
 
-func TestALockUnderAClientsLease(t *testing.T) {
+func TestAcquireUnderExplicitLease(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		ctx := context.Background()
 		l, err := r.GrantLease(ctx, GrantLeaseRequest{TTL: 10 * time.Second, Owner: "me", Metadata: []machine.Meta{{Key: "b"}, {Key: "a"}}})
@@ -93,16 +93,16 @@ func TestALockUnderAClientsLease(t *testing.T) {
 		} else if !strings.Contains(a.err.Error(), "expired") {
 			t.Fatal(a.err)
 		}
-		r.empty()
+		r.checkEmpty()
 		if _, err := under(3, 0, "x"); reason(err) != machine.ReasonLeaseEnded {
 			t.Fatal(err)
 		}
 
-		// A waiter whose lease is revoked is told who revoked it.
+		// A waiter whose lease is revoked learns who revoked it.
 		if l, err = r.GrantLease(ctx, GrantLeaseRequest{TTL: time.Hour}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.own("x", time.Minute, 0, 0); err != nil {
+		if _, err := r.acquireImplicit("x", time.Minute, 0, 0); err != nil {
 			t.Fatal(err)
 		}
 		second = background(func() (Hold, error) { return under(1, time.Minute, "x") })
@@ -115,9 +115,9 @@ func TestALockUnderAClientsLease(t *testing.T) {
 	})
 }
 
-func TestARepeatTakesThePlaceOfTheCallItRepeats(t *testing.T) {
+func TestRetryReplacesParkedCall(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Minute, 0, 0)
+		g, err := r.acquireImplicit("a", time.Minute, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,13 +125,13 @@ func TestARepeatTakesThePlaceOfTheCallItRepeats(t *testing.T) {
 		first := background(func() (Hold, error) {
 			return r.Acquire(ctx, AcquireRequest{Request: 1, Names: []string{"a"}, TTL: time.Minute, Wait: time.Second, Owner: "o"})
 		})
-		second := background(func() (Hold, error) { return r.own("a", time.Minute, WaitForever, 1) })
+		second := background(func() (Hold, error) { return r.acquireImplicit("a", time.Minute, WaitForever, 1) })
 		if a := <-first; !errors.Is(a.err, ErrSuperseded) {
 			t.Fatal(a.err)
 		}
 		cancel() // too late to abandon anything
 		time.Sleep(time.Minute - time.Second)
-		pendingNow(t, second, "the repeat, at the first's bound,") // a repeat has a bound of its own
+		checkPending(t, second, "the retry, after the first call's timeout,") // a retry has its own timeout
 		if n := r.Status().Waiters; n != 1 {
 			t.Fatalf("%d waiters", n)
 		}
@@ -140,22 +140,21 @@ func TestARepeatTakesThePlaceOfTheCallItRepeats(t *testing.T) {
 		if a.err != nil {
 			t.Fatal(a.err)
 		}
-		// A caller that was replaced and learns it late does not undo the grant.
-		r.inbox.put(&leave{call: &call{key: waiter{request: 1}, answered: true}})
+		// A superseded caller that leaves late does not undo the grant.
+		r.inbox.put(&leave{call: &call{key: waiter{request: 1}, completed: true}})
 		synctest.Wait()
 		if n := r.Status().Holds; n != 1 {
 			t.Fatalf("%d holds", n)
 		}
 		r.release(a.value)
-		r.empty()
+		r.checkEmpty()
 	})
 }
 
-// TestACancelMeetsTheGrantAnywhere cancels an Acquire at each step of its way:
-// a cancelled request is undone, and one whose connection was lost is kept for
-// its caller to come back.
-func TestACancelMeetsTheGrantAnywhere(t *testing.T) {
-	steps := []string{"pending", "in flight", "parked", "granted but not heard"}
+// TestCancelAtEveryStage checks that an Acquire that is canceled at any stage is undone, and
+// that one whose connection was lost is kept for a retry.
+func TestCancelAtEveryStage(t *testing.T) {
+	steps := []string{"pending", "in flight", "parked", "granted but not delivered"}
 	for _, step := range steps {
 		for _, cause := range []error{nil, ErrDetached} {
 			t.Run(fmt.Sprint(step, " ", cause), func(t *testing.T) {
@@ -164,27 +163,27 @@ func TestACancelMeetsTheGrantAnywhere(t *testing.T) {
 					defer r.stop()
 					ctx, cancel := context.WithCancelCause(context.Background())
 					l.holding(true, false)
-					var holder <-chan answer[Hold]
+					var holder <-chan callResult[Hold]
 					if step != "in flight" {
-						holder = background(func() (Hold, error) { return r.own("a", time.Hour, 0, 9) })
+						holder = background(func() (Hold, error) { return r.acquireImplicit("a", time.Hour, 0, 9) })
 					}
-					if step == "parked" || step == "granted but not heard" {
+					if step == "parked" || step == "granted but not delivered" {
 						l.commit()
 						<-holder
 					}
 					call := background(func() (Hold, error) {
 						return r.Acquire(ctx, AcquireRequest{Request: 1, Names: []string{"a"}, TTL: time.Minute, Wait: WaitForever, Owner: "o"})
 					})
-					if step == "parked" || step == "granted but not heard" {
+					if step == "parked" || step == "granted but not delivered" {
 						l.commit()
 						synctest.Wait()
 					}
-					if step == "granted but not heard" {
+					if step == "granted but not delivered" {
 						r.inbox.put(onLoop(func() { // on the loop, so that nothing comes between
 							cancel(cause)
-							c := r.loop.waiting.parked[place{2, 1}]
+							c := r.loop.waiting.parked[acquisitionID{2, 1}]
 							r.loop.unpark(c)
-							c.answer(r.loop, &machine.Result{Hold: &machine.Hold{}}, nil)
+							c.complete(r.loop, &machine.Result{Hold: &machine.Hold{}}, nil)
 						}))
 					} else {
 						cancel(cause)
@@ -207,14 +206,14 @@ func TestACancelMeetsTheGrantAnywhere(t *testing.T) {
 						t.Fatalf("the request is still there: %v", known)
 					}
 					if !known {
-						if _, err := r.own("a", time.Minute, WaitForever, 1); reason(err) != machine.ReasonRequestEnded {
+						if _, err := r.acquireImplicit("a", time.Minute, WaitForever, 1); reason(err) != machine.ReasonRequestEnded {
 							t.Fatalf("a late duplicate: %v", err)
 						}
 					}
 					if step == "in flight" && cause == ErrDetached {
-						g, err := r.own("a", time.Minute, WaitForever, 1)
+						g, err := r.acquireImplicit("a", time.Minute, WaitForever, 1)
 						if err != nil || g.Token != 1 {
-							t.Fatalf("coming back for the grant: %+v %v", g, err)
+							t.Fatalf("retry for the grant: %+v %v", g, err)
 						}
 					}
 				})
@@ -228,25 +227,25 @@ type onLoop func()
 
 func (fn onLoop) handle(*loop) { fn() }
 
-// gone is the context of a caller that has left, which is only noticed once the
-// answer is there.
-type gone struct{ context.Context }
+// lateCancelContext is the context of a caller whose cancellation is noticed only after the
+// reply arrives.
+type lateCancelContext struct{ context.Context }
 
-func (gone) Err() error { return context.Canceled }
+func (lateCancelContext) Err() error { return context.Canceled }
 
-func TestAGrantThatNobodyHearsIsUndone(t *testing.T) {
+func TestUndeliveredGrantIsUndone(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		_, err := r.Acquire(gone{context.Background()}, AcquireRequest{Request: 1, Names: []string{"a"}, TTL: time.Hour})
+		_, err := r.Acquire(lateCancelContext{context.Background()}, AcquireRequest{Request: 1, Names: []string{"a"}, TTL: time.Hour})
 		if !errors.Is(err, context.Canceled) {
 			t.Fatal(err)
 		}
-		r.empty()
+		r.checkEmpty()
 	})
 }
 
-func TestAnAnonymousWaiterThatIsLostIsAbandoned(t *testing.T) {
+func TestDisconnectedAnonymousWaiterIsAbandoned(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Hour, 0, 0)
+		g, err := r.acquireImplicit("a", time.Hour, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -263,7 +262,7 @@ func TestAnAnonymousWaiterThatIsLostIsAbandoned(t *testing.T) {
 			t.Errorf("%d waiters", n)
 		}
 		r.release(g)
-		r.empty()
+		r.checkEmpty()
 	})
 }
 
@@ -281,14 +280,14 @@ func TestBoundsAreExact(t *testing.T) {
 			}
 			return fmt.Sprint(err)
 		}
-		// All at once, before any of them is in the store.
-		var calls []<-chan answer[Hold]
+		// Submit them concurrently, before any of them is in the store.
+		var calls []<-chan callResult[Hold]
 		for i := range 20 {
-			c := make(chan answer[Hold], 1)
+			c := make(chan callResult[Hold], 1)
 			calls = append(calls, c)
 			go func() {
-				g, err := r.own(fmt.Sprint("lock", i), time.Hour, 0, RequestID(100+i))
-				c <- answer[Hold]{g, err}
+				g, err := r.acquireImplicit(fmt.Sprint("lock", i), time.Hour, 0, RequestID(100+i))
+				c <- callResult[Hold]{g, err}
 			}()
 		}
 		var granted []Hold
@@ -302,21 +301,21 @@ func TestBoundsAreExact(t *testing.T) {
 		if len(granted) != 6 {
 			t.Fatalf("%d locks of 6", len(granted))
 		}
-		// Locks that exist can be waited for, up to the bound on waiters.
+		// Existing locks can be waited for, up to the limit on waiters.
 		name := granted[0].Locks[0].Name
-		first := background(func() (Hold, error) { return r.own(name, time.Hour, WaitForever, 1) })
-		second := background(func() (Hold, error) { return r.own(name, time.Hour, WaitForever, 2) })
-		if _, err := r.own(name, time.Hour, WaitForever, 3); exhausted(err) != "leases" {
+		first := background(func() (Hold, error) { return r.acquireImplicit(name, time.Hour, WaitForever, 1) })
+		second := background(func() (Hold, error) { return r.acquireImplicit(name, time.Hour, WaitForever, 2) })
+		if _, err := r.acquireImplicit(name, time.Hour, WaitForever, 3); exhausted(err) != "leases" {
 			t.Fatal(err)
 		}
 		if err := r.RevokeLease(ctx, granted[5].Lease, ""); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.own(name, time.Hour, WaitForever, 3); exhausted(err) != "waiters" {
+		if _, err := r.acquireImplicit(name, time.Hour, WaitForever, 3); exhausted(err) != "waiters" {
 			t.Fatal(err)
 		}
-		// A repeat takes no more room; neither does a release.
-		again := background(func() (Hold, error) { return r.own(name, time.Hour, WaitForever, 2) })
+		// Neither a retry nor a release needs capacity.
+		again := background(func() (Hold, error) { return r.acquireImplicit(name, time.Hour, WaitForever, 2) })
 		if a := <-second; !errors.Is(a.err, ErrSuperseded) {
 			t.Fatal(a.err)
 		}
@@ -344,12 +343,12 @@ func TestBoundsAreExact(t *testing.T) {
 	})
 }
 
-func TestABatchIsBounded(t *testing.T) {
+func TestBatchSizeIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
 		l.holding(true, false)
-		first := background(func() (Hold, error) { return r.own("first", time.Hour, 0, 0) })
+		first := background(func() (Hold, error) { return r.acquireImplicit("first", time.Hour, 0, 0) })
 		const n = 400
 		done := make(chan error, n)
 		for i := range n {
@@ -375,7 +374,7 @@ func TestABatchIsBounded(t *testing.T) {
 		}
 		const one = 64 * 520
 		if largest := slices.Max(l.sizes); largest > maxBytes+one || largest < maxBytes-one {
-			t.Errorf("a batch of %d bytes, the bound is %d", largest, maxBytes)
+			t.Errorf("a batch of %d bytes, the limit is %d", largest, maxBytes)
 		}
 		if want := 1 + maxFlights + n*one/maxBytes; len(l.sizes) > want+1 {
 			t.Errorf("%d batches instead of %d", len(l.sizes), want)
@@ -383,9 +382,9 @@ func TestABatchIsBounded(t *testing.T) {
 	})
 }
 
-// TestAMassExpiryIsSmearedAndNeverEarly: many leases fall due together, and
-// other work goes on in between.
-func TestAMassExpiryIsSmearedAndNeverEarly(t *testing.T) {
+// TestMassExpiryIsSpreadOutAndNeverEarly checks that other work proceeds between the batches
+// when many leases are due together.
+func TestMassExpiryIsSpreadOutAndNeverEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
@@ -403,18 +402,18 @@ func TestAMassExpiryIsSmearedAndNeverEarly(t *testing.T) {
 		}
 		l.holding(true, false)
 		time.Sleep(tick + time.Nanosecond)
-		other := background(func() (Hold, error) { return r.own("a", time.Minute, 0, 0) })
+		other := background(func() (Hold, error) { return r.acquireImplicit("a", time.Minute, 0, 0) })
 		l.commit()
 		if got := r.Status().Leases; got != n-maxExpiries {
 			t.Fatalf("%d leases after the first batch", got)
 		}
-		pendingNow(t, other, "what came during the first batch")
+		checkPending(t, other, "a request that arrived during the first batch")
 		l.commit()
 		if a := <-other; a.err != nil { // not behind all of the expiries
 			t.Fatal(a.err)
 		}
 		for i := range 2 {
-			if i == 0 { // expiries pause, as another request came meanwhile
+			if i == 0 { // // expiry pauses, because another request arrived
 				if held, _ := l.held(); held != 0 {
 					t.Fatalf("%d batches where nothing may be proposed", held)
 				}
@@ -444,7 +443,7 @@ func TestListsAndReads(t *testing.T) {
 			}
 			leases = append(leases, g.Lease)
 		}
-		if _, err := r.own("q", time.Minute, 0, 0); err != nil {
+		if _, err := r.acquireImplicit("q", time.Minute, 0, 0); err != nil {
 			t.Fatal(err)
 		}
 		if err := r.ForceRelease(ctx, "p/2", 0, "me"); err != nil {
@@ -459,7 +458,7 @@ func TestListsAndReads(t *testing.T) {
 		for from, more := "", true; more; {
 			var list []LockInfo
 			if list, more = view.Locks("p/", from, 2); len(list) == 0 {
-				t.Fatal("a piece without locks")
+				t.Fatal("a page without locks")
 			}
 			for _, k := range list {
 				got = append(got, fmt.Sprint(k.Name, " ", k.HolderCount, " ", k.DelayRemaining))
@@ -471,13 +470,13 @@ func TestListsAndReads(t *testing.T) {
 			t.Errorf("locks: %q", got)
 		}
 		if list, more := view.Locks("", "p/5", 0); more || len(list) != 1 || list[0].Name != "q" {
-			t.Errorf("behind the last: %v %v", list, more)
+			t.Errorf("after the last: %v %v", list, more)
 		}
 		var ids []ID
 		for after, more := ID(0), true; more; {
 			var list []LeaseInfo
 			if list, more = view.Leases(after, "", 2); len(list) == 0 {
-				t.Fatal("a piece without leases")
+				t.Fatal("a page without leases")
 			}
 			if err := view.Confirm(ctx, list); err != nil {
 				t.Fatal(err)
@@ -519,9 +518,9 @@ func TestListsAndReads(t *testing.T) {
 	})
 }
 
-// TestTheOriginalsLocks: the original's locks must be declared first, and have
-// a clock of their own.
-func TestTheOriginalsLocks(t *testing.T) {
+// TestDeclaredLocks checks that the original protocol's locks must be declared first, and have
+// their own clock.
+func TestDeclaredLocks(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		ctx := context.Background()
 		acquire := func() (Hold, error) {
@@ -549,7 +548,7 @@ func TestTheOriginalsLocks(t *testing.T) {
 		if err := r.Undeclare(ctx, "k"); err != nil {
 			t.Fatal(err)
 		}
-		r.empty()
+		r.checkEmpty()
 	})
 }
 
@@ -621,15 +620,15 @@ func TestBadInputChangesNothing(t *testing.T) {
 	})
 }
 
-func TestAWaitBeyondAllTimeIsNoTimeout(t *testing.T) {
+func TestHugeWaitDoesNotTimeOut(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Minute, 0, 0)
+		g, err := r.acquireImplicit("a", time.Minute, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		call := background(func() (Hold, error) { return r.own("a", time.Minute, math.MaxInt64, 0) })
+		call := background(func() (Hold, error) { return r.acquireImplicit("a", time.Minute, math.MaxInt64, 0) })
 		time.Sleep(30 * time.Second)
-		pendingNow(t, call, "a wait of 292 years")
+		checkPending(t, call, "a wait of 292 years")
 		r.release(g)
 		if a := <-call; a.err != nil {
 			t.Fatal(a.err)

@@ -2,31 +2,31 @@ package lease
 
 import "github.com/distlock/distlock/lease/machine"
 
-// checkBacklog refuses new work while more commands wait for the log than it can
-// write in about a second. It runs on the caller's goroutine. Renewals and reads
-// do not wait for the log, and are always admitted.
+// checkBacklog rejects new work while the backlog exceeds what the log can write in about a
+// second. It runs on the caller's goroutine. Renewals and reads do not wait for the log, and
+// are always admitted.
 func (m *Manager) checkBacklog(t task) error {
 	c, ok := t.(*call)
 	if !ok {
 		return nil
 	}
 	if limit := c.backlogLimit(m.bounds.MaxPending); m.queued.Load() >= int64(limit) {
-		return &ExhaustedError{What: "commands that wait for the log", Max: limit}
+		return &ExhaustedError{What: "pending commands", Max: limit}
 	}
 	return nil
 }
 
-// checkConnQuota limits the pending commands of one connection to an eighth of the
-// backlog, which leaves room for other connections.
+// checkConnQuota limits one connection's pending commands to an eighth of the backlog, so that
+// it cannot starve other connections.
 func (l *loop) checkConnQuota(c *call) error {
 	if limit := c.backlogLimit(max(l.m.bounds.MaxPending/8, 1)); c.port != nil && c.port.share.pending >= limit {
-		return &ExhaustedError{What: "commands of one connection that wait for the log", Max: limit}
+		return &ExhaustedError{What: "pending commands per connection", Max: limit}
 	}
 	return nil
 }
 
-// backlogLimit doubles a limit for retries and for commands that release something,
-// so that work which has begun can finish.
+// backlogLimit doubles a limit for retries and for commands that release something, so that
+// work in progress can finish.
 func (c *call) backlogLimit(limit int) int {
 	if c.op == OpGrantLease || c.op == OpDeclare || c.op == OpAcquire && c.attempt <= 1 {
 		return limit
@@ -40,8 +40,8 @@ type usage struct{ leases, locks, waiters int32 }
 func (u *usage) add(o usage) { u.leases += o.leases; u.locks += o.locks; u.waiters += o.waiters }
 func (u *usage) sub(o usage) { u.leases -= o.leases; u.locks -= o.locks; u.waiters -= o.waiters }
 
-// reserve checks a command against the server's bounds, and reserves what it
-// may need until its result is known.
+// reserve checks a command against the server's limits, and reserves the capacity that it may
+// need until its result is known.
 func (l *loop) reserve(c *call) error {
 	var need usage
 	switch cmd := c.cmd.(type) {
@@ -61,7 +61,7 @@ func (l *loop) reserve(c *call) error {
 		return nil
 	}
 	if l.checkCapacity(need) != nil {
-		// Close to a bound, subtract what exists already.
+		// Near a limit, compute the need exactly by subtracting what already exists.
 		need = l.withoutExisting(c, need)
 		if err := l.checkCapacity(need); err != nil {
 			return err
@@ -72,8 +72,8 @@ func (l *loop) reserve(c *call) error {
 	return nil
 }
 
-// checkCapacity returns an error if need, added to what exists or is reserved,
-// exceeds a bound.
+// checkCapacity returns an error if need, added to existing and reserved entries, exceeds a
+// limit.
 func (l *loop) checkCapacity(need usage) error {
 	switch {
 	case need.leases > 0 && l.counts.Leases+int(l.reserved.leases+need.leases) > l.m.bounds.MaxLeases:
@@ -86,8 +86,7 @@ func (l *loop) checkCapacity(need usage) error {
 	return nil
 }
 
-// withoutExisting subtracts from need what exists already: locks, and everything when
-// the request is a repeat.
+// withoutExisting subtracts existing locks from need. A retry needs nothing.
 func (l *loop) withoutExisting(c *call, need usage) usage {
 	l.m.store.Read(func(s *machine.Machine) {
 		switch cmd := c.cmd.(type) {

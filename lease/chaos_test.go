@@ -14,17 +14,17 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// chaotic is a log with a slow disk that loses its leadership now and then,
-// with a batch in flight that takes effect or does not. Sometimes it reports
-// only the next leadership, not the loss before it.
-type chaotic struct {
+// chaoticLog is a log with a slow disk that occasionally loses leadership while a batch is in
+// flight, which may or may not take effect. Sometimes it reports only the next gain, not the
+// loss before it.
+type chaoticLog struct {
 	script
 	rng   *rand.Rand // under mu
-	calm  bool       // under mu: nothing more is lost
+	calm  bool       // // under mu: stop losing leadership
 	group sync.WaitGroup
 }
 
-func (l *chaotic) Propose(b machine.Batch, done func(machine.Outcome, error)) {
+func (l *chaoticLog) Propose(b machine.Batch, done func(machine.Outcome, error)) {
 	l.mu.Lock()
 	term, took, lost := l.term, time.Duration(l.rng.IntN(30))*time.Millisecond, !l.calm && l.rng.IntN(50) == 0
 	l.mu.Unlock()
@@ -47,13 +47,13 @@ func (l *chaotic) Propose(b machine.Batch, done func(machine.Outcome, error)) {
 			l.store.Apply(b)
 		}
 		if l.term == term {
-			l.change()
+			l.nextTerm()
 		}
 		done(machine.Outcome{}, ErrOutcomeUnknown)
 	})
 }
 
-func (l *chaotic) Confirm(term uint64, done func(error)) {
+func (l *chaoticLog) Confirm(term uint64, done func(error)) {
 	l.mu.Lock()
 	took := time.Duration(l.rng.IntN(10)) * time.Millisecond
 	l.mu.Unlock()
@@ -69,8 +69,8 @@ func (l *chaotic) Confirm(term uint64, done func(error)) {
 	})
 }
 
-// change ends the leadership and begins another. The caller holds mu.
-func (l *chaotic) change() {
+// nextTerm ends the current term and starts another. The caller must hold mu.
+func (l *chaoticLog) nextTerm() {
 	term := l.term + 1
 	if l.rng.IntN(2) == 0 {
 		l.leadership <- Leadership{}
@@ -79,10 +79,9 @@ func (l *chaotic) change() {
 	l.leadership <- Leadership{Leader: true, Term: term}
 }
 
-// TestChaos has clients that acquire, renew, come back, give up and vanish,
-// over a log that loses leaderships. No lease may end before the deadline that
-// its client counts, no two clients may believe that they hold one lock, tokens
-// rise, and in the end nothing is left.
+// TestChaos runs clients that acquire, renew, reconnect, give up and vanish, on a log that
+// keeps losing leadership. No lease may expire before its client's deadline, no two clients
+// may consider the same lock held, tokens must increase, and nothing may remain at the end.
 func TestChaos(t *testing.T) {
 	for seed := range explore.Seeds(t, 50) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -93,13 +92,13 @@ func TestChaos(t *testing.T) {
 
 func chaos(t *testing.T, seed uint64) {
 	store := NewStore(0)
-	l := &chaotic{script: script{store: store, leadership: make(chan Leadership, 64)}, rng: rand.New(rand.NewPCG(seed, 1))}
+	l := &chaoticLog{script: script{store: store, leadership: make(chan Leadership, 64)}, rng: rand.New(rand.NewPCG(seed, 1))}
 	l.term = 1
 	l.leadership <- Leadership{Leader: true, Term: 1}
 	r := start(t, store, l)
 
 	var mu sync.Mutex
-	holders := map[string]int{} // the client that believes it holds each lock
+	holders := map[string]int{} // // the client that considers each lock held
 	last := map[string]uint64{} // tokens
 	hold := func(id int, name string, token uint64) {
 		mu.Lock()
@@ -133,13 +132,13 @@ func chaos(t *testing.T, seed uint64) {
 	l.calm = true
 	l.mu.Unlock()
 	time.Sleep(time.Minute) // whatever was left behind expires
-	r.empty()
+	r.checkEmpty()
 	r.cancel()
 	<-r.ended
 	l.group.Wait()
 	at := r.loop
 	kept := map[string]int{
-		"parked": len(at.waiting.parked), "bounds": len(at.waiting.bounded), "ending": len(at.waiting.ending), "newest": len(at.waiting.newest),
+		"parked": len(at.waiting.parked), "bounds": len(at.waiting.byTimer), "ending": len(at.waiting.timedOut), "newest": len(at.waiting.newest),
 		"leases": len(at.leases), "lossy": len(at.expiry.lossy), "delays": len(at.expiry.delays) + len(r.deadlines.at), "recalls": len(at.recalls.byToken) + len(at.recalls.byLease), "due": len(at.expiry.due),
 	}
 	for what, n := range kept {
@@ -152,7 +151,7 @@ func chaos(t *testing.T, seed uint64) {
 	}
 }
 
-// chaosClient makes one acquisition and what follows from it.
+// chaosClient runs one acquisition from start to finish.
 type chaosClient struct {
 	*rig
 	rng     *rand.Rand
@@ -192,7 +191,7 @@ func (c *chaosClient) once(hold func(int, string, uint64), unhold func(string)) 
 			return
 		}
 	}
-	if c.rng.IntN(4) == 0 { // it vanishes, and stops believing at its deadline
+	if c.rng.IntN(4) == 0 { // // it vanishes, and considers the lock held until its deadline
 		time.Sleep(time.Until(deadline))
 		return
 	}
@@ -203,7 +202,7 @@ func (c *chaosClient) once(hold func(int, string, uint64), unhold func(string)) 
 			return
 		}
 		if reason(err) == machine.ReasonNotHeld && time.Now().Before(deadline) {
-			c.t.Errorf("released in time, and not held: %v", err)
+			c.t.Errorf("released in time, but not held: %v", err)
 		}
 		if reason(err) != "" {
 			return
@@ -212,8 +211,8 @@ func (c *chaosClient) once(hold func(int, string, uint64), unhold func(string)) 
 	}
 }
 
-// acquire asks until it is answered, as a client does: with the same request
-// id over lost leaderships and lost connections. Sometimes it gives up.
+// acquire retries with the same request ID across leader changes and lost connections, as a
+// real client does. Sometimes it gives up.
 func (c *chaosClient) acquire(ttl time.Duration) (Hold, time.Time, bool) {
 	wait := []time.Duration{0, 300 * time.Millisecond, WaitForever, WaitForever}[c.rng.IntN(4)]
 	for range 100 {
@@ -246,6 +245,6 @@ func (c *chaosClient) acquire(ttl time.Duration) (Hold, time.Time, bool) {
 		c.t.Errorf("acquire: %v", err)
 		return Hold{}, sent, false
 	}
-	c.t.Errorf("request %d is never answered", c.request)
+	c.t.Errorf("request %d never completed", c.request)
 	return Hold{}, time.Time{}, false
 }

@@ -6,49 +6,48 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// confirmations is the part of the loop that confirms that this node still
-// leads, before it answers a renewal or a read.
+// confirmations is the part of the loop that confirms leadership before it responds to a
+// renewal or a read.
 type confirmations struct {
-	number     uint64 // of the current round
+	number     uint64 // // the current round
 	confirming bool
-	unasked    []*confirmation // arrived since the round in flight began
-	asked      []*confirmation
+	queued     []*confirmation // arrived since the round in flight began
+	inRound    []*confirmation
 }
 
-// confirmation is a renewal or read that waits until it is certain that this
-// node still leads.
+// confirmation is a renewal or read that waits for leadership to be confirmed.
 type confirmation struct {
 	requester
-	reply Reply
-	first func(l *loop) bool      // of a renewal: reports true when it must wait for the log, which then answers it; may be nil
-	then  func(l *loop, r *Reply) // fills the reply, on the loop
-	idle  *call                   // a command that would change nothing, see confirmIfIdle; nil for reads and renewals
+	reply       Reply
+	beforeReply func(l *loop) bool      // // renewals only: returns true if a logged command will complete it instead
+	fillReply   func(l *loop, r *Reply) // // fills in the reply; runs on the loop
+	idle        *call                   // // a no-op command (see confirmIfIdle); nil for reads and renewals
 }
 
 func (c *confirmation) handle(l *loop) {
 	if err := l.servingErr(); err != nil {
-		c.answer(l, err)
+		c.complete(l, err)
 		return
 	}
-	l.rounds.unasked = append(l.rounds.unasked, c)
+	l.rounds.queued = append(l.rounds.queued, c)
 }
 
-func (c *confirmation) answer(l *loop, err error) {
+func (c *confirmation) complete(l *loop, err error) {
 	if c.idle != nil {
 		c.idle.confirmed(l, err)
 		return
 	}
 	if err == nil {
-		c.then(l, &c.reply)
+		c.fillReply(l, &c.reply)
 	} else {
 		c.reply.Err = err
 	}
 	c.respond(l, &c.reply)
 }
 
-// confirmIfIdle treats a command that would change nothing as a read, and reports
-// whether it did. A policy lets every caller send releases, so a caller without
-// permissions could otherwise fill the log with them.
+// confirmIfIdle treats a no-op command as a read, and reports whether it did. A policy lets
+// every caller send releases, so a caller without permissions could otherwise fill the log
+// with them.
 func (l *loop) confirmIfIdle(c *call) bool {
 	if by := machine.CallerOf(c.cmd); by == nil || !by.Apart || c.acquires() {
 		return false
@@ -56,11 +55,12 @@ func (l *loop) confirmIfIdle(c *call) bool {
 	if _, idle := l.m.store.idle(c.cmd, c.cannotAcquire); !idle {
 		return false
 	}
-	l.rounds.unasked = append(l.rounds.unasked, &confirmation{idle: c})
+	l.rounds.queued = append(l.rounds.queued, &confirmation{idle: c})
 	return true
 }
 
-// confirmed answers such a command, unless it would change something by now.
+// confirmed completes a no-op command, or admits it if the state has changed so that it would
+// have an effect.
 func (c *call) confirmed(l *loop, err error) {
 	if err != nil {
 		c.fail(l, err)
@@ -71,14 +71,14 @@ func (c *call) confirmed(l *loop, err error) {
 	case !idle:
 		c.admit(l)
 	case r.Refusal != nil:
-		c.answer(l, &r, r.Refusal)
+		c.complete(l, &r, r.Refusal)
 	default:
-		c.answer(l, &r, nil)
+		c.complete(l, &r, nil)
 	}
 }
 
-// Idle reports whether an operation would change nothing, because its caller has
-// nothing of what it names and may not end it either. It is what this node knows.
+// Idle reports whether an operation would be a no-op because its caller neither owns nor may
+// end what it names. It reads this node's state, which may be stale.
 func (m *Manager) Idle(op Operation) bool {
 	t, err := op.task(m)
 	if err != nil {
@@ -99,29 +99,29 @@ func (m *Manager) Idle(op Operation) bool {
 	return len(calls) > 0
 }
 
-// confirm begins a round of confirmation for everything that has arrived.
+// confirm starts a confirmation round for all queued renewals and reads.
 func (l *loop) confirm() {
 	q := &l.rounds
-	if q.confirming || len(q.unasked) == 0 {
+	if q.confirming || len(q.queued) == 0 {
 		return
 	}
 	q.number++
 	q.confirming = true
-	q.asked, q.unasked = q.unasked, nil
+	q.inRound, q.queued = q.queued, nil
 	round := q.number
-	l.m.log.Confirm(l.term, func(err error) { l.m.inbox.put(&confirmed{round, err}) })
+	l.m.log.Confirm(l.term, func(err error) { l.m.inbox.put(&confirmResult{round, err}) })
 }
 
-// confirmed is the answer of the log to a round of confirmation.
-type confirmed struct {
+// confirmResult is the log's response to a confirmation round.
+type confirmResult struct {
 	round uint64
 	err   error
 }
 
-func (c *confirmed) handle(l *loop) {
+func (c *confirmResult) handle(l *loop) {
 	q := &l.rounds
-	// A change of leadership may have cut the round short. Then nobody waits for
-	// it, and it must not vouch for calls that arrived after it began.
+	// A leadership change may have aborted the round. Its result must not confirm calls that
+	// arrived after it started.
 	if !q.confirming || c.round != q.number || l.failed != nil {
 		return
 	}
@@ -130,16 +130,16 @@ func (c *confirmed) handle(l *loop) {
 	if errors.Is(err, ErrNotLeader) {
 		err = &NotLeaderError{Hint: l.hint}
 	}
-	asked := q.asked
-	q.asked = nil
-	for _, q := range asked {
-		if err != nil || q.first == nil || !q.first(l) {
-			q.answer(l, err)
+	calls := q.inRound
+	q.inRound = nil
+	for _, q := range calls {
+		if err != nil || q.beforeReply == nil || !q.beforeReply(l) {
+			q.complete(l, err)
 		}
 	}
 }
 
 // newConfirmation returns the task for a read.
 func newConfirmation(op Op, then func(l *loop, r *Reply)) *confirmation {
-	return &confirmation{requester: requester{weight: 1}, reply: Reply{Op: op}, then: then}
+	return &confirmation{requester: requester{weight: 1}, reply: Reply{Op: op}, fillReply: then}
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// graceID is the key of the grace period among the deadlines; no revision is 0.
+// graceID is the grace period's key in deadlines. No revision is 0.
 const graceID = 0
 
-// deadlines publishes when lock-delays, recalls and the grace period end. The keys are
-// their ids, which are revisions. Only the loop writes, and only while it leads: other
-// nodes report what the log last recorded, which is too long, but never 0.
+// deadlines publishes when lock-delays, recalls and the grace period end, keyed by their IDs,
+// which are revisions. Only the loop writes it, and only on the leader. Other nodes report the
+// last logged value, which is too long but never 0.
 type deadlines struct {
 	mu sync.Mutex
 	at map[uint64]time.Duration
@@ -48,7 +48,7 @@ func (m *Manager) remaining(id uint64, recorded machine.Duration) time.Duration 
 	return time.Duration(recorded)
 }
 
-// graceLeft returns the rest of the grace period. It is 0 only once the log says so.
+// graceLeft returns the remaining grace period. It is 0 only once the end is logged.
 func (m *Manager) graceLeft(recorded machine.Duration) time.Duration {
 	if recorded == 0 {
 		return 0

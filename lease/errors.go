@@ -8,24 +8,23 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// Errors of the manager. A refusal by the machine is a *Refusal instead.
+// Errors returned by the manager. The machine's errors are of type *Refusal.
 var (
-	// ErrNotLeader: nothing was done; ask the leader. See *NotLeaderError.
-	ErrNotLeader = errors.New("this node does not lead")
-	// ErrOutcomeUnknown: the change may or may not take effect; retry with the
-	// same request id to find out.
+	// ErrNotLeader means that nothing was done; retry on the leader. See *NotLeaderError.
+	ErrNotLeader = errors.New("this node is not the leader")
+	// ErrOutcomeUnknown means that the change may or may not take effect. Retry with the same
+	// request ID to find out.
 	ErrOutcomeUnknown = errors.New("outcome unknown: leadership or the log was lost while the change was in flight")
-	// ErrStopping: the server is shutting down. Nothing was lost: a waiter keeps
-	// its place, and finds it again by its request id.
+	// ErrStopping means that the server is shutting down. A waiter keeps its queue position,
+	// and can resume with the same request ID.
 	ErrStopping = errors.New("the server is shutting down")
-	// ErrLogFailed: the log cannot be written (disk full, I/O error); the
-	// server has stopped acknowledging.
+	// ErrLogFailed means that the log cannot be written (disk full, I/O error), so the server
+	// has stopped acknowledging requests.
 	ErrLogFailed = errors.New("the log failed")
-	// ErrSuperseded: a later call with the same request id now waits instead of
-	// this one.
-	ErrSuperseded = errors.New("a repeat of the request waits in its place")
-	// ErrDetached is the cause with which an Acquire is cancelled when its
-	// client's connection was lost: its place is kept for a repeat, for one TTL.
+	// ErrSuperseded means that a later call with the same request ID has replaced this one.
+	ErrSuperseded = errors.New("superseded by a retry of the same request")
+	// ErrDetached is the cancellation cause for an Acquire whose client lost its connection.
+	// The queue position is kept for one TTL, so that the client can retry.
 	ErrDetached = errors.New("the client's connection was lost")
 )
 
@@ -34,45 +33,45 @@ type NotLeaderError struct{ Hint string }
 
 func (e *NotLeaderError) Error() string {
 	if e.Hint == "" {
-		return "this node knows no leader: most members must be up, and reach each other"
+		return "this node knows no leader: a majority of members must be up and able to reach each other"
 	}
-	return ErrNotLeader.Error() + ", the leader is " + e.Hint
+	return ErrNotLeader.Error() + "; the leader is " + e.Hint
 }
 
 // Is makes errors.Is(err, ErrNotLeader) true.
 func (e *NotLeaderError) Is(target error) bool { return target == ErrNotLeader }
 
-// InvalidError is a request refused before anything was tried.
+// InvalidError reports a request that failed validation. Nothing was attempted.
 type InvalidError struct {
-	Field string // the API's name of the field: "name", "ttl", "limit", ...
+	Field string // // the field's name in the API: "name", "ttl", "limit", ...
 	Msg   string // what would be valid
 }
 
 func (e *InvalidError) Error() string { return fmt.Sprintf("%s: %s", e.Field, e.Msg) }
 
-// LevelError is a request refused because some member's build may not know what it
-// asks for. The level rises about a second after all members run newer builds.
+// LevelError reports a request that some member's build may not support. The level rises about
+// a second after all members have been upgraded.
 type LevelError struct {
-	What         string // that needs the level, such as "permits"
+	What         string // // the feature that needs the level, such as "permits"
 	Level, Needs machine.Level
 }
 
 func (e *LevelError) Error() string {
-	return fmt.Sprintf("%s need level %d, and the cluster is at level %d: it rises once every member runs a build that knows the higher one", e.What, e.Needs, e.Level)
+	return fmt.Sprintf("%s need level %d, but the cluster is at level %d; upgrade every member to raise it", e.What, e.Needs, e.Level)
 }
 
-// ExhaustedError says which of the server's bounds is reached.
+// ExhaustedError reports which server limit was reached.
 type ExhaustedError struct {
 	What string // for example "leases", "locks" or "waiters"
 	Max  int
 }
 
 func (e *ExhaustedError) Error() string {
-	return fmt.Sprintf("the server's limit of %d %s is reached", e.Max, e.What)
+	return fmt.Sprintf("the server has reached its limit of %d %s", e.Max, e.What)
 }
 
-// HeldError says that a lock is not free and the request would not wait. It
-// wraps the machine's refusal.
+// HeldError reports that a lock is not free and the request did not ask to wait. It wraps the
+// machine's refusal.
 type HeldError struct {
 	Refusal *Refusal
 	Explain Explanation
@@ -89,8 +88,8 @@ func (e *HeldError) Error() string {
 // Unwrap returns the refusal.
 func (e *HeldError) Unwrap() error { return e.Refusal }
 
-// WaitTimeoutError says that a bounded wait ended without the lock, and why.
-// The request has left its queues.
+// WaitTimeoutError reports that a wait timed out, and what blocked it. The request has left
+// its queues.
 type WaitTimeoutError struct {
 	Waited  time.Duration
 	Explain Explanation
@@ -100,23 +99,22 @@ func (e *WaitTimeoutError) Error() string {
 	return fmt.Sprintf("not acquired within %v", e.Waited.Round(time.Millisecond))
 }
 
-// RangeError says that a watch asked for events that are no longer kept, or for
-// a revision that this store has not reached: then it was another store's.
+// RangeError reports that a watch requested events that have been discarded, or a revision
+// that this store has not reached, which must have come from another store.
 type RangeError struct{ Asked, Oldest uint64 }
 
 func (e *RangeError) Error() string {
 	if e.Asked > e.Oldest {
-		return fmt.Sprintf("revision %d has not been reached: list anew and watch from there", e.Asked)
+		return fmt.Sprintf("revision %d has not been reached; list again and watch from there", e.Asked)
 	}
-	return fmt.Sprintf("revision %d is no longer kept, the oldest is %d: list anew and watch from there", e.Asked, e.Oldest)
+	return fmt.Sprintf("revision %d is no longer kept (the oldest is %d); list again and watch from there", e.Asked, e.Oldest)
 }
 
-// MemberError says that a change of the cluster's members was refused: nothing
-// was changed.
+// MemberError reports a rejected membership change. Nothing was changed.
 type MemberError struct {
-	ID        string // of the member; "" when the error is not about one member
+	ID        string // // the member's ID; "" if the error is not about one member
 	Msg       string
-	Temporary bool // a repeat may succeed, once other members answer again
+	Temporary bool // // a retry may succeed once other members respond again
 }
 
 func (e *MemberError) Error() string {

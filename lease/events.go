@@ -14,25 +14,26 @@ func (l *loop) handleEvent(e *Event, now time.Duration) {
 	case machine.EventLeaseEnded:
 		l.leaseEnded(e, now)
 	case machine.EventQueued:
-		// Such a waiter cannot renew its own lease, so its call keeps the lease alive.
-		if c := l.waiting.parked[placeOf(e)]; c != nil && e.Own && c.attempt == 0 {
+		// A client that does not count attempts cannot renew its implicit lease while it
+		// waits, so the parked call keeps the lease alive.
+		if c := l.waiting.parked[acquisitionIDOf(e)]; c != nil && e.Own && c.attempt == 0 {
 			l.suspend(e.Lease)
 		}
 	case machine.EventGranted:
 		if e.Own {
 			l.armLease(e.Lease, time.Duration(e.TTL), now)
 		}
-		if c := l.waiting.parked[placeOf(e)]; c != nil && !c.abandoning {
+		if c := l.waiting.parked[acquisitionIDOf(e)]; c != nil && !c.abandoning {
 			l.unpark(c)
 			l.m.observer.Granted(max(now-c.since, 1))
-			c.answer(l, &machine.Result{Lease: e.Lease, Hold: c.holdOf(e)}, nil)
+			c.complete(l, &machine.Result{Lease: e.Lease, Hold: c.holdOf(e)}, nil)
 		}
 	case machine.EventHoldEnded:
 		l.holdEnded(e)
 	case machine.EventAbandoned:
 		l.waiterRemoved(e)
 	case machine.EventRecalled:
-		l.recall(e, now)
+		l.handleRecall(e, now)
 	case machine.EventDelayStarted:
 		l.armDelay(e.Locks[0].Name, *e.Delay, now)
 	case machine.EventDelayEnded:
@@ -78,7 +79,7 @@ func (l *loop) holdEnded(e *Event) {
 // waiterRemoved fails the call of a waiter that was abandoned, or whose lease ended.
 func (l *loop) waiterRemoved(e *Event) {
 	delete(l.waiting.newest, waiterOf(e))
-	c := l.waiting.parked[placeOf(e)]
+	c := l.waiting.parked[acquisitionIDOf(e)]
 	if c == nil || c.abandoning {
 		return
 	}
@@ -93,9 +94,9 @@ func (l *loop) waiterRemoved(e *Event) {
 	c.fail(l, refusal)
 }
 
-// subscribe sends a lease's losses to the port of a granted call. An acquisition
-// under an existing lease may come from another client than the one that renews
-// it, so it only replaces a port that is closed.
+// subscribe routes a lease's losses to the port of a granted call. An acquisition under an
+// existing lease may come from a client other than the one that renews it, so it only replaces
+// a closed port.
 func (l *loop) subscribe(c *call, lease *timer) {
 	if c.port != nil && (c.makesLease() || l.streams[lease.port] == nil) {
 		lease.port = c.port.number
@@ -113,5 +114,5 @@ func (l *loop) pushLoss(lease *timer, e *Event) {
 	if e.Recall != nil {
 		loss.Reason = e.Recall.Reason
 	}
-	p.lose(l, loss)
+	p.pushLoss(l, loss)
 }

@@ -8,20 +8,20 @@ import (
 )
 
 const (
-	maxExpiries = 96                    // leases in one expiry command, under a millisecond with the disk: a mass expiry is spread over many
-	maxPause    = 10 * time.Millisecond // between batches of a mass expiry
-	forgetEvery = 30 * time.Second
-	remember    = 10 * time.Minute
+	maxExpiries  = 96                    // // leases per expiry command, so that each takes under 1 ms including the disk
+	maxPause     = 10 * time.Millisecond // between batches of a mass expiry
+	forgetEvery  = 30 * time.Second
+	tombstoneTTL = 10 * time.Minute
 )
 
-// expiry is the part of the loop that ends leases that nobody renews and
-// lock-delays, and forgets ended things after a time.
+// expiry is the part of the loop that expires leases and lock-delays, and periodically drops
+// old tombstones.
 type expiry struct {
-	lossy  map[ID]struct{} // live leases that have lost holds: their renewals report it
+	lossy  map[ID]struct{} // // live leases with lost holds, which renewals must report
 	delays map[uint64]*delayTimer
 
 	due   []ID  // leases whose deadline has passed; propose checks them again
-	pause timer // until the next batch of them is ended
+	pause timer // // delays the next expiry batch
 
 	checkpoints []checkpoint
 	forgetAt    timer
@@ -39,8 +39,8 @@ type delayTimer struct {
 	name string
 }
 
-// checkpoint records the revision of the store at a time, so that what ended
-// before it can be forgotten.
+// checkpoint records the store's revision at a point in time, so that older tombstones can be
+// dropped later.
 type checkpoint struct {
 	at       time.Duration
 	revision uint64
@@ -52,13 +52,13 @@ func (l *loop) armLease(id ID, ttl, now time.Duration) {
 		t = &timer{kind: timerLease, id: uint64(id), span: ttl}
 		l.leases[id] = t
 	}
-	if deadline := later(now, ttl); deadline != t.deadline || t.marks != 0 || !t.armed() {
+	if deadline := saturatingAdd(now, ttl); deadline != t.deadline || t.marks != 0 || !t.armed() {
 		t.deadline, t.marks = deadline, 0
 		l.wheel.arm(t)
 	}
 }
 
-// suspend stops a lease's time while a parked call keeps it alive.
+// suspend stops a lease's timer while a parked call keeps it alive.
 func (l *loop) suspend(id ID) {
 	if t := l.leases[id]; t != nil {
 		t.deadline = never
@@ -66,21 +66,21 @@ func (l *loop) suspend(id ID) {
 	}
 }
 
-// renewFor moves the deadline of a lease to its TTL after from, unless the
-// deadline is later already. It reports false for a lease that is being ended.
-func (l *loop) renewFor(t *timer, from time.Duration) bool {
+// extendLease moves a lease's deadline to from plus its TTL, unless it is already later. It
+// returns false if the lease is expiring.
+func (l *loop) extendLease(t *timer, from time.Duration) bool {
 	if t.expiring {
 		return false
 	}
-	// Only the deadline moves; the wheel notices when the old deadline comes.
-	if t.deadline = max(t.deadline, later(from, t.span)); !t.marked() || l.noMarks() { // then the log has refused the mark
+	// Only the deadline changes. The wheel re-arms the timer at the old deadline.
+	if t.deadline = max(t.deadline, saturatingAdd(from, t.span)); !t.marked() || l.noMarks() { // // the log has rejected any mark
 		t.marks = 0
 	}
 	return true
 }
 
 func (l *loop) armDelay(name string, d machine.Delay, now time.Duration) {
-	t := &delayTimer{timer: timer{kind: timerDelay, id: d.ID, span: time.Duration(d.Duration), deadline: later(now, time.Duration(d.Duration))}, name: name}
+	t := &delayTimer{timer: timer{kind: timerDelay, id: d.ID, span: time.Duration(d.Duration), deadline: saturatingAdd(now, time.Duration(d.Duration))}, name: name}
 	if d.Left > 0 {
 		t.shorten(time.Duration(d.Left), now)
 	}
@@ -97,12 +97,12 @@ func (l *loop) endDelay(id uint64) {
 	}
 }
 
-// ready reports whether there are leases to end now.
+// ready reports whether there are leases to expire now.
 func (e *expiry) ready() bool { return len(e.due) > 0 && !e.pause.armed() }
 
-// expired returns the leases to end in the next batch: those whose deadline has
-// passed and was not moved since. From now on their renewals are refused.
-func (l *loop) expired() []ID {
+// takeExpired returns the leases to expire in the next batch, which are those still past their
+// deadline. From this point on, their renewals are rejected.
+func (l *loop) takeExpired() []ID {
 	if !l.expiry.ready() {
 		return nil
 	}
@@ -124,9 +124,8 @@ func (l *loop) expired() []ID {
 	return list
 }
 
-// retryExpiries puts back leases whose end the log has not committed: expired
-// checks them again. If the log certainly never will commit it, the leases may
-// be renewed until then.
+// retryExpiries requeues leases whose expiry was not committed, for takeExpired to check
+// again. If the expiry is certain never to commit, they may be renewed in the meantime.
 func (l *loop) retryExpiries(list []ID, certain bool) {
 	for _, id := range list {
 		if t := l.leases[id]; t != nil && certain {
@@ -136,7 +135,7 @@ func (l *loop) retryExpiries(list []ID, certain bool) {
 	l.expiry.due = append(list, l.expiry.due...)
 }
 
-// forget proposes to drop what ended more than ten minutes ago.
+// forget proposes dropping tombstones that are more than ten minutes old.
 func (l *loop) forget() {
 	now := l.now()
 	var remembered int
@@ -144,7 +143,7 @@ func (l *loop) forget() {
 	l.m.store.Read(func(s *machine.Machine) { remembered, revision = s.Counts().Remembered, s.Revision() })
 	old := -1
 	for i, k := range l.expiry.checkpoints {
-		if now-k.at >= remember {
+		if now-k.at >= tombstoneTTL {
 			old = i
 		}
 	}
@@ -161,7 +160,7 @@ func (l *loop) forget() {
 	l.wheel.arm(&l.expiry.forgetAt)
 }
 
-// timeLeft is how long a lease lives unless it is renewed.
+// timeLeft returns how long a lease will live unless it is renewed.
 func (l *loop) timeLeft(id ID) time.Duration {
 	t := l.leases[id]
 	switch {

@@ -10,29 +10,29 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// answer is what became of a call made in the background.
-type answer[T any] struct {
+// callResult is the result of a background call.
+type callResult[T any] struct {
 	value T
 	err   error
 }
 
-func background[T any](fn func() (T, error)) <-chan answer[T] {
-	c := make(chan answer[T], 1)
+func background[T any](fn func() (T, error)) <-chan callResult[T] {
+	c := make(chan callResult[T], 1)
 	go func() {
 		v, err := fn()
-		c <- answer[T]{v, err}
+		c <- callResult[T]{v, err}
 	}()
 	synctest.Wait()
 	return c
 }
 
-// pendingNow fails the test when a call that must wait has been answered.
-func pendingNow[T any](t *testing.T, c <-chan answer[T], what string) {
+// checkPending fails the test if a call that should still be waiting has completed.
+func checkPending[T any](t *testing.T, c <-chan callResult[T], what string) {
 	t.Helper()
 	synctest.Wait()
 	select {
 	case a := <-c:
-		t.Fatalf("%s was answered: %+v", what, a)
+		t.Fatalf("%s completed too early: %+v", what, a)
 	default:
 	}
 }
@@ -53,15 +53,15 @@ func (r *rig) keepAlive(id ID) (KeepAlive, error) {
 	return list[0], list[0].Err
 }
 
-func TestAGainRightAfterAGainAnswersWhoeverWaits(t *testing.T) {
+func TestNewTermWithoutLossFailsWaitingCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
-		g, err := r.own("a", 10*time.Second, 0, 1)
+		g, err := r.acquireImplicit("a", 10*time.Second, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		waiting := background(func() (Hold, error) { return r.own("a", time.Minute, WaitForever, 2) })
+		waiting := background(func() (Hold, error) { return r.acquireImplicit("a", time.Minute, WaitForever, 2) })
 		l.holding(false, true)
 		renewing := background(func() (KeepAlive, error) { return r.keepAlive(g.Lease) })
 		l.holding(false, false)
@@ -73,25 +73,25 @@ func TestAGainRightAfterAGainAnswersWhoeverWaits(t *testing.T) {
 			}
 		}
 		begin := time.Now()
-		if _, err := r.own("a", time.Minute, WaitForever, 2); err != nil {
+		if _, err := r.acquireImplicit("a", time.Minute, WaitForever, 2); err != nil {
 			t.Fatal(err)
 		}
 		// The last mark was made after 8.75 s.
 		if took := time.Since(begin); took < 1250*time.Millisecond || took > 1250*time.Millisecond+3*tick {
 			t.Errorf("the new term gave the holder %v", took)
 		}
-		// The same leadership once more changes nothing.
-		waiting = background(func() (Hold, error) { return r.own("a", time.Minute, WaitForever, 3) })
+		// Reporting the same term again changes nothing.
+		waiting = background(func() (Hold, error) { return r.acquireImplicit("a", time.Minute, WaitForever, 3) })
 		l.lead(2)
-		pendingNow(t, waiting, "a waiter, when nothing has changed,")
+		checkPending(t, waiting, "a waiter, when nothing has changed,")
 	})
 }
 
-func TestARoundVouchesOnlyForThoseWhoCameBeforeIt(t *testing.T) {
+func TestRoundConfirmsOnlyEarlierCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
-		g, err := r.own("a", time.Hour, 0, 0)
+		g, err := r.acquireImplicit("a", time.Hour, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -100,19 +100,19 @@ func TestARoundVouchesOnlyForThoseWhoCameBeforeIt(t *testing.T) {
 		first := background(renew)
 		second := background(renew) // the first's round has begun
 		if _, n := l.held(); n != 1 {
-			t.Fatalf("%d rounds at once", n)
+			t.Fatalf("%d concurrent rounds", n)
 		}
 		l.confirm(nil)
 		if a := <-first; a.err != nil {
 			t.Fatal(a.err)
 		}
-		pendingNow(t, second, "a renewal by a round that began before it")
+		checkPending(t, second, "a renewal that arrived after the round started")
 		l.confirm(nil)
 		if a := <-second; a.err != nil {
 			t.Fatal(a.err)
 		}
 
-		// A round of an earlier leadership ends late.
+		// A round from an earlier term finishes late.
 		third := background(renew)
 		l.lose("")
 		if a := <-third; !errors.Is(a.err, ErrNotLeader) {
@@ -121,7 +121,7 @@ func TestARoundVouchesOnlyForThoseWhoCameBeforeIt(t *testing.T) {
 		l.lead(2)
 		fourth := background(renew)
 		l.confirm(nil)
-		pendingNow(t, fourth, "a renewal by a round of the term before")
+		checkPending(t, fourth, "a renewal after a round from the previous term")
 		l.confirm(ErrNotLeader)
 		if a := <-fourth; !errors.Is(a.err, ErrNotLeader) {
 			t.Fatal(a)
@@ -129,12 +129,12 @@ func TestARoundVouchesOnlyForThoseWhoCameBeforeIt(t *testing.T) {
 	})
 }
 
-func TestARenewalCountsFromItsReceiptNotItsConfirmation(t *testing.T) {
+func TestRenewalCountsFromReceiptNotConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
 		begin := time.Now()
-		g, err := r.own("a", time.Second, 0, 0)
+		g, err := r.acquireImplicit("a", time.Second, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -147,7 +147,7 @@ func TestARenewalCountsFromItsReceiptNotItsConfirmation(t *testing.T) {
 		if a := <-renewing; a.err != nil {
 			t.Fatal(a.err)
 		}
-		if _, err := r.own("a", time.Second, WaitForever, 0); err != nil {
+		if _, err := r.acquireImplicit("a", time.Second, WaitForever, 0); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(begin); took < 1500*time.Millisecond || took > 1500*time.Millisecond+tick {
@@ -156,25 +156,25 @@ func TestARenewalCountsFromItsReceiptNotItsConfirmation(t *testing.T) {
 	})
 }
 
-// TestALeaseIsKeptByARenewalThatComesBeforeItsExpiryIsProposed: the expiry is
-// not proposed yet, since a batch is in the log when the lease falls due.
-func TestALeaseIsKeptByARenewalThatComesBeforeItsExpiryIsProposed(t *testing.T) {
+// TestRenewalBeforeExpiryIsProposedKeepsLease checks that an overdue lease can be renewed
+// while a batch in flight delays its expiry.
+func TestRenewalBeforeExpiryIsProposedKeepsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
-		g, err := r.own("a", time.Second, 0, 0)
+		g, err := r.acquireImplicit("a", time.Second, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		l.holding(true, false)
-		other := background(func() (Hold, error) { return r.own("b", time.Hour, 0, 0) })
+		other := background(func() (Hold, error) { return r.acquireImplicit("b", time.Hour, 0, 0) })
 		time.Sleep(1100 * time.Millisecond)
-		another := background(func() (Hold, error) { return r.own("c", time.Hour, 0, 0) }) // enough for a batch
+		another := background(func() (Hold, error) { return r.acquireImplicit("c", time.Hour, 0, 0) }) // enough for a batch
 		if _, err := r.keepAlive(g.Lease); err != nil {
 			t.Fatalf("due, but not proposed: %v", err)
 		}
 		l.catchUp()
-		for _, a := range []answer[Hold]{<-other, <-another} {
+		for _, a := range []callResult[Hold]{<-other, <-another} {
 			if a.err != nil {
 				t.Fatal(a.err)
 			}
@@ -190,12 +190,12 @@ func TestALeaseIsKeptByARenewalThatComesBeforeItsExpiryIsProposed(t *testing.T) 
 	})
 }
 
-func TestLeadershipLostWithAnExpiryInFlight(t *testing.T) {
+func TestLeadershipLostWithExpiryInFlight(t *testing.T) {
 	for _, applied := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			r, l := startScript(t)
 			defer r.stop()
-			g, err := r.own("a", time.Second, 0, 0)
+			g, err := r.acquireImplicit("a", time.Second, 0, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -229,10 +229,9 @@ func TestLeadershipLostWithAnExpiryInFlight(t *testing.T) {
 	}
 }
 
-// TestWhatTheManagerProposesItselfIsTriedAgain: when the log refuses a batch
-// while this node goes on leading, its expiry, end of a delay or end of a wait
-// is proposed again.
-func TestWhatTheManagerProposesItselfIsTriedAgain(t *testing.T) {
+// TestManagerCommandsAreRetried checks that an expiry, the end of a delay and the end of a
+// wait are proposed again when the log rejects them without a leader change.
+func TestManagerCommandsAreRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
@@ -240,7 +239,7 @@ func TestWhatTheManagerProposesItselfIsTriedAgain(t *testing.T) {
 		if _, err := r.Acquire(ctx, AcquireRequest{Names: []string{"a"}, TTL: time.Second, LockDelay: time.Second}); err != nil {
 			t.Fatal(err)
 		}
-		waiting := background(func() (Hold, error) { return r.own("a", time.Hour, 1500*time.Millisecond, 0) })
+		waiting := background(func() (Hold, error) { return r.acquireImplicit("a", time.Hour, 1500*time.Millisecond, 0) })
 		l.holding(true, false)
 		for _, at := range []time.Duration{time.Second, 500 * time.Millisecond, 500 * time.Millisecond} { // expiry, wait, delay
 			time.Sleep(at + 2*tick)
@@ -264,9 +263,9 @@ func TestWhatTheManagerProposesItselfIsTriedAgain(t *testing.T) {
 	})
 }
 
-// TestARepeatRenewsTheLeaseItFinds: the answer of the first attempt was lost,
-// and the client counts the TTL from the repeat.
-func TestARepeatRenewsTheLeaseItFinds(t *testing.T) {
+// TestRetryRenewsLease checks that a retry renews the lease that the first attempt created,
+// because the client counts the TTL from the retry.
+func TestRetryRenewsLease(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		ctx := context.Background()
 		makes := map[string]func() (ID, error){
@@ -275,7 +274,7 @@ func TestARepeatRenewsTheLeaseItFinds(t *testing.T) {
 				return info.ID, err
 			},
 			"acquire": func() (ID, error) {
-				g, err := r.own("a", time.Second, 0, 2)
+				g, err := r.acquireImplicit("a", time.Second, 0, 2)
 				return g.Lease, err
 			},
 		}
@@ -300,14 +299,14 @@ func TestARepeatRenewsTheLeaseItFinds(t *testing.T) {
 	})
 }
 
-// TestAWaiterThatComesBackWhileItsLeaseFallsDueIsKept: the repeat is in the
-// log when the detached waiter's lease falls due.
-func TestAWaiterThatComesBackWhileItsLeaseFallsDueIsKept(t *testing.T) {
+// TestRetryInFlightKeepsOverdueWaiter checks that a detached waiter is kept if its retry is in
+// the log when its lease is due.
+func TestRetryInFlightKeepsOverdueWaiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
 		ctx := context.Background()
-		holder, err := r.own("a", time.Hour, 0, 0)
+		holder, err := r.acquireImplicit("a", time.Hour, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -321,10 +320,10 @@ func TestAWaiterThatComesBackWhileItsLeaseFallsDueIsKept(t *testing.T) {
 		}
 		time.Sleep(900 * time.Millisecond)
 		l.holding(true, false)
-		back := background(func() (Hold, error) { return r.own("a", time.Second, WaitForever, 5) })
+		back := background(func() (Hold, error) { return r.acquireImplicit("a", time.Second, WaitForever, 5) })
 		time.Sleep(200 * time.Millisecond) // its deadline passes
 		l.catchUp()
-		pendingNow(t, back, "the waiter that came back")
+		checkPending(t, back, "the waiter that came back")
 		time.Sleep(time.Minute)
 		granted := time.Now()
 		if err := r.Release(ctx, ReleaseRequest{Lease: holder.Lease, Name: "a", Token: holder.Token}); err != nil {
@@ -334,7 +333,7 @@ func TestAWaiterThatComesBackWhileItsLeaseFallsDueIsKept(t *testing.T) {
 		if g.err != nil {
 			t.Fatal(g.err)
 		}
-		if _, err := r.own("a", time.Second, WaitForever, 0); err != nil {
+		if _, err := r.acquireImplicit("a", time.Second, WaitForever, 0); err != nil {
 			t.Fatal(err)
 		}
 		if held := time.Since(granted); held < time.Second || held > time.Second+tick {
@@ -343,16 +342,16 @@ func TestAWaiterThatComesBackWhileItsLeaseFallsDueIsKept(t *testing.T) {
 	})
 }
 
-func TestALogThatFails(t *testing.T) {
+func TestLogFailureFailsAllCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
-		if _, err := r.own("a", time.Hour, 0, 0); err != nil {
+		if _, err := r.acquireImplicit("a", time.Hour, 0, 0); err != nil {
 			t.Fatal(err)
 		}
-		parked := background(func() (Hold, error) { return r.own("a", time.Hour, WaitForever, 0) })
+		parked := background(func() (Hold, error) { return r.acquireImplicit("a", time.Hour, WaitForever, 0) })
 		l.holding(true, true)
 		inFlight := l.fill(r)
-		pending := background(func() (Hold, error) { return r.own("c", time.Hour, 0, 0) })
+		pending := background(func() (Hold, error) { return r.acquireImplicit("c", time.Hour, 0, 0) })
 		reading := background(func() (LockInfo, error) {
 			info, _, err := r.Lock(context.Background(), "a")
 			return info, err
@@ -372,30 +371,30 @@ func TestALogThatFails(t *testing.T) {
 				t.Errorf("not in the log: %v", err)
 			}
 		}
-		if _, err := r.own("d", time.Hour, 0, 0); !errors.Is(err, ErrLogFailed) {
+		if _, err := r.acquireImplicit("d", time.Hour, 0, 0); !errors.Is(err, ErrLogFailed) {
 			t.Errorf("later: %v", err)
 		}
 		if _, err := r.keepAlive(1); !errors.Is(err, ErrLogFailed) {
 			t.Errorf("a renewal later: %v", err)
 		}
 		if r.Status().Leader {
-			t.Error("it still says that it leads")
+			t.Error("Status still reports this node as the leader")
 		}
-		l.drop(1, true, ErrOutcomeUnknown) // the log answers late
+		l.drop(1, true, ErrOutcomeUnknown) // // the log responds late
 		r.cancel()
 	})
 }
 
-func TestTheEndAnswersEverybody(t *testing.T) {
+func TestShutdownFailsAllCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
-		if _, err := r.own("a", time.Hour, 0, 0); err != nil {
+		if _, err := r.acquireImplicit("a", time.Hour, 0, 0); err != nil {
 			t.Fatal(err)
 		}
-		parked := background(func() (Hold, error) { return r.own("a", time.Hour, WaitForever, 0) })
+		parked := background(func() (Hold, error) { return r.acquireImplicit("a", time.Hour, WaitForever, 0) })
 		l.holding(true, true)
 		inFlight := l.fill(r)
-		pending := background(func() (Hold, error) { return r.own("c", time.Hour, 0, 0) })
+		pending := background(func() (Hold, error) { return r.acquireImplicit("c", time.Hour, 0, 0) })
 		renewing := background(func() (KeepAlive, error) { return r.keepAlive(1) })
 		r.cancel()
 		if err := <-r.ended; err != nil {
@@ -417,43 +416,43 @@ func TestTheEndAnswersEverybody(t *testing.T) {
 	})
 }
 
-func TestDrainAnswersWhatIsInTheLog(t *testing.T) {
+func TestDrainCompletesCommandsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
-		holder, err := r.own("a", time.Second, 0, 0)
+		holder, err := r.acquireImplicit("a", time.Second, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		l.holding(true, false)
-		granted := background(func() (Hold, error) { return r.own("b", time.Hour, 0, 1) })
+		granted := background(func() (Hold, error) { return r.acquireImplicit("b", time.Hour, 0, 1) })
 		l.holding(true, false)
 		l.commit()
 		if a := <-granted; a.err != nil {
 			t.Fatal(a.err)
 		}
-		waiter := background(func() (Hold, error) { return r.own("b", time.Hour, WaitForever, 2) })
+		waiter := background(func() (Hold, error) { return r.acquireImplicit("b", time.Hour, WaitForever, 2) })
 		ctx, cancel := context.WithCancel(context.Background())
-		cancelled := background(func() (Hold, error) {
+		canceled := background(func() (Hold, error) {
 			return r.Acquire(ctx, AcquireRequest{Request: 3, Names: []string{"b"}, TTL: time.Hour, Wait: WaitForever})
 		})
 		r.Drain()
 		synctest.Wait()
-		cancel() // a client that the shutdown cuts off keeps its place
-		<-cancelled
+		cancel() // // a client cut off by the shutdown keeps its queue position
+		<-canceled
 		l.commit()
 		if a := <-waiter; !errors.Is(a.err, ErrStopping) {
-			t.Errorf("a waiter whose place was in the log: %v", a.err)
+			t.Errorf("a waiter whose Acquire was in flight: %v", a.err)
 		}
 		l.commit() // the second waiter's
 		synctest.Wait()
 		if n := r.Status().Waiters; n != 2 {
-			t.Errorf("%d waiters keep their place", n)
+			t.Errorf("%d waiters kept their positions", n)
 		}
 		if err := r.Release(context.Background(), ReleaseRequest{Lease: holder.Lease, Name: "a", Token: holder.Token}); !errors.Is(err, ErrStopping) {
 			t.Errorf("new work: %v", err)
 		}
-		// Leases go on: they can be renewed, and they end.
+		// Leases can still be renewed, and still expire.
 		if _, err := r.keepAlive(holder.Lease); err != nil {
 			t.Error(err)
 		}
@@ -465,15 +464,14 @@ func TestDrainAnswersWhatIsInTheLog(t *testing.T) {
 	})
 }
 
-// TestABatchThatTheNextTermCommits: the log reports no loss, and accepts a
-// batch in the next term before the manager has heard of that term. The lease
-// granted by it expires like any other.
-func TestABatchThatTheNextTermCommits(t *testing.T) {
+// TestBatchCommittedInNextTerm checks that a lease expires normally if the log commits its
+// grant in the next term, before the manager learns of that term and without reporting a loss.
+func TestBatchCommittedInNextTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
 		l.holding(true, false)
-		granting := background(func() (Hold, error) { return r.own("a", time.Second, 0, 1) })
+		granting := background(func() (Hold, error) { return r.acquireImplicit("a", time.Second, 0, 1) })
 		l.lead(2)
 		l.catchUp()
 		if a := <-granting; a.err != nil {
@@ -489,9 +487,9 @@ func TestABatchThatTheNextTermCommits(t *testing.T) {
 	})
 }
 
-// TestAnotherTermsBatchIsNotProposedAgain: a new leadership finds out anew
-// which leases and delays must end, and proposes each end once.
-func TestAnotherTermsBatchIsNotProposedAgain(t *testing.T) {
+// TestBatchFromEarlierTermIsNotRetried checks that a new term recomputes which leases and
+// delays must end, and proposes each end once.
+func TestBatchFromEarlierTermIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
@@ -522,20 +520,20 @@ func TestAnotherTermsBatchIsNotProposedAgain(t *testing.T) {
 	})
 }
 
-// TestALateConfirmationShortensNoLease: a renewal is received before a repeat,
-// and confirmed after it.
-func TestALateConfirmationShortensNoLease(t *testing.T) {
+// TestLateConfirmationDoesNotShortenLease checks that a renewal that is received before a
+// retry, but confirmed after it, keeps the later deadline.
+func TestLateConfirmationDoesNotShortenLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
-		g, err := r.own("a", time.Second, 0, 1)
+		g, err := r.acquireImplicit("a", time.Second, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
 		l.holding(false, true)
 		renewal := background(func() (KeepAlive, error) { return r.keepAlive(g.Lease) })
 		time.Sleep(800 * time.Millisecond)
-		if _, err := r.own("a", time.Second, 0, 1); err != nil { // counts from here
+		if _, err := r.acquireImplicit("a", time.Second, 0, 1); err != nil { // counts from here
 			t.Fatal(err)
 		}
 		l.holding(false, false)

@@ -13,9 +13,9 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// TestBatchesGoOnTheirWayWhileOthersAre: several batches are in the log at
-// once; commands that come while the log is full gather in the next one.
-func TestBatchesGoOnTheirWayWhileOthersAre(t *testing.T) {
+// TestBatchesArePipelined checks that several batches can be in flight concurrently, and that
+// further commands accumulate in the next one.
+func TestBatchesArePipelined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
@@ -23,15 +23,15 @@ func TestBatchesGoOnTheirWayWhileOthersAre(t *testing.T) {
 		l.mu.Lock()
 		l.counts = nil
 		l.mu.Unlock()
-		gathered := []<-chan answer[Hold]{
-			background(func() (Hold, error) { return r.own("x", time.Hour, 0, 0) }),
-			background(func() (Hold, error) { return r.own("y", time.Hour, 0, 0) }),
+		gathered := []<-chan callResult[Hold]{
+			background(func() (Hold, error) { return r.acquireImplicit("x", time.Hour, 0, 0) }),
+			background(func() (Hold, error) { return r.acquireImplicit("y", time.Hour, 0, 0) }),
 		}
 		if batches, _ := l.held(); batches != maxFlights {
 			t.Fatalf("%d batches in the log", batches)
 		}
 		for i, one := range inFlight {
-			pendingNow(t, one, "a grant that is not committed")
+			checkPending(t, one, "a grant that is not committed")
 			l.commit()
 			if a := <-one; a.err != nil || a.value.Token != fence.Token(i+1) {
 				t.Fatalf("%d: %+v %v", i, a.value, a.err)
@@ -44,15 +44,15 @@ func TestBatchesGoOnTheirWayWhileOthersAre(t *testing.T) {
 			}
 		}
 		if !slices.Equal(l.counts, []int{2}) {
-			t.Errorf("what gathered went in batches of %d", l.counts)
+			t.Errorf("the accumulated commands were proposed in batches of %d", l.counts)
 		}
 		l.holding(false, false)
 	})
 }
 
-// TestASmallBatchWaitsForTheOneInTheLog: while a batch is in the log, the next
-// one gathers until it is large enough.
-func TestASmallBatchWaitsForTheOneInTheLog(t *testing.T) {
+// TestSmallBatchWaitsForBatchInFlight checks that while a batch is in flight, the next one
+// accumulates until it is large enough.
+func TestSmallBatchWaitsForBatchInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
 		l := newScript(store)
@@ -60,20 +60,20 @@ func TestASmallBatchWaitsForTheOneInTheLog(t *testing.T) {
 		defer r.stop()
 		l.holding(true, false)
 		batches := func() int { n, _ := l.held(); return n }
-		var asked []<-chan answer[Hold]
-		for i, want := range []int{1, 1, 1, 2, 2} { // the fourth request makes three that wait
-			asked = append(asked, background(func() (Hold, error) { return r.own(fmt.Sprint(i), time.Hour, 0, 0) }))
+		var asked []<-chan callResult[Hold]
+		for i, want := range []int{1, 1, 1, 2, 2} { // // the fourth request makes three pending
+			asked = append(asked, background(func() (Hold, error) { return r.acquireImplicit(fmt.Sprint(i), time.Hour, 0, 0) }))
 			if n := batches(); n != want {
 				t.Fatalf("%d batches in the log after %d requests, not %d", n, i+1, want)
 			}
 		}
 		l.commit()
 		if n := batches(); n != 1 {
-			t.Fatalf("%d batches in the log: one request goes on waiting", n)
+			t.Fatalf("%d batches in flight, want 1 with the last request still pending", n)
 		}
 		l.commit()
 		if n := batches(); n != 1 {
-			t.Fatalf("%d batches in the log: it is empty, and one request waits", n)
+			t.Fatalf("%d batches in flight, want 1 for the last request", n)
 		}
 		l.commit()
 		for _, one := range asked {
@@ -85,22 +85,22 @@ func TestASmallBatchWaitsForTheOneInTheLog(t *testing.T) {
 	})
 }
 
-// TestABatchRefusedBeforeAnEarlierIsAnswered: a log that lost the leadership
-// refuses a batch at once, before it has answered for the earlier one.
-func TestABatchRefusedBeforeAnEarlierIsAnswered(t *testing.T) {
+// TestLaterBatchRejectedFirst checks that the manager copes with a log that has lost
+// leadership and rejects a batch before it reports the result of an earlier one.
+func TestLaterBatchRejectedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
 		l.holding(true, false)
-		first := background(func() (Hold, error) { return r.own("a", time.Hour, 0, 1) })
+		first := background(func() (Hold, error) { return r.acquireImplicit("a", time.Hour, 0, 1) })
 		l.mu.Lock()
-		l.term = 0 // and the news of it is on its way
+		l.term = 0 // // not yet reported to the manager
 		l.mu.Unlock()
-		second := background(func() (Hold, error) { return r.own("b", time.Hour, 0, 2) })
+		second := background(func() (Hold, error) { return r.acquireImplicit("b", time.Hour, 0, 2) })
 		if a := <-second; !errors.Is(a.err, ErrNotLeader) {
 			t.Errorf("the second: %v", a.err)
 		}
-		pendingNow(t, first, "the first")
+		checkPending(t, first, "the first")
 		l.lose("")
 		l.drop(1, true, ErrOutcomeUnknown)
 		if a := <-first; !errors.Is(a.err, ErrOutcomeUnknown) {
@@ -108,32 +108,32 @@ func TestABatchRefusedBeforeAnEarlierIsAnswered(t *testing.T) {
 		}
 		l.holding(false, false)
 		l.lead(2)
-		g, err := r.own("a", time.Hour, 0, 1)
+		g, err := r.acquireImplicit("a", time.Hour, 0, 1)
 		if err != nil || g.Token != 1 {
 			t.Errorf("the first again: %+v %v", g, err)
 		}
-		if g, err = r.own("b", time.Hour, 0, 2); err != nil || g.Token != 2 {
+		if g, err = r.acquireImplicit("b", time.Hour, 0, 2); err != nil || g.Token != 2 {
 			t.Errorf("the second again: %+v %v", g, err)
 		}
 	})
 }
 
-// TestBoundsCountWhatIsInFlight: bounds count what is in all batches in flight,
-// each once, also when the log has applied more than the manager has heard of.
-func TestBoundsCountWhatIsInFlight(t *testing.T) {
+// TestBoundsCountBatchesInFlight checks that limits count every batch in flight exactly once,
+// even if the log has applied more than the manager has seen.
+func TestBoundsCountBatchesInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
 		l := newScript(store)
 		r := startWith(t, Config{Clock: clockwork.NewRealClock(), Store: store, Log: l, Bounds: Bounds{MaxLeases: maxFlights + 1}})
 		defer r.stop()
 		l.fill(r)
-		first, second := l.take(), l.take()
+		first, second := l.nextBatch(), l.nextBatch()
 		heard, later := store.Apply(first.batch), store.Apply(second.batch)
 		first.done(heard, nil)
-		last := background(func() (Hold, error) { return r.own("last", time.Hour, 0, 0) })
-		pendingNow(t, last, "the last that there is room for")
-		if _, err := r.own("more", time.Hour, 0, 0); !errors.As(err, new(*ExhaustedError)) {
-			t.Errorf("above the bound: %v", err)
+		last := background(func() (Hold, error) { return r.acquireImplicit("last", time.Hour, 0, 0) })
+		checkPending(t, last, "the last request within the limit")
+		if _, err := r.acquireImplicit("more", time.Hour, 0, 0); !errors.As(err, new(*ExhaustedError)) {
+			t.Errorf("above the limit: %v", err)
 		}
 		second.done(later, nil)
 		l.catchUp()
@@ -143,22 +143,21 @@ func TestBoundsCountWhatIsInFlight(t *testing.T) {
 	})
 }
 
-// TestASlowExpiryDelaysNoOther: a batch of a few expiries may take long because
-// the disk hangs. The next one follows at once, even if others ask for
-// something.
-func TestASlowExpiryDelaysNoOther(t *testing.T) {
+// TestSlowExpiryDoesNotDelayNextOne checks that a small expiry batch that is slowed by a disk
+// stall causes no pause before the next one, even if other requests are pending.
+func TestSlowExpiryDoesNotDelayNextOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
 		for i, ttl := range []time.Duration{time.Second, 1500 * time.Millisecond} {
-			if _, err := r.own(string(rune('a'+i)), ttl, 0, 0); err != nil {
+			if _, err := r.acquireImplicit(string(rune('a'+i)), ttl, 0, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
 		time.Sleep(900 * time.Millisecond) // both are marked by now
 		l.holding(true, false)
 		time.Sleep(200 * time.Millisecond) // the first is in the log
-		other := background(func() (Hold, error) { return r.own("c", time.Hour, 0, 0) })
+		other := background(func() (Hold, error) { return r.acquireImplicit("c", time.Hour, 0, 0) })
 		time.Sleep(time.Second) // the second has fallen due
 		l.catchUp()
 		if a := <-other; a.err != nil {
@@ -171,17 +170,17 @@ func TestASlowExpiryDelaysNoOther(t *testing.T) {
 	})
 }
 
-// releasing returns a manager with a waiter that waits for a second, and a
-// release held in the log that grants to it.
-func releasing(t *testing.T) (r *rig, l *script, released <-chan answer[struct{}], waiter <-chan answer[Hold]) {
+// startWithReleaseInFlight returns a manager with a waiter that has a one-second timeout, and
+// an uncommitted release that will grant it.
+func startWithReleaseInFlight(t *testing.T) (r *rig, l *script, released <-chan callResult[struct{}], waiter <-chan callResult[Hold]) {
 	t.Helper()
 	r, l = startScript(t)
-	holder, err := r.own("a", time.Hour, 0, 0)
+	holder, err := r.acquireImplicit("a", time.Hour, 0, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	waiter = background(func() (Hold, error) { return r.own("a", time.Hour, time.Second, 0) })
-	pendingNow(t, waiter, "the waiter")
+	waiter = background(func() (Hold, error) { return r.acquireImplicit("a", time.Hour, time.Second, 0) })
+	checkPending(t, waiter, "the waiter")
 	l.holding(true, false)
 	released = background(func() (struct{}, error) {
 		return struct{}{}, r.Release(t.Context(), ReleaseRequest{Lease: holder.Lease, Token: holder.Token})
@@ -189,8 +188,8 @@ func releasing(t *testing.T) (r *rig, l *script, released <-chan answer[struct{}
 	return r, l, released, waiter
 }
 
-// grantStays: the waiter is granted, and its grant is not undone afterwards.
-func grantStays(t *testing.T, r *rig, released <-chan answer[struct{}], waiter <-chan answer[Hold]) {
+// checkGrantKept checks that the waiter is granted, and that its grant is not undone.
+func checkGrantKept(t *testing.T, r *rig, released <-chan callResult[struct{}], waiter <-chan callResult[Hold]) {
 	t.Helper()
 	if a := <-released; a.err != nil {
 		t.Fatal(a.err)
@@ -205,46 +204,44 @@ func grantStays(t *testing.T, r *rig, released <-chan answer[struct{}], waiter <
 	}
 }
 
-// TestAGrantInTimeStaysWhileTheLogIsFull: a wait's time is up while the log is
-// full and the grant for it is in the log: it is granted in time, and must not
-// be abandoned afterwards.
-func TestAGrantInTimeStaysWhileTheLogIsFull(t *testing.T) {
+// TestGrantBeatsTimeoutWhileLogIsFull checks that a grant that is in flight when the wait
+// times out is kept, even if the log is too full to take the timeout.
+func TestGrantBeatsTimeoutWhileLogIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, l, released, waiter := releasing(t)
+		r, l, released, waiter := startWithReleaseInFlight(t)
 		defer r.stop()
 		for n := range maxFlights - 1 {
-			background(func() (Hold, error) { return r.own(string(rune('b'+n)), time.Hour, 0, 0) })
+			background(func() (Hold, error) { return r.acquireImplicit(string(rune('b'+n)), time.Hour, 0, 0) })
 		}
 		time.Sleep(1100 * time.Millisecond)
 		if batches, _ := l.held(); batches != maxFlights {
 			t.Fatalf("%d batches in the log", batches)
 		}
-		pendingNow(t, waiter, "the waiter, whose time is up")
+		checkPending(t, waiter, "the waiter, whose time is up")
 		l.catchUp()
-		grantStays(t, r, released, waiter)
+		checkGrantKept(t, r, released, waiter)
 	})
 }
 
-// TestAGrantThatComesBeforeTheEndOfItsWait: when the wait's time is up, the
-// release that grants it is in the log, and the end of the wait behind it.
-func TestAGrantThatComesBeforeTheEndOfItsWait(t *testing.T) {
+// TestGrantBeatsTimeoutLaterInLog checks that a grant is kept if its release precedes the
+// timeout in the log.
+func TestGrantBeatsTimeoutLaterInLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, l, released, waiter := releasing(t)
+		r, l, released, waiter := startWithReleaseInFlight(t)
 		defer r.stop()
 		time.Sleep(1100 * time.Millisecond)
-		background(func() (Hold, error) { return r.own("b", time.Hour, 0, 0) })
+		background(func() (Hold, error) { return r.acquireImplicit("b", time.Hour, 0, 0) })
 		if batches, _ := l.held(); batches != 2 {
 			t.Fatalf("%d batches in the log", batches)
 		}
 		l.catchUp()
-		grantStays(t, r, released, waiter)
+		checkGrantKept(t, r, released, waiter)
 	})
 }
 
-// TestWhatIsInTheLogKeepsALease: a repeat that is in the log when its lease
-// falls due keeps the lease: no expiry is proposed beside it, even when others
-// ask for something.
-func TestWhatIsInTheLogKeepsALease(t *testing.T) {
+// TestRetryInFlightPreventsExpiry checks that no expiry is proposed while a retry for that
+// lease is in flight, even if other requests are pending.
+func TestRetryInFlightPreventsExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
@@ -258,11 +255,11 @@ func TestWhatIsInTheLogKeepsALease(t *testing.T) {
 		asked.Attempt = 2
 		repeat := background(func() (Hold, error) { return r.Acquire(t.Context(), asked) })
 		time.Sleep(100 * time.Millisecond) // it has fallen due
-		other := background(func() (Hold, error) { return r.own("b", time.Hour, 0, 0) })
+		other := background(func() (Hold, error) { return r.acquireImplicit("b", time.Hour, 0, 0) })
 		time.Sleep(tick)
 		l.catchUp()
 		if a := <-repeat; a.err != nil || a.value.Token != first.Token {
-			t.Errorf("the repeat: %+v, %v", a.value, a.err)
+			t.Errorf("the retry: %+v, %v", a.value, a.err)
 		}
 		<-other
 		time.Sleep(100 * time.Millisecond)
@@ -272,31 +269,30 @@ func TestWhatIsInTheLogKeepsALease(t *testing.T) {
 	})
 }
 
-// TestWhatWaitsForTheLogIsBounded: when enough commands wait for the log, new
-// acquisitions are refused at once; renewals and repeats are not, and releases
-// only at twice the bound.
-func TestWhatWaitsForTheLogIsBounded(t *testing.T) {
+// TestBacklogIsLimited checks that a full backlog rejects new acquisitions immediately.
+// Renewals are always accepted, and retries and releases up to twice the limit.
+func TestBacklogIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
 		l := newScript(store)
 		r := startWith(t, Config{Clock: clockwork.NewRealClock(), Store: store, Log: l, Overlap: 100, Bounds: Bounds{MaxPending: 10}})
 		defer r.stop()
-		held, err := r.own("held", time.Hour, 0, 0)
+		held, err := r.acquireImplicit("held", time.Hour, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		l.holding(true, false)
-		var asked []<-chan answer[Hold]
+		var asked []<-chan callResult[Hold]
 		for i := range 11 { // the first is in the log
-			asked = append(asked, background(func() (Hold, error) { return r.own(fmt.Sprint(i), time.Hour, 0, 0) }))
+			asked = append(asked, background(func() (Hold, error) { return r.acquireImplicit(fmt.Sprint(i), time.Hour, 0, 0) }))
 			synctest.Wait()
 		}
 		var exhausted *ExhaustedError
-		if _, err := r.own("one more", time.Hour, 0, 0); !errors.As(err, &exhausted) || exhausted.Max != 10 {
+		if _, err := r.acquireImplicit("one more", time.Hour, 0, 0); !errors.As(err, &exhausted) || exhausted.Max != 10 {
 			t.Errorf("one more: %v", err)
 		}
 		p := r.NewPort(100, NewShare(100, 1000))
-		submit(t, p, func(b *Batch) { b.Acquire(1, own(1, 0, "x")) })
+		submit(t, p, func(b *Batch) { b.Acquire(1, implicitRequest(1, 0, "x")) })
 		if got, _ := replies(t, p); !errors.As(got[1].Err, &exhausted) {
 			t.Errorf("on a port: %v", got[1].Err)
 		}
@@ -307,15 +303,15 @@ func TestWhatWaitsForTheLogIsBounded(t *testing.T) {
 		again := background(func() (Hold, error) {
 			return r.Acquire(t.Context(), AcquireRequest{Names: []string{"again"}, TTL: time.Hour, Request: 77, Attempt: 2})
 		})
-		pendingNow(t, again, "a repeat")
-		var released []<-chan answer[struct{}]
+		checkPending(t, again, "a retry")
+		var released []<-chan callResult[struct{}]
 		for range 9 {
 			released = append(released, background(func() (struct{}, error) {
 				return struct{}{}, r.Release(t.Context(), ReleaseRequest{Lease: held.Lease, Token: held.Token})
 			}))
 			synctest.Wait()
 		}
-		pendingNow(t, released[8], "a release")
+		checkPending(t, released[8], "a release")
 		if err := r.Release(t.Context(), ReleaseRequest{Lease: held.Lease, Token: held.Token}); !errors.As(err, &exhausted) || exhausted.Max != 20 {
 			t.Errorf("a release too many: %v", err)
 		}
@@ -328,16 +324,15 @@ func TestWhatWaitsForTheLogIsBounded(t *testing.T) {
 		for _, one := range released {
 			<-one
 		}
-		if _, err := r.own("one more", time.Hour, 0, 0); err != nil {
-			t.Errorf("with room: %v", err)
+		if _, err := r.acquireImplicit("one more", time.Hour, 0, 0); err != nil {
+			t.Errorf("with an empty backlog: %v", err)
 		}
 	})
 }
 
-// TestOneConnectionLeavesRoomForOthers: one connection may have an eighth of
-// the commands that wait for the log, however many streams it has. Commands
-// lost with a leadership no longer count.
-func TestOneConnectionLeavesRoomForOthers(t *testing.T) {
+// TestConnectionBacklogQuota checks that one connection may use an eighth of the backlog,
+// regardless of its number of streams. Commands that failed with a leader change do not count.
+func TestConnectionBacklogQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
 		l := newScript(store)
@@ -361,7 +356,7 @@ func TestOneConnectionLeavesRoomForOthers(t *testing.T) {
 		}
 		for round := range 2 {
 			l.holding(true, false)
-			first := background(func() (Hold, error) { return r.own("first", time.Hour, 0, 0) }) // is in the log
+			first := background(func() (Hold, error) { return r.acquireImplicit("first", time.Hour, 0, 0) }) // is in the log
 			synctest.Wait()
 			if n := ask(ports[0], 6); n != 0 {
 				t.Errorf("round %d: %d of 6 were refused", round, n)

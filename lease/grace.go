@@ -8,9 +8,9 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// grace counts the grace period after a restore. Like the time left of a lease, it
-// goes on after a restart or a change of leader from where the log has it: what is
-// left is recorded every second, and less often while much is left.
+// grace times the grace period after a restore. After a restart or leader change it resumes
+// from the last logged value, like a marked lease. The remaining time is logged every second,
+// or less often while much of it remains.
 type grace struct {
 	timer // until the next record
 	end   time.Duration
@@ -18,9 +18,9 @@ type grace struct {
 
 func (l *loop) armGrace(left time.Duration) {
 	now := l.now()
-	l.grace = grace{timer: timer{kind: timerGrace}, end: later(now, left)}
+	l.grace = grace{timer: timer{kind: timerGrace}, end: saturatingAdd(now, left)}
 	l.m.deadlines.set(graceID, l.grace.end)
-	l.m.logger.Warn("no lock is granted yet, because clients of the old cluster may still hold them",
+	l.m.logger.Warn("not granting locks yet, because clients of the old cluster may still hold them",
 		zap.Duration("left", left.Round(time.Millisecond)), zap.Time("until", l.m.clock.Now().Add(left)))
 	l.armGraceRecord()
 }
@@ -31,7 +31,7 @@ func (l *loop) armGraceRecord() {
 	l.wheel.arm(&l.grace.timer)
 }
 
-// recordGrace records what is left.
+// recordGrace logs the remaining grace period.
 func (l *loop) recordGrace() {
 	left := max(l.grace.end-l.now(), 0)
 	l.enqueue(&call{cmd: &machine.Grace{Left: machine.Duration(left)}})

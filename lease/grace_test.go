@@ -10,9 +10,9 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// TestGracePeriodGoesOnAfterRestarts: after a restore nothing is granted until the
-// time has passed. Restarts neither skip it nor begin it anew.
-func TestGracePeriodGoesOnAfterRestarts(t *testing.T) {
+// TestGracePeriodSurvivesRestarts checks that nothing is granted during the grace period, and
+// that a restart neither skips nor resets it.
+func TestGracePeriodSurvivesRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const length, runs = time.Minute, 4
 		m := machine.New(0)
@@ -24,7 +24,7 @@ func TestGracePeriodGoesOnAfterRestarts(t *testing.T) {
 		for range runs {
 			r := start(t, store, NewMemoryLog(store))
 			begun := time.Now()
-			_, err := r.own("a", time.Second, 0, 0)
+			_, err := r.acquireImplicit("a", time.Second, 0, 0)
 			if reason(err) != machine.ReasonLockHeld || !strings.Contains(err.Error(), "the cluster was restored") {
 				t.Fatalf("after %v: %v", ran, err)
 			}
@@ -34,7 +34,7 @@ func TestGracePeriodGoesOnAfterRestarts(t *testing.T) {
 			time.Sleep(10*time.Second + 700*time.Millisecond)
 			ran += time.Since(begun)
 			r.stop()
-			time.Sleep(time.Hour) // does not count: nobody knows how far the clock has moved meanwhile
+			time.Sleep(time.Hour) // // downtime does not count, because it cannot be measured reliably
 		}
 
 		r := start(t, store, NewMemoryLog(store))
@@ -42,7 +42,7 @@ func TestGracePeriodGoesOnAfterRestarts(t *testing.T) {
 		if err := r.ForceRelease(ctx, "freed", 0, "op"); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.own("freed", time.Second, 0, 0); err != nil {
+		if _, err := r.acquireImplicit("freed", time.Second, 0, 0); err != nil {
 			t.Error(err)
 		}
 		l, err := r.GrantLease(ctx, GrantLeaseRequest{TTL: time.Second})
@@ -57,9 +57,9 @@ func TestGracePeriodGoesOnAfterRestarts(t *testing.T) {
 			t.Errorf("%+v %v, of %v", info, err, r.Status().Grace)
 		}
 		begun := time.Now()
-		first := background(func() (Hold, error) { return r.own("a", time.Minute, WaitForever, 0) })
+		first := background(func() (Hold, error) { return r.acquireImplicit("a", time.Minute, WaitForever, 0) })
 		synctest.Wait()
-		second := background(func() (Hold, error) { return r.own("a", time.Minute, WaitForever, 0) })
+		second := background(func() (Hold, error) { return r.acquireImplicit("a", time.Minute, WaitForever, 0) })
 		got := <-first
 		if got.err != nil {
 			t.Fatal(got.err)
@@ -67,7 +67,7 @@ func TestGracePeriodGoesOnAfterRestarts(t *testing.T) {
 		if ran += time.Since(begun); ran < length || ran > length+(runs+1)*time.Second {
 			t.Errorf("granted after %v, want %v and at most a second for each restart", ran, length)
 		}
-		pendingNow(t, second, "the second waiter")
+		checkPending(t, second, "the second waiter")
 		if err := r.Release(ctx, ReleaseRequest{Lease: got.value.Lease, Name: "a", Token: got.value.Token}); err != nil {
 			t.Error(err)
 		}
@@ -75,14 +75,14 @@ func TestGracePeriodGoesOnAfterRestarts(t *testing.T) {
 			t.Error(got.err)
 		}
 		if r.Status().Grace != 0 {
-			t.Error("the grace period goes on")
+			t.Error("the grace period has not ended")
 		}
 	})
 }
 
-// TestStaleReadsTellWhatDelays: a member that does not lead shows a delayed lock as
-// delayed, with the time that was last recorded.
-func TestStaleReadsTellWhatDelays(t *testing.T) {
+// TestStaleReadsReportDelays checks that a follower reports a delayed lock with the last
+// recorded remaining time.
+func TestStaleReadsReportDelays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := machine.New(0)
 		m.BeginGrace(machine.Duration(time.Minute))
@@ -130,9 +130,9 @@ func TestStaleReadsTellWhatDelays(t *testing.T) {
 	})
 }
 
-// TestTheLongerReason: of a lock-delay and the grace period, the one that lasts longer keeps a
-// lock from being granted.
-func TestTheLongerReason(t *testing.T) {
+// TestLongerOfDelayAndGraceIsReported checks that the longer of a lock-delay and the grace
+// period is reported as blocking a lock.
+func TestLongerOfDelayAndGraceIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := machine.New(0)
 		m.BeginGrace(machine.Duration(10 * time.Second))

@@ -31,7 +31,7 @@ func (b *inbox) put(in input) bool {
 	return true
 }
 
-// maxSpare bounds the arrays that are kept for reuse.
+// maxSpare limits the size of an array that is kept for reuse.
 const maxSpare = 1 << 14
 
 // process calls fn, in order, with every input added since the last call.

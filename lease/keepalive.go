@@ -18,7 +18,7 @@ func (r *KeepAliveRequest) task(m *Manager) (task, error) {
 	k := &keepAliveTask{KeepAliveRequest: *r, received: m.now()}
 	k.Leases, k.Requests = slices.Clone(r.Leases), slices.Clone(r.Requests)
 	k.weight, k.reply.Op = int64(1+(len(r.Leases)+len(r.Requests))/64), OpKeepAlive
-	k.first, k.then = k.clearMarks, k.renewAll
+	k.beforeReply, k.fillReply = k.clearMarks, k.renewAll
 	return &k.confirmation, nil
 }
 
@@ -31,7 +31,7 @@ func (k *keepAliveTask) renewAll(l *loop, r *Reply) {
 		one := KeepAlive{Lease: id}
 		if foreign[id] {
 			one.Err = &Refusal{Reason: machine.ReasonNotOwner, Lease: id}
-		} else if one.Err = k.refuseOldClient(l, id); one.Err != nil {
+		} else if one.Err = k.rejectOldClient(l, id); one.Err != nil {
 			withheld++
 		} else {
 			one = l.renew(id, k.received)
@@ -49,29 +49,29 @@ func (k *keepAliveTask) renewAll(l *loop, r *Reply) {
 		kept.Requests = append(kept.Requests, l.renewWaiting(kept, k.Caller.Principal, id, k.received))
 	}
 	if withheld > 0 && withheld == len(k.Leases)+len(k.Requests) {
-		// When the whole call fails, the client keeps using the time that it has left.
+		// Fail the whole call, so that the client keeps using its remaining time.
 		r.Err = kept.Leases[0].Err
 		return
 	}
 	r.KeptAlive = kept
 }
 
-// clearMarks proposes to remove the marks of the renewed leases, and reports whether
-// there are any: then that command answers the renewal. The deadlines move at once,
-// or the leases could expire meanwhile.
+// clearMarks proposes removing the marks of the renewed leases, and reports whether there are
+// any. If so, that command completes the renewal. The deadlines move immediately, so that the
+// leases cannot expire in the meantime.
 func (k *keepAliveTask) clearMarks(l *loop) bool {
 	if l.noMarks() {
 		return false
 	}
 	var marked []ID
 	renew := func(id ID) {
-		if t := l.leases[id]; t != nil && l.renewFor(t, k.received) && t.marked() {
+		if t := l.leases[id]; t != nil && l.extendLease(t, k.received) && t.marked() {
 			marked = append(marked, id)
 		}
 	}
 	foreign := l.foreignLeases(&k.Caller, k.Leases)
 	for _, id := range k.Leases {
-		if !foreign[id] && k.refuseOldClient(l, id) == nil {
+		if !foreign[id] && k.rejectOldClient(l, id) == nil {
 			renew(id)
 		}
 	}
@@ -88,23 +88,23 @@ func (k *keepAliveTask) clearMarks(l *loop) bool {
 	return marked != nil
 }
 
-// refuseOldClient refuses to renew a lease for a client that may not understand
-// recalls, if another TTL would outlast a recalled hold.
-func (k *keepAliveTask) refuseOldClient(l *loop, id ID) error {
+// rejectOldClient rejects a renewal from a client that may not support recalls, if another TTL
+// would outlast a recalled hold.
+func (k *keepAliveTask) rejectOldClient(l *loop, id ID) error {
 	if k.Recalls {
 		return nil
 	}
 	for _, x := range l.recalls.byLease[id] {
 		t := l.leases[id]
 		_, uncounted := l.recalls.uncounted[x.token()]
-		if t != nil && (uncounted || x.token() <= l.recalls.inherited) && later(k.received, t.span) > x.deadline {
+		if t != nil && (uncounted || x.token() <= l.recalls.inherited) && saturatingAdd(k.received, t.span) > x.deadline {
 			return x.refusal(l.m.clock.Now().Add(l.timeLeft(id)))
 		}
 	}
 	return nil
 }
 
-// renew answers the renewal of one lease, received at the given time.
+// renew renews one lease, counting from received.
 func (l *loop) renew(id ID, received time.Duration) KeepAlive {
 	t := l.leases[id]
 	if t == nil {
@@ -119,7 +119,7 @@ func (l *loop) renew(id ID, received time.Duration) KeepAlive {
 		}
 		return KeepAlive{Lease: id, Err: gone}
 	}
-	if !l.renewFor(t, received) {
+	if !l.extendLease(t, received) {
 		return KeepAlive{Lease: id, Err: &Refusal{Reason: machine.ReasonLeaseEnded, Lease: id, Ended: &machine.Ended{Cause: machine.EndExpired, At: l.m.clock.Now().UnixNano()}}}
 	}
 	k := KeepAlive{Lease: id, TTL: t.span}
@@ -148,8 +148,8 @@ func (l *loop) foreignLeases(by *Caller, leases []ID) (foreign map[ID]bool) {
 	return foreign
 }
 
-// renewWaiting answers the renewal of the lease made with an acquisition.
-func (l *loop) renewWaiting(answer *KeptAlive, principal string, request RequestID, received time.Duration) KeepWaiting {
+// renewWaiting renews an acquisition's implicit lease.
+func (l *loop) renewWaiting(response *KeptAlive, principal string, request RequestID, received time.Duration) KeepWaiting {
 	k := KeepWaiting{Request: request}
 	var found machine.Result
 	var known bool
@@ -162,12 +162,12 @@ func (l *loop) renewWaiting(answer *KeptAlive, principal string, request Request
 		return k
 	}
 	kept := l.renew(found.Lease, received)
-	l.reportRecalls(answer, &kept, received)
+	l.reportRecalls(response, &kept, received)
 	if kept.Err != nil {
 		k.Err = kept.Err
 		return k
 	}
 	k.Lease, k.TTL, k.Waiting = kept.Lease, kept.TTL, found.Waiting
-	k.Attached = l.waiting.parked[place{found.Lease, request}] != nil
+	k.Attached = l.waiting.parked[acquisitionID{found.Lease, request}] != nil
 	return k
 }

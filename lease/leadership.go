@@ -9,12 +9,12 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// lead handles a change of leadership. A log may leave out a loss that is
-// followed by a gain; the gain then has another term.
-func (l *loop) lead(change Leadership) {
+// changeLeadership handles a leadership change. The log may omit a loss that is followed by a
+// gain, in which case the gain has a different term.
+func (l *loop) changeLeadership(change Leadership) {
 	if !change.Leader {
 		if l.leading {
-			l.m.logger.Warn("lost the leadership", zap.Uint64("term", l.term), zap.String("leader", change.Hint))
+			l.m.logger.Warn("lost leadership", zap.Uint64("term", l.term), zap.String("leader", change.Hint))
 		}
 		l.leading, l.hint = false, change.Hint
 		l.publishLeadership()
@@ -24,19 +24,19 @@ func (l *loop) lead(change Leadership) {
 	}
 	if l.leading {
 		if change.Term == l.term {
-			l.handOver(change.Leaving)
+			l.prepareTransfer(change.Leaving)
 			return
 		}
 		l.failAll(&NotLeaderError{})
 	}
-	// An earlier leader's deadlines are lost, except for the marks: every lease
-	// gets its full TTL, every lock-delay its full length, every recalled hold the
-	// longer of its time and the TTL, or what its mark says.
+	// The previous leader's deadlines are unknown. Unless a mark says otherwise, every lease
+	// gets its full TTL, every lock-delay its full length, and every recalled hold the longer
+	// of its recall time and the TTL.
 	l.reset()
 	l.leading, l.term, l.hint = true, change.Term, ""
 	now := l.now()
 	l.ledSince = now
-	var left machine.Duration // of the grace period
+	var left machine.Duration // // remaining grace period
 	l.wheel.now = uint64(now / tick)
 	l.m.store.Read(func(s *machine.Machine) {
 		l.counts, l.readAt, left = s.Counts(), s.Revision(), s.Grace()
@@ -59,16 +59,16 @@ func (l *loop) lead(change Leadership) {
 			l.armDelay(name, d, now)
 		}
 		s.EachRecall(func(id ID, own bool, ttl machine.Duration, token fence.Token, r *machine.Recalled) bool {
-			l.armRecall(id, own, token, r, later(now, time.Duration(max(ttl, r.Within))), now)
+			l.armRecall(id, own, token, r, saturatingAdd(now, time.Duration(max(ttl, r.Within))), now)
 			return true
 		})
 		s.EachWaiter(func(id ID, own bool, request RequestID, principal string) bool {
 			if request >= machine.AnonymousRequest {
-				// Its caller waited at another node, and cannot ask for it again.
+				// Its caller waited on another node, and has no request ID to retry with.
 				if own {
 					id = 0
 				}
-				by := Caller{Principal: principal} // it left; this node acts for it
+				by := Caller{Principal: principal} // // act on behalf of the departed caller
 				l.enqueue(&call{cmd: &machine.Abandon{Caller: by, Lease: id, Request: request}})
 			}
 			return true
@@ -76,7 +76,7 @@ func (l *loop) lead(change Leadership) {
 	})
 	l.expiry.forgetAt.deadline = now + forgetEvery
 	l.wheel.arm(&l.expiry.forgetAt)
-	l.m.logger.Info("leading", zap.Uint64("term", change.Term), zap.Int("leases", len(l.leases)))
+	l.m.logger.Info("became leader", zap.Uint64("term", change.Term), zap.Int("leases", len(l.leases)))
 	if left > 0 {
 		l.armGrace(time.Duration(left))
 	}
@@ -87,7 +87,7 @@ func (l *loop) lead(change Leadership) {
 	}
 }
 
-// failAll answers every waiting caller with err; places in queues stay.
+// failAll fails every waiting call with err. Queue positions are kept.
 func (l *loop) failAll(err error) {
 	for _, c := range l.batches.pending {
 		c.countPending(-1)
@@ -100,8 +100,8 @@ func (l *loop) failAll(err error) {
 	}
 	clear(l.waiting.parked)
 	l.waiting.order.Init()
-	for _, c := range append(l.rounds.asked, l.rounds.unasked...) {
-		c.answer(l, err)
+	for _, c := range append(l.rounds.inRound, l.rounds.queued...) {
+		c.complete(l, err)
 	}
-	l.rounds.asked, l.rounds.unasked, l.rounds.confirming = nil, nil, false
+	l.rounds.inRound, l.rounds.queued, l.rounds.confirming = nil, nil, false
 }

@@ -10,32 +10,29 @@ import (
 // Log is the ordered sequence of batches that every replica applies, in the
 // same order, to its Store. The manager is its only proposer on a node.
 //
-// A Log owns the goroutine that applies: it calls Store.Apply for every
-// committed batch, whether this node or another proposed it.
+// A Log owns the apply goroutine. It calls Store.Apply for every committed batch, whichever
+// node proposed it.
 type Log interface {
-	// Propose hands over one batch. It does not wait for the disk. done is
-	// called exactly once, on one of the log's goroutines, and must not block:
-	// with the outcome once the batch is committed (on disk, on a quorum) and
-	// applied; with ErrNotLeader when it certainly was not appended; with
-	// ErrOutcomeUnknown when leadership was lost or the log failed with the batch
-	// in flight. Batches of one proposer are applied in the order proposed. The
-	// log keeps no reference to batch.Commands after done: the caller reuses the
-	// array.
+	// Propose submits one batch without waiting for the disk. done is called exactly once, on
+	// one of the log's goroutines, and must not block. It receives the outcome once the batch
+	// is committed (on disk, on a quorum) and applied, ErrNotLeader if the batch definitely
+	// was not appended, or ErrOutcomeUnknown if leadership was lost or the log failed while
+	// the batch was in flight. One proposer's batches are applied in the order proposed. The
+	// log must not retain batch.Commands after done, because the caller reuses the array.
 	Propose(batch machine.Batch, done func(machine.Outcome, error))
 
-	// Confirm calls done(nil) once it is certain that this node still led in
-	// term after Confirm was called, and done(ErrNotLeader) otherwise. A lone
-	// member confirms at once, on the caller's goroutine. done must not block.
+	// Confirm calls done(nil) once it is certain that this node was still the leader of term
+	// after Confirm was called, and done(ErrNotLeader) otherwise. A single member confirms
+	// immediately, on the caller's goroutine. done must not block.
 	Confirm(term uint64, done func(error))
 
-	// Leadership reports each change, the present state first. A leadership
-	// is reported only after everything before its term has been applied. A
-	// loss may be left out when a leadership in another term has followed it.
-	// The channel is closed when the log is closed or has failed for good
-	// (Err says which).
+	// Leadership reports the current state and then each change. A gain is reported only after
+	// everything before its term has been applied. A loss may be omitted if a gain in another
+	// term follows it. The channel is closed when the log is closed or fails permanently; Err
+	// tells which.
 	Leadership() <-chan Leadership
 
-	// Err says why the log stopped; nil while it works and after a clean Close.
+	// Err returns why the log stopped. It is nil while the log runs and after a clean Close.
 	Err() error
 
 	// Close stops the log. Batches in flight end with ErrOutcomeUnknown.
@@ -49,45 +46,45 @@ type Leadership struct {
 	// Hint is the client address of the leader when another node leads and
 	// its address is known.
 	Hint string
-	// Leaving is set when the leadership is reported again because it is about to
-	// be handed over. The manager sends on the channel, which has a buffer of one,
-	// once the remaining times of leases that nobody has renewed lately are in the
-	// log. If the leadership goes on instead, it is reported once more, without
-	// Leaving; if it is lost and gained meanwhile, again with the same channel.
+	// Leaving is set when leadership is reported again because it is about to be transferred.
+	// The manager sends on the channel, which has a buffer of one, once it has logged the
+	// remaining times of leases that were not renewed recently. If the transfer does not
+	// happen, leadership is reported once more without Leaving. If leadership is lost and
+	// regained in the meantime, it is reported with the same channel.
 	Leaving chan<- struct{}
 }
 
 // Member is one node of the cluster that keeps the log.
 type Member struct {
 	ID            string
-	Incarnation   string // of its data directory; "" for a directory made by the first builds
+	Incarnation   string // // identifies its data directory; "" if the earliest builds created it
 	PeerAddress   string
-	ClientAddress string // "" while the member does not answer
+	ClientAddress string // // "" while the member is unreachable
 	Role          string // RoleVoter or RoleLearner
 	Leader        bool
-	Healthy       bool // it answers, and has caught up
+	Healthy       bool // // reachable and caught up
 	AppliedIndex  uint64
-	Version       string // of its build; "" while the member does not answer
+	Version       string // // its build version; "" while the member is unreachable
 	Policy        string // its policy's hash; "" without a policy
 }
 
-// Term is a term of the cluster, with who leads in it.
+// Term is a cluster term and its leader.
 type Term struct {
 	Term   uint64
 	Leader string    // its ID
-	SeenAt time.Time // when the node that tells it heard of the leader
+	SeenAt time.Time // // when the reporting node learned of the leader
 }
 
-// Restored says where a history that was restored or recovered began. Logs
-// store it with these JSON names.
+// Restored describes the origin of a restored or recovered history. Logs store it with these
+// JSON names.
 type Restored struct {
 	At          time.Time   `json:"at"`
-	ClusterID   string      `json:"clusterId"`   // of the cluster that was backed up
-	BackupAt    time.Time   `json:"backupAt"`    // zero: it was recovered from a member's data directory
+	ClusterID   string      `json:"clusterId"`   // // the cluster that was backed up
+	BackupAt    time.Time   `json:"backupAt"`    // // zero if recovered from a member's data directory
 	TokensAbove fence.Token `json:"tokensAbove"` // every token of this history is above it
 }
 
-// A voter counts towards the quorum; a learner only gets the log.
+// A voter counts toward the quorum; a learner only replicates the log.
 const (
 	RoleVoter   = "voter"
 	RoleLearner = "learner"

@@ -9,8 +9,8 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// loop is the state of the one goroutine that serves, the one in Run. Other
-// goroutines do not touch it: they put inputs into the Manager's inbox.
+// loop is the state of the goroutine in Run. Other goroutines never touch it; they put inputs
+// into the Manager's inbox.
 type loop struct {
 	m *Manager
 
@@ -23,13 +23,13 @@ type loop struct {
 	draining bool
 	failed   error
 
-	// counts (as of the last batch applied) plus reserved is what the tables
-	// would hold if everything pending or in the log were granted.
+	// counts (as of the last applied batch) plus reserved is what the tables would hold if
+	// everything pending or in flight were granted.
 	counts   machine.Counts
 	reserved usage
 
 	wheel   *wheel
-	leases  map[ID]*timer // a lease that a parked call keeps alive has the deadline never, and is not in the wheel
+	leases  map[ID]*timer // // a suspended lease has the deadline never, and is not in the wheel
 	expiry  expiry
 	recalls recalls
 	marks   marks
@@ -50,8 +50,7 @@ func newLoop(m *Manager) *loop {
 
 func (l *loop) now() time.Duration { return l.m.now() }
 
-// reset forgets everything that only a leader knows. No timer of the old wheel
-// may be touched afterwards.
+// reset discards all leader-only state. Timers from the old wheel must not be used afterward.
 func (l *loop) reset() {
 	l.wheel = newWheel()
 	l.leases = make(map[ID]*timer)
@@ -63,17 +62,16 @@ func (l *loop) reset() {
 	l.m.deadlines.reset()
 }
 
-// maxFired bounds the timers that one turn checks.
+// maxFired limits the timers that one turn checks.
 const maxFired = 1024
 
-// run is the loop.
 func (l *loop) run(ctx context.Context) (err error) {
 	alarm := l.m.clock.NewTimer(time.Hour)
 	defer alarm.Stop()
 	var alarmAt time.Duration
 	leadership := l.m.log.Leadership()
-	observed := l.m.observer != Observer(unobserved{})
-	defer func() { l.end(err) }()
+	observed := l.m.observer != Observer(nopObserver{})
+	defer func() { l.shutdown(err) }()
 	for {
 		began := l.now()
 		l.m.inbox.process(func(in input) { in.handle(l) })
@@ -81,7 +79,7 @@ func (l *loop) run(ctx context.Context) (err error) {
 		if l.leading {
 			l.wheel.advance(began, maxFired, l.fire)
 			l.propose()
-			l.marks.signalHandOver()
+			l.marks.signalTransfer()
 			l.confirm()
 		}
 		l.flushPorts()
@@ -104,14 +102,14 @@ func (l *loop) run(ctx context.Context) (err error) {
 				}
 				return nil
 			}
-			l.lead(change)
+			l.changeLeadership(change)
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// fire acts on a timer whose time has come.
+// fire handles a due timer.
 func (l *loop) fire(t *timer) {
 	if t.deadline > l.now() {
 		l.queueMark(t)
@@ -130,19 +128,19 @@ func (l *loop) fire(t *timer) {
 			l.enqueue(&call{cmd: &machine.EndRecall{Token: x.token(), Recall: x.ID, Term: l.term}})
 		}
 	case timerWait:
-		if c := l.waiting.bounded[t.id]; c != nil {
-			delete(l.waiting.bounded, t.id)
-			l.waiting.ending = append(l.waiting.ending, c)
+		if c := l.waiting.byTimer[t.id]; c != nil {
+			delete(l.waiting.byTimer, t.id)
+			l.waiting.timedOut = append(l.waiting.timedOut, c)
 		}
 	case timerForget:
 		l.forget()
 	case timerGrace:
 		l.recordGrace()
-	case timerPause: // propose goes on with the rest
+	case timerPause: // // propose continues with the rest
 	}
 }
 
-// servingErr says why the node cannot serve now; nil when it can.
+// servingErr returns why the node cannot serve now, or nil.
 func (l *loop) servingErr() error {
 	switch {
 	case l.failed != nil:
@@ -164,14 +162,14 @@ func (l *loop) publishLoad() {
 	l.m.longest.Store(int64(l.waiting.oldest()))
 }
 
-// end answers every caller once the loop is over.
-func (l *loop) end(err error) {
+// shutdown fails every outstanding call after the loop exits.
+func (l *loop) shutdown(err error) {
 	inbox := l.m.inbox.close()
-	answer := error(ErrStopping)
+	cause := error(ErrStopping)
 	if err != nil {
-		answer = err
+		cause = err
 	}
-	l.failed, l.leading = answer, false
+	l.failed, l.leading = cause, false
 	l.publishLeadership()
 	l.publishLoad()
 	for _, in := range inbox {
@@ -179,10 +177,10 @@ func (l *loop) end(err error) {
 	}
 	for _, f := range l.batches.inFlight {
 		for _, c := range f.calls {
-			c.fail(l, fmt.Errorf("%w: %w", ErrOutcomeUnknown, answer))
+			c.fail(l, fmt.Errorf("%w: %w", ErrOutcomeUnknown, cause))
 		}
 	}
-	l.failAll(answer)
+	l.failAll(cause)
 	l.flushPorts()
 	close(l.m.ended)
 }
@@ -193,8 +191,8 @@ func (drain) handle(l *loop) {
 	l.draining = true
 	for _, c := range l.waiting.parked {
 		l.wheel.disarm(c.extras().wait)
-		// Until the end only a restarted server, which gives full TTLs, may end the
-		// lease of a waiter.
+		// Suspend the waiter's implicit lease, so that it can only expire after the restart,
+		// which gives it a full TTL.
 		if c.key.lease == 0 {
 			l.suspend(c.extras().leaseID)
 		}

@@ -39,18 +39,18 @@ type Config struct {
 	Store  *Store // the store that the Log applies to
 	Bounds Bounds
 	Logger *zap.Logger
-	// Observer is told what happens; may be nil.
+	// Observer receives metrics events. It may be nil.
 	Observer Observer
-	// Overlap is how many pending commands are enough for another batch while one
-	// is in the log. A smaller batch costs more than it gains; 0 means 64.
+	// Overlap is the number of pending commands needed to propose another batch while one is
+	// in flight. A smaller batch costs more than it gains. 0 means 64.
 	Overlap int
 }
 
 const defaultOverlap = 64
 
-// Manager serves leases and locks on the node that leads. All methods may be
-// called from any goroutine; Run is called once. The loop owns its state: other
-// goroutines reach it by the inbox, and read only what the loop publishes.
+// Manager serves leases and locks on the leader. All methods may be called from any goroutine,
+// but Run only once. The loop owns the mutable state: other goroutines reach it through the
+// inbox, and read only what the loop publishes.
 type Manager struct {
 	clock    clockwork.Clock
 	log      Log
@@ -64,10 +64,10 @@ type Manager struct {
 	inbox     inbox
 	ports     atomic.Uint32 // number of the newest port
 	ready     chan struct{} // closed by the loop
-	ended     chan struct{} // closed by the loop: it is over
-	queued    atomic.Int64  // commands that wait for the next batch, as of the loop's last turn
-	longest   atomic.Int64  // when the oldest parked call arrived, likewise; never for none
-	replies   sync.Pool     // of channels for Do
+	ended     chan struct{} // // closed when the loop exits
+	queued    atomic.Int64  // // commands pending for the next batch, as of the last turn
+	longest   atomic.Int64  // // arrival of the oldest parked call as of the last turn, or never
+	replies   sync.Pool     // // reply channels for Do
 	deadlines deadlines     // published by the loop
 
 	leadership atomic.Pointer[Leadership] // published by the loop
@@ -82,7 +82,7 @@ func New(cfg Config) (*Manager, error) {
 		cfg.Logger = zap.NewNop()
 	}
 	if cfg.Observer == nil {
-		cfg.Observer = unobserved{}
+		cfg.Observer = nopObserver{}
 	}
 	m := &Manager{
 		clock: cfg.Clock, log: cfg.Log, store: cfg.Store, logger: cfg.Logger, observer: cfg.Observer,
@@ -98,25 +98,24 @@ func New(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-// now is the time since the manager was made, on the monotonic clock.
+// now returns the time since the manager was created, on the monotonic clock.
 func (m *Manager) now() time.Duration { return m.clock.Since(m.start) }
 
-// Ready is closed once this node has led for the first time.
+// Ready is closed when this node first becomes leader.
 func (m *Manager) Ready() <-chan struct{} { return m.ready }
 
-// Run serves. It returns nil after ctx has ended, and the log's error when the
-// log stops. Calls that are unanswered by then get an error.
+// Run serves requests. It returns nil when ctx is done, and the log's error when the log
+// stops. Calls that are still outstanding then fail.
 func (m *Manager) Run(ctx context.Context) error { return newLoop(m).run(ctx) }
 
-// Drain prepares the end: every parked waiter gets ErrStopping and keeps its
-// place; new work gets ErrStopping too. What is in the log is still answered.
+// Drain prepares for shutdown. Parked waiters get ErrStopping but keep their queue positions,
+// and new commands get ErrStopping too. Commands in flight still complete.
 func (m *Manager) Drain() { m.inbox.put(drain{}) }
 
-// Do hands an operation to the loop and waits for its answer; it returns the
-// answer's Err as error too. When ctx ends first the operation goes on, and may
-// or may not take effect; for an Acquire see AcquireRequest.Attempt. An Acquire
-// with a Request and without Attempt that ends with the cause ErrDetached keeps
-// its place for a repeat, for one TTL.
+// Do submits an operation to the loop and waits for the reply, whose Err it also returns. If
+// ctx is done first, the operation continues and may or may not take effect; for an Acquire,
+// see AcquireRequest.Attempt. An Acquire with a Request and no Attempt that is canceled with
+// cause ErrDetached keeps its queue position for one TTL.
 //
 // Errors: *InvalidError, *ExhaustedError, *HeldError, *WaitTimeoutError,
 // *Refusal, *NotLeaderError, ErrStopping, ErrSuperseded, ErrOutcomeUnknown,
@@ -140,16 +139,16 @@ func (m *Manager) Do(ctx context.Context, op Operation) (Reply, error) {
 		return Reply{Err: err}, err
 	}
 	var r Reply
-	answered := false
+	replied := false
 	select {
 	case r = <-done:
-		answered = true
+		replied = true
 		m.replies.Put(done) // nothing else is sent to it
 	case <-ctx.Done():
 	}
-	if ctx.Err() != nil && r.Err == nil { // nobody hears the answer, if there is one
+	if ctx.Err() != nil && r.Err == nil { // // the caller will not receive the reply, if there is one
 		cause := context.Cause(ctx)
-		if c, ok := t.(*call); ok && c.acquires() && (!answered || c.attempt == 0) {
+		if c, ok := t.(*call); ok && c.acquires() && (!replied || c.attempt == 0) {
 			m.inbox.put(&leave{call: c, lost: errors.Is(cause, ErrDetached)})
 		}
 		return Reply{Err: cause}, cause
@@ -158,7 +157,7 @@ func (m *Manager) Do(ctx context.Context, op Operation) (Reply, error) {
 	return r, r.Err
 }
 
-// stopErr says why the loop is over.
+// stopErr returns why the loop has exited.
 func (m *Manager) stopErr() error {
 	if err := m.log.Err(); err != nil {
 		return logFailed(err)
@@ -174,16 +173,16 @@ func logFailed(err error) error {
 	return fmt.Errorf("%w: %w", ErrLogFailed, err)
 }
 
-// Status is the state of a node at a glance.
+// Status summarizes the state of a node.
 type Status struct {
 	Leader bool
 	Term   uint64
-	Hint   string // client address of the leader, when another leads
+	Hint   string // // the leader's client address, if another node leads
 	machine.Counts
 	Revision  uint64
 	LastToken uint64
-	Level     machine.Level // of the commands that the cluster uses
-	Grace     time.Duration // left of the grace period after a restore; 0 when it is over
+	Level     machine.Level // // the cluster's feature level
+	Grace     time.Duration // // remaining grace period after a restore; 0 once it has ended
 }
 
 // Status works on any node, and is not linearizable.
@@ -199,15 +198,15 @@ func (m *Manager) Status() Status {
 	return s
 }
 
-// Tidy makes what the store keeps take less memory: see Store.Tidy.
+// Tidy reduces the store's memory use; see Store.Tidy.
 func (m *Manager) Tidy() { m.store.Tidy() }
 
 // Pending counts the commands that wait for the next batch, as of the loop's
 // last turn.
 func (m *Manager) Pending() int { return int(m.queued.Load()) }
 
-// LongestWait returns how long the acquisition has waited that has asked this
-// leader before all others that wait; 0 for none.
+// LongestWait returns how long the oldest parked acquisition has been waiting on this leader,
+// or 0 if there is none.
 func (m *Manager) LongestWait() time.Duration {
 	if since := time.Duration(m.longest.Load()); since != never {
 		return max(m.now()-since, 0)
@@ -215,5 +214,5 @@ func (m *Manager) LongestWait() time.Duration {
 	return 0
 }
 
-// Bounds returns what the manager accepts.
+// Bounds returns the manager's limits.
 func (m *Manager) Bounds() Bounds { return m.bounds }

@@ -17,11 +17,11 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// rig is a manager over a memory log, in a synctest bubble: the real clock is
-// the bubble's, so time passes only when everybody waits.
+// rig is a manager on a memory log, in a synctest bubble. It uses the bubble's clock, so time
+// passes only when all goroutines are blocked.
 type rig struct {
 	*Manager
-	loop   *loop // tests look at it only while it stands still
+	loop   *loop // // tests read it only while the loop is blocked
 	t      *testing.T
 	store  *Store
 	cancel context.CancelFunc
@@ -42,8 +42,7 @@ func start(t *testing.T, store *Store, log Log) *rig {
 	return startWith(t, Config{Clock: clockwork.NewRealClock(), Log: log, Store: store})
 }
 
-// startWith starts a manager that proposes small batches too, unless cfg says
-// otherwise.
+// startWith starts a manager. Overlap defaults to 1, so that small batches are pipelined too.
 func startWith(t *testing.T, cfg Config) *rig {
 	cfg.Overlap = cmp.Or(cfg.Overlap, 1)
 	m, err := New(cfg)
@@ -63,7 +62,7 @@ func (r *rig) stop() {
 	r.log.Close()
 }
 
-func (r *rig) own(name string, ttl, wait time.Duration, req RequestID) (Hold, error) {
+func (r *rig) acquireImplicit(name string, ttl, wait time.Duration, req RequestID) (Hold, error) {
 	return r.Acquire(context.Background(), AcquireRequest{Request: req, Names: []string{name}, TTL: ttl, Wait: wait, Owner: "o"})
 }
 
@@ -72,11 +71,11 @@ func TestExpiryIsNeverEarlyAndAtMostATickLate(t *testing.T) {
 		ctx := context.Background()
 		for _, ttl := range []time.Duration{101 * time.Millisecond, 1279 * time.Millisecond, 1283 * time.Millisecond, 7 * time.Minute, 23 * time.Hour} {
 			begin := time.Now()
-			if _, err := r.own("a", ttl, 0, 0); err != nil {
+			if _, err := r.acquireImplicit("a", ttl, 0, 0); err != nil {
 				t.Fatal(err)
 			}
 			// A waiter is granted when the holder's lease ends.
-			g, err := r.own("a", time.Second, WaitForever, 0)
+			g, err := r.acquireImplicit("a", time.Second, WaitForever, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -90,9 +89,9 @@ func TestExpiryIsNeverEarlyAndAtMostATickLate(t *testing.T) {
 	})
 }
 
-func TestRenewalMovesTheDeadlineFromItsReceipt(t *testing.T) {
+func TestRenewalExtendsDeadlineFromReceipt(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Second, 0, 0)
+		g, err := r.acquireImplicit("a", time.Second, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -108,7 +107,7 @@ func TestRenewalMovesTheDeadlineFromItsReceipt(t *testing.T) {
 				t.Fatalf("renewal of an unknown lease: %v", got[1].Err)
 			}
 		}
-		if _, err := r.own("a", time.Second, WaitForever, 0); err != nil {
+		if _, err := r.acquireImplicit("a", time.Second, WaitForever, 0); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(begin); took < 8*time.Second || took > 8*time.Second+tick {
@@ -122,19 +121,19 @@ func TestRenewalMovesTheDeadlineFromItsReceipt(t *testing.T) {
 	})
 }
 
-func TestWaitBoundAndExplanation(t *testing.T) {
+func TestWaitTimeoutAndExplanation(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Minute, 0, 0)
+		g, err := r.acquireImplicit("a", time.Minute, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var held *HeldError
-		if _, err := r.own("a", time.Minute, 0, 0); !errors.As(err, &held) || held.Explain.Obstacles[0].Holders[0].Token != g.Token {
+		if _, err := r.acquireImplicit("a", time.Minute, 0, 0); !errors.As(err, &held) || held.Explain.Obstacles[0].Holders[0].Token != g.Token {
 			t.Fatalf("without waiting: %v", err)
 		}
 		begin := time.Now()
 		var timeout *WaitTimeoutError
-		if _, err := r.own("a", time.Minute, 3*time.Second, 0); !errors.As(err, &timeout) || timeout.Explain.Obstacles[0].Holders[0].Token != g.Token {
+		if _, err := r.acquireImplicit("a", time.Minute, 3*time.Second, 0); !errors.As(err, &timeout) || timeout.Explain.Obstacles[0].Holders[0].Token != g.Token {
 			t.Fatalf("bounded wait: %v", err)
 		}
 		if took := time.Since(begin); took < 3*time.Second || took > 3*time.Second+2*tick {
@@ -146,9 +145,9 @@ func TestWaitBoundAndExplanation(t *testing.T) {
 	})
 }
 
-func TestCancelledWaitIsAbandonedAndItsGrantUndone(t *testing.T) {
+func TestCanceledWaitIsAbandoned(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Minute, 0, 0)
+		g, err := r.acquireImplicit("a", time.Minute, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -170,20 +169,20 @@ func TestCancelledWaitIsAbandonedAndItsGrantUndone(t *testing.T) {
 		if s := r.Status(); s.Waiters != 0 || s.Leases != 1 {
 			t.Fatalf("%+v", s.Counts)
 		}
-		// A late duplicate is not granted anew.
+		// A late duplicate is not granted.
 		if err := r.Release(context.Background(), ReleaseRequest{Lease: g.Lease, Name: "a", Token: g.Token}); err != nil {
 			t.Fatal(err)
 		}
 		var refusal *Refusal
-		if _, err := r.own("a", time.Minute, 0, 7); !errors.As(err, &refusal) || refusal.Reason != machine.ReasonRequestEnded {
+		if _, err := r.acquireImplicit("a", time.Minute, 0, 7); !errors.As(err, &refusal) || refusal.Reason != machine.ReasonRequestEnded {
 			t.Fatalf("a late duplicate: %v", err)
 		}
 	})
 }
 
-func TestDetachedWaiterKeepsItsPlaceForOneTTL(t *testing.T) {
+func TestDetachedWaiterKeepsPositionForOneTTL(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Hour, 0, 0)
+		g, err := r.acquireImplicit("a", time.Hour, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -203,7 +202,7 @@ func TestDetachedWaiterKeepsItsPlaceForOneTTL(t *testing.T) {
 		lose()
 		<-done
 		time.Sleep(9 * time.Second)
-		_, back := wait(nil, 1) // back in time: same place
+		_, back := wait(nil, 1) // // reconnects in time and keeps its position
 		time.Sleep(time.Minute)
 		if err := r.Release(context.Background(), ReleaseRequest{Lease: g.Lease, Name: "a", Token: g.Token}); err != nil {
 			t.Fatal(err)
@@ -221,7 +220,7 @@ func TestDetachedWaiterKeepsItsPlaceForOneTTL(t *testing.T) {
 		if err := <-second; err != nil {
 			t.Fatal(err)
 		}
-		// One that does not come back leaves the queue.
+		// A waiter that does not reconnect leaves the queue.
 		lose, done = wait(ErrDetached, 3)
 		lose()
 		<-done
@@ -236,14 +235,14 @@ func TestDetachedWaiterKeepsItsPlaceForOneTTL(t *testing.T) {
 	})
 }
 
-func TestDrainKeepsPlaces(t *testing.T) {
+func TestDrainKeepsQueuePositions(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		if _, err := r.own("a", time.Hour, 0, 0); err != nil {
+		if _, err := r.acquireImplicit("a", time.Hour, 0, 0); err != nil {
 			t.Fatal(err)
 		}
 		done := make(chan error, 1)
 		go func() {
-			_, err := r.own("a", time.Hour, WaitForever, 5)
+			_, err := r.acquireImplicit("a", time.Hour, WaitForever, 5)
 			done <- err
 		}()
 		synctest.Wait()
@@ -254,20 +253,20 @@ func TestDrainKeepsPlaces(t *testing.T) {
 		if s := r.Status(); s.Waiters != 1 {
 			t.Fatalf("%+v", s.Counts)
 		}
-		if _, err := r.own("b", time.Hour, 0, 0); !errors.Is(err, ErrStopping) {
+		if _, err := r.acquireImplicit("b", time.Hour, 0, 0); !errors.Is(err, ErrStopping) {
 			t.Fatal(err)
 		}
 	})
 }
 
-func TestLockDelayHoldsALostLock(t *testing.T) {
+func TestLockDelayBlocksLostLock(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		ctx := context.Background()
 		if _, err := r.Acquire(ctx, AcquireRequest{Names: []string{"a"}, TTL: time.Second, LockDelay: 5 * time.Second}); err != nil {
 			t.Fatal(err)
 		}
 		begin := time.Now()
-		if _, err := r.own("a", time.Second, WaitForever, 0); err != nil {
+		if _, err := r.acquireImplicit("a", time.Second, WaitForever, 0); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(begin); took < 6*time.Second || took > 6*time.Second+3*tick {
@@ -276,17 +275,17 @@ func TestLockDelayHoldsALostLock(t *testing.T) {
 	})
 }
 
-// flaky is a log whose leadership a test changes.
-type flaky struct {
+// flakyLog is a log whose leadership the test controls.
+type flakyLog struct {
 	*MemoryLog
 	leadership chan Leadership
-	// While a gate is set, proposals wait there for the test to let them go.
+	// While gate is set, proposals wait there until the test releases them.
 	gate atomic.Pointer[chan func()]
 }
 
-func (f *flaky) Leadership() <-chan Leadership { return f.leadership }
+func (f *flakyLog) Leadership() <-chan Leadership { return f.leadership }
 
-func (f *flaky) Propose(b machine.Batch, done func(machine.Outcome, error)) {
+func (f *flakyLog) Propose(b machine.Batch, done func(machine.Outcome, error)) {
 	if gate := f.gate.Load(); gate != nil {
 		*gate <- func() { f.MemoryLog.Propose(b, done) }
 		return
@@ -294,22 +293,22 @@ func (f *flaky) Propose(b machine.Batch, done func(machine.Outcome, error)) {
 	f.MemoryLog.Propose(b, done)
 }
 
-// TestNewLeadershipGivesWhatIsLeft: a lease that nobody renews gets from a new
-// leader what was left at its last mark, not the whole TTL again.
-func TestNewLeadershipGivesWhatIsLeft(t *testing.T) {
+// TestNewLeaderUsesMarkedTime checks that a new leader gives an unrenewed lease the time in
+// its last mark, not the full TTL.
+func TestNewLeaderUsesMarkedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
-		f := &flaky{MemoryLog: NewMemoryLog(store), leadership: make(chan Leadership, 1)}
+		f := &flakyLog{MemoryLog: NewMemoryLog(store), leadership: make(chan Leadership, 1)}
 		f.leadership <- Leadership{Leader: true, Term: 1}
 		r := start(t, store, f)
 		defer r.stop()
-		g, err := r.own("a", 10*time.Second, 0, 0)
+		g, err := r.acquireImplicit("a", 10*time.Second, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		waiting := make(chan error, 1)
 		go func() {
-			_, err := r.own("a", 10*time.Second, WaitForever, 3)
+			_, err := r.acquireImplicit("a", 10*time.Second, WaitForever, 3)
 			waiting <- err
 		}()
 		time.Sleep(9 * time.Second)
@@ -325,7 +324,7 @@ func TestNewLeadershipGivesWhatIsLeft(t *testing.T) {
 		begin := time.Now()
 		f.leadership <- Leadership{Leader: true, Term: 1}
 		synctest.Wait()
-		if _, err := r.own("a", 10*time.Second, WaitForever, 3); err != nil {
+		if _, err := r.acquireImplicit("a", 10*time.Second, WaitForever, 3); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(begin); took < 1250*time.Millisecond || took > 1250*time.Millisecond+3*tick {
@@ -334,18 +333,18 @@ func TestNewLeadershipGivesWhatIsLeft(t *testing.T) {
 	})
 }
 
-func TestRenewalIsRefusedWhileAnExpiryIsUndecided(t *testing.T) {
+func TestRenewalIsRejectedWhileExpiryIsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
-		f := &flaky{MemoryLog: NewMemoryLog(store), leadership: make(chan Leadership, 1)}
+		f := &flakyLog{MemoryLog: NewMemoryLog(store), leadership: make(chan Leadership, 1)}
 		f.leadership <- Leadership{Leader: true, Term: 1}
 		r := start(t, store, f)
 		defer r.stop()
-		g, err := r.own("a", time.Second, 0, 0)
+		g, err := r.acquireImplicit("a", time.Second, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		// The expiry is proposed into a log that does not answer.
+		// The expiry is proposed to a log that does not respond.
 		time.Sleep(900 * time.Millisecond) // it is marked by now
 		held := make(chan func(), 1)
 		f.gate.Store(&held)
@@ -365,9 +364,9 @@ func TestRenewalIsRefusedWhileAnExpiryIsUndecided(t *testing.T) {
 	})
 }
 
-func TestForgetComesTenMinutesLater(t *testing.T) {
+func TestTombstonesAreForgottenAfterTenMinutes(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Minute, 0, 9)
+		g, err := r.acquireImplicit("a", time.Minute, 0, 9)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -385,21 +384,21 @@ func TestForgetComesTenMinutesLater(t *testing.T) {
 	})
 }
 
-// TestAGrantLeavesNoTimerOfItsWait: the timer would keep the call in memory
-// until the wait's bound.
-func TestAGrantLeavesNoTimerOfItsWait(t *testing.T) {
+// TestGrantStopsWaitTimer checks that a grant removes the wait's timer, which would otherwise
+// keep the call in memory until the timeout.
+func TestGrantStopsWaitTimer(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Minute, 0, 0)
+		g, err := r.acquireImplicit("a", time.Minute, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		granted := make(chan error, 1)
 		go func() {
-			_, err := r.own("a", time.Minute, time.Hour, 0)
+			_, err := r.acquireImplicit("a", time.Minute, time.Hour, 0)
 			granted <- err
 		}()
 		timers := func() (n int) {
-			if err := r.look(t.Context(), func(l *loop) { n = len(l.waiting.bounded) }); err != nil {
+			if err := r.inspect(t.Context(), func(l *loop) { n = len(l.waiting.byTimer) }); err != nil {
 				t.Fatal(err)
 			}
 			return n
@@ -415,17 +414,16 @@ func TestAGrantLeavesNoTimerOfItsWait(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := timers(); n != 0 {
-			t.Errorf("%d timers of waits that are over", n)
+			t.Errorf("%d timers remain for finished waits", n)
 		}
 	})
 }
 
-// TestALeaseLeavesNoTimerBehind: otherwise leases that come and go would fill
-// the wheel.
-func TestALeaseLeavesNoTimerBehind(t *testing.T) {
+// TestEndedLeaseLeavesNoTimer checks that short-lived leases do not fill the wheel.
+func TestEndedLeaseLeavesNoTimer(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		timers := func() (n int) {
-			if err := r.look(t.Context(), func(l *loop) {
+			if err := r.inspect(t.Context(), func(l *loop) {
 				for _, level := range l.wheel.count {
 					n += level
 				}
@@ -436,7 +434,7 @@ func TestALeaseLeavesNoTimerBehind(t *testing.T) {
 		}
 		before := timers()
 		for range 100 {
-			g, err := r.own("a", time.Hour, 0, 0)
+			g, err := r.acquireImplicit("a", time.Hour, 0, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -450,7 +448,7 @@ func TestALeaseLeavesNoTimerBehind(t *testing.T) {
 	})
 }
 
-func TestARenewalOfManyLeases(t *testing.T) {
+func TestRenewManyLeases(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		ids := make([]ID, 12_000)
 		for i := range ids {

@@ -7,25 +7,24 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// A new leader does not know the renewals before it, so it gives every lease
-// its full TTL: a dead holder's lease would live on with every change of
-// leader. Therefore the log records a mark: the time left of a lease that was
-// not renewed for half of its TTL, then for half of the rest, and so on. A
-// renewal of a marked lease removes the mark before it is answered. Leases that
-// are renewed in time have no marks, and cost nothing.
+// A new leader does not know about earlier renewals, so it gives every lease its full TTL, and
+// each leader change would extend a dead holder's lease. To prevent that, the log records a
+// mark with a lease's remaining time when half of its TTL passes without a renewal, then half
+// of the rest, and so on. Renewing a marked lease removes the mark before the response is
+// sent. Leases that are renewed on time have no marks and cost nothing.
 
 const (
-	minMark      = 500 * time.Millisecond // less time left than this is not recorded
-	maxMarks     = 2048                   // in one command
-	pauseMarks   = 25 * time.Millisecond  // between commands
-	maxHandOver  = 1 << 17                // leases marked before a hand-over: the rest may be left out
-	markWritten  = 0x80                   // of timer.marks
-	markSchedule = 0x7f
+	minMark          = 500 * time.Millisecond // // shorter remaining times are not recorded
+	maxMarks         = 2048                   // // per command
+	pauseMarks       = 25 * time.Millisecond  // between commands
+	maxTransferMarks = 1 << 17                // // leases marked before a leadership transfer; the rest may be skipped
+	markWritten      = 0x80                   // // flag in timer.marks
+	markSchedule     = 0x7f
 )
 
-// look is when the wheel must look at a timer: at its deadline, or earlier when
-// the time left is to be marked.
-func (t *timer) look() time.Duration {
+// nextCheck returns when the wheel must check a timer: at its deadline, or earlier if a mark
+// is due.
+func (t *timer) nextCheck() time.Duration {
 	if t.span > 0 && t.deadline != never {
 		if left := t.span >> (t.marks&markSchedule + 1); left >= minMark {
 			return t.deadline - left
@@ -39,27 +38,26 @@ func (t *timer) marked() bool { return t.marks&markWritten != 0 }
 
 // shorten applies a mark from the log.
 func (t *timer) shorten(left, now time.Duration) {
-	t.deadline = min(t.deadline, later(now, left))
+	t.deadline = min(t.deadline, saturatingAdd(now, left))
 	t.marks = markWritten
 	for t.marks&markSchedule < 62 && t.span>>(t.marks&markSchedule+1) >= left {
 		t.marks++
 	}
 }
 
-// noMarks reports that no lease is marked, nor will be by the commands in the
-// log. This holds while all clients renew in time; then renewals need not look
-// for marks.
+// noMarks reports whether no lease is marked and no Mark is in flight. That is the case while
+// all clients renew on time, and lets renewals skip the check for marks.
 func (l *loop) noMarks() bool { return l.marks.inFlight == 0 && l.counts.Marks == 0 }
 
 // marks is the part of the loop that records marks.
 type marks struct {
-	queue    []*timer        // timers that were not renewed for long: propose checks them again
+	queue    []*timer        // // timers due for a mark; propose checks them again
 	pause    timer           // until the next Mark command
-	inFlight int             // Mark commands in the log
-	handOver chan<- struct{} // signalled when the marks for a hand-over are in the log
+	inFlight int             // // uncommitted Mark commands
+	transfer chan<- struct{} // // signaled once the marks for a leadership transfer are logged
 }
 
-// queueMark handles a timer when half of its time, or half of the rest, has gone.
+// queueMark handles a timer when half of its time, or half of the rest, has elapsed.
 func (l *loop) queueMark(t *timer) {
 	t.marks++
 	l.wheel.arm(t)
@@ -68,13 +66,12 @@ func (l *loop) queueMark(t *timer) {
 	}
 }
 
-// due reports whether leases are to be marked now.
-func (m *marks) due() bool { return len(m.queue) > 0 && (m.handOver != nil || !m.pause.armed()) }
+// due reports whether there are leases to mark now.
+func (m *marks) due() bool { return len(m.queue) > 0 && (m.transfer != nil || !m.pause.armed()) }
 
-// markCommand makes the command that marks the queued timers; nil when there are none.
-// It must be the first of its batch, with no other batch of this node in the
-// log (propose ensures both): an earlier command might acknowledge more time
-// than the mark says.
+// markCommand returns the command that marks the queued timers, or nil if there are none. It
+// must be first in its batch, with no other batch in flight (propose ensures both), because an
+// earlier command might acknowledge more time than the mark records.
 func (l *loop) markCommand() *call {
 	if !l.marks.due() {
 		return nil
@@ -109,7 +106,7 @@ func (l *loop) markCommand() *call {
 	return &call{cmd: cmd}
 }
 
-// needsMark reports whether the time left of a timer must still be marked.
+// needsMark reports whether a timer's remaining time still needs to be marked.
 func (l *loop) needsMark(t *timer, now time.Duration) bool {
 	switch t.kind {
 	case timerLease:
@@ -128,29 +125,28 @@ func (l *loop) needsMark(t *timer, now time.Duration) bool {
 	switch {
 	case t.expiring, t.deadline == never, t.deadline <= now:
 		return false
-	case l.marks.handOver != nil:
+	case l.marks.transfer != nil:
 		return l.stale(t, now)
 	}
-	// Not if it was renewed meanwhile: that restarts its schedule.
+	// Skip a timer that was renewed in the meantime, which restarts its schedule.
 	return t.marks&markSchedule > 0 && t.deadline-now <= t.span>>(t.marks&markSchedule)
 }
 
-// stale reports whether a lease was not renewed for a third of its TTL, or not
-// in this leadership: then its time left is marked at a hand-over.
+// stale reports whether a lease has not been renewed for a third of its TTL, or not in this
+// term. Such a lease is marked before a leadership transfer.
 func (l *loop) stale(t *timer, now time.Duration) bool {
-	return t.deadline <= later(l.ledSince, t.span) || t.deadline-now < t.span-t.span/3
+	return t.deadline <= saturatingAdd(l.ledSince, t.span) || t.deadline-now < t.span-t.span/3
 }
 
-// handOver prepares for the leadership to be handed over, or, when leaving is
-// nil, for it to go on.
-func (l *loop) handOver(leaving chan<- struct{}) {
-	l.marks.handOver = leaving
+// prepareTransfer prepares for a leadership transfer, or cancels it if leaving is nil.
+func (l *loop) prepareTransfer(leaving chan<- struct{}) {
+	l.marks.transfer = leaving
 	if leaving == nil || !l.m.store.Level().Supports(&machine.Mark{}) {
 		return
 	}
 	now := l.now()
 	add := func(t *timer) {
-		if len(l.marks.queue) < maxHandOver && !t.expiring && t.deadline != never && l.stale(t, now) {
+		if len(l.marks.queue) < maxTransferMarks && !t.expiring && t.deadline != never && l.stale(t, now) {
 			l.marks.queue = append(l.marks.queue, t)
 		}
 	}
@@ -165,15 +161,15 @@ func (l *loop) handOver(leaving chan<- struct{}) {
 	}
 }
 
-// signalHandOver lets a hand-over of the leadership proceed once all marks are in the log.
-func (m *marks) signalHandOver() {
-	if m.handOver != nil && len(m.queue) == 0 && m.inFlight == 0 {
-		wake(m.handOver)
-		m.handOver = nil
+// signalTransfer lets a leadership transfer proceed once all marks are logged.
+func (m *marks) signalTransfer() {
+	if m.transfer != nil && len(m.queue) == 0 && m.inFlight == 0 {
+		wake(m.transfer)
+		m.transfer = nil
 	}
 }
 
-// marksCleared answers the renewals whose leases have no marks any more.
+// marksCleared completes a renewal after its marks have been removed.
 func (l *loop) marksCleared(c *call, serving bool) {
 	if !serving {
 		c.fail(l, &NotLeaderError{Hint: l.hint})
@@ -184,5 +180,5 @@ func (l *loop) marksCleared(c *call, serving bool) {
 			t.marks = 0
 		}
 	}
-	c.answer(l, &noResult, nil)
+	c.complete(l, &noResult, nil)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// left is the rest of a lease's TTL by its mark in the log; 0 without a mark.
+// left returns the remaining time in a lease's mark, or 0 if it has none.
 func (l *script) left(id ID) (left time.Duration) {
 	synctest.Wait()
 	l.store.Read(func(m *machine.Machine) {
@@ -26,9 +26,9 @@ func (l *script) left(id ID) (left time.Duration) {
 	return left
 }
 
-// TestAHandOverDuringWhichTheLeadershipIsLost: whoever regains it before the hand-over has
-// been given up is told of it again.
-func TestAHandOverDuringWhichTheLeadershipIsLost(t *testing.T) {
+// TestLeadershipRegainedDuringTransfer checks that the manager still signals a pending
+// transfer after losing and regaining leadership.
+func TestLeadershipRegainedDuringTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
@@ -42,8 +42,8 @@ func TestAHandOverDuringWhichTheLeadershipIsLost(t *testing.T) {
 	})
 }
 
-// leave makes the manager prepare a hand-over.
-func (l *script) leave(term uint64) <-chan struct{} {
+// startTransfer makes the manager prepare for a leadership transfer.
+func (l *script) startTransfer(term uint64) <-chan struct{} {
 	ready := make(chan struct{}, 1)
 	synctest.Wait()
 	l.leadership <- Leadership{Leader: true, Term: term, Leaving: ready}
@@ -51,17 +51,17 @@ func (l *script) leave(term uint64) <-chan struct{} {
 	return ready
 }
 
-// TestWhoDoesNotRenewIsMarked: a lease that is renewed in time is never marked;
-// one that is not renewed is marked again and again with the rest of its TTL.
-func TestWhoDoesNotRenewIsMarked(t *testing.T) {
+// TestUnrenewedLeaseIsMarked checks that a lease that is renewed on time is never marked, and
+// that an unrenewed one is marked repeatedly with its remaining time.
+func TestUnrenewedLeaseIsMarked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
-		dead, err := r.own("dead", 10*time.Second, 0, 1)
+		dead, err := r.acquireImplicit("dead", 10*time.Second, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		live, err := r.own("live", 10*time.Second, 0, 2)
+		live, err := r.acquireImplicit("live", 10*time.Second, 0, 2)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -93,10 +93,9 @@ func TestWhoDoesNotRenewIsMarked(t *testing.T) {
 	})
 }
 
-// TestARenewalOfAMarkedLeaseWaits: a renewal of a marked lease is answered only
-// once the mark has been cleared: otherwise a later leader would end the lease
-// too early.
-func TestARenewalOfAMarkedLeaseWaits(t *testing.T) {
+// TestRenewalWaitsForMarkToClear checks that the renewal of a marked lease completes only
+// after the mark is cleared. Otherwise a later leader would expire the lease too early.
+func TestRenewalWaitsForMarkToClear(t *testing.T) {
 	for what, end := range map[string]func(t *testing.T, r *rig, l *script) error{
 		"committed": func(t *testing.T, r *rig, l *script) error { l.commit(); return nil },
 		"not appended, and committed the next time": func(t *testing.T, r *rig, l *script) error {
@@ -124,21 +123,21 @@ func TestARenewalOfAMarkedLeaseWaits(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r, l := startScript(t)
 				defer r.stop()
-				g, err := r.own("a", 10*time.Second, 0, 1)
+				g, err := r.acquireImplicit("a", 10*time.Second, 0, 1)
 				if err != nil {
 					t.Fatal(err)
 				}
-				if inFlight { // the mark is on its way
+				if inFlight { // // the mark is in flight
 					l.holding(true, false)
 				}
 				time.Sleep(6 * time.Second)
 				l.holding(true, false)
 				renewal := background(func() (KeepAlive, error) { return r.keepAlive(g.Lease) })
-				pendingNow(t, renewal, "the renewal of a marked lease")
+				checkPending(t, renewal, "the renewal of a marked lease")
 				time.Sleep(5 * time.Second) // beyond the old deadline
 				if inFlight {
 					l.commit()
-					pendingNow(t, renewal, "the renewal of a lease with a mark on its way")
+					checkPending(t, renewal, "the renewal of a lease with a mark in flight")
 				}
 				want := end(t, r, l)
 				if a := <-renewal; !errors.Is(a.err, want) || (a.err == nil) != (want == nil) {
@@ -153,23 +152,23 @@ func TestARenewalOfAMarkedLeaseWaits(t *testing.T) {
 	}
 }
 
-// TestNoMarkBesideABatch: a mark is proposed only when no batch is in the log:
-// that batch may acknowledge more than the mark says.
-func TestNoMarkBesideABatch(t *testing.T) {
+// TestNoMarkWhileBatchIsInFlight checks that a mark waits for the batches in flight, which may
+// acknowledge more time than the mark records.
+func TestNoMarkWhileBatchIsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
-		g, err := r.own("a", 10*time.Second, 0, 1)
+		g, err := r.acquireImplicit("a", 10*time.Second, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(4900 * time.Millisecond)
 		l.holding(true, false)
-		again := background(func() (Hold, error) { return r.own("a", 10*time.Second, 0, 1) })
-		pendingNow(t, again, "the repeat")
+		again := background(func() (Hold, error) { return r.acquireImplicit("a", 10*time.Second, 0, 1) })
+		checkPending(t, again, "the retry")
 		time.Sleep(time.Second)
-		other := background(func() (Hold, error) { return r.own("b", time.Hour, 0, 2) })
-		pendingNow(t, other, "another")
+		other := background(func() (Hold, error) { return r.acquireImplicit("b", time.Hour, 0, 2) })
+		checkPending(t, other, "another")
 		if n, _ := l.held(); n != 1 {
 			t.Fatalf("%d batches in the log", n)
 		}
@@ -185,16 +184,16 @@ func TestNoMarkBesideABatch(t *testing.T) {
 	})
 }
 
-// TestAHandOverIsPrepared: before a hand-over, every lease is marked that has
-// not been renewed for a third of its TTL, or since this leader began. The
-// leader may also stay.
-func TestAHandOverIsPrepared(t *testing.T) {
+// TestTransferMarksStaleLeases checks that a leadership transfer first marks every lease that
+// has not been renewed for a third of its TTL or in this term. The transfer may also be
+// canceled.
+func TestTransferMarksStaleLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
 		var ids []ID
 		for i, name := range []string{"dead", "live", "fresh"} {
-			g, err := r.own(name, 30*time.Second, 0, RequestID(i+1))
+			g, err := r.acquireImplicit(name, 30*time.Second, 0, RequestID(i+1))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -216,7 +215,7 @@ func TestAHandOverIsPrepared(t *testing.T) {
 		if _, err := r.keepAlive(ids[2]); err != nil { // this clears its mark
 			t.Fatal(err)
 		}
-		ready := l.leave(2)
+		ready := l.startTransfer(2)
 		select {
 		case <-ready:
 		default:
@@ -233,7 +232,7 @@ func TestAHandOverIsPrepared(t *testing.T) {
 				return true
 			})
 		})
-		l.lead(2) // nobody took over
+		l.lead(2) // // the transfer is canceled
 		if _, err := r.keepAlive(ids[0]); err != nil {
 			t.Fatal(err)
 		}
@@ -245,10 +244,10 @@ func TestAHandOverIsPrepared(t *testing.T) {
 		if _, err := r.keepAlive(ids[0]); err != nil {
 			t.Errorf("its TTL was acknowledged, and ended early: %v", err)
 		}
-		// A log that does not answer holds up nobody for long: the hand-over
-		// waits for it only for a while.
+		// The manager does not signal until the marks are committed. The transfer has its own
+		// timeout in case the log stalls.
 		l.holding(true, false)
-		ready = l.leave(3)
+		ready = l.startTransfer(3)
 		select {
 		case <-ready:
 			t.Error("ready before the marks are in the log")
@@ -260,11 +259,11 @@ func TestAHandOverIsPrepared(t *testing.T) {
 	})
 }
 
-// TestADeadHolderIsFreeInBoundedTime: a dead holder's lock is free within twice
-// its TTL plus the time without a leader, as long as each leadership lasts for
-// half of the rest of its TTL, and at least a second. A shorter one that ends
-// unplanned adds its own length. The same holds for a lock-delay.
-func TestADeadHolderIsFreeInBoundedTime(t *testing.T) {
+// TestDeadHolderExpiresInBoundedTime checks that a dead holder's lock is free within twice its
+// TTL plus the time without a leader, provided that each term lasts at least a second and at
+// least half of the remaining TTL. A shorter term that ends unplanned adds its own length. The
+// same holds for a lock-delay.
+func TestDeadHolderExpiresInBoundedTime(t *testing.T) {
 	for seed := range explore.Seeds(t, 300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		span := func(most time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(most))) + 1 }
@@ -284,7 +283,7 @@ func TestADeadHolderIsFreeInBoundedTime(t *testing.T) {
 			}
 			begin := time.Now()
 			bound := 2*ttl + minMark + 20*tick
-			// The most that is left when this leadership begins.
+			// Upper bound on the remaining time when this term starts.
 			left := ttl
 			for term := uint64(2); ; term++ {
 				lasts := span(ttl)
@@ -307,7 +306,7 @@ func TestADeadHolderIsFreeInBoundedTime(t *testing.T) {
 					time.Sleep(lasts / 10)
 				}
 				if planned {
-					<-l.leave(term - 1)
+					<-l.startTransfer(term - 1)
 				} else {
 					away := span(ttl / 4)
 					bound += away

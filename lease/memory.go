@@ -6,8 +6,8 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// MemoryLog is a Log that keeps nothing: it applies each batch, in order, on
-// its own goroutine. It always leads, in term 1.
+// MemoryLog is a Log that persists nothing. It applies each batch in order on its own
+// goroutine, and is always the leader of term 1.
 type MemoryLog struct {
 	store      *Store
 	leadership chan Leadership
@@ -15,7 +15,7 @@ type MemoryLog struct {
 	mu      sync.Mutex
 	queue   []proposal
 	closed  bool
-	wake    chan struct{} // buffered, one
+	wake    chan struct{} // // has a buffer of one
 	stopped chan struct{}
 }
 
@@ -24,8 +24,7 @@ type proposal struct {
 	done  func(machine.Outcome, error)
 }
 
-// NewMemoryLog returns a log over store and starts its goroutine, which ends
-// with Close.
+// NewMemoryLog returns a log for store and starts its goroutine, which runs until Close.
 func NewMemoryLog(store *Store) *MemoryLog {
 	l := &MemoryLog{
 		store:      store,

@@ -8,7 +8,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-func TestMemoryLogAppliesInOrderAndAnswersAll(t *testing.T) {
+func TestMemoryLogAppliesAllBatchesInOrder(t *testing.T) {
 	store := NewStore(41)
 	l := NewMemoryLog(store)
 	if first := <-l.Leadership(); !first.Leader || first.Term != 1 {
@@ -18,7 +18,7 @@ func TestMemoryLogAppliesInOrderAndAnswersAll(t *testing.T) {
 	var mu sync.Mutex
 	var tokens []uint64
 	for i := range n {
-		l.Propose(machine.Batch{Commands: []machine.Command{take(string(rune('a'+i%3)), RequestID(i+1)), &machine.Abandon{Request: RequestID(i + 1)}}},
+		l.Propose(machine.Batch{Commands: []machine.Command{acquireCmd(string(rune('a'+i%3)), RequestID(i+1)), &machine.Abandon{Request: RequestID(i + 1)}}},
 			func(out machine.Outcome, err error) {
 				if err != nil || out.Results[0].Hold == nil {
 					t.Errorf("%+v %v", out, err)
@@ -32,10 +32,10 @@ func TestMemoryLogAppliesInOrderAndAnswersAll(t *testing.T) {
 	confirmed := false
 	l.Confirm(1, func(err error) { confirmed = err == nil })
 	if !confirmed {
-		t.Error("not confirmed at once")
+		t.Error("not confirmed immediately")
 	}
 	var group sync.WaitGroup
-	for range 3 { // closing twice, and at once, is fine
+	for range 3 { // // repeated and concurrent calls to Close are safe
 		group.Go(func() { l.Close() })
 	}
 	group.Wait()
@@ -60,13 +60,13 @@ func TestMemoryLogAppliesInOrderAndAnswersAll(t *testing.T) {
 	}
 }
 
-// TestExpiryOfAnotherTermIsDropped: the log stamps the term, not the proposer.
-func TestExpiryOfAnotherTermIsDropped(t *testing.T) {
+// TestMemoryLogStampsTerm checks that the log, not the proposer, sets a batch's term.
+func TestMemoryLogStampsTerm(t *testing.T) {
 	store := NewStore(0)
 	l := NewMemoryLog(store)
 	defer l.Close()
 	done := make(chan struct{})
-	l.Propose(machine.Batch{Term: 2, Commands: []machine.Command{take("a", 1), &machine.ExpireLeases{Leases: []ID{1}, Term: 2}}},
+	l.Propose(machine.Batch{Term: 2, Commands: []machine.Command{acquireCmd("a", 1), &machine.ExpireLeases{Leases: []ID{1}, Term: 2}}},
 		func(machine.Outcome, error) { close(done) })
 	<-done
 	store.Read(func(m *machine.Machine) {

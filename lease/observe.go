@@ -2,31 +2,25 @@ package lease
 
 import "time"
 
-// Observer is told what the manager does, for metrics. Its methods are called
-// on the manager's loop: they must return at once, and must not call the
-// manager.
+// Observer is notified of the manager's activity, for metrics. Its methods run on the
+// manager's loop, so they must return immediately and must not call the manager.
 type Observer interface {
-	// Granted is told of each grant, and how long its call waited: 0 if it did
-	// not have to.
+	// Granted reports a grant and how long its call waited, which is 0 if it did not wait.
 	Granted(waited time.Duration)
-	// Expired is told of each lease that ended because nobody renewed it, and how
-	// long after its deadline the expiry was applied.
+	// Expired reports an expired lease and how long after its deadline the expiry was applied.
 	Expired(lag time.Duration)
-	// Lost is told of each lease, and each hold, that ended and was not released,
-	// and why.
+	// Lost reports a lease or hold that ended without being released, and the cause.
 	Lost(hold bool, cause string)
-	// Committed is told of each batch, and the time from its proposal until it
-	// was applied.
+	// Committed reports a batch and the time from its proposal until it was applied.
 	Committed(commands int, took time.Duration)
-	// Turned is told how long each turn of the loop took, without the wait for the
-	// next one.
+	// Turned reports the duration of a loop turn, excluding the wait for the next one.
 	Turned(took time.Duration)
 }
 
-type unobserved struct{}
+type nopObserver struct{}
 
-func (unobserved) Granted(time.Duration)        {}
-func (unobserved) Expired(time.Duration)        {}
-func (unobserved) Lost(bool, string)            {}
-func (unobserved) Committed(int, time.Duration) {}
-func (unobserved) Turned(time.Duration)         {}
+func (nopObserver) Granted(time.Duration)        {}
+func (nopObserver) Expired(time.Duration)        {}
+func (nopObserver) Lost(bool, string)            {}
+func (nopObserver) Committed(int, time.Duration) {}
+func (nopObserver) Turned(time.Duration)         {}

@@ -10,30 +10,30 @@ import (
 	"github.com/jonboulle/clockwork"
 )
 
-// heard is an Observer that counts what it is told.
-type heard struct {
-	unobserved
+// countingObserver is an Observer that counts losses and turns.
+type countingObserver struct {
+	nopObserver
 	lost  map[string]int
 	turns int
 }
 
-func (h *heard) Lost(hold bool, cause string) {
+func (h *countingObserver) Lost(hold bool, cause string) {
 	if hold {
 		cause += " hold"
 	}
 	h.lost[cause]++
 }
 
-func (h *heard) Turned(time.Duration) { h.turns++ }
+func (h *countingObserver) Turned(time.Duration) { h.turns++ }
 
-func TestWhatIsLostIsTold(t *testing.T) {
+func TestObserverIsNotifiedOfLosses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store, told := NewStore(0), &heard{lost: make(map[string]int)}
-		r := startWith(t, Config{Clock: clockwork.NewRealClock(), Log: NewMemoryLog(store), Store: store, Observer: told})
+		store, observer := NewStore(0), &countingObserver{lost: make(map[string]int)}
+		r := startWith(t, Config{Clock: clockwork.NewRealClock(), Log: NewMemoryLog(store), Store: store, Observer: observer})
 		defer r.stop()
 		var holds []Hold
 		for _, name := range []string{"released", "broken", "revoked", "expires"} {
-			g, err := r.own(name, time.Minute, 0, 0)
+			g, err := r.acquireImplicit(name, time.Minute, 0, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -50,15 +50,15 @@ func TestWhatIsLostIsTold(t *testing.T) {
 		want := map[string]int{
 			"force-released": 1, "force-released hold": 1, "revoked": 1, "revoked hold": 1, "expired": 1, "expired hold": 1,
 		}
-		if !maps.Equal(told.lost, want) || told.turns == 0 {
-			t.Errorf("told %v in %d turns, want %v", told.lost, told.turns, want)
+		if !maps.Equal(observer.lost, want) || observer.turns == 0 {
+			t.Errorf("observed %v in %d turns, want %v", observer.lost, observer.turns, want)
 		}
 	})
 }
 
-// TestTheLongestWait: it counts from the first call of a request, and is that of
-// the requests that still wait.
-func TestTheLongestWait(t *testing.T) {
+// TestLongestWait checks that the longest wait counts from a request's first call, and covers
+// only requests that are still waiting.
+func TestLongestWait(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		waits := func(want time.Duration) {
 			t.Helper()
@@ -68,18 +68,18 @@ func TestTheLongestWait(t *testing.T) {
 			}
 		}
 		waits(0)
-		g, err := r.own("a", time.Hour, 0, 0)
+		g, err := r.acquireImplicit("a", time.Hour, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		queue := func(id RequestID) <-chan answer[Hold] {
-			call := background(func() (Hold, error) { return r.own("a", time.Hour, WaitForever, id) })
+		queue := func(id RequestID) <-chan callResult[Hold] {
+			call := background(func() (Hold, error) { return r.acquireImplicit("a", time.Hour, WaitForever, id) })
 			time.Sleep(time.Minute)
 			return call
 		}
 		first, second, third := queue(1), queue(2), queue(3)
 		waits(3 * time.Minute)
-		again := queue(1) // takes the place of the first call
+		again := queue(1) // // replaces the first call
 		<-first
 		waits(4 * time.Minute)
 		if err := r.Abandon(context.Background(), 0, 2); err != nil {
@@ -96,7 +96,7 @@ func TestTheLongestWait(t *testing.T) {
 	})
 }
 
-func TestWatchersThatHaveCaughtUpAreCounted(t *testing.T) {
+func TestCaughtUpWatchersAreCounted(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		w, err := r.Watch(context.Background(), "", 0)
 		if err != nil {
@@ -108,7 +108,7 @@ func TestWatchersThatHaveCaughtUpAreCounted(t *testing.T) {
 		if n := r.CaughtUp(); n != 1 {
 			t.Errorf("%d wait for events, want 1", n)
 		}
-		if _, err := r.own("a", time.Hour, 0, 0); err != nil {
+		if _, err := r.acquireImplicit("a", time.Hour, 0, 0); err != nil {
 			t.Fatal(err)
 		}
 		<-ready

@@ -6,9 +6,8 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// Operation is a request to a manager: a pointer to one of the request types.
-// The manager keeps nothing of it but text and Caller.Force, so the caller may
-// reuse it.
+// Operation is a request to a manager: a pointer to one of the request types. The manager
+// retains only its strings and Caller.Force, so the caller may reuse it.
 type Operation interface {
 	// task validates the operation and returns its task, which must not be used if
 	// there is an error. Errors: *InvalidError, *LevelError, *NotLeaderError.
@@ -25,9 +24,9 @@ type task interface {
 // or nowhere for the manager's own commands.
 type requester struct {
 	port   *Port
-	done   chan Reply    // of Do; has a buffer of one
+	done   chan Reply    // // set by Do; has a buffer of one
 	tag    uint64        // identifies the operation on its port
-	weight int64         // counted against the port's bound
+	weight int64         // // counted against the port's limit
 	since  time.Duration // when the operation arrived
 }
 
@@ -43,7 +42,7 @@ func (q *requester) respond(l *loop, r *Reply) {
 	}
 }
 
-// Op says which operation a Reply answers. For a refused one it may be 0.
+// Op identifies the operation that a Reply is for. It may be 0 if the operation was rejected.
 type Op uint8
 
 // The operations, named like their requests.
@@ -65,24 +64,24 @@ const (
 	OpRecall
 )
 
-// Reply answers one operation: Err, or the results of that operation.
+// Reply is the response to one operation: either Err or the operation's results.
 type Reply struct {
-	Tag    uint64 // of an operation on a Port
+	Tag    uint64 // // the operation's tag on a Port
 	Op     Op
-	Waited bool // of an Acquire: it was in a queue
-	Broke  bool // something that another principal had was ended
-	// BrokenLocks are those of machine.Result.
+	Waited bool // // Acquire: it was queued
+	Broke  bool // // another principal's lease, hold or wait was ended
+	// BrokenLocks is as in machine.Result.
 	BrokenLocks []string
 	Err         error
-	Hold        *machine.Hold // of an Acquire
-	TTL         time.Duration // of the lease of an Acquire or a GrantLease
-	Lease       ID            // of a GrantLease
+	Hold        *machine.Hold // // Acquire
+	TTL         time.Duration // // Acquire, GrantLease: the lease's TTL
+	Lease       ID            // // GrantLease
 	KeptAlive   *KeptAlive
 	Check       *TokenCheck
 	Lock        *LockInfo
-	Revision    uint64 // of Lock; of the hold's metadata, after a SetMetadata
+	Revision    uint64 // // Lock: the store revision; SetMetadata: the metadata revision
 	Shown       *LeaseInfo
-	Took        time.Duration // of an operation on a Port, from its coming to its answer
+	Took        time.Duration // // on a Port: the time from arrival to reply
 
 	since  time.Duration // when the operation arrived
 	weight int64

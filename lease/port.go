@@ -13,22 +13,21 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// Port lets one caller have many operations under way without a goroutine for
-// each: operations and answers travel in batches. One goroutine, the reader,
-// makes Batches and submits them; another, the writer, takes the replies. Both
-// end with Close, which the writer calls.
+// Port lets one caller have many outstanding operations without a goroutine for each, by
+// passing operations and replies in batches. One goroutine, the reader, builds and submits
+// Batches. Another, the writer, takes the replies and finally calls Close.
 type Port struct {
 	m      *Manager
 	number uint32
-	max    int64 // operations under way before there is no Room
+	max    int64 // // outstanding weight at which Room blocks
 	share  *Share
-	ready  chan struct{} // buffered, one: there is something to Take
-	room   chan struct{} // buffered, one: under has fallen
+	ready  chan struct{} // // has a buffer of one; signals that there is something to Take
+	room   chan struct{} // // has a buffer of one; signals that load has dropped
 
-	// under is the weight of the operations submitted whose reply has not been
-	// Sent, without parked ones; all is the number of operations including those.
-	// Under is changed with mu held.
-	under, all atomic.Int64
+	// load is the weight of the submitted operations whose replies have not been Sent,
+	// excluding parked ones. It changes only with mu held. outstanding counts the operations,
+	// including parked ones.
+	load, outstanding atomic.Int64
 
 	// Only the loop writes closed and err, so it may read them without mu.
 	mu      sync.Mutex
@@ -36,58 +35,57 @@ type Port struct {
 	out     []Reply
 	losses  []Loss
 	recalls []Recall
-	err     error // why nothing more is accepted
+	err     error // // why the port stopped accepting operations
 
 	// Owned by the loop.
-	open     map[uint64]*call // acquisitions not answered, by tag
+	open     map[uint64]*call // // incomplete acquisitions, by tag
 	parked   int
 	staged   []Reply
 	lost     []Loss
 	recalled []Recall
-	dirty    bool // is in the loop's list of ports to wake
+	dirty    bool // // the port is in loop.dirtyPorts
 }
 
-// Loss says that a lease, or a hold under a live lease, ended without the word
-// of the client that has the lease.
+// Loss reports that a lease, or a hold under a live lease, ended without the lease's client
+// requesting it.
 type Loss struct {
 	Lease ID
-	Token fence.Token // of the hold; 0 when the lease itself ended
+	Token fence.Token // // the hold's token; 0 if the lease itself ended
 	Cause machine.EndCause
 	By    string
 	// ByPrincipal is the principal that caused it; "" when that is not known.
 	ByPrincipal string
-	Reason      string // of a recall
+	Reason      string // // the reason for a recall
 }
 
-// maxLosses bounds the losses kept for a slow writer. The next renewal reports
-// those left out.
+// maxLosses limits the losses buffered for a slow writer. The next renewal reports any that
+// were dropped.
 const maxLosses = 1 << 15
 
-// Share is what the ports of one connection may have together: parked
-// acquisitions, other operations under way, and an eighth of the commands that
-// may wait for the log.
+// Share holds the limits that all ports of one connection share: on parked acquisitions, on
+// other outstanding operations, and on pending commands (an eighth of the backlog).
 type Share struct {
 	waits int
 	max   int64
-	under atomic.Int64
-	room  chan struct{} // buffered, one: under has fallen
+	load  atomic.Int64
+	room  chan struct{} // // has a buffer of one; signals that load has dropped
 
 	// Owned by the loop.
 	parked, pending int
 }
 
-// NewShare returns a share that lets at most waits acquisitions wait, and has
-// no room for more while about bound other operations are under way.
+// NewShare returns a share that allows at most waits parked acquisitions and about bound other
+// outstanding operations.
 func NewShare(waits, bound int) *Share {
 	return &Share{waits: waits, max: int64(bound), room: make(chan struct{}, 1)}
 }
 
-// UnderWay is about how many operations are under way, without those that are parked.
-func (s *Share) UnderWay() int { return int(s.under.Load()) }
+// UnderWay returns the approximate number of outstanding operations, excluding parked ones.
+func (s *Share) UnderWay() int { return int(s.load.Load()) }
 
-// NewPort returns a port that may have operations of a weight of about bound
-// under way (an Acquire counts each name, a KeepAlive every 64 leases), besides
-// parked ones. The ports of one connection use one share.
+// NewPort returns a port that allows outstanding operations with a total weight of about
+// bound, excluding parked ones. An Acquire weighs one per name, and a KeepAlive one per 64
+// leases. All ports of a connection use the same share.
 func (m *Manager) NewPort(bound int, share *Share) *Port {
 	return &Port{
 		m: m, number: max(m.ports.Add(1), 1), max: int64(bound), share: share,
@@ -96,25 +94,24 @@ func (m *Manager) NewPort(bound int, share *Share) *Port {
 	}
 }
 
-// Batch gathers operations for Submit. A tag names the operation in its Reply
-// and for Cancel. The tag of an Acquire must not be used again before its
-// Reply: otherwise the port accepts nothing more. An invalid operation is
-// answered like any other.
+// Batch collects operations for Submit. A tag identifies an operation in its Reply and for
+// Cancel. Reusing the tag of an Acquire before its Reply makes the port stop accepting
+// operations. An invalid operation gets a Reply like any other.
 type Batch struct {
 	port    *Port
 	inputs  []input
 	refused []Reply
 	weight  int64
 	ops     int64
-	since   time.Duration // when its operations came
+	since   time.Duration // // when its operations arrived
 }
 
-// Batch returns an empty batch with room for n operations, which have come now.
+// Batch returns an empty batch with capacity for n operations that have just arrived.
 func (p *Port) Batch(n int) *Batch {
 	return &Batch{port: p, inputs: make([]input, 0, n), since: p.m.now()}
 }
 
-// Add adds an operation to the batch; of the operation only text is kept.
+// Add adds an operation to the batch. Only the operation's strings are retained.
 func (b *Batch) Add(tag uint64, op Operation) {
 	t, err := op.task(b.port.m)
 	if err == nil {
@@ -131,30 +128,30 @@ func (b *Batch) Add(tag uint64, op Operation) {
 	b.inputs = append(b.inputs, t)
 }
 
-// Refuse answers an operation with err without trying anything.
+// Refuse replies to an operation with err, without attempting it.
 func (b *Batch) Refuse(tag uint64, err error) {
 	b.ops++
 	b.weight++
 	b.refused = append(b.refused, Reply{Tag: tag, Err: err, weight: 1})
 }
 
-// Cancel ends an Acquire, which is answered context.Canceled. An Acquire that
-// does not count attempts is abandoned, and a grant not yet answered is undone.
-// Cancel itself has no reply.
+// Cancel ends an Acquire, which fails with context.Canceled. An Acquire that does not count
+// attempts is abandoned, which undoes a grant that has no reply yet. Cancel itself has no
+// reply.
 func (b *Batch) Cancel(tag uint64) {
 	b.weight++
 	b.inputs = append(b.inputs, &cancel{b.port, tag})
 }
 
-// Room waits until there is room for a batch, so that a slow writer holds up
-// the reader. Call it before receiving a batch: until then the sender has to
-// keep the batch. Errors: ctx's cause.
+// Room blocks until the port can accept a batch, so that a slow writer applies backpressure to
+// the reader. Call it before receiving a batch, so that the sender buffers the batch in the
+// meantime. Errors: ctx's cause.
 func (p *Port) Room(ctx context.Context) error {
 	for shared := false; ; {
 		var room <-chan struct{}
-		if p.under.Load() < p.max {
-			if p.share.under.Load() < p.share.max {
-				if shared { // another port's reader may have room too
+		if p.load.Load() < p.max {
+			if p.share.load.Load() < p.share.max {
+				if shared { // // another port's reader may be able to proceed too
 					wake(p.share.room)
 				}
 				return nil
@@ -172,8 +169,8 @@ func (p *Port) Room(ctx context.Context) error {
 
 // Submit hands a batch to the loop.
 func (p *Port) Submit(b *Batch) {
-	p.add(b.weight)
-	p.all.Add(b.ops)
+	p.addLoad(b.weight)
+	p.outstanding.Add(b.ops)
 	if len(b.inputs) > 0 && !p.m.inbox.put(&submission{p, b.inputs}) {
 		err := p.m.stopErr()
 		for _, in := range b.inputs {
@@ -193,8 +190,8 @@ func (p *Port) Submit(b *Batch) {
 // Len is the number of operations.
 func (b *Batch) Len() int { return int(b.ops) }
 
-// Parts yields the batch in batches of at most n operations, in order, which are
-// to be submitted instead of it.
+// Parts splits the batch, in order, into batches of at most n operations. Submit those instead
+// of b.
 func (b *Batch) Parts(n int) iter.Seq[*Batch] {
 	return func(yield func(*Batch) bool) {
 		part, rest := *b, b.inputs
@@ -204,7 +201,7 @@ func (b *Batch) Parts(n int) iter.Seq[*Batch] {
 			if !yield(&part) || len(rest) == 0 {
 				return
 			}
-			part = Batch{port: b.port} // the first one has counted all
+			part = Batch{port: b.port} // // the first part carries the whole weight
 		}
 	}
 }
@@ -217,13 +214,13 @@ type submission struct {
 
 func (s *submission) handle(l *loop) {
 	p := s.port
-	if p.closed { // the reader was late: nobody would hear the answers or end the waits
+	if p.closed { // // submitted after Close: nothing would receive the replies or end the waits
 		return
 	}
 	l.streams[p.number] = p
 	for _, in := range s.inputs {
 		if t, ok := in.(task); ok && len(p.open) > 0 && p.open[t.from().tag] != nil {
-			p.fail(&InvalidError{Field: "id", Msg: "is that of an operation which has not been answered"})
+			p.fail(&InvalidError{Field: "id", Msg: "is already in use by an outstanding operation"})
 		}
 		if p.err != nil {
 			return
@@ -232,8 +229,8 @@ func (s *submission) handle(l *loop) {
 	}
 }
 
-// fail makes the port accept nothing more: its caller could not tell the
-// answers of two operations apart.
+// fail makes the port stop accepting operations, because its caller could not tell the replies
+// to two operations apart.
 func (p *Port) fail(err error) {
 	p.mu.Lock()
 	p.err = err
@@ -241,14 +238,14 @@ func (p *Port) fail(err error) {
 	wake(p.ready)
 }
 
-// Err says why nothing more is accepted; nil while the port accepts.
+// Err returns why the port stopped accepting operations, or nil.
 func (p *Port) Err() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.err
 }
 
-// wake sends on a channel that has a buffer of one.
+// wake does a non-blocking send on a channel with a buffer of one.
 func wake(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -256,18 +253,18 @@ func wake(c chan<- struct{}) {
 	}
 }
 
-// add adds weight to what is under way; negative weight takes it off.
-func (p *Port) add(weight int64) {
+// addLoad adds weight, which may be negative, to the port's load.
+func (p *Port) addLoad(weight int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.addLocked(weight)
+	p.addLoadLocked(weight)
 }
 
-func (p *Port) addLocked(weight int64) {
+func (p *Port) addLoadLocked(weight int64) {
 	if p.closed {
 		return
 	}
-	own, all := p.under.Add(weight), p.share.under.Add(weight)
+	own, all := p.load.Add(weight), p.share.load.Add(weight)
 	if own < p.max && own-weight >= p.max {
 		wake(p.room)
 	}
@@ -279,8 +276,8 @@ func (p *Port) addLocked(weight int64) {
 // Ready signals that there may be something to Take.
 func (p *Port) Ready() <-chan struct{} { return p.ready }
 
-// Take returns the replies and losses there are. It takes over the given slices
-// for reuse: the results are valid until the next call.
+// Take returns the available replies and losses. It takes ownership of the given slices for
+// reuse, so the results are valid until the next call.
 func (p *Port) Take(replies []Reply, losses []Loss) ([]Reply, []Loss) {
 	clear(replies)
 	clear(losses)
@@ -294,8 +291,7 @@ func (p *Port) Take(replies []Reply, losses []Loss) ([]Reply, []Loss) {
 	return replies, losses
 }
 
-// Recalls returns the recalls to push, which are there when Ready signals, like
-// the rest. Their Remaining is 0.
+// Recalls returns the recalls to push. Ready signals them too. Their Remaining is 0.
 func (p *Port) Recalls() []Recall {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -304,24 +300,23 @@ func (p *Port) Recalls() []Recall {
 	return recalls
 }
 
-// Sent says that replies have been sent to the caller, which makes room for as
-// much again.
+// Sent records that replies were sent to the caller, which frees their capacity.
 func (p *Port) Sent(replies []Reply) {
 	var weight int64
 	for i := range replies {
 		weight += replies[i].weight
 	}
-	p.all.Add(-int64(len(replies)))
-	p.add(-weight)
+	p.outstanding.Add(-int64(len(replies)))
+	p.addLoad(-weight)
 }
 
-// Idle reports whether every operation has been answered, and its reply Sent.
-func (p *Port) Idle() bool { return p.all.Load() == 0 }
+// Idle reports whether every operation's reply has been Sent.
+func (p *Port) Idle() bool { return p.outstanding.Load() == 0 }
 
-// Close ends the port once nobody hears its answers. Of the acquisitions that
-// do not count attempts, waiting ones are abandoned and grants not yet taken
-// are undone. But when lost is true, because the caller's connection was lost,
-// they keep their places for a repeat. What is in the log goes on.
+// Close closes the port once its replies can no longer be delivered. For acquisitions that do
+// not count attempts, it abandons waits and undoes grants that were not taken. If lost is true
+// because the caller's connection was lost, they are kept for a retry instead. Commands in
+// flight continue.
 func (p *Port) Close(lost bool) { p.m.inbox.put(&closing{p, lost}) }
 
 type closing struct {
@@ -332,9 +327,9 @@ type closing struct {
 func (c *closing) handle(l *loop) {
 	p := c.port
 	p.mu.Lock()
-	unheard := slices.Concat(p.out, p.staged)
+	undelivered := slices.Concat(p.out, p.staged)
 	p.out, p.losses, p.recalls = nil, nil, nil
-	p.addLocked(-p.under.Load())
+	p.addLoadLocked(-p.load.Load())
 	p.closed = true
 	p.mu.Unlock()
 	p.staged, p.lost, p.recalled = nil, nil, nil
@@ -344,7 +339,7 @@ func (c *closing) handle(l *loop) {
 	}
 	clear(p.open)
 	p.share.parked -= p.parked
-	for _, r := range unheard {
+	for _, r := range undelivered {
 		if r.undo != nil {
 			(&leave{call: r.undo, lost: c.lost}).handle(l)
 		}
@@ -357,7 +352,7 @@ type cancel struct {
 }
 
 func (x *cancel) handle(l *loop) {
-	x.port.add(-1)
+	x.port.addLoad(-1)
 	if c := x.port.open[x.tag]; c != nil {
 		(&leave{call: c}).handle(l)
 	}
@@ -365,26 +360,26 @@ func (x *cancel) handle(l *loop) {
 
 // Only the loop calls the remaining methods.
 
-// admit checks an acquisition against the connection's bound on waits.
+// admit checks an acquisition against the connection's limit on waits.
 func (p *Port) admit(c *call) error {
-	if c.bound != 0 && p.share.parked >= p.share.waits {
-		return &ExhaustedError{What: "waits on one connection", Max: p.share.waits}
+	if c.timeout != 0 && p.share.parked >= p.share.waits {
+		return &ExhaustedError{What: "waits per connection", Max: p.share.waits}
 	}
 	p.open[c.tag] = c
 	return nil
 }
 
-// park no longer counts a waiting call as under way: it would hold up others.
+// park removes a waiting call from the load, so that it does not block other operations.
 func (p *Port) park(c *call) {
 	c.onPort = true
 	if !p.closed {
 		p.parked++
 		p.share.parked++
 	}
-	p.add(-c.weight)
+	p.addLoad(-c.weight)
 }
 
-// unpark counts it as under way again, until it is answered.
+// unpark adds a call back to the load until its reply is sent.
 func (p *Port) unpark(c *call) {
 	if c.onPort {
 		c.onPort = false
@@ -392,11 +387,11 @@ func (p *Port) unpark(c *call) {
 			p.parked--
 			p.share.parked--
 		}
-		p.add(c.weight)
+		p.addLoad(c.weight)
 	}
 }
 
-// finish removes an acquisition that is about to be answered.
+// finish removes an acquisition that is about to complete.
 func (p *Port) finish(c *call) {
 	p.unpark(c)
 	if p.open[c.tag] == c {
@@ -412,17 +407,17 @@ func (p *Port) stage(l *loop, r *Reply) {
 	}
 }
 
-// lose pushes a loss.
-func (p *Port) lose(l *loop, loss Loss) {
+// pushLoss queues a loss for the writer.
+func (p *Port) pushLoss(l *loop, loss Loss) {
 	if len(p.lost) < maxLosses {
 		p.lost = append(p.lost, loss)
 		p.markDirty(l)
 	}
 }
 
-// recall pushes a recall. A slow writer may miss one: the next renewal tells of
-// it.
-func (p *Port) recall(l *loop, r Recall) {
+// pushRecall queues a recall for the writer. A slow writer may miss one, but the next renewal
+// reports it.
+func (p *Port) pushRecall(l *loop, r Recall) {
 	if len(p.recalled) < maxLosses {
 		p.recalled = append(p.recalled, r)
 		p.markDirty(l)

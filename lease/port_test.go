@@ -29,7 +29,7 @@ func replies(t *testing.T, p *Port) (map[uint64]Reply, []Loss) {
 	byTag := make(map[uint64]Reply)
 	for _, r := range list {
 		if _, twice := byTag[r.Tag]; twice {
-			t.Errorf("operation %d is answered twice", r.Tag)
+			t.Errorf("operation %d has two replies", r.Tag)
 		}
 		byTag[r.Tag] = r
 	}
@@ -37,18 +37,18 @@ func replies(t *testing.T, p *Port) (map[uint64]Reply, []Loss) {
 	return byTag, losses
 }
 
-func own(request RequestID, wait time.Duration, names ...string) AcquireRequest {
+func implicitRequest(request RequestID, wait time.Duration, names ...string) AcquireRequest {
 	return AcquireRequest{Request: request, Names: names, TTL: time.Minute, Wait: wait, Owner: "o"}
 }
 
-func TestPortAnswersEachOperation(t *testing.T) {
+func TestPortRepliesToEachOperation(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p := r.NewPort(100, NewShare(100, 1000))
 		defer p.Close(false)
 		submit(t, p, func(b *Batch) {
-			b.Acquire(1, own(1, 0, "a"))
-			b.Acquire(2, own(2, 0, "a"))
-			b.Acquire(3, own(3, 0))
+			b.Acquire(1, implicitRequest(1, 0, "a"))
+			b.Acquire(2, implicitRequest(2, 0, "a"))
+			b.Acquire(3, implicitRequest(3, 0))
 			b.GrantLease(4, GrantLeaseRequest{TTL: time.Second})
 			b.Release(5, ReleaseRequest{Lease: 1})
 			b.Abandon(6, 0, 0)
@@ -99,7 +99,7 @@ func TestPortAnswersEachOperation(t *testing.T) {
 		if got[1].Err != nil || got[1].Op != OpRelease || got[2].KeptAlive.Leases[0].TTL != time.Second || len(losses) != 0 {
 			t.Errorf("%+v, losses: %+v", got, losses)
 		}
-		// On its own: operations that are under way together have no order.
+		// Submit this separately, because concurrent operations have no defined order.
 		submit(t, p, func(b *Batch) { b.RevokeLease(3, lease, "me") })
 		if got, losses = replies(t, p); got[3].Err != nil {
 			t.Errorf("%+v", got)
@@ -108,25 +108,25 @@ func TestPortAnswersEachOperation(t *testing.T) {
 			t.Errorf("losses: %+v", losses)
 		}
 		if !p.Idle() {
-			t.Error("something is under way")
+			t.Error("operations are still outstanding")
 		}
 	})
 }
 
-// TestAWaitOnAPortHoldsUpNobody: with a bound of 2 operations and many waits, a
-// release gets through.
-func TestAWaitOnAPortHoldsUpNobody(t *testing.T) {
+// TestParkedWaitsDoNotBlockPort checks that a release gets through a port with a limit of 2
+// operations and many waits.
+func TestParkedWaitsDoNotBlockPort(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p := r.NewPort(2, NewShare(50, 1000))
 		defer p.Close(false)
-		submit(t, p, func(b *Batch) { b.Acquire(1, own(1, 0, "a")) })
+		submit(t, p, func(b *Batch) { b.Acquire(1, implicitRequest(1, 0, "a")) })
 		got, _ := replies(t, p)
 		holder := got[1].Hold
 		for i := range uint64(50) {
-			submit(t, p, func(b *Batch) { b.Acquire(100+i, own(RequestID(100+i), WaitForever, "a")) })
+			submit(t, p, func(b *Batch) { b.Acquire(100+i, implicitRequest(RequestID(100+i), WaitForever, "a")) })
 		}
-		synctest.Wait() // a wait counts as under way until it is parked
-		submit(t, p, func(b *Batch) { b.Acquire(200, own(200, WaitForever, "b")) })
+		synctest.Wait() // // a wait counts as load until it is parked
+		submit(t, p, func(b *Batch) { b.Acquire(200, implicitRequest(200, WaitForever, "b")) })
 		got, _ = replies(t, p)
 		var exhausted *ExhaustedError
 		if len(got) != 1 || !errors.As(got[200].Err, &exhausted) {
@@ -143,14 +143,13 @@ func TestAWaitOnAPortHoldsUpNobody(t *testing.T) {
 	})
 }
 
-// TestASlowPortHoldsUpItsReader: replies that were not taken count as under
-// way.
-func TestASlowPortHoldsUpItsReader(t *testing.T) {
+// TestSlowWriterBlocksReader checks that unsent replies count as load.
+func TestSlowWriterBlocksReader(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p := r.NewPort(10, NewShare(10, 1000))
 		defer p.Close(false)
 		for i := range uint64(10) {
-			submit(t, p, func(b *Batch) { b.Acquire(i+1, own(RequestID(i+1), 0, fmt.Sprint("a", i))) })
+			submit(t, p, func(b *Batch) { b.Acquire(i+1, implicitRequest(RequestID(i+1), 0, fmt.Sprint("a", i))) })
 		}
 		synctest.Wait()
 		ctx, cancel := context.WithCancelCause(t.Context())
@@ -159,7 +158,7 @@ func TestASlowPortHoldsUpItsReader(t *testing.T) {
 		synctest.Wait()
 		select {
 		case err := <-room:
-			t.Fatalf("there is room: %v", err)
+			t.Fatalf("Room did not block: %v", err)
 		default:
 		}
 		list, _ := p.Take(nil, nil)
@@ -177,10 +176,9 @@ func TestASlowPortHoldsUpItsReader(t *testing.T) {
 	})
 }
 
-// TestPortsOfOneConnectionHoldUpEachOther: when they have too much under way
-// together, none has room. All have room again once one has sent answers, or is
-// closed.
-func TestPortsOfOneConnectionHoldUpEachOther(t *testing.T) {
+// TestPortsShareConnectionLimit checks that all ports of a connection block when their
+// combined load is too high, and resume when one of them sends replies or is closed.
+func TestPortsShareConnectionLimit(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		share := NewShare(10, 20)
 		refuse := func(b *Batch) {
@@ -200,13 +198,13 @@ func TestPortsOfOneConnectionHoldUpEachOther(t *testing.T) {
 		}
 		synctest.Wait()
 		if len(room) > 0 {
-			t.Error("there is room")
+			t.Error("Room did not block")
 		}
 		list, _ := ports[0].Take(nil, nil)
 		ports[0].Sent(list[:1])
 		synctest.Wait()
 		if len(room) != 3 {
-			t.Errorf("%d of 3 have room when one was sent", len(room))
+			t.Errorf("%d of 3 resumed after a reply was sent", len(room))
 		}
 		submit(t, ports[2], refuse)
 		for _, p := range ports[3:] {
@@ -214,12 +212,12 @@ func TestPortsOfOneConnectionHoldUpEachOther(t *testing.T) {
 		}
 		synctest.Wait()
 		if len(room) != 3 {
-			t.Error("there is room again")
+			t.Error("Room did not block again")
 		}
 		ports[1].Close(false)
 		synctest.Wait()
 		if len(room) != 5 {
-			t.Errorf("%d have room when one was closed", len(room)-3)
+			t.Errorf("%d resumed after a port was closed", len(room)-3)
 		}
 		for _, p := range ports {
 			if p != ports[1] {
@@ -227,19 +225,22 @@ func TestPortsOfOneConnectionHoldUpEachOther(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		if n := share.under.Load(); n != 0 {
-			t.Errorf("%d are under way", n)
+		if n := share.load.Load(); n != 0 {
+			t.Errorf("the load is %d, want 0", n)
 		}
 	})
 }
 
-func TestCancelOnAPort(t *testing.T) {
+func TestPortCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
 		p := r.NewPort(100, NewShare(100, 1000))
 		defer p.Close(false)
-		submit(t, p, func(b *Batch) { b.Acquire(1, own(1, 0, "a")); b.Acquire(2, own(2, WaitForever, "a")) })
+		submit(t, p, func(b *Batch) {
+			b.Acquire(1, implicitRequest(1, 0, "a"))
+			b.Acquire(2, implicitRequest(2, WaitForever, "a"))
+		})
 		if got, _ := replies(t, p); len(got) != 1 || got[1].Err != nil {
 			t.Fatalf("%+v", got)
 		}
@@ -250,13 +251,12 @@ func TestCancelOnAPort(t *testing.T) {
 		if n := r.Status().Waiters; n != 0 {
 			t.Errorf("%d waiters", n)
 		}
-		// A grant that is cancelled while it is in the log is undone, and keeps
-		// its weight until then.
+		// A grant that is canceled while in flight is undone, and keeps its weight until then.
 		l.holding(true, false)
-		submit(t, p, func(b *Batch) { b.Acquire(3, own(3, 0, "b")) })
+		submit(t, p, func(b *Batch) { b.Acquire(3, implicitRequest(3, 0, "b")) })
 		submit(t, p, func(b *Batch) { b.Cancel(3) })
-		if got, _ := replies(t, p); len(got) != 0 || p.under.Load() != 1 {
-			t.Fatalf("in the log: %+v, weight %d", got, p.under.Load())
+		if got, _ := replies(t, p); len(got) != 0 || p.load.Load() != 1 {
+			t.Fatalf("in the log: %+v, weight %d", got, p.load.Load())
 		}
 		l.catchUp()
 		if got, _ := replies(t, p); len(got) != 1 || !errors.Is(got[3].Err, context.Canceled) {
@@ -268,18 +268,18 @@ func TestCancelOnAPort(t *testing.T) {
 	})
 }
 
-// TestAPortThatCloses: waits are abandoned and grants that nobody heard of are
-// undone, unless the connection was lost and the client may ask again.
-func TestAPortThatCloses(t *testing.T) {
+// TestPortClose checks that closing a port abandons its waits and undoes undelivered grants,
+// unless the connection was lost and the client may retry.
+func TestPortClose(t *testing.T) {
 	for _, detached := range []bool{false, true} {
 		t.Run(fmt.Sprint("detached ", detached), func(t *testing.T) {
 			bubble(t, func(t *testing.T, r *rig) {
 				p := r.NewPort(100, NewShare(100, 1000))
 				submit(t, p, func(b *Batch) {
-					b.Acquire(1, own(1, 0, "a"))
-					b.Acquire(2, own(2, WaitForever, "a"))
-					b.Acquire(3, own(0, WaitForever, "a"))
-					b.Acquire(4, own(0, 0, "b")) // granted to an anonymous request, which cannot be repeated
+					b.Acquire(1, implicitRequest(1, 0, "a"))
+					b.Acquire(2, implicitRequest(2, WaitForever, "a"))
+					b.Acquire(3, implicitRequest(0, WaitForever, "a"))
+					b.Acquire(4, implicitRequest(0, 0, "b")) // // an anonymous request, which cannot be retried
 				})
 				synctest.Wait()
 				p.Close(detached)
@@ -292,10 +292,13 @@ func TestAPortThatCloses(t *testing.T) {
 				if status.Holds != holds || status.Waiters != waiters {
 					t.Errorf("%d holds, %d waiters", status.Holds, status.Waiters)
 				}
-				if detached { // the waiter finds its place again, and loses it after a TTL
+				if detached { // // the waiter resumes its position, and the unrenewed hold expires after a TTL
 					again := r.NewPort(10, NewShare(10, 1000))
 					defer again.Close(false)
-					submit(t, again, func(b *Batch) { b.Acquire(1, own(1, 0, "a")); b.Acquire(2, own(2, WaitForever, "a")) })
+					submit(t, again, func(b *Batch) {
+						b.Acquire(1, implicitRequest(1, 0, "a"))
+						b.Acquire(2, implicitRequest(2, WaitForever, "a"))
+					})
 					got, _ := replies(t, again)
 					if len(got) != 1 || got[1].Err != nil {
 						t.Fatalf("%+v", got)
@@ -311,9 +314,9 @@ func TestAPortThatCloses(t *testing.T) {
 	}
 }
 
-// TestLossesOnAPort: the port that last granted or renewed a lease or lock
-// hears of its loss, once, and of no clean end.
-func TestLossesOnAPort(t *testing.T) {
+// TestPortReceivesLosses checks that the port that last granted or renewed a lease is notified
+// once of each loss, and never of a clean release.
+func TestPortReceivesLosses(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p, q := r.NewPort(100, NewShare(100, 1000)), r.NewPort(100, NewShare(100, 1000))
 		defer p.Close(false)
@@ -321,8 +324,8 @@ func TestLossesOnAPort(t *testing.T) {
 		submit(t, p, func(b *Batch) {
 			b.GrantLease(1, GrantLeaseRequest{TTL: time.Second})
 			b.GrantLease(2, GrantLeaseRequest{TTL: time.Hour})
-			b.Acquire(3, own(3, 0, "released"))
-			b.Acquire(4, own(4, 0, "forced"))
+			b.Acquire(3, implicitRequest(3, 0, "released"))
+			b.Acquire(4, implicitRequest(4, 0, "forced"))
 			b.Acquire(5, AcquireRequest{Lease: 2, Request: 1, LowestOpen: 1, Names: []string{"under"}})
 		})
 		got, _ := replies(t, p)
@@ -347,17 +350,17 @@ func TestLossesOnAPort(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		if _, losses := replies(t, p); len(losses) != 0 {
-			t.Errorf("of another's lease: %+v", losses)
+			t.Errorf("losses for a lease renewed on another port: %+v", losses)
 		}
 		if _, losses := replies(t, q); len(losses) != 1 || losses[0] != (Loss{Lease: 1, Cause: machine.EndExpired}) {
-			t.Errorf("of the lease renewed: %+v", losses)
+			t.Errorf("losses for the renewed lease: %+v", losses)
 		}
 	})
 }
 
-// TestAnAcquisitionUnderALeaseTakesNoNewsAway from the port that made the lease,
-// unless that one has ended.
-func TestAnAcquisitionUnderALeaseTakesNoNewsAway(t *testing.T) {
+// TestAcquireDoesNotRedirectLosses checks that an acquisition under a lease leaves its losses
+// with the port that created the lease, unless that port is closed.
+func TestAcquireDoesNotRedirectLosses(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p, q := r.NewPort(100, NewShare(100, 1000)), r.NewPort(100, NewShare(100, 1000))
 		defer q.Close(false)
@@ -370,24 +373,24 @@ func TestAnAcquisitionUnderALeaseTakesNoNewsAway(t *testing.T) {
 		replies(t, q)
 		submit(t, q, func(b *Batch) { b.ForceRelease(3, "a", 0, "ops") })
 		if _, losses := replies(t, q); len(losses) != 0 {
-			t.Errorf("told to who has only acquired: %+v", losses)
+			t.Errorf("losses on the acquiring port: %+v", losses)
 		}
 		if _, losses := replies(t, p); len(losses) != 1 {
-			t.Errorf("told to who has the lease: %+v", losses)
+			t.Errorf("losses on the lease's port: %+v", losses)
 		}
 		p.Close(false)
 		submit(t, q, func(b *Batch) { under(b, 4, "c") })
 		replies(t, q)
 		submit(t, q, func(b *Batch) { b.ForceRelease(5, "b", 0, "ops") })
 		if _, losses := replies(t, q); len(losses) != 1 {
-			t.Errorf("once the other has ended: %+v", losses)
+			t.Errorf("after the lease's port was closed: %+v", losses)
 		}
 	})
 }
 
-// TestAPortOverFailures: every operation under way is answered when the node
-// loses its leadership, drains or ends.
-func TestAPortOverFailures(t *testing.T) {
+// TestPortRepliesOnFailure checks that every outstanding operation gets a reply when the node
+// loses leadership, drains or stops.
+func TestPortRepliesOnFailure(t *testing.T) {
 	for name, fail := range map[string]func(*rig, *script) error{
 		"loses":  func(_ *rig, l *script) error { l.lose("there:1"); return ErrNotLeader },
 		"drains": func(r *rig, _ *script) error { r.Drain(); return ErrStopping },
@@ -398,7 +401,10 @@ func TestAPortOverFailures(t *testing.T) {
 				r, l := startScript(t)
 				defer r.log.Close()
 				p := r.NewPort(100, NewShare(100, 1000))
-				submit(t, p, func(b *Batch) { b.Acquire(1, own(1, 0, "a")); b.Acquire(2, own(2, WaitForever, "a")) })
+				submit(t, p, func(b *Batch) {
+					b.Acquire(1, implicitRequest(1, 0, "a"))
+					b.Acquire(2, implicitRequest(2, WaitForever, "a"))
+				})
 				if got, _ := replies(t, p); len(got) != 1 {
 					t.Fatalf("%+v", got)
 				}
@@ -407,13 +413,13 @@ func TestAPortOverFailures(t *testing.T) {
 				if len(got) != 1 || !errors.Is(got[2].Err, want) {
 					t.Errorf("the wait: %+v", got)
 				}
-				submit(t, p, func(b *Batch) { b.Acquire(3, own(3, 0, "c")); b.KeepAlive(4, []ID{1}) })
+				submit(t, p, func(b *Batch) { b.Acquire(3, implicitRequest(3, 0, "c")); b.KeepAlive(4, []ID{1}) })
 				got, _ = replies(t, p)
 				if !errors.Is(got[3].Err, want) || name != "drains" && !errors.Is(got[4].Err, want) {
-					t.Errorf("afterwards: %+v", got)
+					t.Errorf("afterward: %+v", got)
 				}
 				if !p.Idle() {
-					t.Error("something is under way")
+					t.Error("operations are still outstanding")
 				}
 				p.Close(false)
 				r.cancel()
@@ -423,56 +429,65 @@ func TestAPortOverFailures(t *testing.T) {
 	}
 }
 
-// TestSubmittedToAPortThatIsClosed: a reader may submit after its writer has
-// closed the port; nobody gets the answers.
-func TestSubmittedToAPortThatIsClosed(t *testing.T) {
+// TestSubmitAfterClose checks that operations that the reader submits after the writer has
+// closed the port are dropped.
+func TestSubmitAfterClose(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p := r.NewPort(100, NewShare(100, 1000))
 		q := r.NewPort(100, NewShare(100, 1000))
 		defer q.Close(false)
-		submit(t, q, func(b *Batch) { b.Acquire(1, own(1, 0, "a")) })
+		submit(t, q, func(b *Batch) { b.Acquire(1, implicitRequest(1, 0, "a")) })
 		if got, _ := replies(t, q); got[1].Err != nil {
 			t.Fatal(got[1].Err)
 		}
 		p.Close(true)
-		submit(t, p, func(b *Batch) { b.Acquire(1, own(2, WaitForever, "a")) })
+		submit(t, p, func(b *Batch) { b.Acquire(1, implicitRequest(2, WaitForever, "a")) })
 		synctest.Wait()
 		time.Sleep(50 * time.Second)
 		submit(t, q, func(b *Batch) { b.KeepAlive(2, []ID{1}) })
 		synctest.Wait()
 		time.Sleep(50 * time.Second) // more than a TTL without a client
 		if n := r.Status().Waiters; n != 0 {
-			t.Errorf("%d wait for nobody", n)
+			t.Errorf("%d orphaned waiters", n)
 		}
 	})
 }
 
-// TestWaitsOfOneConnection: the ports of one connection share a bound on waits,
-// and a closed port gives its part back.
-func TestWaitsOfOneConnection(t *testing.T) {
+// TestConnectionWaitLimit checks that the ports of a connection share a limit on waits, and
+// that closing a port frees its part.
+func TestConnectionWaitLimit(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		holder, err := r.own("a", time.Hour, 0, 0)
+		holder, err := r.acquireImplicit("a", time.Hour, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		shared := NewShare(2, 1000)
 		p, q := r.NewPort(100, shared), r.NewPort(100, shared)
-		submit(t, p, func(b *Batch) { b.Acquire(1, own(1, WaitForever, "a")); b.Acquire(2, own(2, WaitForever, "a")) })
+		submit(t, p, func(b *Batch) {
+			b.Acquire(1, implicitRequest(1, WaitForever, "a"))
+			b.Acquire(2, implicitRequest(2, WaitForever, "a"))
+		})
 		synctest.Wait()
-		submit(t, q, func(b *Batch) { b.Acquire(1, own(3, WaitForever, "a")) })
+		submit(t, q, func(b *Batch) { b.Acquire(1, implicitRequest(3, WaitForever, "a")) })
 		var exhausted *ExhaustedError
 		if got, _ := replies(t, q); !errors.As(got[1].Err, &exhausted) {
 			t.Errorf("a third wait: %+v", got[1])
 		}
 		p.Close(false)
 		synctest.Wait()
-		submit(t, q, func(b *Batch) { b.Acquire(2, own(4, WaitForever, "a")); b.Acquire(3, own(5, WaitForever, "a")) })
+		submit(t, q, func(b *Batch) {
+			b.Acquire(2, implicitRequest(4, WaitForever, "a"))
+			b.Acquire(3, implicitRequest(5, WaitForever, "a"))
+		})
 		if got, _ := replies(t, q); len(got) != 0 {
-			t.Errorf("with room: %+v", got)
+			t.Errorf("below the limit: %+v", got)
 		}
 		submit(t, q, func(b *Batch) { b.Cancel(2); b.Cancel(3) })
 		replies(t, q)
-		submit(t, q, func(b *Batch) { b.Acquire(4, own(6, WaitForever, "a")); b.Acquire(5, own(7, WaitForever, "a")) })
+		submit(t, q, func(b *Batch) {
+			b.Acquire(4, implicitRequest(6, WaitForever, "a"))
+			b.Acquire(5, implicitRequest(7, WaitForever, "a"))
+		})
 		if got, _ := replies(t, q); len(got) != 0 {
 			t.Errorf("after cancels: %+v", got)
 		}
@@ -481,9 +496,8 @@ func TestWaitsOfOneConnection(t *testing.T) {
 	})
 }
 
-// TestACancelWeighs: a cancel counts as under way until it has been taken in,
-// like an acquisition.
-func TestACancelWeighs(t *testing.T) {
+// TestCancelCountsAsLoad checks that a cancel counts as load until the loop has handled it.
+func TestCancelCountsAsLoad(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p := r.NewPort(100, NewShare(100, 1000))
 		b := p.Batch(10)
@@ -491,20 +505,20 @@ func TestACancelWeighs(t *testing.T) {
 			b.Cancel(uint64(i + 1))
 		}
 		if b.weight != 10 {
-			t.Errorf("ten weigh %d", b.weight)
+			t.Errorf("ten cancels weigh %d", b.weight)
 		}
 		p.Submit(b)
 		synctest.Wait()
-		if n := p.under.Load(); n != 0 {
-			t.Errorf("%d are under way", n)
+		if n := p.load.Load(); n != 0 {
+			t.Errorf("the load is %d, want 0", n)
 		}
 		p.Close(false)
 	})
 }
 
-// TestPartsOfABatch: submitted in parts, all operations are done, in their order,
-// and each is answered once.
-func TestPartsOfABatch(t *testing.T) {
+// TestBatchParts checks that splitting a batch preserves all operations and their order, and
+// counts each once.
+func TestBatchParts(t *testing.T) {
 	for _, n := range []int{0, 1, 15, 16, 17, 100} {
 		all := &Batch{ops: int64(n + 1), weight: 7, refused: make([]Reply, 1)}
 		for range n {
@@ -525,9 +539,9 @@ func TestPartsOfABatch(t *testing.T) {
 	}
 }
 
-// TestAPortSaysHowLongAnswersTook: with the time in the log, without the time until
-// the writer takes them. An acquisition that was in a queue is marked.
-func TestAPortSaysHowLongAnswersTook(t *testing.T) {
+// TestPortReportsLatency checks that Took includes the time in the log but not the wait for
+// the writer, and that Waited is set for a queued acquisition.
+func TestPortReportsLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
@@ -535,8 +549,8 @@ func TestAPortSaysHowLongAnswersTook(t *testing.T) {
 		defer p.Close(false)
 		l.holding(true, false)
 		submit(t, p, func(b *Batch) {
-			b.Acquire(1, own(1, 0, "a"))
-			b.Acquire(2, own(2, WaitForever, "a"))
+			b.Acquire(1, implicitRequest(1, 0, "a"))
+			b.Acquire(2, implicitRequest(2, WaitForever, "a"))
 		})
 		synctest.Wait()
 		time.Sleep(2 * time.Second)
@@ -545,7 +559,7 @@ func TestAPortSaysHowLongAnswersTook(t *testing.T) {
 		time.Sleep(time.Minute / 2)
 		got, _ := replies(t, p)
 		if one := got[1]; one.Err != nil || one.Took != 2*time.Second || one.Waited {
-			t.Errorf("granted at once: %+v", one)
+			t.Errorf("granted immediately: %+v", one)
 		}
 		submit(t, p, func(b *Batch) { b.Release(3, ReleaseRequest{Lease: got[1].Hold.Lease, Token: got[1].Hold.Token}) })
 		got, _ = replies(t, p)

@@ -16,8 +16,8 @@ var (
 	admin = Caller{Principal: "cert:admin", Force: []Pattern{{Prefix: true}}}
 )
 
-// as acquires a lock with a lease of its own.
-func (r *rig) as(by Caller, name string, ttl, wait time.Duration, req RequestID) (Hold, error) {
+// acquireAs acquires a lock with an implicit lease on behalf of a caller.
+func (r *rig) acquireAs(by Caller, name string, ttl, wait time.Duration, req RequestID) (Hold, error) {
 	return r.Acquire(context.Background(), AcquireRequest{Caller: by, Request: req, Names: []string{name}, TTL: ttl, Wait: wait})
 }
 
@@ -30,9 +30,9 @@ func (r *rig) renewAs(by Caller, leases ...ID) []KeepAlive {
 	return reply.KeptAlive.Leases
 }
 
-// TestARenewalIsTheOwners: nobody else's moves the deadline, be the lease marked
-// or not, and whatever the patterns. A lease without a principal is anybody's.
-func TestARenewalIsTheOwners(t *testing.T) {
+// TestOnlyOwnerCanRenew checks that no other caller can extend a lease, marked or not, even
+// with Force. Any caller can renew a lease without a principal.
+func TestOnlyOwnerCanRenew(t *testing.T) {
 	for _, wait := range []time.Duration{time.Second, 7 * time.Second} { // the second time it is marked
 		bubble(t, func(t *testing.T, r *rig) {
 			var leases []ID
@@ -63,10 +63,11 @@ func TestARenewalIsTheOwners(t *testing.T) {
 	}
 }
 
-// TestAWaitIsRenewedByItsPrincipal: the id of a request is the principal's.
-func TestAWaitIsRenewedByItsPrincipal(t *testing.T) {
+// TestWaitIsRenewedOnlyByItsPrincipal checks that request IDs in a renewal are scoped to the
+// principal.
+func TestWaitIsRenewedOnlyByItsPrincipal(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.as(alice, "a", time.Minute, 0, 7)
+		g, err := r.acquireAs(alice, "a", time.Minute, 0, 7)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,13 +84,13 @@ func TestAWaitIsRenewedByItsPrincipal(t *testing.T) {
 	})
 }
 
-// TestAnothersRenewalDoesNotFollow: a stream hears of no losses of a lease that
-// it was refused to renew.
-func TestAnothersRenewalDoesNotFollow(t *testing.T) {
+// TestRejectedRenewalDoesNotSubscribe checks that a port receives no losses for a lease that
+// it was not allowed to renew.
+func TestRejectedRenewalDoesNotSubscribe(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p := r.NewPort(100, NewShare(100, 1000))
 		defer p.Close(false)
-		g, err := r.as(alice, "a", time.Minute, 0, 7)
+		g, err := r.acquireAs(alice, "a", time.Minute, 0, 7)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,8 +106,9 @@ func TestAnothersRenewalDoesNotFollow(t *testing.T) {
 	})
 }
 
-// TestAForcedReleaseIsPushed: the stream of the owner hears who did it.
-func TestAForcedReleaseIsPushed(t *testing.T) {
+// TestForcedReleaseIsPushed checks that the owner's port learns which principal released its
+// hold.
+func TestForcedReleaseIsPushed(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p := r.NewPort(100, NewShare(100, 1000))
 		defer p.Close(false)
@@ -129,34 +131,34 @@ func TestAForcedReleaseIsPushed(t *testing.T) {
 	})
 }
 
-// TestTheManagersOwnCommandsAreNotRefused: what it ends for a caller that has
-// gone, or whose time is up, is ended, also by the next leader.
-func TestTheManagersOwnCommandsAreNotRefused(t *testing.T) {
+// TestManagerCommandsPassOwnershipCheck checks that the manager, or the next leader, can end
+// the wait of a caller that has left or timed out.
+func TestManagerCommandsPassOwnershipCheck(t *testing.T) {
 	wait := func(ctx context.Context, r *rig, bound time.Duration, req RequestID) error {
 		_, err := r.Acquire(ctx, AcquireRequest{Caller: alice, Request: req, Names: []string{"a"}, TTL: time.Hour, Wait: bound})
 		return err
 	}
 	for what, end := range map[string]func(t *testing.T, r *rig, l *script){
-		"cancelled": func(t *testing.T, r *rig, _ *script) {
+		"canceled": func(t *testing.T, r *rig, _ *script) {
 			ctx, cancel := context.WithCancel(context.Background())
 			call := background(func() (int, error) { return 0, wait(ctx, r, WaitForever, 7) })
 			synctest.Wait()
 			cancel()
 			<-call
 		},
-		"its bound": func(t *testing.T, r *rig, _ *script) {
+		"timeout": func(t *testing.T, r *rig, _ *script) {
 			var timeout *WaitTimeoutError
 			if err := wait(context.Background(), r, time.Second, 7); !errors.As(err, &timeout) {
 				t.Error(err)
 			}
 		},
-		"its bound, without an id": func(t *testing.T, r *rig, _ *script) {
+		"timeout without an ID": func(t *testing.T, r *rig, _ *script) {
 			var timeout *WaitTimeoutError
 			if err := wait(context.Background(), r, time.Second, 0); !errors.As(err, &timeout) {
 				t.Error(err)
 			}
 		},
-		"the leadership": func(t *testing.T, r *rig, l *script) {
+		"leader change": func(t *testing.T, r *rig, l *script) {
 			call := background(func() (int, error) { return 0, wait(context.Background(), r, WaitForever, 0) })
 			synctest.Wait()
 			l.lose("")
@@ -168,7 +170,7 @@ func TestTheManagersOwnCommandsAreNotRefused(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r, l := startScript(t)
 				defer r.stop()
-				if _, err := r.as(bob, "a", time.Hour, 0, 1); err != nil {
+				if _, err := r.acquireAs(bob, "a", time.Hour, 0, 1); err != nil {
 					t.Fatal(err)
 				}
 				end(t, r, l)
@@ -180,24 +182,24 @@ func TestTheManagersOwnCommandsAreNotRefused(t *testing.T) {
 		})
 	}
 	bubble(t, func(t *testing.T, r *rig) {
-		_, err := r.Acquire(gone{context.Background()}, AcquireRequest{Caller: alice, Request: 1, Names: []string{"a"}, TTL: time.Hour})
+		_, err := r.Acquire(lateCancelContext{context.Background()}, AcquireRequest{Caller: alice, Request: 1, Names: []string{"a"}, TTL: time.Hour})
 		if !errors.Is(err, context.Canceled) {
 			t.Fatal(err)
 		}
-		r.empty()
+		r.checkEmpty()
 	})
 }
 
-// TestTwoPrincipalsWaitWithOneRequestID: each gets its own answer.
+// TestTwoPrincipalsWaitWithOneRequestID checks that each principal gets its own grant.
 func TestTwoPrincipalsWaitWithOneRequestID(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		first, err := r.as(Caller{}, "a", time.Hour, 0, 1)
+		first, err := r.acquireAs(Caller{}, "a", time.Hour, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		a := background(func() (Hold, error) { return r.as(alice, "a", time.Hour, WaitForever, 7) })
+		a := background(func() (Hold, error) { return r.acquireAs(alice, "a", time.Hour, WaitForever, 7) })
 		synctest.Wait()
-		b := background(func() (Hold, error) { return r.as(bob, "a", time.Hour, WaitForever, 7) })
+		b := background(func() (Hold, error) { return r.acquireAs(bob, "a", time.Hour, WaitForever, 7) })
 		synctest.Wait()
 		r.release(first)
 		g := <-a
@@ -213,13 +215,13 @@ func TestTwoPrincipalsWaitWithOneRequestID(t *testing.T) {
 	})
 }
 
-// TestAnothersCallDoesNotReplaceOnes: an acquisition under another's lease, with
-// the id of one that waits there, does not count as its newest call: the wait is
-// still undone when its own caller leaves.
-func TestAnothersCallDoesNotReplaceOnes(t *testing.T) {
+// TestForeignCallDoesNotReplaceWaiter checks that an acquisition under another principal's
+// lease does not count as the newest call of a waiter with the same ID. The wait is still
+// undone when its own caller leaves.
+func TestForeignCallDoesNotReplaceWaiter(t *testing.T) {
 	for _, attempt := range []uint32{0, 1} {
 		bubble(t, func(t *testing.T, r *rig) {
-			if _, err := r.as(bob, "a", time.Hour, 0, 1); err != nil {
+			if _, err := r.acquireAs(bob, "a", time.Hour, 0, 1); err != nil {
 				t.Fatal(err)
 			}
 			l, err := r.GrantLease(context.Background(), GrantLeaseRequest{Caller: alice, TTL: time.Hour})
@@ -245,8 +247,9 @@ func TestAnothersCallDoesNotReplaceOnes(t *testing.T) {
 	}
 }
 
-// TestApartFromLevelSevenOn: older members do not know a command that says so.
-func TestApartFromLevelSevenOn(t *testing.T) {
+// TestApartRequiresLevelSeven checks that Apart is not logged below level 7, because older
+// members do not support it.
+func TestApartRequiresLevelSeven(t *testing.T) {
 	for _, level := range []machine.Level{6, 7} {
 		synctest.Test(t, func(t *testing.T) {
 			store := NewStore(0)
@@ -255,8 +258,10 @@ func TestApartFromLevelSevenOn(t *testing.T) {
 			r := start(t, store, log)
 			defer r.stop()
 			log.holding(true, false)
-			background(func() (Hold, error) { return r.as(Caller{Principal: "cert:alice", Apart: true}, "a", time.Hour, 0, 1) })
-			for _, c := range log.take().batch.Commands {
+			background(func() (Hold, error) {
+				return r.acquireAs(Caller{Principal: "cert:alice", Apart: true}, "a", time.Hour, 0, 1)
+			})
+			for _, c := range log.nextBatch().batch.Commands {
 				if by := machine.CallerOf(c); by.Principal != "cert:alice" || by.Apart != (level == 7) {
 					t.Errorf("level %d: %T by %+v", level, c, by)
 				}
@@ -266,9 +271,10 @@ func TestApartFromLevelSevenOn(t *testing.T) {
 	}
 }
 
-// TestCallersFromLevelFiveOn: below it commands have none, to the byte. What was
-// made then is anybody's, and a repeat with a principal finds it, and is woken.
-func TestCallersFromLevelFiveOn(t *testing.T) {
+// TestCallersRequireLevelFive checks that commands carry no caller below level 5. Any caller
+// may use a lease created then, and a retry with a principal finds its request and receives
+// the grant.
+func TestCallersRequireLevelFive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
 		store.Restore(machine.NewAt(0, 4))
@@ -276,8 +282,8 @@ func TestCallersFromLevelFiveOn(t *testing.T) {
 		r := start(t, store, log)
 		defer r.stop()
 		log.holding(true, false)
-		first := background(func() (Hold, error) { return r.as(admin, "a", time.Hour, 0, 1) })
-		p := log.take()
+		first := background(func() (Hold, error) { return r.acquireAs(admin, "a", time.Hour, 0, 1) })
+		p := log.nextBatch()
 		for _, c := range p.batch.Commands {
 			if by := machine.CallerOf(c); by.Principal != "" || by.Force != nil {
 				t.Errorf("%T by %+v", c, by)
@@ -312,7 +318,7 @@ func TestCallersFromLevelFiveOn(t *testing.T) {
 		if got := r.renewAs(bob, 2)[0]; got.Err != nil {
 			t.Error(got.Err)
 		}
-		g, err := r.as(alice, "b", time.Hour, 0, 3)
+		g, err := r.acquireAs(alice, "b", time.Hour, 0, 3)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -326,8 +332,9 @@ func TestCallersFromLevelFiveOn(t *testing.T) {
 	})
 }
 
-// TestEveryRequestHasItsCaller: each is refused where it is another's.
-func TestEveryRequestHasItsCaller(t *testing.T) {
+// TestEveryRequestChecksOwnership checks that every request type is rejected on another
+// principal's lease.
+func TestEveryRequestChecksOwnership(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		ctx := context.Background()
 		l, err := r.GrantLease(ctx, GrantLeaseRequest{Caller: alice, TTL: time.Hour})

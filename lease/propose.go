@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	maxFlights = 4       // batches in the log: while it syncs, it gathers more to write together
-	maxBatch   = 512     // commands in one batch: more gain nothing, and hold up others
-	maxBytes   = 4 << 20 // of one batch, about: a log refuses entries without bound
+	maxFlights = 4       // // batches in flight; the log groups those that arrive during a sync
+	maxBatch   = 512     // // commands per batch; more would gain nothing and delay other work
+	maxBytes   = 4 << 20 // // approximate batch size, because the log rejects oversized entries
 	maxWork    = 1 << 14 // requests abandoned in one batch
 )
 
@@ -19,17 +19,17 @@ const (
 // their results.
 type batches struct {
 	pending  []*call   // commands for the next batch
-	inFlight []*flight // batches in the log, in the order proposed
+	inFlight []*flight // // uncommitted batches, in the order proposed
 	spare    []*flight // for reuse
-	others   bool      // anything else was proposed since leases were last ended
+	others   bool      // // other commands were proposed since the last expiry
 }
 
-// flight is a batch in the log. The log's callback puts it into the inbox, with its
-// outcome. Flights are reused, together with their arrays and their callback.
+// flight is a proposed batch. The log's callback puts it into the inbox with its outcome.
+// Flights are reused, along with their arrays and callback.
 type flight struct {
 	term     uint64
 	proposed time.Duration
-	mass     bool // it expires as many leases as one batch may
+	mass     bool // // it expires maxExpiries leases
 	calls    []*call
 	commands []machine.Command
 
@@ -69,29 +69,28 @@ func (l *loop) enqueue(c *call) {
 	c.countPending(1)
 }
 
-// countPending adds n to the pending commands of the connection that asked.
+// countPending adds n to the pending commands of the call's connection.
 func (c *call) countPending(n int) {
 	if c.port != nil {
 		c.port.share.pending += n
 	}
 }
 
-// propose sends pending commands to the log. While a batch is in the log the
-// next one gathers, until it has enough commands (Config.Overlap). It gathers
-// without limit while maxFlights batches are in the log, or leases are due to
-// be ended or marked: a command in the log may renew one of these leases, for
-// example when a waiter comes back.
+// propose sends pending commands to the log. While a batch is in flight, the next one
+// accumulates until it has Config.Overlap commands. It keeps accumulating while maxFlights
+// batches are in flight, or while leases are due to be expired or marked, because a command in
+// flight may renew one of them, for example when a waiter reconnects.
 func (l *loop) propose() {
 	for (len(l.batches.inFlight) == 0 || l.mayOverlap()) && l.proposeBatch() {
 	}
 }
 
-// mayOverlap reports whether another batch may join those in the log.
+// mayOverlap reports whether another batch may be proposed while others are in flight.
 func (l *loop) mayOverlap() bool {
 	return len(l.batches.inFlight) < maxFlights && len(l.batches.pending) >= l.m.overlap && !l.expiry.ready() && !l.marks.due()
 }
 
-// proposeBatch reports false when there was nothing to propose.
+// proposeBatch proposes one batch. It returns false if there was nothing to propose.
 func (l *loop) proposeBatch() bool {
 	b, f := &l.batches, l.newFlight()
 	if c := l.markCommand(); c != nil {
@@ -99,7 +98,7 @@ func (l *loop) proposeBatch() bool {
 	}
 	// Expiries come first, so that no other command in the batch finds a lease
 	// alive that the manager already treats as ended.
-	if expired := l.expired(); len(expired) > 0 {
+	if expired := l.takeExpired(); len(expired) > 0 {
 		l.addRecallEnds(f, expired)
 		f.add(&call{cmd: &machine.ExpireLeases{Leases: expired, Term: l.term}})
 		f.mass, b.others = len(expired) == maxExpiries, false
@@ -121,7 +120,7 @@ func (b *batches) addPending(f *flight) {
 	n, bytes, work := 0, 0, 0
 	for ; n < len(b.pending) && len(f.calls) < maxBatch && bytes < maxBytes && work < maxWork; n++ {
 		c := b.pending[n]
-		more, parts := size(c.cmd)
+		more, parts := commandSize(c.cmd)
 		bytes, work = bytes+more, work+parts
 		c.countPending(-1)
 		f.add(c)
@@ -145,8 +144,8 @@ func dropFirst[T any](queue []T, n int) []T {
 	return queue[n:]
 }
 
-// size estimates the bytes of a command in a log entry, and counts its parts.
-func size(cmd machine.Command) (bytes, parts int) {
+// commandSize estimates a command's encoded size in bytes, and counts its parts.
+func commandSize(cmd machine.Command) (bytes, parts int) {
 	bytes = 64
 	if by := machine.CallerOf(cmd); by != nil {
 		bytes += len(by.Principal)
@@ -174,10 +173,10 @@ func size(cmd machine.Command) (bytes, parts int) {
 	return bytes + MaxName, 1
 }
 
-// handle processes the log's answer for a batch.
+// handle processes the log's result for a batch.
 func (f *flight) handle(l *loop) {
 	b := &l.batches
-	at := slices.Index(b.inFlight, f) // 0, unless the log refused a later batch at once
+	at := slices.Index(b.inFlight, f) // // 0, unless the log rejected a later batch immediately
 	b.inFlight = slices.Delete(b.inFlight, at, at+1)
 	defer b.recycle(f)
 	for _, c := range f.calls {
@@ -188,9 +187,9 @@ func (f *flight) handle(l *loop) {
 	}
 	now := l.now()
 	if f.mass && len(l.expiry.due) > 0 && b.others && l.leading {
-		// Expiry takes at most half of the time, the rest is for other commands.
-		// The pause has a bound: a longer batch was due to the disk or a stopped
-		// process.
+		// Pause so that expiry uses at most half of the time, leaving the rest for other
+		// commands. The pause is capped, because a slower batch points to a disk stall or a
+		// suspended process.
 		l.expiry.pause.deadline = now + min(now-f.proposed, maxPause)
 		l.wheel.arm(&l.expiry.pause)
 	}
@@ -200,9 +199,8 @@ func (f *flight) handle(l *loop) {
 	}
 	serving := l.leading && f.term == l.term && f.out.Term == f.term
 	l.m.observer.Committed(len(f.calls), now-f.proposed)
-	// Results come before events: an acquisition must be parked before the event
-	// that grants it, and a lease that exists already was made by an earlier
-	// attempt.
+	// Handle results before events. An acquisition must be parked before the event that grants
+	// it, and a lease that already has a timer must be from an earlier attempt.
 	for i, c := range f.calls {
 		c.committed(l, &f.out.Results[i], serving)
 	}
@@ -216,7 +214,7 @@ func (f *flight) handle(l *loop) {
 			l.handleEvent(e, now)
 		}
 	}
-	for i, c := range f.calls { // new leases have their timers only now
+	for i, c := range f.calls { // // new leases have timers only after their events
 		if c.granted && c.port != nil && c.makesLease() {
 			if t := l.leases[f.out.Results[i].Lease]; t != nil {
 				l.subscribe(c, t)
@@ -225,9 +223,9 @@ func (f *flight) handle(l *loop) {
 	}
 }
 
-// retryOrFail answers the calls of a batch that the log did not commit. The
-// manager's own proposals are decided anew by the next leader; if that is still
-// this node, it must try again. Every command may then be applied twice.
+// retryOrFail handles a batch that the log did not commit, and fails its client calls. A new
+// leader derives the manager's own commands again. If this node is still the leader it must
+// retry them, so any of them may be applied twice.
 func (l *loop) retryOrFail(f *flight) {
 	err := f.err
 	refused := errors.Is(err, ErrNotLeader)
@@ -241,15 +239,15 @@ func (l *loop) retryOrFail(f *flight) {
 			if again {
 				l.retryExpiries(cmd.Leases, refused)
 			}
-		case *machine.Mark: // the mark may be in the log or not
+		case *machine.Mark: // // the mark may or may not be in the log
 		default:
 			switch {
-			case !again || c.asked():
+			case !again || c.fromClient():
 				c.fail(l, err)
 			case c.extras().ends != nil:
 				waits := c.extras().ends
 				waits.abandoning = false
-				l.waiting.ending = append(l.waiting.ending, waits)
+				l.waiting.timedOut = append(l.waiting.timedOut, waits)
 			default:
 				l.enqueue(c)
 			}

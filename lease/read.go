@@ -9,35 +9,35 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// View is the locks and leases as they were at one revision. Others go on
-// changing them, so a long list can be read in pieces. It is for one goroutine.
+// View is the state of the locks and leases at one revision. Later changes do not affect it,
+// so a long list can be read in pages. It is not safe for concurrent use.
 type View interface {
 	Revision() uint64
-	// Locks lists at most limit locks (at least 1) in order of name: those whose
-	// names begin with prefix and are not before from. more reports that others
-	// follow. Their remaining times hold if Confirm succeeds afterwards.
+	// Locks returns up to limit locks (limit is at least 1) that match prefix, in name order
+	// starting at from. more reports whether others follow. Their remaining times are valid if
+	// Confirm succeeds afterward.
 	Locks(prefix, from string, limit int) (list []LockInfo, more bool)
-	// EachParty calls fn for all holders and waiters of a lock until it returns false,
-	// also for those that Locks does not list.
+	// EachParty calls fn for all holders and waiters of a lock, including those that Locks
+	// omits, until fn returns false.
 	EachParty(name string, fn func(machine.Party) bool)
-	// Leases lists at most limit leases (at least 1) in order of id, starting after
-	// the id after; more reports that others follow. Unless principal is "", leases of
-	// others have only their id: a lease may have very many holds. Confirm adds their
-	// remaining times.
+	// Leases returns up to limit leases (limit is at least 1) with IDs above after, in order.
+	// more reports whether others follow. If principal is set, other principals' leases have
+	// only their ID, because a lease may have very many holds. Confirm adds the remaining
+	// times.
 	Leases(after ID, principal string, limit int) (list []LeaseInfo, more bool)
-	// Confirm ends the reading: it adds the remaining times of leases, and confirms
-	// that this node has led until now, as only the leader knows remaining times.
-	// Errors: like Manager.Do.
+	// Confirm finishes the read. It fills in the leases' remaining times and confirms that
+	// this node is still the leader, because only the leader knows them. Errors: as for
+	// Manager.Do.
 	Confirm(ctx context.Context, leases []LeaseInfo) error
 }
 
 type view struct {
 	*machine.View
 	m     *Manager
-	stale bool // this node need not lead
+	stale bool // // this node need not be the leader
 }
 
-// View returns the present state. Errors: like Do.
+// View returns the current state. Errors: as for Do.
 func (m *Manager) View(ctx context.Context) (View, error) {
 	if _, err := m.Do(ctx, leaseTimes(nil)); err != nil {
 		return nil, err
@@ -45,9 +45,9 @@ func (m *Manager) View(ctx context.Context) (View, error) {
 	return &view{m.store.View(), m, false}, nil
 }
 
-// StaleView returns the state as this node has it, whether it leads or not.
-// Another node may have a newer one; only the leader knows the remaining times of
-// leases, and see withTimes.
+// StaleView returns this node's state, whether or not it is the leader. Another node may have
+// newer state. Only the leader knows the remaining times of leases; for those of locks, see
+// withTimes.
 func (m *Manager) StaleView() View { return &view{m.store.View(), m, true} }
 
 func (v *view) Locks(prefix, from string, limit int) (list []LockInfo, more bool) {
@@ -92,8 +92,8 @@ func (v *view) Confirm(ctx context.Context, leases []LeaseInfo) error {
 	return nil
 }
 
-// StaleLock shows one lock as this node has it, whether it leads or not.
-// Another node may have newer state. Errors: *InvalidError.
+// StaleLock returns one lock from this node's state, whether or not it is the leader. Another
+// node may have newer state. Errors: *InvalidError.
 func (m *Manager) StaleLock(lock string) (LockInfo, uint64, error) {
 	if err := checkName("name", lock); err != nil {
 		return LockInfo{}, 0, err
@@ -112,8 +112,8 @@ func (m *Manager) lockInfo(lock string) (_ LockInfo, revision uint64) {
 	return m.withTimes(k), revision
 }
 
-// StaleLease shows one lease as this node has it; only the leader knows its
-// remaining time. Errors: *Refusal when it is gone.
+// StaleLease returns one lease from this node's state, without the remaining time, which only
+// the leader knows. Errors: *Refusal if the lease is not live.
 func (m *Manager) StaleLease(id ID) (info LeaseInfo, err error) {
 	m.store.Read(func(s *machine.Machine) {
 		var ok bool
@@ -124,15 +124,16 @@ func (m *Manager) StaleLease(id ID) (info LeaseInfo, err error) {
 	return info, err
 }
 
-// PrincipalOf returns whose a live lease is, as this node has it; false when there is none.
+// PrincipalOf returns a lease's principal from this node's state, and whether the lease is
+// live.
 func (m *Manager) PrincipalOf(id ID) (principal string, live bool) {
 	m.store.Read(func(s *machine.Machine) { principal, live = s.PrincipalOf(id) })
 	return principal, live
 }
 
-// Watch follows the locks whose names begin with prefix, starting at revision
-// from; 0 means from now on. Any node that has come that far serves it, and it ends with
-// Run. Errors: *RangeError; *NotLeaderError of a node that is behind; ErrStopping,
+// Watch follows the locks whose names start with prefix, from revision from, or from now if
+// that is 0. Any node that has reached the revision can serve it. The watch ends when Run
+// returns. Errors: *RangeError, *NotLeaderError if this node is behind, ErrStopping,
 // ErrLogFailed.
 func (m *Manager) Watch(ctx context.Context, prefix string, from uint64) (*Watcher, error) {
 	select {
@@ -155,8 +156,8 @@ func (m *Manager) Watch(ctx context.Context, prefix string, from uint64) (*Watch
 	return w, err
 }
 
-// Foreign refuses a caller what anonymous clients have, see machine.Foreign. It is
-// what this node knows.
+// Foreign denies a caller access to anonymous clients' leases; see machine.Foreign. It reads
+// this node's state, which may be stale.
 func (m *Manager) Foreign(by *Caller, which machine.Release) (r *Refusal) {
 	m.store.Read(func(x *machine.Machine) { r = x.Foreign(by, &which) })
 	return r

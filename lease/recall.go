@@ -9,24 +9,22 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// A recalled hold ends at the later of two times: when its time has passed, and
-// when the last promise ends that its holder was given without the recall, which
-// is the deadline of its lease as it stood then. Every renewal answered after
-// that tells of the recall, and promises no more for the hold. So the deadline
-// never moves later, and the end breaks no promise, though nobody knows whether
-// the holder has heard.
+// A recalled hold ends at the later of the recall's deadline and the lease's deadline at the
+// time of the recall, which is the last promise made to the holder. Every later renewal
+// reports the recall and promises no more time for the hold. The deadline therefore never
+// moves later, and ending the hold breaks no promise, even if the holder never received the
+// recall.
 //
-// A client that does not understand recalls takes any renewal for a promise of another
-// TTL. So its lease is renewed only while that TTL ends before the recalled hold does.
+// A client that does not support recalls treats any renewal as a promise of another TTL. Its
+// lease is therefore renewed only if that TTL ends before the recalled hold does.
 
-// recalls is the part of the loop that ends holds that are not given back.
+// recalls is the part of the loop that ends recalled holds that are not released in time.
 type recalls struct {
 	byToken map[fence.Token]*recall
-	byLease map[ID][]*recall // in the order of the first recalls
+	byLease map[ID][]*recall // // ordered by each hold's first recall
 
-	// A client that counts the attempts of its acquisitions understands recalls. That is
-	// known of the holds granted in this leadership, whose tokens are above inherited,
-	// except for those in uncounted.
+	// A client that counts attempts supports recalls. That is known for the holds granted in
+	// this term, whose tokens are above inherited, except for those in uncounted.
 	inherited fence.Token
 	uncounted map[fence.Token]struct{}
 }
@@ -38,9 +36,9 @@ func newRecalls() recalls {
 }
 
 type recall struct {
-	timer // its id is the token
+	timer // its ID is the token
 	lease ID
-	own   bool // the lease was made with the hold
+	own   bool // // the hold has an implicit lease
 	*machine.Recalled
 }
 
@@ -64,31 +62,31 @@ func (l *loop) armRecall(id ID, own bool, token fence.Token, r *machine.Recalled
 	l.wheel.arm(&x.timer)
 }
 
-// recall follows a recall that was applied, and pushes it.
-func (l *loop) recall(e *Event, now time.Duration) {
+// handleRecall starts the timer for an applied recall, and pushes the recall to the holder.
+func (l *loop) handleRecall(e *Event, now time.Duration) {
 	t := l.leases[e.Lease]
 	if t == nil {
 		return
 	}
 	promised := t.deadline
-	if promised == never { // only while its call waits, and then there is no hold
-		promised = later(now, t.span)
+	if promised == never { // // only while its call waits, when there is no hold
+		promised = saturatingAdd(now, t.span)
 	}
-	deadline := max(later(now, time.Duration(e.Recall.Within)), promised)
+	deadline := max(saturatingAdd(now, time.Duration(e.Recall.Within)), promised)
 	if old := l.recalls.byToken[e.Token]; old != nil {
-		// What was promised since then was no more than the first recall left.
+		// Renewals since the first recall promised nothing beyond its deadline.
 		deadline = min(deadline, old.deadline)
 	}
 	r := *e.Recall
-	r.Left = 0 // the mark is an earlier leader's, and this one knows the time
+	r.Left = 0 // // the mark is from an earlier leader, and this one knows the actual time
 	l.armRecall(e.Lease, e.Own, e.Token, &r, deadline, now)
 	if p := l.streams[t.port]; p != nil {
-		p.recall(l, Recall{Lease: e.Lease, Token: e.Token, Recalled: e.Recall})
+		p.pushRecall(l, Recall{Lease: e.Lease, Token: e.Token, Recalled: e.Recall})
 	}
 }
 
-// addRecallEnds ends the recalled holds whose time is over in the same batch as their
-// leases, and before these: whoever asked hears that they were recalled.
+// addRecallEnds ends overdue recalled holds just before their leases expire in the same batch,
+// so that the reported cause is the recall.
 func (l *loop) addRecallEnds(f *flight, leases []ID) {
 	now := l.now()
 	for _, id := range leases {
@@ -116,11 +114,11 @@ func (l *loop) forgetRecall(token fence.Token) {
 	}
 }
 
-// maxDetailedRecalls is how many recalls of one lease are told with their words.
+// maxDetailedRecalls is how many of a lease's recalls are reported with their text fields.
 const maxDetailedRecalls = 64
 
-// reportRecalls adds what a renewal has to say of recalls to its answer: the lease
-// made with a recalled hold lives no longer than that.
+// reportRecalls adds a lease's recalls to a renewal response. It caps an implicit lease's TTL
+// at the recall's deadline.
 func (l *loop) reportRecalls(kept *KeptAlive, k *KeepAlive, received time.Duration) {
 	if k.Err != nil || l.recalls.byLease[k.Lease] == nil {
 		return
@@ -135,11 +133,11 @@ func (l *loop) reportRecalls(kept *KeptAlive, k *KeepAlive, received time.Durati
 			}
 			k.TTL = min(k.TTL, left)
 		}
-		told := x.Recalled
+		recalled := x.Recalled
 		if i >= maxDetailedRecalls {
-			told = &machine.Recalled{ID: told.ID, To: told.To}
+			recalled = &machine.Recalled{ID: recalled.ID, To: recalled.To}
 		}
-		list = append(list, Recall{Lease: k.Lease, Token: x.token(), Remaining: max(left, 0), Recalled: told})
+		list = append(list, Recall{Lease: k.Lease, Token: x.token(), Remaining: max(left, 0), Recalled: recalled})
 	}
 	if kept.Recalls == nil {
 		kept.Recalls = make(map[ID][]Recall)
@@ -147,15 +145,15 @@ func (l *loop) reportRecalls(kept *KeptAlive, k *KeepAlive, received time.Durati
 	kept.Recalls[k.Lease] = list
 }
 
-// refusal refuses a renewal because of a recall that ends the lease at a time.
+// refusal returns the error for a renewal of a lease that the recall ends at the given time.
 func (x *recall) refusal(at time.Time) *Refusal {
 	return &Refusal{Reason: machine.ReasonLeaseEnded, Lease: x.lease, Token: x.token(), Ended: &machine.Ended{
 		Cause: machine.EndRecalled, By: x.By, ByPrincipal: x.ByPrincipal, Reason: x.Reason, At: at.UnixNano(),
 	}}
 }
 
-// capTTL shortens a TTL, counted from a time, so that it ends with the recall of
-// the hold that the lease was made with.
+// capTTL shortens an implicit lease's TTL, counted from from, so that it ends at the recall's
+// deadline.
 func (r *recalls) capTTL(id ID, ttl, from time.Duration) time.Duration {
 	for _, x := range r.byLease[id] {
 		if x.own {
@@ -170,7 +168,7 @@ func (r *RecallRequest) task(m *Manager) (task, error) {
 		return nil, err
 	}
 	if r.Within < 0 || r.Within > m.bounds.MaxTTL {
-		return nil, invalid("within", "must be from 0 to %v, and is %v", m.bounds.MaxTTL, r.Within)
+		return nil, invalid("within", "must be from 0 to %v, not %v", m.bounds.MaxTTL, r.Within)
 	}
 	cmd := &machine.Recall{Caller: r.Caller, Name: r.Name, Token: r.Token, Within: machine.Duration(r.Within), By: r.By, Reason: r.Reason, To: r.To}
 	return newCall(OpRecall, cmd), checkString("reason", r.Reason, MaxReason)

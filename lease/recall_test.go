@@ -14,12 +14,11 @@ import (
 )
 
 func (m *Manager) Recall(name string, token fence.Token, within time.Duration, to ID) error {
-	_, err := m.Do(context.Background(), &RecallRequest{Caller: anybody, Name: name, Token: token, Within: within, By: "ops", Reason: "a new version", To: to})
+	_, err := m.Do(context.Background(), &RecallRequest{Caller: superuser, Name: name, Token: token, Within: within, By: "ops", Reason: "a new version", To: to})
 	return err
 }
 
-// renewal is the answer to the renewal of one lease, with the time that its
-// recalled hold has left; 0 for no recall.
+// renewal is the result of renewing one lease, with its recalls.
 type renewal struct {
 	KeepAlive
 	recalls []Recall
@@ -34,9 +33,9 @@ func (r *rig) renewal(id ID) (renewal, error) {
 	return renewal{k.Leases[0], k.Recalls[id]}, k.Leases[0].Err
 }
 
-// holdsUntil waits until the lock is another's, and returns when that was.
-func (r *rig) holdsUntil(name string) time.Time {
-	g, err := r.own(name, time.Second, WaitForever, 0)
+// waitUntilFree waits until another client can acquire the lock, and returns that time.
+func (r *rig) waitUntilFree(name string) time.Time {
+	g, err := r.acquireImplicit(name, time.Second, WaitForever, 0)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -45,29 +44,29 @@ func (r *rig) holdsUntil(name string) time.Time {
 	return now
 }
 
-func around(t *testing.T, what string, got, want time.Duration) {
+func checkDuration(t *testing.T, what string, got, want time.Duration) {
 	t.Helper()
 	if got < want || got > want+2*tick {
 		t.Errorf("%s after %v, want %v", what, got, want)
 	}
 }
 
-// TestARecallBreaksNoPromise: a recalled hold ends at the later of its time and
-// the last promise made without the recall, however often it is renewed after.
-func TestARecallBreaksNoPromise(t *testing.T) {
+// TestRecallBreaksNoPromise checks that a recalled hold ends at the later of the recall's
+// deadline and the last promise made before the recall, regardless of later renewals.
+func TestRecallBreaksNoPromise(t *testing.T) {
 	const ttl = 10 * time.Second
 	for what, x := range map[string]struct{ within, again, ends time.Duration }{
-		"at once":                  {0, -1, 14 * time.Second},
+		"immediately":              {0, -1, 14 * time.Second},
 		"within less than the TTL": {3 * time.Second, -1, 14 * time.Second},
 		"within more than the TTL": {30 * time.Second, -1, 35 * time.Second},
 		"again, and sooner":        {30 * time.Second, 12 * time.Second, 19 * time.Second},
-		"again, and at once":       {30 * time.Second, 0, 16 * time.Second}, // renewed after 6 s
+		"again, and immediately":   {30 * time.Second, 0, 16 * time.Second}, // renewed after 6 s
 		"again, and later":         {3 * time.Second, time.Hour, 14 * time.Second},
 	} {
 		t.Run(what, func(t *testing.T) {
 			bubble(t, func(t *testing.T, r *rig) {
 				begin := time.Now()
-				g, err := r.own("a", ttl, 0, 1)
+				g, err := r.acquireImplicit("a", ttl, 0, 1)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -79,7 +78,7 @@ func TestARecallBreaksNoPromise(t *testing.T) {
 				if err := r.Recall("a", 0, x.within, 7); err != nil {
 					t.Fatal(err)
 				}
-				next := background(func() (time.Time, error) { return r.holdsUntil("a"), nil })
+				next := background(func() (time.Time, error) { return r.waitUntilFree("a"), nil })
 				promised := time.Time{}
 				for {
 					sent := time.Now()
@@ -107,25 +106,25 @@ func TestARecallBreaksNoPromise(t *testing.T) {
 					}
 				}
 				ended := (<-next).value
-				around(t, "ended", ended.Sub(begin), x.ends)
+				checkDuration(t, "ended", ended.Sub(begin), x.ends)
 				if ended.Before(promised) {
 					t.Errorf("ended %v before what was promised", promised.Sub(ended))
 				}
 				_, err = r.renewal(g.Lease)
 				var refusal *Refusal
 				if !errors.As(err, &refusal) || refusal.Ended == nil || refusal.Ended.Cause != machine.EndRecalled || refusal.Ended.Reason != "a new version" {
-					t.Errorf("afterwards: %v", err)
+					t.Errorf("afterward: %v", err)
 				}
 			})
 		})
 	}
 }
 
-// TestARecallEndsWithItsLease: when nobody renews, both are over at the same moment,
-// and the hold ends as recalled.
-func TestARecallEndsWithItsLease(t *testing.T) {
+// TestRecallWinsOverSimultaneousExpiry checks that a hold ends as recalled if its recall and
+// its lease are due at the same time.
+func TestRecallWinsOverSimultaneousExpiry(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		own, err := r.own("a", 2*time.Second, 0, 1)
+		own, err := r.acquireImplicit("a", 2*time.Second, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -153,15 +152,15 @@ func TestARecallEndsWithItsLease(t *testing.T) {
 	})
 }
 
-// TestARenewalMeetsARecall: whichever of both is answered first, the hold lives as
-// long as the holder was told.
-func TestARenewalMeetsARecall(t *testing.T) {
+// TestRenewalRacesWithRecall checks that the hold lasts as long as the holder was promised,
+// whichever completes first.
+func TestRenewalRacesWithRecall(t *testing.T) {
 	const ttl = 10 * time.Second
-	t.Run("the renewal is answered while the recall is in the log", func(t *testing.T) {
+	t.Run("the renewal completes while the recall is in flight", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r, l := startScript(t)
 			defer r.stop()
-			g, err := r.own("a", ttl, 0, 1)
+			g, err := r.acquireImplicit("a", ttl, 0, 1)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -177,7 +176,7 @@ func TestARenewalMeetsARecall(t *testing.T) {
 			if a := <-recalled; a.err != nil {
 				t.Fatal(a.err)
 			}
-			around(t, "ended", r.holdsUntil("a").Sub(renewed), ttl)
+			checkDuration(t, "ended", r.waitUntilFree("a").Sub(renewed), ttl)
 		})
 	})
 	t.Run("the recall is applied while the renewal waits", func(t *testing.T) {
@@ -185,7 +184,7 @@ func TestARenewalMeetsARecall(t *testing.T) {
 			r, l := startScript(t)
 			defer r.stop()
 			begin := time.Now()
-			g, err := r.own("a", ttl, 0, 1)
+			g, err := r.acquireImplicit("a", ttl, 0, 1)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -202,13 +201,13 @@ func TestARenewalMeetsARecall(t *testing.T) {
 			if a := <-waits; a.err != nil || a.value.TTL != 8*time.Second || a.value.recalls[0].Remaining != 8*time.Second {
 				t.Fatalf("%+v", a)
 			}
-			around(t, "ended", r.holdsUntil("a").Sub(begin), ttl)
+			checkDuration(t, "ended", r.waitUntilFree("a").Sub(begin), ttl)
 		})
 	})
-	t.Run("a repeat of the acquisition is answered after the recall", func(t *testing.T) {
+	t.Run("a retry of the acquisition completes after the recall", func(t *testing.T) {
 		bubble(t, func(t *testing.T, r *rig) {
 			begin := time.Now()
-			if _, err := r.own("a", ttl, 0, 1); err != nil {
+			if _, err := r.acquireImplicit("a", ttl, 0, 1); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second)
@@ -216,23 +215,23 @@ func TestARenewalMeetsARecall(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second)
-			if g, err := r.own("a", ttl, 0, 1); err != nil || g.TTL != 8*time.Second {
-				t.Errorf("the repeat is promised %v, %v", g.TTL, err)
+			if g, err := r.acquireImplicit("a", ttl, 0, 1); err != nil || g.TTL != 8*time.Second {
+				t.Errorf("the retry is promised %v, %v", g.TTL, err)
 			}
-			around(t, "ended", r.holdsUntil("a").Sub(begin), ttl)
+			checkDuration(t, "ended", r.waitUntilFree("a").Sub(begin), ttl)
 		})
 	})
 }
 
-// TestARecallEndsOverFailovers: a new leader gives a recalled hold its time again,
-// at least the lease's TTL, or what a mark says: so it ends however often the
-// leader changes, and never before what was promised.
-func TestARecallEndsOverFailovers(t *testing.T) {
+// TestRecallEndsDespiteFailovers checks that a recalled hold ends however often the leader
+// changes, and never before the promised time. A new leader restarts the recall's time, with
+// at least the lease's TTL, unless a mark is shorter.
+func TestRecallEndsDespiteFailovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
 		begin := time.Now()
-		g, err := r.own("a", 10*time.Second, 0, 1)
+		g, err := r.acquireImplicit("a", 10*time.Second, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -259,9 +258,9 @@ func TestARecallEndsOverFailovers(t *testing.T) {
 				t.Fatal("it does not end")
 			}
 		}
-		ended := r.holdsUntil("a")
-		// Marked after 20 s with 20, after 35 with 10.
-		around(t, "ended", ended.Sub(begin), 47*time.Second)
+		ended := r.waitUntilFree("a")
+		// Marked at 20 s with 20 s left, and at 35 s with 10 s left.
+		checkDuration(t, "ended", ended.Sub(begin), 47*time.Second)
 		if changes < 2 || ended.Before(promised) {
 			t.Errorf("%d changes of leader; ended after %v, promised until %v", changes, ended.Sub(begin), promised.Sub(begin))
 		}
@@ -269,7 +268,7 @@ func TestARecallEndsOverFailovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // without a mark
 		r, l := startScript(t)
 		defer r.stop()
-		g, err := r.own("a", 10*time.Second, 0, 1)
+		g, err := r.acquireImplicit("a", 10*time.Second, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -282,13 +281,13 @@ func TestARecallEndsOverFailovers(t *testing.T) {
 		if k, err := r.renewal(g.Lease); err != nil || k.TTL != 10*time.Second {
 			t.Errorf("the new leader promises %v, %v", k.TTL, err)
 		}
-		around(t, "ended", r.holdsUntil("a").Sub(now), 10*time.Second)
+		checkDuration(t, "ended", r.waitUntilFree("a").Sub(now), 10*time.Second)
 	})
 }
 
-// TestARecallIsOfOneHold: other holds of the lease go on; the loss is pushed and
-// told with its reason, and the recall was pushed at once.
-func TestARecallIsOfOneHold(t *testing.T) {
+// TestRecallAffectsOneHold checks that the lease's other holds continue, the recall is pushed
+// immediately, and the loss is pushed and reported with its reason.
+func TestRecallAffectsOneHold(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		p := r.NewPort(100, NewShare(100, 1000))
 		defer p.Close(false)
@@ -330,15 +329,15 @@ func TestARecallIsOfOneHold(t *testing.T) {
 	})
 }
 
-// TestAHandOverPassesTheQueue: the hold goes to the named waiter, though another
-// came first; but only to one for which a call waits.
-func TestAHandOverPassesTheQueue(t *testing.T) {
+// TestHandOverSkipsQueue checks that a hold goes to the named waiter ahead of earlier ones,
+// but only if that waiter has a parked call.
+func TestHandOverSkipsQueue(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Minute, 0, 1)
+		g, err := r.acquireImplicit("a", time.Minute, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		first := background(func() (Hold, error) { return r.own("a", time.Minute, WaitForever, 2) })
+		first := background(func() (Hold, error) { return r.acquireImplicit("a", time.Minute, WaitForever, 2) })
 		ctx, leave := context.WithCancel(t.Context())
 		named := AcquireRequest{Request: 3, Attempt: 1, Names: []string{"a"}, TTL: time.Minute, Wait: WaitForever}
 		second := background(func() (Hold, error) { return r.Acquire(ctx, named) })
@@ -348,23 +347,23 @@ func TestAHandOverPassesTheQueue(t *testing.T) {
 		}
 		to := reply.KeptAlive.Requests[0].Lease
 		over := ReleaseRequest{Lease: g.Lease, Token: g.Token, To: to}
-		leave() // its place is kept, and nobody would hear of the grant
+		leave() // // it keeps its position, but has no call to receive the grant
 		<-second
 		if err := r.Release(t.Context(), over); reason(err) != machine.ReasonWaiterAway {
 			t.Fatalf("to a waiter without a call: %v", err)
 		}
 		if c, _ := r.CheckToken(t.Context(), "a", g.Token); !c.Live {
-			t.Fatal("refused, and released")
+			t.Fatal("the handover was rejected, but the hold was released")
 		}
 		named.Attempt = 2
 		second = background(func() (Hold, error) { return r.Acquire(t.Context(), named) })
-		for range 2 { // the second is the repeat of one whose answer was lost
+		for range 2 { // // the second is a retry after a lost response
 			if err := r.Release(t.Context(), over); err != nil {
 				t.Fatal(err)
 			}
 		}
 		next := <-second
-		pendingNow(t, first, "who was passed")
+		checkPending(t, first, "the overtaken waiter")
 		info, _, _ := r.Lock(t.Context(), "a")
 		if next.err != nil || info.Holders[0].Token != next.value.Token || info.Holders[0].HandedOverBy != g.Token {
 			t.Fatalf("%+v, %+v", next, info)
@@ -376,13 +375,13 @@ func TestAHandOverPassesTheQueue(t *testing.T) {
 	})
 }
 
-func TestAHandOverIsRefusedWithTheReason(t *testing.T) {
+func TestRejectedHandOverIsExplained(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Minute, 0, 1)
+		g, err := r.acquireImplicit("a", time.Minute, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.own("b", time.Minute, 0, 2); err != nil {
+		if _, err := r.acquireImplicit("b", time.Minute, 0, 2); err != nil {
 			t.Fatal(err)
 		}
 		waits := background(func() (Hold, error) {
@@ -393,14 +392,14 @@ func TestAHandOverIsRefusedWithTheReason(t *testing.T) {
 		if !errors.As(err, &held) || len(held.Explain.Obstacles) != 1 || held.Explain.Obstacles[0].Name != "b" {
 			t.Errorf("%v", err)
 		}
-		pendingNow(t, waits, "a waiter for another lock, too,")
+		checkPending(t, waits, "a waiter for another lock, too,")
 	})
 }
 
-// TestMetadataHasARevision: each change names the one before.
-func TestMetadataHasARevision(t *testing.T) {
+// TestMetadataRevisions checks that each change must name the previous revision.
+func TestMetadataRevisions(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		g, err := r.own("a", time.Minute, 0, 1)
+		g, err := r.acquireImplicit("a", time.Minute, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -411,7 +410,7 @@ func TestMetadataHasARevision(t *testing.T) {
 		first, err := set("v", 0)
 		second, err2 := set("w", first)
 		if again, err := set("w", first); err != nil || again != second {
-			t.Errorf("a repeat: %d, %v", again, err)
+			t.Errorf("a retry: %d, %v", again, err)
 		}
 		if _, late := set("v", 0); err != nil || err2 != nil || second <= first || reason(late) != machine.ReasonRevisionDisagrees {
 			t.Errorf("%d, %v; %d, %v; late: %v", first, err, second, err2, late)
@@ -422,9 +421,9 @@ func TestMetadataHasARevision(t *testing.T) {
 	})
 }
 
-// TestOlderMembersAreAskedNothingNew: below level 6 the new commands are refused,
-// and never in the log.
-func TestOlderMembersAreAskedNothingNew(t *testing.T) {
+// TestNewCommandsRequireLevelSix checks that the level 6 commands are rejected at lower
+// levels, and never logged.
+func TestNewCommandsRequireLevelSix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
 		store.Restore(machine.NewAt(0, machine.LevelRecalls-1))
@@ -443,8 +442,9 @@ func TestOlderMembersAreAskedNothingNew(t *testing.T) {
 	})
 }
 
-// TestPermitsAreToldAfterAWait, as they are at once.
-func TestPermitsAreToldAfterAWait(t *testing.T) {
+// TestPermitsAreReportedAfterWait checks that a grant after a wait reports its permits, like
+// an immediate one.
+func TestPermitsAreReportedAfterWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
 		r := start(t, store, NewMemoryLog(store))
@@ -476,9 +476,9 @@ func TestPermitsAreToldAfterAWait(t *testing.T) {
 	})
 }
 
-// TestOnlyALeaderKnowsTheLevel: a member that has just started has not read it yet,
-// and says that it does not lead, not that the cluster is too old.
-func TestOnlyALeaderKnowsTheLevel(t *testing.T) {
+// TestFollowerDoesNotReportLevelError checks that a member that has just started, and does not
+// know the level yet, returns ErrNotLeader rather than a LevelError.
+func TestFollowerDoesNotReportLevelError(t *testing.T) {
 	store := NewStore(0)
 	store.Restore(machine.NewAt(0, machine.LevelRecalls-1))
 	log := NewMemoryLog(store)
@@ -492,10 +492,10 @@ func TestOnlyALeaderKnowsTheLevel(t *testing.T) {
 	}
 }
 
-// TestARecallShortensNoLeaseOfOldClients: a client that does not understand recalls takes
-// every successful renewal for another TTL. Whenever it loses its network, its recalled
-// lock is granted again only after that.
-func TestARecallShortensNoLeaseOfOldClients(t *testing.T) {
+// TestRecallKeepsPromiseToOldClients checks that the lock of a client without recall support
+// is not granted again until a full TTL after its last successful renewal, whenever that
+// client loses its network.
+func TestRecallKeepsPromiseToOldClients(t *testing.T) {
 	const ttl = 9 * time.Second
 	type result struct {
 		renewals int
@@ -519,12 +519,12 @@ func TestARecallShortensNoLeaseOfOldClients(t *testing.T) {
 			if err := r.Recall("a", 0, within, 0); err != nil {
 				t.Fatal(err)
 			}
-			next := background(func() (time.Time, error) { return r.holdsUntil("a"), nil })
+			next := background(func() (time.Time, error) { return r.waitUntilFree("a"), nil })
 			for ; out.renewals < cut; out.renewals++ {
 				time.Sleep(ttl / 3)
 				sent := time.Now()
 				reply, err := r.Do(t.Context(), &KeepAliveRequest{Leases: []ID{g.Lease}, Recalls: announced})
-				if err != nil { // as without an answer
+				if err != nil { // // treated like a lost response
 					break
 				}
 				if reply.KeptAlive.Leases[0].Err != nil {
@@ -537,7 +537,7 @@ func TestARecallShortensNoLeaseOfOldClients(t *testing.T) {
 			out.free = free.Sub(recalled)
 			understands := announced || attempt > 0 && !forwarded && !fail
 			if free.Before(believed) && !understands {
-				t.Errorf("within %v, cut off after %d renewals: granted %v before the client stops to believe", within, out.renewals, believed.Sub(free))
+				t.Errorf("within %v, cut off after %d renewals: granted %v before the client's deadline", within, out.renewals, believed.Sub(free))
 			}
 		})
 		return out
@@ -546,9 +546,9 @@ func TestARecallShortensNoLeaseOfOldClients(t *testing.T) {
 		for cut := range 12 {
 			for _, fail := range []bool{false, true} {
 				play(t, within, 0, false, fail, false, cut)
-				play(t, within, 1, !fail, fail, false, cut) // nothing certain is known of it
+				play(t, within, 1, !fail, fail, false, cut) // // its recall support is unknown
 			}
-			// These are renewed until the end, and told of the recall.
+			// These clients are renewed until the end, and notified of the recall.
 			for _, announced := range []bool{false, true} {
 				if got := play(t, within, 1, false, announced, announced, cut); got.renewals < min(cut, int((within-1)/(ttl/3))) {
 					t.Errorf("within %v: a client that understands recalls was renewed %d times", within, got.renewals)
@@ -558,15 +558,15 @@ func TestARecallShortensNoLeaseOfOldClients(t *testing.T) {
 	}
 }
 
-// TestAWithheldRenewalIsToldWithOthers: when other leases are renewed by the same message,
-// the answer says of the recalled one that it is over, and the others live on.
-func TestAWithheldRenewalIsToldWithOthers(t *testing.T) {
+// TestWithheldRenewalDoesNotFailOthers checks that a message that renews several leases
+// reports the recalled one as ended, and renews the others.
+func TestWithheldRenewalDoesNotFailOthers(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		recalled, err := r.own("a", time.Minute, 0, 1)
+		recalled, err := r.acquireImplicit("a", time.Minute, 0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		other, err := r.own("b", time.Minute, 0, 2)
+		other, err := r.acquireImplicit("b", time.Minute, 0, 2)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,25 +12,25 @@ func (r *ReleaseRequest) task(m *Manager) (task, error) {
 		return nil, err
 	}
 	if r.To != 0 {
-		if err := m.requireLevel(machine.LevelRecalls, "hand-overs"); err != nil {
+		if err := m.requireLevel(machine.LevelRecalls, "handovers"); err != nil {
 			return nil, err
 		}
 	}
 	if err := checkHoldName(r.Lease, r.Name); err != nil {
 		return nil, err
 	}
-	made := &struct { // one allocation
+	alloc := &struct { // one allocation
 		call
 		cmd machine.Release
 	}{cmd: machine.Release{Caller: r.Caller, Lease: r.Lease, Name: r.Name, Token: r.Token, Request: r.Request}}
-	if r.Lease == 0 || !m.store.Level().Supports(&made.cmd) {
-		made.cmd.Request = 0
+	if r.Lease == 0 || !m.store.Level().Supports(&alloc.cmd) {
+		alloc.cmd.Request = 0
 	}
 	if r.To != 0 {
-		return newCall(OpRelease, &machine.HandOver{Release: made.cmd, To: r.To}), nil
+		return newCall(OpRelease, &machine.HandOver{Release: alloc.cmd, To: r.To}), nil
 	}
-	made.call.cmd, made.op, made.weight = &made.cmd, OpRelease, 1
-	return &made.call, nil
+	alloc.call.cmd, alloc.op, alloc.weight = &alloc.cmd, OpRelease, 1
+	return &alloc.call, nil
 }
 
 func (r *ForceReleaseRequest) task(*Manager) (task, error) {
@@ -40,7 +40,7 @@ func (r *ForceReleaseRequest) task(*Manager) (task, error) {
 
 func (r *SetMetadataRequest) task(m *Manager) (task, error) {
 	err := cmp.Or(
-		m.requireLevel(machine.LevelRecalls, "changes of metadata"),
+		m.requireLevel(machine.LevelRecalls, "metadata changes"),
 		checkToken(r.Token), checkHoldName(r.Lease, r.Name), checkMetadata(r.Metadata),
 	)
 	if err != nil {
@@ -66,17 +66,16 @@ func checkHoldName(id ID, name string) error {
 	return checkName("name", name)
 }
 
-// maxHandOverTargets bounds the waiters that one hand-over tries.
+// maxHandOverTargets limits the waiters that one handover tries.
 const maxHandOverTargets = 16
 
-// setHandOverTargets lists in a hand-over the waiters that have a parked call to
-// receive the grant. If no waiter has one, their client may still be reconnecting,
-// so the refusal asks for a retry.
+// setHandOverTargets fills in the waiters that have a parked call to receive the grant. If no
+// waiter has one, the client may still be reconnecting, so the refusal asks for a retry.
 func (l *loop) setHandOverTargets(c *machine.HandOver) error {
 	var all []RequestID
 	l.m.store.Read(func(s *machine.Machine) { all = s.WaitersFor(&c.Release, c.To) })
 	for _, request := range all {
-		if l.waiting.parked[place{c.To, request}] != nil && len(c.Waiters) < maxHandOverTargets {
+		if l.waiting.parked[acquisitionID{c.To, request}] != nil && len(c.Waiters) < maxHandOverTargets {
 			c.Waiters = append(c.Waiters, request)
 		}
 	}

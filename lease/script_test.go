@@ -11,20 +11,20 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// script is a log that does what a test says: it commits at once, or holds
-// batches and confirmations until it is told what becomes of them.
+// script is a log that the test controls. It either commits immediately, or holds batches and
+// confirmations until the test decides their outcome.
 type script struct {
 	store      *Store
 	leadership chan Leadership
 
 	mu           sync.Mutex
 	term         uint64
-	hold         bool // batches wait
+	hold         bool // // hold batches
 	holdConfirms bool
 	batches      []proposal
 	confirms     []func(error)
-	sizes        []int // of the batches seen, encoded
-	counts       []int // of their commands
+	sizes        []int // // encoded size of each proposed batch
+	counts       []int // // number of commands in each proposed batch
 	err          error
 }
 
@@ -119,18 +119,17 @@ func (l *script) holding(batches, confirms bool) {
 	l.mu.Unlock()
 }
 
-// fill makes the log hold as many batches as the manager gives it, of one grant
-// each.
-func (l *script) fill(r *rig) (list []<-chan answer[Hold]) {
+// fill holds the maximum number of batches in flight, with one grant each.
+func (l *script) fill(r *rig) (list []<-chan callResult[Hold]) {
 	l.holding(true, true)
 	for i := range maxFlights {
-		list = append(list, background(func() (Hold, error) { return r.own(fmt.Sprint("fill/", i), time.Hour, 0, 0) }))
+		list = append(list, background(func() (Hold, error) { return r.acquireImplicit(fmt.Sprint("fill/", i), time.Hour, 0, 0) }))
 	}
 	return list
 }
 
-// take returns the oldest batch held.
-func (l *script) take() proposal {
+// nextBatch removes and returns the oldest held batch.
+func (l *script) nextBatch() proposal {
 	synctest.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -140,16 +139,15 @@ func (l *script) take() proposal {
 	return p
 }
 
-// commit applies the oldest batch held and answers it.
+// commit applies the oldest held batch and reports its outcome.
 func (l *script) commit() {
-	p := l.take()
+	p := l.nextBatch()
 	p.done(l.store.Apply(p.batch), nil)
 	synctest.Wait()
 }
 
-// catchUp ends the holding and commits all that was held. How many batches that
-// is depends on what the manager found in its inbox at once, so no test counts
-// them.
+// catchUp stops holding and commits all held batches. Their number depends on how the
+// manager's inbox was batched, so tests must not rely on it.
 func (l *script) catchUp() {
 	l.holding(false, false)
 	for {
@@ -161,10 +159,10 @@ func (l *script) catchUp() {
 	}
 }
 
-// drop answers the oldest batch held with err; applied tells whether it takes
-// effect all the same, in the given term.
+// drop fails the oldest held batch with err. If applied is true, the batch still takes effect,
+// in the given term.
 func (l *script) drop(term uint64, applied bool, err error) {
-	p := l.take()
+	p := l.nextBatch()
 	if applied {
 		p.batch.Term = term
 		l.store.Apply(p.batch)
@@ -173,7 +171,7 @@ func (l *script) drop(term uint64, applied bool, err error) {
 	synctest.Wait()
 }
 
-// confirm answers the oldest confirmation held.
+// confirm completes the oldest held confirmation.
 func (l *script) confirm(err error) {
 	synctest.Wait()
 	l.mu.Lock()

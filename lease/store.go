@@ -12,20 +12,20 @@ import (
 // ringSize is how many recent events a node keeps for watchers.
 const ringSize = 1 << 14
 
-// Store is one node's copy of the machine, with the recent events. The log's
-// apply goroutine writes it; everybody may read.
+// Store is one node's copy of the machine, with its recent events. The log's apply goroutine
+// writes it, and any goroutine may read it.
 type Store struct {
 	mu      sync.RWMutex
 	machine *machine.Machine
-	level   atomic.Uint32 // the machine's
-	recent  [][]Event     // of the last batches, in order: the ring, and the rest of its first batch
-	oldest  uint64        // lowest revision in the ring; above the machine's: the ring is empty
-	waiting watching
+	level   atomic.Uint32 // // the machine's level
+	recent  [][]Event     // // the ring of events, by batch; the first batch may start before oldest
+	oldest  uint64        // // lowest revision in the ring; above the machine's if the ring is empty
+	waiting waitingWatchers
 }
 
-// NewStore returns an empty store. Tokens, lease ids and revisions start above base: 0
-// with a log that remembers them, otherwise a number that rises from one start
-// to the next (microseconds since 1970).
+// NewStore returns an empty store whose tokens, lease IDs and revisions start above base. Use
+// 0 with a persistent log. Otherwise use a number that increases across restarts, such as
+// microseconds since 1970.
 func NewStore(base uint64) *Store {
 	s := &Store{machine: machine.New(base), oldest: base + 1}
 	s.level.Store(uint32(s.machine.Level()))
@@ -41,7 +41,7 @@ func (s *Store) Apply(b machine.Batch) machine.Outcome {
 		return out
 	}
 	events := out.Events
-	if cap(events) > 2*len(events) { // of a batch that was mostly refused: keep no unused space
+	if cap(events) > 2*len(events) { // // a mostly rejected batch: do not retain the unused capacity
 		events = slices.Clone(events)
 	}
 	s.recent = append(s.recent, events)
@@ -52,15 +52,14 @@ func (s *Store) Apply(b machine.Batch) machine.Outcome {
 			s.recent = s.recent[1:]
 		}
 	}
-	s.waiting.happened(out.Events)
+	s.waiting.notify(out.Events)
 	return out
 }
 
-// Level returns the machine's level. It costs next to nothing.
+// Level returns the machine's level without locking.
 func (s *Store) Level() machine.Level { return machine.Level(s.level.Load()) }
 
-// Raise raises the machine to a level. The log calls it, never while it
-// applies.
+// Raise raises the machine to a level. The log calls it, never concurrently with Apply.
 func (s *Store) Raise(level machine.Level) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,31 +67,30 @@ func (s *Store) Raise(level machine.Level) {
 	s.level.Store(uint32(s.machine.Level()))
 }
 
-// View returns a copy of the machine for reading. Its cost does not depend on
-// the size.
+// View returns a read-only copy of the machine in constant time.
 func (s *Store) View() *machine.View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.machine.Copy()
 }
 
-// Read calls fn with the machine; fn must not keep or change it. Writers wait
-// meanwhile: fn must be short.
+// Read calls fn with the machine. fn must not retain or modify it, and must be quick, because
+// it blocks writers.
 func (s *Store) Read(fn func(*machine.Machine)) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	fn(s.machine)
 }
 
-// idle returns the result of a command that would change nothing, see machine.Idle.
+// idle returns the result of a no-op command; see machine.Idle.
 func (s *Store) idle(cmd machine.Command, cannotAcquire bool) (r machine.Result, idle bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.machine.Idle(cmd, cannotAcquire)
 }
 
-// Tidy makes the machine's tables take less memory. Writers wait for a step at a
-// time. It costs as much as the machine has records: call it when little happens.
+// Tidy compacts the machine's tables, blocking writers for one step at a time. Its cost is
+// linear in the number of records, so call it when the load is low.
 func (s *Store) Tidy() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,13 +102,13 @@ func (s *Store) Tidy() {
 	}
 }
 
-// Restore replaces everything with a machine read from a snapshot. The log
-// calls it, never while it applies.
+// Restore replaces the store's contents with a machine read from a snapshot. The log calls it,
+// never concurrently with Apply.
 func (s *Store) Restore(m *machine.Machine) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.machine = m
 	s.level.Store(uint32(m.Level()))
 	s.recent, s.oldest = nil, m.Revision()+1
-	s.waiting.all()
+	s.waiting.wakeAll()
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// take makes an acquisition of one lock with a lease of its own.
-func take(name string, request RequestID) *machine.Acquire {
+// acquireCmd returns an Acquire for one lock with an implicit lease.
+func acquireCmd(name string, request RequestID) *machine.Acquire {
 	return &machine.Acquire{Request: request, Names: []string{name}, Mode: machine.Exclusive, TTL: 1}
 }
 
@@ -28,10 +28,10 @@ func names(events []Event) (list []string) {
 	return list
 }
 
-func TestWatchGivesEveryEventOfThePrefixInOrder(t *testing.T) {
+func TestWatchReturnsMatchingEventsInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(0)
-		apply(s, take("a/1", 1)) // revisions 1 (lease), 2
+		apply(s, acquireCmd("a/1", 1)) // revisions 1 (lease), 2
 		ctx, cancel := context.WithCancel(context.Background())
 		past, err := s.Watch("a/", 1)
 		if err != nil {
@@ -54,9 +54,9 @@ func TestWatchGivesEveryEventOfThePrefixInOrder(t *testing.T) {
 			}()
 		}
 		synctest.Wait() // both watchers wait
-		apply(s, take("b", 2))
+		apply(s, acquireCmd("b", 2))
 		synctest.Wait() // the event is not under their prefix
-		apply(s, take("a/2", 3))
+		apply(s, acquireCmd("a/2", 3))
 		synctest.Wait()
 
 		done := make(chan error)
@@ -72,7 +72,7 @@ func TestWatchGivesEveryEventOfThePrefixInOrder(t *testing.T) {
 	})
 }
 
-func TestWatchOutOfTheRing(t *testing.T) {
+func TestWatchOutsideRing(t *testing.T) {
 	s := NewStore(0)
 	var outside *RangeError
 	if _, err := s.Watch("", 2); !errors.As(err, &outside) || outside.Asked != 2 {
@@ -83,7 +83,7 @@ func TestWatchOutOfTheRing(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range ringSize { // two revisions each
-		apply(s, take(fmt.Sprint(i), RequestID(i+1)))
+		apply(s, acquireCmd(fmt.Sprint(i), RequestID(i+1)))
 	}
 	_, _, err = slow.Next(context.Background())
 	if !errors.As(err, &outside) || outside.Asked != 1 || outside.Oldest != ringSize+1 {
@@ -123,11 +123,11 @@ func TestWatchOutOfTheRing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	apply(other, take("new", 1<<40))
+	apply(other, acquireCmd("new", 1<<40))
 	if events, _, err := w.Next(context.Background()); err != nil || len(events) != 1 {
 		t.Error(names(events), err)
 	}
-	// A watcher that waits is told.
+	// A waiting watcher is notified.
 	older := NewStore(0)
 	other.Restore(restored(t, older))
 	if _, _, err := w.Next(context.Background()); !errors.As(err, &outside) {
@@ -149,13 +149,12 @@ func restored(t *testing.T, s *Store) *machine.Machine {
 	return m
 }
 
-// TestViewsStandStill reads views while the store changes, for the race
-// detector.
-func TestViewsStandStill(t *testing.T) {
+// TestViewsAreImmutable reads views while the store changes, for the race detector.
+func TestViewsAreImmutable(t *testing.T) {
 	s := NewStore(0)
 	var group sync.WaitGroup
 	for i := range 200 {
-		apply(s, take(fmt.Sprint(i), RequestID(i+1)))
+		apply(s, acquireCmd(fmt.Sprint(i), RequestID(i+1)))
 		if i%20 != 0 {
 			continue
 		}
@@ -176,15 +175,16 @@ func TestViewsStandStill(t *testing.T) {
 	group.Wait()
 }
 
-// One batch may have more events than the ring keeps, alone or behind others.
-func TestBatchLargerThanTheRing(t *testing.T) {
+// TestBatchLargerThanRing checks that one batch may have more events than the ring keeps,
+// alone or after other batches.
+func TestBatchLargerThanRing(t *testing.T) {
 	s := NewStore(0)
 	request := RequestID(0)
 	for range 3 {
 		var commands []machine.Command
 		for range ringSize {
 			request++
-			commands = append(commands, take(fmt.Sprint(request), request))
+			commands = append(commands, acquireCmd(fmt.Sprint(request), request))
 		}
 		apply(s, commands...) // 2*ringSize events
 		last := s.View().Revision()
@@ -210,23 +210,23 @@ func TestBatchLargerThanTheRing(t *testing.T) {
 	}
 }
 
-// TestTheRingKeepsNoRoomOfRefusals: refused commands have no events, and must
-// not make the ring grow.
-func TestTheRingKeepsNoRoomOfRefusals(t *testing.T) {
+// TestRejectedCommandsDoNotGrowRing checks that the ring retains no capacity for rejected
+// commands, which have no events.
+func TestRejectedCommandsDoNotGrowRing(t *testing.T) {
 	s := NewStore(0)
-	apply(s, take("a", 1))
+	apply(s, acquireCmd("a", 1))
 	for n := range 100 {
 		var commands []machine.Command
 		for i := range 1000 {
-			commands = append(commands, take("a", RequestID(2+1001*n+i)))
+			commands = append(commands, acquireCmd("a", RequestID(2+1001*n+i)))
 		}
-		apply(s, append(commands, take(fmt.Sprint("b", n), RequestID(1002+1001*n)))...)
+		apply(s, append(commands, acquireCmd(fmt.Sprint("b", n), RequestID(1002+1001*n)))...)
 	}
 	room, events := 0, 0
 	for _, batch := range s.recent {
 		room, events = room+cap(batch), events+len(batch)
 	}
 	if events != 202 || room > 2*events {
-		t.Errorf("room for %d events, of which there are %d", room, events)
+		t.Errorf("capacity for %d events, but only %d stored", room, events)
 	}
 }

@@ -12,20 +12,19 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// stage drives a loop by hand over a log that applies at once, and keeps the
-// longest times: that of the loop for one input or step of a turn, and that of
-// the machine for one batch.
-type stage struct {
+// turnDriver drives a loop manually on a log that applies immediately. It records the longest
+// time that the loop spent on one input or step, and that the machine spent on one batch.
+type turnDriver struct {
 	l       *loop
 	clock   *clockwork.FakeClock
 	store   *Store
-	applied time.Duration // that the machine took in the current step
+	applied time.Duration // // time spent in the machine during the current step
 	turn    time.Duration // the longest
 	what    string
 	apply   time.Duration // the longest
 }
 
-func (s *stage) Propose(b machine.Batch, done func(machine.Outcome, error)) {
+func (s *turnDriver) Propose(b machine.Batch, done func(machine.Outcome, error)) {
 	b.Term = 1
 	began := time.Now()
 	out := s.store.Apply(b)
@@ -35,23 +34,23 @@ func (s *stage) Propose(b machine.Batch, done func(machine.Outcome, error)) {
 	done(out, nil)
 }
 
-func (s *stage) Confirm(_ uint64, done func(error)) { done(nil) }
-func (s *stage) Leadership() <-chan Leadership      { return nil }
-func (s *stage) Err() error                         { return nil }
-func (s *stage) Close() error                       { return nil }
+func (s *turnDriver) Confirm(_ uint64, done func(error)) { done(nil) }
+func (s *turnDriver) Leadership() <-chan Leadership      { return nil }
+func (s *turnDriver) Err() error                         { return nil }
+func (s *turnDriver) Close() error                       { return nil }
 
-func newStage(b *testing.B) *stage {
-	s := &stage{clock: clockwork.NewFakeClock(), store: NewStore(0)}
+func newTurnDriver(b *testing.B) *turnDriver {
+	s := &turnDriver{clock: clockwork.NewFakeClock(), store: NewStore(0)}
 	m, err := New(Config{Clock: s.clock, Log: s, Store: s.store})
 	if err != nil {
 		b.Fatal(err)
 	}
 	s.l = newLoop(m)
-	s.l.lead(Leadership{Leader: true, Term: 1})
+	s.l.changeLeadership(Leadership{Leader: true, Term: 1})
 	return s
 }
 
-func (s *stage) step(what string, fn func()) {
+func (s *turnDriver) step(what string, fn func()) {
 	s.applied = 0
 	began := time.Now()
 	fn()
@@ -61,7 +60,7 @@ func (s *stage) step(what string, fn func()) {
 }
 
 // work runs the loop's turns until nothing is left to do.
-func (s *stage) work() {
+func (s *turnDriver) work() {
 	l := s.l
 	for {
 		l.m.inbox.process(func(in input) { s.step(fmt.Sprintf("%T", in), func() { in.handle(l) }) })
@@ -80,7 +79,7 @@ func (s *stage) work() {
 	}
 }
 
-func (s *stage) ask(b *testing.B, op Operation) chan Reply {
+func (s *turnDriver) submit(b *testing.B, op Operation) chan Reply {
 	t, err := op.task(s.l.m)
 	if err != nil {
 		b.Fatal(err)
@@ -98,27 +97,27 @@ func BenchmarkLongestTurn(b *testing.B) {
 	actor := func(i int) string { return fmt.Sprint("actor", i) }
 	scenarios := []struct {
 		name string
-		run  func(b *testing.B, s *stage, n int)
+		run  func(b *testing.B, s *turnDriver, n int)
 	}{
-		{"waiters with actors", func(b *testing.B, s *stage, n int) {
-			s.ask(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour, Actor: "holder"})
-			s.ask(b, &AcquireRequest{Names: []string{"b"}, TTL: time.Hour, Actor: actor(0)})
+		{"waiters with actors", func(b *testing.B, s *turnDriver, n int) {
+			s.submit(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour, Actor: "holder"})
+			s.submit(b, &AcquireRequest{Names: []string{"b"}, TTL: time.Hour, Actor: actor(0)})
 			s.work()
 			for i := range n {
-				s.ask(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour, Wait: WaitForever, Actor: actor(i)})
+				s.submit(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour, Wait: WaitForever, Actor: actor(i)})
 				s.work()
 			}
 			for i := range 200 { // their deadlock cycle closes at the end of the queue, or nowhere
-				s.ask(b, &AcquireRequest{Names: []string{"b"}, TTL: time.Hour, Wait: WaitForever, Actor: "holder"})
-				s.ask(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour, Wait: WaitForever, Actor: fmt.Sprint("new", i)})
-				s.ask(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour})
+				s.submit(b, &AcquireRequest{Names: []string{"b"}, TTL: time.Hour, Wait: WaitForever, Actor: "holder"})
+				s.submit(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour, Wait: WaitForever, Actor: fmt.Sprint("new", i)})
+				s.submit(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour})
 				s.work()
 			}
 		}},
-		{"bounded waits that end together", func(b *testing.B, s *stage, n int) {
-			s.ask(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour})
+		{"bounded waits that end together", func(b *testing.B, s *turnDriver, n int) {
+			s.submit(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour})
 			for range n {
-				s.ask(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour, Wait: time.Minute})
+				s.submit(b, &AcquireRequest{Names: []string{"a"}, TTL: time.Hour, Wait: time.Minute})
 			}
 			s.work()
 			s.clock.Advance(time.Minute + 2*tick)
@@ -127,9 +126,9 @@ func BenchmarkLongestTurn(b *testing.B) {
 				b.Fatalf("%d wait", w)
 			}
 		}},
-		{"shared holders lost together", func(b *testing.B, s *stage, n int) {
+		{"shared holders lost together", func(b *testing.B, s *turnDriver, n int) {
 			for range n {
-				s.ask(b, &AcquireRequest{Names: []string{"a"}, Mode: machine.Shared, TTL: time.Minute, LockDelay: time.Minute})
+				s.submit(b, &AcquireRequest{Names: []string{"a"}, Mode: machine.Shared, TTL: time.Minute, LockDelay: time.Minute})
 			}
 			s.work()
 			for s.l.m.Status().Holds > 0 || s.l.m.Status().Locks > 0 {
@@ -140,17 +139,17 @@ func BenchmarkLongestTurn(b *testing.B) {
 				}
 			}
 		}},
-		{"a lease of many holds", func(b *testing.B, s *stage, n int) {
-			s.ask(b, &GrantLeaseRequest{TTL: time.Hour})
+		{"a lease of many holds", func(b *testing.B, s *turnDriver, n int) {
+			s.submit(b, &GrantLeaseRequest{TTL: time.Hour})
 			s.work()
 			for i := range n {
-				s.ask(b, &AcquireRequest{Lease: 1, Request: RequestID(i + 1), LowestOpen: 1, Names: []string{fmt.Sprint(i)}})
+				s.submit(b, &AcquireRequest{Lease: 1, Request: RequestID(i + 1), LowestOpen: 1, Names: []string{fmt.Sprint(i)}})
 			}
 			s.work()
 			for i := range 200 {
-				s.ask(b, &LeaseRequest{Lease: 1})
-				s.ask(b, &KeepAliveRequest{Leases: []ID{1}})
-				s.ask(b, &ForceReleaseRequest{Name: fmt.Sprint(i)})
+				s.submit(b, &LeaseRequest{Lease: 1})
+				s.submit(b, &KeepAliveRequest{Leases: []ID{1}})
+				s.submit(b, &ForceReleaseRequest{Name: fmt.Sprint(i)})
 				s.work()
 			}
 		}},
@@ -162,7 +161,7 @@ func BenchmarkLongestTurn(b *testing.B) {
 				for b.Loop() {
 					b.StopTimer()
 					runtime.GC()
-					s := newStage(b)
+					s := newTurnDriver(b)
 					b.StartTimer()
 					scenario.run(b, s, n)
 					b.ReportMetric(float64(s.turn.Microseconds()), "max-µs/turn")

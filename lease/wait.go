@@ -8,39 +8,39 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// waitingCalls is the part of the loop that lets acquisitions wait. The machine
-// keeps their places; this is who gets the answer.
+// waitingCalls is the part of the loop that tracks parked calls. The machine keeps the queue
+// positions; waitingCalls knows which call receives each grant.
 type waitingCalls struct {
-	parked  map[place]*call
-	order   list.List        // of the parked calls, by the arrival of their requests
-	bounded map[uint64]*call // by the number of their timer
-	ending  []*call          // whose bound is reached: propose takes them out
-	number  uint64           // of the last timer
+	parked   map[acquisitionID]*call
+	order    list.List        // // parked calls, ordered by their request's arrival
+	byTimer  map[uint64]*call // // calls with a timeout, by timer ID
+	timedOut []*call          // // timed-out calls, whose waits propose ends
+	number   uint64           // // the last timer ID
 
-	// newest is the last call, by serial, of each live request that has an id and
-	// does not count attempts. When an earlier call ends, it undoes nothing.
+	// newest holds the serial of the latest call of each live request that has an ID and does
+	// not count attempts. Canceling an earlier call undoes nothing.
 	newest map[waiter]uint64
 	serial uint64
 }
 
 func newWaitingCalls(serial uint64) waitingCalls {
 	return waitingCalls{
-		parked: make(map[place]*call), bounded: make(map[uint64]*call), newest: make(map[waiter]uint64), serial: serial,
+		parked: make(map[acquisitionID]*call), byTimer: make(map[uint64]*call), newest: make(map[waiter]uint64), serial: serial,
 	}
 }
 
-// place identifies an acquisition as the machine knows it.
-type place struct {
-	lease   ID // also an own one
+// acquisitionID identifies an acquisition as the machine knows it.
+type acquisitionID struct {
+	lease   ID // // explicit or implicit
 	request RequestID
 }
 
-func placeOf(e *Event) place { return place{e.Lease, e.Request} }
+func acquisitionIDOf(e *Event) acquisitionID { return acquisitionID{e.Lease, e.Request} }
 
-func (c *call) place() place { return place{c.extras().leaseID, c.key.request} }
+func (c *call) acquisitionID() acquisitionID { return acquisitionID{c.extras().leaseID, c.key.request} }
 
-// waiter identifies an acquisition as its caller knows it: lease is 0 when the
-// acquisition has its own lease. Then its request is the principal's.
+// waiter identifies an acquisition as its caller knows it. For an implicit lease, lease is 0
+// and the request is scoped to the principal.
 type waiter struct {
 	lease     ID
 	request   RequestID
@@ -69,8 +69,8 @@ func (w *waitingCalls) recordCall(c *call) {
 	}
 }
 
-// foreign reports whether an acquisition is under another principal's lease: it
-// will be refused, and must not count as a call of that principal's request.
+// foreign reports whether an acquisition is under another principal's lease. It will be
+// rejected, and must not count as a call of that principal's request.
 func (l *loop) foreign(c *call) (foreign bool) {
 	if c.key.lease == 0 || c.attempt != 0 && len(l.waiting.newest) == 0 {
 		return false
@@ -82,11 +82,11 @@ func (l *loop) foreign(c *call) (foreign bool) {
 	return foreign
 }
 
-// park lets a call, whose leaseID is set, wait for its grant.
-// A repeat replaces the call that it repeats; a late earlier attempt does not.
+// park makes a call wait for its grant; its leaseID must be set. A retry replaces the parked
+// call, but a delayed earlier attempt does not.
 func (l *loop) park(c *call) {
 	w, x := &l.waiting, c.extra
-	switch old := w.parked[c.place()]; {
+	switch old := w.parked[c.acquisitionID()]; {
 	case old == nil:
 		x.entry, x.arrived = w.order.PushBack(c), c.since
 	case c.attempt < old.attempt:
@@ -97,7 +97,7 @@ func (l *loop) park(c *call) {
 		l.unpark(old)
 		old.fail(l, ErrSuperseded)
 	}
-	w.parked[c.place()] = c
+	w.parked[c.acquisitionID()] = c
 	if c.port != nil {
 		c.port.park(c)
 	}
@@ -109,23 +109,23 @@ func (l *loop) park(c *call) {
 			l.armLease(x.leaseID, t.span, l.now())
 		}
 	}
-	if c.bound != WaitForever {
+	if c.timeout != WaitForever {
 		w.number++
-		x.wait = &timer{kind: timerWait, id: w.number, deadline: later(c.since, c.bound)}
-		w.bounded[w.number] = c
+		x.wait = &timer{kind: timerWait, id: w.number, deadline: saturatingAdd(c.since, c.timeout)}
+		w.byTimer[w.number] = c
 		l.wheel.arm(x.wait)
 	}
 }
 
-// unpark removes a call from the waiting ones.
+// unpark removes a parked call and stops its timeout.
 func (l *loop) unpark(c *call) {
-	if l.waiting.parked[c.place()] == c {
-		delete(l.waiting.parked, c.place())
+	if l.waiting.parked[c.acquisitionID()] == c {
+		delete(l.waiting.parked, c.acquisitionID())
 		l.waiting.order.Remove(c.extra.entry)
 	}
 	if t := c.extras().wait; t != nil {
 		l.wheel.disarm(t)
-		delete(l.waiting.bounded, t.id)
+		delete(l.waiting.byTimer, t.id)
 	}
 }
 
@@ -137,20 +137,19 @@ func (w *waitingCalls) oldest() time.Duration {
 	return never
 }
 
-// maxEnding bounds the waits that one batch takes out of their queues: other
-// commands need room too.
-const maxEnding = 256
+// maxWaitEnds limits the waits that one batch ends, to leave capacity for other commands.
+const maxWaitEnds = 256
 
-// addWaitEnds adds the ends of waits whose bound is reached to a batch. A grant
-// earlier in the log is answered; at level 1 it is undone.
+// addWaitEnds adds commands that end timed-out waits to a batch. A grant that comes earlier in
+// the log wins, except at level 1, where it is undone.
 func (l *loop) addWaitEnds(f *flight) {
 	w := &l.waiting
 	var view *machine.View
 	n := 0
-	for ; n < len(w.ending) && len(f.calls) < maxEnding; n++ {
-		c := w.ending[n]
-		if c.answered || w.parked[c.place()] != c {
-			continue // granted before its time was up, or a repeat waits on
+	for ; n < len(w.timedOut) && len(f.calls) < maxWaitEnds; n++ {
+		c := w.timedOut[n]
+		if c.completed || w.parked[c.acquisitionID()] != c {
+			continue // // already granted, or replaced by a retry
 		}
 		if view == nil {
 			view = l.m.store.View()
@@ -162,38 +161,37 @@ func (l *loop) addWaitEnds(f *flight) {
 		}
 		f.add(end)
 	}
-	w.ending = dropFirst(w.ending, n)
+	w.timedOut = dropFirst(w.timedOut, n)
 }
 
-// waitEnded answers the call whose wait was ended, or the repeat that has
-// replaced it.
+// waitEnded fails the call whose wait timed out, or the retry that replaced it.
 func (l *loop) waitEnded(end *call, r *machine.Result) {
 	waited := end.extra.ends
 	if r.Refusal != nil || r.Hold != nil {
-		return // it was over before: its event answers it
+		return // // the wait had already ended, and its event completes the call
 	}
-	c := l.waiting.parked[waited.place()]
+	c := l.waiting.parked[waited.acquisitionID()]
 	if c == nil {
 		return
 	}
 	l.unpark(c)
 	c.editExtras().before = end.extra.before
-	c.fail(l, &WaitTimeoutError{Waited: waited.bound})
+	c.fail(l, &WaitTimeoutError{Waited: waited.timeout})
 }
 
-// leave is a caller that stops waiting for its Acquire. It undoes something
-// only where attempts are not counted: otherwise the client's Abandon does.
+// leave reports that a caller stopped waiting for its Acquire. It undoes the acquisition only
+// if the client does not count attempts. Other clients send Abandon themselves.
 type leave struct {
 	call *call
-	lost bool // its connection was lost, so it may come back for its place
+	lost bool // // the connection was lost, so the client may retry
 }
 
 func (v *leave) handle(l *loop) {
 	c := v.call
-	if l.servingErr() != nil || l.draining || c.left || c.answered && !c.granted {
-		return // above all: a repeat may have replaced it
+	if l.servingErr() != nil || l.draining || c.left || c.completed && !c.granted {
+		return // // in particular, a retry may have replaced it
 	}
-	parked := l.waiting.parked[c.place()] == c
+	parked := l.waiting.parked[c.acquisitionID()] == c
 	if parked {
 		l.unpark(c)
 		if c.port != nil {
@@ -202,12 +200,12 @@ func (v *leave) handle(l *loop) {
 	}
 	newest := !c.hasID() || l.waiting.newest[c.key] == c.extras().serial
 	if c.attempt == 0 && newest && (!v.lost || !c.hasID()) {
-		// Even when the grant came first: nobody will hear of it.
+		// Abandon even if the grant came first, because the client will never receive it.
 		c.left, c.undone = true, true
 		l.enqueue(&call{cmd: &machine.Abandon{Caller: *machine.CallerOf(c.cmd), Lease: c.key.lease, Request: c.key.request}, extra: &callExtras{undoes: c}})
 		return
 	}
-	if !parked { // answered once its result is known: until then its weight counts
+	if !parked { // // it completes when its result is known, and counts as load until then
 		c.left = true
 		return
 	}
@@ -223,15 +221,14 @@ func (c *call) holdOf(e *Event) *machine.Hold {
 	return &machine.Hold{Lease: e.Lease, Request: e.Request, Token: e.Token, Mode: e.Mode, Permits: permits, Since: e.Stamp, Locks: e.Locks}
 }
 
-// renewOnRepeat renews a lease made by an earlier attempt, whose answer may have
-// been lost: the client counts the TTL from its repeat. A lease made just now
-// is not in the table yet; its event arms it. It reports false for a lease that
-// is being ended.
-func (l *loop) renewOnRepeat(id ID) bool {
+// renewOnRetry renews a lease that an earlier attempt created, because that response may have
+// been lost and the client counts the TTL from its retry. A new lease is not in the table yet;
+// its event arms it. renewOnRetry returns false if the lease is expiring.
+func (l *loop) renewOnRetry(id ID) bool {
 	t := l.leases[id]
 	if t == nil {
 		return true
 	}
-	t.marks = 0 // the machine has taken the mark away
-	return l.renewFor(t, l.now())
+	t.marks = 0 // // the machine has removed the mark
+	return l.extendLease(t, l.now())
 }

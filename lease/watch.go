@@ -14,18 +14,19 @@ import (
 // position, so a slow watcher costs no memory; one that falls out of the ring
 // gets a *RangeError. It belongs to one goroutine.
 type Watcher struct {
-	store  *Store
-	prefix string
-	next   uint64
-	told   uint64 // the last revision that Next returned
-	ready  bool   // Next does not wait
+	store    *Store
+	prefix   string
+	next     uint64
+	reported uint64 // the last revision that Next returned
+	ready    bool   // Next does not wait
 
-	manager *Manager // with which it ends; nil for none
+	manager *Manager // // the watch ends when it stops; may be nil
 
-	// While it waits, under the store's mutex: before next nothing concerns it.
-	alarm   chan struct{} // buffered, one
-	among   *list.Element // its entry among the waiting watchers of its prefix; nil when it does not wait
-	ordered *list.Element // its entry among all waiting watchers
+	// The store's mutex guards these fields. While the watcher waits, no event before next
+	// matches it.
+	alarm       chan struct{} // // has a buffer of one
+	prefixEntry *list.Element // // its entry in its prefix's list; nil unless it is waiting
+	orderEntry  *list.Element // // its entry in the list of all waiting watchers
 }
 
 // Watch returns a watcher of the locks whose names begin with prefix, starting
@@ -39,7 +40,7 @@ func (s *Store) Watch(prefix string, from uint64) (*Watcher, error) {
 	case from < s.oldest || from > s.machine.Revision()+1:
 		return nil, &RangeError{Asked: from, Oldest: s.oldest}
 	}
-	return &Watcher{store: s, prefix: prefix, next: from, told: from - 1, alarm: make(chan struct{}, 1)}, nil
+	return &Watcher{store: s, prefix: prefix, next: from, reported: from - 1, alarm: make(chan struct{}, 1)}, nil
 }
 
 // CaughtUp counts the watchers that have seen everything and wait for more.
@@ -50,20 +51,19 @@ func (m *Manager) CaughtUp() int {
 }
 
 const (
-	// maxScan bounds the events looked at, and so returned, by one Next.
+	// maxScan limits the events that one Next scans, and therefore returns.
 	maxScan = 1024
-	// maxSilent is how many revisions a watcher passes without a report to its
-	// caller: a watcher of quiet locks must be able to resume while its revision
-	// is still in the ring.
+	// maxSilent is how many revisions a watcher may skip before it reports progress. A watcher
+	// of quiet locks must be able to resume from a revision that is still in the ring.
 	maxSilent = ringSize / 2
-	// maxProgress bounds the watchers that one batch wakes for that reason: with
-	// thousands of watchers, each is told less often.
+	// maxProgress limits the watchers that one batch wakes to report progress. With thousands
+	// of watchers, each reports less often.
 	maxProgress = 1
 )
 
-// Next waits for events and returns them, with the revision up to which the
-// watcher has seen everything. It returns no events when the revision has risen
-// far without any. Errors: *RangeError, and those of Ready.
+// Next waits for events and returns them, along with the revision up to which the watcher has
+// seen everything. It returns no events if many revisions have passed without a match. Errors:
+// *RangeError, and those of Ready.
 func (w *Watcher) Next(ctx context.Context) ([]Event, uint64, error) {
 	for {
 		if err := w.Ready(ctx); err != nil {
@@ -71,9 +71,9 @@ func (w *Watcher) Next(ctx context.Context) ([]Event, uint64, error) {
 		}
 		w.ready = false
 		events, err := w.scan()
-		if err != nil || len(events) > 0 || w.next-w.told > maxSilent {
-			w.told = w.next - 1
-			return events, w.told, err
+		if err != nil || len(events) > 0 || w.next-w.reported > maxSilent {
+			w.reported = w.next - 1
+			return events, w.reported, err
 		}
 		if err := ctx.Err(); err != nil {
 			return nil, 0, err
@@ -81,11 +81,11 @@ func (w *Watcher) Next(ctx context.Context) ([]Event, uint64, error) {
 	}
 }
 
-// Ready waits until there is something for Next to look at, and keeps no
-// events: a caller that must wait for room keeps only its position meanwhile.
-// Errors: ctx's; ErrStopping and ErrLogFailed, once nothing more will come.
+// Ready waits until Next has something to scan. It buffers no events, so a caller under
+// backpressure holds only its position. Errors: ctx's; ErrStopping or ErrLogFailed once no
+// more events will come.
 func (w *Watcher) Ready(ctx context.Context) error {
-	if !w.ready && w.wait() {
+	if !w.ready && w.startWaiting() {
 		var ended chan struct{}
 		if w.manager != nil {
 			ended = w.manager.ended
@@ -93,10 +93,10 @@ func (w *Watcher) Ready(ctx context.Context) error {
 		select {
 		case <-w.alarm:
 		case <-ended:
-			w.leave()
+			w.stopWaiting()
 			return w.manager.stopErr()
 		case <-ctx.Done():
-			w.leave()
+			w.stopWaiting()
 			return ctx.Err()
 		}
 	}
@@ -104,7 +104,7 @@ func (w *Watcher) Ready(ctx context.Context) error {
 	return nil
 }
 
-// scan looks at events from next on.
+// scan returns the matching events from next on.
 func (w *Watcher) scan() (events []Event, err error) {
 	s := w.store
 	s.mu.RLock()
@@ -130,40 +130,38 @@ func (w *Watcher) scan() (events []Event, err error) {
 	return events, nil
 }
 
-// wait adds the watcher to the waiting ones; false when there is something to
-// look at.
-func (w *Watcher) wait() bool {
+// startWaiting registers the watcher as waiting. It returns false if there are events to scan.
+func (w *Watcher) startWaiting() bool {
 	s := w.store
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w.next != s.machine.Revision()+1 {
 		return false
 	}
-	select { // drop the alarm of a wait that ended with its context
+	select { // // drain a signal left over from a canceled wait
 	case <-w.alarm:
 	default:
 	}
-	s.waiting.enter(w)
+	s.waiting.add(w)
 	return true
 }
 
-// leave removes the watcher from the waiting ones.
-func (w *Watcher) leave() {
+// stopWaiting unregisters a waiting watcher.
+func (w *Watcher) stopWaiting() {
 	w.store.mu.Lock()
 	defer w.store.mu.Unlock()
-	w.store.waiting.leave(w)
+	w.store.waiting.remove(w)
 }
 
-// watching has the watchers that have seen everything, by prefix: an event
-// wakes those that want it, and costs nothing for the others. The store's mutex
-// guards it.
-type watching struct {
+// waitingWatchers indexes the caught-up watchers by prefix, so that an event wakes the
+// matching ones and costs nothing for the others. The store's mutex guards it.
+type waitingWatchers struct {
 	byPrefix map[string]*list.List
 	lengths  map[int]int // number of prefixes by length
-	ordered  list.List   // oldest first: a watcher that waits for long is told its progress
+	ordered  list.List   // // oldest first, for progress reports
 }
 
-func (g *watching) enter(w *Watcher) {
+func (g *waitingWatchers) add(w *Watcher) {
 	if g.byPrefix == nil {
 		g.byPrefix, g.lengths = make(map[string]*list.List), make(map[int]int)
 	}
@@ -173,17 +171,17 @@ func (g *watching) enter(w *Watcher) {
 		g.byPrefix[w.prefix] = l
 		g.lengths[len(w.prefix)]++
 	}
-	w.among, w.ordered = l.PushBack(w), g.ordered.PushBack(w)
+	w.prefixEntry, w.orderEntry = l.PushBack(w), g.ordered.PushBack(w)
 }
 
-func (g *watching) leave(w *Watcher) {
-	if w.among == nil {
+func (g *waitingWatchers) remove(w *Watcher) {
+	if w.prefixEntry == nil {
 		return
 	}
 	l := g.byPrefix[w.prefix]
-	l.Remove(w.among)
-	g.ordered.Remove(w.ordered)
-	w.among, w.ordered = nil, nil
+	l.Remove(w.prefixEntry)
+	g.ordered.Remove(w.orderEntry)
+	w.prefixEntry, w.orderEntry = nil, nil
 	if l.Len() > 0 {
 		return
 	}
@@ -193,16 +191,16 @@ func (g *watching) leave(w *Watcher) {
 	}
 }
 
-// wake ends the wait of a watcher that nothing before next concerns.
-func (g *watching) wake(w *Watcher, next uint64) {
-	g.leave(w)
+// wake wakes a watcher and advances it to next. No earlier event may match it.
+func (g *waitingWatchers) wake(w *Watcher, next uint64) {
+	g.remove(w)
 	w.next = next
 	w.alarm <- struct{}{}
 }
 
-// happened wakes the watchers that wait for one of the events; last, those that
-// have waited for long.
-func (g *watching) happened(events []Event) {
+// notify wakes the watchers that match one of the events, and then those that are due for a
+// progress report.
+func (g *waitingWatchers) notify(events []Event) {
 	if g.ordered.Len() == 0 {
 		return
 	}
@@ -221,15 +219,15 @@ func (g *watching) happened(events []Event) {
 	last := events[len(events)-1].Revision
 	for range maxProgress {
 		e := g.ordered.Front()
-		if e == nil || last-e.Value.(*Watcher).told <= maxSilent {
+		if e == nil || last-e.Value.(*Watcher).reported <= maxSilent {
 			return
 		}
 		g.wake(e.Value.(*Watcher), last+1)
 	}
 }
 
-// all wakes everybody.
-func (g *watching) all() {
+// wakeAll wakes all waiting watchers.
+func (g *waitingWatchers) wakeAll() {
 	for e := g.ordered.Front(); e != nil; e = g.ordered.Front() {
 		w := e.Value.(*Watcher)
 		g.wake(w, w.next)

@@ -32,9 +32,9 @@ func park(t testing.TB, s *Store, ctx context.Context, n int, prefix func(int) s
 	return &group
 }
 
-// TestAnEventWakesNoOther: watchers of other locks go on waiting, except for a
-// few at a time that are told how far they have got.
-func TestAnEventWakesNoOther(t *testing.T) {
+// TestEventWakesOnlyMatchingWatchers checks that watchers of other locks keep waiting, except
+// for a few at a time that wake to report progress.
+func TestEventWakesOnlyMatchingWatchers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(0)
 		ctx, cancel := context.WithCancel(context.Background())
@@ -47,23 +47,23 @@ func TestAnEventWakesNoOther(t *testing.T) {
 			return s.waiting.ordered.Len()
 		}
 		for i := range 4000 { // of two events each
-			apply(s, take(fmt.Sprint("mine/", i), RequestID(i+1)))
+			apply(s, acquireCmd(fmt.Sprint("mine/", i), RequestID(i+1)))
 			if got := waiting(); got != others {
 				t.Fatalf("the event wakes %d others", others-got)
 			}
 		}
 		for i := 4000; i < 6000; i++ {
-			apply(s, take(fmt.Sprint("mine/", i), RequestID(i+1)))
+			apply(s, acquireCmd(fmt.Sprint("mine/", i), RequestID(i+1)))
 			if got := others - waiting(); got > maxProgress {
 				t.Fatalf("an event wakes %d", got)
 			}
 			synctest.Wait()
 		}
 		s.mu.Lock()
-		oldest := s.waiting.ordered.Front().Value.(*Watcher).told
+		oldest := s.waiting.ordered.Front().Value.(*Watcher).reported
 		s.mu.Unlock()
 		if behind := s.machine.Revision() - oldest; behind > maxSilent+2*others+2 {
-			t.Errorf("somebody was told %d revisions ago", behind)
+			t.Errorf("a watcher last reported progress %d revisions ago", behind)
 		}
 		cancel()
 		group.Wait()
@@ -73,9 +73,8 @@ func TestAnEventWakesNoOther(t *testing.T) {
 	})
 }
 
-// TestWatchersMissNothing: whatever the prefix, also when a watch stops for a
-// while and resumes, and however slowly it is read, every event comes once and
-// in order.
+// TestWatchersMissNothing checks that every event arrives once and in order, for any prefix,
+// even if the watcher is slow or pauses and resumes.
 func TestWatchersMissNothing(t *testing.T) {
 	s := NewStore(0)
 	prefixes := []string{"", "a", "a/", "a/1", "b/", "b/17", "nothing"}
@@ -118,7 +117,7 @@ func TestWatchersMissNothing(t *testing.T) {
 	for i := range 3000 {
 		var batch []machine.Command
 		for k := range 1 + r.IntN(3) {
-			batch = append(batch, take(fmt.Sprint(string("abc"[r.IntN(3)]), "/", r.IntN(40)), RequestID(1+4*i+k)))
+			batch = append(batch, acquireCmd(fmt.Sprint(string("abc"[r.IntN(3)]), "/", r.IntN(40)), RequestID(1+4*i+k)))
 		}
 		for _, e := range apply(s, batch...).Events {
 			for j := range want {
@@ -131,7 +130,7 @@ func TestWatchersMissNothing(t *testing.T) {
 	mu.Lock()
 	last = s.machine.Revision()
 	mu.Unlock()
-	apply(s, take("a/17/last", 1<<40), take("b/17/last", 1<<41), take("nothing/last", 1<<42))
+	apply(s, acquireCmd("a/17/last", 1<<40), acquireCmd("b/17/last", 1<<41), acquireCmd("nothing/last", 1<<42))
 	for i := 0; ; i++ { // until all have seen the last events
 		all := true
 		s.mu.Lock()
@@ -158,8 +157,8 @@ func TestWatchersMissNothing(t *testing.T) {
 	}
 }
 
-// BenchmarkWatched applies commands with no watchers, and with ten thousand
-// watchers of other locks; the ratio of the two counts.
+// BenchmarkWatched applies commands with no watchers, and with ten thousand watchers of other
+// locks. What matters is the ratio between the two.
 func BenchmarkWatched(b *testing.B) {
 	for _, n := range []int{0, 10_000} {
 		b.Run(fmt.Sprint("others=", n), func(b *testing.B) {
@@ -167,7 +166,7 @@ func BenchmarkWatched(b *testing.B) {
 			ctx, cancel := context.WithCancel(context.Background())
 			group := park(b, s, ctx, n, func(i int) string { return fmt.Sprint("other/", i) })
 			for i := 0; b.Loop(); i++ {
-				apply(s, take("mine", RequestID(i+1)), &machine.Release{Name: "mine", Token: s.machine.LastToken() + 1})
+				apply(s, acquireCmd("mine", RequestID(i+1)), &machine.Release{Name: "mine", Token: s.machine.LastToken() + 1})
 			}
 			cancel()
 			group.Wait()
@@ -175,9 +174,9 @@ func BenchmarkWatched(b *testing.B) {
 	}
 }
 
-// TestAWatchEndsWithItsLog: a server whose log has failed may stay, and nothing happens there
-// any more. Who watches hears of it, and can go elsewhere.
-func TestAWatchEndsWithItsLog(t *testing.T) {
+// TestWatchEndsWhenLogFails checks that watchers get an error when the log fails, so that they
+// can switch to another server instead of waiting forever.
+func TestWatchEndsWhenLogFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		w, err := r.Watch(context.Background(), "", 0)
@@ -194,18 +193,18 @@ func TestAWatchEndsWithItsLog(t *testing.T) {
 		l.fail(errDisk)
 		<-r.ended
 		if a := <-watching; !errors.Is(a.err, ErrLogFailed) {
-			t.Errorf("who watches hears %v", a.err)
+			t.Errorf("an existing watcher got %v", a.err)
 		}
 		if _, err := r.Watch(ctx, "", 0); !errors.Is(err, ErrLogFailed) {
-			t.Errorf("who comes later hears %v", err)
+			t.Errorf("a new watcher got %v", err)
 		}
 		r.cancel()
 	})
 }
 
-// TestAWatchAtANodeThatIsBehind: it has missed nothing, so it is sent to the leader.
-// Only there a revision that was never reached is refused for good.
-func TestAWatchAtANodeThatIsBehind(t *testing.T) {
+// TestWatchOnLaggingFollower checks that a follower redirects a watch for a future revision to
+// the leader. Only the leader rejects that revision permanently.
+func TestWatchOnLaggingFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
@@ -218,9 +217,9 @@ func TestAWatchAtANodeThatIsBehind(t *testing.T) {
 		if _, err := r.Watch(ctx, "", 5); !errors.Is(err, ErrNotLeader) {
 			t.Errorf("at a follower: %v", err)
 		}
-		apply(r.store, take("a", 1), take("b", 2))
+		apply(r.store, acquireCmd("a", 1), acquireCmd("b", 2))
 		if _, err := r.Watch(ctx, "", 5); err != nil {
-			t.Errorf("once it has come that far: %v", err)
+			t.Errorf("after catching up: %v", err)
 		}
 	})
 }

@@ -15,31 +15,30 @@ const (
 	levels   = 4 // 256^4 ticks of 5 ms: 248 days
 )
 
-// never is the deadline of a timer without one. It leaves room to add a tick.
+// never is the deadline of a timer that does not fire. Adding a tick to it does not overflow.
 const never time.Duration = 1 << 62
 
-// later returns t+d, or never when that is out of reach.
-func later(t, d time.Duration) time.Duration {
+// saturatingAdd returns t+d, capped at never.
+func saturatingAdd(t, d time.Duration) time.Duration {
 	if d >= never-t {
 		return never
 	}
 	return t + d
 }
 
-// timer is an entry of the wheel. Moving its deadline later only changes the
-// field: the wheel finds out when the old time comes, and arms it anew. There
-// is one per lease, so its fields are packed.
+// timer is an entry in the wheel. Postponing it only changes the deadline field; the wheel
+// re-arms it when the old time arrives. There is one per lease, so its fields are packed.
 type timer struct {
 	next, prev *timer // nil while not armed
 	deadline   time.Duration
-	span       time.Duration // a lease's TTL, a lock-delay's length: used for marks
+	span       time.Duration // // a lease's TTL or a lock-delay's length, for scheduling marks
 	id         uint64
 	kind       timerKind
-	level      uint8 // of the wheel, while armed
-	marks      uint8 // how often half of the rest has gone, and whether that is in the log
-	expiring   bool  // of a lease: its expiry is proposed, renewals are refused
-	// port is the number of the port that last granted or renewed a lease, and is
-	// told of its loss; 0 for none.
+	level      uint8 // // wheel level, while armed
+	marks      uint8 // // how often the remaining time has halved, plus markWritten
+	expiring   bool  // // the lease's expiry is proposed, so renewals are rejected
+	// port is the number of the port that last granted or renewed a lease, and is notified of
+	// its loss. It is 0 for none.
 	port uint32
 }
 
@@ -58,15 +57,14 @@ const (
 // armed reports whether t waits in the wheel; a nil timer does not.
 func (t *timer) armed() bool { return t != nil && t.next != nil }
 
-// wheel is a hierarchical timer wheel (Varghese and Lauck, SOSP 1987): arming
-// and disarming are O(1), whatever the number of timers. Level n has slots of
-// 256^n ticks; a slot's timers move down a level when its time begins. Times
-// are spans since the wheel's start. It belongs to the manager's loop.
+// wheel is a hierarchical timer wheel (Varghese and Lauck, SOSP 1987) with O(1) arming and
+// disarming. Level n has slots of 256^n ticks, and a slot's timers move down a level when the
+// slot starts. Times are durations since the wheel's start. Only the manager's loop uses it.
 type wheel struct {
 	now   uint64                     // ticks that the wheel has advanced
 	slots [levels][slots]timer       // heads of circular lists
-	due   timer                      // head of the list taken out of a slot, until every timer of it was looked at
-	lower int                        // levels below this one have a slot that begins at now too, to be cut out
+	due   timer                      // // head of the list of timers detached from a slot and not yet checked
+	lower int                        // // levels below this one still have a slot to detach at now
 	count [levels]int                // timers per level
 	used  [levels][slots / 64]uint64 // which slots may have timers
 }
@@ -83,17 +81,17 @@ func newWheel() *wheel {
 	return w
 }
 
-// arm enters t at the time when the wheel must look at it.
+// arm schedules t for its next check.
 func (w *wheel) arm(t *timer) {
 	if t.armed() {
 		w.disarm(t)
 	}
-	// Rounded up: it never fires before the deadline.
-	at := uint64((max(t.look(), 0) + tick - 1) / tick)
-	w.enter(t, max(at, w.now+1))
+	// Round up, so that the timer never fires early.
+	at := uint64((max(t.nextCheck(), 0) + tick - 1) / tick)
+	w.insert(t, max(at, w.now+1))
 }
 
-func (w *wheel) enter(t *timer, at uint64) {
+func (w *wheel) insert(t *timer, at uint64) {
 	at = min(at, w.now+1<<(slotBits*levels)-1)
 	level := 0
 	for level < levels-1 && at>>(slotBits*level)-w.now>>(slotBits*level) >= slots {
@@ -108,7 +106,7 @@ func (w *wheel) enter(t *timer, at uint64) {
 	t.level = uint8(level)
 }
 
-// disarm takes t out; a no-op when t is not armed.
+// disarm removes t from the wheel, if it is armed.
 func (w *wheel) disarm(t *timer) {
 	if !t.armed() {
 		return
@@ -118,21 +116,20 @@ func (w *wheel) disarm(t *timer) {
 	w.count[t.level]--
 }
 
-// advance moves the wheel to now and calls fire for the timers whose time has
-// come, in no order within a slot. A timer whose deadline has moved is armed
-// anew. It looks at no more than limit timers, and goes on with the rest next
-// time.
+// advance moves the wheel to now and calls fire for the due timers, in no particular order
+// within a slot. It re-arms timers whose deadline has moved. It checks at most limit timers,
+// and leaves the rest for the next call.
 func (w *wheel) advance(now time.Duration, limit int, fire func(*timer)) {
 	target := uint64(now / tick)
 	for ; limit > 0; limit-- {
 		for w.due.next == &w.due {
-			if !w.cut(target) {
+			if !w.detachSlot(target) {
 				return
 			}
 		}
 		t := w.due.next
 		w.disarm(t)
-		if t.look() > now {
+		if t.nextCheck() > now {
 			w.arm(t)
 		} else {
 			fire(t)
@@ -140,9 +137,9 @@ func (w *wheel) advance(now time.Duration, limit int, fire func(*timer)) {
 	}
 }
 
-// cut takes the timers of the next slot out of the wheel. It reports false when
-// the wheel has reached target.
-func (w *wheel) cut(target uint64) bool {
+// detachSlot moves the next slot's timers to the due list. It returns false when the wheel has
+// reached target.
+func (w *wheel) detachSlot(target uint64) bool {
 	if w.lower > 0 {
 		w.lower--
 	} else {

@@ -27,10 +27,10 @@ func spans() *rapid.Generator[time.Duration] {
 	)
 }
 
-// TestWheelAgainstAList drives the wheel with random timers, moved deadlines
-// and disarmings, advances to where next says, and compares with a plain list:
-// every timer fires once, never early, at most a tick late.
-func TestWheelAgainstAList(t *testing.T) {
+// TestWheelMatchesList checks that under random arming, postponing and disarming, every timer
+// fires once, never early and at most one tick late. It advances the wheel to the times that
+// next returns, and compares it with a plain list.
+func TestWheelMatchesList(t *testing.T) {
 	explore.Check(t, 1, func(t *rapid.T) {
 		w := newWheel()
 		now := spans().Draw(t, "start")
@@ -120,9 +120,9 @@ func TestTimersBeyondTheWheel(t *testing.T) {
 	var fired []time.Duration
 	now := time.Duration(0)
 	year := 365 * 24 * time.Hour
-	far := &timer{deadline: later(now, year)}
+	far := &timer{deadline: saturatingAdd(now, year)}
 	w.arm(far)
-	forGood := &timer{deadline: later(now, 1<<63-1)}
+	forGood := &timer{deadline: saturatingAdd(now, 1<<63-1)}
 	w.arm(forGood)
 	for len(fired) == 0 {
 		at, ok := w.next()
@@ -168,8 +168,8 @@ func BenchmarkWheelArm(b *testing.B) {
 	}
 }
 
-// BenchmarkWheelSecond is a second in the life of a million leases of 30 s
-// that are renewed in time: nothing but the moving of timers.
+// BenchmarkWheelSecond simulates one second for a million 30 s leases that are renewed on
+// time, so the wheel only moves timers.
 func BenchmarkWheelSecond(b *testing.B) {
 	w, _ := million()
 	now := time.Duration(0)

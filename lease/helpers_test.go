@@ -7,7 +7,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// The operations as methods, as the tests call them.
+// These helpers wrap the operations as methods, for tests.
 
 func (m *Manager) Acquire(ctx context.Context, r AcquireRequest) (Hold, error) {
 	reply, err := m.Do(ctx, &r)
@@ -49,7 +49,7 @@ func (m *Manager) RevokeLease(ctx context.Context, id ID, by string) error {
 }
 
 func (m *Manager) ForceRelease(ctx context.Context, lock string, token fence.Token, by string) error {
-	_, err := m.Do(ctx, &ForceReleaseRequest{Caller: anybody, Name: lock, Token: token, By: by})
+	_, err := m.Do(ctx, &ForceReleaseRequest{Caller: superuser, Name: lock, Token: token, By: by})
 	return err
 }
 
@@ -83,7 +83,7 @@ func (m *Manager) Declare(ctx context.Context, lock string) error {
 }
 
 func (m *Manager) Undeclare(ctx context.Context, lock string) error {
-	_, err := m.Do(ctx, &UndeclareRequest{Caller: anybody, Name: lock})
+	_, err := m.Do(ctx, &UndeclareRequest{Caller: superuser, Name: lock})
 	return err
 }
 
@@ -92,15 +92,15 @@ func (m *Manager) ReleaseClock(ctx context.Context, lock string, clock uint64) e
 	return err
 }
 
-// look runs fn on the loop, once it is certain that this node leads.
-func (m *Manager) look(ctx context.Context, fn func(l *loop)) error {
-	_, err := m.Do(ctx, looking(fn))
+// inspect runs fn on the loop, after confirming that this node is the leader.
+func (m *Manager) inspect(ctx context.Context, fn func(l *loop)) error {
+	_, err := m.Do(ctx, inspectOp(fn))
 	return err
 }
 
-type looking func(l *loop)
+type inspectOp func(l *loop)
 
-func (fn looking) task(*Manager) (task, error) {
+func (fn inspectOp) task(*Manager) (task, error) {
 	return newConfirmation(0, func(l *loop, _ *Reply) { fn(l) }), nil
 }
 
@@ -115,11 +115,11 @@ func (b *Batch) RevokeLease(tag uint64, id ID, by string) {
 	b.Add(tag, &RevokeLeaseRequest{Lease: id, By: by})
 }
 func (b *Batch) ForceRelease(tag uint64, lock string, token fence.Token, by string) {
-	b.Add(tag, &ForceReleaseRequest{Caller: anybody, Name: lock, Token: token, By: by})
+	b.Add(tag, &ForceReleaseRequest{Caller: superuser, Name: lock, Token: token, By: by})
 }
 func (b *Batch) CheckToken(tag uint64, lock string, token fence.Token) {
 	b.Add(tag, &CheckTokenRequest{Name: lock, Token: token})
 }
 
-// anybody may override others everywhere, as where there is no policy.
-var anybody = Caller{Force: []machine.Pattern{{Prefix: true}}}
+// superuser may use force on every lock, like any caller when there is no policy.
+var superuser = Caller{Force: []machine.Pattern{{Prefix: true}}}
