@@ -179,7 +179,7 @@ func TestStatusAndStartLine(t *testing.T) {
 			m[0].GetRole() != "voter" || m[0].GetClientAddress() != r.Addr().String() || m[0].GetAppliedIndex() == 0 {
 			t.Errorf("status %v", s)
 		}
-		lines := logged.FilterMessage("distlock started").All()
+		lines := logged.FilterMessage("distlock serves").All()
 		if len(lines) != 1 {
 			t.Fatalf("%d start lines", len(lines))
 		}

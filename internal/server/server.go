@@ -246,7 +246,8 @@ func (s *Server) logStartup() {
 	if s.metricsPort.Listener != nil {
 		fields = append(fields, zap.Stringer("metrics", s.MetricsAddr()))
 	}
-	s.cfg.Logger.Info("distlock started", fields...)
+	// Released versions of the Python package distlock.testing parse this message.
+	s.cfg.Logger.Info("distlock serves", fields...)
 	if s.httpErr != nil {
 		s.cfg.Logger.Warn("HTTP is disabled because the default address is unavailable; set --http-address to another address, or to none", zap.Error(s.httpErr))
 	}
