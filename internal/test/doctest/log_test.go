@@ -14,31 +14,34 @@ import (
 	"testing"
 )
 
-// ofServer are the packages whose lines are in a server's log.
-var ofServer = []string{"cmd/distlock", "lease", "lease/machine", "transport", "internal/auth", "internal/bound", "internal/gateway", "internal/metrics", "internal/pki", "internal/replica", "internal/replica/datadir", "internal/replica/logstore", "internal/replica/peer", "internal/server", "internal/tlsfiles", "internal/userfile"}
+// serverPackages lists the packages that write to a server's log.
+var serverPackages = []string{"cmd/distlock", "lease", "lease/machine", "transport", "internal/auth", "internal/bound", "internal/gateway", "internal/metrics", "internal/pki", "internal/replica", "internal/replica/datadir", "internal/replica/logstore", "internal/replica/peer", "internal/server", "internal/tlsfiles", "internal/userfile"}
 
-// TestWarningsAreDocumented: docs/operations.md says of every line of the log
-// from a warning on what to do, and has no line that is not logged.
+// TestWarningsAreDocumented checks that docs/monitoring.md says what to do about every warning
+// and error, and lists no message that is never logged. A table row may list several messages,
+// separated by <br>.
 func TestWarningsAreDocumented(t *testing.T) {
 	logged := make(map[string]string) // the level, by message
-	for _, room := range ofServer {
-		files, err := filepath.Glob(filepath.Join(repository, room, "*.go"))
+	for _, pkg := range serverPackages {
+		files, err := filepath.Glob(filepath.Join(repository, pkg, "*.go"))
 		if err != nil || len(files) == 0 {
-			t.Fatalf("%s: %v", room, err)
+			t.Fatalf("%s: %v", pkg, err)
 		}
 		for _, file := range files {
 			if !strings.HasSuffix(file, "_test.go") {
-				messages(t, file, logged)
+				collectMessages(t, file, logged)
 			}
 		}
 	}
-	_, section, _ := strings.Cut(read(t, "docs", "operations.md"), "\n## What the log says\n")
+	_, section, _ := strings.Cut(read(t, "docs", "monitoring.md"), "\n## Log messages\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	var listed []string
-	for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\| .{20}").FindAllStringSubmatch(section, -1) {
-		listed = append(listed, row[1])
-		if logged[row[1]] == "" {
-			t.Errorf("docs/operations.md has the line %q, which nothing logs", row[1])
+	for _, row := range regexp.MustCompile("(?m)^\\| `([^|]+)` \\| .{20}").FindAllStringSubmatch(section, -1) {
+		listed = append(listed, strings.Split(row[1], "`<br>`")...)
+	}
+	for _, message := range listed {
+		if logged[message] == "" {
+			t.Errorf("docs/monitoring.md lists %q, which is never logged", message)
 		}
 	}
 	warnings := 0
@@ -48,7 +51,7 @@ func TestWarningsAreDocumented(t *testing.T) {
 		}
 		warnings++
 		if !slices.Contains(listed, message) {
-			t.Errorf("docs/operations.md does not say what to do when the log says %q", message)
+			t.Errorf("docs/monitoring.md does not say what to do about %q", message)
 		}
 	}
 	if warnings < 20 {
@@ -56,9 +59,9 @@ func TestWarningsAreDocumented(t *testing.T) {
 	}
 }
 
-// messages adds those that a file logs. From a warning on they must be constant:
-// somebody looks for them.
-func messages(t *testing.T, file string, logged map[string]string) {
+// collectMessages adds the messages that a file logs to logged. Warnings and errors must be
+// constants, so that operators can search for them.
+func collectMessages(t *testing.T, file string, logged map[string]string) {
 	t.Helper()
 	files := token.NewFileSet()
 	parsed, err := parser.ParseFile(files, file, nil, 0)
@@ -71,7 +74,7 @@ func messages(t *testing.T, file string, logged map[string]string) {
 			return true
 		}
 		method, ok := call.Fun.(*ast.SelectorExpr)
-		if !ok || !logs(method, call.Args) {
+		if !ok || !isLoggerCall(method, call.Args) {
 			return true
 		}
 		switch level := method.Sel.Name; level {
@@ -89,23 +92,23 @@ func messages(t *testing.T, file string, logged map[string]string) {
 			}
 			logged[message] = level
 		case "Log", "Check", "Sugar":
-			t.Errorf("%s: use the method of the level: Warn, Error", files.Position(call.Pos()))
+			t.Errorf("%s: use a level method such as Warn or Error", files.Position(call.Pos()))
 		}
 		return true
 	})
 }
 
-// logs reports whether a method is that of a logger: called on something by that
-// name, or with zap's fields, or one that nothing else has.
-func logs(method *ast.SelectorExpr, args []ast.Expr) bool {
-	on := ""
+// isLoggerCall reports whether a call looks like logging: its receiver is named logger, its
+// method is Warn, or it has a zap field as an argument.
+func isLoggerCall(method *ast.SelectorExpr, args []ast.Expr) bool {
+	receiver := ""
 	switch x := method.X.(type) {
 	case *ast.Ident:
-		on = x.Name
+		receiver = x.Name
 	case *ast.SelectorExpr:
-		on = x.Sel.Name
+		receiver = x.Sel.Name
 	}
-	if name := method.Sel.Name; strings.EqualFold(on, "logger") || name == "Warn" && len(args) > 0 {
+	if name := method.Sel.Name; strings.EqualFold(receiver, "logger") || name == "Warn" && len(args) > 0 {
 		return true
 	}
 	return slices.ContainsFunc(args, func(arg ast.Expr) bool {
