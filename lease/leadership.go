@@ -76,7 +76,7 @@ func (l *loop) changeLeadership(change Leadership) {
 	})
 	l.expiry.forgetAt.deadline = now + forgetEvery
 	l.wheel.arm(&l.expiry.forgetAt)
-	l.m.logger.Info("became leader", zap.Uint64("term", change.Term), zap.Int("leases", len(l.leases)))
+	l.m.logger.Info("now leading", zap.Uint64("term", change.Term), zap.Int("leases", len(l.leases)))
 	if left > 0 {
 		l.armGrace(time.Duration(left))
 	}
