@@ -23,78 +23,79 @@ import (
 
 // The outcomes of an Event.
 const (
-	Allowed = "allowed" // the policy allowed it; what came of it is not known
-	Denied  = "denied"  // refused: by the policy, a cap, or for want of an identity
+	Allowed = "allowed" // the policy allowed the request; its result is unknown
+	Denied  = "denied"  // rejected by the policy, by a cap, or by authentication
 	Done    = "done"
-	Failed  = "failed" // allowed, and did not succeed
+	Failed  = "failed" // allowed, but did not succeed
 )
 
-// Event is one line of an audit, in JSON. docs/policy.md describes the fields.
+// Event is one JSON line of the audit log. docs/policy.md describes the fields.
 type Event struct {
 	Time      time.Time `json:"time"` // Record sets it if it is zero
 	Principal string    `json:"principal"`
 	Verb      string    `json:"verb,omitempty"`
-	Name      string    `json:"name,omitempty"`  // of the lock
-	Names     []string  `json:"names,omitempty"` // of all locks that were broken
+	Name      string    `json:"name,omitempty"`  // the lock's name
+	Names     []string  `json:"names,omitempty"` // all locks that were broken
 	Lease     uint64    `json:"lease,omitempty"`
 	Member    string    `json:"member,omitempty"`
 	Outcome   string    `json:"outcome"`
-	Reason    string    `json:"reason,omitempty"` // of a refusal or failure
-	From      string    `json:"from,omitempty"`   // address of the caller
-	Note      string    `json:"note,omitempty"`   // the caller's own words: nobody has checked them
-	// LeftOut is, in a line of its own, how many refusals of the principal were not
-	// recorded since its last.
+	Reason    string    `json:"reason,omitempty"` // why the request was denied or failed
+	From      string    `json:"from,omitempty"`   // the caller's address
+	Note      string    `json:"note,omitempty"`   // unverified text supplied by the caller
+	// LeftOut is set only on summary lines. It counts the principal's denials that were
+	// suppressed since its last recorded one.
 	LeftOut int `json:"leftOut,omitempty"`
 }
 
 const (
-	auditQueue = 4096 // events not yet written, at most
+	auditQueue = 4096 // maximum number of unwritten events
 	auditBatch = 64 << 10
 
-	// Of a principal's refusals so many are recorded in each window, and the rest
-	// counted, with those of so many principals apart.
-	refusalsPerWindow = 10
-	refusalWindow     = time.Second
-	refusedPrincipals = 1000
+	// Each window records up to denialsPerWindow denials per principal and only counts the
+	// rest. Up to maxDeniedPrincipals principals are counted separately.
+	denialsPerWindow    = 10
+	denialWindow        = time.Second
+	maxDeniedPrincipals = 1000
 
-	auditWarning = 10 * time.Second // between warnings
+	auditWarning = 10 * time.Second // minimum interval between warnings
 
-	// maxText bounds each text of an event, in bytes: no principal is longer.
+	// maxText limits each text field of an event, in bytes. It fits the longest principal.
 	maxText = len(certPrefix) + 2048
 )
 
-// Audit writes events, each as a line of JSON, in a goroutine of its own: Record never
-// waits. A nil *Audit records nothing. Safe for concurrent use.
+// Audit writes events as JSON lines from a background goroutine, so Record never blocks.
+// A nil *Audit records nothing. It is safe for concurrent use.
 type Audit struct {
 	path   string // "-": standard output; empty: the logger
 	clock  clockwork.Clock
 	logger *zap.Logger
 
-	queue chan Event
-	roll  chan time.Duration // a refusal was left out: how long its window still lasts
-	wake  chan struct{}      // there is a next file
-	stop  chan struct{}
-	done  chan struct{}
+	queue      chan Event
+	windowLeft chan time.Duration // a denial was suppressed; carries the time left in its window
+	wake       chan struct{}      // signals that next is set
+	stop       chan struct{}
+	done       chan struct{}
 
-	next     atomic.Pointer[os.File] // of Reopen
+	next     atomic.Pointer[os.File] // the file opened by Reopen
 	failures atomic.Int64
 
-	mu       sync.Mutex
-	closed   bool
-	window   time.Time      // when it began
-	refusals map[string]int // in it, by principal
+	mu      sync.Mutex
+	closed  bool
+	window  time.Time      // start of the current window
+	denials map[string]int // denials in the current window, by principal
 
-	// The writer's own.
-	sink   io.Writer
-	file   *os.File // nil if the sink needs no closing
-	torn   bool     // the sink ends within a line
-	failed error    // the last one since the last warning
-	told   int64    // failures at the last warning
-	warned time.Time
+	// The remaining fields belong to the writer goroutine.
+	sink           io.Writer
+	file           *os.File // nil if the sink needs no closing
+	torn           bool     // the sink ends with a partial line
+	lastErr        error    // latest write error since the last warning
+	warnedFailures int64    // failure count at the last warning
+	warnedAt       time.Time
 }
 
-// OpenAudit starts an audit into the file at path, which is made for its owner alone or
-// appended to; "-" is standard output, and "" the logger, which also gets the warnings.
+// OpenAudit starts an audit log that appends to the file at path, creating it with mode
+// 0600 if needed. The path "-" means standard output and "" means logger. Warnings always
+// go to logger.
 func OpenAudit(path string, clock clockwork.Clock, logger *zap.Logger) (*Audit, error) {
 	a := newAudit(path, clock, logger)
 	switch path {
@@ -106,23 +107,23 @@ func OpenAudit(path string, clock clockwork.Clock, logger *zap.Logger) (*Audit, 
 		if err != nil {
 			return nil, err
 		}
-		a.use(file)
+		a.setSink(file)
 	}
 	go a.write()
 	return a, nil
 }
 
-// CheckAudit says what OpenAudit would refuse of a path. It makes no file.
+// CheckAudit returns the error that OpenAudit would return for path, without creating a file.
 func CheckAudit(path string) error {
 	info, err := os.Stat(path)
-	if path == "" || path == "-" || err == nil && !info.IsDir() && !info.Mode().IsRegular() { // who reads a pipe would notice
+	if path == "" || path == "-" || err == nil && !info.IsDir() && !info.Mode().IsRegular() { // a pipe's reader would notice the open
 		return nil
 	}
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
 	if err == nil {
 		return file.Close()
 	}
-	if _, none := os.Stat(filepath.Dir(path)); none == nil && errors.Is(err, os.ErrNotExist) { // OpenAudit makes it
+	if _, dirErr := os.Stat(filepath.Dir(path)); dirErr == nil && errors.Is(err, os.ErrNotExist) { // OpenAudit creates it
 		return nil
 	}
 	return fmt.Errorf("audit: %w", err)
@@ -131,20 +132,20 @@ func CheckAudit(path string) error {
 func newAudit(path string, clock clockwork.Clock, logger *zap.Logger) *Audit {
 	return &Audit{
 		path: path, clock: clock, logger: logger,
-		queue: make(chan Event, auditQueue), roll: make(chan time.Duration, 1), wake: make(chan struct{}, 1),
+		queue: make(chan Event, auditQueue), windowLeft: make(chan time.Duration, 1), wake: make(chan struct{}, 1),
 		stop: make(chan struct{}), done: make(chan struct{}),
-		window: clock.Now(), refusals: make(map[string]int),
+		window: clock.Now(), denials: make(map[string]int),
 	}
 }
 
 func openAuditFile(path string) (*os.File, error) {
-	how := os.O_WRONLY | os.O_APPEND | os.O_CREATE
+	flags := os.O_WRONLY | os.O_APPEND | os.O_CREATE
 	if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
-		how |= syscall.O_NONBLOCK // or it would wait for a reader, for ever
+		flags |= syscall.O_NONBLOCK // otherwise the open blocks until there is a reader
 	}
-	file, err := os.OpenFile(path, how, 0o600)
+	file, err := os.OpenFile(path, flags, 0o600)
 	if errors.Is(err, syscall.ENXIO) {
-		return nil, fmt.Errorf("audit: nobody reads from %s: start its reader first", path)
+		return nil, fmt.Errorf("audit: the pipe %s has no reader: start the reader first", path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("audit: %w", err)
@@ -152,8 +153,8 @@ func openAuditFile(path string) (*os.File, error) {
 	return file, nil
 }
 
-// Record takes an event to be written. It never waits: what finds the queue full is
-// counted as a failure. After Close it does nothing.
+// Record queues an event for writing. It never blocks: if the queue is full, the event is
+// dropped and counted as a failure. After Close it does nothing.
 func (a *Audit) Record(e Event) {
 	if a == nil {
 		return
@@ -169,14 +170,14 @@ func (a *Audit) Record(e Event) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.closed || e.Outcome == Denied && a.leftOut(e.Principal, now) {
+	if a.closed || e.Outcome == Denied && a.suppressDenial(e.Principal, now) {
 		return
 	}
-	a.put(e)
+	a.enqueue(e)
 }
 
-// put queues an event. The caller holds mu.
-func (a *Audit) put(e Event) {
+// enqueue queues an event. The caller must hold mu.
+func (a *Audit) enqueue(e Event) {
 	select {
 	case a.queue <- e:
 	default:
@@ -184,42 +185,43 @@ func (a *Audit) put(e Event) {
 	}
 }
 
-// others stand together for the principals of a window that are too many to count apart.
-const others = "(others)"
+// otherPrincipals stands for all principals beyond maxDeniedPrincipals in a window.
+const otherPrincipals = "(others)"
 
-// leftOut counts a refusal and reports whether it is one too many. The caller holds mu.
-func (a *Audit) leftOut(principal string, now time.Time) bool {
-	if now.Sub(a.window) >= refusalWindow {
+// suppressDenial counts a denial and reports whether it exceeds the principal's limit for
+// the window. The caller must hold mu.
+func (a *Audit) suppressDenial(principal string, now time.Time) bool {
+	if now.Sub(a.window) >= denialWindow {
 		a.endWindow(now)
 	}
-	if _, ok := a.refusals[principal]; !ok && len(a.refusals) >= refusedPrincipals {
-		principal = others
+	if _, ok := a.denials[principal]; !ok && len(a.denials) >= maxDeniedPrincipals {
+		principal = otherPrincipals
 	}
-	a.refusals[principal]++
-	if a.refusals[principal] <= refusalsPerWindow {
+	a.denials[principal]++
+	if a.denials[principal] <= denialsPerWindow {
 		return false
 	}
 	select {
-	case a.roll <- a.window.Add(refusalWindow).Sub(now): // the count is written, whether or not more come
+	case a.windowLeft <- a.window.Add(denialWindow).Sub(now): // write the summary even if no more denials arrive
 	default:
 	}
 	return true
 }
 
-// endWindow records how many refusals were left out, and begins to count anew. The
-// caller holds mu.
+// endWindow records how many denials were suppressed and starts a new window. The caller
+// must hold mu.
 func (a *Audit) endWindow(now time.Time) {
-	for principal, n := range a.refusals {
-		if n > refusalsPerWindow {
-			a.put(Event{Time: now, Principal: principal, Outcome: Denied, LeftOut: n - refusalsPerWindow})
+	for principal, n := range a.denials {
+		if n > denialsPerWindow {
+			a.enqueue(Event{Time: now, Principal: principal, Outcome: Denied, LeftOut: n - denialsPerWindow})
 		}
 	}
-	clear(a.refusals)
+	clear(a.denials)
 	a.window = now
 }
 
-// Reopen opens the file at the path anew, for whoever has moved the old one away: lines
-// go there from the next one written on. After an error they go where they went.
+// Reopen opens the path again after log rotation. The next line written goes to the new
+// file. If Reopen fails, the previous file stays in use.
 func (a *Audit) Reopen() error {
 	if a == nil || a.path == "" || a.path == "-" {
 		return nil
@@ -243,7 +245,7 @@ func (a *Audit) Reopen() error {
 	return nil
 }
 
-// Failures is how many events could not be written so far.
+// Failures returns the number of events that could not be written.
 func (a *Audit) Failures() int64 {
 	if a == nil {
 		return 0
@@ -251,8 +253,8 @@ func (a *Audit) Failures() int64 {
 	return a.failures.Load()
 }
 
-// Close writes what was recorded, and ends the audit. It gives up waiting when ctx ends:
-// a sink may be stuck.
+// Close flushes the recorded events and closes the audit log. Because the sink may be
+// blocked, it stops waiting when ctx is done.
 func (a *Audit) Close(ctx context.Context) error {
 	if a == nil {
 		return nil
@@ -268,19 +270,19 @@ func (a *Audit) Close(ctx context.Context) error {
 	case <-a.done:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("audit: events are not written yet: %w", ctx.Err())
+		return fmt.Errorf("audit: gave up waiting for events to be written: %w", ctx.Err())
 	}
 }
 
-// write is the audit's goroutine, which owns the sink.
+// write runs the writer goroutine, which owns the sink.
 func (a *Audit) write() {
 	defer close(a.done)
 	var window <-chan time.Time
 	for {
 		select {
 		case e := <-a.queue:
-			a.batch(e)
-		case left := <-a.roll:
+			a.writeBatch(e)
+		case left := <-a.windowLeft:
 			if window == nil {
 				window = a.clock.After(left)
 			}
@@ -288,19 +290,19 @@ func (a *Audit) write() {
 			window = nil
 			a.mu.Lock()
 			now := a.clock.Now()
-			if left := a.window.Add(refusalWindow).Sub(now); left > 0 { // another has begun meanwhile
+			if left := a.window.Add(denialWindow).Sub(now); left > 0 { // a new window has started in the meantime
 				window = a.clock.After(left)
 			} else {
 				a.endWindow(now)
 			}
 			a.mu.Unlock()
 		case <-a.wake:
-			a.turn()
+			a.switchFile()
 		case <-a.stop:
-			for len(a.queue) > 0 { // nothing is queued any more
-				a.batch(<-a.queue)
+			for len(a.queue) > 0 { // Record adds nothing after Close
+				a.writeBatch(<-a.queue)
 			}
-			a.turn()
+			a.switchFile()
 			a.warn()
 			if a.file != nil {
 				a.file.Close()
@@ -311,25 +313,25 @@ func (a *Audit) write() {
 	}
 }
 
-// turn takes the file of Reopen, if there is one.
-func (a *Audit) turn() {
+// switchFile switches to the file opened by Reopen, if there is one.
+func (a *Audit) switchFile() {
 	if file := a.next.Swap(nil); file != nil {
 		a.file.Close()
-		a.use(file)
+		a.setSink(file)
 	}
 }
 
-// use makes a file the sink.
-func (a *Audit) use(file *os.File) { a.file, a.sink, a.torn = file, file, endsTorn(file) }
+// setSink makes file the sink.
+func (a *Audit) setSink(file *os.File) { a.file, a.sink, a.torn = file, file, endsMidLine(file) }
 
-// endsTorn reports whether a file ends within a line, as a crash may leave it. One that
-// cannot be read is taken for whole.
-func endsTorn(file *os.File) bool {
+// endsMidLine reports whether a file ends with a partial line, as it may after a crash. An
+// unreadable file is assumed to be complete.
+func endsMidLine(file *os.File) bool {
 	info, err := file.Stat()
 	if err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
 		return false
 	}
-	reader, err := os.Open(file.Name()) // the audit's own file is for writing only
+	reader, err := os.Open(file.Name()) // file is write-only
 	if err != nil {
 		return false
 	}
@@ -339,20 +341,20 @@ func endsTorn(file *os.File) bool {
 	return err == nil && last[0] != '\n'
 }
 
-// batch writes an event and those that follow it already.
-func (a *Audit) batch(e Event) {
-	a.turn()
+// writeBatch writes e along with any events that are already queued.
+func (a *Audit) writeBatch(e Event) {
+	a.switchFile()
 	if a.sink == nil {
 		a.logger.Info("audit", e.fields()...)
 		return
 	}
 	var lines bytes.Buffer
-	if a.torn { // the part of a line stays by itself
+	if a.torn { // terminate the partial line
 		lines.WriteByte('\n')
 	}
 	to := json.NewEncoder(&lines)
 	to.SetEscapeHTML(false)
-	to.Encode(e)                                       // strings, numbers and a time: it cannot fail
+	to.Encode(e)                                       // cannot fail for strings, numbers and a time
 	for len(a.queue) > 0 && lines.Len() < auditBatch { // only this goroutine receives
 		to.Encode(<-a.queue)
 	}
@@ -364,19 +366,19 @@ func (a *Audit) batch(e Event) {
 	}
 	if n > 0 {
 		part := n - 1 - bytes.LastIndexByte(text[:n], '\n')
-		a.torn = part > 0 && !a.takeBack(part)
+		a.torn = part > 0 && !a.truncatePartialLine(part)
 	}
 	lost := bytes.Count(text[n:], []byte("\n"))
 	if n == 0 && text[0] == '\n' {
 		lost--
 	}
 	a.failures.Add(int64(lost))
-	a.failed = err
+	a.lastErr = err
 }
 
-// takeBack cuts the part of a line off the file's end. It reports whether it could: a
-// pipe keeps what it has.
-func (a *Audit) takeBack(part int) bool {
+// truncatePartialLine removes the last part bytes from the file. It reports whether it
+// succeeded; a pipe cannot be truncated.
+func (a *Audit) truncatePartialLine(part int) bool {
 	if a.file == nil {
 		return false
 	}
@@ -384,21 +386,21 @@ func (a *Audit) takeBack(part int) bool {
 	return err == nil && info.Mode().IsRegular() && a.file.Truncate(info.Size()-int64(part)) == nil
 }
 
-// warn tells, once in a while, of events that were lost.
+// warn logs a rate-limited warning about lost events.
 func (a *Audit) warn() {
 	lost, now := a.failures.Load(), a.clock.Now()
-	if lost == a.told || !a.warned.IsZero() && now.Sub(a.warned) < auditWarning {
+	if lost == a.warnedFailures || !a.warnedAt.IsZero() && now.Sub(a.warnedAt) < auditWarning {
 		return
 	}
-	why := "they came faster than they could be written"
-	if a.failed != nil {
-		why = a.failed.Error()
+	why := "events arrived faster than they could be written"
+	if a.lastErr != nil {
+		why = a.lastErr.Error()
 	}
-	a.logger.Warn("the audit has lost events", zap.Int64("events", lost-a.told), zap.Int64("in all", lost), zap.String("why", why))
-	a.told, a.warned, a.failed = lost, now, nil
+	a.logger.Warn("dropped audit events", zap.Int64("events", lost-a.warnedFailures), zap.Int64("in all", lost), zap.String("why", why))
+	a.warnedFailures, a.warnedAt, a.lastErr = lost, now, nil
 }
 
-// fields are the event as the logger has it.
+// fields returns the event as log fields.
 func (e Event) fields() []zap.Field {
 	fields := []zap.Field{zap.Time("at", e.Time), zap.String("principal", e.Principal), zap.String("outcome", e.Outcome)}
 	for _, f := range []struct{ key, value string }{

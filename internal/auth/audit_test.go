@@ -19,15 +19,15 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 )
 
-func closed(t testing.TB, a *Audit) {
+func mustClose(t testing.TB, a *Audit) {
 	t.Helper()
 	if err := a.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
 
-// events reads a file's lines.
-func events(t testing.TB, path string) (list []Event) {
+// readEvents parses an audit file.
+func readEvents(t testing.TB, path string) (list []Event) {
 	t.Helper()
 	for line := range strings.Lines(readFile(t, path)) {
 		var e Event
@@ -48,7 +48,7 @@ func TestAudit(t *testing.T) {
 		{Time: start, Principal: "cert:ops", Verb: "admin", Member: "n2", Outcome: Allowed},
 		{Time: start, Principal: Anonymous, Verb: "acquire", Name: "x", Outcome: Denied, Reason: "no role"},
 	}
-	for range 2 { // the second time it is appended to
+	for range 2 { // the second run appends
 		a, err := OpenAudit(path, clock, zap.NewNop())
 		if err != nil {
 			t.Fatal(err)
@@ -59,14 +59,14 @@ func TestAudit(t *testing.T) {
 			}
 			a.Record(e)
 		}
-		closed(t, a)
-		closed(t, a)
-		a.Record(want[0]) // after the end: nothing
+		mustClose(t, a)
+		mustClose(t, a)
+		a.Record(want[0]) // ignored after Close
 		if err := a.Reopen(); err != nil || a.Failures() != 0 {
 			t.Error(err, a.Failures())
 		}
 	}
-	if got := events(t, path); !reflect.DeepEqual(got, append(want, want...)) {
+	if got := readEvents(t, path); !reflect.DeepEqual(got, append(want, want...)) {
 		t.Errorf("%+v", got)
 	}
 	line, _, _ := strings.Cut(readFile(t, path), "\n")
@@ -86,8 +86,9 @@ func TestAudit(t *testing.T) {
 	}
 }
 
-// TestLongTextIsCut: whatever a caller sends, or its certificate says, the line is short.
-func TestLongTextIsCut(t *testing.T) {
+// TestAuditTruncatesLongFields checks that a line stays short regardless of what a caller
+// sends or its certificate contains.
+func TestAuditTruncatesLongFields(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit")
 	a, err := OpenAudit(path, clockwork.NewFakeClockAt(start), zap.NewNop())
 	if err != nil {
@@ -95,14 +96,14 @@ func TestLongTextIsCut(t *testing.T) {
 	}
 	long := strings.Repeat("é", 1<<19)
 	a.Record(Event{Principal: long, Name: long, Member: long, Outcome: Denied, Reason: long, From: long, Note: long})
-	closed(t, a)
-	if e := events(t, path)[0]; len(readFile(t, path)) > 13_000 || !strings.HasPrefix(e.Name, "éé") || !strings.HasSuffix(e.Name, "é…") {
+	mustClose(t, a)
+	if e := readEvents(t, path)[0]; len(readFile(t, path)) > 13_000 || !strings.HasPrefix(e.Name, "éé") || !strings.HasSuffix(e.Name, "é…") {
 		t.Errorf("a line of %d bytes, with the name %.20q", len(readFile(t, path)), e.Name)
 	}
 }
 
-// TestTheLoggerGetsTheEvents: without a file they are there, with the same fields.
-func TestTheLoggerGetsTheEvents(t *testing.T) {
+// TestAuditFallsBackToLogger checks that without a file, events are logged with the same fields.
+func TestAuditFallsBackToLogger(t *testing.T) {
 	core, logs := observer.New(zapcore.InfoLevel)
 	a, err := OpenAudit("", clockwork.NewFakeClockAt(start), zap.New(core))
 	if err != nil {
@@ -112,7 +113,7 @@ func TestTheLoggerGetsTheEvents(t *testing.T) {
 		Time: start, Principal: "p", Verb: "v", Name: "n", Names: []string{"n", "o"}, Lease: 7, Member: "m", Outcome: "o", Reason: "r", From: "f", Note: "x", LeftOut: 3,
 	}
 	a.Record(e)
-	closed(t, a)
+	mustClose(t, a)
 	text, err := json.Marshal(e)
 	if err != nil {
 		t.Fatal(err)
@@ -125,7 +126,7 @@ func TestTheLoggerGetsTheEvents(t *testing.T) {
 		t.Fatalf("%v", logs.All())
 	}
 	got := logs.All()[0].ContextMap()
-	got["time"] = got["at"] // the logger has a time of its own
+	got["time"] = got["at"] // the logger adds its own time field
 	delete(got, "at")
 	for key, value := range want {
 		if key != "time" && fmt.Sprint(got[key]) != fmt.Sprint(value) {
@@ -150,14 +151,14 @@ func TestReopen(t *testing.T) {
 		if err := os.Rename(path, path+".1"); err != nil {
 			t.Fatal(err)
 		}
-		for range 2 { // the second before the first was looked at, perhaps
+		for range 2 { // the second call may come before the writer picks up the first file
 			if err := a.Reopen(); err != nil {
 				t.Fatal(err)
 			}
 		}
 		a.Record(second)
 		synctest.Wait()
-		// A file that cannot be opened changes nothing.
+		// A failed Reopen keeps the previous file.
 		if err := os.Rename(path, path+".2"); err != nil {
 			t.Fatal(err)
 		}
@@ -168,18 +169,18 @@ func TestReopen(t *testing.T) {
 			t.Error("a directory was opened")
 		}
 		a.Record(first)
-		closed(t, a)
+		mustClose(t, a)
 		for file, want := range map[string][]Event{path + ".1": {first}, path + ".2": {second, first}} {
-			if got := events(t, file); !reflect.DeepEqual(got, want) {
+			if got := readEvents(t, file); !reflect.DeepEqual(got, want) {
 				t.Errorf("%s: %v", file, got)
 			}
 		}
 	})
 }
 
-// TestALineCutOffByACrash stays by itself: the next event begins a new one, whether the file
-// is opened at the start or anew.
-func TestALineCutOffByACrash(t *testing.T) {
+// TestAuditTerminatesPartialLine checks that the next event starts on a new line after a
+// crash left a partial one, both on open and on Reopen.
+func TestAuditTerminatesPartialLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path, torn := filepath.Join(t.TempDir(), "audit"), `{"time":"2026-`
 		writeFile(t, path, torn)
@@ -202,13 +203,13 @@ func TestALineCutOffByACrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		check()
-		closed(t, a)
+		mustClose(t, a)
 	})
 }
 
-// TestRefusalsAreCounted: of one principal's refusals a few are written in each second,
-// then how many were not.
-func TestRefusalsAreCounted(t *testing.T) {
+// TestAuditRateLimitsDenials checks that only a few denials per principal are written each
+// second, followed by a count of the rest.
+func TestAuditRateLimitsDenials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "audit")
 		clock := clockwork.NewFakeClockAt(start)
@@ -218,7 +219,7 @@ func TestRefusalsAreCounted(t *testing.T) {
 		}
 		count := func() (written, left map[string]int) {
 			written, left = make(map[string]int), make(map[string]int)
-			for _, e := range events(t, path) {
+			for _, e := range readEvents(t, path) {
 				if e.LeftOut == 0 {
 					written[e.Principal+" "+e.Outcome]++
 				}
@@ -230,53 +231,53 @@ func TestRefusalsAreCounted(t *testing.T) {
 			a.Record(Event{Principal: "eve", Outcome: Denied})
 			a.Record(Event{Principal: "alice", Outcome: Done})
 		}
-		for range refusalsPerWindow {
+		for range denialsPerWindow {
 			a.Record(Event{Principal: "bob", Outcome: Denied})
 		}
 		synctest.Wait()
-		clock.Advance(refusalWindow)
+		clock.Advance(denialWindow)
 		synctest.Wait()
 		written, left := count()
-		if written["eve denied"] != refusalsPerWindow || left["eve"] != 100-refusalsPerWindow || written["alice done"] != 100 ||
-			written["bob denied"] != refusalsPerWindow || left["bob"] != 0 {
+		if written["eve denied"] != denialsPerWindow || left["eve"] != 100-denialsPerWindow || written["alice done"] != 100 ||
+			written["bob denied"] != denialsPerWindow || left["bob"] != 0 {
 			t.Errorf("%v %v", written, left)
 		}
 
-		// A window that ends by a refusal, and one that ends with the audit.
+		// One window is ended by a denial, the next by Close.
 		for range 20 {
 			a.Record(Event{Principal: "eve", Outcome: Denied})
 		}
 		synctest.Wait()
-		clock.Advance(refusalWindow)
+		clock.Advance(denialWindow)
 		for range 20 {
 			a.Record(Event{Principal: "eve", Outcome: Denied})
 		}
-		closed(t, a)
+		mustClose(t, a)
 		written, left = count()
-		if written["eve denied"] != 3*refusalsPerWindow || left["eve"] != 140-3*refusalsPerWindow || a.Failures() != 0 {
+		if written["eve denied"] != 3*denialsPerWindow || left["eve"] != 140-3*denialsPerWindow || a.Failures() != 0 {
 			t.Errorf("%v %v, %d failures", written, left, a.Failures())
 		}
 	})
 }
 
-// TestRefusalsOfManyAreBounded: principals without number are counted together.
-func TestRefusalsOfManyAreBounded(t *testing.T) {
+// TestAuditLimitsTrackedPrincipals checks that excess principals share one counter.
+func TestAuditLimitsTrackedPrincipals(t *testing.T) {
 	a := newAudit("", clockwork.NewFakeClockAt(start), zap.NewNop())
-	for i := range 3 * refusedPrincipals {
+	for i := range 3 * maxDeniedPrincipals {
 		a.Record(Event{Principal: fmt.Sprint(i), Outcome: Denied})
 	}
-	if len(a.refusals) != refusedPrincipals+1 || a.refusals[others] != 2*refusedPrincipals {
-		t.Errorf("%d principals, %d others", len(a.refusals), a.refusals[others])
+	if len(a.denials) != maxDeniedPrincipals+1 || a.denials[otherPrincipals] != 2*maxDeniedPrincipals {
+		t.Errorf("%d principals, %d others", len(a.denials), a.denials[otherPrincipals])
 	}
-	if want := refusedPrincipals + refusalsPerWindow; len(a.queue) != want {
+	if want := maxDeniedPrincipals + denialsPerWindow; len(a.queue) != want {
 		t.Errorf("%d written, want %d", len(a.queue), want)
 	}
 }
 
-// sink fails as it is told.
+// sink is a writer with injectable failures.
 type sink struct {
 	text  strings.Builder
-	write func(p []byte) (int, error) // nil: it is well
+	write func(p []byte) (int, error) // nil means success
 }
 
 func (s *sink) Write(p []byte) (n int, err error) {
@@ -288,9 +289,9 @@ func (s *sink) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// TestAFailingSink: what is not written is counted and warned of, not too often, and a
-// line cut short does not spoil the next.
-func TestAFailingSink(t *testing.T) {
+// TestAuditSurvivesFailingSink checks that lost events are counted, that warnings are
+// rate-limited, and that a partial line does not corrupt the next one.
+func TestAuditSurvivesFailingSink(t *testing.T) {
 	core, logs := observer.New(zapcore.WarnLevel)
 	clock := clockwork.NewFakeClockAt(start)
 	a := newAudit("", clock, zap.New(core))
@@ -301,7 +302,7 @@ func TestAFailingSink(t *testing.T) {
 		t.Helper()
 		s.write = fails
 		a.Record(Event{Principal: "p"})
-		a.batch(<-a.queue)
+		a.writeBatch(<-a.queue)
 		a.warn()
 		if a.Failures() != failures || logs.Len() != warnings {
 			t.Errorf("%d failures, %d warnings, want %d, %d", a.Failures(), logs.Len(), failures, warnings)
@@ -336,9 +337,8 @@ func TestAFailingSink(t *testing.T) {
 	}
 }
 
-// TestAFullDiskLeavesWholeLines: what a file has of a line that was cut short is taken
-// back.
-func TestAFullDiskLeavesWholeLines(t *testing.T) {
+// TestAuditFullDiskLeavesWholeLines checks that a partially written line is truncated.
+func TestAuditFullDiskLeavesWholeLines(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit")
 	file, err := openAuditFile(path)
 	if err != nil {
@@ -359,25 +359,25 @@ func TestAFullDiskLeavesWholeLines(t *testing.T) {
 		for _, principal := range []string{"a", "b"} {
 			a.Record(Event{Principal: principal})
 		}
-		a.batch(<-a.queue)
+		a.writeBatch(<-a.queue)
 	}
 	write(1000)
 	line := len(readFile(t, path)) / 2
 	for _, room := range []int{5, line, line + 5} { // within the first line, between the two, and within the second
 		write(room)
-		if got := len(events(t, path)); !strings.HasSuffix(readFile(t, path), "\n") {
+		if got := len(readEvents(t, path)); !strings.HasSuffix(readFile(t, path), "\n") {
 			t.Errorf("room for %d bytes: half a line after %d", room, got)
 		}
 	}
 	write(1000)
-	if got := events(t, path); len(got) != 6 || a.Failures() != 4 {
+	if got := readEvents(t, path); len(got) != 6 || a.Failures() != 4 {
 		t.Errorf("%d lines, %d failures", len(got), a.Failures())
 	}
 }
 
-// TestRecordNeverWaits: with a sink that is stuck, what does not fit into the queue is
-// counted, and Close gives up.
-func TestRecordNeverWaits(t *testing.T) {
+// TestRecordNeverBlocks checks that with a blocked sink, events that overflow the queue are
+// counted and Close gives up.
+func TestRecordNeverBlocks(t *testing.T) {
 	a := newAudit("", clockwork.NewFakeClockAt(start), zap.NewNop())
 	stuck, free := make(chan struct{}), make(chan struct{})
 	s := &sink{write: func(p []byte) (int, error) {
@@ -404,7 +404,7 @@ func TestRecordNeverWaits(t *testing.T) {
 		t.Error(err)
 	}
 	close(free)
-	closed(t, a)
+	mustClose(t, a)
 	if n := strings.Count(s.text.String(), "\n"); n != auditQueue+1 {
 		t.Errorf("%d lines", n)
 	}

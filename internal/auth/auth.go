@@ -21,33 +21,33 @@ import (
 	"github.com/distlock/distlock/internal/userfile"
 )
 
-// Anonymous is the principal of whoever shows neither a token nor a certificate.
+// Anonymous is the principal of a caller that presents neither a token nor a certificate.
 const Anonymous = "anonymous"
 
-// The namespaces of principals.
+// The principal namespaces.
 const (
 	certPrefix  = "cert:"
 	tokenPrefix = "token:"
 )
 
-// Credentials are what a caller shows.
+// Credentials are what a caller presents to authenticate.
 type Credentials struct {
-	// Certificate is the leaf of the client's chain, verified by TLS; nil for none.
+	// Certificate is the client's leaf certificate, already verified by TLS, or nil.
 	Certificate *x509.Certificate
-	// Token is a bearer token's text; empty for none.
+	// Token is the bearer token, or empty.
 	Token string
 }
 
-// Identity is who a caller is.
+// Identity is an authenticated caller.
 type Identity struct {
 	Principal string
-	// Expires is when this stops being true: whoever keeps an identity for longer
-	// than a call asks again then. The zero time is never.
+	// Expires is when the identity stops being valid. Code that keeps an identity beyond
+	// one call must authenticate again at that time. The zero time means never.
 	Expires time.Time
 }
 
-// Authenticator says who shows some credentials. Its errors are *AuthError. Safe for
-// concurrent use.
+// Authenticator resolves credentials to an identity. Its errors are of type *AuthError.
+// It is safe for concurrent use.
 type Authenticator interface {
 	Authenticate(Credentials) (Identity, error)
 }
@@ -57,35 +57,35 @@ const (
 	TokenUnknown       = "TOKEN_UNKNOWN"
 	TokenExpired       = "TOKEN_EXPIRED"
 	CertificateExpired = "CERTIFICATE_EXPIRED"
-	CertificateUnnamed = "CERTIFICATE_UNNAMED" // names no principal, or several
+	CertificateUnnamed = "CERTIFICATE_UNNAMED" // names no principal, or more than one
 )
 
-// AuthError refuses credentials: the caller is UNAUTHENTICATED, not anonymous. It never
-// contains a token.
+// AuthError reports rejected credentials. The caller is UNAUTHENTICATED, not anonymous.
+// The error never contains a token.
 type AuthError struct {
 	Reason    string // one of the above
-	Principal string // who it was, where that is known: of an expired token
-	Message   string // says what to do
+	Principal string // the caller, if known, as for an expired token
+	Message   string // says what is wrong and what to do
 }
 
 // Error implements error.
 func (e *AuthError) Error() string { return "unauthenticated: " + e.Message }
 
-// Standard is the Authenticator of the server: a token must be known and says who the
-// caller is, also beside a certificate; without one the certificate does; without both
-// the caller is Anonymous.
+// Standard is the server's Authenticator. A token must be known, and takes precedence over
+// a certificate. Without a token, the certificate identifies the caller. A caller with
+// neither is Anonymous.
 type Standard struct {
 	tokens *Tokens
 	clock  clockwork.Clock
 }
 
-// NewStandard makes one; nil tokens know no token.
+// NewStandard returns a Standard. If tokens is nil, every token is rejected as unknown.
 func NewStandard(tokens *Tokens, clock clockwork.Clock) *Standard {
 	return &Standard{tokens, clock}
 }
 
-// Authenticate implements Authenticator. A token seen before costs no allocation. A
-// certificate costs some: keep its identity with its connection.
+// Authenticate implements Authenticator. It does not allocate for a token it has seen
+// before. It does for a certificate, so cache that identity per connection.
 func (s *Standard) Authenticate(c Credentials) (Identity, error) {
 	switch {
 	case c.Token != "":
@@ -97,7 +97,7 @@ func (s *Standard) Authenticate(c Credentials) (Identity, error) {
 	if err != nil {
 		return Identity{}, err
 	}
-	// TLS has looked at the dates, but when the connection was made.
+	// TLS checked the validity period only when the connection was established.
 	expires := c.Certificate.NotAfter
 	if s.clock.Now().After(expires) {
 		return Identity{}, &AuthError{CertificateExpired, principal,
@@ -106,36 +106,36 @@ func (s *Standard) Authenticate(c Credentials) (Identity, error) {
 	return Identity{principal, expires}, nil
 }
 
-// CertificatePrincipal is the principal that a verified leaf names: its URI SAN if that
-// is a SPIFFE ID, else its first DNS name. The common name says nothing. The error is an
-// *AuthError.
+// CertificatePrincipal returns the principal of a verified leaf certificate: its URI SAN if
+// that is a SPIFFE ID, otherwise its first DNS name. The common name is ignored. The error
+// is an *AuthError.
 func CertificatePrincipal(leaf *x509.Certificate) (string, error) {
 	refuse := func(format string, args ...any) (string, error) {
 		return "", &AuthError{Reason: CertificateUnnamed, Message: fmt.Sprintf(format, args...)}
 	}
 	if n := len(leaf.URIs); n > 1 {
-		return refuse("the certificate has %d URI names, and may have one: it would have several principals", n)
+		return refuse("the certificate has %d URI names, so its principal is ambiguous: only one is allowed", n)
 	}
 	if len(leaf.URIs) == 1 && strings.EqualFold(leaf.URIs[0].Scheme, "spiffe") {
 		if leaf.IsCA {
-			return refuse("the certificate of %.200q is an authority's, which is nobody's: let it sign one for the workload", leaf.URIs[0].String())
+			return refuse("the certificate of %.200q is a CA certificate, which cannot identify a caller: use it to sign a workload certificate", leaf.URIs[0].String())
 		}
-		if wrong := wrongSPIFFE(leaf.URIs[0]); wrong != "" {
-			return refuse("the certificate's URI name %.200q is no SPIFFE ID of a workload: %s", leaf.URIs[0].String(), wrong)
+		if problem := spiffeProblem(leaf.URIs[0]); problem != "" {
+			return refuse("the certificate's URI name %.200q is not a valid workload SPIFFE ID: %s", leaf.URIs[0].String(), problem)
 		}
 		return certPrefix + leaf.URIs[0].String(), nil
 	}
 	if len(leaf.DNSNames) == 0 {
-		return refuse("the certificate names nobody: it needs a SPIFFE ID as URI name, or a DNS name (a common name does not count)")
+		return refuse("the certificate names no principal: it needs a DNS name, or a SPIFFE ID as its URI name (the common name is ignored)")
 	}
-	// Any text can be in that place, that of a SPIFFE ID too.
+	// The DNS name field can hold arbitrary text, including a SPIFFE ID.
 	if name := leaf.DNSNames[0]; !isDNSName(name) {
-		return refuse("the certificate's DNS name %.200q is no plain name: it may have letters, digits, '-', '_' and '.'", name)
+		return refuse("the certificate's DNS name %.200q is not a valid name: it may contain only letters, digits, '-', '_' and '.'", name)
 	}
 	return certPrefix + leaf.DNSNames[0], nil
 }
 
-// TrustDomain is that of the SPIFFE ID that a verified leaf names; "" for another principal.
+// TrustDomain returns the trust domain of a verified leaf's SPIFFE ID, or "" if it has none.
 func TrustDomain(leaf *x509.Certificate) string {
 	principal, _ := CertificatePrincipal(leaf)
 	id, ok := strings.CutPrefix(principal, certPrefix+spiffeScheme)
@@ -146,17 +146,17 @@ func TrustDomain(leaf *x509.Certificate) string {
 	return domain
 }
 
-// CheckTrustDomain says what is wrong with the name of one; nil for nothing.
+// CheckTrustDomain returns an error if s is not a valid trust domain name.
 func CheckTrustDomain(s string) error {
 	if !isTrustDomain(s) {
-		return fmt.Errorf("%q is no trust domain: it has small letters, digits, '-', '_' and '.'", s)
+		return fmt.Errorf("%q is not a valid trust domain: use only lowercase letters, digits, '-', '_' and '.'", s)
 	}
 	return nil
 }
 
-// wrongSPIFFE says what is wrong with a workload's SPIFFE ID, by the rules of its
-// standard; "" for nothing.
-func wrongSPIFFE(u *url.URL) string {
+// spiffeProblem describes why u is not a valid workload ID under the SPIFFE standard. It
+// returns "" if u is valid.
+func spiffeProblem(u *url.URL) string {
 	text := u.String()
 	rest, ok := strings.CutPrefix(text, spiffeScheme)
 	domain, path, hasPath := strings.Cut(rest, "/")
@@ -166,62 +166,62 @@ func wrongSPIFFE(u *url.URL) string {
 	case len(text) > 2048:
 		return "it is longer than 2048 bytes"
 	case !isTrustDomain(domain):
-		return "a trust domain has small letters, digits, '-', '_' and '.'"
+		return "the trust domain may contain only lowercase letters, digits, '-', '_' and '.'"
 	case !hasPath:
 		return "it has no path"
 	}
 	for segment := range strings.SplitSeq(path, "/") {
-		if segment == "" || segment == "." || segment == ".." || !consists(segment, nameByte) {
-			return "each part of its path has letters, digits, '-', '_' and '.', and is not empty, '.' or '..'"
+		if segment == "" || segment == "." || segment == ".." || !consistsOf(segment, nameByte) {
+			return "each path segment may contain only letters, digits, '-', '_' and '.', and must not be empty, '.' or '..'"
 		}
 	}
 	return ""
 }
 
 func isTrustDomain(s string) bool {
-	return len(s) <= 255 && consists(s, func(b byte) bool { return nameByte(b) && !('A' <= b && b <= 'Z') })
+	return len(s) <= 255 && consistsOf(s, func(b byte) bool { return nameByte(b) && !('A' <= b && b <= 'Z') })
 }
 
-func isDNSName(s string) bool { return len(s) <= 253 && consists(s, nameByte) }
+func isDNSName(s string) bool { return len(s) <= 253 && consistsOf(s, nameByte) }
 
-// maxName bounds the names of tokens and roles, in bytes.
+// maxName is the maximum length of a token or role name, in bytes.
 const maxName = 128
 
-// IsName reports whether s can name a token or a role: letters, digits, '.', '_' and
-// '-', at most 128 of them.
-func IsName(s string) bool { return len(s) <= maxName && consists(s, nameByte) }
+// IsName reports whether s is a valid token or role name: 1 to 128 letters, digits, '.',
+// '_' and '-'.
+func IsName(s string) bool { return len(s) <= maxName && consistsOf(s, nameByte) }
 
 func nameByte(b byte) bool {
 	return 'a' <= b && b <= 'z' || 'A' <= b && b <= 'Z' || '0' <= b && b <= '9' || b == '-' || b == '_' || b == '.'
 }
 
-// consists reports whether s is not empty, and of such bytes alone.
-func consists(s string, of func(byte) bool) bool {
+// consistsOf reports whether s is non-empty and all of its bytes are allowed.
+func consistsOf(s string, allowed func(byte) bool) bool {
 	for i := range len(s) {
-		if !of(s[i]) {
+		if !allowed(s[i]) {
 			return false
 		}
 	}
 	return s != ""
 }
 
-// CheckPrincipal says what is wrong with one caller's principal; nil for nothing.
+// CheckPrincipal returns an error if s is not a valid principal for a single caller.
 func CheckPrincipal(s string) error {
 	if strings.HasSuffix(s, "*") {
-		return fmt.Errorf("principal %q ends in a star: name one principal", s)
+		return fmt.Errorf("principal %q ends in a wildcard: specify a single principal", s)
 	}
 	_, err := parsePrincipal(s)
 	return err
 }
 
-// spiffeScheme begins every SPIFFE ID.
+// spiffeScheme is the prefix of every SPIFFE ID.
 const spiffeScheme = "spiffe://"
 
-// parsePrincipal reads a principal of a policy: exact, or the beginning of some and a
-// star. What could match nobody, or others than meant, is an error.
+// parsePrincipal parses a principal in a policy: an exact name, or a prefix followed by "*".
+// It rejects patterns that can never match or that probably match more than intended.
 func parsePrincipal(s string) (Pattern, error) {
 	text, star := strings.CutSuffix(s, "*")
-	wrong := func(format string, args ...any) (Pattern, error) {
+	invalid := func(format string, args ...any) (Pattern, error) {
 		return Pattern{}, fmt.Errorf("principal %q %s", s, fmt.Sprintf(format, args...))
 	}
 	cert, isCert := strings.CutPrefix(text, certPrefix)
@@ -229,32 +229,32 @@ func parsePrincipal(s string) (Pattern, error) {
 	domain, isSPIFFE := strings.CutPrefix(cert, spiffeScheme)
 	switch {
 	case strings.Contains(text, "*"):
-		return wrong("has a star before its end: a star stands at the end, for anything")
+		return invalid("has a misplaced wildcard: * is allowed only at the end")
 	case s == "*", s == Anonymous:
 	case !isCert && !isToken:
-		return wrong(`must be "anonymous", or begin with "cert:" or "token:"; "*" is everybody`)
+		return invalid(`must be "anonymous", or begin with "cert:" or "token:"; use "*" to match all callers`)
 	case star && isSPIFFE && domain != "" && !strings.Contains(domain, "/"):
-		return wrong("matches other trust domains too: write %q", text+"/*")
+		return invalid("matches other trust domains too: write %q", text+"/*")
 	case star && cert != "" && strings.HasPrefix(spiffeScheme, cert):
-		return wrong(`matches every trust domain: write "cert:spiffe://DOMAIN/*" for one, or "cert:*" for all certificates`)
+		return invalid(`matches every trust domain: write "cert:spiffe://DOMAIN/*" for one, or "cert:*" for all certificates`)
 	case star:
 	case text == certPrefix || text == tokenPrefix || strings.HasSuffix(text, "/"):
-		return wrong("is the beginning of principals, and none itself: write %q for all of them", text+"*")
+		return invalid("is only a prefix: write %q to match all principals that begin with it", text+"*")
 	case isToken && !IsName(token):
-		return wrong("is no token's: a name has letters, digits, '-', '_' and '.', at most %d", maxName)
+		return invalid("has an invalid token name: use at most %d letters, digits, '-', '_' and '.'", maxName)
 	case isSPIFFE:
 		u, err := url.Parse(cert)
 		if err != nil {
-			return wrong("is no SPIFFE ID")
+			return invalid("is not a valid SPIFFE ID")
 		}
-		if why := wrongSPIFFE(u); why != "" {
-			return wrong("is no SPIFFE ID of a workload: %s", why)
+		if why := spiffeProblem(u); why != "" {
+			return invalid("is not a valid workload SPIFFE ID: %s", why)
 		}
 	case isCert && !isDNSName(cert):
-		return wrong("is no certificate's: it needs a SPIFFE ID or a DNS name after \"cert:\"")
+		return invalid("is invalid: it needs a SPIFFE ID or a DNS name after \"cert:\"")
 	}
 	return Pattern{text, star}, nil
 }
 
-// FileError is a mistake in a file that a person wrote.
+// FileError is an error in a hand-written file.
 type FileError = userfile.FileError

@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var start = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 
-// leaf is a certificate that names URIs and DNS names.
+// leaf returns a certificate with the given URIs and DNS names.
 func leaf(t testing.TB, uris []string, names ...string) *x509.Certificate {
 	t.Helper()
 	c := &x509.Certificate{Subject: pkix.Name{CommonName: "root"}, DNSNames: names, NotAfter: start.Add(time.Hour)}
@@ -36,37 +36,37 @@ func TestCertificatePrincipal(t *testing.T) {
 	for _, c := range []struct {
 		uris  []string
 		names []string
-		want  string // or of the error
+		want  string // the principal, or part of the error
 	}{
 		{[]string{"spiffe://prod/api"}, nil, "cert:spiffe://prod/api"},
 		{[]string{"spiffe://prod/api"}, []string{"alice"}, "cert:spiffe://prod/api"},
 		{[]string{"spiffe://prod.example.org/ns/a/sa/B_c.d"}, nil, "cert:spiffe://prod.example.org/ns/a/sa/B_c.d"},
 		{nil, []string{"alice", "bob"}, "cert:alice"},
 		{[]string{"https://example.org/x"}, []string{"alice"}, "cert:alice"},
-		{nil, nil, "names nobody"}, // the common name is there
-		{[]string{"https://example.org/x"}, nil, "names nobody"},
+		{nil, nil, "names no principal"}, // despite the common name
+		{[]string{"https://example.org/x"}, nil, "names no principal"},
 		{[]string{"spiffe://prod/api", "spiffe://prod/b"}, []string{"alice"}, "has 2 URI names"},
 		{[]string{"spiffe://prod/api", "https://example.org"}, nil, "has 2 URI names"},
 		{[]string{"spiffe://prod"}, []string{"alice"}, "has no path"},
-		{[]string{"spiffe://prod/"}, nil, "each part of its path"},
-		{[]string{"spiffe://prod/a//b"}, nil, "each part of its path"},
-		{[]string{"spiffe://prod/a/../b"}, nil, "each part of its path"},
-		{[]string{"spiffe://prod/a/%2e%2e"}, nil, "each part of its path"},
-		{[]string{"spiffe://prod/a?b"}, nil, "each part of its path"},
-		{[]string{"spiffe://prod/a#b"}, nil, "each part of its path"},
-		{[]string{"spiffe://prod/*"}, nil, "each part of its path"},
-		{[]string{"spiffe://Prod/a"}, nil, "a trust domain has small letters"},
-		{[]string{"spiffe://u@prod/a"}, nil, "a trust domain has small letters"},
-		{[]string{"spiffe://prod:1/a"}, nil, "a trust domain has small letters"},
-		{[]string{"spiffe:///a"}, nil, "a trust domain has small letters"},
+		{[]string{"spiffe://prod/"}, nil, "each path segment"},
+		{[]string{"spiffe://prod/a//b"}, nil, "each path segment"},
+		{[]string{"spiffe://prod/a/../b"}, nil, "each path segment"},
+		{[]string{"spiffe://prod/a/%2e%2e"}, nil, "each path segment"},
+		{[]string{"spiffe://prod/a?b"}, nil, "each path segment"},
+		{[]string{"spiffe://prod/a#b"}, nil, "each path segment"},
+		{[]string{"spiffe://prod/*"}, nil, "each path segment"},
+		{[]string{"spiffe://Prod/a"}, nil, "the trust domain may contain only lowercase"},
+		{[]string{"spiffe://u@prod/a"}, nil, "the trust domain may contain only lowercase"},
+		{[]string{"spiffe://prod:1/a"}, nil, "the trust domain may contain only lowercase"},
+		{[]string{"spiffe:///a"}, nil, "the trust domain may contain only lowercase"},
 		{[]string{"spiffe:prod/a"}, nil, "does not begin with spiffe://"},
-		{[]string{"SPIFFE://prod/a"}, nil, "cert:spiffe://prod/a"}, // a URI's scheme is parsed to small letters
+		{[]string{"SPIFFE://prod/a"}, nil, "cert:spiffe://prod/a"}, // url.Parse lowercases the scheme
 		{[]string{"spiffe://prod/" + strings.Repeat("a", 2048)}, nil, "longer than 2048"},
-		// What a DNS name can hold must not pass for a SPIFFE ID, nor match a star.
-		{nil, []string{"spiffe://prod/api"}, "is no plain name"},
-		{nil, []string{"*.example.org"}, "is no plain name"},
-		{nil, []string{"", "alice"}, "is no plain name"},
-		{nil, []string{"a\nb"}, "is no plain name"},
+		// A DNS name must not be able to impersonate a SPIFFE ID or contain a wildcard.
+		{nil, []string{"spiffe://prod/api"}, "is not a valid name"},
+		{nil, []string{"*.example.org"}, "is not a valid name"},
+		{nil, []string{"", "alice"}, "is not a valid name"},
+		{nil, []string{"a\nb"}, "is not a valid name"},
 	} {
 		got, err := CertificatePrincipal(leaf(t, c.uris, c.names...))
 		if strings.HasPrefix(c.want, "cert:") {
@@ -82,7 +82,7 @@ func TestCertificatePrincipal(t *testing.T) {
 	}
 }
 
-// TestEveryPrincipalCanBeBound: a policy may name what a certificate may be.
+// TestEveryPrincipalCanBeBound checks that a policy accepts every form of certificate principal.
 func TestEveryPrincipalCanBeBound(t *testing.T) {
 	for _, c := range []*x509.Certificate{leaf(t, []string{"spiffe://prod/ns/a"}), leaf(t, nil, "a-b.c_d")} {
 		principal, err := CertificatePrincipal(c)
@@ -115,29 +115,29 @@ func TestAuthenticate(t *testing.T) {
 		case reason != "" && (!errors.As(err, &refused) || refused.Reason != reason || got != Identity{}):
 			t.Errorf("%s: %v, %v, want %s", name, got, err, reason)
 		case err != nil && c.Token != "" && strings.Contains(err.Error(), c.Token):
-			t.Errorf("%s: the error tells the token: %v", name, err)
+			t.Errorf("%s: the error leaks the token: %v", name, err)
 		}
 	}
-	for range 2 { // the second time from the cache
+	for range 2 { // the second run hits the cache
 		check("nothing", Credentials{}, Identity{Principal: Anonymous}, "")
 		check("a certificate", Credentials{Certificate: alice}, Identity{"cert:alice", alice.NotAfter}, "")
 		check("a token", Credentials{Token: text}, Identity{"token:ci", entry.Expires}, "")
-		check("a token for ever", Credentials{Token: forever}, Identity{Principal: "token:ops"}, "")
+		check("a token without expiry", Credentials{Token: forever}, Identity{Principal: "token:ops"}, "")
 		check("both", Credentials{Certificate: alice, Token: text}, Identity{"token:ci", entry.Expires}, "")
 		check("an unknown token", Credentials{Token: "dlk_nonsense"}, Identity{}, TokenUnknown)
-		check("an unknown token beside a certificate", Credentials{Certificate: alice, Token: "dlk_nonsense"}, Identity{}, TokenUnknown)
-		check("a hash for a token", Credentials{Token: strings.Fields(entry.String())[1]}, Identity{}, TokenUnknown)
+		check("an unknown token with a certificate", Credentials{Certificate: alice, Token: "dlk_nonsense"}, Identity{}, TokenUnknown)
+		check("a hash instead of a token", Credentials{Token: strings.Fields(entry.String())[1]}, Identity{}, TokenUnknown)
 		check("a nameless certificate", Credentials{Certificate: leaf(t, nil)}, Identity{}, CertificateUnnamed)
 	}
 	clock.Advance(time.Minute - time.Nanosecond)
-	check("a token before its end", Credentials{Token: text}, Identity{"token:ci", entry.Expires}, "")
+	check("a token just before expiry", Credentials{Token: text}, Identity{"token:ci", entry.Expires}, "")
 	clock.Advance(time.Nanosecond)
-	check("a token at its end", Credentials{Token: text}, Identity{}, TokenExpired)
-	check("a token for ever", Credentials{Token: forever}, Identity{Principal: "token:ops"}, "")
+	check("a token at expiry", Credentials{Token: text}, Identity{}, TokenExpired)
+	check("a token without expiry", Credentials{Token: forever}, Identity{Principal: "token:ops"}, "")
 	clock.Advance(time.Hour)
-	check("a certificate after its end", Credentials{Certificate: alice}, Identity{}, CertificateExpired)
+	check("an expired certificate", Credentials{Certificate: alice}, Identity{}, CertificateExpired)
 
 	s = NewStandard(nil, clock)
-	check("a token where none is known", Credentials{Token: text}, Identity{}, TokenUnknown)
-	check("nothing where no token is known", Credentials{}, Identity{Principal: Anonymous}, "")
+	check("a token without a token file", Credentials{Token: text}, Identity{}, TokenUnknown)
+	check("no credentials without a token file", Credentials{}, Identity{Principal: Anonymous}, "")
 }

@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// keepOwner gives a file the owner and group of the one that it replaces.
-func keepOwner(file *os.File, of fs.FileInfo) error {
-	old, ok := of.Sys().(*syscall.Stat_t)
+// keepOwner gives file the owner and group of the file that it replaces.
+func keepOwner(file *os.File, replaced fs.FileInfo) error {
+	old, ok := replaced.Sys().(*syscall.Stat_t)
 	if !ok {
 		return nil
 	}
@@ -24,7 +24,7 @@ func keepOwner(file *os.File, of fs.FileInfo) error {
 	return file.Chown(int(old.Uid), int(old.Gid))
 }
 
-// syncDir makes a rename in a directory last.
+// syncDir makes a rename in the directory durable.
 func syncDir(path string) error {
 	d, err := os.Open(path)
 	if err != nil {

@@ -14,35 +14,35 @@ import (
 	"github.com/distlock/distlock/internal/yamlfile"
 )
 
-// Parse reads a policy, strictly: whatever it does not know is a mistake, a *FileError
-// with the line. docs/policy.schema.json describes the same file.
+// Parse parses a policy strictly: anything it does not recognize yields a *FileError with
+// the line number. docs/policy.schema.json describes the same format.
 func Parse(text []byte) (*Policy, error) {
 	content, err := yamlfile.Parse(text, "a policy")
 	switch {
 	case err != nil:
 		return nil, err
 	case content == nil:
-		return nil, &FileError{Message: "the file is empty: a policy that refuses everything is 'bindings: []'"}
+		return nil, &FileError{Message: "the file is empty: to deny everything, write 'bindings: []'"}
 	}
-	r := reader{p: &Policy{hash: hashOf(text), rights: make(map[string]*Rights), grants: make(map[string]*grants)}}
+	r := policyParser{p: &Policy{hash: hashOf(text), rights: make(map[string]*Rights), grants: make(map[string]*grants)}}
 	if err := r.policy(content); err != nil {
 		return nil, err
 	}
 	return r.p, nil
 }
 
-var wrong, text, shown, eachItem = yamlfile.Wrong, yamlfile.Text, yamlfile.Shown, yamlfile.EachItem
+var errorAt, parseText, describeNode, eachItem = yamlfile.Wrong, yamlfile.Text, yamlfile.Shown, yamlfile.EachItem
 
-// reader builds a policy from a document's nodes.
-type reader struct{ p *Policy }
+// policyParser builds a policy from the nodes of a YAML document.
+type policyParser struct{ p *Policy }
 
-func (r reader) policy(n *yaml.Node) error {
+func (r policyParser) policy(n *yaml.Node) error {
 	f, err := fields(n, "a policy", "roles", "bindings", "caps")
 	if err != nil {
 		return err
 	}
 	if f["bindings"] == nil {
-		return wrong(n, "there are no bindings: a policy that refuses everything is 'bindings: []'")
+		return errorAt(n, "bindings is missing: to deny everything, write 'bindings: []'")
 	}
 	if roles := f["roles"]; roles != nil {
 		if err := eachPair(roles, "roles", r.role); err != nil {
@@ -53,18 +53,18 @@ func (r reader) policy(n *yaml.Node) error {
 		return err
 	}
 	if caps := f["caps"]; caps != nil {
-		return eachItem(caps, "caps", r.capsOf)
+		return eachItem(caps, "caps", r.capsEntry)
 	}
 	return nil
 }
 
-func (r reader) role(key, n *yaml.Node) error {
+func (r policyParser) role(key, n *yaml.Node) error {
 	name := key.Value
 	switch {
 	case name == Operator:
-		return wrong(key, "role operator is built in and allows everything: give this one another name")
+		return errorAt(key, "role operator is built in and allows everything: choose another name")
 	case !IsName(name):
-		return wrong(key, "a role's name has letters, digits, '-', '_' and '.', at most %d, and is %.200q", maxName, name)
+		return errorAt(key, "a role name must be 1 to %d letters, digits, '-', '_' and '.', got %.200q", maxName, name)
 	}
 	f, err := fields(n, "role "+name, "rules")
 	if err != nil {
@@ -72,107 +72,107 @@ func (r reader) role(key, n *yaml.Node) error {
 	}
 	rules := f["rules"]
 	if isEmpty(rules) {
-		return wrong(key, "role %s has no rules: give it some, or leave it out", name)
+		return errorAt(key, "role %s has no rules: add a rule or remove the role", name)
 	}
 	into := &role{name: name}
 	r.p.roles = append(r.p.roles, into)
 	return eachItem(rules, "rules", func(n *yaml.Node) error {
-		of, allow, err := ruleOf(n)
+		pattern, allow, err := parseRule(n)
 		if err != nil {
 			return err
 		}
-		text := fmt.Sprintf("role %s, rule %d (line %d, %s)", name, len(into.rules)+1, n.Line, of)
-		into.rules = append(into.rules, newRule(of, allow, text))
+		text := fmt.Sprintf("role %s, rule %d (line %d, %s)", name, len(into.rules)+1, n.Line, pattern)
+		into.rules = append(into.rules, newRule(pattern, allow, text))
 		return nil
 	})
 }
 
-func ruleOf(n *yaml.Node) (of Pattern, allow []string, err error) {
+func parseRule(n *yaml.Node) (pattern Pattern, allow []string, err error) {
 	f, err := fields(n, "a rule", "name", "prefix", "allow")
 	if err != nil {
-		return of, nil, err
+		return pattern, nil, err
 	}
 	name, prefix := f["name"], f["prefix"]
 	switch {
 	case (name == nil) == (prefix == nil):
-		return of, nil, wrong(n, "a rule has either a name or a prefix: the names that it is for")
+		return pattern, nil, errorAt(n, "a rule needs either a name or a prefix, but not both")
 	case prefix != nil:
-		of.Prefix = true
-		of.Name, err = text(prefix, "prefix")
-		if err == nil && strings.HasSuffix(of.Name, "*") {
-			err = wrong(prefix, "prefix %q needs no star: write %q", of.Name, strings.TrimRight(of.Name, "*"))
+		pattern.Prefix = true
+		pattern.Name, err = parseText(prefix, "prefix")
+		if err == nil && strings.HasSuffix(pattern.Name, "*") {
+			err = errorAt(prefix, "prefix %q must not end in a wildcard: write %q", pattern.Name, strings.TrimRight(pattern.Name, "*"))
 		}
 	default:
-		of.Name, err = text(name, "name")
-		if err == nil && of.Name == "" {
-			err = wrong(name, `no lock has an empty name: for all names write prefix: ""`)
+		pattern.Name, err = parseText(name, "name")
+		if err == nil && pattern.Name == "" {
+			err = errorAt(name, `name must not be empty: to match all names, write prefix: ""`)
 		}
 	}
 	if err != nil {
-		return of, nil, err
+		return pattern, nil, err
 	}
 	if isEmpty(f["allow"]) {
-		return of, nil, wrong(n, "a rule without a verb allows nothing: allow some of %s", strings.Join(verbNames[:], ", "))
+		return pattern, nil, errorAt(n, "the rule allows no verbs: list one or more of %s", strings.Join(verbNames[:], ", "))
 	}
 	err = eachItem(f["allow"], "allow", func(n *yaml.Node) error {
-		word, err := text(n, "a verb")
+		word, err := parseText(n, "a verb")
 		if err != nil {
 			return err
 		}
 		verb, err := ParseVerb(word)
 		switch {
 		case err != nil:
-			return wrong(n, "%v", err)
+			return errorAt(n, "%v", err)
 		case slices.Contains(allow, word):
-			return wrong(n, "%s is there twice", word)
-		case verb == Admin && of != Pattern{Prefix: true}:
-			return wrong(n, `admin is about the cluster, not about names: allow it in a rule with prefix: ""`)
+			return errorAt(n, "%s is listed twice", word)
+		case verb == Admin && pattern != Pattern{Prefix: true}:
+			return errorAt(n, `admin applies to the cluster, not to lock names: allow it in a rule with prefix: ""`)
 		}
 		allow = append(allow, word)
 		return nil
 	})
-	return of, allow, err
+	return pattern, allow, err
 }
 
-func (r reader) binding(n *yaml.Node) error {
+func (r policyParser) binding(n *yaml.Node) error {
 	f, err := fields(n, "a binding", "role", "principals")
 	if err != nil {
 		return err
 	}
 	if f["role"] == nil {
-		return wrong(n, "a binding needs a role")
+		return errorAt(n, "a binding needs a role")
 	}
-	name, err := text(f["role"], "role")
+	name, err := parseText(f["role"], "role")
 	if err != nil {
 		return err
 	}
 	b := binding{role: operator}
 	if name != Operator {
-		i := slices.IndexFunc(r.p.roles, func(of *role) bool { return of.name == name })
+		i := slices.IndexFunc(r.p.roles, func(defined *role) bool { return defined.name == name })
 		if i < 0 {
-			return wrong(f["role"], "there is no role %q: define it under roles, or bind operator, which is built in", name)
+			return errorAt(f["role"], "unknown role %q: define it under roles, or use the built-in operator role", name)
 		}
 		b.role = r.p.roles[i]
 	}
-	if b.principals, err = principals(n, f["principals"], "a binding"); err != nil {
+	if b.principals, err = parsePrincipals(n, f["principals"], "a binding"); err != nil {
 		return err
 	}
 	r.p.bindings = append(r.p.bindings, b)
 	return nil
 }
 
-func principals(of, n *yaml.Node, what string) (list []Pattern, err error) {
+func parsePrincipals(parent, n *yaml.Node, what string) (list []Pattern, err error) {
 	if isEmpty(n) {
-		return nil, wrong(of, `%s needs principals, for example ["cert:alice", "token:ci"]`, what)
+		return nil, errorAt(parent, `%s needs principals, for example ["cert:alice", "token:ci"]`, what)
 	}
 	err = eachItem(n, "principals", func(n *yaml.Node) error {
-		s, err := text(n, "a principal")
+		s, err := parseText(n, "a principal")
 		if err != nil {
 			return err
 		}
 		p, err := parsePrincipal(s)
 		if err != nil {
-			return wrong(n, "%v", err)
+			return errorAt(n, "%v", err)
 		}
 		list = append(list, p)
 		return nil
@@ -180,21 +180,21 @@ func principals(of, n *yaml.Node, what string) (list []Pattern, err error) {
 	return list, err
 }
 
-func (r reader) capsOf(n *yaml.Node) error {
-	f, err := fields(n, "an entry of caps", "principals", "max-ttl", "max-lock-delay", "max-leases", "max-waiters", "requests-per-second")
+func (r policyParser) capsEntry(n *yaml.Node) error {
+	f, err := fields(n, "a caps entry", "principals", "max-ttl", "max-lock-delay", "max-leases", "max-waiters", "requests-per-second")
 	if err != nil {
 		return err
 	}
-	var c capsOf
-	if c.principals, err = principals(n, f["principals"], "an entry of caps"); err != nil {
+	var c capsEntry
+	if c.principals, err = parsePrincipals(n, f["principals"], "a caps entry"); err != nil {
 		return err
 	}
 	if err := cmp.Or(
-		duration(f, "max-ttl", &c.caps.MaxTTL),
-		duration(f, "max-lock-delay", &c.caps.MaxLockDelay),
-		count(f, "max-leases", &c.caps.MaxLeases),
-		count(f, "max-waiters", &c.caps.MaxWaiters),
-		count(f, "requests-per-second", &c.caps.RequestsPerSecond),
+		parseDuration(f, "max-ttl", &c.caps.MaxTTL),
+		parseDuration(f, "max-lock-delay", &c.caps.MaxLockDelay),
+		parseCount(f, "max-leases", &c.caps.MaxLeases),
+		parseCount(f, "max-waiters", &c.caps.MaxWaiters),
+		parseCount(f, "requests-per-second", &c.caps.RequestsPerSecond),
 	); err != nil {
 		return err
 	}
@@ -202,33 +202,33 @@ func (r reader) capsOf(n *yaml.Node) error {
 	return nil
 }
 
-// aDuration is the form of a duration: Go knows more of them.
-var aDuration = regexp.MustCompile(`^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$`)
+// durationPattern is the accepted duration syntax, a subset of Go's.
+var durationPattern = regexp.MustCompile(`^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$`)
 
-func duration(f map[string]*yaml.Node, name string, to *time.Duration) error {
+func parseDuration(f map[string]*yaml.Node, name string, to *time.Duration) error {
 	n := f[name]
 	if n == nil {
 		return nil
 	}
 	d, err := time.ParseDuration(n.Value)
-	if n.Kind != yaml.ScalarNode || n.Tag != "!!str" || !aDuration.MatchString(n.Value) || err != nil || d <= 0 {
-		return wrong(n, "%s must be a time above 0 such as 500ms, 30s or 1h, and is %s", name, shown(n))
+	if n.Kind != yaml.ScalarNode || n.Tag != "!!str" || !durationPattern.MatchString(n.Value) || err != nil || d <= 0 {
+		return errorAt(n, "%s must be a positive duration such as 500ms, 30s or 1h, got %s", name, describeNode(n))
 	}
 	*to = d
 	return nil
 }
 
-// maxCount bounds a cap.
+// maxCount is the largest value of a numeric cap.
 const maxCount = 1_000_000_000
 
-func count(f map[string]*yaml.Node, name string, to *int) error {
+func parseCount(f map[string]*yaml.Node, name string, to *int) error {
 	n := f[name]
 	if n == nil {
 		return nil
 	}
 	i, err := strconv.Atoi(n.Value)
 	if n.Kind != yaml.ScalarNode || n.Tag != "!!int" || err != nil || i < 1 || i > maxCount {
-		return wrong(n, "%s must be a number from 1 to %d, and is %s: leave it out for no cap", name, maxCount, shown(n))
+		return errorAt(n, "%s must be a number from 1 to %d, got %s: omit it for no cap", name, maxCount, describeNode(n))
 	}
 	*to = i
 	return nil
@@ -239,12 +239,12 @@ func isEmpty(n *yaml.Node) bool {
 	return n == nil || n.Kind == yaml.SequenceNode && len(n.Content) == 0
 }
 
-// fields reads a mapping with some of the keys that are known.
+// fields parses a mapping and rejects keys that are not in known.
 func fields(n *yaml.Node, what string, known ...string) (map[string]*yaml.Node, error) {
 	f := make(map[string]*yaml.Node)
 	err := eachPair(n, what, func(key, value *yaml.Node) error {
 		if !slices.Contains(known, key.Value) {
-			return wrong(key, "%s has no key %q: it may have %s", what, key.Value, strings.Join(known, ", "))
+			return errorAt(key, "%s has an unknown key %q: valid keys are %s", what, key.Value, strings.Join(known, ", "))
 		}
 		f[key.Value] = value
 		return nil

@@ -19,126 +19,126 @@ import (
 	"github.com/distlock/distlock/internal/yamlfile"
 )
 
-// files are policies, good and bad. The schema cannot say everything: where it accepts
-// what the parser refuses, beyond is set.
-var files = []struct {
-	name   string
-	text   string
-	want   string // of the error; empty for a good one
-	beyond bool
+// policyCases are valid and invalid policies. beyondSchema marks the invalid ones that a
+// JSON schema cannot reject.
+var policyCases = []struct {
+	name         string
+	text         string
+	want         string // part of the error; empty for a valid policy
+	beyondSchema bool
 }{
 	{name: "the example", text: example},
-	{name: "nobody", text: "bindings: []"},
+	{name: "empty bindings", text: "bindings: []"},
 	{name: "operator alone", text: "bindings: [{role: operator, principals: ['*']}]"},
 	{name: "comments and blocks", text: "# x\nroles:\n  a:\n    rules:\n    - prefix: ''\n      allow: [admin, read]\nbindings:\n- role: a\n  principals:\n  - anonymous\n"},
 	{name: "a number in quotes", text: "roles: {'7': {rules: [{name: '7', allow: [read]}]}}\nbindings: []"},
-	{name: "a cap of nothing", text: "bindings: []\ncaps: [{principals: ['cert:*']}]"},
+	{name: "a caps entry without limits", text: "bindings: []\ncaps: [{principals: ['cert:*']}]"},
 	{name: "durations", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 1h30m, max-lock-delay: 1.5s}]"},
 	{name: "JSON", text: `{"bindings": [{"role": "operator", "principals": ["token:ci"]}]}`},
 
-	{name: "empty", text: "", want: "the file is empty", beyond: true},
-	{name: "a comment alone", text: "# x\n", want: "the file is empty", beyond: true},
-	{name: "no bindings", text: "roles: {}", want: "line 1: there are no bindings"},
+	{name: "empty", text: "", want: "the file is empty", beyondSchema: true},
+	{name: "a comment alone", text: "# x\n", want: "the file is empty", beyondSchema: true},
+	{name: "no bindings", text: "roles: {}", want: "line 1: bindings is missing"},
 	{name: "null", text: "~", want: "line 1: a policy must be a mapping"},
 	{name: "a list", text: "[]", want: "a policy must be a mapping of keys to values, and is a list"},
-	{name: "two documents", text: "bindings: []\n---\nbindings: []\n", want: "line 2: a policy is one document", beyond: true},
-	{name: "not YAML", text: "bindings: []\nroles: [\n", want: "not YAML", beyond: true},
-	{name: "not UTF-8", text: "bindings: [\xff]\n", want: "not YAML", beyond: true},
-	{name: "an unknown key", text: "bindings: []\nbinding: []\n", want: `line 2: a policy has no key "binding": it may have roles, bindings, caps`},
-	{name: "a key twice", text: "bindings: []\nbindings: []\n", want: `line 2: "bindings" is there twice, first in line 1`, beyond: true},
-	{name: "a key that is no text", text: "bindings: []\n7: []\n", want: "line 2: a key must be text", beyond: true},
-	{name: "bindings that are no list", text: "bindings: {}", want: "bindings must be a list, and is a mapping"},
-	{name: "bindings of nothing", text: "bindings:", want: "bindings must be a list, and is empty"},
-	{name: "roles that are no mapping", text: "roles: []\nbindings: []", want: "line 1: roles must be a mapping"},
-	{name: "roles of nothing", text: "roles:\nbindings: []", want: "line 1: roles must be a mapping"},
-	{name: "an alias", text: "roles: {a: &x {rules: [{name: n, allow: [read]}]}, b: *x}\nbindings: []", want: "role b must be a mapping of keys to values, and is an alias", beyond: true},
-	{name: "a merge", text: "roles: {a: &x {rules: [{name: n, allow: [read]}]}, b: {<<: *x}}\nbindings: []", want: "a key must be text", beyond: true},
+	{name: "two documents", text: "bindings: []\n---\nbindings: []\n", want: "line 2: a policy is one document", beyondSchema: true},
+	{name: "not YAML", text: "bindings: []\nroles: [\n", want: "not YAML", beyondSchema: true},
+	{name: "not UTF-8", text: "bindings: [\xff]\n", want: "not YAML", beyondSchema: true},
+	{name: "an unknown key", text: "bindings: []\nbinding: []\n", want: `line 2: a policy has an unknown key "binding": valid keys are roles, bindings, caps`},
+	{name: "a key twice", text: "bindings: []\nbindings: []\n", want: `line 2: "bindings" is there twice, first in line 1`, beyondSchema: true},
+	{name: "a non-string key", text: "bindings: []\n7: []\n", want: "line 2: a key must be text", beyondSchema: true},
+	{name: "bindings that are not a list", text: "bindings: {}", want: "bindings must be a list, and is a mapping"},
+	{name: "null bindings", text: "bindings:", want: "bindings must be a list, and is empty"},
+	{name: "roles that are not a mapping", text: "roles: []\nbindings: []", want: "line 1: roles must be a mapping"},
+	{name: "null roles", text: "roles:\nbindings: []", want: "line 1: roles must be a mapping"},
+	{name: "an alias", text: "roles: {a: &x {rules: [{name: n, allow: [read]}]}, b: *x}\nbindings: []", want: "role b must be a mapping of keys to values, and is an alias", beyondSchema: true},
+	{name: "a merge", text: "roles: {a: &x {rules: [{name: n, allow: [read]}]}, b: {<<: *x}}\nbindings: []", want: "a key must be text", beyondSchema: true},
 	{name: "a tag", text: "bindings: !!set {}", want: "bindings must be a list"},
-	{name: "a tag of one's own", text: "bindings: [{role: !x operator, principals: ['*']}]", want: "role must be text", beyond: true},
+	{name: "a custom tag", text: "bindings: [{role: !x operator, principals: ['*']}]", want: "role must be text", beyondSchema: true},
 
 	{name: "operator defined", text: "roles:\n  operator: {rules: [{name: n, allow: [read]}]}\nbindings: []", want: "line 2: role operator is built in"},
-	{name: "a role twice", text: "roles:\n  a: {rules: [{name: n, allow: [read]}]}\n  a: {rules: [{name: m, allow: [read]}]}\nbindings: []", want: `line 3: "a" is there twice, first in line 2`, beyond: true},
-	{name: "a role's name", text: "roles: {a b: {rules: [{name: n, allow: [read]}]}}\nbindings: []", want: "a role's name has letters"},
+	{name: "a role twice", text: "roles:\n  a: {rules: [{name: n, allow: [read]}]}\n  a: {rules: [{name: m, allow: [read]}]}\nbindings: []", want: `line 3: "a" is there twice, first in line 2`, beyondSchema: true},
+	{name: "an invalid role name", text: "roles: {a b: {rules: [{name: n, allow: [read]}]}}\nbindings: []", want: "a role name must be"},
 	{name: "no rules", text: "roles: {a: {}}\nbindings: []", want: "role a has no rules"},
 	{name: "empty rules", text: "roles: {a: {rules: []}}\nbindings: []", want: "role a has no rules"},
-	{name: "a role's unknown key", text: "roles:\n  a:\n    rule: []\nbindings: []", want: `line 3: role a has no key "rule"`},
+	{name: "a role's unknown key", text: "roles:\n  a:\n    rule: []\nbindings: []", want: `line 3: role a has an unknown key "rule"`},
 
 	{name: "neither name nor prefix", text: "roles: {a: {rules: [{allow: [read]}]}}\nbindings: []", want: "either a name or a prefix"},
 	{name: "both", text: "roles: {a: {rules: [{name: n, prefix: p, allow: [read]}]}}\nbindings: []", want: "either a name or a prefix"},
-	{name: "an empty name", text: "roles: {a: {rules: [{name: '', allow: [read]}]}}\nbindings: []", want: `for all names write prefix: ""`},
+	{name: "an empty name", text: "roles: {a: {rules: [{name: '', allow: [read]}]}}\nbindings: []", want: `to match all names, write prefix: ""`},
 	{name: "a name that is a number", text: "roles: {a: {rules: [{name: 7, allow: [read]}]}}\nbindings: []", want: `name must be text, and is "7": put it in quotes`},
-	{name: "a name of nothing", text: "roles: {a: {rules: [{name: , allow: [read]}]}}\nbindings: []", want: "name must be text, and is empty"},
-	{name: "a prefix of nothing", text: "roles: {a: {rules: [{prefix: , allow: [read]}]}}\nbindings: []", want: "prefix must be text, and is empty"},
-	{name: "a prefix with a star", text: "roles: {a: {rules: [{prefix: 'orders/*', allow: [read]}]}}\nbindings: []", want: `prefix "orders/*" needs no star: write "orders/"`},
+	{name: "a null name", text: "roles: {a: {rules: [{name: , allow: [read]}]}}\nbindings: []", want: "name must be text, and is empty"},
+	{name: "a null prefix", text: "roles: {a: {rules: [{prefix: , allow: [read]}]}}\nbindings: []", want: "prefix must be text, and is empty"},
+	{name: "a prefix with a star", text: "roles: {a: {rules: [{prefix: 'orders/*', allow: [read]}]}}\nbindings: []", want: `prefix "orders/*" must not end in a wildcard: write "orders/"`},
 	{name: "a rule that is text", text: "roles: {a: {rules: [orders]}}\nbindings: []", want: "a rule must be a mapping"},
-	{name: "no verbs", text: "roles: {a: {rules: [{name: n}]}}\nbindings: []", want: "a rule without a verb allows nothing"},
-	{name: "empty verbs", text: "roles: {a: {rules: [{name: n, allow: []}]}}\nbindings: []", want: "a rule without a verb allows nothing"},
-	{name: "verbs that are no list", text: "roles: {a: {rules: [{name: n, allow: read}]}}\nbindings: []", want: `allow must be a list, and is "read"`},
-	{name: "an unknown verb", text: "roles: {a: {rules: [{name: n,\n allow: [write]}]}}\nbindings: []", want: `line 2: "write" is not a verb: there are acquire, read,`},
+	{name: "no verbs", text: "roles: {a: {rules: [{name: n}]}}\nbindings: []", want: "the rule allows no verbs"},
+	{name: "empty verbs", text: "roles: {a: {rules: [{name: n, allow: []}]}}\nbindings: []", want: "the rule allows no verbs"},
+	{name: "verbs that are not a list", text: "roles: {a: {rules: [{name: n, allow: read}]}}\nbindings: []", want: `allow must be a list, and is "read"`},
+	{name: "an unknown verb", text: "roles: {a: {rules: [{name: n,\n allow: [write]}]}}\nbindings: []", want: `line 2: "write" is not a verb: use one of acquire, read,`},
 	{name: "a verb in capitals", text: "roles: {a: {rules: [{name: n, allow: [Read]}]}}\nbindings: []", want: `"Read" is not a verb`},
-	{name: "a verb twice", text: "roles: {a: {rules: [{name: n, allow: [read, read]}]}}\nbindings: []", want: "read is there twice"},
-	{name: "admin of a prefix", text: "roles: {a: {rules: [{prefix: p, allow: [admin]}]}}\nbindings: []", want: "admin is about the cluster"},
-	{name: "admin of a name", text: "roles: {a: {rules: [{name: n, allow: [admin]}]}}\nbindings: []", want: "admin is about the cluster"},
+	{name: "a verb twice", text: "roles: {a: {rules: [{name: n, allow: [read, read]}]}}\nbindings: []", want: "read is listed twice"},
+	{name: "admin on a prefix", text: "roles: {a: {rules: [{prefix: p, allow: [admin]}]}}\nbindings: []", want: "admin applies to the cluster"},
+	{name: "admin on a name", text: "roles: {a: {rules: [{name: n, allow: [admin]}]}}\nbindings: []", want: "admin applies to the cluster"},
 
-	{name: "an unknown role", text: "bindings:\n- role: a\n  principals: ['*']\n", want: `line 2: there is no role "a"`, beyond: true},
+	{name: "an unknown role", text: "bindings:\n- role: a\n  principals: ['*']\n", want: `line 2: unknown role "a"`, beyondSchema: true},
 	{name: "a binding without a role", text: "bindings:\n- principals: ['*']\n", want: "line 2: a binding needs a role"},
 	{name: "a binding without principals", text: "bindings: [{role: operator}]", want: "a binding needs principals"},
-	{name: "a binding of nobody", text: "bindings: [{role: operator, principals: []}]", want: "a binding needs principals"},
-	{name: "a binding's unknown key", text: "bindings: [{role: operator, principal: x, principals: ['*']}]", want: `a binding has no key "principal"`},
+	{name: "a binding with empty principals", text: "bindings: [{role: operator, principals: []}]", want: "a binding needs principals"},
+	{name: "a binding's unknown key", text: "bindings: [{role: operator, principal: x, principals: ['*']}]", want: `a binding has an unknown key "principal"`},
 
 	{name: "no namespace", text: "bindings: [{role: operator, principals: [alice]}]", want: `principal "alice" must be "anonymous", or begin with "cert:" or "token:"`},
 	{name: "an empty principal", text: "bindings: [{role: operator, principals: ['']}]", want: `principal "" must be`},
-	{name: "a star in the middle", text: "bindings: [{role: operator, principals: ['cert:*.example.org']}]", want: "has a star before its end"},
-	{name: "two stars", text: "bindings: [{role: operator, principals: ['cert:**']}]", want: "has a star before its end"},
+	{name: "a star in the middle", text: "bindings: [{role: operator, principals: ['cert:*.example.org']}]", want: "has a misplaced wildcard"},
+	{name: "two stars", text: "bindings: [{role: operator, principals: ['cert:**']}]", want: "has a misplaced wildcard"},
 	{name: "a star in the namespace", text: "bindings: [{role: operator, principals: ['cert*']}]", want: `must be "anonymous"`},
 	{name: "anonymous and a star", text: "bindings: [{role: operator, principals: ['anonymous*']}]", want: `must be "anonymous"`},
-	{name: "a prefix without its star", text: "bindings: [{role: operator, principals: ['cert:spiffe://prod/']}]", want: `is the beginning of principals, and none itself: write "cert:spiffe://prod/*" for all of them`},
+	{name: "a prefix without its star", text: "bindings: [{role: operator, principals: ['cert:spiffe://prod/']}]", want: `is only a prefix: write "cert:spiffe://prod/*" to match all principals`},
 	{name: "a namespace without its star", text: "bindings: [{role: operator, principals: ['token:']}]", want: `write "token:*"`},
 	{name: "a trust domain and its siblings", text: "bindings: [{role: operator, principals: ['cert:spiffe://prod*']}]", want: `matches other trust domains too: write "cert:spiffe://prod/*"`},
-	{name: "a trust domain alone", text: "bindings: [{role: operator, principals: ['cert:spiffe://prod']}]", want: "is no SPIFFE ID of a workload: it has no path"},
+	{name: "a trust domain alone", text: "bindings: [{role: operator, principals: ['cert:spiffe://prod']}]", want: "is not a valid workload SPIFFE ID: it has no path"},
 	{name: "a subject", text: "bindings: [{role: operator, principals: ['cert:CN=alice']}]", want: "needs a SPIFFE ID or a DNS name"},
-	{name: "a token's name", text: "bindings: [{role: operator, principals: ['token:a/b']}]", want: "is no token's"},
+	{name: "a token's name", text: "bindings: [{role: operator, principals: ['token:a/b']}]", want: "has an invalid token name"},
 	{name: "a space", text: "bindings: [{role: operator, principals: ['cert:alice ']}]", want: "needs a SPIFFE ID or a DNS name"},
 	{name: "stars", text: "bindings: [{role: operator, principals: ['cert:*', 'cert:spiffe://p/a', 'cert:spiff-*', 'cert:a*', 'token:s*', 'token:ci-*']}]"},
-	{name: "certificates that begin as all trust domains do", text: "bindings: [{role: operator, principals: ['cert:s*']}]", want: `matches every trust domain: write "cert:spiffe://DOMAIN/*"`},
+	{name: "a prefix of the scheme", text: "bindings: [{role: operator, principals: ['cert:s*']}]", want: `matches every trust domain: write "cert:spiffe://DOMAIN/*"`},
 	{name: "the scheme's name", text: "bindings: [{role: operator, principals: ['cert:spiffe*']}]", want: `matches every trust domain`},
 	{name: "the scheme", text: "bindings: [{role: operator, principals: ['cert:spiffe://*']}]", want: `matches every trust domain`},
 
-	{name: "caps of nobody", text: "bindings: []\ncaps: [{requests-per-second: 1}]", want: "line 2: an entry of caps needs principals"},
-	{name: "an unknown cap", text: "bindings: []\ncaps: [{principals: ['*'], locks: 1}]", want: `an entry of caps has no key "locks"`},
-	{name: "a cap of 0", text: "bindings: []\ncaps: [{principals: ['*'], requests-per-second: 0}]", want: "requests-per-second must be a number from 1 to 1000000000, and is \"0\": leave it out for no cap"},
+	{name: "caps without principals", text: "bindings: []\ncaps: [{requests-per-second: 1}]", want: "line 2: a caps entry needs principals"},
+	{name: "an unknown cap", text: "bindings: []\ncaps: [{principals: ['*'], locks: 1}]", want: `a caps entry has an unknown key "locks"`},
+	{name: "a cap of 0", text: "bindings: []\ncaps: [{principals: ['*'], requests-per-second: 0}]", want: "requests-per-second must be a number from 1 to 1000000000, got \"0\": omit it for no cap"},
 	{name: "a negative cap", text: "bindings: []\ncaps: [{principals: ['*'], requests-per-second: -1}]", want: "requests-per-second must be a number"},
 	{name: "a cap that is text", text: "bindings: []\ncaps: [{principals: ['*'], requests-per-second: '5'}]", want: "requests-per-second must be a number"},
-	{name: "a cap with a point", text: "bindings: []\ncaps: [{principals: ['*'], requests-per-second: 1.5}]", want: "requests-per-second must be a number"},
+	{name: "a fractional cap", text: "bindings: []\ncaps: [{principals: ['*'], requests-per-second: 1.5}]", want: "requests-per-second must be a number"},
 	{name: "a cap too large", text: "bindings: []\ncaps: [{principals: ['*'], requests-per-second: 1000000001}]", want: "requests-per-second must be a number"},
-	{name: "a time without a unit", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 60}]", want: `max-ttl must be a time above 0 such as 500ms, 30s or 1h, and is "60"`},
-	{name: "a time of another form", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 1d}]", want: "max-ttl must be a time"},
-	{name: "a negative time", text: "bindings: []\ncaps: [{principals: ['*'], max-lock-delay: -1s}]", want: "max-lock-delay must be a time"},
-	{name: "a time of 0", text: "bindings: []\ncaps: [{principals: ['*'], max-lock-delay: 0s}]", want: "max-lock-delay must be a time above 0", beyond: true},
-	{name: "a time too large", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 9999999999h}]", want: "max-ttl must be a time", beyond: true},
+	{name: "a duration without a unit", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 60}]", want: `max-ttl must be a positive duration such as 500ms, 30s or 1h, got "60"`},
+	{name: "a duration in days", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 1d}]", want: "max-ttl must be a positive duration"},
+	{name: "a negative duration", text: "bindings: []\ncaps: [{principals: ['*'], max-lock-delay: -1s}]", want: "max-lock-delay must be a positive duration"},
+	{name: "a zero duration", text: "bindings: []\ncaps: [{principals: ['*'], max-lock-delay: 0s}]", want: "max-lock-delay must be a positive duration", beyondSchema: true},
+	{name: "a duration that overflows", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 9999999999h}]", want: "max-ttl must be a positive duration", beyondSchema: true},
 }
 
 func TestParse(t *testing.T) {
-	for _, c := range files {
+	for _, c := range policyCases {
 		p, err := Parse([]byte(c.text))
-		var mistake *FileError
+		var fileErr *FileError
 		switch {
 		case c.want == "" && (err != nil || p == nil):
 			t.Errorf("%s: %v", c.name, err)
-		case c.want != "" && (p != nil || !errors.As(err, &mistake) || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n")):
+		case c.want != "" && (p != nil || !errors.As(err, &fileErr) || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n")):
 			t.Errorf("%s: %v, want %s", c.name, err, c.want)
 		}
 	}
 	if _, err := Parse(make([]byte, yamlfile.Most+1)); err == nil {
-		t.Error("a policy of any size is read")
+		t.Error("an oversized policy was accepted")
 	}
 }
 
-// TestTheSchemaAgrees: docs/policy.schema.json accepts what the parser does, and refuses
-// the rest but for what no schema can say.
-func TestTheSchemaAgrees(t *testing.T) {
+// TestSchemaAgreesWithParser checks that docs/policy.schema.json accepts and rejects the same
+// policies as the parser, except for rules that a schema cannot express.
+func TestSchemaAgreesWithParser(t *testing.T) {
 	s := readSchema(t)
-	for _, c := range files {
+	for _, c := range policyCases {
 		value, err := yaml.YAMLToJSON([]byte(c.text))
 		var of any
 		if err == nil {
@@ -146,18 +146,18 @@ func TestTheSchemaAgrees(t *testing.T) {
 		}
 		if err == nil {
 			err = s.check(s.root, of, "")
-		} else if !c.beyond {
+		} else if !c.beyondSchema {
 			t.Errorf("%s: %v", c.name, err)
 		}
 		switch {
 		case c.want == "" && err != nil:
-			t.Errorf("%s: the schema refuses it: %v", c.name, err)
-		case c.want != "" && !c.beyond && err == nil:
+			t.Errorf("%s: the schema rejects it: %v", c.name, err)
+		case c.want != "" && !c.beyondSchema && err == nil:
 			t.Errorf("%s: the schema accepts it", c.name)
 		}
 	}
 	explore.Check(t, 1, func(t *rapid.T) {
-		text := drawJudge(t).yaml()
+		text := drawModel(t).yaml()
 		var of any
 		if err := yaml.Unmarshal([]byte(text), &of); err != nil {
 			t.Fatal(err)
@@ -168,8 +168,8 @@ func TestTheSchemaAgrees(t *testing.T) {
 	})
 }
 
-// schema is the part of JSON Schema that the policy's uses. A word that it does not know
-// is an error.
+// schema implements the subset of JSON Schema that the policy schema uses. An unknown keyword
+// fails the test.
 type schema struct {
 	root map[string]any
 	t    testing.TB
@@ -188,18 +188,18 @@ func readSchema(t testing.TB) schema {
 	return s
 }
 
-// check returns why a value is not as a schema says.
+// check validates a value against a schema.
 func (s schema) check(of map[string]any, value any, path string) error {
 	for word, arg := range of {
-		if err := s.word(of, word, arg, value, path); err != nil {
+		if err := s.checkKeyword(of, word, arg, value, path); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s schema) word(of map[string]any, word string, arg, value any, path string) error {
-	wrong := func() error { return fmt.Errorf("%s: %v is not as %s %v says", path, value, word, arg) }
+func (s schema) checkKeyword(of map[string]any, word string, arg, value any, path string) error {
+	wrong := func() error { return fmt.Errorf("%s: %v violates %s %v", path, value, word, arg) }
 	object, _ := value.(map[string]any)
 	list, isList := value.([]any)
 	text, isText := value.(string)
@@ -306,41 +306,39 @@ func (s schema) word(of map[string]any, word string, arg, value any, path string
 			return wrong()
 		}
 	default:
-		s.t.Fatalf("%s: the test does not know the word %s", path, word)
+		s.t.Fatalf("%s: unsupported schema keyword %s", path, word)
 	}
 	return nil
 }
 
-// FuzzParse: whatever the text, Parse returns a policy or a *FileError in one line, and a
-// policy answers.
+// FuzzParse checks that Parse returns either a usable policy or a *FileError for any input.
 func FuzzParse(f *testing.F) {
-	for _, c := range files {
+	for _, c := range policyCases {
 		f.Add([]byte(c.text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
 		p, err := Parse(text)
-		var mistake *FileError
-		if (p == nil) != errors.As(err, &mistake) || (p == nil) == (err == nil) {
+		var fileErr *FileError
+		if (p == nil) != errors.As(err, &fileErr) || (p == nil) == (err == nil) {
 			t.Fatalf("%v, %v", p, err)
 		}
 		for _, principal := range []string{Anonymous, "cert:alice", "token:ci"} {
 			if r := p.Of(principal); p != nil && r.May(Read, "x") && !r.Any(Read, "x") {
-				t.Fatalf("%s may read x, and no name that begins with it", principal)
+				t.Fatalf("%s may read x, but no name that begins with it", principal)
 			}
 		}
 	})
 }
 
-// FuzzParseTokens: whatever the text, the entries that come out are written and read the
-// same.
+// FuzzParseTokens checks that parsed entries survive a round trip through String.
 func FuzzParseTokens(f *testing.F) {
 	_, e := NewToken("ci", start)
 	f.Add([]byte(e.String()))
 	f.Add([]byte("# x\n\na b\r\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		list, err := ParseTokens(text)
-		var mistake *FileError
-		if err != nil && !errors.As(err, &mistake) {
+		var fileErr *FileError
+		if err != nil && !errors.As(err, &fileErr) {
 			t.Fatal(err)
 		}
 		for _, e := range list {

@@ -14,14 +14,14 @@ import (
 	"go.uber.org/zap"
 )
 
-// TestAPipeWithoutAReader is refused as the audit: to open it would wait for ever.
-func TestAPipeWithoutAReader(t *testing.T) {
+// TestAuditRejectsPipeWithoutReader checks that OpenAudit fails instead of blocking forever.
+func TestAuditRejectsPipeWithoutReader(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "pipe")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	open := func() (*Audit, error) { return OpenAudit(path, clockwork.NewFakeClockAt(start), zap.NewNop()) }
-	if _, err := open(); err == nil || err.Error() != "audit: nobody reads from "+path+": start its reader first" {
+	if _, err := open(); err == nil || err.Error() != "audit: the pipe "+path+" has no reader: start the reader first" {
 		t.Fatal(err)
 	}
 	reader, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
@@ -37,5 +37,5 @@ func TestAPipeWithoutAReader(t *testing.T) {
 	if line, err := bufio.NewReader(reader).ReadString('\n'); err != nil || !strings.Contains(line, `"principal":"p"`) {
 		t.Errorf("%q, %v", line, err)
 	}
-	closed(t, a)
+	mustClose(t, a)
 }

@@ -14,35 +14,34 @@ import (
 	"github.com/distlock/distlock/internal/userfile"
 )
 
-// Verb is what somebody may do with locks of some names, or with the cluster. No verb
-// includes another.
+// Verb is a class of operations on locks or on the cluster. No verb implies another.
 type Verb uint8
 
 // The verbs.
 const (
-	Acquire Verb = iota // take, renew and give back locks
-	Read                // look at locks and check tokens
-	Watch               // follow changes
-	Force               // break what others hold
-	Declare             // declare locks, and take that back
+	Acquire Verb = iota // acquire, renew and release locks
+	Read                // inspect locks and check fencing tokens
+	Watch               // watch for changes
+	Force               // break locks held by others
+	Declare             // declare and undeclare locks
 	Admin               // change the cluster: members, leadership, backups
 	verbs   int  = iota
 )
 
 var verbNames = [verbs]string{"acquire", "read", "watch", "force", "declare", "admin"}
 
-// String is the verb's name in a policy.
+// String returns the verb's name as written in a policy.
 func (v Verb) String() string { return verbNames[v] }
 
-// VerbNames are the names of all verbs.
+// VerbNames returns the names of all verbs.
 func VerbNames() []string { return slices.Clone(verbNames[:]) }
 
-// ParseVerb reads a verb's name.
+// ParseVerb parses a verb name.
 func ParseVerb(text string) (Verb, error) {
 	if i := slices.Index(verbNames[:], text); i >= 0 {
 		return Verb(i), nil
 	}
-	return 0, fmt.Errorf("%q is not a verb: there are %s", text, strings.Join(verbNames[:], ", "))
+	return 0, fmt.Errorf("%q is not a verb: use one of %s", text, strings.Join(verbNames[:], ", "))
 }
 
 // Operator is the built-in role that may do everything.
@@ -55,7 +54,7 @@ type Pattern struct {
 	Prefix bool
 }
 
-// Matches reports whether a name is one of the pattern's.
+// Matches reports whether name matches the pattern.
 func (p Pattern) Matches(name string) bool {
 	if p.Prefix {
 		return strings.HasPrefix(name, p.Name)
@@ -70,20 +69,20 @@ func (p Pattern) String() string {
 	return fmt.Sprintf("name %q", p.Name)
 }
 
-// Caps bound what one principal may ask for. 0 is no cap.
+// Caps are per-principal limits. Zero means no limit.
 type Caps struct {
-	MaxTTL            time.Duration // of a lease
+	MaxTTL            time.Duration // maximum lease TTL
 	MaxLockDelay      time.Duration
-	RequestsPerSecond int // without those that renew or give back
-	MaxLeases         int // at once
-	MaxWaiters        int // requests that wait at once
+	RequestsPerSecond int // excludes renewals and releases
+	MaxLeases         int // concurrent leases
+	MaxWaiters        int // concurrent waiting requests
 }
 
-// rule allows verbs for the names of a pattern.
+// rule allows verbs for the names that match a pattern.
 type rule struct {
 	pattern Pattern
 	allow   [verbs]bool
-	text    string // names it in messages
+	text    string // identifies the rule in messages
 }
 
 type role struct {
@@ -96,49 +95,49 @@ type binding struct {
 	principals []Pattern
 }
 
-type capsOf struct {
+type capsEntry struct {
 	principals []Pattern
 	caps       Caps
 }
 
-// Policy says what principals may do. What no rule allows is refused. A nil *Policy
-// allows everything to everybody, without caps. It never changes; safe for concurrent
+// Policy defines what principals may do. Anything that no rule allows is denied. A nil
+// *Policy allows everything and has no caps. A Policy is immutable and safe for concurrent
 // use.
 type Policy struct {
-	roles    []*role // as in the file: without the built-in one
+	roles    []*role // defined in the file; excludes the built-in role
 	bindings []binding
-	caps     []capsOf
+	caps     []capsEntry
 	hash     string
 
 	mu     sync.RWMutex
 	rights map[string]*Rights // by principal
-	grants map[string]*grants // by which bindings match: many principals share them
+	grants map[string]*grants // by the set of matching bindings; shared among principals
 }
 
-// maxPrincipals bounds how many principals' rights are kept at once: certificates can
-// name any number of them.
+// maxPrincipals limits the size of the rights cache, because certificates can name any
+// number of principals.
 const maxPrincipals = 10_000
 
-// Load reads a policy's file. A mistake in it is a *FileError.
+// Load reads a policy file. Invalid content yields a *FileError.
 func Load(path string) (*Policy, error) {
 	text, err := userfile.ReadWhole(path)
 	if err != nil {
 		return nil, fmt.Errorf("policy: %w", err)
 	}
 	p, err := Parse(text)
-	return p, inFile(path, err)
+	return p, withPath(path, err)
 }
 
-// inFile adds the path to a *FileError.
-func inFile(path string, err error) error {
-	if mistake, ok := errors.AsType[*FileError](err); ok {
-		mistake.File = path
+// withPath adds the path to a *FileError.
+func withPath(path string, err error) error {
+	if fileErr, ok := errors.AsType[*FileError](err); ok {
+		fileErr.File = path
 	}
 	return err
 }
 
-// Hash tells policies apart: the first 12 hexadecimal digits of the SHA-256 of the
-// file's bytes, as sha256sum prints them. A nil policy's is empty.
+// Hash identifies the policy: it returns the first 12 hex digits of the file's SHA-256, as
+// printed by sha256sum. It returns "" for a nil policy.
 func (p *Policy) Hash() string {
 	if p == nil {
 		return ""
@@ -151,29 +150,29 @@ func hashOf(text []byte) string {
 	return hex.EncodeToString(sum[:6])
 }
 
-// Roles is the number of roles that the file defines.
+// Roles returns the number of roles that the file defines.
 func (p *Policy) Roles() int { return len(p.roles) }
 
-// Bindings is the number of its bindings.
+// Bindings returns the number of bindings.
 func (p *Policy) Bindings() int { return len(p.bindings) }
 
-// unrestricted are the rights that a nil policy gives to everybody.
+// unrestricted holds the rights that a nil policy gives to every caller.
 var unrestricted = &Rights{grants: newGrants([]*role{{name: Operator, rules: []*rule{
-	newRule(Pattern{Prefix: true}, verbNames[:], "there is no policy: everybody may do everything")}}})}
+	newRule(Pattern{Prefix: true}, verbNames[:], "no policy is configured, so everything is allowed")}}})}
 
 // operator is the built-in role.
 var operator = &role{name: Operator, rules: []*rule{
-	newRule(Pattern{Prefix: true}, verbNames[:], "role operator, which is built in, allows everything")}}
+	newRule(Pattern{Prefix: true}, verbNames[:], "the built-in operator role allows everything")}}
 
-func newRule(of Pattern, allow []string, text string) *rule {
-	r := &rule{pattern: of, text: text}
+func newRule(pattern Pattern, allow []string, text string) *rule {
+	r := &rule{pattern: pattern, text: text}
 	for _, name := range allow {
 		r.allow[slices.Index(verbNames[:], name)] = true
 	}
 	return r
 }
 
-// Of returns a principal's rights. A principal seen before costs no allocation.
+// Of returns a principal's rights. It does not allocate for a cached principal.
 func (p *Policy) Of(principal string) *Rights {
 	if p == nil {
 		return unrestricted
@@ -184,7 +183,7 @@ func (p *Policy) Of(principal string) *Rights {
 	if r != nil {
 		return r
 	}
-	principal = strings.Clone(principal) // it may be part of a message
+	principal = strings.Clone(principal) // it may point into a larger message
 	r = &Rights{principal: principal}
 	var roles []*role
 	key := make([]byte, len(p.bindings))
@@ -218,14 +217,14 @@ func matchesAny(patterns []Pattern, principal string) bool {
 	return slices.ContainsFunc(patterns, func(p Pattern) bool { return p.Matches(principal) })
 }
 
-// Rights are what one principal may do. They never change; safe for concurrent use.
+// Rights describes what one principal may do. It is immutable and safe for concurrent use.
 type Rights struct {
 	principal string
 	caps      Caps
 	*grants
 }
 
-// grants are the rules of some roles, made ready for questions.
+// grants holds the rules of a set of roles, indexed for lookup.
 type grants struct {
 	roles []*role
 	verbs [verbs]patterns
@@ -262,23 +261,22 @@ func (p patterns) search(name string) (i int, matched bool) {
 	return i, found || i > 0 && p[i-1].Matches(name)
 }
 
-// May reports whether a rule allows the verb for a name. The name of Admin is "". It
-// does not allocate.
+// May reports whether a rule allows the verb for name. For Admin, pass "". It does not
+// allocate.
 func (r *Rights) May(verb Verb, name string) bool {
 	_, allowed := r.verbs[verb].search(name)
 	return allowed
 }
 
-// Any reports whether a rule allows the verb for any name that begins with a prefix:
-// whether a list or a watch of the prefix makes sense. Its names are for May to filter.
+// Any reports whether a rule allows the verb for any name that begins with prefix, that is,
+// whether listing or watching the prefix can return anything. Filter the results with May.
 func (r *Rights) Any(verb Verb, prefix string) bool {
 	next, ok := r.Next(verb, prefix)
 	return ok && strings.HasPrefix(next, prefix)
 }
 
-// Next returns the first text, from the given one on, that is an allowed name or
-// the beginning of some; false for none. A list goes on there, past the names that
-// it may not show.
+// Next returns the first allowed name or prefix that sorts at or after from, or false if
+// there is none. A listing resumes there to skip the names that it may not show.
 func (r *Rights) Next(verb Verb, from string) (string, bool) {
 	p := r.verbs[verb]
 	switch i, allowed := p.search(from); {
@@ -290,14 +288,14 @@ func (r *Rights) Next(verb Verb, from string) (string, bool) {
 	return "", false
 }
 
-// Allowed returns the names for which a verb is allowed. It does not allocate: do not
-// change them.
+// Allowed returns the patterns for which the verb is allowed. It does not allocate, and the
+// caller must not modify the result.
 func (r *Rights) Allowed(verb Verb) []Pattern { return r.verbs[verb] }
 
 // Caps returns the principal's caps.
 func (r *Rights) Caps() Caps { return r.caps }
 
-// Check returns nil if the verb is allowed for a name, else a *DeniedError.
+// Check returns a *DeniedError unless the verb is allowed for name.
 func (r *Rights) Check(verb Verb, name string) error {
 	if r.May(verb, name) {
 		return nil
@@ -305,20 +303,20 @@ func (r *Rights) Check(verb Verb, name string) error {
 	return &DeniedError{Principal: r.principal, Verb: verb.String(), Name: name, Rule: r.Why(verb, name)}
 }
 
-// CheckAny returns nil if the verb is allowed for any name that begins with a prefix,
-// else a *DeniedError.
+// CheckAny returns a *DeniedError unless the verb is allowed for some name that begins with
+// prefix.
 func (r *Rights) CheckAny(verb Verb, prefix string) error {
 	if r.Any(verb, prefix) {
 		return nil
 	}
 	return &DeniedError{Principal: r.principal, Verb: verb.String(), Name: prefix, Prefix: true,
-		Rule: r.missing(fmt.Sprintf("%s for names that begin with %q", verb, prefix))}
+		Rule: r.missingRule(fmt.Sprintf("%s for names that begin with %q", verb, prefix))}
 }
 
-// Why says which rule decides: the first that allows the verb for a name, or what would
-// have to.
+// Why explains a decision. It names the first rule that allows the verb for name, or
+// describes the rule that is missing.
 func (r *Rights) Why(verb Verb, name string) string {
-	var near *rule // of that name, and without the verb
+	var near *rule // matches the name but lacks the verb
 	for _, role := range r.roles {
 		for _, rule := range role.rules {
 			switch {
@@ -334,13 +332,13 @@ func (r *Rights) Why(verb Verb, name string) string {
 	case near != nil:
 		return fmt.Sprintf("%s would need to allow %s", near.text, verb)
 	case verb == Admin:
-		return r.missing(`admin for prefix ""`)
+		return r.missingRule(`admin for prefix ""`)
 	}
-	return r.missing(fmt.Sprintf("%s for %q", verb, name))
+	return r.missingRule(fmt.Sprintf("%s for %q", verb, name))
 }
 
-// missing says where a rule would have to be that allows something.
-func (r *Rights) missing(what string) string {
+// missingRule describes which role would need a rule that allows what.
+func (r *Rights) missingRule(what string) string {
 	var names []string
 	for _, role := range r.roles {
 		if !slices.Contains(names, role.name) {
@@ -356,12 +354,12 @@ func (r *Rights) missing(what string) string {
 	return fmt.Sprintf("one of the roles %s would need a rule that allows %s", strings.Join(names, ", "), what)
 }
 
-// DeniedError says that a principal may not do something: PERMISSION_DENIED.
+// DeniedError reports that the policy denies a request. It maps to PERMISSION_DENIED.
 type DeniedError struct {
 	Principal string
 	Verb      string
-	Name      string // of the lock; empty for Admin
-	Prefix    bool   // all names that begin with Name were asked for
+	Name      string // the lock's name; empty for Admin
+	Prefix    bool   // the request covered all names that begin with Name
 	Rule      string // the rule that would have to allow it
 }
 
@@ -374,7 +372,7 @@ func (e *DeniedError) Error() string {
 	case e.Prefix:
 		what = fmt.Sprintf("%s any lock whose name begins with %q", e.Verb, e.Name)
 	case e.Verb == Admin.String():
-		what = "change the cluster, or make a backup"
+		what = "change the cluster or make a backup"
 	}
 	return fmt.Sprintf("%s may not %s: %s", e.Principal, what, e.Rule)
 }

@@ -73,7 +73,7 @@ func TestMay(t *testing.T) {
 		{"cert:ops", Force, "anything", true},
 		{"cert:ops", Declare, "", true},
 	} {
-		for range 2 { // the second time from the cache
+		for range 2 { // the second run hits the cache
 			r := p.Of(c.principal)
 			if got := r.May(c.verb, c.name); got != c.want {
 				t.Errorf("%s %s %q: %v", c.principal, c.verb, c.name, got)
@@ -86,12 +86,12 @@ func TestMay(t *testing.T) {
 	}
 }
 
-func TestWithoutAPolicy(t *testing.T) {
+func TestNilPolicyAllowsEverything(t *testing.T) {
 	var p *Policy
 	r := p.Of("cert:eve")
 	for v := range Verb(verbs) {
 		if !r.May(v, "x") || !r.May(v, "") || !r.Any(v, "x") || r.Check(v, "x") != nil {
-			t.Errorf("%s is refused", v)
+			t.Errorf("%s is denied", v)
 		}
 	}
 	if got := r.Allowed(Force); !slices.Equal(got, []Pattern{{"", true}}) {
@@ -170,7 +170,7 @@ func TestWhy(t *testing.T) {
 		{p, "cert:alice", Force, "orders/1", `role orders, rule 1 (line 3, prefix "orders/") would need to allow force`},
 		{p, "cert:alice", Acquire, "x", `role orders would need a rule that allows acquire for "x"`},
 		{p, "cert:alice", Admin, "", `role orders would need a rule that allows admin for prefix ""`},
-		{p, "cert:ops", Admin, "", `role operator, which is built in, allows everything`},
+		{p, "cert:ops", Admin, "", `the built-in operator role allows everything`},
 		{p, "token:ci", Acquire, "x", `no role is bound to token:ci, which would need one that allows acquire for "x"`},
 		{p2, "token:ci", Acquire, "z", `one of the roles a, b would need a rule that allows acquire for "z"`},
 	} {
@@ -181,7 +181,7 @@ func TestWhy(t *testing.T) {
 		if err := r.Check(c.verb, c.name); err != nil {
 			want := fmt.Sprintf("%s may not %s %q: %s", c.principal, c.verb, c.name, c.want)
 			if c.verb == Admin {
-				want = fmt.Sprintf("%s may not change the cluster, or make a backup: %s", c.principal, c.want)
+				want = fmt.Sprintf("%s may not change the cluster or make a backup: %s", c.principal, c.want)
 			}
 			if err.Error() != want {
 				t.Errorf("%v\nwant %s", err, want)
@@ -201,9 +201,9 @@ func TestLoad(t *testing.T) {
 		t.Error("two files have the same hash")
 	}
 	writeFile(t, path, "bindings: [{role: nobody, principals: [anonymous]}]\n")
-	var mistake *FileError
+	var fileErr *FileError
 	p, err = Load(path)
-	if p != nil || !errors.As(err, &mistake) || err.Error() != path+`:1: there is no role "nobody": define it under roles, or bind operator, which is built in` {
+	if p != nil || !errors.As(err, &fileErr) || err.Error() != path+`:1: unknown role "nobody": define it under roles, or use the built-in operator role` {
 		t.Error(p, err)
 	}
 	if p, err := Load(path + "x"); p != nil || !errors.Is(err, os.ErrNotExist) {
@@ -211,41 +211,41 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestRightsAreBounded: principals without number do not fill the memory.
-func TestRightsAreBounded(t *testing.T) {
+// TestRightsCacheIsLimited checks that many distinct principals do not exhaust memory.
+func TestRightsCacheIsLimited(t *testing.T) {
 	p := parse(t, example)
 	for i := range 2*maxPrincipals + 1 {
 		p.Of("cert:spiffe://prod/" + strconv.Itoa(i))
 	}
 	if n := len(p.rights); n > maxPrincipals {
-		t.Errorf("%d principals are kept", n)
+		t.Errorf("%d principals are cached", n)
 	}
 	if n := len(p.grants); n > 1 {
 		t.Errorf("%d sets of grants for one set of bindings", n)
 	}
 	if !p.Of("cert:spiffe://prod/1").May(Acquire, "orders/1") {
-		t.Error("refused")
+		t.Error("denied after the cache was cleared")
 	}
 }
 
-// judge decides as docs/policy.md says, rule by rule.
-type judge struct {
-	rules    map[string][]judgeRule
-	bindings []judgeBinding
+// model is a naive reference implementation of docs/policy.md that checks rule by rule.
+type model struct {
+	rules    map[string][]modelRule
+	bindings []modelBinding
 }
 
-type judgeRule struct {
+type modelRule struct {
 	text   string
 	prefix bool
 	verbs  []string
 }
 
-type judgeBinding struct {
+type modelBinding struct {
 	role       string
 	principals []string
 }
 
-func (j judge) bound(principal string) (roles []string) {
+func (j model) boundRoles(principal string) (roles []string) {
 	for _, b := range j.bindings {
 		for _, p := range b.principals {
 			begin, star := p, false
@@ -260,10 +260,10 @@ func (j judge) bound(principal string) (roles []string) {
 	return roles
 }
 
-// any reports whether a rule that is bound satisfies ok.
-func (j judge) any(principal, verb string, ok func(judgeRule) bool) bool {
-	for _, role := range j.bound(principal) {
-		if role == "operator" && ok(judgeRule{"", true, nil}) {
+// any reports whether a rule bound to the principal allows the verb and satisfies ok.
+func (j model) any(principal, verb string, ok func(modelRule) bool) bool {
+	for _, role := range j.boundRoles(principal) {
+		if role == "operator" && ok(modelRule{"", true, nil}) {
 			return true
 		}
 		for _, r := range j.rules[role] {
@@ -277,8 +277,8 @@ func (j judge) any(principal, verb string, ok func(judgeRule) bool) bool {
 	return false
 }
 
-func (j judge) may(principal, verb, name string) bool {
-	return j.any(principal, verb, func(r judgeRule) bool {
+func (j model) may(principal, verb, name string) bool {
+	return j.any(principal, verb, func(r modelRule) bool {
 		if r.prefix {
 			return len(name) >= len(r.text) && name[:len(r.text)] == r.text
 		}
@@ -286,9 +286,9 @@ func (j judge) may(principal, verb, name string) bool {
 	})
 }
 
-// anyOf tries every name that could make a difference.
-func (j judge) anyOf(principal, verb, prefix string) bool {
-	return j.any(principal, verb, func(r judgeRule) bool {
+// anyWithPrefix is the reference for Rights.Any.
+func (j model) anyWithPrefix(principal, verb, prefix string) bool {
+	return j.any(principal, verb, func(r modelRule) bool {
 		if !r.prefix {
 			return len(r.text) >= len(prefix) && r.text[:len(prefix)] == prefix
 		}
@@ -297,8 +297,8 @@ func (j judge) anyOf(principal, verb, prefix string) bool {
 	})
 }
 
-// yaml is the policy's file.
-func (j judge) yaml() string {
+// yaml returns the model as a policy file.
+func (j model) yaml() string {
 	var b strings.Builder
 	if len(j.rules) > 0 {
 		b.WriteString("roles:\n")
@@ -330,30 +330,30 @@ func (j judge) yaml() string {
 	return b.String()
 }
 
-// Few letters, so that names and prefixes meet, also at their ends; "." and "0" stand
-// beside "/" in the order of bytes.
+// The alphabet is small so that names and prefixes often overlap. "." and "0" are the
+// neighbors of "/" in byte order.
 var (
-	someName  = rapid.StringMatching(`[ab/.0é]{1,4}`)
-	somePart  = rapid.StringMatching(`[ab/.0é]{0,3}`)
-	somewhere = rapid.SampledFrom([]string{"cert:a", "cert:ab", "cert:b", "cert:spiffe://p/a", "cert:spiffe://p/ab", "cert:spiffe://p/a/b",
+	genName      = rapid.StringMatching(`[ab/.0é]{1,4}`)
+	genPrefix    = rapid.StringMatching(`[ab/.0é]{0,3}`)
+	genPrincipal = rapid.SampledFrom([]string{"cert:a", "cert:ab", "cert:b", "cert:spiffe://p/a", "cert:spiffe://p/ab", "cert:spiffe://p/a/b",
 		"cert:spiffe://p.q/a", "cert:spiffe://p-/a", "token:a", "token:ab", Anonymous})
-	somebodies = rapid.SampledFrom([]string{"*", "cert:*", "cert:a*", "cert:ab*", "cert:spiffe://p/*", "cert:spiffe://p/a*",
+	genWildcard = rapid.SampledFrom([]string{"*", "cert:*", "cert:a*", "cert:ab*", "cert:spiffe://p/*", "cert:spiffe://p/a*",
 		"cert:spiffe://p/a/*", "cert:spiffe://p.q/*", "token:*", "token:a*"})
-	someVerbs = rapid.SliceOfNDistinct(rapid.SampledFrom(verbNames[:Admin]), 1, 3, rapid.ID)
+	genVerbs = rapid.SliceOfNDistinct(rapid.SampledFrom(verbNames[:Admin]), 1, 3, rapid.ID)
 )
 
-func drawJudge(t *rapid.T) judge {
-	j := judge{rules: make(map[string][]judgeRule)}
-	roles := []string{Operator} // which is rare: it decides too much
+func drawModel(t *rapid.T) model {
+	j := model{rules: make(map[string][]modelRule)}
+	roles := []string{Operator} // drawn rarely, because it allows everything
 	for i := range rapid.IntRange(0, 3).Draw(t, "roles") {
 		name := fmt.Sprint("r", i)
 		roles = append(roles, name, name, name, name)
 		for range rapid.IntRange(1, 5).Draw(t, "rules") {
-			r := judgeRule{prefix: rapid.Bool().Draw(t, "prefix"), verbs: someVerbs.Draw(t, "verbs")}
+			r := modelRule{prefix: rapid.Bool().Draw(t, "prefix"), verbs: genVerbs.Draw(t, "verbs")}
 			if r.prefix {
-				r.text = somePart.Draw(t, "text")
+				r.text = genPrefix.Draw(t, "text")
 			} else {
-				r.text = someName.Draw(t, "text")
+				r.text = genName.Draw(t, "text")
 			}
 			if r.prefix && r.text == "" && rapid.Bool().Draw(t, "admin") {
 				r.verbs = append(r.verbs, "admin")
@@ -362,29 +362,29 @@ func drawJudge(t *rapid.T) judge {
 		}
 	}
 	for range rapid.IntRange(1, 4).Draw(t, "bindings") {
-		b := judgeBinding{role: rapid.SampledFrom(roles).Draw(t, "role")}
+		b := modelBinding{role: rapid.SampledFrom(roles).Draw(t, "role")}
 		for range rapid.IntRange(1, 3).Draw(t, "principals") {
-			b.principals = append(b.principals, rapid.OneOf(somewhere, somebodies).Draw(t, "principal"))
+			b.principals = append(b.principals, rapid.OneOf(genPrincipal, genWildcard).Draw(t, "principal"))
 		}
 		j.bindings = append(j.bindings, b)
 	}
 	return j
 }
 
-// TestPolicyAgainstTheNaiveJudge compares every answer over random policies, of which
-// an exploration has more.
-func TestPolicyAgainstTheNaiveJudge(t *testing.T) {
+// TestPolicyMatchesModel compares every decision with the model's on random policies. An
+// exploration run tries more of them.
+func TestPolicyMatchesModel(t *testing.T) {
 	explore.Check(t, 5, func(t *rapid.T) {
-		j := drawJudge(t)
+		j := drawModel(t)
 		p, err := Parse([]byte(j.yaml()))
 		if err != nil {
 			t.Fatalf("%v\n%s", err, j.yaml())
 		}
 		for range 5 {
-			principal := somewhere.Draw(t, "who")
+			principal := genPrincipal.Draw(t, "who")
 			r := p.Of(principal)
-			names := []string{someName.Draw(t, "name"), somePart.Draw(t, "prefix")}
-			for _, rules := range j.rules { // around the ends of the rules
+			names := []string{genName.Draw(t, "name"), genPrefix.Draw(t, "prefix")}
+			for _, rules := range j.rules { // probe the boundaries of each rule
 				for _, rule := range rules {
 					names = append(names, rule.text, rule.text+"/", rule.text+"0")
 					if len(rule.text) > 1 {
@@ -395,10 +395,10 @@ func TestPolicyAgainstTheNaiveJudge(t *testing.T) {
 			for v := range Verb(verbs) {
 				for _, name := range names {
 					if got, want := r.May(v, name), j.may(principal, v.String(), name); got != want {
-						t.Fatalf("%s %s %q: %v, and the judge says %v\n%s", principal, v, name, got, want, j.yaml())
+						t.Fatalf("%s %s %q: %v, but the model says %v\n%s", principal, v, name, got, want, j.yaml())
 					}
-					if got, want := r.Any(v, name), j.anyOf(principal, v.String(), name); got != want {
-						t.Fatalf("any %s %s %q: %v, and the judge says %v\n%s", principal, v, name, got, want, j.yaml())
+					if got, want := r.Any(v, name), j.anyWithPrefix(principal, v.String(), name); got != want {
+						t.Fatalf("any %s %s %q: %v, but the model says %v\n%s", principal, v, name, got, want, j.yaml())
 					}
 					if allows := !strings.Contains(r.Why(v, name), "would need"); allows != r.May(v, name) {
 						t.Fatalf("%s %s %q: %s\n%s", principal, v, name, r.Why(v, name), j.yaml())
@@ -415,20 +415,20 @@ func TestPolicyAgainstTheNaiveJudge(t *testing.T) {
 	})
 }
 
-// dozens is a policy with some tens of rules, the last of which decide.
-func dozens(t testing.TB) *Rights {
-	j := judge{rules: make(map[string][]judgeRule)}
+// largeRights returns the rights from a policy with 80 rules. Callers look up the last ones.
+func largeRights(t testing.TB) *Rights {
+	j := model{rules: make(map[string][]modelRule)}
 	for i := range 40 {
 		j.rules["r"] = append(j.rules["r"],
-			judgeRule{fmt.Sprintf("services/team-%02d/", i), true, []string{"acquire"}},
-			judgeRule{fmt.Sprintf("services/config-%02d", i), false, []string{"acquire"}})
+			modelRule{fmt.Sprintf("services/team-%02d/", i), true, []string{"acquire"}},
+			modelRule{fmt.Sprintf("services/config-%02d", i), false, []string{"acquire"}})
 	}
-	j.bindings = []judgeBinding{{"r", []string{"cert:*"}}}
+	j.bindings = []modelBinding{{"r", []string{"cert:*"}}}
 	return parse(t, j.yaml()).Of("cert:alice")
 }
 
-func TestQuestionsDoNotAllocate(t *testing.T) {
-	r, p := dozens(t), parse(t, example)
+func TestPolicyLookupsDoNotAllocate(t *testing.T) {
+	r, p := largeRights(t), parse(t, example)
 	p.Of("cert:alice")
 	for name, f := range map[string]func(){
 		"May, a prefix": func() { r.May(Acquire, "services/team-39/orders/42") },
@@ -448,7 +448,7 @@ func TestQuestionsDoNotAllocate(t *testing.T) {
 }
 
 func BenchmarkMay(b *testing.B) {
-	r := dozens(b)
+	r := largeRights(b)
 	for name, lock := range map[string]string{"prefix": "services/team-39/orders/42", "name": "services/config-39", "refused": "services/unknown/42"} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
@@ -467,8 +467,7 @@ func BenchmarkOf(b *testing.B) {
 	}
 }
 
-// TestNext: a list that goes on there misses no name that may be read, and stops
-// at no other.
+// TestNext checks that a listing that resumes at Next skips only names that it may not read.
 func TestNext(t *testing.T) {
 	p := parse(t, "roles:\n  r: {rules: [{prefix: b/, allow: [read]}, {name: a, allow: [read]}, {name: b/x, allow: [read]}, {prefix: d, allow: [read]}]}\n"+
 		"bindings: [{role: r, principals: [anonymous]}]")
@@ -480,6 +479,6 @@ func TestNext(t *testing.T) {
 		}
 	}
 	if _, ok := p.Of(Anonymous).Next(Force, ""); ok {
-		t.Error("something to force")
+		t.Error("Next found a name for a verb that is never allowed")
 	}
 }

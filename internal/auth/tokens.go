@@ -21,21 +21,21 @@ import (
 	"github.com/distlock/distlock/internal/userfile"
 )
 
-// TokenEntry is a line of a token file: what the server knows of a token.
+// TokenEntry is one line of a token file. It holds the token's hash, never the token.
 type TokenEntry struct {
 	Name    string
-	Hash    [sha256.Size]byte // of the token's text
-	Expires time.Time         // zero for never
-	line    int               // counted from 1; 0 for one that is not in a file yet
+	Hash    [sha256.Size]byte // SHA-256 of the token
+	Expires time.Time         // zero means never
+	line    int               // 1-based; 0 if the entry is not in a file yet
 }
 
-// Principal is who shows the token.
+// Principal returns the principal of a caller that presents the token.
 func (e TokenEntry) Principal() string { return tokenPrefix + e.Name }
 
-// Expired reports whether the token is worth nothing any more.
+// Expired reports whether the token has expired.
 func (e TokenEntry) Expired(now time.Time) bool { return !e.Expires.IsZero() && !now.Before(e.Expires) }
 
-// String is the entry's line, without its end.
+// String returns the entry's line without the trailing newline.
 func (e TokenEntry) String() string {
 	line := e.Name + " " + hex.EncodeToString(e.Hash[:])
 	if !e.Expires.IsZero() {
@@ -44,7 +44,7 @@ func (e TokenEntry) String() string {
 	return line
 }
 
-// NewToken makes a token of 256 random bits, and its entry. The text is nowhere else.
+// NewToken generates a 256-bit random token and its entry. The token itself is not stored.
 func NewToken(name string, expires time.Time) (text string, e TokenEntry) {
 	var bits [32]byte
 	rand.Read(bits[:]) // never fails
@@ -52,9 +52,9 @@ func NewToken(name string, expires time.Time) (text string, e TokenEntry) {
 	return text, TokenEntry{Name: name, Hash: sha256.Sum256([]byte(text)), Expires: expires.Truncate(time.Second)}
 }
 
-// ParseTokens reads a token file: lines "NAME SHA256HEX [expires RFC3339]", empty ones,
-// and comments after #. A name may have several tokens. A mistake is a *FileError, which
-// shows nothing of the file: any word in it may be a token, put there by mistake.
+// ParseTokens parses a token file, which consists of "NAME SHA256HEX [expires RFC3339]"
+// lines, blank lines and # comments. A name may have several tokens. Errors are of type
+// *FileError and never quote the file, because any word in it could be a misplaced token.
 func ParseTokens(text []byte) ([]TokenEntry, error) {
 	var list []TokenEntry
 	seen := make(map[[sha256.Size]byte]int)
@@ -65,7 +65,7 @@ func ParseTokens(text []byte) ([]TokenEntry, error) {
 		if len(words) == 0 || strings.HasPrefix(words[0], "#") {
 			continue
 		}
-		wrong := func(format string, numbers ...int) ([]TokenEntry, error) {
+		invalid := func(format string, numbers ...int) ([]TokenEntry, error) {
 			args := make([]any, len(numbers))
 			for i, number := range numbers {
 				args[i] = number
@@ -73,27 +73,27 @@ func ParseTokens(text []byte) ([]TokenEntry, error) {
 			return nil, &FileError{Line: n, Message: fmt.Sprintf(format, args...)}
 		}
 		if len(words) != 2 && (len(words) != 4 || words[2] != "expires") {
-			return wrong("a line must be NAME SHA256HEX [expires RFC3339]: 'distlock token new' writes them")
+			return invalid("a line must be NAME SHA256HEX [expires RFC3339]: use 'distlock token new' to add tokens")
 		}
 		e := TokenEntry{Name: words[0], line: n}
 		switch {
 		case !IsName(e.Name):
-			return wrong("a token's name has letters, digits, '-', '_' and '.', at most %d", maxName)
-		case userfile.HasToken(e.Name): // logs would show it as the principal's
-			return wrong("the first word must be the token's name, never the token")
+			return invalid("a token name must be 1 to %d letters, digits, '-', '_' and '.'", maxName)
+		case userfile.HasToken(e.Name): // it would appear in logs as the principal
+			return invalid("the first word must be the token's name, not the token itself")
 		}
 		if hash, err := hex.DecodeString(words[1]); err != nil || copy(e.Hash[:], hash) != len(e.Hash) || len(hash) != len(e.Hash) {
-			return wrong("the second word must be the token's SHA-256 in 64 hexadecimal digits, never the token")
+			return invalid("the second word must be the token's SHA-256 in 64 hexadecimal digits, not the token itself")
 		}
 		if len(words) == 4 {
 			expires, err := time.Parse(time.RFC3339, words[3])
 			if err != nil || expires.IsZero() {
-				return wrong("the last word must be a time like 2027-01-31T12:00:00Z")
+				return invalid("the last word must be a time like 2027-01-31T12:00:00Z")
 			}
 			e.Expires = expires
 		}
 		if first := seen[e.Hash]; first != 0 {
-			return wrong("the same token is in line %d too: leave one out", first)
+			return invalid("duplicate of the token on line %d: remove one of them", first)
 		}
 		seen[e.Hash] = n
 		list = append(list, e)
@@ -101,14 +101,14 @@ func ParseTokens(text []byte) ([]TokenEntry, error) {
 	return list, nil
 }
 
-// readTokens reads the entries of a file, and its text.
+// readTokens returns a token file's entries and raw content.
 func readTokens(path string) ([]TokenEntry, []byte, error) {
 	text, err := userfile.ReadWhole(path)
 	if err != nil {
 		return nil, nil, fmt.Errorf("tokens: %w", err)
 	}
 	list, err := ParseTokens(text)
-	return list, text, inFile(path, err)
+	return list, text, withPath(path, err)
 }
 
 // ReadTokens reads a token file.
@@ -117,20 +117,20 @@ func ReadTokens(path string) ([]TokenEntry, error) {
 	return list, err
 }
 
-// Tokens are those of a file, by the hashes of their texts. A nil *Tokens knows none.
-// Safe for concurrent use.
+// Tokens holds the tokens of a file, indexed by hash. A nil *Tokens is empty. It is safe
+// for concurrent use.
 type Tokens struct {
 	path  string
 	clock clockwork.Clock
 	known atomic.Pointer[knownTokens]
 }
 
-// knownTokens are what one reading of the file gave.
+// knownTokens is the result of one load of the file.
 type knownTokens struct {
 	byHash map[[sha256.Size]byte]*knownToken
 
 	mu     sync.RWMutex
-	byText map[string]*knownToken // of the tokens that were shown: no more than there are
+	byText map[string]*knownToken // caches valid tokens, so it is no larger than byHash
 }
 
 type knownToken struct {
@@ -147,7 +147,7 @@ func LoadTokens(path string, clock clockwork.Clock) (*Tokens, error) {
 	return t, nil
 }
 
-// Reload reads the file anew. After an error the tokens are as before.
+// Reload reads the file again. If it fails, the previous tokens stay in use.
 func (t *Tokens) Reload() error {
 	list, _, err := readTokens(t.path)
 	if err != nil {
@@ -161,7 +161,7 @@ func (t *Tokens) Reload() error {
 	return nil
 }
 
-// Len is the number of tokens.
+// Len returns the number of tokens.
 func (t *Tokens) Len() int {
 	if t == nil {
 		return 0
@@ -169,8 +169,8 @@ func (t *Tokens) Len() int {
 	return len(t.known.Load().byHash)
 }
 
-// Lookup says whose a token is. Its errors are *AuthError. A token seen before costs no
-// allocation.
+// Lookup returns the identity of a token. Its errors are of type *AuthError. It does not
+// allocate for a token it has seen before.
 func (t *Tokens) Lookup(token string) (Identity, error) {
 	if t == nil {
 		return Identity{}, errUnknownToken
@@ -181,15 +181,15 @@ func (t *Tokens) Lookup(token string) (Identity, error) {
 	}
 	if k.entry.Expired(t.clock.Now()) {
 		return Identity{}, &AuthError{TokenExpired, k.identity.Principal,
-			fmt.Sprintf("the token %s expired at %s: ask for a new one", k.entry.Name, k.entry.Expires.UTC().Format(time.RFC3339))}
+			fmt.Sprintf("the token %s expired at %s: request a new one", k.entry.Name, k.entry.Expires.UTC().Format(time.RFC3339))}
 	}
 	return k.identity, nil
 }
 
-var errUnknownToken = &AuthError{Reason: TokenUnknown, Message: "the server does not know this token: it may have been revoked, or belong to another server"}
+var errUnknownToken = &AuthError{Reason: TokenUnknown, Message: "unknown token: it may have been revoked, or it may belong to another server"}
 
-// find needs no comparison in constant time: what is compared with the tokens is a hash,
-// of which nobody can choose the beginning.
+// find looks up a token. It needs no constant-time comparison, because it compares hashes,
+// and an attacker cannot choose the prefix of a hash.
 func (k *knownTokens) find(token string) *knownToken {
 	k.mu.RLock()
 	found := k.byText[token]
@@ -205,23 +205,23 @@ func (k *knownTokens) find(token string) *knownToken {
 	return found
 }
 
-// ErrBusy says that somebody else is changing the file.
+// ErrBusy reports that another command is editing the token file.
 var ErrBusy = errors.New("is being changed")
 
-// AddToken adds an entry to a token file, which is made if it is not there. A name that
-// has a token is refused, unless rotate is set: then it must have one, and both work.
-// ready is called when everything is written but nothing has changed yet; its error
-// leaves the file as it is.
+// AddToken adds an entry to a token file, creating the file if needed. Without rotate, the
+// name must not have a token yet. With rotate, it must have one, and both remain valid.
+// AddToken calls ready just before it replaces the file; if ready fails, the file is left
+// unchanged.
 func AddToken(path string, e TokenEntry, rotate bool, ready func() error) error {
-	return edit(path, true, ready, func(list []TokenEntry, lines []string) ([]string, error) {
-		there := slices.ContainsFunc(list, func(old TokenEntry) bool { return old.Name == e.Name })
+	return editTokenFile(path, true, ready, func(list []TokenEntry, lines []string) ([]string, error) {
+		exists := slices.ContainsFunc(list, func(old TokenEntry) bool { return old.Name == e.Name })
 		switch {
 		case !IsName(e.Name):
-			return nil, fmt.Errorf("a token's name has letters, digits, '-', '_' and '.', at most %d, and is %.200q", maxName, e.Name)
-		case there && !rotate:
-			return nil, fmt.Errorf("%s has a token %s: use --rotate to add a second one, or another name", path, e.Name)
-		case !there && rotate:
-			return nil, fmt.Errorf("%s has no token %s to rotate: leave out --rotate to make one", path, e.Name)
+			return nil, fmt.Errorf("a token name must be 1 to %d letters, digits, '-', '_' and '.', got %.200q", maxName, e.Name)
+		case exists && !rotate:
+			return nil, fmt.Errorf("%s already has a token %s: use --rotate to add a second one, or choose another name", path, e.Name)
+		case !exists && rotate:
+			return nil, fmt.Errorf("%s has no token %s to rotate: omit --rotate to create one", path, e.Name)
 		}
 		if n := len(lines); n > 0 && !strings.HasSuffix(lines[n-1], "\n") {
 			lines[n-1] += "\n"
@@ -230,13 +230,13 @@ func AddToken(path string, e TokenEntry, rotate bool, ready func() error) error 
 	})
 }
 
-// RevokeToken removes a name's tokens from a file, or with old all but the one added
-// last. It returns how many.
+// RevokeToken removes a name's tokens from a file and returns how many it removed. If old is
+// set, it keeps the most recently added token.
 func RevokeToken(path, name string, old bool) (removed int, err error) {
-	err = edit(path, false, nil, func(list []TokenEntry, lines []string) ([]string, error) {
+	err = editTokenFile(path, false, nil, func(list []TokenEntry, lines []string) ([]string, error) {
 		list = slices.DeleteFunc(list, func(e TokenEntry) bool { return e.Name != name })
 		if len(list) == 0 {
-			return nil, fmt.Errorf("%s has no token %.200q: 'distlock token ls' shows them", path, name)
+			return nil, fmt.Errorf("%s has no token %.200q: run 'distlock token ls' to list the tokens", path, name)
 		}
 		if old {
 			list = list[:len(list)-1]
@@ -252,16 +252,16 @@ func RevokeToken(path, name string, old bool) (removed int, err error) {
 	return removed, err
 }
 
-// edit replaces a token file at once, and keeps its comments, mode and owner. A file
-// beside it, which becomes the new one, keeps others from editing it meanwhile.
-func edit(path string, create bool, ready func() error, change func([]TokenEntry, []string) ([]string, error)) (err error) {
-	if real, err := filepath.EvalSymlinks(path); err == nil { // a link stays one
+// editTokenFile replaces a token file atomically, preserving its comments, mode and owner.
+// The temporary file that becomes the new version also locks out concurrent edits.
+func editTokenFile(path string, create bool, ready func() error, change func([]TokenEntry, []string) ([]string, error)) (err error) {
+	if real, err := filepath.EvalSymlinks(path); err == nil { // preserve a symlink
 		path = real
 	}
-	beside := path + ".new"
-	file, err := os.OpenFile(beside, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	tmp := path + ".new"
+	file, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s %w by another command; if there is none, remove %s", path, ErrBusy, beside)
+		return fmt.Errorf("%s %w by another command; if none is running, remove %s", path, ErrBusy, tmp)
 	}
 	if err != nil {
 		return fmt.Errorf("tokens: %w", err)
@@ -269,7 +269,7 @@ func edit(path string, create bool, ready func() error, change func([]TokenEntry
 	defer func() {
 		file.Close()
 		if err != nil {
-			os.Remove(beside)
+			os.Remove(tmp)
 		}
 	}()
 	list, text, err := readTokens(path)
@@ -282,7 +282,7 @@ func edit(path string, create bool, ready func() error, change func([]TokenEntry
 			return err
 		}
 		if err := keepOwner(file, info); err != nil {
-			return fmt.Errorf("%s belongs to somebody else, who must be able to read the new one: %w", path, err)
+			return fmt.Errorf("cannot preserve the owner of %s, who must still be able to read it: %w", path, err)
 		}
 		if err := file.Chmod(info.Mode().Perm()); err != nil {
 			return err
@@ -306,10 +306,10 @@ func edit(path string, create bool, ready func() error, change func([]TokenEntry
 			return err
 		}
 	}
-	if err := os.Rename(beside, path); err != nil {
+	if err := os.Rename(tmp, path); err != nil {
 		return err
 	}
-	// The file is in place: whether a crash could still undo that is no reason to fail.
+	// The file is already replaced, so a failed sync is not reported as a failed edit.
 	_ = syncDir(filepath.Dir(path))
 	return nil
 }

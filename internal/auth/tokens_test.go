@@ -58,25 +58,25 @@ func TestParseTokens(t *testing.T) {
 		"a\n":                                           "line 1: a line must be NAME SHA256HEX",
 		"# x\n\na " + hash + " b\n":                     "line 3: a line must be",
 		"a " + hash + " until x\n":                      "a line must be",
-		"a/b " + hash + "\n":                            "a token's name has letters",
+		"a/b " + hash + "\n":                            "a token name must be",
 		"a dlk_secret\n":                                "the second word must be the token's SHA-256",
 		"a " + hash[:62] + "\n":                         "64 hexadecimal digits",
 		"a " + hash + "00\n":                            "64 hexadecimal digits",
 		"a " + hash + " expires soon\n":                 "line 1: the last word must be a time like 2027-01-31T12:00:00Z",
 		"a " + hash + " expires 0001-01-01T00:00:00Z\n": "must be a time like",
-		"a " + hash + "\nb " + hash + "\n":              "line 2: the same token is in line 1 too",
+		"a " + hash + "\nb " + hash + "\n":              "line 2: duplicate of the token on line 1",
 	} {
 		_, err := ParseTokens([]byte(text))
-		var mistake *FileError
-		if !errors.As(err, &mistake) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "dlk_") {
+		var fileErr *FileError
+		if !errors.As(err, &fileErr) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "dlk_") {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
 	}
 }
 
-// TestNoTokenIsShown: a token in the wrong place of a file, or in the wrong file, is in no
-// error.
-func TestNoTokenIsShown(t *testing.T) {
+// TestErrorsNeverLeakTokens checks that a token in the wrong position or the wrong file never
+// appears in an error.
+func TestErrorsNeverLeakTokens(t *testing.T) {
 	token, entry := NewToken("ci", time.Time{})
 	line := entry.String() + " expires 2027-01-31T12:00:00Z"
 	parse := map[string]func([]byte) error{
@@ -89,7 +89,7 @@ func TestNoTokenIsShown(t *testing.T) {
 			t.Errorf("%s %q: %v", what, text, err)
 		}
 	}
-	for _, secret := range []string{token, "correct.horse/battery"} { // people may hash their own, too
+	for _, secret := range []string{token, "correct.horse/battery"} { // users may also hash their own secrets
 		check("tokens", secret+"\n", secret)
 		for i, word := range strings.Fields(line) {
 			check("tokens", strings.Replace(line, word, secret, 1)+"\n", secret)
@@ -123,8 +123,8 @@ func TestReload(t *testing.T) {
 	who(b, "")
 
 	writeFile(t, path, "nonsense\n")
-	var mistake *FileError
-	if err := tokens.Reload(); !errors.As(err, &mistake) || !strings.HasPrefix(err.Error(), path+":1: ") {
+	var fileErr *FileError
+	if err := tokens.Reload(); !errors.As(err, &fileErr) || !strings.HasPrefix(err.Error(), path+":1: ") {
 		t.Error(err)
 	}
 	who(a, "token:a")
@@ -140,7 +140,7 @@ func TestReload(t *testing.T) {
 	if err := tokens.Reload(); err != nil {
 		t.Fatal(err)
 	}
-	who(a, "") // though it was shown before
+	who(a, "") // even though it was cached
 	who(b, "token:b")
 	if tokens.Len() != 1 {
 		t.Error(tokens.Len())
@@ -150,8 +150,8 @@ func TestReload(t *testing.T) {
 	}
 }
 
-// TestLookupsBesideReloads is for the race detector.
-func TestLookupsBesideReloads(t *testing.T) {
+// TestConcurrentLookupAndReload is for the race detector.
+func TestConcurrentLookupAndReload(t *testing.T) {
 	text, entry := NewToken("a", time.Time{})
 	tokens, err := LoadTokens(tokenFile(t, entry), clockwork.NewFakeClockAt(start))
 	if err != nil {
@@ -212,7 +212,7 @@ func TestEditTokens(t *testing.T) {
 		t.Fatal(err)
 	}
 	add(a2, false, "use --rotate")
-	add(b, true, "leave out --rotate")
+	add(b, true, "omit --rotate")
 	add(b, false, "")
 	add(a2, true, "")
 	if got, want := readFile(t, path), "# ours\n"+a1.String()+"\n"+b.String()+"\n"+a2.String()+"\n"; got != want {
@@ -240,7 +240,7 @@ func TestEditTokens(t *testing.T) {
 	if got, want := readFile(t, path), "# ours\n"+b.String()+"\n"; got != want {
 		t.Errorf("%s\nwant %s", got, want)
 	}
-	writeFile(t, path, b.String()+"\n# without an end") // as some editors leave it
+	writeFile(t, path, b.String()+"\n# without an end") // some editors omit the final newline
 	add(a1, false, "")
 	if got, want := readFile(t, path), b.String()+"\n# without an end\n"+a1.String()+"\n"; got != want {
 		t.Errorf("%s\nwant %s", got, want)
@@ -254,8 +254,8 @@ func TestEditTokens(t *testing.T) {
 	}
 }
 
-// TestWhatIsNotSaidIsNotAdded: when nobody learns the token, the file is as before.
-func TestWhatIsNotSaidIsNotAdded(t *testing.T) {
+// TestAddTokenAbortsIfReadyFails checks that a token that could not be delivered is not added.
+func TestAddTokenAbortsIfReadyFails(t *testing.T) {
 	path := tokenFile(t)
 	_, e := NewToken("a", time.Time{})
 	failed := errors.New("full")
@@ -267,7 +267,7 @@ func TestWhatIsNotSaidIsNotAdded(t *testing.T) {
 	}
 	if err := AddToken(path, e, false, func() error {
 		if readFile(t, path) != "" {
-			t.Error("the file has changed already")
+			t.Error("the file changed before ready was called")
 		}
 		return nil
 	}); err != nil {
@@ -275,8 +275,8 @@ func TestWhatIsNotSaidIsNotAdded(t *testing.T) {
 	}
 }
 
-// TestOneEditAtATime: an edit while another goes on is refused, and nothing is lost.
-func TestOneEditAtATime(t *testing.T) {
+// TestConcurrentEditIsRejected checks that a second edit fails and the first is not lost.
+func TestConcurrentEditIsRejected(t *testing.T) {
 	path := tokenFile(t)
 	_, a := NewToken("a", time.Time{})
 	_, b := NewToken("b", time.Time{})
@@ -291,7 +291,7 @@ func TestOneEditAtATime(t *testing.T) {
 	}
 }
 
-func TestEditKeepsALink(t *testing.T) {
+func TestEditPreservesSymlink(t *testing.T) {
 	path := tokenFile(t)
 	link := filepath.Join(t.TempDir(), "link")
 	if err := os.Symlink(path, link); err != nil {
@@ -327,8 +327,8 @@ func BenchmarkTokenLookup(b *testing.B) {
 	}
 }
 
-// TestTokensWithAByteOrderMark, as some editors write it before the first line.
-func TestTokensWithAByteOrderMark(t *testing.T) {
+// TestParseTokensSkipsByteOrderMark covers the byte order mark that some editors write.
+func TestParseTokensSkipsByteOrderMark(t *testing.T) {
 	_, e := NewToken("ci", time.Time{})
 	list, err := ParseTokens([]byte("\ufeff" + e.String() + "\n"))
 	if err != nil || len(list) != 1 || list[0].Name != "ci" {
@@ -336,8 +336,8 @@ func TestTokensWithAByteOrderMark(t *testing.T) {
 	}
 }
 
-// TestFilesThatEverybodyCanChange say nothing of who may do what.
-func TestFilesThatEverybodyCanChange(t *testing.T) {
+// TestWorldWritableFilesAreRejected covers both policy and token files.
+func TestWorldWritableFilesAreRejected(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, []byte("# bindings: []\nbindings: []\n"), 0o600); err != nil {
 		t.Fatal(err)
