@@ -11,40 +11,40 @@ import (
 	"time"
 )
 
-// change is a command that writes, on a directory in a state.
+// change is a writing command and the directory state that it starts from.
 type change struct {
 	prepare func(t *testing.T, dir string)
 	do      func(dir string, o Options) (Written, error)
-	again   func(o Options) Options // the options to go on with after a crash
+	retry   func(o Options) Options // the options for retrying after a crash
 }
 
 var changes = map[string]change{
 	"init": {
 		prepare: func(*testing.T, string) {},
-		do:      Init, again: forced,
+		do:      Init, retry: forced,
 	},
 	"init --force": {
-		prepare: made,
-		do:      func(dir string, o Options) (Written, error) { return Init(dir, forced(o)) }, again: forced,
+		prepare: populate,
+		do:      func(dir string, o Options) (Written, error) { return Init(dir, forced(o)) }, retry: forced,
 	},
-	"rotate": {prepare: made, do: Rotate, again: same},
+	"rotate": {prepare: populate, do: Rotate, retry: same},
 	"retire": {
 		prepare: func(t *testing.T, dir string) {
 			must(t)(Init(dir, at(start)))
 			must(t)(Rotate(dir, at(start)))
 		},
-		do: Retire, again: same,
+		do: Retire, retry: same,
 	},
 	"server": {
 		prepare: func(t *testing.T, dir string) { must(t)(Init(dir, at(start))) },
-		do:      leaf(func(a *Authority) (Written, error) { return a.Server([]string{"db"}) }), again: renewed,
+		do:      leaf(func(a *Authority) (Written, error) { return a.Server([]string{"db"}) }), retry: renewed,
 	},
 	"server --renew": {
-		prepare: made,
+		prepare: populate,
 		do: func(dir string, o Options) (Written, error) { // keeps its hosts
 			return leaf(func(a *Authority) (Written, error) { return a.Server(nil) })(dir, renewed(o))
 		},
-		again: renewed,
+		retry: renewed,
 	},
 	"first peer": {
 		prepare: func(t *testing.T, dir string) { must(t)(Init(dir, at(start))) },
@@ -52,7 +52,7 @@ var changes = map[string]change{
 	},
 }
 
-func made(t *testing.T, dir string) {
+func populate(t *testing.T, dir string) {
 	must(t)(Init(dir, at(start)))
 	a := open(t, dir, at(start))
 	must(t)(a.Server([]string{"db"}))
@@ -73,7 +73,7 @@ func same(o Options) Options    { return o }
 func forced(o Options) Options  { o.Force = true; return o }
 func renewed(o Options) Options { o.Renew = true; return o }
 
-// steps counts the steps of a change on the disk.
+// steps returns the disk operations that the change performs.
 func (c change) steps(t *testing.T) (names []string) {
 	dir := t.TempDir()
 	c.prepare(t, dir)
@@ -86,9 +86,8 @@ func (c change) steps(t *testing.T) (names []string) {
 	return names
 }
 
-// sound checks that each certificate is with its own key or without any, and
-// that no key is without protection.
-func sound(t *testing.T, dir string) {
+// checkConsistent checks that no certificate has the wrong key and that every key is private.
+func checkConsistent(t *testing.T, dir string) {
 	t.Helper()
 	infos, err := ShowDir(dir, start)
 	if err != nil {
@@ -110,8 +109,8 @@ func sound(t *testing.T, dir string) {
 	}
 }
 
-// keys returns the authorities' keys, wherever they are.
-func keys(t *testing.T, dir string) (found []string) {
+// caKeys returns the contents of all CA keys, including backups.
+func caKeys(t *testing.T, dir string) (found []string) {
 	for name, text := range contents(t, dir) {
 		if strings.HasPrefix(name, "ca.key") {
 			found = append(found, text)
@@ -120,9 +119,8 @@ func keys(t *testing.T, dir string) (found []string) {
 	return found
 }
 
-// TestCrash: a command that is cut short before any of its steps leaves no
-// certificate with another's key, loses no key of an authority, and can be
-// repeated.
+// TestCrash checks that a command interrupted before any step leaves no certificate with the
+// wrong key, loses no CA key, and can be retried.
 func TestCrash(t *testing.T) {
 	type crash struct{}
 	for name, c := range changes {
@@ -131,14 +129,14 @@ func TestCrash(t *testing.T) {
 			if len(steps) < 4 {
 				t.Fatalf("only %q", steps)
 			}
-			for at0, step := range steps {
+			for failAt, step := range steps {
 				dir := t.TempDir()
 				c.prepare(t, dir)
-				before := keys(t, dir)
+				before := caKeys(t, dir)
 				o := at(start)
 				n := 0
 				o.step = func(string, string) error {
-					if n++; n > at0 {
+					if n++; n > failAt {
 						panic(crash{})
 					}
 					return nil
@@ -151,22 +149,22 @@ func TestCrash(t *testing.T) {
 					}()
 					c.do(dir, o)
 				}()
-				sound(t, dir)
+				checkConsistent(t, dir)
 				for _, key := range before {
-					if !slices.Contains(keys(t, dir), key) {
-						t.Errorf("before %q: the authority's key is lost", step)
+					if !slices.Contains(caKeys(t, dir), key) {
+						t.Errorf("before %q: the CA key is lost", step)
 					}
 				}
 
-				// Once more.
+				// Retry the command.
 				o = at(start.Add(time.Second))
 				var err error
-				if c.again != nil {
-					_, err = c.do(dir, c.again(o))
-					if errors.Is(err, ErrMissing) { // nothing to renew: nothing had been done
+				if c.retry != nil {
+					_, err = c.do(dir, c.retry(o))
+					if errors.Is(err, ErrMissing) { // nothing to renew, because the first attempt wrote nothing
 						_, err = c.do(dir, o)
 					}
-				} else if _, err = c.do(dir, o); err != nil { // the members' authority or the member's pair is half there
+				} else if _, err = c.do(dir, o); err != nil { // the peer CA or the member's pair is incomplete
 					f := forced(o)
 					f.Peers = true
 					if _, initErr := Init(dir, f); initErr != nil {
@@ -178,12 +176,12 @@ func TestCrash(t *testing.T) {
 					}
 				}
 				if err != nil {
-					t.Errorf("again, after a crash before %q: %v", step, err)
+					t.Errorf("retry after a crash before %q: %v", step, err)
 				}
-				sound(t, dir)
+				checkConsistent(t, dir)
 				for file := range contents(t, dir) {
 					if strings.HasPrefix(file, ".") {
-						t.Errorf("after a crash before %q and once more, %s is left", step, file)
+						t.Errorf("after a crash before %q and a retry, %s is left", step, file)
 					}
 				}
 			}
@@ -191,19 +189,19 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// TestDiskFails: when a step fails, the error says so, no temporary file is
-// left, and while nothing has been put into its place nothing has changed.
-func TestDiskFails(t *testing.T) {
+// TestDiskFailure checks that a failed step is reported, leaves no temporary file, and changes
+// nothing if it comes before the first rename.
+func TestDiskFailure(t *testing.T) {
 	for name, c := range changes {
 		t.Run(name, func(t *testing.T) {
-			for at0, step := range c.steps(t) {
+			for failAt, step := range c.steps(t) {
 				dir := t.TempDir()
 				c.prepare(t, dir)
 				before := contents(t, dir)
 				o := at(start)
 				n, placed := 0, false
 				o.step = func(op, file string) error {
-					if n++; n > at0 {
+					if n++; n > failAt {
 						return syscall.ENOSPC
 					}
 					placed = placed || op == "rename"
@@ -213,7 +211,7 @@ func TestDiskFails(t *testing.T) {
 				if !errors.Is(err, syscall.ENOSPC) || strings.Count(err.Error(), "\n") > 0 {
 					t.Errorf("%q fails: %+v, %v", step, w, err)
 				}
-				sound(t, dir)
+				checkConsistent(t, dir)
 				after := contents(t, dir)
 				if !placed && !maps.Equal(before, after) {
 					t.Errorf("%q fails, and the directory has changed", step)
@@ -223,9 +221,9 @@ func TestDiskFails(t *testing.T) {
 						t.Errorf("%q fails, and %s is left", step, file)
 					}
 				}
-				for file, text := range before { // as it was, or under another name
-					if strings.HasPrefix(file, "ca.key") && !slices.Contains(keys(t, dir), text) {
-						t.Errorf("%q fails, and the authority's key is lost", step)
+				for file, text := range before { // unchanged or renamed
+					if strings.HasPrefix(file, "ca.key") && !slices.Contains(caKeys(t, dir), text) {
+						t.Errorf("%q fails, and the CA key is lost", step)
 					}
 				}
 			}
@@ -233,9 +231,9 @@ func TestDiskFails(t *testing.T) {
 	}
 }
 
-// TestFailureKeepsThePair: an error before the new key is in its place leaves
-// the old pair as it was.
-func TestFailureKeepsThePair(t *testing.T) {
+// TestFailureKeepsOldPair checks that an error before the new key is installed leaves the old
+// key and certificate unchanged.
+func TestFailureKeepsOldPair(t *testing.T) {
 	for name, placed := range map[string]string{"server --renew": "rename server.key", "init --force": "rename ca.key"} {
 		c := changes[name]
 		steps := c.steps(t)
@@ -243,14 +241,14 @@ func TestFailureKeepsThePair(t *testing.T) {
 		if key < 0 {
 			t.Fatalf("%q", steps)
 		}
-		for at0 := range key + 1 {
+		for failAt := range key + 1 {
 			dir := t.TempDir()
 			c.prepare(t, dir)
 			before := contents(t, dir)
 			o := at(start)
 			n := 0
 			o.step = func(string, string) error {
-				if n++; n > at0 {
+				if n++; n > failAt {
 					return syscall.EIO
 				}
 				return nil
@@ -259,14 +257,14 @@ func TestFailureKeepsThePair(t *testing.T) {
 				t.Fatal(w, err)
 			}
 			if !maps.Equal(before, contents(t, dir)) {
-				t.Errorf("%s: %q fails, and the pair has changed", name, steps[at0])
+				t.Errorf("%s: %q fails, and the pair has changed", name, steps[failAt])
 			}
 		}
 	}
 }
 
-// TestOrder: keys before certificates, and each on the disk before the next.
-func TestOrder(t *testing.T) {
+// TestWriteOrder checks that keys are installed before certificates, with a sync after each.
+func TestWriteOrder(t *testing.T) {
 	for name, want := range map[string]string{
 		"server": "create server.key, write server.key, create server.crt, write server.crt, " +
 			"rename server.key, sync server.key, rename server.crt, sync server.crt",

@@ -8,13 +8,13 @@ import (
 	"syscall"
 )
 
-// flock locks an open directory until it is closed, and waits for that. A file
-// system that has no such locks does without.
+// flock blocks until it has locked the open directory. Closing the file releases the lock.
+// On a file system without flock support, it succeeds without locking.
 func flock(f *os.File) error {
 	for {
 		switch err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX); {
 		case err == nil, errors.Is(err, syscall.ENOTSUP), errors.Is(err, syscall.ENOSYS), errors.Is(err, syscall.EINVAL),
-			errors.Is(err, syscall.EBADF), errors.Is(err, syscall.ENOLCK): // NFS wants a file that is open for writing
+			errors.Is(err, syscall.EBADF), errors.Is(err, syscall.ENOLCK): // NFS requires a file that is open for writing
 			return nil
 		case !errors.Is(err, syscall.EINTR):
 			return err
@@ -22,7 +22,7 @@ func flock(f *os.File) error {
 	}
 }
 
-// syncDir waits until the names in a directory are on the disk.
+// syncDir flushes a directory's entries to disk.
 func syncDir(path string) error {
 	f, err := os.Open(path)
 	if err != nil {

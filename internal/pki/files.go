@@ -17,22 +17,20 @@ import (
 	"github.com/distlock/distlock/internal/userfile"
 )
 
-// directory is where the files are. What is written is on the disk when a
-// method returns.
+// directory manages the files of a PKI directory. Writes are durable when a method returns.
 //
-// Two files cannot be replaced in one step. A crash between two steps leaves
-// what was there, or a key without a certificate, or what is new; never a
-// certificate whose key is another's. A temporary file that it leaves is
-// replaced by the next command for the same file.
+// A key and its certificate cannot be replaced atomically. A crash between two steps leaves
+// the old pair, a key without a certificate, or the new pair, but never a certificate with
+// the wrong key. The next command for the same file replaces any leftover temporary file.
 type directory struct {
 	name string
-	step func(op, file string) error // tests: called before each step; nil for none
+	step func(op, file string) error // test hook, called before each step; may be nil
 }
 
 func (d directory) path(file string) string { return filepath.Join(d.name, file) }
 
-// there returns those files that are there.
-func (d directory) there(files ...string) (found []string) {
+// existing returns those of the given files that exist.
+func (d directory) existing(files ...string) (found []string) {
 	for _, file := range files {
 		if _, err := os.Lstat(d.path(file)); err == nil {
 			found = append(found, file)
@@ -41,46 +39,46 @@ func (d directory) there(files ...string) (found []string) {
 	return found
 }
 
-// lock waits until this command is the only one that writes here.
+// lock blocks until this command has exclusive write access to the directory.
 func (d directory) lock() (unlock func(), err error) {
 	f, err := os.Open(d.name)
 	if err != nil {
-		return nil, d.unreadable(err)
+		return nil, d.openError(err)
 	}
 	if err := flock(f); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("%s cannot be locked: %w", d.name, err)
+		return nil, fmt.Errorf("cannot lock %s: %w", d.name, err)
 	}
 	return func() { f.Close() }, nil
 }
 
-// unreadable explains a failure to open the directory.
-func (d directory) unreadable(err error) error {
+// openError describes a failure to open the directory.
+func (d directory) openError(err error) error {
 	if errors.Is(err, os.ErrNotExist) {
-		return wrong(ErrMissing, "%s is not there", d.name)
+		return errorf(ErrMissing, "%s does not exist", d.name)
 	}
-	return fmt.Errorf("%s cannot be read: %w", d.name, cause(err))
+	return fmt.Errorf("cannot read %s: %w", d.name, cause(err))
 }
 
-// do is one step on the disk.
+// do runs one disk operation, calling the test hook first.
 func (d directory) do(op, file string, step func() error) error {
 	if d.step != nil {
 		if err := d.step(op, file); err != nil {
-			return fmt.Errorf("%s cannot be written: %w", d.path(file), err)
+			return fmt.Errorf("cannot write %s: %w", d.path(file), err)
 		}
 	}
 	if err := step(); err != nil {
-		return fmt.Errorf("%s cannot be written: %w", d.path(file), cause(err))
+		return fmt.Errorf("cannot write %s: %w", d.path(file), cause(err))
 	}
 	return nil
 }
 
-// staged is the name of a file that is not in its place yet.
-func staged(file string) string { return "." + file + ".new" }
+// stagedName returns the temporary name under which a file is written.
+func stagedName(file string) string { return "." + file + ".new" }
 
-// stage writes a file beside its place.
+// stage writes a file under its temporary name.
 func (d directory) stage(file string, mode os.FileMode, text []byte) error {
-	path := d.path(staged(file))
+	path := d.path(stagedName(file))
 	err := d.do("create", file, func() error {
 		if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
@@ -104,7 +102,7 @@ func (d directory) stage(file string, mode os.FileMode, text []byte) error {
 	})
 }
 
-// rename moves a file, and waits until that is on the disk.
+// rename renames a file and syncs the directory.
 func (d directory) rename(from, to string) error {
 	if err := d.do("rename", to, func() error { return os.Rename(d.path(from), d.path(to)) }); err != nil {
 		return err
@@ -112,11 +110,10 @@ func (d directory) rename(from, to string) error {
 	return d.do("sync", to, func() error { return syncDir(d.name) })
 }
 
-// discard removes the files of an authority, or certificate and key, that are
-// not in their place, after an error.
+// discard removes any staged certificate and key for base.
 func (d directory) discard(base string) {
-	os.Remove(d.path(staged(base + ".crt")))
-	os.Remove(d.path(staged(base + ".key")))
+	os.Remove(d.path(stagedName(base + ".crt")))
+	os.Remove(d.path(stagedName(base + ".key")))
 }
 
 const (
@@ -124,7 +121,7 @@ const (
 	certMode = 0o644
 )
 
-// stagePair writes a key and a certificate beside their places.
+// stagePair writes a key and a certificate under their temporary names.
 func (d directory) stagePair(base string, keyPEM, certPEM []byte) error {
 	err := d.stage(base+".key", keyMode, keyPEM)
 	if err == nil {
@@ -136,36 +133,36 @@ func (d directory) stagePair(base string, keyPEM, certPEM []byte) error {
 	return err
 }
 
-// oldCert is the name of a certificate while its key is replaced.
+// oldCert returns the name that a certificate has while its key is being replaced.
 func oldCert(base string) string { return "." + base + ".crt.old" }
 
-// placePair puts a key and its certificate into their places. An old certificate
-// goes before the old key, and the new one comes after the new key.
-func (d directory) placePair(base string) error {
-	err := d.place(base)
+// installPair renames a staged key and certificate to their final names. It moves the old
+// certificate away before replacing the key, and installs the new certificate last.
+func (d directory) installPair(base string) error {
+	err := d.renamePair(base)
 	d.discard(base)
 	return err
 }
 
-func (d directory) place(base string) error {
+func (d directory) renamePair(base string) error {
 	key, cert, old := base+".key", base+".crt", oldCert(base)
-	renews := len(d.there(cert)) > 0
+	renews := len(d.existing(cert)) > 0
 	if renews {
 		if err := d.rename(cert, old); err != nil {
-			os.Rename(d.path(old), d.path(cert)) // where only the sync failed
+			os.Rename(d.path(old), d.path(cert)) // in case only the sync failed
 			return err
 		}
 	}
-	if err := d.do("rename", key, func() error { return os.Rename(d.path(staged(key)), d.path(key)) }); err != nil {
+	if err := d.do("rename", key, func() error { return os.Rename(d.path(stagedName(key)), d.path(key)) }); err != nil {
 		if renews {
 			err = errors.Join(err, os.Rename(d.path(old), d.path(cert)))
 		}
 		return err
 	}
-	// From here on the key is the new one.
+	// The new key is installed, so the old certificate must not be restored.
 	err := d.do("sync", key, func() error { return syncDir(d.name) })
 	if err == nil {
-		err = d.rename(staged(cert), cert)
+		err = d.rename(stagedName(cert), cert)
 	}
 	if err == nil {
 		os.Remove(d.path(old))
@@ -173,44 +170,44 @@ func (d directory) place(base string) error {
 	return err
 }
 
-// writeBundle puts a new authority in the place of another. The bundle has the
-// certificates of both, so that the key belongs to one of them all the time.
+// writeBundle replaces a CA. The bundle contains the old and new certificates and is written
+// first, so the key matches one of them at all times.
 func (d directory) writeBundle(base string, keyPEM, bundle []byte) error {
 	err := d.stagePair(base, keyPEM, bundle)
 	for _, file := range []string{base + ".crt", base + ".key"} {
 		if err == nil {
-			err = d.rename(staged(file), file)
+			err = d.rename(stagedName(file), file)
 		}
 	}
 	d.discard(base)
 	return err
 }
 
-// writeCert writes a certificate in the place of another of the same key.
+// writeCert replaces a certificate file and keeps its key.
 func (d directory) writeCert(base string, certPEM []byte) error {
 	err := d.stage(base+".crt", certMode, certPEM)
 	if err == nil {
-		err = d.rename(staged(base+".crt"), base+".crt")
+		err = d.rename(stagedName(base+".crt"), base+".crt")
 	}
 	d.discard(base)
 	return err
 }
 
-// free returns a name for a file that makes way, which no file has.
-func (d directory) free(file string, now time.Time) string {
+// backupName returns an unused name for a backup of file.
+func (d directory) backupName(file string, now time.Time) string {
 	name := file + ".before-" + now.UTC().Format("20060102T150405Z")
-	for n, first := 2, name; len(d.there(name)) > 0; n++ {
+	for n, first := 2, name; len(d.existing(name)) > 0; n++ {
 		name = fmt.Sprintf("%s-%d", first, n)
 	}
 	return name
 }
 
-// moveAside gives files other names, in this order, and returns these.
+// moveAside renames files to backup names, in order, and returns the new paths.
 func (d directory) moveAside(files []string, now time.Time) (aside []string, err error) {
 	for _, file := range files {
-		to := d.free(file, now)
+		to := d.backupName(file, now)
 		if err := d.rename(file, to); err != nil {
-			d.putBack(files, append(aside, d.path(to))) // the last one too, where only the sync failed
+			d.restore(files, append(aside, d.path(to))) // including this file, in case only the sync failed
 			return nil, err
 		}
 		aside = append(aside, d.path(to))
@@ -218,33 +215,33 @@ func (d directory) moveAside(files []string, now time.Time) (aside []string, err
 	return aside, nil
 }
 
-// putBack undoes moveAside after an error.
-func (d directory) putBack(files, aside []string) {
+// restore undoes moveAside after an error.
+func (d directory) restore(files, aside []string) {
 	for i, name := range aside {
 		os.Rename(name, d.path(files[i]))
 	}
 }
 
-// copyAside copies a key, and returns where to.
+// copyAside copies a key to a backup name and returns the new path.
 func (d directory) copyAside(file string, now time.Time) (string, error) {
 	text, err := read(d.path(file), userfile.ReadSecret)
 	if err != nil {
 		return "", err
 	}
-	to, copied := d.free(file, now), file+".before" // one name, so that the next command finds what a crash left
+	to, copied := d.backupName(file, now), file+".before" // a fixed name, so the next command replaces what a crash left
 	if err = d.stage(copied, keyMode, text); err == nil {
-		err = d.rename(staged(copied), to)
+		err = d.rename(stagedName(copied), to)
 	}
 	if err != nil {
-		os.Remove(d.path(staged(copied)))
+		os.Remove(d.path(stagedName(copied)))
 	}
 	return d.path(to), err
 }
 
-// certificates returns the certificates' files: the authorities first, then the
-// server, then by name.
+// certificates returns the certificate files: the CAs first, then the server's, then the
+// rest by name.
 func (d directory) certificates() ([]string, error) {
-	files, err := d.ending(".crt")
+	files, err := d.withSuffix(".crt")
 	rank := func(file string) int {
 		at := slices.Index(reserved, strings.TrimSuffix(filepath.Base(file), ".crt"))
 		if at < 0 {
@@ -256,22 +253,21 @@ func (d directory) certificates() ([]string, error) {
 	return files, err
 }
 
-// ending returns the files with an ending, by name.
-func (d directory) ending(with string) (files []string, err error) {
+// withSuffix returns the files whose names end in suffix, sorted by name.
+func (d directory) withSuffix(suffix string) (files []string, err error) {
 	entries, err := os.ReadDir(d.name)
 	if err != nil {
-		return nil, d.unreadable(err)
+		return nil, d.openError(err)
 	}
 	for _, e := range entries {
-		if name := e.Name(); strings.HasSuffix(name, with) && !strings.HasPrefix(name, ".") && !e.IsDir() {
+		if name := e.Name(); strings.HasSuffix(name, suffix) && !strings.HasPrefix(name, ".") && !e.IsDir() {
 			files = append(files, d.path(name))
 		}
 	}
 	return files, nil
 }
 
-// signer is an authority: its certificate and key, and all that is trusted with
-// it.
+// signer is a CA: its certificate, its key, and the bundle of all trusted certificates.
 type signer struct {
 	file   string
 	cert   *x509.Certificate
@@ -279,18 +275,18 @@ type signer struct {
 	bundle []*x509.Certificate
 }
 
-// authority reads an authority. Of several certificates it is the one that the
-// key belongs to.
-func (d directory) authority(base string) (*signer, error) {
+// loadCA reads a CA. If the file has several certificates, the signer is the one that
+// matches the key.
+func (d directory) loadCA(base string) (*signer, error) {
 	cert, key := base+".crt", base+".key"
-	there := d.there(cert, key)
+	found := d.existing(cert, key)
 	switch {
-	case len(there) == 0:
-		return nil, wrong(ErrMissing, "%s is not there", d.path(cert))
-	case len(there) == 1 && there[0] == key:
-		return nil, wrong(ErrMissing, "%s is not there, but its key is: an earlier command was cut short", d.path(cert))
-	case len(there) == 1:
-		return nil, wrong(ErrNoKey, "%s is not there: sign where the authority's key is", d.path(key))
+	case len(found) == 0:
+		return nil, errorf(ErrMissing, "%s does not exist", d.path(cert))
+	case len(found) == 1 && found[0] == key:
+		return nil, errorf(ErrMissing, "%s does not exist, but its key does: an earlier command was interrupted", d.path(cert))
+	case len(found) == 1:
+		return nil, errorf(ErrNoKey, "%s does not exist: run this command where the CA key is stored", d.path(key))
 	}
 	s := &signer{file: d.path(cert)}
 	var err error
@@ -301,34 +297,34 @@ func (d directory) authority(base string) (*signer, error) {
 		return nil, err
 	}
 	for _, c := range s.bundle {
-		if belongs(c, s.key) {
+		if keyMatches(c, s.key) {
 			if !c.IsCA {
-				return nil, wrong(ErrBadFile, "%s is no authority's certificate", s.file)
+				return nil, errorf(ErrBadFile, "%s is not a CA certificate", s.file)
 			}
 			s.cert = c
 			return s, nil
 		}
 	}
-	return nil, wrong(ErrMismatch, "%s and %s do not belong together", s.file, d.path(key))
+	return nil, errorf(ErrMismatch, "%s and %s do not match", s.file, d.path(key))
 }
 
-// belongs reports whether a key is a certificate's.
-func belongs(cert *x509.Certificate, key crypto.Signer) bool {
+// keyMatches reports whether key is the certificate's private key.
+func keyMatches(cert *x509.Certificate, key crypto.Signer) bool {
 	public, ok := cert.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
 	return ok && public.Equal(key.Public())
 }
 
-// read reads a file in one of the ways of package userfile.
-func read(path string, how func(string) ([]byte, error)) ([]byte, error) {
-	text, err := how(path)
+// read reads a file with one of the read functions of package userfile.
+func read(path string, readFile func(string) ([]byte, error)) ([]byte, error) {
+	text, err := readFile(path)
 	var file *fs.PathError
 	if errors.As(err, &file) {
-		return nil, fmt.Errorf("%s cannot be read: %w", path, file.Err)
+		return nil, fmt.Errorf("cannot read %s: %w", path, file.Err)
 	}
 	return text, err
 }
 
-// readCerts returns the certificates of a file, at least one.
+// readCerts returns the certificates in a file. It fails if there are none.
 func readCerts(path string) ([]*x509.Certificate, error) {
 	text, err := read(path, userfile.Read)
 	if err != nil {
@@ -337,8 +333,8 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 	return ParseCerts(path, text)
 }
 
-// ParseCerts returns the certificates in the text of a file, at least one. A text
-// that is cut off or damaged is an error: some of them would be missing.
+// ParseCerts parses the certificates in a PEM file. It fails if there are none, or if the
+// text is truncated or corrupt, because some certificates would silently be missing.
 func ParseCerts(path string, text []byte) (certs []*x509.Certificate, err error) {
 	text = userfile.Unmarked(text)
 	blocks, read, private := bytes.Count(text, []byte("-----BEGIN ")), 0, false
@@ -354,24 +350,24 @@ func ParseCerts(path string, text []byte) (certs []*x509.Certificate, err error)
 		}
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return nil, wrong(ErrBadFile, "%s has a certificate that cannot be read: %v", path, err)
+			return nil, errorf(ErrBadFile, "%s contains an invalid certificate: %v", path, err)
 		}
 		certs = append(certs, cert)
 	}
 	switch {
 	case read < blocks:
-		return nil, wrong(ErrBadFile, "%s is cut off or damaged: only %d of its %d parts can be read; copy it again", path, read, blocks)
+		return nil, errorf(ErrBadFile, "%s is truncated or corrupt: only %d of its %d PEM blocks are readable; copy it again", path, read, blocks)
 	case len(certs) > 0:
 		return certs, nil
 	case private:
-		return nil, wrong(ErrBadFile, "%s is a private key, not a certificate", path)
+		return nil, errorf(ErrBadFile, "%s is a private key, not a certificate", path)
 	}
-	return nil, wrong(ErrBadFile, "%s has no certificate in PEM", path)
+	return nil, errorf(ErrBadFile, "%s contains no PEM certificate", path)
 }
 
-// readKey returns the private key of a file, which is read with how.
-func readKey(path string, how func(string) ([]byte, error)) (crypto.Signer, error) {
-	text, err := read(path, how)
+// readKey reads a file with readFile and returns the private key in it.
+func readKey(path string, readFile func(string) ([]byte, error)) (crypto.Signer, error) {
+	text, err := read(path, readFile)
 	if err != nil {
 		return nil, err
 	}
@@ -379,7 +375,7 @@ func readKey(path string, how func(string) ([]byte, error)) (crypto.Signer, erro
 	for {
 		var block *pem.Block
 		if block, text = pem.Decode(text); block == nil {
-			return nil, wrong(ErrBadFile, "%s has no private key in PEM", path)
+			return nil, errorf(ErrBadFile, "%s contains no PEM private key", path)
 		}
 		var key any
 		switch block.Type {
@@ -390,13 +386,13 @@ func readKey(path string, how func(string) ([]byte, error)) (crypto.Signer, erro
 		case "RSA PRIVATE KEY":
 			key, err = x509.ParsePKCS1PrivateKey(block.Bytes)
 		case "ENCRYPTED PRIVATE KEY":
-			return nil, wrong(ErrBadFile, "%s is encrypted: decrypt it first", path)
+			return nil, errorf(ErrBadFile, "%s is encrypted: decrypt it first", path)
 		default: // EC PARAMETERS
 			continue
 		}
 		signer, ok := key.(crypto.Signer)
 		if err != nil || !ok {
-			return nil, wrong(ErrBadFile, "%s has a private key that cannot be read", path)
+			return nil, errorf(ErrBadFile, "%s contains an invalid or unsupported private key", path)
 		}
 		return signer, nil
 	}

@@ -8,13 +8,12 @@ import (
 	"strings"
 )
 
-// peerPrefix begins the URI that has a member's name.
+// peerPrefix is the prefix of the URI that carries a member's name.
 const peerPrefix = "distlock://peer/"
 
-// PeerNode returns the member's name that a certificate was made for by Peer. It
-// has exactly one such name, and is no authority's. Who calls this has verified
-// the certificate against peer-ca.crt, as crypto/tls does: anybody can write any
-// name into a certificate.
+// PeerNode returns the member name in a certificate issued by Peer. The certificate must have
+// exactly one such name and must not be a CA. The caller must already have verified it against
+// peer-ca.crt, as crypto/tls does, because anyone can put any name in a certificate.
 func PeerNode(cert *x509.Certificate) (string, bool) {
 	if cert == nil || cert.IsCA {
 		return "", false
@@ -33,78 +32,76 @@ func PeerNode(cert *x509.Certificate) (string, bool) {
 	return node, node != ""
 }
 
-// reserved are names of files that a member or client cannot have.
+// reserved lists the file names that a member or client cannot use.
 var reserved = []string{"ca", "peer-ca", "server"}
 
-// checkFile checks the name of files without their ending.
+// checkFile validates a file name without its extension.
 func checkFile(base string, kind Kind) error {
 	switch {
 	case kind == KindServer:
 		return nil
-	case slices.Contains(reserved, strings.ToLower(base)): // file systems may not tell capitals
-		return wrong(ErrInvalid, "the name %q is for other files: choose another", base)
+	case slices.Contains(reserved, strings.ToLower(base)): // the file system may be case-insensitive
+		return errorf(ErrInvalid, "the name %q is reserved: choose another", base)
 	case len(base) > 128 || !alnum(base[0]):
-		return wrong(ErrInvalid, "the name %q cannot be a file's: it needs 1 to 128 characters, and begins with a letter or digit", base)
+		return errorf(ErrInvalid, "the name %q is not a valid file name: it must have 1 to 128 characters and begin with a letter or digit", base)
 	}
 	return nil
 }
 
-// checkNode checks the name of a member.
+// checkNode validates a member name.
 func checkNode(name string) error {
-	if len(name) == 0 || len(name) > 64 || !alnum(name[0]) || !only(name, "._-") {
-		return wrong(ErrInvalid, "a member's name has 1 to 64 letters, digits, dots, dashes and underscores, begins with a letter or digit, and is not %q", name)
+	if len(name) == 0 || len(name) > 64 || !alnum(name[0]) || !onlyAlnumOr(name, "._-") {
+		return errorf(ErrInvalid, "invalid member name %q: use 1 to 64 letters, digits, dots, dashes and underscores, beginning with a letter or digit", name)
 	}
 	return nil
 }
 
-// checkHost checks a host that is not an IP address.
+// checkHost validates a host that is not a usable IP address.
 func checkHost(host string) error {
 	switch ip, err := netip.ParseAddr(host); {
 	case err == nil && ip.IsUnspecified():
-		return wrong(ErrInvalid, "the host %q is every address: name those that clients use", host)
+		return errorf(ErrInvalid, "the host %q is the unspecified address: list the addresses that clients use", host)
 	case err == nil:
-		return wrong(ErrInvalid, "the host %q has a zone, which a certificate cannot have", host)
+		return errorf(ErrInvalid, "the host %q has an IPv6 zone, which a certificate cannot contain", host)
 	case strings.Contains(host, "*"):
-		return wrong(ErrInvalid, "the host %q is a wildcard: name each host", host)
+		return errorf(ErrInvalid, "the host %q is a wildcard: list each host", host)
 	case strings.ContainsAny(host, ":[]/"):
-		return wrong(ErrInvalid, "the host %q must be a DNS name or IP address, without scheme, brackets and port", host)
+		return errorf(ErrInvalid, "the host %q must be a DNS name or IP address, without a scheme, brackets or port", host)
 	}
 	return checkDNS(host)
 }
 
-// checkDNS checks a DNS name. Underscores are allowed: names of containers have
-// them.
+// checkDNS validates a DNS name. It allows underscores because container names use them.
 func checkDNS(name string) error {
 	labels := strings.Split(name, ".")
 	ok := len(name) <= 253
 	for _, label := range labels {
-		ok = ok && len(label) > 0 && len(label) <= 63 && only(label, "-_") && label[0] != '-' && label[len(label)-1] != '-'
+		ok = ok && len(label) > 0 && len(label) <= 63 && onlyAlnumOr(label, "-_") && label[0] != '-' && label[len(label)-1] != '-'
 	}
 	if ok && strings.Trim(labels[len(labels)-1], "0123456789") == "" && len(labels) > 1 {
-		ok = false // an address that is cut short
+		ok = false // a truncated IP address
 	}
 	if !ok {
-		return wrong(ErrInvalid, "%q is not a DNS name: letters, digits and dashes, parted by dots", name)
+		return errorf(ErrInvalid, "%q is not a DNS name: use letters, digits and dashes, separated by dots", name)
 	}
 	return nil
 }
 
-// checkSPIFFE reads a SPIFFE ID of a workload.
+// checkSPIFFE parses and validates a workload SPIFFE ID.
 func checkSPIFFE(id string) (*url.URL, error) {
 	domain, path, _ := strings.Cut(strings.TrimPrefix(id, "spiffe://"), "/")
 	ok := len(id) <= 2048 && checkDNS(domain) == nil && domain == strings.ToLower(domain)
 	for _, part := range strings.Split(path, "/") {
-		ok = ok && len(part) > 0 && part != "." && part != ".." && only(part, ".-_")
+		ok = ok && len(part) > 0 && part != "." && part != ".." && onlyAlnumOr(part, ".-_")
 	}
 	if !ok {
-		return nil, wrong(ErrInvalid, "%q is not a SPIFFE ID: spiffe://DOMAIN/PATH, of letters, digits, dots, dashes and underscores, DOMAIN a DNS name in small letters", id)
+		return nil, errorf(ErrInvalid, "%q is not a SPIFFE ID: use spiffe://DOMAIN/PATH, with a lowercase DNS name as DOMAIN and letters, digits, dots, dashes and underscores in PATH", id)
 	}
 	return &url.URL{Scheme: "spiffe", Host: domain, Path: "/" + path}, nil
 }
 
-// only reports whether a text has nothing but letters and digits of ASCII, and
-// some others.
-func only(text, others string) bool {
+// onlyAlnumOr reports whether text contains only ASCII letters, digits and bytes from others.
+func onlyAlnumOr(text, others string) bool {
 	for i := range len(text) {
 		if !alnum(text[i]) && strings.IndexByte(others, text[i]) < 0 {
 			return false

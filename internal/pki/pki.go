@@ -1,18 +1,18 @@
-// Package pki makes and shows the certificates of a small installation: two
-// authorities in one directory, one for the server and its clients (ca.crt), one
-// for the members of a cluster (peer-ca.crt), and what they sign. The two are
-// apart so that a client's certificate never passes as a member's.
+// Package pki issues and inspects the certificates of a small installation. One directory
+// holds two CAs and the certificates they sign: ca.crt for the server and its clients, and
+// peer-ca.crt for cluster members. The CAs are separate so that a client certificate is never
+// accepted as a member certificate.
 //
-// Keys are ECDSA on P-256, which every TLS client accepts: Ed25519 is refused by
-// browsers and by BoringSSL, which gRPC for Python is built on. They are written
-// as PKCS #8, readable by their owner only.
+// Keys are ECDSA P-256, which every TLS client accepts. Ed25519 is rejected by browsers and
+// by BoringSSL, which gRPC for Python uses. Keys are written as PKCS #8, readable only by
+// their owner.
 //
-// Init, Rotate and Retire manage an authority. The methods of Authority check a
-// request, sign it, and let directory replace the files in a crash-safe order. There
-// is no revocation: a certificate is trusted until it expires or its authority is retired.
+// Init, Rotate and Retire manage a CA. The methods of Authority validate a request, sign it,
+// and have directory replace the files in a crash-safe order. There is no revocation: a
+// certificate is trusted until it expires or its CA is retired.
 //
-// All functions may be called concurrently, also by several processes: a
-// command that writes holds a lock on the directory, where the system has one.
+// All functions may be called concurrently, even from several processes. A command that
+// writes locks the directory, if the system supports it.
 package pki
 
 import (
@@ -36,20 +36,19 @@ import (
 )
 
 const (
-	// LeafTTL is how long a certificate is valid that Options says nothing about.
+	// LeafTTL is the default lifetime of a server, member or client certificate.
 	LeafTTL = 365 * 24 * time.Hour
-	// AuthorityTTL is how long such an authority is.
+	// AuthorityTTL is the default lifetime of a CA.
 	AuthorityTTL = 10 * LeafTTL
-	// MinTTL and MaxTTL bound Options.TTL.
+	// MinTTL and MaxTTL are the limits for Options.TTL.
 	MinTTL = time.Minute
 	MaxTTL = 100 * LeafTTL
 
-	// backdated is how much earlier than now a certificate begins: the clocks of
-	// those who check it differ.
-	backdated = 5 * time.Minute
+	// backdate is subtracted from a certificate's start time to tolerate clock skew.
+	backdate = 5 * time.Minute
 )
 
-// Kind says what a certificate is for.
+// Kind is the purpose of a certificate.
 type Kind string
 
 // The kinds of certificates. KindKey is a key without its certificate.
@@ -63,42 +62,40 @@ const (
 	KindKey           Kind = "key"
 )
 
-// The errors of this package, to be asked for with errors.Is; those of the file
-// system are wrapped.
+// Sentinel errors, for use with errors.Is. File system errors are wrapped.
 var (
-	ErrInvalid  = errors.New("invalid")                // a name, host or TTL that is not allowed
-	ErrExists   = errors.New("exists already")         // nothing was changed
-	ErrMissing  = errors.New("is missing")             // an authority, or a certificate to renew
-	ErrNoKey    = errors.New("has no key")             // an authority whose key is elsewhere
-	ErrBadFile  = errors.New("is not in PEM")          // a file without what it should have
-	ErrExpired  = errors.New("has expired")            // the authority, or it is not valid yet
-	ErrMismatch = errors.New("do not belong together") // a key and its certificate
-	ErrInUse    = errors.New("is in use")              // an old authority, by a certificate in the directory
+	ErrInvalid  = errors.New("invalid")          // a name, host or TTL that is not allowed
+	ErrExists   = errors.New("already exists")   // nothing was changed
+	ErrMissing  = errors.New("is missing")       // a CA, or a certificate to renew
+	ErrNoKey    = errors.New("has no key")       // a CA whose key is stored elsewhere
+	ErrBadFile  = errors.New("is not valid PEM") // a file that lacks the expected content
+	ErrExpired  = errors.New("has expired")      // the CA has expired or is not yet valid
+	ErrMismatch = errors.New("do not match")     // a key and its certificate
+	ErrInUse    = errors.New("is in use")        // an old CA signed a certificate in the directory
 )
 
-// fault is an error of this package: what happened in words, and one of the
-// errors above.
-type fault struct {
+// pkiError pairs a message with one of the sentinel errors.
+type pkiError struct {
 	text string
 	kind error
 }
 
-func (f *fault) Error() string { return f.text }
-func (f *fault) Unwrap() error { return f.kind }
+func (f *pkiError) Error() string { return f.text }
+func (f *pkiError) Unwrap() error { return f.kind }
 
-func wrong(kind error, format string, args ...any) error {
-	return &fault{fmt.Sprintf(format, args...), kind}
+func errorf(kind error, format string, args ...any) error {
+	return &pkiError{fmt.Sprintf(format, args...), kind}
 }
 
-// Options say how certificates are made. The zero value is ready for use.
+// Options controls how certificates are issued. The zero value is ready to use.
 type Options struct {
 	Now   func() time.Time // default: time.Now
 	TTL   time.Duration    // from MinTTL to MaxTTL; default: LeafTTL or AuthorityTTL
-	Peers bool             // Init, Rotate, Retire: the authority of the members, not of the clients
-	Force bool             // Init: move the authority that there is aside
-	Renew bool             // Server, Peer, Client: replace the certificate that there is, with a new key
+	Peers bool             // Init, Rotate, Retire: act on the peer CA instead of the client CA
+	Force bool             // Init: move an existing CA aside
+	Renew bool             // Server, Peer, Client: replace an existing certificate and its key
 
-	step func(op, file string) error // tests: called before each step on the disk
+	step func(op, file string) error // test hook, called before each disk operation
 }
 
 func (o Options) now() time.Time {
@@ -110,12 +107,12 @@ func (o Options) now() time.Time {
 
 func (o Options) checkTTL() error {
 	if o.TTL != 0 && (o.TTL < MinTTL || o.TTL > MaxTTL) {
-		return wrong(ErrInvalid, "a certificate is valid for 1m to 36500d, and not for %v", o.TTL)
+		return errorf(ErrInvalid, "the certificate lifetime must be between 1m and 36500d, got %v", o.TTL)
 	}
 	return nil
 }
 
-// base is the name of the authority's files without their endings.
+// base returns the name of the CA's files without the extension.
 func (o Options) base() string {
 	if o.Peers {
 		return "peer-ca"
@@ -123,25 +120,25 @@ func (o Options) base() string {
 	return "ca"
 }
 
-// Written says what a function has written.
+// Written describes the files that a function wrote.
 type Written struct {
 	Kind      Kind
-	Cert, Key string    // the files; no key for Retire
-	Until     time.Time // when the certificate ends
-	Cut       bool      // at the end of its authority, before its own TTL
-	Aside     []string  // where the files went that were there before
-	Authority *Written  // the members' authority, if this was its first use
+	Cert, Key string    // file paths; Key is empty for Retire
+	Until     time.Time // when the certificate expires
+	Cut       bool      // the lifetime was shortened to the CA's expiry
+	Aside     []string  // backup paths of the previous files
+	Authority *Written  // the peer CA, if this call created it
 }
 
-// Authority makes certificates with the authorities of a directory.
+// Authority issues certificates with the CAs in a directory.
 type Authority struct {
 	dir directory
 	o   Options
 }
 
-// Init makes an authority in a directory, and the directory if there is none.
-// Where there is one already, the error is ErrExists, unless Options.Force moves
-// it aside: what it has signed is not trusted any more then.
+// Init creates a CA in dir, creating the directory if needed. If a CA already exists, it
+// returns ErrExists, unless Options.Force is set. Force moves the old CA aside, so the
+// certificates that it signed stop being trusted.
 func Init(dir string, o Options) (Written, error) {
 	if err := o.checkTTL(); err != nil {
 		return Written{}, err
@@ -155,13 +152,13 @@ func Init(dir string, o Options) (Written, error) {
 		return Written{}, err
 	}
 	defer unlock()
-	if there := d.there(o.base()+".crt", o.base()+".key"); len(there) > 0 && !o.Force {
-		return Written{}, wrong(ErrExists, "%s is there already: nothing was changed", d.path(there[0]))
+	if found := d.existing(o.base()+".crt", o.base()+".key"); len(found) > 0 && !o.Force {
+		return Written{}, errorf(ErrExists, "%s already exists: nothing was changed", d.path(found[0]))
 	}
 	return d.initAuthority(o)
 }
 
-// initAuthority makes an authority, and moves aside what is there.
+// initAuthority creates a CA and moves any existing one aside.
 func (d directory) initAuthority(o Options) (Written, error) {
 	cert, key, until, err := newAuthority(o)
 	if err != nil {
@@ -171,15 +168,15 @@ func (d directory) initAuthority(o Options) (Written, error) {
 	if err := d.stagePair(o.base(), key, cert); err != nil {
 		return Written{}, err
 	}
-	// The certificate first: a key alone harms nobody.
-	old := d.there(o.base()+".crt", o.base()+".key")
+	// Move the certificate first, because a key without a certificate is harmless.
+	old := d.existing(o.base()+".crt", o.base()+".key")
 	if w.Aside, err = d.moveAside(old, o.now()); err != nil {
 		d.discard(o.base())
 		return Written{}, err
 	}
-	if err := d.placePair(o.base()); err != nil {
-		if len(d.there(o.base()+".key")) == 0 { // nor is the new certificate there
-			d.putBack(old, w.Aside)
+	if err := d.installPair(o.base()); err != nil {
+		if len(d.existing(o.base()+".key")) == 0 { // so the new certificate was not installed either
+			d.restore(old, w.Aside)
 		}
 		return Written{}, err
 	}
@@ -194,9 +191,9 @@ func (d directory) written(o Options, until time.Time) Written {
 	return Written{Kind: kind, Cert: d.path(o.base() + ".crt"), Key: d.path(o.base() + ".key"), Until: until}
 }
 
-// Rotate makes a new authority beside the old one: new certificates are signed
-// by the new one, and ca.crt has both, the new one first, so that certificates
-// of either are trusted until Retire. The old key is moved aside.
+// Rotate adds a new CA, which signs all certificates from then on. ca.crt contains both CAs,
+// the new one first, so certificates from either are trusted until Retire. The old key is
+// moved aside.
 func Rotate(dir string, o Options) (Written, error) {
 	if err := o.checkTTL(); err != nil {
 		return Written{}, err
@@ -207,7 +204,7 @@ func Rotate(dir string, o Options) (Written, error) {
 		return Written{}, err
 	}
 	defer unlock()
-	old, err := d.authority(o.base())
+	old, err := d.loadCA(o.base())
 	if err != nil {
 		return Written{}, err
 	}
@@ -229,9 +226,8 @@ func Rotate(dir string, o Options) (Written, error) {
 	return w, d.writeBundle(o.base(), key, bundle)
 }
 
-// Retire takes the old authorities out of ca.crt: only the one that signs is
-// trusted then. While a certificate in the directory is of an old one and has
-// not expired, the error is ErrInUse.
+// Retire removes the old CAs from ca.crt, so that only the signing CA is trusted. It returns
+// ErrInUse if the directory has an unexpired certificate signed by an old CA.
 func Retire(dir string, o Options) (Written, error) {
 	d := directory{dir, o.step}
 	unlock, err := d.lock()
@@ -239,7 +235,7 @@ func Retire(dir string, o Options) (Written, error) {
 		return Written{}, err
 	}
 	defer unlock()
-	a, err := d.authority(o.base())
+	a, err := d.loadCA(o.base())
 	if err != nil {
 		return Written{}, err
 	}
@@ -257,50 +253,49 @@ func Retire(dir string, o Options) (Written, error) {
 			certs, err := readCerts(file)
 			if err == nil && !certs[0].IsCA && o.now().Before(certs[0].NotAfter) &&
 				certs[0].CheckSignatureFrom(old) == nil && certs[0].CheckSignatureFrom(a.cert) != nil {
-				return Written{}, wrong(ErrInUse, "%s is still of the old authority: renew it first", file)
+				return Written{}, errorf(ErrInUse, "%s is still signed by the old CA: renew it first", file)
 			}
 		}
 	}
 	return w, d.writeCert(o.base(), pemCert(a.cert.Raw))
 }
 
-// Open opens a directory that has an authority, as Init makes it or from
-// elsewhere: ca.crt and ca.key, or peer-ca.crt and peer-ca.key.
+// Open opens a directory that contains a CA, created by Init or by another tool: ca.crt and
+// ca.key, or peer-ca.crt and peer-ca.key.
 func Open(dir string, o Options) (*Authority, error) {
 	if err := o.checkTTL(); err != nil {
 		return nil, err
 	}
 	d := directory{dir, o.step}
-	if len(d.there("ca.crt", "peer-ca.crt")) == 0 {
-		return nil, wrong(ErrMissing, "%s has no authority", dir)
+	if len(d.existing("ca.crt", "peer-ca.crt")) == 0 {
+		return nil, errorf(ErrMissing, "%s has no CA", dir)
 	}
 	return &Authority{d, o}, nil
 }
 
-// Server makes server.crt and server.key, with which a server shows its clients
-// who it is. Hosts are DNS names and IP addresses, without wildcards; no host is
-// added to them. With Options.Renew and no hosts, the old ones stay.
+// Server issues server.crt and server.key, which identify a server to its clients. Hosts are
+// DNS names and IP addresses without wildcards, and none is added implicitly. With
+// Options.Renew and no hosts, the previous hosts are kept.
 func (a *Authority) Server(hosts []string) (Written, error) {
-	return a.leaf(request{kind: KindServer, base: "server", hosts: hosts, usage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
+	return a.issueLeaf(request{kind: KindServer, base: "server", hosts: hosts, usage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
 }
 
-// Peer makes NODE.crt and NODE.key, which members of a cluster show each other.
-// The certificate has the member's name as a URI, which PeerNode reads, and the
-// hosts as in Server; there may be none. It is signed by an authority of its
-// own, which is made when it is first needed.
+// Peer issues NODE.crt and NODE.key, which identify a member to the other members. The
+// certificate carries the member's name as a URI, which PeerNode reads. Hosts are as for
+// Server, but optional. The certificate is signed by the peer CA, which is created on first use.
 func (a *Authority) Peer(node string, hosts []string) (Written, error) {
 	if err := checkNode(node); err != nil {
 		return Written{}, err
 	}
-	return a.leaf(request{
+	return a.issueLeaf(request{
 		kind: KindPeer, base: node, name: node, hosts: hosts, uri: &url.URL{Scheme: "distlock", Host: "peer", Path: "/" + node},
 		usage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	})
 }
 
-// Client makes NAME.crt and NAME.key, with which a client says who it is. The
-// name is a DNS name without a wildcard, or a SPIFFE ID, spiffe://DOMAIN/PATH:
-// the files are named by the last part of its path then.
+// Client issues NAME.crt and NAME.key, which identify a client. The name is a DNS name without
+// a wildcard, or a SPIFFE ID (spiffe://DOMAIN/PATH). For a SPIFFE ID, the files are named after
+// the last path segment.
 func (a *Authority) Client(name string) (Written, error) {
 	q := request{kind: KindClient, base: name, name: name, usage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	if strings.HasPrefix(name, "spiffe://") {
@@ -314,13 +309,13 @@ func (a *Authority) Client(name string) (Written, error) {
 	} else {
 		q.dns = []string{name}
 	}
-	return a.leaf(q)
+	return a.issueLeaf(q)
 }
 
-// request is a certificate to be made.
+// request describes a certificate to issue.
 type request struct {
 	kind       Kind
-	base, name string   // of the files; of the member or client
+	base, name string   // file name without extension; member or client name
 	hosts      []string // as given
 	dns        []string
 	ips        []net.IP
@@ -328,7 +323,7 @@ type request struct {
 	usage      []x509.ExtKeyUsage
 }
 
-func (a *Authority) leaf(q request) (Written, error) {
+func (a *Authority) issueLeaf(q request) (Written, error) {
 	if err := checkFile(q.base, q.kind); err != nil {
 		return Written{}, err
 	}
@@ -340,16 +335,16 @@ func (a *Authority) leaf(q request) (Written, error) {
 		return Written{}, err
 	}
 	defer unlock()
-	if err := a.replaces(&q); err != nil {
+	if err := a.checkExisting(&q); err != nil {
 		return Written{}, err
 	}
 	if q.kind == KindServer && len(q.dns)+len(q.ips) == 0 {
-		return Written{}, wrong(ErrInvalid, "a server's certificate needs a host")
+		return Written{}, errorf(ErrInvalid, "a server certificate needs at least one host")
 	}
 	o := a.o
 	o.Peers = q.kind == KindPeer
 	var made *Written
-	if o.Peers && len(a.dir.there("peer-ca.crt", "peer-ca.key")) == 0 {
+	if o.Peers && len(a.dir.existing("peer-ca.crt", "peer-ca.key")) == 0 {
 		first := o
 		first.TTL = 0
 		w, err := a.dir.initAuthority(first)
@@ -358,7 +353,7 @@ func (a *Authority) leaf(q request) (Written, error) {
 		}
 		made = &w
 	}
-	by, err := a.dir.authority(o.base())
+	by, err := a.dir.loadCA(o.base())
 	if err != nil {
 		return Written{}, err
 	}
@@ -370,25 +365,25 @@ func (a *Authority) leaf(q request) (Written, error) {
 	if err := a.dir.stagePair(q.base, key, cert); err != nil {
 		return Written{}, err
 	}
-	return w, a.dir.placePair(q.base)
+	return w, a.dir.installPair(q.base)
 }
 
-// replaces checks what is there in the place of the certificate that is asked
-// for, and takes its hosts where none are given.
-func (a *Authority) replaces(q *request) error {
-	there := a.dir.there(q.base+".crt", q.base+".key")
+// checkExisting checks whether the request may replace the existing files. When renewing
+// without hosts, it copies the hosts from the old certificate.
+func (a *Authority) checkExisting(q *request) error {
+	found := a.dir.existing(q.base+".crt", q.base+".key")
 	if !a.o.Renew {
-		if len(there) > 0 {
-			return wrong(ErrExists, "%s is there already: nothing was changed", a.dir.path(there[0]))
+		if len(found) > 0 {
+			return errorf(ErrExists, "%s already exists: nothing was changed", a.dir.path(found[0]))
 		}
 		return nil
 	}
-	if len(there) == 0 {
-		return wrong(ErrMissing, "there is no %s to renew", a.dir.path(q.base+".crt"))
+	if len(found) == 0 {
+		return errorf(ErrMissing, "there is no %s to renew", a.dir.path(q.base+".crt"))
 	}
-	file := there[0]
-	if file == q.base+".key" { // of a command that was cut short
-		if file = oldCert(q.base); len(a.dir.there(file)) == 0 {
+	file := found[0]
+	if file == q.base+".key" { // left by an interrupted command
+		if file = oldCert(q.base); len(a.dir.existing(file)) == 0 {
 			return nil
 		}
 	}
@@ -398,10 +393,10 @@ func (a *Authority) replaces(q *request) error {
 	}
 	old := certs[0]
 	if kind := kindOf(old); kind != q.kind {
-		return wrong(ErrExists, "%s is of another kind (%s), and was not changed: choose another name", a.dir.path(file), kind)
+		return errorf(ErrExists, "%s is a different kind of certificate (%s) and was not changed: choose another name", a.dir.path(file), kind)
 	}
 	if names := Names(old); q.name != "" && !slices.Contains(names, q.name) && (q.uri == nil || !slices.Contains(names, q.uri.String())) {
-		return wrong(ErrExists, "%s is for %s, and was not changed: choose another name", a.dir.path(file), strings.Join(names, " "))
+		return errorf(ErrExists, "%s was issued for %s and was not changed: choose another name", a.dir.path(file), strings.Join(names, " "))
 	}
 	if len(q.hosts) == 0 && q.kind != KindClient {
 		q.dns, q.ips = old.DNSNames, old.IPAddresses
@@ -444,9 +439,9 @@ func (s *signer) sign(q request, o Options, w *Written) (cert, key []byte, err e
 	now := o.now()
 	switch {
 	case !now.Before(s.cert.NotAfter):
-		return nil, nil, wrong(ErrExpired, "%s has expired on %s", s.file, s.cert.NotAfter.UTC().Format(time.RFC3339))
+		return nil, nil, errorf(ErrExpired, "%s expired at %s", s.file, s.cert.NotAfter.UTC().Format(time.RFC3339))
 	case now.Before(s.cert.NotBefore):
-		return nil, nil, wrong(ErrExpired, "%s is not valid before %s: is the clock right?", s.file, s.cert.NotBefore.UTC().Format(time.RFC3339))
+		return nil, nil, errorf(ErrExpired, "%s is not valid before %s: check the system clock", s.file, s.cert.NotBefore.UTC().Format(time.RFC3339))
 	}
 	t := template(now, cmp.Or(o.TTL, LeafTTL))
 	if t.NotAfter.After(s.cert.NotAfter) {
@@ -473,7 +468,7 @@ func template(now time.Time, ttl time.Duration) *x509.Certificate {
 	}
 	return &x509.Certificate{
 		SerialNumber: serial, BasicConstraintsValid: true,
-		NotBefore: now.Add(-backdated), NotAfter: now.Add(ttl),
+		NotBefore: now.Add(-backdate), NotAfter: now.Add(ttl),
 	}
 }
 
@@ -491,8 +486,7 @@ func issue(t *x509.Certificate, by *signer) (certPEM, keyPEM []byte, err error) 
 	return pemCert(der), keyPEM, err
 }
 
-// commonName is for people: programs read the other names. It has at most 64
-// characters.
+// commonName returns a display name of at most 64 characters. Programs use the SANs instead.
 func commonName(q request) string {
 	name := q.base
 	if q.kind == KindServer {
@@ -513,20 +507,20 @@ func newKey() (*ecdsa.PrivateKey, []byte, error) {
 	return key, encode("PRIVATE KEY", der), err
 }
 
-// makeDir makes a directory, unless there is one.
+// makeDir creates a directory if it does not exist.
 func makeDir(dir string) error {
 	if info, err := os.Stat(dir); err == nil && info.IsDir() {
 		return nil
 	} else if err == nil {
-		return wrong(ErrInvalid, "%s is not a directory", dir)
+		return errorf(ErrInvalid, "%s is not a directory", dir)
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("%s cannot be made: %w", dir, cause(err))
+		return fmt.Errorf("cannot create %s: %w", dir, cause(err))
 	}
 	return syncDir(filepath.Dir(filepath.Clean(dir)))
 }
 
-// cause leaves out the path of an error, which its text has already.
+// cause strips the path from a file system error, for messages that already name it.
 func cause(err error) error {
 	var path *fs.PathError
 	var link *os.LinkError

@@ -25,10 +25,10 @@ import (
 
 var start = time.Date(2026, 11, 28, 12, 0, 0, 0, time.UTC)
 
-// at are options whose clock stands still.
+// at returns options with the clock fixed at t.
 func at(t time.Time) Options { return Options{Now: func() time.Time { return t }} }
 
-// must returns what a function of this package has written.
+// must returns a function that fails the test on an error and otherwise returns the result.
 func must(t *testing.T) func(w Written, err error) Written {
 	return func(w Written, err error) Written {
 		t.Helper()
@@ -39,8 +39,8 @@ func must(t *testing.T) func(w Written, err error) Written {
 	}
 }
 
-// authority makes a directory with an authority, and opens it.
-func authority(t *testing.T, o Options) (string, *Authority) {
+// newTestCA creates and opens a directory with a CA.
+func newTestCA(t *testing.T, o Options) (string, *Authority) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "pki")
 	must(t)(Init(dir, Options{Now: o.Now}))
@@ -83,9 +83,9 @@ func contents(t *testing.T, dir string) map[string]string {
 	return found
 }
 
-// TestWhatIsMade: modes, names, usages, times and serial numbers.
-func TestWhatIsMade(t *testing.T) {
-	dir, a := authority(t, at(start))
+// TestIssuedCertificates checks file modes, names, usages, validity and serial numbers.
+func TestIssuedCertificates(t *testing.T) {
+	dir, a := newTestCA(t, at(start))
 	server := must(t)(a.Server([]string{"DB.example.com", "10.0.0.5", "::1", "::ffff:10.0.0.5", "db.example.com"}))
 	peer := must(t)(a.Peer("n1", []string{"localhost"}))
 	client := must(t)(a.Client("billing"))
@@ -94,7 +94,7 @@ func TestWhatIsMade(t *testing.T) {
 		t.Errorf("%+v, %+v", peer, client)
 	}
 	if second := must(t)(a.Peer("n2", nil)); second.Authority != nil {
-		t.Error("the members' authority is made twice")
+		t.Error("the peer CA was created twice")
 	}
 
 	serials := make(map[string]bool)
@@ -118,14 +118,14 @@ func TestWhatIsMade(t *testing.T) {
 			if kindOf(x) != c.kind || c.names != nil && !slices.Equal(Names(x), c.names) || !slices.Equal(x.ExtKeyUsage, c.usage) {
 				t.Errorf("%s for %q, %v", kindOf(x), Names(x), x.ExtKeyUsage)
 			}
-			if !x.NotBefore.Equal(start.Add(-backdated)) || !x.NotAfter.Equal(start.Add(c.ttl)) {
+			if !x.NotBefore.Equal(start.Add(-backdate)) || !x.NotAfter.Equal(start.Add(c.ttl)) {
 				t.Errorf("from %v to %v", x.NotBefore, x.NotAfter)
 			}
 			if c.names != nil && (x.IsCA || !c.w.Until.Equal(x.NotAfter) || x.KeyUsage != x509.KeyUsageDigitalSignature) {
 				t.Errorf("%+v", c.w)
 			}
 			if c.names == nil && (!x.IsCA || !x.MaxPathLenZero || x.KeyUsage != x509.KeyUsageCertSign|x509.KeyUsageCRLSign) {
-				t.Error("an authority that is none, or makes others")
+				t.Error("the CA cannot sign, or allows intermediate CAs")
 			}
 			if err := x.CheckSignatureFrom(cert(t, filepath.Join(dir, c.from+".crt"))); err != nil {
 				t.Error(err)
@@ -135,8 +135,8 @@ func TestWhatIsMade(t *testing.T) {
 			}
 			serials[x.SerialNumber.String()] = true
 			key, err := readKey(c.w.Key, userfile.ReadSecret)
-			if err != nil || !belongs(x, key) || x.PublicKeyAlgorithm != x509.ECDSA {
-				t.Error("the key is another's, or of another kind", err)
+			if err != nil || !keyMatches(x, key) || x.PublicKeyAlgorithm != x509.ECDSA {
+				t.Error("the key does not match or is not ECDSA", err)
 			}
 			for file, mode := range map[string]os.FileMode{c.w.Key: 0o600, c.w.Cert: 0o644} {
 				if info, err := os.Stat(file); err != nil || info.Mode() != mode {
@@ -152,9 +152,9 @@ func TestWhatIsMade(t *testing.T) {
 	}
 }
 
-// TestRefused: what is wrong changes nothing.
-func TestRefused(t *testing.T) {
-	dir, a := authority(t, at(start))
+// TestRejectedRequests checks that invalid requests fail and change nothing.
+func TestRejectedRequests(t *testing.T) {
+	dir, a := newTestCA(t, at(start))
 	must(t)(a.Server([]string{"db"}))
 	must(t)(a.Peer("n1", nil))
 	must(t)(a.Client("billing"))
@@ -170,44 +170,44 @@ func TestRefused(t *testing.T) {
 		do   func() (Written, error)
 		want error
 	}{
-		"init again":              {func() (Written, error) { return Init(dir, at(start)) }, ErrExists},
-		"init peers again":        {func() (Written, error) { return Init(dir, Options{Peers: true}) }, ErrExists},
-		"server again":            {func() (Written, error) { return a.Server([]string{"db"}) }, ErrExists},
-		"peer again":              {func() (Written, error) { return a.Peer("n1", nil) }, ErrExists},
-		"client again":            {func() (Written, error) { return a.Client("billing") }, ErrExists},
-		"client of peer's name":   {func() (Written, error) { return r.Client("n1") }, ErrExists},
-		"peer of client's name":   {func() (Written, error) { return r.Peer("billing", nil) }, ErrExists},
-		"other client, one file":  {func() (Written, error) { return r.Client("spiffe://a/billing") }, ErrExists},
-		"renew what is not there": {func() (Written, error) { return r.Client("reports") }, ErrMissing},
-		"no host":                 {func() (Written, error) { return a.Server(nil) }, ErrExists},
-		"authority is over":       {func() (Written, error) { return open(t, dir, later).Client("x") }, ErrExpired},
-		"not valid yet":           {func() (Written, error) { return open(t, dir, at(start.Add(-time.Hour))).Client("x") }, ErrExpired},
-		"too short":               {func() (Written, error) { return Init(filepath.Join(dir, "new"), short) }, ErrInvalid},
-		"rotate, too short":       {func() (Written, error) { return Rotate(dir, short) }, ErrInvalid},
-		"rotate nothing":          {func() (Written, error) { return Rotate(t.TempDir(), at(start)) }, ErrMissing},
-		"retire nothing":          {func() (Written, error) { return Retire(t.TempDir(), at(start)) }, ErrMissing},
-		"no such directory":       {func() (Written, error) { return Rotate(filepath.Join(dir, "none"), at(start)) }, ErrMissing},
-		"a file":                  {func() (Written, error) { return Init(filepath.Join(dir, "ca.crt"), at(start)) }, ErrInvalid},
-		"node, separator":         {func() (Written, error) { return a.Peer("../n1", nil) }, ErrInvalid},
-		"node, empty":             {func() (Written, error) { return a.Peer("", nil) }, ErrInvalid},
-		"node, dot":               {func() (Written, error) { return a.Peer(".n1", nil) }, ErrInvalid},
-		"node, dash":              {func() (Written, error) { return a.Peer("-n1", nil) }, ErrInvalid},
-		"node, long":              {func() (Written, error) { return a.Peer(long, nil) }, ErrInvalid},
-		"node, ca":                {func() (Written, error) { return a.Peer("CA", nil) }, ErrInvalid},
-		"client, peer-ca":         {func() (Written, error) { return a.Client("peer-ca") }, ErrInvalid},
-		"client, server":          {func() (Written, error) { return a.Client("server") }, ErrInvalid},
-		"client, long label":      {func() (Written, error) { return a.Client(long) }, ErrInvalid},
-		"client, as a member":     {func() (Written, error) { return a.Client("distlock://peer/n1") }, ErrInvalid},
-		"client, backslash":       {func() (Written, error) { return a.Client(`a\b`) }, ErrInvalid},
-		"client, wildcard":        {func() (Written, error) { return a.Client("*.example.com") }, ErrInvalid},
-		"spiffe, server":          {func() (Written, error) { return a.Client("spiffe://a/server") }, ErrInvalid},
-		"spiffe, no path":         {func() (Written, error) { return a.Client("spiffe://a") }, ErrInvalid},
-		"spiffe, slash":           {func() (Written, error) { return a.Client("spiffe://a/b/") }, ErrInvalid},
-		"spiffe, dots":            {func() (Written, error) { return a.Client("spiffe://a/../b") }, ErrInvalid},
-		"spiffe, capitals":        {func() (Written, error) { return a.Client("spiffe://A/b") }, ErrInvalid},
-		"spiffe, query":           {func() (Written, error) { return a.Client("spiffe://a/b?c") }, ErrInvalid},
-		"spiffe, no domain":       {func() (Written, error) { return a.Client("spiffe://./b") }, ErrInvalid},
-		"spiffe, port":            {func() (Written, error) { return a.Client("spiffe://a:1/b") }, ErrInvalid},
+		"init again":             {func() (Written, error) { return Init(dir, at(start)) }, ErrExists},
+		"init peers again":       {func() (Written, error) { return Init(dir, Options{Peers: true}) }, ErrExists},
+		"server again":           {func() (Written, error) { return a.Server([]string{"db"}) }, ErrExists},
+		"peer again":             {func() (Written, error) { return a.Peer("n1", nil) }, ErrExists},
+		"client again":           {func() (Written, error) { return a.Client("billing") }, ErrExists},
+		"client of peer's name":  {func() (Written, error) { return r.Client("n1") }, ErrExists},
+		"peer of client's name":  {func() (Written, error) { return r.Peer("billing", nil) }, ErrExists},
+		"other client, one file": {func() (Written, error) { return r.Client("spiffe://a/billing") }, ErrExists},
+		"renew a missing file":   {func() (Written, error) { return r.Client("reports") }, ErrMissing},
+		"no host":                {func() (Written, error) { return a.Server(nil) }, ErrExists},
+		"expired CA":             {func() (Written, error) { return open(t, dir, later).Client("x") }, ErrExpired},
+		"not valid yet":          {func() (Written, error) { return open(t, dir, at(start.Add(-time.Hour))).Client("x") }, ErrExpired},
+		"too short":              {func() (Written, error) { return Init(filepath.Join(dir, "new"), short) }, ErrInvalid},
+		"rotate, too short":      {func() (Written, error) { return Rotate(dir, short) }, ErrInvalid},
+		"rotate nothing":         {func() (Written, error) { return Rotate(t.TempDir(), at(start)) }, ErrMissing},
+		"retire nothing":         {func() (Written, error) { return Retire(t.TempDir(), at(start)) }, ErrMissing},
+		"no such directory":      {func() (Written, error) { return Rotate(filepath.Join(dir, "none"), at(start)) }, ErrMissing},
+		"a file":                 {func() (Written, error) { return Init(filepath.Join(dir, "ca.crt"), at(start)) }, ErrInvalid},
+		"node, separator":        {func() (Written, error) { return a.Peer("../n1", nil) }, ErrInvalid},
+		"node, empty":            {func() (Written, error) { return a.Peer("", nil) }, ErrInvalid},
+		"node, dot":              {func() (Written, error) { return a.Peer(".n1", nil) }, ErrInvalid},
+		"node, dash":             {func() (Written, error) { return a.Peer("-n1", nil) }, ErrInvalid},
+		"node, long":             {func() (Written, error) { return a.Peer(long, nil) }, ErrInvalid},
+		"node, ca":               {func() (Written, error) { return a.Peer("CA", nil) }, ErrInvalid},
+		"client, peer-ca":        {func() (Written, error) { return a.Client("peer-ca") }, ErrInvalid},
+		"client, server":         {func() (Written, error) { return a.Client("server") }, ErrInvalid},
+		"client, long label":     {func() (Written, error) { return a.Client(long) }, ErrInvalid},
+		"client, as a member":    {func() (Written, error) { return a.Client("distlock://peer/n1") }, ErrInvalid},
+		"client, backslash":      {func() (Written, error) { return a.Client(`a\b`) }, ErrInvalid},
+		"client, wildcard":       {func() (Written, error) { return a.Client("*.example.com") }, ErrInvalid},
+		"spiffe, server":         {func() (Written, error) { return a.Client("spiffe://a/server") }, ErrInvalid},
+		"spiffe, no path":        {func() (Written, error) { return a.Client("spiffe://a") }, ErrInvalid},
+		"spiffe, slash":          {func() (Written, error) { return a.Client("spiffe://a/b/") }, ErrInvalid},
+		"spiffe, dots":           {func() (Written, error) { return a.Client("spiffe://a/../b") }, ErrInvalid},
+		"spiffe, capitals":       {func() (Written, error) { return a.Client("spiffe://A/b") }, ErrInvalid},
+		"spiffe, query":          {func() (Written, error) { return a.Client("spiffe://a/b?c") }, ErrInvalid},
+		"spiffe, no domain":      {func() (Written, error) { return a.Client("spiffe://./b") }, ErrInvalid},
+		"spiffe, port":           {func() (Written, error) { return a.Client("spiffe://a:1/b") }, ErrInvalid},
 	} {
 		w, err := c.do()
 		if !errors.Is(err, c.want) || w.Cert != "" {
@@ -237,16 +237,15 @@ func TestHosts(t *testing.T) {
 			t.Errorf("%q: %v", host, err)
 		}
 	}
-	_, a := authority(t, at(start))
+	_, a := newTestCA(t, at(start))
 	if _, err := a.Server(nil); !errors.Is(err, ErrInvalid) {
 		t.Errorf("no host: %v", err)
 	}
 }
 
-// TestRenew: a new key, the same names unless others are given, and of the
-// authority that signs now.
+// TestRenew checks that renewal creates a new key and keeps the names unless others are given.
 func TestRenew(t *testing.T) {
-	dir, a := authority(t, at(start))
+	dir, a := newTestCA(t, at(start))
 	must(t)(a.Server([]string{"db", "10.0.0.5"}))
 	must(t)(a.Peer("n1", []string{"h1"}))
 	must(t)(a.Client("billing"))
@@ -267,7 +266,7 @@ func TestRenew(t *testing.T) {
 		old := cert(t, filepath.Join(dir, c.file+".crt"))
 		w := must(t)(c.do())
 		x := cert(t, w.Cert)
-		if key, err := readKey(w.Key, userfile.ReadSecret); err != nil || !belongs(x, key) || belongs(old, key) {
+		if key, err := readKey(w.Key, userfile.ReadSecret); err != nil || !keyMatches(x, key) || keyMatches(old, key) {
 			t.Errorf("%s: the key is not a new one: %v", c.file, err)
 		}
 		if !slices.Equal(Names(x), c.names) || !x.NotAfter.Equal(o.now().Add(LeafTTL)) {
@@ -276,8 +275,8 @@ func TestRenew(t *testing.T) {
 	}
 }
 
-// TestCut: no certificate outlives its authority.
-func TestCut(t *testing.T) {
+// TestLifetimeIsCappedByCA checks that no certificate outlives its CA.
+func TestLifetimeIsCappedByCA(t *testing.T) {
 	dir := t.TempDir()
 	o := at(start)
 	o.TTL = 48 * time.Hour
@@ -292,9 +291,9 @@ func TestCut(t *testing.T) {
 	}
 }
 
-// TestForce: what was there is kept under other names, however often.
+// TestForce checks that every forced Init keeps the previous files as backups.
 func TestForce(t *testing.T) {
-	dir, _ := authority(t, at(start))
+	dir, _ := newTestCA(t, at(start))
 	for n := range 3 {
 		old := contents(t, dir)
 		o := at(start)
@@ -306,17 +305,17 @@ func TestForce(t *testing.T) {
 		}
 		for i, file := range []string{"ca.crt", "ca.key"} {
 			if now[filepath.Base(w.Aside[i])] != old[file] {
-				t.Errorf("%s is not what was there", w.Aside[i])
+				t.Errorf("%s differs from the previous file", w.Aside[i])
 			}
 		}
 	}
 }
 
-// TestRotate: both authorities are trusted until the old one is retired, which
-// is refused while it is in use.
+// TestRotate checks that both CAs are trusted until the old one is retired, and that Retire
+// fails while the old CA is in use.
 func TestRotate(t *testing.T) {
 	for _, peers := range []bool{false, true} {
-		dir, a := authority(t, at(start))
+		dir, a := newTestCA(t, at(start))
 		o := at(start.Add(time.Hour))
 		o.Peers = peers
 		make := func(a *Authority) Written {
@@ -338,7 +337,7 @@ func TestRotate(t *testing.T) {
 			return err
 		}
 		if err := verify(old); err != nil {
-			t.Errorf("the old certificate is not trusted any more: %v", err)
+			t.Errorf("the old certificate is not trusted after rotation: %v", err)
 		}
 		if _, err := Retire(dir, o); !errors.Is(err, ErrInUse) || !strings.Contains(err.Error(), "n1.crt") {
 			t.Errorf("retired while in use: %v", err)
@@ -350,22 +349,21 @@ func TestRotate(t *testing.T) {
 			t.Error(err)
 		}
 		if renewed.CheckSignatureFrom(cert(t, w.Cert)) != nil {
-			t.Error("the new certificate is not of the new authority")
+			t.Error("the new certificate is not signed by the new CA")
 		}
 		if w := must(t)(Retire(dir, o)); w.Key != "" || !w.Until.Equal(o.now().Add(AuthorityTTL)) {
 			t.Errorf("%+v", w)
 		}
 		if verify(renewed) != nil || verify(old) == nil {
-			t.Error("the old authority is still trusted, or the new one is not")
+			t.Error("the old CA is still trusted, or the new one is not")
 		}
-		must(t)(Retire(dir, o)) // again: nothing to do
+		must(t)(Retire(dir, o)) // a second Retire is a no-op
 	}
 }
 
-// TestExpiredAuthorityRotates: the way out when the authority is over; the old
-// one is not kept then.
-func TestExpiredAuthorityRotates(t *testing.T) {
-	dir, _ := authority(t, at(start))
+// TestRotateExpiredCA checks that an expired CA can be rotated and is dropped from the bundle.
+func TestRotateExpiredCA(t *testing.T) {
+	dir, _ := newTestCA(t, at(start))
 	o := at(start.Add(AuthorityTTL + time.Hour))
 	must(t)(Rotate(dir, o))
 	if certs, err := readCerts(filepath.Join(dir, "ca.crt")); err != nil || len(certs) != 1 {
@@ -374,10 +372,10 @@ func TestExpiredAuthorityRotates(t *testing.T) {
 	must(t)(open(t, dir, o).Client("x"))
 }
 
-// TestTogether: commands at the same time do not disturb each other. They make
-// the members' authority once.
-func TestTogether(t *testing.T) {
-	dir, a := authority(t, at(start))
+// TestConcurrentCommands checks that concurrent commands do not interfere and create the peer
+// CA only once.
+func TestConcurrentCommands(t *testing.T) {
+	dir, a := newTestCA(t, at(start))
 	renew := at(start)
 	renew.Renew = true
 	must(t)(a.Client("c"))
@@ -403,7 +401,7 @@ func TestTogether(t *testing.T) {
 			t.Errorf("%+v", i)
 		}
 		if i.Kind == KindPeer && cert(t, i.File).CheckSignatureFrom(cert(t, filepath.Join(dir, "peer-ca.crt"))) != nil {
-			t.Errorf("%s is of another authority", i.File)
+			t.Errorf("%s is signed by another CA", i.File)
 		}
 	}
 }
@@ -428,19 +426,19 @@ func TestPeerNode(t *testing.T) {
 		}
 		if c.IsCA = true; want != "" {
 			if got, ok := PeerNode(c); ok {
-				t.Errorf("an authority is the member %q", got)
+				t.Errorf("a CA was accepted as member %q", got)
 			}
 		}
 	}
 	if _, ok := PeerNode(nil); ok {
-		t.Error("nothing is a member")
+		t.Error("a nil certificate was accepted as a member")
 	}
 }
 
-// TestNames: whatever the name, it is refused, or its files are in the directory
-// and the certificate has exactly this name.
+// TestNames checks that any name is either rejected or yields files inside the directory and a
+// certificate with exactly that name.
 func TestNames(t *testing.T) {
-	dir, _ := authority(t, at(start))
+	dir, _ := newTestCA(t, at(start))
 	o := at(start)
 	explore.Check(t, 1, func(t *rapid.T) {
 		name := rapid.OneOf(
@@ -478,9 +476,9 @@ func TestNames(t *testing.T) {
 	})
 }
 
-// TestShow: kinds, days and states, of files and of a directory.
+// TestShow checks the kinds, remaining days and states that Show and ShowDir report.
 func TestShow(t *testing.T) {
-	dir, a := authority(t, at(start))
+	dir, a := newTestCA(t, at(start))
 	path := func(name string) string { return filepath.Join(dir, name) }
 	must(t)(a.Server([]string{"db"}))
 	must(t)(a.Client("billing"))
@@ -517,25 +515,25 @@ func TestShow(t *testing.T) {
 		t.Errorf("%s", strings.Join(got, "\n"))
 	}
 	if s := infos[3]; s.DaysLeft != 365 || !slices.Equal(s.Names, []string{"db"}) || s.Issuer != infos[1].Names[0] || len(s.Fingerprint) != 64 ||
-		!s.From.Equal(start.Add(-backdated)) || !s.Until.Equal(start.Add(LeafTTL)) {
+		!s.From.Equal(start.Add(-backdate)) || !s.Until.Equal(start.Add(LeafTTL)) {
 		t.Errorf("%+v", s)
 	}
 	for now, want := range map[time.Time]struct {
 		state State
 		days  int
 	}{
-		start.Add(LeafTTL):                  {StateValid, 0},
-		start.Add(LeafTTL - time.Minute):    {StateValid, 0},
-		start.Add(LeafTTL + time.Second):    {StateExpired, -1},
-		start.Add(LeafTTL + 25*time.Hour):   {StateExpired, -2},
-		start.Add(-backdated):               {StateValid, 365},
-		start.Add(-backdated - time.Second): {StateNotYet, 365},
+		start.Add(LeafTTL):                 {StateValid, 0},
+		start.Add(LeafTTL - time.Minute):   {StateValid, 0},
+		start.Add(LeafTTL + time.Second):   {StateExpired, -1},
+		start.Add(LeafTTL + 25*time.Hour):  {StateExpired, -2},
+		start.Add(-backdate):               {StateValid, 365},
+		start.Add(-backdate - time.Second): {StateNotYet, 365},
 	} {
 		if infos, err := Show(path("server.crt"), now); err != nil || infos[0].State != want.state || infos[0].DaysLeft != want.days {
 			t.Errorf("at %v: %+v, %v", now, infos, err)
 		}
 	}
-	for file, text := range map[string]string{"ca.key": "is a private key, not a certificate", "garbage.crt": "has no certificate in PEM"} {
+	for file, text := range map[string]string{"ca.key": "is a private key, not a certificate", "garbage.crt": "contains no PEM certificate"} {
 		if _, err := Show(path(file), start); !errors.Is(err, ErrBadFile) || !strings.Contains(err.Error(), text) {
 			t.Errorf("%s: %v", file, err)
 		}
@@ -548,10 +546,10 @@ func TestShow(t *testing.T) {
 	}
 }
 
-// TestForeignAuthority: an authority from elsewhere, with a key in another form,
-// signs as well; half of one does not.
-func TestForeignAuthority(t *testing.T) {
-	dir, _ := authority(t, at(start))
+// TestExternalCA checks that a CA with a key in another format can sign, and that an
+// incomplete or mismatched one cannot.
+func TestExternalCA(t *testing.T) {
+	dir, _ := newTestCA(t, at(start))
 	path := func(name string) string { return filepath.Join(dir, name) }
 	key, err := readKey(path("ca.key"), userfile.ReadSecret)
 	if err != nil {
@@ -587,7 +585,7 @@ func TestForeignAuthority(t *testing.T) {
 	if _, err := open(t, dir, at(start)).Client("two"); !errors.Is(err, ErrNoKey) {
 		t.Error(err)
 	}
-	// A certificate that is no authority's does not become one.
+	// A leaf certificate cannot serve as a CA.
 	for _, ending := range []string{".crt", ".key"} {
 		text, err := os.ReadFile(path("one" + ending))
 		if err != nil || os.WriteFile(path("ca"+ending), text, 0o600) != nil {
@@ -599,8 +597,7 @@ func TestForeignAuthority(t *testing.T) {
 	}
 }
 
-// TestOpenSSL: another program accepts the certificates, each for its purpose
-// and from its own authority only.
+// TestOpenSSL checks that OpenSSL accepts each certificate only for its purpose and its CA.
 func TestOpenSSL(t *testing.T) {
 	openssl, err := exec.LookPath("openssl")
 	if err != nil {
@@ -612,7 +609,7 @@ func TestOpenSSL(t *testing.T) {
 	must(t)(a.Server([]string{"db.example.com", "10.0.0.5"}))
 	must(t)(a.Peer("n1", []string{"h1"}))
 	must(t)(a.Client("spiffe://example.org/billing"))
-	must(t)(Rotate(dir, Options{})) // two authorities in a file
+	must(t)(Rotate(dir, Options{})) // two CAs in one file
 	run := func(args ...string) (string, error) {
 		cmd := exec.Command(openssl, args...)
 		cmd.Dir = dir
@@ -659,9 +656,9 @@ func TestOpenSSL(t *testing.T) {
 	}
 }
 
-// TestPEM: the files have nothing but one block each, which other programs read.
+// TestPEM checks that each file contains exactly one plain PEM block.
 func TestPEM(t *testing.T) {
-	dir, a := authority(t, at(start))
+	dir, a := newTestCA(t, at(start))
 	must(t)(a.Client("c"))
 	for name, text := range contents(t, dir) {
 		block, rest := pem.Decode([]byte(text))
@@ -671,10 +668,10 @@ func TestPEM(t *testing.T) {
 	}
 }
 
-// TestAnOpenKeySignsNothing: everybody who can read an authority's key can make
-// certificates too.
-func TestAnOpenKeySignsNothing(t *testing.T) {
-	dir, a := authority(t, at(start))
+// TestWorldReadableCAKeyIsRejected matters because anyone who can read a CA key can issue
+// certificates.
+func TestWorldReadableCAKeyIsRejected(t *testing.T) {
+	dir, a := newTestCA(t, at(start))
 	if err := os.Chmod(filepath.Join(dir, "ca.key"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -692,10 +689,10 @@ func TestAnOpenKeySignsNothing(t *testing.T) {
 	}
 }
 
-// TestACopyThatIsCutOff: of several certificates none is left out in silence,
-// wherever the copy ends.
-func TestACopyThatIsCutOff(t *testing.T) {
-	dir, _ := authority(t, at(start))
+// TestTruncatedBundleIsRejected checks that no certificate is silently dropped, wherever the
+// file is truncated.
+func TestTruncatedBundleIsRejected(t *testing.T) {
+	dir, _ := newTestCA(t, at(start))
 	must(t)(Rotate(dir, at(start)))
 	text, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
 	if err != nil {
@@ -709,7 +706,7 @@ func TestACopyThatIsCutOff(t *testing.T) {
 	}
 	damaged := bytes.Clone(text)
 	damaged[second/2] = '!'
-	if _, err := ParseCerts("ca.crt", damaged); err == nil || !strings.Contains(err.Error(), "only 1 of its 2 parts") {
+	if _, err := ParseCerts("ca.crt", damaged); err == nil || !strings.Contains(err.Error(), "only 1 of its 2 PEM blocks") {
 		t.Errorf("damaged: %v", err)
 	}
 	if certs, err := ParseCerts("ca.crt", append([]byte("\ufeff"), text...)); err != nil || len(certs) != 2 {

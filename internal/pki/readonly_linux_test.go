@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// asOwner runs do without root's right to write everywhere, as files' owner.
-func asOwner(t *testing.T, do func()) {
+// withoutCapabilities runs do without root's ability to bypass file permissions.
+func withoutCapabilities(t *testing.T, do func()) {
 	t.Helper()
 	done := make(chan struct{})
-	go func() { // whose thread ends with it
+	go func() { // the locked thread exits with the goroutine
 		defer close(done)
 		runtime.LockOSThread()
 		head := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
@@ -28,15 +28,15 @@ func asOwner(t *testing.T, do func()) {
 	<-done
 }
 
-// TestReadOnly: a directory that cannot be written.
+// TestReadOnly checks that commands report a permission error in a read-only directory.
 func TestReadOnly(t *testing.T) {
 	dir := t.TempDir()
-	made(t, dir)
+	populate(t, dir)
 	if err := os.Chmod(dir, 0o500); err != nil {
 		t.Fatal(err)
 	}
 	defer os.Chmod(dir, 0o700)
-	asOwner(t, func() {
+	withoutCapabilities(t, func() {
 		a := open(t, dir, renewed(at(start)))
 		if _, err := a.Server(nil); !errors.Is(err, os.ErrPermission) {
 			t.Error(err)
@@ -48,5 +48,5 @@ func TestReadOnly(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	sound(t, dir)
+	checkConsistent(t, dir)
 }

@@ -24,28 +24,26 @@ const (
 	StateValid    State = "valid"
 	StateExpired  State = "expired"
 	StateNotYet   State = "not yet valid"
-	StateWrongKey State = "wrong key"      // the key beside it is not its own
-	StateNoCert   State = "no certificate" // a key alone, or a file that has none
+	StateWrongKey State = "wrong key"      // the key file does not match the certificate
+	StateNoCert   State = "no certificate" // a lone key, or a file without a certificate
 )
 
-// Info is what is known of a certificate. Of a file without one only File, Kind
-// and State are set.
+// Info describes a certificate. For a file without one, only File, Kind and State are set.
 type Info struct {
 	File        string    `json:"file"`
 	Kind        Kind      `json:"kind"`
 	State       State     `json:"state"`
-	Names       []string  `json:"names,omitempty"` // DNS names, IP addresses and URIs; an authority's own name
+	Names       []string  `json:"names,omitempty"` // DNS names, IP addresses and URIs, or a CA's subject
 	Issuer      string    `json:"issuer,omitempty"`
 	From        time.Time `json:"from,omitzero"`
 	Until       time.Time `json:"until,omitzero"`
-	DaysLeft    int       `json:"daysLeft"`              // whole days; below 0 after its end
+	DaysLeft    int       `json:"daysLeft"`              // whole days; negative after expiry
 	Fingerprint string    `json:"fingerprint,omitempty"` // SHA-256 of the certificate, in hexadecimal
-	KeyFile     string    `json:"keyFile,omitempty"`     // the key beside it, if it is its own
+	KeyFile     string    `json:"keyFile,omitempty"`     // the key file, if it matches
 }
 
-// Show returns what the certificates of a file are, at a time. The key is looked
-// for beside a file that ends in .crt; without one, or without the right to read
-// it, nothing is said of it.
+// Show describes the certificates in a file as of now. For a .crt file it also checks the
+// corresponding .key file, unless that is missing or unreadable.
 func Show(file string, now time.Time) ([]Info, error) {
 	certs, err := readCerts(file)
 	if err != nil {
@@ -55,17 +53,17 @@ func Show(file string, now time.Time) ([]Info, error) {
 	var key crypto.Signer
 	if base, ok := strings.CutSuffix(file, ".crt"); ok {
 		keyFile = base + ".key"
-		key, err = readKey(keyFile, userfile.Read) // whoever may read it: nothing is signed
+		key, err = readKey(keyFile, userfile.Read) // skip the permission check: nothing is signed
 	}
-	foreign := errors.Is(err, ErrBadFile)
+	wrongKey := errors.Is(err, ErrBadFile)
 	if key != nil {
-		// A chain begins with the certificate of the key; an authority's file may
-		// have a new one and an old one.
-		of := certs[:1]
+		// In a chain, the key must match the first certificate. In a CA bundle it may
+		// match any of them.
+		candidates := certs[:1]
 		if certs[0].IsCA {
-			of = certs
+			candidates = certs
 		}
-		foreign = !slices.ContainsFunc(of, func(c *x509.Certificate) bool { return belongs(c, key) })
+		wrongKey = !slices.ContainsFunc(candidates, func(c *x509.Certificate) bool { return keyMatches(c, key) })
 	}
 	infos := make([]Info, len(certs))
 	for i, c := range certs {
@@ -78,11 +76,11 @@ func Show(file string, now time.Time) ([]Info, error) {
 		if info.Issuer == "" {
 			info.Issuer = c.Issuer.String()
 		}
-		if key != nil && belongs(c, key) {
+		if key != nil && keyMatches(c, key) {
 			info.KeyFile = keyFile
 		}
 		switch {
-		case foreign:
+		case wrongKey:
 			info.State = StateWrongKey
 		case now.After(c.NotAfter):
 			info.State = StateExpired
@@ -94,30 +92,29 @@ func Show(file string, now time.Time) ([]Info, error) {
 	return infos, nil
 }
 
-// ShowDir returns what the certificates of a directory are, at a time: the
-// authorities first, then the server's, then the others by name, and keys
-// without a certificate at the end.
+// ShowDir describes the certificates in a directory as of now: the CAs first, then the
+// server's, then the rest by name, and finally keys without a certificate.
 func ShowDir(dir string, now time.Time) ([]Info, error) {
 	d := directory{name: dir}
 	files, err := d.certificates()
 	if err != nil {
 		return nil, err
 	}
-	keys, err := d.ending(".key")
+	keys, err := d.withSuffix(".key")
 	if err != nil {
 		return nil, err
 	}
 	var infos []Info
 	for _, file := range files {
-		of, err := Show(file, now)
+		fileInfos, err := Show(file, now)
 		switch {
 		case errors.Is(err, ErrBadFile):
-			of = []Info{{File: file, Kind: KindOther, State: StateNoCert}}
-		case errors.Is(err, os.ErrNotExist): // renewed at this moment
+			fileInfos = []Info{{File: file, Kind: KindOther, State: StateNoCert}}
+		case errors.Is(err, os.ErrNotExist): // being renewed concurrently
 		case err != nil:
 			return nil, err
 		}
-		infos = append(infos, of...)
+		infos = append(infos, fileInfos...)
 	}
 	for _, key := range keys {
 		if !slices.Contains(files, strings.TrimSuffix(key, ".key")+".crt") {
@@ -127,17 +124,17 @@ func ShowDir(dir string, now time.Time) ([]Info, error) {
 	return infos, nil
 }
 
-// Describe says in words what a certificate is, and whose.
+// Describe returns a certificate's kind and names for use in messages.
 func Describe(c *x509.Certificate) string {
 	what := map[Kind]string{
-		KindAuthority: "an authority's certificate", KindPeerAuthority: "the certificate of the members' authority",
-		KindServer: "a server's certificate", KindPeer: "a member's certificate", KindClient: "a client's certificate",
+		KindAuthority: "a CA certificate", KindPeerAuthority: "the peer CA certificate",
+		KindServer: "a server certificate", KindPeer: "a member certificate", KindClient: "a client certificate",
 		KindOther: "a certificate",
 	}[kindOf(c)]
 	return fmt.Sprintf("%s (%s)", what, strings.Join(Names(c), " "))
 }
 
-// kindOf says what a certificate is for.
+// kindOf infers the purpose of a certificate.
 func kindOf(c *x509.Certificate) Kind {
 	server := slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 	client := slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageClientAuth)
@@ -157,8 +154,7 @@ func kindOf(c *x509.Certificate) Kind {
 	return KindOther
 }
 
-// Names returns the names of a certificate, and the subject's where it has no
-// others.
+// Names returns a certificate's SANs, or its subject if it has none.
 func Names(c *x509.Certificate) (names []string) {
 	for _, uri := range c.URIs {
 		names = append(names, uri.String())

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// handshake connects two ends by TLS, and returns what each says of the other.
+// handshake runs a TLS handshake and returns the error seen by each side.
 func handshake(client, server *tls.Config) (byClient, byServer error) {
 	a, b := net.Pipe()
 	done := make(chan error, 1)
@@ -27,21 +27,21 @@ func handshake(client, server *tls.Config) (byClient, byServer error) {
 	c := tls.Client(a, client)
 	byClient = c.Handshake()
 	if byClient == nil {
-		_, byClient = c.Read(make([]byte, 1)) // in TLS 1.3 the server's refusal comes after the handshake
+		_, byClient = c.Read(make([]byte, 1)) // in TLS 1.3 the server's rejection arrives after the handshake
 	}
 	a.Close()
 	return byClient, <-done
 }
 
-// TestHandshakes: each kind does what it is for, and nothing else.
+// TestHandshakes checks that each kind of certificate works only for its purpose.
 func TestHandshakes(t *testing.T) {
-	dir, a := authority(t, at(start))
+	dir, a := newTestCA(t, at(start))
 	must(t)(a.Server([]string{"db.example.com", "10.0.0.5"}))
 	must(t)(a.Client("billing"))
 	must(t)(a.Client("spiffe://example.org/reports"))
 	must(t)(a.Peer("n1", []string{"db.example.com"}))
 	must(t)(a.Peer("n2", []string{"db.example.com"}))
-	strangers, s := authority(t, at(start))
+	strangers, s := newTestCA(t, at(start))
 	must(t)(s.Server([]string{"db.example.com"}))
 	must(t)(s.Client("billing"))
 	must(t)(s.Peer("n1", []string{"db.example.com"}))
@@ -83,57 +83,57 @@ func TestHandshakes(t *testing.T) {
 	none := func(tls.ConnectionState) error { return nil }
 	year := start.Add(LeafTTL)
 	for name, c := range map[string]struct {
-		clientDir, client string // its certificate
-		serverDir, server string
-		trust             string // the authority on both sides
-		host              string
-		now               time.Time
-		verify            func(tls.ConnectionState) error
-		client0, server0  bool // whether each accepts the other
+		clientDir, client            string // its certificate
+		serverDir, server            string
+		trust                        string // the CA that both sides trust
+		host                         string
+		now                          time.Time
+		verify                       func(tls.ConnectionState) error
+		clientAccepts, serverAccepts bool // whether each side accepts the other
 	}{
-		"server and client":               {dir, "billing", dir, "server", "ca", "db.example.com", start, none, true, true},
-		"server by its address":           {dir, "reports", dir, "server", "ca", "10.0.0.5", start, none, true, true},
-		"clock five minutes behind":       {dir, "billing", dir, "server", "ca", "db.example.com", start.Add(-backdated), none, true, true},
-		"last moment":                     {dir, "billing", dir, "server", "ca", "db.example.com", year, none, true, true},
-		"expired":                         {dir, "billing", dir, "server", "ca", "db.example.com", year.Add(time.Second), none, false, false},
-		"not valid yet":                   {dir, "billing", dir, "server", "ca", "db.example.com", start.Add(-time.Hour), none, false, false},
-		"another host":                    {dir, "billing", dir, "server", "ca", "other.example.com", start, none, false, true},
-		"localhost is not added":          {dir, "billing", dir, "server", "ca", "localhost", start, none, false, true},
-		"no certificate":                  {dir, "", dir, "server", "ca", "db.example.com", start, none, true, false},
-		"a client as server":              {dir, "billing", dir, "reports", "ca", "reports", start, none, false, true},
-		"a client as server of its name":  {dir, "reports", dir, "billing", "ca", "billing", start, none, false, true},
-		"a server as client":              {dir, "server", dir, "server", "ca", "db.example.com", start, none, true, false},
-		"a member as client":              {dir, "n1", dir, "server", "ca", "db.example.com", start, none, true, false},
-		"a member as server":              {dir, "billing", dir, "n1", "ca", "db.example.com", start, none, false, true},
-		"a stranger's client":             {strangers, "billing", dir, "server", "ca", "db.example.com", start, none, true, false},
-		"a stranger's server":             {dir, "billing", strangers, "server", "ca", "db.example.com", start, none, false, true},
-		"two members":                     {dir, "n1", dir, "n2", "peer-ca", "db.example.com", start, anyMember, true, true},
-		"a member of another name":        {dir, "n2", dir, "n2", "peer-ca", "db.example.com", start, member("n1"), false, false},
-		"a member of this name":           {dir, "n1", dir, "n1", "peer-ca", "db.example.com", start, member("n1"), true, true},
-		"an expired member":               {dir, "n1", dir, "n2", "peer-ca", "db.example.com", year.Add(time.Second), anyMember, false, false},
-		"a client as member":              {dir, "billing", dir, "n2", "peer-ca", "db.example.com", start, none, true, false},
-		"a server as member":              {dir, "n1", dir, "server", "peer-ca", "db.example.com", start, none, false, true},
-		"a stranger's member calls":       {strangers, "n1", dir, "n2", "peer-ca", "db.example.com", start, none, true, false},
-		"a stranger's member is called":   {dir, "n1", strangers, "n1", "peer-ca", "db.example.com", start, none, false, true},
-		"a client, one authority for all": {dir, "billing", dir, "server", "ca", "db.example.com", start, anyMember, false, false},
+		"server and client":              {dir, "billing", dir, "server", "ca", "db.example.com", start, none, true, true},
+		"server by its address":          {dir, "reports", dir, "server", "ca", "10.0.0.5", start, none, true, true},
+		"clock five minutes behind":      {dir, "billing", dir, "server", "ca", "db.example.com", start.Add(-backdate), none, true, true},
+		"last moment":                    {dir, "billing", dir, "server", "ca", "db.example.com", year, none, true, true},
+		"expired":                        {dir, "billing", dir, "server", "ca", "db.example.com", year.Add(time.Second), none, false, false},
+		"not valid yet":                  {dir, "billing", dir, "server", "ca", "db.example.com", start.Add(-time.Hour), none, false, false},
+		"another host":                   {dir, "billing", dir, "server", "ca", "other.example.com", start, none, false, true},
+		"localhost is not added":         {dir, "billing", dir, "server", "ca", "localhost", start, none, false, true},
+		"no certificate":                 {dir, "", dir, "server", "ca", "db.example.com", start, none, true, false},
+		"a client as server":             {dir, "billing", dir, "reports", "ca", "reports", start, none, false, true},
+		"a client as server of its name": {dir, "reports", dir, "billing", "ca", "billing", start, none, false, true},
+		"a server as client":             {dir, "server", dir, "server", "ca", "db.example.com", start, none, true, false},
+		"a member as client":             {dir, "n1", dir, "server", "ca", "db.example.com", start, none, true, false},
+		"a member as server":             {dir, "billing", dir, "n1", "ca", "db.example.com", start, none, false, true},
+		"a stranger's client":            {strangers, "billing", dir, "server", "ca", "db.example.com", start, none, true, false},
+		"a stranger's server":            {dir, "billing", strangers, "server", "ca", "db.example.com", start, none, false, true},
+		"two members":                    {dir, "n1", dir, "n2", "peer-ca", "db.example.com", start, anyMember, true, true},
+		"a member of another name":       {dir, "n2", dir, "n2", "peer-ca", "db.example.com", start, member("n1"), false, false},
+		"a member of this name":          {dir, "n1", dir, "n1", "peer-ca", "db.example.com", start, member("n1"), true, true},
+		"an expired member":              {dir, "n1", dir, "n2", "peer-ca", "db.example.com", year.Add(time.Second), anyMember, false, false},
+		"a client as member":             {dir, "billing", dir, "n2", "peer-ca", "db.example.com", start, none, true, false},
+		"a server as member":             {dir, "n1", dir, "server", "peer-ca", "db.example.com", start, none, false, true},
+		"a stranger's member calls":      {strangers, "n1", dir, "n2", "peer-ca", "db.example.com", start, none, true, false},
+		"a stranger's member is called":  {dir, "n1", strangers, "n1", "peer-ca", "db.example.com", start, none, false, true},
+		"a client, one CA for all":       {dir, "billing", dir, "server", "ca", "db.example.com", start, anyMember, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			now := func() time.Time { return c.now }
 			client := &tls.Config{Time: now, Certificates: pair(c.clientDir, c.client), RootCAs: pool(c.trust), ServerName: c.host, VerifyConnection: c.verify}
 			server := &tls.Config{Time: now, Certificates: pair(c.serverDir, c.server), ClientCAs: pool(c.trust), ClientAuth: tls.RequireAndVerifyClientCert, VerifyConnection: c.verify}
-			// Each side alone, so that the other's refusal hides nothing.
+			// Test each side separately, so that one side's rejection cannot mask the other's result.
 			trusting := client.Clone()
 			trusting.InsecureSkipVerify, trusting.VerifyConnection = true, nil
-			// An honest client sends no certificate of an authority that it is not asked for.
+			// A well-behaved client withholds a certificate from a CA that the server did not list.
 			if len(client.Certificates) > 0 {
 				trusting.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &client.Certificates[0], nil }
 			}
-			if _, err := handshake(trusting, server); (err == nil) != c.server0 {
+			if _, err := handshake(trusting, server); (err == nil) != c.serverAccepts {
 				t.Errorf("the server says %v", err)
 			}
 			trusted := server.Clone()
 			trusted.ClientAuth, trusted.VerifyConnection = tls.RequestClientCert, nil
-			if err, _ := handshake(client, trusted); (err == nil) != c.client0 {
+			if err, _ := handshake(client, trusted); (err == nil) != c.clientAccepts {
 				t.Errorf("the client says %v", err)
 			}
 		})
