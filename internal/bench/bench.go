@@ -1,11 +1,10 @@
 // Package bench is the load generator of `distlock bench`. It reports rates,
 // latencies, and the server's CPU and memory use.
 //
-// Run turns a Config into contenders (a bare gRPC echo, the server, Redis, etcd)
-// and measures them in turns: a pool of workers repeats the contender's operation,
-// and the workers' histograms are merged into a Result. The pipelined, keepalive
-// and expiry modes use the same pool, but bypass the client: each of their workers
-// drives one raw stream.
+// Run turns a Config into contenders (a bare gRPC echo, the server, Redis, etcd) and
+// measures them one at a time: a pool of workers repeats the contender's operation, and
+// the workers' histograms are merged into a Result. The pipelined, keepalive and expiry
+// modes use the same pool but bypass the client: each worker drives one raw stream.
 package bench
 
 import (
@@ -27,50 +26,50 @@ import (
 
 // The modes.
 const (
-	Uncontended = "uncontended" // each worker takes and gives back a lock of its own
-	Handoff     = "handoff"     // all workers want one lock
+	Uncontended = "uncontended" // each worker acquires and releases its own lock
+	Handoff     = "handoff"     // all workers contend for one lock
 	KeepAlive   = "keepalive"   // leases are kept alive
 	Expiry      = "expiry"      // leases are left to expire
 )
 
-// Modes are all modes, with their descriptions.
+// Modes lists every mode with its description.
 var Modes = [][2]string{
-	{Uncontended, "each worker acquires and releases a lock of its own"},
-	{Handoff, "all workers want one lock; each hands it to the next"},
-	{KeepAlive, "makes --leases leases with a lock each and keeps them alive"},
-	{Expiry, "makes --leases leases of 2 to 5 s and sees how late they end"},
+	{Uncontended, "each worker acquires and releases its own lock"},
+	{Handoff, "all workers contend for one lock"},
+	{KeepAlive, "creates --leases leases with a lock each and keeps them alive"},
+	{Expiry, "creates --leases leases of 2 to 5 s and measures expiry lag"},
 }
 
-// Config says what to measure.
+// Config describes a benchmark run.
 type Config struct {
 	Endpoint    string
-	Options     []client.Option // of the clients
+	Options     []client.Option // passed to every client
 	Mode        string
 	Workers     int
 	Connections int
-	// Pipeline, when above 0, drives the streams with that many operations
-	// outstanding in all, without a goroutine for each; Uncontended only.
+	// Pipeline, if positive, is the total number of outstanding operations. They are sent
+	// on raw streams, without a goroutine each. It applies only to Uncontended.
 	Pipeline int
-	Unary    bool // each operation is a single call
+	Unary    bool // use a unary call for each operation
 	Duration time.Duration
-	Leases   int           // of KeepAlive and Expiry
-	TTL      time.Duration // of KeepAlive's leases
-	Every    time.Duration // how often KeepAlive renews each
-	// Echo is the command line of a process that runs ServeEcho, to measure the
-	// bare echo first; empty for no echo.
+	Leases   int           // number of leases for KeepAlive and Expiry
+	TTL      time.Duration // lease TTL for KeepAlive
+	Every    time.Duration // renewal interval for KeepAlive
+	// Echo is the command line of a process that runs ServeEcho. If it is set, the bare
+	// echo is measured first, as a baseline.
 	Echo []string
-	// Beside are other lock services to measure in turns with the server, for
-	// Uncontended without a pipeline and Handoff.
+	// Beside lists other lock services to measure in alternation with the server. It
+	// applies to Handoff, and to Uncontended without a pipeline.
 	Beside  []Peer
-	Timeout time.Duration // for a peer to answer
-	// Metrics is the URL of the server's metrics, for its CPU and memory.
+	Timeout time.Duration // how long to wait for a peer's response
+	// Metrics is the URL of the server's metrics, which supply its CPU and memory use.
 	Metrics  string
 	Progress io.Writer
-	// Dial replaces the network of the streams without a client in tests.
+	// Dial lets tests replace the dialer for the raw streams.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
-// Result is one row of the measurements. Times are in microseconds.
+// Result is one row of the report. Latencies are in microseconds.
 type Result struct {
 	What        string  `json:"what"`
 	Workers     int     `json:"workers,omitempty"`
@@ -78,11 +77,11 @@ type Result struct {
 	Seconds     float64 `json:"seconds"`
 	Operations  int64   `json:"operations"`
 	PerSecond   float64 `json:"perSecond"`
-	// OfEcho is the ratio of PerSecond to that of pairs of bare unary echoes in
-	// the same run, and OfStreamEcho to that of pairs batched on streams.
+	// OfEcho is PerSecond relative to the rate of unary echo pairs in the same run.
+	// OfStreamEcho is relative to the rate of echo pairs batched on streams.
 	OfEcho       float64 `json:"ofEcho,omitempty"`
 	OfStreamEcho float64 `json:"ofStreamEcho,omitempty"`
-	// OfDistlock is a peer's ratio to the server, in the same run, and Peer its URL.
+	// OfDistlock is a peer's rate relative to the server's in the same run. Peer is its URL.
 	OfDistlock float64 `json:"ofDistlock,omitempty"`
 	Peer       string  `json:"peer,omitempty"`
 	MeanMicros float64 `json:"meanMicros"`
@@ -91,29 +90,28 @@ type Result struct {
 	P99Micros  int64   `json:"p99Micros"`
 	P999Micros int64   `json:"p999Micros"`
 	MaxMicros  int64   `json:"maxMicros"`
-	// Early counts leases that ended before their time.
+	// Early counts leases that expired before their TTL had passed.
 	Early int64 `json:"early,omitempty"`
-	// Fairness is the lowest number of hand-offs of a worker divided by the
-	// highest.
+	// Fairness is the lowest per-worker handoff count divided by the highest.
 	Fairness float64 `json:"fairness,omitempty"`
 
 	ServerMicrosPerOperation float64 `json:"serverMicrosPerOperation,omitempty"`
-	// ServerOfEcho is its ratio to the echo's own for a pair of unary calls.
+	// ServerOfEcho is ServerMicrosPerOperation relative to the echo's for a unary pair.
 	ServerOfEcho            float64 `json:"serverOfEcho,omitempty"`
 	ServerCPUSeconds        float64 `json:"serverCpuSeconds,omitempty"`
 	ServerResidentBytes     int64   `json:"serverResidentBytes,omitempty"`
 	ServerHeapBytes         int64   `json:"serverHeapBytes,omitempty"`
 	ServerHeapBytesPerLease float64 `json:"serverHeapBytesPerLease,omitempty"`
-	// ServerResidentBytesPerLease is of the memory at the end, garbage included.
+	// ServerResidentBytesPerLease is measured at the end and includes garbage.
 	ServerResidentBytesPerLease float64 `json:"serverResidentBytesPerLease,omitempty"`
 
-	all  *hdrhistogram.Histogram // of the latencies
-	each []int64                 // the operations of each worker
-	end  usage                   // the server's, when the measurement ended
+	latencies *hdrhistogram.Histogram // merged from all workers
+	perWorker []int64                 // operation counts
+	end       usage                   // the server's usage at the end of the measurement
 }
 
-// Run measures. The results are the echoes, if asked for, and the mode's
-// measurements.
+// Run runs the benchmark. It returns the echo results, if requested, followed by the
+// results of the mode.
 func Run(ctx context.Context, cfg Config) ([]Result, error) {
 	if cfg.Progress == nil {
 		cfg.Progress = io.Discard
@@ -126,7 +124,7 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 		return nil, err
 	}
 	defer c.Close()
-	if _, err := c.Admin().Status(ctx); err != nil { // before the load: does the server answer?
+	if _, err := c.Admin().Status(ctx); err != nil { // check that the server responds before starting the load
 		return nil, err
 	}
 	var list []contender
@@ -144,7 +142,7 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 	echoes := len(list)
 	locks := (cfg.Mode == Uncontended || cfg.Mode == Handoff) && cfg.Pipeline == 0
 	if locks {
-		list = append(list, contender{what: b.what(), metrics: b.Metrics, open: b.distlock})
+		list = append(list, contender{what: b.label(), metrics: b.Metrics, open: b.distlock})
 		for _, p := range cfg.Beside {
 			c, err := b.peer(ctx, p)
 			if err != nil {
@@ -153,7 +151,7 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 			list = append(list, c)
 		}
 	}
-	results, err := b.inTurns(ctx, list)
+	results, err := b.measureAll(ctx, list)
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +165,7 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 	case cfg.Mode == Expiry:
 		got, err = b.expiry(ctx)
 	default:
-		err = fmt.Errorf("there is no mode %q", cfg.Mode)
+		err = fmt.Errorf("unknown mode %q", cfg.Mode)
 	}
 	if err != nil {
 		return nil, err
@@ -185,7 +183,7 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 			r.OfDistlock = r.PerSecond / results[echoes].PerSecond
 		}
 		if cfg.Mode == Handoff {
-			r.Fairness = float64(slices.Min(r.each)) / float64(slices.Max(r.each))
+			r.Fairness = float64(slices.Min(r.perWorker)) / float64(slices.Max(r.perWorker))
 		}
 	}
 	return results, nil
@@ -193,13 +191,13 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 
 type bench struct {
 	Config
-	run   string             // makes the names of this run unique
-	abort context.CancelFunc // ends the run's context, and so all calls and streams
+	run   string             // makes this run's lock names unique
+	abort context.CancelFunc // cancels the run's context, and with it all calls and streams
 }
 
 func (b *bench) name(worker int) string { return fmt.Sprintf("bench/%s/%d", b.run, worker) }
 
-// lock is the name that a worker locks.
+// lock returns the name of the lock that a worker acquires.
 func (b *bench) lock(worker int) string {
 	if b.Mode == Handoff {
 		return b.name(-1)
@@ -207,7 +205,7 @@ func (b *bench) lock(worker int) string {
 	return b.name(worker)
 }
 
-// newClient returns a client of the server.
+// newClient returns a client for the server.
 func (b *bench) newClient() (*client.Client, error) {
 	opts := b.Options
 	if b.Unary {
@@ -216,7 +214,7 @@ func (b *bench) newClient() (*client.Client, error) {
 	return client.New([]string{b.Endpoint}, opts...)
 }
 
-// connect returns b.Connections plaintext gRPC connections, which close when ctx ends.
+// connect returns b.Connections plaintext gRPC connections, which close when ctx is done.
 func (b *bench) connect(ctx context.Context, address string, opts ...grpc.DialOption) ([]*grpc.ClientConn, error) {
 	opts = append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if b.Dial != nil {
@@ -234,8 +232,8 @@ func (b *bench) connect(ctx context.Context, address string, opts ...grpc.DialOp
 	return conns, nil
 }
 
-// what is the result's name for the server's own locks.
-func (b *bench) what() string {
+// label returns Result.What for the server's own measurement.
+func (b *bench) label() string {
 	what, by := "acquire+release, ", "stream"
 	if b.Mode == Handoff {
 		what = "hand-offs, "
@@ -249,22 +247,22 @@ func (b *bench) what() string {
 // operation is what a worker repeats.
 type operation func(ctx context.Context, worker int) error
 
-// contender is one of those that are measured in turns.
+// contender is a service under measurement.
 type contender struct {
 	what    string
-	metrics string // the URL of its metrics, if it has some
-	peer    string // its own URL, if it is a peer
-	// open makes ready for a round. After it, when no operation is under way, done
-	// leaves nothing behind.
+	metrics string // its metrics URL, if any
+	peer    string // its URL, if it is a peer
+	// open prepares a round. The caller calls done to clean up once all operations have
+	// returned.
 	open func(context.Context) (op operation, done func(), err error)
 }
 
-// rounds is how often each has its turn when there are peers.
+// rounds is how many times each contender is measured when there are peers.
 const rounds = 5
 
-// inTurns measures each for b.Duration. With peers they take turns: whatever else
-// the machine does meets all alike.
-func (b *bench) inTurns(ctx context.Context, list []contender) ([]Result, error) {
+// measureAll measures each contender for b.Duration. With peers, it splits that time into
+// interleaved rounds, so that background load on the machine affects all contenders equally.
+func (b *bench) measureAll(ctx context.Context, list []contender) ([]Result, error) {
 	results := make([]Result, len(list))
 	order := make([]int, len(list))
 	for i := range order {
@@ -276,7 +274,7 @@ func (b *bench) inTurns(ctx context.Context, list []contender) ([]Result, error)
 	}
 	for n := range turns {
 		for _, i := range order {
-			r, err := part.turn(ctx, list[i])
+			r, err := part.runRound(ctx, list[i])
 			if err != nil {
 				return nil, err
 			}
@@ -285,14 +283,14 @@ func (b *bench) inTurns(ctx context.Context, list []contender) ([]Result, error)
 				fmt.Fprintf(b.Progress, "%-28s round %d of %d  %9.0f/s\n", r.What, n+1, turns, r.PerSecond)
 			}
 		}
-		// So that nobody is always next after one who leaves the disk work to do.
+		// Shuffle so that no contender always follows one that leaves disk writes pending.
 		rand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
 	}
 	return results, nil
 }
 
-// turn repeats a contender's operation on every worker for b.Duration.
-func (b *bench) turn(ctx context.Context, c contender) (Result, error) {
+// runRound repeats a contender's operation on every worker for b.Duration.
+func (b *bench) runRound(ctx context.Context, c contender) (Result, error) {
 	op, done, err := c.open(ctx)
 	if err != nil {
 		return Result{}, err
@@ -312,22 +310,22 @@ func (b *bench) turn(ctx context.Context, c contender) (Result, error) {
 		return nil
 	})
 	if err == nil && r.Operations == 0 {
-		err = fmt.Errorf("no operation ended within %v", b.Duration)
+		err = fmt.Errorf("no operation completed within %v", b.Duration)
 	}
 	r.Workers, r.Peer = b.Workers, c.peer
 	return r, err
 }
 
-// add joins the next turn's result to those before.
+// add merges the result of the next round into r.
 func (r *Result) add(next Result) {
-	if r.all == nil {
+	if r.latencies == nil {
 		*r = next
 		return
 	}
-	for i, n := range next.each {
-		r.each[i] += n
+	for i, n := range next.perWorker {
+		r.perWorker[i] += n
 	}
-	r.all.Merge(next.all)
+	r.latencies.Merge(next.latencies)
 	r.summarize()
 	r.Operations, r.Seconds = r.Operations+next.Operations, r.Seconds+next.Seconds
 	r.PerSecond = float64(r.Operations) / r.Seconds
@@ -338,9 +336,9 @@ func (r *Result) add(next Result) {
 
 // summarize sets the latency fields from the histogram.
 func (r *Result) summarize() {
-	r.MeanMicros = r.all.Mean()
-	r.P50Micros, r.P90Micros = r.all.ValueAtQuantile(50), r.all.ValueAtQuantile(90)
-	r.P99Micros, r.P999Micros, r.MaxMicros = r.all.ValueAtQuantile(99), r.all.ValueAtQuantile(99.9), r.all.Max()
+	r.MeanMicros = r.latencies.Mean()
+	r.P50Micros, r.P90Micros = r.latencies.ValueAtQuantile(50), r.latencies.ValueAtQuantile(90)
+	r.P99Micros, r.P999Micros, r.MaxMicros = r.latencies.ValueAtQuantile(99), r.latencies.ValueAtQuantile(99.9), r.latencies.Max()
 }
 
 // distlock acquires and releases locks on the server, with one client per connection.

@@ -19,11 +19,11 @@ import (
 	"google.golang.org/grpc"
 )
 
-// slow is a connection on which each write takes a time: otherwise none would pass in a
-// bubble while operations go on.
-type slow struct{ net.Conn }
+// slowConn delays each write. Otherwise a synctest bubble's clock would never advance while
+// operations are running.
+type slowConn struct{ net.Conn }
 
-func (s slow) Write(b []byte) (int, error) {
+func (s slowConn) Write(b []byte) (int, error) {
 	time.Sleep(time.Millisecond)
 	return s.Conn.Write(b)
 }
@@ -33,10 +33,10 @@ func dialSlow(ctx context.Context, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return slow{conn}, nil
+	return slowConn{conn}, nil
 }
 
-// TestModes runs each mode for a moment against a server in this process.
+// TestModes briefly runs each mode against an in-process server.
 func TestModes(t *testing.T) { synctest.Test(t, modes) }
 
 func modes(t *testing.T) {
@@ -106,12 +106,11 @@ func modes(t *testing.T) {
 			t.Errorf("%s: %+v", name, results)
 		}
 	}
-	// Memory that was live at a collection before the leases were made is not
-	// theirs.
-	if n := heapOf(10, usage{collections: 1}, usage{collections: 2, live: 500}, usage{collections: 2, live: 500}); n != 0 {
-		t.Errorf("%v bytes each, of a heap that nobody has measured", n)
+	// Heap use per lease is unknown unless a collection ran after the leases were created.
+	if n := heapPerItem(10, usage{collections: 1}, usage{collections: 2, live: 500}, usage{collections: 2, live: 500}); n != 0 {
+		t.Errorf("got %v bytes per lease without a collection, want 0", n)
 	}
-	if _, err := Run(ctx, Config{Endpoint: base.Endpoint, Options: base.Options, Mode: "?"}); err == nil || !strings.Contains(err.Error(), "no mode") {
+	if _, err := Run(ctx, Config{Endpoint: base.Endpoint, Options: base.Options, Mode: "?"}); err == nil || !strings.Contains(err.Error(), "unknown mode") {
 		t.Errorf("an unknown mode: %v", err)
 	}
 	if _, err := Run(ctx, Config{Endpoint: base.Endpoint, Options: base.Options, Mode: Handoff, Connections: 1, Echo: []string{"/nonexistent"}}); err == nil || !strings.Contains(err.Error(), "nonexistent") {

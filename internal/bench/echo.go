@@ -15,8 +15,8 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// echoServer answers at once and does nothing: it measures the cost of gRPC
-// itself, with the messages of an acquisition.
+// echoServer responds immediately and does no work. It measures the cost of gRPC itself,
+// with the real message types.
 type echoServer struct {
 	pb.UnimplementedLockServiceServer
 	pb.UnimplementedStreamServiceServer
@@ -43,9 +43,9 @@ func (echoServer) Multiplex(s grpc.BidiStreamingServer[pb.MultiplexRequest, pb.M
 	}
 }
 
-// ServeEcho serves the echo on a free port, and its metrics on another, until ctx or
-// in ends: in is held open by whoever measures, and ends with that process however
-// it ends. It writes both addresses to out.
+// ServeEcho serves the echo and its metrics on two free ports, and writes both addresses to
+// out. It runs until ctx is done or in reaches EOF. The parent process holds in open, so the
+// echo exits with its parent even if the parent is killed.
 func ServeEcho(ctx context.Context, in io.Reader, out io.Writer) error {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -71,8 +71,8 @@ func ServeEcho(ctx context.Context, in io.Reader, out io.Writer) error {
 	return s.Serve(l)
 }
 
-// startEcho starts a separate process that serves the echo, like a server, and
-// returns what ends it and waits for that.
+// startEcho starts the echo in a separate process, like a real server. The returned function
+// stops the process and waits for it to exit.
 func (b *bench) startEcho(ctx context.Context) (address, metrics string, end func(), err error) {
 	cmd := exec.CommandContext(ctx, b.Echo[0], b.Echo[1:]...)
 	in, err := cmd.StdinPipe()
@@ -84,7 +84,7 @@ func (b *bench) startEcho(ctx context.Context) (address, metrics string, end fun
 		return "", "", nil, err
 	}
 	if err := cmd.Start(); err != nil {
-		return "", "", nil, fmt.Errorf("the echo: %w", err)
+		return "", "", nil, fmt.Errorf("cannot start the echo process: %w", err)
 	}
 	end = func() {
 		in.Close()
@@ -92,7 +92,7 @@ func (b *bench) startEcho(ctx context.Context) (address, metrics string, end fun
 	}
 	if _, err := fmt.Fscanln(out, &address, &metrics); err != nil {
 		end()
-		return "", "", nil, fmt.Errorf("the echo: %w", err)
+		return "", "", nil, fmt.Errorf("cannot read the address of the echo process: %w", err)
 	}
 	return address, "http://" + metrics, end, nil
 }
@@ -142,7 +142,7 @@ func (b *bench) echoes(ctx context.Context, address, metrics string) ([]contende
 	}, nil
 }
 
-// echoStream batches the calls of many callers, like the client.
+// echoStream batches concurrent calls, as the client does.
 type echoStream struct {
 	wake chan struct{}
 

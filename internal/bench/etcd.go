@@ -18,17 +18,16 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// etcd takes and gives back locks as the mutex of etcd's concurrency package does,
-// each worker under a lease of its own, like a session there. Only the wait for a
-// lock that is held is left to etcd's Lock service, which has the same keys: for all
-// else it costs etcd a fifth more.
+// etcd acquires and releases locks like the mutex in etcd's concurrency package. Each worker
+// has its own lease, like a session in that package. etcd's Lock service, which uses the same
+// keys, is called only to wait for a held lock, because it otherwise costs etcd 20% more.
 func (b *bench) etcd(ctx context.Context, address string) (operation, func(), error) {
-	probe, err := b.reach(ctx, address)
+	probe, err := b.dialPeer(ctx, address)
 	if err != nil {
 		return nil, nil, err
 	}
 	probe.Close()
-	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx)) // leases are revoked after ctx has ended
+	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx)) // leases are revoked after ctx is done
 	conns, err := b.connect(connected, address, grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: b.Timeout, Timeout: b.Timeout}))
 	if err != nil {
 		disconnect()
@@ -36,15 +35,15 @@ func (b *bench) etcd(ctx context.Context, address string) (operation, func(), er
 	}
 	leases := make([]uint64, b.Workers)
 	each := func(ctx context.Context, do func(ctx context.Context, worker int) error) error {
-		group, ctx := errgroup.WithContext(ctx) // the first failure ends it: nobody waits for each
+		group, ctx := errgroup.WithContext(ctx) // stop at the first failure instead of timing out on every call
 		group.SetLimit(64)
 		for w := range leases {
 			group.Go(func() error {
 				if ctx.Err() != nil {
 					return ctx.Err()
 				}
-				// What has begun is heard out: only the answer names a lease that is to
-				// be revoked.
+				// Let a started call finish, because only its response has the ID of the
+				// lease that must be revoked.
 				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.Timeout)
 				defer cancel()
 				return do(ctx, w)
@@ -53,20 +52,20 @@ func (b *bench) etcd(ctx context.Context, address string) (operation, func(), er
 		return group.Wait()
 	}
 	done := func() {
-		// Also when ctx has ended. A lease takes its locks with it.
+		// Revoke the leases even if ctx is done. That also releases their locks.
 		each(context.WithoutCancel(ctx), func(ctx context.Context, worker int) error {
 			if leases[worker] == 0 {
 				return nil
 			}
-			_, err := callEtcd(ctx, conns[worker%len(conns)], "/etcdserverpb.Lease/LeaseRevoke", number(1, leases[worker]))
+			_, err := callEtcd(ctx, conns[worker%len(conns)], "/etcdserverpb.Lease/LeaseRevoke", varintField(1, leases[worker]))
 			return err
 		})
 		disconnect()
 	}
-	ttl := uint64((b.Duration + patience + client.DefaultTTL) / time.Second) // outlasts the turn, without a renewal
+	ttl := uint64((b.Duration + maxOvertime + client.DefaultTTL) / time.Second) // outlasts the round without renewal
 	if err := each(ctx, func(ctx context.Context, worker int) error {
-		answer, err := callEtcd(ctx, conns[worker%len(conns)], "/etcdserverpb.Lease/LeaseGrant", number(1, ttl))
-		_, leases[worker] = field(answer, 2)
+		response, err := callEtcd(ctx, conns[worker%len(conns)], "/etcdserverpb.Lease/LeaseGrant", varintField(1, ttl))
+		_, leases[worker] = lastField(response, 2)
 		return err
 	}); err != nil {
 		done()
@@ -78,38 +77,37 @@ func (b *bench) etcd(ctx context.Context, address string) (operation, func(), er
 	}
 	return func(ctx context.Context, worker int) error {
 		conn := conns[worker%len(conns)]
-		answer, err := callEtcd(ctx, conn, "/etcdserverpb.KV/Txn", locks[worker])
+		response, err := callEtcd(ctx, conn, "/etcdserverpb.KV/Txn", locks[worker])
 		if err != nil {
 			return err
 		}
-		// Of the last response the range, of that the only pair, and its key.
+		// Extract the key of the only key-value pair in the last response's range.
 		for _, number := range []protowire.Number{3, 1, 2, 1} {
-			answer, _ = field(answer, number)
+			response, _ = lastField(response, number)
 		}
-		if string(answer) != keys[worker] { // another's is older
-			if _, err := callEtcd(ctx, conn, "/v3lockpb.Lock/Lock", slices.Concat(text(1, b.lock(worker)), number(2, leases[worker]))); err != nil {
+		if string(response) != keys[worker] { // another worker's key is older
+			if _, err := callEtcd(ctx, conn, "/v3lockpb.Lock/Lock", slices.Concat(bytesField(1, b.lock(worker)), varintField(2, leases[worker]))); err != nil {
 				return err
 			}
 		}
-		_, err = callEtcd(ctx, conn, "/etcdserverpb.KV/DeleteRange", text(1, keys[worker]))
+		_, err = callEtcd(ctx, conn, "/etcdserverpb.KV/DeleteRange", bytesField(1, keys[worker]))
 		return err
 	}, done, nil
 }
 
-// lockEtcd returns the key of a lease in the queue for a lock, and the transaction
-// that puts it there, unless it is there, and reads which is the oldest.
+// lockEtcd returns a lease's key in a lock's queue, and a transaction that creates the key if
+// it is absent and reads the oldest key in the queue.
 func lockEtcd(name string, lease uint64) (key string, txn []byte) {
 	key = fmt.Sprintf("%s/%x", name, lease)
 	const create, ascending, byCreation = 1, 1, 2
-	absent := slices.Concat(number(2, create), text(3, key), number(5, 0))
-	put := slices.Concat(text(1, key), number(3, lease))
-	oldest := slices.Concat(text(1, name+"/"), text(2, name+"0"), number(3, 1), number(5, ascending), number(6, byCreation)) // '0' is next to '/'
-	return key, slices.Concat(text(1, absent), text(2, text(2, put)), text(2, text(1, oldest)), text(3, text(1, oldest)))
+	absent := slices.Concat(varintField(2, create), bytesField(3, key), varintField(5, 0))
+	put := slices.Concat(bytesField(1, key), varintField(3, lease))
+	oldest := slices.Concat(bytesField(1, name+"/"), bytesField(2, name+"0"), varintField(3, 1), varintField(5, ascending), varintField(6, byCreation)) // '0' follows '/'
+	return key, slices.Concat(bytesField(1, absent), bytesField(2, bytesField(2, put)), bytesField(2, bytesField(1, oldest)), bytesField(3, bytesField(1, oldest)))
 }
 
-// callEtcd calls a method with the fields of its request, and returns those of the
-// response. An empty message keeps fields that it does not know: the few of etcd's
-// need no generated code.
+// callEtcd calls a method with an encoded request and returns the encoded response. It carries
+// both as the unknown fields of an empty message, which avoids generated code for etcd's API.
 func callEtcd(ctx context.Context, conn *grpc.ClientConn, method string, request []byte) ([]byte, error) {
 	in, out := &emptypb.Empty{}, &emptypb.Empty{}
 	in.ProtoReflect().SetUnknown(request)
@@ -120,26 +118,26 @@ func callEtcd(ctx context.Context, conn *grpc.ClientConn, method string, request
 	case ctx.Err() != nil && s.Code() == codes.Canceled:
 		return nil, ctx.Err()
 	case s.Code() == codes.DeadlineExceeded:
-		return nil, errors.New("it does not answer")
+		return nil, errors.New("timed out waiting for a response")
 	case s.Code() == codes.Unimplemented:
-		return nil, errors.New("it speaks gRPC, but is not etcd; is the port right?")
+		return nil, errors.New("this gRPC server is not etcd; check the port")
 	case s.Code() == codes.Unavailable:
-		return nil, errors.New("it does not speak gRPC, or has gone; is that etcd's port for clients, and without TLS?")
+		return nil, errors.New("not a gRPC server, or it has stopped; check that this is etcd's client port and that TLS is off")
 	default:
-		return nil, errors.New("it refuses: " + s.Message())
+		return nil, errors.New("request rejected: " + s.Message())
 	}
 }
 
-func number(field protowire.Number, v uint64) []byte {
+func varintField(field protowire.Number, v uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(nil, field, protowire.VarintType), v)
 }
 
-func text[T string | []byte](field protowire.Number, v T) []byte {
+func bytesField[T string | []byte](field protowire.Number, v T) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, field, protowire.BytesType), []byte(v))
 }
 
-// field returns the last value of a field, which is bytes or a number.
-func field(message []byte, wanted protowire.Number) (bytes []byte, n uint64) {
+// lastField returns the last value of a bytes or varint field.
+func lastField(message []byte, wanted protowire.Number) (bytes []byte, n uint64) {
 	for len(message) > 0 {
 		got, kind, tag := protowire.ConsumeTag(message)
 		size := protowire.ConsumeFieldValue(got, kind, message[max(tag, 0):])

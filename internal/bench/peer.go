@@ -17,7 +17,7 @@ type Peer struct {
 
 func (p Peer) String() string { return p.Kind + "://" + p.Address }
 
-// ParsePeer reads what String writes.
+// ParsePeer parses the format that String returns.
 func ParsePeer(text string) (Peer, error) {
 	u, err := url.Parse(text)
 	if err == nil {
@@ -26,7 +26,7 @@ func ParsePeer(text string) (Peer, error) {
 			return p, nil
 		}
 	}
-	return Peer{}, errors.New("it must be redis://HOST:PORT or etcd://HOST:PORT, without a password or a path")
+	return Peer{}, errors.New("must be redis://HOST:PORT or etcd://HOST:PORT, without a password or a path")
 }
 
 // peer returns the contender for a peer, after a trial acquire and release.
@@ -40,7 +40,7 @@ func (b *bench) peer(ctx context.Context, p Peer) (contender, error) {
 	defer done()
 	what := "etcd"
 	if p.Kind == "redis" {
-		what = "Redis" + b.fsyncs(ctx, p.Address)
+		what = "Redis" + b.fsyncLabel(ctx, p.Address)
 	}
 	open := func(ctx context.Context) (operation, func(), error) { return b.openPeer(ctx, p) }
 	return contender{what: what, peer: p.String(), open: open}, op(ctx, 0)
@@ -64,8 +64,8 @@ func (b *bench) openPeer(ctx context.Context, p Peer) (operation, func(), error)
 	}, done, nil
 }
 
-// reach connects to a peer.
-func (b *bench) reach(ctx context.Context, address string) (net.Conn, error) {
+// dialPeer connects to a peer.
+func (b *bench) dialPeer(ctx context.Context, address string) (net.Conn, error) {
 	d := net.Dialer{Timeout: b.Timeout}
 	conn, err := d.DialContext(ctx, "tcp", address)
 	if err != nil && ctx.Err() == nil {
@@ -73,7 +73,7 @@ func (b *bench) reach(ctx context.Context, address string) (net.Conn, error) {
 		if errors.As(err, &errno) {
 			err = errno
 		}
-		err = fmt.Errorf("it cannot be reached: %w; start it, or correct its address", err)
+		err = fmt.Errorf("cannot connect: %w; start the service or correct its address", err)
 	}
 	return conn, err
 }

@@ -27,9 +27,9 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// answers listens, and answers what it is asked with one text; with none it is
-// silent.
-func answers(t *testing.T, text string) string {
+// cannedServer starts a server that responds to each connection with text, and returns its
+// address. If text is empty, the server never responds.
+func cannedServer(t *testing.T, text string) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -55,9 +55,9 @@ func answers(t *testing.T, text string) string {
 	return l.Addr().String()
 }
 
-// TestPeerThatIsNotThere: what is wrong with a peer is one line that says what to do.
-// internal/test/storetest has the real ones.
-func TestPeerThatIsNotThere(t *testing.T) {
+// TestUnusablePeerErrors checks that each problem with a peer yields a one-line, actionable
+// error. internal/test/storetest covers real Redis and etcd servers.
+func TestUnusablePeerErrors(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -71,12 +71,12 @@ func TestPeerThatIsNotThere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	own, err := net.Dial("tcp", answers(t, ""))
+	own, err := net.Dial("tcp", cannedServer(t, ""))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer own.Close()
-	nobody := own.LocalAddr().String() // it is taken, and nobody listens there
+	noListener := own.LocalAddr().String() // the port is in use, but nothing listens on it
 	other := grpc.NewServer()
 	go other.Serve(l2)
 	defer other.Stop()
@@ -84,26 +84,26 @@ func TestPeerThatIsNotThere(t *testing.T) {
 	defer web.Close()
 	http := strings.TrimPrefix(web.URL, "http://")
 	for _, c := range []struct{ kind, address, want string }{
-		{"redis", nobody, "it cannot be reached: connection refused; start it, or correct its address"},
-		{"etcd", nobody, "it cannot be reached: connection refused; start it, or correct its address"},
-		{"redis", answers(t, ""), "it does not answer"},
-		{"etcd", answers(t, ""), "it does not answer"},
-		{"redis", answers(t, "-NOAUTH Authentication required.\r\n"), "it wants a password, which bench does not give: compare with a Redis that has none"},
-		{"redis", answers(t, "-READONLY You can't write against a read only replica.\r\n"), "it refuses: READONLY You can't write against a read only replica."},
-		{"redis", answers(t, "$5000000000\r\n"), "it does not speak Redis's protocol; is the port right?"},
-		{"redis", http, "it does not speak Redis's protocol; is the port right?"},
-		{"redis", l2.Addr().String(), "it closed the connection; is that Redis, and without TLS?"},
-		{"etcd", http, "it does not speak gRPC, or has gone; is that etcd's port for clients, and without TLS?"},
-		{"etcd", l2.Addr().String(), "it speaks gRPC, but is not etcd; is the port right?"},
-		{"etcd", l.Addr().String(), "it refuses: etcdserver: user name is empty"},
+		{"redis", noListener, "cannot connect: connection refused; start the service or correct its address"},
+		{"etcd", noListener, "cannot connect: connection refused; start the service or correct its address"},
+		{"redis", cannedServer(t, ""), "timed out waiting for a response"},
+		{"etcd", cannedServer(t, ""), "timed out waiting for a response"},
+		{"redis", cannedServer(t, "-NOAUTH Authentication required.\r\n"), "Redis requires a password, which bench does not support: use an instance without one"},
+		{"redis", cannedServer(t, "-READONLY You can't write against a read only replica.\r\n"), "request rejected: READONLY You can't write against a read only replica."},
+		{"redis", cannedServer(t, "$5000000000\r\n"), "the response is not in the Redis protocol; check the port"},
+		{"redis", http, "the response is not in the Redis protocol; check the port"},
+		{"redis", l2.Addr().String(), "the server closed the connection; check that it is Redis and that TLS is off"},
+		{"etcd", http, "not a gRPC server, or it has stopped; check that this is etcd's client port and that TLS is off"},
+		{"etcd", l2.Addr().String(), "this gRPC server is not etcd; check the port"},
+		{"etcd", l.Addr().String(), "request rejected: etcdserver: user name is empty"},
 	} {
 		p := Peer{c.kind, c.address}
 		b := &bench{Config: Config{Mode: Uncontended, Workers: 3, Connections: 2, Duration: time.Second, Timeout: time.Minute}}
-		if c.want == "it does not answer" {
+		if c.want == "timed out waiting for a response" {
 			b.Timeout = 100 * time.Millisecond
 		}
 		if _, err := b.peer(context.Background(), p); err == nil || err.Error() != p.String()+": "+c.want {
-			t.Errorf("%v, and not %q", err, c.want)
+			t.Errorf("got %v, want %q", err, c.want)
 		}
 	}
 }

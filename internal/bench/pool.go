@@ -12,7 +12,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// pool is a group of workers that run at the same time.
+// pool is a group of workers that run concurrently.
 type pool struct {
 	workers []worker
 	begin   time.Time
@@ -25,13 +25,13 @@ type worker struct {
 	index     int
 	count     atomic.Int64 // completed operations
 	latencies *hdrhistogram.Histogram
-	stop      *atomic.Bool // set when the worker is to return
+	stop      *atomic.Bool // set when the worker should return
 	_         [32]byte     // pads the worker to a cache line
 }
 
 func (w *worker) record(d time.Duration) { w.latencies.RecordValue(max(d.Microseconds(), 1)) }
 
-// histogram counts microseconds up to ten minutes, to three digits.
+// histogram returns a histogram of microseconds up to ten minutes, with three significant digits.
 func histogram() *hdrhistogram.Histogram { return hdrhistogram.New(1, 10*60*1e6, 3) }
 
 // startPool runs work on n workers.
@@ -54,7 +54,7 @@ func startPool(n int, work func(*worker) error) *pool {
 	return p
 }
 
-// total is the number of operations completed so far.
+// total returns the number of operations completed so far.
 func (p *pool) total() (n int64) {
 	for i := range p.workers {
 		n += p.workers[i].count.Load()
@@ -62,12 +62,12 @@ func (p *pool) total() (n int64) {
 	return n
 }
 
-// patience is how much longer than asked a measurement goes on when its first
-// operation has not ended.
-const patience = 20 * time.Second
+// maxOvertime is how long a measurement may overrun while waiting for its first operation
+// to complete.
+const maxOvertime = 20 * time.Second
 
 // watch reports a pool's progress every second until limit has passed, all workers
-// have returned, one has failed, or ctx ends. The last two are errors.
+// have returned, one has failed, or ctx is done. The last two are errors.
 func (b *bench) watch(ctx context.Context, p *pool, what string, limit time.Duration) error {
 	end := time.NewTimer(limit)
 	defer end.Stop()
@@ -83,7 +83,7 @@ func (b *bench) watch(ctx context.Context, p *pool, what string, limit time.Dura
 		case err := <-p.errs:
 			return err
 		case <-end.C:
-			if p.total() > 0 || time.Since(p.begin) >= limit+patience {
+			if p.total() > 0 || time.Since(p.begin) >= limit+maxOvertime {
 				return nil
 			}
 			end.Reset(10 * time.Millisecond) // the limit is too short for this machine
@@ -94,8 +94,8 @@ func (b *bench) watch(ctx context.Context, p *pool, what string, limit time.Dura
 }
 
 // finish stops a pool and waits for its workers; a non-nil err aborts their calls.
-// The result's rate is that at the time of the call. The error is err, or else the
-// first worker's.
+// The result's rate is computed at the time of the call. finish returns err, or else the
+// first worker error.
 func (b *bench) finish(p *pool, what string, err error) (Result, error) {
 	r := Result{What: what, Connections: b.Connections, Operations: p.total(), Seconds: time.Since(p.begin).Seconds()}
 	r.PerSecond = float64(r.Operations) / r.Seconds
@@ -106,10 +106,10 @@ func (b *bench) finish(p *pool, what string, err error) (Result, error) {
 	for failed := range p.errs {
 		err = cmp.Or(err, failed)
 	}
-	r.all = histogram()
+	r.latencies = histogram()
 	for i := range p.workers {
-		r.all.Merge(p.workers[i].latencies)
-		r.each = append(r.each, p.workers[i].count.Load())
+		r.latencies.Merge(p.workers[i].latencies)
+		r.perWorker = append(r.perWorker, p.workers[i].count.Load())
 	}
 	r.summarize()
 	return r, err
@@ -117,11 +117,11 @@ func (b *bench) finish(p *pool, what string, err error) (Result, error) {
 
 // measure runs work on n workers for b.Duration, and adds the server's usage.
 func (b *bench) measure(ctx context.Context, what string, n int, work func(*worker) error) (Result, error) {
-	before := b.server(ctx)
+	before := b.serverUsage(ctx)
 	p := startPool(n, work)
 	err := b.watch(ctx, p, what, b.Duration)
-	after := b.server(ctx)
+	after := b.serverUsage(ctx)
 	r, err := b.finish(p, what, err)
-	r.used(before, after)
+	r.setUsage(before, after)
 	return r, err
 }

@@ -18,7 +18,7 @@ import (
 
 type multiplexClient = grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]
 
-// streams opens one raw stream per connection. They close when ctx ends.
+// streams opens one raw stream per connection. They close when ctx is done.
 func (b *bench) streams(ctx context.Context) ([]multiplexClient, error) {
 	conns, err := b.connect(ctx, b.Endpoint)
 	if err != nil {
@@ -34,17 +34,16 @@ func (b *bench) streams(ctx context.Context) ([]multiplexClient, error) {
 	return streams, nil
 }
 
-// share is how many of n belong to one of the connections.
+// share divides n evenly among the connections and returns one connection's part.
 func (b *bench) share(n, connection int) int {
 	return n/b.Connections + min(1, max(0, n%b.Connections-connection))
 }
 
-// failure is the error of an answer.
-func failure(f *pb.Failure) error { return errors.New(f.GetMessage()) }
+// failureError converts a failure response to an error.
+func failureError(f *pb.Failure) error { return errors.New(f.GetMessage()) }
 
-// pipelined keeps Pipeline operations outstanding: after each answer it sends
-// the next operation of that lock, and after the answers of one message it
-// sends one message.
+// pipelined keeps Pipeline operations outstanding. Each response triggers the next operation
+// on its lock, and the operations triggered by one message are sent in one message.
 func (b *bench) pipelined(ctx context.Context) ([]Result, error) {
 	streams, err := b.streams(ctx)
 	if err != nil {
@@ -59,10 +58,10 @@ func (b *bench) pipelined(ctx context.Context) ([]Result, error) {
 // and then releases the locks that it holds.
 func (b *bench) pipe(w *worker, rpc multiplexClient) error {
 	connection, depth := w.index, b.share(b.Pipeline, w.index)
-	// A lock has one operation under way at a time, and Send no longer uses a
-	// message when it returns: so the operations are made only once.
+	// Each lock has one operation in flight at a time, and Send does not retain the message,
+	// so the operations are allocated once and reused.
 	type slot struct {
-		asked            time.Time
+		sentAt           time.Time
 		acquire, release *pb.Operation
 		acquired         *pb.AcquireRequest
 		released         *pb.ReleaseRequest
@@ -71,7 +70,7 @@ func (b *bench) pipe(w *worker, rpc multiplexClient) error {
 	ttl := durationpb.New(time.Minute)
 	owner := fmt.Sprint("bench ", connection)
 	acquire := func(s *slot, now time.Time) *pb.Operation {
-		s.asked = now
+		s.sentAt = now
 		s.acquired.RequestId = rand.Uint64N(1<<63-1) + 1
 		return s.acquire
 	}
@@ -111,14 +110,14 @@ func (b *bench) pipe(w *worker, rpc multiplexClient) error {
 				out = append(out, s.release)
 			case *pb.Answer_Release:
 				released++
-				w.record(now.Sub(s.asked))
+				w.record(now.Sub(s.sentAt))
 				if w.stop.Load() {
 					open--
 				} else {
 					out = append(out, acquire(s, now))
 				}
 			case *pb.Answer_Failure:
-				return failure(r.Failure)
+				return failureError(r.Failure)
 			}
 		}
 		w.count.Add(int64(released))
@@ -158,7 +157,7 @@ func (b *bench) createLeases(ctx context.Context, streams []multiplexClient, ttl
 		}
 		return nil
 	})
-	_, err := b.finish(p, "", b.watch(ctx, p, "making leases", time.Hour))
+	_, err := b.finish(p, "", b.watch(ctx, p, "creating leases", time.Hour))
 	return sets, err
 }
 
@@ -184,7 +183,7 @@ func (b *bench) acquireRange(w *worker, s *leaseSet, from, to int, ttl func(int)
 		now := time.Now()
 		for _, a := range in.GetAnswers() {
 			if f := a.GetFailure(); f != nil {
-				return failure(f)
+				return failureError(f)
 			}
 			i := a.GetId() - 1
 			s.ids[i], s.granted[i] = a.GetAcquire().GetHold().GetLeaseId(), now
@@ -195,15 +194,15 @@ func (b *bench) acquireRange(w *worker, s *leaseSet, from, to int, ttl func(int)
 	return nil
 }
 
-// keepAlive renews each lease every Every; leases due at the same time share
-// messages. Meanwhile one client takes and gives back locks.
+// keepAlive renews each lease at intervals of b.Every, batching the leases that are due
+// together. Meanwhile, one client acquires and releases a lock.
 func (b *bench) keepAlive(ctx context.Context) ([]Result, error) {
 	streams, err := b.streams(ctx)
 	if err != nil {
 		return nil, err
 	}
-	b.collect(ctx)
-	empty := b.server(ctx)
+	b.forceGC(ctx)
+	empty := b.serverUsage(ctx)
 	sets, err := b.createLeases(ctx, streams, func(int) time.Duration { return b.TTL })
 	if err != nil {
 		return nil, err
@@ -211,21 +210,21 @@ func (b *bench) keepAlive(ctx context.Context) ([]Result, error) {
 	var lost atomic.Int64
 	probe := startPool(1, func(w *worker) error { return b.probe(ctx, w) }) // too few grants to affect the renewals
 	r, err := b.measure(ctx, "renewals", len(sets), func(w *worker) error { return sets[w.index].renewEvery(w, b.Every, &lost) })
-	beside, err := b.finish(probe, "acquire+release beside it", err)
+	probed, err := b.finish(probe, "acquire+release beside it", err)
 	if err != nil {
 		return nil, err
 	}
 	if lost.Load() > 0 {
-		return nil, fmt.Errorf("%d leases were lost although they were renewed", lost.Load())
+		return nil, fmt.Errorf("%d leases expired despite being renewed", lost.Load())
 	}
 	r.What = fmt.Sprintf("renewals of %d leases", b.Leases)
-	beside.Workers, beside.Connections = 1, 1
+	probed.Workers, probed.Connections = 1, 1
 	if empty.known && r.end.known {
 		r.ServerResidentBytesPerLease = (r.end.resident - empty.resident) / float64(b.Leases)
 	}
-	b.collect(ctx)
-	r.ServerHeapBytesPerLease = heapOf(b.Leases, empty, r.end, b.server(ctx))
-	return []Result{r, beside}, nil
+	b.forceGC(ctx)
+	r.ServerHeapBytesPerLease = heapPerItem(b.Leases, empty, r.end, b.serverUsage(ctx))
+	return []Result{r, probed}, nil
 }
 
 // probe acquires and releases a lock, five times a second.
@@ -253,8 +252,8 @@ func (b *bench) probe(ctx context.Context, w *worker) error {
 	return nil
 }
 
-// renewEvery renews all leases in time, in messages of the leases that are due
-// within a tenth of a second.
+// renewEvery renews each lease once per interval. It sends one message every 100 ms with the
+// leases that are due.
 func (s *leaseSet) renewEvery(w *worker, every time.Duration, lost *atomic.Int64) error {
 	const beat = 100 * time.Millisecond
 	tick := time.NewTicker(beat)
@@ -269,12 +268,12 @@ func (s *leaseSet) renewEvery(w *worker, every time.Duration, lost *atomic.Int64
 		if len(ids) == 0 {
 			return nil
 		}
-		asked := time.Now()
+		sentAt := time.Now()
 		gone, err := s.renew(id, ids)
 		if err != nil {
 			return err
 		}
-		w.record(time.Since(asked))
+		w.record(time.Since(sentAt))
 		lost.Add(gone)
 		w.count.Add(int64(len(ids)))
 		<-tick.C
@@ -282,7 +281,7 @@ func (s *leaseSet) renewEvery(w *worker, every time.Duration, lost *atomic.Int64
 	return nil
 }
 
-// renew renews leases, in one message, and returns how many are gone.
+// renew renews leases in one message and returns how many could not be renewed.
 func (s *leaseSet) renew(id uint64, ids []uint64) (gone int64, err error) {
 	if err := s.rpc.Send(&pb.MultiplexRequest{Operations: []*pb.Operation{
 		{Id: id, Call: &pb.Operation_KeepAlive{KeepAlive: &pb.KeepAliveRequest{LeaseIds: ids}}},
@@ -296,7 +295,7 @@ func (s *leaseSet) renew(id uint64, ids []uint64) (gone int64, err error) {
 		}
 		for _, a := range in.GetAnswers() {
 			if f := a.GetFailure(); f != nil {
-				return 0, failure(f)
+				return 0, failureError(f)
 			}
 			for _, r := range a.GetKeepAlive().GetResults() {
 				if r.GetProblem() != nil {
@@ -308,9 +307,8 @@ func (s *leaseSet) renew(id uint64, ids []uint64) (gone int64, err error) {
 	}
 }
 
-// expiry makes leases of 2 to 5 s and lets them end. The lag is measured from
-// when the client received the grant, plus the TTL, to when it received the
-// loss.
+// expiry creates leases with TTLs of 2 to 5 s and lets them expire. The lag is the time from
+// receiving the grant to receiving the loss notification, minus the TTL.
 func (b *bench) expiry(ctx context.Context) ([]Result, error) {
 	streams, err := b.streams(ctx)
 	if err != nil {
@@ -323,7 +321,7 @@ func (b *bench) expiry(ctx context.Context) ([]Result, error) {
 	for i := range ttls {
 		ttls[i] = stretch + 2*time.Second + rand.N(3*time.Second)
 	}
-	before := b.server(ctx)
+	before := b.serverUsage(ctx)
 	begin := time.Now()
 	sets, err := b.createLeases(ctx, streams, func(i int) time.Duration { return ttls[i] })
 	if err != nil {
@@ -331,14 +329,14 @@ func (b *bench) expiry(ctx context.Context) ([]Result, error) {
 	}
 	var early atomic.Int64
 	p := startPool(len(sets), func(w *worker) error { return sets[w.index].awaitExpiry(w, ttls, &early) })
-	err = b.watch(ctx, p, "ends", stretch+5*time.Second+time.Minute)
+	err = b.watch(ctx, p, "expiries", stretch+5*time.Second+time.Minute)
 	if left := int64(b.Leases) - p.total(); err == nil && left > 0 {
-		err = fmt.Errorf("%d of %d leases have not ended", left, b.Leases)
+		err = fmt.Errorf("%d of %d leases did not expire", left, b.Leases)
 	}
 	p.begin = begin // the rate includes the creation of the leases
 	r, err := b.finish(p, fmt.Sprintf("lag of %d expiries", b.Leases), err)
 	r.Early = early.Load()
-	r.used(before, b.server(ctx))
+	r.setUsage(before, b.serverUsage(ctx))
 	return []Result{r}, err
 }
 

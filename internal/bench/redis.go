@@ -17,12 +17,12 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// unlock deletes a lock that still has its holder's value.
-const unlock = `if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end`
+// unlockScript deletes a lock if it still has its holder's value.
+const unlockScript = `if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end`
 
-// redis takes and gives back locks as Redis's documentation has it for a single
-// server (Distributed Locks with Redis). Like the server's, the connections are
-// shared by their workers, whose commands leave together.
+// redis acquires and releases locks with the single-instance algorithm from "Distributed Locks
+// with Redis". As with the distlock server, workers share connections and their commands are
+// batched.
 func (b *bench) redis(ctx context.Context, address string) (operation, func(), error) {
 	var conns []*redisConn
 	done := func() {
@@ -30,12 +30,12 @@ func (b *bench) redis(ctx context.Context, address string) (operation, func(), e
 			c.close()
 		}
 	}
-	var script string // its digest
+	var script string // the script's SHA-1
 	for range b.Connections {
 		c, err := b.dialRedis(ctx, address)
 		if err == nil {
 			conns = append(conns, c)
-			script, err = c.do("SCRIPT", "LOAD", unlock)
+			script, err = c.do("SCRIPT", "LOAD", unlockScript)
 		}
 		if err != nil {
 			done()
@@ -54,28 +54,28 @@ func (b *bench) redis(ctx context.Context, address string) (operation, func(), e
 			if got == "OK" {
 				break
 			}
-			// Held: once more after a random delay, for nobody says when it is free.
+			// The lock is held. Redis does not notify waiters, so retry after a random delay.
 			select {
 			case <-time.After(rand.N(redisDelay)):
 			case <-ctx.Done():
 				return ctx.Err()
 			}
 		}
-		// Also when ctx has ended: nothing is left behind.
+		// Release even if ctx is done, so that no key is left behind.
 		got, err := c.do("EVALSHA", script, "1", name, value)
 		if err == nil && got != "1" {
-			err = errors.New("a lock was gone before its release")
+			err = errors.New("a lock disappeared before it was released")
 		}
 		return err
 	}, done, nil
 }
 
-// redisDelay is the longest delay before the next attempt at a lock that is held.
-// Clients have more: it would only make hand-offs slower.
+// redisDelay is the maximum delay before retrying a held lock. Client libraries wait longer,
+// which would only slow down handoffs.
 const redisDelay = 10 * time.Millisecond
 
-// fsyncs says when a Redis has on disk what it answers, as far as it tells.
-func (b *bench) fsyncs(ctx context.Context, address string) string {
+// fsyncLabel describes a Redis server's fsync policy, or returns "" if it is unknown.
+func (b *bench) fsyncLabel(ctx context.Context, address string) string {
 	c, err := b.dialRedis(ctx, address)
 	if err != nil {
 		return ""
@@ -96,71 +96,71 @@ func (b *bench) fsyncs(ctx context.Context, address string) string {
 	return ""
 }
 
-// redisConn is a connection that many use at once: what they ask while others'
-// commands are being written leaves together in the next write.
+// redisConn is a connection shared by concurrent workers. Commands issued during a write are
+// batched into the next one.
 type redisConn struct {
 	conn    net.Conn
 	timeout time.Duration
 	wake    chan struct{}
-	asked   chan chan redisAnswer // who waits, in the order of the commands
-	ended   sync.WaitGroup
+	pending chan chan redisReply // waiting callers, in command order
+	loops   sync.WaitGroup
 
-	mu  sync.Mutex // also keeps the order
+	mu  sync.Mutex // also keeps out and pending in the same order
 	out []byte     // commands to write
 }
 
-type redisAnswer struct {
+type redisReply struct {
 	text string
 	err  error
 }
 
-// dialRedis connects; at most b.Workers may ask at once.
+// dialRedis opens a connection that supports up to b.Workers concurrent commands.
 func (b *bench) dialRedis(ctx context.Context, address string) (*redisConn, error) {
-	conn, err := b.reach(ctx, address)
+	conn, err := b.dialPeer(ctx, address)
 	if err != nil {
 		return nil, err
 	}
-	c := &redisConn{conn: conn, timeout: b.Timeout, wake: make(chan struct{}, 1), asked: make(chan chan redisAnswer, b.Workers)}
-	c.ended.Go(c.send)
-	c.ended.Go(c.receive)
+	c := &redisConn{conn: conn, timeout: b.Timeout, wake: make(chan struct{}, 1), pending: make(chan chan redisReply, b.Workers)}
+	c.loops.Go(c.send)
+	c.loops.Go(c.receive)
 	return c, nil
 }
 
-// close ends the connection, on which nothing may be under way any more.
+// close closes the connection. No command may be in flight.
 func (c *redisConn) close() {
 	close(c.wake)
-	close(c.asked)
-	c.ended.Wait()
+	close(c.pending)
+	c.loops.Wait()
 	c.conn.Close()
 }
 
 func (c *redisConn) do(command ...string) (string, error) {
-	answer := make(chan redisAnswer, 1)
+	reply := make(chan redisReply, 1)
 	c.mu.Lock()
 	c.out = append(strconv.AppendInt(append(c.out, '*'), int64(len(command)), 10), "\r\n"...)
 	for _, word := range command {
 		c.out = append(strconv.AppendInt(append(c.out, '$'), int64(len(word)), 10), "\r\n"...)
 		c.out = append(append(c.out, word...), "\r\n"...)
 	}
-	c.asked <- answer
+	c.pending <- reply
 	c.mu.Unlock()
 	select {
 	case c.wake <- struct{}{}:
 	default:
 	}
-	a := <-answer
+	a := <-reply
 	return a.text, a.err
 }
 
 func (c *redisConn) send() {
 	var out []byte
 	for range c.wake {
-		runtime.Gosched() // whoever is ready to ask does so first
+		runtime.Gosched() // let runnable workers add their commands first
 		c.mu.Lock()
 		c.out, out = out[:0], c.out
 		c.mu.Unlock()
 		if _, err := c.conn.Write(out); err != nil {
-			c.conn.Close() // which receive reports
+			c.conn.Close() // receive reports the error
 		}
 	}
 }
@@ -168,48 +168,47 @@ func (c *redisConn) send() {
 func (c *redisConn) receive() {
 	in := bufio.NewReader(c.conn)
 	var broken error
-	for answer := range c.asked {
+	for reply := range c.pending {
 		if broken != nil {
-			answer <- redisAnswer{err: broken}
+			reply <- redisReply{err: broken}
 			continue
 		}
 		if in.Buffered() == 0 {
 			c.conn.SetReadDeadline(time.Now().Add(c.timeout))
 		}
 		text, err := readRedis(in)
-		var refusal redisRefusal
+		var refusal redisError
 		if err != nil && !errors.As(err, &refusal) {
 			broken = err
 			c.conn.Close()
 		}
-		answer <- redisAnswer{text, err}
+		reply <- redisReply{text, err}
 	}
 }
 
-// readRedis reads one answer. Nil is "", and an array its elements with spaces
-// between them.
+// readRedis reads one reply. It returns "" for nil and joins array elements with spaces.
 func readRedis(in *bufio.Reader) (string, error) {
 	line, err := in.ReadSlice('\n')
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return "", errors.New("it does not answer")
+		return "", errors.New("timed out waiting for a response")
 	case err != nil && !errors.Is(err, bufio.ErrBufferFull):
-		return "", errors.New("it closed the connection; is that Redis, and without TLS?")
+		return "", errors.New("the server closed the connection; check that it is Redis and that TLS is off")
 	}
 	text := strings.TrimRight(string(line[1:]), "\r\n")
-	n, wrong := strconv.Atoi(text)
+	n, parseErr := strconv.Atoi(text)
 	switch kind := line[0]; {
 	case kind == '+' || kind == ':':
 		return text, nil
 	case kind == '-':
-		return "", redisRefusal(text)
-	case kind == '$' && wrong == nil && n < 0:
+		return "", redisError(text)
+	case kind == '$' && parseErr == nil && n < 0:
 		return "", nil
-	case kind == '$' && wrong == nil && n < 1<<20:
+	case kind == '$' && parseErr == nil && n < 1<<20:
 		data := make([]byte, n+len("\r\n"))
 		_, err := io.ReadFull(in, data)
 		return string(data[:n]), err
-	case kind == '*' && wrong == nil && n < 1<<10:
+	case kind == '*' && parseErr == nil && n < 1<<10:
 		var all []string
 		for range n {
 			element, err := readRedis(in)
@@ -220,19 +219,19 @@ func readRedis(in *bufio.Reader) (string, error) {
 		}
 		return strings.Join(all, " "), nil
 	}
-	return "", errors.New("it does not speak Redis's protocol; is the port right?")
+	return "", errors.New("the response is not in the Redis protocol; check the port")
 }
 
-// redisRefusal is an error that Redis answers.
-type redisRefusal string
+// redisError is an error reply from Redis.
+type redisError string
 
-func (r redisRefusal) Error() string {
+func (r redisError) Error() string {
 	code, _, _ := strings.Cut(string(r), " ")
 	switch code {
 	case "NOAUTH":
-		return "it wants a password, which bench does not give: compare with a Redis that has none"
+		return "Redis requires a password, which bench does not support: use an instance without one"
 	case "DENIED":
-		return "it is in protected mode: run bench on its machine, or start it with --protected-mode no"
+		return "Redis is in protected mode: run bench on the same machine, or start Redis with --protected-mode no"
 	}
-	return "it refuses: " + string(r)
+	return "request rejected: " + string(r)
 }

@@ -11,27 +11,26 @@ import (
 	"time"
 )
 
-// usage is what a server has used so far, by its metrics.
+// usage is a server's resource use so far, as reported by its metrics.
 type usage struct {
 	cpu            float64 // seconds
 	resident, heap float64 // bytes
-	live           float64 // of the heap, at the last garbage collection
+	live           float64 // live heap bytes at the last garbage collection
 	collections    float64 // garbage collections
 	known          bool
 }
 
-// collect makes the server collect its garbage, if it serves its profiles.
-func (b *bench) collect(ctx context.Context) {
+// forceGC triggers a garbage collection in the server, if it serves pprof.
+func (b *bench) forceGC(ctx context.Context) {
 	at, err := url.Parse(b.Metrics)
 	if b.Metrics == "" || err != nil {
 		return
 	}
 	at.Path, at.RawQuery = "/debug/pprof/heap", "gc=1"
-	get(ctx, at.String(), func(answer io.Reader) { io.Copy(io.Discard, answer) })
+	get(ctx, at.String(), func(response io.Reader) { io.Copy(io.Discard, response) })
 }
 
-// get passes the content at an address to read, or does nothing when nobody
-// answers.
+// get fetches a URL and passes the body to read. It does nothing if the request fails.
 func get(ctx context.Context, address string, read func(io.Reader)) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -47,19 +46,18 @@ func get(ctx context.Context, address string, read func(io.Reader)) {
 	read(resp.Body)
 }
 
-// heapOf returns how much of the heap each of n things takes that were made
-// between empty and full. It returns 0 unless garbage was collected after full,
-// and before empty: otherwise live says nothing.
-func heapOf(n int, empty, full, settled usage) float64 {
+// heapPerItem returns the heap bytes used by each of n items created between empty and full.
+// It returns 0 unless there was a garbage collection before empty and another after full,
+// because live is meaningless otherwise.
+func heapPerItem(n int, empty, full, settled usage) float64 {
 	if n == 0 || empty.collections == 0 || settled.collections <= full.collections {
 		return 0
 	}
 	return (settled.live - empty.live) / float64(n)
 }
 
-// server reads the server's usage; what the server does not report stays
-// unknown.
-func (b *bench) server(ctx context.Context) (u usage) {
+// serverUsage reads the server's usage. Values that the server does not report stay zero.
+func (b *bench) serverUsage(ctx context.Context) (u usage) {
 	if b.Metrics != "" {
 		get(ctx, b.Metrics, u.read)
 	}
@@ -89,7 +87,7 @@ func (u *usage) read(metrics io.Reader) {
 	}
 }
 
-func (r *Result) used(before, after usage) {
+func (r *Result) setUsage(before, after usage) {
 	r.end = after
 	if !before.known || !after.known {
 		return
