@@ -1,62 +1,62 @@
-// The API of docs/http.md. All addresses are relative: a proxy may serve the console below a path.
+// Client for the API in docs/http.md. All URLs are relative, so a proxy can serve the console under a subpath.
 
-let token = ''; // in memory only: it ends with the page
+let token = ''; // kept in memory only, so it is lost on reload
 
-/** Shows a token with every request from now on; '' for none. */
+/** Sets the bearer token for subsequent requests; '' clears it. */
 export function signIn(text) { token = text.trim(); }
 export const signedIn = () => token !== '';
 
-/** A refusal in the API's words, or that nobody answers. */
+/** An error response from the API, or a connection failure. */
 export class Failure extends Error {
   constructor({ message, reason = '', metadata = {} }, status = 0) {
     super(message);
     Object.assign(this, { reason, metadata, status });
   }
-  /** Whether signing in as somebody else may help. */
+  /** Whether signing in as another principal may help. */
   get denied() { return this.status === 401 || this.status === 403; }
-  /** Whether to ask again: nobody has answered, or nobody leads. */
-  get passing() { return this.status === 0 || this.status >= 500 || this.status === 429; }
+  /** Whether a retry may succeed, for example when the server is unreachable or there is no leader. */
+  get retryable() { return this.status === 0 || this.status >= 500 || this.status === 429; }
 }
 
-const patience = 10_000; // ms, for an answer that is not a stream
+const requestTimeout = 10_000; // ms; does not apply to streams
 
 async function send(path, options) {
   const headers = { ...options.headers };
   if (token) headers.Authorization = `Bearer ${token}`;
-  let answer;
+  let response;
   try {
-    answer = await fetch(path, { ...options, headers, redirect: 'error' });
+    response = await fetch(path, { ...options, headers, redirect: 'error' });
   } catch (error) {
     if (options.signal?.aborted && options.signal.reason?.name === 'AbortError') throw error;
-    throw new Failure({ message: 'the server does not answer' });
+    throw new Failure({ message: 'the server is not responding' });
   }
-  if (answer.ok) return answer;
-  const said = await answer.json().catch(() => ({ message: `the server answers ${answer.status}` }));
-  throw new Failure(said, answer.status);
+  if (response.ok) return response;
+  const body = await response.json().catch(() => ({ message: `the server returned HTTP ${response.status}` }));
+  throw new Failure(body, response.status);
 }
 
 const query = values => new URLSearchParams(Object.entries(values).filter(([, v]) => v !== undefined && v !== '')).toString();
 
-async function whole(answer) {
+async function parseJSON(response) {
   try {
-    return await answer.json();
+    return await response.json();
   } catch {
-    throw new Failure({ message: 'the answer broke off' });
+    throw new Failure({ message: 'the response was truncated' });
   }
 }
 
-/** Makes a call that reads, such as read('locks/get', {name}). */
+/** Sends a read-only request, such as read('locks/get', {name}). */
 export async function read(call, values = {}) {
-  return whole(await send(`v1/${call}?${query(values)}`, { signal: AbortSignal.timeout(patience) }));
+  return parseJSON(await send(`v1/${call}?${query(values)}`, { signal: AbortSignal.timeout(requestTimeout) }));
 }
 
-/** Makes a call that changes something. */
+/** Sends a request that modifies state. */
 export async function change(call, values) {
   const headers = { 'Content-Type': 'application/json' };
-  return whole(await send(`v1/${call}`, { method: 'POST', headers, body: JSON.stringify(values), signal: AbortSignal.timeout(patience) }));
+  return parseJSON(await send(`v1/${call}`, { method: 'POST', headers, body: JSON.stringify(values), signal: AbortSignal.timeout(requestTimeout) }));
 }
 
-/** Yields the parts of a list, page by page. */
+/** Yields each page of a listing. */
 export async function* pages(call, values = {}) {
   for (let pageToken = ''; ;) {
     const page = await read(call, { pageSize: 1000, ...values, pageToken });
@@ -66,8 +66,8 @@ export async function* pages(call, values = {}) {
   }
 }
 
-/** Returns a function that does the work, unless it is being done, or was done lately: ten times as long ago as it took. */
-export function paced(work) {
+/** Throttles work: calls are skipped while it runs, and afterwards for ten times as long as it took. */
+export function throttled(work) {
   let next = 0;
   return async () => {
     const begun = Date.now();
@@ -81,59 +81,59 @@ export function paced(work) {
   };
 }
 
-/** Returns the server's metrics: for each name with its labels, its number. */
+/** Returns the server's metrics as a map from name and labels to value. */
 export async function metrics() {
-  const answer = await send('metrics', { signal: AbortSignal.timeout(patience) });
+  const response = await send('metrics', { signal: AbortSignal.timeout(requestTimeout) });
   const found = new Map();
-  for (const line of (await answer.text()).split('\n')) {
+  for (const line of (await response.text()).split('\n')) {
     const cut = line.lastIndexOf(' ');
     if (!line.startsWith('#') && cut > 0) found.set(line.slice(0, cut), Number(line.slice(cut + 1)));
   }
   return found;
 }
 
-/** The server sends something every 15 s: after this long, in ms, the connection is dead. */
-const silence = 20_000;
+/** The server sends a heartbeat every 15 s, so a connection that is silent for this many ms is dead. */
+const idleTimeout = 20_000;
 
-/** Yields the answers of a watch until it fails or signal ends it. */
+/** Yields the responses of a watch until it fails or signal aborts it. */
 export async function* watch(values, signal) {
   const end = new AbortController();
   const stop = () => end.abort();
   signal.addEventListener('abort', stop);
   let timer;
-  const within = async promise => { // what takes the time of whoever reads does not count
-    timer = setTimeout(stop, silence);
+  const withIdleTimeout = async promise => { // time spent in the consumer does not count
+    timer = setTimeout(stop, idleTimeout);
     try { return await promise; } finally { clearTimeout(timer); }
   };
   try {
-    const answer = await within(send(`v1/locks/watch?${query(values)}`, { signal: end.signal }));
-    const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+    const response = await withIdleTimeout(send(`v1/locks/watch?${query(values)}`, { signal: end.signal }));
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let text = ''; ;) {
-      const { value, done } = await within(reader.read());
-      if (done) throw new Failure({ message: 'the server has ended the connection' });
+      const { value, done } = await withIdleTimeout(reader.read());
+      if (done) throw new Failure({ message: 'the server closed the connection' });
       const parts = (text + value).split('\n\n');
       text = parts.pop();
       for (const part of parts) {
         const data = part.split('\n').find(line => line.startsWith('data: '));
         if (!data) continue;
-        const said = JSON.parse(data.slice(6));
-        if (part.includes('event: failure\n')) throw new Failure(said, said.reason === 'OUT_OF_RANGE' ? 400 : 503);
-        yield said;
+        const body = JSON.parse(data.slice(6));
+        if (part.includes('event: failure\n')) throw new Failure(body, body.reason === 'OUT_OF_RANGE' ? 400 : 503);
+        yield body;
       }
     }
   } catch (error) {
     if (error instanceof Failure || signal.aborted) throw error;
-    throw new Failure({ message: 'the connection has ended' });
+    throw new Failure({ message: 'the connection was lost' });
   } finally {
     signal.removeEventListener('abort', stop);
     end.abort();
   }
 }
 
-/** Returns the events of one lock that the server still has, oldest first. */
-export async function past(name) {
+/** Returns the events that the server retains for one lock, oldest first. */
+export async function pastEvents(name) {
   const { revision: until } = await read('cluster/status');
-  const signal = AbortSignal.timeout(2_000); // where nothing has happened, nothing is said
+  const signal = AbortSignal.timeout(2_000); // the server sends nothing if there are no events
   const found = [];
   const gather = async fromRevision => {
     for await (const { events, revision } of watch({ prefix: name, fromRevision }, signal)) {

@@ -1,11 +1,11 @@
-// The members, and how they fare.
+// The cluster view: members, health and metrics.
 
 import { change } from './api.js';
-import { ask } from './dialog.js';
+import { openDialog } from './dialog.js';
 import { bdi, draw, h } from './dom.js';
 import { section } from './lock.js';
-import { ago, count, plural, short, since, until } from './words.js';
-import { facts, mark, nothing } from './views.js';
+import { ago, count, plural, short, since, until } from './format.js';
+import { facts, mark, emptyState } from './views.js';
 
 export function cluster(app) {
   const { pulse } = app;
@@ -14,25 +14,25 @@ export function cluster(app) {
     command: 'distlock cluster status',
     render() {
       const { status, health, samples } = pulse;
-      if (!status) return [h('h1', {}, 'Cluster'), pulse.failure ? nothing('Not shown', pulse.failure.message) : nothing('Asking the server')];
+      if (!status) return [h('h1', {}, 'Cluster'), pulse.failure ? emptyState('Unavailable', pulse.failure.message) : emptyState('Loading cluster status')];
       const admin = app.may('admin', '');
       return [
-        h('header', { class: 'head' }, h('h1', {}, 'Cluster'), h('p', { role: 'status' }, plural(status.members.length, 'member'), ', ', status.leader ? `${status.leader} leads` : mark('lost', 'nobody leads'), ` in term ${count(status.term)}`)),
+        h('header', { class: 'head' }, h('h1', {}, 'Cluster'), h('p', { role: 'status' }, plural(status.members.length, 'member'), ', ', status.leader ? `leader ${status.leader}` : mark('lost', 'no leader'), ` in term ${count(status.term)}`)),
         section('Members', members(status, admin)),
-        !admin && h('p', { class: 'quiet' }, 'To transfer the leadership, and to see limits and certificates, ', bdi(app.principal), ' needs the verb admin.'),
+        !admin && h('p', { class: 'quiet' }, 'To transfer leadership or view limits and certificates, ', bdi(app.principal), ' needs the admin verb.'),
         h('div', { class: 'plots' },
-          plot('Time to commit', samples, s => s.commit, short),
-          plot('Time to sync', samples, s => s.sync, short),
-          plot('Grants a second', samples, s => s.grants, n => count(Math.round(n))),
+          plot('Commit latency', samples, s => s.commit, short),
+          plot('Fsync latency', samples, s => s.sync, short),
+          plot('Grants per second', samples, s => s.grants, n => count(Math.round(n))),
           terms(status)),
         h('div', { class: 'halves' },
-          section(`This server, ${status.nodeId}`, facts([
-          ['Version', status.version], ['Runs for', since(status.startedAt)],
+          section(`This server (${status.nodeId})`, facts([
+          ['Version', status.version], ['Uptime', since(status.startedAt)],
           ['Data', status.inMemory ? 'in memory only' : health?.disk ? `on disk, ${bytes(health.disk.freeBytes)} free` : 'on disk'],
           status.clusterId && ['Cluster', h('code', {}, status.clusterId)],
-          ['Commands of level', String(status.level)],
+          ['Feature level', String(status.level)],
           status.restored && ['Restored', ago(status.restored.at)],
-            ...(health?.certificates ?? []).map(c => [`Certificate for ${c.to}`, ['ends in ', until(c.ends)]]),
+            ...(health?.certificates ?? []).map(c => [`Certificate for ${c.to}`, ['expires in ', until(c.ends)]]),
           ])),
           health && section('Limits', limits(health.usage))),
       ];
@@ -46,9 +46,9 @@ function members(status, admin) {
   const furthest = Math.max(...status.members.map(m => m.appliedIndex));
   const policies = new Set(status.members.map(m => m.policy));
   return h('ul', { class: 'cards' }, status.members.map(m => h('li', { key: m.id },
-    h('h3', {}, m.id, ' ', !m.healthy ? mark('lost', 'down') : m.leader ? mark('held', 'leads') : mark('free', m.role)),
+    h('h3', {}, m.id, ' ', !m.healthy ? mark('lost', 'down') : m.leader ? mark('held', 'leader') : mark('free', m.role)),
     facts([
-      m.appliedIndex > 0 && ['Behind', furthest - m.appliedIndex ? plural(furthest - m.appliedIndex, 'entry', 'entries') : 'nothing'],
+      m.appliedIndex > 0 && ['Lag', furthest - m.appliedIndex ? plural(furthest - m.appliedIndex, 'entry', 'entries') : 'none'],
       m.version && ['Version', m.version],
       ['Clients', h('code', {}, m.clientAddress || '–')],
       ['Policy', m.policy ? h('code', {}, m.policy) : 'none'],
@@ -56,32 +56,32 @@ function members(status, admin) {
     policies.size > 1 && h('p', { class: 'note' }, 'The members have different policies'),
     admin && !m.leader && m.role === 'voter' && m.healthy && h('p', { class: 'actions' }, h('button', {
       type: 'button',
-      onclick: () => ask({
-        title: `Make ${m.id} lead`, action: 'Transfer', text: 'Grants stop for a moment. No lease is lost.',
+      onclick: () => openDialog({
+        title: `Transfer leadership to ${m.id}`, action: 'Transfer', text: 'Grants pause briefly. No leases are lost.',
         run: () => change('cluster/transfer-leadership', { id: m.id }),
       }),
-    }, 'Make it lead…')))));
+    }, 'Make leader…')))));
 }
 
 const limits = usage => h('ul', { class: 'limits' }, usage.map(({ of, used, most }) => h('li', { key: of },
   h('span', {}, of), h('span', { class: used > 0.8 * most ? 'bar full' : 'bar', 'aria-hidden': 'true' }, h('span', { 'width%': Math.min(100 * used / most, 100) })),
   h('span', {}, `${count(used)} of ${count(most)}`))));
 
-const wide = 240, tall = 56;
+const plotWidth = 240, plotHeight = 56;
 
-/** A small plot of what was since the page was opened, with the last value in words. */
+/** Draws a sparkline of the samples since the page was opened, captioned with the latest value. */
 function plot(name, samples, value, text) {
   const values = samples.map(value);
   const most = Math.max(...values.filter(v => v !== undefined), 0);
   const last = values.findLast(v => v !== undefined);
-  const points = values.map((v, i) => v === undefined ? null : `${(wide * i / (values.length - 1)).toFixed(1)},${(tall - 2 - (tall - 8) * v / (most || 1)).toFixed(1)}`).filter(p => p);
+  const points = values.map((v, i) => v === undefined ? null : `${(plotWidth * i / (values.length - 1)).toFixed(1)},${(plotHeight - 2 - (plotHeight - 8) * v / (most || 1)).toFixed(1)}`).filter(p => p);
   return h('figure', { key: name },
-    h('figcaption', {}, name, h('b', {}, last === undefined ? 'nothing yet' : text(last))),
-    draw('svg', { viewBox: `0 0 ${wide} ${tall}`, preserveAspectRatio: 'none', 'aria-hidden': 'true' },
-      draw('line', { x1: 0, x2: wide, y1: tall - 1, y2: tall - 1 }), points.length > 1 && draw('polyline', { points: points.join(' ') })),
-    h('small', {}, most > 0 && `at most ${text(most)} in ${short(1_000 * Math.round((samples.at(-1).at - samples[0].at) / 1_000)).replace('.0', '')}`));
+    h('figcaption', {}, name, h('b', {}, last === undefined ? 'no data yet' : text(last))),
+    draw('svg', { viewBox: `0 0 ${plotWidth} ${plotHeight}`, preserveAspectRatio: 'none', 'aria-hidden': 'true' },
+      draw('line', { x1: 0, x2: plotWidth, y1: plotHeight - 1, y2: plotHeight - 1 }), points.length > 1 && draw('polyline', { points: points.join(' ') })),
+    h('small', {}, most > 0 && `peak ${text(most)} in the last ${short(1_000 * Math.round((samples.at(-1).at - samples[0].at) / 1_000)).replace('.0', '')}`));
 }
 
-/** Who leads and has led, as the server that answers has seen since it started. */
-const terms = ({ nodeId, terms }) => h('figure', { key: 'terms' }, h('figcaption', {}, `Terms that ${nodeId} has seen`),
+/** Lists the terms and leaders that the responding server has seen since it started. */
+const terms = ({ nodeId, terms }) => h('figure', { key: 'terms' }, h('figcaption', {}, `Terms seen by ${nodeId}`),
   h('ol', { class: 'terms', tabindex: 0, 'aria-label': 'Terms' }, terms.toReversed().map(t => h('li', { key: t.term }, `${count(t.term)}: ${t.leader}, `, ago(t.seenAt)))));

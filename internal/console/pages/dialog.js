@@ -1,34 +1,34 @@
-// Questions before something happens.
+// Confirmation and input dialogs.
 
 import { bdi, h, render, visible } from './dom.js';
 
 /**
- * Asks for a few values, and then does what was asked for. fields are [name, label,
- * value]; type, if there, is what must be typed first, as it is shown. A refusal is shown, and the
- * question stays.
+ * Opens a modal form and passes its values to run. Each field is [name, label, value, input type].
+ * If type is set, the user must type that text, as displayed, to confirm. If run fails, the dialog
+ * stays open and shows the error.
  */
-export function ask({ title, text, fields = [], type, action, lasting, run }) {
-  const why = h('p', { role: 'alert' });
-  const go = h('button', { type: 'submit', class: lasting ? 'grave' : 'main', disabled: type !== undefined }, action);
-  const typed = type !== undefined && h('label', {}, h('span', {}, 'Type ', h('code', {}, bdi(type)), ' to go on'),
-    h('input', { name: 'typed', autocomplete: 'off', spellcheck: 'false', autofocus: true, oninput: e => { go.disabled = e.target.value.trim() !== visible(type); } }));
+export function openDialog({ title, text, fields = [], type, action, destructive, run }) {
+  const errorText = h('p', { role: 'alert' });
+  const submit = h('button', { type: 'submit', class: destructive ? 'danger' : 'main', disabled: type !== undefined }, action);
+  const typed = type !== undefined && h('label', {}, h('span', {}, 'Type ', h('code', {}, bdi(type)), ' to confirm'),
+    h('input', { name: 'typed', autocomplete: 'off', spellcheck: 'false', autofocus: true, oninput: e => { submit.disabled = e.target.value.trim() !== visible(type); } }));
   const close = () => box.close();
   const box = h('dialog', { 'aria-labelledby': 'asked' }, h('form', {
     onsubmit: async e => {
       e.preventDefault();
-      go.disabled = true;
-      why.textContent = '';
+      submit.disabled = true;
+      errorText.textContent = '';
       try {
         await run(Object.fromEntries(new FormData(e.target)));
         close();
       } catch (error) {
-        render(why, error.message);
-        go.disabled = false;
+        render(errorText, error.message);
+        submit.disabled = false;
       }
     },
   }, h('h2', { id: 'asked' }, title), text && h('p', {}, text),
   fields.map(([name, label, value, kind = 'text']) => h('label', {}, h('span', {}, label), h('input', { name, type: kind, value, autocomplete: 'off', spellcheck: 'false' }))),
-  typed, why, h('footer', {}, h('button', { type: 'button', onclick: close }, 'Cancel'), go)));
+  typed, errorText, h('footer', {}, h('button', { type: 'button', onclick: close }, 'Cancel'), submit)));
   box.addEventListener('close', () => box.remove());
   document.body.append(box);
   box.showModal();

@@ -1,35 +1,35 @@
-// Elements, and how a page changes: a view makes the elements that it wants each
-// time, and render changes what is there where it differs. So focus, selection and
-// scrolling stay, and a view never has to know what it showed before.
+// Element construction and DOM diffing. A view builds all of its elements on every paint, and
+// render patches the document where it differs. This preserves focus, selection and scroll
+// position, and a view never has to track what it displayed before.
 
-// As Hidden in internal/escape. The class \p{C} has the control characters and those that reorder text.
-const unseen = String.raw`(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\u2800\ufffc\u{13441}\u{13442}\u{16fe4}\u{1d159}]`;
-export const hidden = new RegExp(unseen, 'u');
-const inText = new RegExp(unseen, 'gu'), inValue = new RegExp(String.raw`${unseen}|\\|^ |(?<= ) | $`, 'gu');
-const short = { '\\': '\\\\', '\x07': '\\a', '\b': '\\b', '\t': '\\t', '\n': '\\n', '\v': '\\v', '\f': '\\f', '\r': '\\r' };
+// Matches Hidden in internal/escape. \p{C} covers control characters and bidirectional overrides.
+const hiddenPattern = String.raw`(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\u2800\ufffc\u{13441}\u{13442}\u{16fe4}\u{1d159}]`;
+export const hidden = new RegExp(hiddenPattern, 'u');
+const inText = new RegExp(hiddenPattern, 'gu'), inValue = new RegExp(String.raw`${hiddenPattern}|\\|^ |(?<= ) | $`, 'gu');
+const shortEscapes = { '\\': '\\\\', '\x07': '\\a', '\b': '\\b', '\t': '\\t', '\n': '\\n', '\v': '\\v', '\f': '\\f', '\r': '\\r' };
 
 function escaped(char) {
   const code = char.codePointAt(0), hex = digits => code.toString(16).padStart(digits, '0');
-  return short[char] ?? (code < 0x80 ? `\\x${hex(2)}` : code < 0x10000 ? `\\u${hex(4)}` : `\\U${hex(8)}`);
+  return shortEscapes[char] ?? (code < 0x80 ? `\\x${hex(2)}` : code < 0x10000 ? `\\u${hex(4)}` : `\\U${hex(8)}`);
 }
 
-/** Shows what users wrote, such as a name, as the command line does: different values look different. */
+/** Escapes user-supplied text as the command line does, so that different values look different. */
 export const visible = value => value.replace(inValue, escaped);
 
-/** Makes an element for what users wrote: it does not change the order of the text around it. */
+/** Wraps user-supplied text so that it cannot reorder the surrounding text. */
 export const bdi = value => h('bdi', {}, value);
 
 const svg = new Set(['svg', 'g', 'path', 'rect', 'circle', 'text', 'title', 'line', 'polyline', 'a']);
 
-/** Makes an element. Properties that begin with "on", and value, checked and key, are the element's own; the others are attributes. */
+/** Creates an element. Event handlers, value, checked and key are set as properties, the rest as attributes. */
 export function h(name, properties, ...children) {
   const node = document.createElement(name);
   return fill(node, properties, children);
 }
 
-/** Makes an element of a drawing. */
+/** Creates an SVG element. */
 export function draw(name, properties, ...children) {
-  if (!svg.has(name)) throw new Error(`no element of a drawing: ${name}`);
+  if (!svg.has(name)) throw new Error(`unsupported SVG element: ${name}`);
   return fill(document.createElementNS('http://www.w3.org/2000/svg', name), properties, children);
 }
 
@@ -51,7 +51,7 @@ function fill(node, properties, children) {
 const nodes = (children, unsafe = inText) => children.flat(Infinity).filter(c => c !== undefined && c !== null && c !== false && c !== '')
   .map(c => c instanceof Node ? c : document.createTextNode(String(c).replace(unsafe, escaped)));
 
-/** Makes the children of parent be like these. */
+/** Patches the children of parent to match the given ones. */
 export function render(parent, ...children) {
   const wanted = nodes(children);
   const keys = new Set(wanted.map(w => w.key));
@@ -64,13 +64,13 @@ export function render(parent, ...children) {
   let at = parent.firstChild;
   for (const want of wanted) {
     const have = want.key === undefined ? at : keyed.get(want.key);
-    if (!have || !alike(have, want)) {
+    if (!have || !canPatch(have, want)) {
       parent.insertBefore(want, at);
       continue;
     }
     if (have === at) at = at.nextSibling;
     else parent.insertBefore(have, at);
-    change(have, want);
+    patch(have, want);
   }
   while (at) {
     const next = at.nextSibling;
@@ -79,9 +79,9 @@ export function render(parent, ...children) {
   }
 }
 
-const alike = (a, b) => a.nodeName === b.nodeName && a.key === b.key;
+const canPatch = (a, b) => a.nodeName === b.nodeName && a.key === b.key;
 
-function change(have, want) {
+function patch(have, want) {
   if (have.nodeType === Node.TEXT_NODE) {
     if (have.data !== want.data) have.data = want.data;
     return;

@@ -1,78 +1,78 @@
-// All leases, and one of them: everything that it holds and waits for.
+// The lease list, and the detail view of a lease with its holds and waits.
 
-import { change, paced, pages, read } from './api.js';
-import { ask } from './dialog.js';
+import { change, throttled, pages, read } from './api.js';
+import { openDialog } from './dialog.js';
 import { bdi, h, visible } from './dom.js';
 import { section } from './lock.js';
 import { table } from './table.js';
-import { ago, command, count, plural, since, some } from './words.js';
-import { facts, filters, mark, metadata, more, nothing, ownerLink, remaining, to, whose } from './views.js';
+import { ago, command, count, plural, since, nameList } from './format.js';
+import { facts, filters, mark, metadata, more, emptyState, ownerLink, remaining, to, ownerFlags } from './views.js';
 
-/** The last list read, for as long as the caller is the same: a filter needs no other. */
-let kept = {};
+/** The latest listing, cached per principal so that changing a filter needs no request. */
+let cache = {};
 
 export function leases(app, filter) {
-  if (kept.by !== app.principal) kept = { by: app.principal, all: [], asked: 0, reading: true, failure: null, read: paced(() => list(app)) };
-  const mine = kept;
+  if (cache.by !== app.principal) cache = { by: app.principal, all: [], fetchedAt: 0, reading: true, failure: null, read: throttled(() => list(app)) };
+  const listing = cache;
   return {
     title: 'Leases',
-    command: command('lease ls', '', ...whose(filter)),
-    tick: mine.read, // there are no events of leases
+    command: command('lease ls', '', ...ownerFlags(filter)),
+    tick: listing.read, // leases have no events, so poll
 
     render() {
-      const { all, asked, failure, reading } = mine;
+      const { all, fetchedAt, failure, reading } = listing;
       const items = all.filter(l => (!filter.owner || l.owner === filter.owner) && (!filter.principal || l.principal === filter.principal));
       return [
-        h('header', { class: 'head' }, h('h1', {}, 'Leases'), h('p', { role: 'status' }, asked > 0 && [plural(items.length, 'lease'), ', read ', ago(asked)])),
+        h('header', { class: 'head' }, h('h1', {}, 'Leases'), h('p', { role: 'status' }, fetchedAt > 0 && [plural(items.length, 'lease'), ', updated ', ago(fetchedAt)])),
         filters('leases', filter, [['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing']]),
         items.length ? table({
           label: 'Leases', items, key: l => String(l.leaseId),
-          columns: [['Lease', 'id'], ['Owner', 'who'], ['TTL left', 'ttl'], ['Holds', 'number'], ['Waits for', 'number']],
-          cells: l => [h('a', { href: to.lease(l.leaseId) }, String(l.leaseId)), ownerLink(l), remaining(l, l.asked), count(l.holdCount), l.waitingCount ? mark('waiting', count(l.waitingCount)) : h('span', { class: 'quiet' }, '0')],
-        }) : failure ? nothing('Not shown', failure.message) : reading ? nothing('Reading the leases')
-          : nothing('No leases', 'A lease is there as long as its client renews it. Each lock is held under one.'),
+          columns: [['Lease', 'id'], ['Owner', 'who'], ['TTL left', 'ttl'], ['Holds', 'number'], ['Waiting', 'number']],
+          cells: l => [h('a', { href: to.lease(l.leaseId) }, String(l.leaseId)), ownerLink(l), remaining(l, l.fetchedAt), count(l.holdCount), l.waitingCount ? mark('waiting', count(l.waitingCount)) : h('span', { class: 'quiet' }, '0')],
+        }) : failure ? emptyState('Unavailable', failure.message) : reading ? emptyState('Loading leases')
+          : emptyState('No leases', 'Every lock is held under a lease, which lasts as long as its client renews it.'),
       ];
     },
   };
 }
 
-const few = 5; // locks of one hold
+const maxLocksShown = 5; // locks shown per hold
 const rest = names => names.length > 0 && h('span', { class: 'quiet', title: names.map(visible).join('\n') }, ` and ${count(names.length)} more`);
 
 async function list(app) {
-  const mine = kept, begun = Date.now();
+  const listing = cache, begun = Date.now();
   try {
     const found = [];
     for await (const page of pages('leases/list')) {
-      for (const lease of page.leases) found.push({ ...lease, asked: Date.now() });
-      if (mine.all.length <= found.length) Object.assign(mine, { all: found, asked: begun });
+      for (const lease of page.leases) found.push({ ...lease, fetchedAt: Date.now() });
+      if (listing.all.length <= found.length) Object.assign(listing, { all: found, fetchedAt: begun });
       app.paint();
     }
-    Object.assign(mine, { all: found, asked: begun, failure: null });
+    Object.assign(listing, { all: found, fetchedAt: begun, failure: null });
   } catch (error) {
-    mine.failure = error;
+    listing.failure = error;
   }
-  mine.reading = false;
+  listing.reading = false;
 }
 
 export function lease(app, { id }) {
-  let lease = null, asked = 0, failure = null;
+  let lease = null, fetchedAt = 0, failure = null;
   return {
     title: `Lease ${id}`,
     command: command('lease get', id),
 
     async tick() {
       try {
-        [lease, asked, failure] = [(await read('leases/get', { leaseId: id })).lease, Date.now(), null];
+        [lease, fetchedAt, failure] = [(await read('leases/get', { leaseId: id })).lease, Date.now(), null];
       } catch (error) {
         failure = error;
-        if (!error.passing) lease = null;
+        if (!error.retryable) lease = null;
       }
     },
 
     render() {
-      const path = h('nav', { class: 'path', 'aria-label': 'Path' }, h('a', { href: '#/leases' }, 'Leases'));
-      if (!lease) return [path, h('h1', {}, `Lease ${id}`), failure ? nothing('Not there', failure.message) : nothing('Reading the lease')];
+      const path = h('nav', { class: 'path', 'aria-label': 'Breadcrumb' }, h('a', { href: '#/leases' }, 'Leases'));
+      if (!lease) return [path, h('h1', {}, `Lease ${id}`), failure ? emptyState('Unavailable', failure.message) : emptyState('Loading lease')];
       const names = lease.holds.flatMap(x => x.locks.map(l => l.name));
       return [
         path,
@@ -80,32 +80,32 @@ export function lease(app, { id }) {
         facts([
           ['Owner', ownerLink(lease)],
           lease.principal && ['Principal', h('a', { href: to.locks({ principal: lease.principal }) }, bdi(lease.principal))],
-          ['TTL left', remaining(lease, asked)],
+          ['TTL left', remaining(lease, fetchedAt)],
           ['Granted', ago(lease.grantedAt)],
           Object.keys(lease.metadata).length && ['Metadata', metadata(lease.metadata)],
         ]),
-        revoking(app, lease, names),
-        h('div', { class: 'halves' }, section(`Holds, ${count(lease.holdCount)}`, lease.holds.length ? h('ul', { class: 'plain' }, lease.holds.map(x => h('li', { key: String(x.token) },
-          mark('held', `token ${x.token}`), x.locks.slice(0, few).map(l => [' ', h('a', { href: to.lock(l.name) }, bdi(l.name))]), rest(x.locks.slice(few).map(l => l.name)), ' for ', since(x.grantedAt)))) : h('p', { class: 'quiet' }, 'Nothing'), more(lease.holdCount, lease.holds)),
-        section(`Waits for, ${count(lease.waitingCount)}`, lease.waitingFor.length
-          ? h('ul', { class: 'plain' }, lease.waitingFor.map(name => h('li', { key: name }, mark('waiting', 'waits'), ' ', h('a', { href: to.lock(name) }, bdi(name))))) : h('p', { class: 'quiet' }, 'Nothing'), more(lease.waitingCount, lease.waitingFor))),
+        revokeAction(app, lease, names),
+        h('div', { class: 'halves' }, section(`Holds (${count(lease.holdCount)})`, lease.holds.length ? h('ul', { class: 'plain' }, lease.holds.map(x => h('li', { key: String(x.token) },
+          mark('held', `token ${x.token}`), x.locks.slice(0, maxLocksShown).map(l => [' ', h('a', { href: to.lock(l.name) }, bdi(l.name))]), rest(x.locks.slice(maxLocksShown).map(l => l.name)), ' for ', since(x.grantedAt)))) : h('p', { class: 'quiet' }, 'None'), more(lease.holdCount, lease.holds)),
+        section(`Waiting for (${count(lease.waitingCount)})`, lease.waitingFor.length
+          ? h('ul', { class: 'plain' }, lease.waitingFor.map(name => h('li', { key: name }, mark('waiting', 'waiting'), ' ', h('a', { href: to.lock(name) }, bdi(name))))) : h('p', { class: 'quiet' }, 'None'), more(lease.waitingCount, lease.waitingFor))),
       ];
     },
   };
 }
 
-function revoking(app, lease, names) {
+function revokeAction(app, lease, names) {
   const needed = [...names, ...lease.waitingFor];
   const may = lease.principal === app.principal || (needed.length ? needed : ['']).every(name => app.may('force', name));
-  if (!may) return h('p', { class: 'quiet' }, 'To revoke this lease, ', bdi(app.principal), ' needs the verb force for all of its locks.');
+  if (!may) return h('p', { class: 'quiet' }, 'To revoke this lease, ', bdi(app.principal), ' needs the force verb for all of its locks.');
   const leaseId = lease.leaseId;
-  const unlisted = lease.holdCount - lease.holds.length; // each has a lock, or several
+  const unlisted = lease.holdCount - lease.holds.length; // each of these holds has at least one lock
   const all = names.length + unlisted;
   return h('p', { class: 'actions' }, h('button', {
-    type: 'button', class: 'grave',
-    onclick: () => ask({
-      title: `Revoke lease ${leaseId}`, action: 'Revoke', type: String(leaseId), lasting: true,
-      text: [lease.owner ? bdi(lease.owner) : 'Its owner', ' loses ', all ? [unlisted && 'at least ', plural(all, 'lock'), ' at once: ', some(names, all)] : 'its place wherever it waits', '.'],
+    type: 'button', class: 'danger',
+    onclick: () => openDialog({
+      title: `Revoke lease ${leaseId}`, action: 'Revoke', type: String(leaseId), destructive: true,
+      text: [lease.owner ? bdi(lease.owner) : 'Its owner', ' will immediately lose ', all ? [unlisted && 'at least ', plural(all, 'lock'), ': ', nameList(names, all)] : 'all of its queue positions', '.'],
       run: () => change('leases/revoke', { leaseId, by: app.principal }),
     }),
   }, 'Revoke…'));

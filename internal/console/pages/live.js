@@ -1,22 +1,21 @@
-// What the console knows of all locks, kept up to date by their events. One watch
-// serves all views.
+// A local copy of all locks, kept current by events. All views share one watch.
 
 import { Failure, pages, read, watch } from './api.js';
 
-/** How many locks are kept. Beyond that a prefix must say which. */
-const most = 300_000;
-const kept = 2_000; // events, for the history of a lock
-const again = 1_000; // ms, before the next attempt
+/** The maximum number of cached locks. Beyond that, the user must filter by prefix. */
+const maxLocks = 300_000;
+const maxEvents = 2_000; // for the history of a lock
+const retryDelay = 1_000; // ms
 
-const listed = 100; // holders and waiters of a lock, as the API lists them: the counts count all
+const maxListed = 100; // holders or waiters that the API lists per lock; the counts include the rest
 
 const empty = name => ({ name, holders: [], waiters: [], waiterCount: 0, holderCount: 0, declared: false, limit: 0, permits: 0, revision: 0 });
 
 /** Whether a lock has holders or waiters that are not listed. */
-export const crowded = lock => lock.holderCount > lock.holders.length || lock.waiterCount > lock.waiters.length;
+export const hasUnlisted = lock => lock.holderCount > lock.holders.length || lock.waiterCount > lock.waiters.length;
 
-/** Returns where a name is, or belongs, in a sorted list. */
-function placeOf(names, name) {
+/** Returns the index of name in a sorted list, or its insertion point. */
+function lowerBound(names, name) {
   let low = 0, high = names.length;
   if (high && names[high - 1] < name) return high;
   while (low < high) {
@@ -29,23 +28,23 @@ function placeOf(names, name) {
 
 /** All locks that the caller may see. */
 export class Live {
-  /** One of loading, live, still (changes may not be followed), lost, and denied. */
+  /** One of loading, live, polling (the caller may not watch), lost and denied. */
   state = 'loading';
-  failure = null; // why it is not live
-  asOf = null; // when what is shown was last known to be true
-  full = false; // there are more than fit
-  version = 0; // another one where anything is different
-  prefix = ''; // of the names that are kept
+  failure = null; // why the state is not live
+  asOf = null; // when the data was last known to be current
+  full = false; // there are more locks than the cache allows
+  version = 0; // incremented on every change
+  prefix = ''; // only names with this prefix are cached
   names = []; // sorted
   locks = new Map();
   events = [];
   revision = 0;
 
   #changed;
-  #end = null;
+  #controller = null;
   #refreshing = new Set();
 
-  /** changed is called whenever there is something else to show. */
+  /** changed is called whenever the data or the state changes. */
   constructor(changed) {
     this.#changed = () => {
       this.version++;
@@ -53,21 +52,21 @@ export class Live {
     };
   }
 
-  /** Begins anew, with the names that begin with prefix: at first, and when somebody else has signed in. */
+  /** Loads the locks with a prefix from scratch, for example on startup or after signing in. */
   start(prefix = '') {
     this.prefix = prefix;
     this.revision = 0;
-    this.#forget();
-    this.#to('loading');
+    this.#clear();
+    this.#setState('loading');
     this.resume();
   }
 
-  /** Ends the connection until resume, which goes on from there: a page that nobody sees needs none. */
-  pause() { this.#end?.abort(); }
+  /** Closes the watch, which a hidden page does not need. resume continues from the same revision. */
+  pause() { this.#controller?.abort(); }
 
   async resume() {
     this.pause();
-    const { signal } = this.#end = new AbortController();
+    const { signal } = this.#controller = new AbortController();
     while (!signal.aborted) {
       try {
         if (this.revision) await this.#follow(signal, watch({ prefix: this.prefix, fromRevision: this.revision + 1 }, signal));
@@ -75,21 +74,21 @@ export class Live {
       } catch (error) {
         if (signal.aborted) return;
         if (!(error instanceof Failure)) throw error;
-        if (!error.passing) this.revision = 0; // what was missed is no longer known, or not for us
+        if (!error.retryable) this.revision = 0; // the missed events are compacted or not accessible
         this.failure = error;
-        this.#to(error.denied ? 'denied' : 'lost');
+        this.#setState(error.denied ? 'denied' : 'lost');
         if (error.denied) return;
       }
-      await new Promise(done => { setTimeout(done, this.state === 'still' ? 10 * again : again); });
+      await new Promise(done => { setTimeout(done, this.state === 'polling' ? 10 * retryDelay : retryDelay); });
     }
   }
 
   get(name) { return this.locks.get(name); }
 
-  /** Whether the whole list was read: otherwise a lock that is not here may be held. */
-  get read() { return this.revision > 0 || this.state === 'live' || this.state === 'still'; }
+  /** Whether the listing is complete. Until then, a lock that is missing here may be held. */
+  get read() { return this.revision > 0 || this.state === 'live' || this.state === 'polling'; }
 
-  /** For each lease the locks that it waits for. */
+  /** Returns a map from each lease ID to the locks that the lease is waiting for. */
   waits() {
     const found = new Map();
     for (const lock of this.locks.values()) {
@@ -101,7 +100,7 @@ export class Live {
     return found;
   }
 
-  /** Gets what events do not say, such as metadata, for a few locks. */
+  /** Fetches details that events omit, such as metadata, for a few locks at a time. */
   complete(locks) {
     for (const known of locks) {
       const { name } = known;
@@ -117,120 +116,120 @@ export class Live {
     }
   }
 
-  /** Sees to it that the names with a prefix are among the locks, as far as there is room. */
+  /** Ensures that the cache covers the names with a prefix, up to its size limit. */
   want(prefix) {
     if (!prefix.startsWith(this.prefix) || this.full && prefix !== this.prefix) this.start(prefix);
   }
 
-  #to(state) {
+  #setState(state) {
     if (this.state === 'live') this.asOf = new Date();
     this.state = state;
     if (state === 'live') this.failure = null;
     this.#changed();
   }
 
-  #forget() {
+  #clear() {
     this.names = [];
     this.locks = new Map();
     this.events = [];
     this.full = false;
   }
 
-  // The watch comes first: what happens while the list is read is not missed.
+  // Start the watch first, so that no change is missed while the list loads.
   async #load(signal) {
-    let follows = watch({ prefix: this.prefix }, signal), first;
+    let stream = watch({ prefix: this.prefix }, signal), first;
     try {
-      first = (await follows.next()).value;
+      first = (await stream.next()).value;
     } catch (error) {
       if (error.status !== 403) throw error;
-      follows = null; // one may read, and not follow
+      stream = null; // the caller may be allowed to read but not to watch
       this.failure = error;
     }
     let begun = false;
     for await (const page of pages('locks/list', { prefix: this.prefix })) {
       if (signal.aborted) return;
-      if (!begun) this.#forget(); // until now the old ones are better than none
+      if (!begun) this.#clear(); // keep showing the stale locks until the first page arrives
       begun = true;
       for (const lock of page.locks) this.#put(lock, page.revision);
       this.asOf = new Date();
       this.#changed();
-      if (this.full = this.names.length >= most) break;
+      if (this.full = this.names.length >= maxLocks) break;
     }
-    if (!follows) {
-      this.#to('still');
+    if (!stream) {
+      this.#setState('polling');
       return;
     }
     this.revision = first.revision;
-    this.#to('live');
-    await this.#follow(signal, follows);
+    this.#setState('live');
+    await this.#follow(signal, stream);
   }
 
-  async #follow(signal, follows) {
-    for await (const { events, revision } of follows) {
+  async #follow(signal, stream) {
+    for await (const { events, revision } of stream) {
       if (signal.aborted) return;
       for (const e of events) this.#apply(e);
       this.revision = Math.max(this.revision, revision);
-      if (this.state !== 'live') this.#to('live');
+      if (this.state !== 'live') this.#setState('live');
       this.#changed();
     }
   }
 
   #put(lock, revision) {
-    if (revision < (this.locks.get(lock.name)?.revision ?? this.revision)) return; // events have said more since
+    if (revision < (this.locks.get(lock.name)?.revision ?? this.revision)) return; // newer events have already been applied
     if (lock.delayRemaining) lock.delayed = true;
     lock.revision = revision;
-    this.#keep(lock);
+    this.#store(lock);
   }
 
-  // Keeps a lock as long as there is something to say of it.
-  #keep(lock) {
+  // Stores a lock, or removes it if it is idle.
+  #store(lock) {
     const idle = !lock.holderCount && !lock.waiterCount && !lock.delayed && !lock.declared;
     if (idle === !this.locks.has(lock.name)) {
       if (!idle) this.locks.set(lock.name, lock);
       return;
     }
-    const place = placeOf(this.names, lock.name);
+    const index = lowerBound(this.names, lock.name);
     if (idle) {
       this.locks.delete(lock.name);
-      this.names.splice(place, 1);
+      this.names.splice(index, 1);
     } else {
       this.locks.set(lock.name, lock);
-      this.names.splice(place, 0, lock.name);
+      this.names.splice(index, 0, lock.name);
     }
   }
 
   #apply(e) {
     this.events.push(e);
-    if (this.events.length > 2 * kept) this.events = this.events.slice(-kept);
+    if (this.events.length > 2 * maxEvents) this.events = this.events.slice(-maxEvents);
     const lock = this.locks.get(e.name) ?? empty(e.name);
     if (e.revision <= lock.revision) return;
     lock.revision = e.revision;
-    const leaves = () => {
-      const place = lock.waiters.findIndex(w => w.leaseId === e.leaseId);
-      if (place >= 0) lock.waiters.splice(place, 1);
-      return place >= 0 || lock.waiterCount > lock.waiters.length;
+    const removeWaiter = () => {
+      const index = lock.waiters.findIndex(w => w.leaseId === e.leaseId);
+      if (index >= 0) lock.waiters.splice(index, 1);
+      return index >= 0 || lock.waiterCount > lock.waiters.length;
     };
-    const joins = (list, before, who) => before === list.length && before < listed && list.push(who); // otherwise it is behind those that are not listed
+    const appendIfListed = (list, before, who) => before === list.length && before < maxListed && list.push(who); // otherwise it is behind unlisted entries
     const party = { leaseId: e.leaseId, owner: e.owner, principal: e.principal, mode: e.mode, since: e.time, metadata: {} };
     switch (e.kind) {
       case 'queued':
-        joins(lock.waiters, lock.waiterCount++, party);
+        appendIfListed(lock.waiters, lock.waiterCount++, party);
         break;
       case 'granted':
-        if (leaves()) lock.waiterCount--;
-        joins(lock.holders, lock.holderCount++, { ...party, token: e.token, floor: e.floor });
-        lock.permits++; // or more
+        if (removeWaiter()) lock.waiterCount--;
+        appendIfListed(lock.holders, lock.holderCount++, { ...party, token: e.token, floor: e.floor });
+        lock.permits++; // a lower bound
         lock.partial = true;
         break;
       case 'ended': {
-        const place = lock.holders.findIndex(held => held.token === e.token);
-        const [held] = place >= 0 ? lock.holders.splice(place, 1) : [];
-        lock.permits -= held?.permits ?? 1; // or more
+        const index = lock.holders.findIndex(held => held.token === e.token);
+        const [held] = index >= 0 ? lock.holders.splice(index, 1) : [];
+        lock.permits -= held?.permits ?? 1; // a lower bound
         lock.holderCount = Math.max(lock.holderCount - 1, 0);
         break;
       }
       case 'abandoned':
-        if (leaves()) lock.waiterCount--;
+        if (removeWaiter()) lock.waiterCount--;
         break;
       case 'delay-started': lock.delayed = true; break;
       case 'delay-ended': lock.delayed = false; break;
@@ -238,8 +237,8 @@ export class Live {
       case 'undeclared': lock.declared = false; break;
       case 'changed': case 'recalled': lock.partial = true; break;
     }
-    const room = (list, all) => list.length < Math.min(all, listed);
-    if (room(lock.holders, lock.holderCount) || room(lock.waiters, lock.waiterCount)) lock.partial = true; // others are listed now
-    this.#keep(lock);
+    const hasGap = (list, all) => list.length < Math.min(all, maxListed);
+    if (hasGap(lock.holders, lock.holderCount) || hasGap(lock.waiters, lock.waiterCount)) lock.partial = true; // unlisted entries have moved up
+    this.#store(lock);
   }
 }

@@ -1,25 +1,25 @@
-// One lock: who has it, who waits and why, and what happened.
+// The detail view of a lock: its holders, its waiters and what blocks them, and recent events.
 
-import { change, past, read } from './api.js';
-import { ask } from './dialog.js';
+import { change, pastEvents, read } from './api.js';
+import { openDialog } from './dialog.js';
 import { bdi, h } from './dom.js';
 import { graph } from './graph.js';
-import { ago, command, count, milliseconds, plural, short, since, some } from './words.js';
-import { facts, mark, metadata, more, nothing, ownerLink, remaining, stateOf, to } from './views.js';
+import { ago, command, count, milliseconds, plural, short, since, nameList } from './format.js';
+import { facts, mark, metadata, more, emptyState, ownerLink, remaining, stateOf, to } from './views.js';
 
-const atOnce = 20; // holders whose leases are asked for; the next time it is the turn of others
+const leasesPerTick = 20; // holder leases fetched per tick, in rotation
 
 export function lock(app, { name }) {
   const { live } = app;
-  let alone = null; // the lock, when it is not among the live ones
+  let uncached = null; // the lock, if it is not in the live cache
   let failure = null;
   let events = [];
-  let turn = 0; // the first holder whose lease is asked for next
-  const leases = new Map(); // by id, with the time of the answer
+  let nextHolder = 0; // index of the next holder whose lease is fetched
+  const leases = new Map(); // by ID, with the time of the response
 
-  const now = () => live.get(name) ?? alone;
+  const now = () => live.get(name) ?? uncached;
 
-  past(name).then(found => { events = found; app.paint(); }, () => {}); // without them there is what happens from now on
+  pastEvents(name).then(found => { events = found; app.paint(); }, () => {}); // on failure, show only new events
 
   return {
     title: name,
@@ -27,34 +27,34 @@ export function lock(app, { name }) {
 
     async tick() {
       try {
-        if (!live.get(name)) alone = (await read('locks/get', { name })).lock;
+        if (!live.get(name)) uncached = (await read('locks/get', { name })).lock;
         failure = null;
       } catch (error) {
         failure = error;
       }
       const holders = now()?.holders ?? [];
-      if (turn >= holders.length) turn = 0;
-      await Promise.allSettled(holders.slice(turn, turn += atOnce).map(async ({ leaseId }) => {
+      if (nextHolder >= holders.length) nextHolder = 0;
+      await Promise.allSettled(holders.slice(nextHolder, nextHolder += leasesPerTick).map(async ({ leaseId }) => {
         const { lease } = await read('leases/get', { leaseId });
-        leases.set(leaseId, { lease, asked: Date.now() });
+        leases.set(leaseId, { lease, fetchedAt: Date.now() });
       }));
     },
 
     render() {
       const lock = now();
-      if (!lock) return [h('h1', {}, bdi(name)), failure ? nothing('Not shown', failure.message) : nothing('Reading the lock')];
+      if (!lock) return [h('h1', {}, bdi(name)), failure ? emptyState('Unavailable', failure.message) : emptyState('Loading lock')];
       if (lock.partial) live.complete([lock]);
       const state = stateOf(lock);
       const known = events.at(-1)?.revision ?? 0;
       const recent = [...events, ...live.events.filter(e => e.name === name && e.revision > known)].reverse().slice(0, 50);
       return [
-        h('nav', { class: 'path', 'aria-label': 'Path' }, h('a', { href: '#/locks' }, 'Locks')),
+        h('nav', { class: 'path', 'aria-label': 'Breadcrumb' }, h('a', { href: '#/locks' }, 'Locks')),
         h('header', { class: 'head' }, h('h1', {}, bdi(name)), h('p', { role: 'status' }, mark(state, stateText(lock)))),
-        state === 'free' && nothing('Free', 'Nobody holds this lock. ', lock.lastToken ? `Its last token was ${lock.lastToken}.` : ''),
+        state === 'free' && emptyState('Free', 'This lock is not held. ', lock.lastToken ? `Its last token was ${lock.lastToken}.` : ''),
         h('div', { class: 'halves' },
-          lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders, ${count(lock.holderCount)}` : 'Holder', holders(app, lock, leases)),
-          lock.waiterCount > 0 && section(`Waiting, ${count(lock.waiterCount)}`, queue(live, lock))),
-        lock.waiterCount > 0 && section('Who waits for whom', graph(live, lock)),
+          lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders (${count(lock.holderCount)})` : 'Holder', holders(app, lock, leases)),
+          lock.waiterCount > 0 && section(`Waiters (${count(lock.waiterCount)})`, queue(live, lock))),
+        lock.waiterCount > 0 && section('Wait-for graph', graph(live, lock)),
         recent.length > 0 && section('Recent events', history(recent)),
       ];
     },
@@ -64,14 +64,14 @@ export function lock(app, { name }) {
 export const section = (title, ...parts) => h('section', {}, h('h2', {}, title), parts);
 
 function stateText(lock) {
-  if (!lock.holderCount) return lock.delayed ? 'delayed, because its holder was lost' : stateOf(lock);
+  if (!lock.holderCount) return lock.delayed ? 'in lock-delay because its holder was lost' : stateOf(lock);
   return `held, ${lock.holders[0]?.mode ?? 'exclusive'}${lock.limit ? `, ${count(lock.permits)} of at most ${count(lock.limit)}` : ''}`;
 }
 
-const who = (name, otherwise) => name ? bdi(name) : otherwise;
+const nameOr = (name, otherwise) => name ? bdi(name) : otherwise;
 
 const holders = (app, lock, leases) => [h('ul', { class: 'cards' }, lock.holders.map(holder => {
-  const { lease, asked } = leases.get(holder.leaseId) ?? {};
+  const { lease, fetchedAt } = leases.get(holder.leaseId) ?? {};
   const { value, ...others } = holder.metadata ?? {};
   return h('li', { key: `${holder.token}` },
     h('h3', {}, ownerLink(holder)),
@@ -79,40 +79,40 @@ const holders = (app, lock, leases) => [h('ul', { class: 'cards' }, lock.holders
       ['Token', String(holder.token)],
       ['Floor', String(holder.floor)],
       ['Held for', since(holder.since)],
-      ['TTL left', remaining(lease, asked)],
+      ['TTL left', remaining(lease, fetchedAt)],
       ['Lease', h('a', { href: to.lease(holder.leaseId) }, String(holder.leaseId))],
       holder.owner && holder.principal && holder.principal !== 'anonymous' && ['Principal', h('a', { href: to.locks({ principal: holder.principal }) }, bdi(holder.principal))],
       value !== undefined && ['Value', h('code', {}, bdi(value))],
       Object.keys(others).length && ['Metadata', metadata(others)],
     ]),
-    holder.recall && h('p', { class: 'note' }, who(holder.recall.by, 'Somebody'), ' has asked for it', holder.recall.reason && [': ', bdi(holder.recall.reason)]),
+    holder.recall && h('p', { class: 'note' }, nameOr(holder.recall.by, 'A client'), ' has recalled this lock', holder.recall.reason && [': ', bdi(holder.recall.reason)]),
     actions(app, lock, holder, lease));
 })), more(lock.holderCount, lock.holders)];
 
 function actions(app, lock, holder, lease) {
   const { name } = lock, { token } = holder;
-  const hold = lease?.holds.find(x => x.token === token); // of a lease with many holds the API does not list all
+  const hold = lease?.holds.find(x => x.token === token); // the API truncates a long list of holds
   const also = hold?.locks.map(x => x.name).filter(x => x !== name) ?? [];
   const missing = [name, ...also].find(x => !app.may('force', x));
-  if (missing) return h('p', { class: 'quiet' }, 'To recall or break this hold, ', bdi(app.principal), ' needs the verb force for ', bdi(missing), '.');
-  const too = also.length ? [` The same hold has ${plural(also.length, 'other lock')}, which it loses too: `, some(also), '.']
-    : !hold && ' If the same hold has other locks, it loses them too.';
+  if (missing) return h('p', { class: 'quiet' }, 'To recall or break this hold, ', bdi(app.principal), ' needs the force verb for ', bdi(missing), '.');
+  const otherLocksNote = also.length ? [` It will also lose ${plural(also.length, 'other lock')} in the same hold: `, nameList(also), '.']
+    : !hold && ' It will also lose any other locks in the same hold.';
   const by = app.principal;
   return h('p', { class: 'actions' },
     h('button', {
       type: 'button',
-      onclick: () => ask({
-        title: ['Ask for ', bdi(name)], action: 'Recall',
-        text: [who(holder.owner, 'The holder'), ` is asked to give it back, and loses it if that takes too long.`, too],
-        fields: [['within', 'Time that the holder has', '30s'], ['reason', 'Reason, shown to the holder', '']],
+      onclick: () => openDialog({
+        title: ['Recall ', bdi(name)], action: 'Recall',
+        text: [nameOr(holder.owner, 'The holder'), ` will be asked to release the lock, and will lose it if it does not do so in time.`, otherLocksNote],
+        fields: [['within', 'Time allowed for the release', '30s'], ['reason', 'Reason, shown to the holder', '']],
         run: values => change('locks/recall', { name, token, by, ...values }),
       }),
     }, 'Recall…'),
     h('button', {
-      type: 'button', class: 'grave',
-      onclick: () => ask({
-        title: ['Break the hold on ', bdi(name)], action: 'Break', type: name, lasting: true,
-        text: [who(holder.owner, 'The holder'), ` loses the lock at once, whatever it is doing. Only a guard at the resource stops its late writes.`, too],
+      type: 'button', class: 'danger',
+      onclick: () => openDialog({
+        title: ['Break the hold on ', bdi(name)], action: 'Break', type: name, destructive: true,
+        text: [nameOr(holder.owner, 'The holder'), ` will lose the lock immediately, even if it is still using it. Only a guard at the resource can stop its late writes.`, otherLocksNote],
         run: () => change('locks/force-release', { name, token, by }),
       }),
     }, 'Break…'));
@@ -122,36 +122,36 @@ function queue(live, lock) {
   const waits = live.waits();
   return [
     h('ol', { class: 'queue' }, lock.waiters.map((w, i) => h('li', { key: `${w.leaseId} ${w.since}` },
-      h('b', {}, ownerLink(w)), ' for ', since(w.since), h('span', { class: 'why' }, why(lock, w, i, waits))))),
+      h('b', {}, ownerLink(w)), ' for ', since(w.since), h('span', { class: 'why' }, blockers(lock, w, i, waits))))),
     more(lock.waiterCount, lock.waiters),
   ];
 }
 
-/** Says what a waiter waits for. */
-function why(lock, waiter, ahead, waits) {
+/** Describes what is blocking a waiter. */
+function blockers(lock, waiter, ahead, waits) {
   const reasons = [];
   const [first] = lock.holders;
-  if (first) reasons.push([who(first.owner || first.principal, 'its holder'), ' has it', lock.holderCount > 1 && `, with ${count(lock.holderCount - 1)} more`]);
-  else if (lock.delayed) reasons.push('it is delayed');
+  if (first) reasons.push(['held by ', nameOr(first.owner || first.principal, 'another client'), lock.holderCount > 1 && ` and ${count(lock.holderCount - 1)} more`]);
+  else if (lock.delayed) reasons.push('in lock-delay');
   if (ahead) reasons.push(`${count(ahead)} ahead`);
   for (const other of waits.get(waiter.leaseId) ?? []) {
-    if (other.name !== lock.name && other.holderCount) reasons.push(['needs ', bdi(other.name), ' too, which ', who(other.holders[0]?.owner, 'somebody'), ' has']);
+    if (other.name !== lock.name && other.holderCount) reasons.push(['also needs ', bdi(other.name), ', held by ', nameOr(other.holders[0]?.owner, 'another client')]);
   }
   return reasons.map((reason, i) => [i > 0 && '; ', reason]);
 }
 
-const what = {
-  queued: () => ['waiting', 'waits'],
+const eventLabels = {
+  queued: () => ['waiting', 'queued'],
   granted: e => ['held', `granted, token ${e.token}${Number(e.handedOverBy) ? `, handed over by token ${e.handedOverBy}` : ''}`],
   ended: e => e.cause === 'released' ? ['free', `released, token ${e.token}`] : ['lost', [e.cause, e.by && [' by ', bdi(e.by)], `, token ${e.token}`]],
-  abandoned: () => ['free', 'waits no longer'],
-  'delay-started': e => ['delayed', `delayed for ${short(milliseconds(e.delay))}`],
-  'delay-ended': () => ['free', 'delayed no longer'],
+  abandoned: () => ['free', 'stopped waiting'],
+  'delay-started': e => ['delayed', `lock-delay of ${short(milliseconds(e.delay))}`],
+  'delay-ended': () => ['free', 'lock-delay ended'],
   recalled: e => ['waiting', ['recalled', e.by && [' by ', bdi(e.by)], e.reason && [': ', bdi(e.reason)]]],
-  changed: () => ['free', 'has other metadata'],
+  changed: () => ['free', 'metadata changed'],
 };
 
 const history = events => h('ol', { class: 'events' }, events.map(e => {
-  const [kind, text] = what[e.kind]?.(e) ?? ['free', e.kind];
+  const [kind, text] = eventLabels[e.kind]?.(e) ?? ['free', e.kind];
   return h('li', { key: String(e.revision) }, h('span', { class: 'when' }, ago(e.time)), mark(kind, text), h('span', {}, bdi(e.owner || e.principal)));
 }));

@@ -1,79 +1,79 @@
-// All locks, and the elections among them.
+// The lock list and the election list.
 
-import { paced, pages } from './api.js';
+import { throttled, pages } from './api.js';
 import { bdi, h, visible } from './dom.js';
-import { crowded } from './live.js';
+import { hasUnlisted } from './live.js';
 import { table } from './table.js';
-import { command, count, plural, since } from './words.js';
-import { address, filters, mark, nothing, ownerLink, stateOf, to, whose } from './views.js';
+import { command, count, plural, since } from './format.js';
+import { address, filters, mark, emptyState, ownerLink, stateOf, to, ownerFlags } from './views.js';
 
-/** Chooses the locks that a filter lets through. */
-class Chooser {
+/** Selects the locks that match a filter. */
+class LockSelector {
   #live;
   #filter;
-  #version; // of the locks chosen
-  #chosen;
-  #crowds = false; // some locks have holders or waiters that are not listed: only the server knows whose they are
-  #theirs = null; // the names of those that the server has found
+  #version; // the live version that #selected was computed from
+  #selected;
+  #needsServer = false; // some locks have unlisted holders or waiters, which only the server can match
+  #serverMatches = null; // names of the locks that the server matched
 
   constructor(live, filter) {
     this.#live = live;
     this.#filter = filter;
   }
 
-  /** Returns the locks in order of name. While nothing changes it looks once. */
-  choose() {
+  /** Returns the matching locks, sorted by name. The result is cached until the locks change. */
+  select() {
     const live = this.#live, { prefix = '' } = this.#filter;
-    if (this.#version === live.version) return this.#chosen;
+    if (this.#version === live.version) return this.#selected;
     this.#version = live.version;
-    this.#crowds = false;
-    this.#chosen = [];
+    this.#needsServer = false;
+    this.#selected = [];
     for (const name of live.names) {
-      if (name.startsWith(prefix) && this.#lets(live.get(name))) this.#chosen.push(live.get(name));
+      if (name.startsWith(prefix) && this.#matches(live.get(name))) this.#selected.push(live.get(name));
     }
-    return this.#chosen;
+    return this.#selected;
   }
 
-  /** Whether the server has still to say which others there are. */
-  get unsure() { return this.#crowds && !this.#theirs; }
+  /** Whether the server may still report more matches. */
+  get pending() { return this.#needsServer && !this.#serverMatches; }
 
-  // Whether the filter names a holder or waiter.
-  #named = ({ owner, principal }) => owner === (this.#filter.owner || owner) && principal === (this.#filter.principal || principal);
+  // Whether a holder or waiter matches the filter.
+  #matchesParty = ({ owner, principal }) => owner === (this.#filter.owner || owner) && principal === (this.#filter.principal || principal);
 
-  /** Says whether those whom the filter names hold a lock or wait for it; nothing without such a filter. */
+  /** Labels whether the filtered owner or principal holds a lock or waits for it. Returns null without such a filter. */
   role(lock) {
     const { owner, principal } = this.#filter;
     if (!owner && !principal) return null;
-    let holds = lock.holders.some(this.#named), waits = lock.waiters.some(this.#named), and = ' and ';
-    if (!holds && !waits) { // the server has found them among those that are not listed
+    let holds = lock.holders.some(this.#matchesParty), waits = lock.waiters.some(this.#matchesParty), and = ' and ';
+    if (!holds && !waits) { // the server matched an unlisted holder or waiter
       holds = lock.holderCount > lock.holders.length;
       waits = lock.waiterCount > lock.waiters.length;
       and = ' or ';
     }
-    return [holds && mark('held', 'holds'), holds && waits && and, waits && mark('waiting', 'waits'), ' '];
+    return [holds && mark('held', 'holding'), holds && waits && and, waits && mark('waiting', 'waiting'), ' '];
   }
 
-  #lets(lock) {
+  #matches(lock) {
     const { owner, principal, waiting } = this.#filter;
     if (waiting && !lock.waiterCount) return false;
-    if (!owner && !principal || lock.holders.some(this.#named) || lock.waiters.some(this.#named)) return true;
-    if (!crowded(lock)) return false;
-    this.#crowds = true;
-    return this.#theirs?.has(lock.name);
+    if (!owner && !principal || lock.holders.some(this.#matchesParty) || lock.waiters.some(this.#matchesParty)) return true;
+    if (!hasUnlisted(lock)) return false;
+    this.#needsServer = true;
+    return this.#serverMatches?.has(lock.name);
   }
 
-  /** Asks the server, if need be. */
-  ask = paced(async () => {
-    this.choose();
-    if (!this.#crowds) return;
+  /** Queries the server if the filter cannot be evaluated locally. */
+  queryServer = throttled(async () => {
+    this.select();
+    if (!this.#needsServer) return;
     const { prefix, owner, principal } = this.#filter;
     const found = new Set();
     try {
       for await (const page of pages('locks/list', { prefix, owner, principal })) for (const { name } of page.locks) found.add(name);
     } catch {
-      return; // the notice above the page says what is wrong
+      return; // the banner at the top of the page reports the error
     }
-    this.#theirs = found;
+    this.#serverMatches = found;
     this.#version = undefined;
   });
 }
@@ -84,70 +84,70 @@ const cells = (lock, role) => {
   return [
     [h('i', { class: `dot ${state}`, role: 'img', 'aria-label': state }), role, h('a', { href: to.lock(lock.name), title: visible(lock.name) }, bdi(lock.name))],
     first ? [ownerLink(first), lock.holderCount > 1 && h('span', { class: 'quiet' }, ` and ${count(lock.holderCount - 1)} more`)]
-      : state === 'held' ? h('span', { class: 'quiet' }, 'somebody you may not see') : mark(state),
+      : state === 'held' ? h('span', { class: 'quiet' }, 'hidden by policy') : mark(state),
     first ? String(first.token) : '–',
     first ? since(first.since) : '–',
     lock.waiterCount ? mark('waiting', count(lock.waiterCount)) : h('span', { class: 'quiet' }, '0'),
   ];
 };
 
-/** What is shown while no lock is there and the list was not read; false if it was. */
-const unread = live => !live.read && (live.state === 'lost' ? nothing('Not shown', live.failure.message) : nothing('Reading the locks'));
+/** The placeholder for an empty list that has not finished loading; false once it has. */
+const loadingState = live => !live.read && (live.state === 'lost' ? emptyState('Unavailable', live.failure.message) : emptyState('Loading locks'));
 
 export function locks({ live }, filter) {
   live.want(filter.prefix ?? '');
-  const chosen = new Chooser(live, filter);
+  const selector = new LockSelector(live, filter);
   return {
     title: 'Locks',
-    command: command('lock ls', filter.prefix, ...whose(filter), filter.waiting && '--waiting'),
-    tick: chosen.ask,
+    command: command('lock ls', filter.prefix, ...ownerFlags(filter), filter.waiting && '--waiting'),
+    tick: selector.queryServer,
     render() {
-      const items = chosen.choose();
+      const items = selector.select();
       const some = Object.values(filter).some(v => v);
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Locks'), h('p', { role: 'status' }, (live.read || items.length > 0) && (some ? `${count(items.length)} of ${plural(live.names.length, 'lock')}` : plural(items.length, 'lock')),
-          live.state === 'loading' && items.length > 0 && ', reading on', live.full && ', and more: give a prefix')),
-        filters('locks', filter, [['prefix', 'Name begins with', 'orders/'], ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing'], ['waiting', 'Somebody waits']]),
+          live.state === 'loading' && items.length > 0 && ', loading more', live.full && ', list truncated: filter by prefix')),
+        filters('locks', filter, [['prefix', 'Name prefix', 'orders/'], ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing'], ['waiting', 'Has waiters']]),
         items.length ? table({
-          label: 'Locks', items, key: lock => lock.name, cells: lock => cells(lock, chosen.role(lock)),
-          columns: [['Lock', 'name'], ['Held by', 'who'], ['Token', 'token'], ['For', 'time'], ['Waiting', 'number']],
-          seen: rows => live.complete(rows.filter(lock => lock.partial)),
-        }) : unread(live) || (chosen.unsure ? nothing('Reading the locks') : some
-          ? nothing('No such lock', 'No lock that is held or waited for matches. ', h('a', { href: address('locks', {}) }, 'Show all'))
-          : nothing('No locks', 'Nobody holds a lock, and nobody waits for one. Take one to see it here: ', h('code', {}, 'distlock lock acquire demo --ttl 1m'))),
+          label: 'Locks', items, key: lock => lock.name, cells: lock => cells(lock, selector.role(lock)),
+          columns: [['Lock', 'name'], ['Held by', 'who'], ['Token', 'token'], ['Held for', 'time'], ['Waiters', 'number']],
+          onVisible: rows => live.complete(rows.filter(lock => lock.partial)),
+        }) : loadingState(live) || (selector.pending ? emptyState('Loading locks') : some
+          ? emptyState('No matching locks', 'No lock with a holder or waiter matches the filter. ', h('a', { href: address('locks', {}) }, 'Show all'))
+          : emptyState('No locks', 'No locks are held or requested. Acquire one to see it here: ', h('code', {}, 'distlock lock acquire demo --ttl 1m'))),
       ];
     },
   };
 }
 
-/** Locks with a value beside them: who leads, and where to reach it. */
+/** Lists elections: locks whose holder, the leader, publishes a value such as its address. */
 export function elections({ live }, filter) {
   live.want(filter.prefix ?? '');
-  const chosen = new Chooser(live, filter);
+  const selector = new LockSelector(live, filter);
   const ls = command('lock ls', filter.prefix, '-o', 'wide');
-  let held, items, partial; // of the locks chosen last: those with a value, and those that may have one
+  let held, items, partial; // the last selection, its locks with a value, and those that may have one
   return {
     title: 'Elections',
     command: ls && `${ls} | grep value=`,
     render() {
-      if (held !== chosen.choose()) {
-        held = chosen.choose();
+      if (held !== selector.select()) {
+        held = selector.select();
         items = held.filter(lock => lock.holders[0]?.metadata.value !== undefined);
         partial = held.filter(lock => lock.partial);
       }
       live.complete(partial.filter(lock => lock.partial));
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Elections'), h('p', { role: 'status' }, live.read && plural(items.length, 'leader'))),
-        filters('elections', filter, [['prefix', 'Name begins with', 'orders/']]),
+        filters('elections', filter, [['prefix', 'Name prefix', 'orders/']]),
         items.length ? table({
           label: 'Elections', items, key: lock => lock.name,
-          columns: [['Election', 'name'], ['Leader', 'who'], ['Value', 'value'], ['Leads for', 'time'], ['Candidates', 'number']],
+          columns: [['Election', 'name'], ['Leader', 'who'], ['Value', 'value'], ['Leader for', 'time'], ['Candidates', 'number']],
           cells: lock => {
             const [leader] = lock.holders;
             const [name] = cells(lock);
             return [name, ownerLink(leader), h('code', { title: visible(leader.metadata.value) }, bdi(leader.metadata.value)), since(leader.since), count(lock.waiterCount)];
           },
-        }) : unread(live) || nothing('Nobody leads', 'An election is a lock with a value beside it: where its leader is reached. Hold one to see it here: ',
+        }) : loadingState(live) || emptyState('No elections', 'An election is a lock with a value, such as the address of its leader. Acquire one to see it here: ',
           h('code', {}, 'distlock lock acquire leader --value 10.0.0.7:80 --ttl 1m')),
       ];
     },

@@ -1,8 +1,8 @@
-// The console: which view is shown, and what all of them share.
+// The entry point: routing, painting, and the state that all views share.
 
 import { read, signIn, signedIn } from './api.js';
 import { cluster } from './cluster.js';
-import { ask } from './dialog.js';
+import { openDialog } from './dialog.js';
 import { bdi, h, render, visible } from './dom.js';
 import { lease, leases } from './leases.js';
 import { Live } from './live.js';
@@ -11,52 +11,52 @@ import { elections, locks } from './locks.js';
 import { Pulse } from './pulse.js';
 import { focusRow } from './table.js';
 
-const pace = 100; // ms between two paintings, at least; longer ones leave time for others
+const minPaintInterval = 100; // ms; slow paints lengthen the interval to leave time for other work
 const views = { locks, lock, leases, lease, elections, cluster };
 const menu = [['locks', 'Locks'], ['leases', 'Leases'], ['elections', 'Elections'], ['cluster', 'Cluster']];
-const within = { lock: 'locks', lease: 'leases' };
+const parentView = { lock: 'locks', lease: 'leases' };
 
 let rights = { principal: 'anonymous', allowed: [] };
 let view, shown = '';
 
 const app = {
   get principal() { return rights.principal; },
-  /** Whether the policy allows the caller something; the server judges all the same. */
+  /** Whether the policy allows an action. This only affects the display; the server still checks every request. */
   may: (verb, name) => rights.allowed.some(a => a.verb === verb && (a.prefix ? name.startsWith(a.name) : name === a.name)),
   paint,
 };
 app.live = new Live(paint);
-app.pulse = new Pulse(heard, () => app.may('admin', ''));
+app.pulse = new Pulse(onStatus, () => app.may('admin', ''));
 
 let policy;
-/** Asks anew what one may do when the server has another policy. */
-async function heard() {
+/** Reloads the caller's rights if the server's policy has changed. */
+async function onStatus() {
   const { status } = app.pulse;
   const now = status?.members.find(m => m.id === status.nodeId)?.policy;
-  if (now !== policy) [rights, policy] = await read('cluster/who-am-i').then(said => [said, now], () => [rights, policy]);
+  if (now !== policy) [rights, policy] = await read('cluster/who-am-i').then(response => [response, now], () => [rights, policy]);
   paint();
 }
 
 
-let due = 0, last = 0, took = 0, place = 0;
-/** Shows what there is now, soon: many changes are one painting. */
+let due = 0, last = 0, took = 0, paintedScrollY = 0;
+/** Schedules a paint. Changes in quick succession are coalesced into one. */
 function paint() {
-  due ||= setTimeout(() => requestAnimationFrame(look), last + Math.max(pace, 5 * took) - performance.now());
+  due ||= setTimeout(() => requestAnimationFrame(paintNow), last + Math.max(minPaintInterval, 5 * took) - performance.now());
 }
 
-function look() {
+function paintNow() {
   const begun = performance.now();
   clearTimeout(due);
   due = 0;
-  render(document.querySelector('nav.menu'), menu.map(([name, text]) => h('a', { href: `#/${name}`, 'aria-current': (within[shown] ?? shown) === name && 'page' }, text)));
+  render(document.querySelector('nav.menu'), menu.map(([name, text]) => h('a', { href: `#/${name}`, 'aria-current': (parentView[shown] ?? shown) === name && 'page' }, text)));
   render(document.querySelector('#state'), state());
   render(document.querySelector('#notice'), notice());
   document.body.classList.toggle('old', app.live.state === 'lost');
   render(document.querySelector('main'), app.live.state === 'denied' && shown !== 'cluster' ? denied() : view.render());
   render(document.querySelector('#command'), view.command
     ? [h('code', {}, view.command), h('button', { type: 'button', onclick: copy }, 'Copy')]
-    : h('p', {}, 'There is no command for this: a shell can pass no text that has a zero byte or ends with a newline.'));
-  place = scrollY;
+    : h('p', {}, 'No equivalent command: a shell cannot pass text that contains a NUL byte or ends with a newline.'));
+  paintedScrollY = scrollY;
   last = performance.now();
   took = last - begun;
 }
@@ -64,39 +64,39 @@ function look() {
 function state() {
   const { status, failure } = app.pulse;
   return [
-    status && h('a', { href: '#/cluster' }, failure ? 'no answer' : status.leader ? `${status.leader} leads` : 'nobody leads'),
-    h('span', { class: 'me', title: 'Who you are to the server' }, bdi(rights.principal)),
-    h('button', { type: 'button', onclick: signedIn() ? () => enter('') : login }, signedIn() ? 'Sign out' : 'Sign in'),
+    status && h('a', { href: '#/cluster' }, failure ? 'not responding' : status.leader ? `leader ${status.leader}` : 'no leader'),
+    h('span', { class: 'me', title: 'Your principal' }, bdi(rights.principal)),
+    h('button', { type: 'button', onclick: signedIn() ? () => authenticate('') : login }, signedIn() ? 'Sign out' : 'Sign in'),
   ];
 }
 
-/** What is wrong with what is shown, if anything. */
+/** Returns a banner if the displayed data is stale or the cluster has no leader. */
 function notice() {
   const { live, pulse } = app;
   const asOf = live.asOf?.toLocaleTimeString();
-  if (live.state === 'lost') return h('p', { class: 'lost' }, `Reconnecting: ${live.failure.message}. ${asOf ? `This is what there was at ${asOf}.` : ''}`);
-  if (pulse.status && !pulse.status.leader) return h('p', { class: 'lost' }, 'No member leads: nothing is granted until one is elected.');
-  if (live.state === 'still') return h('p', {}, `This is what there was at ${asOf}: ${live.failure.message}`);
+  if (live.state === 'lost') return h('p', { class: 'lost' }, `Reconnecting: ${live.failure.message}. ${asOf ? `Showing data from ${asOf}.` : ''}`);
+  if (pulse.status && !pulse.status.leader) return h('p', { class: 'lost' }, 'The cluster has no leader. No locks can be granted until one is elected.');
+  if (live.state === 'polling') return h('p', {}, `Showing data from ${asOf}: ${live.failure.message}`);
   return null;
 }
 
-const denied = () => h('div', { class: 'nothing' }, h('h1', {}, 'Who are you?'), h('p', {}, app.live.failure.message), h('button', { type: 'button', class: 'main', onclick: login }, 'Sign in'));
+const denied = () => h('div', { class: 'nothing' }, h('h1', {}, 'Access denied'), h('p', {}, app.live.failure.message), h('button', { type: 'button', class: 'main', onclick: login }, 'Sign in'));
 
 function login() {
-  ask({
-    title: 'Sign in', action: 'Sign in', text: 'The token stays in the memory of this page, and is forgotten with it.',
+  openDialog({
+    title: 'Sign in', action: 'Sign in', text: 'The token is kept in memory until you close or reload this page.',
     fields: [['token', 'Token', '', 'password']],
-    run: ({ token }) => enter(token),
+    run: ({ token }) => authenticate(token),
   });
 }
 
-async function enter(token) {
+async function authenticate(token) {
   signIn(token);
   try {
     rights = await read('cluster/who-am-i');
   } catch (error) {
     if (token) signIn('');
-    look(); // the header may have been painted while the token was set
+    paintNow(); // the header may have been painted while the token was set
     throw error;
   }
   app.live.start();
@@ -105,14 +105,14 @@ async function enter(token) {
 
 async function copy(e) {
   const text = e.target.previousSibling;
-  getSelection().selectAllChildren(text); // for where the clipboard is not ours: without TLS, by another name than localhost
+  getSelection().selectAllChildren(text); // fallback: the clipboard API needs TLS or localhost
   e.target.textContent = await navigator.clipboard?.writeText(text.textContent).then(() => 'Copied', () => {}) ?? 'Selected';
 }
 
-/** Decodes a part of an address. Unlike decodeURIComponent it takes what somebody typed, such as "50%". */
+/** Decodes a URL component. Unlike decodeURIComponent, it accepts hand-typed input such as "50%". */
 const decode = text => new URLSearchParams(`=${text.replace(/[+&]/g, encodeURIComponent)}`).get('');
 
-/** Opens the view that the address names. */
+/** Opens the view that the URL fragment names. */
 function open() {
   const [path, query] = location.hash.slice(2).split('?');
   const [name, ...rest] = path.split('/');
@@ -123,7 +123,7 @@ function open() {
   shown = next;
   document.title = `${visible(view.title)} · distlock`;
   tick();
-  look();
+  paintNow();
   if (moved) document.querySelector('main').focus({ preventScroll: true });
 }
 
@@ -134,8 +134,8 @@ async function tick() {
 }
 
 addEventListener('hashchange', open);
-addEventListener('look', look);
-addEventListener('scroll', () => Math.abs(scrollY - place) > 200 && requestAnimationFrame(look), { passive: true }); // a list has more rows than are seen
+addEventListener('repaint', paintNow);
+addEventListener('scroll', () => Math.abs(scrollY - paintedScrollY) > 200 && requestAnimationFrame(paintNow), { passive: true }); // lists render only the rows near the viewport
 addEventListener('resize', paint);
 document.addEventListener('visibilitychange', () => document.hidden ? app.live.pause() : app.live.state !== 'denied' && app.live.resume());
 addEventListener('keydown', e => {
@@ -147,6 +147,6 @@ addEventListener('keydown', e => {
 });
 
 open();
-enter('').catch(() => app.live.start()); // which says what is wrong
+authenticate('').catch(() => app.live.start()); // start reports the error
 app.pulse.run();
 setInterval(tick, 1_000);

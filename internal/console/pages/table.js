@@ -1,21 +1,21 @@
-// A list that may be very long: only the rows on the screen are there.
+// A virtualized table: only the rows near the viewport are in the DOM.
 
 import { h } from './dom.js';
 
-const beyond = 10; // rows, above and below what is seen
+const overscan = 10; // extra rows above and below the viewport
 
 /**
- * Makes a table of as many rows as there are items. columns are [title, class];
- * cells returns those of an item, whose first has a link, and is asked only for
- * what is seen. seen, if there, is told these items.
+ * Creates a table with one row per item. Each column is [title, class]. cells returns an item's
+ * cells, the first of which must contain a link, and is called only for rendered rows. If set,
+ * onVisible is called with the rendered items.
  */
-export function table({ label, columns, items, key, cells, seen }) {
+export function table({ label, columns, items, key, cells, onVisible }) {
   const height = rowHeight();
   const top = document.querySelector('.list tbody')?.getBoundingClientRect().top ?? 200;
-  const first = Math.min(Math.max(Math.floor(-top / height) - beyond, 0), Math.max(items.length - 1, 0));
-  const last = Math.min(first + Math.ceil(innerHeight / height) + 2 * beyond, items.length);
+  const first = Math.min(Math.max(Math.floor(-top / height) - overscan, 0), Math.max(items.length - 1, 0));
+  const last = Math.min(first + Math.ceil(innerHeight / height) + 2 * overscan, items.length);
   const shown = items.slice(first, last);
-  seen?.(shown);
+  onVisible?.(shown);
   return h('table', { class: 'list', 'aria-label': label, 'aria-rowcount': items.length + 1, onkeydown: e => move(e, items.length, height) },
     h('thead', {}, h('tr', { 'aria-rowindex': 1 }, columns.map(([title, kind]) => h('th', { scope: 'col', class: kind }, title)))),
     h('tbody', {},
@@ -25,12 +25,12 @@ export function table({ label, columns, items, key, cells, seen }) {
       gap('below', (items.length - last) * height)));
 }
 
-/** Space for rows that are not there. Its one cell adds no columns where a small screen hides some. */
+/** A spacer for unrendered rows. It has one cell, so it adds no columns when a small screen hides some. */
 const gap = (name, height) => height > 0 && h('tr', { key: name, class: 'gap', 'aria-hidden': 'true', tall: height }, h('td'));
 
 const rowHeight = () => parseFloat(getComputedStyle(document.documentElement).getPropertyValue('--row'));
 
-// The arrows, Home and End go from link to link.
+// The arrow keys, Page Up, Page Down, Home and End move the focus between rows.
 function move(e, rows, height) {
   const at = Number(e.target.closest('[data-row]')?.dataset.row);
   const page = Math.floor(innerHeight / height) - 4;
@@ -40,12 +40,12 @@ function move(e, rows, height) {
   focusRow(Math.min(Math.max(to, 0), rows - 1), height);
 }
 
-/** Moves the focus to the link of a row, which need not be there yet. */
+/** Moves the focus to a row's link, rendering the row first if necessary. */
 export function focusRow(row, height = rowHeight()) {
   const body = document.querySelector('.list tbody');
   if (!body) return;
   const y = body.getBoundingClientRect().top + row * height;
   if (y < 2 * height || y > innerHeight - 3 * height) scrollBy({ top: y - innerHeight / 2, behavior: 'instant' });
-  dispatchEvent(new Event('look')); // shows what is to be seen now
+  dispatchEvent(new Event('repaint')); // renders the new viewport synchronously
   document.querySelector(`[data-row="${row}"] a`)?.focus({ preventScroll: true });
 }

@@ -36,31 +36,31 @@ import (
 	"github.com/distlock/distlock/internal/test/usertext"
 )
 
-// views are the addresses of the lists, the cluster and a lease, with the title of each
-// and what a list counts.
+// views lists the URLs of the list, cluster and lease views, with each view's title and the
+// noun that it counts.
 var views = []struct{ at, title, counts string }{
 	{"#/locks", "Locks", "lock"}, {"#/leases", "Leases", "lease"}, {"#/elections", "Elections", "leader"}, {"#/cluster", "Cluster", ""}, {"#/lease/1", "Lease 1", ""},
 }
 
-var many = flag.Int("many", 10_000, "the most locks that TestAnyNumberOfLocks shows, at least 1000; docs/console.md has times for 100000")
+var many = flag.Int("many", 10_000, "largest number of locks for TestAnyNumberOfLocks, at least 1000; docs/console.md has timings for 100000")
 
-// TestAnyNumberOfLocks: no page has more elements for more locks, leases and leaders, and
-// the last of them is a key away.
+// TestAnyNumberOfLocks checks that the DOM stays small however many locks, leases and leaders
+// there are, and that the End key reaches the last one.
 func TestAnyNumberOfLocks(t *testing.T) {
 	for _, locks := range []int{0, 1, 1_000, *many} {
 		t.Run(fmt.Sprint(locks), func(t *testing.T) {
 			n := serve(t).ready()
 			n.fill(locks)
 			began := time.Now()
-			p := look(t, n, "#/locks")
+			p := openPage(t, n, "#/locks")
 			count := cmp.Or(map[int]string{0: "0 %ss", 1: "1 %s"}[locks], fmt.Sprintf("%d,%03d %%ss", locks/1_000, locks%1_000))
-			p.is(fmt.Sprintf("document.querySelector('main').innerText.includes(%q) && !document.body.innerText.includes('eading ')", fmt.Sprintf(count, "lock")))
-			t.Logf("%d locks are shown after %v, with %v of script", locks, time.Since(began).Round(time.Millisecond), p.scripting().Round(time.Millisecond))
+			p.waitFor(fmt.Sprintf("document.querySelector('main').innerText.includes(%q) && !document.body.innerText.includes('oading ')", fmt.Sprintf(count, "lock")))
+			t.Logf("%d locks are shown after %v, with %v of script", locks, time.Since(began).Round(time.Millisecond), p.scriptTime().Round(time.Millisecond))
 			for _, v := range views {
 				p.goTo(v.at)
-				p.is(fmt.Sprintf("document.querySelector('h1')?.textContent === %q && !document.querySelector('main').innerText.includes('Reading the')", v.title))
+				p.waitFor(fmt.Sprintf("document.querySelector('h1')?.textContent === %q && !document.querySelector('main').innerText.includes('Loading l')", v.title))
 				if v.counts != "" {
-					p.says(fmt.Sprintf(count, v.counts))
+					p.waitForText(fmt.Sprintf(count, v.counts))
 				}
 				if n := get(p, chromedp.Evaluate[int]("document.querySelectorAll('*').length")); n > 1_500 {
 					t.Errorf("%s has %d elements", v.at, n)
@@ -71,31 +71,31 @@ func TestAnyNumberOfLocks(t *testing.T) {
 			}
 			last := fmt.Sprintf("lock-%06d", locks)
 			p.goTo("#/locks")
-			p.is("document.querySelector('.list a')")
-			before, began := p.scripting(), time.Now()
+			p.waitFor("document.querySelector('.list a')")
+			before, began := p.scriptTime(), time.Now()
 			p.press(kb.ArrowDown, kb.End)
-			p.is(fmt.Sprintf("document.activeElement.textContent === %q", last))
+			p.waitFor(fmt.Sprintf("document.activeElement.textContent === %q", last))
 			p.press(kb.Enter)
-			p.is(fmt.Sprintf("document.querySelector('h1').textContent === %q", last))
-			t.Logf("the last one is open after %v, with %v of script", time.Since(began).Round(time.Millisecond), (p.scripting() - before).Round(time.Millisecond))
+			p.waitFor(fmt.Sprintf("document.querySelector('h1').textContent === %q", last))
+			t.Logf("the last one is open after %v, with %v of script", time.Since(began).Round(time.Millisecond), (p.scriptTime() - before).Round(time.Millisecond))
 			p.goTo("#/locks")
-			p.is("document.querySelector('.list a')")
-			painting := get(p, chromedp.Evaluate[float64](`(() => { const t = performance.now(); for (let i = 0; i < 20; i++) { scrollTo(0, i * 999); dispatchEvent(new Event("look")) } return (performance.now() - t) / 20 })()`))
-			t.Logf("to scroll takes %.1fms", painting)
+			p.waitFor("document.querySelector('.list a')")
+			painting := get(p, chromedp.Evaluate[float64](`(() => { const t = performance.now(); for (let i = 0; i < 20; i++) { scrollTo(0, i * 999); dispatchEvent(new Event("repaint")) } return (performance.now() - t) / 20 })()`))
+			t.Logf("scrolling takes %.1fms", painting)
 		})
 	}
 }
 
-// TestAPageTakesLittleScript: on a quiet machine some 50 ms for 1,000 locks. Others on the
-// machine slow it down: the fastest of five pages counts, and may take ten times as long.
-func TestAPageTakesLittleScript(t *testing.T) {
+// TestPageScriptTime checks the script time for 1,000 locks, which is about 50 ms on an idle
+// machine. To tolerate load, it takes the fastest of five runs and allows ten times that.
+func TestPageScriptTime(t *testing.T) {
 	n := serve(t).ready()
 	n.fill(1_000)
 	var took []time.Duration
 	for range 5 {
-		p := look(t, n, "#/locks")
-		p.is("document.querySelector('.head [role=status]')?.textContent === '1,000 locks'")
-		took = append(took, p.scripting())
+		p := openPage(t, n, "#/locks")
+		p.waitFor("document.querySelector('.head [role=status]')?.textContent === '1,000 locks'")
+		took = append(took, p.scriptTime())
 	}
 	slices.Sort(took)
 	t.Logf("the pages of 1,000 locks took %v of script", took)
@@ -104,25 +104,24 @@ func TestAPageTakesLittleScript(t *testing.T) {
 	}
 }
 
-// TestElectionsAreChosenOnce: while nothing changes, a painting does not go through all
-// locks again.
-func TestElectionsAreChosenOnce(t *testing.T) {
+// TestElectionListIsCached checks that a paint does not rescan all locks if nothing changed.
+func TestElectionListIsCached(t *testing.T) {
 	n := serve(t).ready()
 	n.fill(1_000)
-	p := look(t, n, "#/elections")
-	p.says("1,000 leaders")
+	p := openPage(t, n, "#/elections")
+	p.waitForText("1,000 leaders")
 	const searches = `(() => {
 		const {filter} = Array.prototype;
 		let long = 0;
 		Array.prototype.filter = function (...how) { long += this.length >= 1000; return filter.apply(this, how) };
-		try { dispatchEvent(new Event("look")) } finally { Array.prototype.filter = filter }
+		try { dispatchEvent(new Event("repaint")) } finally { Array.prototype.filter = filter }
 		return long })()`
-	p.is("document.querySelector('.list') && " + searches + " === 0")
+	p.waitFor("document.querySelector('.list') && " + searches + " === 0")
 }
 
-// scripting is the processor's time for the page's scripts since it was opened: other
-// work on the machine does not add to it.
-func (p *page) scripting() time.Duration {
+// scriptTime returns the CPU time of the page's scripts since it was opened. It excludes other
+// work on the machine.
+func (p *page) scriptTime() time.Duration {
 	p.t.Helper()
 	return get(p, func(ctx context.Context, t *chromedp.Target) (time.Duration, error) {
 		all, err := cdp.Call(ctx, t, performance.GetMetrics, cdp.Empty{})
@@ -142,23 +141,23 @@ func (p *page) press(keys ...string) {
 	}
 }
 
-// TestChangesAreSeen soon: within half a second on a quiet machine, as the log says. A busy
-// one may take ten times as long for the fastest.
-func TestChangesAreSeen(t *testing.T) {
+// TestChangesAppearPromptly logs how long changes take to appear, which is under 500 ms on an
+// idle machine. To tolerate load, it allows the fastest change ten times that.
+func TestChangesAppearPromptly(t *testing.T) {
 	n := serve(t).ready()
 	n.fill(1_000)
-	p := look(t, n, "#/locks")
-	p.says("1,000 locks")
+	p := openPage(t, n, "#/locks")
+	p.waitForText("1,000 locks")
 	var seen []time.Duration
 	const within = 5 * time.Second
 	for i := range 10 {
 		name := fmt.Sprintf("a-%d", i)
 		began := time.Now()
 		hold := n.call("locks/acquire", map[string]any{"names": []string{name}, "ttl": "1m", "owner": "somebody"}, "")["hold"].(map[string]any)
-		p.says(name)
+		p.waitForText(name)
 		seen = append(seen, time.Since(began))
 		n.call("locks/release", map[string]any{"name": name, "token": hold["token"]}, "")
-		p.is(fmt.Sprintf("!document.body.innerText.includes(%q)", name))
+		p.waitFor(fmt.Sprintf("!document.body.innerText.includes(%q)", name))
 	}
 	slices.Sort(seen)
 	if seen[0] > within {
@@ -167,9 +166,9 @@ func TestChangesAreSeen(t *testing.T) {
 	t.Logf("of %d changes the first was seen after %v, half after %v, and the last after %v", len(seen), seen[0].Round(time.Millisecond), seen[len(seen)/2-1].Round(time.Millisecond), seen[len(seen)-1].Round(time.Millisecond))
 }
 
-// TestFailOver: the page goes on when the leader dies and, marked as old, while its
-// own server is away.
-func TestFailOver(t *testing.T) {
+// TestFailover checks that the page keeps working when the leader dies, and shows its data as
+// stale while its own server is down.
+func TestFailover(t *testing.T) {
 	nodes, leader := cluster(t)
 	at := nodes[(leader+1)%3]
 	take := func(name string) {
@@ -178,41 +177,41 @@ func TestFailOver(t *testing.T) {
 		eventually(t, name+" is held", func() bool { return at.try("locks/acquire", request)["hold"] != nil })
 	}
 	take("before")
-	p := look(t, at, "#/locks")
-	p.says("before")
+	p := openPage(t, at, "#/locks")
+	p.waitForText("before")
 	nodes[leader].kill()
 	take("after")
-	p.says("after")
+	p.waitForText("after")
 	p.goTo("#/cluster")
-	p.says("down")
+	p.waitForText("down")
 	p.goTo("#/locks")
 
 	at.kill()
-	p.says("Reconnecting")
-	p.is("document.body.classList.contains('old') && document.body.innerText.includes('after')")
+	p.waitForText("Reconnecting")
+	p.waitFor("document.body.classList.contains('old') && document.body.innerText.includes('after')")
 	at.start()
 	nodes[leader].start()
 	at.ready()
 	take("at last")
-	p.says("at last")
-	p.is("!document.body.innerText.includes('Reconnecting')")
+	p.waitForText("at last")
+	p.waitFor("!document.body.innerText.includes('Reconnecting')")
 
 	p.goTo("#/cluster")
 	p.do(chromedp.Click("main .actions button"))
-	next := get(p, chromedp.Evaluate[string]("document.querySelector('dialog h2').textContent.match(/Make (.*) lead/)[1]"))
+	next := get(p, chromedp.Evaluate[string]("document.querySelector('dialog h2').textContent.match(/Transfer leadership to (.*)/)[1]"))
 	p.do(chromedp.Click("dialog .main"))
-	p.is("!document.querySelector('dialog')")
-	p.says(next + " leads")
+	p.waitFor("!document.querySelector('dialog')")
+	p.waitForText("leader " + next)
 }
 
-// TestWhoHasLed: a page that is opened late shows the terms that its server has seen, each
-// with the exact time on hover.
-func TestWhoHasLed(t *testing.T) {
+// TestTermHistory checks that a page opened after an election shows every term that its server
+// has seen, with the exact time in a tooltip.
+func TestTermHistory(t *testing.T) {
 	nodes, leader := cluster(t)
 	n := nodes[leader]
 	next := fmt.Sprintf("n%d", (leader+1)%3+1)
 	n.call("cluster/transfer-leadership", map[string]any{"id": next}, "")
-	p := look(t, n, "#/cluster")
+	p := openPage(t, n, "#/cluster")
 	eventually(t, "the page shows all terms", func() bool {
 		var status struct {
 			Terms []struct {
@@ -231,20 +230,20 @@ func TestWhoHasLed(t *testing.T) {
 	})
 }
 
-// TestHoldsOrWaits: in a list of what somebody holds and waits for, each lock says which.
-func TestHoldsOrWaits(t *testing.T) {
+// TestOwnerFilterLabelsRole checks that each lock in an owner's list is labeled as held or awaited.
+func TestOwnerFilterLabelsRole(t *testing.T) {
 	n := serve(t).ready()
-	n.story()
-	p := look(t, n, "#/locks?owner=billing-1:4711")
+	n.seedShop()
+	p := openPage(t, n, "#/locks?owner=billing-1:4711")
 	const rows = "[...document.querySelectorAll('.list tbody .name')].map(c => c.textContent).join()"
-	p.is(rows + " === 'waits customers/7,holds orders/42'")
+	p.waitFor(rows + " === 'waiting customers/7,holding orders/42'")
 	p.goTo("#/locks?prefix=orders/4")
-	p.is(rows + " === 'orders/42'")
+	p.waitFor(rows + " === 'orders/42'")
 }
 
-// TestCrowds: the API lists 100 of a lock's holders and waiters, and of a lease's holds.
-// The page counts all, says that there are more, and finds them by their owner.
-func TestCrowds(t *testing.T) {
+// TestTruncatedLists covers the API's limit of 100 listed holders, waiters or holds. The page
+// must show full counts, note the truncation, and find unlisted entries by owner.
+func TestTruncatedLists(t *testing.T) {
 	n := serve(t).ready()
 	c := n.client()
 	lease, err := c.Grant(t.Context(), 10*time.Minute, client.Owner("hoarder"))
@@ -259,10 +258,10 @@ func TestCrowds(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	p := look(t, n, "#/lock/pool")
-	p.says("held, shared, 150 of at most 200")
-	p.says("and 50 more")
-	p.is("document.querySelectorAll('.cards .left').length === 100") // what is left of each TTL
+	p := openPage(t, n, "#/lock/pool")
+	p.waitForText("held, shared, 150 of at most 200")
+	p.waitForText("and 50 more")
+	p.waitFor("document.querySelectorAll('.cards .left').length === 100") // each holder's remaining TTL
 
 	var waiting sync.WaitGroup
 	ctx, cancel := context.WithCancel(t.Context())
@@ -273,81 +272,81 @@ func TestCrowds(t *testing.T) {
 			c.Acquire(ctx, "pool", client.Limit(200), client.Permits(200), client.Owner(fmt.Sprint("waiter-", i)))
 		})
 	}
-	p.says("Waiting, 130")
-	p.says("and 30 more")
-	p.is("document.querySelectorAll('.queue li').length === 100")
-	p.is("[...document.querySelectorAll('.graph text')].map(b => b.textContent).join().match(/125 more.*145 more/)") // beside 5 boxes
+	p.waitForText("Waiters (130)")
+	p.waitForText("and 30 more")
+	p.waitFor("document.querySelectorAll('.queue li').length === 100")
+	p.waitFor("[...document.querySelectorAll('.graph text')].map(b => b.textContent).join().match(/125 more.*145 more/)") // in addition to 5 regular boxes
 
-	for _, owner := range []string{"holder-149", "holder-0", "waiter-0", "waiter-64", "waiter-129"} { // in whatever order they came
+	for _, owner := range []string{"holder-149", "holder-0", "waiter-0", "waiter-64", "waiter-129"} { // regardless of arrival order
 		p.goTo("#/locks?owner=" + owner)
-		p.is("document.querySelectorAll('.list tbody a[href=\"#/lock/pool\"]').length === 1")
+		p.waitFor("document.querySelectorAll('.list tbody a[href=\"#/lock/pool\"]').length === 1")
 	}
 	p.goTo("#/locks?owner=nobody")
-	p.says("No such lock")
+	p.waitForText("No matching locks")
 
 	p.goTo(fmt.Sprint("#/lease/", lease.ID()))
-	p.says("Holds, 150")
-	p.says("and 50 more")
-	p.do(chromedp.Click("main .grave"))
-	p.says("hoarder loses at least 150 locks at once: hoard/000, ")
-	p.says("hoard/009 and 140 more")
+	p.waitForText("Holds (150)")
+	p.waitForText("and 50 more")
+	p.do(chromedp.Click("main .danger"))
+	p.waitForText("hoarder will immediately lose at least 150 locks: hoard/000, ")
+	p.waitForText("hoard/009 and 140 more")
 }
 
-// TestNamesOfAnyKind opens locks by addresses as somebody types them.
-func TestNamesOfAnyKind(t *testing.T) {
+// TestHandTypedLockURLs opens locks by URLs that are not fully escaped.
+func TestHandTypedLockURLs(t *testing.T) {
 	n := serve(t).ready()
-	p := look(t, n, "#/lock/50%")
+	p := openPage(t, n, "#/lock/50%")
 	for at, name := range map[string]string{"50%": "50%", "50%é": "50%é", "a+b&c=d/e": "a+b&c=d/e", "%2525%2Fa": "%25/a"} {
 		n.call("locks/acquire", map[string]any{"names": []string{name}, "ttl": "5m"}, "")
 		p.goTo("#/lock/" + at)
-		p.is(fmt.Sprintf("document.querySelector('h1')?.textContent === %q && document.querySelector('.mark.held')", name))
+		p.waitFor(fmt.Sprintf("document.querySelector('h1')?.textContent === %q && document.querySelector('.mark.held')", name))
 	}
 }
 
-// TestBreakAnyName: a name with hidden characters has to be typed as it is shown.
-func TestBreakAnyName(t *testing.T) {
+// TestBreakRequiresEscapedName checks that a name with hidden characters must be typed as displayed.
+func TestBreakRequiresEscapedName(t *testing.T) {
 	n := serve(t).ready()
 	n.call("locks/acquire", map[string]any{"names": []string{"orders/1"}, "ttl": "5m"}, "")
-	p := look(t, n, "#/locks")
+	p := openPage(t, n, "#/locks")
 	for _, name := range []string{"orders/\u200b1", "orders/\u202e1", " d  e\ufe0f", `C:\temp`, "שלום"} {
 		typed := escape.Value(name)
 		n.call("locks/acquire", map[string]any{"names": []string{name}, "ttl": "5m"}, "")
 		p.goTo("#/lock/" + url.PathEscape(name))
-		p.is(fmt.Sprintf("document.querySelector('h1').textContent === %q && document.querySelector('main .grave')", typed))
-		p.do(chromedp.Click("main .grave"), chromedp.SendKeys("dialog [name=typed]", "orders/1"))
-		p.is("document.querySelector('dialog .grave').disabled")
+		p.waitFor(fmt.Sprintf("document.querySelector('h1').textContent === %q && document.querySelector('main .danger')", typed))
+		p.do(chromedp.Click("main .danger"), chromedp.SendKeys("dialog [name=typed]", "orders/1"))
+		p.waitFor("document.querySelector('dialog .danger').disabled")
 		p.do(chromedp.Evaluate[chromedp.Void]("document.querySelector('dialog [name=typed]').value = ''"), chromedp.SendKeys("dialog [name=typed]", typed+kb.Enter))
-		p.is("!document.querySelector('dialog')")
-		p.says("force-released by anonymous")
+		p.waitFor("!document.querySelector('dialog')")
+		p.waitForText("force-released by anonymous")
 	}
 }
 
-// TestUserTextStaysText: pages show all of what users wrote, and do not act on it.
-func TestUserTextStaysText(t *testing.T) {
+// TestUserTextIsEscaped checks that pages display user-supplied text in full and never interpret it.
+func TestUserTextIsEscaped(t *testing.T) {
 	n := serve(t).ready()
 	var names []string
 	for i, text := range usertext.Samples {
 		names = append(names, text)
 		request := map[string]any{"names": names[i:], "ttl": "1h", "owner": text, "metadata": map[string]any{text: text, "value": text}}
-		if n.try("locks/acquire", request)["hold"] == nil { // only old data has such names
+		if n.try("locks/acquire", request)["hold"] == nil { // only legacy data can have such names
 			names[i] = fmt.Sprint("plain", i)
 			n.call("locks/acquire", request, "")
 		}
 		n.call("locks/recall", map[string]any{"name": names[i], "within": "1h", "by": text, "reason": text}, "")
 	}
-	p := look(t, n, "#/locks")
+	p := openPage(t, n, "#/locks")
 	check := func(what string, texts ...string) {
 		t.Helper()
 		for _, text := range texts {
-			// Each value is in an element that keeps its direction to itself.
-			p.is(fmt.Sprintf("[...document.querySelectorAll('bdi')].some(e => e.textContent === %q)", escape.Value(text)))
+			// Each value must be in an element that isolates its text direction.
+			p.waitFor(fmt.Sprintf("[...document.querySelectorAll('bdi')].some(e => e.textContent === %q)", escape.Value(text)))
 		}
 		all := get(p, chromedp.Evaluate[string](`document.title + document.body.textContent + [...document.querySelectorAll(":not(time)[title]")].map(e => e.title).join("")`))
 		if at := strings.IndexFunc(strings.ReplaceAll(all, "\n", " "), escape.Hidden); at >= 0 {
 			t.Errorf("%s has a hidden character: %q", what, all[max(at-40, 0):min(at+40, len(all))])
 		}
 		if get(p, chromedp.Evaluate[bool]("document.querySelector('body script, b[title]') !== null")) {
-			t.Errorf("%s has an element of a user", what)
+			t.Errorf("%s has an injected element", what)
 		}
 	}
 	for _, view := range []string{"#/locks", "#/leases", "#/elections"} {
@@ -356,13 +355,13 @@ func TestUserTextStaysText(t *testing.T) {
 	}
 	for i, name := range names {
 		p.goTo("#/lock/" + url.PathEscape(name))
-		p.is(fmt.Sprintf("document.querySelector('h1')?.textContent === %q && document.querySelector('.note') && document.querySelector('.pair')", escape.Value(name)))
-		check("the page of a lock", name, usertext.Samples[i])
-		p.do(chromedp.Click("main .grave"))
-		p.is("document.querySelector('dialog[open]')")
-		check("the question before a break", name)
+		p.waitFor(fmt.Sprintf("document.querySelector('h1')?.textContent === %q && document.querySelector('.note') && document.querySelector('.pair')", escape.Value(name)))
+		check("the lock page", name, usertext.Samples[i])
+		p.do(chromedp.Click("main .danger"))
+		p.waitFor("document.querySelector('dialog[open]')")
+		check("the break dialog", name)
 		p.press(kb.Escape)
-		p.is("!document.querySelector('dialog')")
+		p.waitFor("!document.querySelector('dialog')")
 	}
 }
 
@@ -370,7 +369,7 @@ func TestUserTextStaysText(t *testing.T) {
 func TestCommands(t *testing.T) {
 	n := serve(t).ready()
 	n.call("locks/acquire", map[string]any{"names": []string{"-x"}, "ttl": "5m", "owner": "-o", "metadata": map[string]any{"value": "10.0.0.7:80"}}, "")
-	p := look(t, n, "#/locks")
+	p := openPage(t, n, "#/locks")
 	for _, c := range []struct{ at, want string }{
 		{"#/lock/-x", "distlock lock get -- -x"},
 		{"#/locks?prefix=-", "distlock lock ls -- -"},
@@ -379,7 +378,7 @@ func TestCommands(t *testing.T) {
 		{"#/leases?owner=-o", "distlock lease ls --owner -o"},
 	} {
 		p.goTo(c.at)
-		p.is(fmt.Sprintf("document.querySelector('#command code').textContent === %q", c.want))
+		p.waitFor(fmt.Sprintf("document.querySelector('#command code').textContent === %q", c.want))
 		shell := exec.Command("sh", "-c", "distlock() { "+binary+" \"$@\"; }; "+c.want)
 		shell.Env = append(os.Environ(), "DISTLOCK_ENDPOINTS="+n.grpc)
 		if out, err := shell.CombinedOutput(); err != nil || !strings.Contains(string(out), "-x") {
@@ -388,10 +387,10 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// TestCommandsHaveExactNames: a shell turns each command that is copied into the name, and
-// nothing in the command acts on a terminal.
-func TestCommandsHaveExactNames(t *testing.T) {
-	p := look(t, serve(t).ready(), "#/locks")
+// TestCommandsQuoteNames checks that a shell parses each copied command back to the exact name,
+// and that no command contains characters that a terminal would interpret.
+func TestCommandsQuoteNames(t *testing.T) {
+	p := openPage(t, serve(t).ready(), "#/locks")
 	var ascii strings.Builder
 	for r := range rune(0x80) {
 		ascii.WriteRune(r + 1)
@@ -401,7 +400,7 @@ func TestCommandsHaveExactNames(t *testing.T) {
 	}
 	for _, name := range names {
 		p.goTo("#/lock/" + url.PathEscape(name))
-		p.is(fmt.Sprintf("document.querySelector('h1')?.textContent === %q", escape.Value(name)))
+		p.waitFor(fmt.Sprintf("document.querySelector('h1')?.textContent === %q", escape.Value(name)))
 		command := get(p, chromedp.Evaluate[string]("document.querySelector('#command code').textContent"))
 		if strings.ContainsFunc(command, escape.Hidden) {
 			t.Errorf("%+q has hidden characters", command)
@@ -409,21 +408,21 @@ func TestCommandsHaveExactNames(t *testing.T) {
 		for _, shell := range []string{"sh", "bash"} {
 			out, err := exec.Command(shell, "-c", `distlock() { printf '%s\0' "$@"; }; `+command).CombinedOutput()
 			if args := strings.Split(string(out), "\x00"); err != nil || args[max(len(args)-2, 0)] != name || strings.HasPrefix(name, "-") != slices.Contains(args, "--") {
-				t.Errorf("%s makes %+q of %s for %+q, %v", shell, args, command, name, err)
+				t.Errorf("%s parsed %+q from %s for %+q, %v", shell, args, command, name, err)
 			}
 		}
 	}
 	for _, name := range []string{"a\x00b", "a\n"} {
 		p.goTo("#/lock/" + url.PathEscape(name))
-		p.says("There is no command for this")
-		p.is("!document.querySelector('#command button')")
+		p.waitForText("No equivalent command")
+		p.waitFor("!document.querySelector('#command button')")
 	}
 }
 
-// TestHiddenCharacters: the pages escape the same characters as the command line, where
-// the browser and Go know them.
+// TestHiddenCharacters checks that the pages escape the same characters as the command line,
+// among the code points that both the browser and Go know.
 func TestHiddenCharacters(t *testing.T) {
-	p := look(t, serve(t).ready(), "#/locks")
+	p := openPage(t, serve(t).ready(), "#/locks")
 	shown := get(p, chromedp.Evaluate[string](`import("/console/dom.js").then(({visible}) => {
 		let all = "";
 		for (let code = 0; code < 0x110000; code++) {
@@ -448,37 +447,37 @@ func TestHiddenCharacters(t *testing.T) {
 	}
 }
 
-// TestDoing recalls a lock and revokes a lease, and takes the command at the bottom.
-func TestDoing(t *testing.T) {
+// TestActions recalls a lock, copies the command at the bottom of the page, and revokes a lease.
+func TestActions(t *testing.T) {
 	n := serve(t).ready()
-	n.story()
-	p := look(t, n, "#/lock/orders%2F42")
-	p.is("/Token\\s*(\\d+)\\s*Floor\\s*\\1/.test(document.body.innerText)")
+	n.seedShop()
+	p := openPage(t, n, "#/lock/orders%2F42")
+	p.waitFor("/Token\\s*(\\d+)\\s*Floor\\s*\\1/.test(document.body.innerText)")
 	p.do(chromedp.Click(".actions button"), chromedp.SendKeys("dialog [name=reason]", "new disks"+kb.Enter))
-	p.is("!document.querySelector('dialog')")
-	p.says("anonymous has asked for it: new disks")
+	p.waitFor("!document.querySelector('dialog')")
+	p.waitForText("anonymous has recalled this lock: new disks")
 
 	p.do(chromedp.Click("#command button"))
-	p.is("['Copied', 'Selected'].includes(document.querySelector('#command button').textContent)")
+	p.waitFor("['Copied', 'Selected'].includes(document.querySelector('#command button').textContent)")
 	if got := get(p, chromedp.Evaluate[string]("getSelection().toString()")); got != "distlock lock get orders/42" {
 		t.Errorf("the command is %q", got)
 	}
 	p.goTo("#/elections?prefix=leader/")
-	p.says("10.0.0.7:80")
-	p.says("distlock lock ls leader/ -o wide | grep value=")
+	p.waitForText("10.0.0.7:80")
+	p.waitForText("distlock lock ls leader/ -o wide | grep value=")
 
 	p.goTo("#/lock/orders%2F42")
 	p.do(chromedp.Click(".cards a[href^='#/lease/']"))
-	p.says("Holds, 1")
+	p.waitForText("Holds (1)")
 	id := get(p, chromedp.Evaluate[string]("location.hash.split('/')[2]"))
-	p.do(chromedp.Click("main .grave"), chromedp.SendKeys("dialog [name=typed]", id+kb.Enter))
-	p.is("!document.querySelector('dialog')")
-	p.says("has ended: revoked by anonymous")
+	p.do(chromedp.Click("main .danger"), chromedp.SendKeys("dialog [name=typed]", id+kb.Enter))
+	p.waitFor("!document.querySelector('dialog')")
+	p.waitForText("has ended: revoked by anonymous")
 }
 
-// TestACertificateSaysWho: who shows one need not sign in. A proxy shows it here, for a
-// browser asks its user which.
-func TestACertificateSaysWho(t *testing.T) {
+// TestClientCertificateSignsIn checks that a user with a client certificate need not sign in.
+// A proxy presents the certificate, because a browser would prompt the user to choose one.
+func TestClientCertificateSignsIn(t *testing.T) {
 	dir := t.TempDir()
 	for _, args := range [][]string{{"init"}, {"server", "--host", "127.0.0.1"}, {"client", "ops"}} {
 		make := exec.Command(binary, append([]string{"cert"}, args...)...)
@@ -497,30 +496,30 @@ func TestACertificateSaysWho(t *testing.T) {
 	proxy := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(server)
-			r.Out.Header.Del("Origin") // http is another one
+			r.Out.Header.Del("Origin") // the proxy's http origin differs from the server's
 		},
 		Transport: &http.Transport{TLSClientConfig: &tls.Config{Certificates: []tls.Certificate{shown}, InsecureSkipVerify: true}},
 		ErrorLog:  log.New(io.Discard, "", 0), // until the server is ready
 	}
 	with := httptest.NewServer(proxy)
 	defer with.Close()
-	defer with.CloseClientConnections() // a watch does not end by itself
+	defer with.CloseClientConnections() // a watch never closes by itself
 	n.http = with.Listener.Addr().String()
-	p := look(t, n.ready(), "#/locks")
-	p.says("No locks")
-	p.is("document.querySelector('.me').textContent === 'cert:ops'")
+	p := openPage(t, n.ready(), "#/locks")
+	p.waitForText("No locks")
+	p.waitFor("document.querySelector('.me').textContent === 'cert:ops'")
 	p.goTo("#/cluster")
-	p.says("ends in ")
-	p.is("[...document.querySelectorAll('dd')].filter(d => d.textContent.startsWith('ends in ')).every(d => new Date(d.querySelector('time').title.split('\\n')[1]) > new Date())")
+	p.waitForText("expires in ")
+	p.waitFor("[...document.querySelectorAll('dd')].filter(d => d.textContent.startsWith('expires in ')).every(d => new Date(d.querySelector('time').title.split('\\n')[1]) > new Date())")
 }
 
-// TestBelowAPath opens the console through a proxy that serves it below a path, and first
-// answers no call.
-func TestBelowAPath(t *testing.T) {
+// TestServedUnderSubpath opens the console through a proxy that serves it under a subpath and
+// initially fails all API calls.
+func TestServedUnderSubpath(t *testing.T) {
 	n := serve(t).ready()
 	var broken atomic.Bool
 	broken.Store(true)
-	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { // the Host stays
+	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { // preserves the Host header
 		r.Out.URL.Scheme, r.Out.URL.Host = "http", n.http
 	}}
 	pages := http.NewServeMux()
@@ -534,28 +533,29 @@ func TestBelowAPath(t *testing.T) {
 	})
 	with := httptest.NewServer(pages)
 	defer with.Close()
-	defer with.CloseClientConnections() // a watch does not end by itself
+	defer with.CloseClientConnections() // a watch never closes by itself
 
-	p := look(t, &node{t: t, http: with.Listener.Addr().String() + "/locks"}, "#/locks")
+	p := openPage(t, &node{t: t, http: with.Listener.Addr().String() + "/locks"}, "#/locks")
 	for _, view := range []string{"#/locks", "#/locks?prefix=x", "#/elections", "#/leases"} {
 		p.goTo(view)
-		p.is("document.querySelector('.nothing')?.innerText.includes('the server answers 502') && document.querySelector('.head [role=status]').textContent === ''")
+		p.waitFor("document.querySelector('.nothing')?.innerText.includes('the server returned HTTP 502') && document.querySelector('.head [role=status]').textContent === ''")
 	}
 	p.goTo("#/locks")
 	broken.Store(false)
-	p.says("Nobody holds a lock")
+	p.waitForText("No locks are held")
 	n.call("locks/acquire", map[string]any{"names": []string{"a"}, "ttl": "5m"}, "")
 	p.goTo("#/lock/a")
-	p.do(chromedp.Click("main .grave"), chromedp.SendKeys("dialog [name=typed]", "a"+kb.Enter))
-	p.says("force-released by anonymous")
+	p.do(chromedp.Click("main .danger"), chromedp.SendKeys("dialog [name=typed]", "a"+kb.Enter))
+	p.waitForText("force-released by anonymous")
 	p.goTo("#/cluster")
-	p.says("Grants a second")
+	p.waitForText("Grants per second")
 }
 
-// TestLongListsOnAPhone: owners have as much room as in a short list, except for a scroll bar.
-func TestLongListsOnAPhone(t *testing.T) {
+// TestLongListsOnPhone checks that the owner column is as wide in a long list as in a short one,
+// apart from the scroll bar.
+func TestLongListsOnPhone(t *testing.T) {
 	n := serve(t).ready()
-	p := look(t, n, "#/locks")
+	p := openPage(t, n, "#/locks")
 	p.size(360, 640)
 	n.fill(100)
 	n.call("leases/grant", map[string]any{"ttl": "1h", "owner": "first"}, "")
@@ -563,7 +563,7 @@ func TestLongListsOnAPhone(t *testing.T) {
 		var widths []int
 		for at, gaps := range map[string]string{short: "!", view: ""} {
 			p.goTo(at)
-			p.is("document.querySelector('.list td.who') && " + gaps + "document.querySelector('.gap')")
+			p.waitFor("document.querySelector('.list td.who') && " + gaps + "document.querySelector('.gap')")
 			widths = append(widths, get(p, chromedp.Evaluate[int]("document.querySelector('.list td.who').clientWidth")))
 		}
 		if slices.Min(widths) < slices.Max(widths)-20 {
@@ -572,7 +572,7 @@ func TestLongListsOnAPhone(t *testing.T) {
 	}
 }
 
-// cluster starts three members, and returns them with which one leads.
+// cluster starts three members and returns them with the leader's index.
 func cluster(t testing.TB) (nodes []*node, leader int) {
 	t.Helper()
 	var peers, list []string
@@ -586,42 +586,42 @@ func cluster(t testing.TB) (nodes []*node, leader int) {
 	for _, n := range nodes {
 		n.ready()
 	}
-	eventually(t, "one leads", func() bool {
+	eventually(t, "a leader is elected", func() bool {
 		_, err := fmt.Sscanf(nodes[0].status().Leader, "n%d", &leader)
 		return err == nil
 	})
 	return nodes, leader - 1
 }
 
-// TestKeyboardOnly does what there is to do without a mouse.
+// TestKeyboardOnly filters, opens and breaks a lock without a mouse.
 func TestKeyboardOnly(t *testing.T) {
 	n := serve(t).ready()
-	n.story()
-	p := look(t, n, "#/locks")
-	p.says("orders/42")
-	p.press("/", kb.Backspace, "orders/4") // this driver types the key even where the page takes it
-	p.is("location.hash === '#/locks?prefix=orders%2F4' && document.querySelectorAll('.list tbody a').length === 2")
+	n.seedShop()
+	p := openPage(t, n, "#/locks")
+	p.waitForText("orders/42")
+	p.press("/", kb.Backspace, "orders/4") // the driver types the key even if the page handles it
+	p.waitFor("location.hash === '#/locks?prefix=orders%2F4' && document.querySelectorAll('.list tbody a').length === 2")
 	p.press(kb.Tab, kb.Tab, kb.Tab, kb.Tab) // past the other fields
-	p.is("document.activeElement.textContent === 'orders/42'")
+	p.waitFor("document.activeElement.textContent === 'orders/42'")
 	p.press(kb.Enter)
-	p.is("document.querySelector('h1').textContent === 'orders/42'")
+	p.waitFor("document.querySelector('h1').textContent === 'orders/42'")
 	p.tabTo("Break…")
 	p.press(kb.Enter)
-	p.is("document.querySelector('dialog[open] button.grave').disabled")
+	p.waitFor("document.querySelector('dialog[open] button.danger').disabled")
 	p.press("orders/42")
-	p.is("!document.querySelector('dialog[open] button.grave').disabled")
+	p.waitFor("!document.querySelector('dialog[open] button.danger').disabled")
 	p.press(kb.Enter)
-	p.is("!document.querySelector('dialog')")
-	p.says("force-released by anonymous")
-	p.is("document.querySelector('.cards h3').textContent === 'billing-3:902'") // it was next
+	p.waitFor("!document.querySelector('dialog')")
+	p.waitForText("force-released by anonymous")
+	p.waitFor("document.querySelector('.cards h3').textContent === 'billing-3:902'") // the next waiter
 	p.do(chromedp.Evaluate[chromedp.Void]("history.back()"))
-	p.is("location.hash === '#/locks?prefix=orders%2F4' && document.querySelector('.filters input')?.value === 'orders/4'")
+	p.waitFor("location.hash === '#/locks?prefix=orders%2F4' && document.querySelector('.filters input')?.value === 'orders/4'")
 }
 
-// tabTo goes on with Tab until something with this text has the focus.
+// tabTo presses Tab until an element with the given text has the focus.
 func (p *page) tabTo(text string) {
 	p.t.Helper()
-	eventually(p.t, "Tab leads to "+text, func() bool {
+	eventually(p.t, "Tab reaches "+text, func() bool {
 		p.press(kb.Tab)
 		return get(p, chromedp.Evaluate[bool](fmt.Sprintf("document.activeElement.textContent === %q", text)))
 	})
@@ -635,8 +635,8 @@ bindings:
   - {role: operator, principals: ["token:operator"]}
 `
 
-// TestPolicy: who may not look is asked to sign in; what one may not do is not
-// offered, with the reason; and what is refused nevertheless says why.
+// TestPolicy checks that a user without read access is asked to sign in, that forbidden actions
+// are replaced by an explanation, and that a rejected request shows the reason.
 func TestPolicy(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
@@ -654,61 +654,61 @@ func TestPolicy(t *testing.T) {
 	n := serve(t, "--policy", file("policy"), "--tokens", file("tokens")).ready()
 	n.call("locks/acquire", map[string]any{"names": []string{"orders/42"}, "ttl": "5m", "owner": "alice"}, tokens["operator"])
 
-	p := look(t, n, "#/lock/orders%2F42")
-	p.says("Who are you?")
-	p.says("anonymous may not")
-	p.accessible("who may not look")
+	p := openPage(t, n, "#/lock/orders%2F42")
+	p.waitForText("Access denied")
+	p.waitForText("anonymous may not")
+	p.checkAccessibility("the access denied page")
 	signIn := func(token string) {
 		t.Helper()
-		p.is("!document.querySelector('dialog')") // a closed one is removed a moment later
+		p.waitFor("!document.querySelector('dialog')") // a closed one is removed a moment later
 		p.do(chromedp.Click("#state button"), chromedp.SendKeys("dialog input", token+kb.Enter))
 	}
-	// The page is painted while it checks the token, and must not go on offering to sign out.
-	p.is(`addEventListener('submit', () => dispatchEvent(new Event('hashchange')), {once: true}) ?? true`)
+	// The page repaints while it checks the token, and must not keep offering to sign out.
+	p.waitFor(`addEventListener('submit', () => dispatchEvent(new Event('hashchange')), {once: true}) ?? true`)
 	signIn("dlk_wrong")
-	p.is("document.querySelector('dialog [role=alert]').innerText.includes('unauthenticated')")
+	p.waitFor("document.querySelector('dialog [role=alert]').innerText.includes('unauthenticated')")
 	if button := get(p, chromedp.Evaluate[string]("document.querySelector('#state button').innerText")); button != "Sign in" {
-		t.Fatalf("after a refused token, the button says %q", button)
+		t.Fatalf("after a rejected token, the button says %q", button)
 	}
 	p.press(kb.Escape)
 	signIn(tokens["reader"])
-	p.says("alice")
-	p.says("token:reader needs the verb force for orders/42")
-	p.is("!document.querySelector('main button')")
+	p.waitForText("alice")
+	p.waitForText("token:reader needs the force verb for orders/42")
+	p.waitFor("!document.querySelector('main button')")
 	p.goTo("#/cluster")
-	p.says("token:reader needs the verb admin")
+	p.waitForText("token:reader needs the admin verb")
 
 	p.goTo("#/lock/orders%2F42")
 	p.do(chromedp.Click("#state button")) // signs out
-	p.says("Who are you?")
+	p.waitForText("Access denied")
 	signIn(tokens["operator"])
 	p.do(chromedp.Click(".actions button"))
-	p.is("document.querySelector('dialog[open]')")
+	p.waitFor("document.querySelector('dialog[open]')")
 	if err := os.WriteFile(file("policy"), []byte(strings.Replace(policy, "role: operator", "role: reader", 1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	n.reload()
-	eventually(t, "the new policy counts", func() bool { return !strings.Contains(n.rights(tokens["operator"]), "force") })
+	eventually(t, "the new policy applies", func() bool { return !strings.Contains(n.rights(tokens["operator"]), "force") })
 	p.press(kb.Enter)
-	p.says("token:operator may not")
+	p.waitForText("token:operator may not")
 	p.press(kb.Escape)
-	p.says("token:operator needs the verb force")
+	p.waitForText("token:operator needs the force verb")
 
 	p.do(chromedp.Reload())
-	p.says("Who are you?") // the token was in memory only
+	p.waitForText("Access denied") // the token was in memory only
 }
 
-// TestOthersPages: a page of somebody else can link here, and do nothing else: the server
-// itself refuses what such a page asks.
-func TestOthersPages(t *testing.T) {
+// TestCrossOriginRequestsAreRejected checks that another site can link to the console, but that
+// the server itself rejects all of that site's other requests.
+func TestCrossOriginRequestsAreRejected(t *testing.T) {
 	n := serve(t).ready()
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
 		fmt.Fprintf(w, `<a href="http://%s/#/cluster">look</a><iframe src="http://%[1]s/"></iframe>`, n.http)
 	}))
 	defer other.Close()
-	p := look(t, n, "#/locks")
-	p.says("No locks")
+	p := openPage(t, n, "#/locks")
+	p.waitForText("No locks")
 	get(p, func(ctx context.Context, t *chromedp.Target) (cdp.Empty, error) {
 		return cdp.Call(ctx, t, network.Enable, network.EnableParams{})
 	})
@@ -720,7 +720,7 @@ func TestOthersPages(t *testing.T) {
 		switch e := e.(type) {
 		case *network.EventRequestWillBeSent:
 			asked[e.RequestID] = e.Request.Method + " " + strings.TrimPrefix(e.Request.URL, "http://"+n.http)
-		case *network.EventResponseReceivedExtraInfo: // also where the browser keeps the answer from the page
+		case *network.EventResponseReceivedExtraInfo: // fires even if the browser hides the response from the page
 			answered[e.RequestID] = e.StatusCode
 		}
 	}); err != nil {
@@ -742,7 +742,7 @@ func TestOthersPages(t *testing.T) {
 	}
 	for request, times := range map[string]int{"GET /": 1, "GET /v1/locks/acquire": 1, "OPTIONS /v1/locks/acquire": 1, "POST /v1/locks/acquire": 2} {
 		var got []int64
-		eventually(t, request+" is answered", func() bool {
+		eventually(t, request+" gets a response", func() bool {
 			mu.Lock()
 			defer mu.Unlock()
 			got = nil
@@ -754,16 +754,16 @@ func TestOthersPages(t *testing.T) {
 			return len(got) == times
 		})
 		if slices.ContainsFunc(got, func(status int64) bool { return status != http.StatusForbidden }) {
-			t.Errorf("%s is answered %v", request, got)
+			t.Errorf("%s returned %v", request, got)
 		}
 	}
 	get(p, chromedp.Evaluate[chromedp.Void]("document.querySelector('a').click()"))
-	p.is("document.querySelector('h1')?.textContent === 'Cluster'")
+	p.waitFor("document.querySelector('h1')?.textContent === 'Cluster'")
 }
 
-// accessible reports what axe finds wrong with the page as it is now, in light and
-// dark, small and large.
-func (p *page) accessible(what string) {
+// checkAccessibility reports axe violations on the current page, in light and dark mode and at
+// phone and desktop widths.
+func (p *page) checkAccessibility(what string) {
 	p.t.Helper()
 	if !get(p, chromedp.Evaluate[bool]("'axe' in window")) {
 		packed, err := os.Open("testdata/axe.min.js.gz")
@@ -784,9 +784,9 @@ func (p *page) accessible(what string) {
 	for _, width := range []int64{360, 1280} {
 		for _, dark := range []bool{false, true} {
 			p.size(width, 800)
-			p.dark(dark)
+			p.setDark(dark)
 			if width > 360 || !dark {
-				p.shoot(what + map[bool]string{true: "-small"}[width == 360] + map[bool]string{true: "-dark"}[dark])
+				p.screenshot(what + map[bool]string{true: "-small"}[width == 360] + map[bool]string{true: "-dark"}[dark])
 			}
 			found := get(p, chromedp.Evaluate[[]string](`axe.run({resultTypes: ["violations"]}).then(r => r.violations.map(v => v.help + ": " + v.nodes.map(n => n.html).join(" ")))`, chromedp.EvalAwaitPromise))
 			for _, f := range found {
@@ -799,44 +799,44 @@ func (p *page) accessible(what string) {
 	}
 }
 
-// TestEverybodyCanUseIt: axe finds nothing wrong with any view, or with a question.
-func TestEverybodyCanUseIt(t *testing.T) {
+// TestAccessibility checks that axe finds no violations in any view or dialog.
+func TestAccessibility(t *testing.T) {
 	nodes, leader := cluster(t)
 	n := nodes[leader]
-	n.story()
-	p := look(t, n, "#/locks")
+	n.seedShop()
+	p := openPage(t, n, "#/locks")
 	if *shots != "" {
 		ctx, cancel := context.WithCancel(p.ctx)
 		var busy sync.WaitGroup
-		busy.Go(func() { n.work(ctx) })
+		busy.Go(func() { n.generateLoad(ctx) })
 		defer busy.Wait()
 		defer cancel()
 		time.Sleep(time.Minute)
 	}
 	for _, view := range []struct{ at, says, shot string }{
 		{"#/locks", "orders/42", "locks"}, {"#/lock/orders%2F42", "Recent events", "lock"}, {"#/cluster", "Limits", "cluster"},
-		{"#/leases", "TTL left", ""}, {"#/lease/1", "Holds, 1", ""}, {"#/elections", "10.0.0.7", ""}, {"#/locks?owner=billing-1:4711", "holds", ""}, {"#/locks?prefix=none", "No such lock", ""}, {"#/lock/free", "Nobody holds", ""},
+		{"#/leases", "TTL left", ""}, {"#/lease/1", "Holds (1)", ""}, {"#/elections", "10.0.0.7", ""}, {"#/locks?owner=billing-1:4711", "holding", ""}, {"#/locks?prefix=none", "No matching locks", ""}, {"#/lock/free", "This lock is not held", ""},
 	} {
 		p.goTo(view.at)
-		p.says(view.says)
-		p.accessible(cmp.Or(view.shot, view.at))
+		p.waitForText(view.says)
+		p.checkAccessibility(cmp.Or(view.shot, view.at))
 	}
 	p.goTo("#/lock/orders%2F42")
-	for _, button := range []string{".actions button", ".actions .grave", "#state button"} {
+	for _, button := range []string{".actions button", ".actions .danger", "#state button"} {
 		p.do(chromedp.Click(button))
-		p.is("document.querySelector('dialog[open]')")
-		p.accessible("the question of " + button)
+		p.waitFor("document.querySelector('dialog[open]')")
+		p.checkAccessibility("the dialog for " + button)
 		p.press(kb.Escape)
-		p.is("!document.querySelector('dialog')")
+		p.waitFor("!document.querySelector('dialog')")
 	}
 }
 
-// TestWhatIsKeptIsTrue: while locks come and go the page's picture of them, made of a
-// list and of events, ends as the server's own.
-func TestWhatIsKeptIsTrue(t *testing.T) {
+// TestLiveCacheMatchesServer checks that under churn the page's cache, built from a listing and
+// events, converges to the server's state.
+func TestLiveCacheMatchesServer(t *testing.T) {
 	n := serve(t).ready()
 	n.fill(3_000) // several pages
-	p := look(t, n, "#/cluster")
+	p := openPage(t, n, "#/cluster")
 	var busy sync.WaitGroup
 	for worker := range 8 {
 		busy.Go(func() {
@@ -853,14 +853,14 @@ func TestWhatIsKeptIsTrue(t *testing.T) {
 		})
 	}
 	get(p, chromedp.Evaluate[chromedp.Void](`import("/console/live.js").then(({Live}) => { window.kept = new Live(() => {}); kept.start(); })`, chromedp.EvalAwaitPromise))
-	p.is("kept.state === 'live'")
+	p.waitFor("kept.state === 'live'")
 	get(p, chromedp.Evaluate[chromedp.Void]("window.names = kept.names; kept.pause(); kept.resume()"))
 	busy.Wait()
-	eventually(t, "all short leases have ended", func() bool { return n.status().Locks == 3_000 })
-	p.is("kept.state === 'live' && kept.names.length === 3000")
-	p.is("kept.names === names") // it went on from where it was, and did not begin anew
+	eventually(t, "all short leases have expired", func() bool { return n.status().Locks == 3_000 })
+	p.waitFor("kept.state === 'live' && kept.names.length === 3000")
+	p.waitFor("kept.names === names") // it resumed instead of reloading
 	const differ = `[...kept.locks.values()].filter(l => l.holderCount !== 1 || l.holders.length !== 1 || l.waiterCount || l.waiters.length || l.delayed).length`
 	if n := get(p, chromedp.Evaluate[int](differ)); n != 0 {
-		t.Errorf("%d locks are kept wrongly", n)
+		t.Errorf("%d cached locks differ from the server's state", n)
 	}
 }

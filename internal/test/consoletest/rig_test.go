@@ -1,6 +1,5 @@
-// Package consoletest looks at the console as a person does: with a real browser,
-// at real servers. It is a module of its own, since it needs a driver for the
-// browser, which the core does not.
+// Package consoletest tests the console end to end, with a real browser and real servers. It
+// is a separate module so that the main module does not depend on a browser driver.
 //
 //	make console
 package consoletest
@@ -33,12 +32,12 @@ import (
 
 var ports = porttest.Console
 
-// patience is for whatever must happen: without a mistake it is never needed.
-const patience = 30 * time.Second
+// waitTimeout limits every wait. A passing test never reaches it.
+const waitTimeout = 30 * time.Second
 
 var (
-	binary  string          // of distlock
-	browser context.Context // all tests share one
+	binary  string          // path of the distlock binary
+	browser context.Context // shared by all tests
 )
 
 func TestMain(m *testing.M) { os.Exit(run(m)) }
@@ -51,7 +50,7 @@ func run(m *testing.M) int {
 	}
 	defer os.RemoveAll(dir)
 	binary = filepath.Join(dir, "distlock")
-	build := exec.Command("go", "build", "-trimpath", "-o", binary, "./cmd/distlock") // as make build does, which has it in the cache
+	build := exec.Command("go", "build", "-trimpath", "-o", binary, "./cmd/distlock") // same flags as make build, to reuse its cache
 	build.Dir, build.Stderr, build.Env = "../../..", os.Stderr, append(os.Environ(), "CGO_ENABLED=0")
 	if err := build.Run(); err != nil {
 		fmt.Println(err)
@@ -61,7 +60,7 @@ func run(m *testing.M) int {
 	browser, end = chromedp.NewContext(context.Background())
 	defer end()
 	if err := chromedp.Do(browser); err != nil {
-		fmt.Println("Debian's package chromium has the browser for these tests:", err)
+		fmt.Println("cannot start the browser (on Debian, install the chromium package):", err)
 		return 1
 	}
 	return m.Run()
@@ -75,7 +74,7 @@ type node struct {
 	process    *exec.Cmd
 }
 
-// serve starts a server, alone and in memory unless args say otherwise.
+// serve starts a server, which is standalone and in memory unless args say otherwise.
 func serve(t testing.TB, args ...string) *node {
 	t.Helper()
 	n := &node{t: t, http: ports.Address(t), grpc: ports.Address(t)}
@@ -121,8 +120,8 @@ func (n *node) ready() *node {
 	return n
 }
 
-// call makes a call by HTTP and returns its answer.
-func (n *node) call(path string, body any, token string) (answer map[string]any) {
+// call makes an HTTP API call and returns the response.
+func (n *node) call(path string, body any, token string) (response map[string]any) {
 	n.t.Helper()
 	text, err := json.Marshal(body)
 	if err != nil {
@@ -138,10 +137,10 @@ func (n *node) call(path string, body any, token string) (answer map[string]any)
 		n.t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil || resp.StatusCode != http.StatusOK {
-		n.t.Fatalf("%s: %v, %v", path, answer, err)
+	if err := json.NewDecoder(resp.Body).Decode(&response); err != nil || resp.StatusCode != http.StatusOK {
+		n.t.Fatalf("%s: %v, %v", path, response, err)
 	}
-	return answer
+	return response
 }
 
 func (n *node) client() *client.Client {
@@ -154,11 +153,11 @@ func (n *node) client() *client.Client {
 	return c
 }
 
-// fill takes so many locks, with names lock-000001 and so on, each under a lease of its
-// own and with a value.
+// fill acquires the given number of locks, named lock-000001 and so on, each with an implicit
+// lease and a value.
 func (n *node) fill(locks int) {
 	n.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
 	defer cancel()
 	c := n.client()
 	var last atomic.Int64
@@ -176,19 +175,19 @@ func (n *node) fill(locks int) {
 	takers.Wait()
 }
 
-// page is a tab of the browser, at a server's console.
+// page is a browser tab that shows a server's console.
 type page struct {
 	t   testing.TB
 	ctx context.Context
 	at  *node
 }
 
-// look opens the console at a view, such as "#/locks".
-func look(t testing.TB, at *node, view string) *page {
+// openPage opens the console at a view, such as "#/locks".
+func openPage(t testing.TB, at *node, view string) *page {
 	t.Helper()
 	ctx, end := chromedp.NewContext(browser, chromedp.WithListener(func(e any) {
 		if e, ok := e.(*runtime.EventExceptionThrown); ok {
-			t.Errorf("the page has a mistake: %v", e.ExceptionDetails)
+			t.Errorf("the page threw an exception: %v", e.ExceptionDetails)
 		}
 	}))
 	t.Cleanup(end)
@@ -197,7 +196,7 @@ func look(t testing.TB, at *node, view string) *page {
 	}
 	p := &page{t, ctx, at}
 	p.size(1280, 900)
-	get(p, func(ctx context.Context, t *chromedp.Target) (cdp.Empty, error) { // see scripting
+	get(p, func(ctx context.Context, t *chromedp.Target) (cdp.Empty, error) { // see scriptTime
 		return cdp.Call(ctx, t, performance.Enable, performance.EnableParams{TimeDomain: performance.EnableTimeDomainThreadTicks})
 	})
 	p.do(chromedp.Navigate("http://" + at.http + "/" + view))
@@ -206,7 +205,7 @@ func look(t testing.TB, at *node, view string) *page {
 
 func (p *page) do(actions ...chromedp.Action[chromedp.Void]) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.ctx, patience)
+	ctx, cancel := context.WithTimeout(p.ctx, waitTimeout)
 	defer cancel()
 	if err := chromedp.Do(ctx, actions...); err != nil {
 		p.t.Fatal(err)
@@ -216,7 +215,7 @@ func (p *page) do(actions ...chromedp.Action[chromedp.Void]) {
 // get runs an action that has a result.
 func get[T any](p *page, action chromedp.Action[T]) T {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.ctx, patience)
+	ctx, cancel := context.WithTimeout(p.ctx, waitTimeout)
 	defer cancel()
 	v, err := chromedp.Run(ctx, action)
 	if err != nil {
@@ -230,8 +229,8 @@ func (p *page) size(width, height int64) {
 	p.do(chromedp.EmulateViewport(width, height))
 }
 
-// dark chooses what the system would.
-func (p *page) dark(yes bool) {
+// setDark emulates the system's color scheme preference.
+func (p *page) setDark(yes bool) {
 	p.t.Helper()
 	scheme := "light"
 	if yes {
@@ -244,27 +243,27 @@ func (p *page) dark(yes bool) {
 	})
 }
 
-// goTo follows an address within the console.
+// goTo navigates to a view within the console.
 func (p *page) goTo(view string) {
 	p.t.Helper()
 	get(p, chromedp.Evaluate[string](fmt.Sprintf("location.hash = %q", view)))
 }
 
-// is waits until an expression of JavaScript is true.
-func (p *page) is(expression string) {
+// waitFor waits until a JavaScript expression is true.
+func (p *page) waitFor(expression string) {
 	p.t.Helper()
 	eventually(p.t, expression, func() bool {
 		return get(p, chromedp.Evaluate[bool]("Boolean("+expression+")"))
 	})
 }
 
-// says waits until the page has a text.
-func (p *page) says(text string) {
+// waitForText waits until the page contains text.
+func (p *page) waitForText(text string) {
 	p.t.Helper()
-	p.is(fmt.Sprintf("document.body.innerText.includes(%q)", text))
+	p.waitFor(fmt.Sprintf("document.body.innerText.includes(%q)", text))
 }
 
-// text is what the page says now.
+// text returns the page's current text.
 func (p *page) text() string {
 	p.t.Helper()
 	return get(p, chromedp.Evaluate[string]("document.body.innerText"))
@@ -272,21 +271,21 @@ func (p *page) text() string {
 
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("timed out after %v: %s", waitTimeout, what)
 		}
 	}
 }
 
-// try makes a call that may be refused, or lose its server.
-func (n *node) try(path string, body any) (answer map[string]any) {
+// try makes a call that may be rejected or lose its connection.
+func (n *node) try(path string, body any) (response map[string]any) {
 	text, _ := json.Marshal(body)
 	if resp, err := http.Post("http://"+n.http+"/v1/"+path, "application/json", bytes.NewReader(text)); err == nil {
-		json.NewDecoder(resp.Body).Decode(&answer)
+		json.NewDecoder(resp.Body).Decode(&response)
 		resp.Body.Close()
 	}
-	return answer
+	return response
 }
 
 type status struct {
@@ -300,7 +299,7 @@ func (n *node) status() (s status) {
 	return s
 }
 
-// rights is what the policy allows whoever has a token.
+// rights returns what the policy allows for a token.
 func (n *node) rights(token string) string {
 	n.t.Helper()
 	var all json.RawMessage

@@ -17,15 +17,15 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-var shots = flag.String("shots", "", "directory for the screenshots of docs/console.md; none without it")
+var shots = flag.String("shots", "", "directory for the screenshots of docs/console.md; if empty, none are taken")
 
-// shoot keeps what the page looks like.
-func (p *page) shoot(name string) {
+// screenshot saves a screenshot of the page if -shots is set.
+func (p *page) screenshot(name string) {
 	p.t.Helper()
-	if *shots == "" || strings.ContainsAny(name, "# ") { // those have no name
+	if *shots == "" || strings.ContainsAny(name, "# ") { // these views are not in the docs
 		return
 	}
-	small, err := fewColours(get(p, chromedp.CaptureScreenshot()))
+	small, err := reducePalette(get(p, chromedp.CaptureScreenshot()))
 	if err == nil {
 		err = os.WriteFile(*shots+"/"+name+".png", small, 0o644)
 	}
@@ -34,9 +34,9 @@ func (p *page) shoot(name string) {
 	}
 }
 
-// fewColours makes a picture a third as large: it keeps the colours that there are
-// most of, and each that is unlike them, and takes the nearest of them for the others.
-func fewColours(picture []byte) ([]byte, error) {
+// reducePalette shrinks a PNG to about a third of its size. It keeps the most frequent colors
+// and those that differ clearly from them, and maps the rest to the nearest kept color.
+func reducePalette(picture []byte) ([]byte, error) {
 	from, err := png.Decode(bytes.NewReader(picture))
 	if err != nil {
 		return nil, err
@@ -47,14 +47,14 @@ func fewColours(picture []byte) ([]byte, error) {
 			often[from.At(x, y)]++
 		}
 	}
-	colours := slices.SortedFunc(maps.Keys(often), func(a, b color.Color) int { return often[b] - often[a] })
+	colors := slices.SortedFunc(maps.Keys(often), func(a, b color.Color) int { return often[b] - often[a] })
 	to, index := image.NewPaletted(bounds, nil), map[color.Color]uint8{}
-	for _, c := range colours {
-		if len(to.Palette) < 256 && (len(to.Palette) < 16 || !alike(c, to.Palette.Convert(c))) {
+	for _, c := range colors {
+		if len(to.Palette) < 256 && (len(to.Palette) < 16 || !similarColors(c, to.Palette.Convert(c))) {
 			to.Palette = append(to.Palette, c)
 		}
 	}
-	for _, c := range colours {
+	for _, c := range colors {
 		index[c] = uint8(to.Palette.Index(c))
 	}
 	for y := range bounds.Dy() {
@@ -67,7 +67,7 @@ func fewColours(picture []byte) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-func alike(a, b color.Color) bool {
+func similarColors(a, b color.Color) bool {
 	r, g, b1, _ := a.RGBA()
 	r2, g2, b2, _ := b.RGBA()
 	most := 0
@@ -77,8 +77,8 @@ func alike(a, b color.Color) bool {
 	return most < 12<<8
 }
 
-// work keeps a server busy, so that there is something to plot.
-func (n *node) work(ctx context.Context) {
+// generateLoad keeps a server busy so that the plots have data.
+func (n *node) generateLoad(ctx context.Context) {
 	for ctx.Err() == nil {
 		if hold, ok := n.try("locks/acquire", map[string]any{"names": []string{"imports/asia"}, "ttl": "1m", "owner": "imports-1:6"})["hold"].(map[string]any); ok {
 			n.try("locks/release", map[string]any{"name": "imports/asia", "token": hold["token"]})
@@ -87,8 +87,8 @@ func (n *node) work(ctx context.Context) {
 	}
 }
 
-// story makes locks as a shop would have them.
-func (n *node) story() {
+// seedShop creates example locks for an online shop.
+func (n *node) seedShop() {
 	type m = map[string]any
 	take := func(owner string, metadata m, names ...string) {
 		n.call("locks/acquire", m{"names": names, "ttl": "10m", "owner": owner, "metadata": metadata}, "")
@@ -101,7 +101,7 @@ func (n *node) story() {
 			request["leaseId"] = lease
 		}
 		before := n.status().Waiters
-		go func() { // until the server ends
+		go func() { // blocks until the server exits
 			n.try("locks/acquire", request)
 		}()
 		eventually(n.t, owner+" waits", func() bool { return n.status().Waiters > before })
