@@ -1,6 +1,6 @@
-// Package escape makes user text, such as lock names and owners, safe to read: no
-// character in it can control a terminal, hide, or reorder what is around it. It does
-// not tell apart different letters that look alike.
+// Package escape makes user-supplied text, such as lock names and owners, safe to display. Escaped
+// text cannot control a terminal, contain invisible characters, or reorder the text around it.
+// The package does not defend against different letters that look alike.
 package escape
 
 import (
@@ -13,12 +13,12 @@ import (
 	"unicode/utf8"
 )
 
-// blank are the characters without a shape that Unicode classes as letters or symbols.
+// blank lists the invisible characters that Unicode classifies as letters or symbols.
 const blank = "\u2800\ufffc\U00013441\U00013442\U00016fe4\U0001d159"
 
-// Hidden reports whether readers cannot see a character, or it changes how others are
-// shown: control, format and bidirectional characters, variation selectors, fillers, all
-// spaces except U+0020, and unassigned characters.
+// Hidden reports whether a character is invisible or changes how others are displayed. That covers
+// control, format and bidirectional characters, variation selectors, fillers, all spaces except
+// U+0020, and unassigned characters.
 func Hidden(r rune) bool {
 	if ' ' <= r && r <= '~' {
 		return false
@@ -26,17 +26,17 @@ func Hidden(r rune) bool {
 	return !unicode.IsPrint(r) || unicode.In(r, unicode.Other_Default_Ignorable_Code_Point, unicode.Variation_Selector) || strings.ContainsRune(blank, r)
 }
 
-// Text replaces hidden characters in a message with escapes as in Go, such as \n and
-// \u200b. Values in the message must be quoted, or escaped by Value.
+// Text replaces hidden characters in a message with Go escapes such as \n and \u200b. Values in
+// the message must already be quoted or escaped with Value.
 func Text(s string) string { return escaped(s, false) }
 
-// Value escapes one value so that different values are shown differently. It also doubles
-// backslashes, and escapes spaces that are invisible: at the ends, and after another space.
+// Value escapes a single value so that different values look different. Unlike Text, it also doubles
+// backslashes and escapes leading, trailing and repeated spaces.
 func Value(s string) string { return escaped(s, true) }
 
 func escaped(s string, value bool) string {
 	var out strings.Builder
-	done := 0 // s is in out up to here
+	done := 0 // s[:done] has been written to out
 	for at, r := range s {
 		var as string
 		size := utf8.RuneLen(r)
@@ -58,8 +58,8 @@ func escaped(s string, value bool) string {
 	return out.String() + s[done:]
 }
 
-// JSON replaces hidden characters in valid JSON, which can only be in its strings, with
-// escapes such as \u009b: whoever parses it gets the same values. Newlines stay.
+// JSON replaces hidden characters in valid JSON with escapes such as \u009b. They can occur only
+// inside strings, so the parsed values do not change. Newlines are preserved.
 func JSON(text []byte) []byte {
 	hidden := func(r rune) bool { return r != '\n' && Hidden(r) }
 	if bytes.IndexFunc(text, hidden) < 0 {

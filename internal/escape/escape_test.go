@@ -21,14 +21,14 @@ func TestValue(t *testing.T) {
 	}
 }
 
-// TestText keeps what a message needs between its values.
+// TestText checks that Text preserves the spaces and backslashes in a message.
 func TestText(t *testing.T) {
 	if got := Text(`  lock "a\\b":  x` + "\u202e\x1b"); got != `  lock "a\\b":  x\u202e\x1b` {
 		t.Error(got)
 	}
 }
 
-// TestJSON: the text has no hidden character, and its value is the same.
+// TestJSON checks that the output has no hidden characters and decodes to the same value.
 func TestJSON(t *testing.T) {
 	var all []rune
 	for r := range unicode.MaxRune {
@@ -43,11 +43,11 @@ func TestJSON(t *testing.T) {
 	text = JSON(append(text, '\n'))
 	for _, r := range string(text[:len(text)-1]) {
 		if Hidden(r) {
-			t.Fatalf("has %U", r)
+			t.Fatalf("output contains %U", r)
 		}
 	}
 	var value string
 	if err := json.Unmarshal(text, &value); err != nil || value != string(all) {
-		t.Errorf("another value, %v", err)
+		t.Errorf("output decodes to a different value (%v)", err)
 	}
 }

@@ -1,10 +1,10 @@
-// Package flock locks open files, and reports a file's owner, file system and mounts.
-// A lock ends with its process at the latest.
+// Package flock provides advisory file locks, and reports a file's owner, file system and mounts.
+// A lock never outlives its process.
 package flock
 
 import "os"
 
-// Try locks f, unless another open file holds the lock. Closing f unlocks it,
-// and so does the end of the process. Where files cannot be locked like this,
-// the error is errors.ErrUnsupported.
+// Try locks f without blocking. It returns false if another open file holds the lock. The lock is
+// released when f is closed or the process exits. On systems without flock(2), Try returns
+// errors.ErrUnsupported.
 func Try(f *os.File) (bool, error) { return try(f) }

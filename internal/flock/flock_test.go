@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestTry: only one open file has the lock, until it is closed.
+// TestTry checks that one open file holds the lock exclusively until it is closed.
 func TestTry(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "lock")
 	open := func() *os.File {
@@ -34,8 +34,8 @@ func TestTry(t *testing.T) {
 	}
 }
 
-// TestInfo: a file of this process is its own, and on one file system with its
-// directory.
+// TestInfo checks that a new file belongs to the current user and has the same file system and
+// group as its directory.
 func TestInfo(t *testing.T) {
 	dir := t.TempDir()
 	name := filepath.Join(dir, "file")
@@ -61,8 +61,8 @@ func TestInfo(t *testing.T) {
 	}
 }
 
-// TestMounts: an ordinary directory has none, with a list of the system's and
-// without.
+// TestMounts checks that an ordinary directory has no mounts, according to both the system's mount
+// table and the fallback.
 func TestMounts(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "a", "b"), 0o700); err != nil {
@@ -72,7 +72,7 @@ func TestMounts(t *testing.T) {
 		t.Errorf("mounts %q", mounts)
 	}
 	if runtime.GOOS == "linux" && len(Mounts("/")) == 0 { // /proc at least
-		t.Error("there are no mounts")
+		t.Error("found no mounts below /")
 	}
 	if slices.Contains(Mounts("/dev"), "/dev/shm") && !slices.Contains(otherDevices("/dev"), "/dev/shm") {
 		t.Errorf("/dev/shm is not among %q", otherDevices("/dev"))

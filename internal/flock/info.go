@@ -5,30 +5,28 @@ import (
 	"path/filepath"
 )
 
-// fileIDs are the numbers that Unix systems keep for a file.
+// fileIDs holds a file's Unix owner, group and device IDs.
 type fileIDs struct {
 	uid, gid int
 	device   uint64
 	known    bool
 }
 
-// Owner returns the user id of a file's owner; false where files have none.
+// Owner returns the user ID of a file's owner. ok is false on systems without file owners.
 func Owner(info fs.FileInfo) (uid int, ok bool) { return stat(info).uid, stat(info).known }
 
-// Group returns the id of a file's group, 0 where files have none.
+// Group returns a file's group ID, or 0 on systems without groups.
 func Group(info fs.FileInfo) int { return stat(info).gid }
 
-// Device returns the number of the file system that a file is on, 0 where it is
-// not known.
+// Device returns the ID of the file system that contains a file, or 0 if it is unknown.
 func Device(info fs.FileInfo) uint64 { return stat(info).device }
 
-// Remote returns the kind of the file system that path is on, if other machines
-// share it or it is known to lock badly; "" for local ones, and where it is not
-// known.
+// Remote returns the type of the file system that contains path, if it is shared between machines
+// or known for unreliable locking. It returns "" for local and unknown file systems.
 func Remote(path string) string { return remote(path) }
 
-// Mounts returns the paths below dir that are mounts of their own. Where the
-// system has no list of them, they are the directories on other file systems.
+// Mounts returns the mount points below dir. On systems without a mount table, it returns the
+// directories that are on a different file system.
 func Mounts(dir string) []string {
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
@@ -40,13 +38,13 @@ func Mounts(dir string) []string {
 	return otherDevices(dir)
 }
 
-// otherDevices returns the directories below dir that are on another file system
-// than their parent.
+// otherDevices returns the directories below dir that are on a different file system than their
+// parent.
 func otherDevices(dir string) (below []string) {
 	on := map[string]uint64{}
 	filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() {
-			return nil // what cannot be read cannot be removed either
+			return nil // an unreadable directory cannot be removed either
 		}
 		info, err := d.Info()
 		if err != nil {

@@ -6,20 +6,20 @@ import (
 	"time"
 )
 
-// deadlineFile tells the command the present deadline. Everybody may read it: the
-// command may have become another user. It is in memory where that is possible.
+// deadlineFile publishes the current deadline to the command. The file is world-readable, because
+// the command may switch to another user. It lives in /dev/shm where possible.
 type deadlineFile struct {
-	mu   sync.Mutex
-	path string
-	over bool
+	mu      sync.Mutex
+	path    string
+	removed bool
 }
 
-// write replaces the file, so that whoever opens it reads the old deadline or the
-// new one whole.
+// write replaces the file atomically, so that a reader never sees a partial deadline. It reports
+// whether it succeeded.
 func (d *deadlineFile) write(left time.Duration) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.over {
+	if d.removed {
 		return false
 	}
 	file, err := os.CreateTemp("/dev/shm", "distlock-deadline-*")
@@ -50,7 +50,7 @@ func (d *deadlineFile) write(left time.Duration) bool {
 func (d *deadlineFile) remove() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.over = true
+	d.removed = true
 	if d.path != "" {
 		os.Remove(d.path)
 	}

@@ -15,36 +15,36 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guard is the guard's state, of its one goroutine.
+// guard is the state of the guard process. Only one goroutine uses it.
 //
-// The supervisor writes lines to it: "deadline NS" (CLOCK_BOOTTIME), "begin 0",
-// "signal N" and "kill 0". It writes back "stopped SIGNAL", "slow PROCESS", "left
-// PROCESS", and at the end "exit CODE SIGNAL ASKED KILLED". The command itself writes
-// "born PID" when it is in its group, and waits for "begin", and "error ERRNO" if
-// it cannot run.
+// The guard and the supervisor exchange lines over two pipes. The supervisor sends "deadline NS"
+// (CLOCK_BOOTTIME), "begin 0", "signal N" and "kill 0". The guard sends "stopped SIGNAL",
+// "slow PROCESS", "left PROCESS" and finally "exit CODE SIGNAL ASKED KILLED". The command's
+// process sends "born PID" once it has joined its group, and then waits for "begin". It sends
+// "error ERRNO" if the command cannot run.
 type guard struct {
-	ttl      time.Duration
-	deadline time.Duration // CLOCK_BOOTTIME
-	from     pipe
-	half     []byte // of a line, whose end has not been read
-	alone    bool   // the supervisor is gone
-	to       *os.File
-	group    int // the command's
+	ttl            time.Duration
+	deadline       time.Duration // CLOCK_BOOTTIME
+	from           pipe
+	partial        []byte // an incomplete line from the supervisor
+	supervisorGone bool   // the supervisor is gone
+	to             *os.File
+	group          int // the command's process group
 
-	pid      int
-	begin    int // written to, the command begins
-	status   syscall.WaitStatus
-	exited   bool
-	none     bool // it has no child left
-	termed   bool // asked to end
-	killed   bool
-	clearing *clearing // once everything is to be killed
+	pid       int
+	begin     int // writing to this descriptor starts the command
+	status    syscall.WaitStatus
+	exited    bool
+	childless bool // the guard has no children left
+	sentTerm  bool // the guard has sent SIGTERM
+	killed    bool
+	sweeper   *sweeper // non-nil once all descendants must be killed
 }
 
-// guardMain is the guard: two descriptors, the command's group, the TTL, the
-// program's path, its arguments.
+// guardMain runs the guard process. The arguments are the input and output descriptors, the
+// command's process group, the TTL, the program's path and its arguments.
 func guardMain(args []string) int {
-	// The command's death signal is tied to the thread that starts it, which
+	// The command's parent-death signal is tied to the thread that starts it, so that thread
 	// must live as long as the process.
 	runtime.LockOSThread()
 	if len(args) < 6 {
@@ -59,8 +59,8 @@ func guardMain(args []string) int {
 		return 2
 	}
 	syscall.CloseOnExec(in)
-	// Caught, and not acted on: the supervisor passes signals on. Ignored ones
-	// would be ignored by the command too.
+	// Catch and discard signals, because the supervisor forwards them. If the guard ignored them,
+	// the command would inherit that.
 	signal.Notify(make(chan os.Signal, 1), append(catchable(), syscall.SIGPIPE)...)
 	exits := make(chan os.Signal, 1)
 	signal.Notify(exits, syscall.SIGCHLD)
@@ -69,9 +69,9 @@ func guardMain(args []string) int {
 	}
 	g := &guard{ttl: ttl, from: pipe(in), to: os.NewFile(uintptr(out), "to the supervisor"), group: group}
 	unix.Write(out, []byte(ready))
-	// Only the first line is read.
+	// Read only the first line here.
 	if _, err := fmt.Fscanf(g.from, "deadline %d\n", (*int64)(&g.deadline)); err != nil {
-		return 1 // the supervisor died before the command began
+		return 1 // the supervisor died before the command started
 	}
 	var begin [2]int
 	if err := unix.Pipe2(begin[:], unix.O_CLOEXEC); err != nil {
@@ -81,13 +81,13 @@ func guardMain(args []string) int {
 	own := []string{os.Args[0], beginCommand, strconv.Itoa(begin[0]), args[1], args[2]}
 	g.pid, err = startSelf(append(own, args[4:]...), os.Environ(), stdio, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL})
 	if err != nil {
-		g.say("error %d\n", errno(err))
+		g.send("error %d\n", errno(err))
 		return 0
 	}
 	syscall.CloseOnExec(out)
 	unix.Close(begin[0])
 	g.begin = begin[1]
-	if group == 0 { // the supervisor's is of another PID namespace: the command has its own
+	if group == 0 { // the supervisor's group is in another PID namespace, so the command leads its own
 		g.group = g.pid
 	}
 	g.watch(exits)
@@ -95,10 +95,10 @@ func guardMain(args []string) int {
 	return 0
 }
 
-// beginMain becomes the command: a descriptor to read from, one to the
-// supervisor, the group, the program's path, its arguments. It joins the group
-// when a signal does to it what it does to a new program, and goes on when the
-// supervisor knows of that.
+// beginMain runs in the command's process and execs the command. The arguments are the descriptor
+// to wait on, the descriptor to the supervisor, the process group, the program's path and its
+// arguments. It restores the default signal actions before it joins the group, and execs only
+// after the supervisor has acknowledged the join.
 func beginMain(args []string) int {
 	if len(args) < 5 {
 		return 2
@@ -122,7 +122,7 @@ func beginMain(args []string) int {
 	}
 	path, argv := args[3], args[4:]
 	err := syscall.Exec(path, argv, os.Environ())
-	if err == syscall.ENOEXEC { // a script that names no interpreter is the shell's, as for execvp(3)
+	if err == syscall.ENOEXEC { // like execvp(3), run a script without a #! line in the shell
 		err = syscall.Exec("/bin/sh", append([]string{"/bin/sh", path}, argv[1:]...), os.Environ())
 	}
 	unix.Write(out, fmt.Appendf(nil, "error %d\n", errno(err)))
@@ -135,11 +135,11 @@ func errno(err error) int {
 	return int(n)
 }
 
-func (g *guard) say(format string, args ...any) { fmt.Fprintf(g.to, format, args...) }
+func (g *guard) send(format string, args ...any) { fmt.Fprintf(g.to, format, args...) }
 
-func (g *guard) left() time.Duration { return g.deadline - bootNow() }
+func (g *guard) remaining() time.Duration { return g.deadline - bootNow() }
 
-// pipe is a descriptor that is read as it is, without Go's poller.
+// pipe is a file descriptor that is read directly, bypassing Go's poller.
 type pipe int
 
 func (p pipe) Read(to []byte) (int, error) {
@@ -156,90 +156,91 @@ func (p pipe) Read(to []byte) (int, error) {
 	}
 }
 
-// ready signals each time that something can be read; in the end always.
+// ready returns a channel that receives whenever the pipe is readable, which after EOF is always.
 func (p pipe) ready() <-chan struct{} {
-	came := make(chan struct{})
+	readable := make(chan struct{})
 	go func() {
 		for {
 			unix.Poll([]unix.PollFd{{Fd: int32(p), Events: unix.POLLIN}}, -1)
-			came <- struct{}{}
+			readable <- struct{}{}
 		}
 	}()
-	return came
+	return readable
 }
 
-// readOrders executes all lines that the supervisor has written.
-func (g *guard) readOrders() {
-	for chunk := make([]byte, 4096); !g.alone; {
+// readCommands executes all pending lines from the supervisor.
+func (g *guard) readCommands() {
+	for chunk := make([]byte, 4096); !g.supervisorGone; {
 		n, err := g.from.Read(chunk)
 		if err == unix.EAGAIN {
 			return
 		}
-		if err != nil { // nobody renews any more
-			g.alone = true
+		if err != nil { // the supervisor is gone, so the lease will not be renewed
+			g.supervisorGone = true
 			g.kill()
 			return
 		}
-		lines := strings.SplitAfter(string(append(g.half, chunk[:n]...)), "\n")
+		lines := strings.SplitAfter(string(append(g.partial, chunk[:n]...)), "\n")
 		for _, line := range lines[:len(lines)-1] {
 			g.execute(line)
 		}
-		g.half = []byte(lines[len(lines)-1])
+		g.partial = []byte(lines[len(lines)-1])
 	}
 }
 
-// watch returns once the command and its descendants are dead, or nothing can be
-// done about those that are not.
+// watch enforces the deadline. It returns once the command and its descendants are dead, apart
+// from any that cannot be killed.
 func (g *guard) watch(exits <-chan os.Signal) {
 	unix.SetNonblock(int(g.from), true)
-	for came := g.from.ready(); ; {
-		// Timers do not count suspension: the clock is looked at often.
-		next := min(untilKill(g.left(), g.ttl), 250*time.Millisecond)
-		if !g.termed {
-			next = min(next, untilTerm(g.left(), g.ttl))
+	for readable := g.from.ready(); ; {
+		// Poll the clock frequently, because timers do not count time in system suspend.
+		next := min(untilKill(g.remaining(), g.ttl), 250*time.Millisecond)
+		if !g.sentTerm {
+			next = min(next, untilTerm(g.remaining(), g.ttl))
 		}
-		if g.clearing != nil {
-			done, left, slow, pause := g.clearing.pass(g.none, g.left() <= 0)
+		if g.sweeper != nil {
+			done, left, slow, pause := g.sweeper.pass(g.childless, g.remaining() <= 0)
 			if slow != "" {
-				g.say("slow %s\n", slow)
+				g.send("slow %s\n", slow)
 			}
 			if done {
 				for _, p := range left {
-					g.say("left %s\n", p)
+					g.send("left %s\n", p)
 				}
 				code, sig := g.status.ExitStatus(), 0
 				if g.status.Signaled() {
 					sig = int(g.status.Signal())
 					code = 128 + sig // as a shell reports it
 				}
-				g.say("exit %d %d %t %t\n", code, sig, g.termed, g.killed)
+				g.send("exit %d %d %t %t\n", code, sig, g.sentTerm, g.killed)
 				return
 			}
 			next = pause
 		}
 		select {
 		case <-exits:
-		case <-came:
+		case <-readable:
 		case <-time.After(max(next, 0)):
 		}
-		// This process may have stood still, for longer than the TTL. Renewals that
-		// came meanwhile count, so all are read after the clock and before the verdict.
+		// This process may have been paused for longer than the TTL. Renewals that arrived in the
+		// meantime still count, so read the clock, then all pending renewals, and only then decide.
 		now := bootNow()
-		if g.readOrders(); g.alone {
-			came = nil
+		if g.readCommands(); g.supervisorGone {
+			readable = nil
 		}
 		left := g.deadline - now
 		g.reap()
 		switch {
-		case g.clearing != nil:
+		case g.sweeper != nil:
 		case g.exited:
-			g.clearing = &clearing{} // nothing of the command outlives the lease
+			g.sweeper = &sweeper{} // no descendant may outlive the lease
 		case untilKill(left, g.ttl) <= 0:
 			g.kill()
-		case untilTerm(left, g.ttl) <= 0 && !g.termed:
-			g.termed = true
+		case untilTerm(left, g.ttl) <= 0 && !g.sentTerm:
+			g.sentTerm = true
 			signalAll(syscall.SIGTERM, nil)
-			// A command suspended on a terminal stays so until SIGKILL: once continued, a shell takes the terminal.
+			// Leave a command that is suspended on a terminal stopped until SIGKILL, because a
+			// resumed shell would take over the terminal.
 			if command, _ := readProcess(g.pid); !command.stopped || !onTerminal() {
 				signalAll(syscall.SIGCONT, nil)
 			}
@@ -248,16 +249,16 @@ func (g *guard) watch(exits <-chan os.Signal) {
 }
 
 func (g *guard) reap() {
-	var ended []exited
-	ended, g.none = reap()
+	var ended []childStatus
+	ended, g.childless = reap()
 	for _, e := range ended {
 		switch {
 		case e.pid != g.pid:
 		case e.status.Stopped():
-			g.say("stopped %d\n", e.status.StopSignal())
+			g.send("stopped %d\n", e.status.StopSignal())
 		case e.status.Continued():
-			// The supervisor has stopped with the command, and goes on with it.
-			if s, ok := readProcess(os.Getppid()); ok && s.stopped && !g.termed && !g.alone {
+			// The supervisor stopped along with the command, so resume it too.
+			if s, ok := readProcess(os.Getppid()); ok && s.stopped && !g.sentTerm && !g.supervisorGone {
 				syscall.Kill(s.pid, syscall.SIGCONT)
 			}
 		default:
@@ -268,8 +269,8 @@ func (g *guard) reap() {
 
 func (g *guard) kill() {
 	g.killed = true
-	if g.clearing == nil {
-		g.clearing = &clearing{}
+	if g.sweeper == nil {
+		g.sweeper = &sweeper{}
 	}
 }
 
@@ -281,7 +282,7 @@ func (g *guard) execute(line string) {
 	case "deadline":
 		g.deadline = max(g.deadline, time.Duration(n))
 	case "begin":
-		if untilKill(g.left(), g.ttl) > 0 {
+		if untilKill(g.remaining(), g.ttl) > 0 {
 			unix.Write(g.begin, []byte{1})
 		}
 	case "signal":

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guarded runs a shell script under a guard in this process, and returns what the guard
-// says. before is called when the script runs, with the supervisor's end of the pipe.
-func guarded(t *testing.T, script string, ttl, left time.Duration, before func(supervisor int)) string {
+// runGuarded runs a shell script under an in-process guard and returns the guard's output. It calls
+// before with the supervisor's end of the pipe once the script has started.
+func runGuarded(t *testing.T, script string, ttl, left time.Duration, before func(supervisor int)) string {
 	t.Helper()
 	theirs, ours, err := pipes()
 	if err != nil {
@@ -29,23 +29,23 @@ func guarded(t *testing.T, script string, ttl, left time.Duration, before func(s
 	before(ours[1])
 	g.watch(exits)
 	g.to.Close()
-	said := make([]byte, 100)
-	n, err := unix.Read(ours[0], said)
+	output := make([]byte, 100)
+	n, err := unix.Read(ours[0], output)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return string(said[:n])
+	return string(output[:n])
 }
 
-// TestGuardStoodStill: a guard that stood still for longer than the TTL finds
-// the renewals that came meanwhile, and leaves the command alone.
-func TestGuardStoodStill(t *testing.T) {
-	got := guarded(t, "sleep 0.3; exit 3", time.Hour, -time.Second, func(supervisor int) {
+// TestPausedGuardHonorsPendingRenewals checks that a guard that was paused for longer than the TTL
+// reads the renewals that arrived in the meantime and leaves the command running.
+func TestPausedGuardHonorsPendingRenewals(t *testing.T) {
+	got := runGuarded(t, "sleep 0.3; exit 3", time.Hour, -time.Second, func(supervisor int) {
 		for i := range 3 {
 			unix.Write(supervisor, fmt.Appendf(nil, "deadline %d\n", bootNow()+time.Duration(i)*time.Hour))
 		}
 	})
 	if want := "exit 3 0 false false\n"; got != want {
-		t.Errorf("the guard said %q, want %q", got, want)
+		t.Errorf("the guard sent %q, want %q", got, want)
 	}
 }

@@ -10,14 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The first arguments of the helpers.
+// The first argument selects which helper to run.
 const (
 	guardCommand = "__guard"
-	beginCommand = "__begin" // the command's process before its exec
+	beginCommand = "__begin" // the command's process before it execs
 )
 
-// init turns this process into a helper if it was started as one. That saves the several
-// milliseconds that the packages of the lock client take to initialize.
+// init turns this process into a helper if it was started as one. Doing that here saves the several
+// milliseconds that the lock client's packages take to initialize.
 func init() {
 	switch {
 	case len(os.Args) == 1 && os.Args[0] == witnessName:
@@ -29,7 +29,7 @@ func init() {
 	}
 }
 
-// ready is what a helper writes once it has taken over its signals.
+// ready is what a helper writes once it has installed its signal handlers.
 const ready = "ready\n"
 
 // helperPipes are the supervisor's ends of the pipes to a helper.
@@ -40,14 +40,14 @@ func (h helperPipes) closePipes() {
 	h.to.Close()
 }
 
-// starting keeps one helper from inheriting the pipes of another.
-var starting sync.Mutex
+// startMu keeps one helper from inheriting the pipes of another.
+var startMu sync.Mutex
 
 // startHelper calls start with the helper's ends of two pipes, and waits until the helper is
-// ready. It tries again if the helper dies first, as a signal to the process group can cause.
+// ready. It retries if the helper dies first, which a signal to the process group can cause.
 func startHelper(start func(in, out int) error) (helperPipes, error) {
-	starting.Lock()
-	defer starting.Unlock()
+	startMu.Lock()
+	defer startMu.Unlock()
 	for tries := 1; ; tries++ {
 		theirs, ours, err := pipes()
 		if err != nil {
@@ -65,7 +65,7 @@ func startHelper(start func(in, out int) error) (helperPipes, error) {
 		}
 		h.closePipes()
 		if tries == 10 || err != io.EOF {
-			return helperPipes{}, fmt.Errorf("its supervision does not start: %w", err)
+			return helperPipes{}, fmt.Errorf("failed to start a helper process: %w", err)
 		}
 	}
 }
@@ -73,7 +73,7 @@ func startHelper(start func(in, out int) error) (helperPipes, error) {
 // stdio are the standard streams, for startSelf.
 var stdio = []uintptr{0, 1, 2}
 
-// startSelf starts the running executable, even if another file is at its path by now.
+// startSelf starts the running executable again, even if the file at its path has been replaced.
 func startSelf(argv, env []string, files []uintptr, sys *syscall.SysProcAttr) (pid int, err error) {
 	attr := &syscall.ProcAttr{Env: env, Files: files, Sys: sys}
 	pid, err = syscall.ForkExec("/proc/self/exe", argv, attr)
@@ -86,7 +86,7 @@ func startSelf(argv, env []string, files []uintptr, sys *syscall.SysProcAttr) (p
 }
 
 // pipes creates two pipes. theirs and ours each hold a read end and a write end. A child inherits
-// theirs under the same numbers, so that descriptors that the user has opened stay where they are.
+// theirs under the same numbers, so that they do not displace descriptors that the user opened.
 func pipes() (theirs, ours [2]int, err error) {
 	var down, up [2]int
 	if err := unix.Pipe2(down[:], unix.O_CLOEXEC); err != nil {

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// forwarded are the signals that are meant for the command when the supervisor
-// gets them. Ignored ones stay ignored, for the command too.
+// forwarded lists the signals that the supervisor forwards to the command. A signal that was
+// ignored at startup stays ignored, in the command too.
 var forwarded = []syscall.Signal{
 	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM,
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGCONT,
@@ -38,13 +38,13 @@ func catchable() []os.Signal {
 	return found
 }
 
-// stopSelf stops this process by a signal, as if it had no handler, and returns
-// when it goes on. A group that no shell could continue is not stopped.
+// stopSelf stops this process with the signal's default action, and returns when the process is
+// resumed. The kernel does not stop an orphaned process group, which no shell could resume.
 func stopSelf(sig syscall.Signal) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	setDefault(sig)
-	unix.Tgkill(os.Getpid(), unix.Gettid(), sig) // this thread's: it is stopped on return
+	unix.Tgkill(os.Getpid(), unix.Gettid(), sig) // signal this thread, so that it stops before the call returns
 	signal.Ignore(sig)
 }
 
@@ -56,15 +56,14 @@ func setDefault(sig syscall.Signal) {
 	syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&action)), 0, sigsetSize, 0, 0)
 }
 
-// Die ends this process by a signal, so that whoever waits for it sees what a
-// shell has to see: an interrupted script ends only when its command died of the
-// interrupt.
+// Die terminates this process with a signal, so that the parent sees the signal in the wait status.
+// Shells rely on that: an interrupted script aborts only if its command died of the interrupt.
 func Die(sig syscall.Signal) {
 	runtime.LockOSThread()
-	unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) // the command has left its core
+	unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) // only the command should dump core
 	setDefault(sig)
 	var all unix.Sigset_t
 	unix.PthreadSigmask(unix.SIG_SETMASK, &all, nil)
 	unix.Tgkill(os.Getpid(), unix.Gettid(), sig)
-	os.Exit(128 + int(sig)) // as process 1, for which no signal has a default
+	os.Exit(128 + int(sig)) // reached as PID 1, which default signal actions do not affect
 }

@@ -1,23 +1,23 @@
-// Package supervise runs a command that must be dead, with all its descendants, when a lease
-// ends. That holds even if the process that renews the lease is stopped or killed, and whatever
-// process groups and sessions the descendants create.
+// Package supervise runs a command and ensures that it and all its descendants are dead before a
+// lease expires. This holds even if the process that renews the lease is stopped or killed, and
+// even if the descendants create their own process groups or sessions.
 //
 //	supervisor    calls New and Start; Process sends deadlines and signals to the guard
-//	  guard       has the deadline, kills in time, and reports stops and the exit
+//	  guard       enforces the deadline, and reports when the command stops or exits
 //	    command
 //	  witness     records which signals were sent to the whole process group
 //
-// The supervisor and the guard are subreapers (prctl(2), PR_SET_CHILD_SUBREAPER), so each can
-// kill the orphans when the other was killed. The guard has its own process group, out of reach
+// The supervisor and the guard are both subreapers (prctl(2), PR_SET_CHILD_SUBREAPER), so either
+// can kill the orphans if the other is killed. The guard has its own process group, out of reach
 // of the terminal. The command stays in the supervisor's group, so that shells and terminals
-// treat it like any program. Forward skips a signal that the witness has received too, because
-// the command has it already.
+// treat it like any other program. Forward skips a signal that the witness also received, because
+// the command has already received it.
 //
 // The package does not protect against the supervisor and the guard being killed together, and
-// cannot kill another user's processes. Only Die exists on systems other than Linux.
+// cannot kill another user's processes. On systems other than Linux, it provides only Die.
 //
-// The helpers are this program, started again: any program that imports this package can be one
-// of them, and then does not reach main.
+// The helper processes re-execute the current program. Any program that imports this package can
+// therefore run as a helper, in which case it never reaches main.
 package supervise
 
 import (
@@ -26,40 +26,40 @@ import (
 	"time"
 )
 
-// DeadlineFile is the variable that names a file with the lease's present
-// deadline, in RFC 3339, to the command.
+// DeadlineFile is the environment variable that points the command to a file containing the
+// lease's current deadline in RFC 3339 format.
 const DeadlineFile = "DISTLOCK_DEADLINE_FILE"
 
-// Command is what to run.
+// Command describes the command to run.
 type Command struct {
-	Path string   // of the program
-	Args []string // its own name first
+	Path string   // path of the program
+	Args []string // arguments, starting with the program name
 	Env  []string
-	TTL  time.Duration // of the lease
-	// Left is how long the lease may still be believed alive.
+	TTL  time.Duration // TTL of the lease
+	// Left returns how much longer the lease may be considered alive.
 	Left func() time.Duration
 }
 
-// Event is something that happens while the command runs.
+// Event reports something that happened while the command was running.
 type Event struct {
-	// Stopped is the signal that has stopped the command: the supervisor should
-	// call Suspend, as a shell waits for both. 0 for another event.
+	// Stopped is the signal that stopped the command, or 0 for other events. The caller should
+	// call Suspend, because the shell waits for the supervisor to stop too.
 	Stopped syscall.Signal
-	// Slow is a process that has been killed and is not dead yet.
+	// Slow describes a process that was killed but has not exited yet.
 	Slow string
 }
 
-// Result is how the command ended.
+// Result describes how the command exited.
 type Result struct {
-	Code      int            // its exit code, or 128 and the signal's number
-	Signal    syscall.Signal // that ended it; 0 for none
-	Asked     bool           // the guard asked it to end, because the lease was in danger
-	Killed    bool           // the guard killed it, because the lease was lost or nearly so
-	GuardDied bool           // the guard was killed, and the command for that
-	Left      []string       // processes of the command that could not be killed
+	Code      int            // exit code, or 128 plus the signal number
+	Signal    syscall.Signal // signal that terminated the command, or 0
+	Asked     bool           // the guard sent SIGTERM because the lease was about to expire
+	Killed    bool           // the guard sent SIGKILL because the lease was lost or nearly lost
+	GuardDied bool           // the guard was killed, which also killed the command
+	Left      []string       // descendants that could not be killed
 }
 
-// StartError says why the command could not be started.
+// StartError reports why the command could not be started.
 type StartError struct {
 	Path string
 	Err  error

@@ -15,26 +15,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Supervisor has taken this process's signals over. A program has one at most.
+// Supervisor owns this process's signal handling. A program may have at most one.
 type Supervisor struct {
 	signals chan os.Signal
 	exits   chan os.Signal
-	reaped  chan struct{} // closed when the goroutine that reaps has ended
+	reaped  chan struct{} // closed when the reaper goroutine has exited
 	witness witness
 }
 
-// New takes over the signals that are meant for the command, and begins to reap
-// orphans.
+// New takes over the signals that are meant for the command and starts reaping orphans.
 func New() (*Supervisor, error) {
 	if self, err := os.Readlink("/proc/self"); err == nil && self != strconv.Itoa(os.Getpid()) {
-		return nil, errors.New("/proc is of another PID namespace, and does not show what the command starts: mount it anew, as unshare --mount-proc does")
+		return nil, errors.New("/proc belongs to another PID namespace and does not show the command's processes: remount it, for example with unshare --mount-proc")
 	}
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-		return nil, fmt.Errorf("this process cannot become a subreaper: %w", err)
+		return nil, fmt.Errorf("cannot become a subreaper: %w", err)
 	}
 	s := &Supervisor{signals: make(chan os.Signal, 16), exits: make(chan os.Signal, 1), reaped: make(chan struct{}), witness: witness{group: syscall.Getpgrp()}}
 	signal.Notify(s.signals, catchable()...)
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a reader of our warnings may go
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // the reader of our warnings may exit
 	signal.Notify(s.exits, syscall.SIGCHLD)
 	go func() {
 		defer close(s.reaped)
@@ -45,8 +44,8 @@ func New() (*Supervisor, error) {
 	return s, nil
 }
 
-// reapChildren reaps, and keeps the helpers running: a stopped guard would neither report the
-// command's exit nor pass signals on. It must not wait for a helper.
+// reapChildren reaps children and keeps the helpers running, because a stopped guard would neither
+// report the command's exit nor forward signals. It must not block on a helper.
 func (s *Supervisor) reapChildren() {
 	ended, _ := reap()
 	for _, e := range ended {
@@ -60,7 +59,7 @@ func (s *Supervisor) reapChildren() {
 	}
 }
 
-// Close gives the signals back.
+// Close stops handling signals and reaping orphans.
 func (s *Supervisor) Close() {
 	signal.Stop(s.signals)
 	signal.Stop(s.exits)
@@ -68,18 +67,18 @@ func (s *Supervisor) Close() {
 	<-s.reaped
 }
 
-// Signals are what this process got. Until the command runs they are for this
-// process; then they go to Forward.
+// Signals returns the signals that this process receives. The caller handles them itself until
+// the command starts, and passes them to Forward afterward.
 func (s *Supervisor) Signals() <-chan os.Signal { return s.signals }
 
-// Process is a command that runs. Methods are safe for concurrent use.
+// Process is a running command. Its methods are safe for concurrent use.
 type Process struct {
 	command  Command
 	terminal terminal
 	witness  *witness
-	guard    int         // a pidfd; -1 without one
+	guard    int         // the guard's pidfd, or -1
 	pipes    helperPipes // to the guard
-	pid      int         // the command's
+	pid      int         // the command's PID
 	events   chan Event
 	begun    chan struct{} // closed when the command is about to run
 	done     chan struct{}
@@ -89,8 +88,8 @@ type Process struct {
 	deadline deadlineFile
 }
 
-// Start starts a command. Its errors are of this machine: whether the command
-// itself could be started is Wait's.
+// Start starts a command. It fails only if the supervision cannot be set up. If the command itself
+// cannot be executed, Wait returns the error.
 func (s *Supervisor) Start(c Command) (*Process, error) {
 	p := &Process{command: c, terminal: openTerminal(), witness: &s.witness, guard: -1,
 		events: make(chan Event, 16), begun: make(chan struct{}), done: make(chan struct{})}
@@ -107,7 +106,7 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 		p.deadline.remove()
 	}
 	p.pipes, err = startHelper(func(in, out int) error {
-		unix.Close(p.guard) // of an earlier attempt
+		unix.Close(p.guard) // left over from an earlier attempt
 		p.guard = -1
 		argv := []string{os.Args[0], guardCommand, strconv.Itoa(in), strconv.Itoa(out), strconv.Itoa(s.witness.group), c.TTL.String(), c.Path}
 		_, err := startSelf(append(argv, c.Args...), env, stdio, &syscall.SysProcAttr{Setpgid: true, PidFD: &p.guard})
@@ -119,8 +118,8 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 		p.deadline.remove()
 		return nil, &StartError{c.Path, err}
 	}
-	// The command stops with its group, and this process when it has: some
-	// programs put the terminal in order first, or do not stop.
+	// A terminal stop reaches the command through its group. This process stops only after the
+	// command has, because some programs restore the terminal first or do not stop at all.
 	ignoreStops()
 	p.Renewed()
 	go p.listen()
@@ -131,9 +130,8 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 	return p, nil
 }
 
-// Renewed tells the guard of a new deadline. It does not block. The clock is read
-// first: if this process is stopped between the two readings, the deadline is too
-// early, not too late.
+// Renewed sends the new deadline to the guard without blocking. It reads the clock before the
+// remaining time, so that a pause between the two makes the deadline early rather than late.
 func (p *Process) Renewed() {
 	now := bootNow()
 	left := p.command.Left()
@@ -141,10 +139,10 @@ func (p *Process) Renewed() {
 	p.deadline.write(left)
 }
 
-// Forward passes a signal on that this process got, unless the whole group got
-// it, and with it the command.
+// Forward sends the command a signal that this process received. It skips signals that were sent
+// to the whole process group, because the command has already received those.
 func (p *Process) Forward(s os.Signal) {
-	if sig, ok := s.(syscall.Signal); ok && !p.witness.groupGot(sig) {
+	if sig, ok := s.(syscall.Signal); ok && !p.witness.groupReceived(sig) {
 		p.Signal(sig)
 	}
 }
@@ -153,8 +151,8 @@ func (p *Process) Forward(s os.Signal) {
 // its process group.
 func (p *Process) Signal(sig syscall.Signal) { p.send("signal %d\n", int64(sig)) }
 
-// Kill ends the command and all its descendants at once. If the guard does not,
-// because it was stopped, this process does.
+// Kill immediately kills the command and all its descendants. If the guard does not act, for
+// example because it is stopped, this process takes over.
 func (p *Process) Kill() {
 	go func() {
 		select {
@@ -166,7 +164,7 @@ func (p *Process) Kill() {
 	p.send("kill %d\n", 0)
 }
 
-// guardGrace is what a guard has to kill.
+// guardGrace is how long Kill waits for the guard before killing the guard too.
 const guardGrace = 500 * time.Millisecond
 
 // send writes a line to the guard. It drops the line if the pipe is full, where File.Write
@@ -187,13 +185,13 @@ func (p *Process) emit(e Event) {
 	}
 }
 
-// Suspend stops this process because the command was stopped, and returns when a
-// shell has continued it, or at once if the command goes on already.
+// Suspend stops this process after the command has stopped, and returns when a shell resumes it.
+// It returns immediately if the command is already running again.
 func (p *Process) Suspend(sig syscall.Signal) {
 	if command, _ := readProcess(p.pid); !command.stopped {
 		return
 	}
-	if sig == syscall.SIGSTOP { // which would stop this process though no shell could continue it
+	if sig == syscall.SIGSTOP { // SIGSTOP would stop this process even if no shell could resume it
 		sig = syscall.SIGTSTP
 	}
 	stopSelf(sig)
@@ -202,32 +200,32 @@ func (p *Process) Suspend(sig syscall.Signal) {
 // Done is closed when Wait no longer blocks.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Wait returns once the command and all its descendants are dead, but those that
-// Left names. Its error is a *StartError.
+// Wait returns once the command and all its descendants are dead, except those in Result.Left.
+// A non-nil error is a *StartError.
 func (p *Process) Wait() (Result, error) {
 	<-p.done
 	return p.result, p.err
 }
 
-// listen reads what the guard says until it has ended.
+// listen handles the guard's messages until the guard exits.
 func (p *Process) listen() {
 	defer close(p.done)
-	said := false
+	reported := false
 	for lines := bufio.NewScanner(p.pipes.from); lines.Scan(); {
 		what, rest, _ := strings.Cut(lines.Text(), " ")
 		switch what {
 		case "born":
 			p.pid, _ = strconv.Atoi(rest)
-			p.witness.forget() // what came before is passed on, or has killed it
+			p.witness.forget() // the command missed earlier signals or died of them, so forward those
 			p.Renewed()
 			p.send("begin %d\n", 0)
 			close(p.begun)
 		case "stopped":
 			n, _ := strconv.Atoi(rest)
 			switch sig := syscall.Signal(n); {
-			case sig == syscall.SIGTSTP && !shellWaits():
+			case sig == syscall.SIGTSTP && !shellCanResume():
 				p.Signal(syscall.SIGCONT)
-			case sig != syscall.SIGSTOP || onTerminal() && !p.witness.groupGot(sig): // that one has stopped this process too
+			case sig != syscall.SIGSTOP || onTerminal() && !p.witness.groupReceived(sig): // a SIGSTOP to the group has already stopped this process
 				p.emit(Event{Stopped: sig})
 			}
 		case "slow":
@@ -236,27 +234,27 @@ func (p *Process) listen() {
 			p.result.Left = append(p.result.Left, rest)
 		case "exit":
 			fmt.Sscan(rest, &p.result.Code, &p.result.Signal, &p.result.Asked, &p.result.Killed)
-			said = true
+			reported = true
 		case "error":
 			n, _ := strconv.Atoi(rest)
-			p.err, said = &StartError{p.command.Path, syscall.Errno(n)}, true
+			p.err, reported = &StartError{p.command.Path, syscall.Errno(n)}, true
 		}
 	}
 	p.pipes.closePipes()
 	p.witness.close()
-	if !said {
-		// Killed, and the kernel has killed the command for that: what that had
-		// started is below this process now.
-		p.result = Result{GuardDied: true, Left: p.clear()}
+	if !reported {
+		// The guard was killed, so the kernel has killed the command. This process has inherited
+		// the command's descendants.
+		p.result = Result{GuardDied: true, Left: p.killDescendants()}
 	}
 	unix.Close(p.guard)
 	p.deadline.remove()
 	p.terminal.restore(p.witness.group)
 }
 
-// clear does in this process what the guard does in its own.
-func (p *Process) clear() []string {
-	for c := (clearing{}); ; {
+// killDescendants does the guard's cleanup in this process, and returns the survivors.
+func (p *Process) killDescendants() []string {
+	for c := (sweeper{}); ; {
 		_, none := reap()
 		done, left, slow, pause := c.pass(none, p.command.Left() <= 0)
 		if done {

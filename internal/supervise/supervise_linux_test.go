@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// output returns a file for a command to write to, and the lines that it writes.
-func output(t *testing.T) (path string, lines *bufio.Scanner) {
+// outputFIFO returns a FIFO for a command to write to, and a scanner for its lines.
+func outputFIFO(t *testing.T) (path string, lines *bufio.Scanner) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "output")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
@@ -29,16 +29,16 @@ func output(t *testing.T) (path string, lines *bufio.Scanner) {
 	return path, bufio.NewScanner(file)
 }
 
-// runs starts a supervised command that has one child in its process group, one in
-// another session, and one there whose parent has ended. It exits with 3 on SIGTERM.
-func runs(t *testing.T) (s *Supervisor, p *Process, family []int) {
+// startProcessTree starts a supervised command with three descendants: one in its process group,
+// one in another session, and an orphan in another session. The command exits with 3 on SIGTERM.
+func startProcessTree(t *testing.T) (s *Supervisor, p *Process, family []int) {
 	t.Helper()
 	s, err := New()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
-	to, lines := output(t)
+	to, lines := outputFIFO(t)
 	const child = `sh -c 'echo $$; exec sleep 1000'`
 	script := fmt.Sprintf(`exec >%s; trap "exit 7" USR1; trap "exit 3" TERM; echo $$
 %[2]s & setsid %[2]s & (setsid %[2]s &); while :; do sleep 0.02; done`, to, child)
@@ -58,14 +58,14 @@ func runs(t *testing.T) (s *Supervisor, p *Process, family []int) {
 	return s, p, family
 }
 
-// TestNothingOutlivesTheCommand: however the command ends, all that it has started is
-// dead when Wait returns, because the lock is then released.
+// TestNothingOutlivesTheCommand checks that all descendants are dead when Wait returns, however
+// the command exits, because the lock is released next.
 func TestNothingOutlivesTheCommand(t *testing.T) {
 	for name, x := range map[string]struct {
 		end  func(s *Supervisor, p *Process)
 		want Result
 	}{
-		"it ends":        {func(_ *Supervisor, p *Process) { p.Signal(syscall.SIGTERM) }, Result{Code: 3}},
+		"it exits":       {func(_ *Supervisor, p *Process) { p.Signal(syscall.SIGTERM) }, Result{Code: 3}},
 		"it is killed":   {func(_ *Supervisor, p *Process) { p.Kill() }, Result{Code: 137, Signal: syscall.SIGKILL, Killed: true}},
 		"the guard dies": {func(_ *Supervisor, p *Process) { unix.PidfdSendSignal(p.guard, syscall.SIGKILL, nil, 0) }, Result{GuardDied: true}},
 		"the guard is stopped": {func(_ *Supervisor, p *Process) {
@@ -78,26 +78,26 @@ func TestNothingOutlivesTheCommand(t *testing.T) {
 		}, Result{Code: 7}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, p, family := runs(t)
+			s, p, family := startProcessTree(t)
 			x.end(s, p)
 			if got, err := p.Wait(); err != nil || !reflect.DeepEqual(got, x.want) {
 				t.Errorf("%+v (%v), want %+v", got, err, x.want)
 			}
 			for i, pid := range family {
 				if err := syscall.Kill(pid, 0); err != syscall.ESRCH {
-					t.Errorf("process %d of the family is alive (%v)", i, err)
+					t.Errorf("process %d of the tree is still alive (%v)", i, err)
 					syscall.Kill(pid, syscall.SIGKILL)
 				}
 			}
 			if _, err := os.Stat(p.deadline.path); !os.IsNotExist(err) {
-				t.Errorf("the file of the deadline is still there (%v)", err)
+				t.Errorf("the deadline file still exists (%v)", err)
 			}
 		})
 	}
 }
 
-// TestGuardDeadline: the guard asks the command to end when a quarter of the TTL is
-// left, and kills it when a twentieth is left or nobody renews the lease any more.
+// TestGuardDeadline checks that the guard sends SIGTERM when a quarter of the TTL is left, and
+// SIGKILL when a twentieth is left or the supervisor is gone.
 func TestGuardDeadline(t *testing.T) {
 	const ttl = time.Hour
 	for _, x := range []struct {
@@ -109,15 +109,15 @@ func TestGuardDeadline(t *testing.T) {
 		{ttl / 25, false, "exit 137 9 false true\n"},
 		{ttl, true, "exit 137 9 false true\n"},
 	} {
-		to, lines := output(t)
+		to, lines := outputFIFO(t)
 		script := fmt.Sprintf(`trap "exit 8" TERM; echo up >%s; sleep 30 & wait; exit 5`, to)
-		if got := guarded(t, script, ttl, x.left, func(supervisor int) {
+		if got := runGuarded(t, script, ttl, x.left, func(supervisor int) {
 			lines.Scan()
 			if x.alone {
 				unix.Close(supervisor)
 			}
 		}); got != x.want {
-			t.Errorf("%v left, alone %t: the guard said %q, want %q", x.left, x.alone, got, x.want)
+			t.Errorf("%v left, supervisor gone %t: the guard sent %q, want %q", x.left, x.alone, got, x.want)
 		}
 	}
 }

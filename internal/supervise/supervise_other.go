@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Die ends this process as if by a signal.
+// Die terminates this process with a signal, or failing that with the equivalent exit code.
 func Die(sig syscall.Signal) {
 	if p, err := os.FindProcess(os.Getpid()); err == nil && p.Signal(sig) == nil {
 		time.Sleep(time.Second)

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onTerminal reports whether this process has a controlling terminal, and so perhaps a shell that
-// waits for its group.
+// onTerminal reports whether this process has a controlling terminal, in which case a shell may be
+// waiting for its process group.
 func onTerminal() bool {
 	file, err := os.OpenFile("/dev/tty", os.O_RDWR|syscall.O_NOCTTY, 0)
 	if err == nil {
@@ -17,10 +17,10 @@ func onTerminal() bool {
 	return err == nil
 }
 
-// shellWaits reports whether a shell could continue this process's group. Otherwise Ctrl-Z must do
-// nothing, but the kernel still stops the command, because its parent, the guard, is outside the
-// group.
-func shellWaits() bool {
+// shellCanResume reports whether a shell could resume this process's group. If not, Ctrl-Z should
+// do nothing, but the kernel still stops the command, because its parent, the guard, is outside
+// the group.
+func shellCanResume() bool {
 	group := syscall.Getpgrp()
 	session, _ := unix.Getsid(0)
 	for pid := os.Getppid(); ; {
@@ -32,7 +32,7 @@ func shellWaits() bool {
 	}
 }
 
-// terminal is the controlling one, if this process is in its foreground.
+// terminal is the controlling terminal. file is nil unless this process is in the foreground.
 type terminal struct {
 	file *os.File
 }

@@ -11,44 +11,45 @@ import (
 	"unsafe"
 )
 
-// witnessName is the witness's process name and command line. It is not the program's name,
+// witnessName is the witness's process name and command line. It differs from the program's name,
 // so that `pkill distlock` does not look like a signal to the whole group.
 const witnessName = "lock-witness"
 
-// witnessMain is the witness process. It answers each byte on standard input with the signals
-// received since the last answer, one byte each, and a zero byte. It exits with the supervisor.
+// witnessMain runs the witness process. For each byte on standard input, it writes the signals
+// received since its last response, one byte each, followed by a zero byte. It exits when the
+// supervisor does.
 //
 // The kernel delivers a signal to the main thread, which runs this function, so a signal that
-// precedes a question is in its answer. Only the second of two simultaneous signals may go to
-// another thread, and be reported too late.
+// precedes a query appears in the response. Only the second of two simultaneous signals may go to
+// another thread and be reported too late.
 func witnessMain() int {
 	received, barrier := make(chan os.Signal, 64), make(chan os.Signal, 1)
 	signal.Notify(received, catchable()...)
 	ignoreStops()
 	name := []byte(witnessName + "\x00")
 	syscall.RawSyscall(syscall.SYS_PRCTL, syscall.PR_SET_NAME, uintptr(unsafe.Pointer(&name[0])), 0)
-	for answer := []byte(ready); ; answer = append(answer, 0) {
-		os.Stdout.Write(answer)
+	for response := []byte(ready); ; response = append(response, 0) {
+		os.Stdout.Write(response)
 		if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
 			return 0
 		}
 		signal.Notify(barrier, syscall.SIGTERM)
-		signal.Stop(barrier) // waits until the runtime has passed on all signals that it has caught
-		for answer = nil; len(received) > 0; {
-			answer = append(answer, byte((<-received).(syscall.Signal)))
+		signal.Stop(barrier) // waits until the runtime has delivered every signal that it has caught
+		for response = nil; len(received) > 0; {
+			response = append(response, byte((<-received).(syscall.Signal)))
 		}
 	}
 }
 
-// witness is the supervisor's handle of the witness process. The kernel signals the newest
-// process of a group first, so the witness has a signal to the group before the supervisor has.
+// witness is the supervisor's handle to the witness process. The kernel signals the newest process
+// in a group first, so a signal to the group reaches the witness before the supervisor.
 type witness struct {
-	group int // the supervisor's; 0 if it is in another PID namespace
+	group int // the supervisor's process group; 0 if it is in another PID namespace
 
 	// The reaper uses these without mu, whose holder may be waiting for a stopped witness.
-	pid       atomic.Int64  // 0 without a process
-	seen      atomic.Uint64 // signals to the group that groupGot has not reported yet
-	continued atomic.Bool   // the next SIGCONT is the supervisor's, not the group's
+	pid       atomic.Int64  // 0 if no witness is running
+	seen      atomic.Uint64 // signals to the group that groupReceived has not reported yet
+	continued atomic.Bool   // the next SIGCONT comes from the supervisor and was not sent to the group
 
 	mu sync.Mutex
 	helperPipes
@@ -60,7 +61,8 @@ func bit(sig syscall.Signal) uint64 { return 1 << (sig - 1) }
 func (w *witness) start() (err error) {
 	var pid int
 	w.helperPipes, err = startHelper(func(in, out int) (err error) {
-		// Standard error is not writable: until it catches SIGQUIT, it would print a trace there.
+		// Make standard error unwritable. Otherwise a SIGQUIT that arrives before the witness has
+		// installed its handlers would print a stack trace.
 		files := []uintptr{uintptr(in), uintptr(out), uintptr(in)}
 		pid, err = startSelf([]string{witnessName}, os.Environ(), files, &syscall.SysProcAttr{Setpgid: w.group == 0})
 		return err
@@ -98,7 +100,7 @@ func (w *witness) close() {
 	}
 }
 
-// killAndWait ends a child without leaving a zombie to another reaper.
+// killAndWait kills and reaps a child, so that no zombie is left for another reaper.
 func killAndWait(pid int) {
 	syscall.Kill(pid, syscall.SIGKILL)
 	for {
@@ -114,8 +116,8 @@ func (w *witness) forget() {
 	w.seen.Store(0)
 }
 
-// groupGot reports whether a signal that this process received was sent to its whole group.
-func (w *witness) groupGot(sig syscall.Signal) bool {
+// groupReceived reports whether a signal that this process received was sent to its whole group.
+func (w *witness) groupReceived(sig syscall.Signal) bool {
 	w.collect()
 	return w.seen.And(^bit(sig))&bit(sig) != 0
 }
@@ -130,11 +132,11 @@ func (w *witness) collect() {
 	}
 	w.to.Write([]byte{1})
 	w.from.SetReadDeadline(time.Now().Add(10 * time.Second))
-	answer, err := bufio.NewReader(w.from).ReadBytes(0)
-	if os.IsTimeout(err) { // a late answer would be taken for the next one
+	response, err := bufio.NewReader(w.from).ReadBytes(0)
+	if os.IsTimeout(err) { // a late response would be mistaken for the next one
 		syscall.Kill(pid, syscall.SIGKILL)
 	}
-	for _, b := range answer {
+	for _, b := range response {
 		if sig := syscall.Signal(b); sig != 0 && (sig != syscall.SIGCONT || !w.continued.Swap(false)) {
 			w.seen.Or(bit(sig))
 		}

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestWitnessAmongSignals: what the group got is known, whatever other signals
-// come while the witness is asked for it.
-func TestWitnessAmongSignals(t *testing.T) {
+// TestWitnessReportsDuringSignalStorm checks that a signal to the group is reported even if other
+// signals interrupt the query to the witness.
+func TestWitnessReportsDuringSignalStorm(t *testing.T) {
 	var w witness
 	w.mu.Lock()
 	err := w.start()
@@ -44,7 +44,7 @@ func TestWitnessAmongSignals(t *testing.T) {
 	})
 	for i := range 2000 {
 		syscall.Kill(-int(w.pid.Load()), syscall.SIGWINCH)
-		if !w.groupGot(syscall.SIGWINCH) {
+		if !w.groupReceived(syscall.SIGWINCH) {
 			t.Fatalf("signal %d was not seen", i)
 		}
 	}

@@ -15,16 +15,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// process is one line of /proc/PID/stat.
+// process holds the relevant fields of /proc/PID/stat.
 type process struct {
 	pid, parent     int
 	group, session  int
 	name            string
-	zombie, stopped bool // a zombie has no thread left that runs
+	zombie, stopped bool // zombie means that all threads have exited
 }
 
-// readProcess returns a process; ok is false when there is none, or none that
-// this user may see.
+// readProcess reads a process from /proc. ok is false if the process does not exist or is hidden
+// from this user.
 func readProcess(pid int) (p process, ok bool) {
 	p = process{pid: pid, name: "hidden from this user"}
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
@@ -40,13 +40,13 @@ func readProcess(pid int) (p process, ok bool) {
 	p.parent, _ = strconv.Atoi(fields[1])
 	p.group, _ = strconv.Atoi(fields[2])
 	p.session, _ = strconv.Atoi(fields[3])
-	state := fields[0] // of the main thread
+	state := fields[0] // state of the main thread
 	threads, _ := strconv.Atoi(fields[17])
 	p.zombie, p.stopped = state == "X" || state == "Z" && threads < 2, state == "T"
 	return p, true
 }
 
-// children returns the ids of a process's children.
+// children returns the PIDs of a process's children.
 func children(pid int) []int {
 	var found []int
 	lists, _ := filepath.Glob("/proc/" + strconv.Itoa(pid) + "/task/*/children")
@@ -64,7 +64,7 @@ func children(pid int) []int {
 	return found
 }
 
-// childrenByScan is children for kernels without CONFIG_PROC_CHILDREN.
+// childrenByScan is the fallback for kernels without CONFIG_PROC_CHILDREN.
 func childrenByScan(pid int) []int {
 	var found []int
 	names, _ := os.ReadDir("/proc")
@@ -78,9 +78,8 @@ func childrenByScan(pid int) []int {
 	return found
 }
 
-// descendants returns this process's, without zombies: those have no more to
-// do but to be reaped. One that cannot be read has exited, or is hidden: send
-// finds out.
+// descendants returns the descendants of this process, except zombies, which only need reaping.
+// It includes processes that it cannot read; send finds out whether they exited or are hidden.
 func descendants() []process {
 	var found []process
 	seen := []int{os.Getpid()}
@@ -98,9 +97,8 @@ func descendants() []process {
 	return found
 }
 
-// send sends a signal to a process that descendants has found. The number may
-// be another's by now: the descriptor is of one process, and its parent has to
-// be of the family still.
+// send signals a process that descendants found. The PID may have been reused since then, so send
+// pins the process with a pidfd and checks that its parent is still in the process tree.
 func (p process) send(family []process, sig syscall.Signal) error {
 	fd, err := unix.PidfdOpen(p.pid, 0)
 	switch {
@@ -117,9 +115,9 @@ func (p process) send(family []process, sig syscall.Signal) error {
 	return unix.PidfdSendSignal(fd, sig, nil, 0)
 }
 
-// signalAll sends a signal to all descendants that want wants: to parents before
-// their children, because a shell whose child has died goes on, and first of all to
-// the witnesses of runs among them, which are asked at once.
+// signalAll signals the descendants for which want returns true, or all of them if want is nil.
+// Parents come before their children, because a shell whose child dies runs its next command.
+// The witnesses of nested runs come first, because those runs query them immediately.
 func signalAll(sig syscall.Signal, want func(process) bool) {
 	family := descendants()
 	for _, witnesses := range []bool{true, false} {
@@ -131,16 +129,15 @@ func signalAll(sig syscall.Signal, want func(process) bool) {
 	}
 }
 
-// exited is a child that has ended, was stopped or goes on.
-type exited struct {
+// childStatus is a state change of a child: it exited, stopped or continued.
+type childStatus struct {
 	pid    int
 	status syscall.WaitStatus
 }
 
-// reap returns the children of which this is new; none says that
-// this process has no child any more, and so no descendant: every orphan among
-// them would be its child, as it is a subreaper.
-func reap() (ended []exited, none bool) {
+// reap collects pending state changes of children. none reports that this process has no children
+// left. It then has no descendants either, because a subreaper adopts every orphan.
+func reap() (ended []childStatus, none bool) {
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WUNTRACED|syscall.WCONTINUED|syscall.WALL, nil)
@@ -151,28 +148,28 @@ func reap() (ended []exited, none bool) {
 		case pid == 0:
 			return ended, false
 		default:
-			ended = append(ended, exited{pid, status})
+			ended = append(ended, childStatus{pid, status})
 		}
 	}
 }
 
-// clearing kills all descendants, pass by pass, as a fork may outrun one pass.
-type clearing struct {
-	began  time.Duration // CLOCK_BOOTTIME
-	passes int
-	killed []process // by the last pass
-	futile int       // passes in a row that found nothing new to kill
-	told   bool      // that it takes long
+// sweeper kills all descendants. It needs repeated passes, because a fork can outrun one pass.
+type sweeper struct {
+	began        time.Duration // CLOCK_BOOTTIME
+	passes       int
+	killed       []process // processes that the last pass killed
+	futile       int       // consecutive passes that found nothing new to kill
+	reportedSlow bool      // a slow process has been reported
 }
 
 const (
-	slowAfter   = time.Second     // that long, and somebody is told
-	giveUpAfter = 5 * time.Second // with the lease lost
+	slowAfter   = time.Second     // report a killed process that is still alive after this long
+	giveUpAfter = 5 * time.Second // applies only once the lease is lost
 )
 
-// pass kills once. done says that nothing can be done any more: nothing is left,
-// or only what left names. pause is the time until the next pass.
-func (c *clearing) pass(none, lost bool) (done bool, left []string, slow string, pause time.Duration) {
+// pass sends SIGKILL to every descendant. done reports that further passes are pointless, because
+// only the processes in left, if any, remain. pause is the delay before the next pass.
+func (c *sweeper) pass(none, lost bool) (done bool, left []string, slow string, pause time.Duration) {
 	if none {
 		return true, nil, "", 0
 	}
@@ -180,19 +177,20 @@ func (c *clearing) pass(none, lost bool) (done bool, left []string, slow string,
 		c.began = bootNow()
 	}
 	family := descendants()
-	var refused, killed []process
+	var denied, killed []process
 	for _, p := range family {
 		switch p.send(family, syscall.SIGKILL) {
 		case nil:
 			killed = append(killed, p)
 		case unix.EPERM:
-			refused = append(refused, p)
+			denied = append(denied, p)
 		}
 	}
 	took := bootNow() - c.began
-	// Processes that fork are others in each pass, or have exited before they are killed.
+	// A process that keeps forking is not stuck: each pass finds different PIDs, or ones that have
+	// already exited.
 	stuck := lost && took > giveUpAfter && slices.Equal(killed, c.killed)
-	if remain := append(refused, killed...); len(remain) == 0 || len(killed) > 0 && !stuck {
+	if remain := append(denied, killed...); len(remain) == 0 || len(killed) > 0 && !stuck {
 		c.futile = 0
 	} else if c.futile++; c.futile >= 3 {
 		for _, p := range remain {
@@ -201,31 +199,31 @@ func (c *clearing) pass(none, lost bool) (done bool, left []string, slow string,
 		return true, left, "", 0
 	}
 	c.killed = killed
-	if !c.told && took > slowAfter && len(killed) > 0 {
-		c.told, slow = true, killed[0].String()
+	if !c.reportedSlow && took > slowAfter && len(killed) > 0 {
+		c.reportedSlow, slow = true, killed[0].String()
 	}
-	// A few passes at once catch what forks; then there is no haste.
+	// The first passes run back to back to catch forks. Later ones back off.
 	return false, nil, slow, min(time.Duration(max(c.passes-20, 0))*time.Millisecond, 50*time.Millisecond)
 }
 
-// String names a process for people.
+// String describes the process for messages.
 func (p process) String() string {
-	of := ""
+	owner := ""
 	if info, err := os.Stat("/proc/" + strconv.Itoa(p.pid)); err == nil {
 		uid := strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Uid))
 		if u, err := user.LookupId(uid); err == nil {
 			uid = u.Username
 		}
-		of = " of " + uid
+		owner = " owned by " + uid
 	}
-	return fmt.Sprintf("process %d (%s)%s", p.pid, p.name, of)
+	return fmt.Sprintf("process %d (%s)%s", p.pid, p.name, owner)
 }
 
-// bootNow is a clock that counts suspension.
+// bootNow reads CLOCK_BOOTTIME, which keeps counting while the system is suspended.
 func bootNow() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		panic(err) // since Linux 2.6.39 it can be read
+		panic(err) // supported since Linux 2.6.39
 	}
 	return time.Duration(ts.Nano())
 }

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// headlessEnv makes this test's program a process whose main thread has exited while
-// another one runs. /proc shows it as a zombie.
+// headlessEnv makes the test binary exit its main thread while another thread keeps running.
+// /proc shows such a process as a zombie.
 const headlessEnv = "DISTLOCK_TEST_HEADLESS"
 
 func init() {
@@ -33,9 +33,9 @@ func startChild(t *testing.T, env string, args ...string) (pid int) {
 	return pid
 }
 
-// TestClearingForks: the clearing does not give up on processes that fork, however often a
-// pass finds only ones that have exited, or kills one that has forked already.
-func TestClearingForks(t *testing.T) {
+// TestSweeperOutlastsForkingProcesses checks that the sweeper does not give up, however often a
+// pass finds only processes that have exited or kills one that has already forked.
+func TestSweeperOutlastsForkingProcesses(t *testing.T) {
 	for name, x := range map[string]struct {
 		program string
 		lost    bool
@@ -43,7 +43,7 @@ func TestClearingForks(t *testing.T) {
 		"exited before it was read": {"exit 0", false},
 		"killed after it forked":    {"exec sleep 1000", true},
 	} {
-		c := clearing{began: bootNow() - time.Minute, passes: 1}
+		c := sweeper{began: bootNow() - time.Minute, passes: 1}
 		for range 10 {
 			pid := startChild(t, "", "/bin/sh", "-c", x.program)
 			if !x.lost {
@@ -54,14 +54,14 @@ func TestClearingForks(t *testing.T) {
 			done, left, _, _ := c.pass(false, x.lost)
 			killAndWait(pid)
 			if done {
-				t.Errorf("%s: the clearing gave up on %q", name, left)
+				t.Errorf("%s: the sweeper gave up on %q", name, left)
 				break
 			}
 		}
 	}
 }
 
-// TestDescendantWithoutMainThread: a process whose main thread has exited is alive.
+// TestDescendantWithoutMainThread checks that a process counts as alive after its main thread exits.
 func TestDescendantWithoutMainThread(t *testing.T) {
 	pid := startChild(t, headlessEnv+"=1", "/proc/self/exe")
 	defer killAndWait(pid)
