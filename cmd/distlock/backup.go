@@ -18,13 +18,13 @@ func clusterBackupCommand() *cobra.Command {
 	r := &remote{}
 	var dir string
 	cmd := r.add(&cobra.Command{
-		Use: "backup FILE", Short: "Write a consistent copy of everything while the server serves", Args: exactly("FILE"),
-		Long: `Write a consistent copy of everything while the server serves, or, with
---data-dir, of what a stopped server's directory has.
+		Use: "backup FILE", Short: "Write a consistent backup without stopping the server", Args: exactArgs("FILE"),
+		Long: `Write a consistent backup of a running server or, with --data-dir, of a stopped
+server's data directory.
 
-FILE appears whole, checked and synced, or not at all; what it was is replaced.
-A FILE that is no regular file is written to as it comes, and so is standard
-output, which is "-".`,
+The backup is verified and synced to disk before it atomically replaces FILE.
+If FILE is "-" (standard output) or is not a regular file, the backup is
+streamed to it instead.`,
 		Example: "  distlock cluster backup /backup/distlock-$(date +%F)\n" +
 			"  distlock cluster backup - | ssh backup 'cat >distlock.backup'\n" +
 			"  distlock cluster backup saved --data-dir distlock-data",
@@ -42,22 +42,22 @@ output, which is "-".`,
 				defer c.Close()
 				from = func(to io.Writer) error { return c.Admin().Backup(cmd.Context(), to) }
 			}
-			info, said, err := backup(cmd, args[0], from)
+			info, summaryOut, err := backup(cmd, args[0], from)
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(said, "%s: cluster %s, %s, %s, last token %d\n", args[0], info.ClusterID, counted(int(info.Leases), "lease"), counted(int(info.Locks), "lock"), info.LastToken)
+			fmt.Fprintf(summaryOut, "%s: cluster %s, %s, %s, last token %d\n", args[0], info.ClusterID, pluralize(int(info.Leases), "lease"), pluralize(int(info.Locks), "lock"), info.LastToken)
 			return nil
 		},
 	})
-	cmd.Flags().StringVar(&dir, "data-dir", "", "of a stopped server, to back up instead")
+	cmd.Flags().StringVar(&dir, "data-dir", "", "back up this data directory of a stopped server")
 	return cmd
 }
 
-// backup writes a backup to file. It also returns where to print the summary, which must not end
-// up in a streamed backup.
-func backup(cmd *cobra.Command, file string, from func(io.Writer) error) (info server.BackupInfo, said io.Writer, err error) {
-	said = cmd.OutOrStdout()
+// backup writes a backup to file. It also returns the writer for the summary, which must not end
+// up inside a streamed backup.
+func backup(cmd *cobra.Command, file string, from func(io.Writer) error) (info server.BackupInfo, summaryOut io.Writer, err error) {
+	summaryOut = cmd.OutOrStdout()
 	if file == "-" {
 		info, err = streamBackup(cmd.OutOrStdout(), from)
 		return info, cmd.ErrOrStderr(), err
@@ -65,29 +65,29 @@ func backup(cmd *cobra.Command, file string, from func(io.Writer) error) (info s
 	_, err = os.Lstat(file)
 	if errors.Is(err, os.ErrNotExist) {
 		info, err = backupFile(file, from)
-		return info, said, err
+		return info, summaryOut, err
 	}
-	at, err := os.Stat(file)
+	stat, err := os.Stat(file)
 	switch {
 	case err != nil:
-		return info, said, err
-	case at.IsDir():
-		return info, said, usage("FILE must be a file, and %s is a directory", file)
-	case !at.Mode().IsRegular():
+		return info, summaryOut, err
+	case stat.IsDir():
+		return info, summaryOut, usage("%s is a directory; FILE must be a file", file)
+	case !stat.Mode().IsRegular():
 		out, err := os.OpenFile(file, os.O_WRONLY, 0)
 		if err != nil {
-			return info, said, err
+			return info, summaryOut, err
 		}
 		info, err = streamBackup(out, from)
 		return info, cmd.ErrOrStderr(), errors.Join(err, out.Close())
 	}
-	if file, err = filepath.EvalSymlinks(file); err == nil { // a link goes on to name the same file
+	if file, err = filepath.EvalSymlinks(file); err == nil { // replace the target and keep the symlink
 		info, err = backupFile(file, from)
 	}
-	return info, said, err
+	return info, summaryOut, err
 }
 
-// backupFile writes a file that appears whole, checked and synced, or not at all.
+// backupFile writes, verifies and syncs a temporary file, then atomically renames it to file.
 func backupFile(file string, from func(io.Writer) error) (info server.BackupInfo, err error) {
 	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".part-")
 	if err != nil {
@@ -117,7 +117,7 @@ func backupFile(file string, from func(io.Writer) error) (info server.BackupInfo
 	return info, errors.Join(dir.Sync(), dir.Close())
 }
 
-// streamBackup checks a backup while it is written.
+// streamBackup verifies a backup while streaming it.
 func streamBackup(to io.Writer, from func(io.Writer) error) (info server.BackupInfo, err error) {
 	in, out := io.Pipe()
 	checked := make(chan error, 1)
@@ -129,8 +129,8 @@ func streamBackup(to io.Writer, from func(io.Writer) error) (info server.BackupI
 	}()
 	err = from(io.MultiWriter(to, out))
 	out.CloseWithError(err)
-	if wrong := <-checked; err == nil {
-		err = wrong
+	if checkErr := <-checked; err == nil {
+		err = checkErr
 	}
 	return info, err
 }
@@ -138,24 +138,26 @@ func streamBackup(to io.Writer, from func(io.Writer) error) (info server.BackupI
 func clusterRestoreCommand() *cobra.Command {
 	var cfg server.RestoreConfig
 	cmd := &cobra.Command{
-		Use: "restore FILE", Short: "Make a data directory of a backup: a history of its own", Args: exactly("FILE"),
-		Long: `Make a data directory of a backup, for a server to start on. FILE may be "-",
-for standard input.
+		Use: "restore FILE", Short: "Create a new cluster's data directory from a backup", Args: exactArgs("FILE"),
+		Long: `Create a data directory from a backup, ready for a server to start on. Use "-"
+as FILE to read standard input.
 
-The cluster that the backup was taken of may have gone on: the new one has
-another id, all leases have ended, and its tokens go on far above. Give the
-highest token that any resource has seen with --above if it could be higher.
+The old cluster may have kept running after the backup. The restored cluster
+therefore gets a new ID, ends all leases, and issues much higher tokens. If a
+resource may have seen an even higher token, pass that token with --above.
 
-Clients of the old cluster may still hold locks, also ones that the backup does
-not know. So the new one grants none until the longest TTL has passed, counted
-from its first start. If all holders are stopped, --holders-stopped skips that.
+Clients of the old cluster may still hold locks, including locks that are not in
+the backup. The new cluster therefore grants no locks until the longest TTL has
+passed since its first start. If you have stopped all holders, skip this grace
+period with --holders-stopped.
 
-Restore on one machine only: each restored directory is a server alone, and
-would grant the same locks. The others join it with empty directories and --join.`,
+Restore on one machine only: each restored directory is a standalone server, and
+two of them would grant the same locks. Start the other members with empty data
+directories and --join.`,
 		Example: "  distlock cluster restore /backup/distlock-2026-11-23 --data-dir distlock-data",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if dir, set := os.LookupEnv("DISTLOCK_DATA_DIR"); set && dir == "" && !cmd.Flags().Changed("data-dir") { // as the server does
-				return usage("DISTLOCK_DATA_DIR is empty: say with --data-dir into which directory to restore")
+			if dir, set := os.LookupEnv("DISTLOCK_DATA_DIR"); set && dir == "" && !cmd.Flags().Changed("data-dir") { // the server rejects this too
+				return usage("DISTLOCK_DATA_DIR is empty: use --data-dir to choose the directory to restore into")
 			}
 			f := os.Stdin
 			if args[0] != "-" {
@@ -165,96 +167,96 @@ would grant the same locks. The others join it with empty directories and --join
 				}
 				defer f.Close()
 			} else if terminalWidth(f) > 0 {
-				return usage("FILE is -, and standard input is a terminal: pipe a backup into it")
+				return usage("standard input is a terminal: pipe in a backup, or name a FILE")
 			}
 			cfg.From, cfg.Now = f, time.Now()
 			restrictUmask()
-			if several, _ := filepath.Glob("distlock-data-*"); len(several) > 0 && !cmd.Flags().Changed("data-dir") {
-				return usage("servers on several ports have data here: say with --data-dir into which directory, distlock-data or %s", several[0])
+			if portDirs, _ := filepath.Glob("distlock-data-*"); len(portDirs) > 0 && !cmd.Flags().Changed("data-dir") {
+				return usage("found data directories for several ports: use --data-dir to choose one, such as distlock-data or %s", portDirs[0])
 			}
 			res, err := server.Restore(cfg)
 			if err != nil {
-				return fmt.Errorf("%s was not restored: %w", args[0], err)
+				return fmt.Errorf("failed to restore %s: %w", args[0], err)
 			}
 			showRestored(cmd.OutOrStdout(), cfg.Dir, res, fmt.Sprintf("restored %s into %s: cluster %s, tokens above %d", args[0], cfg.Dir, res.NewClusterID, res.TokensAbove))
-			fmt.Fprintln(cmd.OutOrStdout(), "it is a server alone: to add others, start them with empty directories and --join, not with this backup")
+			fmt.Fprintln(cmd.OutOrStdout(), "this is a standalone server: to add members, start them with empty data directories and --join; do not restore this backup on them")
 			return nil
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&cfg.Dir, "data-dir", "distlock-data", "directory to make")
-	flags.BoolVar(&cfg.Force, "force", false, "move aside what the directory has")
-	flags.StringVar(&cfg.NodeID, "node-id", "n1", "name of the node")
+	flags.StringVar(&cfg.Dir, "data-dir", "distlock-data", "data directory to create")
+	flags.BoolVar(&cfg.Force, "force", false, "move existing data in the directory aside")
+	flags.StringVar(&cfg.NodeID, "node-id", "n1", "node ID of the restored server")
 	return addRestoreFlags(cmd, &cfg)
 }
 
 func clusterRecoverCommand() *cobra.Command {
 	var cfg server.RestoreConfig
 	cmd := &cobra.Command{
-		Use: "recover --data-dir DIR", Short: "Make a lone survivor's data directory a cluster of its own", Args: noArgs,
-		Long: `Make the data directory of a member a cluster of its own, with that one member:
-for when most of the members are lost for good. Run it on the one that is
-furthest, with no server running on it, and never start the others again but
-with empty directories and --join.
+		Use: "recover --data-dir DIR", Short: "Turn a surviving member into a new single-member cluster", Args: noArgs,
+		Long: `Turn a member's data directory into a new single-member cluster. Use this when a
+majority of the members is permanently lost. Stop the most up-to-date survivor
+and run the command on its data directory. Never restart the other members,
+except with empty data directories and --join.
 
-It begins a history of its own, as restore does: another cluster id, all leases
-have ended, tokens go on far above. What the lost members had acknowledged and
-this one has not received is lost. The old data is kept, aside. No lock is
-granted until the longest TTL has passed, as after restore, unless all holders
-are stopped and --holders-stopped says so.`,
+As with restore, the cluster gets a new ID, ends all leases, and issues much
+higher tokens. Changes that the lost members acknowledged but this member never
+received are lost. The old data is moved aside and kept. The cluster grants no
+locks until the longest TTL has passed. If you have stopped all holders, skip
+this grace period with --holders-stopped.`,
 		Example: "  distlock cluster recover --data-dir distlock-data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Dir == "" {
-				return usage("--data-dir must say which directory to recover")
+				return usage("--data-dir is required: name the directory to recover")
 			}
 			cfg.Now = time.Now()
 			restrictUmask()
 			res, err := server.Recover(cfg)
 			if err != nil {
-				return fmt.Errorf("%s was not recovered: %w", cfg.Dir, err)
+				return fmt.Errorf("failed to recover %s: %w", cfg.Dir, err)
 			}
-			showRestored(cmd.OutOrStdout(), cfg.Dir, res, fmt.Sprintf("%s is node %s of cluster %s, alone: tokens above %d", cfg.Dir, res.NodeID, res.NewClusterID, res.TokensAbove))
+			showRestored(cmd.OutOrStdout(), cfg.Dir, res, fmt.Sprintf("recovered %s as node %s, the only member of cluster %s: tokens above %d", cfg.Dir, res.NodeID, res.NewClusterID, res.TokensAbove))
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&cfg.Dir, "data-dir", "", "directory of the survivor")
+	cmd.Flags().StringVar(&cfg.Dir, "data-dir", "", "data directory of the surviving member")
 	return addRestoreFlags(cmd, &cfg)
 }
 
 // addRestoreFlags adds the flags that restore and recover share.
 func addRestoreFlags(cmd *cobra.Command, cfg *server.RestoreConfig) *cobra.Command {
 	flags := cmd.Flags()
-	flags.Uint64Var((*uint64)(&cfg.Above), "above", 0, "every new token is above it")
-	flags.BoolVar(&cfg.HoldersStopped, "holders-stopped", false, "grant locks at once: all clients that held locks of the old cluster are stopped")
-	flags.StringVar(&cfg.PeerAddress, "peer-address", "", "HOST:PORT where other members will reach it")
+	flags.Uint64Var((*uint64)(&cfg.Above), "above", 0, "issue only fencing tokens above this value")
+	flags.BoolVar(&cfg.HoldersStopped, "holders-stopped", false, "grant locks immediately; use only if all lock holders of the old cluster are stopped")
+	flags.StringVar(&cfg.PeerAddress, "peer-address", "", "HOST:PORT at which other members will reach this node")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if cfg.Above > fence.MaxToken {
-			return usage("--above must be at most %d, and is %d", fence.MaxToken, cfg.Above)
+			return usage("--above must be at most %d, got %d", fence.MaxToken, cfg.Above)
 		}
 		return nil
 	}
 	return cmd
 }
 
-// showRestored writes a summary, and what the operator must know about the new cluster.
+// showRestored prints the summary and what the operator needs to know about the new cluster.
 func showRestored(out io.Writer, dir string, res server.RestoreResult, summary string) {
 	if res.MovedTo != "" {
-		fmt.Fprintf(out, "what %s had is now in %s\n", dir, res.MovedTo)
+		fmt.Fprintf(out, "moved the previous contents of %s to %s\n", dir, res.MovedTo)
 	}
-	fmt.Fprintf(out, "%s, %s ended\n", summary, counted(int(res.Leases), "lease"))
+	fmt.Fprintf(out, "%s, %s ended\n", summary, pluralize(int(res.Leases), "lease"))
 	if res.Grace > 0 {
-		fmt.Fprintf(out, "it grants no lock until %s after its first start, because clients of the old cluster may still hold locks: "+
-			"distlock lock release NAME --force frees one earlier, and --holders-stopped skips the wait\n", short(res.Grace))
+		fmt.Fprintf(out, "the server will grant no locks for %s after its first start, because clients of the old cluster may still hold locks: "+
+			"distlock lock release NAME --force frees a lock sooner, and --holders-stopped skips the wait\n", formatDuration(res.Grace))
 	}
 	if res.Grace > server.Defaults().Bounds.MaxTTL {
-		cause := "a lock was lately held"
+		cause := "a lock was recently held"
 		if res.LongestLock != "" {
 			cause = printable(res.LongestLock) + " was held"
 		}
-		fmt.Fprintf(out, "the wait is that long because %s with that TTL: the original protocol allows up to 100 years, whatever --max-ttl says\n", cause)
+		fmt.Fprintf(out, "the wait is this long because %s with that TTL: the original protocol allows up to 100 years, regardless of --max-ttl\n", cause)
 	}
 	if res.Grace > 0 && res.Unread != nil {
-		fmt.Fprintf(out, "the data that was moved aside could not be read, so TTLs over %s in it are not known: "+
-			"if clients used any, stop their holders, or wait that long before you start the server\n", short(res.Grace))
+		fmt.Fprintf(out, "the data that was moved aside is unreadable, so it may contain TTLs longer than %s: "+
+			"if clients used such TTLs, stop those clients or let their locks expire before you start the server\n", formatDuration(res.Grace))
 	}
 }

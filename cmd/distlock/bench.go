@@ -18,10 +18,10 @@ func benchCommand() *cobra.Command {
 	r, f := &remote{}, &bench.Config{}
 	stream, noEcho, beside := true, false, []string(nil)
 	cmd := &cobra.Command{
-		Use: "bench [MODE]", Short: "Measure a server under load",
+		Use: "bench [MODE]", Short: "Benchmark a server",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
-				return usage("bench takes one mode, and was given %d", len(args))
+				return usage("bench takes at most one MODE, got %d arguments", len(args))
 			}
 			return nil
 		},
@@ -36,21 +36,21 @@ func benchCommand() *cobra.Command {
 				f.Mode = args[0]
 			}
 			if !slices.ContainsFunc(bench.Modes, func(m [2]string) bool { return m[0] == f.Mode }) {
-				return usage("there is no mode %q; see distlock bench --help", f.Mode)
+				return usage("unknown mode %q; see 'distlock bench --help'", f.Mode)
 			}
 			switch {
 			case f.Workers < 1 || f.Connections < 1 || f.Leases < 1:
 				return usage("--workers, --connections and --leases must be at least 1")
 			case f.Duration <= 0 || f.TTL <= 0 || f.Every <= 0:
-				return usage("--duration, --ttl and --every must be above 0")
+				return usage("--duration, --ttl and --every must be greater than 0")
 			case f.Pipeline < 0 || f.Pipeline > 0 && (f.Mode != bench.Uncontended || f.Unary):
-				return usage("--pipeline is for the mode uncontended on streams")
+				return usage("--pipeline must not be negative, and works only in uncontended mode without --unary")
 			case len(beside) > 0 && (f.Pipeline > 0 || f.Mode != bench.Uncontended && f.Mode != bench.Handoff):
-				return usage("--beside is for the modes uncontended and handoff, without --pipeline")
+				return usage("--beside works only in uncontended and handoff modes, without --pipeline")
 			case len(r.endpoints) > 1:
-				return usage("--endpoints must name the one server to measure")
+				return usage("--endpoints must name exactly one server to benchmark")
 			case f.Unary && cmd.Flags().Changed("stream") && stream:
-				return usage("--unary and --stream exclude each other")
+				return usage("--unary and --stream cannot be combined")
 			}
 			for _, text := range beside {
 				peer, err := bench.ParsePeer(text)
@@ -61,10 +61,10 @@ func benchCommand() *cobra.Command {
 			}
 			f.Unary = f.Unary || !stream
 			if f.Options = r.access.options(); f.Pipeline > 0 && len(f.Options) > 0 {
-				return usage("--pipeline measures without TLS and tokens")
+				return usage("--pipeline does not support TLS or tokens")
 			}
 			f.Options = append(f.Options, client.WithCallTimeout(r.timeout))
-			c, err := r.dial() // the flags are right?
+			c, err := r.dial() // only to validate the flags
 			if err != nil {
 				return err
 			}
@@ -81,24 +81,24 @@ func benchCommand() *cobra.Command {
 		},
 	}
 	var long strings.Builder
-	fmt.Fprint(&long, "Measure a server under load, beside a pair of bare gRPC echoes to a process\nthat does nothing else, in one of these modes (the first unless another is\nnamed):\n\n")
+	fmt.Fprint(&long, "Benchmark a server. As a baseline, also measure pairs of bare gRPC echo calls to\nan otherwise idle process. The first of these modes is the default:\n\n")
 	for _, m := range bench.Modes {
 		fmt.Fprintf(&long, "  %-12s %s\n", m[0], m[1])
 	}
 	cmd.Long = strings.TrimRight(long.String(), "\n")
 	flags := cmd.Flags()
-	flags.IntVar(&f.Workers, "workers", 64, "workers, each with one operation at a time")
-	flags.IntVar(&f.Connections, "connections", 4, "connections they share")
-	flags.IntVar(&f.Pipeline, "pipeline", 0, "this many operations outstanding instead of workers")
-	flags.BoolVar(&f.Unary, "unary", false, "each operation is a call of its own")
-	flags.BoolVar(&stream, "stream", true, "operations share a stream per connection")
-	durationVar(flags, &f.Duration, "duration", "", 5*time.Second, "time for each measurement")
-	flags.IntVar(&f.Leases, "leases", 10_000, "leases, for keepalive and expiry")
-	durationVar(flags, &f.TTL, "ttl", "", 30*time.Second, "TTL of the leases kept alive")
-	durationVar(flags, &f.Every, "every", "", 20*time.Second, "time between a lease's renewals")
-	flags.BoolVar(&noEcho, "no-echo", false, "leave out the echo")
-	flags.StringSliceVar(&beside, "beside", nil, "measure others too, in turns: redis://HOST:PORT, etcd://HOST:PORT")
-	flags.StringVar(&f.Metrics, "metrics", "", "URL of the server's metrics, for its CPU and memory")
+	flags.IntVar(&f.Workers, "workers", 64, "number of workers, each running one operation at a time")
+	flags.IntVar(&f.Connections, "connections", 4, "number of connections that the workers share")
+	flags.IntVar(&f.Pipeline, "pipeline", 0, "keep this many operations in flight instead of using workers")
+	flags.BoolVar(&f.Unary, "unary", false, "send each operation as a separate call")
+	flags.BoolVar(&stream, "stream", true, "send operations over one stream per connection")
+	durationVar(flags, &f.Duration, "duration", "", 5*time.Second, "length of each measurement")
+	flags.IntVar(&f.Leases, "leases", 10_000, "number of leases in keepalive and expiry modes")
+	durationVar(flags, &f.TTL, "ttl", "", 30*time.Second, "lease TTL in keepalive mode")
+	durationVar(flags, &f.Every, "every", "", 20*time.Second, "interval between renewals of a lease")
+	flags.BoolVar(&noEcho, "no-echo", false, "skip the echo baseline")
+	flags.StringSliceVar(&beside, "beside", nil, "also benchmark these services, in alternation: redis://HOST:PORT, etcd://HOST:PORT")
+	flags.StringVar(&f.Metrics, "metrics", "", "URL of the server's metrics, to report its CPU and memory use")
 	cmd.AddCommand(&cobra.Command{
 		Use: "echo-server", Hidden: true, Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -115,7 +115,7 @@ func benchTable(w io.Writer, results []bench.Result) {
 		}
 		return fmt.Sprintf("%.2fx", x)
 	}
-	micros := func(us int64) string { // in three digits
+	micros := func(us int64) string { // rounds to three significant digits
 		d, unit := time.Duration(us)*time.Microsecond, time.Microsecond
 		for d/unit >= 1000 {
 			unit *= 10
@@ -124,7 +124,7 @@ func benchTable(w io.Writer, results []bench.Result) {
 	}
 	peers := slices.ContainsFunc(results, func(b bench.Result) bool { return b.Peer != "" })
 	shown := []column{{"WHAT", 0}, {"PER SECOND", 0}, {"OF ECHO", 0}, {"P50", 0}, {"P99", 0}, {"MAX", 0}}
-	if peers { // in place of MAX, so that a row stays below 80 columns
+	if peers { // drop MAX so that rows fit in 80 columns
 		shown = slices.Insert(shown[:5], 3, column{"OF DISTLOCK", 0})
 	}
 	var rows [][]string
@@ -144,16 +144,16 @@ func benchTable(w io.Writer, results []bench.Result) {
 				b.ServerMicrosPerOperation, of, b.ServerResidentBytes>>20, b.ServerHeapBytes>>20))
 		}
 		if b.ServerHeapBytesPerLease > 0 {
-			notes = append(notes, fmt.Sprintf("%s: %.0f bytes of the server's heap each, %.0f resident", b.What, b.ServerHeapBytesPerLease, b.ServerResidentBytesPerLease))
+			notes = append(notes, fmt.Sprintf("%s: %.0f bytes of server heap each, %.0f resident", b.What, b.ServerHeapBytesPerLease, b.ServerResidentBytesPerLease))
 		}
 		if b.Fairness > 0 {
-			notes = append(notes, fmt.Sprintf("%s: the fewest of a worker are %.2f of the most", b.What, b.Fairness))
+			notes = append(notes, fmt.Sprintf("%s: fairness %.2f (slowest worker / fastest worker)", b.What, b.Fairness))
 		}
 		if b.Early > 0 {
-			notes = append(notes, fmt.Sprintf("%s: %d ended EARLY", b.What, b.Early))
+			notes = append(notes, fmt.Sprintf("%s: %d expired EARLY", b.What, b.Early))
 		}
 	}
-	columns(w, shown, rows)
+	writeTable(w, shown, rows)
 	for _, n := range notes {
 		fmt.Fprintln(w, n)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/distlock/distlock/internal/bench"
 )
 
-// TestBenchTable: rows fit into 80 columns, whatever the latencies are.
+// TestBenchTable checks that rows fit in 80 columns for any latency.
 func TestBenchTable(t *testing.T) {
 	for _, peer := range []string{"", "redis://localhost:6379"} {
 		for us := int64(123456789); us > 0; us /= 10 {

@@ -17,7 +17,7 @@ import (
 )
 
 func certCommand() *cobra.Command {
-	cmd := group("cert", "Make and show certificates",
+	cmd := commandGroup("cert", "Create and inspect TLS certificates",
 		certInitCommand(), certServerCommand(), certPeerCommand(), certClientCommand(), certShowCommand())
 	cmd.Example = `  distlock cert init
   distlock cert server --host db1.example.com --host 10.0.0.5
@@ -27,36 +27,36 @@ func certCommand() *cobra.Command {
 	return cmd
 }
 
-// certs are the flags of commands that make certificates.
-type certs struct {
+// certFlags holds the flags of the commands that create certificates.
+type certFlags struct {
 	dir string
 	pki.Options
 	hosts []string
 }
 
-func (c *certs) add(cmd *cobra.Command, ttl time.Duration) *cobra.Command {
+func (c *certFlags) add(cmd *cobra.Command, ttl time.Duration) *cobra.Command {
 	c.TTL = ttl
-	cmd.Flags().Var((*lifetime)(&c.TTL), "ttl", "how long it is valid, as in 90d or 1y")
+	cmd.Flags().Var((*lifetimeFlag)(&c.TTL), "ttl", "validity period, such as 90d or 1y")
 	c.addDir(cmd)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if c.TTL == 0 {
-			return usage("--ttl must be above 0")
+			return usage("--ttl must be greater than 0")
 		}
 		return nil
 	}
 	return cmd
 }
 
-func (c *certs) addDir(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&c.dir, "dir", "pki", "`DIR` of the authority")
+func (c *certFlags) addDir(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&c.dir, "dir", "pki", "`DIR` that holds the CA and certificates")
 	cmd.MarkFlagDirname("dir")
 }
 
-// addLeaf adds the flags for the certificate of a server, member or client.
-func (c *certs) addLeaf(cmd *cobra.Command, hosts string) *cobra.Command {
+// addLeaf adds the flags for a server, peer or client certificate.
+func (c *certFlags) addLeaf(cmd *cobra.Command, hosts string) *cobra.Command {
 	flags := cmd.Flags()
-	flags.BoolVar(&c.Renew, "renew", false, "replace the certificate and key that are there")
+	flags.BoolVar(&c.Renew, "renew", false, "replace the existing certificate and key")
 	if hosts != "" {
 		flags.StringSliceVar(&c.hosts, "host", nil, hosts)
 		cmd.RegisterFlagCompletionFunc("host", cobra.NoFileCompletions)
@@ -64,27 +64,27 @@ func (c *certs) addLeaf(cmd *cobra.Command, hosts string) *cobra.Command {
 	return c.add(cmd, pki.LeafTTL)
 }
 
-// leaf makes a certificate with an authority of the directory.
-func (c *certs) leaf(do func(*pki.Authority) (pki.Written, error)) (pki.Written, error) {
+// issueLeaf opens the CA in the directory and calls do to issue a certificate.
+func (c *certFlags) issueLeaf(do func(*pki.Authority) (pki.Written, error)) (pki.Written, error) {
 	a, err := pki.Open(c.dir, c.Options)
 	if err != nil {
-		return pki.Written{}, c.advise(err)
+		return pki.Written{}, c.withAdvice(err)
 	}
 	w, err := do(a)
-	return w, c.advise(err)
+	return w, c.withAdvice(err)
 }
 
-// here is a command line of `cert` for the same directory.
-func (c *certs) here(words string) string {
+// suggest returns a `distlock cert` command line that uses the same directory.
+func (c *certFlags) suggest(words string) string {
 	text := "distlock cert " + words
 	if c.dir != "pki" {
-		text += " --dir " + shellWord(c.dir)
+		text += " --dir " + quoteIfNeeded(c.dir)
 	}
 	return text
 }
 
-// shellWord is a word as a shell takes it.
-func shellWord(word string) string {
+// quoteIfNeeded quotes a word if a shell would otherwise interpret it.
+func quoteIfNeeded(word string) string {
 	if plainName.MatchString(word) {
 		return word
 	}
@@ -93,8 +93,8 @@ func shellWord(word string) string {
 
 func shellQuote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
 
-// advise adds to an error what to do.
-func (c *certs) advise(err error) error {
+// withAdvice appends the remedy to a pki error.
+func (c *certFlags) withAdvice(err error) error {
 	again := "init"
 	if c.Peers {
 		again = "init --peer"
@@ -103,19 +103,19 @@ func (c *certs) advise(err error) error {
 	case errors.Is(err, pki.ErrInvalid):
 		return usage("%w", err)
 	case errors.Is(err, pki.ErrExists) && !c.Renew:
-		return fmt.Errorf("%w; --renew replaces it", err)
+		return fmt.Errorf("%w; use --renew to replace it", err)
 	case errors.Is(err, pki.ErrMissing) && !c.Renew:
-		return fmt.Errorf("%w; '%s' makes an authority", err, c.here(again))
+		return fmt.Errorf("%w; run '%s' to create a CA", err, c.suggest(again))
 	case errors.Is(err, pki.ErrExpired):
-		return fmt.Errorf("%w; '%s' makes a new authority", err, c.here(again+" --rotate"))
+		return fmt.Errorf("%w; run '%s' to create a new CA", err, c.suggest(again+" --rotate"))
 	}
 	return err
 }
 
-// say tells what was written and what one would type next, if anything.
-func (c *certs) say(out io.Writer, w pki.Written, next string) {
+// printWritten reports the files that were written and the next step, if there is one.
+func (c *certFlags) printWritten(out io.Writer, w pki.Written, next string) {
 	if w.Authority != nil {
-		c.say(out, *w.Authority, "")
+		c.printWritten(out, *w.Authority, "")
 	}
 	files := w.Cert
 	if w.Key != "" {
@@ -123,10 +123,10 @@ func (c *certs) say(out io.Writer, w pki.Written, next string) {
 	}
 	fmt.Fprintf(out, "wrote %s: valid until %s\n", printable(files), w.Until.Format(time.RFC3339))
 	if w.Cut {
-		fmt.Fprintln(out, "it ends with its authority, before its --ttl")
+		fmt.Fprintln(out, "the certificate expires with its CA, earlier than --ttl requests")
 	}
 	for _, file := range w.Aside {
-		fmt.Fprintf(out, "what was there is now %s\n", printable(file))
+		fmt.Fprintf(out, "moved the previous file to %s\n", printable(file))
 	}
 	if next != "" {
 		fmt.Fprintln(out, "next: "+printable(next))
@@ -134,18 +134,18 @@ func (c *certs) say(out io.Writer, w pki.Written, next string) {
 }
 
 func certInitCommand() *cobra.Command {
-	c := &certs{}
+	c := &certFlags{}
 	var rotate, retire bool
 	cmd := &cobra.Command{
-		Use: "init", Short: "Make an authority, or rotate it", Args: noArgs,
-		Long: `Make the authority that signs the certificates of the server and of its clients:
-ca.crt, which everybody may have, and ca.key, which signs. With --peer it is that
-of the members, peer-ca.crt and peer-ca.key.
+		Use: "init", Short: "Create or rotate a certificate authority (CA)", Args: noArgs,
+		Long: `Create the CA that signs server and client certificates: ca.crt, which is
+public, and ca.key, the private signing key. With --peer, create the CA for
+cluster members instead: peer-ca.crt and peer-ca.key.
 
-To replace an authority, --rotate makes a new one beside the old: ca.crt has both
-then, and both are trusted. When all certificates have been renewed, --retire
-takes the old one out. --force begins anew: nothing of the old one is trusted any
-more, and its files are kept under other names.`,
+To replace a CA, run --rotate. It adds a new CA to ca.crt, so that both the old
+and the new one are trusted. After you have renewed all certificates, run
+--retire to remove the old CA. To start over, use --force: certificates from the
+old CA are no longer trusted, and its files are renamed and kept.`,
 		Example: `  distlock cert init
   distlock cert init --rotate
   distlock cert init --retire`,
@@ -157,10 +157,10 @@ more, and its files are kept under other names.`,
 				}
 			}
 			if len(given) > 1 {
-				return usage("%s do not go together", strings.Join(given, " and "))
+				return usage("%s cannot be combined", strings.Join(given, " and "))
 			}
 			if retire && cmd.Flags().Changed("ttl") {
-				return usage("--retire makes no certificate, and takes no --ttl")
+				return usage("--retire and --ttl cannot be combined: --retire creates no certificate")
 			}
 			peer, next := "", "server --host HOST"
 			if c.Peers {
@@ -168,78 +168,79 @@ more, and its files are kept under other names.`,
 			}
 			var w pki.Written
 			var err error
-			next = c.here(next)
+			next = c.suggest(next)
 			switch {
 			case rotate:
 				w, err = pki.Rotate(c.dir, c.Options)
-				next = fmt.Sprintf("copy %s to all who use it, then renew each certificate with --renew", w.Cert)
+				next = fmt.Sprintf("copy %s to every host that uses it, then renew each certificate with --renew", w.Cert)
 			case retire:
 				w, err = pki.Retire(c.dir, c.Options)
-				next = fmt.Sprintf("copy %s to all who use it", w.Cert)
+				next = fmt.Sprintf("copy %s to every host that uses it", w.Cert)
 			default:
 				w, err = pki.Init(c.dir, c.Options)
 			}
 			switch {
 			case errors.Is(err, pki.ErrExists):
-				return fmt.Errorf("%w; '%s' replaces the authority step by step, --force at once", err, c.here("init"+peer+" --rotate"))
+				return fmt.Errorf("%w; run '%s' to replace the CA gradually, or use --force to replace it immediately", err, c.suggest("init"+peer+" --rotate"))
 			case err != nil:
-				return c.advise(err)
+				return c.withAdvice(err)
 			}
-			c.say(cmd.OutOrStdout(), w, next)
+			c.printWritten(cmd.OutOrStdout(), w, next)
 			return nil
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&c.Peers, "peer", false, "the authority of the members")
-	flags.BoolVar(&rotate, "rotate", false, "make a new one beside the old")
-	flags.BoolVar(&retire, "retire", false, "take the old ones out of ca.crt")
-	flags.BoolVar(&c.Force, "force", false, "make a new one, and move the old one aside")
+	flags.BoolVar(&c.Peers, "peer", false, "use the CA for cluster members")
+	flags.BoolVar(&rotate, "rotate", false, "add a new CA and keep trusting the old one")
+	flags.BoolVar(&retire, "retire", false, "remove the old CAs from ca.crt")
+	flags.BoolVar(&c.Force, "force", false, "create a new CA and move the old one aside")
 	return c.add(cmd, pki.AuthorityTTL)
 }
 
 func certServerCommand() *cobra.Command {
-	c := &certs{}
+	c := &certFlags{}
 	return c.addLeaf(&cobra.Command{
-		Use: "server --host HOST", Short: "Make a server's certificate", Args: noArgs,
-		Long: `Make server.crt and server.key, with which a server shows its clients who it is.
-It has the hosts of --host and no others: name all by which clients reach the
-server, localhost too. A new one that is made with --renew keeps the hosts of the
-old one, unless others are given.`,
+		Use: "server --host HOST", Short: "Create a server certificate", Args: noArgs,
+		Long: `Create server.crt and server.key, which identify a server to its clients. The
+certificate is valid only for the hosts given with --host, so list every name
+and address that clients use, including localhost. With --renew, the new
+certificate keeps the hosts of the old one unless you pass --host.`,
 		Example: `  distlock cert server --host db1.example.com --host 10.0.0.5
   distlock cert server --host localhost --host 127.0.0.1 --host ::1
   distlock cert server --renew`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(c.hosts) == 0 && !c.Renew {
-				return usage("say with --host by which names and addresses clients reach the server")
+				return usage("--host is required: list the names and addresses that clients use to reach the server")
 			}
-			w, err := c.leaf(func(a *pki.Authority) (pki.Written, error) { return a.Server(c.hosts) })
+			w, err := c.issueLeaf(func(a *pki.Authority) (pki.Written, error) { return a.Server(c.hosts) })
 			if err != nil {
 				return err
 			}
-			next := c.here("client NAME")
+			next := c.suggest("client NAME")
 			if c.Renew {
-				next = "copy both to the server"
+				next = "copy both files to the server"
 			}
-			c.say(cmd.OutOrStdout(), w, next)
+			c.printWritten(cmd.OutOrStdout(), w, next)
 			return nil
 		},
 	}, "DNS name or IP address of the server; repeatable")
 }
 
 func certPeerCommand() *cobra.Command {
-	c := &certs{}
+	c := &certFlags{}
 	c.Peers = true
 	return c.addLeaf(&cobra.Command{
-		Use: "peer NODE --host HOST", Short: "Make the certificate of a member of a cluster", Args: exactly("NODE"),
-		Long: `Make NODE.crt and NODE.key, which members show each other. The certificate has
-the member's name, as distlock://peer/NODE, and the hosts of --host: that of its
---peer-address must be one of them. Members have an authority of their own,
-peer-ca.crt and peer-ca.key, so that no client's certificate passes as a
-member's. It is made when it is first needed.`,
+		Use: "peer NODE --host HOST", Short: "Create a certificate for a cluster member", Args: exactArgs("NODE"),
+		Long: `Create NODE.crt and NODE.key, which identify a member to the other members. The
+certificate contains the member's name, as distlock://peer/NODE, and the hosts
+given with --host, which must include the host of its --peer-address.
+
+Members have a separate CA (peer-ca.crt and peer-ca.key), so that a client
+certificate cannot pass for a member's. That CA is created on first use.`,
 		Example: `  distlock cert peer n1 --host n1.example.com
   distlock cert peer n1 --renew`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			w, err := c.leaf(func(a *pki.Authority) (pki.Written, error) { return a.Peer(args[0], c.hosts) })
+			w, err := c.issueLeaf(func(a *pki.Authority) (pki.Written, error) { return a.Peer(args[0], c.hosts) })
 			if err != nil {
 				return err
 			}
@@ -247,33 +248,34 @@ member's. It is made when it is first needed.`,
 			if len(c.hosts) > 0 {
 				address = net.JoinHostPort(c.hosts[0], "PORT")
 			}
-			next := "copy both to the member, and send it SIGHUP"
+			next := "copy both files to the member and send it SIGHUP"
 			if !c.Renew {
 				next = fmt.Sprintf("distlock serve --node-id %s --peer-address %s", args[0], address)
 			}
-			c.say(cmd.OutOrStdout(), w, next)
+			c.printWritten(cmd.OutOrStdout(), w, next)
 			if !c.Renew {
-				fmt.Fprintf(cmd.OutOrStdout(), "  --peer-cert %s --peer-key %s --peer-ca %s\n", shellWord(w.Cert), shellWord(w.Key), shellWord(filepath.Join(c.dir, "peer-ca.crt")))
+				fmt.Fprintf(cmd.OutOrStdout(), "  --peer-cert %s --peer-key %s --peer-ca %s\n", quoteIfNeeded(w.Cert), quoteIfNeeded(w.Key), quoteIfNeeded(filepath.Join(c.dir, "peer-ca.crt")))
 			}
 			return nil
 		},
-	}, "DNS name or IP address of its --peer-address; repeatable")
+	}, "DNS name or IP address in the member's --peer-address; repeatable")
 }
 
 func certClientCommand() *cobra.Command {
-	c := &certs{}
+	c := &certFlags{}
 	return c.addLeaf(&cobra.Command{
-		Use: "client NAME", Short: "Make a client's certificate", Args: exactly("NAME"),
-		Long: `Make NAME.crt and NAME.key, with which a client says who it is. NAME is a DNS
-name, or a SPIFFE ID; the files have the last part of that as their name.`,
+		Use: "client NAME", Short: "Create a client certificate", Args: exactArgs("NAME"),
+		Long: `Create NAME.crt and NAME.key, which identify a client to the server. NAME is a
+DNS name or a SPIFFE ID. For a SPIFFE ID, the files are named after its last
+path segment.`,
 		Example: `  distlock cert client billing
   distlock cert client spiffe://example.org/ns/prod/billing`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			w, err := c.leaf(func(a *pki.Authority) (pki.Written, error) { return a.Client(args[0]) })
+			w, err := c.issueLeaf(func(a *pki.Authority) (pki.Written, error) { return a.Client(args[0]) })
 			if err != nil {
 				return err
 			}
-			c.say(cmd.OutOrStdout(), w, "copy both to the client, with "+filepath.Join(c.dir, "ca.crt"))
+			c.printWritten(cmd.OutOrStdout(), w, "copy both files to the client, along with "+filepath.Join(c.dir, "ca.crt"))
 			return nil
 		},
 	}, "")
@@ -281,14 +283,16 @@ name, or a SPIFFE ID; the files have the last part of that as their name.`,
 
 func certShowCommand() *cobra.Command {
 	var p printer
-	c := &certs{}
+	c := &certFlags{}
 	cmd := &cobra.Command{
-		Use: "show [FILE]", Short: "Show what certificates are, and how long they are valid", Args: atMostOne("FILE"),
-		Long: `Show the certificates of a directory, or of a file: what each is for, its names,
-how long it is valid, and whether the key beside it is its own.
+		Use: "show [FILE]", Short: "Show certificates and their expiration dates", Args: atMostOneArg("FILE"),
+		Long: `Show the certificates in a directory or file: their purpose, names and validity
+period, and whether the accompanying key matches.
 
-Exit codes: 0 all can be used; 1 one has expired, is with another's key, or is
-missing beside its key.`,
+Exit codes:
+  0  all certificates are usable
+  1  a certificate has expired or does not match its key, or a key has no
+     certificate`,
 		Example: `  distlock cert show
   distlock cert show pki/server.crt
   distlock cert show -o json`,
@@ -303,21 +307,21 @@ missing beside its key.`,
 			case len(args) == 0:
 				infos, err = pki.ShowDir(c.dir, now)
 			case cmd.Flags().Changed("dir"):
-				return usage("give a FILE or --dir, not both")
+				return usage("FILE and --dir cannot be combined")
 			default:
 				infos, err = pki.Show(args[0], now)
 			}
 			if err != nil {
-				return c.advise(err)
+				return c.withAdvice(err)
 			}
 			if len(args) == 0 || p.output != "table" {
-				return cmp.Or(certListing.write(&p, cmd.OutOrStdout(), infallible(infos)), certTrouble(infos))
+				return cmp.Or(certListing.write(&p, cmd.OutOrStdout(), sliceSeq(infos)), unusableCertsError(infos))
 			}
 			return cmp.Or(p.print(cmd.OutOrStdout(), infos, func(w io.Writer) {
 				for _, i := range infos {
 					showCert(w, i)
 				}
-			}), certTrouble(infos))
+			}), unusableCertsError(infos))
 		},
 	}
 	cmd.ValidArgsFunction = func(_ *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
@@ -330,8 +334,8 @@ missing beside its key.`,
 	return p.addFormat(cmd, wideFormats)
 }
 
-// certTrouble is an error that names the certificates that cannot be used.
-func certTrouble(infos []pki.Info) error {
+// unusableCertsError returns an error that lists the unusable certificates, or nil.
+func unusableCertsError(infos []pki.Info) error {
 	var bad []string
 	for _, i := range infos {
 		if i.State != pki.StateValid && i.State != pki.StateNotYet {
@@ -356,23 +360,23 @@ func certRow(i pki.Info, wide bool) []string {
 	if !i.Until.IsZero() {
 		days, from, until = strconv.Itoa(i.DaysLeft), i.From.Format(time.RFC3339), i.Until.Format(time.RFC3339)
 	}
-	row := []string{i.File, string(i.Kind), dash(strings.Join(i.Names, " ")), days, string(i.State)}
+	row := []string{i.File, string(i.Kind), orDash(strings.Join(i.Names, " ")), days, string(i.State)}
 	if wide {
-		return append(row, from, until, dash(i.Issuer), dash(i.KeyFile), dash(i.Fingerprint))
+		return append(row, from, until, orDash(i.Issuer), orDash(i.KeyFile), orDash(i.Fingerprint))
 	}
 	return row
 }
 
-// showCert writes all that is known of a certificate.
+// showCert prints the details of one certificate.
 func showCert(w io.Writer, i pki.Info) {
-	fmt.Fprintf(w, "%s: %s, %s, %s left\n", printable(i.File), i.Kind, i.State, counted(max(i.DaysLeft, 0), "day"))
+	fmt.Fprintf(w, "%s: %s, %s, %s left\n", printable(i.File), i.Kind, i.State, pluralize(max(i.DaysLeft, 0), "day"))
 	for _, line := range [][2]string{
 		{"names", strings.Join(i.Names, " ")},
 		{"issuer", i.Issuer},
 		{"from", i.From.Format(time.RFC3339)},
 		{"until", i.Until.Format(time.RFC3339)},
 		{"sha256", i.Fingerprint},
-		{"key", dash(i.KeyFile)},
+		{"key", orDash(i.KeyFile)},
 	} {
 		fmt.Fprintf(w, "  %-7s %s\n", line[0], printable(line[1]))
 	}

@@ -18,12 +18,12 @@ import (
 )
 
 func clusterCommand() *cobra.Command {
-	return group("cluster", "See and change the cluster, back it up",
+	return commandGroup("cluster", "Inspect, change, back up and restore the cluster",
 		clusterStatusCommand(), clusterMembersCommand(), clusterAddCommand(), clusterPromoteCommand(), clusterRemoveCommand(),
 		clusterTransferCommand(), clusterBackupCommand(), clusterRestoreCommand(), clusterRecoverCommand())
 }
 
-// memberRows is a row for each member, with how far it is behind the furthest.
+// memberRows returns one row per member. Lag is relative to the most up-to-date member.
 func memberRows(s client.Status) (rows [][]string) {
 	furthest := uint64(0)
 	for _, m := range s.Members {
@@ -40,27 +40,29 @@ func memberRows(s client.Status) (rows [][]string) {
 		if m.AppliedIndex > 0 {
 			lag = strconv.FormatUint(furthest-m.AppliedIndex, 10)
 		}
-		rows = append(rows, []string{m.ID, role, healthy, lag, dash(m.Version), dash(m.ClientAddress), dash(m.PeerAddress)})
+		rows = append(rows, []string{m.ID, role, healthy, lag, orDash(m.Version), orDash(m.ClientAddress), orDash(m.PeerAddress)})
 	}
 	return rows
 }
 
 var memberColumns = []column{{"NODE", 8}, {"ROLE", 0}, {"UP", 0}, {"LAG", 0}, {"VERSION", 6}, {"CLIENTS", 10}, {"PEERS", 10}}
 
-// exitDegraded is the exit code of `cluster status` when there is a leader, and a
-// member is not healthy, or judges by another policy.
+// exitDegraded is the exit code of `cluster status` when the cluster has a leader, but a member
+// is unhealthy or uses a different policy.
 const exitDegraded = 3
 
 func clusterStatusCommand() *cobra.Command {
 	r := &remote{}
 	return r.addOutput(&cobra.Command{
 		Use: "status", Short: "Show the state of a server and its cluster", Args: noArgs,
-		Long: `Show the state of a server and its cluster, as the endpoint has it that knows
-most. UP says whether a member answers and has caught up, LAG how many log
-entries it is behind.
+		Long: `Show the state of a server and its cluster, as reported by the best-informed
+endpoint. UP shows whether a member responds and has caught up. LAG is the
+number of log entries that it is behind.
 
-Exit codes: 0 every member is up; 1 there is no leader, or no server answers;
-3 there is a leader, and a member is not up or has another policy.`,
+Exit codes:
+  0  every member is up
+  1  there is no leader, or no server responds
+  3  there is a leader, but a member is not up or has a different policy`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			s, err := c.Admin().Status(cmd.Context())
 			if err != nil {
@@ -77,18 +79,18 @@ Exit codes: 0 every member is up; 1 there is no leader, or no server answers;
 					level = fmt.Sprintf(", level %d", s.Level)
 				}
 				fmt.Fprintf(w, "distlock %s, up %s, %s%s; term %d, last token %d\n", s.Version, ago(s.StartedAt), durability, level, s.Term, s.LastToken)
-				fmt.Fprintf(w, "%s, %s, %d waiting\n", counted(int(s.Leases), "lease"), counted(int(s.Locks), "lock"), s.Waiters)
+				fmt.Fprintf(w, "%s, %s, %d waiting\n", pluralize(int(s.Leases), "lease"), pluralize(int(s.Locks), "lock"), s.Waiters)
 				if s.Restored != nil {
-					made := "restored %s from a backup of cluster %s\n"
+					format := "restored %s from a backup of cluster %s\n"
 					if s.Restored.BackupAt.IsZero() {
-						made = "recovered %s from a member of cluster %s\n"
+						format = "recovered %s from a member of cluster %s\n"
 					}
-					fmt.Fprintf(w, made, s.Restored.At.Local().Format(time.DateTime), s.Restored.ClusterID)
+					fmt.Fprintf(w, format, s.Restored.At.Local().Format(time.DateTime), s.Restored.ClusterID)
 					if left := s.Restored.GraceRemaining; left > 0 {
-						fmt.Fprintf(w, "no lock is granted for %s more, until %s: clients of the old cluster may still hold it\n", short(left), time.Now().Add(left).Format(time.DateTime))
+						fmt.Fprintf(w, "granting no locks for another %s, until %s: clients of the old cluster may still hold them\n", formatDuration(left), time.Now().Add(left).Format(time.DateTime))
 					}
 				}
-				columns(w, memberColumns, rows)
+				writeTable(w, memberColumns, rows)
 			})
 			var down, policies []string
 			different := make(map[string]struct{})
@@ -96,7 +98,7 @@ Exit codes: 0 every member is up; 1 there is no leader, or no server answers;
 				if !m.Healthy {
 					down = append(down, m.ID)
 				}
-				if m.Version != "" { // it answers
+				if m.Version != "" { // the member responded
 					different[m.Policy] = struct{}{}
 					policies = append(policies, m.ID+" "+cmp.Or(m.Policy, "none"))
 				}
@@ -106,9 +108,9 @@ Exit codes: 0 every member is up; 1 there is no leader, or no server answers;
 			case s.Leader == "":
 				return errors.New("there is no leader")
 			case len(down) > 0:
-				return &exitError{code: exitDegraded, err: fmt.Errorf("not up: %s", strings.Join(down, ", "))}
+				return &exitError{code: exitDegraded, err: fmt.Errorf("members not up: %s", strings.Join(down, ", "))}
 			case len(different) > 1:
-				return &exitError{code: exitDegraded, err: fmt.Errorf("the members have different policies (%s): give all the same file", strings.Join(policies, ", "))}
+				return &exitError{code: exitDegraded, err: fmt.Errorf("members have different policies (%s): deploy the same policy file to all of them", strings.Join(policies, ", "))}
 			}
 			return err
 		}),
@@ -118,9 +120,10 @@ Exit codes: 0 every member is up; 1 there is no leader, or no server answers;
 func clusterMembersCommand() *cobra.Command {
 	r := &remote{}
 	return r.addOutput(&cobra.Command{
-		Use: "members", Short: "List the members", Args: noArgs,
-		Long: `List the members. UP says whether a member answers and has caught up, DISK
-which data directory it has: a name with another one is another member.`,
+		Use: "members", Short: "List the cluster members", Args: noArgs,
+		Long: `List the cluster members. UP shows whether a member responds and has caught up.
+DISK identifies its data directory: a node with the same name but a different
+data directory counts as a different member.`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			s, err := c.Admin().Status(cmd.Context())
 			if err != nil {
@@ -128,10 +131,10 @@ which data directory it has: a name with another one is another member.`,
 			}
 			rows := memberRows(s)
 			for i, m := range s.Members {
-				rows[i] = append(rows[i], dash(m.Incarnation[:min(8, len(m.Incarnation))]))
+				rows[i] = append(rows[i], orDash(m.Incarnation[:min(8, len(m.Incarnation))]))
 			}
 			return r.print(cmd.OutOrStdout(), map[string]any{"members": s.Members}, func(w io.Writer) {
-				columns(w, append(slices.Clip(memberColumns), column{"DISK", 0}), rows)
+				writeTable(w, append(slices.Clip(memberColumns), column{"DISK", 0}), rows)
 			})
 		}),
 	}, basicFormats)
@@ -143,9 +146,9 @@ func memberCommand(use, short, example string, args cobra.PositionalArgs, do fun
 	return r.add(&cobra.Command{
 		Use: use, Short: short, Example: example, Args: args,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			said, err := do(cmd.Context(), c, args)
+			summary, err := do(cmd.Context(), c, args)
 			if err == nil {
-				fmt.Fprintln(cmd.OutOrStdout(), said)
+				fmt.Fprintln(cmd.OutOrStdout(), summary)
 			}
 			return err
 		}),
@@ -153,25 +156,25 @@ func memberCommand(use, short, example string, args cobra.PositionalArgs, do fun
 }
 
 func clusterAddCommand() *cobra.Command {
-	return memberCommand("add ID PEER-ADDRESS", "Add a node that waits as a learner, or tell where a member is now",
-		"  distlock cluster add n2 10.0.0.2:50052", exactly("ID", "PEER-ADDRESS"),
+	return memberCommand("add ID PEER-ADDRESS", "Add a waiting node as a learner, or update a member's address",
+		"  distlock cluster add n2 10.0.0.2:50052", exactArgs("ID", "PEER-ADDRESS"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			if _, _, err := net.SplitHostPort(args[1]); err != nil {
-				return "", usage("PEER-ADDRESS must be HOST:PORT, and is %q", args[1])
+				return "", usage("PEER-ADDRESS must be HOST:PORT, got %q", args[1])
 			}
-			return fmt.Sprintf("%s at %s is a member", args[0], args[1]), c.Admin().AddMember(ctx, args[0], args[1])
+			return fmt.Sprintf("%s at %s is now a member", args[0], args[1]), c.Admin().AddMember(ctx, args[0], args[1])
 		})
 }
 
 func clusterPromoteCommand() *cobra.Command {
-	return memberCommand("promote ID", "Give a learner that has caught up its vote", "  distlock cluster promote n2", exactly("ID"),
+	return memberCommand("promote ID", "Promote a caught-up learner to voter", "  distlock cluster promote n2", exactArgs("ID"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
-			return args[0] + " is a voter", c.Admin().PromoteMember(ctx, args[0])
+			return args[0] + " is now a voter", c.Admin().PromoteMember(ctx, args[0])
 		})
 }
 
 func clusterRemoveCommand() *cobra.Command {
-	return memberCommand("remove ID", "Take a node out; it stops serving", "  distlock cluster remove n2", exactly("ID"),
+	return memberCommand("remove ID", "Remove a member, which then stops serving", "  distlock cluster remove n2", exactArgs("ID"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			s, err := c.Admin().Status(ctx)
 			if err != nil {
@@ -181,17 +184,17 @@ func clusterRemoveCommand() *cobra.Command {
 			for _, m := range s.Members {
 				ids = append(ids, m.ID)
 			}
-			if !slices.Contains(ids, args[0]) { // the API takes it for a repeat
+			if !slices.Contains(ids, args[0]) { // the API would treat this as a retry and succeed
 				return "", fmt.Errorf("there is no member %s: the members are %s", args[0], strings.Join(ids, ", "))
 			}
-			return args[0] + " is no member", c.Admin().RemoveMember(ctx, args[0])
+			return args[0] + " was removed from the cluster", c.Admin().RemoveMember(ctx, args[0])
 		})
 }
 
 func clusterTransferCommand() *cobra.Command {
-	return memberCommand("transfer [ID]", "Make another voter lead", "  distlock cluster transfer n2", atMostOne("ID"),
+	return memberCommand("transfer [ID]", "Transfer leadership to another voter", "  distlock cluster transfer n2", atMostOneArg("ID"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			leader, err := c.Admin().TransferLeadership(ctx, optionalArg(args))
-			return leader + " leads", err
+			return leader + " is now the leader", err
 		})
 }

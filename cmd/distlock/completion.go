@@ -11,7 +11,7 @@ import (
 
 func completionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "completion SHELL", Short: "Print the completion script for a shell", Args: exactly("SHELL"),
+		Use: "completion SHELL", Short: "Print the completion script for a shell", Args: exactArgs("SHELL"),
 		Long:      "Print the completion script for bash, zsh, fish or powershell.",
 		ValidArgs: []string{"bash", "zsh", "fish", "powershell"},
 		Example:   `  distlock completion bash > ~/.local/share/bash-completion/completions/distlock`,
@@ -35,7 +35,7 @@ func writeCompletionScript(w io.Writer, root *cobra.Command, shell string) error
 	case "powershell", "pwsh":
 		shell, err = "powershell", root.GenPowerShellCompletionWithDesc(&b)
 	default:
-		return usage("completion is for bash, zsh, fish or powershell, not %q", shell)
+		return usage("unsupported shell %q: use bash, zsh, fish or powershell", shell)
 	}
 	if err != nil {
 		return err
@@ -43,7 +43,7 @@ func writeCompletionScript(w io.Writer, root *cobra.Command, shell string) error
 	script := b.String()
 	for _, c := range scriptPatches[shell] {
 		if strings.Count(script, c.old) != 1 {
-			return fmt.Errorf("the library's script for %s has changed", shell)
+			return fmt.Errorf("cannot patch the %s completion script: cobra's template has changed", shell)
 		}
 		script = strings.Replace(script, c.old, c.new, 1)
 	}
@@ -51,9 +51,9 @@ func writeCompletionScript(w io.Writer, root *cobra.Command, shell string) error
 	return err
 }
 
-// scriptPatches keep TAB from running anything but distlock. Cobra's scripts evaluate the
-// line being typed, with its redirections, substitutions and, in fish, quoted text: TAB
-// after "> file" would empty the file.
+// scriptPatches keep tab completion from running anything but distlock. Cobra's scripts evaluate
+// the line being typed, including its redirections, substitutions and, in fish, quoted text, so
+// pressing Tab after "> file" would truncate the file.
 var scriptPatches = map[string][]struct{ old, new string }{
 	"bash": {
 		{`    _get_comp_words_by_ref "$@" cur prev words cword` + "\n", bashWords},
@@ -61,7 +61,7 @@ var scriptPatches = map[string][]struct{ old, new string }{
     local -a plain=()
     for word in "${args[@]}"; do
         if [[ ${word} =~ ^[0-9]*[\<\>\&\|]+$ ]]; then
-            target=next # of a redirection: the next word
+            target=next # the next word is a redirection target
         elif [[ ${target} == next ]]; then
             target=this
         else
@@ -70,7 +70,7 @@ var scriptPatches = map[string][]struct{ old, new string }{
         fi
     done
     if [[ -n ${target} ]]; then
-        out='' directive=0 # a file
+        out='' directive=0 # complete a file name
         return
     fi
     type -P "${program}" >/dev/null 2>&1 || program=distlock # an alias
@@ -90,14 +90,14 @@ var scriptPatches = map[string][]struct{ old, new string }{
 		{"set -l results (eval $requestComp 2> /dev/null)", `set -l results (env DISTLOCK_ACTIVE_HELP=0 $args[1] __complete $args[2..-1] "$lastArg" 2> /dev/null)`},
 	},
 	"powershell": {
-		{`    Invoke-Expression -OutVariable out "$RequestComp"`, `    # which evaluates it: nothing that is more than words and quotes.
+		{`    Invoke-Expression -OutVariable out "$RequestComp"`, `    # which evaluates it: nothing that is more than words and quotes. => # Because the line is evaluated, allow only words and quotes.
     if ($RequestComp -match '[$();|&<>{}@]') { return }
     Invoke-Expression -OutVariable out "$RequestComp"`},
 	},
 }
 
-// bashWords stands in for the bash-completion package. It rejoins the words that bash splits
-// at ":" and "=".
+// bashWords is a fallback for systems without the bash-completion package. It rejoins the words
+// that bash splits at ":" and "=".
 const bashWords = `    if declare -F _get_comp_words_by_ref >/dev/null 2>&1; then
         _get_comp_words_by_ref "$@" cur prev words cword
         return

@@ -13,22 +13,22 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// maxCompletions limits how many names TAB offers.
+// maxCompletions limits how many names tab completion offers.
 const maxCompletions = 200
 
-// plainName matches names that every shell and completion script treats as plain text. TAB
-// offers no others, because any client can choose a lock name.
+// plainName matches names that every shell and completion script treats as plain text. Completion
+// offers only these, because any client can choose a lock name.
 var plainName = regexp.MustCompile(`^[\pL\pN_./@%+,=:-]+$`)
 
-// completeArgs completes the lock names, lease IDs or member IDs that cmd.Use asks for. It
-// completes nothing unless a server answers within a second.
+// completeArgs completes the lock names, lease IDs or member IDs that cmd.Use calls for. It
+// offers nothing unless a server responds within a second.
 func (r *remote) completeArgs(cmd *cobra.Command, args []string, prefix string) (found []cobra.Completion, _ cobra.ShellCompDirective) {
 	const noFiles = cobra.ShellCompDirectiveNoFileComp
 	param := append(strings.Fields(cmd.Use), "")[1]
 	kind := strings.Trim(param, "[].")
 	switch {
 	case kind == "FILE", kind == "MODE", cmd.Name() == "add", cmd.Name() == "run" && slices.Contains(commandLine(cmd), "--"):
-		return nil, cobra.ShellCompDirectiveDefault // no server knows these
+		return nil, cobra.ShellCompDirectiveDefault // these do not come from a server
 	case kind == "", len(args) > 0 && !strings.HasSuffix(param, "..."), fromEnvironment(cmd) != nil:
 		return nil, noFiles
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// runningShell names the shell that runs this command: its parent, or else
-// the user's.
+// runningShell returns the name of the parent process if that is a known shell, and otherwise
+// the name in $SHELL.
 func runningShell() string {
 	if comm, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", os.Getppid())); err == nil {
 		switch name := strings.TrimLeft(strings.TrimSpace(string(comm)), "-"); name {
@@ -24,31 +24,31 @@ func runningShell() string {
 	return filepath.Base(os.Getenv("SHELL"))
 }
 
-// installCompletion writes a shell's script to the user's home, and makes new shells load it.
+// installCompletion writes the script under the user's home directory and makes new shells load it.
 func installCompletion(cmd *cobra.Command, shell string) error {
 	var script bytes.Buffer
 	if err := writeCompletionScript(&script, cmd.Root(), shell); err != nil {
 		return err
 	}
 	if shell == "pwsh" || shell == "powershell" {
-		return usage("add to the file that $PROFILE names: distlock completion powershell | Out-String | Invoke-Expression")
+		return usage("for PowerShell, add this line to your $PROFILE: distlock completion powershell | Out-String | Invoke-Expression")
 	}
 	home, err := os.UserHomeDir()
 	if err != nil {
 		return err
 	}
 	xdgDir := func(variable, fallback string) string {
-		if dir := os.Getenv(variable); filepath.IsAbs(dir) { // the specification ignores others
+		if dir := os.Getenv(variable); filepath.IsAbs(dir) { // the XDG specification ignores relative paths
 			return dir
 		}
 		return filepath.Join(home, fallback)
 	}
 	var file, rc, rcLine string
 	switch shell {
-	case "bash": // finds the file by itself only with the bash-completion package
+	case "bash": // loads the file automatically only with the bash-completion package
 		file = filepath.Join(xdgDir("XDG_DATA_HOME", ".local/share"), "bash-completion/completions/distlock")
 		rc, rcLine = filepath.Join(home, ".bashrc"), ". "+shellQuote(file)
-	case "zsh": // searches no directory of the user's by default
+	case "zsh": // searches no per-user directory by default
 		file = filepath.Join(home, ".zfunc/_distlock")
 		rc, rcLine = filepath.Join(cmp.Or(os.Getenv("ZDOTDIR"), home), ".zshrc"), "fpath+=~/.zfunc; autoload -Uz compinit; compinit"
 	case "fish":
@@ -56,7 +56,7 @@ func installCompletion(cmd *cobra.Command, shell string) error {
 	}
 	out := cmd.OutOrStdout()
 	if old, err := os.ReadFile(file); err == nil && bytes.Equal(old, script.Bytes()) {
-		fmt.Fprintf(out, "%s completion is installed in %s already\n", shell, file)
+		fmt.Fprintf(out, "%s completion is already installed in %s\n", shell, file)
 	} else {
 		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 			return err
@@ -64,7 +64,7 @@ func installCompletion(cmd *cobra.Command, shell string) error {
 		if err := os.WriteFile(file, script.Bytes(), 0o644); err != nil {
 			return err
 		}
-		fmt.Fprintf(out, "%s completion installed in %s; it works in new shells\n", shell, file)
+		fmt.Fprintf(out, "%s completion installed in %s; start a new shell to use it\n", shell, file)
 	}
 	if rc == "" {
 		return nil

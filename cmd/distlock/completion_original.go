@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// originalCompletion answers the completion scripts that the Python tool installed (see Typer
-// and Click), which run the program with _DISTLOCK_COMPLETE set to request. It returns the exit
-// code. An unknown request fails silently: TAB must never start a server.
+// originalCompletion serves the completion scripts that the original Python tool installed (see
+// Typer and Click). They run the program with _DISTLOCK_COMPLETE set to request. It returns the
+// exit code. An unknown request fails silently, because pressing Tab must never start a server.
 func originalCompletion(request string, out io.Writer) int {
 	action, shell, _ := strings.Cut(request, "_")
 	if (action == "source" || action == "show") && writeCompletionScript(out, rootCommand(), shell) == nil {
@@ -48,13 +48,13 @@ func originalCompletion(request string, out io.Writer) int {
 		fmt.Fprintf(out, "_arguments '*: :((%s))'\n", strings.TrimSpace(offers.String()))
 	case shell != "fish" || os.Getenv("_TYPER_COMPLETE_FISH_ACTION") != "is-args":
 		io.WriteString(out, offers.String())
-	case offers.Len() == 0: // fish only asks whether there are any
+	case offers.Len() == 0: // fish only wants to know whether there are candidates
 		return exitFailed
 	}
 	return 0
 }
 
-// zshEscaper makes text safe for the script for zsh, which evaluates the answer.
+// zshEscaper sanitizes text for the zsh script, which evaluates our output.
 var zshEscaper = strings.NewReplacer(":", `\\:`, `"`, "", "'", "", "`", "", "$", "", `\`, "", "(", "", ")", "")
 
 // typedWords returns the command line up to the word being completed, which may be empty.
@@ -75,8 +75,8 @@ func typedWords(shell string) []string {
 	return nil
 }
 
-// completions are cobra's for the words after the program's name, each with its
-// help after a tab.
+// completions returns cobra's candidates for the words after the program name. A tab separates
+// each candidate from its description.
 func completions(typed []string) []string {
 	var b bytes.Buffer
 	root := rootCommand()
@@ -87,5 +87,5 @@ func completions(typed []string) []string {
 		return nil
 	}
 	lines := strings.Split(strings.TrimRight(b.String(), "\n"), "\n")
-	return lines[:len(lines)-1] // the last is the directive
+	return lines[:len(lines)-1] // the last line is cobra's directive
 }

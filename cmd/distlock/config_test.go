@@ -19,18 +19,18 @@ import (
 	"github.com/distlock/distlock/internal/server"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write docs/config.schema.json anew")
+var rewrite = flag.Bool("rewrite", false, "regenerate docs/config.schema.json")
 
-// choices are the values of settings that have only a few.
+// choices lists the allowed values of the enumerated settings.
 var choices = map[string][]string{
 	"log-format": {"console", "json"}, "log-level": {"debug", "info", "warn", "error"},
 	"tls-mode": {"require", "optional"}, "tls-client-auth": {"none", "optional", "require"},
 }
 
-// TestTheSchemaIsUpToDate: docs/config.schema.json has every setting, as its flag is.
-func TestTheSchemaIsUpToDate(t *testing.T) {
+// TestSchemaIsUpToDate checks that docs/config.schema.json matches the server's flags.
+func TestSchemaIsUpToDate(t *testing.T) {
 	properties := make(map[string]any)
-	settings().VisitAll(func(f *pflag.Flag) {
+	settingFlags().VisitAll(func(f *pflag.Flag) {
 		_, use := pflag.UnquoteUsage(f)
 		p := map[string]any{"description": use}
 		switch f.Value.Type() {
@@ -45,7 +45,7 @@ func TestTheSchemaIsUpToDate(t *testing.T) {
 		case "string":
 			p["type"], p["minLength"] = "string", 1
 		default:
-			t.Errorf("%s is a %s, which no configuration file can have", f.Name, f.Value.Type())
+			t.Errorf("%s has type %s, which configuration files do not support", f.Name, f.Value.Type())
 		}
 		if of := choices[f.Name]; of != nil {
 			p["enum"] = of
@@ -60,8 +60,8 @@ func TestTheSchemaIsUpToDate(t *testing.T) {
 	e.SetEscapeHTML(false)
 	e.SetIndent("", "  ")
 	if err := e.Encode(map[string]any{
-		"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "The configuration file of a distlock server",
-		"description": "The flags of 'distlock serve', which docs/operations.md explains. 'distlock config check' also finds what a schema cannot.",
+		"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "distlock server configuration",
+		"description": "The keys are the flags of 'distlock serve'; see docs/configuration.md. 'distlock config check' also finds errors that a schema cannot.",
 		"type":        "object", "additionalProperties": false, "properties": properties,
 	}); err != nil {
 		t.Fatal(err)
@@ -73,12 +73,12 @@ func TestTheSchemaIsUpToDate(t *testing.T) {
 		}
 	}
 	if text, err := os.ReadFile(file); err != nil || !bytes.Equal(text, want.Bytes()) {
-		t.Errorf("%s is not as the flags are: run this test with -args -rewrite (%v)", file, err)
+		t.Errorf("%s is out of date: run this test with -args -rewrite (%v)", file, err)
 	}
 }
 
-// settled are the settings of a server with these flags.
-func settled(t *testing.T, args ...string) (server.Config, error) {
+// resolveConfig returns the server configuration that these flags produce.
+func resolveConfig(t *testing.T, args ...string) (server.Config, error) {
 	t.Helper()
 	f, flags := &serveFlags{}, pflag.NewFlagSet("", pflag.ContinueOnError)
 	f.addFile(flags)
@@ -87,18 +87,18 @@ func settled(t *testing.T, args ...string) (server.Config, error) {
 		t.Fatal(err)
 	}
 	err := errors.Join(f.resolve(flags)...)
-	f.Logger = nil // which is new each time
+	f.Logger = nil // differs on every call
 	if len(f.HTTPHost) == 0 {
 		f.HTTPHost = nil
 	}
 	return f.Config, err
 }
 
-// TestChoices: the schema allows what the server does.
-func TestChoices(t *testing.T) {
+// TestSchemaChoicesMatchServer checks that the schema and the server accept the same values.
+func TestSchemaChoicesMatchServer(t *testing.T) {
 	for name, of := range choices {
 		for _, value := range append(slices.Clone(of), "other") {
-			cfg, err := settled(t, "--"+name, value, "--tls-cert", "none", "--tls-key", "none", "--tls-client-ca", "none")
+			cfg, err := resolveConfig(t, "--"+name, value, "--tls-cert", "none", "--tls-key", "none", "--tls-client-ca", "none")
 			err = errors.Join(err, errors.Join(server.Check(cfg)...))
 			if refused := strings.Contains(err.Error(), " must be "); refused != (value == "other") {
 				t.Errorf("%s %s: %v", name, value, err)
@@ -107,20 +107,20 @@ func TestChoices(t *testing.T) {
 	}
 }
 
-// TestShownSettingsHaveTheSameEffect: what `config show` writes is a file that makes the
-// same server as the flags.
+// TestShownSettingsHaveTheSameEffect checks that the output of `config show`, used as a
+// configuration file, produces the same configuration as the flags.
 func TestShownSettingsHaveTheSameEffect(t *testing.T) {
 	lines := [][]string{
 		nil,
 		{"--http-address", "none"},
-		{"--http-address", "localhost:50080"}, // the default, but it must be free
+		{"--http-address", "localhost:50080"}, // the default, but setting it requires the address to be free
 		{"--in-memory"},
 		{"--in-memory=false", "--data-dir", "no"},
 		{"--node-id", "n1", "--peer-address", "127.0.0.1:1", "--initial-cluster", "n1=127.0.0.1:1,n2=127.0.0.1:2"},
 		{"--run-async", "--max-ttl", "90"},
-		{"--run-async", "--max-workers", "0"}, // which is ignored
+		{"--run-async", "--max-workers", "0"}, // --max-workers is ignored
 	}
-	settings().VisitAll(func(f *pflag.Flag) {
+	settingFlags().VisitAll(func(f *pflag.Flag) {
 		value := map[string]string{"bool": "true", "int": "7", "int64": "7", "duration": "1h1m1.5s", "string": "true", "stringSlice": `a=1,"b,""c",010`}[f.Value.Type()]
 		if of := choices[f.Name]; of != nil {
 			value = of[len(of)-1]
@@ -131,7 +131,7 @@ func TestShownSettingsHaveTheSameEffect(t *testing.T) {
 		lines = append(lines, []string{"--" + f.Name + "=" + value})
 	})
 	for _, args := range lines {
-		want, err := settled(t, args...)
+		want, err := resolveConfig(t, args...)
 		if err != nil {
 			t.Errorf("%q: %v", args, err)
 			continue
@@ -144,15 +144,15 @@ func TestShownSettingsHaveTheSameEffect(t *testing.T) {
 			if err := errors.Join(root.Execute(), os.WriteFile(file, out.Bytes(), 0o600)); err != nil {
 				t.Fatalf("%q: %v", args, err)
 			}
-			if got, err := settled(t, "--config", file); err != nil || !reflect.DeepEqual(got, want) {
+			if got, err := resolveConfig(t, "--config", file); err != nil || !reflect.DeepEqual(got, want) {
 				t.Fatalf("%q, %v, %v:\n%+v\n%+v\n%s", args, how, err, got, want, out)
 			}
 		}
 	}
 }
 
-// TestAChangedFileIsTold, and nothing when it has not changed.
-func TestAChangedFileIsTold(t *testing.T) {
+// TestConfigFileChangeIsLogged checks that a warning is logged only if the file has changed.
+func TestConfigFileChangeIsLogged(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
 	path := filepath.Join(t.TempDir(), "distlock.yaml")
 	write := func(text string) func() error {
@@ -167,32 +167,32 @@ func TestAChangedFileIsTold(t *testing.T) {
 	if err := flags.Parse([]string{"--config", path, "--in-memory", "--max-ttl", "1m", "--http-host", `a,"b"`}); err != nil {
 		t.Fatal(err)
 	}
-	if wrong := f.resolve(flags); wrong != nil {
-		t.Fatal(wrong)
+	if errs := f.resolve(flags); errs != nil {
+		t.Fatal(errs)
 	}
 	for _, step := range []struct {
 		do        func() error
 		want, why string
 	}{
 		{func() error { return nil }, "", ""},
-		{write("min-ttl: 2s\n"), "a restart makes it count", ""},
-		{write("# nothing\n"), "a restart makes it count", ""},
-		{write("min-ttl: soon\n"), "would not start again", path + ":1: min-ttl must be a time"},
-		{write("min-ttl: 2m\n"), "would not start again", path + ":1: min-ttl must be at most max-ttl"}, // which is a flag
-		{write("policy: " + path + ".no\n"), "would not start again", "no such file"},
-		{func() error { return os.Remove(path) }, "would not start again", "no such file"},
+		{write("min-ttl: 2s\n"), "restart the server to apply it", ""},
+		{write("# nothing\n"), "restart the server to apply it", ""},
+		{write("min-ttl: soon\n"), "would fail to restart", path + ":1: min-ttl must be a duration"},
+		{write("min-ttl: 2m\n"), "would fail to restart", path + ":1: min-ttl must be at most max-ttl"}, // max-ttl comes from a flag
+		{write("policy: " + path + ".no\n"), "would fail to restart", "no such file"},
+		{func() error { return os.Remove(path) }, "would fail to restart", "no such file"},
 	} {
 		if err := step.do(); err != nil {
 			t.Fatal(err)
 		}
 		f.reportConfigChange(flags, zap.New(core))
-		told, why := "", ""
+		logged, why := "", ""
 		for _, l := range logs.TakeAll() {
-			told += l.Message
+			logged += l.Message
 			why, _ = l.ContextMap()["error"].(string)
 		}
-		if (told == "") != (step.want == "") || !strings.Contains(told, step.want) || (why == "") != (step.why == "") || !strings.Contains(why, step.why) {
-			t.Errorf("told %q, %q, want %q, %q", told, why, step.want, step.why)
+		if (logged == "") != (step.want == "") || !strings.Contains(logged, step.want) || (why == "") != (step.why == "") || !strings.Contains(why, step.why) {
+			t.Errorf("logged %q, %q, want %q, %q", logged, why, step.want, step.why)
 		}
 	}
 }

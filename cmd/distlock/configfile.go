@@ -18,23 +18,23 @@ import (
 	"github.com/distlock/distlock/internal/yamlfile"
 )
 
-// configFile is the server's configuration file. Its keys are the names of flags.
+// configFile is the server's configuration file. Its keys are flag names.
 type configFile struct {
-	path string // "" for none
-	text []byte
-	keys int
-	// For the keys that no flag or variable overrides:
+	path     string // "" for none
+	text     []byte
+	keyCount int
+	// These cover only the keys that no flag or environment variable overrides.
 	lines map[string]int
-	names map[string]string // of files, which they have
+	paths map[string]string // values of the keys that name a file or directory
 }
 
 func (f *serveFlags) addFile(flags *pflag.FlagSet) {
-	flags.StringVar(&f.file.path, "config", "", "`FILE` with settings; flags and variables win")
+	flags.StringVar(&f.file.path, "config", "", "configuration `FILE`; flags and environment variables override it")
 	bindEnv(flags, "config")
 }
 
-// settings are the flags that a configuration file may have, with their defaults.
-func settings() *pflag.FlagSet {
+// settingFlags returns the flags that a configuration file may set, with their defaults.
+func settingFlags() *pflag.FlagSet {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(serveFlags).add(flags)
 	return flags
@@ -43,9 +43,9 @@ func settings() *pflag.FlagSet {
 // maxReportedErrors limits how many errors are reported for one file.
 const maxReportedErrors = 100
 
-// read reads the file, and gives flags that neither the command line nor the environment
-// set their values. It returns all that is wrong in the file.
-func (c *configFile) read(flags *pflag.FlagSet) (wrong errorList) {
+// read loads the file and applies it to the flags that neither the command line nor the
+// environment has set. It returns every error in the file.
+func (c *configFile) read(flags *pflag.FlagSet) (errs errorList) {
 	if c.path == "" {
 		return nil
 	}
@@ -53,28 +53,28 @@ func (c *configFile) read(flags *pflag.FlagSet) (wrong errorList) {
 	if c.text, err = userfile.ReadWhole(c.path); err != nil {
 		return errorList{fmt.Errorf("configuration: %w", err)}
 	}
-	if len(c.text) == 0 { // on a full disk, say; a server with its defaults is open to everybody
-		return errorList{fmt.Errorf("configuration: %s is empty: a file without settings has a comment", c.path)}
+	if len(c.text) == 0 { // perhaps truncated by a full disk; the defaults would allow anyone in
+		return errorList{fmt.Errorf("configuration: %s is empty: add a comment to it if you intend to use the defaults", c.path)}
 	}
-	c.lines, c.names = make(map[string]int), make(map[string]string)
+	c.lines, c.paths = make(map[string]int), make(map[string]string)
 	report := func(err error) {
-		if mistake, ok := errors.AsType[*userfile.FileError](err); ok {
-			mistake.File = c.path
+		if fileErr, ok := errors.AsType[*userfile.FileError](err); ok {
+			fileErr.File = c.path
 		}
-		wrong = append(wrong, err)
+		errs = append(errs, err)
 	}
-	content, err := yamlfile.Parse(c.text, "a configuration")
+	content, err := yamlfile.Parse(c.text, "a configuration file")
 	switch {
 	case err != nil:
 		report(err)
-		return wrong
-	case content == nil: // comments alone, say
+		return errs
+	case content == nil: // only comments, for example
 		return nil
 	}
-	known, values, lines := settings(), make(map[string]string), make(map[string]int)
-	for pair, err := range yamlfile.Pairs(content, "a configuration") {
-		if len(wrong) == maxReportedErrors {
-			return append(wrong, fmt.Errorf("%s has more mistakes: is it another file?", c.path))
+	known, values, lines := settingFlags(), make(map[string]string), make(map[string]int)
+	for pair, err := range yamlfile.Pairs(content, "a configuration file") {
+		if len(errs) == maxReportedErrors {
+			return append(errs, fmt.Errorf("%s has too many errors; check that it is the right file", c.path))
 		}
 		if err != nil {
 			report(err)
@@ -85,26 +85,26 @@ func (c *configFile) read(flags *pflag.FlagSet) (wrong errorList) {
 			report(unknownKeyError(pair.Key, known))
 			continue
 		}
-		if isEmpty(pair.Value) && !namesFile(flag) && listsAllSettings(content) {
+		if isEmpty(pair.Value) && !isFileFlag(flag) && listsAllSettings(content) {
 			continue
 		}
-		if values[flag.Name], err = settingOf(known, flag, pair.Value); err != nil {
+		if values[flag.Name], err = parseSetting(known, flag, pair.Value); err != nil {
 			report(err)
 		}
 		lines[flag.Name] = pair.Key.Line
 	}
-	if wrong != nil {
-		return wrong
+	if errs != nil {
+		return errs
 	}
-	c.keys = len(lines)
+	c.keyCount = len(lines)
 	err = fillFlags(flags, func(flag *pflag.Flag) (value, from string) {
 		line := lines[flag.Name]
 		if line == 0 {
 			return "", ""
 		}
 		c.lines[flag.Name] = line
-		if namesPath(flag) {
-			c.names[flag.Name] = values[flag.Name]
+		if isPathFlag(flag) {
+			c.paths[flag.Name] = values[flag.Name]
 		}
 		return values[flag.Name], fmt.Sprintf("%s:%d", c.path, line)
 	})
@@ -114,16 +114,16 @@ func (c *configFile) read(flags *pflag.FlagSet) (wrong errorList) {
 	return nil
 }
 
-// has reports whether the server has all these settings from the file.
+// has reports whether all these settings come from the file.
 func (c *configFile) has(keys ...string) bool {
 	return !slices.ContainsFunc(keys, func(key string) bool { return c.lines[key] == 0 })
 }
 
-// unknownKeyError suggests a similar key for an unknown one.
+// unknownKeyError reports an unknown key and suggests a similar one if possible.
 func unknownKeyError(key *yaml.Node, known *pflag.FlagSet) error {
 	typed := strings.ReplaceAll(strings.ToLower(key.Value), "_", "-")
 	typed = strings.TrimPrefix(strings.TrimLeft(typed, "-"), "distlock-")
-	names := &cobra.Command{} // which knows how far words are apart
+	names := &cobra.Command{} // used only for cobra's edit-distance matching
 	known.VisitAll(func(f *pflag.Flag) {
 		names.AddCommand(&cobra.Command{Use: f.Name, Run: func(*cobra.Command, []string) {}})
 	})
@@ -132,7 +132,7 @@ func unknownKeyError(key *yaml.Node, known *pflag.FlagSet) error {
 			return yamlfile.Wrong(key, "unknown key %s: did you mean %s?", key.Value, near[0])
 		}
 	}
-	return yamlfile.Wrong(key, "unknown key %.200q: the keys are the flags of 'distlock serve --help'", key.Value)
+	return yamlfile.Wrong(key, "unknown key %.200q: valid keys are the flag names in 'distlock serve --help'", key.Value)
 }
 
 // isEmpty reports whether a setting has no value, as when a template's variable is unset.
@@ -140,8 +140,9 @@ func isEmpty(n *yaml.Node) bool {
 	return n.Kind == yaml.ScalarNode && n.Value == "" || n.Kind == yaml.SequenceNode && len(n.Content) == 0
 }
 
-// listsAllSettings reports whether a file lists all settings, as `config show --all -o yaml` of earlier
-// builds and -o json write them: "" and [] are defaults there. The names are those of such settings.
+// listsAllSettings reports whether a file is a dump of all settings, as written by
+// `config show --all` with -o json, or with -o yaml in earlier builds. In such a file, "" and []
+// mean the default. It looks for the settings whose default is empty.
 func listsAllSettings(content *yaml.Node) bool {
 	for _, name := range []string{"advertise-address", "join", "metrics-address", "moved", "node-id", "peer-address", "peer-listen", "tls-client-auth", "tls-mode"} {
 		if !slices.ContainsFunc(content.Content, func(n *yaml.Node) bool { return n.Value == name }) {
@@ -151,34 +152,34 @@ func listsAllSettings(content *yaml.Node) bool {
 	return true
 }
 
-// wholeNumber matches only decimal numbers: YAML and Go read 010 as 8.
+// wholeNumber matches only plain decimal numbers, because YAML and Go read 010 as 8.
 var wholeNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)$`)
 
-// settingOf converts a YAML value to the text that its flag takes, and validates it by setting the
-// flag.
-func settingOf(flags *pflag.FlagSet, flag *pflag.Flag, n *yaml.Node) (text string, err error) {
+// parseSetting converts a YAML value to the text that its flag accepts, and validates it by
+// setting the flag.
+func parseSetting(flags *pflag.FlagSet, flag *pflag.Flag, n *yaml.Node) (text string, err error) {
 	if isEmpty(n) {
-		return "", &exitError{code: exitUsage, err: yamlfile.Wrong(n, emptyText, flag.Name)}
+		return "", &exitError{code: exitUsage, err: yamlfile.Wrong(n, emptyValueFormat, flag.Name)}
 	}
 	switch flag.Value.Type() {
 	case "string":
 		if text, err = yamlfile.Text(n, flag.Name); err != nil && n.Kind == yaml.SequenceNode && n.Style == yaml.FlowStyle { // [::]
-			err = yamlfile.Wrong(n, "%s must be text, and is a list: put it in quotes", flag.Name)
+			err = yamlfile.Wrong(n, "%s must be a string, got a list: put it in quotes", flag.Name)
 		}
 	case "stringSlice":
-		if n.Kind == yaml.ScalarNode { // one item, or a list as the flag takes it
+		if n.Kind == yaml.ScalarNode { // one item, or a comma-separated list
 			return yamlfile.Text(n, flag.Name)
 		}
 		var list []string
 		err = yamlfile.EachItem(n, flag.Name, func(item *yaml.Node) error {
-			one, err := yamlfile.Text(item, "each of "+flag.Name)
+			one, err := yamlfile.Text(item, "each element of "+flag.Name)
 			if isEmpty(item) {
-				err = &exitError{code: exitUsage, err: yamlfile.Wrong(item, emptyText, "an element of "+flag.Name)}
+				err = &exitError{code: exitUsage, err: yamlfile.Wrong(item, emptyValueFormat, "an element of "+flag.Name)}
 			}
 			list = append(list, one)
 			return err
 		})
-		text = asList(list)
+		text = joinCSV(list)
 	default:
 		kind, fits := flag.Value.Type(), false
 		switch n.Tag {
@@ -186,7 +187,7 @@ func settingOf(flags *pflag.FlagSet, flag *pflag.Flag, n *yaml.Node) (text strin
 			fits = kind == "bool"
 		case "!!int":
 			fits = kind != "bool" && wholeNumber.MatchString(n.Value)
-		case "!!str": // in quotes, as templates write it
+		case "!!str": // quoted, as templates often write it
 			fits = kind == "duration" || kind != "bool" && wholeNumber.MatchString(n.Value) || kind == "bool" && (n.Value == "true" || n.Value == "false")
 		case "!!float":
 			fits = kind == "duration"
@@ -194,22 +195,22 @@ func settingOf(flags *pflag.FlagSet, flag *pflag.Flag, n *yaml.Node) (text strin
 		if text = n.Value; !fits || flags.Set(flag.Name, text) != nil {
 			unquote := ""
 			if n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle) != 0 {
-				unquote = ", in quotes"
+				unquote = " in quotes"
 			}
-			err = yamlfile.Wrong(n, "%s must be %s, and is %s%s", flag.Name, kinds[kind], yamlfile.Shown(n), unquote)
+			err = yamlfile.Wrong(n, "%s must be %s, got %s%s", flag.Name, typeDescriptions[kind], yamlfile.Shown(n), unquote)
 		}
 	}
 	return text, err
 }
 
-// kinds are the types of flags that are not text or lists, in words.
-var kinds = map[string]string{
+// typeDescriptions describes the flag types other than strings and lists, for error messages.
+var typeDescriptions = map[string]string{
 	"bool": "true or false", "int": "a whole number such as 5000", "int64": "a whole number such as 5000",
-	"duration": "a time such as 500ms, 30s or 1h",
+	"duration": "a duration such as 500ms, 30s or 1h",
 }
 
-// asList is a list as a flag takes it.
-func asList(list []string) string {
+// joinCSV formats a list the way a list flag parses it.
+func joinCSV(list []string) string {
 	if len(list) == 0 {
 		return ""
 	}
@@ -220,46 +221,46 @@ func asList(list []string) string {
 	return strings.TrimSuffix(b.String(), "\n")
 }
 
-// flagName finds flags in messages.
-var flagName = regexp.MustCompile(`--([a-z][a-z-]*[a-z])`)
+// flagPattern matches flag names in error messages.
+var flagPattern = regexp.MustCompile(`--([a-z][a-z-]*[a-z])`)
 
-// locate adds line numbers to errors, and sorts by them.
-func (c *configFile) locate(wrong []error) (list errorList) {
-	for _, err := range wrong {
-		list = append(list, c.located(err))
+// annotateAll adds line numbers to errors and sorts them by line.
+func (c *configFile) annotateAll(errs []error) (list errorList) {
+	for _, err := range errs {
+		list = append(list, c.annotate(err))
 	}
 	slices.SortStableFunc(list, func(a, b error) int { return cmp.Compare(lineOf(a), lineOf(b)) })
 	return list
 }
 
 func lineOf(err error) int {
-	if mistake, ok := errors.AsType[*userfile.FileError](err); ok {
-		return mistake.Line
+	if fileErr, ok := errors.AsType[*userfile.FileError](err); ok {
+		return fileErr.Line
 	}
 	return 0
 }
 
-// located adds the line number to an error that names a setting from the file, or a file that such
-// a setting names.
-func (c *configFile) located(err error) error {
+// annotate adds the line number to an error that mentions a setting from the file, or a path
+// that such a setting refers to.
+func (c *configFile) annotate(err error) error {
 	if field, ok := errors.AsType[*server.FieldError](err); ok {
-		err = usage("%s", field.Named(flagOf))
+		err = usage("%s", field.Named(flagForField))
 	}
 	code, text := exitCode(err), err.Error()
-	var lines []int // of what the message names
+	var lines []int // lines of the settings that the message mentions
 	if code == exitUsage {
-		for _, m := range flagName.FindAllStringSubmatch(text, -1) {
+		for _, m := range flagPattern.FindAllStringSubmatch(text, -1) {
 			if c.has(m[1]) {
 				lines = append(lines, c.lines[m[1]])
 			}
 		}
 	} else {
-		for key, name := range c.names {
+		for key, name := range c.paths {
 			if regexp.MustCompile(`(^|\s)` + regexp.QuoteMeta(name) + `(:|\s|$)`).MatchString(text) {
 				lines = append(lines, c.lines[key])
 			}
 		}
-		if len(lines) > 1 { // two settings name one file
+		if len(lines) > 1 { // ambiguous: several settings match
 			lines = []int{0}
 		}
 	}
@@ -267,7 +268,7 @@ func (c *configFile) located(err error) error {
 		return err
 	}
 	if code == exitUsage {
-		text = flagName.ReplaceAllString(text, "$1")
+		text = flagPattern.ReplaceAllString(text, "$1")
 	}
 	return &exitError{code: code, err: &userfile.FileError{File: c.path, Line: lines[0], Message: text}}
 }

@@ -16,20 +16,24 @@ import (
 func doctorCommand() *cobra.Command {
 	r := &remote{}
 	cmd := r.addOutput(&cobra.Command{
-		Use: "doctor", Short: "Find out what is wrong with a cluster, and what to do", Args: noArgs,
-		Long: `Find out what is wrong with a cluster, and what to do: ask each endpoint, and
-each member that the cluster knows, from here. It changes nothing, and ends in
-time whatever hangs. With -o wide it shows what is fine, too.
+		Use: "doctor", Short: "Diagnose cluster problems and suggest fixes", Args: noArgs,
+		Long: `Diagnose cluster problems and suggest fixes. The command queries every endpoint
+and every known member from this machine. It changes nothing, and finishes
+within --timeout even if a server hangs. Use -o wide to also see passed checks.
 
-A WRONG finding endangers locks, or will; a hint may be meant so; what is unseen
-takes the verb admin, or a newer server.
+Findings:
+  WRONG   locks are at risk, or will be
+  hint    worth checking, but may be intentional
+  unseen  not checked; requires the admin verb or a newer server
 
-Exit codes: 0 nothing is wrong; 1 there is no leader, or no server answers;
-3 there is a leader, and something is wrong.`,
+Exit codes:
+  0  nothing is wrong
+  1  there is no leader, or no server responds
+  3  there is a leader, but something is wrong`,
 		Example: `  distlock doctor --endpoints n1:50051,n2:50051,n3:50051
   distlock doctor -o wide`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := r.dial() // it says what is wrong with the flags
+			c, err := r.dial() // only to validate the flags
 			if err != nil {
 				return err
 			}
@@ -37,7 +41,7 @@ Exit codes: 0 nothing is wrong; 1 there is no leader, or no server answers;
 			cfg := doctor.Config{Endpoints: r.endpoints, Within: r.timeout, Client: func(address string, opts ...client.Option) (*client.Client, error) {
 				return r.access.client([]string{address}, append(opts, client.WithCallTimeout(r.timeout))...)
 			}}
-			if r.access.secured() {
+			if r.access.usesTLS() {
 				cfg.TLS = &r.access.files
 			}
 			report, err := doctor.Examine(cmd.Context(), cfg)
@@ -58,11 +62,11 @@ Exit codes: 0 nothing is wrong; 1 there is no leader, or no server answers;
 			return err
 		},
 	}, wideFormats)
-	cmd.Flags().Lookup("timeout").Usage = "time for all questions together"
+	cmd.Flags().Lookup("timeout").Usage = "time limit for the whole diagnosis"
 	return cmd
 }
 
-// showReport writes the findings by what they are about, with all also what is fine.
+// showReport prints the findings grouped by subject. If all is set, it includes passed checks.
 func showReport(w io.Writer, r *doctor.Report, all bool) {
 	counts := make(map[doctor.Result]int)
 	var fine, order []string
@@ -91,9 +95,9 @@ func showReport(w io.Writer, r *doctor.Report, all bool) {
 			if f.Result == doctor.Wrong {
 				result = "WRONG"
 			}
-			wrapped(w, fmt.Sprintf("  %-6s  ", result), printable(f.Check+": "+f.Says))
+			writeWrapped(w, fmt.Sprintf("  %-6s  ", result), printable(f.Check+": "+f.Says))
 			if f.Do != "" {
-				wrapped(w, "          > ", printable(f.Do))
+				writeWrapped(w, "          > ", printable(f.Do))
 			}
 		}
 	}
@@ -104,15 +108,14 @@ func showReport(w io.Writer, r *doctor.Report, all bool) {
 	if r.Leader != "" {
 		leader = "leader " + printable(r.Leader)
 	}
-	fmt.Fprintf(w, "%s, %s: %d wrong, %s, %d unseen\n", counted(len(r.Members), "member"), leader, counts[doctor.Wrong], counted(counts[doctor.Hint], "hint"), counts[doctor.Unseen])
+	fmt.Fprintf(w, "%s, %s: %d wrong, %s, %d unseen\n", pluralize(len(r.Members), "member"), leader, counts[doctor.Wrong], pluralize(counts[doctor.Hint], "hint"), counts[doctor.Unseen])
 }
 
-// pageWidth is how wide text is at most, also on a wider terminal.
+// pageWidth is the maximum text width, even on a wider terminal.
 const pageWidth = 80
 
-// wrapped writes text in lines that begin below each other, the first after a
-// beginning.
-func wrapped(w io.Writer, begin, text string) {
+// writeWrapped prints begin followed by word-wrapped text with a hanging indent.
+func writeWrapped(w io.Writer, begin, text string) {
 	width := pageWidth
 	if screen := widthOf(w); screen > 0 {
 		width = min(width, screen)

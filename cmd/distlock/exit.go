@@ -15,7 +15,7 @@ import (
 	"github.com/distlock/distlock/internal/escape"
 )
 
-// Exit codes, beside those of the command that `run` runs.
+// Exit codes. `distlock run` also passes on the exit code of its command.
 const (
 	exitFailed      = 1
 	exitUsage       = 2
@@ -25,8 +25,8 @@ const (
 	exitPermanent   = 78 // EX_CONFIG
 )
 
-// exitError is an error with its own exit code. A nil err prints nothing. If signal is set, the
-// process dies of it, so that a shell sees what happened.
+// exitError is an error with a specific exit code. A nil err prints nothing. If signal is set, the
+// process kills itself with that signal, so that the calling shell sees what happened.
 type exitError struct {
 	code   int
 	err    error
@@ -42,8 +42,8 @@ func (e *exitError) Error() string {
 
 func (e *exitError) Unwrap() error { return e.err }
 
-// errorList holds errors that are reported together, one per line. The first decides the exit
-// code.
+// errorList holds errors that are reported together, one per line. The first one determines the
+// exit code.
 type errorList []error
 
 func (f errorList) Error() string { return errors.Join(f...).Error() }
@@ -58,14 +58,14 @@ func usage(format string, args ...any) error {
 func exitCode(err error) int {
 	var exit *exitError
 	var e *client.Error
-	var wrong interface{ WrongUsage() }
+	var usageErr interface{ WrongUsage() }
 	switch {
 	case errors.As(err, &exit):
 		return exit.code
-	case errors.As(err, &wrong):
+	case errors.As(err, &usageErr):
 		return exitUsage
 	case errors.As(err, &e) && e.Reason == "LIMIT_DISAGREES": // depends on other clients' requests
-	case errors.Is(err, client.ErrUnavailable): // also when acquiring: the lock may be free
+	case errors.Is(err, client.ErrUnavailable): // even for an acquisition, because the lock may be free
 	case errors.Is(err, client.ErrNotAcquired):
 		return exitNotAcquired
 	case errors.Is(err, client.ErrInvalid):
@@ -85,9 +85,9 @@ func errorLine(err error) string {
 	return text
 }
 
-// untilSignal returns a context that the first of the signals cancels, and a function that says
-// which signal it was. A second signal ends the process.
-func untilSignal(parent context.Context, list ...os.Signal) (context.Context, func() syscall.Signal) {
+// cancelOnSignal returns a context that is canceled when one of the signals arrives, and a function
+// that returns that signal. A second signal terminates the process.
+func cancelOnSignal(parent context.Context, list ...os.Signal) (context.Context, func() syscall.Signal) {
 	ctx, cancel := context.WithCancel(parent)
 	signals := make(chan os.Signal, 1)
 	for _, sig := range list {
@@ -108,7 +108,7 @@ func untilSignal(parent context.Context, list ...os.Signal) (context.Context, fu
 	return ctx, func() syscall.Signal { return syscall.Signal(got.Load()) }
 }
 
-// exitBySignal replaces an error with death by the signal that caused it, unless sig is 0.
+// exitBySignal converts an error into termination by the signal that caused it, unless sig is 0.
 func exitBySignal(sig syscall.Signal, err error) error {
 	if err == nil || sig == 0 {
 		return err
@@ -116,6 +116,6 @@ func exitBySignal(sig syscall.Signal, err error) error {
 	return &exitError{code: 128 + int(sig), signal: sig}
 }
 
-// catchSIGPIPE keeps this process alive when the reader of its output has gone. It does not ignore
-// the signal, because child processes would inherit that.
+// catchSIGPIPE keeps this process alive when the reader of its output exits. It catches the signal
+// instead of ignoring it, because child processes would inherit an ignored signal.
 func catchSIGPIPE() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }

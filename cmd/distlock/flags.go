@@ -15,8 +15,7 @@ import (
 	"github.com/distlock/distlock/internal/pki"
 )
 
-// durationFlag is a duration that may also be a number of seconds, as flock(1)
-// has it.
+// durationFlag is a duration that also accepts a plain number of seconds, like flock(1).
 type durationFlag time.Duration
 
 func durationVar(flags *pflag.FlagSet, to *time.Duration, name, shorthand string, value time.Duration, use string) {
@@ -26,7 +25,7 @@ func durationVar(flags *pflag.FlagSet, to *time.Duration, name, shorthand string
 
 func (d *durationFlag) Type() string { return "duration" }
 
-// String is "0" for none: help shows no such default.
+// String returns "0" for zero, so that the help text omits the default.
 func (d *durationFlag) String() string {
 	if *d == 0 {
 		return "0"
@@ -40,13 +39,13 @@ func (d *durationFlag) Set(text string) error {
 	}
 	value, err := time.ParseDuration(text)
 	if err != nil {
-		return errors.New("it must be a duration as in 30s, or a number of seconds")
+		return errors.New("must be a duration such as 30s, or a number of seconds")
 	}
 	*d = durationFlag(value)
 	return nil
 }
 
-// expectedValue says what a flag's value must be, where pflag has only a parser's error.
+// expectedValue describes what a flag accepts, replacing the raw parser error from pflag.
 func expectedValue(err *pflag.InvalidValueError) string {
 	cause := err.Unwrap().Error()
 	kind := err.GetFlag().Value.Type()
@@ -54,18 +53,18 @@ func expectedValue(err *pflag.InvalidValueError) string {
 	case !strings.HasPrefix(cause, "strconv.") && !strings.HasPrefix(cause, "time: "):
 		return cause
 	case kind == "bool":
-		return "it must be true or false"
+		return "must be true or false"
 	case kind == "duration":
-		return "it must be a duration as in 30s"
+		return "must be a duration such as 30s"
 	case strings.HasPrefix(kind, "uint"):
-		return "it must be a whole number, 0 or more"
+		return "must be a whole number, 0 or more"
 	}
-	return "it must be a whole number"
+	return "must be a whole number"
 }
 
-// bindEnv lets flags take their values from the environment. Only server settings and connection
-// flags may: `run`, Kubernetes or an old shell may have set other DISTLOCK_ variables, which must
-// not change what a command does.
+// bindEnv lets flags take their values from environment variables. Use it only for server settings
+// and connection flags: `run`, Kubernetes or an old shell may have set other DISTLOCK_ variables,
+// and those must not change what a command does.
 func bindEnv(flags *pflag.FlagSet, names ...string) {
 	for _, name := range names {
 		flags.SetAnnotation(name, envAnnotation, []string{"DISTLOCK_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))})
@@ -74,27 +73,27 @@ func bindEnv(flags *pflag.FlagSet, names ...string) {
 
 const envAnnotation = "variable"
 
-// exclusive lists pairs of flags that exclude each other. If one is given, the environment and the
-// configuration file are ignored for the other.
-var exclusive = [][2]string{
+// exclusiveFlags lists mutually exclusive flags. If one flag of a pair is set, the other is not
+// read from the environment or the configuration file.
+var exclusiveFlags = [][2]string{
 	{"in-memory", "data-dir"}, {"in-memory", "peer-address"}, {"in-memory", "peer-listen"},
 	{"in-memory", "initial-cluster"}, {"in-memory", "moved"}, {"in-memory", "join"}, {"initial-cluster", "join"},
 	{"in-memory", "peer-cert"}, {"in-memory", "peer-key"}, {"in-memory", "peer-ca"},
-	{"data-dir", "endpoints"}, // of cluster backup
+	{"data-dir", "endpoints"}, // in `cluster backup`
 }
 
-// excluded reports whether one of the flags given excludes a flag.
-func excluded(flag string, given map[string]bool) bool {
-	return slices.ContainsFunc(exclusive, func(pair [2]string) bool {
+// isExcluded reports whether one of the given flags excludes flag.
+func isExcluded(flag string, given map[string]bool) bool {
+	return slices.ContainsFunc(exclusiveFlags, func(pair [2]string) bool {
 		return pair[0] == flag && given[pair[1]] || pair[1] == flag && given[pair[0]]
 	})
 }
 
-// sourceAnnotation is where a flag's value comes from, if not from the command line.
+// sourceAnnotation records where a flag's value came from, unless that is the command line.
 const sourceAnnotation = "source"
 
-// fillFlags sets the flags that were not given. value returns a flag's text and its source, or no
-// source to leave the flag alone.
+// fillFlags fills in the flags that are not set yet. value returns a flag's text and its source,
+// or an empty source to leave the flag unchanged.
 func fillFlags(flags *pflag.FlagSet, value func(*pflag.Flag) (text, from string)) error {
 	var failed error
 	given, excluding := make(map[string]bool), make(map[string]bool)
@@ -103,7 +102,7 @@ func fillFlags(flags *pflag.FlagSet, value func(*pflag.Flag) (text, from string)
 		excluding[f.Name] = f.Value.String() != f.DefValue // --in-memory=false excludes nothing
 	})
 	flags.VisitAll(func(f *pflag.Flag) {
-		if given[f.Name] || failed != nil || excluded(f.Name, excluding) {
+		if given[f.Name] || failed != nil || isExcluded(f.Name, excluding) {
 			return
 		}
 		text, from := value(f)
@@ -111,20 +110,20 @@ func fillFlags(flags *pflag.FlagSet, value func(*pflag.Flag) (text, from string)
 			return
 		}
 		if err := flags.Set(f.Name, text); err != nil {
-			if wrong, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-				err = errors.New(expectedValue(wrong))
+			if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+				err = errors.New(expectedValue(invalid))
 			}
 			failed = usage("%s=%q: %w", from, text, err)
 		} else {
-			failed = checkText(f, from, text)
+			failed = checkFlagValue(f, from, text)
 		}
 		flags.SetAnnotation(f.Name, sourceAnnotation, []string{from})
 	})
 	return failed
 }
 
-// fromEnvironment fills flags from their variables. An empty variable counts as unset, except
-// where the default would select different locks.
+// fromEnvironment fills in flags from their environment variables. An empty variable counts as
+// unset, except where falling back to the default would select a different set of locks.
 func fromEnvironment(cmd *cobra.Command) error {
 	return fillFlags(cmd.Flags(), func(f *pflag.Flag) (value, from string) {
 		name := f.Annotations[envAnnotation]
@@ -132,39 +131,39 @@ func fromEnvironment(cmd *cobra.Command) error {
 			return "", ""
 		}
 		value, set := os.LookupEnv(name[0])
-		if value == "" && !(set && (f.Name == "endpoints" || f.Name == "data-dir")) || f.Name == "port" && strings.Contains(value, "://") { // Kubernetes makes that for a Service named distlock
+		if value == "" && !(set && (f.Name == "endpoints" || f.Name == "data-dir")) || f.Name == "port" && strings.Contains(value, "://") { // Kubernetes sets this for a Service named distlock
 			return "", ""
 		}
 		return value, name[0]
 	})
 }
 
-// lifetime is a duration that may be in days and years: 90d, 1y.
-type lifetime time.Duration
+// lifetimeFlag is a duration that also accepts days and years, such as 90d or 1y.
+type lifetimeFlag time.Duration
 
 const day = 24 * time.Hour
 
 // Set implements pflag.Value.
-func (l *lifetime) Set(text string) error {
+func (l *lifetimeFlag) Set(text string) error {
 	for unit, of := range map[string]time.Duration{"d": day, "y": 365 * day} {
 		if n, err := strconv.ParseUint(strings.TrimSuffix(text, unit), 10, 32); err == nil && strings.HasSuffix(text, unit) {
 			if n > uint64(pki.MaxTTL/of) {
-				return fmt.Errorf("at most %dd are possible", pki.MaxTTL/day)
+				return fmt.Errorf("must be at most %dd", pki.MaxTTL/day)
 			}
-			*l = lifetime(time.Duration(n) * of)
+			*l = lifetimeFlag(time.Duration(n) * of)
 			return nil
 		}
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil {
-		return errors.New("it is a number with a unit, as in 90d, 1y or 12h")
+		return errors.New("must be a number with a unit, such as 90d, 1y or 12h")
 	}
-	*l = lifetime(d)
+	*l = lifetimeFlag(d)
 	return nil
 }
 
 // String implements pflag.Value.
-func (l *lifetime) String() string {
+func (l *lifetimeFlag) String() string {
 	if d := time.Duration(*l); d == 0 || d%day != 0 {
 		return d.String()
 	}
@@ -172,4 +171,4 @@ func (l *lifetime) String() string {
 }
 
 // Type implements pflag.Value.
-func (l *lifetime) Type() string { return "duration" }
+func (l *lifetimeFlag) Type() string { return "duration" }

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// everyFlag runs each command with each of its flags, as lines sets it. Every line must be
-// refused with a message that names the flag.
-func everyFlag(t *testing.T, least int, lines func(f *pflag.Flag) [][]string) {
+// checkEveryFlag runs every command with the arguments that lines returns for each of its flags.
+// Each run must fail with a usage error that names the flag.
+func checkEveryFlag(t *testing.T, least int, lines func(f *pflag.Flag) [][]string) {
 	t.Helper()
 	root, count := rootCommand(), 0
 	var check func(cmd *cobra.Command)
@@ -19,7 +19,7 @@ func everyFlag(t *testing.T, least int, lines func(f *pflag.Flag) [][]string) {
 		for _, sub := range cmd.Commands() {
 			check(sub)
 		}
-		cmd.Args, cmd.RunE = nil, func(*cobra.Command, []string) error { return nil } // what precedes it counts
+		cmd.Args, cmd.RunE = nil, func(*cobra.Command, []string) error { return nil } // only the checks before RunE matter
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			for _, line := range lines(f) {
 				args := append(strings.Fields(cmd.CommandPath())[1:], line...)
@@ -34,14 +34,14 @@ func everyFlag(t *testing.T, least int, lines func(f *pflag.Flag) [][]string) {
 	}
 	check(root)
 	if count < least {
-		t.Errorf("only %d command lines: are all commands there?", count)
+		t.Errorf("tested only %d command lines; some commands may be missing", count)
 	}
 }
 
 // TestEmptyFlags passes "" to every flag of every command: an unset shell variable must
 // not select the default.
 func TestEmptyFlags(t *testing.T) {
-	everyFlag(t, 100, func(f *pflag.Flag) [][]string {
+	checkEveryFlag(t, 100, func(f *pflag.Flag) [][]string {
 		name := "--" + f.Name
 		lines := [][]string{{name + "="}}
 		if f.NoOptDefVal == "" {
@@ -57,12 +57,12 @@ func TestEmptyFlags(t *testing.T) {
 	})
 }
 
-// TestUnexpandedPaths: bash leaves the ~ in --data-dir=~/locks alone, and systemd the
-// variables in Environment=. The data would be in a directory of that name, below wherever
-// the server was started.
+// TestUnexpandedPaths checks that paths with ~ or $ are rejected. Bash does not expand the ~ in
+// --data-dir=~/locks, and systemd does not expand variables in Environment=. The data would end up
+// in a directory with that literal name, below the server's working directory.
 func TestUnexpandedPaths(t *testing.T) {
-	everyFlag(t, 20, func(f *pflag.Flag) (lines [][]string) {
-		if namesPath(f) {
+	checkEveryFlag(t, 20, func(f *pflag.Flag) (lines [][]string) {
+		if isPathFlag(f) {
 			for _, path := range []string{"~/locks", "~root/locks", "$HOME/locks", "/srv/${NAME}/locks"} {
 				lines = append(lines, []string{"--" + f.Name, path})
 			}

@@ -17,15 +17,15 @@ func TestWorthReleasing(t *testing.T) {
 	}{
 		{5, 3, 0, false},          // an idle server
 		{5, 60, 0, true},          // after a burst
-		{5, 60, 30, false},        // it goes on
+		{5, 60, 30, false},        // the burst continues
 		{40, 9000, 15, true},      // renewals only
-		{400, 60, 1, false},       // a large heap, for little
+		{400, 60, 1, false},       // a large heap with little garbage
 		{400, 200, 1, true},       // after another burst
 		{400, 90000, 160, false},  // many renewals
 		{400, 90000, 5000, false}, // under load
 	} {
 		if got := worthReleasing(c.live<<20, c.made<<20, c.lately<<20); got != c.want {
-			t.Errorf("%d MiB live, %d made, %d of them lately: %v", c.live, c.made, c.lately, got)
+			t.Errorf("%d MiB live, %d allocated, %d of them recently: got %v", c.live, c.made, c.lately, got)
 		}
 	}
 }

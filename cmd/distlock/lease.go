@@ -16,7 +16,7 @@ import (
 )
 
 func leaseCommand() *cobra.Command {
-	return group("lease", "Make, renew, inspect and end leases",
+	return commandGroup("lease", "Grant, renew, inspect and revoke leases",
 		leaseGrantCommand(), leaseKeepaliveCommand(), leaseGetCommand(), leaseLsCommand(), leaseRevokeCommand())
 }
 
@@ -25,7 +25,7 @@ func (r *remote) runWithLease(do func(*cobra.Command, *client.Client, uint64) er
 	return r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil || id == 0 {
-			return usage("%q is not the id of a lease: 'distlock lease ls' shows them", args[0])
+			return usage("invalid lease ID %q; run 'distlock lease ls' to list leases", args[0])
 		}
 		return do(cmd, c, id)
 	})
@@ -37,11 +37,11 @@ func leaseGrantCommand() *cobra.Command {
 	var owner string
 	var pairs []string
 	cmd := &cobra.Command{
-		Use: "grant", Short: "Make a lease to hold locks under", Args: noArgs,
+		Use: "grant", Short: "Create a lease that can hold locks", Args: noArgs,
 		Example: `  distlock lease grant --ttl 1m
   distlock lock acquire orders/42 --lease 7`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
-			metadata, err := metadataOf(pairs)
+			metadata, err := parseMetadata(pairs)
 			if err != nil {
 				return err
 			}
@@ -49,23 +49,23 @@ func leaseGrantCommand() *cobra.Command {
 			if owner != "" {
 				opts = append(opts, client.Owner(owner))
 			}
-			catchSIGPIPE() // otherwise the lease would be kept, and nobody would know its id
-			ctx, ended := untilSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
-			asking, cancel := context.WithCancel(context.WithoutCancel(ctx))
+			catchSIGPIPE() // a broken pipe must not leave a lease whose ID is unknown
+			ctx, receivedSignal := cancelOnSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
+			callCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 			defer cancel()
-			// After an interrupt, wait a moment for the ID, to revoke the lease.
+			// After an interrupt, wait briefly for the ID so that the lease can be revoked.
 			context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, cancel) })
-			id, err := c.Admin().Grant(asking, ttl, opts...)
+			id, err := c.Admin().Grant(callCtx, ttl, opts...)
 			if err == nil {
 				err = r.printOrUndo(ctx, cmd.OutOrStdout(), map[string]any{"leaseId": id, "ttl": ttl.String()}, func(w io.Writer) {
 					fmt.Fprintf(w, "lease %d, expires in %s\n", id, ttl)
 				}, "lease", func(ctx context.Context) error { return c.Admin().Revoke(ctx, id, "") })
 			}
-			return exitBySignal(ended(), err)
+			return exitBySignal(receivedSignal(), err)
 		}),
 	}
 	durationVar(cmd.Flags(), &ttl, "ttl", "", client.DefaultTTL, "time to live")
-	cmd.Flags().StringVar(&owner, "owner", "", "whose lease it is (default host:pid)")
+	cmd.Flags().StringVar(&owner, "owner", "", "owner of the lease (default host:pid)")
 	metadataFlag(cmd.Flags(), &pairs, "shown with the lease")
 	return r.addOutput(cmd, basicFormats)
 }
@@ -74,12 +74,12 @@ func leaseKeepaliveCommand() *cobra.Command {
 	r := &remote{}
 	var once bool
 	cmd := &cobra.Command{
-		Use: "keepalive ID", Short: "Renew a lease until interrupted", Args: exactly("ID"),
+		Use: "keepalive ID", Short: "Renew a lease until interrupted", Args: exactArgs("ID"),
 		Example: `  distlock lease keepalive 7
   distlock lease keepalive 7 --once`,
 		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
 			var expiry time.Time
-			written := make(chan error, 1) // the last line: the lease does not wait for who reads them
+			written := make(chan error, 1) // result of the last write; a slow reader must not delay renewals
 			written <- nil
 			for {
 				ttl, err := keepAlive(cmd.Context(), c, id, expiry)
@@ -109,11 +109,11 @@ func leaseKeepaliveCommand() *cobra.Command {
 			}
 		}),
 	}
-	cmd.Flags().BoolVar(&once, "once", false, "renew it once")
+	cmd.Flags().BoolVar(&once, "once", false, "renew the lease once and exit")
 	return r.add(cmd)
 }
 
-// keepAlive renews a lease, and retries until expiry, which is zero before the first renewal.
+// keepAlive renews a lease, retrying until expiry. expiry is zero before the first renewal.
 func keepAlive(ctx context.Context, c *client.Client, id uint64, expiry time.Time) (time.Duration, error) {
 	for {
 		ttls, err := c.Admin().KeepAlive(ctx, id)
@@ -131,18 +131,18 @@ func keepAlive(ctx context.Context, c *client.Client, id uint64, expiry time.Tim
 func leaseGetCommand() *cobra.Command {
 	r := &remote{}
 	return r.addRead(&cobra.Command{
-		Use: "get ID", Short: "Show one lease with what is held under it", Args: exactly("ID"),
+		Use: "get ID", Short: "Show a lease and its locks", Args: exactArgs("ID"),
 		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
-			l, err := c.Admin().Lease(cmd.Context(), id, r.read()...)
+			l, err := c.Admin().Lease(cmd.Context(), id, r.readOptions()...)
 			if err != nil {
 				return err
 			}
 			return r.print(cmd.OutOrStdout(), l, func(w io.Writer) {
-				whose := dash(l.Owner)
+				owner := orDash(l.Owner)
 				if p := visiblePrincipal(l.Principal); p != "" {
-					whose += ", " + p
+					owner += ", " + p
 				}
-				fmt.Fprintf(w, "lease %d of %s: %s of %s left\n", l.ID, printable(whose), r.left(l.Remaining), l.TTL)
+				fmt.Fprintf(w, "lease %d, owner %s: %s of %s left\n", l.ID, printable(owner), r.formatRemaining(l.Remaining), l.TTL)
 				if m := metadataText(l.Metadata); m != "" {
 					fmt.Fprintln(w, printable(m))
 				}
@@ -156,7 +156,7 @@ func leaseGetCommand() *cobra.Command {
 					rows = append(rows, []string{"waits", "-", "-", name})
 				}
 				if len(rows) > 0 {
-					columns(w, []column{{}, {"TOKEN", 0}, {"FOR", 0}, {"LOCK", 12}}, rows)
+					writeTable(w, []column{{}, {"TOKEN", 0}, {"FOR", 0}, {"LOCK", 12}}, rows)
 				}
 				showMore(w, l.HoldCount-len(l.Holds), "held")
 				showMore(w, l.WaitingCount-len(l.WaitingFor), "waited for")
@@ -178,11 +178,11 @@ func leaseLsCommand() *cobra.Command {
 				skip: func(l client.LeaseInfo) bool {
 					return owner != "" && l.Owner != owner || principal != "" && l.Principal != principal
 				},
-			}.write(&r.printer, cmd.OutOrStdout(), c.Admin().Leases(cmd.Context(), r.read()...))
+			}.write(&r.printer, cmd.OutOrStdout(), c.Admin().Leases(cmd.Context(), r.readOptions()...))
 		}),
 	}
-	cmd.Flags().StringVar(&owner, "owner", "", "only those of this owner")
-	cmd.Flags().StringVar(&principal, "principal", "", "only those of this principal, such as cert:billing")
+	cmd.Flags().StringVar(&owner, "owner", "", "list only leases with this owner")
+	cmd.Flags().StringVar(&principal, "principal", "", "list only leases of this principal, such as cert:billing")
 	return r.addRead(cmd, listFormats)
 }
 
@@ -192,25 +192,25 @@ func (r *remote) leaseRow(l client.LeaseInfo, wide bool) []string {
 		names = append(names, h.Names()...)
 	}
 	someOf := func(names []string, more int) string {
-		text := dash(strings.Join(names, " "))
+		text := orDash(strings.Join(names, " "))
 		if more > 0 {
 			text += fmt.Sprintf(" and %d more", more)
 		}
 		return text
 	}
 	holds := someOf(names, l.HoldCount-len(l.Holds))
-	row := []string{strconv.FormatUint(l.ID, 10), short(l.TTL), r.left(l.Remaining)}
+	row := []string{strconv.FormatUint(l.ID, 10), formatDuration(l.TTL), r.formatRemaining(l.Remaining)}
 	if wide {
-		return append(row, ago(l.GrantedAt), dash(l.Owner), dash(l.Principal), holds, someOf(l.WaitingFor, l.WaitingCount-len(l.WaitingFor)), metadataText(l.Metadata))
+		return append(row, ago(l.GrantedAt), orDash(l.Owner), orDash(l.Principal), holds, someOf(l.WaitingFor, l.WaitingCount-len(l.WaitingFor)), metadataText(l.Metadata))
 	}
-	return append(row, dash(l.Owner), holds)
+	return append(row, orDash(l.Owner), holds)
 }
 
 func leaseRevokeCommand() *cobra.Command {
 	r := &remote{}
 	var by string
 	cmd := &cobra.Command{
-		Use: "revoke ID", Short: "End a lease; what is held under it is lost", Args: exactly("ID"),
+		Use: "revoke ID", Short: "Revoke a lease; its holder loses all of its locks", Args: exactArgs("ID"),
 		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
 			if err := c.Admin().Revoke(cmd.Context(), id, by); err != nil {
 				return err
@@ -219,6 +219,6 @@ func leaseRevokeCommand() *cobra.Command {
 			return nil
 		}),
 	}
-	cmd.Flags().StringVar(&by, "by", "", "who revokes it, shown to the holder (default host:pid)")
+	cmd.Flags().StringVar(&by, "by", "", "your name, as shown to the holder (default host:pid)")
 	return r.add(cmd)
 }

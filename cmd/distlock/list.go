@@ -11,14 +11,14 @@ import (
 
 // listing describes how to write a list of T.
 type listing[T any] struct {
-	key           string // of the list in JSON; also what an empty table has none of
+	key           string // JSON key of the list; also the noun in "no locks"
 	columns, wide []column
 	name          func(T) string
 	row           func(item T, wide bool) []string
 	skip          func(T) bool // nil to list all
 }
 
-// write writes items in p's format, each as it arrives.
+// write prints the items in p's format as they arrive.
 func (l listing[T]) write(p *printer, w io.Writer, items iter.Seq2[T, error]) error {
 	t := &table{w: w, columns: l.columns}
 	switch p.output {
@@ -29,10 +29,10 @@ func (l listing[T]) write(p *printer, w io.Writer, items iter.Seq2[T, error]) er
 			return err
 		}
 	}
-	// Programs get exact names, except those that they could mistake for several.
-	terminator, splits, why := "\n", splitsLines, "a control character left out: --null ends names with a zero byte instead of a newline"
+	// Scripts get names verbatim, so omit any name that a script could mistake for several.
+	terminator, splits, why := "\n", splitsLines, "a control character omitted: use --null to terminate names with a NUL byte instead of a newline"
 	if p.null {
-		terminator, splits, why = "\x00", func(r rune) bool { return r == 0 }, "a zero byte left out: no command accepts them as an argument, and -o json shows them"
+		terminator, splits, why = "\x00", func(r rune) bool { return r == 0 }, "a NUL byte omitted: such names cannot be passed as arguments; use -o json to see them"
 	}
 	count, omitted := 0, 0
 	for item, err := range items {
@@ -81,7 +81,7 @@ func (l listing[T]) write(p *printer, w io.Writer, items iter.Seq2[T, error]) er
 	var err error
 	switch isTable := p.output == "table" || p.output == "wide"; {
 	case omitted > 0:
-		err = fmt.Errorf("%s with %s", counted(omitted, "name"), why)
+		err = fmt.Errorf("%s with %s", pluralize(omitted, "name"), why)
 	case p.output == "json":
 		_, err = io.WriteString(w, "]}\n")
 	case p.output == "yaml" && count == 0:
@@ -94,11 +94,11 @@ func (l listing[T]) write(p *printer, w io.Writer, items iter.Seq2[T, error]) er
 	return err
 }
 
-// splitsLines reports whether some program ends a line or a text at a character.
+// splitsLines reports whether some program might treat r as the end of a line or string.
 func splitsLines(r rune) bool { return unicode.IsControl(r) || r == '\u2028' || r == '\u2029' }
 
-// infallible adapts a slice for listing.write.
-func infallible[T any](items []T) iter.Seq2[T, error] {
+// sliceSeq adapts a slice for listing.write.
+func sliceSeq[T any](items []T) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		for _, item := range items {
 			if !yield(item, nil) {

@@ -16,11 +16,11 @@ import (
 )
 
 func lockCommand() *cobra.Command {
-	return group("lock", "Take, give back and inspect locks",
+	return commandGroup("lock", "Acquire, release and inspect locks",
 		acquireCommand(), releaseCommand(), getCommand(), lsCommand(), checkCommand(), watchCommand(), observeCommand())
 }
 
-// metadataText is metadata for people.
+// metadataText formats metadata as sorted KEY=VALUE pairs.
 func metadataText(m map[string]string) string {
 	var pairs []string
 	for _, key := range slices.Sorted(maps.Keys(m)) {
@@ -32,10 +32,10 @@ func metadataText(m map[string]string) string {
 func getCommand() *cobra.Command {
 	r := &remote{}
 	return r.addRead(&cobra.Command{
-		Use: "get NAME", Short: "Show one lock with its holders and waiters", Args: exactly("NAME"),
+		Use: "get NAME", Short: "Show a lock with its holders and waiters", Args: exactArgs("NAME"),
 		Example: `  distlock lock get orders/42`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			k, err := c.Get(cmd.Context(), args[0], r.read()...)
+			k, err := c.Get(cmd.Context(), args[0], r.readOptions()...)
 			if err != nil {
 				return err
 			}
@@ -53,9 +53,9 @@ func showLock(w io.Writer, k client.LockInfo) {
 			state += fmt.Sprintf(", %d of at most %d", k.Permits, k.Limit)
 		}
 	case k.Grace:
-		state = fmt.Sprintf(graceText, short(k.DelayRemaining))
+		state = fmt.Sprintf(graceText, formatDuration(k.DelayRemaining))
 	case k.DelayRemaining > 0:
-		state = fmt.Sprintf("delayed for %s more", short(k.DelayRemaining))
+		state = fmt.Sprintf("in lock-delay for another %s", formatDuration(k.DelayRemaining))
 	}
 	if k.Declared {
 		state += fmt.Sprintf("; declared, clock %d", k.Clock)
@@ -63,27 +63,27 @@ func showLock(w io.Writer, k client.LockInfo) {
 	fmt.Fprintf(w, "%s: %s\n", printable(k.Name), state)
 	var rows [][]string
 	for _, h := range k.Holders {
-		rows = append(rows, []string{"holds", h.Token.String(), strconv.FormatUint(h.LeaseID, 10), ago(h.Since), dash(h.Owner), visiblePrincipal(h.Principal), metadataText(h.Metadata)})
+		rows = append(rows, []string{"holds", h.Token.String(), strconv.FormatUint(h.LeaseID, 10), ago(h.Since), orDash(h.Owner), visiblePrincipal(h.Principal), metadataText(h.Metadata)})
 	}
 	for i, x := range k.Waiters {
-		rows = append(rows, []string{fmt.Sprintf("waits %d", i+1), "-", strconv.FormatUint(x.LeaseID, 10), ago(x.Since), dash(x.Owner), visiblePrincipal(x.Principal), metadataText(x.Metadata)})
+		rows = append(rows, []string{fmt.Sprintf("waits %d", i+1), "-", strconv.FormatUint(x.LeaseID, 10), ago(x.Since), orDash(x.Owner), visiblePrincipal(x.Principal), metadataText(x.Metadata)})
 	}
 	if len(rows) > 0 {
-		of := []column{{}, {"TOKEN", 0}, {"LEASE", 0}, {"FOR", 0}, {"OWNER", 8}, {"PRINCIPAL", 8}, {"METADATA", 8}}
-		for at := len(of) - 1; of[at].name == "METADATA" || of[at].name == "PRINCIPAL"; at-- {
+		cols := []column{{}, {"TOKEN", 0}, {"LEASE", 0}, {"FOR", 0}, {"OWNER", 8}, {"PRINCIPAL", 8}, {"METADATA", 8}}
+		for at := len(cols) - 1; cols[at].name == "METADATA" || cols[at].name == "PRINCIPAL"; at-- {
 			if slices.ContainsFunc(rows, func(row []string) bool { return row[at] != "" }) {
 				continue
 			}
-			of = slices.Delete(of, at, at+1)
+			cols = slices.Delete(cols, at, at+1)
 			for i := range rows {
 				rows[i] = slices.Delete(rows[i], at, at+1)
 			}
 		}
-		columns(w, of, rows)
+		writeTable(w, cols, rows)
 	}
 	for _, h := range k.Holders {
 		if h.Recall != nil {
-			fmt.Fprintf(w, "token %d is asked for by %s, within %s\n", h.Token, recalledBy(*h.Recall), short(h.Recall.Remaining))
+			fmt.Fprintf(w, "token %d was recalled by %s, %s left to release\n", h.Token, describeRecaller(*h.Recall), formatDuration(h.Recall.Remaining))
 		}
 		if h.HandedOverBy != 0 {
 			fmt.Fprintf(w, "token %d was handed over by token %d\n", h.Token, h.HandedOverBy)
@@ -106,13 +106,13 @@ func lsCommand() *cobra.Command {
 	var owner, principal, mode string
 	var waiting bool
 	cmd := &cobra.Command{
-		Use: "ls [PREFIX]", Short: "List locks: who holds what, and how many wait", Args: atMostOne("PREFIX"),
+		Use: "ls [PREFIX]", Short: "List locks with their holders and waiter counts", Args: atMostOneArg("PREFIX"),
 		Example: `  distlock lock ls
   distlock lock ls orders/ -o json
   distlock lock ls --owner host-7:4711 --waiting -o name`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			if mode != "" && mode != "exclusive" && mode != "shared" && mode != "free" {
-				return usage("--mode must be exclusive, shared or free, and is %q", mode)
+				return usage("--mode must be exclusive, shared or free, got %q", mode)
 			}
 			opts := []client.ListOption{client.Owner(owner), client.Principal(principal)}
 			if r.stale() {
@@ -123,10 +123,10 @@ func lsCommand() *cobra.Command {
 			return list.write(&r.printer, cmd.OutOrStdout(), c.List(cmd.Context(), optionalArg(args), opts...))
 		}),
 	}
-	cmd.Flags().StringVar(&owner, "owner", "", "only those that this owner holds or waits for")
-	cmd.Flags().StringVar(&principal, "principal", "", "only those that somebody holds or waits for who was found to be this one, such as cert:billing")
-	cmd.Flags().StringVar(&mode, "mode", "", "only those held so: exclusive, shared, or free")
-	cmd.Flags().BoolVar(&waiting, "waiting", false, "only those that somebody waits for")
+	cmd.Flags().StringVar(&owner, "owner", "", "list only locks that this owner holds or waits for")
+	cmd.Flags().StringVar(&principal, "principal", "", "list only locks that this principal, such as cert:billing, holds or waits for")
+	cmd.Flags().StringVar(&mode, "mode", "", "list only locks in this mode: exclusive, shared or free")
+	cmd.Flags().BoolVar(&waiting, "waiting", false, "list only locks that have waiters")
 	completeFlag(cmd, "mode", "exclusive", "shared", "free")
 	return r.addRead(cmd, listFormats)
 }
@@ -149,7 +149,7 @@ func lockRow(k client.LockInfo, wide bool) []string {
 	token, since, owner, principal, lease, metadata := "-", "-", "-", "-", "-", ""
 	if n := len(k.Holders); n > 0 {
 		h := k.Holders[0]
-		token, since, owner, principal = h.Token.String(), ago(h.Since), dash(h.Owner), dash(h.Principal)
+		token, since, owner, principal = h.Token.String(), ago(h.Since), orDash(h.Owner), orDash(h.Principal)
 		lease, metadata = strconv.FormatUint(h.LeaseID, 10), metadataText(h.Metadata)
 		if n = k.HolderCount; n > 1 && !wide {
 			token = fmt.Sprintf("%s (+%d)", token, n-1)
@@ -167,11 +167,11 @@ func checkCommand() *cobra.Command {
 	r := &remote{}
 	var token uint64
 	cmd := &cobra.Command{
-		Use: "check NAME --token N", Short: "Tell whether a token holds a lock now; exit 1 if not", Args: exactly("NAME"),
+		Use: "check NAME --token N", Short: "Check whether a token currently holds a lock; exit 1 if not", Args: exactArgs("NAME"),
 		Example: `  distlock lock check orders/42 --token 17`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			if token == 0 {
-				return usage("--token is needed: the token of a grant, which is never 0")
+				return usage("--token is required: pass the fencing token to check, which is never 0")
 			}
 			check, err := c.CheckToken(cmd.Context(), args[0], fence.Token(token))
 			if err != nil {
@@ -184,7 +184,7 @@ func checkCommand() *cobra.Command {
 				case check.CurrentToken != 0:
 					fmt.Fprintf(w, "token %d does not hold %s; token %d does\n", token, printable(args[0]), check.CurrentToken)
 				default:
-					fmt.Fprintf(w, "token %d does not hold %s; nobody does\n", token, printable(args[0]))
+					fmt.Fprintf(w, "token %d does not hold %s; the lock has no holder\n", token, printable(args[0]))
 				}
 			})
 			if err == nil && !check.Live {
@@ -193,7 +193,7 @@ func checkCommand() *cobra.Command {
 			return err
 		}),
 	}
-	cmd.Flags().Uint64Var(&token, "token", 0, "the token in question")
+	cmd.Flags().Uint64Var(&token, "token", 0, "fencing token to check")
 	return r.addOutput(cmd, basicFormats)
 }
 
@@ -201,19 +201,19 @@ func watchCommand() *cobra.Command {
 	r := &remote{}
 	var from uint64
 	cmd := &cobra.Command{
-		Use: "watch [PREFIX]", Short: "Print what happens to locks, as it happens", Args: atMostOne("PREFIX"),
+		Use: "watch [PREFIX]", Short: "Print lock events as they happen", Args: atMostOneArg("PREFIX"),
 		Example: `  distlock lock watch orders/`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			return printStream(cmd, &r.printer, c.Watch(cmd.Context(), optionalArg(args), from), showEvent)
 		}),
 	}
-	cmd.Flags().Uint64Var(&from, "from", 0, "first revision wanted; 0 for from now on")
+	cmd.Flags().Uint64Var(&from, "from", 0, "start at this revision; 0 prints only new events")
 	return r.addOutput(cmd, basicFormats)
 }
 
-// recalledBy says who asks for a lock, and why.
-func recalledBy(r client.Recall) string {
-	text := printable(dash(r.By))
+// describeRecaller formats who recalled a lock and why.
+func describeRecaller(r client.Recall) string {
+	text := printable(orDash(r.By))
 	if r.Reason != "" {
 		text += fmt.Sprintf(" (%s)", printable(r.Reason))
 	}
@@ -223,11 +223,11 @@ func recalledBy(r client.Recall) string {
 func observeCommand() *cobra.Command {
 	r := &remote{}
 	return r.addOutput(&cobra.Command{
-		Use: "observe NAME", Short: "Print who holds a lock, and its value, at each change", Args: exactly("NAME"),
-		Long: `Print who holds a lock, and the value beside it, now and after each change.
+		Use: "observe NAME", Short: "Print a lock's holder and value whenever they change", Args: exactArgs("NAME"),
+		Long: `Print a lock's current holder and value, and print them again on every change.
 
-What changes very fast is left out; nothing is older than the line before. It
-goes on over reconnects and changes of the cluster's leader.`,
+Rapid changes may be skipped, but a line is never older than the one before it.
+The command keeps running across reconnects and cluster leader changes.`,
 		Example: `  distlock lock observe scheduler`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			return printStream(cmd, &r.printer, c.Observe(cmd.Context(), args[0]), showHolder)
@@ -238,7 +238,7 @@ goes on over reconnects and changes of the cluster's leader.`,
 func showHolder(w io.Writer, h client.Holder) {
 	what := "free"
 	if h.Token != 0 {
-		what = fmt.Sprintf("held by %s, token %d", printable(dash(h.Owner)), h.Token)
+		what = fmt.Sprintf("held by %s, token %d", printable(orDash(h.Owner)), h.Token)
 	}
 	if v := h.Value(); v != "" {
 		what += ": " + printable(v)
@@ -252,10 +252,10 @@ func showEvent(w io.Writer, e client.Event) {
 		what = string(e.Cause)
 	}
 	if e.By != "" {
-		what += " by " + recalledBy(client.Recall{By: e.By, Reason: e.Reason})
+		what += " by " + describeRecaller(client.Recall{By: e.By, Reason: e.Reason})
 	}
 	if e.Kind == client.EventRecalled {
-		what += " within " + short(e.Within)
+		what += " within " + formatDuration(e.Within)
 	}
 	fmt.Fprintf(w, "%s %s %s", e.Time.Local().Format("15:04:05.000"), printable(e.Name), what)
 	if e.Token != 0 {

@@ -29,15 +29,15 @@ type acquireFlags struct {
 
 func (f *acquireFlags) add(flags *pflag.FlagSet, ttl time.Duration) {
 	durationVar(flags, &f.ttl, "ttl", "", ttl, "time to live of the lock's lease")
-	durationVar(flags, &f.wait, "wait", "w", 0, "time to wait for the lock")
-	flags.BoolVar(&f.shared, "shared", false, "share the lock with others that share it")
-	flags.Uint32Var(&f.limit, "limit", 0, "share it with at most so many in all (a semaphore)")
-	flags.Uint32Var(&f.permits, "permits", 1, "how many of the --limit to take")
-	durationVar(flags, &f.lockDelay, "lock-delay", "", 0, "keep the lock ungrantable for so long if it is lost")
-	flags.StringVar(&f.owner, "owner", "", "who holds it (default host:pid)")
-	flags.StringVar(&f.actor, "actor", "", "thread of work, for deadlock detection")
-	flags.StringVar(&f.value, "value", "", "shown to everybody who looks, as by 'lock observe'")
-	metadataFlag(flags, &f.metadata, "shown to those who wait")
+	durationVar(flags, &f.wait, "wait", "w", 0, "how long to wait for the lock")
+	flags.BoolVar(&f.shared, "shared", false, "acquire the lock in shared mode")
+	flags.Uint32Var(&f.limit, "limit", 0, "use the lock as a semaphore with this many permits")
+	flags.Uint32Var(&f.permits, "permits", 1, "number of permits to acquire, out of --limit")
+	durationVar(flags, &f.lockDelay, "lock-delay", "", 0, "if the lock is lost, do not grant it again for this long")
+	flags.StringVar(&f.owner, "owner", "", "name of the holder (default host:pid)")
+	flags.StringVar(&f.actor, "actor", "", "name of the thread of work, for deadlock detection")
+	flags.StringVar(&f.value, "value", "", "value to publish with the lock, as shown by 'lock observe'")
+	metadataFlag(flags, &f.metadata, "shown to waiters")
 }
 
 func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, error) {
@@ -45,23 +45,23 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 		return nil, usage("--limit must be at least 1")
 	}
 	if f.permits != 1 && (f.permits == 0 || f.permits > f.limit) {
-		return nil, usage("--permits must be from 1 to --limit, and is %d", f.permits)
+		return nil, usage("--permits must be from 1 to --limit, got %d", f.permits)
 	}
 	if f.wait < 0 {
-		return nil, usage("--wait must not be negative, and is %v", f.wait)
+		return nil, usage("--wait must not be negative, got %v", f.wait)
 	}
-	metadata, err := metadataOf(f.metadata)
+	metadata, err := parseMetadata(f.metadata)
 	if err != nil {
 		return nil, err
 	}
 	opts := []client.AcquireOption{client.LockDelay(f.lockDelay), metadata, client.Actor(f.actor)}
 	if f.leaseID == 0 {
 		if cmd.Flags().Changed("lease") {
-			return nil, usage("--lease must be the number of a lease, and is 0: 'distlock lease ls' shows them")
+			return nil, usage("--lease must be a lease ID, got 0; run 'distlock lease ls' to list leases")
 		}
 		opts = append(opts, client.TTL(f.ttl))
 	} else if cmd.Flags().Changed("ttl") {
-		return nil, usage("--ttl is the lease's own: leave it out with --lease")
+		return nil, usage("--ttl and --lease cannot be combined: the lease already has a TTL")
 	}
 	if f.owner != "" {
 		opts = append(opts, client.Owner(f.owner))
@@ -83,35 +83,35 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 
 func (f *acquireFlags) isShared() bool { return f.shared || f.limit > 0 }
 
-// within returns the deadline for a bounded acquisition: the wait plus answerMargin, or the call
-// timeout if that is longer. A bounded wait also shortens the call timeout, unless --timeout is
-// given.
-func (f *acquireFlags) within(flags *pflag.FlagSet, timeout time.Duration) time.Duration {
+// acquireTimeout returns the timeout for an acquisition with a limited wait: the wait plus
+// responseMargin, or the call timeout if that is longer. A limited wait also shortens the call
+// timeout, unless --timeout is set.
+func (f *acquireFlags) acquireTimeout(flags *pflag.FlagSet, timeout time.Duration) time.Duration {
 	if (flags.Changed("wait") || flags.Changed("nonblock")) && !flags.Changed("timeout") {
 		timeout = shortTimeout
 	}
-	return max(f.wait+answerMargin, timeout)
+	return max(f.wait+responseMargin, timeout)
 }
 
-// answerMargin is added to the wait, or the client would ask the server to wait less than the user
-// wants.
-const answerMargin = time.Second
+// responseMargin is added to the wait. Without it, the client would request a shorter wait from
+// the server than the user specified.
+const responseMargin = time.Second
 
-// shortTimeout is enough for a cluster to elect another leader.
+// shortTimeout is long enough for a cluster to elect a new leader.
 const shortTimeout = 2 * time.Second
 
-// metadataFlag adds a flag that is given once for each pair: a value may hold
-// anything, commas too.
+// metadataFlag adds --metadata. The flag is repeated for each pair, because values may contain
+// commas.
 func metadataFlag(flags *pflag.FlagSet, to *[]string, what string) {
-	flags.StringArrayVar(to, "metadata", nil, "`KEY=VALUE`, "+what+"; may be repeated")
+	flags.StringArrayVar(to, "metadata", nil, "`KEY=VALUE`, "+what+"; repeatable")
 }
 
-func metadataOf(pairs []string) (client.MetadataOption, error) {
+func parseMetadata(pairs []string) (client.MetadataOption, error) {
 	m := make(client.MetadataOption)
 	for _, pair := range pairs {
 		key, value, ok := strings.Cut(pair, "=")
 		if _, twice := m[key]; !ok || key == "" || twice {
-			return nil, usage("--metadata must be KEY=VALUE, each key once, and is %q", pair)
+			return nil, usage("--metadata must be KEY=VALUE with unique keys, got %q", pair)
 		}
 		m[key] = value
 	}
@@ -124,7 +124,7 @@ type acquiredView struct {
 	Floor   uint64         `json:"floor"`
 	LeaseID uint64         `json:"leaseId"`
 	TTL     string         `json:"ttl"`
-	Locks   []acquiredLock `json:"locks,omitempty"` // when there are several
+	Locks   []acquiredLock `json:"locks,omitempty"` // only if several locks were acquired
 }
 
 type acquiredLock struct {
@@ -135,14 +135,14 @@ type acquiredLock struct {
 func acquireCommand() *cobra.Command {
 	r, f := &remote{}, &acquireFlags{}
 	cmd := &cobra.Command{
-		Use: "acquire NAME...", Short: "Take a lock, or several at once",
-		Long: `Take a lock, or several all at once, and print the fencing token.
+		Use: "acquire NAME...", Short: "Acquire a lock, or several atomically",
+		Long: `Acquire a lock, or several locks atomically, and print the fencing token.
 
-Nothing renews the lock once the command has ended: it expires after its TTL
-unless 'distlock lease keepalive' renews its lease.`,
+The lock is not renewed after this command exits. It expires after its TTL
+unless you renew its lease with 'distlock lease keepalive'.`,
 		Example: `  distlock lock acquire orders/42 --ttl 30s
   distlock lock acquire a b --wait 10s -o json`,
-		Args: needNames,
+		Args: requireNames,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, names []string) error {
 			opts, err := f.options(cmd)
 			if err != nil {
@@ -152,15 +152,14 @@ unless 'distlock lease keepalive' renews its lease.`,
 			if f.leaseID != 0 {
 				opts = append(opts, client.UnderLeaseID(f.leaseID))
 			}
-			// Neither a reader that has gone nor a terminal that is closed may leave a lock
-			// or a waiter that nobody knows of.
+			// A broken pipe or a closed terminal must not leave an orphaned lock or waiter.
 			catchSIGPIPE()
-			ctx, ended := untilSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
-			asking, cancel := context.WithTimeout(ctx, f.within(cmd.Flags(), r.timeout))
+			ctx, receivedSignal := cancelOnSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
+			callCtx, cancel := context.WithTimeout(ctx, f.acquireTimeout(cmd.Flags(), r.timeout))
 			defer cancel()
-			lock, err := c.AcquireAll(asking, names, opts...)
+			lock, err := c.AcquireAll(callCtx, names, opts...)
 			if err != nil {
-				return exitBySignal(ended(), notAcquired(err))
+				return exitBySignal(receivedSignal(), explainRefusal(err))
 			}
 			v := acquiredView{
 				Name: lock.Name(), Token: uint64(lock.Token()), Floor: uint64(lock.Pass().Floor),
@@ -177,45 +176,45 @@ unless 'distlock lease keepalive' renews its lease.`,
 					fmt.Fprintf(w, "acquired %s: token %d, lease %d, expires in %s\n", printable(name), v.Token, v.LeaseID, v.TTL)
 				}
 			}, "lock", lock.Release)
-			return exitBySignal(ended(), err)
+			return exitBySignal(receivedSignal(), err)
 		}),
 	}
 	f.add(cmd.Flags(), client.DefaultTTL)
-	cmd.Flags().Uint64Var(&f.leaseID, "lease", 0, "hold it under this lease, in place of one of its own")
+	cmd.Flags().Uint64Var(&f.leaseID, "lease", 0, "hold the lock under this lease instead of an implicit lease")
 	return r.addOutput(cmd, basicFormats)
 }
 
-func needNames(cmd *cobra.Command, args []string) error {
+func requireNames(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
-		return usage("%s needs the NAME of a lock", cmd.CommandPath())
+		return usage("%s requires a lock NAME", cmd.CommandPath())
 	}
 	return nil
 }
 
-// notAcquired adds to a refusal what the request was waiting for.
-func notAcquired(err error) error {
+// explainRefusal adds what blocked the request to a refused acquisition's error.
+func explainRefusal(err error) error {
 	e, ok := errors.AsType[*client.Error](err)
 	if !ok || !errors.Is(err, client.ErrNotAcquired) || len(e.Obstacles) == 0 {
 		return err
 	}
 	o := e.Obstacles[0]
-	text := fmt.Sprintf("lock %q not acquired: %s", o.Name, obstacle(o))
+	text := fmt.Sprintf("lock %q not acquired: %s", o.Name, describeObstacle(o))
 	if e.Reason == "WAIT_TIMEOUT" {
-		text = e.Message + ": " + fmt.Sprintf("lock %q is %s", o.Name, obstacle(o))
+		text = e.Message + ": " + fmt.Sprintf("lock %q is %s", o.Name, describeObstacle(o))
 	}
 	return &exitError{code: exitNotAcquired, err: errors.New(text)}
 }
 
-const graceText = "not granted for %s more, because the cluster was restored and clients of the old cluster may still hold it"
+const graceText = "unavailable for another %s, because the cluster was restored and clients of the old cluster may still hold it"
 
-// obstacle says why a lock is not granted.
-func obstacle(o client.Obstacle) string {
-	text := "free, and others are ahead in its queue"
+// describeObstacle explains why a lock cannot be granted.
+func describeObstacle(o client.Obstacle) string {
+	text := "free, but other waiters are ahead in the queue"
 	switch {
 	case len(o.Holders) > 0:
 		h := o.Holders[0]
-		text = fmt.Sprintf("held by %s with token %d for %s", printable(dash(h.Owner)), h.Token, ago(h.Since))
-		if h.Permits > 1 && o.Limit > 0 { // an exclusive request is not told the limit
+		text = fmt.Sprintf("held by %s with token %d for %s", printable(orDash(h.Owner)), h.Token, ago(h.Since))
+		if h.Permits > 1 && o.Limit > 0 { // the server omits the limit for an exclusive request
 			text += fmt.Sprintf(", %d of its %d permits", h.Permits, o.Limit)
 		} else if h.Permits > 1 {
 			text += fmt.Sprintf(", %d permits", h.Permits)
@@ -223,21 +222,21 @@ func obstacle(o client.Obstacle) string {
 		if m := metadataText(h.Metadata); m != "" {
 			text += " (" + printable(m) + ")"
 		}
-		if h.HandedOverBy != 0 { // explains why earlier waiters still wait
+		if h.HandedOverBy != 0 { // explains why earlier waiters are still waiting
 			text += fmt.Sprintf(", handed over by token %d", h.HandedOverBy)
 		}
 		if r := h.Recall; r != nil {
-			text += ", asked for by " + recalledBy(*r)
+			text += ", recalled by " + describeRecaller(*r)
 		}
 		if o.HolderCount > 1 {
 			text += fmt.Sprintf(" and %d more", o.HolderCount-1)
 		}
 	case o.HolderCount > 0:
-		text = "held by somebody whom you may not see"
+		text = "held by a client that you are not authorized to see"
 	case o.Grace:
-		text = fmt.Sprintf(graceText, short(o.DelayRemaining))
+		text = fmt.Sprintf(graceText, formatDuration(o.DelayRemaining))
 	case o.DelayRemaining > 0:
-		text = fmt.Sprintf("delayed for %s more, because its holder was lost", short(o.DelayRemaining))
+		text = fmt.Sprintf("in lock-delay for another %s, because its last holder lost it", formatDuration(o.DelayRemaining))
 	}
 	if o.Position > 1 {
 		text += fmt.Sprintf(", %d ahead in the queue", o.Position-1)

@@ -24,29 +24,29 @@ func releaseCommand() *cobra.Command {
 	var within time.Duration
 	var by, reason string
 	cmd := &cobra.Command{
-		Use: "release NAME --token N", Short: "Give a lock back, ask its holder for it, or break it",
+		Use: "release NAME --token N", Short: "Release a lock, recall it from its holder, or break it",
 		Example: `  distlock lock release orders/42 --token 17
   distlock lock release orders/42 --ask --within 1m --reason "new disks"
   distlock lock release orders/42 --force`,
-		Args: exactly("NAME"),
+		Args: exactArgs("NAME"),
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			switch {
 			case force && ask:
-				return usage("--ask asks the holder, and --force does not: give one of them")
+				return usage("--ask and --force cannot be combined")
 			case !ask && (cmd.Flags().Changed("within") || reason != ""):
-				return usage("--within and --reason go with --ask")
+				return usage("--within and --reason require --ask")
 			case !force && !ask && !cmd.Flags().Changed("token"):
-				return usage("--token is needed: the token that 'distlock lock get' shows; --ask asks the holder for it, --force breaks the lock")
+				return usage("--token is required: pass the token that 'distlock lock get' shows, or use --ask to recall the lock or --force to break it")
 			case cmd.Flags().Changed("token") && token == 0:
-				return usage("--token must be the token of a grant, which is never 0")
+				return usage("--token must be a fencing token, which is never 0")
 			case by != "" && !force && !ask:
-				return usage("--by goes with --ask and --force")
+				return usage("--by requires --ask or --force")
 			}
 			ctx, out, name := cmd.Context(), cmd.OutOrStdout(), args[0]
 			if ask {
 				err := c.Recall(ctx, name, client.RecallRequest{Token: fence.Token(token), Within: within, Reason: reason, By: by})
 				if err == nil {
-					fmt.Fprintf(out, "asked for %s%s\n", printable(name), recallOutcome(ctx, c, name))
+					fmt.Fprintf(out, "recalled %s%s\n", printable(name), recallOutcome(ctx, c, name))
 				}
 				return err
 			}
@@ -66,21 +66,21 @@ func releaseCommand() *cobra.Command {
 			return nil
 		}),
 	}
-	cmd.Flags().Uint64Var(&token, "token", 0, "the token of the hold")
-	cmd.Flags().BoolVar(&force, "force", false, "break the lock: its holder is told, a lock-delay applies; without --token, every hold on it, and after a restore it no longer waits for the grace period")
-	cmd.Flags().BoolVar(&ask, "ask", false, "ask the holder to give it back, or with it every holder without --token; it is lost if that takes too long")
-	durationVar(cmd.Flags(), &within, "within", "", 30*time.Second, "with --ask: the time that the holder has")
-	cmd.Flags().StringVar(&reason, "reason", "", "with --ask: shown to the holder")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask, on a terminal, when that frees other locks too")
-	cmd.Flags().StringVar(&by, "by", "", "who asks or breaks it, shown to the holder (default host:pid)")
+	cmd.Flags().Uint64Var(&token, "token", 0, "fencing token of the hold")
+	cmd.Flags().BoolVar(&force, "force", false, "break the lock: the holder is notified and any lock-delay applies; without --token, break every hold and end the lock's grace period after a restore")
+	cmd.Flags().BoolVar(&ask, "ask", false, "recall the lock: ask the holder (without --token, every holder) to release it; a holder that takes too long loses it")
+	durationVar(cmd.Flags(), &within, "within", "", 30*time.Second, "with --ask, how long the holder has to release the lock")
+	cmd.Flags().StringVar(&reason, "reason", "", "with --ask, the reason to show to the holder")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt on a terminal when --force also frees other locks")
+	cmd.Flags().StringVar(&by, "by", "", "with --ask or --force, your name as shown to the holder (default host:pid)")
 	return r.add(cmd)
 }
 
-// recallOutcome says when a recalled lock is free at the latest. Its holder may have been promised
-// more time than --within.
+// recallOutcome describes the latest time at which a recalled lock becomes free. The holder may
+// have been promised more time than --within.
 func recallOutcome(ctx context.Context, c *client.Client, name string) string {
 	k, err := c.Get(ctx, name)
-	if err != nil { // a recall needs no permission to read
+	if err != nil { // the caller may be allowed to recall but not to read
 		return ""
 	}
 	left := time.Duration(-1)
@@ -90,25 +90,25 @@ func recallOutcome(ctx context.Context, c *client.Client, name string) string {
 		}
 	}
 	switch {
-	case left < 0 && k.HolderCount > len(k.Holders): // the list does not show all
+	case left < 0 && k.HolderCount > len(k.Holders): // the holder list is truncated
 		return ""
 	case left < 0:
-		return ", and given back"
+		return ": already released"
 	}
-	return fmt.Sprintf(": given back within %s", short(left))
+	return fmt.Sprintf(": must be released within %s", formatDuration(left))
 }
 
-// forceRelease breaks the hold with a token, or all holds of the lock if token is 0, and returns
-// the locks that this frees. A hold on several locks ends as a whole, so it asks first, unless
-// confirmed. It fails if none of the holds was left.
+// forceRelease breaks the hold with the given token, or all holds on the lock if token is 0, and
+// returns the locks that were freed. Breaking a hold on several locks frees all of them, so it
+// prompts first unless confirmed is set. It fails if all the holds had already ended.
 func forceRelease(ctx context.Context, c *client.Client, name string, token fence.Token, by string, confirmed bool) ([]string, error) {
 	plan, err := planBreak(ctx, c, name, token)
 	switch {
 	case err != nil || confirmed:
 	case plan.partial:
-		err = confirm(ctx, "this breaks holds that may have other locks too")
+		err = confirm(ctx, "this breaks holds that may include other locks")
 	case len(plan.names) > 1:
-		err = confirm(ctx, fmt.Sprintf("this breaks the hold of %s on %s", strings.Join(plan.owners, ", "), namesOf(plan.names)))
+		err = confirm(ctx, fmt.Sprintf("this breaks the hold of %s on %s", strings.Join(plan.owners, ", "), quoteNames(plan.names)))
 	}
 	if err != nil {
 		return nil, err
@@ -126,20 +126,20 @@ func forceRelease(ctx context.Context, c *client.Client, name string, token fenc
 	return plan.names, nil
 }
 
-// breakPlan is what forceRelease is about to do.
+// breakPlan describes what forceRelease is about to do.
 type breakPlan struct {
-	// tokens are the holds to break, so that a later holder is spared. 0 stands for all holders,
-	// where the server does not list them.
+	// tokens identifies the holds to break, so that a later holder is not affected. If the server
+	// does not list them all, the token 0 stands for every holder.
 	tokens  []fence.Token
-	names   []string // of the locks that become free
-	owners  []string // of the holds that have several locks
-	partial bool     // names may be incomplete: a server lists only some holds of a lock or lease
+	names   []string // locks that will be freed
+	owners  []string // owners of the holds that cover several locks
+	partial bool     // names may be incomplete, because the server truncates long lists of holds
 }
 
 func planBreak(ctx context.Context, c *client.Client, name string, token fence.Token) (breakPlan, error) {
 	plan := breakPlan{tokens: []fence.Token{token}, names: []string{name}}
 	k, err := c.Get(ctx, name)
-	if errors.Is(err, client.ErrDenied) { // breaking a lock needs no permission to read it
+	if errors.Is(err, client.ErrDenied) { // the caller may be allowed to break but not to read
 		return plan, nil
 	}
 	if err != nil {
@@ -163,7 +163,7 @@ func planBreak(ctx context.Context, c *client.Client, name string, token fence.T
 		case at < 0:
 			plan.partial = plan.partial || l.HoldCount != len(l.Holds)
 		case len(l.Holds[at].Locks) > 1:
-			plan.owners = append(plan.owners, printable(dash(h.Owner)))
+			plan.owners = append(plan.owners, printable(orDash(h.Owner)))
 			for _, other := range l.Holds[at].Names() {
 				if !slices.Contains(plan.names, other) {
 					plan.names = append(plan.names, other)
@@ -179,14 +179,14 @@ func planBreak(ctx context.Context, c *client.Client, name string, token fence.T
 	return plan, nil
 }
 
-// confirm asks for confirmation on a terminal. Elsewhere --force is enough.
+// confirm prompts for confirmation on a terminal. Without a terminal, --force is enough.
 func confirm(ctx context.Context, what string) error {
 	if terminalWidth(os.Stdin) == 0 || terminalWidth(os.Stderr) == 0 {
 		return nil
 	}
-	fmt.Fprintf(os.Stderr, "distlock: %s; go on? [y/N] ", escape.Text(what))
+	fmt.Fprintf(os.Stderr, "distlock: %s; continue? [y/N] ", escape.Text(what))
 	answers := make(chan string, 1)
-	go func() { // which ends with the process if nobody answers
+	go func() { // if there is no input, this runs until the process exits
 		answer, _ := bufio.NewReader(os.Stdin).ReadString('\n')
 		answers <- strings.ToLower(strings.TrimSpace(answer))
 	}()

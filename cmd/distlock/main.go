@@ -1,7 +1,7 @@
-// Command distlock is the lock server and its command line.
+// Command distlock is the lock server and its command-line client.
 //
-// cobra parses the arguments, checkEmpty refuses empty ones, and fromEnvironment fills in the
-// flags that have a variable. Then the command takes one of three paths:
+// Cobra parses the arguments, checkEmpty rejects empty ones, and fromEnvironment fills in flags
+// from environment variables. The command then follows one of three paths:
 //
 //	serve:       serveFlags + configFile -> server.Config -> server.Server
 //	lock, lease: remote -> client.Client -> printer or listing -> standard output
@@ -27,7 +27,7 @@ import (
 	"github.com/distlock/distlock/internal/supervise"
 )
 
-// version is set by the linker for a release.
+// version is set by the linker in release builds.
 var version = ""
 
 func versionString() string {
@@ -44,7 +44,7 @@ func main() {
 	if how, ok := os.LookupEnv("_DISTLOCK_COMPLETE"); ok {
 		os.Exit(originalCompletion(how, os.Stdout))
 	}
-	slog.SetDefault(slog.New(slog.DiscardHandler)) // the client's warnings are for programs; commands have their own
+	slog.SetDefault(slog.New(slog.DiscardHandler)) // commands print their own notices instead of the client's log
 	code, sig := run(os.Args[1:])
 	flushStderr(exitFlushTimeout)
 	if sig != 0 {
@@ -53,9 +53,9 @@ func main() {
 	os.Exit(code)
 }
 
-// run returns the exit code, and the signal to end by, if any.
+// run executes a command line. It returns the exit code and the signal to terminate with, if any.
 func run(args []string) (int, syscall.Signal) {
-	ctx, interrupted := untilSignal(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, interrupted := cancelOnSignal(context.Background(), os.Interrupt, syscall.SIGTERM)
 	root, out := rootCommand(), &output{file: os.Stdout}
 	root.SetArgs(args)
 	root.SetOut(out)
@@ -91,21 +91,21 @@ func run(args []string) (int, syscall.Signal) {
 func rootCommand() *cobra.Command {
 	root := serveCommand("distlock")
 	root.Short = "A lock service with leases and fencing tokens"
-	root.Long = `distlock hands out locks that expire, with fencing tokens that only ever rise.
+	root.Long = `distlock grants locks that expire, with fencing tokens that always increase.
 
-Without a command it runs the server, as 'distlock serve' does, with the same
-flags: see 'distlock serve --help'.`
+Without a command, it runs the server. This is the same as 'distlock serve' and
+takes the same flags; see 'distlock serve --help'.`
 	root.Example = `  distlock                                run the server on [::]:50051
   distlock run nightly -- ./backup.sh     run a command while holding a lock
-  distlock lock ls                        see who holds what, and who waits`
+  distlock lock ls                        list locks, holders and waiters`
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 81"))
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if wrong, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-			return usage("%s%s", strings.TrimSuffix(err.Error(), wrong.Unwrap().Error()), expectedValue(wrong))
+		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+			return usage("%s%s", strings.TrimSuffix(err.Error(), invalid.Unwrap().Error()), expectedValue(invalid))
 		}
-		if before := cmd.Flags().Args(); cmd.HasSubCommands() && len(before) > 0 { // the flag is of the command that was meant
+		if before := cmd.Flags().Args(); cmd.HasSubCommands() && len(before) > 0 { // the real mistake is an unknown subcommand
 			return noArgs(cmd, before)
 		}
 		return usage("%w; see '%s --help'", err, cmd.CommandPath())
@@ -116,8 +116,8 @@ flags: see 'distlock serve --help'.`
 		}
 		return fromEnvironment(cmd)
 	}
-	root.Flags().Bool("install-completion", false, "install completion for this shell")
-	root.Flags().Bool("show-completion", false, "print its completion script")
+	root.Flags().Bool("install-completion", false, "install completion for the current shell")
+	root.Flags().Bool("show-completion", false, "print the current shell's completion script")
 	serve := serveCommand("serve")
 	serve.Short = "Run the server"
 	help := root.HelpFunc()

@@ -7,11 +7,11 @@ import (
 	"syscall"
 )
 
-// restrictUmask is for systems whose files belong to their maker.
+// restrictUmask does nothing on systems without a umask.
 func restrictUmask() {}
 
 func signalByName(string) (syscall.Signal, bool) { return 0, false }
 
 func terminalWidth(*os.File) int { return 0 }
 
-func exitWhenUnread(*os.File) {}
+func exitWhenReaderCloses(*os.File) {}

@@ -11,32 +11,32 @@ import (
 	"github.com/distlock/distlock/internal/supervise"
 )
 
-// restrictUmask makes every file that this process makes the owner's alone: a data
-// directory holds the names of everything that is locked, and by whom.
+// restrictUmask makes all files that this process creates private to their owner, because a data
+// directory reveals every lock name and holder.
 func restrictUmask() { syscall.Umask(0o077) }
 
-// signalByName knows SIGUSR1.
+// signalByName looks up a name such as SIGUSR1.
 func signalByName(name string) (syscall.Signal, bool) {
 	sig := unix.SignalNum(name)
 	return sig, sig != 0
 }
 
-// terminalWidth is a terminal's number of columns; 0 for another file.
+// terminalWidth returns the number of columns of a terminal, or 0 if f is not a terminal.
 func terminalWidth(f *os.File) int {
 	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
 	switch {
 	case err != nil:
 		return 0
-	case size.Col == 0: // a serial line does not know
+	case size.Col == 0: // a serial line reports no size
 		return 80
 	}
 	return int(size.Col)
 }
 
-// exitWhenUnread ends this process once nobody can read what it writes to a pipe, as the next
-// write would: after `| head -1` there may be none for hours.
-func exitWhenUnread(f *os.File) {
-	fd := []unix.PollFd{{Fd: int32(f.Fd())}} // errors are always polled for
+// exitWhenReaderCloses terminates this process with SIGPIPE as soon as the pipe's reader is gone.
+// The next write would do the same, but after `| head -1` that write may be hours away.
+func exitWhenReaderCloses(f *os.File) {
+	fd := []unix.PollFd{{Fd: int32(f.Fd())}} // poll always reports errors
 	for {
 		switch n, err := unix.Poll(fd, -1); {
 		case err == unix.EINTR:

@@ -23,11 +23,11 @@ import (
 // printer writes a command's result in the format of --output.
 type printer struct {
 	output  string
-	formats []string // allowed for output
-	null    bool     // names end with a zero byte
+	formats []string // allowed values of output
+	null    bool     // terminate names with a NUL byte
 }
 
-// The formats that commands offer.
+// The sets of output formats that commands support.
 var (
 	basicFormats = []string{"table", "json", "yaml"}
 	wideFormats  = []string{"table", "wide", "json", "yaml"}
@@ -37,28 +37,28 @@ var (
 // addFormat adds --output.
 func (p *printer) addFormat(cmd *cobra.Command, formats []string) *cobra.Command {
 	p.formats = formats
-	cmd.Flags().StringVarP(&p.output, "output", "o", "table", oneOf(formats))
+	cmd.Flags().StringVarP(&p.output, "output", "o", "table", "output format: "+joinWithOr(formats))
 	completeFlag(cmd, "output", formats...)
 	bindEnv(cmd.Flags(), "output")
 	if slices.Contains(formats, "name") {
-		cmd.Flags().BoolVarP(&p.null, "null", "0", false, "with -o name: a zero byte after each, for xargs -0")
+		cmd.Flags().BoolVarP(&p.null, "null", "0", false, "with -o name, end each name with a NUL byte, for xargs -0")
 	}
 	return cmd
 }
 
-// checkFormat refuses a format that is not there.
+// checkFormat rejects an unsupported format.
 func (p *printer) checkFormat() error {
 	if p.output != "" && !slices.Contains(p.formats, p.output) {
-		return usage("--output must be %s, and is %q", oneOf(p.formats), p.output)
+		return usage("--output must be %s, got %q", joinWithOr(p.formats), p.output)
 	}
 	if p.null && p.output != "name" {
-		return usage("--null goes with -o name")
+		return usage("--null requires -o name")
 	}
 	return nil
 }
 
-// oneOf is "a, b or c".
-func oneOf(words []string) string {
+// joinWithOr formats words as "a, b or c".
+func joinWithOr(words []string) string {
 	last := len(words) - 1
 	return strings.Join(words[:last], ", ") + " or " + words[last]
 }
@@ -71,14 +71,14 @@ func (p *printer) print(w io.Writer, v any, table func(w io.Writer)) error {
 	case "yaml":
 		return writeYAML(w, v)
 	}
-	text := &screen{to: w}
+	text := &bufferedOutput{to: w}
 	table(text)
 	_, err := w.Write(text.Bytes())
 	return err
 }
 
-// screen buffers output, and has the width of its destination.
-type screen struct {
+// bufferedOutput buffers output and remembers its destination, so that widthOf can measure it.
+type bufferedOutput struct {
 	bytes.Buffer
 	to io.Writer
 }
@@ -94,8 +94,8 @@ func writeJSON(w io.Writer, v any) error {
 	return err
 }
 
-// short is a duration for people.
-func short(d time.Duration) string {
+// formatDuration rounds a duration for display.
+func formatDuration(d time.Duration) string {
 	switch {
 	case d <= 0:
 		return "0s"
@@ -110,9 +110,9 @@ func short(d time.Duration) string {
 	return fmt.Sprintf("%dh%dm", int(h.Hours()), int(h.Minutes())%60)
 }
 
-func ago(t time.Time) string { return short(time.Since(t)) }
+func ago(t time.Time) string { return formatDuration(time.Since(t)) }
 
-func dash(s string) string { return cmp.Or(s, "-") }
+func orDash(s string) string { return cmp.Or(s, "-") }
 
 func modeName(shared bool) string {
 	if shared {
@@ -121,22 +121,22 @@ func modeName(shared bool) string {
 	return "exclusive"
 }
 
-// counted is "1 lease", "2 leases".
-func counted(n int, what string) string {
+// pluralize formats a count with its noun, as in "1 lease" or "2 leases".
+func pluralize(n int, what string) string {
 	if n != 1 {
 		what += "s"
 	}
 	return strconv.Itoa(n) + " " + what
 }
 
-// showMore says how many items a server has left out of a list, if any.
+// showMore prints how many items the server omitted from a list, if any.
 func showMore(w io.Writer, n int, what string) {
 	if n > 0 {
 		fmt.Fprintf(w, "and %d more %s\n", n, what)
 	}
 }
 
-// output is standard output. It remembers the first write error, which fails the command.
+// output wraps standard output. It remembers the first write error, which fails the command.
 type output struct {
 	file   *os.File
 	failed atomic.Pointer[error]
@@ -146,7 +146,7 @@ type output struct {
 func (o *output) Write(p []byte) (int, error) {
 	n, err := o.file.Write(p)
 	if err != nil {
-		err = fmt.Errorf("standard output cannot be written: %w", cmp.Or(errors.Unwrap(err), err)) // without its path
+		err = fmt.Errorf("cannot write to standard output: %w", cmp.Or(errors.Unwrap(err), err)) // without its path
 		o.failed.CompareAndSwap(nil, &err)
 	}
 	return n, err
@@ -164,7 +164,7 @@ func widthOf(w io.Writer) int {
 	switch w := w.(type) {
 	case *output:
 		return terminalWidth(w.file)
-	case *screen:
+	case *bufferedOutput:
 		return widthOf(w.to)
 	}
 	return 0
@@ -173,8 +173,8 @@ func widthOf(w io.Writer) int {
 // printable escapes a value so that different values look different.
 func printable(s string) string { return escape.Value(s) }
 
-// namesOf quotes up to ten names for a sentence.
-func namesOf(names []string) string {
+// quoteNames quotes up to ten names for use in a message.
+func quoteNames(names []string) string {
 	var quoted []string
 	for _, name := range names[:min(len(names), 10)] {
 		quoted = append(quoted, strconv.Quote(name))
@@ -187,7 +187,7 @@ func namesOf(names []string) string {
 
 // printStream prints values as they arrive, until the command is interrupted or its reader exits.
 func printStream[T any](cmd *cobra.Command, p *printer, values iter.Seq2[T, error], show func(io.Writer, T)) error {
-	go exitWhenUnread(os.Stdout)
+	go exitWhenReaderCloses(os.Stdout)
 	for v, err := range values {
 		if err := cmp.Or(cmd.Context().Err(), err); err != nil {
 			return err

@@ -10,16 +10,16 @@ import (
 )
 
 func policyCommand() *cobra.Command {
-	return group("policy", "Check a policy, and see what it allows", policyCheckCommand(), policyTestCommand())
+	return commandGroup("policy", "Validate and test authorization policies", policyCheckCommand(), policyTestCommand())
 }
 
 func policyCheckCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "check FILE", Short: "Look for mistakes in a policy", Args: exactly("FILE"),
-		Long: `Look for mistakes in a policy, as the server would before it uses it.
+		Use: "check FILE", Short: "Validate a policy file", Args: exactArgs("FILE"),
+		Long: `Validate a policy file, as the server does before loading it.
 
-Nothing is changed, and no server is asked. The hash is the one that a server
-with this policy shows.`,
+This command changes nothing and does not contact a server. It prints the same
+hash that a server with this policy reports.`,
 		Example: `  distlock policy check policy.yaml`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := auth.Load(args[0])
@@ -27,7 +27,7 @@ with this policy shows.`,
 				return err
 			}
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: %s, %s, hash %s\n",
-				printable(args[0]), counted(p.Roles(), "role"), counted(p.Bindings(), "binding"), p.Hash())
+				printable(args[0]), pluralize(p.Roles(), "role"), pluralize(p.Bindings(), "binding"), p.Hash())
 			return err
 		},
 	}
@@ -36,19 +36,19 @@ with this policy shows.`,
 func policyTestCommand() *cobra.Command {
 	var as string
 	cmd := &cobra.Command{
-		Use: "test FILE VERB [NAME]", Short: "See whether a policy allows something",
-		Long: `See whether a policy allows a principal to do something with a lock, and which
-rule decides. The exit code is 0 if it is allowed, and 1 if it is denied.
+		Use: "test FILE VERB [NAME]", Short: "Test whether a policy allows an operation",
+		Long: `Test whether a policy allows a principal to perform an operation on a lock, and
+show the deciding rule. The exit code is 0 if allowed and 1 if denied.
 
-The verbs are acquire, read, watch, force, declare and admin, which has no NAME.
-No server is asked, and the principal need not exist.`,
+The verbs are acquire, read, watch, force, declare and admin; admin takes no
+NAME. No server is contacted, and the principal does not have to exist.`,
 		Example: `  distlock policy test policy.yaml --as cert:alice acquire orders/42
   distlock policy test policy.yaml --as token:ci admin`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 && args[1] == auth.Admin.String() {
 				return nil
 			}
-			return exactly("FILE", "VERB", "NAME")(cmd, args)
+			return exactArgs("FILE", "VERB", "NAME")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			verb, err := auth.ParseVerb(args[1])
@@ -57,9 +57,9 @@ No server is asked, and the principal need not exist.`,
 			case err != nil:
 				return usage("%w", err)
 			case as == "":
-				return usage("--as is needed: the principal, such as cert:alice, token:ci or anonymous")
+				return usage("--as is required: name a principal, such as cert:alice, token:ci or anonymous")
 			case verb == auth.Admin && name != "":
-				return usage("admin is about the cluster: leave out the name %q", name)
+				return usage("admin applies to the whole cluster: omit the name %q", name)
 			}
 			if err := auth.CheckPrincipal(as); err != nil {
 				return usage("--as: %w", err)
@@ -90,6 +90,6 @@ No server is asked, and the principal need not exist.`,
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		},
 	}
-	cmd.Flags().StringVar(&as, "as", "", "the `PRINCIPAL` that would do it")
+	cmd.Flags().StringVar(&as, "as", "", "`PRINCIPAL` that performs the operation")
 	return cmd
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// remote has the flags of commands that talk to a server.
+// remote holds the flags of commands that talk to a server.
 type remote struct {
 	printer
 	endpoints   []string
@@ -25,33 +25,33 @@ type remote struct {
 	flags       *pflag.FlagSet
 }
 
-// add adds the flags that say which server to ask, and how.
+// add adds the connection flags.
 func (r *remote) add(cmd *cobra.Command) *cobra.Command {
 	flags := cmd.Flags()
 	r.flags = flags
-	flags.StringSliceVar(&r.endpoints, "endpoints", []string{client.DefaultEndpoint}, "servers, host:port each")
-	durationVar(flags, &r.timeout, "timeout", "", 10*time.Second, "time for a server to answer")
+	flags.StringSliceVar(&r.endpoints, "endpoints", []string{client.DefaultEndpoint}, "server addresses, as HOST:PORT,...")
+	durationVar(flags, &r.timeout, "timeout", "", 10*time.Second, "how long to wait for a server to respond")
 	bindEnv(flags, "endpoints", "timeout")
 	r.access.add(cmd)
 	cmd.ValidArgsFunction = r.completeArgs
 	return cmd
 }
 
-// addOutput is add for a command that has --output.
+// addOutput adds the connection flags and --output.
 func (r *remote) addOutput(cmd *cobra.Command, formats []string) *cobra.Command {
 	return r.add(r.addFormat(cmd, formats))
 }
 
-// addRead adds the flags of a command that reads.
+// addRead adds the connection flags, --output and --consistency.
 func (r *remote) addRead(cmd *cobra.Command, formats []string) *cobra.Command {
-	cmd.Flags().StringVar(&r.consistency, "consistency", "linearizable", "linearizable, or stale: what the server asked has")
+	cmd.Flags().StringVar(&r.consistency, "consistency", "linearizable", "linearizable, or stale to read the contacted server's local state")
 	completeFlag(cmd, "consistency", "linearizable", "stale")
 	bindEnv(cmd.Flags(), "consistency")
 	return r.addOutput(cmd, formats)
 }
 
-// read returns the read options for --consistency.
-func (r *remote) read() []client.ReadOption {
+// readOptions returns the read options for --consistency.
+func (r *remote) readOptions() []client.ReadOption {
 	if r.stale() {
 		return []client.ReadOption{client.Stale()}
 	}
@@ -60,12 +60,12 @@ func (r *remote) read() []client.ReadOption {
 
 func (r *remote) stale() bool { return r.consistency == "stale" }
 
-// left formats a lease's remaining time, which only the leader knows.
-func (r *remote) left(d time.Duration) string {
+// formatRemaining formats a lease's remaining time, which only the leader knows.
+func (r *remote) formatRemaining(d time.Duration) string {
 	if r.stale() {
 		return "-"
 	}
-	return short(d)
+	return formatDuration(d)
 }
 
 func (r *remote) dial(opts ...client.Option) (*client.Client, error) {
@@ -73,18 +73,18 @@ func (r *remote) dial(opts ...client.Option) (*client.Client, error) {
 	case err != nil:
 		return nil, err
 	case r.consistency != "" && r.consistency != "linearizable" && r.consistency != "stale":
-		return nil, usage("--consistency must be linearizable or stale, and is %q", r.consistency)
+		return nil, usage("--consistency must be linearizable or stale, got %q", r.consistency)
 	case r.timeout <= 0:
-		return nil, usage("--timeout must be above 0, and is %v", r.timeout)
+		return nil, usage("--timeout must be greater than 0, got %v", r.timeout)
 	}
-	common := []client.Option{client.WithCallTimeout(r.timeout), client.WithOnWarning(sayNoServer)}
+	common := []client.Option{client.WithCallTimeout(r.timeout), client.WithOnWarning(notifyNoServer)}
 	if !r.waitsForServer() {
 		common = append(common, client.WithNoServerTimeout(time.Second))
 	}
 	return r.access.client(r.endpoints, append(common, opts...)...)
 }
 
-// waitsForServer reports whether the command line says to wait, for a lock or a server.
+// waitsForServer reports whether the flags ask the command to wait, either for a lock or a server.
 func (r *remote) waitsForServer() bool {
 	wait, nonblock := r.flags.Lookup("wait"), r.flags.Lookup("nonblock")
 	switch {
@@ -96,11 +96,11 @@ func (r *remote) waitsForServer() bool {
 	return nonblock != nil && !nonblock.Changed
 }
 
-// sayNoServer reports that the client is still looking for a server, at most every 10 s.
-func sayNoServer(w client.Warning) {
+// notifyNoServer reports that the client is still looking for a server, at most every 10 seconds.
+func notifyNoServer(w client.Warning) {
 	now := time.Now()
 	if at := lastNoServerNotice.Load(); w.LeaseID == 0 && errors.Is(w.Err, client.ErrUnavailable) && now.Unix()-at >= 10 && lastNoServerNotice.CompareAndSwap(at, now.Unix()) {
-		say("waits for a server: %s", strings.TrimPrefix(strings.TrimPrefix(errorLine(w.Err), "no server answered in time: "), "no server at "))
+		notify("waiting for a server: %s", strings.TrimPrefix(strings.TrimPrefix(errorLine(w.Err), "no server answered in time: "), "no server at "))
 	}
 }
 
@@ -118,15 +118,15 @@ func (r *remote) run(do func(*cobra.Command, *client.Client, []string) error) fu
 	}
 }
 
-// printOrUndo prints something that the user cannot look up later, such as a token. If that fails,
-// or ctx ends first because nobody reads, it calls giveBack.
-func (r *remote) printOrUndo(ctx context.Context, w io.Writer, v any, table func(w io.Writer), what string, giveBack func(context.Context) error) error {
-	told := make(chan error, 1)
+// printOrUndo prints a result that the user cannot look up later, such as a token. It calls undo
+// if the write fails, or if ctx is canceled while the write is blocked.
+func (r *remote) printOrUndo(ctx context.Context, w io.Writer, v any, table func(w io.Writer), what string, undo func(context.Context) error) error {
+	printed := make(chan error, 1)
 	err := ctx.Err()
 	if err == nil {
-		go func() { told <- r.print(w, v, table) }()
+		go func() { printed <- r.print(w, v, table) }()
 		select {
-		case err = <-told:
+		case err = <-printed:
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
@@ -134,12 +134,12 @@ func (r *remote) printOrUndo(ctx context.Context, w io.Writer, v any, table func
 	if err == nil {
 		return nil
 	}
-	within, cancel := context.WithTimeout(context.Background(), r.timeout)
+	undoCtx, cancel := context.WithTimeout(context.Background(), r.timeout)
 	defer cancel()
-	return fmt.Errorf("%w; the %s was not kept", errors.Join(err, giveBack(within)), what)
+	return fmt.Errorf("%w; the %s was not kept", errors.Join(err, undo(undoCtx)), what)
 }
 
-// access has the TLS and token flags of a client.
+// access holds a client's TLS and token flags.
 type access struct {
 	tls       bool
 	files     client.TLSFiles
@@ -148,19 +148,19 @@ type access struct {
 
 func (a *access) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.BoolVar(&a.tls, "tls", false, "use TLS (also with --tls-ca or --tls-cert)")
-	flags.StringVar(&a.files.CA, "tls-ca", "", "`FILE` of the servers' authority")
-	flags.StringVar(&a.files.Cert, "tls-cert", "", "certificate `FILE` of this client")
-	flags.StringVar(&a.files.Key, "tls-key", "", "its key `FILE`")
-	flags.StringVar(&a.tokenFile, "token-file", "", "`FILE` with a token to show")
+	flags.BoolVar(&a.tls, "tls", false, "use TLS (implied by --tls-ca or --tls-cert)")
+	flags.StringVar(&a.files.CA, "tls-ca", "", "CA `FILE` for verifying servers")
+	flags.StringVar(&a.files.Cert, "tls-cert", "", "client certificate `FILE`")
+	flags.StringVar(&a.files.Key, "tls-key", "", "key `FILE` for --tls-cert")
+	flags.StringVar(&a.tokenFile, "token-file", "", "`FILE` that contains an access token")
 	bindEnv(flags, "tls", "tls-ca", "tls-cert", "tls-key", "token-file")
 }
 
-// secured reports whether the command uses TLS.
-func (a *access) secured() bool { return a.tls || a.files != (client.TLSFiles{}) }
+// usesTLS reports whether the command connects with TLS.
+func (a *access) usesTLS() bool { return a.tls || a.files != (client.TLSFiles{}) }
 
 func (a *access) options() (list []client.Option) {
-	if a.secured() {
+	if a.usesTLS() {
 		list = append(list, client.WithTLSFiles(a.files))
 	}
 	if a.tokenFile != "" {
@@ -169,10 +169,10 @@ func (a *access) options() (list []client.Option) {
 	return list
 }
 
-// client is client.New, with errors that name the flags.
+// client calls client.New and rewrites its errors to name the flags.
 func (a *access) client(endpoints []string, opts ...client.Option) (*client.Client, error) {
 	if (a.files.Cert == "") != (a.files.Key == "") {
-		return nil, usage("--tls-cert and --tls-key belong together")
+		return nil, usage("--tls-cert and --tls-key must be used together")
 	}
 	c, err := client.New(endpoints, append(a.options(), opts...)...)
 	if e, ok := errors.AsType[*client.Error](err); ok {

@@ -12,7 +12,7 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// runOptions is the command line of `distlock run`.
+// runOptions holds the flags and arguments of `distlock run`.
 type runOptions struct {
 	remote
 	request              acquireFlags
@@ -23,41 +23,47 @@ type runOptions struct {
 	warnName, recallName string
 
 	// Set by parse.
-	names, argv  []string
-	opts         []client.AcquireOption
-	within       time.Duration // for the acquisition; 0 for no limit
-	warn, recall syscall.Signal
+	names, argv    []string
+	opts           []client.AcquireOption
+	acquireTimeout time.Duration // 0 means no limit
+	warn, recall   syscall.Signal
 }
 
 func runCommand() *cobra.Command {
 	o := &runOptions{}
 	cmd := &cobra.Command{
 		Use: "run NAME... -- CMD ARGS...", Short: "Run a command while holding a lock",
-		Long: `Run a command while holding a lock, which is waited for and kept alive.
+		Long: `Wait for a lock, then run a command while holding and renewing the lock.
 
-The command runs without a shell, on the terminal if there is one. When the
-lock cannot be renewed, it and all that it has started get SIGTERM, and SIGKILL
-before the lock can be granted to another. When it ends, what it has started is
-killed, in whatever group or session it is, and only then is the lock released.
-Signals that are sent to distlock alone are passed on to it. When somebody asks
-for the lock, it gets SIGTERM, and has the time that they give.
+The command runs without a shell, attached to the terminal if there is one.
+Signals sent only to distlock are forwarded to it. When the command exits,
+distlock kills all of its descendants, in any process group or session, and only
+then releases the lock.
 
-It finds set:
-  DISTLOCK_NAME           the lock's name; DISTLOCK_NAMES all, one a line
+If the lock cannot be renewed, the command and its descendants get SIGTERM, and
+then SIGKILL before the lock can be granted to another client. If the lock is
+recalled, the command gets SIGTERM and must exit by the recall's deadline.
+
+The command's environment includes:
+  DISTLOCK_NAME           the lock name
+  DISTLOCK_NAMES          all lock names, one per line
   DISTLOCK_TOKEN          the fencing token
-  DISTLOCK_FLOOR          the lock's floor; DISTLOCK_FLOORS all, in that order
-  DISTLOCK_LEASE_ID       the lease
-  DISTLOCK_DEADLINE       until when to rely on the lock, were it not renewed
-  DISTLOCK_DEADLINE_FILE  a file that has the present deadline
+  DISTLOCK_FLOOR          the lock's floor
+  DISTLOCK_FLOORS         all floors, in the order of DISTLOCK_NAMES
+  DISTLOCK_LEASE_ID       the lease ID
+  DISTLOCK_DEADLINE       when to stop relying on the lock if it is not renewed
+  DISTLOCK_DEADLINE_FILE  a file that contains the current deadline
 
-Exit codes: the command's own; 75 not acquired in time, or the code given with
--E; 76 lock lost, or something could not be killed; 77 replaced by another run,
-if this one has --replace too; 126 and 127 the command cannot be run, or is not
-there.`,
+The exit code is the command's own, or one of these:
+  75   the lock was not acquired in time (change this code with -E)
+  76   the lock was lost, or a process could not be killed
+  77   another run replaced this one, and this one also uses --replace
+  126  the command cannot be executed
+  127  the command was not found`,
 		Example: `  distlock run nightly -- ./backup.sh
   distlock run nightly --ttl 10s --wait 1h -- ./backup.sh --full
   distlock run nightly -n --hold-at-least 1m -- ./backup.sh   # cron, many hosts
-  distlock run api --replace -- ./serve    # take over from the one that runs`,
+  distlock run api --replace -- ./serve    # take over from the current holder`,
 		Args: func(cmd *cobra.Command, args []string) (err error) {
 			o.names, o.argv, err = splitRun(cmd, args)
 			return err
@@ -72,13 +78,13 @@ there.`,
 	}
 	o.request.add(cmd.Flags(), client.DefaultTTL)
 	flags := cmd.Flags()
-	flags.Lookup("wait").Usage = "time to wait for the lock (default: without end)"
+	flags.Lookup("wait").Usage = "how long to wait for the lock (default forever)"
 	flags.BoolVarP(&o.nonblock, "nonblock", "n", false, "do not wait for the lock")
-	flags.IntVarP(&o.conflictCode, "conflict-exit-code", "E", exitNotAcquired, "exit code when it is not acquired")
-	durationVar(flags, &o.holdAtLeast, "hold-at-least", "", 0, "keep the lock so long, though the command ends earlier: who comes later does not run again")
-	flags.StringVar(&o.warnName, "warn-signal", "", "sent to the command when half the TTL has passed without a renewal, as in USR1")
-	flags.StringVar(&o.recallName, "recall-signal", "TERM", "sent to the command when somebody asks for the lock")
-	durationVar(flags, &o.replace, "replace", "", 0, "ask who holds the lock to hand it over: their command ends within this time, then this one begins")
+	flags.IntVarP(&o.conflictCode, "conflict-exit-code", "E", exitNotAcquired, "exit code if the lock is not acquired")
+	durationVar(flags, &o.holdAtLeast, "hold-at-least", "", 0, "hold the lock for at least this long, even if the command exits sooner")
+	flags.StringVar(&o.warnName, "warn-signal", "", "signal to send to the command after half the TTL without a renewal, such as USR1")
+	flags.StringVar(&o.recallName, "recall-signal", "TERM", "signal to send to the command when the lock is recalled")
+	durationVar(flags, &o.replace, "replace", "", 0, "take over the lock from its holder, whose command gets this long to exit")
 	flags.Lookup("replace").NoOptDefVal = "30s"
 	return o.add(cmd)
 }
@@ -87,7 +93,7 @@ there.`,
 func (o *runOptions) parse(cmd *cobra.Command) (err error) {
 	flags := cmd.Flags()
 	if o.nonblock && flags.Changed("wait") {
-		return usage("--nonblock does not wait: leave --wait out")
+		return usage("--nonblock and --wait cannot be combined")
 	}
 	if flags.Changed("replace") {
 		if err := o.checkReplace(cmd); err != nil {
@@ -98,22 +104,22 @@ func (o *runOptions) parse(cmd *cobra.Command) (err error) {
 		return err
 	}
 	if o.replace > 0 {
-		o.opts = append(o.opts, client.Replace(client.RecallRequest{Within: o.replace, Reason: "to be replaced by another run", By: o.request.owner}))
+		o.opts = append(o.opts, client.Replace(client.RecallRequest{Within: o.replace, Reason: "being replaced by another run", By: o.request.owner}))
 	}
 	if o.nonblock || flags.Changed("wait") {
 		o.opts = append(o.opts, client.Wait(o.request.wait))
-		o.within = o.request.within(flags, o.timeout)
+		o.acquireTimeout = o.request.acquireTimeout(flags, o.timeout)
 	}
-	if o.warn, err = signalNamed("warn-signal", o.warnName); err != nil {
+	if o.warn, err = parseSignal("warn-signal", o.warnName); err != nil {
 		return err
 	}
-	switch o.recall, err = signalNamed("recall-signal", o.recallName); {
+	switch o.recall, err = parseSignal("recall-signal", o.recallName); {
 	case err != nil:
 		return err
 	case o.holdAtLeast < 0:
-		return usage("--hold-at-least must not be negative, and is %v", o.holdAtLeast)
+		return usage("--hold-at-least must not be negative, got %v", o.holdAtLeast)
 	case o.conflictCode < 0 || o.conflictCode > 255:
-		return usage("--conflict-exit-code must be from 0 to 255, and is %d", o.conflictCode)
+		return usage("--conflict-exit-code must be from 0 to 255, got %d", o.conflictCode)
 	}
 	return nil
 }
@@ -122,22 +128,22 @@ func (o *runOptions) checkReplace(cmd *cobra.Command) error {
 	words := commandLine(cmd)
 	words = words[:max(len(words)-len(o.argv), 0)]
 	switch next := slices.Index(words, "--replace") + 1; {
-	case next > 0 && next < len(words) && new(durationFlag).Set(words[next]) == nil: // pflag has taken it for a lock name
-		return usage("the time of --replace follows a '=': --replace=%s; write a lock of that name before --replace", words[next])
+	case next > 0 && next < len(words) && new(durationFlag).Set(words[next]) == nil: // pflag parsed it as a lock name
+		return usage("--replace takes its duration after '=': use --replace=%s; if that is a lock name, put it before --replace", words[next])
 	case o.nonblock:
-		return usage("--replace waits until the other has ended: leave --nonblock out")
+		return usage("--replace and --nonblock cannot be combined")
 	case o.request.isShared():
-		return usage("--replace takes the lock from all who hold it: leave --shared and --limit out")
+		return usage("--replace cannot be combined with --shared or --limit: it takes the lock from all holders")
 	case o.replace <= 0:
-		return usage("--replace must be above 0, and is %v", o.replace)
-	case cmd.Flags().Changed("wait") && o.request.wait <= o.replace: // the other command would end for nothing
-		return usage("--wait must be longer than the other's command has to end (--replace), which is %v", o.replace)
+		return usage("--replace must be greater than 0, got %v", o.replace)
+	case cmd.Flags().Changed("wait") && o.request.wait <= o.replace: // the holder's command would be stopped for nothing
+		return usage("--wait must be longer than the %v that --replace gives the holder's command to exit", o.replace)
 	}
 	return nil
 }
 
-// splitRun separates names and command at "--". A first "--" may stand before
-// names that begin with a dash.
+// splitRun splits the arguments at "--" into lock names and the command. An extra "--" may
+// precede names that begin with a dash.
 func splitRun(cmd *cobra.Command, args []string) (names, argv []string, err error) {
 	dash, skip := cmd.ArgsLenAtDash(), 0
 	if dash == 0 {
@@ -149,17 +155,17 @@ func splitRun(cmd *cobra.Command, args []string) (names, argv []string, err erro
 	}
 	switch {
 	case dash < 0 || dash+skip == len(args):
-		return nil, nil, usage("run needs a command after --, as in: distlock run NAME -- CMD ARGS")
+		return nil, nil, usage("run requires a command after --, as in: distlock run NAME -- CMD ARGS")
 	case dash == 0:
-		return nil, nil, usage("run needs the NAME of a lock before --")
+		return nil, nil, usage("run requires a lock NAME before --")
 	case args[dash+skip] == "":
-		return nil, nil, usage("the command after -- is empty: give it a value, as in: distlock run NAME -- CMD ARGS")
+		return nil, nil, usage("the command after -- is empty: name a program, as in: distlock run NAME -- CMD ARGS")
 	}
 	return args[:dash], args[dash+skip:], nil
 }
 
-// signalNamed reads USR1, SIGUSR1 or 10, the value of a flag.
-func signalNamed(flag, name string) (syscall.Signal, error) {
+// parseSignal parses a flag value such as USR1, SIGUSR1 or 10.
+func parseSignal(flag, name string) (syscall.Signal, error) {
 	if name == "" {
 		return 0, nil
 	}
@@ -169,5 +175,5 @@ func signalNamed(flag, name string) (syscall.Signal, error) {
 	if sig, ok := signalByName("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG")); ok {
 		return sig, nil
 	}
-	return 0, usage("--%s must be a signal's name or number, as in USR1, and is %q", flag, name)
+	return 0, usage("--%s must be a signal name such as USR1 or a number, got %q", flag, name)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// acquire waits for the lock, and says what it waits for. A signal ends the wait.
+// acquire waits for the lock and reports what it is waiting for. A signal cancels the wait.
 func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client.Lock, error) {
 	ctx, cancel := context.WithCancel(interrupted)
 	defer cancel()
@@ -27,29 +27,29 @@ func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client
 		signaled = r.awaitSignal(ctx)
 		cancel()
 	})
-	asking := ctx
-	if r.within > 0 {
+	callCtx := ctx
+	if r.acquireTimeout > 0 {
 		var stop context.CancelFunc
-		asking, stop = context.WithTimeout(ctx, r.within)
+		callCtx, stop = context.WithTimeout(ctx, r.acquireTimeout)
 		defer stop()
 	}
 	if !r.nonblock {
-		background.Go(func() { r.sayWaiting(asking, c) })
+		background.Go(func() { r.reportWaiting(callCtx, c) })
 	}
 	var lock *client.Lock
-	err := r.checkSelfDeadlock(asking, c)
+	err := r.checkSelfDeadlock(callCtx, c)
 	if err == nil {
-		lock, err = c.AcquireAll(asking, r.names, append(r.opts, client.OnRenew(r.onRenew))...)
+		lock, err = c.AcquireAll(callCtx, r.names, append(r.opts, client.OnRenew(r.onRenew))...)
 	}
 	cancel()
 	background.Wait()
 	if cause := cmp.Or(signaled, interrupted.Err()); cause != nil {
-		if err == nil { // granted in the race
+		if err == nil { // the grant raced with the signal
 			r.release(lock, 3*time.Second)
 		}
 		return nil, cause
 	}
-	if err = notAcquired(err); exitCode(err) == exitNotAcquired {
+	if err = explainRefusal(err); exitCode(err) == exitNotAcquired {
 		if r.conflictCode == 0 && !isInteractive() {
 			err = nil
 		}
@@ -58,7 +58,7 @@ func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client
 	return lock, err
 }
 
-// awaitSignal returns the exit for the first signal that ends a run, or nil when ctx ends.
+// awaitSignal returns the exit error for the first terminating signal, or nil when ctx is done.
 func (r *runner) awaitSignal(ctx context.Context) error {
 	for {
 		select {
@@ -72,14 +72,14 @@ func (r *runner) awaitSignal(ctx context.Context) error {
 	}
 }
 
-// heldVariable has the locks that a command runs under, those of all runs around
-// it: a line for each, with its lease, its token and its quoted name.
-const heldVariable = "DISTLOCK_HELD"
+// heldLocksEnv is the environment variable that lists the locks held by all enclosing runs. Each
+// line has a lease ID, a token and a quoted lock name.
+const heldLocksEnv = "DISTLOCK_HELD"
 
-// checkSelfDeadlock refuses to wait for a lock that an enclosing run holds until this command
-// ends.
+// checkSelfDeadlock fails if an enclosing run holds one of the requested locks, because that run
+// will not release it until this command exits.
 func (r *runner) checkSelfDeadlock(ctx context.Context, c *client.Client) error {
-	for held := range strings.Lines(os.Getenv(heldVariable)) {
+	for held := range strings.Lines(os.Getenv(heldLocksEnv)) {
 		var lease, token uint64
 		var name string
 		if n, _ := fmt.Sscanf(held, "%d %d %q", &lease, &token, &name); n != 3 || !slices.Contains(r.names, name) {
@@ -87,72 +87,73 @@ func (r *runner) checkSelfDeadlock(ctx context.Context, c *client.Client) error 
 		}
 		k, err := c.Get(ctx, name)
 		if err != nil {
-			return nil // the acquisition reports it
+			return nil // the acquisition will report the error
 		}
-		if k.HolderCount > len(k.Holders) && !r.request.isShared() { // so many share it: this one may not be listed
+		if k.HolderCount > len(k.Holders) && !r.request.isShared() { // the truncated list may omit the enclosing run
 			if check, err := c.CheckToken(ctx, name, fence.Token(token)); err == nil && check.Live {
 				k.Holders = append(k.Holders, client.Holder{LeaseID: lease, Token: fence.Token(token), Shared: true})
 			}
 		}
-		for _, h := range k.Holders { // a lock of this name in another cluster has other numbers
+		for _, h := range k.Holders { // compare IDs, because the enclosing run may use another cluster
 			if h.LeaseID == lease && uint64(h.Token) == token && !(h.Shared && r.request.isShared()) {
-				return fmt.Errorf("this would wait for itself: lock %q is held by a 'distlock run' that this command runs in, with token %s", name, h.Token)
+				return fmt.Errorf("deadlock: lock %q is held by an enclosing 'distlock run' with token %s", name, h.Token)
 			}
 		}
 	}
 	return nil
 }
 
-// quietWait is how long a run waits before it says what for.
+// quietWait is how long a run waits silently before it reports what it is waiting for.
 const quietWait = 500 * time.Millisecond
 
-// sayWaiting prints which lock and holder the run is waiting for, once, unless ctx ends first.
-// With --replace it gives the recall one more round to show up.
-func (r *runner) sayWaiting(ctx context.Context, c *client.Client) {
+// reportWaiting prints once which lock and holder the run is waiting for, unless ctx is done
+// first. With --replace, it allows one extra round for the recall to appear.
+func (r *runner) reportWaiting(ctx context.Context, c *client.Client) {
 	for pause := quietWait; ; pause = min(2*pause, 10*time.Second) {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(pause):
 		}
-		if text, err := r.waitsFor(ctx, c, r.replace > 0 && pause == quietWait); err == nil && text != "" {
-			say("waits for %s", text)
+		if text, err := r.describeBlocker(ctx, c, r.replace > 0 && pause == quietWait); err == nil && text != "" {
+			notify("waiting for %s", text)
 			return
 		}
 	}
 }
 
-// waitsFor describes the first lock that blocks the run; if asked, the first that was recalled.
-func (r *runner) waitsFor(ctx context.Context, c *client.Client, asked bool) (string, error) {
+// describeBlocker describes the first lock that blocks the run. If onlyRecalled is set, it skips
+// locks that have not been recalled.
+func (r *runner) describeBlocker(ctx context.Context, c *client.Client, onlyRecalled bool) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	for _, name := range r.names {
 		k, err := c.Get(ctx, name)
 		if errors.Is(err, client.ErrDenied) {
-			return namesOf(r.names) + "; you may not see who holds it", nil
+			return quoteNames(r.names) + "; you are not authorized to see the holder", nil
 		}
 		if err != nil {
 			return "", err
 		}
-		if r.request.isShared() && len(k.Holders) > 0 && k.Holders[0].Shared && k.Limit != r.request.limit { // it is not in the queue
-			return fmt.Sprintf("those who share lock %q with limit %s, and not %s", name, limitName(k.Limit), limitName(r.request.limit)), nil
+		if r.request.isShared() && len(k.Holders) > 0 && k.Holders[0].Shared && k.Limit != r.request.limit { // this request is not queued
+			return fmt.Sprintf("the holders of lock %q, which share it with limit %s instead of %s", name, limitName(k.Limit), limitName(r.request.limit)), nil
 		}
-		// If nobody waits, this command does not either: it may be the holder, and the
-		// answer was lost.
+		// If the lock has no waiters, this run is not waiting either. It may already be the holder,
+		// if the response was lost.
 		if k.WaiterCount == 0 || len(k.Holders) == 0 && k.DelayRemaining == 0 && !k.Grace && k.WaiterCount < 2 {
 			continue
 		}
-		if asked && !slices.ContainsFunc(k.Holders, func(h client.Holder) bool { return h.Recall != nil }) {
+		if onlyRecalled && !slices.ContainsFunc(k.Holders, func(h client.Holder) bool { return h.Recall != nil }) {
 			continue
 		}
-		return fmt.Sprintf("lock %q, %s", name, obstacle(client.Obstacle{
+		return fmt.Sprintf("lock %q, %s", name, describeObstacle(client.Obstacle{
 			Name: name, Holders: k.Holders, HolderCount: k.HolderCount, DelayRemaining: k.DelayRemaining, Grace: k.Grace,
 		})), nil
 	}
 	return "", nil
 }
 
-// limitName is a limit for people.
+// limitName formats a semaphore limit for display.
 func limitName(n uint32) string {
 	if n == 0 {
 		return "none"

@@ -22,17 +22,17 @@ import (
 // runner is the state of one `distlock run`.
 type runner struct {
 	*runOptions
-	signals <-chan os.Signal
-	process atomic.Pointer[supervise.Process] // nil until the command runs
-	refused atomic.Pointer[client.Error]      // why the server last refused to authenticate this client
-	settled bool                              // the lock was released as far as possible, or is left to expire
+	signals   <-chan os.Signal
+	process   atomic.Pointer[supervise.Process] // nil until the command runs
+	authError atomic.Pointer[client.Error]      // the server's most recent authentication error
+	settled   bool                              // a release was attempted, or the lock is left to expire
 }
 
-// run acquires the lock, runs the command and releases the lock. ctx only ends the wait for the
-// lock: it stands for a signal that came before the supervisor took the signals over.
+// run acquires the lock, runs the command and releases the lock. ctx cancels only the wait for the
+// lock. It covers a signal that arrives before the supervisor takes over signal handling.
 func (o *runOptions) run(ctx context.Context) error {
 	r := &runner{runOptions: o}
-	path, err := lookUp(r.argv[0])
+	path, err := findProgram(r.argv[0])
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (o *runOptions) run(ctx context.Context) error {
 		return err
 	}
 	defer func() {
-		if !r.settled { // closing would give the lock back
+		if !r.settled { // Close would release the lock
 			c.Close()
 		}
 	}()
@@ -57,26 +57,25 @@ func (o *runOptions) run(ctx context.Context) error {
 		return err
 	}
 	granted := time.Now()
-	process, err := s.Start(supervise.Command{Path: path, Args: r.argv, Env: environment(lock), TTL: lock.TTL(), Left: lock.Remaining})
+	process, err := s.Start(supervise.Command{Path: path, Args: r.argv, Env: commandEnv(lock), TTL: lock.TTL(), Left: lock.Remaining})
 	if err != nil {
 		return r.notStarted(lock, err)
 	}
 	r.process.Store(process)
-	process.Renewed() // there may have been a renewal meanwhile
+	process.Renewed() // the lease may have been renewed during Start
 	result, err := r.superviseCommand(lock, process)
 	if err != nil {
 		return r.notStarted(lock, err)
 	}
-	err = r.end(lock, result, granted)
+	err = r.finish(lock, result, granted)
 	if recall, _ := lock.Recall(); r.replace > 0 && recall.ToLeaseID != 0 {
-		// A supervisor must not start it again: it would replace its successor.
+		// A process manager must not restart this run, because it would replace its successor.
 		return &exitError{code: exitReplaced, err: err}
 	}
 	return err
 }
 
-// superviseCommand reacts to signals, recalls and the loss of the lock until the command has
-// ended.
+// superviseCommand handles signals, recalls and the loss of the lock until the command exits.
 func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process) (supervise.Result, error) {
 	lost, recalled := lock.Done(), lock.Recalled()
 	for {
@@ -84,22 +83,22 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 		case sig := <-r.signals:
 			process.Forward(sig)
 		case <-lost:
-			// The lock may have another holder already, so there is no grace period.
+			// The lock may already have another holder, so there is no grace period.
 			process.Kill()
 			lost = nil
 		case <-recalled:
 			recall, _ := lock.Recall()
-			say("%s asked for by %s: its command has %s to end", locksAre(lock), recalledBy(recall), short(recall.Remaining))
+			notify("%s being recalled by %s: the command has %s to exit", lockSubject(lock), describeRecaller(recall), formatDuration(recall.Remaining))
 			process.Signal(r.recall)
 			recalled = nil
 		case e := <-process.Events():
 			switch {
 			case e.Stopped != 0:
-				say("suspended; %s lost in %s unless this goes on", locksAre(lock), short(lock.Remaining()))
-				flushStderr(100 * time.Millisecond) // before the shell's prompt, if that is possible
+				notify("suspended; %s going to be lost in %s unless you resume the command", lockSubject(lock), formatDuration(lock.Remaining()))
+				flushStderr(100 * time.Millisecond) // try to print before the shell's prompt
 				process.Suspend(e.Stopped)
 			case e.Slow != "":
-				say("waits for %s to die, which has been killed", e.Slow)
+				notify("waiting for killed %s to exit", e.Slow)
 			}
 		case <-process.Done():
 			return process.Wait()
@@ -107,36 +106,36 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 	}
 }
 
-// end releases the lock if that is safe, and returns the error that run exits with.
-func (r *runner) end(lock *client.Lock, result supervise.Result, granted time.Time) error {
+// finish releases the lock if that is safe, and returns the error that run exits with.
+func (r *runner) finish(lock *client.Lock, result supervise.Result, granted time.Time) error {
 	if len(result.Left) > 0 {
 		r.settled = true
-		return &exitError{code: exitLost, err: fmt.Errorf("not permitted to kill %s: %s not released, and expires in %s",
-			strings.Join(result.Left, ", "), locksAre(lock), timeToExpiry(lock))}
+		return &exitError{code: exitLost, err: fmt.Errorf("not permitted to kill %s: %s still held and will expire in %s",
+			strings.Join(result.Left, ", "), lockSubject(lock), timeToExpiry(lock))}
 	}
 	cause := lock.Err()
 	recall, recalled := lock.Recall()
 	if cause != nil || result.Killed {
-		// Something that it did may still be under way: so the lock is not given back,
-		// but ends as lost, and its lock-delay applies.
+		// Work that the command started may still be in flight. Let the lock expire instead of
+		// releasing it, so that its lock-delay applies.
 		r.settled = true
 		if cause == nil {
 			cause = impendingLoss(lock)
 		}
 		return r.lostExit(cause)
 	}
-	endangered := result.Asked && !recalled // otherwise it was asked before, and has ended in time
+	endangered := result.Asked && !recalled // after a recall, exiting in time is not a failure
 	if !endangered && !r.holdRemaining(lock, granted) {
 		return r.exit(result)
 	}
-	within := 3 * time.Second
+	timeout := 3 * time.Second
 	switch {
-	case endangered: // most likely no server answers, and the lock ends soon by itself
-		within = 500 * time.Millisecond
-	case recall.ToLeaseID != 0: // they would wait for the whole TTL, and others might come first
-		within = r.timeout
+	case endangered: // the servers are probably unreachable, and the lock will expire soon anyway
+		timeout = 500 * time.Millisecond
+	case recall.ToLeaseID != 0: // otherwise the successor waits a full TTL and may be overtaken
+		timeout = r.timeout
 	}
-	err := r.release(lock, within)
+	err := r.release(lock, timeout)
 	var lost *client.LostError
 	switch {
 	case endangered && (errors.As(err, &lost) || errors.Is(err, client.ErrNotHeld)):
@@ -144,28 +143,28 @@ func (r *runner) end(lock *client.Lock, result supervise.Result, granted time.Ti
 	case endangered:
 		return r.lostExit(impendingLoss(lock))
 	case err != nil:
-		say("the command ended, and the lock was not released: %s", errorLine(err))
+		notify("the command exited, but releasing the lock failed: %s", errorLine(err))
 	}
 	return r.exit(result)
 }
 
-// lostExit returns the exit for a command that was stopped because its lock was lost.
+// lostExit returns the exit error for a command that was stopped because its lock was lost.
 func (r *runner) lostExit(cause error) error {
 	var lost *client.LostError
-	if refused := r.refused.Load(); refused != nil && errors.As(cause, &lost) && lost.Cause == client.CauseUnreachable {
-		why, renew := refused.Message, "renew the certificate"
+	if authErr := r.authError.Load(); authErr != nil && errors.As(cause, &lost) && lost.Cause == client.CauseUnreachable {
+		why, renew := authErr.Message, "renew the certificate"
 		if r.access.tokenFile != "" {
 			renew = "write a new token to " + r.access.tokenFile
 		}
-		if refused.Reason == auth.TokenUnknown { // though the server knew it when it granted the lock
-			why = "its token was revoked"
+		if authErr.Reason == auth.TokenUnknown { // the token was valid when the lock was granted
+			why = "the access token was revoked"
 		}
-		cause = fmt.Errorf("lock %q lost: %s: %s, and run this again", r.names[0], why, renew)
+		cause = fmt.Errorf("lock %q lost: %s: %s and try again", r.names[0], why, renew)
 	}
 	return &exitError{code: exitLost, err: fmt.Errorf("%w; the command was stopped", cause)}
 }
 
-// impendingLoss says why a lock is about to be lost.
+// impendingLoss returns the error for a lock that is about to be lost.
 func impendingLoss(lock *client.Lock) *client.LostError {
 	lost := &client.LostError{Cause: client.CauseUnreachable, Names: lock.Names(), LeaseID: lock.LeaseID(), Token: lock.Token()}
 	if r, ok := lock.Recall(); ok {
@@ -177,7 +176,7 @@ func impendingLoss(lock *client.Lock) *client.LostError {
 func (r *runner) exit(result supervise.Result) error {
 	switch {
 	case result.GuardDied:
-		return &exitError{code: exitLost, err: errors.New("the command's guard was killed, and the command for that")}
+		return &exitError{code: exitLost, err: errors.New("the command was killed because its guard process was killed")}
 	case result.Code != 0:
 		return &exitError{code: result.Code, signal: result.Signal}
 	}
@@ -189,14 +188,14 @@ func (r *runner) exit(result supervise.Result) error {
 func isInteractive() bool { return terminalWidth(os.Stderr) > 0 }
 
 // holdRemaining waits out --hold-at-least. It returns false if the lock was lost, or a signal
-// ended the wait and the lock is left to expire.
+// interrupted the wait and the lock is left to expire.
 func (r *runner) holdRemaining(lock *client.Lock, granted time.Time) bool {
 	left := time.Until(granted.Add(r.holdAtLeast))
 	if left <= 0 {
 		return true
 	}
 	if isInteractive() {
-		say("the command ended; %s held for %s more", locksAre(lock), short(left))
+		notify("the command exited; %s held for another %s", lockSubject(lock), formatDuration(left))
 	}
 	timer := time.NewTimer(left)
 	defer timer.Stop()
@@ -205,7 +204,7 @@ func (r *runner) holdRemaining(lock *client.Lock, granted time.Time) bool {
 		case <-timer.C:
 			return true
 		case <-lock.Done():
-			say("%s", errorLine(lock.Err()))
+			notify("%s", errorLine(lock.Err()))
 			return false
 		case <-lock.Recalled():
 			return true
@@ -214,17 +213,17 @@ func (r *runner) holdRemaining(lock *client.Lock, granted time.Time) bool {
 				continue
 			}
 			r.settled = true
-			say("%s not released, and expires in %s", locksAre(lock), timeToExpiry(lock))
+			notify("%s still held and will expire in %s", lockSubject(lock), timeToExpiry(lock))
 			return false
 		}
 	}
 }
 
-// timeToExpiry is when the server frees a lock that nobody renews, a sixth of the TTL after
-// its client has stopped relying on it.
-func timeToExpiry(lock *client.Lock) string { return short(lock.Remaining() + lock.TTL()/6) }
+// timeToExpiry formats the time until the server frees a lock that is not renewed. That happens
+// a sixth of the TTL after the client stops relying on the lock.
+func timeToExpiry(lock *client.Lock) string { return formatDuration(lock.Remaining() + lock.TTL()/6) }
 
-// ignorable reports whether a signal does not end a wait.
+// ignorable reports whether a wait should continue despite the signal.
 func ignorable(sig os.Signal) bool { return sig == syscall.SIGWINCH || sig == syscall.SIGCONT }
 
 // onRenew and onWarning are called from the client's goroutines.
@@ -237,26 +236,26 @@ func (r *runner) onRenew(time.Time) {
 func (r *runner) onWarning(w client.Warning) {
 	if w.LeaseID == 0 {
 		if other, ok := errors.AsType[*client.ClusterError](w.Err); ok {
-			say("%s", other)
+			notify("%s", other)
 		} else {
-			sayNoServer(w)
+			notifyNoServer(w)
 		}
 		return
 	}
-	if refused, ok := errors.AsType[*client.Error](w.Err); ok && errors.Is(refused, client.ErrUnauthenticated) {
-		r.refused.Store(refused)
+	if authErr, ok := errors.AsType[*client.Error](w.Err); ok && errors.Is(authErr, client.ErrUnauthenticated) {
+		r.authError.Store(authErr)
 	}
 	if process := r.process.Load(); process != nil {
-		say("no renewal for half the TTL; the command ends if this lasts")
+		notify("no renewal for half the TTL; the command will be stopped unless one succeeds soon")
 		if r.warn != 0 {
 			process.Signal(r.warn)
 		}
 	}
 }
 
-func (r *runner) release(lock *client.Lock, within time.Duration) error {
+func (r *runner) release(lock *client.Lock, timeout time.Duration) error {
 	r.settled = true
-	ctx, cancel := context.WithTimeout(context.Background(), min(r.timeout, within))
+	ctx, cancel := context.WithTimeout(context.Background(), min(r.timeout, timeout))
 	defer cancel()
 	return lock.GiveBack(ctx)
 }
@@ -265,20 +264,20 @@ func (r *runner) release(lock *client.Lock, within time.Duration) error {
 func (r *runner) notStarted(lock *client.Lock, err error) error {
 	code := startExitCode(err)
 	if releaseErr := r.release(lock, 3*time.Second); releaseErr != nil {
-		err = fmt.Errorf("%w; and the lock was not released: %w", err, releaseErr)
+		err = fmt.Errorf("%w; releasing the lock also failed: %w", err, releaseErr)
 	}
 	return &exitError{code: code, err: err}
 }
 
-// locksAre is the subject of a sentence about a lock.
-func locksAre(lock *client.Lock) string {
+// lockSubject returns the start of a sentence about a hold, such as `lock "a" is`.
+func lockSubject(lock *client.Lock) string {
 	if names := lock.Names(); len(names) > 1 {
-		return fmt.Sprintf("the locks %s are", namesOf(names))
+		return fmt.Sprintf("the locks %s are", quoteNames(names))
 	}
 	return fmt.Sprintf("lock %q is", lock.Name())
 }
 
-// Exit codes of a command that cannot be run, as a shell has them.
+// Exit codes for a command that cannot be run, following the shell convention.
 const (
 	exitCannotRun = 126
 	exitNoCommand = 127
@@ -292,8 +291,8 @@ func startExitCode(err error) int {
 	return exitCannotRun
 }
 
-// lookUp finds a program, before the lock is waited for.
-func lookUp(name string) (string, error) {
+// findProgram resolves the program's path, so that a typo fails before waiting for the lock.
+func findProgram(name string) (string, error) {
 	path, err := exec.LookPath(name)
 	if err == nil {
 		return path, nil
@@ -304,10 +303,10 @@ func lookUp(name string) (string, error) {
 	return "", &exitError{code: startExitCode(err), err: &supervise.StartError{Path: name, Err: err}}
 }
 
-// environment returns the command's environment.
-func environment(lock *client.Lock) []string {
+// commandEnv returns the command's environment.
+func commandEnv(lock *client.Lock) []string {
 	var floors []string
-	held := os.Getenv(heldVariable)
+	held := os.Getenv(heldLocksEnv)
 	for _, name := range lock.Names() {
 		pass, _ := lock.PassFor(name)
 		floors = append(floors, pass.Floor.String())
@@ -321,9 +320,9 @@ func environment(lock *client.Lock) []string {
 		"DISTLOCK_FLOORS":   strings.Join(floors, "\n"),
 		"DISTLOCK_LEASE_ID": strconv.FormatUint(lock.LeaseID(), 10),
 		"DISTLOCK_DEADLINE": lock.Deadline().Format(time.RFC3339Nano),
-		heldVariable:        held,
+		heldLocksEnv:        held,
 	}
-	env := slices.DeleteFunc(os.Environ(), func(v string) bool { // those of an outer run
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool { // drop the variables of an enclosing run
 		name, _, _ := strings.Cut(v, "=")
 		return set[name] != "" || name == supervise.DeadlineFile
 	})

@@ -12,10 +12,10 @@ import (
 	"github.com/distlock/distlock/internal/supervise"
 )
 
-// TestEndOfRun: how the command ended decides the exit code, and whether the lock is
-// released. If it is not, the lock expires, and its lock-delay keeps others from what may
-// still be under way.
-func TestEndOfRun(t *testing.T) {
+// TestRunExitCodeAndRelease checks that the command's result determines the exit code and whether
+// the lock is released. An unreleased lock expires, and its lock-delay protects any work that is
+// still in flight.
+func TestRunExitCodeAndRelease(t *testing.T) {
 	for name, x := range map[string]struct {
 		result   supervise.Result
 		recalled bool
@@ -23,14 +23,14 @@ func TestEndOfRun(t *testing.T) {
 		signal   syscall.Signal
 		released bool
 	}{
-		"it ended":                           {supervise.Result{Code: 3}, false, 3, 0, true},
-		"a signal ended it":                  {supervise.Result{Code: 143, Signal: syscall.SIGTERM}, false, 143, syscall.SIGTERM, true},
-		"it was asked to, as nobody renewed": {supervise.Result{Code: 3, Asked: true}, false, exitLost, 0, true},
-		"it was asked to, after a recall":    {supervise.Result{Code: 3, Asked: true}, true, 3, 0, true},
-		"it was killed, as nobody renewed":   {supervise.Result{Code: 137, Killed: true}, false, exitLost, 0, false},
-		"it was killed, after a recall":      {supervise.Result{Code: 137, Killed: true}, true, exitLost, 0, false},
-		"its guard was killed":               {supervise.Result{GuardDied: true}, false, exitLost, 0, true},
-		"not all of it could be killed":      {supervise.Result{Code: 3, Left: []string{"process 7"}}, false, exitLost, 0, false},
+		"normal exit":                   {supervise.Result{Code: 3}, false, 3, 0, true},
+		"terminated by a signal":        {supervise.Result{Code: 143, Signal: syscall.SIGTERM}, false, 143, syscall.SIGTERM, true},
+		"SIGTERM after failed renewals": {supervise.Result{Code: 3, Asked: true}, false, exitLost, 0, true},
+		"SIGTERM after a recall":        {supervise.Result{Code: 3, Asked: true}, true, 3, 0, true},
+		"SIGKILL after failed renewals": {supervise.Result{Code: 137, Killed: true}, false, exitLost, 0, false},
+		"SIGKILL after a recall":        {supervise.Result{Code: 137, Killed: true}, true, exitLost, 0, false},
+		"guard killed":                  {supervise.Result{GuardDied: true}, false, exitLost, 0, true},
+		"unkillable descendant":         {supervise.Result{Code: 3, Left: []string{"process 7"}}, false, exitLost, 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestEndOfRun(t *testing.T) {
 					<-lock.Recalled()
 				}
 				r := &runner{runOptions: &runOptions{remote: remote{timeout: time.Second}}}
-				err = r.end(lock, x.result, time.Now())
+				err = r.finish(lock, x.result, time.Now())
 				var exit *exitError
 				if !errors.As(err, &exit) || exit.code != x.code || exit.signal != x.signal {
 					t.Errorf("%#v, want code %d and signal %d", exit, x.code, x.signal)

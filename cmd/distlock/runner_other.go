@@ -7,4 +7,4 @@ import (
 	"errors"
 )
 
-func (*runOptions) run(context.Context) error { return errors.New("distlock run: it needs Linux") }
+func (*runOptions) run(context.Context) error { return errors.New("distlock run requires Linux") }

@@ -35,9 +35,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"distlock": main})
 }
 
-// TestScripts runs testdata/*.txt: each runs the real command against a server
-// of its own, at $DISTLOCK_ENDPOINTS. `long NAME N [TEXT]` sets a variable to N
-// times TEXT.
+// TestScripts runs testdata/*.txt. Each script runs the real command against its own server at
+// $DISTLOCK_ENDPOINTS.
 func TestScripts(t *testing.T) {
 	proctest.DefaultSignals()
 	testscript.Run(t, testscript.Params{
@@ -62,9 +61,9 @@ func TestScripts(t *testing.T) {
 				<-done
 			})
 			env.Setenv("DISTLOCK_ENDPOINTS", listener.Addr().String())
-			env.Setenv("DISTLOCK_HTTP_ADDRESS", "none") // one server at a time has the usual address
+			env.Setenv("DISTLOCK_HTTP_ADDRESS", "none") // only one server at a time could use the default address
 			env.Setenv("HOME", env.WorkDir)
-			env.Setenv("GORACE", "atexit_sleep_ms=0") // or each command takes a second to end under the race detector
+			env.Setenv("GORACE", "atexit_sleep_ms=0") // otherwise each command takes a second to exit under the race detector
 			env.Setenv("PORT", fmt.Sprint(listener.Addr().(*net.TCPAddr).Port))
 			return nil
 		},
@@ -72,37 +71,37 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// raw carries any message without looking into it.
-type raw struct{}
+// rawCodec passes messages through as bytes.
+type rawCodec struct{}
 
-func (raw) Marshal(v any) ([]byte, error) { return *v.(*[]byte), nil }
-func (raw) Unmarshal(data []byte, v any) error {
+func (rawCodec) Marshal(v any) ([]byte, error) { return *v.(*[]byte), nil }
+func (rawCodec) Unmarshal(data []byte, v any) error {
 	*v.(*[]byte) = append([]byte(nil), data...)
 	return nil
 }
-func (raw) Name() string { return "raw" }
+func (rawCodec) Name() string { return "raw" }
 
-// proxy puts a server that passes on single calls, by do, in front of the script's.
-func proxy(ts *testscript.TestScript, do func(ctx context.Context, method string, ask []byte, call func([]byte) ([]byte, error)) ([]byte, error)) {
+// proxy puts a proxy in front of the script's server. do handles each unary call.
+func proxy(ts *testscript.TestScript, do func(ctx context.Context, method string, request []byte, call func([]byte) ([]byte, error)) ([]byte, error)) {
 	to, err := grpc.NewClient("passthrough:///"+ts.Getenv("DISTLOCK_ENDPOINTS"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	ts.Check(err)
-	proxy := grpc.NewServer(grpc.ForceServerCodec(raw{}), grpc.UnknownServiceHandler(func(_ any, in grpc.ServerStream) error {
+	proxy := grpc.NewServer(grpc.ForceServerCodec(rawCodec{}), grpc.UnknownServiceHandler(func(_ any, in grpc.ServerStream) error {
 		method, _ := grpc.Method(in.Context())
-		if method == pb.StreamService_Multiplex_FullMethodName { // then there are single calls
+		if method == pb.StreamService_Multiplex_FullMethodName { // makes the client fall back to unary calls
 			return status.Error(codes.Unimplemented, "no stream")
 		}
-		var ask []byte
-		if err := in.RecvMsg(&ask); err != nil {
+		var request []byte
+		if err := in.RecvMsg(&request); err != nil {
 			return err
 		}
-		answer, err := do(in.Context(), method, ask, func(ask []byte) (answer []byte, err error) {
-			err = to.Invoke(in.Context(), method, &ask, &answer, grpc.ForceCodec(raw{}))
-			return answer, err
+		response, err := do(in.Context(), method, request, func(request []byte) (response []byte, err error) {
+			err = to.Invoke(in.Context(), method, &request, &response, grpc.ForceCodec(rawCodec{}))
+			return response, err
 		})
 		if err != nil {
 			return err
 		}
-		return in.SendMsg(&answer)
+		return in.SendMsg(&response)
 	}))
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	ts.Check(err)
@@ -114,8 +113,9 @@ func proxy(ts *testscript.TestScript, do func(ctx context.Context, method string
 	ts.Setenv("DISTLOCK_ENDPOINTS", listener.Addr().String())
 }
 
-// commands are those of the scripts besides testscript's own.
+// commands holds the custom commands that scripts can use.
 var commands = map[string]func(ts *testscript.TestScript, neg bool, args []string){
+	// long NAME N [TEXT] sets a variable to N copies of TEXT.
 	"long": func(ts *testscript.TestScript, neg bool, args []string) {
 		var n int
 		fmt.Sscan(args[1], &n)
@@ -125,15 +125,15 @@ var commands = map[string]func(ts *testscript.TestScript, neg bool, args []strin
 		}
 		ts.Setenv(args[0], strings.Repeat(text, n))
 	},
-	// oneline FILE: it has exactly one line, and no stack trace. That a command looks for a
-	// server does not count: on a busy machine any may do so for a second, and then says it.
+	// oneline FILE checks that FILE has exactly one line and no stack trace. It ignores the notice
+	// about waiting for a server, which any command may print on a busy machine.
 	"oneline": func(ts *testscript.TestScript, neg bool, args []string) {
-		text := regexp.MustCompile(`(?m)^distlock: waits for a server: .*\n`).ReplaceAllString(ts.ReadFile(args[0]), "")
+		text := regexp.MustCompile(`(?m)^distlock: waiting for a server: .*\n`).ReplaceAllString(ts.ReadFile(args[0]), "")
 		if strings.Count(text, "\n") != 1 || !strings.HasPrefix(text, "distlock: ") || strings.Contains(text, "goroutine") {
 			ts.Fatalf("want one line that begins with distlock:, got %q", text)
 		}
 	},
-	// status N CMD...: the exit code of the command is N, or the name of the signal that ended it.
+	// status N CMD... checks that CMD exits with code N, or dies of the signal named N.
 	"status": func(ts *testscript.TestScript, neg bool, args []string) {
 		err := ts.Exec(args[1], args[2:]...)
 		var exit *exec.ExitError
@@ -150,7 +150,8 @@ var commands = map[string]func(ts *testscript.TestScript, neg bool, args []strin
 			ts.Fatalf("exit code %s, want %s", got, args[0])
 		}
 	},
-	// crowd NAME: 101 share the lock, more than an answer lists. Each also has NAME/0 and so on.
+	// crowd NAME gives a lock 101 shared holders, which is more than a response lists. Each holder
+	// also holds one of NAME/0, NAME/1 and so on.
 	"crowd": func(ts *testscript.TestScript, neg bool, args []string) {
 		c, err := client.New([]string{ts.Getenv("DISTLOCK_ENDPOINTS")})
 		ts.Check(err)
@@ -161,7 +162,7 @@ var commands = map[string]func(ts *testscript.TestScript, neg bool, args []strin
 			ts.Check(err)
 		}
 	},
-	// original KEY SECONDS: a client of the original protocol creates and takes a lock.
+	// original KEY SECONDS creates and acquires a lock with the original protocol.
 	"original": func(ts *testscript.TestScript, neg bool, args []string) {
 		conn, err := grpc.NewClient("passthrough:///"+ts.Getenv("DISTLOCK_ENDPOINTS"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		ts.Check(err)
@@ -174,19 +175,19 @@ var commands = map[string]func(ts *testscript.TestScript, neg bool, args []strin
 		_, err = c.AcquireLock(context.Background(), &original.AcquireLockRequest{Key: args[0], ExpiresInSeconds: seconds})
 		ts.Check(err)
 	},
-	// unanswered: the server grants locks, and nobody hears of it.
+	// unanswered withholds the responses to successful acquisitions.
 	"unanswered": func(ts *testscript.TestScript, neg bool, args []string) {
-		proxy(ts, func(ctx context.Context, method string, ask []byte, call func([]byte) ([]byte, error)) ([]byte, error) {
-			answer, err := call(ask)
+		proxy(ts, func(ctx context.Context, method string, request []byte, call func([]byte) ([]byte, error)) ([]byte, error) {
+			response, err := call(request)
 			if err == nil && method == pb.LockService_Acquire_FullMethodName {
 				<-ctx.Done()
 				err = ctx.Err()
 			}
-			return answer, err
+			return response, err
 		})
 	},
-	// oldnames: the server has locks of an older version, whose names could have control
-	// characters. It has others in their place.
+	// oldnames simulates a server with locks from an older version, whose names could contain
+	// control characters. The real server stores substitute names.
 	"oldnames": func(ts *testscript.TestScript, neg bool, args []string) {
 		old, stored := []string{"p\nq", "evil\x1b"}, []string{"p~q", "evil~"}
 		replace := func(data []byte, from, to []string) []byte {
@@ -195,12 +196,12 @@ var commands = map[string]func(ts *testscript.TestScript, neg bool, args []strin
 			}
 			return data
 		}
-		proxy(ts, func(_ context.Context, _ string, ask []byte, call func([]byte) ([]byte, error)) ([]byte, error) {
-			answer, err := call(replace(ask, old, stored))
-			return replace(answer, stored, old), err
+		proxy(ts, func(_ context.Context, _ string, request []byte, call func([]byte) ([]byte, error)) ([]byte, error) {
+			response, err := call(replace(request, old, stored))
+			return replace(response, stored, old), err
 		})
 	},
-	// narrow FILE: no line is wider than 80 columns.
+	// narrow FILE checks that no line is wider than 80 columns.
 	"narrow": func(ts *testscript.TestScript, neg bool, args []string) {
 		for line := range strings.Lines(ts.ReadFile(args[0])) {
 			if n := len([]rune(strings.TrimSuffix(line, "\n"))); n > 80 {

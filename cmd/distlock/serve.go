@@ -46,7 +46,7 @@ func serveCommand(use string) *cobra.Command {
 			err := f.run(cmd)
 			var permanent interface{ Permanent() }
 			if errors.As(err, &permanent) && exitCode(err) == exitFailed {
-				return &exitError{code: exitPermanent, err: err} // a supervisor need not start it again
+				return &exitError{code: exitPermanent, err: err} // tells a process manager that restarting will not help
 			}
 			return err
 		},
@@ -55,7 +55,7 @@ func serveCommand(use string) *cobra.Command {
 	f.addFile(flags)
 	f.add(flags)
 	flags.BoolVar(&f.showVersion, "version", false, "print the version")
-	flags.BoolFunc("no-version", "do not; the last of the two counts", func(text string) error {
+	flags.BoolFunc("no-version", "cancel an earlier --version", func(text string) error {
 		no, err := strconv.ParseBool(text)
 		f.showVersion = !no
 		return err
@@ -63,56 +63,56 @@ func serveCommand(use string) *cobra.Command {
 	return cmd
 }
 
-// add adds the server's settings: each is a flag, a variable, and a key of the
-// configuration file.
+// add adds the server's settings. Each is available as a flag, an environment variable and a key
+// in the configuration file.
 func (f *serveFlags) add(flags *pflag.FlagSet) {
 	d := server.Defaults()
 	flags.SortFlags = false
 	flags.StringVar(&f.Address, "address", d.Address, "address to listen on")
 	flags.IntVar(&f.Port, "port", 50051, "port to listen on; 0 for any")
-	flags.IntVar(&f.MaxConnections, "max-connections", 0, "connections of clients; 0: as files allow")
-	flags.IntVar(&f.MaxCalls, "max-calls", d.MaxCalls, "calls and streams at once")
-	flags.IntVar(&f.maxWorkers, "max-workers", 5, "requests worked on at once")
-	flags.BoolVar(&f.runAsync, "run-async", false, "no such bound; --max-workers is ignored")
-	flags.StringVar(&f.DataDir, "data-dir", d.DataDir, "log directory (default distlock-data[-PORT])")
+	flags.IntVar(&f.MaxConnections, "max-connections", 0, "maximum client connections; 0 derives it from the open file limit")
+	flags.IntVar(&f.MaxCalls, "max-calls", d.MaxCalls, "maximum concurrent calls and streams")
+	flags.IntVar(&f.maxWorkers, "max-workers", 5, "maximum requests processed concurrently")
+	flags.BoolVar(&f.runAsync, "run-async", false, "ignore --max-workers and set no limit")
+	flags.StringVar(&f.DataDir, "data-dir", d.DataDir, "data directory (default distlock-data[-PORT])")
 	flags.Int64Var(&f.snapshotMiB, "snapshot-mib", d.SnapshotBytes>>20, "MiB of log between snapshots")
-	flags.BoolVar(&f.InMemory, "in-memory", false, "keep nothing on disk")
+	flags.BoolVar(&f.InMemory, "in-memory", false, "store nothing on disk")
 	flags.StringVar(&f.NodeID, "node-id", "", "name of this member (default n1)")
-	flags.StringVar(&f.PeerAddress, "peer-address", "", "other members reach this one at `ADDR`")
-	flags.StringVar(&f.PeerListen, "peer-listen", "", "listen for them on `ADDR` instead")
-	flags.StringSliceVar(&f.initialCluster, "initial-cluster", nil, "a new cluster's `ID=ADDR`,... of peers")
-	flags.StringSliceVar(&f.moved, "moved", nil, "`ID=ADDR`,... of peers, if most have moved")
-	flags.StringVar(&f.Join, "join", "", "join the cluster with a member at `ADDR`")
-	flags.BoolVar(&f.Learner, "learner", false, "join without a vote")
-	flags.StringVar(&f.AdvertiseAddress, "advertise-address", "", "clients reach this node at `ADDR`")
-	flags.StringVar(&f.PeerCert, "peer-cert", "", "certificate `FILE` for other members")
-	flags.StringVar(&f.PeerKey, "peer-key", "", "its key `FILE`")
-	flags.StringVar(&f.PeerCA, "peer-ca", "", "`FILE` of the members' authority")
-	flags.BoolVar(&f.InsecurePeers, "insecure-peers", false, "without them, on a network of your own")
-	flags.StringVar(&f.TLSCert, "tls-cert", "", "serve clients by TLS: certificate `FILE`")
-	flags.StringVar(&f.TLSKey, "tls-key", "", "its key `FILE`")
-	flags.StringVar(&f.TLSClientCA, "tls-client-ca", "", "`FILE` of the clients' authority")
-	flags.StringSliceVar(&f.trustDomain, "tls-trust-domain", nil, "SPIFFE `DOMAIN`=FILE,... of authorities")
-	flags.StringVar(&f.TLSClientAuth, "tls-client-auth", "", "certificates: none, optional or require")
-	flags.StringVar(&f.Policy, "policy", "", "`FILE` that says who may do what")
-	flags.StringVar(&f.Tokens, "tokens", "", "`FILE` with the hashes of tokens")
-	flags.StringVar(&f.AuditLog, "audit-log", "", "`FILE` of the audit; - for standard output")
-	flags.StringVar(&f.TLSMode, "tls-mode", "", "optional: plaintext too (default require)")
-	durationVar(flags, &f.ElectionTimeout, "election-timeout", "", d.ElectionTimeout, "silence before another leads")
-	durationVar(flags, &f.DrainTimeout, "drain-timeout", "", d.DrainTimeout, "time for calls when stopping")
+	flags.StringVar(&f.PeerAddress, "peer-address", "", "`ADDR` at which other members reach this one")
+	flags.StringVar(&f.PeerListen, "peer-listen", "", "`ADDR` to listen on for other members, if different from --peer-address")
+	flags.StringSliceVar(&f.initialCluster, "initial-cluster", nil, "members of a new cluster, as `ID=ADDR`,...")
+	flags.StringSliceVar(&f.moved, "moved", nil, "new peer addresses as `ID=ADDR`,..., if a majority of members has moved")
+	flags.StringVar(&f.Join, "join", "", "join the cluster through the member at `ADDR`")
+	flags.BoolVar(&f.Learner, "learner", false, "join as a non-voting member")
+	flags.StringVar(&f.AdvertiseAddress, "advertise-address", "", "`ADDR` at which clients reach this node")
+	flags.StringVar(&f.PeerCert, "peer-cert", "", "certificate `FILE` for peer connections")
+	flags.StringVar(&f.PeerKey, "peer-key", "", "key `FILE` for --peer-cert")
+	flags.StringVar(&f.PeerCA, "peer-ca", "", "CA `FILE` for verifying other members")
+	flags.BoolVar(&f.InsecurePeers, "insecure-peers", false, "allow peer connections without TLS; use only on a trusted network")
+	flags.StringVar(&f.TLSCert, "tls-cert", "", "certificate `FILE` for serving clients over TLS")
+	flags.StringVar(&f.TLSKey, "tls-key", "", "key `FILE` for --tls-cert")
+	flags.StringVar(&f.TLSClientCA, "tls-client-ca", "", "CA `FILE` for verifying client certificates")
+	flags.StringSliceVar(&f.trustDomain, "tls-trust-domain", nil, "CAs of SPIFFE trust domains, as `DOMAIN`=FILE,...")
+	flags.StringVar(&f.TLSClientAuth, "tls-client-auth", "", "client certificate mode: none, optional or require")
+	flags.StringVar(&f.Policy, "policy", "", "authorization policy `FILE`")
+	flags.StringVar(&f.Tokens, "tokens", "", "`FILE` of access token hashes")
+	flags.StringVar(&f.AuditLog, "audit-log", "", "audit log `FILE`; - for standard output")
+	flags.StringVar(&f.TLSMode, "tls-mode", "", "require, or optional to also accept plaintext clients (default require)")
+	durationVar(flags, &f.ElectionTimeout, "election-timeout", "", d.ElectionTimeout, "how long the leader may be silent before an election starts")
+	durationVar(flags, &f.DrainTimeout, "drain-timeout", "", d.DrainTimeout, "how long calls may take to finish at shutdown")
 	durationVar(flags, &f.Bounds.MinTTL, "min-ttl", "", d.Bounds.MinTTL, "shortest TTL accepted")
 	durationVar(flags, &f.Bounds.MaxTTL, "max-ttl", "", d.Bounds.MaxTTL, "longest TTL accepted")
-	flags.IntVar(&f.Bounds.MaxLeases, "max-leases", d.Bounds.MaxLeases, "live leases at most")
-	flags.IntVar(&f.Bounds.MaxLocks, "max-locks", d.Bounds.MaxLocks, "existing locks at most")
-	flags.IntVar(&f.Bounds.MaxWaiters, "max-waiters", d.Bounds.MaxWaiters, "waiting requests at most")
-	flags.StringVar(&f.httpAddress, "http-address", "localhost:50080", "`ADDR`, or none")
-	flags.StringSliceVar(&f.HTTPHost, "http-host", nil, "`NAME` that HTTP clients may ask for")
-	flags.StringVar(&f.MetricsAddress, "metrics-address", "", "`ADDR` of metrics and health alone")
-	flags.BoolVar(&f.Pprof, "pprof", false, "serve Go's profiles by HTTP too")
-	flags.StringVar(&f.logFormat, "log-format", "console", "console or json")
-	flags.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
+	flags.IntVar(&f.Bounds.MaxLeases, "max-leases", d.Bounds.MaxLeases, "maximum number of leases")
+	flags.IntVar(&f.Bounds.MaxLocks, "max-locks", d.Bounds.MaxLocks, "maximum number of locks")
+	flags.IntVar(&f.Bounds.MaxWaiters, "max-waiters", d.Bounds.MaxWaiters, "maximum number of waiters")
+	flags.StringVar(&f.httpAddress, "http-address", "localhost:50080", "`ADDR` to serve HTTP on, or none")
+	flags.StringSliceVar(&f.HTTPHost, "http-host", nil, "additional host `NAME` that HTTP clients may use")
+	flags.StringVar(&f.MetricsAddress, "metrics-address", "", "`ADDR` to serve only metrics and health on")
+	flags.BoolVar(&f.Pprof, "pprof", false, "serve Go profiles over HTTP")
+	flags.StringVar(&f.logFormat, "log-format", "console", "log format: console or json")
+	flags.StringVar(&f.logLevel, "log-level", "info", "log level: debug, info, warn or error")
 	flags.VisitAll(func(flag *pflag.Flag) { bindEnv(flags, flag.Name) })
-	// A client in the same environment has another certificate.
+	// Use separate variables, because a client in the same environment has its own certificate.
 	flags.SetAnnotation("tls-cert", envAnnotation, []string{"DISTLOCK_SERVER_TLS_CERT"})
 	flags.SetAnnotation("tls-key", envAnnotation, []string{"DISTLOCK_SERVER_TLS_KEY"})
 }
@@ -128,7 +128,7 @@ func (f *serveFlags) run(cmd *cobra.Command) error {
 		fmt.Fprintln(cmd.OutOrStdout(), "distlock "+versionString())
 		return nil
 	}
-	// SIGHUP never ends a server. Catch it before reading files that may change.
+	// SIGHUP must never terminate a server. Catch it before reading files that may change.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	exitFlushTimeout = time.Second
@@ -141,9 +141,9 @@ func (f *serveFlags) run(cmd *cobra.Command) error {
 	s, err := server.New(f.Config)
 	if err != nil {
 		if all, ok := err.(interface{ Unwrap() []error }); ok {
-			return f.file.locate(all.Unwrap())
+			return f.file.annotateAll(all.Unwrap())
 		}
-		return f.file.located(err)
+		return f.file.annotate(err)
 	}
 	if os.Getenv("GOGC") == "" {
 		setGCPercent()
@@ -151,22 +151,22 @@ func (f *serveFlags) run(cmd *cobra.Command) error {
 	}
 	go func() {
 		for range hangups {
-			go f.reportConfigChange(cmd.Flags(), f.Logger) // its file system may hang
+			go f.reportConfigChange(cmd.Flags(), f.Logger) // in the background, because the file system may hang
 			s.Reload()
 		}
 	}()
 	return s.Run(cmd.Context())
 }
 
-// resolve builds the server's Config from flags, variables and the configuration file, and returns
-// all errors.
+// resolve builds the server's Config from flags, environment variables and the configuration
+// file. It returns every error that it finds.
 func (f *serveFlags) resolve(flags *pflag.FlagSet) errorList {
-	if wrong := f.file.read(flags); wrong != nil {
-		return wrong
+	if errs := f.file.read(flags); errs != nil {
+		return errs
 	}
-	wrong := f.checkNumbers(flags)
-	if f.InMemory && (f.file.has("in-memory", "data-dir") || given(flags, "in-memory", "data-dir")) {
-		wrong = append(wrong, usage("--in-memory keeps nothing on disk: leave it or --data-dir out"))
+	errs := f.checkNumbers(flags)
+	if f.InMemory && (f.file.has("in-memory", "data-dir") || allOnCommandLine(flags, "in-memory", "data-dir")) {
+		errs = append(errs, usage("--in-memory and --data-dir cannot be combined"))
 	}
 	f.SnapshotBytes = f.snapshotMiB << 20
 	if !f.runAsync {
@@ -175,67 +175,67 @@ func (f *serveFlags) resolve(flags *pflag.FlagSet) errorList {
 	if f.HTTPOptional = !flags.Changed("http-address"); f.httpAddress != "none" {
 		f.HTTPAddress = f.httpAddress
 	}
-	var errs [4]error
-	f.InitialCluster, errs[0] = byName("initial-cluster", "ID=HOST:PORT", f.initialCluster)
-	f.Moved, errs[1] = byName("moved", "ID=HOST:PORT", f.moved)
-	f.TLSTrustDomain, errs[2] = byName("tls-trust-domain", "NAME=FILE", f.trustDomain)
-	f.Logger, errs[3] = newLogger(f.logFormat, f.logLevel)
-	wrong = append(wrong, slices.DeleteFunc(errs[:], func(err error) bool { return err == nil })...)
+	var parseErrs [4]error
+	f.InitialCluster, parseErrs[0] = parsePairs("initial-cluster", "ID=HOST:PORT", f.initialCluster)
+	f.Moved, parseErrs[1] = parsePairs("moved", "ID=HOST:PORT", f.moved)
+	f.TLSTrustDomain, parseErrs[2] = parsePairs("tls-trust-domain", "NAME=FILE", f.trustDomain)
+	f.Logger, parseErrs[3] = newLogger(f.logFormat, f.logLevel)
+	errs = append(errs, slices.DeleteFunc(parseErrs[:], func(err error) bool { return err == nil })...)
 	f.Version = versionString()
-	return f.file.locate(wrong)
+	return f.file.annotateAll(errs)
 }
 
-// checkNumbers refuses a number that is out of bounds, and a zero that is given where it would
-// mean the default.
-func (f *serveFlags) checkNumbers(flags *pflag.FlagSet) (wrong errorList) {
+// checkNumbers rejects out-of-range numbers, and an explicit zero that would silently select the
+// default.
+func (f *serveFlags) checkNumbers(flags *pflag.FlagSet) (errs errorList) {
 	switch {
 	case f.maxWorkers < 0:
-		wrong = append(wrong, usage("--max-workers must not be negative, and is %d", f.maxWorkers))
+		errs = append(errs, usage("--max-workers must not be negative, got %d", f.maxWorkers))
 	case f.maxWorkers == 0 && !f.runAsync:
-		wrong = append(wrong, usage("--max-workers must be at least 1, and is %d; --run-async sets no bound", f.maxWorkers))
+		errs = append(errs, usage("--max-workers must be at least 1, got %d; use --run-async for no limit", f.maxWorkers))
 	}
 	if f.snapshotMiB < 1 || f.snapshotMiB > 1<<20 {
-		wrong = append(wrong, usage("--snapshot-mib must be from 1 to %d, and is %d", 1<<20, f.snapshotMiB))
+		errs = append(errs, usage("--snapshot-mib must be from 1 to %d, got %d", 1<<20, f.snapshotMiB))
 	}
 	flags.Visit(func(flag *pflag.Flag) {
 		switch value := flag.Value.String(); {
 		case value == flag.DefValue, flag.Name == "port":
-		case flag.Name == "max-workers", flag.Name == "snapshot-mib": // see above
+		case flag.Name == "max-workers", flag.Name == "snapshot-mib": // checked above
 		case value == "0" && flag.DefValue != "0":
-			wrong = append(wrong, usage("--%s must be above 0, and is %s", flag.Name, value))
+			errs = append(errs, usage("--%s must be greater than 0, got %s", flag.Name, value))
 		}
 	})
-	return wrong
+	return errs
 }
 
-// wordBreak matches where a word ends in a name such as TLSClientCA.
+// wordBreak matches the word boundaries in a name such as TLSClientCA.
 var wordBreak = regexp.MustCompile(`([a-z])([A-Z])|([A-Z])([A-Z][a-z])`)
 
-// flagOf returns the flag for a field of server.Config.
-func flagOf(field string) string {
+// flagForField returns the flag for a field of server.Config.
+func flagForField(field string) string {
 	return "--" + strings.ToLower(wordBreak.ReplaceAllString(field, "$1$3-$2$4"))
 }
 
-// byName reads a flag with one value for each name.
-func byName(flag, form string, given []string) (values map[string]string, err error) {
+// parsePairs parses the NAME=VALUE elements of a list flag and rejects duplicate names.
+func parsePairs(flag, form string, given []string) (values map[string]string, err error) {
 	for _, m := range given {
 		name, value, ok := strings.Cut(m, "=")
 		if !ok {
-			return nil, usage("--%s must be %s,%s,..., and has %q", flag, form, form, m)
+			return nil, usage("--%s must be %s,%s,..., got %q", flag, form, form, m)
 		}
 		if values == nil {
 			values = make(map[string]string)
 		}
 		if values[name] != "" {
-			return nil, usage("--%s names %s twice", flag, name)
+			return nil, usage("--%s lists %s twice", flag, name)
 		}
 		values[name] = value
 	}
 	return values, nil
 }
 
-// reportConfigChange logs that the configuration file has changed, and whether the server would
-// start with it. flags are those that f was resolved with.
+// reportConfigChange logs a warning if the configuration file has changed, and says whether the
+// server could start with it. flags must be the flags that f was resolved with.
 func (f *serveFlags) reportConfigChange(flags *pflag.FlagSet, logger *zap.Logger) {
 	if f.file.path == "" {
 		return
@@ -243,14 +243,14 @@ func (f *serveFlags) reportConfigChange(flags *pflag.FlagSet, logger *zap.Logger
 	if text, err := userfile.Read(f.file.path); err == nil && bytes.Equal(text, f.file.text) {
 		return
 	}
-	if wrong := f.recheck(flags); wrong != nil {
-		logger.Warn("the configuration file is wrong: the server would not start again", zap.Error(wrong))
+	if errs := f.recheck(flags); errs != nil {
+		logger.Warn("configuration file is invalid; the server would fail to restart", zap.Error(errs))
 		return
 	}
-	logger.Warn("the configuration file has changed: a restart makes it count", zap.String("file", f.file.path))
+	logger.Warn("configuration file changed; restart the server to apply it", zap.String("file", f.file.path))
 }
 
-// recheck returns what a start with the same flags and variables would refuse now.
+// recheck returns the errors that a restart with the same flags and environment would report.
 func (f *serveFlags) recheck(flags *pflag.FlagSet) errorList {
 	next, same := &serveFlags{}, pflag.NewFlagSet("", pflag.ContinueOnError)
 	next.addFile(same)
@@ -261,18 +261,18 @@ func (f *serveFlags) recheck(flags *pflag.FlagSet) errorList {
 		}
 		text := flag.Value.String()
 		if list, ok := flag.Value.(pflag.SliceValue); ok {
-			text = asList(list.GetSlice())
+			text = joinCSV(list.GetSlice())
 		}
-		same.Set(flag.Name, text) // which it was already
+		same.Set(flag.Name, text) // cannot fail: the value was accepted at startup
 		same.SetAnnotation(flag.Name, sourceAnnotation, flag.Annotations[sourceAnnotation])
 	})
 	return next.check(same)
 }
 
-// check returns the errors that a start would have, as far as they show without one.
+// check returns the startup errors that can be detected without starting the server.
 func (f *serveFlags) check(flags *pflag.FlagSet) errorList {
-	if wrong := f.resolve(flags); wrong != nil {
-		return wrong
+	if errs := f.resolve(flags); errs != nil {
+		return errs
 	}
-	return f.file.locate(server.Check(f.Config))
+	return f.file.annotateAll(server.Check(f.Config))
 }

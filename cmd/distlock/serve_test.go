@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// TestFieldsHaveFlags: each Config field that the server's errors name has a
-// flag.
+// TestFieldsHaveFlags checks that every Config field named in a server error has a flag.
 func TestFieldsHaveFlags(t *testing.T) {
 	text, err := os.ReadFile("../../internal/server/config.go")
 	if err != nil {
@@ -19,11 +18,11 @@ func TestFieldsHaveFlags(t *testing.T) {
 	named := regexp.MustCompile(`\{([A-Z]\w+)\}|\{"([A-Z]\w+)", `).FindAllStringSubmatch(string(text), -1)
 	for _, m := range named {
 		field := m[1] + m[2]
-		if flag := flagOf(field); flags.Lookup(flag[2:]) == nil && !slices.Contains(none, field) {
+		if flag := flagForField(field); flags.Lookup(flag[2:]) == nil && !slices.Contains(none, field) {
 			t.Errorf("%s is not a flag", flag)
 		}
 	}
 	if len(named) < 30 {
-		t.Errorf("only %d names of fields were found", len(named))
+		t.Errorf("found only %d field names", len(named))
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/distlock/distlock/internal/escape"
 )
 
-// stderrQueue holds text for standard error, which one goroutine writes. Callers must not block
-// on Ctrl-S or a full pipe: they may have leases to renew or a command to end.
+// stderrQueue holds text for standard error, which a single goroutine writes. Callers must not
+// block on Ctrl-S or a full pipe, because they may have leases to renew or a command to stop.
 var stderrQueue = make(chan message, 1000)
 
 type message struct {
@@ -33,12 +33,12 @@ func init() {
 	}()
 }
 
-// say prints a notice on standard error, or drops it if that is blocked.
-func say(format string, args ...any) {
+// notify prints a notice on standard error, or drops it if standard error is blocked.
+func notify(format string, args ...any) {
 	queueStderr("distlock: " + escape.Text(fmt.Sprintf(format, args...)) + "\n")
 }
 
-// queueStderr never blocks. It reports false if it has dropped the text.
+// queueStderr queues text without blocking. It returns false if the text was dropped.
 func queueStderr(text string) bool {
 	select {
 	case stderrQueue <- message{text: text}:
@@ -48,38 +48,38 @@ func queueStderr(text string) bool {
 	}
 }
 
-// flushStderr waits until the queue is written, at most for timeout unless that is 0.
+// flushStderr waits up to timeout for the queue to drain. A timeout of 0 means no limit.
 func flushStderr(timeout time.Duration) {
-	var over <-chan time.Time
+	var expired <-chan time.Time
 	if timeout > 0 {
-		over = time.After(timeout)
+		expired = time.After(timeout)
 	}
 	written := make(chan struct{})
 	select {
 	case stderrQueue <- message{written: written}:
 		select {
 		case <-written:
-		case <-over:
+		case <-expired:
 		}
-	case <-over:
+	case <-expired:
 	}
 }
 
-// exitFlushTimeout limits the wait for standard error at exit; 0 is no limit. Commands that catch
-// all signals set it, because no signal could end that wait.
+// exitFlushTimeout limits the wait for standard error at exit; 0 means no limit. Commands that
+// catch all signals set it, because no signal could interrupt that wait.
 var exitFlushTimeout time.Duration
 
-// logWriter sends the server's log to stderrQueue, and warns after it has dropped lines.
+// logWriter sends the server's log to stderrQueue, and logs a warning after dropping lines.
 type logWriter struct {
 	logger *zap.Logger
 	lost   atomic.Int64
 }
 
 func (l *logWriter) Write(line []byte) (int, error) {
-	if !queueStderr(string(escape.JSON(line))) { // all values in it are JSON, in both formats
+	if !queueStderr(string(escape.JSON(line))) { // both log formats encode values as JSON
 		l.lost.Add(1)
 	} else if lost := l.lost.Swap(0); lost > 0 {
-		l.logger.Warn("lines of this log were lost: nobody read them in time", zap.Int64("lines", lost))
+		l.logger.Warn("dropped log lines: stderr is blocked", zap.Int64("lines", lost))
 	}
 	return len(line), nil
 }
@@ -92,7 +92,7 @@ func (l *logWriter) Sync() error {
 func newLogger(format, level string) (*zap.Logger, error) {
 	l, ok := map[string]zapcore.Level{"debug": zap.DebugLevel, "info": zap.InfoLevel, "warn": zap.WarnLevel, "error": zap.ErrorLevel}[level]
 	if !ok {
-		return nil, usage("--log-level must be debug, info, warn or error, and is %q", level)
+		return nil, usage("--log-level must be debug, info, warn or error, got %q", level)
 	}
 	cfg := zap.NewProductionEncoderConfig()
 	cfg.EncodeTime = zapcore.RFC3339TimeEncoder
@@ -105,7 +105,7 @@ func newLogger(format, level string) (*zap.Logger, error) {
 		cfg.ConsoleSeparator = " "
 		encoder = zapcore.NewConsoleEncoder(cfg)
 	default:
-		return nil, usage("--log-format must be console or json, and is %q", format)
+		return nil, usage("--log-format must be console or json, got %q", format)
 	}
 	to := &logWriter{}
 	to.logger = zap.New(zapcore.NewCore(encoder, to, l))

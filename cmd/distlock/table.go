@@ -7,26 +7,25 @@ import (
 	"github.com/mattn/go-runewidth"
 )
 
-// column is a column of a table. On a terminal it may be cut to least columns,
-// so that a row fits into a line; 0 is for never.
+// column describes a table column. On a terminal, it may be truncated down to minWidth so that
+// each row fits on one line. A minWidth of 0 disables truncation.
 type column struct {
-	name  string
-	least int
+	name     string
+	minWidth int
 }
 
-// table writes rows in columns, as they come: the first ones decide how wide the
-// columns are.
+// table streams rows in aligned columns. The first sampleRows rows determine the column widths.
 type table struct {
 	w       io.Writer
 	columns []column
 	widths  []int // nil until the header has been written
-	first   [][]string
+	sample  [][]string
 }
 
-// sampleRows is how many rows are looked at for the widths.
+// sampleRows is how many rows are buffered to compute the column widths.
 const sampleRows = 1000
 
-const gap, maxColumnWidth = 2, 80 // between two columns; of one, where nothing is cut
+const gap, maxColumnWidth = 2, 80 // maxColumnWidth limits padding when not on a terminal
 
 func (t *table) row(cells []string) error {
 	for i := range cells {
@@ -35,13 +34,13 @@ func (t *table) row(cells []string) error {
 	if t.widths != nil {
 		return t.write(cells)
 	}
-	if t.first = append(t.first, cells); len(t.first) < sampleRows {
+	if t.sample = append(t.sample, cells); len(t.sample) < sampleRows {
 		return nil
 	}
 	return t.flush()
 }
 
-// flush writes what has been kept for the widths.
+// flush computes the column widths and writes the header and the buffered rows.
 func (t *table) flush() error {
 	if t.widths != nil {
 		return nil
@@ -51,36 +50,36 @@ func (t *table) flush() error {
 	for i, c := range t.columns {
 		header[i] = c.name
 		t.widths[i] = runewidth.StringWidth(c.name)
-		for _, cells := range t.first {
+		for _, cells := range t.sample {
 			t.widths[i] = max(t.widths[i], runewidth.StringWidth(cells[i]))
 		}
 	}
 	if width := widthOf(t.w); width > 0 {
 		t.shrink(width)
 	} else {
-		for i := range t.widths { // one long name does not push the rest of all rows away
+		for i := range t.widths { // one long name must not widen every row
 			t.widths[i] = min(t.widths[i], maxColumnWidth)
 		}
 	}
 	if err := t.write(header); err != nil {
 		return err
 	}
-	for _, cells := range t.first {
+	for _, cells := range t.sample {
 		if err := t.write(cells); err != nil {
 			return err
 		}
 	}
-	t.first = nil
+	t.sample = nil
 	return nil
 }
 
-// shrink narrows the widest columns that may be cut, until a row fits.
+// shrink narrows the widest truncatable columns until a row fits in width.
 func (t *table) shrink(width int) {
 	for {
 		total, widest := gap*(len(t.columns)-1), -1
 		for i, c := range t.columns {
 			total += t.widths[i]
-			if c.least > 0 && t.widths[i] > c.least && (widest < 0 || t.widths[i] > t.widths[widest]) {
+			if c.minWidth > 0 && t.widths[i] > c.minWidth && (widest < 0 || t.widths[i] > t.widths[widest]) {
 				widest = i
 			}
 		}
@@ -93,9 +92,9 @@ func (t *table) shrink(width int) {
 
 func (t *table) write(cells []string) error {
 	var line strings.Builder
-	cuts := widthOf(t.w) > 0
+	truncate := widthOf(t.w) > 0
 	for i, cell := range cells {
-		if cuts && t.columns[i].least > 0 {
+		if truncate && t.columns[i].minWidth > 0 {
 			cell = runewidth.Truncate(cell, t.widths[i], "…")
 		}
 		line.WriteString(cell)
@@ -107,9 +106,9 @@ func (t *table) write(cells []string) error {
 	return err
 }
 
-// columns writes a whole table.
-func columns(w io.Writer, of []column, rows [][]string) {
-	t := &table{w: w, columns: of}
+// writeTable writes a complete table.
+func writeTable(w io.Writer, cols []column, rows [][]string) {
+	t := &table{w: w, columns: cols}
 	for _, row := range rows {
 		t.row(row)
 	}

@@ -13,8 +13,7 @@ import (
 	"github.com/distlock/distlock/internal/test/ptytest"
 )
 
-// onTerminal runs a command with a terminal of 80 columns, on which somebody
-// types keys, and returns what it shows.
+// onTerminal runs a command on an 80-column terminal, types keys, and returns the output.
 func onTerminal(cmd *exec.Cmd, keys string) (shown string, err error) {
 	keyboard, screen, err := ptytest.Open(80)
 	if err != nil {
@@ -35,7 +34,7 @@ func onTerminal(cmd *exec.Cmd, keys string) (shown string, err error) {
 }
 
 func init() {
-	// terminal KEYS CMD...: runs a command on a terminal. KEYS are typed into it.
+	// terminal KEYS CMD... runs CMD on a terminal and types KEYS.
 	commands["terminal"] = func(ts *testscript.TestScript, neg bool, args []string) {
 		cmd := exec.Command(args[1], args[2:]...)
 		cmd.Dir, cmd.Env = ts.Getenv("WORK"), append(cmd.Environ(), "DISTLOCK_ENDPOINTS="+ts.Getenv("DISTLOCK_ENDPOINTS"), "PATH="+ts.Getenv("PATH"))

@@ -11,18 +11,18 @@ import (
 )
 
 func tokenCommand() *cobra.Command {
-	return group("token", "Make, list and revoke the tokens of clients",
+	return commandGroup("token", "Create, list and revoke client access tokens",
 		tokenNewCommand(), tokenLsCommand(), tokenRevokeCommand())
 }
 
 // tokensFlag adds the required flag that names the token file.
 func tokensFlag(cmd *cobra.Command, to *string) {
-	cmd.Flags().StringVar(to, "tokens", "", "the server's `FILE` of tokens")
+	cmd.Flags().StringVar(to, "tokens", "", "the server's token `FILE`")
 	cmd.MarkFlagFilename("tokens")
 	bindEnv(cmd.Flags(), "tokens")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if *to == "" {
-			return usage("--tokens is needed: the file that the server knows its tokens from")
+			return usage("--tokens is required: name the server's token file")
 		}
 		return nil
 	}
@@ -30,28 +30,28 @@ func tokensFlag(cmd *cobra.Command, to *string) {
 
 func tokenNewCommand() *cobra.Command {
 	var path string
-	var ttl lifetime
+	var ttl lifetimeFlag
 	var rotate bool
 	cmd := &cobra.Command{
-		Use: "new NAME", Short: "Make a token, and print it once", Args: exactly("NAME"),
-		Long: `Make a token for the principal token:NAME, and print it.
+		Use: "new NAME", Short: "Create a token and print it once", Args: exactArgs("NAME"),
+		Long: `Create a token for the principal token:NAME and print it.
 
-The file gets a hash of it only: nobody can print the token again. The file is
-made if it is not there. With --rotate the name gets a second token, and both
-work until 'distlock token revoke NAME --old'.`,
+The token file stores only a hash, so the token cannot be shown again. The file
+is created if it does not exist. With --rotate, NAME gets a second token, and
+both work until you run 'distlock token revoke NAME --old'.`,
 		Example: `  distlock token new ci --tokens tokens > ci.token
   distlock token new ci --tokens tokens --rotate --ttl 30d`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var expires time.Time
 			switch {
 			case !auth.IsName(args[0]):
-				return usage("a token's NAME has letters, digits, '-', '_' and '.', at most 128, and is %.200q", args[0])
-			case cmd.Flags().Changed("ttl") && ttl < lifetime(time.Second):
-				return usage("--ttl must be at least 1s, and is %v: leave it out for a token that does not expire", time.Duration(ttl))
+				return usage("NAME must be at most 128 letters, digits, '-', '_' or '.', got %.200q", args[0])
+			case cmd.Flags().Changed("ttl") && ttl < lifetimeFlag(time.Second):
+				return usage("--ttl must be at least 1s, got %v; omit it for a token that never expires", time.Duration(ttl))
 			case ttl > 0:
 				expires = time.Now().Add(time.Duration(ttl))
 			}
-			catchSIGPIPE() // otherwise the token would be kept, and nobody would know it
+			catchSIGPIPE() // a broken pipe must not leave a token that was never shown
 			text, entry := auth.NewToken(args[0], expires)
 			return auth.AddToken(path, entry, rotate, func() error {
 				_, err := fmt.Fprintln(cmd.OutOrStdout(), text)
@@ -61,12 +61,12 @@ work until 'distlock token revoke NAME --old'.`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	tokensFlag(cmd, &path)
-	cmd.Flags().Var(&ttl, "ttl", "time until it expires (default never)")
-	cmd.Flags().BoolVar(&rotate, "rotate", false, "add a second token for a name that has one")
+	cmd.Flags().Var(&ttl, "ttl", "time until the token expires (default never)")
+	cmd.Flags().BoolVar(&rotate, "rotate", false, "add a second token for a name that already has one")
 	return cmd
 }
 
-// tokenView is a line of a token file, as JSON.
+// tokenView is the JSON form of an entry in a token file.
 type tokenView struct {
 	Name    string    `json:"name"`
 	SHA256  string    `json:"sha256"`
@@ -84,9 +84,9 @@ func tokenLsCommand() *cobra.Command {
 	var p printer
 	var path string
 	cmd := &cobra.Command{
-		Use: "ls", Short: "List the tokens of a file", Args: noArgs,
-		Long: `List the tokens of a file: their names, hashes, and when they expire. The
-tokens themselves are nowhere.`,
+		Use: "ls", Short: "List the tokens in a token file", Args: noArgs,
+		Long: `List the name, hash and expiration time of each token in a token file. The
+tokens themselves are not stored.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := p.checkFormat(); err != nil {
 				return err
@@ -99,7 +99,7 @@ tokens themselves are nowhere.`,
 			for _, e := range list {
 				views = append(views, tokenView{e.Name, hex.EncodeToString(e.Hash[:]), e.Expires.UTC(), e.Expired(time.Now())})
 			}
-			return tokenListing.write(&p, cmd.OutOrStdout(), infallible(views))
+			return tokenListing.write(&p, cmd.OutOrStdout(), sliceSeq(views))
 		},
 	}
 	tokensFlag(cmd, &path)
@@ -124,9 +124,9 @@ func tokenRevokeCommand() *cobra.Command {
 	var path string
 	var old bool
 	cmd := &cobra.Command{
-		Use: "revoke NAME", Short: "Remove a name's tokens from a file", Args: exactly("NAME"),
-		Long: `Remove the tokens of a name from a file. They work until the server reads the
-file again.`,
+		Use: "revoke NAME", Short: "Remove a name's tokens from a token file", Args: exactArgs("NAME"),
+		Long: `Remove a name's tokens from a token file. They keep working until the server
+reloads the file.`,
 		Example: `  distlock token revoke ci --tokens tokens
   distlock token revoke ci --tokens tokens --old     after a rotation`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -134,7 +134,7 @@ file again.`,
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "revoked %s of %s\n", counted(n, "token"), printable(args[0]))
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "revoked %s for %s\n", pluralize(n, "token"), printable(args[0]))
 			return err
 		},
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
@@ -148,6 +148,6 @@ file again.`,
 		},
 	}
 	tokensFlag(cmd, &path)
-	cmd.Flags().BoolVar(&old, "old", false, "all but the one that was added last")
+	cmd.Flags().BoolVar(&old, "old", false, "keep the newest token and revoke the rest")
 	return cmd
 }

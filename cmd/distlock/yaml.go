@@ -34,7 +34,7 @@ func writeYAML(w io.Writer, v any) error {
 	if err := encoder.Encode(yamlNode(plain)); err != nil {
 		return err
 	}
-	// Hidden characters can only be in double quotes, where YAML reads Go's escapes.
+	// Hidden characters occur only inside double quotes, where YAML understands Go's escapes.
 	lines := strings.Split(out.String(), "\n")
 	for i := range lines {
 		lines[i] = escape.Text(lines[i])
@@ -43,14 +43,14 @@ func writeYAML(w io.Writer, v any) error {
 	return err
 }
 
-// A string needs no quotes if it is a yamlWord and not a yamlBool. The library alone would
-// leave "=" and "<<" unquoted, which are not strings in YAML 1.1.
+// A string needs no quotes if it matches yamlWord and not yamlBool. On its own, the library
+// would leave "=" and "<<" unquoted, and YAML 1.1 does not read those as strings.
 var (
 	yamlWord = regexp.MustCompile(`^[\pL/][\pL\p{Nd}/._@:-]*$`)
 	yamlBool = regexp.MustCompile(`^(?i:y|yes|n|no|on|off|true|false)$`)
 )
 
-// yamlNode converts decoded JSON.
+// yamlNode converts a decoded JSON value to a YAML node.
 func yamlNode(v any) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode}
 	switch v := v.(type) {

@@ -13,8 +13,8 @@ import (
 	"github.com/distlock/distlock/internal/escape"
 )
 
-// TestYAML: a library reads from what is written the same as from the JSON. It does
-// without rapid, which would add a third to the start of each command in the scripts.
+// TestYAML checks that the YAML and JSON output decode to the same values. It avoids rapid, which
+// would add a third to the startup time of every command in the scripts.
 func TestYAML(t *testing.T) {
 	special := []string{
 		"", " ", "yes", "NULL", "~", "1", "0x1f", "1e3", ".inf", "2026-01-02", "1:30", "a: b", "a #b", "a:", "- a", "&a", "*a", "a\nb", "\x7f\x85\ufeff\u2028", "orders/42", "日本語", "=", "<<",
