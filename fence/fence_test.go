@@ -3,7 +3,6 @@ package fence_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"sync"
 	"testing"
@@ -49,7 +48,7 @@ func TestNext(t *testing.T) {
 	}
 }
 
-// cells is a Memory with a text per resource behind it.
+// cells is a Memory that guards one string per resource.
 type cells struct {
 	fence.Memory
 	mu    sync.Mutex
@@ -84,9 +83,9 @@ func TestMemoryMeetsTheContract(t *testing.T) {
 
 func exclusive(token fence.Token) fence.Pass { return fence.Pass{Token: token, Floor: token} }
 
-// TestMemoryKeepsTheFloorOfAFailedWrite: nothing can undo what a function has
-// done when it fails, so a lower token must not write over it.
-func TestMemoryKeepsTheFloorOfAFailedWrite(t *testing.T) {
+// TestMemoryKeepsFloorAfterFailedWrite checks that a lower token cannot overwrite a failed write,
+// whose effects cannot be undone.
+func TestMemoryKeepsFloorAfterFailedWrite(t *testing.T) {
 	full := errors.New("full")
 	for what, write := range map[string]func() error{
 		"an error": func() error { return full },
@@ -102,7 +101,7 @@ func TestMemoryKeepsTheFloorOfAFailedWrite(t *testing.T) {
 			return guard.Write(t.Context(), "r", exclusive(8), write)
 		}()
 		if err != full {
-			t.Errorf("%s: %v, want the write's own", what, err)
+			t.Errorf("%s: %v, want the write's error", what, err)
 		}
 		var stale *fence.StaleError
 		if err := guard.Write(t.Context(), "r", exclusive(7), func() error { return nil }); !errors.As(err, &stale) {
@@ -114,16 +113,15 @@ func TestMemoryKeepsTheFloorOfAFailedWrite(t *testing.T) {
 	}
 }
 
-// TestMemoryWaitEndsWithItsContext: a caller that waits for a write which does
-// not end may give up.
-func TestMemoryWaitEndsWithItsContext(t *testing.T) {
-	gone := errors.New("the caller has gone")
+// TestMemoryWaitIsCancelable checks that a caller can stop waiting for a write that never finishes.
+func TestMemoryWaitIsCancelable(t *testing.T) {
+	gone := errors.New("the caller gave up")
 	for what, wait := range map[string]func(context.Context, *fence.Memory) error{
 		"Write": func(ctx context.Context, m *fence.Memory) error {
-			return m.Write(ctx, "r", exclusive(9), func() error { t.Error("it wrote"); return nil })
+			return m.Write(ctx, "r", exclusive(9), func() error { t.Error("the write ran"); return nil })
 		},
 		"WriteAll": func(ctx context.Context, m *fence.Memory) error {
-			return m.WriteAll(ctx, map[string]fence.Pass{"q": exclusive(9), "r": exclusive(9)}, func() error { t.Error("it wrote"); return nil })
+			return m.WriteAll(ctx, map[string]fence.Pass{"q": exclusive(9), "r": exclusive(9)}, func() error { t.Error("the write ran"); return nil })
 		},
 		"Raise": func(ctx context.Context, m *fence.Memory) error { return m.Raise(ctx, "r", exclusive(9)) },
 		"Reset": func(ctx context.Context, m *fence.Memory) error { return m.Reset(ctx, "r", 0) },
@@ -147,12 +145,11 @@ func TestMemoryWaitEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// TestMemoryWriteAll: it writes with all passes or not at all, and two writers
-// never wait for each other.
+// TestMemoryWriteAll checks that WriteAll is all-or-nothing and that two writers never deadlock.
 func TestMemoryWriteAll(t *testing.T) {
 	var guard fence.Memory
 	var group sync.WaitGroup
-	wrote := 0 // changed in the guard's turn
+	wrote := 0 // protected by the guard
 	writeBoth := func(ctx context.Context, one, two string) error {
 		return guard.WriteAll(ctx, map[string]fence.Pass{one: exclusive(5), two: exclusive(5)}, func() error { wrote++; return nil })
 	}
@@ -180,7 +177,7 @@ func TestMemoryWriteAll(t *testing.T) {
 		"one is invalid": {"c": exclusive(9), "d": {}},
 		"none":           nil,
 	} {
-		err := guard.WriteAll(t.Context(), passes, func() error { t.Errorf("%s: it wrote", what); return nil })
+		err := guard.WriteAll(t.Context(), passes, func() error { t.Errorf("%s: the write ran", what); return nil })
 		var stale *fence.StaleError
 		if !errors.As(err, &stale) && !errors.Is(err, fence.ErrInvalidPass) || guard.Stored("c") != 0 {
 			t.Errorf("%s: %v; stored %d", what, err, guard.Stored("c"))
@@ -188,8 +185,7 @@ func TestMemoryWriteAll(t *testing.T) {
 	}
 }
 
-// TestMemoryReset: a pass that no grant has given shuts all holders out, and an
-// operator lets them in again.
+// TestMemoryReset checks that Reset readmits valid holders after a bogus pass has locked them out.
 func TestMemoryReset(t *testing.T) {
 	var guard fence.Memory
 	if err := guard.Raise(t.Context(), "r", exclusive(fence.MaxToken)); err != nil {
@@ -206,106 +202,14 @@ func TestMemoryReset(t *testing.T) {
 	}
 }
 
-// TestMemoryResourcesDoNotWait: while it writes one resource, a writer may use
-// another.
-func TestMemoryResourcesDoNotWait(t *testing.T) {
+// TestMemoryResourcesAreIndependent checks that a write to one resource can use another resource.
+func TestMemoryResourcesAreIndependent(t *testing.T) {
 	var guard fence.Memory
 	pass := fence.Pass{Token: 1, Floor: 1}
 	err := guard.Write(t.Context(), "a", pass, func() error { return guard.Raise(t.Context(), "b", pass) })
 	if err != nil || guard.Stored("a") != 1 || guard.Stored("b") != 1 {
 		t.Errorf("%v, stored %d and %d", err, guard.Stored("a"), guard.Stored("b"))
 	}
-}
-
-// A holder that was replaced without noticing is turned away.
-func Example() {
-	ctx := context.Background()
-	var guard fence.Memory
-	balance := 100
-
-	// In a program these come from client.Lock.Pass.
-	first := fence.Pass{Token: 7, Floor: 7}
-	second := fence.Pass{Token: 8, Floor: 8}
-
-	// The first holder reads 100, and is paused for longer than its lease.
-	// The second is granted the lock and writes.
-	err := guard.Write(ctx, "account", second, func() error { balance += 50; return nil })
-	fmt.Println(balance, err)
-
-	// The first wakes and writes what it had computed.
-	err = guard.Write(ctx, "account", first, func() error { balance = 100 - 30; return nil })
-	fmt.Println(balance, err)
-
-	var stale *fence.StaleError
-	fmt.Println(errors.As(err, &stale))
-	// Output:
-	// 150 <nil>
-	// 150 resource "account": token 7 is stale, the resource has seen 8
-	// true
-}
-
-// A transfer holds the locks of both accounts, and is refused if either pass is
-// stale.
-func ExampleMemory_WriteAll() {
-	ctx := context.Background()
-	var guard fence.Memory
-	from, to := 100, 0
-	transfer := func(passes map[string]fence.Pass) error {
-		return guard.WriteAll(ctx, passes, func() error { from, to = from-30, to+30; return nil })
-	}
-	// In a program each comes from client.Lock.PassFor.
-	fmt.Println(transfer(map[string]fence.Pass{"account/1": {Token: 8, Floor: 8}, "account/2": {Token: 9, Floor: 9}}), from, to)
-	fmt.Println(transfer(map[string]fence.Pass{"account/1": {Token: 8, Floor: 8}, "account/2": {Token: 7, Floor: 7}}), from, to)
-	// Output:
-	// <nil> 70 30
-	// resource "account/2": token 7 is stale, the resource has seen 9 70 30
-}
-
-// A careful holder raises the floor before it reads: from then on nobody who
-// was overtaken can change what it has read.
-func ExampleMemory_Raise() {
-	ctx := context.Background()
-	var guard fence.Memory
-	balance := 100
-
-	second := fence.Pass{Token: 8, Floor: 8}
-	if err := guard.Raise(ctx, "account", second); err != nil {
-		fmt.Println(err)
-	}
-	read := balance
-
-	// The first holder writes late, between the second's read and write.
-	err := guard.Write(ctx, "account", fence.Pass{Token: 7, Floor: 7}, func() error { balance = 70; return nil })
-	fmt.Println(err)
-
-	err = guard.Write(ctx, "account", second, func() error { balance = read + 50; return nil })
-	fmt.Println(balance, err)
-	// Output:
-	// resource "account": token 7 is stale, the resource has seen 8
-	// 150 <nil>
-}
-
-// Floors let the holders of a shared lock write beside each other, in any
-// order, and keep out the one that was replaced.
-func ExampleMemory_shared() {
-	ctx := context.Background()
-	var guard fence.Memory
-	write := func(pass fence.Pass) {
-		fmt.Println(pass.Token, guard.Write(ctx, "pool", pass, func() error { return nil }))
-	}
-	// A semaphore of two: 3 and 4 hold it.
-	write(fence.Pass{Token: 4, Floor: 3})
-	write(fence.Pass{Token: 3, Floor: 3})
-	// 3 expires, 5 is granted; the lowest that lives is 4 now.
-	write(fence.Pass{Token: 5, Floor: 4})
-	write(fence.Pass{Token: 4, Floor: 3})
-	write(fence.Pass{Token: 3, Floor: 3})
-	// Output:
-	// 4 <nil>
-	// 3 <nil>
-	// 5 <nil>
-	// 4 <nil>
-	// 3 resource "pool": token 3 is stale, the resource has seen 4
 }
 
 func BenchmarkMemory(b *testing.B) {

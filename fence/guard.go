@@ -6,61 +6,59 @@ import (
 	"fmt"
 )
 
-// Guard protects resources that only the holder of a lock may change, and
-// rejects holders that were replaced. W is one write in the terms of the store
-// behind it: a function for memory, bytes for a file, a function of the
-// transaction for a database.
+// Guard protects resources that only a lock's holder may change, by rejecting writes from
+// holders that have been replaced. W represents one write to the underlying store: a
+// function for memory, content for a file, or a function of the transaction for a database.
 //
-// A guard keeps one stored floor per resource, 0 at first, and never lowers it.
-// It forgets no floor while the resource exists: a guard that caches floors per
-// process, or drops them on a restart, guards nothing.
+// A guard stores one floor per resource, initially 0, and never lowers it. The floor must
+// last as long as the resource: a guard that caches floors per process, or loses them on
+// a restart, provides no protection.
 //
-// All methods may be called from any goroutine and any process that reaches the
-// store. Package fencetest has the tests that every guard must pass.
+// All methods may be called from any goroutine, in any process that can reach the store.
+// Package fencetest is the conformance suite that every guard must pass.
 type Guard[W any] interface {
-	// Write makes the write if pass may still write, and stores the higher floor
-	// with it: both happen, or neither, even when the process or the store dies
-	// in between.
+	// Write performs the write unless pass is stale, and raises the stored floor to the
+	// pass's floor in the same step. Either both happen or neither does, even if the
+	// process or the store crashes.
 	//
-	// If the write itself fails, its error is returned unchanged. A store that
-	// can undo undoes the write, and the stored floor stays as it was. Where
-	// nothing can undo what the write may have done, the guard stores the floor
-	// before it writes, and the floor stays: else an overtaken holder could write
-	// over it. That is a Raise, and shuts out nobody who may still write.
+	// If the write itself fails, Write returns its error unchanged. A store that supports
+	// rollback undoes the write and keeps the old floor. If the write cannot be undone, the
+	// guard stores the floor first and keeps it, because a stale holder could otherwise
+	// overwrite the partial write. That is equivalent to Raise and locks out no valid holder.
 	//
-	// A pass that was overtaken gets a *StaleError; a pass that no grant can have
-	// given gets an error that is ErrInvalidPass.
+	// Write returns a *StaleError for a stale pass, and an error that wraps ErrInvalidPass
+	// for a pass that no grant could have produced.
 	Write(ctx context.Context, resource string, pass Pass, write W) error
 
-	// Raise stores the higher floor without writing. A holder that reads before
-	// it writes calls it right after its grant: from then on no overtaken holder
-	// can change what it reads. Errors are those of Write.
+	// Raise raises the stored floor without writing. A holder that reads before it writes
+	// calls Raise right after acquiring the lock, so that a stale holder cannot change the
+	// data after it has been read. Raise returns the same errors as Write.
 	Raise(ctx context.Context, resource string, pass Pass) error
 }
 
-// ErrInvalidPass is a pass that no grant can have given: the token or floor is
-// 0 or above MaxToken, or the floor is above the token.
-var ErrInvalidPass = errors.New("not a pass of any grant")
+// ErrInvalidPass reports a pass that no grant could have produced: its token or floor is
+// 0 or above MaxToken, or its floor is above its token.
+var ErrInvalidPass = errors.New("invalid pass")
 
-// StaleError refuses a pass that was overtaken: the lock was granted to
-// somebody later, who has used the resource since.
+// StaleError reports that a pass is stale: the lock has since been granted to another
+// holder, which has already used the resource.
 type StaleError struct {
 	Resource string
-	Token    Token // of the refused pass
-	Stored   Token // the resource's floor, above Token
+	Token    Token // the token of the rejected pass
+	Stored   Token // the resource's floor, which is above Token
 }
 
 func (e *StaleError) Error() string {
 	return fmt.Sprintf("resource %q: token %d is stale, the resource has seen %d", e.Resource, e.Token, e.Stored)
 }
 
-// Next is the rule: given the floor stored for a resource, 0 for none, it
-// returns the floor to store with pass's write, or the reason to refuse the
-// write, as Guard.Write describes it. Reading stored, the write and storing the
-// result must be one atomic step.
+// Next implements the fencing rule. Given a resource's stored floor (0 if it has none), it
+// returns the floor to store with the write, or the error that rejects the write, as
+// described for Guard.Write. The caller must read the stored floor, perform the write and
+// store the result in one atomic step.
 //
-// A pass whose token equals the stored floor may write: it is the same holder's
-// second write.
+// A pass whose token equals the stored floor is accepted, so that a holder can write more
+// than once.
 func Next(resource string, stored Token, pass Pass) (Token, error) {
 	if pass.Token == 0 || pass.Token > MaxToken || pass.Floor == 0 || pass.Floor > pass.Token {
 		return stored, fmt.Errorf("resource %q: token %d with floor %d: %w", resource, pass.Token, pass.Floor, ErrInvalidPass)

@@ -8,60 +8,56 @@ import (
 	"sync"
 )
 
-// Memory guards resources in this process: a write is a function, run while its
-// resource is locked. Writes to different resources do not wait for each other.
+// Memory guards resources in the current process. A write is a function that runs while
+// its resource is locked. Writes to different resources do not block each other.
 //
-// A write must not use the guard for its own resource: it would wait for
-// itself, until its context ends. For writes to several resources use WriteAll:
-// two writes that each call Write for the other's resource would wait for each
-// other.
+// A write function must not call the guard for its own resource, because that call would
+// block until its context is done. To write to several resources, use WriteAll: two writes
+// that each call Write for the other's resource would deadlock.
 //
-// Floors are kept as long as the Memory. That is right only for resources that
-// also end with the process. The zero value is ready to use, and must not be
-// copied after first use. All methods are safe for concurrent use.
+// Floors last only as long as the Memory, so it is suitable only for resources that also
+// disappear with the process. The zero value is ready to use and must not be copied after
+// first use. All methods are safe for concurrent use.
 type Memory struct {
-	mu        sync.Mutex // guards the map; taken before no other lock
+	mu        sync.Mutex // protects the map; no other lock is acquired while it is held
 	resources map[string]*resource
 }
 
 type resource struct {
-	turn   chan struct{} // has one element while a write runs; a mutex whose wait can end
-	stored Token         // for whoever has the turn
+	sem    chan struct{} // a cancelable mutex: holds one element while a write runs
+	stored Token         // protected by sem
 }
 
 var _ Guard[func() error] = (*Memory)(nil)
 
-// Write runs write if pass may still write. Nothing can undo what write has
-// done when it returns an error or panics, so the floor is stored first, and
-// stays.
+// Write runs write unless pass is stale. The effects of a function cannot be undone, so the
+// floor is stored first and remains even if write returns an error or panics.
 //
-// If ctx ends before it is the write's turn, write is not run, and the error is
-// the context's cause. Once it runs, write itself must heed ctx.
+// If ctx is done before the resource becomes free, write does not run and Write returns the
+// context's cause. Once write is running, it must observe ctx itself.
 func (m *Memory) Write(ctx context.Context, name string, pass Pass, write func() error) error {
 	return m.WriteAll(ctx, map[string]Pass{name: pass}, write)
 }
 
-// WriteAll runs write if every pass may still write to the resource that it is
-// given for: the guard of an acquisition of several locks. If one is refused,
-// nothing has changed, and the error is that pass's; no pass at all is
-// ErrInvalidPass. It waits for all of the
-// resources in one order, so that writes never wait for each other in a circle.
-// The rest is as in Write.
+// WriteAll is like Write for an acquisition of several locks. passes maps each resource to
+// its pass, and write runs only if all of them are accepted. If one is rejected, nothing
+// changes and WriteAll returns that pass's error. An empty map yields ErrInvalidPass.
+// Resources are locked in a fixed order, so concurrent calls cannot deadlock.
 func (m *Memory) WriteAll(ctx context.Context, passes map[string]Pass, write func() error) error {
 	if len(passes) == 0 {
-		return fmt.Errorf("no pass at all: %w", ErrInvalidPass)
+		return fmt.Errorf("no passes given: %w", ErrInvalidPass)
 	}
 	names := slices.Sorted(maps.Keys(passes))
 	all := make([]*resource, len(names))
 	for i, name := range names {
 		r := m.resource(name)
-		if err := r.take(ctx); err != nil {
+		if err := r.lock(ctx); err != nil {
 			return err
 		}
-		defer r.give()
+		defer r.unlock()
 		all[i] = r
 	}
-	if err := context.Cause(ctx); err != nil { // for it may end as the turn comes
+	if err := context.Cause(ctx); err != nil { // ctx may have been canceled just as the lock became free
 		return err
 	}
 	next := make([]Token, len(names))
@@ -77,46 +73,45 @@ func (m *Memory) WriteAll(ctx context.Context, passes map[string]Pass, write fun
 	return write()
 }
 
-// Raise stores the higher floor, as Guard.Raise describes it.
+// Raise raises the stored floor without writing. See Guard.Raise.
 func (m *Memory) Raise(ctx context.Context, name string, pass Pass) error {
 	return m.Write(ctx, name, pass, func() error { return nil })
 }
 
-// Reset sets a resource's floor, also to a lower one: for operators, after a
-// pass that no grant has given has raised it, or when tokens begin anew. Call
-// it only when no holder from before floor can still write. The token of the
-// present holder is the right floor if there is one, and 0 if there is none. It
-// returns the context's cause if ctx ends first.
+// Reset sets a resource's floor, even to a lower value. It is an operator's tool for
+// recovering after a bogus pass has raised the floor, or after tokens have restarted at 1.
+// Call it only when no earlier holder can still write. Set floor to the current holder's
+// token, or to 0 if the lock is free. If ctx is done first, Reset returns the context's cause.
 func (m *Memory) Reset(ctx context.Context, name string, floor Token) error {
 	r := m.resource(name)
-	if err := r.take(ctx); err != nil {
+	if err := r.lock(ctx); err != nil {
 		return err
 	}
-	defer r.give()
+	defer r.unlock()
 	r.stored = floor
 	return nil
 }
 
-// Stored returns the floor of a resource, 0 if nobody has written to it or
-// raised it. It waits for a write that runs.
+// Stored returns a resource's floor, or 0 if it has never been written or raised. It waits
+// for a write in progress.
 func (m *Memory) Stored(name string) Token {
 	r := m.resource(name)
-	r.turn <- struct{}{}
-	defer r.give()
+	r.sem <- struct{}{}
+	defer r.unlock()
 	return r.stored
 }
 
-// take waits for the resource's turn.
-func (r *resource) take(ctx context.Context) error {
+// lock waits until the resource is free and locks it, or until ctx is done.
+func (r *resource) lock(ctx context.Context) error {
 	select {
-	case r.turn <- struct{}{}:
+	case r.sem <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-func (r *resource) give() { <-r.turn }
+func (r *resource) unlock() { <-r.sem }
 
 func (m *Memory) resource(name string) *resource {
 	m.mu.Lock()
@@ -126,7 +121,7 @@ func (m *Memory) resource(name string) *resource {
 		if m.resources == nil {
 			m.resources = make(map[string]*resource)
 		}
-		r = &resource{turn: make(chan struct{}, 1)}
+		r = &resource{sem: make(chan struct{}, 1)}
 		m.resources[name] = r
 	}
 	return r

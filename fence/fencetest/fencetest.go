@@ -1,36 +1,33 @@
-// Package fencetest has the tests that every guard must pass: the guards of
-// this project and those that users write for their own stores.
+// Package fencetest is the conformance suite for guards. The guards in this module pass it, and
+// you can run it against a guard for your own store:
 //
 //	func TestGuard(t *testing.T) {
 //		fencetest.Run(t, func(t *testing.T) fencetest.Subject { return open(t) })
 //	}
 //
-// These guards are wrong, and the suite refuses each of them:
+// The suite detects these mistakes:
 //
-//   - nothing is checked, or any pass will do
-//   - the holder's second write is refused
-//   - a shared lock's token is stored in place of its floor
-//   - the floor falls
-//   - Raise stores nothing, or does not refuse a stale pass
-//   - the error does not say what is stored
-//   - one floor for all resources; names that are cut, that end at a NUL,
-//     ignore case or the spaces at the end
-//   - floors are kept per process, or each process has a mutex of its own
-//   - floors are kept of the last 2,000 resources only
-//   - tokens are compared as float32, as integers of 32 bits, or stored with 14
-//     digits
-//   - check and write are two steps, or check and raise
-//   - a refused write happens nevertheless, or is now and then told as done
-//   - a write is applied ten times, or sometimes a second time
-//   - a failed write that was undone keeps its floor
-//   - a failed write that was not undone keeps no floor
-//   - a failed write is told as done, or as refused
-//   - a killed write leaves its floor, or its text
-//   - an ended context is ignored
+//   - Passes are not checked, or invalid passes are accepted.
+//   - A holder's second write is rejected.
+//   - A shared lock's token is stored instead of its floor.
+//   - The floor decreases.
+//   - Raise stores nothing, or accepts a stale pass.
+//   - The error does not report the stored floor.
+//   - Resources share a floor, because the name is ignored, truncated, cut at a NUL, or compared
+//     without regard to case or trailing spaces.
+//   - Floors are kept per process, or are protected by a per-process mutex.
+//   - Only the floors of the 2,000 most recent resources are kept.
+//   - Tokens are compared as float32 or as 32-bit integers, or are stored with 14 digits.
+//   - The check is not atomic with the write or with the raise.
+//   - A rejected write is applied anyway, or is occasionally reported as successful.
+//   - A write is always or occasionally applied more than once.
+//   - A failed write is undone but its floor is kept, or is not undone but its floor is discarded.
+//   - A failed write is reported as successful or as rejected.
+//   - An interrupted write leaves its floor or its data behind.
+//   - A canceled context is ignored.
 //
-// It cannot see what a store loses in a crash or a fail-over, or after a time
-// (floors must not expire) or many more resources; nor writers that go around the
-// guard.
+// It cannot detect floors that are lost in a crash or failover, that expire, or that are evicted
+// only after many more resources. Nor can it detect writers that bypass the guard.
 package fencetest
 
 import (
@@ -48,50 +45,49 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// Subject is the guard under test, with a store that keeps one text per
-// resource. All methods may be called from any goroutine.
+// Subject is the guard under test, together with a store that holds one string per resource. All
+// methods may be called from any goroutine.
 type Subject interface {
-	// Guard's Write adds the text to the end of the resource's text: so the text
-	// shows each write that has happened, how often, and in which order.
+	// Write must append its text to the resource's string, so that the string shows which writes
+	// were applied, how often, and in what order.
 	fence.Guard[string]
-	// Read returns the resource's text, "" for one never written.
+	// Read returns the resource's string, or "" if it has never been written.
 	Read(ctx context.Context, resource string) (string, error)
-	// Fail is a Write that fails as late as a write can in this store: it makes
-	// its change, and then has an error, which Fail returns.
+	// Fail is a Write that fails as late as the store allows: it makes its change and then
+	// encounters an error, which Fail returns.
 	Fail(ctx context.Context, resource string, pass fence.Pass, text string) error
-	// Another makes another guard for the same store, as another process does. It
-	// shares nothing with the first that two processes could not share. Only a
-	// guard of what lives and ends in one process may return itself.
+	// Another returns a second guard for the same store, as another process would create it. The
+	// two must share nothing that two processes could not share. Only a guard for resources that
+	// are confined to one process may return itself.
 	Another() (Subject, error)
 }
 
-// Interrupter is a Subject that can die half way. Implement it for every store
-// in which the check and the write are separate steps.
+// Interrupter is a Subject that can simulate a crash during a write. Implement it for any store in
+// which the check and the write are separate steps.
 type Interrupter interface {
 	Subject
-	// Interrupt begins a Write that would succeed, and breaks off after the check
-	// and the write, before both are committed, as if the process had been killed
-	// there. It returns an error.
+	// Interrupt starts a Write that would succeed, and aborts it after the check and the write but
+	// before the commit, as if the process had been killed. It returns an error.
 	Interrupt(ctx context.Context, resource string, pass fence.Pass, text string) error
 }
 
-// Races is how many races between writers Run makes; of each other kind of race it
-// makes a tenth. Fewer take less time, and miss mistakes that show once in a thousand
-// writes or after 2,000 resources.
+// Races is the number of races between writers that Run performs. Each other kind of race runs a
+// tenth as often. A lower number is faster, but misses mistakes that show up once in a thousand
+// writes or only after 2,000 resources.
 var Races = 2_500
 
-// abreast is how many races run at a time, each on its own resource: it keeps
-// a store busy that syncs for several writers at once.
-const abreast = 8
+// parallelRaces is the number of races that run concurrently, each on its own resource. It keeps a
+// store with group commit busy.
+const parallelRaces = 8
 
-// Run runs every test of the contract, each on its own subject, made by open,
-// and on another guard for its store, in turns. open ends its subject, and all
-// that Another has made, by t.Cleanup.
+// Run runs the conformance suite. Each test gets a new subject from open, and alternates its calls
+// between that subject and a second guard from Another. open must use t.Cleanup to close the subject
+// and everything that Another creates.
 func Run(t *testing.T, open func(t *testing.T) Subject) {
 	t.Helper()
 	for _, c := range checks {
 		t.Run(c.name, func(t *testing.T) {
-			s, err := inTurns(open(t))
+			s, err := newAlternating(open(t))
 			if err == nil {
 				err = c.run(t.Context(), s)
 			}
@@ -102,47 +98,46 @@ func Run(t *testing.T, open func(t *testing.T) Subject) {
 	}
 }
 
-// turns is two guards of one store: each call goes to the other one than the
-// call before.
-type turns struct {
-	Subject // the first
+// alternating sends successive calls to two guards for the same store in turn.
+type alternating struct {
+	Subject // the first guard
 	other   Subject
 	calls   atomic.Uint64
 }
 
-func inTurns(s Subject) (Subject, error) {
+func newAlternating(s Subject) (Subject, error) {
 	other, err := s.Another()
 	if err != nil {
 		return nil, err
 	}
-	return &turns{Subject: s, other: other}, nil
+	return &alternating{Subject: s, other: other}, nil
 }
 
-func (t *turns) next() Subject {
+func (t *alternating) next() Subject {
 	if t.calls.Add(1)%2 == 1 {
 		return t.Subject
 	}
 	return t.other
 }
 
-func (t *turns) Write(ctx context.Context, resource string, pass fence.Pass, text string) error {
+func (t *alternating) Write(ctx context.Context, resource string, pass fence.Pass, text string) error {
 	return t.next().Write(ctx, resource, pass, text)
 }
 
-func (t *turns) Raise(ctx context.Context, resource string, pass fence.Pass) error {
+func (t *alternating) Raise(ctx context.Context, resource string, pass fence.Pass) error {
 	return t.next().Raise(ctx, resource, pass)
 }
 
-func (t *turns) Read(ctx context.Context, resource string) (string, error) {
+func (t *alternating) Read(ctx context.Context, resource string) (string, error) {
 	return t.next().Read(ctx, resource)
 }
 
-func (t *turns) Fail(ctx context.Context, resource string, pass fence.Pass, text string) error {
+func (t *alternating) Fail(ctx context.Context, resource string, pass fence.Pass, text string) error {
 	return t.next().Fail(ctx, resource, pass, text)
 }
 
-// checks are the tests of the contract. They return an error instead of failing
-// a test, so that this package's own tests can run them against wrong guards.
+// checks are the conformance tests. They return an error instead of failing a test, so that this
+// package's own tests can run them against faulty guards.
 var checks = []struct {
 	name string
 	run  func(context.Context, Subject) error
@@ -150,7 +145,7 @@ var checks = []struct {
 	{"FirstWrite", firstWrite},
 	{"SameTokenAgain", sameTokenAgain},
 	{"HigherToken", higherToken},
-	{"NeighbouringTokens", neighbouringTokens},
+	{"NeighbouringTokens", adjacentTokens},
 	{"LowerToken", lowerToken},
 	{"RaiseAlone", raiseAlone},
 	{"RaiseStale", raiseStale},
@@ -167,10 +162,10 @@ var checks = []struct {
 	{"ConcurrentRaise", concurrentRaise},
 }
 
-// exclusive is the pass of an exclusive lock's grant.
+// exclusive returns the pass of an exclusive grant.
 func exclusive(token fence.Token) fence.Pass { return fence.Pass{Token: token, Floor: token} }
 
-// shared is the pass of a shared lock's grant.
+// shared returns the pass of a shared grant.
 func shared(token, floor fence.Token) fence.Pass { return fence.Pass{Token: token, Floor: floor} }
 
 // script runs steps in order on one resource and stops at the first failure.
@@ -181,7 +176,7 @@ type script struct {
 	err      error
 }
 
-func on(ctx context.Context, s Subject, resource string) *script {
+func newScript(ctx context.Context, s Subject, resource string) *script {
 	return &script{ctx: ctx, s: s, resource: resource}
 }
 
@@ -209,15 +204,15 @@ func (c *script) raise(pass fence.Pass) *script {
 	return c
 }
 
-// refused expects a write to be refused as stale, by a floor of stored.
-func (c *script) refused(pass fence.Pass, stored fence.Token) *script {
+// rejected expects a write to be rejected as stale, with the given stored floor.
+func (c *script) rejected(pass fence.Pass, stored fence.Token) *script {
 	if c.err == nil {
 		c.stale("Write", c.s.Write(c.ctx, c.resource, pass, "stale"), pass, stored)
 	}
 	return c
 }
 
-func (c *script) raiseRefused(pass fence.Pass, stored fence.Token) *script {
+func (c *script) raiseRejected(pass fence.Pass, stored fence.Token) *script {
 	if c.err == nil {
 		c.stale("Raise", c.s.Raise(c.ctx, c.resource, pass), pass, stored)
 	}
@@ -229,7 +224,7 @@ func (c *script) stale(what string, err error, pass fence.Pass, stored fence.Tok
 	want := fence.StaleError{Resource: c.resource, Token: pass.Token, Stored: stored}
 	switch {
 	case err == nil:
-		c.fail("%s(%v) was accepted, over a stored floor of %d", what, pass, stored)
+		c.fail("%s(%v) was accepted despite a stored floor of %d", what, pass, stored)
 	case !errors.As(err, &stale):
 		c.fail("%s(%v) = %w, want a *fence.StaleError", what, pass, err)
 	case *stale != want:
@@ -264,25 +259,25 @@ func (c *script) reads(want string) *script {
 }
 
 func firstWrite(ctx context.Context, s Subject) error {
-	return on(ctx, s, "r").reads("").write(exclusive(7), "a").reads("a").err
+	return newScript(ctx, s, "r").reads("").write(exclusive(7), "a").reads("a").err
 }
 
 func sameTokenAgain(ctx context.Context, s Subject) error {
-	return on(ctx, s, "r").write(exclusive(7), "a").write(exclusive(7), "b").reads("ab").
+	return newScript(ctx, s, "r").write(exclusive(7), "a").write(exclusive(7), "b").reads("ab").
 		raise(exclusive(7)).write(exclusive(7), "c").reads("abc").err
 }
 
 func higherToken(ctx context.Context, s Subject) error {
-	return on(ctx, s, "r").write(exclusive(7), "a").write(exclusive(8), "b").reads("ab").
-		write(exclusive(fence.MaxToken), "c").reads("abc").refused(exclusive(8), fence.MaxToken).err
+	return newScript(ctx, s, "r").write(exclusive(7), "a").write(exclusive(8), "b").reads("ab").
+		write(exclusive(fence.MaxToken), "c").reads("abc").rejected(exclusive(8), fence.MaxToken).err
 }
 
-// neighbouringTokens differ by 1 where numbers with fewer digits than tokens
-// are equal: floats of 32 bits, integers of 32 bits, 14 decimal digits.
-func neighbouringTokens(ctx context.Context, s Subject) error {
+// adjacentTokens uses tokens that differ by 1 but are equal at a lower precision: as 32-bit floats,
+// as 32-bit integers, or with 14 decimal digits.
+func adjacentTokens(ctx context.Context, s Subject) error {
 	for _, token := range []fence.Token{1 << 24, 1<<31 - 1, 1<<32 - 1, 1 << 32, 1e15, 1 << 52, fence.MaxToken - 2, fence.MaxToken - 1} {
-		if err := on(ctx, s, token.String()).write(exclusive(token), "a").write(exclusive(token+1), "b").
-			refused(exclusive(token), token+1).raiseRefused(exclusive(token), token+1).write(exclusive(token+1), "c").reads("abc").
+		if err := newScript(ctx, s, token.String()).write(exclusive(token), "a").write(exclusive(token+1), "b").
+			rejected(exclusive(token), token+1).raiseRejected(exclusive(token), token+1).write(exclusive(token+1), "c").reads("abc").
 			err; err != nil {
 			return err
 		}
@@ -291,84 +286,83 @@ func neighbouringTokens(ctx context.Context, s Subject) error {
 }
 
 func lowerToken(ctx context.Context, s Subject) error {
-	return on(ctx, s, "r").write(exclusive(7), "a").refused(exclusive(6), 7).refused(exclusive(1), 7).reads("a").
+	return newScript(ctx, s, "r").write(exclusive(7), "a").rejected(exclusive(6), 7).rejected(exclusive(1), 7).reads("a").
 		write(exclusive(7), "b").reads("ab").err
 }
 
 func raiseAlone(ctx context.Context, s Subject) error {
-	return on(ctx, s, "r").raise(exclusive(7)).reads("").refused(exclusive(6), 7).reads("").
-		write(exclusive(7), "a").raise(exclusive(9)).reads("a").refused(exclusive(7), 9).reads("a").err
+	return newScript(ctx, s, "r").raise(exclusive(7)).reads("").rejected(exclusive(6), 7).reads("").
+		write(exclusive(7), "a").raise(exclusive(9)).reads("a").rejected(exclusive(7), 9).reads("a").err
 }
 
 func raiseStale(ctx context.Context, s Subject) error {
-	return on(ctx, s, "r").write(exclusive(7), "a").raiseRefused(exclusive(6), 7).
-		raise(exclusive(8)).raiseRefused(exclusive(7), 8).reads("a").err
+	return newScript(ctx, s, "r").write(exclusive(7), "a").raiseRejected(exclusive(6), 7).
+		raise(exclusive(8)).raiseRejected(exclusive(7), 8).reads("a").err
 }
 
 func invalidPass(ctx context.Context, s Subject) error {
-	c := on(ctx, s, "r")
+	c := newScript(ctx, s, "r")
 	for _, p := range []fence.Pass{{}, {Token: 0, Floor: 1}, {Token: 5, Floor: 0}, {Token: 5, Floor: 6}, exclusive(fence.MaxToken + 1)} {
 		c.invalid(p)
 	}
-	// None of them has changed anything.
+	// None of the invalid passes changed anything.
 	return c.reads("").write(exclusive(1), "a").reads("a").err
 }
 
-// sharedFloors is a semaphore of three, one of whose holders is replaced: the
-// other two go on beside the new one.
+// sharedFloors replaces one holder of a three-permit semaphore. The other two must be able to keep
+// writing alongside the new one.
 func sharedFloors(ctx context.Context, s Subject) error {
-	return on(ctx, s, "r").
+	return newScript(ctx, s, "r").
 		write(shared(3, 3), "a").write(shared(4, 3), "b").write(shared(5, 3), "c").
-		// Any order is right while all three hold.
+		// Any order is allowed while all three hold the lock.
 		write(shared(3, 3), "d").write(shared(5, 3), "e").write(shared(4, 3), "f").reads("abcdef").
-		// 3 is lost; when 6 is granted the lowest live token is 4.
-		write(shared(6, 4), "g").refused(shared(3, 3), 4).reads("abcdefg").
+		// 3 loses the lock. When 6 is granted, the lowest live token is 4.
+		write(shared(6, 4), "g").rejected(shared(3, 3), 4).reads("abcdefg").
 		write(shared(4, 3), "h").write(shared(5, 3), "i").write(shared(6, 4), "j").reads("abcdefghij").
-		raise(shared(7, 6)).refused(shared(5, 3), 6).write(shared(6, 4), "k").reads("abcdefghijk").err
+		raise(shared(7, 6)).rejected(shared(5, 3), 6).write(shared(6, 4), "k").reads("abcdefghijk").err
 }
 
 func floorNeverFalls(ctx context.Context, s Subject) error {
-	return on(ctx, s, "r").write(exclusive(7), "a").
-		// A pass with an older floor may write, and may not lower the floor.
-		write(shared(9, 2), "b").refused(exclusive(6), 7).
-		raise(shared(9, 2)).refused(exclusive(6), 7).reads("ab").err
+	return newScript(ctx, s, "r").write(exclusive(7), "a").
+		// A pass with an older floor may write, but must not lower the floor.
+		write(shared(9, 2), "b").rejected(exclusive(6), 7).
+		raise(shared(9, 2)).rejected(exclusive(6), 7).reads("ab").err
 }
 
 func resourcesApart(ctx context.Context, s Subject) error {
-	if err := on(ctx, s, "a").write(exclusive(9), "9").err; err != nil {
+	if err := newScript(ctx, s, "a").write(exclusive(9), "9").err; err != nil {
 		return err
 	}
-	if err := on(ctx, s, "b").reads("").write(exclusive(3), "3").reads("3").err; err != nil {
+	if err := newScript(ctx, s, "b").reads("").write(exclusive(3), "3").reads("3").err; err != nil {
 		return err
 	}
-	return on(ctx, s, "a").reads("9").refused(exclusive(3), 9).err
+	return newScript(ctx, s, "a").reads("9").rejected(exclusive(3), 9).err
 }
 
-// oddNames: every name is its own resource, whatever its bytes mean in the
-// store's language.
+// oddNames checks that every name is a separate resource, even if its bytes have a special meaning
+// in the store.
 func oddNames(ctx context.Context, s Subject) error {
 	names := []string{
 		" ", "a ", "A", "a", "a/b", "../a", ".", `it's "quoted" \ back`, "'; DROP TABLE fence; --", "a\x00b", "a\x00", "%s%n", "*", "{a}:b",
 		"line\nbreak", "ключ", "🔒", "e\u0301", "é", strings.Repeat("n", 10<<10), strings.Repeat("n", 10<<10-1) + "m",
 	}
 	for i, name := range names {
-		if err := on(ctx, s, name).reads("").write(exclusive(fence.Token(100+i)), name).err; err != nil {
+		if err := newScript(ctx, s, name).reads("").write(exclusive(fence.Token(100+i)), name).err; err != nil {
 			return err
 		}
 	}
 	for i, name := range names {
 		token := fence.Token(100 + i)
-		if err := on(ctx, s, name).reads(name).refused(exclusive(token-1), token).reads(name).err; err != nil {
+		if err := newScript(ctx, s, name).reads(name).rejected(exclusive(token-1), token).reads(name).err; err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// failedWrite: a write that fails has either not happened, and then its floor
-// is not stored; or what it has done stays, and then so does its floor.
+// failedWrite checks that a failed write leaves either both its data and its floor, or neither.
 func failedWrite(ctx context.Context, s Subject) error {
-	c := on(ctx, s, "r").write(exclusive(5), "a")
+	c := newScript(ctx, s, "r").write(exclusive(5), "a")
 	if c.err != nil {
 		return c.err
 	}
@@ -376,79 +370,77 @@ func failedWrite(ctx context.Context, s Subject) error {
 	err := s.Fail(ctx, "r", exclusive(9), "half")
 	switch {
 	case err == nil:
-		return errors.New("a write that failed returned no error")
+		return errors.New("a failed write returned no error")
 	case isStale(err), errors.Is(err, fence.ErrInvalidPass):
-		return fmt.Errorf("a write that failed was told as a refusal: %w", err)
+		return fmt.Errorf("a failed write was reported as a rejected pass: %w", err)
 	}
 	switch text, err := s.Read(ctx, "r"); {
 	case err != nil:
 		return err
 	case text == "a":
-		return c.write(exclusive(5), "b").reads("ab").refused(exclusive(4), 5).write(exclusive(9), "c").reads("abc").err
+		return c.write(exclusive(5), "b").reads("ab").rejected(exclusive(4), 5).write(exclusive(9), "c").reads("abc").err
 	default:
-		return c.reads("ahalf").refused(exclusive(8), 9).reads("ahalf").write(exclusive(9), "c").reads("ahalfc").err
+		return c.reads("ahalf").rejected(exclusive(8), 9).reads("ahalf").write(exclusive(9), "c").reads("ahalfc").err
 	}
 }
 
-// interrupted: a write that dies between check and commit leaves neither its
-// text nor its floor.
+// interrupted checks that a write that dies between the check and the commit leaves neither its data
+// nor its floor.
 func interrupted(ctx context.Context, s Subject) error {
 	first := s
-	if t, ok := s.(*turns); ok {
+	if t, ok := s.(*alternating); ok {
 		first = t.Subject
 	}
 	i, ok := first.(Interrupter)
 	if !ok {
-		return nil // check and write are one step of the store
+		return nil // the store checks and writes in one step
 	}
-	c := on(ctx, s, "r").write(exclusive(5), "a")
+	c := newScript(ctx, s, "r").write(exclusive(5), "a")
 	if c.err == nil {
 		if err := i.Interrupt(ctx, "r", exclusive(9), "half"); err == nil {
 			return errors.New("an interrupted write returned no error")
 		}
 	}
-	return c.reads("a").write(exclusive(5), "b").reads("ab").refused(exclusive(4), 5).write(exclusive(9), "c").reads("abc").err
+	return c.reads("a").write(exclusive(5), "b").reads("ab").rejected(exclusive(4), 5).write(exclusive(9), "c").reads("abc").err
 }
 
-// canceled: a context that has ended changes nothing.
+// canceled checks that a call with a canceled context changes nothing.
 func canceled(ctx context.Context, s Subject) error {
-	c := on(ctx, s, "r").write(exclusive(5), "a")
+	c := newScript(ctx, s, "r").write(exclusive(5), "a")
 	if c.err != nil {
 		return c.err
 	}
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
 	if err := s.Write(ended, "r", exclusive(9), "late"); err == nil {
-		return errors.New("a write with an ended context was accepted")
+		return errors.New("a write with a canceled context was accepted")
 	}
 	if err := s.Raise(ended, "r", exclusive(9)); err == nil {
-		return errors.New("a raise with an ended context was accepted")
+		return errors.New("a raise with a canceled context was accepted")
 	}
 	return c.reads("a").write(exclusive(5), "b").reads("ab").err
 }
 
-// concurrent lets writers race, each with its own token. The floors of the first
-// races are still there after the last.
+// concurrent races writers with different tokens, then checks that the floors from the first races
+// are still stored.
 func concurrent(ctx context.Context, s Subject) error {
 	if err := races(ctx, s, Races, race); err != nil {
 		return err
 	}
 	for round := range Races / 40 {
-		if err := on(ctx, s, raceName(int64(round+1))).refused(exclusive(fence.MaxToken-1), fence.MaxToken).err; err != nil {
+		if err := newScript(ctx, s, raceName(int64(round+1))).rejected(exclusive(fence.MaxToken-1), fence.MaxToken).err; err != nil {
 			return fmt.Errorf("after %d other resources: %w", Races, err)
 		}
 	}
 	return nil
 }
 
-// concurrentShared lets the holders of a semaphore race, while one of them is
-// replaced.
+// concurrentShared races the holders of a semaphore while one of them is being replaced.
 func concurrentShared(ctx context.Context, s Subject) error {
 	return races(ctx, s, Races/10, raceShared)
 }
 
-// concurrentRaise lets a holder raise the floor and read, while the holder
-// before it writes late, or raises late.
+// concurrentRaise races a new holder against late writes and late raises by earlier holders.
 func concurrentRaise(ctx context.Context, s Subject) error {
 	if err := races(ctx, s, Races/10, raceRaise); err != nil {
 		return err
@@ -456,8 +448,7 @@ func concurrentRaise(ctx context.Context, s Subject) error {
 	return races(ctx, s, Races/10, raceLateRaise)
 }
 
-// races runs n races, several at a time, each on its own resource, until one
-// fails.
+// races runs n races, several at a time and each on its own resource, and stops at the first failure.
 func races(ctx context.Context, s Subject, n int, race func(context.Context, Subject, string) error) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -465,7 +456,7 @@ func races(ctx context.Context, s Subject, n int, race func(context.Context, Sub
 		rounds atomic.Int64
 		group  sync.WaitGroup
 	)
-	for range abreast {
+	for range parallelRaces {
 		group.Go(func() {
 			for ctx.Err() == nil {
 				round := rounds.Add(1)
@@ -484,8 +475,8 @@ func races(ctx context.Context, s Subject, n int, race func(context.Context, Sub
 
 func raceName(round int64) string { return "race/" + strconv.FormatInt(round, 10) }
 
-// concurrently calls do(0) to do(n-1) at the same moment, started in random order, and
-// returns their errors by index.
+// concurrently starts do(0) to do(n-1) in random order, runs them concurrently, and returns their
+// errors by index.
 func concurrently(n int, do func(i int) error) []error {
 	errs := make([]error, n)
 	start := make(chan struct{})
@@ -503,9 +494,9 @@ func concurrently(n int, do func(i int) error) []error {
 
 func isStale(err error) bool { return errors.As(err, new(*fence.StaleError)) }
 
-// raceWrites writes with all passes at once, and returns the tokens in the order in which
-// their writes were applied. Only a token below safe may be refused. An acknowledged
-// write must be applied exactly once, and a refused write never.
+// raceWrites writes with all passes concurrently, and returns the tokens in the order in which their
+// writes were applied. Only tokens below safe may be rejected. An acknowledged write must be applied
+// exactly once, and a rejected write must not be applied.
 func raceWrites(ctx context.Context, s Subject, resource string, safe fence.Token, passes ...fence.Pass) ([]fence.Token, error) {
 	errs := concurrently(len(passes), func(i int) error { return s.Write(ctx, resource, passes[i], passes[i].Token.String()+".") })
 	for i, err := range errs {
@@ -522,7 +513,7 @@ func raceWrites(ctx context.Context, s Subject, resource string, safe fence.Toke
 	for _, field := range strings.FieldsFunc(text, func(r rune) bool { return r == '.' }) {
 		n, err := strconv.ParseUint(field, 10, 64)
 		if err != nil {
-			return nil, fmt.Errorf("the text is %.80q, which no writes make", text)
+			return nil, fmt.Errorf("the resource contains %.80q, which these writes cannot have produced", text)
 		}
 		tokens = append(tokens, fence.Token(n))
 		applied[fence.Token(n)]++
@@ -530,21 +521,20 @@ func raceWrites(ctx context.Context, s Subject, resource string, safe fence.Toke
 	for i, pass := range passes {
 		switch n := applied[pass.Token]; {
 		case errs[i] == nil && n != 1:
-			return nil, fmt.Errorf("the write of token %d was acknowledged, and happened %d times: %v", pass.Token, n, tokens)
+			return nil, fmt.Errorf("the write with token %d was acknowledged but applied %d times: %v", pass.Token, n, tokens)
 		case errs[i] != nil && n != 0:
-			return nil, fmt.Errorf("the write of token %d was refused, and happened: %v", pass.Token, tokens)
+			return nil, fmt.Errorf("the write with token %d was rejected but applied: %v", pass.Token, tokens)
 		}
 	}
 	return tokens, nil
 }
 
-// writers is how many take part in a race.
+// writers is the number of writers in a race.
 const writers = 4
 
-// race lets four writers start at once, in any order. The writes that happen
-// are in the order of their tokens, once each; the last is that of the highest
-// token, which is never refused. They have the highest tokens that there are,
-// where stores have the least room for them.
+// race starts four writers concurrently. The accepted writes must be applied once each, in token
+// order, and the highest token must never be rejected. It uses the highest possible tokens, where a
+// store is most likely to run out of range or precision.
 func race(ctx context.Context, s Subject, resource string) error {
 	var passes []fence.Pass
 	for n := range fence.Token(writers) {
@@ -557,11 +547,11 @@ func race(ctx context.Context, s Subject, resource string) error {
 	if !slices.IsSorted(tokens) {
 		return fmt.Errorf("a lower token wrote after a higher one: %v", tokens)
 	}
-	return on(ctx, s, resource).refused(exclusive(fence.MaxToken-1), fence.MaxToken).err
+	return newScript(ctx, s, resource).rejected(exclusive(fence.MaxToken-1), fence.MaxToken).err
 }
 
-// raceShared is a semaphore of three, held by 3, 4 and 5, where 6 replaces 3.
-// All write at once: only 3 may be turned away, and only by 6.
+// raceShared races holders 3, 4 and 5 of a three-permit semaphore against 6, which replaces 3. Only
+// 3 may be rejected, and only because of 6.
 func raceShared(ctx context.Context, s Subject, resource string) error {
 	tokens, err := raceWrites(ctx, s, resource, 4, shared(3, 3), shared(4, 3), shared(5, 3), shared(6, 4))
 	if err != nil {
@@ -570,12 +560,12 @@ func raceShared(ctx context.Context, s Subject, resource string) error {
 	if i := slices.Index(tokens, 3); i > slices.Index(tokens, 6) {
 		return fmt.Errorf("token 3 wrote after its replacement, 6: %v", tokens)
 	}
-	return on(ctx, s, resource).refused(shared(3, 3), 4).
+	return newScript(ctx, s, resource).rejected(shared(3, 3), 4).
 		write(shared(5, 3), "5.").write(shared(4, 3), "4.").err
 }
 
-// raceRaise lets 2 raise the floor and then read, while 1 writes: what 2 has
-// read is still there when both are done, and what 2 writes then stays.
+// raceRaise has holder 2 raise the floor and read while holder 1 writes. The data that 2 read must
+// be unchanged when both are done, and 2's next write must succeed.
 func raceRaise(ctx context.Context, s Subject, resource string) error {
 	var late error
 	var group sync.WaitGroup
@@ -585,7 +575,7 @@ func raceRaise(ctx context.Context, s Subject, resource string) error {
 		late = s.Write(ctx, resource, exclusive(1), "late")
 	})
 	close(start)
-	c := on(ctx, s, resource).raise(exclusive(2))
+	c := newScript(ctx, s, resource).raise(exclusive(2))
 	read, err := s.Read(ctx, resource)
 	group.Wait()
 	switch {
@@ -599,13 +589,13 @@ func raceRaise(ctx context.Context, s Subject, resource string) error {
 	if c.reads(read); c.err != nil {
 		return fmt.Errorf("a late write came after the raise: %w", c.err)
 	}
-	return c.write(exclusive(2), "mine").refused(exclusive(1), 2).reads(read + "mine").err
+	return c.write(exclusive(2), "mine").rejected(exclusive(1), 2).reads(read + "mine").err
 }
 
-// raceLateRaise lets earlier holders raise the floor while the last one writes:
-// the floor is then that of the last.
+// raceLateRaise has earlier holders raise the floor while the latest holder writes. The resulting
+// floor must be the latest holder's.
 func raceLateRaise(ctx context.Context, s Subject, resource string) error {
-	resource += "/late" // the others are taken
+	resource += "/late" // raceRaise has already used the plain name
 	errs := concurrently(writers, func(i int) error {
 		token := fence.Token(i + 1)
 		if token == writers {
@@ -619,5 +609,5 @@ func raceLateRaise(ctx context.Context, s Subject, resource string) error {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	return on(ctx, s, resource).refused(exclusive(writers-1), writers).reads("mine").err
+	return newScript(ctx, s, resource).rejected(exclusive(writers-1), writers).reads("mine").err
 }

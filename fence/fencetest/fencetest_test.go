@@ -18,17 +18,16 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// store is what the guards of several processes share.
+// store is the state that the guards of several processes share.
 type store struct {
 	mu     sync.Mutex
 	floors map[string]fence.Token
-	order  []string // of floors, if the guard evicts
+	order  []string // insertion order of floors, if the guard evicts
 	texts  map[string]string
 	writes int
 }
 
-// mutant is a guard with one thing wrong, or none. It is what a first attempt
-// at a guard looks like.
+// mutant is a guard with at most one of the mistakes typical of a first attempt.
 type mutant struct {
 	*store
 	wrong func(*mutant)
@@ -38,24 +37,24 @@ type mutant struct {
 	times func(writes int) int // how often a write is applied
 
 	evicts   bool // only the newest floors are kept
-	raiseGap bool // the check and the raise are not one step
+	raiseGap bool // the check and the raise are not atomic
 
-	noRaise  bool // Raise checks and stores nothing
-	anyRaise bool // Raise refuses nothing
-	gap      bool // the check and the write are not one step
-	deaf     bool // an ended context is ignored
-	late     bool // a refused write happens
-	hides    int  // one refusal in so many is told as success; 0 for none
-	refusals int
+	noRaise         bool // Raise checks the pass but stores nothing
+	anyRaise        bool // Raise accepts stale passes
+	gap             bool // the check and the write are not atomic
+	ignoresContext  bool // a canceled context is ignored
+	appliesRejected bool // a rejected write is applied anyway
+	hides           int  // every nth rejection is reported as success; 0 for never
+	rejections      int
 
-	// What a write that fails leaves, and what its error becomes.
+	// What a failed write leaves behind, and how its error is reported.
 	failText, failFloor bool
 	failError           func(error) error
-	// What a write that is killed leaves.
+	// What an interrupted write leaves behind.
 	killText, killFloor bool
 
-	own map[string]fence.Token // floors of this process only
-	one *sync.Mutex            // of this process only
+	localFloors map[string]fence.Token // per-process floors
+	localMu     *sync.Mutex            // per-process mutex
 }
 
 func newMutant(wrong func(*mutant)) *mutant {
@@ -134,35 +133,35 @@ func (m *mutant) broken(ctx context.Context, resource string, pass fence.Pass, t
 }
 
 func (m *mutant) floor() map[string]fence.Token {
-	if m.own != nil {
-		return m.own
+	if m.localFloors != nil {
+		return m.localFloors
 	}
 	return m.floors
 }
 
 func (m *mutant) apply(ctx context.Context, resource string, pass fence.Pass, check func(string, fence.Token, fence.Pass) (fence.Token, error),
 	text string, commit func(string, fence.Token) error) error {
-	if err := ctx.Err(); err != nil && !m.deaf {
+	if err := ctx.Err(); err != nil && !m.ignoresContext {
 		return err
 	}
 	key := m.key(resource)
-	if m.one != nil {
-		m.one.Lock()
-		defer m.one.Unlock()
+	if m.localMu != nil {
+		m.localMu.Lock()
+		defer m.localMu.Unlock()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	next, err := check(resource, m.floor()[key], pass)
 	if err != nil {
-		if m.late {
+		if m.appliesRejected {
 			m.texts[key] += text
 		}
-		if m.refusals++; m.hides > 0 && m.refusals%m.hides == 0 {
+		if m.rejections++; m.hides > 0 && m.rejections%m.hides == 0 {
 			return nil
 		}
 		return err
 	}
-	if m.gap || m.one != nil {
+	if m.gap || m.localMu != nil {
 		m.mu.Unlock()
 		runtime.Gosched()
 		m.mu.Lock()
@@ -176,15 +175,15 @@ func (m *mutant) Read(_ context.Context, resource string) (string, error) {
 	return m.texts[m.key(resource)], nil
 }
 
-// notice returns the names of the checks that a wrong guard fails, of those
-// that among lists.
-func notice(t *testing.T, wrong func(*mutant), among func(name string) bool) []string {
+// failingChecks runs the checks selected by among against a faulty guard, and returns the names
+// of those that fail.
+func failingChecks(t *testing.T, wrong func(*mutant), among func(name string) bool) []string {
 	var names []string
 	for _, c := range checks {
 		if !among(c.name) {
 			continue
 		}
-		s, err := inTurns(newMutant(wrong))
+		s, err := newAlternating(newMutant(wrong))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -195,11 +194,11 @@ func notice(t *testing.T, wrong func(*mutant), among func(name string) bool) []s
 	return names
 }
 
-func TestARightGuardPasses(t *testing.T) {
-	t.Run("that undoes", func(t *testing.T) {
+func TestCorrectGuardPasses(t *testing.T) {
+	t.Run("with rollback", func(t *testing.T) {
 		Run(t, func(*testing.T) Subject { return newMutant(func(*mutant) {}) })
 	})
-	t.Run("that cannot undo", func(t *testing.T) {
+	t.Run("without rollback", func(t *testing.T) {
 		Run(t, func(*testing.T) Subject { return newMutant(func(m *mutant) { m.failText, m.failFloor = true, true }) })
 	})
 }
@@ -208,8 +207,8 @@ func stale(resource string, stored fence.Token, pass fence.Pass) error {
 	return &fence.StaleError{Resource: resource, Token: pass.Token, Stored: stored}
 }
 
-// by makes the rule compare and store tokens in another form.
-func by(form func(fence.Token) fence.Token) func(*mutant) {
+// comparedAs makes the guard convert tokens with form before comparing them.
+func comparedAs(form func(fence.Token) fence.Token) func(*mutant) {
 	return func(m *mutant) {
 		m.next = func(r string, stored fence.Token, p fence.Pass) (fence.Token, error) {
 			if _, err := fence.Next(r, 0, p); err != nil {
@@ -223,9 +222,8 @@ func by(form func(fence.Token) fence.Token) func(*mutant) {
 	}
 }
 
-// TestWrongGuardsFail: every classic mistake is caught by the test that is
-// there for it.
-func TestWrongGuardsFail(t *testing.T) {
+// TestFaultyGuardsFail checks that each common mistake is caught by the check designed for it.
+func TestFaultyGuardsFail(t *testing.T) {
 	for _, c := range []struct {
 		mistake string
 		by      string
@@ -234,7 +232,7 @@ func TestWrongGuardsFail(t *testing.T) {
 		{"nothing is checked", "LowerToken", func(m *mutant) {
 			m.next = func(_ string, _ fence.Token, p fence.Pass) (fence.Token, error) { return p.Floor, nil }
 		}},
-		{"the holder's second write is refused", "SameTokenAgain", func(m *mutant) {
+		{"the holder's second write is rejected", "SameTokenAgain", func(m *mutant) {
 			m.next = func(r string, stored fence.Token, p fence.Pass) (fence.Token, error) {
 				if p.Token <= stored {
 					return stored, stale(r, stored, p)
@@ -242,7 +240,7 @@ func TestWrongGuardsFail(t *testing.T) {
 				return fence.Next(r, stored, p)
 			}
 		}},
-		{"the token is stored in place of the floor", "SharedFloors", func(m *mutant) {
+		{"the token is stored instead of the floor", "SharedFloors", func(m *mutant) {
 			m.next = func(r string, stored fence.Token, p fence.Pass) (fence.Token, error) {
 				if _, err := fence.Next(r, stored, p); err != nil {
 					return stored, err
@@ -250,7 +248,7 @@ func TestWrongGuardsFail(t *testing.T) {
 				return max(stored, p.Token), nil
 			}
 		}},
-		{"the floor falls", "FloorNeverFalls", func(m *mutant) {
+		{"the floor decreases", "FloorNeverFalls", func(m *mutant) {
 			m.next = func(r string, stored fence.Token, p fence.Pass) (fence.Token, error) {
 				if _, err := fence.Next(r, stored, p); err != nil {
 					return stored, err
@@ -258,7 +256,7 @@ func TestWrongGuardsFail(t *testing.T) {
 				return p.Floor, nil
 			}
 		}},
-		{"any pass will do", "InvalidPass", func(m *mutant) {
+		{"invalid passes are accepted", "InvalidPass", func(m *mutant) {
 			m.next = func(r string, stored fence.Token, p fence.Pass) (fence.Token, error) {
 				if p.Token < stored {
 					return stored, stale(r, stored, p)
@@ -279,26 +277,26 @@ func TestWrongGuardsFail(t *testing.T) {
 		{"names end at a NUL", "OddNames", func(m *mutant) {
 			m.key = func(r string) string { r, _, _ = strings.Cut(r, "\x00"); return r }
 		}},
-		{"names are cut", "OddNames", func(m *mutant) { m.key = func(r string) string { return r[:min(len(r), 255)] } }},
+		{"names are truncated", "OddNames", func(m *mutant) { m.key = func(r string) string { return r[:min(len(r), 255)] } }},
 		{"names ignore case", "OddNames", func(m *mutant) { m.key = strings.ToLower }},
-		{"names ignore spaces at the end", "OddNames", func(m *mutant) { m.key = strings.TrimSpace }},
+		{"names ignore trailing spaces", "OddNames", func(m *mutant) { m.key = strings.TrimSpace }},
 		{"Raise stores nothing", "RaiseAlone", func(m *mutant) { m.noRaise = true }},
-		{"Raise refuses nothing", "RaiseStale", func(m *mutant) { m.anyRaise = true }},
+		{"Raise accepts stale passes", "RaiseStale", func(m *mutant) { m.anyRaise = true }},
 		{"check, then write", "Concurrent", func(m *mutant) { m.gap = true }},
-		{"check, then write, at a shared lock", "ConcurrentShared", func(m *mutant) { m.gap = true }},
+		{"check, then write, with a shared lock", "ConcurrentShared", func(m *mutant) { m.gap = true }},
 		{"check, then write, around a raise", "ConcurrentRaise", func(m *mutant) { m.gap = true }},
 		{"check, then raise", "ConcurrentRaise", func(m *mutant) { m.raiseGap = true }},
 		{"only the newest floors are kept", "Concurrent", func(m *mutant) { m.evicts = true }},
-		{"each process has a mutex of its own", "Concurrent", func(m *mutant) { m.one = new(sync.Mutex) }},
-		{"floors are kept per process", "LowerToken", func(m *mutant) { m.own = map[string]fence.Token{} }},
-		{"tokens are compared as float32", "NeighbouringTokens", by(func(t fence.Token) fence.Token { return fence.Token(float32(t)) })},
-		{"tokens are compared as integers of 32 bits", "NeighbouringTokens", by(func(t fence.Token) fence.Token { return t & math.MaxUint32 })},
-		{"tokens are compared by 14 digits", "NeighbouringTokens", by(func(t fence.Token) fence.Token {
+		{"each process has its own mutex", "Concurrent", func(m *mutant) { m.localMu = new(sync.Mutex) }},
+		{"floors are kept per process", "LowerToken", func(m *mutant) { m.localFloors = map[string]fence.Token{} }},
+		{"tokens are compared as float32", "NeighbouringTokens", comparedAs(func(t fence.Token) fence.Token { return fence.Token(float32(t)) })},
+		{"tokens are compared as 32-bit integers", "NeighbouringTokens", comparedAs(func(t fence.Token) fence.Token { return t & math.MaxUint32 })},
+		{"tokens are compared with 14 digits", "NeighbouringTokens", comparedAs(func(t fence.Token) fence.Token {
 			f, _ := strconv.ParseFloat(fmt.Sprintf("%.14g", float64(t)), 64)
 			return fence.Token(f)
 		})},
-		{"a refused write happens", "LowerToken", func(m *mutant) { m.late = true }},
-		{"one refusal in a thousand is told as success", "Concurrent", func(m *mutant) { m.hides = 1000 }},
+		{"a rejected write is applied", "LowerToken", func(m *mutant) { m.appliesRejected = true }},
+		{"one rejection in a thousand is reported as success", "Concurrent", func(m *mutant) { m.hides = 1000 }},
 		{"a write is applied ten times", "FirstWrite", func(m *mutant) { m.times = func(int) int { return 10 } }},
 		{"one write in a thousand is applied twice", "Concurrent", func(m *mutant) {
 			m.times = func(writes int) int {
@@ -310,17 +308,17 @@ func TestWrongGuardsFail(t *testing.T) {
 		}},
 		{"a failed write that was undone keeps its floor", "Failed", func(m *mutant) { m.failFloor = true }},
 		{"a failed write that was not undone keeps no floor", "Failed", func(m *mutant) { m.failText = true }},
-		{"a failed write is told as done", "Failed", func(m *mutant) { m.failError = func(error) error { return nil } }},
-		{"a failed write is told as refused", "Failed", func(m *mutant) {
+		{"a failed write is reported as successful", "Failed", func(m *mutant) { m.failError = func(error) error { return nil } }},
+		{"a failed write is reported as rejected", "Failed", func(m *mutant) {
 			m.failError = func(error) error { return stale("r", 9, exclusive(9)) }
 		}},
 		{"a killed write leaves its floor", "Interrupted", func(m *mutant) { m.killFloor = true }},
 		{"a killed write leaves its text", "Interrupted", func(m *mutant) { m.killText = true }},
-		{"an ended context writes", "Canceled", func(m *mutant) { m.deaf = true }},
+		{"a canceled context is ignored", "Canceled", func(m *mutant) { m.ignoresContext = true }},
 	} {
 		t.Run(c.mistake, func(t *testing.T) {
-			if got := notice(t, c.wrong, func(name string) bool { return name == c.by }); len(got) == 0 {
-				t.Errorf("%s does not notice; these do: %v", c.by, notice(t, c.wrong, func(string) bool { return true }))
+			if got := failingChecks(t, c.wrong, func(name string) bool { return name == c.by }); len(got) == 0 {
+				t.Errorf("%s misses the mistake; these checks catch it: %v", c.by, failingChecks(t, c.wrong, func(string) bool { return true }))
 			}
 		})
 	}

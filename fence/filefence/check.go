@@ -12,10 +12,10 @@ import (
 	"github.com/distlock/distlock/internal/flock"
 )
 
-// Check returns what is wrong with the directory, for a program's start: one
-// error for each fault, joined, which says what to do. It looks at who may
-// write, at locks, at the kind of the file system, and at mounts in the directory. It
-// moves and changes nothing that is not its own.
+// Check reports problems with the guarded directory. Call it at startup. It checks write
+// permissions, file locking, the file system type and mounts inside the directory, and
+// returns one joined error per problem, each with its remedy. It does not move or change
+// any files but its own.
 func (g *Guard) Check(ctx context.Context) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
@@ -27,60 +27,60 @@ func (g *Guard) Check(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("filefence: %w", err)
 	}
-	own, err := os.Lstat(g.own)
+	own, err := os.Lstat(g.metaDir)
 	if err != nil {
-		return fmt.Errorf("filefence: %w: call New again once it can be made", err)
+		return fmt.Errorf("filefence: %w; call New again to recreate the directory", err)
 	}
 	if !own.IsDir() {
-		fault("%s is not a directory: remove it while nobody writes, and call New again", g.own)
+		fault("%s is not a directory; stop all writers, remove it and call New again", g.metaDir)
 	} else if a, b := flock.Device(root), flock.Device(own); a != b {
-		fault("%s and %s are on two file systems, and no rename moves a file from one to the other: make it a plain directory", g.root, g.own)
+		fault("%s and %s are on different file systems, so files cannot be renamed between them; make the latter a plain directory", g.root, g.metaDir)
 	}
-	for _, dir := range []string{g.root, g.own, g.making} {
+	for _, dir := range []string{g.root, g.metaDir, g.draftDir} {
 		f, err := os.CreateTemp(dir, ".check-*")
 		if err != nil {
-			fault("cannot write to %s: %w: run as a user who may, or give this one's group the right to write (chmod -R g+w)", dir, err)
+			fault("cannot write to %s: %w; run as a user with write access, or grant it to this user's group (chmod -R g+w)", dir, err)
 			continue
 		}
-		if dir == g.own {
-			if err := locks(f); err != nil {
-				fault("locks do not work in %s: %w: use a directory on a local disk", dir, err)
+		if dir == g.metaDir {
+			if err := checkLocking(f); err != nil {
+				fault("file locks do not work in %s: %w; use a directory on a local disk", dir, err)
 			}
 		}
 		f.Close()
 		if err := os.Remove(f.Name()); err != nil {
-			fault("cannot remove %s: %w: the guard must be able to remove its own files", f.Name(), err)
+			fault("cannot remove %s: %w; the guard must be able to remove its own files", f.Name(), err)
 		}
 	}
 	if mounts := g.mounts(g.root); len(mounts) > 0 {
-		fault("nothing can replace a mount, or a directory with one in it: %s: mount %s as a whole, with what is in it", strings.Join(mounts, ", "), g.root)
+		fault("cannot replace a mount point or a directory that contains one: %s; mount %s as a single volume instead", strings.Join(mounts, ", "), g.root)
 	}
 	if root.Mode().Perm()&0o002 != 0 {
-		fault("anybody may write to %s, around the guard: chmod o-w", g.root)
+		fault("%s is world-writable, so any user can bypass the guard; run chmod o-w on it", g.root)
 	}
 	if root.Mode()&fs.ModeSticky != 0 {
-		fault("%s is sticky: a user cannot replace what another has written: chmod -t", g.root)
+		fault("%s has the sticky bit set, so users cannot replace each other's files; run chmod -t on it", g.root)
 	}
 	if missing := root.Mode().Perm() & 0o070 &^ own.Mode().Perm(); missing != 0 {
-		fault("the group of %s may not use %s: chmod -R g+rwX on it", g.root, g.own)
+		fault("the group of %s has no access to %s; run chmod -R g+rwX on it", g.root, g.metaDir)
 	}
 	if a, b := flock.Group(root), flock.Group(own); root.Mode().Perm()&0o020 != 0 && a != b {
-		fault("%s has the group %d, and %s the group %d: chgrp -R, and chmod g+s on the first", g.root, a, g.own, b)
+		fault("%s belongs to group %d but %s belongs to group %d; run chgrp -R and chmod g+s on the former", g.root, a, g.metaDir, b)
 	}
 	if name := flock.Remote(g.root); name != "" {
-		fault("%s is on a file system of kind %s, where locks and renames promise less: use a local disk", g.root, name)
+		fault("%s is on a %s file system, where locks and renames have weaker guarantees; use a local disk", g.root, name)
 	}
 	return errors.Join(faults...)
 }
 
-// locks checks that a second open file cannot have the lock that the first has.
-func locks(f *os.File) error {
+// checkLocking verifies that a lock on f excludes a second descriptor for the same file.
+func checkLocking(f *os.File) error {
 	ok, err := flock.Try(f)
 	if err != nil {
 		return err
 	}
 	if !ok {
-		return errors.New("a new file is locked by another")
+		return errors.New("a newly created file is already locked")
 	}
 	second, err := os.Open(filepath.Clean(f.Name()))
 	if err != nil {
@@ -91,7 +91,7 @@ func locks(f *os.File) error {
 	case err != nil:
 		return err
 	case ok:
-		return errors.New("two open files have the same lock at once")
+		return errors.New("two descriptors hold the same lock at the same time")
 	}
 	return nil
 }

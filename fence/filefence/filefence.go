@@ -4,55 +4,53 @@
 //	...
 //	err = guard.Write(ctx, "daily.csv", lock.Pass(), filefence.Bytes(text, 0o644))
 //
-// A resource is one entry of the guard's directory: a file or a directory,
-// replaced as a whole. Readers open Path and see an old version or a new one,
-// never half of one. When a directory is replaced there is a moment with
-// neither; Read waits until it has passed.
+// A resource is one entry in the guarded directory: a file or a directory, which is always
+// replaced as a whole. Readers open [Guard.Path] and see either the old version or the new
+// one, never a mixture. While a directory is being replaced, the path briefly does not
+// exist; [Guard.Read] waits for that moment to pass. Several files cannot be written
+// atomically unless they are in one directory resource.
 //
-// # How a write is made
+// # How a write works
 //
-// The guard keeps its own files in the subdirectory .fence, two names for a
-// resource: a lock file, and a token file with the stored floor. A write first
-// asks whether its pass may write, and makes the new version in .fence/making,
-// while others may write. Then it takes the lock (flock, which ends with its
-// process), compares again, and renames the version to its place. If the floor
-// rises with the write, the token file is replaced first and names the version
-// that goes with it: that rename is the moment at which the write happens. A
-// process that dies before that moment leaves no trace but a version in making,
-// which the resource's next write removes; if it dies after it, the next
-// process that takes the lock completes the write. An unguarded reader may see
-// the old version until then; a holder that calls Raise before it reads does
-// not.
+// The guard keeps two files per resource in the subdirectory .fence: a lock file, and a
+// token file that holds the stored floor. A write first checks its pass, then builds the
+// new version in .fence/making without blocking other writers. It then acquires the lock
+// (an flock, which is released when the process exits), checks the pass again, and renames
+// the version into place.
 //
-// Nothing can replace what is a mount of its own, a directory in which something
-// is mounted, or a directory that came with a container's image (overlayfs): the
-// new version is given up, and Write returns the error. Check names the mounts.
-// Put the guarded directory on a volume, and what stands in it with it.
+// If the write raises the floor, the guard first replaces the token file, which names the
+// new version. That rename is the commit point. A process that dies before it leaves only
+// a version in .fence/making, which the next write to the resource removes. If the process
+// dies after it, the next process to acquire the lock completes the write. Until then an
+// unguarded reader may see the old version, but a holder that calls Raise before reading
+// does not.
 //
-// Between the two renames that replace a directory, its old and its new version
-// are both in .fence/making. If the second rename fails there, both stay, Write
-// returns the error, and each later use of the resource tries the rename again
-// before anything else.
+// Replacing a directory takes two renames, and between them both versions are in
+// .fence/making. If the second rename fails, both are kept and Write returns the error.
+// Every later use of the resource retries the rename first.
 //
-// # Where it holds
+// # Limitations
 //
-// On one machine: flock and rename over a network file system promise less.
-// Every writer must go through the guard, and nothing stops a writer that does
-// not. Nobody but the guard may change anything in .fence while there are
-// writers: a write whose lock file is removed under it is given up with an
-// error when it notices. A process that is paused while it holds the lock, in
-// Update or Read, lets others wait, as long as their contexts allow, until it
-// goes on or is killed. Where the file system ignores case, as on macOS, names
-// must differ in more than case.
+// The guard works on a single machine, because flock and rename have weaker guarantees on
+// network file systems. Every writer must use the guard; nothing stops one that does not.
 //
-// All writers must be one user, or share a group that may write to the
-// guarded directory: the guard's own files get that directory's permissions,
-// whatever the umask. A directory that another user has made cannot be
-// replaced.
+// Only the guard may modify .fence while writers are running. A write that notices that its
+// lock file has been removed fails with an error. A backup must include .fence, captured
+// at the same moment as the data.
 //
-// A restored backup must include .fence, as it was at the same moment.
+// A process that is paused while it holds the lock, in Update or Read, blocks other callers
+// until it resumes or is killed, or until their contexts are done.
 //
-// The package works on Linux, macOS and the BSDs; elsewhere all methods return
+// The guard cannot replace a mount point, a directory that contains one, or a directory that
+// is part of a container image (overlayfs). Write discards the new version and returns the
+// error. Check lists the mount points. Put the whole guarded directory on a single volume.
+//
+// All writers must run as the same user, or share a group that can write to the guarded
+// directory. The guard's own files get that directory's permissions, regardless of the
+// umask. A directory created by another user cannot be replaced. On a case-insensitive
+// file system, as on macOS, resource names must differ by more than case.
+//
+// The package supports Linux, macOS and the BSDs. On other systems all methods return
 // errors.ErrUnsupported.
 package filefence
 
@@ -73,18 +71,19 @@ import (
 	"github.com/distlock/distlock/internal/flock"
 )
 
-// Content makes the new version of a resource at path: a file, or a directory
-// with its contents. path does not exist when Content is called. The guard
-// syncs the result, and deletes it when Content returns an error.
+// Content creates the new version of a resource at path, as a file or a directory tree.
+// path does not exist when Content is called. The guard syncs the result to disk, or
+// deletes it if Content returns an error.
 type Content func(path string) error
 
-// Bytes makes a file with the given content and permissions (before umask).
+// Bytes returns a Content that creates a file with the given content and permissions
+// (before umask).
 func Bytes(content []byte, perm fs.FileMode) Content {
 	return func(path string) error { return os.WriteFile(path, content, perm) }
 }
 
-// Stream makes a file with the given permissions (before umask) and the content
-// that write writes.
+// Stream returns a Content that creates a file with the given permissions (before umask)
+// and calls write to fill it.
 func Stream(perm fs.FileMode, write func(io.Writer) error) Content {
 	return func(path string) error {
 		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, perm)
@@ -95,33 +94,33 @@ func Stream(perm fs.FileMode, write func(io.Writer) error) Content {
 	}
 }
 
-// Guard guards the entries of one directory. All methods are safe for use by
-// many goroutines and processes.
+// Guard guards the entries of one directory. All methods are safe for concurrent use by
+// multiple goroutines and processes.
 type Guard struct {
-	root   string
-	own    string      // the guard's own subdirectory
-	making string      // a subdirectory of own, where new versions are made
-	mode   fs.FileMode // permissions of root, which own files get
+	root     string
+	metaDir  string      // the .fence subdirectory
+	draftDir string      // .fence/making, where new versions are built
+	mode     fs.FileMode // permissions of root, which the guard's own files inherit
 
-	// at is called at each step of a write where a process may die; an error ends
-	// the write there, without cleaning up. For tests.
-	at func(step string) error
-	// rename is os.Rename, and mounts is flock.Mounts. For tests.
+	// failpoint is a test hook, called at each step where a process could die. An error
+	// aborts the write at that step, without cleanup.
+	failpoint func(step string) error
+	// rename is os.Rename and mounts is flock.Mounts, except in tests.
 	rename func(from, to string) error
 	mounts func(dir string) []string
 }
 
 var _ fence.Guard[Content] = (*Guard)(nil)
 
-// New guards the entries of the directory root, which must exist. A relative
-// root is resolved here, once. A program calls Check next.
+// New returns a guard for the entries of the directory root, which must exist. A relative
+// root is resolved once, by New. Call Check next.
 func New(root string) (*Guard, error) {
 	root, err := filepath.Abs(root)
 	if err != nil {
 		return nil, fmt.Errorf("filefence: %w", err)
 	}
 	own := filepath.Join(root, ".fence")
-	g := &Guard{root: root, own: own, making: filepath.Join(own, "making"), at: func(string) error { return nil },
+	g := &Guard{root: root, metaDir: own, draftDir: filepath.Join(own, "making"), failpoint: func(string) error { return nil },
 		rename: os.Rename, mounts: flock.Mounts}
 	info, err := os.Stat(root)
 	if err != nil {
@@ -131,7 +130,7 @@ func New(root string) (*Guard, error) {
 		return nil, fmt.Errorf("filefence: %s is not a directory", root)
 	}
 	g.mode = info.Mode().Perm()
-	for _, dir := range []string{own, g.making} {
+	for _, dir := range []string{own, g.draftDir} {
 		err := os.Mkdir(dir, 0o700)
 		if errors.Is(err, fs.ErrExist) {
 			continue
@@ -149,90 +148,90 @@ func New(root string) (*Guard, error) {
 	return g, nil
 }
 
-// explain adds to an error of permissions what they must be.
+// explain adds the required permissions to a permission error.
 func (g *Guard) explain(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("filefence: %w: all writers must be one user, or share a group that may write to %s and all in %s", err, g.root, g.own)
+		return fmt.Errorf("filefence: %w; all writers must run as the same user, or share a group that can write to %s and everything in %s", err, g.root, g.metaDir)
 	}
 	return err
 }
 
-// Path returns the path of the resource. A name of letters, digits and "._-"
-// that does not begin with a dot is used as file name; other bytes are escaped
-// as in URLs, and a long name is cut and marked with its hash.
+// Path returns the resource's path. A name that consists of letters, digits and "._-" and
+// does not start with a dot is used as the file name. Other bytes are percent-encoded, and
+// a long name is truncated and suffixed with its hash.
 func (g *Guard) Path(resource string) string { return filepath.Join(g.root, fileName(resource)) }
 
-// Write replaces the resource with what content makes, as fence.Guard describes
-// it. content runs before the resource is locked, so that nobody waits for it:
-// a holder who is granted the lock meanwhile raises the floor, and this write
-// is then refused. It must not depend on the present version: see Update.
+// Write replaces the resource with the version that content creates. See fence.Guard.
 //
-// If ctx ends before the write has happened, it does not happen, and the error
-// is the context's cause.
+// content runs while the resource is unlocked, so a slow write blocks no other caller. If
+// a new holder raises the floor in the meantime, this write is rejected. content must not
+// depend on the current version; use Update for that.
+//
+// If ctx is done before the write commits, the write does not happen and Write returns the
+// context's cause.
 func (g *Guard) Write(ctx context.Context, resource string, pass fence.Pass, content Content) error {
 	var d *draft
-	err := g.locked(ctx, resource, func(e *entry) (err error) {
-		d, err = e.begin(resource, pass)
+	err := g.withEntry(ctx, resource, func(e *entry) (err error) {
+		d, err = e.newDraft(resource, pass)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	defer g.end(d)
-	if err := g.make(d, content); err != nil {
+	defer g.closeDraft(d)
+	if err := g.build(d, content); err != nil {
 		return err
 	}
-	return g.locked(ctx, resource, func(e *entry) error { return e.put(ctx, resource, pass, d) })
+	return g.withEntry(ctx, resource, func(e *entry) error { return e.publish(ctx, resource, pass, d) })
 }
 
-// Update is Write for a version that depends on the present one, at old. change
-// makes the new version at path. The resource is locked for as long as change
-// runs, and others wait, also a holder who calls Raise. change must not use the
-// guard for the same resource. If the resource was never written, old does not
-// exist.
+// Update is like Write for a version that depends on the current one. change reads the
+// current version at old, which does not exist before the first write, and creates the new
+// version at path. The resource stays locked while change runs, which blocks all other
+// callers, including Raise. change must not call the guard for the same resource.
 func (g *Guard) Update(ctx context.Context, resource string, pass fence.Pass, change func(old, path string) error) error {
-	return g.locked(ctx, resource, func(e *entry) error {
-		d, err := e.begin(resource, pass)
+	return g.withEntry(ctx, resource, func(e *entry) error {
+		d, err := e.newDraft(resource, pass)
 		if err != nil {
 			return err
 		}
-		defer g.end(d)
-		if err := g.make(d, func(path string) error { return change(e.path, path) }); err != nil {
+		defer g.closeDraft(d)
+		if err := g.build(d, func(path string) error { return change(e.path, path) }); err != nil {
 			return err
 		}
-		return e.put(ctx, resource, pass, d)
+		return e.publish(ctx, resource, pass, d)
 	})
 }
 
-// draft is a version that is being made: a directory of its own, which is
-// locked while its process lives.
+// draft is a version under construction. It has its own directory, which stays locked
+// for as long as the writing process is alive.
 type draft struct {
 	number uint64
-	lock   *os.File // the directory
-	path   string   // of the version in it
-	keep   bool     // the token file may name it; or, in tests, its process has died
+	lock   *os.File // the draft's directory
+	path   string   // the new version, inside that directory
+	keep   bool     // the token file may refer to it, or a test has simulated a crash
 }
 
-// begin checks the pass, removes the drafts of dead processes, and makes a new one.
-// Drafts of a resource are made and removed by others only while it is locked.
-func (e *entry) begin(resource string, pass fence.Pass) (*draft, error) {
+// newDraft checks the pass, removes drafts left by dead processes, and creates a new draft.
+// The resource must be locked to create a draft or to remove another process's draft.
+func (e *entry) newDraft(resource string, pass fence.Pass) (*draft, error) {
 	if _, err := fence.Next(resource, e.floor, pass); err != nil {
 		return nil, err
 	}
-	making := e.guard.making
+	making := e.guard.draftDir
 	all, err := os.ReadDir(making)
 	if err != nil {
 		return nil, e.guard.explain(err)
 	}
 	for _, entry := range all {
-		// No name of a resource includes the mark.
+		// Resource file names never contain "~".
 		if name, _, ok := strings.Cut(entry.Name(), "~"); !ok || name != filepath.Base(e.path) {
 			continue
 		}
 		dir := filepath.Join(making, entry.Name())
 		if f, err := os.Open(dir); err == nil {
 			if ok, err := flock.Try(f); ok && err == nil {
-				e.guard.drop(dir) // what cannot be removed is in nobody's way
+				e.guard.removeDraft(dir) // a draft that cannot be removed is harmless
 			}
 			f.Close()
 		}
@@ -248,44 +247,43 @@ func (e *entry) begin(resource string, pass fence.Pass) (*draft, error) {
 	}
 	ok, err := flock.Try(d.lock)
 	if err == nil && !ok {
-		err = errors.New("locked by another")
+		err = errors.New("locked by another process")
 	}
 	if err == nil {
 		err = os.Chmod(dir, e.guard.mode)
 	}
 	if err != nil {
-		e.guard.end(d)
+		e.guard.closeDraft(d)
 		return nil, &fs.PathError{Op: "lock", Path: dir, Err: err}
 	}
 	return d, nil
 }
 
-func (g *Guard) end(d *draft) {
+func (g *Guard) closeDraft(d *draft) {
 	if !d.keep {
-		g.drop(d.lock.Name())
+		g.removeDraft(d.lock.Name())
 	}
 	d.lock.Close() // this unlocks
 }
 
-// drop removes the directory of a draft, with the versions that it has replaced.
-// It leaves what is not the guard's to remove: a volume that is mounted there,
-// and the two versions of a replacement that was half done when somebody removed
-// its token file.
-func (g *Guard) drop(dir string) {
+// removeDraft removes a draft's directory, including the versions that the draft replaced.
+// It leaves the directory alone if a volume is mounted in it, or if it holds both versions
+// of a half-finished replacement whose token file has been removed.
+func (g *Guard) removeDraft(dir string) {
 	if len(g.mounts(dir)) > 0 {
 		return
 	}
 	if _, err := os.Lstat(filepath.Join(dir, "new")); err == nil {
-		if n, err := replaced(dir); n > 0 || err != nil {
+		if n, err := countReplaced(dir); n > 0 || err != nil {
 			return
 		}
 	}
 	removeAll(dir)
 }
 
-// replaced returns how many versions have been moved to the directory of a
-// draft, to make room for it.
-func replaced(dir string) (n int, err error) {
+// countReplaced returns the number of old versions that have been moved into a draft's
+// directory to make room for the new one.
+func countReplaced(dir string) (n int, err error) {
 	all, err := os.ReadDir(dir)
 	for _, entry := range all {
 		if strings.HasPrefix(entry.Name(), "old") {
@@ -295,8 +293,8 @@ func replaced(dir string) (n int, err error) {
 	return n, err
 }
 
-// make makes a version and brings it to the disk.
-func (g *Guard) make(d *draft, content Content) error {
+// build creates the draft's version and syncs it to disk.
+func (g *Guard) build(d *draft, content Content) error {
 	if err := content(d.path); err != nil {
 		return err
 	}
@@ -310,13 +308,13 @@ func (g *Guard) make(d *draft, content Content) error {
 }
 
 func (g *Guard) step(d *draft, name string) error {
-	err := g.at(name)
+	err := g.failpoint(name)
 	d.keep = d.keep || err != nil
 	return err
 }
 
-// put makes a draft the resource's version, with the higher floor.
-func (e *entry) put(ctx context.Context, resource string, pass fence.Pass, d *draft) error {
+// publish makes a draft the resource's current version and raises the floor.
+func (e *entry) publish(ctx context.Context, resource string, pass fence.Pass, d *draft) error {
 	next, err := fence.Next(resource, e.floor, pass)
 	if err != nil {
 		return err
@@ -324,15 +322,15 @@ func (e *entry) put(ctx context.Context, resource string, pass fence.Pass, d *dr
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	if err := e.replaceable(); err != nil {
+	if err := e.checkReplaceable(); err != nil {
 		return err
 	}
 	if next == e.floor && !isDirectory(d.path) && !isDirectory(e.path) {
-		// The floor stays: the write is only the rename.
+		// The floor is unchanged, so the write is a single rename.
 		if err := e.syncFloor(); err != nil {
 			return err
 		}
-		if err := e.held(); err != nil {
+		if err := e.checkLock(); err != nil {
 			return err
 		}
 		if err := e.guard.rename(d.path, e.path); err != nil {
@@ -340,8 +338,8 @@ func (e *entry) put(ctx context.Context, resource string, pass fence.Pass, d *dr
 		}
 		return syncPath(e.guard.root)
 	}
-	// The version's name must be on the disk before the token file refers to it.
-	if err := errors.Join(syncPath(filepath.Dir(d.path)), syncPath(e.guard.making)); err != nil {
+	// The version's directory entry must be on disk before the token file refers to it.
+	if err := errors.Join(syncPath(filepath.Dir(d.path)), syncPath(e.guard.draftDir)); err != nil {
 		return err
 	}
 	d.keep = true
@@ -349,13 +347,13 @@ func (e *entry) put(ctx context.Context, resource string, pass fence.Pass, d *dr
 	if err := e.commit(next, d.number); err != nil {
 		return err
 	}
-	if err := e.guard.at("committed"); err != nil {
+	if err := e.guard.failpoint("committed"); err != nil {
 		return err
 	}
-	err = e.finish()
+	err = e.install()
 	if errors.As(err, new(*stuckError)) {
-		// It has not happened, and nobody has seen its floor, for the lock is
-		// still held.
+		// The write did not happen. No other process has seen its floor, because the lock is
+		// still held, so the old floor can be restored.
 		if undo := e.commit(before, 0); undo != nil {
 			return errors.Join(err, undo)
 		}
@@ -366,28 +364,28 @@ func (e *entry) put(ctx context.Context, resource string, pass fence.Pass, d *dr
 	return err
 }
 
-// replaceable returns an error if the present version is a directory that must
-// not or could not be moved away: before the write happens, and not after it.
-func (e *entry) replaceable() error {
+// checkReplaceable returns an error if the current version is a directory that cannot or
+// must not be moved. This lets a write fail before it commits rather than after.
+func (e *entry) checkReplaceable() error {
 	info, err := os.Lstat(e.path)
 	if err != nil || !info.IsDir() {
 		return nil
 	}
 	if mounts := e.guard.mounts(e.path); len(mounts) > 0 {
-		return fmt.Errorf("filefence: %s cannot be replaced, because %s is mounted in it: mount that elsewhere", e.path, strings.Join(mounts, ", "))
+		return fmt.Errorf("filefence: %s cannot be replaced, because %s is mounted in it; mount that elsewhere", e.path, strings.Join(mounts, ", "))
 	}
 	if info.Mode().Perm()&0o022 != 0 {
 		return nil
 	}
 	if owner, ok := flock.Owner(info); ok && os.Geteuid() != 0 && owner != os.Geteuid() {
-		return fmt.Errorf("filefence: %s is a directory of another user (%d), who must replace or remove it", e.path, owner)
+		return fmt.Errorf("filefence: %s is a directory owned by another user (%d); that user must replace or remove it", e.path, owner)
 	}
 	return nil
 }
 
-// Raise stores the higher floor without writing, as fence.Guard describes it.
+// Raise raises the stored floor without writing. See fence.Guard.
 func (g *Guard) Raise(ctx context.Context, resource string, pass fence.Pass) error {
-	return g.locked(ctx, resource, func(e *entry) error {
+	return g.withEntry(ctx, resource, func(e *entry) error {
 		next, err := fence.Next(resource, e.floor, pass)
 		if err != nil {
 			return err
@@ -399,74 +397,74 @@ func (g *Guard) Raise(ctx context.Context, resource string, pass fence.Pass) err
 	})
 }
 
-// Reset sets a resource's floor, also to a lower one, and replaces a token file
-// that is damaged: for operators, after a pass that no grant has given has
-// raised it, or when tokens begin anew. Call it only when no holder from before
-// floor can still write. The token of the present holder is the right floor if
-// there is one, and 0 if there is none. A floor above fence.MaxToken is refused.
+// Reset sets a resource's floor, even to a lower value, and replaces a damaged token file.
+// It is an operator's tool for recovering after a bogus pass has raised the floor, or after
+// tokens have restarted at 1. Call it only when no earlier holder can still write. Set floor
+// to the current holder's token, or to 0 if the lock is free. Reset rejects a floor above
+// fence.MaxToken.
 func (g *Guard) Reset(ctx context.Context, resource string, floor fence.Token) error {
 	if floor > fence.MaxToken {
-		return fmt.Errorf("filefence: %d is above every token, and no floor", floor)
+		return fmt.Errorf("filefence: invalid floor %d: it exceeds fence.MaxToken", floor)
 	}
-	return g.lock(ctx, resource, func(e *entry) error {
+	return g.withLock(ctx, resource, func(e *entry) error {
 		if err := e.load(); err != nil && !errors.As(err, new(*damagedError)) {
 			return err
 		}
-		if err := e.complete(); err != nil {
+		if err := e.recoverWrite(); err != nil {
 			return err
 		}
 		return e.commit(floor, e.number)
 	})
 }
 
-// Read calls read with the resource's path while nobody writes to it. If the
-// resource was never written, path does not exist. Opening Path directly works
-// too, except as the package comment says about directories.
+// Read calls read with the resource's path while holding off all writers. The path does not
+// exist before the first write. Opening Path directly also works, except that a directory
+// briefly disappears while it is being replaced.
 func (g *Guard) Read(ctx context.Context, resource string, read func(path string) error) error {
-	return g.locked(ctx, resource, func(e *entry) error { return read(e.path) })
+	return g.withEntry(ctx, resource, func(e *entry) error { return read(e.path) })
 }
 
-// locked runs do while no other process or goroutine uses the resource, after
-// completing what a dead one has left.
-func (g *Guard) locked(ctx context.Context, resource string, do func(*entry) error) error {
-	return g.lock(ctx, resource, func(e *entry) error {
+// withEntry locks the resource, loads its token file, completes any write left by a dead
+// process, and then runs do.
+func (g *Guard) withEntry(ctx context.Context, resource string, do func(*entry) error) error {
+	return g.withLock(ctx, resource, func(e *entry) error {
 		if err := e.load(); err != nil {
 			return err
 		}
-		if err := e.complete(); err != nil {
+		if err := e.recoverWrite(); err != nil {
 			return g.explain(err)
 		}
 		return do(e)
 	})
 }
 
-// lock runs do while no other process or goroutine uses the resource.
-func (g *Guard) lock(ctx context.Context, resource string, do func(*entry) error) error {
+// withLock runs do while no other process or goroutine is using the resource.
+func (g *Guard) withLock(ctx context.Context, resource string, do func(*entry) error) error {
 	name := fileName(resource)
-	e := &entry{guard: g, path: filepath.Join(g.root, name), own: filepath.Join(g.own, name)}
+	e := &entry{guard: g, path: filepath.Join(g.root, name), metaPrefix: filepath.Join(g.metaDir, name)}
 	for {
-		if err := e.open(ctx); err != nil {
+		if err := e.acquire(ctx); err != nil {
 			return g.explain(err)
 		}
-		if e.held() == nil {
+		if e.checkLock() == nil {
 			break
 		}
-		e.lock.Close() // somebody has removed the file in between
+		e.lock.Close() // the lock file was removed while we waited
 	}
 	defer e.lock.Close() // this unlocks
 	return do(e)
 }
 
-// open opens the lock file and waits until it has locked it.
-func (e *entry) open(ctx context.Context) error {
+// acquire opens the lock file and waits until it can lock it.
+func (e *entry) acquire(ctx context.Context) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(e.own+".lock", os.O_RDWR|os.O_CREATE, e.guard.mode&0o666)
+	f, err := os.OpenFile(e.metaPrefix+".lock", os.O_RDWR|os.O_CREATE, e.guard.mode&0o666)
 	if err != nil {
 		return err
 	}
-	// A wait in the kernel could not be cancelled: ask again and again.
+	// Poll, because a blocking flock cannot be canceled.
 	for pause := 100 * time.Microsecond; ; pause = min(2*pause, 20*time.Millisecond) {
 		ok, err := flock.Try(f)
 		if err != nil {
@@ -475,7 +473,7 @@ func (e *entry) open(ctx context.Context) error {
 		}
 		if ok {
 			e.lock = f
-			return e.guard.share(f)
+			return e.guard.inheritMode(f)
 		}
 		select {
 		case <-ctx.Done():
@@ -486,9 +484,9 @@ func (e *entry) open(ctx context.Context) error {
 	}
 }
 
-// share gives one of the guard's own files the permissions of the directory, if
-// this process has made it.
-func (g *Guard) share(f *os.File) error {
+// inheritMode gives one of the guard's own files the permissions of the guarded directory,
+// provided that this user owns the file.
+func (g *Guard) inheritMode(f *os.File) error {
 	info, err := f.Stat()
 	if err != nil || info.Mode().Perm() == g.mode&0o666 {
 		return err
@@ -499,9 +497,9 @@ func (g *Guard) share(f *os.File) error {
 	return nil
 }
 
-// held returns an error if the lock file is no longer the one that is locked:
-// somebody may have removed it, and then another process locks another file.
-func (e *entry) held() error {
+// checkLock returns an error if the locked file is no longer the lock file. If it has been
+// removed, another process can create and lock a new one.
+func (e *entry) checkLock() error {
 	mine, err := e.lock.Stat()
 	if err != nil {
 		return err
@@ -510,32 +508,32 @@ func (e *entry) held() error {
 	if err == nil && os.SameFile(mine, now) {
 		return nil
 	}
-	return fmt.Errorf("filefence: %s was removed during the write, which is given up: only the guard may change files in %s", e.lock.Name(), e.guard.own)
+	return fmt.Errorf("filefence: %s was removed during the write, so the write was aborted; only the guard may change files in %s", e.lock.Name(), e.guard.metaDir)
 }
 
-// entry is a resource while it is locked.
+// entry is a locked resource.
 type entry struct {
-	guard *Guard
-	path  string
-	own   string   // beginning of the names of the guard's own files
-	lock  *os.File // locked
+	guard      *Guard
+	path       string
+	metaPrefix string   // path prefix of the resource's lock and token files
+	lock       *os.File // the lock file, locked
 
 	// From the token file.
 	floor  fence.Token
-	number uint64 // of the version that goes with the floor; random, 0 for none
+	number uint64 // the version committed with the floor; random, or 0 for none
 }
 
-// version returns the path where the version with that number is made.
+// version returns the path at which the version with the given number is built.
 func (e *entry) version(number uint64) string {
-	return filepath.Join(e.guard.making, fmt.Sprintf("%s~%d", filepath.Base(e.path), number), "new")
+	return filepath.Join(e.guard.draftDir, fmt.Sprintf("%s~%d", filepath.Base(e.path), number), "new")
 }
 
-// The token file, one line. It is always replaced as a whole, so a file that
-// cannot be read is damaged: it is refused, and never taken for a floor of 0.
+// tokenFormat is the token file's single line. The file is always replaced as a whole, so
+// one that does not parse is damaged. That is an error, and is never treated as floor 0.
 const tokenFormat = "distlock-fence 1 floor %d version %d\n"
 
 func (e *entry) load() error {
-	name := e.own + ".token"
+	name := e.metaPrefix + ".token"
 	text, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -557,13 +555,13 @@ type damagedError struct {
 }
 
 func (e *damagedError) Error() string {
-	return fmt.Sprintf("filefence: %s is damaged: %.100q; after a look at the last token, Guard.Reset replaces it", e.name, e.text)
+	return fmt.Sprintf("filefence: %s is damaged: %.100q; look up the latest token and call Guard.Reset to replace the file", e.name, e.text)
 }
 
-// commit stores a floor and the number of the version that goes with it.
+// commit stores a floor and the number of the corresponding version.
 func (e *entry) commit(floor fence.Token, number uint64) error {
-	fresh := e.own + ".token.new"
-	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) { // left by a process that died, perhaps another user's
+	fresh := e.metaPrefix + ".token.new"
+	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) { // left by a dead process, possibly another user's
 		return err
 	}
 	f, err := os.OpenFile(fresh, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -571,68 +569,67 @@ func (e *entry) commit(floor fence.Token, number uint64) error {
 		return err
 	}
 	_, err = fmt.Fprintf(f, tokenFormat, floor, number)
-	if err := errors.Join(err, e.guard.share(f), f.Sync(), f.Close()); err != nil {
+	if err := errors.Join(err, e.guard.inheritMode(f), f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := e.guard.at("token made"); err != nil {
+	if err := e.guard.failpoint("token made"); err != nil {
 		return err
 	}
-	// The last moment to see that the lock is lost, and that somebody else has
+	// This is the last chance to notice that the lock was lost and another process has
 	// written since.
-	now := entry{guard: e.guard, own: e.own}
+	now := entry{guard: e.guard, metaPrefix: e.metaPrefix}
 	if err := now.load(); err == nil && (now.floor != e.floor || now.number != e.number) {
-		return fmt.Errorf("filefence: %s.token has changed under the lock: only the guard may change files in %s", e.own, e.guard.own)
+		return fmt.Errorf("filefence: %s.token changed while it was locked; only the guard may change files in %s", e.metaPrefix, e.guard.metaDir)
 	}
-	if err := e.held(); err != nil {
+	if err := e.checkLock(); err != nil {
 		return err
 	}
-	if err := os.Rename(fresh, e.own+".token"); err != nil {
+	if err := os.Rename(fresh, e.metaPrefix+".token"); err != nil {
 		return err
 	}
 	e.floor, e.number = floor, number
 	return e.syncFloor()
 }
 
-// syncFloor brings the name of the token file to the disk. Who acknowledges a
-// floor that is stored already does it too: whoever stored it may have died or
-// failed before.
+// syncFloor syncs the token file's directory entry to disk. It is also needed before
+// acknowledging a floor that is already stored, because the process that stored it may
+// have died or failed before syncing.
 func (e *entry) syncFloor() error {
-	if err := e.guard.at("token moved"); err != nil {
+	if err := e.guard.failpoint("token moved"); err != nil {
 		return err
 	}
-	return syncPath(e.guard.own)
+	return syncPath(e.guard.metaDir)
 }
 
-// complete finishes the write of a process that has died. A version that cannot
-// take its place is given up: nobody was told that it was written.
-func (e *entry) complete() error {
-	err := e.finish()
+// recoverWrite completes the write of a dead process. A version that cannot be moved into
+// place is discarded, which is safe because the write was never acknowledged.
+func (e *entry) recoverWrite() error {
+	err := e.install()
 	if errors.As(err, new(*stuckError)) {
 		return e.commit(e.floor, 0)
 	}
 	return err
 }
 
-// stuckError is why a version could not take its place. All is as before.
+// stuckError reports that a version could not be moved into place. Nothing has changed.
 type stuckError struct{ err error }
 
 func (e *stuckError) Error() string {
-	return fmt.Sprintf("filefence: the new version cannot take its place, and is given up: %v", e.err)
+	return fmt.Sprintf("filefence: cannot move the new version into place, so it was discarded: %v", e.err)
 }
 func (e *stuckError) Unwrap() error { return e.err }
 
-// stuck returns the error of a version that err keeps from its place. Once an
-// old version has been moved, neither is given up.
-func (e *entry) stuck(moved int, err error) error {
+// installError returns the error for a version that could not be moved into place. Once an
+// old version has been moved aside, both versions are kept.
+func (e *entry) installError(moved int, err error) error {
 	if moved == 0 {
 		return &stuckError{err}
 	}
-	return fmt.Errorf("filefence: the new version of %s cannot take its place yet: %w; both versions are in %s, and the next use of the resource tries again", e.path, err, filepath.Dir(e.version(e.number)))
+	return fmt.Errorf("filefence: cannot move the new version of %s into place: %w; both versions are in %s, and the next use of the resource will retry", e.path, err, filepath.Dir(e.version(e.number)))
 }
 
-// finish moves the version that was committed last to its place, if that has
-// not happened yet.
-func (e *entry) finish() error {
+// install moves the most recently committed version into place, unless it is already there.
+func (e *entry) install() error {
 	made := e.version(e.number)
 	info, err := os.Lstat(made)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -641,16 +638,16 @@ func (e *entry) finish() error {
 	if err != nil {
 		return err
 	}
-	// A rename cannot replace a directory that is not empty. The old version goes
-	// where drafts are removed, now or by the next write. If one is there already,
-	// its process died here, and what stands at the path has been put there since.
+	// A rename cannot replace a non-empty directory, so move the old version into the draft's
+	// directory, which this write or the next one removes. If an old version is already there,
+	// a process died at this point, and whatever is at the path was put there afterwards.
 	dir := filepath.Dir(made)
-	n, err := replaced(dir)
+	n, err := countReplaced(dir)
 	if err != nil {
 		return err
 	}
 	if info.IsDir() || isDirectory(e.path) {
-		err := e.replaceable()
+		err := e.checkReplaceable()
 		if err == nil {
 			err = e.guard.move(e.path, filepath.Join(dir, fmt.Sprintf("old%d", n)))
 		}
@@ -658,18 +655,18 @@ func (e *entry) finish() error {
 		case err == nil:
 			n++
 		case !errors.Is(err, fs.ErrNotExist):
-			return e.stuck(n, err)
+			return e.installError(n, err)
 		}
-		if err := e.guard.at("aside"); err != nil {
+		if err := e.guard.failpoint("aside"); err != nil {
 			return err
 		}
 	}
 	if err := e.guard.move(made, e.path); err != nil {
-		return e.stuck(n, err)
+		return e.installError(n, err)
 	}
-	// A rename from one name of a file to another does nothing: the version may be
-	// the present one by a hard link, or the crash of a machine may have left it
-	// its old name too. Who finds that name later must not take it for unfinished.
+	// A rename between two links to the same file does nothing. That happens if the new version
+	// is a hard link to the current one, or if a machine crash left both names. Remove the
+	// draft's name so that it is not mistaken for an unfinished write later.
 	if err := os.Remove(made); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -681,8 +678,7 @@ func isDirectory(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// removeAll is os.RemoveAll also for directories that their owner may not
-// write to.
+// removeAll is like os.RemoveAll but also removes read-only directories.
 func removeAll(path string) error {
 	err := os.RemoveAll(path)
 	if errors.Is(err, fs.ErrPermission) {
@@ -690,7 +686,7 @@ func removeAll(path string) error {
 			if d == nil || !d.IsDir() {
 				return nil
 			}
-			if info, err := d.Info(); err == nil { // what is left, its owner may remove
+			if info, err := d.Info(); err == nil { // the owner can remove whatever remains
 				os.Chmod(path, info.Mode().Perm()|0o700)
 			}
 			return nil
@@ -700,8 +696,8 @@ func removeAll(path string) error {
 	return err
 }
 
-// move renames, also a directory that its owner may not write to: its entry
-// ".." changes with its place.
+// move is like rename but also moves a read-only directory. Moving a directory requires
+// write permission on it, because its ".." entry changes.
 func (g *Guard) move(from, to string) error {
 	err := g.rename(from, to)
 	if !errors.Is(err, fs.ErrPermission) {
@@ -717,10 +713,10 @@ func (g *Guard) move(from, to string) error {
 	return os.Chmod(to, info.Mode().Perm())
 }
 
-// syncTree syncs path, and everything in it, to the disk.
+// syncTree syncs path and everything under it to disk.
 func syncTree(path string) error {
 	if _, err := os.Lstat(path); err != nil {
-		return fmt.Errorf("filefence: the write has made nothing: %w", err)
+		return fmt.Errorf("filefence: the write created no file or directory: %w", err)
 	}
 	return filepath.WalkDir(path, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() && !d.Type().IsRegular() {
@@ -738,10 +734,10 @@ func syncPath(path string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// longest is the longest name that is not cut. A cut name with its hash is
-// longer than that, so it equals no name that was not cut. With the guard's own
-// endings both stay below 255.
-const longest = 200
+// maxNameLen is the length of the longest file name that is not truncated. A truncated name
+// plus its hash is longer, so it cannot collide with an untruncated one. Both stay below 255
+// bytes even with the guard's suffixes.
+const maxNameLen = 200
 
 func fileName(resource string) string {
 	var b strings.Builder
@@ -757,8 +753,8 @@ func fileName(resource string) string {
 	switch name := b.String(); {
 	case name == "":
 		return "%"
-	case len(name) > longest:
-		return fmt.Sprintf("%s%%%x", name[:longest-2*sha256.Size+4], sha256.Sum256([]byte(resource)))
+	case len(name) > maxNameLen:
+		return fmt.Sprintf("%s%%%x", name[:maxNameLen-2*sha256.Size+4], sha256.Sum256([]byte(resource)))
 	default:
 		return name
 	}

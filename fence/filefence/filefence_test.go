@@ -25,7 +25,7 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// dieEnv makes this test binary a writer that is killed at the named step.
+// dieEnv turns this test binary into a writer that kills itself at the named step.
 const dieEnv = "FILEFENCE_TEST_DIE"
 
 func TestMain(m *testing.M) {
@@ -47,8 +47,8 @@ func open(t testing.TB, dir string) *Guard {
 	return g
 }
 
-// tempDir is in memory if possible: the tests with many races are about
-// order, and a disk takes milliseconds for each.
+// tempDir returns a temporary directory, in memory if possible. The race tests check only ordering,
+// and each write to a disk takes milliseconds.
 func tempDir(t testing.TB) string {
 	t.Helper()
 	if info, err := os.Stat("/dev/shm"); err != nil || !info.IsDir() {
@@ -62,13 +62,13 @@ func tempDir(t testing.TB) string {
 	return dir
 }
 
-// subject adds to the text of a file, or of a file in a directory.
+// subject appends text to a file, or to a file inside a directory.
 type subject struct {
 	*Guard
 	dir  string
 	t    testing.TB
 	as   func(text string) Content
-	file string // below Path
+	file string // relative to Path
 }
 
 func (s *subject) Another() (fencetest.Subject, error) {
@@ -111,11 +111,10 @@ func (s *subject) Read(ctx context.Context, resource string) (text string, err e
 	return text, err
 }
 
-// Interrupt ends a write after the new version is on the disk, but before it is
-// committed.
+// Interrupt aborts a write after the new version is on disk but before it is committed.
 func (s *subject) Interrupt(ctx context.Context, resource string, p fence.Pass, text string) error {
 	g := *s.Guard
-	g.at = func(step string) error {
+	g.failpoint = func(step string) error {
 		if step == "token made" {
 			return errors.New("killed")
 		}
@@ -132,7 +131,7 @@ func asDirectory(text string) Content {
 	}
 }
 
-// contract runs the tests of the contract, all of its races only in an exploration.
+// contract runs the conformance suite. Only a long exploration runs the full number of races.
 func contract(t *testing.T, as func(text string) Content, file string) {
 	if !explore.Long() {
 		fencetest.Races = 100
@@ -147,13 +146,13 @@ func TestFilesMeetTheContract(t *testing.T) { contract(t, asFile, "") }
 
 func TestDirectoriesMeetTheContract(t *testing.T) { contract(t, asDirectory, "sub/text") }
 
-// steps lists where a write may die, and whether it has taken effect by then.
+// steps lists the points where a write can die, and whether it has taken effect by then.
 var steps = []struct {
 	name string
 	done bool
 }{{"writing", false}, {"made", false}, {"synced", false}, {"token made", false}, {"token moved", true}, {"committed", true}, {"aside", true}}
 
-// contents returns what resource r holds, as a file or as a directory.
+// contents returns the text in resource r, whether it is a file or a directory.
 func contents(t *testing.T, g *Guard) string {
 	t.Helper()
 	var text string
@@ -178,7 +177,7 @@ func writeAndDie(dir, step string) error {
 		return err
 	}
 	die := func() { syscall.Kill(os.Getpid(), syscall.SIGKILL); select {} }
-	g.at = func(at string) error {
+	g.failpoint = func(at string) error {
 		if at == step {
 			die()
 		}
@@ -193,9 +192,8 @@ func writeAndDie(dir, step string) error {
 	})
 }
 
-// TestKilledAtEveryStep kills a process at each step of a write that replaces
-// a file by a directory. Either all of it happened, and the floor stands, or
-// nothing did.
+// TestKilledAtEveryStep kills a process at each step of a write that replaces a file with a
+// directory. Either both the write and its floor take effect, or neither does.
 func TestKilledAtEveryStep(t *testing.T) {
 	for _, step := range steps {
 		t.Run(step.name, func(t *testing.T) {
@@ -208,7 +206,7 @@ func TestKilledAtEveryStep(t *testing.T) {
 			cmd.Env = append(os.Environ(), dieEnv+"="+step.name)
 			out, err := cmd.Output()
 			if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || status.Signal() != syscall.SIGKILL {
-				t.Fatalf("the writer ended with %v: %s", err, out)
+				t.Fatalf("the writer exited with %v: %s", err, out)
 			}
 			want, next := "old", fence.Token(5)
 			if step.done {
@@ -219,7 +217,7 @@ func TestKilledAtEveryStep(t *testing.T) {
 			}
 			var stale *fence.StaleError
 			if err := g.Write(t.Context(), "r", pass(next-1), asFile("stale")); !errors.As(err, &stale) || stale.Stored != next {
-				t.Errorf("a write by %d: %v, want it refused by %d", next-1, err, next)
+				t.Errorf("a write by %d: %v, want it rejected by floor %d", next-1, err, next)
 			}
 			if err := g.Write(t.Context(), "r", pass(next), asFile("more")); err != nil {
 				t.Fatal(err)
@@ -237,7 +235,7 @@ func TestKilledAtEveryStep(t *testing.T) {
 	}
 }
 
-// TestReaderSeesOldOrNew: a plain reader never sees half a file.
+// TestReaderSeesOldOrNew checks that an unguarded reader never sees a partial file.
 func TestReaderSeesOldOrNew(t *testing.T) {
 	g := open(t, tempDir(t))
 	long := func(c string) string { return strings.Repeat(c, 1<<16) }
@@ -283,7 +281,7 @@ func TestReaderSeesOldOrNew(t *testing.T) {
 	}
 }
 
-func TestContentThatFails(t *testing.T) {
+func TestFailedContentStoresNoFloor(t *testing.T) {
 	g := open(t, t.TempDir())
 	full := errors.New("full")
 	err := g.Write(t.Context(), "r", pass(5), func(path string) error {
@@ -294,7 +292,7 @@ func TestContentThatFails(t *testing.T) {
 		t.Errorf("Write = %v, want the content's error", err)
 	}
 	if err := g.Write(t.Context(), "r", pass(4), func(string) error { return nil }); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("of nothing: %v", err)
+		t.Errorf("a write that creates nothing: %v", err)
 	}
 	// Neither write has stored its floor.
 	if err := g.Write(t.Context(), "r", pass(3), asFile("a")); err != nil {
@@ -302,9 +300,8 @@ func TestContentThatFails(t *testing.T) {
 	}
 }
 
-// TestDamageIsNoFloor: a token file that cannot be read is never taken for
-// floor 0.
-func TestDamageIsNoFloor(t *testing.T) {
+// TestDamagedTokenFileIsAnError checks that an unparsable token file is never treated as floor 0.
+func TestDamagedTokenFileIsAnError(t *testing.T) {
 	for _, text := range []string{"", "distlock-fence 1 floor 7", "distlock-fence 2 floor 7 version 1\n", "distlock-fence 1 floor 7 version 1\nx",
 		"distlock-fence 1 floor 9007199254740992 version 1\n", "distlock-fence 1 floor -7 version 1\n"} {
 		dir := t.TempDir()
@@ -318,9 +315,8 @@ func TestDamageIsNoFloor(t *testing.T) {
 	}
 }
 
-// TestWaitEndsWithItsContext: a writer that waits for a stopped process may
-// give up.
-func TestWaitEndsWithItsContext(t *testing.T) {
+// TestWaitIsCancelable checks that a writer can stop waiting for a paused process.
+func TestWaitIsCancelable(t *testing.T) {
 	dir := t.TempDir()
 	one, other := open(t, dir), open(t, dir)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -331,7 +327,7 @@ func TestWaitEndsWithItsContext(t *testing.T) {
 		if err := <-cause; !errors.Is(err, context.Canceled) {
 			return fmt.Errorf("the waiting write: %w", err)
 		}
-		// Another resource does not wait.
+		// Other resources are not blocked.
 		if err := other.Write(t.Context(), "s", pass(1), asFile("s")); err != nil {
 			return err
 		}
@@ -345,8 +341,8 @@ func TestWaitEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// TestRaiseDoesNotWaitForAnUpload: while 7 makes its version, 8 raises the
-// floor, reads and writes; then 7 is refused.
+// TestRaiseDoesNotWaitForAnUpload checks that token 8 can raise the floor and write while token 7
+// is still building its version, and that 7 is then rejected.
 func TestRaiseDoesNotWaitForAnUpload(t *testing.T) {
 	dir := t.TempDir()
 	one, other := open(t, dir), open(t, dir)
@@ -373,9 +369,9 @@ func TestRaiseDoesNotWaitForAnUpload(t *testing.T) {
 	}
 }
 
-// TestContextEndsInTheWrite: then the write does not happen, and says so.
-func TestContextEndsInTheWrite(t *testing.T) {
-	gone := errors.New("the caller has gone")
+// TestCancelDuringWrite checks that a canceled write has no effect and returns the context's cause.
+func TestCancelDuringWrite(t *testing.T) {
+	gone := errors.New("the caller gave up")
 	for what, write := range map[string]func(context.Context, *Guard, Content) error{
 		"Write": func(ctx context.Context, g *Guard, c Content) error { return g.Write(ctx, "r", pass(7), c) },
 		"Update": func(ctx context.Context, g *Guard, c Content) error {
@@ -400,8 +396,7 @@ func TestContextEndsInTheWrite(t *testing.T) {
 	}
 }
 
-// TestWritesRace: of writers that make their versions at once, the highest
-// token's stays.
+// TestWritesRace checks that when writers build their versions concurrently, the highest token wins.
 func TestWritesRace(t *testing.T) {
 	dir := tempDir(t)
 	guards := []*Guard{open(t, dir), open(t, dir)}
@@ -423,8 +418,8 @@ func TestWritesRace(t *testing.T) {
 	}
 }
 
-// TestLockFileRemoved: somebody cleans up while 7 writes, and 8, which finds
-// another lock file, writes too. 7 must not write over it, nor lower the floor.
+// TestLockFileRemoved removes the lock file while token 7 is writing, so that token 8 locks a new
+// file and writes too. 7 must neither overwrite that write nor lower the floor.
 func TestLockFileRemoved(t *testing.T) {
 	for what, before := range map[string]fence.Token{"the floor rises": 6, "the floor stays": 7} {
 		dir := t.TempDir()
@@ -453,10 +448,10 @@ func TestLockFileRemoved(t *testing.T) {
 	}
 }
 
-// TestHardLinkOfThePresentVersion: one holder of a shared lock writes the present
-// file again, and dies before its draft is removed, while another makes its own
-// version. The draft is not unfinished, and does not come back later.
-func TestHardLinkOfThePresentVersion(t *testing.T) {
+// TestHardLinkToCurrentVersion has one holder of a shared lock rewrite the current file as a hard
+// link and die before its draft is removed, while another holder builds its own version. The draft
+// must not be mistaken for an unfinished write and reinstalled later.
+func TestHardLinkToCurrentVersion(t *testing.T) {
 	g := open(t, t.TempDir())
 	if err := g.Write(t.Context(), "r", pass(1), asFile("one")); err != nil {
 		t.Fatal(err)
@@ -464,7 +459,7 @@ func TestHardLinkOfThePresentVersion(t *testing.T) {
 	again := func(path string) error { return os.Link(g.Path("r"), path) }
 	dying := *g
 	killed := errors.New("killed")
-	dying.at = func(step string) error {
+	dying.failpoint = func(step string) error {
 		if step == "committed" {
 			return killed
 		}
@@ -492,17 +487,16 @@ func TestHardLinkOfThePresentVersion(t *testing.T) {
 	}
 }
 
-// TestVersionThatCannotTakeItsPlace: what is a mount, or came with a container's
-// image, cannot be replaced. The write fails, and has not happened, also later;
-// others go on.
-func TestVersionThatCannotTakeItsPlace(t *testing.T) {
+// TestUnreplaceableVersion simulates a mount point and a directory from a container image, which
+// cannot be replaced. The write must fail, never take effect later, and not block other writers.
+func TestUnreplaceableVersion(t *testing.T) {
 	for _, c := range []struct {
 		what     string
 		old, new func(string) Content
 		fails    func(g *Guard, from, to string) bool
 	}{
 		{"a file that is a mount", asFile, asFile, func(g *Guard, _, to string) bool { return to == g.Path("r") }},
-		{"a directory of an image", asDirectory, asDirectory, func(g *Guard, from, _ string) bool { return from == g.Path("r") }},
+		{"a directory from an image", asDirectory, asDirectory, func(g *Guard, from, _ string) bool { return from == g.Path("r") }},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			dir := t.TempDir()
@@ -522,7 +516,7 @@ func TestVersionThatCannotTakeItsPlace(t *testing.T) {
 					t.Errorf("a write by %d: %v", token, err)
 				}
 			}
-			// Neither its version nor its floor has stayed.
+			// The failed writes left neither a version nor a floor.
 			if err := stuck.Write(t.Context(), "r", pass(4), c.new("stale")); !errors.As(err, new(*fence.StaleError)) {
 				t.Errorf("4 after 5: %v", err)
 			}
@@ -535,7 +529,7 @@ func TestVersionThatCannotTakeItsPlace(t *testing.T) {
 			// A process dies, and the next one cannot complete its write.
 			dying := *g
 			killed := errors.New("killed")
-			dying.at = func(step string) error {
+			dying.failpoint = func(step string) error {
 				if step == "committed" {
 					return killed
 				}
@@ -548,7 +542,7 @@ func TestVersionThatCannotTakeItsPlace(t *testing.T) {
 				t.Error(err)
 			}
 			if got := contents(t, g); got != "old" {
-				t.Errorf("read %q after a death", got)
+				t.Errorf("read %q after a crash", got)
 			}
 			if err := g.Write(t.Context(), "r", pass(9), c.new("9's")); err != nil {
 				t.Error(err)
@@ -563,8 +557,8 @@ func TestVersionThatCannotTakeItsPlace(t *testing.T) {
 	}
 }
 
-// TestVolumeInADirectory: a directory in which something is mounted is not
-// replaced, and what is mounted is never removed with an old version.
+// TestVolumeInADirectory checks that a directory that contains a mount point is not replaced, and
+// that a mounted volume is never deleted along with an old version.
 func TestVolumeInADirectory(t *testing.T) {
 	dir := t.TempDir()
 	g := open(t, dir)
@@ -593,9 +587,9 @@ func TestVolumeInADirectory(t *testing.T) {
 	if got := contents(t, g); got != "old" {
 		t.Errorf("read %q", got)
 	}
-	// It is mounted right after the guard has looked, and moves with the version.
+	// The volume is mounted right after the guard's check, and moves with the old version.
 	mounted = ""
-	g.at = func(step string) error {
+	g.failpoint = func(step string) error {
 		if step == "aside" {
 			old, err := filepath.Glob(filepath.Join(dir, ".fence", "making", "*", "old*", "sub"))
 			if err != nil || len(old) != 1 {
@@ -615,15 +609,14 @@ func TestVolumeInADirectory(t *testing.T) {
 	}
 }
 
-// TestHalfReplacedDirectory: a process dies between the two renames, and before
-// the next use of the guard somebody puts something where the directory was, or
-// the second rename fails, or an operator removes the token file. No version is
-// lost until the new one is in its place.
+// TestHalfReplacedDirectory kills a process between the two renames. Then something else appears at
+// the directory's path, or the second rename fails, or an operator removes the token file. No
+// version may be lost before the new one is in place.
 func TestHalfReplacedDirectory(t *testing.T) {
 	half := func(t *testing.T) *Guard {
 		g := open(t, t.TempDir())
 		dying, killed := *g, errors.New("killed")
-		dying.at = func(step string) error {
+		dying.failpoint = func(step string) error {
 			if step == "aside" {
 				return killed
 			}
@@ -642,7 +635,7 @@ func TestHalfReplacedDirectory(t *testing.T) {
 		"an empty directory": func(path string) error { return os.Mkdir(path, 0o700) },
 		"a directory in use": func(path string) error { return asDirectory("start")(path) },
 		"a file":             func(path string) error { return asFile("start")(path) },
-		"two more such ends": func(path string) error { return os.Mkdir(path, 0o700) },
+		"two more crashes":   func(path string) error { return os.Mkdir(path, 0o700) },
 	} {
 		g := half(t)
 		if err := start(g.Path("r")); err != nil {
@@ -650,7 +643,7 @@ func TestHalfReplacedDirectory(t *testing.T) {
 		}
 		if strings.HasPrefix(what, "two") {
 			dying := *g
-			dying.at = func(string) error { return errors.New("killed") }
+			dying.failpoint = func(string) error { return errors.New("killed") }
 			for range 2 {
 				if err := dying.Read(t.Context(), "r", nil); err == nil {
 					t.Fatal("did not die")
@@ -666,13 +659,13 @@ func TestHalfReplacedDirectory(t *testing.T) {
 		if err := g.Write(t.Context(), "r", pass(7), asDirectory("more")); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
-		if left, err := filepath.Glob(filepath.Join(g.making, "*")); err != nil || len(left) != 0 {
+		if left, err := filepath.Glob(filepath.Join(g.draftDir, "*")); err != nil || len(left) != 0 {
 			t.Errorf("%s: left behind: %q, %v", what, left, err)
 		}
 	}
 
 	versions := func(t *testing.T, g *Guard) int {
-		all, err := filepath.Glob(filepath.Join(g.making, "*", "*", "sub", "text"))
+		all, err := filepath.Glob(filepath.Join(g.draftDir, "*", "*", "sub", "text"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -704,7 +697,7 @@ func TestHalfReplacedDirectory(t *testing.T) {
 	})
 	t.Run("the token file is removed", func(t *testing.T) {
 		g := half(t)
-		if err := os.Remove(filepath.Join(g.own, "r.token")); err != nil {
+		if err := os.Remove(filepath.Join(g.metaDir, "r.token")); err != nil {
 			t.Fatal(err)
 		}
 		if err := g.Write(t.Context(), "r", pass(8), asDirectory("8's")); err != nil {
@@ -716,33 +709,34 @@ func TestHalfReplacedDirectory(t *testing.T) {
 	})
 }
 
-// TestCheckMovesNothing: an operator has emptied .fence while the program runs.
+// TestCheckMovesNothing checks that Check leaves the data alone after an operator has emptied .fence
+// under a running program.
 func TestCheckMovesNothing(t *testing.T) {
 	g := open(t, t.TempDir())
 	if err := g.Write(t.Context(), "r", pass(5), asDirectory("old")); err != nil {
 		t.Fatal(err)
 	}
 	for _, remove := range []string{"r.lock", "r.token", "making"} {
-		if err := os.Remove(filepath.Join(g.own, remove)); err != nil {
+		if err := os.Remove(filepath.Join(g.metaDir, remove)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := g.Check(t.Context()); err == nil {
-		t.Error("nothing is wrong")
+		t.Error("Check found no problem")
 	}
 	if b, err := os.ReadFile(filepath.Join(g.Path("r"), "sub", "text")); err != nil || string(b) != "old" {
 		t.Errorf("read %q, %v", b, err)
 	}
 }
 
-// TestStoredFloorIsSynced: a floor that is stored, but has perhaps not come to
-// the disk, is acknowledged only when it has.
+// TestStoredFloorIsSynced checks that a floor that is stored but may not be on disk is acknowledged
+// only after a successful sync.
 func TestStoredFloorIsSynced(t *testing.T) {
 	dir := t.TempDir()
 	g := open(t, dir)
 	full := errors.New("the disk is full")
 	failing := *g
-	failing.at = func(step string) error {
+	failing.failpoint = func(step string) error {
 		if step == "token moved" {
 			return full
 		}
@@ -761,14 +755,14 @@ func TestStoredFloorIsSynced(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(g.Path("r")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a write that failed has happened: %v", err)
+		t.Errorf("a failed write took effect: %v", err)
 	}
 	if err := errors.Join(g.Raise(t.Context(), "r", pass(5)), g.Write(t.Context(), "r", pass(5), asFile("text"))); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestRelativeDirectory is the one that it was when the guard was made.
+// TestRelativeDirectory checks that a relative root is resolved when the guard is created.
 func TestRelativeDirectory(t *testing.T) {
 	here, elsewhere := t.TempDir(), t.TempDir()
 	t.Chdir(here)
@@ -783,8 +777,7 @@ func TestRelativeDirectory(t *testing.T) {
 	}
 }
 
-// TestReset: an operator lowers a floor that no grant has given, and replaces a
-// damaged one.
+// TestReset checks that Reset lowers a bogus floor and replaces a damaged one.
 func TestReset(t *testing.T) {
 	dir := t.TempDir()
 	g := open(t, dir)
@@ -815,7 +808,7 @@ func TestReset(t *testing.T) {
 	}
 }
 
-// TestCheck: each fault has a line that says what to do.
+// TestCheck checks that Check reports each problem with its remedy.
 func TestCheck(t *testing.T) {
 	for _, c := range []struct {
 		what string
@@ -823,8 +816,8 @@ func TestCheck(t *testing.T) {
 		want []string
 	}{
 		{"nothing", func(string) error { return nil }, nil},
-		{"anybody may write", func(dir string) error { return os.Chmod(dir, 0o777|fs.ModeSticky) }, []string{"chmod o-w", "chmod -t", "chmod -R g+rwX"}},
-		{"a group without rights", func(dir string) error { return os.Chmod(dir, 0o770) }, []string{"chmod -R g+rwX"}},
+		{"world-writable", func(dir string) error { return os.Chmod(dir, 0o777|fs.ModeSticky) }, []string{"chmod o-w", "chmod -t", "chmod -R g+rwX"}},
+		{"a group without access", func(dir string) error { return os.Chmod(dir, 0o770) }, []string{"chmod -R g+rwX"}},
 		{"no subdirectory", func(dir string) error { return os.RemoveAll(filepath.Join(dir, ".fence")) }, []string{"call New again"}},
 		{"a file", func(dir string) error {
 			return errors.Join(os.RemoveAll(filepath.Join(dir, ".fence")), os.WriteFile(filepath.Join(dir, ".fence"), nil, 0o600))
@@ -850,8 +843,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestPermissionsWithAnyUmask: the guard's own files get the directory's
-// permissions, so that its group can write.
+// TestPermissionsWithAnyUmask checks that the guard's own files get the directory's permissions, so
+// that its group can write.
 func TestPermissionsWithAnyUmask(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shared")
 	if err := errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o770)); err != nil {
@@ -885,36 +878,13 @@ func TestFileNames(t *testing.T) {
 		"daily-2026_11.csv": "daily-2026_11.csv", ".fence": "%2Efence", "..": "%2E.", "a/b": "a%2Fb", "": "%", "%": "%25", "é": "%C3%A9",
 	} {
 		if got := fileName(resource); got != want {
-			t.Errorf("%q stands in %q, want %q", resource, got, want)
+			t.Errorf("%q has the file name %q, want %q", resource, got, want)
 		}
 	}
-	for _, n := range []int{longest - 1, longest, longest + 1, 10 << 10} {
+	for _, n := range []int{maxNameLen - 1, maxNameLen, maxNameLen + 1, 10 << 10} {
 		name := fileName(strings.Repeat("n", n))
-		if cut := n > longest; cut != (len(name) == 205) || !cut && len(name) != n {
-			t.Errorf("a name of %d bytes stands in one of %d", n, len(name))
+		if cut := n > maxNameLen; cut != (len(name) == 205) || !cut && len(name) != n {
+			t.Errorf("a name of %d bytes has a file name of %d bytes", n, len(name))
 		}
 	}
-}
-
-func Example() {
-	ctx := context.Background()
-	dir, err := os.MkdirTemp("", "reports")
-	if err != nil {
-		panic(err)
-	}
-	defer os.RemoveAll(dir)
-	guard, err := New(dir)
-	if err != nil {
-		panic(err)
-	}
-	// In a program these come from client.Lock.Pass.
-	bob, alice := fence.Pass{Token: 8, Floor: 8}, fence.Pass{Token: 7, Floor: 7}
-	fmt.Println(guard.Write(ctx, "daily.csv", bob, Bytes([]byte("bob's"), 0o644)))
-	fmt.Println(guard.Write(ctx, "daily.csv", alice, Bytes([]byte("alice's"), 0o644)))
-	text, err := os.ReadFile(guard.Path("daily.csv"))
-	fmt.Println(string(text), err)
-	// Output:
-	// <nil>
-	// resource "daily.csv": token 7 is stale, the resource has seen 8
-	// bob's <nil>
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// as runs do as the user and group with that id, as far as files are concerned.
-// Without root it runs do as the user of the test.
-func as(t *testing.T, id int, do func()) { asMember(t, id, id, do) }
+// asUser runs do with id as its file system user and group ID. Without root privileges, it runs do
+// as the current user.
+func asUser(t *testing.T, id int, do func()) { asMember(t, id, id, do) }
 
-// asMember is as for a user of another group.
+// asMember is like asUser with a separate group ID.
 func asMember(t *testing.T, id, group int, do func()) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -25,7 +25,7 @@ func asMember(t *testing.T, id, group int, do func()) {
 		return
 	}
 	done := make(chan struct{})
-	go func() { // whose thread ends with it
+	go func() { // the locked thread exits with this goroutine
 		defer close(done)
 		runtime.LockOSThread()
 		syscall.RawSyscall(syscall.SYS_SETFSGID, uintptr(group), 0, 0)
@@ -35,8 +35,8 @@ func asMember(t *testing.T, id, group int, do func()) {
 	<-done
 }
 
-// owned returns a directory of that user.
-func owned(t *testing.T, id int) string {
+// dirOwnedBy returns a temporary directory owned by the given user.
+func dirOwnedBy(t *testing.T, id int) string {
 	dir, err := os.MkdirTemp("", "filefence")
 	if err != nil {
 		t.Fatal(err)
@@ -50,17 +50,17 @@ func owned(t *testing.T, id int) string {
 	return dir
 }
 
-// TestReadOnlyDirectories: versions that their owner may not write to are
-// replaced, and removed when they fail, like others.
+// TestReadOnlyDirectories checks that read-only versions are replaced, and cleaned up after a
+// failure, like any others.
 func TestReadOnlyDirectories(t *testing.T) {
 	const user = 65534
-	dir := owned(t, user)
+	dir := dirOwnedBy(t, user)
 	readOnly := func(text string) Content {
 		return func(path string) error {
 			return errors.Join(asDirectory(text)(path), os.Chmod(filepath.Join(path, "sub"), 0o500), os.Chmod(path, 0o500))
 		}
 	}
-	as(t, user, func() {
+	asUser(t, user, func() {
 		g := open(t, dir)
 		full := errors.New("full")
 		for range 2 {
@@ -70,7 +70,7 @@ func TestReadOnlyDirectories(t *testing.T) {
 		}
 		// A process that dies leaves its version behind.
 		dying := *g
-		dying.at = func(step string) error {
+		dying.failpoint = func(step string) error {
 			if step == "token made" {
 				return full
 			}
@@ -95,12 +95,12 @@ func TestReadOnlyDirectories(t *testing.T) {
 	})
 }
 
-// TestDirectoryWithAnothersFiles: two users share a group, and a version has a
-// subdirectory that only its maker may change. The other replaces it, and what he
-// cannot remove is in nobody's way; the next write by its maker removes it.
-func TestDirectoryWithAnothersFiles(t *testing.T) {
+// TestDirectoryWithOtherUsersFiles has two users share a group. Each version has a subdirectory that
+// only its creator can modify. The other user can still replace the version, the leftovers are
+// harmless, and the creator's next write removes them.
+func TestDirectoryWithOtherUsersFiles(t *testing.T) {
 	const group, alice, bob = 65532, 65533, 65534
-	dir := owned(t, group)
+	dir := dirOwnedBy(t, group)
 	if err := os.Chmod(dir, 0o775|fs.ModeSetgid); err != nil {
 		t.Fatal(err)
 	}
@@ -140,14 +140,13 @@ func TestDirectoryWithAnothersFiles(t *testing.T) {
 	}
 }
 
-// TestAnotherUser: a user without rights is told what they must be, by a write
-// and by Check.
-func TestAnotherUser(t *testing.T) {
+// TestUserWithoutPermission checks that both a write and Check explain which permissions are needed.
+func TestUserWithoutPermission(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Log("without root there is no second user to be: the rights are taken from this one")
+		t.Log("not running as root: revoking the current user's permissions instead of switching users")
 	}
-	dir := owned(t, 65533)
-	as(t, 65533, func() {
+	dir := dirOwnedBy(t, 65533)
+	asUser(t, 65533, func() {
 		if err := open(t, dir).Write(t.Context(), "r", pass(7), asFile("a")); err != nil {
 			t.Error(err)
 		}
@@ -156,13 +155,13 @@ func TestAnotherUser(t *testing.T) {
 		os.Chmod(filepath.Join(dir, ".fence", "r.lock"), 0o444)); err != nil {
 		t.Fatal(err)
 	}
-	as(t, 65534, func() {
+	asUser(t, 65534, func() {
 		g := open(t, dir)
 		for what, err := range map[string]error{
 			"Write": g.Write(t.Context(), "r", pass(8), asFile("b")),
 			"Raise": g.Raise(t.Context(), "s", pass(8)),
 		} {
-			if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "must be one user, or share a group") {
+			if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "the same user, or share a group") {
 				t.Errorf("%s: %v", what, err)
 			}
 		}

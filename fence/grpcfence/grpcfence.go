@@ -1,23 +1,23 @@
-// Package grpcfence carries passes over gRPC: interceptors for servers that
-// reject stale writers, and interceptors for clients that send the pass of a
-// lock with a call.
+// Package grpcfence implements fencing over gRPC. Server interceptors reject stale writers,
+// and client interceptors attach a lock's pass to a call.
 //
-// A pass travels in three keys of a call's metadata: distlock-resource, whose
-// value is percent-encoded so that any name fits, distlock-token and
-// distlock-floor, in decimal.
+// A pass is sent in three metadata keys: distlock-resource, which is percent-encoded so that
+// any name fits, and distlock-token and distlock-floor, which are decimal.
 //
-// A refusal is answered with a status that has a google.rpc.ErrorInfo of domain
+// A rejected call fails with a status that includes a google.rpc.ErrorInfo in the domain
 // "distlock":
 //
-//	FAILED_PRECONDITION  STALE_TOKEN       the pass has been overtaken; metadata: token, stored, and resource unless it is long
-//	FAILED_PRECONDITION  PASS_REQUIRED     a write came without a pass
-//	INVALID_ARGUMENT     INVALID_PASS      no grant can have given this pass, or it cannot be read
-//	INVALID_ARGUMENT     ANOTHER_RESOURCE  the pass is for another resource than the request's
-//	PERMISSION_DENIED    MAY_NOT_RAISE     a method that only reads may not raise the floor
+//	FAILED_PRECONDITION  STALE_TOKEN       the pass is stale; metadata: token, stored, and resource (up to 1 KiB)
+//	FAILED_PRECONDITION  PASS_REQUIRED     a write has no pass
+//	INVALID_ARGUMENT     INVALID_PASS      the pass is malformed or invalid
+//	INVALID_ARGUMENT     ANOTHER_RESOURCE  the pass is for a different resource than the request
+//	PERMISSION_DENIED    MAY_NOT_RAISE     a read-only method may not raise the floor
 //
-// A refusal is always of the caller's own pass. When a handler's error is the
-// refusal of another pass, for example of the server's own lock at a service
-// behind it, the caller gets ABORTED without an ErrorInfo.
+// These errors always refer to the caller's own pass. If a handler fails because a different
+// pass was rejected, such as the server's own pass at a downstream service, the caller gets
+// ABORTED without an ErrorInfo.
+//
+// Passes are not signed, so a client that may write can claim any token.
 package grpcfence
 
 import (
@@ -37,17 +37,17 @@ import (
 	"github.com/distlock/distlock/fence/internal/carry"
 )
 
-// The metadata of a pass.
+// The metadata keys that carry a pass.
 const (
 	KeyResource = "distlock-resource"
 	KeyToken    = "distlock-token"
 	KeyFloor    = "distlock-floor"
 )
 
-// Domain is the ErrorInfo domain of every refusal.
+// Domain is the ErrorInfo domain of every rejection.
 const Domain = "distlock"
 
-// The reasons of refusals.
+// The ErrorInfo reasons of rejected calls.
 const (
 	ReasonStale           = "STALE_TOKEN"
 	ReasonPassRequired    = "PASS_REQUIRED"
@@ -61,22 +61,22 @@ const (
 // Deprecated: use fence.Holder.
 type Holder = fence.Holder
 
-type heldKey struct{}
+type lockKey struct{}
 
-type held struct {
+type namedLock struct {
 	lock fence.Holder
 	name string
 }
 
-// WithLock makes calls under the context send lock's pass for the resource
-// name. The connection needs UnaryClientInterceptor or StreamClientInterceptor.
-// Of several WithLock and WithPass the innermost has effect.
+// WithLock returns a context whose calls send lock's pass for the resource name. The
+// connection must use UnaryClientInterceptor or StreamClientInterceptor. If WithLock and
+// WithPass calls are nested, the innermost one applies.
 func WithLock(ctx context.Context, lock fence.Holder, name string) context.Context {
-	return context.WithValue(ctx, heldKey{}, &held{lock, name})
+	return context.WithValue(ctx, lockKey{}, &namedLock{lock, name})
 }
 
-// WithPass sends a pass with calls under the context, without an interceptor
-// and without a lock. WithLock has the same effect on each call.
+// WithPass returns a context whose calls send the given pass. Unlike WithLock, it needs no
+// interceptor and does not check that a lock is still held.
 func WithPass(ctx context.Context, resource string, pass fence.Pass) context.Context {
 	texts := carry.Texts(resource, pass)
 	md, _ := metadata.FromOutgoingContext(ctx) // a copy
@@ -86,13 +86,13 @@ func WithPass(ctx context.Context, resource string, pass fence.Pass) context.Con
 	for i, key := range []string{KeyResource, KeyToken, KeyFloor} {
 		md.Set(key, texts[i])
 	}
-	ctx = context.WithValue(ctx, heldKey{}, (*held)(nil))
+	ctx = context.WithValue(ctx, lockKey{}, (*namedLock)(nil))
 	return metadata.NewOutgoingContext(ctx, md)
 }
 
-// attach adds the pass of the context's lock, if there is one.
+// attach adds the pass of the context's lock, if any, to the outgoing metadata.
 func attach(ctx context.Context) (context.Context, string, error) {
-	h, _ := ctx.Value(heldKey{}).(*held)
+	h, _ := ctx.Value(lockKey{}).(*namedLock)
 	if h == nil {
 		return ctx, "", nil
 	}
@@ -103,10 +103,10 @@ func attach(ctx context.Context) (context.Context, string, error) {
 	return WithPass(ctx, h.name, pass), h.name, nil
 }
 
-// UnaryClientInterceptor sends the pass of the lock in the call's context
-// (WithLock), also if the connection has it twice. A lost lock fails the call before it is sent, with the lock's own
-// error. A refusal is also a *fence.StaleError or fence.ErrInvalidPass, for
-// errors.As and errors.Is.
+// UnaryClientInterceptor returns an interceptor that sends the pass of the lock in the call's
+// context (see WithLock). Installing it twice is harmless. If the lock is lost, the call fails
+// with the lock's error and is not sent. A rejection also matches *fence.StaleError or
+// fence.ErrInvalidPass under errors.As and errors.Is.
 func UnaryClientInterceptor() grpc.UnaryClientInterceptor {
 	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		ctx, resource, err := attach(ctx)
@@ -117,8 +117,8 @@ func UnaryClientInterceptor() grpc.UnaryClientInterceptor {
 	}
 }
 
-// StreamClientInterceptor is UnaryClientInterceptor for streams. The pass is
-// sent once, when the stream begins.
+// StreamClientInterceptor is like UnaryClientInterceptor for streams. It sends the pass once,
+// when the stream is opened.
 func StreamClientInterceptor() grpc.StreamClientInterceptor {
 	return func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 		ctx, resource, err := attach(ctx)
@@ -140,21 +140,22 @@ type clientStream struct {
 
 func (s clientStream) RecvMsg(m any) error { return ErrorFrom(s.ClientStream.RecvMsg(m), s.resource) }
 
-// refusal is a status that also wraps the guard's error.
-type refusal struct {
+// rejection is a status error that also wraps the guard's error.
+type rejection struct {
 	status error
 	guard  error
 }
 
-func (r *refusal) Error() string              { return r.status.Error() }
-func (r *refusal) GRPCStatus() *status.Status { return status.Convert(r.status) }
-func (r *refusal) Unwrap() []error            { return []error{r.status, r.guard} }
+func (r *rejection) Error() string              { return r.status.Error() }
+func (r *rejection) GRPCStatus() *status.Status { return status.Convert(r.status) }
+func (r *rejection) Unwrap() []error            { return []error{r.status, r.guard} }
 
-// ErrorFrom adds the guard's error, a *fence.StaleError or
-// fence.ErrInvalidPass, to a call's error, and returns any other error
-// unchanged: it is nil only for nil. The StaleError has the resource that the
-// server names. A name that is too long for a status is left out; then it is
-// resource, whose pass the call sent, if that is so long.
+// ErrorFrom wraps the error of a rejected call so that it also matches *fence.StaleError or
+// fence.ErrInvalidPass. It returns any other error unchanged, and returns nil only for nil.
+//
+// resource is the resource whose pass the call sent. The StaleError names the resource that
+// the server reported. The server omits a name that is too long for a status; in that case
+// the StaleError names resource, provided that it is that long.
 func ErrorFrom(err error, resource string) error {
 	for _, info := range errorInfos(err) {
 		switch info.GetReason() {
@@ -162,19 +163,19 @@ func ErrorFrom(err error, resource string) error {
 			token, err1 := strconv.ParseUint(info.GetMetadata()["token"], 10, 64)
 			stored, err2 := strconv.ParseUint(info.GetMetadata()["stored"], 10, 64)
 			if err1 == nil && err2 == nil {
-				if named := info.GetMetadata()["resource"]; named != strings.ToValidUTF8(resource, "\ufffd") && (named != "" || len(resource) <= longest) {
-					resource = named // the refusal is of another pass
+				if named := info.GetMetadata()["resource"]; named != strings.ToValidUTF8(resource, "\ufffd") && (named != "" || len(resource) <= maxNameLen) {
+					resource = named // a different pass was rejected
 				}
-				return &refusal{err, &fence.StaleError{Resource: resource, Token: fence.Token(token), Stored: fence.Token(stored)}}
+				return &rejection{err, &fence.StaleError{Resource: resource, Token: fence.Token(token), Stored: fence.Token(stored)}}
 			}
 		case ReasonInvalidPass:
-			return &refusal{err, fence.ErrInvalidPass}
+			return &rejection{err, fence.ErrInvalidPass}
 		}
 	}
 	return err
 }
 
-// errorInfos returns the details of Domain in a status error.
+// errorInfos returns a status error's ErrorInfo details in Domain.
 func errorInfos(err error) (infos []*errdetails.ErrorInfo) {
 	if err == nil {
 		return nil
@@ -187,57 +188,54 @@ func errorInfos(err error) (infos []*errdetails.ErrorInfo) {
 	return infos
 }
 
-// Interceptor runs before a server's handlers and lets a write through only
-// with a pass that has not been overtaken. Its zero value requires a pass for
-// every call.
+// Interceptor lets a write reach a server's handler only if the call carries a valid pass
+// that is not stale. The zero value requires a pass for every call.
 //
-// With a Guard, a unary handler runs as the guard's write. If it fails, that is
-// a failed write, as fence.Guard describes it: fence.Memory cannot undo what
-// the handler has done, and so its floor stays. A guard that serializes writes
-// (as fence.Memory does) is held for as long as the handler runs. What the
-// handler has begun must end before it returns, also when an interceptor
-// between gives up waiting for it: the guard lets go then, and what still runs
-// can write over the next holder. The handler's context ends with it.
+// With a Guard, a unary handler runs as the guard's write. An error from the handler is a
+// failed write in the sense of fence.Guard. Since fence.Memory cannot undo what the handler
+// did, it keeps the raised floor. A guard that serializes writes, as fence.Memory does, is
+// held while the handler runs.
 //
-// Without a Guard, and always in streams, the handler gets the pass by
-// FromContext and gives it to the guard of the store that it writes to, once
-// for each write. It returns the guard's error, which is turned into a status
-// here.
+// The handler must finish all its work before it returns, and no inner interceptor may stop
+// waiting for it. The guard is released and the handler's context is canceled on return, and
+// anything still running could overwrite the next holder's data.
+//
+// Without a Guard, and always for streams, the handler gets the pass from FromContext and
+// hands it to the store's guard for each write. It returns the guard's error, which the
+// interceptor converts to a status.
 type Interceptor struct {
 	Guard fence.Guard[func() error]
-	// Resource returns the resource that a request is about; the request is nil
-	// for a stream. Set it wherever the request shows it: then a pass for another
-	// resource is refused. Without it the metadata is trusted, and the holder of
-	// any lock may write anything.
+	// Resource returns the resource that a request targets, so that a pass for any other
+	// resource is rejected. req is nil for a stream. Set it whenever the request identifies the
+	// resource. If it is nil, the metadata is trusted, and the holder of any lock can write to
+	// any resource.
 	Resource func(ctx context.Context, fullMethod string, req any) string
-	// Reads reports whether a method changes nothing. Such a method needs no
-	// pass, and Raise says what one does. Nil means that all methods write.
+	// Reads reports whether a method is read-only. Such a method needs no pass; Raise
+	// determines what happens if it gets one. If Reads is nil, all methods count as writes.
 	Reads func(fullMethod string) bool
-	// Raise raises the floor for a method that only reads and gets a pass, before
-	// the handler runs: then no replaced holder can later change what this holder
-	// reads. It calls the Raise of the store's guard, and returns its error.
+	// Raise raises the floor before a read-only call with a pass is handled, so that a stale
+	// holder cannot change the data after this holder has read it. It should call Raise on the
+	// store's guard and return the result.
 	//
-	// A pass is not signed: who may send one can claim the highest token, and
-	// shut out all writers until an operator resets the floor. So Raise returns
-	// ErrMayNotRaise for calls of those who may read, but not write. Nil refuses
-	// all reads with a pass.
+	// Passes are not signed, so any client that may send one can claim the highest token and
+	// lock out all writers until an operator resets the floor. Raise should therefore return
+	// ErrMayNotRaise for clients that may read but not write. If Raise is nil, all read-only
+	// calls with a pass are rejected.
 	Raise func(ctx context.Context, resource string, pass fence.Pass) error
 }
 
-// ErrMayNotRaise is for Interceptor.Raise: the call fails with
-// PERMISSION_DENIED.
+// ErrMayNotRaise is returned by Interceptor.Raise to reject a call with PERMISSION_DENIED.
 var ErrMayNotRaise = errors.New("grpcfence: this call may not raise the floor")
 
-// errLetGo is why the context of a handler has ended that has returned.
-var errLetGo = errors.New("grpcfence: the handler has returned, and the guard has let go")
+// errGuardReleased is the cause with which a handler's context is canceled when it returns.
+var errGuardReleased = errors.New("grpcfence: the handler has returned and the guard has been released")
 
-// Check returns what is wrong with the interceptor, for a program's start: one
-// error for each fault, joined, which says what to do; and the faults of its
-// guard, if that has a Check.
+// Check reports configuration problems. Call it at startup. It returns one joined error per
+// problem, each with its remedy, and includes the result of the guard's own Check, if any.
 func (i Interceptor) Check(ctx context.Context) error {
 	var faults []error
 	if i.Resource == nil {
-		faults = append(faults, errors.New("grpcfence: Resource is not set, so the holder of any lock may write anything: return the resource that a request is about"))
+		faults = append(faults, errors.New("grpcfence: Resource is not set, so the holder of any lock can write to any resource; set it to a function that returns the request's resource"))
 	}
 	if g, ok := i.Guard.(interface{ Check(context.Context) error }); ok {
 		faults = append(faults, g.Check(ctx))
@@ -253,23 +251,23 @@ func (i Interceptor) Unary() grpc.UnaryServerInterceptor {
 			return nil, toStatus(err)
 		}
 		if c != nil {
-			ctx = context.WithValue(ctx, carriedKey{}, *c)
+			ctx = context.WithValue(ctx, callPassKey{}, *c)
 		}
 		if c == nil || reads || i.Guard == nil {
 			reply, err = handler(ctx, req)
-			return reply, ofHandler(err, c)
+			return reply, handlerStatus(err, c)
 		}
-		var failed error // of the handler
+		var failed error // the handler's error
 		err = i.Guard.Write(ctx, c.resource, c.pass, func() error {
-			// What the handler has left behind is to find that the guard lets go.
+			// Anything that the handler leaves running must see that the guard was released.
 			ctx, cancel := context.WithCancelCause(ctx)
-			defer cancel(errLetGo)
+			defer cancel(errGuardReleased)
 			reply, failed = handler(ctx, req)
 			return failed
 		})
 		switch {
 		case failed != nil:
-			return nil, ofHandler(failed, c)
+			return nil, handlerStatus(failed, c)
 		case err != nil:
 			return nil, toStatus(err)
 		}
@@ -277,8 +275,8 @@ func (i Interceptor) Unary() grpc.UnaryServerInterceptor {
 	}
 }
 
-// Stream returns the interceptor for streams. With a Guard it raises the floor
-// when a stream that writes begins. It leaves each write to the handler.
+// Stream returns the interceptor for streams. With a Guard, it raises the floor when a writing
+// stream is opened. The handler must guard each individual write.
 func (i Interceptor) Stream() grpc.StreamServerInterceptor {
 	return func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 		ctx := s.Context()
@@ -290,9 +288,9 @@ func (i Interceptor) Stream() grpc.StreamServerInterceptor {
 			return toStatus(err)
 		}
 		if c != nil {
-			s = serverStream{s, context.WithValue(ctx, carriedKey{}, *c)}
+			s = serverStream{s, context.WithValue(ctx, callPassKey{}, *c)}
 		}
-		return ofHandler(handler(srv, s), c)
+		return handlerStatus(handler(srv, s), c)
 	}
 }
 
@@ -303,36 +301,36 @@ type serverStream struct {
 
 func (s serverStream) Context() context.Context { return s.ctx }
 
-type carriedKey struct{}
+type callPassKey struct{}
 
-type carried struct {
+type callPass struct {
 	resource string
 	pass     fence.Pass
 }
 
-// FromContext returns the pass that a call behind an Interceptor has brought,
-// and its resource; false for a method that only reads, called without a pass.
+// FromContext returns the resource and pass of a call that went through an Interceptor. ok is
+// false for a read-only method called without a pass.
 func FromContext(ctx context.Context) (resource string, pass fence.Pass, ok bool) {
-	c, ok := ctx.Value(carriedKey{}).(carried)
+	c, ok := ctx.Value(callPassKey{}).(callPass)
 	return c.resource, c.pass, ok
 }
 
-// admit checks a call before its handler. It returns no pass for a read without
-// one, and has raised the floor for a read with one.
-func (i Interceptor) admit(ctx context.Context, method string, req any) (c *carried, reads bool, err error) {
+// admit checks a call before its handler runs. For a read without a pass it returns a nil c.
+// For a read with a pass it raises the floor.
+func (i Interceptor) admit(ctx context.Context, method string, req any) (c *callPass, reads bool, err error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	reads = i.Reads != nil && i.Reads(method)
 	if reads && len(md.Get(KeyResource))+len(md.Get(KeyToken))+len(md.Get(KeyFloor)) == 0 {
 		return nil, true, nil
 	}
-	c, err = read(md)
+	c, err = parsePass(md)
 	if err != nil {
 		return nil, reads, err
 	}
 	if i.Resource != nil {
 		if own := i.Resource(ctx, method, req); own != c.resource {
-			return nil, reads, refused(codes.InvalidArgument, ReasonAnotherResource,
-				fmt.Sprintf("the request is about %.100q, and its pass for %.100q", own, c.resource), nil)
+			return nil, reads, rejectionStatus(codes.InvalidArgument, ReasonAnotherResource,
+				fmt.Sprintf("the request is for %.100q, but its pass is for %.100q", own, c.resource), nil)
 		}
 	}
 	switch {
@@ -344,46 +342,46 @@ func (i Interceptor) admit(ctx context.Context, method string, req any) (c *carr
 	return c, reads, err
 }
 
-// read takes the pass out of a call's metadata.
-func read(md metadata.MD) (*carried, error) {
+// parsePass extracts the resource and pass from a call's metadata.
+func parsePass(md metadata.MD) (*callPass, error) {
 	resource, pass, err := carry.Read([3]string{KeyResource, KeyToken, KeyFloor}, md.Get)
 	var missing *carry.MissingError
 	var wrong *carry.InvalidError
 	switch {
 	case errors.As(err, &missing):
-		return nil, refused(codes.FailedPrecondition, ReasonPassRequired, "the call has no "+missing.Key+" in its metadata", nil)
+		return nil, rejectionStatus(codes.FailedPrecondition, ReasonPassRequired, "the call has no "+missing.Key+" in its metadata", nil)
 	case errors.As(err, &wrong):
 		return nil, invalid(wrong.Error())
 	}
-	return &carried{resource, pass}, err
+	return &callPass{resource, pass}, err
 }
 
-// longest is the longest name of a resource that a status includes. Statuses
-// travel in headers, and many clients refuse more than 8 KiB of them.
-const longest = 1 << 10
+// maxNameLen is the length of the longest resource name that a status includes. Statuses are
+// sent in headers, which many clients limit to 8 KiB.
+const maxNameLen = 1 << 10
 
-// ofHandler turns a handler's error into a status: a refusal of the call's own
-// pass, by the guard that the handler uses, is the caller's; that of any other
-// pass is the server's own trouble.
-func ofHandler(err error, c *carried) error {
+// handlerStatus converts a handler's error to a status. If the handler's guard rejected the
+// call's own pass, the caller gets that rejection. The rejection of any other pass is the
+// server's problem and becomes ABORTED.
+func handlerStatus(err error, c *callPass) error {
 	var stale *fence.StaleError
 	switch {
 	case errors.As(err, &stale):
 		if c != nil && stale.Resource == c.resource && stale.Token == c.pass.Token {
 			return toStatus(err)
 		}
-	case errors.Is(err, fence.ErrInvalidPass): // the caller's has been found valid
+	case errors.Is(err, fence.ErrInvalidPass): // not the caller's pass, which has been validated
 	case errors.Is(err, ErrMayNotRaise):
 		return toStatus(err)
-	case !refusesAPass(err):
+	case !isRejection(err):
 		return err
 	}
-	return status.Error(codes.Aborted, "this server's own write was refused: "+err.Error())
+	return status.Error(codes.Aborted, "this server's own write was rejected: "+err.Error())
 }
 
-// refusesAPass reports whether an error is the status of a refusal, which the
-// handler has from a service behind it.
-func refusesAPass(err error) bool {
+// isRejection reports whether err is a rejection status, which the handler must have received
+// from a downstream service.
+func isRejection(err error) bool {
 	for _, info := range errorInfos(err) {
 		switch info.GetReason() {
 		case ReasonStale, ReasonPassRequired, ReasonInvalidPass, ReasonAnotherResource, ReasonMayNotRaise:
@@ -393,33 +391,32 @@ func refusesAPass(err error) bool {
 	return false
 }
 
-// toStatus turns a guard's refusal into a status, and leaves other errors
-// unchanged.
+// toStatus converts a guard's rejection to a status, and returns other errors unchanged.
 func toStatus(err error) error {
 	var stale *fence.StaleError
 	switch {
 	case errors.As(err, &stale):
 		meta := map[string]string{"token": stale.Token.String(), "stored": stale.Stored.String()}
-		if len(stale.Resource) <= longest {
+		if len(stale.Resource) <= maxNameLen {
 			meta["resource"] = strings.ToValidUTF8(stale.Resource, "\ufffd")
 		}
-		return refused(codes.FailedPrecondition, ReasonStale,
+		return rejectionStatus(codes.FailedPrecondition, ReasonStale,
 			fmt.Sprintf("resource %.100q: token %d is stale, the resource has seen %d", stale.Resource, stale.Token, stale.Stored), meta)
 	case errors.Is(err, fence.ErrInvalidPass):
 		return invalid(fence.ErrInvalidPass.Error())
 	case errors.Is(err, ErrMayNotRaise):
-		return refused(codes.PermissionDenied, ReasonMayNotRaise, "this server does not let a call that only reads raise the floor: call without a pass", nil)
+		return rejectionStatus(codes.PermissionDenied, ReasonMayNotRaise, "this server does not allow a read-only call to raise the floor; call it without a pass", nil)
 	}
 	return err
 }
 
 func invalid(message string) error {
-	return refused(codes.InvalidArgument, ReasonInvalidPass, message, nil)
+	return rejectionStatus(codes.InvalidArgument, ReasonInvalidPass, message, nil)
 }
 
-func refused(code codes.Code, reason, message string, meta map[string]string) error {
+func rejectionStatus(code codes.Code, reason, message string, meta map[string]string) error {
 	s, err := status.New(code, message).WithDetails(&errdetails.ErrorInfo{Reason: reason, Domain: Domain, Metadata: meta})
-	if err != nil { // only for codes.OK
+	if err != nil { // happens only for codes.OK
 		return status.Error(code, message)
 	}
 	return s.Err()

@@ -27,12 +27,12 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// texts is a service that keeps a text per resource. A request is a list: the
-// resource's name, the text. Streams use its own guard, if it has one.
+// texts is a service that stores one string per resource. A request is a list of the resource name
+// and the text. Streams use the service's own guard.
 type texts struct {
-	guard *fence.Memory
-	mu    sync.Mutex
-	of    map[string]string
+	guard  *fence.Memory
+	mu     sync.Mutex
+	byName map[string]string
 }
 
 func request(values ...any) *structpb.ListValue {
@@ -49,8 +49,8 @@ func (s *texts) set(_ context.Context, req *structpb.ListValue) (*structpb.ListV
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	text, fails := strings.CutPrefix(field(req, 1), "fail:")
-	s.of[field(req, 0)] += text
-	if fails { // after it has written
+	s.byName[field(req, 0)] += text
+	if fails { // fail after writing
 		return nil, status.Error(codes.ResourceExhausted, "full")
 	}
 	return request("done"), nil
@@ -59,10 +59,10 @@ func (s *texts) set(_ context.Context, req *structpb.ListValue) (*structpb.ListV
 func (s *texts) get(_ context.Context, req *structpb.ListValue) (*structpb.ListValue, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return request(s.of[field(req, 0)]), nil
+	return request(s.byName[field(req, 0)]), nil
 }
 
-// stream writes each text it receives, each by the guard.
+// stream writes each text that it receives through the guard.
 func (s *texts) stream(stream grpc.ServerStream) error {
 	for {
 		var req structpb.ListValue
@@ -135,7 +135,7 @@ func guarded(guard fence.Guard[func() error]) grpcfence.Interceptor {
 		Guard: guard,
 		Resource: func(_ context.Context, _ string, req any) string {
 			if req == nil {
-				return "r" // the resource of a stream
+				return "r" // streams always use this resource
 			}
 			return field(req.(*structpb.ListValue), 0)
 		},
@@ -189,12 +189,12 @@ func TestInterceptorsMeetTheContract(t *testing.T) {
 		fencetest.Races = 200
 	}
 	fencetest.Run(t, func(t *testing.T) fencetest.Subject {
-		return subject{connect(t, guarded(new(fence.Memory)), &texts{of: map[string]string{}})}
+		return subject{connect(t, guarded(new(fence.Memory)), &texts{byName: map[string]string{}})}
 	})
 }
 
-// refusal returns an error's code and its reason.
-func refusal(t *testing.T, err error) (codes.Code, *errdetails.ErrorInfo) {
+// rejection returns an error's code and ErrorInfo.
+func rejection(t *testing.T, err error) (codes.Code, *errdetails.ErrorInfo) {
 	t.Helper()
 	s := status.Convert(err)
 	for _, d := range s.Details() {
@@ -205,9 +205,9 @@ func refusal(t *testing.T, err error) (codes.Code, *errdetails.ErrorInfo) {
 	return s.Code(), nil
 }
 
-func TestRefusals(t *testing.T) {
+func TestRejections(t *testing.T) {
 	var guard fence.Memory
-	s := subject{connect(t, guarded(&guard), &texts{of: map[string]string{}})}
+	s := subject{connect(t, guarded(&guard), &texts{byName: map[string]string{}})}
 	if err := guard.Raise(t.Context(), "r", fence.Pass{Token: 7, Floor: 7}); err != nil {
 		t.Fatal(err)
 	}
@@ -232,21 +232,21 @@ func TestRefusals(t *testing.T) {
 		{"not a floor", pass("r", "8", "-1"), "Set", codes.InvalidArgument, "INVALID_PASS"},
 		{"not escaped", pass("%zz", "8", "8"), "Set", codes.InvalidArgument, "INVALID_PASS"},
 		{"two tokens", md(grpcfence.KeyResource, "r", grpcfence.KeyToken, "8", grpcfence.KeyToken, "9", grpcfence.KeyFloor, "8"), "Set", codes.InvalidArgument, "INVALID_PASS"},
-		{"another's", pass("s", "8", "8"), "Set", codes.InvalidArgument, "ANOTHER_RESOURCE"},
-		{"right", pass("r", "8", "8"), "Set", codes.OK, ""},
-		{"right, to read", pass("r", "8", "8"), "Get", codes.OK, ""},
+		{"another resource", pass("s", "8", "8"), "Set", codes.InvalidArgument, "ANOTHER_RESOURCE"},
+		{"valid", pass("r", "8", "8"), "Set", codes.OK, ""},
+		{"valid, to read", pass("r", "8", "8"), "Get", codes.OK, ""},
 		{"read", md(), "Get", codes.OK, ""},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			_, err := s.call(c.ctx, c.method, request("r", "text"))
-			if code, info := refusal(t, err); code != c.code || info.GetReason() != c.reason {
+			if code, info := rejection(t, err); code != c.code || info.GetReason() != c.reason {
 				t.Errorf("%v %v: %v", code, info, err)
 			}
 			var stale *fence.StaleError
 			if c.reason == "STALE_TOKEN" && (!errors.As(err, &stale) || *stale != (fence.StaleError{Resource: "r", Token: 6, Stored: 7})) {
 				t.Errorf("%#v", err)
 			}
-			if _, info := refusal(t, err); c.reason == "STALE_TOKEN" {
+			if _, info := rejection(t, err); c.reason == "STALE_TOKEN" {
 				if m := info.GetMetadata(); m["resource"] != "r" || m["token"] != "6" || m["stored"] != "7" {
 					t.Errorf("metadata %v", m)
 				}
@@ -255,11 +255,11 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestHandlersError: a handler's error reaches the client unchanged. It may
-// have written by then, and a lower token must not write over that.
-func TestHandlersError(t *testing.T) {
+// TestHandlerErrorIsForwarded checks that a handler's error reaches the client unchanged, and that a
+// lower token cannot overwrite what the handler may have written.
+func TestHandlerErrorIsForwarded(t *testing.T) {
 	var guard fence.Memory
-	s := subject{connect(t, guarded(&guard), &texts{of: map[string]string{}})}
+	s := subject{connect(t, guarded(&guard), &texts{byName: map[string]string{}})}
 	if err := s.Write(t.Context(), "r", exclusive(9), "fail:half"); status.Code(err) != codes.ResourceExhausted {
 		t.Error(err)
 	}
@@ -270,8 +270,8 @@ func TestHandlersError(t *testing.T) {
 
 func exclusive(token fence.Token) fence.Pass { return fence.Pass{Token: token, Floor: token} }
 
-// TestReadersMayNotRaise: a method that only reads raises no floor unless the
-// application says so, for who may call it could shut out all writers.
+// TestReadersMayNotRaise checks that a read-only method raises the floor only if the application
+// allows it. Otherwise any reader could lock out all writers.
 func TestReadersMayNotRaise(t *testing.T) {
 	var guard fence.Memory
 	for what, raise := range map[string]func(context.Context, string, fence.Pass) error{
@@ -280,9 +280,9 @@ func TestReadersMayNotRaise(t *testing.T) {
 	} {
 		i := guarded(&guard)
 		i.Raise = raise
-		s := subject{connect(t, i, &texts{of: map[string]string{}})}
+		s := subject{connect(t, i, &texts{byName: map[string]string{}})}
 		err := s.Raise(t.Context(), "r", exclusive(fence.MaxToken))
-		if code, info := refusal(t, err); code != codes.PermissionDenied || info.GetReason() != grpcfence.ReasonMayNotRaise {
+		if code, info := rejection(t, err); code != codes.PermissionDenied || info.GetReason() != grpcfence.ReasonMayNotRaise {
 			t.Errorf("%s: %v", what, err)
 		}
 		if err := s.Write(t.Context(), "r", exclusive(8), "a"); err != nil {
@@ -291,10 +291,9 @@ func TestReadersMayNotRaise(t *testing.T) {
 	}
 }
 
-// TestRefusalOfAnotherPass: a server whose own lock is lost, or whose own pass
-// is refused by a service behind it, does not tell the caller that the caller's
-// was.
-func TestRefusalOfAnotherPass(t *testing.T) {
+// TestDownstreamRejectionIsAborted checks that when the server's own pass is rejected, for example by
+// a downstream service, the caller does not get a rejection of its own pass.
+func TestDownstreamRejectionIsAborted(t *testing.T) {
 	var behind error
 	i := guarded(new(fence.Memory))
 	handler := func(context.Context, any) (any, error) { return nil, behind }
@@ -304,7 +303,7 @@ func TestRefusalOfAnotherPass(t *testing.T) {
 		_, err := i.Unary()(metadata.NewIncomingContext(t.Context(), md), request("r", "x"), info, handler)
 		return grpcfence.ErrorFrom(err, "r")
 	}
-	refused, err := status.New(codes.FailedPrecondition, "stale").WithDetails(&errdetails.ErrorInfo{Reason: grpcfence.ReasonStale, Domain: grpcfence.Domain,
+	rejected, err := status.New(codes.FailedPrecondition, "stale").WithDetails(&errdetails.ErrorInfo{Reason: grpcfence.ReasonStale, Domain: grpcfence.Domain,
 		Metadata: map[string]string{"token": "3", "stored": "4", "resource": "ledger"}})
 	if err != nil {
 		t.Fatal(err)
@@ -312,9 +311,9 @@ func TestRefusalOfAnotherPass(t *testing.T) {
 	for _, own := range []error{
 		&fence.StaleError{Resource: "ledger", Token: 8, Stored: 9},
 		&fence.StaleError{Resource: "r", Token: 3, Stored: 9},
-		fmt.Errorf("the ledger: %w", grpcfence.ErrorFrom(refused.Err(), "ledger")),
+		fmt.Errorf("the ledger: %w", grpcfence.ErrorFrom(rejected.Err(), "ledger")),
 		fmt.Errorf("the ledger: %w", fence.ErrInvalidPass),
-		refused.Err(), // from a client without our interceptor
+		rejected.Err(), // from a client without our interceptor
 	} {
 		behind = own
 		for what, i := range map[string]grpcfence.Interceptor{"with a guard": i, "without": {Resource: i.Resource}} {
@@ -324,22 +323,22 @@ func TestRefusalOfAnotherPass(t *testing.T) {
 			}
 		}
 	}
-	// The handler's own guard refuses the call's pass: that is the caller's.
+	// If the handler's guard rejects the call's pass, the caller gets that rejection.
 	behind = &fence.StaleError{Resource: "r", Token: 8, Stored: 9}
 	if err := call(grpcfence.Interceptor{Resource: i.Resource}); status.Code(err) != codes.FailedPrecondition || !errors.As(err, new(*fence.StaleError)) {
 		t.Errorf("the caller's own: %v", err)
 	}
-	// A server of another kind passes on what it got. The client is not told that
-	// its own pass was refused.
+	// Another server implementation may forward a downstream rejection. The client's error must then
+	// name the downstream resource, not its own.
 	var stale *fence.StaleError
-	if err := grpcfence.ErrorFrom(refused.Err(), "r"); !errors.As(err, &stale) || stale.Resource != "ledger" {
-		t.Errorf("passed on: %v", err)
+	if err := grpcfence.ErrorFrom(rejected.Err(), "r"); !errors.As(err, &stale) || stale.Resource != "ledger" {
+		t.Errorf("forwarded: %v", err)
 	}
 }
 
-// TestHandlersContextEndsWithIt: what a handler leaves behind finds that the
-// guard has let go.
-func TestHandlersContextEndsWithIt(t *testing.T) {
+// TestHandlerContextIsCanceledOnReturn checks that work left running by a handler sees that the guard
+// has been released.
+func TestHandlerContextIsCanceledOnReturn(t *testing.T) {
 	var left context.Context
 	md := metadata.Pairs(grpcfence.KeyResource, "r", grpcfence.KeyToken, "8", grpcfence.KeyFloor, "8")
 	_, err := guarded(new(fence.Memory)).Unary()(metadata.NewIncomingContext(t.Context(), md), request("r", "x"), &grpc.UnaryServerInfo{FullMethod: "/Texts/Set"},
@@ -358,8 +357,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestEveryRefusalIsAnError: none is told as success.
-func TestEveryRefusalIsAnError(t *testing.T) {
+// TestEveryRejectionIsAnError checks that ErrorFrom never turns a rejection into success.
+func TestEveryRejectionIsAnError(t *testing.T) {
 	for _, reason := range []string{grpcfence.ReasonStale, grpcfence.ReasonPassRequired, grpcfence.ReasonInvalidPass, grpcfence.ReasonAnotherResource, grpcfence.ReasonMayNotRaise, "another"} {
 		s, err := status.New(codes.FailedPrecondition, "x").WithDetails(&errdetails.ErrorInfo{Reason: reason, Domain: grpcfence.Domain})
 		if err != nil {
@@ -371,23 +370,23 @@ func TestEveryRefusalIsAnError(t *testing.T) {
 	}
 }
 
-// TestLongNamesFitHeaders: a refusal leaves out a name that would make the
-// status too long for many clients' header limits.
+// TestLongNamesFitHeaders checks that a rejection omits a name that would exceed many clients' header
+// limits.
 func TestLongNamesFitHeaders(t *testing.T) {
 	long := strings.Repeat("n", 10<<10)
-	s := subject{connect(t, guarded(new(fence.Memory)), &texts{of: map[string]string{}})}
+	s := subject{connect(t, guarded(new(fence.Memory)), &texts{byName: map[string]string{}})}
 	if err := s.Write(t.Context(), long, fence.Pass{Token: 9, Floor: 9}, "a"); err != nil {
 		t.Fatal(err)
 	}
 	err := s.Write(t.Context(), long, fence.Pass{Token: 8, Floor: 8}, "b")
 	var stale *fence.StaleError
-	if _, info := refusal(t, err); len(err.Error()) > 1000 || info.GetMetadata()["resource"] != "" || !errors.As(err, &stale) || stale.Resource != long {
+	if _, info := rejection(t, err); len(err.Error()) > 1000 || info.GetMetadata()["resource"] != "" || !errors.As(err, &stale) || stale.Resource != long {
 		t.Errorf("%.200v", err)
 	}
 }
 
-// TestInnermostPassIsSent of several, once: also if an interceptor is there
-// twice.
+// TestInnermostPassIsSent checks that of several nested passes only the innermost is sent, and only
+// once, even if the interceptor is installed twice.
 func TestInnermostPassIsSent(t *testing.T) {
 	held := func(name string) lock { return lock{name: name, pass: exclusive(7)} }
 	for what, nest := range map[string]func(ctx context.Context) context.Context{
@@ -405,7 +404,7 @@ func TestInnermostPassIsSent(t *testing.T) {
 		},
 		"a lock": func(ctx context.Context) context.Context { return grpcfence.WithLock(ctx, held("r"), "r") },
 	} {
-		conn := connect(t, guarded(new(fence.Memory)), &texts{of: map[string]string{}})
+		conn := connect(t, guarded(new(fence.Memory)), &texts{byName: map[string]string{}})
 		outer := metadata.AppendToOutgoingContext(t.Context(), "other", "kept")
 		ctx := nest(outer)
 		var sent metadata.MD
@@ -420,7 +419,7 @@ func TestInnermostPassIsSent(t *testing.T) {
 		if md, _ := metadata.FromOutgoingContext(outer); len(md) != 1 {
 			t.Errorf("%s: the outer context now sends %v", what, md)
 		}
-		// By the connection's interceptor alone.
+		// Repeat with only the connection's interceptor.
 		if err := conn.Invoke(ctx, "/Texts/Set", request("r", "text"), new(structpb.ListValue)); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -428,12 +427,12 @@ func TestInnermostPassIsSent(t *testing.T) {
 }
 
 func TestNothingIsSentWithoutTheLock(t *testing.T) {
-	s := subject{connect(t, guarded(new(fence.Memory)), &texts{of: map[string]string{}})}
+	s := subject{connect(t, guarded(new(fence.Memory)), &texts{byName: map[string]string{}})}
 	lost := errors.New("expired")
 	for _, c := range []struct {
 		lock lock
 		want string
-	}{{lock{name: "r", err: lost}, "expired"}, {lock{name: "s"}, `not on "r"`}} {
+	}{{lock{name: "r", err: lost}, "expired"}, {lock{name: "s"}, `does not include "r"`}} {
 		ctx := grpcfence.WithLock(t.Context(), c.lock, "r")
 		if _, err := s.call(ctx, "Set", request("r", "text")); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Error(err)
@@ -444,11 +443,10 @@ func TestNothingIsSentWithoutTheLock(t *testing.T) {
 	}
 }
 
-// TestStreams: a stream needs a pass to begin, and each of its writes is
-// checked again.
+// TestStreams checks that opening a stream requires a pass, and that each write is checked again.
 func TestStreams(t *testing.T) {
 	guard := new(fence.Memory)
-	s := subject{connect(t, guarded(guard), &texts{guard: guard, of: map[string]string{}})}
+	s := subject{connect(t, guarded(guard), &texts{guard: guard, byName: map[string]string{}})}
 	stream := func(ctx context.Context) (send func(text string) error) {
 		ctx, cancel := context.WithCancel(ctx)
 		t.Cleanup(cancel)
@@ -458,15 +456,15 @@ func TestStreams(t *testing.T) {
 		}
 		return func(text string) error {
 			if err := c.SendMsg(request("r", text)); err != nil {
-				t.Log(err) // RecvMsg says why
+				t.Log(err) // RecvMsg returns the cause
 			}
 			return c.RecvMsg(new(structpb.ListValue))
 		}
 	}
-	if code, info := refusal(t, stream(t.Context())("none")); code != codes.FailedPrecondition || info.GetReason() != "PASS_REQUIRED" {
+	if code, info := rejection(t, stream(t.Context())("none")); code != codes.FailedPrecondition || info.GetReason() != "PASS_REQUIRED" {
 		t.Error(code, info)
 	}
-	if code, info := refusal(t, stream(grpcfence.WithLock(t.Context(), lock{name: "s", pass: fence.Pass{Token: 7, Floor: 7}}, "s"))("s")); code != codes.InvalidArgument || info.GetReason() != "ANOTHER_RESOURCE" {
+	if code, info := rejection(t, stream(grpcfence.WithLock(t.Context(), lock{name: "s", pass: fence.Pass{Token: 7, Floor: 7}}, "s"))("s")); code != codes.InvalidArgument || info.GetReason() != "ANOTHER_RESOURCE" {
 		t.Error(code, info)
 	}
 	send := stream(grpcfence.WithLock(t.Context(), lock{name: "r", pass: fence.Pass{Token: 7, Floor: 7}}, "r"))
@@ -491,7 +489,7 @@ func TestStreams(t *testing.T) {
 	}
 }
 
-func TestErrorFromOthers(t *testing.T) {
+func TestErrorFromKeepsOtherErrors(t *testing.T) {
 	plain := errors.New("plain")
 	bare, err := status.New(codes.FailedPrecondition, "x").WithDetails(&errdetails.ErrorInfo{Reason: grpcfence.ReasonStale, Domain: "another"})
 	if err != nil {
@@ -504,17 +502,16 @@ func TestErrorFromOthers(t *testing.T) {
 	}
 }
 
-// A server that keeps its handlers for the holders of locks, and a client that
-// shows its lock's pass.
+// The server accepts writes only from the current lock holder, and each client sends its lock's pass.
 func Example() {
-	var guard fence.Memory // right for what lives in this process only
+	var guard fence.Memory // suitable only for data that lives in this process
 	interceptor := grpcfence.Interceptor{
 		Guard:    &guard,
 		Resource: func(_ context.Context, _ string, req any) string { return field(req.(*structpb.ListValue), 0) },
 	}
 	l := bufconn.Listen(1 << 16)
 	srv := grpc.NewServer(grpc.UnaryInterceptor(interceptor.Unary()), grpc.StreamInterceptor(interceptor.Stream()))
-	srv.RegisterService(&service, &texts{of: map[string]string{}})
+	srv.RegisterService(&service, &texts{byName: map[string]string{}})
 	done := make(chan error)
 	go func() { done <- srv.Serve(l) }()
 	defer func() { srv.Stop(); <-done }()
@@ -527,7 +524,7 @@ func Example() {
 	}
 	defer conn.Close()
 
-	// In a program these are *client.Lock.
+	// In a real program, these are *client.Lock values.
 	bob, alice := lock{"greeting", fence.Pass{Token: 8, Floor: 8}, nil}, lock{"greeting", fence.Pass{Token: 7, Floor: 7}, nil}
 	for _, l := range []lock{bob, alice} {
 		ctx := grpcfence.WithLock(context.Background(), l, "greeting")

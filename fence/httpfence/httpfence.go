@@ -1,28 +1,38 @@
-// Package httpfence carries passes over HTTP: a middleware for servers that
-// rejects stale writers, and a transport for clients that sends the pass of a
-// lock with every request.
+// Package httpfence implements fencing over HTTP. [Middleware] rejects stale writers on the
+// server, and [Transport] attaches a lock's pass to every request on the client.
 //
-// A pass travels in three headers. The resource's name is percent-encoded, so
-// that any name fits a header; the numbers are decimal.
+// A pass is sent in three headers. The resource name is percent-encoded so that any name
+// fits in a header, and the numbers are decimal.
 //
 //	Distlock-Resource: orders%2F42
 //	Distlock-Token: 8
 //	Distlock-Floor: 8
 //
-// A refusal is answered with a problem+json body (RFC 9457):
+// A rejected request gets a problem+json response (RFC 9457):
 //
-//	status  type                                 when
-//	412     urn:distlock:fence:stale             the pass has been overtaken; with resource, token, stored
-//	428     urn:distlock:fence:pass-required     a write came without a pass
-//	400     urn:distlock:fence:invalid-pass      no grant can have given this pass, or it cannot be read
-//	400     urn:distlock:fence:another-resource  the pass is for another resource than the request's
-//	403     urn:distlock:fence:may-not-raise     a request that only reads may not raise the floor
+//	status  type                                 cause
+//	412     urn:distlock:fence:stale             the pass is stale; includes resource, token and stored
+//	428     urn:distlock:fence:pass-required     a write has no pass
+//	400     urn:distlock:fence:invalid-pass      the pass is malformed or invalid
+//	400     urn:distlock:fence:another-resource  the pass is for a different resource than the request
+//	403     urn:distlock:fence:may-not-raise     a read-only request may not raise the floor
 //
-// A handler's answer to a request with a pass has the pass's token in
-// Distlock-Token: so the client knows that a guard has seen it, and not only a
-// cache. An answer of the middleware's own (a refusal, or 500 or 503 when the
-// guard fails) has none. 500 also means that it is open whether a write has
-// happened; after 503 it has not.
+// The handler's response to a request with a pass echoes the token in Distlock-Token. This
+// tells the client that the request reached a guard and was not served from a cache.
+// Responses from the middleware itself (a rejection, or 500 or 503 if the guard fails) have
+// no token. After a 500 the write may or may not have happened; after a 503 it has not.
+//
+// # Redirects
+//
+// Clients follow a 301, 302 or 303 with a GET. Only a 303 from the guarded handler means that
+// the write was performed, so a handler that redirects after a write must use 303, not 302.
+// Any other such redirect yields [ErrNotWritten].
+//
+// # Trust
+//
+// Passes are not signed, so a client that may write can claim any token. A server that does
+// not trust its writers can verify a token with the lock service (CheckToken) before letting
+// it raise a floor.
 package httpfence
 
 import (
@@ -45,14 +55,14 @@ import (
 	"github.com/distlock/distlock/fence/internal/carry"
 )
 
-// The headers of a pass.
+// The headers that carry a pass.
 const (
 	HeaderResource = "Distlock-Resource"
 	HeaderToken    = "Distlock-Token"
 	HeaderFloor    = "Distlock-Floor"
 )
 
-// The problem types of refused requests.
+// The problem types of rejected requests.
 const (
 	TypeStale           = "urn:distlock:fence:stale"
 	TypePassRequired    = "urn:distlock:fence:pass-required"
@@ -61,39 +71,37 @@ const (
 	TypeMayNotRaise     = "urn:distlock:fence:may-not-raise"
 )
 
-// ErrNotRaised means that a request with a pass was answered with success by
-// somebody else than the guard: by a cache, by a server without one, or by a
-// page to log in. A write may have happened, unguarded.
-var ErrNotRaised = errors.New("httpfence: the answer comes from no guard, and the floor is not raised")
+// ErrNotRaised reports that a request with a pass got a successful response that did not come
+// from a guard, but from a cache, an unguarded server or a login page. An unguarded write may
+// have happened.
+var ErrNotRaised = errors.New("httpfence: the response did not come from a guard, so the floor was not raised")
 
-// ErrNotWritten means that a write was answered by a redirect that does not say
-// that it was done, and that the client has followed it by reading, as HTTP
-// clients do after 301, 302 and 303. Only the guarded handler's 303 says so: a
-// 301 or 302, also of a check behind the guard, leads to where the write belongs.
-var ErrNotWritten = errors.New("httpfence: a redirect has turned the write into a read, and only a 303 of the guarded handler would say that it was done: send it to where the redirect leads")
+// ErrNotWritten reports that a write was redirected and that the client followed the redirect
+// with a read, as HTTP clients do after 301, 302 and 303. Only a 303 from the guarded handler
+// confirms the write. A 301 or 302, even from a check behind the guard, points to where the
+// write should be sent.
+var ErrNotWritten = errors.New("httpfence: a redirect turned the write into a read, and only a 303 from the guarded handler confirms a write; resend it to the redirect target")
 
 // Holder is the type of Transport.Lock.
 //
 // Deprecated: use fence.Holder.
 type Holder = fence.Holder
 
-// Transport sends the pass of a lock with every request, and fails requests
-// once the lock is known to be lost. It is safe for concurrent use, and must
-// not be changed after its first use.
+// Transport attaches a lock's pass to every request, and fails requests once the lock is
+// known to be lost. It is safe for concurrent use and must not be modified after first use.
 type Transport struct {
 	Base http.RoundTripper // nil for http.DefaultTransport
 	Lock fence.Holder
-	// Name is the lock's name whose pass is sent, and the name of the resource.
+	// Name is the lock name whose pass is sent. It is also the resource name.
 	Name string
 }
 
 var _ http.RoundTripper = (*Transport)(nil)
 
-// RoundTrip implements http.RoundTripper. For a lost lock it returns Lock.Err's
-// error; for a request that is answered with success by another than the guard,
-// ErrNotRaised; for a write that a redirect has turned into a read, ErrNotWritten.
-// A read to which the guarded handler of a write redirects is sent without a
-// pass: the write has raised the floor.
+// RoundTrip implements http.RoundTripper. It returns the error from Lock.Err if the lock is
+// lost, ErrNotRaised if a successful response did not come from a guard, and ErrNotWritten if
+// a redirect turned a write into a read. If the guarded handler redirects after a write, the
+// follow-up read is sent without a pass, because the write has already raised the floor.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	pass, err := carry.Shown(t.Lock, t.Name)
 	if err != nil {
@@ -108,7 +116,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	r = r.Clone(r.Context())
 	if safe(r) {
-		r.Header.Set("Cache-Control", "no-cache") // a cache is to ask the guard
+		r.Header.Set("Cache-Control", "no-cache") // make caches forward the request to the guard
 	}
 	switch redirected, written := afterWrite(r); {
 	case written:
@@ -125,38 +133,37 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// afterWrite reports whether a client has sent the read r because a write with
-// a pass was redirected, and whether it was the guard's handler that answered
-// this write.
+// afterWrite reports whether r is a read that follows the redirect of a write with a pass,
+// and whether the guarded handler confirmed that write.
 func afterWrite(r *http.Request) (redirected, written bool) {
 	for r != nil && r.Response != nil {
-		answer := r.Response
-		from := answer.Request
+		resp := r.Response
+		from := resp.Request
 		if from != nil && safe(r) && !safe(from) && from.Header.Get(HeaderToken) != "" {
-			return true, seeOther(answer)
+			return true, seeOther(resp)
 		}
 		r = from
 	}
 	return false, false
 }
 
-// seeOther reports whether an answer is the guarded handler's to a write that is
-// done: 303 says that the result is elsewhere.
-func seeOther(answer *http.Response) bool {
-	r := answer.Request
-	return answer.StatusCode == http.StatusSeeOther && r != nil && !safe(r) &&
-		r.Header.Get(HeaderToken) != "" && answer.Header.Get(HeaderToken) == r.Header.Get(HeaderToken)
+// seeOther reports whether a response is the guarded handler's 303, which confirms a write
+// and points to its result.
+func seeOther(resp *http.Response) bool {
+	r := resp.Request
+	return resp.StatusCode == http.StatusSeeOther && r != nil && !safe(r) &&
+		r.Header.Get(HeaderToken) != "" && resp.Header.Get(HeaderToken) == r.Header.Get(HeaderToken)
 }
 
-// safe reports whether a request only reads.
+// safe reports whether a request is read-only.
 func safe(r *http.Request) bool {
 	return r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions || r.Method == http.MethodTrace
 }
 
-// succeeded reports whether an answer says that what was asked for was done.
+// succeeded reports whether a status code indicates success.
 func succeeded(status int) bool { return status < 300 || status == http.StatusNotModified }
 
-// SetPass puts a pass into the headers of a request.
+// SetPass sets the request headers that carry a pass.
 func SetPass(h http.Header, resource string, pass fence.Pass) {
 	texts := carry.Texts(resource, pass)
 	h.Set(HeaderResource, texts[0])
@@ -164,73 +171,74 @@ func SetPass(h http.Header, resource string, pass fence.Pass) {
 	h.Set(HeaderFloor, texts[2])
 }
 
-// Middleware runs before a handler and lets a write through only with a pass
-// that has not been overtaken.
+// Middleware lets a write reach a handler only if the request carries a valid pass that is
+// not stale. Put middleware that responds in the handler's place, such as a login check, in
+// front of it; behind it, such responses are mistaken for the handler's.
 //
-// With a Guard, the handler runs as the guard's write: its answer is kept back
-// until the guard is done. It is held in memory; the handler's ResponseWriter
-// can only write, and has no trailers. An answer with a status of 400 or above is a failed write, as
-// fence.Guard describes it: fence.Memory cannot undo what the handler has done,
-// and so its floor stays.
+// With a Guard, the handler runs as the guard's write. Its response is buffered in memory
+// until the guard has finished, and its ResponseWriter supports only plain writes, without
+// trailers. A status of 400 or above is a failed write in the sense of fence.Guard. Since
+// fence.Memory cannot undo what the handler did, it keeps the raised floor.
 //
-// A guard that serializes writes (as fence.Memory does) is held for as long as
-// the handler runs, and so is the body that it reads: a client that stops in the
-// middle keeps all others waiting until Timeout. Set it; where clients are slow,
-// read the body in a handler before the middleware. What the handler has begun must end before it returns: the guard
-// lets go then, and what still runs can write over the next holder.
-// http.TimeoutHandler returns before its handler, and must not be inside; Wrap
-// panics for one, and one that is found when it gives up is answered with 500.
-// The request's context and body end with the handler. Checks that answer in the
-// handler's place, such as one for a login, belong in front of the middleware:
-// behind it their answer is taken for the handler's.
+// A guard that serializes writes, as fence.Memory does, is held while the handler runs,
+// including while it reads the body. A client that stalls mid-request therefore blocks all
+// other writers until Timeout, so always set Timeout. If clients are slow, read the body in
+// a handler in front of the middleware.
 //
-// Without a Guard, the handler gets the pass by FromContext, gives it to the
-// guard of the store that it writes to, and lets WriteError answer refusals.
-// Use this for a store that many servers share.
+// The handler must finish all its work before it returns. The guard is then released, and
+// anything still running could overwrite the next holder's data. The request's context is
+// canceled and its body becomes unreadable at that point. http.TimeoutHandler returns before
+// its handler does, so it must not be used inside the middleware. Wrap panics if given one,
+// and one that is nested deeper causes a 500 response when it times out.
 //
-// A request whose method is safe (GET, HEAD, OPTIONS, TRACE) needs no pass, and
-// Raise says what one does. Its answer has Vary: Distlock-Token, so that no cache
-// answers the next holder: a handler that varies by more adds to this header,
-// and does not set it.
+// Without a Guard, the handler gets the pass from FromContext, hands it to the guard of the
+// store that it writes to, and reports rejections with WriteError. Use this mode for a store
+// that several servers share.
+//
+// A request with a safe method (GET, HEAD, OPTIONS or TRACE) needs no pass; Raise determines
+// what happens if it has one. Its response has the header Vary: Distlock-Token, so that a cache
+// cannot serve it to the next holder. Handlers must add to Vary rather than replace it.
+//
+// The ResponseWriter of a request with a pass is not an http.Hijacker, which some WebSocket
+// libraries require. Open WebSockets without a pass.
 type Middleware struct {
 	Guard fence.Guard[func() error]
-	// Resource returns the resource that a request is about. Set it wherever the
-	// request shows it: then a pass for another resource is refused. Without it
-	// the header is trusted, and the holder of any lock may write anything.
+	// Resource returns the resource that a request targets, so that a pass for any other
+	// resource is rejected. Set it whenever the request identifies the resource. If it is nil,
+	// the header is trusted, and the holder of any lock can write to any resource.
 	Resource func(*http.Request) string
-	// Raise raises the floor for a safe request that brings a pass, before it is
-	// answered: then no replaced holder can later change what this holder reads.
-	// It calls the Raise of the store's guard, and returns its error.
+	// Raise raises the floor before a safe request with a pass is served, so that a stale
+	// holder cannot change the data after this holder has read it. It should call Raise on the
+	// store's guard and return the result.
 	//
-	// A pass is not signed: who may send one can claim the highest token, and
-	// shut out all writers until an operator resets the floor. So Raise returns
-	// ErrMayNotRaise for requests of those who may read, but not write. Nil
-	// refuses all safe requests with a pass.
+	// Passes are not signed, so any client that may send one can claim the highest token and
+	// lock out all writers until an operator resets the floor. Raise should therefore return
+	// ErrMayNotRaise for clients that may read but not write. If Raise is nil, all safe
+	// requests with a pass are rejected.
 	Raise func(r *http.Request, resource string, pass fence.Pass) error
-	// Timeout is how long a write may wait for the guard and then take, with and
-	// without Guard: the request's context ends after it, and reads of its body
-	// fail; where the handler has sent its header before such a read, the
-	// connection is cut. It does not abandon a handler that goes on: the guard is
-	// held until that returns. 0 is no bound.
+	// Timeout limits the time that a write may spend waiting for the guard and running. It
+	// applies with or without a Guard. When it expires, the request's context is canceled and
+	// reads from the body fail; if the handler has already sent its header, the connection is
+	// closed. A handler that keeps running is not abandoned, and holds the guard until it
+	// returns. Zero means no limit.
 	Timeout time.Duration
 }
 
-// ErrMayNotRaise is for Middleware.Raise: the answer is 403.
+// ErrMayNotRaise is returned by Middleware.Raise to reject a request with status 403.
 var ErrMayNotRaise = errors.New("httpfence: this request may not raise the floor")
 
-// errLetGo is why the context of a handler has ended that has returned.
-var errLetGo = errors.New("httpfence: the handler has returned, and the guard has let go")
+// errGuardReleased is the cause with which a handler's context is canceled when it returns.
+var errGuardReleased = errors.New("httpfence: the handler has returned and the guard has been released")
 
-// Check returns what is wrong with the middleware, for a program's start: one
-// error for each fault, joined, which says what to do; and the faults of its
-// guard, if that has a Check.
+// Check reports configuration problems. Call it at startup. It returns one joined error per
+// problem, each with its remedy, and includes the result of the guard's own Check, if any.
 func (m Middleware) Check(ctx context.Context) error {
 	var faults []error
 	if m.Resource == nil {
-		faults = append(faults, errors.New("httpfence: Resource is not set, so the holder of any lock may write anything: return the resource that a request is about"))
+		faults = append(faults, errors.New("httpfence: Resource is not set, so the holder of any lock can write to any resource; set it to a function that returns the request's resource"))
 	}
 	if m.Timeout == 0 {
-		faults = append(faults, errors.New("httpfence: Timeout is not set, so a client that stops in the middle of a write keeps all others waiting: set it to what a write may take"))
+		faults = append(faults, errors.New("httpfence: Timeout is not set, so a client that stalls during a write blocks all other writers; set it to the longest time that a write may take"))
 	}
 	if g, ok := m.Guard.(interface{ Check(context.Context) error }); ok {
 		faults = append(faults, g.Check(ctx))
@@ -238,16 +246,16 @@ func (m Middleware) Check(ctx context.Context) error {
 	return errors.Join(faults...)
 }
 
-// Wrap puts the middleware in front of next. It panics if next is the handler
-// of http.TimeoutHandler.
+// Wrap puts the middleware in front of next. It panics if next was returned by
+// http.TimeoutHandler.
 func (m Middleware) Wrap(next http.Handler) http.Handler {
 	if reflect.TypeOf(next) == timeoutHandler {
-		panic("httpfence: http.TimeoutHandler abandons a handler that goes on, and the guard would let go: use Middleware.Timeout, or put it outside")
+		panic("httpfence: http.TimeoutHandler would release the guard while its handler is still running; use Middleware.Timeout, or put it outside the middleware")
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if safe(r) {
-			// A cache must not answer a request with a pass by what it has kept
-			// of one without.
+			// A cache must not serve a request that has a pass with the stored response to one
+			// that had none.
 			w.Header().Add("Vary", HeaderToken)
 			if r.Header.Values(HeaderResource) == nil && r.Header.Values(HeaderToken) == nil && r.Header.Values(HeaderFloor) == nil {
 				next.ServeHTTP(w, r)
@@ -255,11 +263,11 @@ func (m Middleware) Wrap(next http.Handler) http.Handler {
 			}
 			w.Header().Set("Cache-Control", "no-store")
 		}
-		resource, pass, p := read(r.Header)
+		resource, pass, p := parsePass(r.Header)
 		if p == nil && m.Resource != nil {
 			if own := m.Resource(r); own != resource {
 				p = &problem{Type: TypeAnotherResource, Title: "The pass is for another resource", Status: http.StatusBadRequest,
-					Detail: fmt.Sprintf("the request is about %q, and its pass for %q", own, resource), Resource: own}
+					Detail: fmt.Sprintf("the request is for %q, but its pass is for %q", own, resource), Resource: own}
 			}
 		}
 		if p == nil && safe(r) && m.Raise == nil {
@@ -269,48 +277,48 @@ func (m Middleware) Wrap(next http.Handler) http.Handler {
 			p.write(w)
 			return
 		}
-		r = r.WithContext(context.WithValue(r.Context(), key{}, carried{resource, pass}))
+		r = r.WithContext(context.WithValue(r.Context(), key{}, requestPass{resource, pass}))
 		if !safe(r) {
 			m.write(w, r, next, resource, pass)
 			return
 		}
 		if err := m.Raise(r, resource, pass); err != nil {
-			refuse(w, err, "the guard has failed")
+			writeGuardError(w, err, "the guard failed")
 			return
 		}
-		// The handler must not remove the headers that tell caches and the client that
-		// a guard has answered.
+		// The handler must not remove the headers that tell caches and the client that this
+		// response went through a guard.
 		protect := func(h http.Header) {
 			h.Set("Cache-Control", "no-store")
 			h.Set(HeaderToken, pass.Token.String())
 		}
 		w.Header().Set(HeaderToken, pass.Token.String())
 		next.ServeHTTP(protected{w, protect}, r)
-		protect(w.Header()) // in case the handler has written nothing
+		protect(w.Header()) // in case the handler wrote nothing
 	})
 }
 
-// write runs the handler as the guard's write, or lets it use its own guard.
+// write runs the handler as the guard's write, or directly if the handler has its own guard.
 func (m Middleware) write(w http.ResponseWriter, r *http.Request, next http.Handler, resource string, pass fence.Pass) {
-	ctx := r.Context() // the guard's, which may commit when the handler has ended
+	ctx := r.Context() // for the guard, which may commit after the handler returns
 	if m.Timeout > 0 {
 		var stop context.CancelFunc
 		ctx, stop = context.WithTimeout(ctx, m.Timeout)
 		defer stop()
 	}
-	own, cancel := context.WithCancelCause(ctx) // the handler's
-	defer cancel(errLetGo)
+	own, cancel := context.WithCancelCause(ctx) // for the handler
+	defer cancel(errGuardReleased)
 	r = r.WithContext(own)
-	b := &body{ctx: own, from: r.Body}
+	b := &body{ctx: own, src: r.Body}
 	if r.Body != nil && r.Body != http.NoBody {
 		r.Body = b
 	}
-	// A connection of HTTP/1 on which a read was left must end with this request,
-	// or what is left of the body is taken for another. Once the header is sent,
-	// which cannot say so then, the connection is cut.
+	// An HTTP/1 connection with an abandoned read must be closed after this request, or the
+	// rest of the body would be parsed as another request. If the header has already been
+	// sent, it is too late for Connection: close, so the connection is aborted.
 	sent, last := false, r.ProtoMajor != 1
 	protect := func(h http.Header) {
-		if !sent && !last && b.left.Load() != nil {
+		if !sent && !last && b.abandoned.Load() != nil {
 			h.Set("Connection", "close")
 			last = true
 		}
@@ -318,8 +326,8 @@ func (m Middleware) write(w http.ResponseWriter, r *http.Request, next http.Hand
 	}
 	end := func() {
 		protect(w.Header())
-		b.end(w)
-		if !last && b.left.Load() != nil {
+		b.interrupt(w)
+		if !last && b.abandoned.Load() != nil {
 			panic(http.ErrAbortHandler)
 		}
 	}
@@ -330,46 +338,46 @@ func (m Middleware) write(w http.ResponseWriter, r *http.Request, next http.Hand
 		return
 	}
 	began := false
-	answer := recorder{header: make(http.Header)}
-	failed := errors.New("httpfence: the handler has failed")
+	rec := recorder{header: make(http.Header)}
+	failed := errors.New("httpfence: the handler failed")
 	err := m.Guard.Write(ctx, resource, pass, func() error {
 		began = true
-		// The guard lets go when this returns: what still runs must find that its
-		// request has ended.
-		defer cancel(errLetGo)
-		next.ServeHTTP(&answer, r)
-		if answer.status >= 400 {
+		// The guard is released when this function returns, so anything still running must
+		// see the request as canceled.
+		defer cancel(errGuardReleased)
+		next.ServeHTTP(&rec, r)
+		if rec.status >= 400 {
 			return failed
 		}
 		return nil
 	})
 	end()
 	switch {
-	case answer.abandoned:
+	case rec.abandoned:
 		serverError(http.StatusInternalServerError, "http.TimeoutHandler is inside the guard, and may have abandoned a handler that still writes").write(w)
 	case err == nil || errors.Is(err, failed):
-		answer.header.Set(HeaderToken, pass.Token.String())
-		answer.send(w)
+		rec.header.Set(HeaderToken, pass.Token.String())
+		rec.send(w)
 	case began:
-		refuse(w, err, "the guard has failed after the write had begun, and it is open whether it has happened: read before you write again")
+		writeGuardError(w, err, "the guard failed after the write had started, so the write may or may not have happened; read the resource before retrying")
 	case ctx.Err() != nil && errors.Is(err, context.Cause(ctx)):
-		serverError(http.StatusServiceUnavailable, "it was not the write's turn in time").write(w)
+		serverError(http.StatusServiceUnavailable, "timed out waiting for the guard").write(w)
 	default:
-		refuse(w, err, "the guard has failed")
+		writeGuardError(w, err, "the guard failed")
 	}
 }
 
-// timeoutHandler is the type of what http.TimeoutHandler returns.
+// timeoutHandler is the type of the handler that http.TimeoutHandler returns.
 var timeoutHandler = reflect.TypeOf(http.TimeoutHandler(nil, 0, ""))
 
-// body is a request's body whose reads end with the handler's context, whatever
-// the client and the ResponseWriters around do. A read that is left goes on in
-// its goroutine until the server ends the request.
+// body is a request body whose reads return as soon as the handler's context is done,
+// regardless of the client and of any wrapping ResponseWriters. An abandoned read continues
+// in its own goroutine until the server finishes the request.
 type body struct {
-	ctx  context.Context
-	from io.Reader
-	buf  []byte // of the read that is going on
-	left atomic.Pointer[chan struct{}]
+	ctx       context.Context
+	src       io.Reader
+	buf       []byte // buffer for the read in progress
+	abandoned atomic.Pointer[chan struct{}]
 }
 
 func (b *body) Read(p []byte) (n int, err error) {
@@ -385,30 +393,29 @@ func (b *body) Read(p []byte) (n int, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		read, failed = b.from.Read(buf)
+		read, failed = b.src.Read(buf)
 	}()
 	select {
 	case <-done:
 		return copy(p, buf[:read]), failed
 	case <-b.ctx.Done():
-		b.left.Store(&done)
+		b.abandoned.Store(&done)
 		return 0, context.Cause(b.ctx)
 	}
 }
 
-// end ends a read that was left, if w lets it: else the server waits for the
-// client before it closes the connection. The handler has returned.
-func (b *body) end(w http.ResponseWriter) {
-	if done := b.left.Load(); done != nil && http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0)) == nil { // long ago
+// interrupt stops an abandoned read, if w supports deadlines. Otherwise the server waits for
+// the client before closing the connection. It is called after the handler has returned.
+func (b *body) interrupt(w http.ResponseWriter) {
+	if done := b.abandoned.Load(); done != nil && http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0)) == nil { // a deadline in the past
 		<-*done
 	}
 }
 
-// Close does nothing: the server closes the body, which may have to wait for
-// the client.
+// Close does nothing. The server closes the body, which may involve waiting for the client.
 func (b *body) Close() error { return nil }
 
-// protected calls protect before the headers are sent.
+// protected is a ResponseWriter that calls protect before the header is sent.
 type protected struct {
 	http.ResponseWriter
 	protect func(http.Header)
@@ -417,14 +424,14 @@ type protected struct {
 func (p protected) Unwrap() http.ResponseWriter { return p.ResponseWriter }
 
 func (p protected) WriteHeader(status int) {
-	if status >= 200 { // others come before the header
+	if status >= 200 { // 1xx responses precede the final header
 		p.protect(p.Header())
 	}
 	p.ResponseWriter.WriteHeader(status)
 }
 
 func (p protected) Write(b []byte) (int, error) {
-	p.protect(p.Header()) // without effect after the header
+	p.protect(p.Header()) // no effect once the header is sent
 	return p.ResponseWriter.Write(b)
 }
 
@@ -436,20 +443,20 @@ func (p protected) Flush() {
 
 type key struct{}
 
-type carried struct {
+type requestPass struct {
 	resource string
 	pass     fence.Pass
 }
 
-// FromContext returns the pass that a request behind Middleware has brought,
-// and its resource; false for a safe request without a pass.
+// FromContext returns the resource and pass of a request that went through Middleware. ok is
+// false for a safe request without a pass.
 func FromContext(ctx context.Context) (resource string, pass fence.Pass, ok bool) {
-	c, ok := ctx.Value(key{}).(carried)
+	c, ok := ctx.Value(key{}).(requestPass)
 	return c.resource, c.pass, ok
 }
 
-// WriteError answers a request that a guard has refused, and reports whether it
-// did: other errors are left to the caller.
+// WriteError writes the response for a guard's rejection and returns true. For any other
+// error it writes nothing and returns false.
 func WriteError(w http.ResponseWriter, err error) bool {
 	var stale *fence.StaleError
 	switch {
@@ -466,19 +473,20 @@ func WriteError(w http.ResponseWriter, err error) bool {
 	return true
 }
 
-// refuse answers an error of a guard. Its text may reveal too much.
-func refuse(w http.ResponseWriter, err error, detail string) {
+// writeGuardError responds to a guard's error. For errors other than rejections it sends
+// detail instead of the error text, which could reveal too much.
+func writeGuardError(w http.ResponseWriter, err error, detail string) {
 	if !WriteError(w, err) {
 		serverError(http.StatusInternalServerError, detail).write(w)
 	}
 }
 
-// ResponseError is an answer that is no success, and no *fence.StaleError. If it
-// refuses the pass as one of no grant, it is fence.ErrInvalidPass.
+// ResponseError is an unsuccessful response, other than one that reports a stale pass. It
+// wraps fence.ErrInvalidPass if the server rejected the pass as invalid.
 type ResponseError struct {
 	StatusCode int
-	Type       string // of a problem+json body: TypePassRequired, TypeInvalidPass, ...; "" without
-	Detail     string // from such a body, or the beginning of another text
+	Type       string // problem type, such as TypePassRequired; "" without a problem+json body
+	Detail     string // problem detail, or the start of a plain-text body
 }
 
 func (e *ResponseError) Error() string {
@@ -489,7 +497,7 @@ func (e *ResponseError) Error() string {
 	return text
 }
 
-// Unwrap returns fence.ErrInvalidPass if the answer says so.
+// Unwrap returns fence.ErrInvalidPass if the server rejected the pass as invalid.
 func (e *ResponseError) Unwrap() error {
 	if e.Type == TypeInvalidPass {
 		return fence.ErrInvalidPass
@@ -497,15 +505,14 @@ func (e *ResponseError) Unwrap() error {
 	return nil
 }
 
-// ErrorFrom returns nil for a response that says that what was asked for was
-// done: a status below 300, 304, or the guarded handler's 303 to a write. For a
-// pass that was overtaken it returns
-// the *fence.StaleError, as a guard would, and for any other response a
-// *ResponseError. Afterwards the response's body can be read as before.
+// ErrorFrom converts a response to an error. It returns nil only for success: a status below
+// 300, a 304, or the guarded handler's 303 after a write. It returns a *fence.StaleError for
+// a stale pass, as a guard would, and a *ResponseError for any other failure. The response
+// body can still be read in full afterwards.
 //
-// Success that comes from no guard is ErrNotRaised, and the answer to the read
-// that a redirect has made of a write is ErrNotWritten. If the guarded handler
-// has answered the write with 303, it was done, whatever the read has found.
+// A successful response that did not come from a guard yields ErrNotRaised, and the response
+// to a write that a redirect turned into a read yields ErrNotWritten. After a 303 from the
+// guarded handler, the write has succeeded regardless of the result of the follow-up read.
 func ErrorFrom(resp *http.Response) error {
 	switch redirected, written := afterWrite(resp.Request); {
 	case written:
@@ -522,11 +529,11 @@ func ErrorFrom(resp *http.Response) error {
 		}
 		return nil
 	}
-	const most = 1 << 20 // a name may take 10 KiB, and more when escaped
+	const most = 1 << 20 // a name can be 10 KiB long, and longer when escaped
 	head, err := io.ReadAll(io.LimitReader(resp.Body, most))
 	rest := io.Reader(resp.Body)
 	if err != nil {
-		rest = failing{err}
+		rest = errReader{err}
 	}
 	resp.Body = struct {
 		io.Reader
@@ -547,19 +554,19 @@ func ErrorFrom(resp *http.Response) error {
 	return e
 }
 
-// failing is what follows a body that cannot be read to its end.
-type failing struct{ err error }
+// errReader replays the error that interrupted reading a body.
+type errReader struct{ err error }
 
-func (f failing) Read([]byte) (int, error) { return 0, f.err }
+func (f errReader) Read([]byte) (int, error) { return 0, f.err }
 
-// read reads the pass from a request's headers.
-func read(h http.Header) (resource string, pass fence.Pass, p *problem) {
+// parsePass extracts the resource and pass from a request's headers.
+func parsePass(h http.Header) (resource string, pass fence.Pass, p *problem) {
 	resource, pass, err := carry.Read([3]string{HeaderResource, HeaderToken, HeaderFloor}, h.Values)
 	var missing *carry.MissingError
 	switch {
 	case errors.As(err, &missing):
 		return "", fence.Pass{}, &problem{Type: TypePassRequired, Title: "A pass is required", Status: http.StatusPreconditionRequired,
-			Detail: "the request has no header " + missing.Key}
+			Detail: "missing header " + missing.Key}
 	case err != nil:
 		return "", fence.Pass{}, invalid(err.Error())
 	}
@@ -588,13 +595,13 @@ func invalid(detail string) *problem {
 
 func mayNotRaise() *problem {
 	return &problem{Type: TypeMayNotRaise, Title: "The request may not raise the floor", Status: http.StatusForbidden,
-		Detail: "this server does not let a request that only reads raise the floor: send it without a pass"}
+		Detail: "this server does not allow a read-only request to raise the floor; send it without a pass"}
 }
 
 func (p *problem) write(w http.ResponseWriter) {
 	body, err := json.Marshal(p)
 	if err != nil {
-		panic(err) // only strings and numbers
+		panic(err) // cannot happen: all fields are strings and numbers
 	}
 	w.Header().Set("Content-Type", problemJSON)
 	w.Header().Set("Cache-Control", "no-store")
@@ -602,24 +609,24 @@ func (p *problem) write(w http.ResponseWriter) {
 	w.Write(append(body, '\n'))
 }
 
-// recorder holds back an answer. Only the handler's goroutine may use it.
+// recorder buffers a response. Only the handler's goroutine may use it.
 type recorder struct {
-	header    http.Header // for the handler
-	sent      http.Header // as it was when the status was written
-	status    int         // 0 until it was written
+	header    http.Header // the map that the handler sees
+	sent      http.Header // a snapshot taken when the status was written
+	status    int         // 0 until written
 	body      bytes.Buffer
-	abandoned bool // http.TimeoutHandler has given up a handler that goes on
+	abandoned bool // http.TimeoutHandler timed out, and its handler may still be running
 }
 
 func (r *recorder) Header() http.Header { return r.header }
 
 func (r *recorder) WriteHeader(status int) {
-	if r.status != 0 || status < 200 { // informational ones are dropped
+	if r.status != 0 || status < 200 { // informational responses are dropped
 		return
 	}
 	r.status, r.sent = status, r.header.Clone()
-	if status == http.StatusServiceUnavailable { // what http.TimeoutHandler answers
-		pcs := make([]uintptr, 256) // each middleware between adds some
+	if status == http.StatusServiceUnavailable { // the status that http.TimeoutHandler sends
+		pcs := make([]uintptr, 256) // every middleware in between adds frames
 		frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs)])
 		for more := true; more && !r.abandoned; {
 			var f runtime.Frame

@@ -29,8 +29,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// committing is a guard that uses its context after the write, as a guard over a
-// database does that commits then.
+// committing is a guard that uses its context after the write, as a database guard does to commit.
 type committing struct{ fence.Memory }
 
 func (c *committing) Write(ctx context.Context, resource string, pass fence.Pass, write func() error) error {
@@ -42,13 +41,13 @@ func (c *committing) Write(ctx context.Context, resource string, pass fence.Pass
 	})
 }
 
-// texts is a handler that keeps a text per resource, named by the query.
+// texts is a handler that stores one string per resource. The query names the resource.
 type texts struct {
-	mu sync.Mutex
-	of map[string]string
+	mu     sync.Mutex
+	byName map[string]string
 }
 
-func named(r *http.Request) string { return r.URL.Query().Get("name") }
+func resourceName(r *http.Request) string { return r.URL.Query().Get("name") }
 
 func (s *texts) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
@@ -60,27 +59,27 @@ func (s *texts) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	switch {
 	case r.Method != http.MethodPut:
-		io.WriteString(w, s.of[named(r)])
-	case r.Header.Get("Fail") != "": // after it has written
-		s.of[named(r)] += string(body)
+		io.WriteString(w, s.byName[resourceName(r)])
+	case r.Header.Get("Fail") != "": // fail after writing
+		s.byName[resourceName(r)] += string(body)
 		http.Error(w, "no", http.StatusInsufficientStorage)
 	default:
-		s.of[named(r)] += string(body)
+		s.byName[resourceName(r)] += string(body)
 		w.Header().Set("Etag", "x")
 		w.WriteHeader(http.StatusCreated)
 		io.WriteString(w, "done")
 	}
 }
 
-// held is a lock on one name.
-type held struct {
+// fakeLock is a lock on one name.
+type fakeLock struct {
 	name string
 	pass fence.Pass
 	err  error
 }
 
-func (h held) PassFor(name string) (fence.Pass, bool) { return h.pass, name == h.name }
-func (h held) Err() error                             { return h.err }
+func (h fakeLock) PassFor(name string) (fence.Pass, bool) { return h.pass, name == h.name }
+func (h fakeLock) Err() error                             { return h.err }
 
 // subject writes and raises over HTTP.
 type subject struct {
@@ -106,16 +105,16 @@ func (s *subject) do(ctx context.Context, method, resource string, pass *fence.P
 	}
 	c := http.Client{Transport: s.base}
 	if pass != nil {
-		c.Transport = &httpfence.Transport{Base: s.base, Lock: held{name: resource, pass: *pass}, Name: resource}
+		c.Transport = &httpfence.Transport{Base: s.base, Lock: fakeLock{name: resource, pass: *pass}, Name: resource}
 	}
 	resp, err := c.Do(req)
 	if err != nil {
 		return 0, "", err
 	}
 	defer resp.Body.Close()
-	refused := httpfence.ErrorFrom(resp)
+	rejected := httpfence.ErrorFrom(resp)
 	b, err := io.ReadAll(resp.Body)
-	return resp.StatusCode, string(b), errors.Join(err, refused)
+	return resp.StatusCode, string(b), errors.Join(err, rejected)
 }
 
 func (s *subject) Another() (fencetest.Subject, error) { return s, nil }
@@ -140,9 +139,9 @@ func (s *subject) Read(ctx context.Context, resource string) (string, error) {
 	return body, err
 }
 
-// guarded is a middleware that lets everybody raise.
+// guarded returns a middleware that lets any client raise the floor.
 func guarded(guard fence.Guard[func() error]) httpfence.Middleware {
-	return httpfence.Middleware{Guard: guard, Resource: named, Raise: func(r *http.Request, resource string, pass fence.Pass) error {
+	return httpfence.Middleware{Guard: guard, Resource: resourceName, Raise: func(r *http.Request, resource string, pass fence.Pass) error {
 		return guard.Raise(r.Context(), resource, pass)
 	}}
 }
@@ -157,35 +156,33 @@ func TestMiddlewareMeetsTheContract(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			fencetest.Run(t, func(t *testing.T) fencetest.Subject {
-				return open(t, guarded(guard()), &texts{of: map[string]string{}})
+				return open(t, guarded(guard()), &texts{byName: map[string]string{}})
 			})
 		})
 	}
 }
 
-// TestGuardUsesItsContextAfterTheHandler: only the handler's request ends with
-// it.
-func TestGuardUsesItsContextAfterTheHandler(t *testing.T) {
+// TestGuardContextOutlivesHandler checks that only the handler's context is canceled when it returns.
+func TestGuardContextOutlivesHandler(t *testing.T) {
 	for _, timeout := range []time.Duration{0, time.Hour} {
 		m := guarded(new(committing))
 		m.Timeout = timeout
-		if resp := answer(m.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})), "PUT", header("r", "7", "7")); resp.StatusCode != http.StatusOK {
+		if resp := respond(m.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})), "PUT", header("r", "7", "7")); resp.StatusCode != http.StatusOK {
 			t.Errorf("timeout %v: %s", timeout, resp.Status)
 		}
 	}
 }
 
-// serve returns the answer of a guarded store whose resource r has seen token
-// 7.
+// serve sends a request to a guarded store whose resource r has floor 7, and returns the response.
 func serve(t *testing.T, m httpfence.Middleware, method string, h http.Header) *http.Response {
 	t.Helper()
 	if err := m.Guard.Raise(t.Context(), "r", exclusive(7)); err != nil {
 		t.Fatal(err)
 	}
-	return answer(m.Wrap(&texts{of: map[string]string{}}), method, h)
+	return respond(m.Wrap(&texts{byName: map[string]string{}}), method, h)
 }
 
-func answer(handler http.Handler, method string, h http.Header) *http.Response {
+func respond(handler http.Handler, method string, h http.Header) *http.Response {
 	w := httptest.NewRecorder()
 	r := httptest.NewRequest(method, "/?name=r", strings.NewReader("text"))
 	r.Header = h
@@ -205,7 +202,7 @@ func header(resource, token, floor string) http.Header {
 	return h
 }
 
-func TestRefusals(t *testing.T) {
+func TestRejections(t *testing.T) {
 	twice := header("r", "8", "8")
 	twice.Add(httpfence.HeaderToken, "9")
 	for _, c := range []struct {
@@ -220,7 +217,7 @@ func TestRefusals(t *testing.T) {
 			"detail": `resource "r": token 6 is stale, the resource has seen 7`}},
 		{"stale raise", "GET", header("r", "6", "6"), 412, nil},
 		{"none", "PUT", http.Header{}, 428, map[string]any{
-			"type": httpfence.TypePassRequired, "title": "A pass is required", "status": 428., "detail": "the request has no header Distlock-Resource"}},
+			"type": httpfence.TypePassRequired, "title": "A pass is required", "status": 428., "detail": "missing header Distlock-Resource"}},
 		{"none, patch", "PATCH", http.Header{}, 428, nil},
 		{"none, delete", "DELETE", http.Header{}, 428, nil},
 		{"none, post", "POST", http.Header{}, 428, nil},
@@ -229,18 +226,18 @@ func TestRefusals(t *testing.T) {
 		{"half a pass to read", "GET", header("r", "8", "-"), 428, nil},
 		{"token 0", "PUT", header("r", "0", "0"), 400, map[string]any{
 			"type": httpfence.TypeInvalidPass, "title": "Not a pass of any grant", "status": 400.,
-			"detail": `resource "r": token 0 with floor 0: not a pass of any grant`}},
+			"detail": `resource "r": token 0 with floor 0: invalid pass`}},
 		{"floor above token", "PUT", header("r", "8", "9"), 400, nil},
 		{"token above all", "PUT", header("r", "9007199254740992", "8"), 400, nil},
 		{"not a number", "PUT", header("r", "8.0", "8"), 400, nil},
 		{"not a floor", "PUT", header("r", "8", "-8"), 400, nil},
 		{"not escaped", "PUT", header("%zz", "8", "8"), 400, nil},
 		{"two tokens", "PUT", twice, 400, nil},
-		{"another's", "PUT", header("s", "8", "8"), 400, map[string]any{
+		{"another resource", "PUT", header("s", "8", "8"), 400, map[string]any{
 			"type": httpfence.TypeAnotherResource, "title": "The pass is for another resource", "status": 400., "resource": "r",
-			"detail": `the request is about "r", and its pass for "s"`}},
-		{"right", "PUT", header("r", "8", "8"), 201, nil},
-		{"right, to read", "GET", header("r", "8", "8"), 200, nil},
+			"detail": `the request is for "r", but its pass is for "s"`}},
+		{"valid", "PUT", header("r", "8", "8"), 201, nil},
+		{"valid, to read", "GET", header("r", "8", "8"), 200, nil},
 		{"read", "GET", http.Header{}, 200, nil},
 	} {
 		t.Run(c.what, func(t *testing.T) {
@@ -260,9 +257,9 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestAnswerOfTheHandler: the handler's answer reaches the client unchanged,
-// with the token that the guard has seen.
-func TestAnswerOfTheHandler(t *testing.T) {
+// TestHandlerResponseIsForwarded checks that the handler's response reaches the client unchanged,
+// with the token added.
+func TestHandlerResponseIsForwarded(t *testing.T) {
 	resp := serve(t, guarded(new(fence.Memory)), "PUT", header("r", "9", "9"))
 	if body, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusCreated || string(body) != "done" ||
 		resp.Header.Get("Etag") != "x" || resp.Header.Get(httpfence.HeaderToken) != "9" {
@@ -270,9 +267,9 @@ func TestAnswerOfTheHandler(t *testing.T) {
 	}
 }
 
-// TestFailedAnswerKeepsItsFloor: a handler may have written by the time it
-// fails or panics, and a lower token must not write over that.
-func TestFailedAnswerKeepsItsFloor(t *testing.T) {
+// TestFailedHandlerKeepsFloor checks that a lower token cannot overwrite what a handler may have
+// written before it failed or panicked.
+func TestFailedHandlerKeepsFloor(t *testing.T) {
 	m := guarded(new(fence.Memory))
 	h := header("r", "9", "9")
 	h.Set("Fail", "yes")
@@ -280,20 +277,20 @@ func TestFailedAnswerKeepsItsFloor(t *testing.T) {
 	if body, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusInsufficientStorage || string(body) != "no\n" {
 		t.Errorf("%s, %q, %v", resp.Status, body, err)
 	}
-	if resp := answer(m.Wrap(&texts{of: map[string]string{}}), "PUT", header("r", "8", "8")); resp.StatusCode != 412 {
+	if resp := respond(m.Wrap(&texts{byName: map[string]string{}}), "PUT", header("r", "8", "8")); resp.StatusCode != 412 {
 		t.Errorf("8 after a failed write by 9: %s", resp.Status)
 	}
 	func() {
 		defer func() { recover() }()
-		answer(m.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("bug") })), "PUT", header("r", "11", "11"))
+		respond(m.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("bug") })), "PUT", header("r", "11", "11"))
 	}()
-	if resp := answer(m.Wrap(&texts{of: map[string]string{}}), "PUT", header("r", "10", "10")); resp.StatusCode != 412 {
+	if resp := respond(m.Wrap(&texts{byName: map[string]string{}}), "PUT", header("r", "10", "10")); resp.StatusCode != 412 {
 		t.Errorf("10 after a panic by 11: %s", resp.Status)
 	}
 }
 
-// TestReadersMayNotRaise: a request that only reads raises no floor unless the
-// application says so, for who may send it could shut out all writers.
+// TestReadersMayNotRaise checks that a read-only request raises the floor only if the application
+// allows it. Otherwise any reader could lock out all writers.
 func TestReadersMayNotRaise(t *testing.T) {
 	const top = "9007199254740991"
 	authorized := guarded(new(fence.Memory))
@@ -305,34 +302,34 @@ func TestReadersMayNotRaise(t *testing.T) {
 		return raise(r, resource, pass)
 	}
 	for what, m := range map[string]httpfence.Middleware{
-		"without Raise":             {Guard: new(fence.Memory), Resource: named},
+		"without Raise":             {Guard: new(fence.Memory), Resource: resourceName},
 		"with one that says no":     authorized,
-		"without Raise and a guard": {Resource: named},
+		"without Raise and a guard": {Resource: resourceName},
 	} {
-		h := m.Wrap(&texts{of: map[string]string{}})
+		h := m.Wrap(&texts{byName: map[string]string{}})
 		for _, method := range []string{"GET", "HEAD", "OPTIONS", "TRACE"} {
-			resp := answer(h, method, header("r", top, top))
+			resp := respond(h, method, header("r", top, top))
 			err := httpfence.ErrorFrom(resp)
-			if refused := new(httpfence.ResponseError); resp.StatusCode != 403 || !errors.As(err, &refused) || refused.Type != httpfence.TypeMayNotRaise {
+			if rejected := new(httpfence.ResponseError); resp.StatusCode != 403 || !errors.As(err, &rejected) || rejected.Type != httpfence.TypeMayNotRaise {
 				t.Errorf("%s: %s: %s, %v", what, method, resp.Status, err)
 			}
 		}
-		if resp := answer(h, "PUT", header("r", "8", "8")); resp.StatusCode != 201 {
+		if resp := respond(h, "PUT", header("r", "8", "8")); resp.StatusCode != 201 {
 			t.Errorf("%s: a write after the reader's request: %s", what, resp.Status)
 		}
 	}
 	h := header("r", "9", "9")
 	h.Set("Authorization", "writer")
-	handler := authorized.Wrap(&texts{of: map[string]string{}})
-	if resp := answer(handler, "GET", h); resp.StatusCode != 200 {
-		t.Errorf("who may raise: %s", resp.Status)
+	handler := authorized.Wrap(&texts{byName: map[string]string{}})
+	if resp := respond(handler, "GET", h); resp.StatusCode != 200 {
+		t.Errorf("an authorized raise: %s", resp.Status)
 	}
-	if resp := answer(handler, "PUT", header("r", "8", "8")); resp.StatusCode != 412 {
+	if resp := respond(handler, "PUT", header("r", "8", "8")); resp.StatusCode != 412 {
 		t.Errorf("8 after a raise to 9: %s", resp.Status)
 	}
 }
 
-// hooked calls a function with each status, as libraries for metrics do.
+// hooked calls a function for each status, as metrics libraries do.
 type hooked struct {
 	http.ResponseWriter
 	hook func(write func(int), status int)
@@ -346,9 +343,9 @@ func observed(next http.Handler) http.Handler {
 	})
 }
 
-// TestTimeoutHandlerIsRefused: it answers before its handler has returned. The
-// guard would let go, 8 would write, and then 7's handler.
-func TestTimeoutHandlerIsRefused(t *testing.T) {
+// TestTimeoutHandlerIsRejected checks that http.TimeoutHandler cannot be used inside the middleware.
+// It responds before its handler returns, so token 7's handler could write after token 8's.
+func TestTimeoutHandlerIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begun, release, done := make(chan struct{}), make(chan struct{}), make(chan error)
 		slow := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -366,14 +363,14 @@ func TestTimeoutHandlerIsRefused(t *testing.T) {
 			}()
 			m.Wrap(http.TimeoutHandler(slow, time.Nanosecond, ""))
 		}()
-		// Below another handler it is seen when it gives up.
+		// When nested inside another handler, it is detected when it times out.
 		mux := http.NewServeMux()
 		mux.Handle("/", http.TimeoutHandler(slow, time.Millisecond, ""))
 		handler := http.Handler(mux)
-		for range 20 { // middlewares that look at the status
+		for range 20 { // middleware that observes the status
 			handler = observed(handler)
 		}
-		resp := answer(m.Wrap(handler), "PUT", header("r", "7", "7"))
+		resp := respond(m.Wrap(handler), "PUT", header("r", "7", "7"))
 		body, err := io.ReadAll(resp.Body)
 		if err != nil || resp.StatusCode != 500 || !strings.Contains(string(body), "http.TimeoutHandler") {
 			t.Errorf("%s: %s, %v", resp.Status, body, err)
@@ -381,16 +378,16 @@ func TestTimeoutHandlerIsRefused(t *testing.T) {
 		<-begun
 		close(release)
 		if err := <-done; err == nil {
-			t.Error("the handler that was abandoned could read its request, and write it")
+			t.Error("the abandoned handler could still read the request body")
 		}
-		// A floor is stored even so.
-		if resp := answer(m.Wrap(&texts{of: map[string]string{}}), "PUT", header("r", "6", "6")); resp.StatusCode != 412 {
+		// The floor is stored anyway.
+		if resp := respond(m.Wrap(&texts{byName: map[string]string{}}), "PUT", header("r", "6", "6")); resp.StatusCode != 412 {
 			t.Errorf("6 after 7: %s", resp.Status)
 		}
 	})
 }
 
-// watched is a guard that says when a write has returned, before it lets go.
+// watched is a guard that calls after when a write returns, before it releases the resource.
 type watched struct {
 	fence.Memory
 	after func()
@@ -404,23 +401,23 @@ func (g *watched) Write(ctx context.Context, resource string, pass fence.Pass, w
 	})
 }
 
-// TestHandlersRequestEndsWithIt: what a handler leaves behind finds that its
-// request has ended, before the guard lets go.
-func TestHandlersRequestEndsWithIt(t *testing.T) {
+// TestRequestIsCanceledBeforeRelease checks that work left running by a handler sees its request
+// canceled before the guard is released.
+func TestRequestIsCanceledBeforeRelease(t *testing.T) {
 	var left *http.Request
 	guard := &watched{after: func() {
 		if _, err := left.Body.Read(make([]byte, 1)); err == nil || err == io.EOF || left.Context().Err() == nil {
-			t.Errorf("the guard lets go while the request lives: %v, %v", err, left.Context().Err())
+			t.Errorf("the guard is released while the request is still usable: %v, %v", err, left.Context().Err())
 		}
 	}}
 	handler := guarded(guard).Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { left = r }))
-	if resp := answer(handler, "PUT", header("r", "7", "7")); resp.StatusCode != 200 || left == nil {
+	if resp := respond(handler, "PUT", header("r", "7", "7")); resp.StatusCode != 200 || left == nil {
 		t.Error(resp.Status)
 	}
 }
 
-// TestTimeoutWaitsForTheHandler: the request's context ends, and until the
-// handler has returned, others wait for the guard, for as long as they may.
+// TestTimeoutWaitsForTheHandler checks that Timeout cancels the request's context but keeps the guard
+// held until the handler returns. Other writers wait until their own timeout.
 func TestTimeoutWaitsForTheHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := guarded(new(fence.Memory))
@@ -429,29 +426,28 @@ func TestTimeoutWaitsForTheHandler(t *testing.T) {
 		var handler http.Handler
 		handler = m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if writing {
-				t.Error("two handlers run at once")
+				t.Error("two handlers run concurrently")
 			}
 			writing = true
 			defer func() { writing = false }()
 			<-r.Context().Done()
 			if r.Header.Get("Outer") != "" {
 				h := header("r", "8", "8")
-				resp := answer(handler, "PUT", h)
-				if body, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(body), "turn") {
+				resp := respond(handler, "PUT", h)
+				if body, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(body), "waiting for the guard") {
 					t.Errorf("8 while 7's handler runs: %s: %s, %v", resp.Status, body, err)
 				}
 			}
 		}))
 		h := header("r", "7", "7")
 		h.Set("Outer", "yes")
-		if resp := answer(handler, "PUT", h); resp.StatusCode != 200 {
+		if resp := respond(handler, "PUT", h); resp.StatusCode != 200 {
 			t.Error(resp.Status)
 		}
 	})
 }
 
-// withGuard gives a handler a guard of its own, as for a store that many servers
-// share.
+// withGuard gives a handler its own guard, as for a store that several servers share.
 func withGuard(guard *fence.Memory, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		resource, pass, _ := httpfence.FromContext(r.Context())
@@ -461,7 +457,7 @@ func withGuard(guard *fence.Memory, next http.Handler) http.Handler {
 	})
 }
 
-// dial serves a handler in memory, and connects to it.
+// dial serves a handler on an in-memory network and connects to it.
 func dial(t *testing.T, handler http.Handler) (net.Conn, error) {
 	l, err := memnet.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -473,30 +469,29 @@ func dial(t *testing.T, handler http.Handler) (net.Conn, error) {
 	return memnet.DialContext(t.Context(), "tcp", l.Addr().String())
 }
 
-// TestPausedUploader: a client that stops in the middle of its body has the
-// guard until the timeout, and no longer, whatever handlers are around the
-// middleware, and whoever has the guard.
+// TestPausedUploader checks that a client that stalls mid-body holds the guard only until the timeout,
+// regardless of what wraps the middleware and of whether the middleware or the handler has the guard.
 func TestPausedUploader(t *testing.T) {
 	plain := func(h http.Handler) http.Handler { return h }
 	const timeout = 20 * time.Millisecond
 	for _, c := range []struct {
 		what    string
 		own     bool          // the handler has the guard
-		timeout time.Duration // of the middleware
+		timeout time.Duration // the middleware's Timeout
 		around  func(http.Handler) http.Handler
-		ends    bool // the connection, at once
+		ends    bool // the connection is closed immediately
 	}{
 		{"alone", false, timeout, plain, true},
-		{"a guard of the handler's", true, timeout, plain, true},
+		{"handler's own guard", true, timeout, plain, true},
 		{"a ResponseWriter without Unwrap", false, timeout, observed, false},
-		{"a ResponseWriter without Unwrap, a guard of the handler's", true, timeout, observed, false},
+		{"a ResponseWriter without Unwrap, handler's own guard", true, timeout, observed, false},
 		{"http.TimeoutHandler", false, timeout, func(h http.Handler) http.Handler { return http.TimeoutHandler(h, time.Hour, "") }, false},
 		{"only http.TimeoutHandler", false, 0, func(h http.Handler) http.Handler { return http.TimeoutHandler(h, timeout, "") }, false},
-		{"only http.TimeoutHandler, a guard of the handler's", true, 0, func(h http.Handler) http.Handler { return http.TimeoutHandler(h, timeout, "") }, false},
+		{"only http.TimeoutHandler, handler's own guard", true, 0, func(h http.Handler) http.Handler { return http.TimeoutHandler(h, timeout, "") }, false},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				guard, store := new(fence.Memory), &texts{of: map[string]string{}}
+				guard, store := new(fence.Memory), &texts{byName: map[string]string{}}
 				m, handler := guarded(guard), http.Handler(store)
 				patient := m.Wrap(store)
 				if c.own {
@@ -509,7 +504,7 @@ func TestPausedUploader(t *testing.T) {
 				}
 				defer alice.Close()
 				fmt.Fprintf(alice, "PUT /?name=r HTTP/1.1\r\nHost: x\r\nDistlock-Resource: r\r\nDistlock-Token: 7\r\nDistlock-Floor: 7\r\nContent-Length: 10\r\n\r\nalice")
-				if c.timeout != 0 { // http.TimeoutHandler's own answer waits for the client
+				if c.timeout != 0 { // http.TimeoutHandler's own response waits for the client
 					from := bufio.NewReader(alice)
 					resp, err := http.ReadResponse(from, nil)
 					if err != nil || resp.StatusCode != 400 && resp.StatusCode != 503 || !resp.Close { // no other request may follow
@@ -521,24 +516,24 @@ func TestPausedUploader(t *testing.T) {
 						}
 					}
 				} else {
-					synctest.Wait() // she is in
+					synctest.Wait() // until Alice holds the guard
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				r := httptest.NewRequestWithContext(ctx, "PUT", "/?name=r", strings.NewReader("text"))
 				r.Header = header("r", "8", "8")
 				w := httptest.NewRecorder()
-				if patient.ServeHTTP(w, r); w.Code != 201 || store.of["r"] != "text" {
-					t.Errorf("bob: %d; the text is %q", w.Code, store.of["r"])
+				if patient.ServeHTTP(w, r); w.Code != 201 || store.byName["r"] != "text" {
+					t.Errorf("bob: %d; the text is %q", w.Code, store.byName["r"])
 				}
 			})
 		})
 	}
 }
 
-// TestRestOfABodyIsNoRequest: a handler that has answered already leaves a read
-// of the body, and what follows in it looks like a request.
-func TestRestOfABodyIsNoRequest(t *testing.T) {
+// TestUnreadBodyIsNotParsedAsRequest has a handler respond and then abandon a read of the body. The
+// rest of the body looks like a request, and must not be served.
+func TestUnreadBodyIsNotParsedAsRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var served []string
 		left := make(chan error, 2)
@@ -562,28 +557,28 @@ func TestRestOfABodyIsNoRequest(t *testing.T) {
 			t.Fatal(err)
 		}
 		io.WriteString(conn, inside) // the server may have closed it already
-		io.Copy(io.Discard, conn)    // until it has
+		io.Copy(io.Discard, conn)    // wait until it is closed
 		if !reflect.DeepEqual(served, []string{"/first"}) {
 			t.Errorf("served %q", served)
 		}
 	})
 }
 
-// TestTimeoutWhileTheGuardCommits: a write that has begun is not told as one whose
-// turn has not come.
+// TestTimeoutWhileTheGuardCommits checks that a write that has started is not reported as one that
+// timed out waiting for the guard.
 func TestTimeoutWhileTheGuardCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := guarded(new(committing))
 		m.Timeout = 10 * time.Millisecond
-		resp := answer(m.Wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })), "PUT", header("r", "7", "7"))
-		if err := httpfence.ErrorFrom(resp); resp.StatusCode != 500 || err == nil || !strings.Contains(err.Error(), "it is open whether it has happened") {
+		resp := respond(m.Wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })), "PUT", header("r", "7", "7"))
+		if err := httpfence.ErrorFrom(resp); resp.StatusCode != 500 || err == nil || !strings.Contains(err.Error(), "may or may not have happened") {
 			t.Errorf("%s: %v", resp.Status, err)
 		}
 	})
 }
 
-// cache is a proxy that keeps answers to GET for ever, as their headers allow.
-// A bad one looks at no headers.
+// cache is a proxy that stores GET responses forever, if their headers allow it. A bad cache ignores
+// the headers.
 type cache struct {
 	http.RoundTripper
 	bad  bool
@@ -624,28 +619,27 @@ func (c *cache) RoundTrip(r *http.Request) (*http.Response, error) {
 	return copied(resp), err
 }
 
-// TestRaiseThroughACache: a GET with a pass reaches the guard through a cache
-// that has the answer to one without; and if the cache is a bad one, or there
-// is no guard, the client is told.
+// TestRaiseThroughACache checks that a GET with a pass reaches the guard even though a cache has the
+// response to a GET without one. With a bad cache or no guard, the client gets an error.
 func TestRaiseThroughACache(t *testing.T) {
 	var guard fence.Memory
-	s := open(t, guarded(&guard), &texts{of: map[string]string{"r": "old"}})
-	bare := httptest.NewServer(&texts{of: map[string]string{"r": "old"}})
+	s := open(t, guarded(&guard), &texts{byName: map[string]string{"r": "old"}})
+	bare := httptest.NewServer(&texts{byName: map[string]string{"r": "old"}})
 	defer bare.Close()
 	get := func(through *cache, url string, pass *fence.Pass) (string, error) {
 		through.RoundTripper = s.base
 		c := http.Client{Transport: through}
 		if pass != nil {
-			c.Transport = &httpfence.Transport{Base: through, Lock: held{name: "r", pass: *pass}, Name: "r"}
+			c.Transport = &httpfence.Transport{Base: through, Lock: fakeLock{name: "r", pass: *pass}, Name: "r"}
 		}
 		resp, err := c.Get(url + "/?name=r")
 		if err != nil {
 			return "", err
 		}
 		defer resp.Body.Close()
-		refused := httpfence.ErrorFrom(resp)
+		rejected := httpfence.ErrorFrom(resp)
 		b, err := io.ReadAll(resp.Body)
-		return string(b), errors.Join(err, refused)
+		return string(b), errors.Join(err, rejected)
 	}
 	good, bad := &cache{kept: map[string]*http.Response{}}, &cache{bad: true, kept: map[string]*http.Response{}}
 	for _, through := range []*cache{good, bad} {
@@ -672,16 +666,15 @@ func TestRaiseThroughACache(t *testing.T) {
 	}
 }
 
-// TestRedirectedWrite: clients follow 301, 302 and 303 by a GET. A write that a
-// front server has answered so is not done, and not told as done; nor is one
-// that a check behind the guard redirects. One that the guarded handler has
-// answered with 303 is, also where reads may not raise, and for clients that do
-// not follow.
+// TestRedirectedWrite checks writes that get a 301, 302 or 303, which clients follow with a GET. A
+// redirect from a front server or from a check behind the guard must not be reported as success. A
+// 303 from the guarded handler must be, even if reads may not raise the floor or the client does not
+// follow redirects.
 func TestRedirectedWrite(t *testing.T) {
 	for _, c := range []struct {
 		what   string
-		front  int // the status of a front server; 0 for none
-		status int // of the guarded handler
+		front  int // the front server's status; 0 for no front server
+		status int // the guarded handler's status
 		raises bool
 		want   error
 	}{
@@ -727,7 +720,7 @@ func TestRedirectedWrite(t *testing.T) {
 				client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 			}
 			if way == "Transport" {
-				client.Transport = &httpfence.Transport{Base: s.base, Lock: held{name: "r", pass: exclusive(7)}, Name: "r"}
+				client.Transport = &httpfence.Transport{Base: s.base, Lock: fakeLock{name: "r", pass: exclusive(7)}, Name: "r"}
 			} else {
 				httpfence.SetPass(req.Header, "r", exclusive(7))
 			}
@@ -749,8 +742,8 @@ func TestRedirectedWrite(t *testing.T) {
 	}
 }
 
-// TestServerWithoutAGuard: its success is told as an error, for reads and for
-// writes.
+// TestServerWithoutAGuard checks that success from an unguarded server is reported as an error, for
+// both reads and writes.
 func TestServerWithoutAGuard(t *testing.T) {
 	page := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, "please log in") }))
 	defer page.Close()
@@ -760,7 +753,7 @@ func TestServerWithoutAGuard(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		client := http.Client{Transport: &httpfence.Transport{Lock: held{name: "r", pass: exclusive(7)}, Name: "r"}}
+		client := http.Client{Transport: &httpfence.Transport{Lock: fakeLock{name: "r", pass: exclusive(7)}, Name: "r"}}
 		if _, err := client.Do(req); !errors.Is(err, httpfence.ErrNotRaised) {
 			t.Errorf("%s by Transport: %v", method, err)
 		}
@@ -776,7 +769,7 @@ func TestServerWithoutAGuard(t *testing.T) {
 	}
 }
 
-// TestHandlerCannotUndoNoStore: whatever the handler says of caches.
+// TestHandlerCannotUndoNoStore checks that a handler cannot make a guarded response cacheable.
 func TestHandlerCannotUndoNoStore(t *testing.T) {
 	for what, write := range map[string]func(w http.ResponseWriter){
 		"nothing":  func(http.ResponseWriter) {},
@@ -784,7 +777,7 @@ func TestHandlerCannotUndoNoStore(t *testing.T) {
 		"a status": func(w http.ResponseWriter) { w.WriteHeader(http.StatusOK) },
 		"a flush":  func(w http.ResponseWriter) { w.(http.Flusher).Flush() },
 	} {
-		resp := answer(guarded(new(fence.Memory)).Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		resp := respond(guarded(new(fence.Memory)).Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Cache-Control", "public, max-age=600")
 			w.Header().Del(httpfence.HeaderToken)
 			write(w)
@@ -819,26 +812,25 @@ func (broken) Write(context.Context, string, fence.Pass, func() error) error {
 func (broken) Raise(context.Context, string, fence.Pass) error { return errors.New("password wrong") }
 func (broken) Check(context.Context) error                     { return errors.New("password wrong") }
 
-func TestGuardThatFails(t *testing.T) {
+func TestGuardErrorIsNotLeaked(t *testing.T) {
 	for _, method := range []string{"PUT", "GET"} {
 		w := httptest.NewRecorder()
 		r := httptest.NewRequest(method, "/?name=r", nil)
 		r.Header = header("r", "9", "9")
-		guarded(broken{}).Wrap(&texts{of: map[string]string{}}).ServeHTTP(w, r)
+		guarded(broken{}).Wrap(&texts{byName: map[string]string{}}).ServeHTTP(w, r)
 		if w.Code != 500 || strings.Contains(w.Body.String(), "password") {
 			t.Errorf("%s: %d %s", method, w.Code, w.Body)
 		}
 	}
 }
 
-// TestHandlerWithAGuardOfItsOwn gets the pass, and answers for its guard's
-// errors.
-func TestHandlerWithAGuardOfItsOwn(t *testing.T) {
+// TestHandlerWithOwnGuard checks that a handler can get the pass and report its own guard's errors.
+func TestHandlerWithOwnGuard(t *testing.T) {
 	var guard fence.Memory
 	raise := func(r *http.Request, resource string, pass fence.Pass) error {
 		return guard.Raise(r.Context(), resource, pass)
 	}
-	h := httpfence.Middleware{Resource: named, Raise: raise}.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	h := httpfence.Middleware{Resource: resourceName, Raise: raise}.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		resource, pass, ok := httpfence.FromContext(r.Context())
 		if !ok {
 			io.WriteString(w, "no pass")
@@ -872,11 +864,11 @@ func TestHandlerWithAGuardOfItsOwn(t *testing.T) {
 		}
 	}
 	if httpfence.WriteError(httptest.NewRecorder(), errors.New("another")) {
-		t.Error("an error of another kind was answered")
+		t.Error("WriteError handled an unrelated error")
 	}
 }
 
-// counting counts what is sent and what is closed.
+// counting counts the requests sent and the bodies closed.
 type counting struct{ sent, closed int }
 
 func (c *counting) RoundTrip(*http.Request) (*http.Response, error) {
@@ -889,11 +881,11 @@ func (c *counting) Close() error             { c.closed++; return nil }
 func TestTransportSendsNothingWithoutTheLock(t *testing.T) {
 	lost := errors.New("expired")
 	for _, c := range []struct {
-		lock held
+		lock fakeLock
 		want string
 	}{
-		{held{name: "r", err: lost}, "expired"},
-		{held{name: "s"}, `not on "r"`},
+		{fakeLock{name: "r", err: lost}, "expired"},
+		{fakeLock{name: "s"}, `does not include "r"`},
 	} {
 		var base counting
 		r := httptest.NewRequest("PUT", "/", &base)
@@ -906,13 +898,13 @@ func TestTransportSendsNothingWithoutTheLock(t *testing.T) {
 
 func TestTransportLeavesTheRequestAlone(t *testing.T) {
 	r := httptest.NewRequest("PUT", "/", nil)
-	(&httpfence.Transport{Base: new(counting), Lock: held{name: "r", pass: fence.Pass{Token: 8, Floor: 8}}, Name: "r"}).RoundTrip(r)
+	(&httpfence.Transport{Base: new(counting), Lock: fakeLock{name: "r", pass: fence.Pass{Token: 8, Floor: 8}}, Name: "r"}).RoundTrip(r)
 	if len(r.Header) != 0 {
 		t.Errorf("headers %v were added to the caller's request", r.Header)
 	}
 }
 
-// TestErrorFrom: nil means success, and nothing else does.
+// TestErrorFrom checks that ErrorFrom returns nil only for success.
 func TestErrorFrom(t *testing.T) {
 	const problem = "application/problem+json"
 	for _, c := range []struct {
@@ -947,14 +939,13 @@ func TestErrorFrom(t *testing.T) {
 }
 
 func Example() {
-	// The server: a store of texts, guarded. Floors in memory are right for
-	// texts in memory, and for nothing that lasts longer.
-	guarded := httpfence.Middleware{Guard: new(fence.Memory), Resource: named}.Wrap(&texts{of: map[string]string{}})
+	// The server guards a store of strings. In-memory floors are suitable only because the data is
+	// in memory too.
+	guarded := httpfence.Middleware{Guard: new(fence.Memory), Resource: resourceName}.Wrap(&texts{byName: map[string]string{}})
 	srv := httptest.NewServer(guarded)
 	defer srv.Close()
 
-	// Two clients, each with the lock it was granted: in a program, a
-	// *client.Lock.
+	// Two clients each send the pass of their lock. In a real program, the lock is a *client.Lock.
 	put := func(lock fence.Holder, text string) {
 		c := http.Client{Transport: &httpfence.Transport{Lock: lock, Name: "greeting"}}
 		req, _ := http.NewRequest(http.MethodPut, srv.URL+"?name=greeting", strings.NewReader(text))
@@ -966,29 +957,29 @@ func Example() {
 		defer resp.Body.Close()
 		fmt.Println(resp.StatusCode, httpfence.ErrorFrom(resp))
 	}
-	put(held{name: "greeting", pass: fence.Pass{Token: 8, Floor: 8}}, "bob's")
-	put(held{name: "greeting", pass: fence.Pass{Token: 7, Floor: 7}}, "alice's, late")
+	put(fakeLock{name: "greeting", pass: fence.Pass{Token: 8, Floor: 8}}, "bob's")
+	put(fakeLock{name: "greeting", pass: fence.Pass{Token: 7, Floor: 7}}, "alice's, late")
 	http.DefaultClient.CloseIdleConnections()
 	// Output:
 	// 201 <nil>
 	// 412 resource "greeting": token 7 is stale, the resource has seen 8
 }
 
-// Who may write may also raise the floor by a request that only reads.
+// A client that may write may also raise the floor with a read-only request.
 func ExampleMiddleware_raise() {
 	var guard fence.Memory
 	mayWrite := func(r *http.Request) bool { return r.Header.Get("Authorization") == "writer" }
 
 	h := httpfence.Middleware{
 		Guard:    &guard,
-		Resource: named,
+		Resource: resourceName,
 		Raise: func(r *http.Request, resource string, pass fence.Pass) error {
 			if !mayWrite(r) {
 				return httpfence.ErrMayNotRaise // 403
 			}
 			return guard.Raise(r.Context(), resource, pass)
 		},
-	}.Wrap(&texts{of: map[string]string{}})
+	}.Wrap(&texts{byName: map[string]string{}})
 
 	for _, who := range []string{"reader", "writer"} {
 		w := httptest.NewRecorder()

@@ -1,6 +1,5 @@
-// Package redisfence guards data in Redis, with one Lua script that compares,
-// raises and writes in one step. It works with any client, through one method,
-// and has no client of its own.
+// Package redisfence guards data in Redis with a Lua script that compares, raises and writes
+// atomically. It does not import a Redis client, and works with any client through [Evaler].
 //
 //	guard, err := redisfence.New(redisfence.EvalFunc(func(ctx context.Context, script string, keys []string, args ...any) (any, error) {
 //		return client.Eval(ctx, script, keys, args...).Result() // go-redis
@@ -10,54 +9,53 @@
 //		redisfence.Do("SET", guard.Key("orders/42", "total"), 50),
 //	})
 //
+// A runnable example is in the repository, in internal/test/storetest/example_test.go.
+//
 // # Keys
 //
-// In a Redis Cluster all keys of a script must be in one slot. Key makes a key
-// in the slot of its resource's floor; any other key with the same hash tag
-// works too. For WriteAll the floors of several resources must be in one slot:
-// give New a Tag.
+// In Redis Cluster, all keys of a script must be in one slot. [Guard.Key] returns a key in the
+// same slot as the resource's floor, and any other key with the same hash tag also works. WriteAll
+// needs the floors of several resources in one slot, so pass a [Tag] to New.
 //
-// While a cluster moves a slot to another node, writes to its resources wait for
-// some seconds. If that is too short, they fail with TRYAGAIN, and nothing is
-// written.
+// While a cluster is migrating a slot, writes to its resources are retried for several seconds. If
+// the migration takes longer, they fail with TRYAGAIN and nothing is written.
 //
-// # Rights
+// # Permissions
 //
-// A restricted user of Redis needs EVAL (or EVALSHA), GET and SET, for all keys
-// that begin with FloorKey, and the commands of its writes; HGET for the reply
-// to an HINCRBY above 2^53; INFO for Check.
+// A restricted Redis user needs EVAL (or EVALSHA), GET and SET on all keys that start with
+// FloorKey, and the commands that it writes with. It also needs HGET for the reply to an HINCRBY
+// above 2^53, and INFO and CONFIG GET for Check.
 //
-// # Repeated writes
+// # Retried writes
 //
-// Many clients, go-redis by default too, send a script again when its answer is
-// lost, and cannot know whether it has run. So each write has an id, which is
-// kept in Redis for a minute: a write that comes again in this time is not done
-// again, as long as Redis does not evict the id. The context of an Evaler ends
-// after half of that, and a client must send nothing after it. A machine that is
-// suspended in the middle of a write, with its clocks, may go on later than that:
-// where this can happen, let the client repeat nothing (go-redis: MaxRetries -1).
+// Many clients, including go-redis by default, resend a script when its response is lost, without
+// knowing whether it ran. Each write therefore has an ID, which Redis keeps for one minute. A write
+// that is resent within that time is not applied again, unless Redis has evicted the ID. The
+// context passed to the Evaler expires after 30 seconds, and the client must not send anything
+// after that. A machine that is suspended during a write, along with its clocks, may resend it
+// later. If that can happen, disable the client's retries (go-redis: MaxRetries -1).
 //
-// # What Redis promises
+// # Durability
 //
-// The script is one step for all other clients, and for what is written to
-// disk. Whether it survives a crash or a fail-over depends on the
-// configuration, for floor and data alike: appendonly yes with appendfsync
-// always loses nothing that was acknowledged; replication is asynchronous, and
-// a fail-over may lose both the last writes and their floors, after which an
-// old pass is accepted again. While Redis rewrites its files,
-// no-appendfsync-on-rewrite yes suspends what appendfsync always promises.
+// The script is atomic for other clients and on disk. Whether the floor and the data survive a
+// crash or failover depends on the configuration, which [Guard.Check] verifies at startup:
 //
-// A memory limit needs the maxmemory-policy noeviction: others evict floors, and
-// those that evict only keys with an expiry (volatile-*) evict the ids of writes.
-// When the memory is full, guarded writes fail, also those that would free some:
-// each stores something. Never use FLUSHDB. Check tells at a program's start what of this is not so.
+//   - Set appendonly yes, appendfsync always and no-appendfsync-on-rewrite no, so that a crash
+//     loses no acknowledged write.
+//   - With a memory limit, set maxmemory-policy noeviction. The volatile-* policies evict write
+//     IDs, and the others evict floors as well. When memory is full, every guarded write fails,
+//     even one that would free memory, because each stores something. Raise maxmemory to recover.
+//   - Replication is asynchronous, so a failover may lose the latest writes and their floors. A
+//     stale pass is then accepted again.
+//
+// Never use FLUSHDB, which deletes the floors.
 package redisfence
 
 import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
-	_ "embed" // the scripts, which the Python client has too
+	_ "embed" // for the scripts, which the Python client shares
 	"errors"
 	"fmt"
 	"maps"
@@ -69,14 +67,14 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// Evaler runs a Lua script, as EVAL does. Lists are returned as []any, and bulk
-// strings as string or []byte. It may use EVALSHA. It must give its context to
-// the client, and not send the script again once that has ended.
+// Evaler runs a Lua script, as EVAL does; it may use EVALSHA. It must return arrays as []any and
+// bulk strings as string or []byte. It must pass ctx to the client, and must not resend the script
+// once ctx is done.
 type Evaler interface {
 	Eval(ctx context.Context, script string, keys []string, args ...any) (any, error)
 }
 
-// EvalFunc is a function as an Evaler.
+// EvalFunc adapts a function to the Evaler interface.
 type EvalFunc func(ctx context.Context, script string, keys []string, args ...any) (any, error)
 
 // Eval calls f.
@@ -84,44 +82,42 @@ func (f EvalFunc) Eval(ctx context.Context, script string, keys []string, args .
 	return f(ctx, script, keys, args...)
 }
 
-// Command is a Redis command that has one key, its first argument.
+// Command is a Redis command whose only key is its first argument.
 type Command struct {
 	Name string
 	Key  string
-	Args []any // after the key: strings, []byte, numbers; at most MaxArgs
+	Args []any // the arguments after the key (strings, []byte or numbers); at most MaxArgs
 }
 
-// Do makes a Command: Do("SET", key, "text"), Do("HSET", key, "field", 7).
+// Do returns a Command, for example Do("SET", key, "text") or Do("HSET", key, "field", 7).
 func Do(name, key string, args ...any) Command { return Command{Name: name, Key: key, Args: args} }
 
-// MaxArgs is the number of arguments that a Command may have after its key: Lua
-// passes no more to a function.
+// MaxArgs is the maximum number of arguments after a Command's key. Lua limits how many arguments
+// a function call can take.
 const MaxArgs = 7000
 
-// Guard guards resources in Redis. All methods are safe for concurrent use if
-// the Evaler's are.
+// Guard guards resources in Redis. It is safe for concurrent use if its Evaler is.
 type Guard struct {
 	redis  Evaler
 	prefix string
-	slot   string // the hash tag of all keys; "" for one per resource
+	slot   string // the hash tag shared by all keys; "" for one tag per resource
 	config func(ctx context.Context, name string) (string, error)
 }
 
 var _ fence.Guard[[]Command] = (*Guard)(nil)
 
-// An Option changes what New makes.
+// An Option configures a Guard.
 type Option func(*Guard)
 
-// Prefix begins all keys of the guard, so that several programs, or users with
-// rights to some keys only, can share a Redis.
+// Prefix prepends prefix to all of the guard's keys, so that several programs, or users restricted
+// to certain keys, can share a Redis server.
 func Prefix(prefix string) Option { return func(g *Guard) { g.prefix = prefix } }
 
-// Tag puts all floors, and the keys that Key makes, into one slot of a cluster,
-// so that WriteAll can write to several resources. All of them are then on one
-// node.
+// Tag puts all floors, and all keys returned by Key, into one cluster slot, so that WriteAll can
+// write to several resources. They are then all stored on one node.
 func Tag(tag string) Option { return func(g *Guard) { g.slot = tag } }
 
-// Config lets Check read parameters that scripts cannot. With go-redis:
+// Config lets Check read configuration parameters that scripts cannot access. With go-redis:
 //
 //	redisfence.Config(func(ctx context.Context, name string) (string, error) {
 //		all, err := client.ConfigGet(ctx, name).Result()
@@ -131,30 +127,30 @@ func Config(get func(ctx context.Context, name string) (string, error)) Option {
 	return func(g *Guard) { g.config = get }
 }
 
-// New returns a guard that uses the client e. All programs that write to a
-// resource must give the same Prefix and Tag, which must not have braces. A
-// program calls Check next.
+// New returns a guard that uses the client e. All programs that write to a resource must use the
+// same Prefix and Tag, neither of which may contain braces. Call Check next.
 func New(e Evaler, options ...Option) (*Guard, error) {
 	g := &Guard{redis: e}
 	for _, o := range options {
 		o(g)
 	}
 	if strings.ContainsAny(g.prefix+g.slot, "{}") {
-		return nil, fmt.Errorf("redisfence: a prefix or a tag has no braces: %q, %q", g.prefix, g.slot)
+		return nil, fmt.Errorf("redisfence: prefix %q and tag %q must not contain braces", g.prefix, g.slot)
 	}
 	return g, nil
 }
 
-// Key returns a key for data of the resource, in the slot of its floor.
+// Key returns a key for the resource's data, in the same slot as its floor.
 func (g *Guard) Key(resource, suffix string) string {
 	return g.prefix + g.tags(resource) + ":" + suffix
 }
 
-// FloorKey returns the key of the resource's floor, which is stored in decimal.
-// The ids of writes have keys that begin with it.
+// FloorKey returns the key that stores the resource's floor, in decimal. It is also the prefix of
+// the keys that store write IDs.
 func (g *Guard) FloorKey(resource string) string { return g.prefix + "fence:" + g.tags(resource) }
 
-// tags names the resource in a key. The first braces in a key are its hash tag.
+// tags returns the part of a key that identifies the resource. Redis uses the first pair of braces
+// in a key as its hash tag.
 func (g *Guard) tags(resource string) string {
 	if g.slot == "" {
 		return "{" + tag(resource) + "}"
@@ -162,9 +158,9 @@ func (g *Guard) tags(resource string) string {
 	return "{" + g.slot + "}:{" + tag(resource) + "}"
 }
 
-// tag is the resource's hash tag. Braces in a name would end the tag too early,
-// and Redis takes an empty tag for none, so such names are replaced by their
-// hash; so are names that look like the replacement.
+// tag returns the resource's hash tag. A brace in the name would end the tag early, and Redis
+// ignores an empty tag, so such names are replaced by their hash. So are names that look like such
+// a replacement.
 func tag(resource string) string {
 	const hashed = "sha256:"
 	if resource != "" && !strings.ContainsAny(resource, "{}") && !strings.HasPrefix(resource, hashed) {
@@ -173,37 +169,34 @@ func tag(resource string) string {
 	return fmt.Sprintf("%s%x", hashed, sha256.Sum256([]byte(resource)))
 }
 
-// admit is the beginning of each script. Of the keys it takes the floors', and
-// if there is something to write, the write's id; of the arguments the number
-// of floors, per floor the token and the floor, and how long the id is kept.
-// What follows it finds its own in KEYS after k, and in ARGV after at.
+// admit is the prologue of every script. KEYS starts with the floor keys, followed by the write ID
+// key if there is anything to write. ARGV starts with the number of floors, then a token and floor
+// for each, then the ID's lifetime. The rest of the script finds its keys after KEYS[k] and its
+// arguments after ARGV[at].
 //
-// Everything is checked before anything is raised. Tokens stay strings, because
-// Lua prints numbers with 14 digits. For comparing, its doubles are exact up to
-// 2^53, which no token reaches; and what is no token is refused, because any
-// comparison with NaN is false.
+// All passes are checked before any floor is raised. Tokens are stored as strings, because Lua
+// prints numbers with only 14 digits. Comparing them as doubles is exact, because tokens are below
+// 2^53. A stored value that is not a token is rejected, because any comparison with NaN is false.
 //
-// The floor is stored before the write, so that no failure to store it can
-// follow a write. The id says what has become of the write: nothing once it is done,
-// and until then why it is not, for whoever sends it again. A Raise has no id. It
-// stores the floor also when that stays: else a replica, whose floor may be old,
-// would let a stale pass in, for nothing would be written there.
+// The floor is stored before the write, so that a write is never followed by a failure to store its
+// floor. The ID key records the outcome for a client that resends the write: an empty string once
+// the write is done, and otherwise the error. A Raise has no ID. It stores the floor even if it is
+// unchanged, because a replica with an outdated floor would otherwise accept a stale pass; the write
+// makes the script fail there.
 //
 //go:embed admit.lua
 var admit string
 
-// commandScript takes a key per command, and per command its name, the number
-// of its arguments, and these. When the first command fails, nothing has
-// changed, and the floors are set back: to 0 where there was none, which needs no
-// right to DEL. Lua rounds the replies of counters above 2^53: they are read
-// again, as text; if the user may not, the write is done, and its replies are
-// lost.
+// commandScript runs the commands. For each one it takes a key, and as arguments the command name,
+// the argument count and the arguments. If the first command fails, nothing has changed, so the
+// floors are restored. A floor that did not exist is set to 0, which needs no DEL permission. Lua
+// rounds counter replies above 2^53, so those are read again as strings. If the user may not read
+// them, the write is still done but its replies are lost.
 //
 //go:embed commands.lua
 var commandScript string
 
-// bodyScript is around a script of the caller's, which is a function of its own
-// KEYS and ARGV.
+// bodyScript wraps a caller's script in a function that gets its own KEYS and ARGV.
 func bodyScript(body string) string {
 	return "local write = function(KEYS, ARGV) " + body + "\nend\n" + admit + `
 local keys, args = {}, {}
@@ -221,23 +214,22 @@ return {'done', reply}
 `
 }
 
-// ErrRepliesLost means that a write has been done, once, and that nobody has
-// its replies: the client has lost them, and sent the write again; or the user of
-// Redis may not read a counter that he has changed.
-var ErrRepliesLost = errors.New("redisfence: the write has been done, and its replies are lost")
+// ErrRepliesLost reports that a write was applied exactly once but its replies are unavailable.
+// Either the client lost them and resent the write, or the Redis user may not read a counter that
+// the write changed.
+var ErrRepliesLost = errors.New("redisfence: the write was applied, but its replies were lost")
 
-// Write runs the commands in order if pass may still write, as fence.Guard
-// describes it. Redis does not roll back: when a command fails, those before it
-// stay done, and the floor stays raised; when the first one fails, nothing has
-// changed. The keys of all commands must be in the slot of FloorKey.
+// Write runs the commands in order unless pass is stale. See fence.Guard. Redis does not roll back:
+// if a command fails, the earlier commands remain applied and the floor remains raised. If the first
+// command fails, nothing changes. All keys must be in the same slot as FloorKey.
 func (g *Guard) Write(ctx context.Context, resource string, pass fence.Pass, commands []Command) error {
 	return g.WriteAll(ctx, map[string]fence.Pass{resource: pass}, commands)
 }
 
-// WriteAll is Write for several resources: it runs the commands if every pass
-// may still write to the resource that it is given for. If one is refused,
-// nothing has changed, and the error is that pass's; no pass at all is
-// fence.ErrInvalidPass. In a cluster it needs a Tag.
+// WriteAll is like Write for several resources. passes maps each resource to its pass, and the
+// commands run only if all of them are accepted. If one is rejected, nothing changes and WriteAll
+// returns that pass's error. An empty map yields fence.ErrInvalidPass. In a cluster, WriteAll
+// requires a Tag.
 func (g *Guard) WriteAll(ctx context.Context, passes map[string]fence.Pass, commands []Command) error {
 	_, err := g.DoAll(ctx, passes, commands...)
 	if errors.Is(err, ErrRepliesLost) {
@@ -246,21 +238,20 @@ func (g *Guard) WriteAll(ctx context.Context, passes map[string]fence.Pass, comm
 	return err
 }
 
-// Do is Write that also returns the commands' replies, in order. Redis's
-// integers are exact up to 2^53, and in replies to INCR, INCRBY, DECR, DECRBY
-// and HINCRBY always. If the client has sent the write again after it was done,
-// the error is ErrRepliesLost.
+// Do is like Write but also returns the commands' replies, in order. Integer replies are exact up to
+// 2^53, and always for INCR, INCRBY, DECR, DECRBY and HINCRBY. If the client resent a write that had
+// already been applied, Do returns ErrRepliesLost.
 func (g *Guard) Do(ctx context.Context, resource string, pass fence.Pass, commands ...Command) ([]any, error) {
 	return g.DoAll(ctx, map[string]fence.Pass{resource: pass}, commands...)
 }
 
-// DoAll is WriteAll that also returns the commands' replies, as Do does.
+// DoAll is like WriteAll but also returns the commands' replies, as Do does.
 func (g *Guard) DoAll(ctx context.Context, passes map[string]fence.Pass, commands ...Command) ([]any, error) {
 	var keys []string
 	var args []any
 	for _, c := range commands {
 		if len(c.Args) > MaxArgs {
-			return nil, fmt.Errorf("redisfence: %s has %d arguments, and a script passes on %d: use several commands", c.Name, len(c.Args), MaxArgs)
+			return nil, fmt.Errorf("redisfence: %s has %d arguments, but the limit is %d; split it into several commands", c.Name, len(c.Args), MaxArgs)
 		}
 		keys = append(keys, c.Key)
 		args = append(append(args, c.Name, len(c.Args)), c.Args...)
@@ -273,15 +264,15 @@ func (g *Guard) DoAll(ctx context.Context, passes map[string]fence.Pass, command
 		return nil, fmt.Errorf("redisfence: %d replies to %d commands", len(replies), len(commands))
 	}
 	for i, c := range commands {
-		if replies[i], err = exact(c.Name, replies[i]); err != nil {
+		if replies[i], err = parseCounter(c.Name, replies[i]); err != nil {
 			return nil, err
 		}
 	}
 	return replies, nil
 }
 
-// exact turns a counter's value that was read as text into an integer.
-func exact(command string, reply any) (any, error) {
+// parseCounter converts a counter's reply to an integer if the script read it as a string.
+func parseCounter(command string, reply any) (any, error) {
 	switch strings.ToUpper(command) {
 	case "INCR", "INCRBY", "DECR", "DECRBY", "HINCRBY":
 		if text, ok := asText(reply); ok {
@@ -291,14 +282,13 @@ func exact(command string, reply any) (any, error) {
 	return reply, nil
 }
 
-// Script runs a Lua script of the caller's in the same step, if pass may still
-// write, and returns its reply. It finds keys in KEYS and args in ARGV, as with
-// EVAL, and all keys must be in the slot of FloorKey. It must not begin with
-// "#!". When it fails, what it has done by then stays done, and the floor stays
-// raised. The errors are those of Do.
+// Script runs the caller's Lua script atomically with the check, unless pass is stale, and returns
+// its reply. As with EVAL, the script finds keys in KEYS and args in ARGV. All keys must be in the
+// same slot as FloorKey, and the script must not start with "#!". If the script fails, its earlier
+// effects remain and the floor remains raised. Script returns the same errors as Do.
 func (g *Guard) Script(ctx context.Context, resource string, pass fence.Pass, script string, keys []string, args ...any) (any, error) {
 	if strings.HasPrefix(script, "#!") {
-		return nil, errors.New("redisfence: a script without its first line (#!), which would not be the first")
+		return nil, errors.New("redisfence: a script cannot start with #!, because the guard prepends its own code; remove that line")
 	}
 	replies, err := g.run(ctx, map[string]fence.Pass{resource: pass}, bodyScript(script), true, keys, args)
 	if err != nil || len(replies) == 0 {
@@ -307,19 +297,18 @@ func (g *Guard) Script(ctx context.Context, resource string, pass fence.Pass, sc
 	return replies[0], nil
 }
 
-// Raise stores the higher floor without writing, as fence.Guard describes it.
+// Raise raises the stored floor without writing. See fence.Guard.
 func (g *Guard) Raise(ctx context.Context, resource string, pass fence.Pass) error {
 	return g.Write(ctx, resource, pass, nil)
 }
 
-// Reset sets a resource's floor, also to a lower one, or replaces what is no
-// floor: for operators, after a pass that no grant has given has raised it, or
-// when tokens begin anew. Call it only when no holder from before floor can
-// still write. The token of the present holder is the right floor if there is
-// one, and 0 if there is none. A floor above fence.MaxToken is refused.
+// Reset sets a resource's floor, even to a lower value, and replaces a damaged one. It is an
+// operator's tool for recovering after a bogus pass has raised the floor, or after tokens have
+// restarted at 1. Call it only when no earlier holder can still write. Set floor to the current
+// holder's token, or to 0 if the lock is free. Reset rejects a floor above fence.MaxToken.
 func (g *Guard) Reset(ctx context.Context, resource string, floor fence.Token) error {
 	if floor > fence.MaxToken {
-		return fmt.Errorf("redisfence: %d is above every token, and no floor", floor)
+		return fmt.Errorf("redisfence: invalid floor %d: it exceeds fence.MaxToken", floor)
 	}
 	if err := context.Cause(ctx); err != nil {
 		return err
@@ -328,20 +317,20 @@ func (g *Guard) Reset(ctx context.Context, resource string, floor fence.Token) e
 	return err
 }
 
-// kept is how long the id of a write is kept, in milliseconds. The client may
-// send the write again for half of that.
-const kept = 60_000
+// writeIDMillis is how long Redis keeps a write ID, in milliseconds. The client may resend the write
+// for half that time.
+const writeIDMillis = 60_000
 
-// errNoAnswer is why the context of an Evaler ends before its caller's.
-var errNoAnswer = errors.New("redisfence: no answer in time, and it is open whether the write has happened: read before you write again")
+// errNoResponse is the cause when the Evaler's context expires before the caller's.
+var errNoResponse = errors.New("redisfence: timed out waiting for a response, so the write may or may not have happened; read the resource before retrying")
 
-// run sends a script with the passes, and returns what it returns after "done".
+// run sends a script with the passes, and returns the elements of its reply that follow "done".
 func (g *Guard) run(ctx context.Context, passes map[string]fence.Pass, script string, writes bool, ownKeys []string, ownArgs []any) ([]any, error) {
 	if err := context.Cause(ctx); err != nil {
 		return nil, err
 	}
 	if len(passes) == 0 {
-		return nil, fmt.Errorf("redisfence: no pass at all: %w", fence.ErrInvalidPass)
+		return nil, fmt.Errorf("redisfence: no passes given: %w", fence.ErrInvalidPass)
 	}
 	resources := slices.Sorted(maps.Keys(passes))
 	var keys []string
@@ -357,26 +346,26 @@ func (g *Guard) run(ctx context.Context, passes map[string]fence.Pass, script st
 	if writes {
 		keys = append(keys, keys[0]+":write:"+rand.Text())
 	}
-	args = append(args, kept)
-	ctx, stop := context.WithTimeoutCause(ctx, kept/2*time.Millisecond, errNoAnswer)
+	args = append(args, writeIDMillis)
+	ctx, stop := context.WithTimeoutCause(ctx, writeIDMillis/2*time.Millisecond, errNoResponse)
 	defer stop()
 	reply, err := g.eval(ctx, script, append(keys, ownKeys...), append(args, ownArgs...))
 	if err != nil {
-		if context.Cause(ctx) == errNoAnswer {
-			err = fmt.Errorf("%w: %w", errNoAnswer, err)
+		if context.Cause(ctx) == errNoResponse {
+			err = fmt.Errorf("%w: %w", errNoResponse, err)
 		}
 		return nil, err
 	}
 	list, ok := reply.([]any)
 	if !ok || len(list) == 0 {
-		return nil, fmt.Errorf("redisfence: the script answers %T, in place of a list", reply)
+		return nil, fmt.Errorf("redisfence: the script returned %T instead of a list", reply)
 	}
 	switch outcome, _ := asText(list[0]); {
 	case outcome == "done":
 		return list[1:], nil
 	case outcome == "repeated" && len(list) == 2:
 		if text, ok := asText(list[1]); !ok || text != "" {
-			return nil, errors.New(text) // of the first time
+			return nil, errors.New(text) // the error from the first attempt
 		}
 		return nil, ErrRepliesLost
 	case len(list) == 3 && (outcome == "stale" || outcome == "damaged"):
@@ -388,15 +377,15 @@ func (g *Guard) run(ctx context.Context, passes map[string]fence.Pass, script st
 		text, ok := asText(list[2])
 		stored, err := strconv.ParseUint(text, 10, 64)
 		if !ok || err != nil || fence.Token(stored) > fence.MaxToken || outcome == "damaged" {
-			return nil, fmt.Errorf("redisfence: %s has %.100q, which is no floor: after a look at the last token, Guard.Reset replaces it", g.FloorKey(resource), text)
+			return nil, fmt.Errorf("redisfence: %s contains %.100q, which is not a valid floor; look up the latest token and call Guard.Reset to replace it", g.FloorKey(resource), text)
 		}
 		return nil, &fence.StaleError{Resource: resource, Token: passes[resource].Token, Stored: fence.Token(stored)}
 	}
-	return nil, fmt.Errorf("redisfence: the script answers %.100v", list)
+	return nil, fmt.Errorf("redisfence: unexpected script reply %.100v", list)
 }
 
-// eval runs a script, and repeats it for some seconds while a cluster moves the
-// slot of its keys: a write's id is a new key, and is in neither place then.
+// eval runs a script, and retries for several seconds while a cluster migrates the slot. The write
+// ID is a new key, so during a migration it exists on neither node and Redis returns TRYAGAIN.
 func (g *Guard) eval(ctx context.Context, script string, keys []string, args []any) (any, error) {
 	for pause := time.Millisecond; ; pause *= 2 {
 		reply, err := g.redis.Eval(ctx, script, keys, args...)
@@ -421,10 +410,9 @@ func asText(v any) (string, bool) {
 	return "", false
 }
 
-// Check returns what is wrong with Redis's configuration, for a program's
-// start: one error for each fault, joined, which says what to do. It looks at
-// the eviction of keys, at what is on the disk when a write is acknowledged,
-// and at replication. In a cluster it sees one node.
+// Check reports problems with the Redis configuration. Call it at startup. It checks eviction,
+// persistence and replication, and returns one joined error per problem, each with its remedy. In a
+// cluster it checks only one node.
 func (g *Guard) Check(ctx context.Context) error {
 	reply, err := g.redis.Eval(ctx, "return redis.call('INFO')", []string{g.FloorKey("")})
 	if err != nil {
@@ -432,7 +420,7 @@ func (g *Guard) Check(ctx context.Context) error {
 	}
 	text, ok := asText(reply)
 	if !ok {
-		return fmt.Errorf("redisfence: INFO answers %T, in place of text", reply)
+		return fmt.Errorf("redisfence: INFO returned %T instead of a string", reply)
 	}
 	info := map[string]string{}
 	for line := range strings.Lines(text) {
@@ -443,31 +431,31 @@ func (g *Guard) Check(ctx context.Context) error {
 	var faults []error
 	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf("redisfence: "+format, args...)) }
 	switch policy := info["maxmemory_policy"]; {
-	case info["maxmemory"] == "0" || policy == "noeviction": // no limit evicts nothing
+	case info["maxmemory"] == "0" || policy == "noeviction": // nothing is evicted without a limit
 	case strings.HasPrefix(policy, "volatile-"):
-		fault("maxmemory-policy is %q, which evicts the ids of writes, and then a write that is sent again is done again: set noeviction", policy)
+		fault("maxmemory-policy is %q, which evicts write IDs, so a resent write may be applied twice; set noeviction", policy)
 	default:
-		fault("maxmemory-policy is %q, which evicts floors, and then stale writes are let in: set noeviction", policy)
+		fault("maxmemory-policy is %q, which evicts floors, so stale writes may be accepted; set noeviction", policy)
 	}
 	if info["aof_enabled"] != "1" {
-		fault("appendonly is no: a crash loses floors that were acknowledged: set appendonly yes, and appendfsync always")
+		fault("appendonly is no, so a crash loses acknowledged floors; set appendonly yes and appendfsync always")
 	} else if g.config == nil {
-		fault("cannot read appendfsync and no-appendfsync-on-rewrite: give New the option Config, and set them to always and no")
+		fault("cannot read appendfsync and no-appendfsync-on-rewrite; pass the Config option to New, and set them to always and no")
 	} else {
 		for _, c := range []struct{ name, want, when string }{
-			{"appendfsync", "always", "a crash"}, {"no-appendfsync-on-rewrite", "no", "a crash while a file is rewritten"},
+			{"appendfsync", "always", "a crash"}, {"no-appendfsync-on-rewrite", "no", "a crash during an AOF rewrite"},
 		} {
 			if value, err := g.config(ctx, c.name); err != nil {
-				fault("cannot read %s: %w: allow CONFIG GET, or see yourself that it is %s", c.name, err, c.want)
+				fault("cannot read %s: %w; allow CONFIG GET, or verify manually that it is %s", c.name, err, c.want)
 			} else if value != c.want {
-				fault("%s is %q: %s loses the last writes that were acknowledged, and their floors: set %s", c.name, value, c.when, c.want)
+				fault("%s is %q, so %s loses the latest acknowledged writes and their floors; set it to %s", c.name, value, c.when, c.want)
 			}
 		}
 	}
 	if info["role"] == "slave" {
-		fault("this is a replica: connect to the primary")
+		fault("this server is a replica; connect to the primary")
 	} else if n := info["connected_slaves"]; n != "" && n != "0" {
-		fault("there are replicas (%s), and replication is asynchronous: after a fail-over, Reset the floors to the last tokens before anybody writes, or fail over by hand when nobody does", n)
+		fault("this server has replicas (%s), and replication is asynchronous; after a failover, Reset the floors to the latest tokens before allowing writes, or fail over manually while writers are stopped", n)
 	}
 	return errors.Join(faults...)
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/distlock/distlock/fence/redisfence"
 )
 
-// internal/test/storetest tests the script on real servers. These tests check what
-// the guard sends, and how it reads the answers.
+// These tests check what the guard sends and how it interprets replies. internal/test/storetest runs
+// the script on real servers.
 
-// answering returns a guard whose script answers with reply and err.
-func answering(t *testing.T, reply any, err error, keys *[]string, args *[]any) *redisfence.Guard {
+// guardReturning returns a guard whose Evaler returns reply and err.
+func guardReturning(t *testing.T, reply any, err error, keys *[]string, args *[]any) *redisfence.Guard {
 	return guard(t, func(_ context.Context, _ string, k []string, a ...any) (any, error) {
 		if keys != nil {
 			*keys, *args = k, a
@@ -36,10 +36,10 @@ func guard(t *testing.T, eval redisfence.EvalFunc, options ...redisfence.Option)
 	return g
 }
 
-func TestWhatIsSent(t *testing.T) {
+func TestScriptKeysAndArguments(t *testing.T) {
 	var keys []string
 	var args []any
-	g := answering(t, []any{"done", "OK", int64(1)}, nil, &keys, &args)
+	g := guardReturning(t, []any{"done", "OK", int64(1)}, nil, &keys, &args)
 	for range 2 {
 		replies, err := g.Do(t.Context(), "orders/42", fence.Pass{Token: 9, Floor: 8},
 			redisfence.Do("SET", g.Key("orders/42", "total"), 50), redisfence.Do("HSET", g.Key("orders/42", "by"), "who", "alice"))
@@ -53,11 +53,11 @@ func TestWhatIsSent(t *testing.T) {
 		if want := []any{1, "9", "8", 60000, "SET", 1, 50, "HSET", 2, "who", "alice"}; !reflect.DeepEqual(args, want) {
 			t.Errorf("arguments %v, want %v", args, want)
 		}
-		keys = keys[:1] // for the next id
+		keys = keys[:1] // for the next ID
 	}
 }
 
-func TestAnswers(t *testing.T) {
+func TestScriptReplies(t *testing.T) {
 	down := errors.New("down")
 	pass := fence.Pass{Token: 5, Floor: 5}
 	for _, c := range []struct {
@@ -71,33 +71,32 @@ func TestAnswers(t *testing.T) {
 		{[]any{"repeated", []byte("WRONGTYPE of the first time")}, nil, "first time"},
 		{[]any{"stale", int64(1), "6"}, nil, "token 5 is stale"},
 		{[]any{"stale", int64(1), []byte("6")}, nil, "token 5 is stale"},
-		{[]any{"damaged", int64(1), "6"}, nil, "is no floor"},
+		{[]any{"damaged", int64(1), "6"}, nil, "not a valid floor"},
 		{nil, down, "down"},
 		{"5", nil, "string"},
 		{[]any{}, nil, "list"},
-		{[]any{int64(5), "OK"}, nil, "the script answers"},
-		{[]any{"stale", int64(2), "6"}, nil, "the script answers"},
-		{[]any{"stale", int64(1), "x"}, nil, "is no floor"},
-		{[]any{"stale", int64(1), "9007199254740992"}, nil, "is no floor"},
+		{[]any{int64(5), "OK"}, nil, "unexpected script reply"},
+		{[]any{"stale", int64(2), "6"}, nil, "unexpected script reply"},
+		{[]any{"stale", int64(1), "x"}, nil, "not a valid floor"},
+		{[]any{"stale", int64(1), "9007199254740992"}, nil, "not a valid floor"},
 		{[]any{"done"}, nil, "0 replies to 1 commands"},
 	} {
-		err := answering(t, c.reply, c.err, nil, nil).Write(t.Context(), "r", pass, []redisfence.Command{redisfence.Do("SET", "{r}", "x")})
+		err := guardReturning(t, c.reply, c.err, nil, nil).Write(t.Context(), "r", pass, []redisfence.Command{redisfence.Do("SET", "{r}", "x")})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("answer %v, %v: %v, want %q", c.reply, c.err, err, c.want)
+			t.Errorf("reply %v, %v: %v, want %q", c.reply, c.err, err, c.want)
 		}
 		if stale := new(fence.StaleError); strings.Contains(c.want, "stale") && (!errors.As(err, &stale) || *stale != fence.StaleError{Resource: "r", Token: 5, Stored: 6}) {
-			t.Errorf("answer %v: %v", c.reply, err)
+			t.Errorf("reply %v: %v", c.reply, err)
 		}
 	}
-	if _, err := answering(t, []any{"repeated", ""}, nil, nil, nil).Do(t.Context(), "r", pass, redisfence.Do("GET", "{r}")); !errors.Is(err, redisfence.ErrRepliesLost) {
+	if _, err := guardReturning(t, []any{"repeated", ""}, nil, nil, nil).Do(t.Context(), "r", pass, redisfence.Do("GET", "{r}")); !errors.Is(err, redisfence.ErrRepliesLost) {
 		t.Error(err)
 	}
 }
 
-// TestProcessStoppedInAWrite: a client sends a script again whose answer is lost.
-// If its process was stopped for so long that Redis has forgotten the write, it
-// must not.
-func TestProcessStoppedInAWrite(t *testing.T) {
+// TestNoResendAfterLongPause checks that a client resends a script whose response was lost, unless its
+// process was paused for so long that Redis has forgotten the write ID.
+func TestNoResendAfterLongPause(t *testing.T) {
 	for stopped, again := range map[time.Duration]bool{time.Second: true, 61 * time.Second: false} {
 		synctest.Test(t, func(t *testing.T) {
 			done := 0
@@ -113,14 +112,14 @@ func TestProcessStoppedInAWrite(t *testing.T) {
 				}
 			})
 			err := g.Write(t.Context(), "r", fence.Pass{Token: 5, Floor: 5}, []redisfence.Command{redisfence.Do("INCR", "{r}")})
-			if again != (done == 2) || again != (err == nil) || !again && !strings.Contains(err.Error(), "it is open whether") {
+			if again != (done == 2) || again != (err == nil) || !again && !strings.Contains(err.Error(), "may or may not have happened") {
 				t.Errorf("stopped for %v: sent %d times, %v", stopped, done, err)
 			}
 		})
 	}
 }
 
-func TestNothingIsSent(t *testing.T) {
+func TestInvalidCallsSendNothing(t *testing.T) {
 	g := guard(t, func(context.Context, string, []string, ...any) (any, error) {
 		t.Error("something was sent")
 		return nil, nil
@@ -141,7 +140,7 @@ func TestNothingIsSent(t *testing.T) {
 	if _, err := g.Script(t.Context(), "r", pass, "#!lua\nreturn 1", nil); err == nil {
 		t.Error("a script with #! was sent")
 	}
-	if err := g.Reset(t.Context(), "r", fence.MaxToken+1); err == nil || !strings.Contains(err.Error(), "no floor") {
+	if err := g.Reset(t.Context(), "r", fence.MaxToken+1); err == nil || !strings.Contains(err.Error(), "invalid floor") {
 		t.Error(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -154,9 +153,9 @@ func TestNothingIsSent(t *testing.T) {
 	}
 }
 
-// TestSlotThatMoves: a cluster refuses a script while it moves the slot of its
-// keys, and the guard sends it again.
-func TestSlotThatMoves(t *testing.T) {
+// TestRetryDuringSlotMigration checks that the guard resends a script that a cluster rejects while it
+// migrates the slot.
+func TestRetryDuringSlotMigration(t *testing.T) {
 	moving := errors.New("TRYAGAIN Multiple keys request during rehashing of slot")
 	sent, ids := 0, map[string]bool{}
 	g := guard(t, func(_ context.Context, _ string, keys []string, _ ...any) (any, error) {
@@ -177,7 +176,7 @@ func TestSlotThatMoves(t *testing.T) {
 	}
 }
 
-// TestCheck: each fault of the configuration has a line that says what to do.
+// TestCheck checks that Check reports each configuration problem with its remedy.
 func TestCheck(t *testing.T) {
 	const right = "# Memory\r\nmaxmemory:1000000\r\nmaxmemory_policy:noeviction\r\naof_enabled:1\r\nrole:master\r\nconnected_slaves:0\r\n"
 	for _, c := range []struct {
@@ -185,19 +184,19 @@ func TestCheck(t *testing.T) {
 		fsync      func(context.Context, string) (string, error)
 		want       []string
 	}{
-		{"nothing", right, says("always"), nil},
-		{"evicts only what expires", strings.Replace(right, "noeviction", "volatile-lru", 1), says("always"), []string{"the ids of writes"}},
-		{"no limit", strings.NewReplacer("noeviction", "allkeys-lru", "1000000", "0").Replace(right), says("always"), nil},
-		{"evicts", strings.Replace(right, "noeviction", "allkeys-lru", 1), says("always"), []string{"set noeviction"}},
-		{"no log", strings.Replace(right, "aof_enabled:1", "aof_enabled:0", 1), says("always"), []string{"set appendonly yes"}},
-		{"a log that is late", right, says("everysec"), []string{`"everysec"`}},
-		{"a log that is late at times", right, func(_ context.Context, name string) (string, error) {
+		{"nothing", right, withAppendfsync("always"), nil},
+		{"evicts only what expires", strings.Replace(right, "noeviction", "volatile-lru", 1), withAppendfsync("always"), []string{"write IDs"}},
+		{"no limit", strings.NewReplacer("noeviction", "allkeys-lru", "1000000", "0").Replace(right), withAppendfsync("always"), nil},
+		{"evicts", strings.Replace(right, "noeviction", "allkeys-lru", 1), withAppendfsync("always"), []string{"set noeviction"}},
+		{"no log", strings.Replace(right, "aof_enabled:1", "aof_enabled:0", 1), withAppendfsync("always"), []string{"set appendonly yes"}},
+		{"a log with delayed syncs", right, withAppendfsync("everysec"), []string{`"everysec"`}},
+		{"a log without syncs during rewrites", right, func(_ context.Context, name string) (string, error) {
 			return map[string]string{"appendfsync": "always", "no-appendfsync-on-rewrite": "yes"}[name], nil
 		}, []string{"no-appendfsync-on-rewrite is"}},
-		{"a log that is not known", right, nil, []string{"the option Config"}},
+		{"unknown log settings", right, nil, []string{"the Config option"}},
 		{"CONFIG is forbidden", right, func(context.Context, string) (string, error) { return "", errors.New("NOPERM") }, []string{"read appendfsync: NOPERM", "read no-appendfsync-on-rewrite: NOPERM"}},
-		{"a replica", strings.Replace(right, "master", "slave", 1), says("always"), []string{"connect to the primary"}},
-		{"replicas", strings.Replace(right, "connected_slaves:0", "connected_slaves:2", 1), says("always"), []string{"fail-over"}},
+		{"a replica", strings.Replace(right, "master", "slave", 1), withAppendfsync("always"), []string{"connect to the primary"}},
+		{"replicas", strings.Replace(right, "connected_slaves:0", "connected_slaves:2", 1), withAppendfsync("always"), []string{"failover"}},
 		{"all", "maxmemory_policy:allkeys-lfu\naof_enabled:0\nrole:slave\n", nil, []string{"noeviction", "appendonly", "primary"}},
 	} {
 		g := guard(t, func(context.Context, string, []string, ...any) (any, error) { return c.info, nil }, redisfence.Config(c.fsync))
@@ -212,13 +211,14 @@ func TestCheck(t *testing.T) {
 		}
 	}
 	down := errors.New("down")
-	if err := answering(t, nil, down, nil, nil).Check(t.Context()); !errors.Is(err, down) {
+	if err := guardReturning(t, nil, down, nil, nil).Check(t.Context()); !errors.Is(err, down) {
 		t.Error(err)
 	}
 }
 
-// says is a Redis with that appendfsync, and the default of the other parameter.
-func says(value string) func(context.Context, string) (string, error) {
+// withAppendfsync returns a Config function with the given appendfsync and the default for the other
+// parameter.
+func withAppendfsync(value string) func(context.Context, string) (string, error) {
 	return func(_ context.Context, name string) (string, error) {
 		if name == "no-appendfsync-on-rewrite" {
 			return "no", nil
@@ -227,10 +227,10 @@ func says(value string) func(context.Context, string) (string, error) {
 	}
 }
 
-// TestHashTags: all keys of a resource have one hash tag, and different
-// resources have different floor keys.
+// TestHashTags checks that all keys of a resource share a hash tag, and that different resources have
+// different floor keys.
 func TestHashTags(t *testing.T) {
-	// From the specification of Redis Cluster.
+	// This follows the Redis Cluster specification.
 	slotOf := func(key string) string {
 		if _, after, ok := strings.Cut(key, "{"); ok {
 			if tag, _, ok := strings.Cut(after, "}"); ok && tag != "" {

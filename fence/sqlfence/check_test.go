@@ -2,8 +2,8 @@ package sqlfence
 
 import "testing"
 
-// TestTriggersThatSetTheFloor are told from those that only read it, or keep a
-// copy in another table, whatever comments are in them.
+// TestTriggersThatSetTheFloor checks that triggers that set the floor are distinguished from those that
+// only read it or copy it to another table, regardless of comments.
 func TestTriggersThatSetTheFloor(t *testing.T) {
 	for text, want := range map[string]bool{
 		"BEGIN NEW.fence := 0; RETURN NEW; END":                                                                     true,
@@ -28,8 +28,8 @@ func TestTriggersThatSetTheFloor(t *testing.T) {
 		"BEGIN -- NEW.x; NEW.fence := 0\n RETURN NEW; END":                                                          false,
 		"BEGIN NEW.fences := 0; UPDATE h SET fence2 = 0, (n, fence2) = (1, 2); RETURN NEW; END":                     false,
 	} {
-		if got := sets(text, []string{"h", "h_2026"}, "fence"); got != want {
-			t.Errorf("sets(%q) = %t", text, got)
+		if got := triggerSetsColumn(text, []string{"h", "h_2026"}, "fence"); got != want {
+			t.Errorf("triggerSetsColumn(%q) = %t", text, got)
 		}
 	}
 }

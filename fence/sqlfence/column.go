@@ -14,45 +14,49 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// Column guards the rows of a table by one of their columns, which keeps the
-// floor: BIGINT NOT NULL DEFAULT 0. Anybody may insert a row, with 0 there, at
-// any time; but rows may be changed only by Update. It is cheaper than a Guard,
-// one statement and no transaction, and guards one row. It is safe for
-// concurrent use.
+// Column guards the rows of a table by storing each row's floor in one of its columns, declared
+// as BIGINT NOT NULL DEFAULT 0. Any client may insert a row with floor 0 at any time, but rows
+// must be changed only through Update. A Column is cheaper than a Guard, because it needs one
+// statement and no transaction, but it guards only a single row. It is safe for concurrent use.
 //
-// Names that SQL writes in quotes are given in quotes, as for New. A table
-// without a schema is the one that any statement of the connection finds. Table
-// is a table; a view whose triggers write is guarded in PostgreSQL only as well
-// as its triggers are right when writers wait for each other.
+// Quote names as for New. An unqualified table name is resolved as in any other statement on the
+// connection. Table should be a real table. In PostgreSQL, a view whose triggers write is guarded
+// only if those triggers behave correctly when writers wait for each other.
 type Column struct {
 	Dialect Dialect
 	Table   string
-	Key     string // the column that names a row; unique
-	Floor   string // the column with the floor; "" for "fence"
+	Key     string // the unique column that identifies a row
+	Floor   string // the column that stores the floor; "fence" if empty
 }
 
-// Update changes the row whose key column is key; give key the column's type, as
-// databases may take a text for another number that is equal. set is the text
-// after SET, with a placeholder for each of args: in PostgreSQL $1 and so on, in
-// MySQL and SQLite ?, and no other kind. It must not change the floor or the key,
-// or use LAST_INSERT_ID, which Update sets in MySQL. In PostgreSQL, what it reads
-// from other rows may be older than the check: then call Raise first.
+// Update changes the row whose key column equals key, unless pass is stale. set is the text that
+// follows SET, with one placeholder for each of args: $1, $2 and so on in PostgreSQL, and ? in
+// MySQL and SQLite. Other placeholder styles are not supported.
 //
 //	err := accounts.Update(ctx, db, "account/42", pass, 42, "balance = balance + $1", 50)
 //
-// It is one statement, and may be part of a transaction; in SQLite, and where a
-// trigger may have changed the row, a second one reads the floor. It never runs
-// again after it may have changed something, also if triggers hide what it did,
-// or the connection breaks. After an error that is driver.ErrBadConn, and after
-// any error once ctx has ended, it is open whether the write has happened.
-// A missing row is sql.ErrNoRows; *fence.StaleError and fence.ErrInvalidPass are
-// as in fence.Guard; resource is only for the error.
+// key must have the column's type, because databases convert between types: in MySQL, the number
+// 42 matches both '42' and '042'. If the column is case-insensitive, 'A' and 'a' are the same row
+// and share a floor.
 //
-// A trigger that has kept the floor from being stored, or the write from being
-// made, is an error. What the statement has done is undone only with its
-// transaction. Check finds most of these triggers before.
+// set must not change the floor or the key, or use LAST_INSERT_ID, which Update sets in MySQL. In
+// PostgreSQL, a subquery in set may read other rows from a snapshot older than the check, and so
+// miss the previous holder's writes. To prevent that, call Raise first.
+//
+// Update is a single statement and may be part of a transaction. In SQLite, and wherever a trigger
+// may have changed the row, a second statement reads the floor back. Update never retries a
+// statement that may have changed something, even if triggers hide its effect or the connection
+// breaks. After driver.ErrBadConn, or any error once ctx is done, the write may or may not have
+// happened, so read the row before writing again.
+//
+// Update returns sql.ErrNoRows for a missing row, and *fence.StaleError and fence.ErrInvalidPass as
+// described for fence.Guard. resource is used only in errors.
+//
+// Update also returns an error if a trigger dropped the write or prevented the floor from being
+// stored. The statement's effects are then undone only if its transaction is rolled back. Check
+// finds most such triggers in advance.
 func (c Column) Update(ctx context.Context, q Querier, resource string, pass fence.Pass, key any, set string, args ...any) error {
-	if err := c.check(); err != nil {
+	if err := c.validate(); err != nil {
 		return err
 	}
 	if err := c.Dialect.checkSet(set, len(args)); err != nil {
@@ -64,21 +68,20 @@ func (c Column) Update(ctx context.Context, q Querier, resource string, pass fen
 	run := map[Dialect]func(context.Context, Querier, fence.Pass, any, string, []any) (floor sql.NullInt64, err error){
 		PostgreSQL: c.updatePostgreSQL, MySQL: c.updateMySQL, SQLite: c.updateSQLite,
 	}[c.Dialect]
-	// A *sql.DB, or a type around one.
+	// Detect a *sql.DB or a type that embeds one.
 	db, alone := q.(interface {
 		Conn(ctx context.Context) (*sql.Conn, error)
 	})
 	if alone {
-		// One connection, for a pool repeats a statement whose answer is lost, if
-		// the driver says that its connection was bad; and a second statement may
-		// have to follow on the same.
+		// Pin one connection. A pool would resend a statement whose response was lost if the driver
+		// reports a bad connection, and a follow-up statement must run on the same connection.
 		conn, err := db.Conn(ctx)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 		q = conn
-	} else if err := single(q); err != nil {
+	} else if err := checkSingleConn(q); err != nil {
 		return err
 	}
 	for n := 1; ; n++ {
@@ -87,15 +90,14 @@ func (c Column) Update(ctx context.Context, q Querier, resource string, pass fen
 		case err == nil && floor.Int64 > int64(pass.Token):
 			return &fence.StaleError{Resource: resource, Token: pass.Token, Stored: fence.Token(floor.Int64)}
 		case err == nil && !floor.Valid:
-			return fmt.Errorf("sqlfence: the floor %s of %s %v in %s is NULL: the column must be NOT NULL, and 0 at first", c.Floor, c.Key, key, c.Table)
+			return fmt.Errorf("sqlfence: floor column %s is NULL for %s %v in %s; make it NOT NULL DEFAULT 0", c.Floor, c.Key, key, c.Table)
 		case err == nil:
 			return nil
 		case errors.Is(err, sql.ErrNoRows):
 			return fmt.Errorf("sqlfence: no row of %s has %s %v: %w", c.Table, c.Key, key, err)
 		}
-		// A statement that is its own transaction, and was rolled back, has
-		// changed nothing.
-		if !alone || n == attempts || ctx.Err() != nil || !c.Dialect.repeatable(err) {
+		// A retry is safe if the statement was its own transaction and was rolled back.
+		if !alone || n == maxAttempts || ctx.Err() != nil || !c.Dialect.retryable(err) {
 			return fmt.Errorf("sqlfence: %w", err)
 		}
 	}
@@ -103,24 +105,23 @@ func (c Column) Update(ctx context.Context, q Querier, resource string, pass fen
 
 var numbered = regexp.MustCompile(`\$([0-9]+)`)
 
-// checkSet refuses a text after SET whose placeholders would take the guard's
-// own arguments, which follow in the same statement, or hide its WHERE. It does
-// not parse PostgreSQL's texts, and so may refuse a number in one of them.
-// MySQL's drivers count the arguments themselves.
+// checkSet rejects a SET clause that could hide the guard's WHERE clause, or whose placeholders
+// could refer to the guard's own arguments in the same statement. It does not parse PostgreSQL
+// string literals, so it may reject a $n inside one. MySQL drivers count the arguments themselves.
 func (d Dialect) checkSet(set string, args int) error {
 	switch d {
 	case PostgreSQL:
 		for _, m := range numbered.FindAllStringSubmatch(set, -1) {
 			if n, err := strconv.Atoi(m[1]); err != nil || n < 1 || n > args {
-				return fmt.Errorf("sqlfence: %s in %q is not among the %d arguments: give an argument for each, also for a text that has such a number in it", m[0], set, args)
+				return fmt.Errorf("sqlfence: %s in %q is out of range for %d arguments; pass an argument for each placeholder, and pass strings that contain $n as arguments too", m[0], set, args)
 			}
 		}
 	case MySQL:
 		if strings.Contains(strings.ToUpper(set), "LAST_INSERT_ID") {
-			return fmt.Errorf("sqlfence: %q uses LAST_INSERT_ID, which the guard sets: give the number as an argument", set)
+			return fmt.Errorf("sqlfence: %q uses LAST_INSERT_ID, which the guard sets; pass the value as an argument", set)
 		}
 	case SQLite:
-		n, err := sqlitePlaces(set)
+		n, err := countSQLitePlaceholders(set)
 		if err != nil {
 			return fmt.Errorf("sqlfence: %q %w", set, err)
 		}
@@ -131,13 +132,13 @@ func (d Dialect) checkSet(set string, args int) error {
 	return nil
 }
 
-// sqlitePlaces counts the placeholders of a text in SQLite's SQL.
-func sqlitePlaces(text string) (n int, err error) {
+// countSQLitePlaceholders counts the placeholders in a fragment of SQLite SQL.
+func countSQLitePlaceholders(text string) (n int, err error) {
 	for i := 0; i < len(text); i++ {
 		rest, end := text[i:], ""
 		switch c := text[i]; {
 		case c == '\'' || c == '"' || c == '`':
-			end = string(c) // a doubled quote is two texts in a row
+			end = string(c) // a doubled quote scans as two adjacent strings
 		case c == '[':
 			end = "]"
 		case strings.HasPrefix(rest, "/*"):
@@ -147,17 +148,17 @@ func sqlitePlaces(text string) (n int, err error) {
 			i += len(line)
 		case c == '?' && !(i+1 < len(text) && '0' <= text[i+1] && text[i+1] <= '9'):
 			n++
-		case c == '$' && i > 0 && inWord(text[i-1]): // part of a name
+		case c == '$' && i > 0 && inWord(text[i-1]): // part of an identifier
 		case c == '?' || c == ':' || c == '@' || c == '$':
-			return 0, fmt.Errorf("has a placeholder with a number or a name: use ? for each argument, in order")
+			return 0, fmt.Errorf("has a numbered or named placeholder; use ? for each argument, in order")
 		}
 		if end == "" {
 			continue
 		}
-		skip := min(len(rest), len(end)) // behind the beginning, which is as long as the end
+		skip := min(len(rest), len(end)) // skip the opening delimiter, which is as long as the closing one
 		length := strings.Index(rest[skip:], end)
 		if length < 0 {
-			return 0, fmt.Errorf("has no %s where its text or comment ends", end)
+			return 0, fmt.Errorf("has no %s to close a string or comment", end)
 		}
 		i += skip + length + len(end) - 1
 	}
@@ -168,41 +169,40 @@ func inWord(c byte) bool {
 	return c == '_' || c == '$' || c >= 0x80 || '0' <= c && c <= '9' || 'A' <= c && c <= 'Z' || 'a' <= c && c <= 'z'
 }
 
-// Raise stores the higher floor without writing, as fence.Guard describes it,
-// with the errors of Update.
+// Raise raises the row's floor without changing its data. See fence.Guard. It returns the same
+// errors as Update.
 func (c Column) Raise(ctx context.Context, q Querier, resource string, pass fence.Pass, key any) error {
 	return c.Update(ctx, q, resource, pass, key, "")
 }
 
-// check checks the names, and sets the default one.
-func (c *Column) check() error {
-	if err := c.Dialect.valid(); err != nil {
+// validate checks the dialect and the names, and fills in the default floor column.
+func (c *Column) validate() error {
+	if err := c.Dialect.validate(); err != nil {
 		return err
 	}
 	if c.Floor == "" {
 		c.Floor = "fence"
 	}
 	for i, s := range []string{c.Table, c.Key, c.Floor} {
-		n, err := c.Dialect.name(s)
+		n, err := c.Dialect.parseName(s)
 		if err != nil {
 			return err
 		}
 		if i > 0 && n.schema != "" {
-			return fmt.Errorf("sqlfence: %q is not the name of a column", s)
+			return fmt.Errorf("sqlfence: %q is not a valid column name", s)
 		}
 	}
 	return nil
 }
 
-// Each of these runs the UPDATE once, and returns the floor that decided: above
-// the token, the pass is stale and nothing was changed; else the UPDATE found
-// the row. Without such a row the error is sql.ErrNoRows. set is followed by a
-// new line, so that no comment in it hides the WHERE.
+// Each of the update methods below runs the UPDATE once and returns the floor that decided the
+// outcome. If it is above the token, the pass is stale and nothing changed; otherwise the UPDATE
+// matched the row. They return sql.ErrNoRows if there is no such row. A newline follows set, so
+// that a trailing comment cannot hide the WHERE clause.
 
-// updatePostgreSQL locks the row and reads its floor in the statement that
-// updates it, so that what triggers make of the update's count says nothing. The
-// lock is that of the UPDATE: a stronger one would wait for those who refer to
-// the row by a foreign key.
+// updatePostgreSQL locks the row and reads its floor in the same statement that updates it, so it
+// does not depend on the row count, which triggers can change. It uses the same lock mode as the
+// UPDATE, because a stronger one would wait for transactions that reference the row by foreign key.
 func (c Column) updatePostgreSQL(ctx context.Context, q Querier, pass fence.Pass, key any, set string, args []any) (floor sql.NullInt64, err error) {
 	n := len(args)
 	if set != "" {
@@ -211,45 +211,45 @@ func (c Column) updatePostgreSQL(ctx context.Context, q Querier, pass fence.Pass
 	query := strings.NewReplacer("{table}", c.Table, "{key}", c.Key, "{floor}", c.Floor, "{set}", set,
 		"{id}", fmt.Sprint("$", n+1), "{raised}", fmt.Sprint("$", n+2), "{token}", fmt.Sprint("$", n+3)).Replace(postgresqlUpdate)
 	var stored sql.NullInt64
-	err = row(ctx, q, query, append(args[:n:n], key, int64(pass.Floor), int64(pass.Token)), &floor, &stored)
+	err = scanRow(ctx, q, query, append(args[:n:n], key, int64(pass.Floor), int64(pass.Token)), &floor, &stored)
 	switch {
 	case err != nil || !floor.Valid || floor.Int64 > int64(pass.Token):
 		return floor, err
 	case stored.Valid:
-		return floor, c.kept(nil, stored, max(floor.Int64, int64(pass.Floor)))
+		return floor, c.checkStoredFloor(nil, stored, max(floor.Int64, int64(pass.Floor)))
 	}
-	// A trigger has dropped the UPDATE. The database's own one does so when
-	// nothing would change.
+	// A trigger dropped the UPDATE. The built-in suppress_redundant_updates_trigger does that
+	// harmlessly when nothing would change.
 	var others int
-	err = row(ctx, q, postgresqlTriggers, []any{c.Table}, &others)
+	err = scanRow(ctx, q, postgresqlTriggers, []any{c.Table}, &others)
 	if err == nil && (others > 0 || floor.Int64 < int64(pass.Floor)) {
-		err = fmt.Errorf("a trigger of %s has dropped the write, and the floor may not be stored", c.Table)
+		err = fmt.Errorf("a trigger on %s dropped the write, so the floor may not have been stored", c.Table)
 	}
 	return floor, err
 }
 
-// kept judges the floor that was read, with err, after an UPDATE that found its
-// row. Somebody later may have raised it further by then. No error of its own is
-// repeatable.
-func (c Column) kept(err error, stored sql.NullInt64, want int64) error {
+// checkStoredFloor checks the result (stored, err) of reading the floor after an UPDATE that
+// matched its row. A later holder may have raised the floor further by then. The errors that it
+// returns are never retryable.
+func (c Column) checkStoredFloor(err error, stored sql.NullInt64, want int64) error {
 	switch {
 	case err == nil && stored.Valid && stored.Int64 >= want:
 		return nil
-	case c.Dialect.repeatable(err):
-		return fmt.Errorf("the write was made, but its floor cannot be read: %v", err)
+	case c.Dialect.retryable(err):
+		return fmt.Errorf("the write was applied, but its floor cannot be read: %v", err)
 	case err != nil && !errors.Is(err, sql.ErrNoRows):
-		return fmt.Errorf("the write was made, but its floor cannot be read: %w", err)
+		return fmt.Errorf("the write was applied, but its floor cannot be read: %w", err)
 	}
 	if err != nil {
-		return fmt.Errorf("the write was made, and now no row of %s has its key, and the floor: no trigger may delete the row, and the write may not change the column %s", c.Table, c.Key)
+		return fmt.Errorf("the write was applied, but its row is gone from %s, along with the floor; triggers must not delete the row, and the write must not change column %s", c.Table, c.Key)
 	}
-	return fmt.Errorf("a trigger of %s has kept the floor %d from being stored, and the write is not guarded: it must leave the column %s as it is", c.Table, want, c.Floor)
+	return fmt.Errorf("a trigger on %s prevented floor %d from being stored, so the write is unguarded; triggers must not change column %s", c.Table, want, c.Floor)
 }
 
-// updateMySQL makes the UPDATE leave a number at its connection if it finds the
-// row; so the number depends on the row. MySQL counts only rows whose values
-// changed, and returns no number if the table has triggers; but the connection
-// has it.
+// updateMySQL detects a match by having the UPDATE set the connection's LAST_INSERT_ID to a random
+// number. The expression refers to the row, so it is evaluated only on a match. The row count is of
+// no use, because MySQL counts only rows whose values changed. If the table has triggers, the result
+// omits the number, but it can still be read from the connection.
 func (c Column) updateMySQL(ctx context.Context, q Querier, pass fence.Pass, key any, set string, args []any) (floor sql.NullInt64, err error) {
 	if set != "" {
 		set = ", " + set + "\n"
@@ -265,18 +265,18 @@ func (c Column) updateMySQL(ctx context.Context, q Querier, pass fence.Pass, key
 		return stored, err
 	}
 	var last uint64
-	if err := row(ctx, q, "SELECT LAST_INSERT_ID()", nil, &last); err != nil {
+	if err := scanRow(ctx, q, "SELECT LAST_INSERT_ID()", nil, &last); err != nil {
 		return floor, err
 	}
-	err = row(ctx, q, fmt.Sprintf("SELECT CAST(%s AS SIGNED) FROM %s WHERE %s = ? FOR UPDATE", c.Floor, c.Table, c.Key), []any{key}, &floor)
+	err = scanRow(ctx, q, fmt.Sprintf("SELECT CAST(%s AS SIGNED) FROM %s WHERE %s = ? FOR UPDATE", c.Floor, c.Table, c.Key), []any{key}, &floor)
 	if last == uint64(number) {
-		return stored, c.kept(err, floor, stored.Int64)
+		return stored, c.checkStoredFloor(err, floor, stored.Int64)
 	}
-	return floor, c.unfound(err, floor, pass)
+	return floor, c.checkUnmatched(err, floor, pass)
 }
 
-// updateSQLite can trust the count: SQLite counts the rows that it found, also
-// those whose values stay. Triggers may change the row after that.
+// updateSQLite can rely on the row count, because SQLite counts matched rows even if their values
+// are unchanged. Triggers may still change the row afterwards.
 func (c Column) updateSQLite(ctx context.Context, q Querier, pass fence.Pass, key any, set string, args []any) (floor sql.NullInt64, err error) {
 	if set != "" {
 		set = ", " + set
@@ -290,18 +290,18 @@ func (c Column) updateSQLite(ctx context.Context, q Querier, pass fence.Pass, ke
 	if err != nil {
 		return floor, err
 	}
-	err = row(ctx, q, strings.TrimSpace(in.Replace(sqliteFloor)), []any{key}, &floor)
+	err = scanRow(ctx, q, strings.TrimSpace(in.Replace(sqliteFloor)), []any{key}, &floor)
 	if n > 0 {
-		return sql.NullInt64{Int64: int64(pass.Floor), Valid: true}, c.kept(err, floor, int64(pass.Floor))
+		return sql.NullInt64{Int64: int64(pass.Floor), Valid: true}, c.checkStoredFloor(err, floor, int64(pass.Floor))
 	}
-	return floor, c.unfound(err, floor, pass)
+	return floor, c.checkUnmatched(err, floor, pass)
 }
 
-// unfound judges the floor that was read after an UPDATE that found no row. A
-// floor that would have let it in belongs to a row that was made since.
-func (c Column) unfound(err error, floor sql.NullInt64, pass fence.Pass) error {
+// checkUnmatched checks the floor that was read after an UPDATE matched no row. If that floor would
+// have admitted the pass, the row was inserted in the meantime or a trigger skipped the update.
+func (c Column) checkUnmatched(err error, floor sql.NullInt64, pass fence.Pass) error {
 	if err == nil && floor.Valid && floor.Int64 <= int64(pass.Token) {
-		return fmt.Errorf("it was made only now, or a trigger has kept it as it was: %w", sql.ErrNoRows)
+		return fmt.Errorf("it was inserted after the update, or a trigger skipped the update: %w", sql.ErrNoRows)
 	}
 	return err
 }

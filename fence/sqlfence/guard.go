@@ -16,17 +16,16 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// DefaultTable is the table that a Guard keeps its rows in.
+// DefaultTable is the default name of the table in which a Guard stores floors.
 const DefaultTable = "distlock_fence"
 
-// ErrAdmissionLost is a transaction that is not, or no longer, known to be the
-// one that a pass was admitted to: it was ended, rolled back to a savepoint, or
-// failed so that it can only be rolled back, or its connection has ended, after
-// Admit. The guard did not commit. What ran after the admission was lost may
-// have been committed by itself, unguarded.
-var ErrAdmissionLost = errors.New("sqlfence: the transaction no longer has the admission of its pass")
+// ErrAdmissionLost reports that a transaction cannot be confirmed as the one that admitted a
+// pass. Since Admit, it has ended, was rolled back to a savepoint, has failed so that it can
+// only be rolled back, or has lost its connection. The guard did not commit, but statements that
+// ran after the admission was lost may have been autocommitted without protection.
+var ErrAdmissionLost = errors.New("sqlfence: the transaction has lost its admission")
 
-// The statements for PostgreSQL and SQLite, which the guards of the Python client run too.
+// The statements for PostgreSQL and SQLite. The Python client's guards run the same ones.
 var (
 	//go:embed postgresql_schema.sql
 	postgresqlSchema string
@@ -45,47 +44,46 @@ var (
 	//go:embed sqlite_admit.sql
 	sqliteAdmit string
 	//go:embed sqlite_confirm.sql
-	sqliteConfirm string // also MySQL's
+	sqliteConfirm string // also used for MySQL
 	//go:embed sqlite_update.sql
 	sqliteUpdate string
 	//go:embed sqlite_floor.sql
 	sqliteFloor string
 )
 
-// in returns a statement for the guard's table.
-func (g *Guard) in(statement string) string {
+// expand substitutes the guard's table name into a statement.
+func (g *Guard) expand(statement string) string {
 	return strings.ReplaceAll(strings.TrimSpace(statement), "{table}", g.table)
 }
 
-// Guard keeps one row per resource, and raises it inside the transaction that
-// writes. All methods are safe for concurrent use.
+// Guard keeps one row per resource and raises it inside the writing transaction. All methods
+// are safe for concurrent use.
 type Guard struct {
 	db      *sql.DB
 	dialect Dialect
 	name    name
-	table   string // name, as in statements
+	table   string // name as written in statements
 }
 
 var _ fence.Guard[func(*sql.Tx) error] = (*Guard)(nil)
 
-// New returns a guard that uses the table with that name, DefaultTable for "".
-// A name that SQL writes in quotes is given in quotes; MySQL's are backquotes.
+// New returns a guard that uses the named table, or DefaultTable if table is "". If the name
+// needs quoting in SQL, include the quotes (backquotes for MySQL).
 //
-// All who write to a resource must use one and the same table, and it must be
-// in the database that the guarded writes go to. So a name without a schema
-// means the schema public in PostgreSQL, whatever the search path, and the main
-// database in SQLite. In MySQL it means the database that the connection names:
-// give the name with its database where not all programs connect to the same.
+// All writers of a resource must use the same table, and it must be in the database that they
+// write to. An unqualified name therefore refers to the public schema in PostgreSQL, regardless
+// of the search path, and to the main database in SQLite. In MySQL it refers to the connection's
+// default database, so qualify the name if programs connect to different databases.
 //
 // db may be nil if only Admit, AdmitAll and Schema are used.
 func New(db *sql.DB, dialect Dialect, table string) (*Guard, error) {
-	if err := dialect.valid(); err != nil {
+	if err := dialect.validate(); err != nil {
 		return nil, err
 	}
 	if table == "" {
 		table = DefaultTable
 	}
-	n, err := dialect.name(table)
+	n, err := dialect.parseName(table)
 	if err != nil {
 		return nil, err
 	}
@@ -95,23 +93,26 @@ func New(db *sql.DB, dialect Dialect, table string) (*Guard, error) {
 	return &Guard{db: db, dialect: dialect, name: n, table: n.String()}, nil
 }
 
-// Schema returns the statement that makes the table, for your migrations. Rows
-// are found by the SHA-256 of the resource's name, so no database's rules on
-// text, case or length apply to names. Never delete a row while a write may
-// still be late.
+// Schema returns the statement that creates the table, for use in migrations. Rows are keyed by
+// the SHA-256 of the resource name, so a database's rules on encoding, case and length do not
+// affect names. Never delete a row while a late write is still possible.
 func (g *Guard) Schema() string {
 	switch g.dialect {
 	case PostgreSQL:
-		return g.in(postgresqlSchema)
+		return g.expand(postgresqlSchema)
 	case MySQL:
 		return "CREATE TABLE IF NOT EXISTS " + g.table + " (id BINARY(32) PRIMARY KEY, resource MEDIUMBLOB NOT NULL, floor BIGINT NOT NULL, admission BIGINT NOT NULL DEFAULT 0) ENGINE=InnoDB"
 	default:
-		return g.in(sqliteSchema)
+		return g.expand(sqliteSchema)
 	}
 }
 
-// CreateTable makes the table unless it exists. A user who may only use it, and
-// programs that start at once, get no error if it is there in the end.
+// CreateTable creates the table if it does not exist. It succeeds whenever the table exists
+// afterwards, even if the user may not create tables or several programs start concurrently.
+//
+// Since PostgreSQL 15, only the database owner can create tables in the public schema by
+// default. Either create the table in a migration and GRANT SELECT, INSERT, UPDATE on it to the
+// programs, or use a table in a schema that they own, such as app.distlock_fence.
 func (g *Guard) CreateTable(ctx context.Context) error {
 	exists := func() bool {
 		var n int
@@ -126,35 +127,37 @@ func (g *Guard) CreateTable(ctx context.Context) error {
 	return nil
 }
 
-// Admission is what Admit and AdmitAll have done to a transaction. Only the
-// transaction's own goroutine may use it.
+// Admission records that Admit or AdmitAll has admitted a transaction. Only the transaction's
+// own goroutine may use it.
 type Admission struct {
 	guard   *Guard
 	tx      Querier
-	entries []entry // its rows
-	// number is new for each admission, and a rollback takes it away. In
-	// PostgreSQL the transaction has it, in a setting that ends with it: to read
-	// the rows again would make writers to other resources conflict, at
-	// SERIALIZABLE. Else it is stored in the rows, and who is admitted later, in
-	// another transaction, replaces it.
+	entries []entry // the admitted rows
+	// number identifies this admission, and a rollback erases it. PostgreSQL keeps it in a
+	// transaction-local setting, because rereading the rows would make writers to other
+	// resources conflict at SERIALIZABLE. The other databases store it in the rows, where a
+	// later admission in another transaction overwrites it.
 	number int64
-	// savepoint names the one that Admit has made, except in PostgreSQL: it ends
-	// with the transaction, or with a savepoint around it.
+	// savepoint is the savepoint that Admit created (none in PostgreSQL). It disappears with
+	// the transaction or with an enclosing savepoint.
 	savepoint string
-	// outermost is set in a transaction of Write's: no savepoint is around.
+	// outermost is set if Write began the transaction, so there is no enclosing savepoint.
 	outermost bool
 }
 
-// Admit checks pass and raises the resource's row inside the caller's
-// transaction: a *sql.Tx, a *sql.Conn after BEGIN, or a RowFunc. From then on,
-// until tx ends, no other pass is admitted: everything that tx writes, before or
-// after, is one step with the check. Call it before tx reads, and
-// Admission.Confirm last before the commit. A transaction may be admitted to
-// one resource several times. In MySQL and SQLite, Admit makes a savepoint.
+// Admit checks pass and raises the resource's floor inside the caller's transaction, which may
+// be a *sql.Tx, a *sql.Conn after BEGIN, or a RowFunc. No other transaction is admitted to the
+// resource until tx ends, so everything that tx writes, before or after Admit, is atomic with
+// the check. Call Admit before tx reads anything, and call Admission.Confirm just before
+// committing. A transaction may be admitted to the same resource more than once. In MySQL and
+// SQLite, Admit creates a savepoint.
 //
-// The floor is stored when tx commits. After any error, roll tx back.
-// *fence.StaleError and fence.ErrInvalidPass are as in fence.Guard, other
-// errors are the driver's.
+// Admit requires an open transaction. Without one, it fails in SQLite and MariaDB. In PostgreSQL
+// Confirm fails instead, and in MySQL Confirm fails only if another pass has been admitted since.
+//
+// The floor is stored when tx commits. Roll tx back after any error. Admit returns
+// *fence.StaleError and fence.ErrInvalidPass as described for fence.Guard; other errors come
+// from the driver.
 func (g *Guard) Admit(ctx context.Context, tx Querier, resource string, pass fence.Pass) (*Admission, error) {
 	return g.AdmitAll(ctx, tx, map[string]fence.Pass{resource: pass})
 }
@@ -166,10 +169,10 @@ type entry struct {
 	pass     fence.Pass
 }
 
-// AdmitAll admits a transaction to several resources, to all or to none. It
-// takes their rows in one order, so that transactions that share resources do
-// not deadlock. Successive calls of Admit in the same transaction may. If
-// several passes are stale, the error names one of them.
+// AdmitAll admits a transaction to several resources, either to all of them or to none. It locks
+// their rows in a fixed order, so transactions with overlapping resources do not deadlock, as
+// they can with successive calls to Admit. If several passes are stale, the error names one of
+// them.
 func (g *Guard) AdmitAll(ctx context.Context, tx Querier, passes map[string]fence.Pass) (*Admission, error) {
 	entries := make([]entry, 0, len(passes))
 	for resource, pass := range passes {
@@ -179,15 +182,15 @@ func (g *Guard) AdmitAll(ctx context.Context, tx Querier, passes map[string]fenc
 		entries = append(entries, entry{sha256.Sum256([]byte(resource)), resource, pass})
 	}
 	if len(entries) == 0 {
-		return nil, errors.New("sqlfence: there is no pass to admit")
+		return nil, errors.New("sqlfence: no passes given")
 	}
-	if err := single(tx); err != nil {
+	if err := checkSingleConn(tx); err != nil {
 		return nil, err
 	}
 	slices.SortFunc(entries, func(a, b entry) int { return bytes.Compare(a.id[:], b.id[:]) })
 
 	if g.dialect == SQLite {
-		if err := begun(ctx, tx); err != nil {
+		if err := checkInTransaction(ctx, tx); err != nil {
 			return nil, fmt.Errorf("sqlfence: %w", err)
 		}
 	}
@@ -201,7 +204,7 @@ func (g *Guard) AdmitAll(ctx context.Context, tx Querier, passes map[string]fenc
 			return nil, &fence.StaleError{Resource: e.resource, Token: e.pass.Token, Stored: floors[i]}
 		}
 		if floors[i] < e.pass.Floor {
-			return nil, fmt.Errorf("sqlfence: a trigger of %s has kept the floor %d from being stored: drop it", g.table, e.pass.Floor)
+			return nil, fmt.Errorf("sqlfence: a trigger on %s prevented floor %d from being stored; drop the trigger", g.table, e.pass.Floor)
 		}
 	}
 	if g.dialect != PostgreSQL {
@@ -213,13 +216,13 @@ func (g *Guard) AdmitAll(ctx context.Context, tx Querier, passes map[string]fenc
 	return a, nil
 }
 
-// errNoTransaction is for Admit outside of a transaction: each statement would
-// commit by itself, and a later holder could write in between.
-var errNoTransaction = errors.New("there is no transaction to admit to: it has ended before, or nothing has begun it")
+// errNoTransaction is returned by Admit outside a transaction. Each statement would autocommit,
+// and a later holder could write between them.
+var errNoTransaction = errors.New("no transaction is open: it has already ended or was never started")
 
-// begun returns errNoTransaction if SQLite has no transaction under way. Only
-// BEGIN tells, which fails without effect inside of one.
-func begun(ctx context.Context, tx Querier) error {
+// checkInTransaction returns errNoTransaction if SQLite has no open transaction. The only way to
+// find out is BEGIN, which fails harmlessly inside one.
+func checkInTransaction(ctx context.Context, tx Querier) error {
 	_, err := tx.ExecContext(ctx, "BEGIN")
 	switch {
 	case err == nil:
@@ -231,30 +234,28 @@ func begun(ctx context.Context, tx Querier) error {
 	return err
 }
 
-// raise makes the rows or raises them, and returns the floors that are stored
-// then. Storing the higher of the stored floor and the pass's floor is right
-// whether or not the pass may write: a floor is never above its token, so a
-// stale pass changes no floor. And a pass may write if what is stored then is
-// not above its token.
+// raise inserts or raises the rows, and returns the resulting floors. Storing the maximum of the
+// stored floor and the pass's floor is correct even for a stale pass: its floor is never above
+// its token, so it changes nothing. A pass is accepted if the resulting floor is not above its
+// token.
 func (a *Admission) raise(ctx context.Context, entries []entry) ([]fence.Token, error) {
 	d, table := a.guard.dialect, a.guard.table
 	floors := make([]fence.Token, len(entries))
 	switch d {
 	case PostgreSQL:
-		// Lists are texts with spaces between, for which no driver needs to know
-		// of arrays.
+		// Lists are sent as space-separated strings, so the driver needs no array support.
 		var ids, names, raised []string
 		for _, e := range entries {
 			ids, names, raised = append(ids, fmt.Sprintf("\\x%x", e.id)), append(names, fmt.Sprintf("\\x%x", e.resource)), append(raised, e.pass.Floor.String())
 		}
 		var all, admissions sql.NullString
-		err := row(ctx, a.tx, a.guard.in(postgresqlAdmit), []any{strings.Join(ids, " "), strings.Join(names, " "), strings.Join(raised, " "), strconv.FormatInt(a.number, 10)}, &all, &admissions)
+		err := scanRow(ctx, a.tx, a.guard.expand(postgresqlAdmit), []any{strings.Join(ids, " "), strings.Join(names, " "), strings.Join(raised, " "), strconv.FormatInt(a.number, 10)}, &all, &admissions)
 		if err != nil {
 			return nil, err
 		}
 		stored := strings.Fields(all.String)
 		if len(stored) != len(floors) {
-			return nil, fmt.Errorf("%s has kept %d of %d floors: no trigger or rule may keep it from that", table, len(stored), len(floors))
+			return nil, fmt.Errorf("%s stored only %d of %d floors; drop any trigger or rule that interferes with it", table, len(stored), len(floors))
 		}
 		for i, text := range stored {
 			floor, err := strconv.ParseUint(text, 10, 64)
@@ -274,9 +275,9 @@ func (a *Admission) raise(ctx context.Context, entries []entry) ([]fence.Token, 
 			return nil, err
 		}
 		for i, e := range entries {
-			// MySQL has no such variable, and takes it for a comment.
+			// Only MariaDB has @@in_transaction. MySQL treats /*M! ... */ as a comment.
 			var begun int
-			if err := row(ctx, a.tx, "SELECT floor, 1 /*M! * @@in_transaction */ FROM "+table+" WHERE id = ? FOR UPDATE", []any{e.id[:]}, &floors[i], &begun); err != nil {
+			if err := scanRow(ctx, a.tx, "SELECT floor, 1 /*M! * @@in_transaction */ FROM "+table+" WHERE id = ? FOR UPDATE", []any{e.id[:]}, &floors[i], &begun); err != nil {
 				return nil, err
 			}
 			if begun == 0 {
@@ -285,7 +286,7 @@ func (a *Admission) raise(ctx context.Context, entries []entry) ([]fence.Token, 
 		}
 	default:
 		for i, e := range entries {
-			if err := row(ctx, a.tx, a.guard.in(sqliteAdmit), []any{e.id[:], []byte(e.resource), int64(e.pass.Floor), a.number}, &floors[i]); err != nil {
+			if err := scanRow(ctx, a.tx, a.guard.expand(sqliteAdmit), []any{e.id[:], []byte(e.resource), int64(e.pass.Floor), a.number}, &floors[i]); err != nil {
 				return nil, err
 			}
 		}
@@ -293,21 +294,22 @@ func (a *Admission) raise(ctx context.Context, entries []entry) ([]fence.Token, 
 	return floors, nil
 }
 
-// Confirm reports whether the transaction still has what Admit gave it; call it
-// last before the commit, and roll back after any error. Each error is
-// ErrAdmissionLost, and has its cause: the transaction has ended or failed since
-// Admit, or Admit was undone by ROLLBACK TO a savepoint made before it. Programs do
-// this without wanting to: a deadlock in MySQL ends the transaction, and so do
-// DDL and TRUNCATE; in SQLite an interrupted statement does, and OR ROLLBACK.
-// The statements that follow then commit by themselves: Confirm cannot undo
-// them, it can only tell.
+// Confirm verifies that the transaction is still the one that was admitted. Call it just before
+// committing, and roll back after any error. Every error wraps both ErrAdmissionLost and its
+// cause, if known: the transaction has ended or failed since Admit, or ROLLBACK TO an earlier
+// savepoint has undone Admit.
 //
-// Confirm uses what Admit was given: where that is a nested transaction, as pgx
-// has them, confirm before it ends.
+// This can happen unintentionally. In MySQL, a deadlock rolls the transaction back, and DDL and
+// TRUNCATE commit it. In SQLite, an interrupted statement or OR ROLLBACK rolls it back. Later
+// statements then autocommit, which Confirm can report but not undo. Stop at the first error in
+// a transaction, and keep DDL out of it.
 //
-// Where MySQL or SQLite has committed the transaction, Confirm has no error as
-// long as nobody was admitted since: no write was late then. Write tells this
-// too.
+// Confirm uses the Querier that was passed to Admit. If that is a nested transaction, as in pgx,
+// call Confirm before it ends.
+//
+// If MySQL or SQLite has committed the transaction early, Confirm succeeds as long as no other
+// pass has been admitted since, because no write was late in that case. Write always reports an
+// early commit.
 func (a *Admission) Confirm(ctx context.Context) error {
 	err := a.confirm(ctx)
 	if err == nil || errors.Is(err, ErrAdmissionLost) {
@@ -322,30 +324,30 @@ func (a *Admission) confirm(ctx context.Context) error {
 		_, err := a.tx.ExecContext(ctx, "RELEASE SAVEPOINT "+a.savepoint)
 		switch {
 		case err == nil:
-			a.savepoint = "" // it may be confirmed again
+			a.savepoint = "" // Confirm may be called again
 			return nil
 		case !d.hasCode(err, "Error 1305") && !strings.Contains(err.Error(), "no such savepoint"):
 			return err
 		case a.outermost:
 			return fmt.Errorf("%w: %w", ErrAdmissionLost, err)
 		}
-		// It may have been released with a savepoint around it.
+		// It may have been released along with an enclosing savepoint.
 	}
 	if d == PostgreSQL {
 		var n int
-		err := row(ctx, a.tx, postgresqlConfirm, []any{strconv.FormatInt(a.number, 10)}, &n)
+		err := scanRow(ctx, a.tx, postgresqlConfirm, []any{strconv.FormatInt(a.number, 10)}, &n)
 		if err == nil && n == 0 {
 			err = ErrAdmissionLost
 		}
 		return err
 	}
-	query := a.guard.in(sqliteConfirm)
+	query := a.guard.expand(sqliteConfirm)
 	if d == MySQL {
-		query += " FOR UPDATE" // the newest, not the snapshot's
+		query += " FOR UPDATE" // read the latest version, not the snapshot
 	}
 	for _, e := range a.entries {
 		var n int
-		if err := row(ctx, a.tx, query, []any{e.id[:], int64(e.pass.Floor), a.number}, &n); err != nil {
+		if err := scanRow(ctx, a.tx, query, []any{e.id[:], int64(e.pass.Floor), a.number}, &n); err != nil {
 			return err
 		}
 		if n != 1 {
@@ -355,28 +357,29 @@ func (a *Admission) confirm(ctx context.Context) error {
 	return nil
 }
 
-// Write runs write after Admit in its own transaction, at the database's
-// default isolation level. An error of write, which is returned unchanged, or a
-// panic rolls it back. write runs once, and must not end the transaction; if it
-// has ended when write returns nil, whatever ended it, the error is
-// ErrAdmissionLost, with its cause. So write must return the error of a statement that may have
-// ended it.
+// Write begins a transaction at the database's default isolation level, admits it, runs write
+// and commits. If write returns an error or panics, the transaction is rolled back, and the error
+// is returned unchanged.
 //
-// A transaction that the database refuses for the sake of order before write
-// begins is repeated. After write has begun it is not: the caller may repeat
-// Write after an error such as SQLSTATE 40001. After an error of the commit
-// itself it is open whether the write has happened, as with any database.
+// write runs at most once and must not end the transaction. If it returns nil after the
+// transaction has ended for any reason, Write returns an error that wraps ErrAdmissionLost and
+// its cause. write must therefore return the error of any statement that may have ended the
+// transaction.
+//
+// Write retries after a serialization failure or deadlock only if write has not started. After
+// that, the caller may retry on errors such as SQLSTATE 40001. If the commit itself fails, the
+// write may or may not have happened, as with any database.
 func (g *Guard) Write(ctx context.Context, resource string, pass fence.Pass, write func(tx *sql.Tx) error) error {
 	return g.WriteAll(ctx, map[string]fence.Pass{resource: pass}, write)
 }
 
-// WriteAll is Write for several resources, with AdmitAll.
+// WriteAll is like Write for several resources. See AdmitAll.
 func (g *Guard) WriteAll(ctx context.Context, passes map[string]fence.Pass, write func(tx *sql.Tx) error) error {
 	tx, admission, err := g.begin(ctx, passes)
 	if err != nil {
 		return err
 	}
-	defer tx.Rollback() // without effect after Commit
+	defer tx.Rollback() // no effect after Commit
 	if err := write(tx); err != nil {
 		return err
 	}
@@ -386,7 +389,7 @@ func (g *Guard) WriteAll(ctx context.Context, passes map[string]fence.Pass, writ
 	return tx.Commit()
 }
 
-// begin begins a transaction and admits it.
+// begin starts a transaction and admits it, retrying if the database aborts it.
 func (g *Guard) begin(ctx context.Context, passes map[string]fence.Pass) (*sql.Tx, *Admission, error) {
 	for n := 1; ; n++ {
 		tx, err := g.db.BeginTx(ctx, nil)
@@ -399,21 +402,20 @@ func (g *Guard) begin(ctx context.Context, passes map[string]fence.Pass) (*sql.T
 			return tx, admission, nil
 		}
 		tx.Rollback()
-		if n == attempts || ctx.Err() != nil || !g.dialect.repeatable(err) {
+		if n == maxAttempts || ctx.Err() != nil || !g.dialect.retryable(err) {
 			return nil, nil, err
 		}
 		if g.dialect == MySQL {
-			if err := g.makeRows(ctx, passes); err != nil {
+			if err := g.createRows(ctx, passes); err != nil {
 				return nil, nil, err
 			}
 		}
 	}
 }
 
-// makeRows makes rows that lack, each in a transaction of its own. MySQL's
-// transactions deadlock over a row that all want to make, when the first of
-// them is rolled back; not over a row that is there.
-func (g *Guard) makeRows(ctx context.Context, passes map[string]fence.Pass) error {
+// createRows inserts missing rows, each in its own transaction. In MySQL, transactions that all
+// insert the same row deadlock when the first one rolls back. They do not if the row exists.
+func (g *Guard) createRows(ctx context.Context, passes map[string]fence.Pass) error {
 	for resource := range passes {
 		tx, err := g.db.BeginTx(ctx, nil)
 		if err != nil {
@@ -425,19 +427,19 @@ func (g *Guard) makeRows(ctx context.Context, passes map[string]fence.Pass) erro
 			err = tx.Commit()
 		}
 		tx.Rollback()
-		if err != nil && !g.dialect.repeatable(err) {
+		if err != nil && !g.dialect.retryable(err) {
 			return fmt.Errorf("sqlfence: %w", err)
 		}
 	}
 	return nil
 }
 
-// Raise stores the higher floor without writing, as fence.Guard describes it.
+// Raise raises the stored floor without writing. See fence.Guard.
 func (g *Guard) Raise(ctx context.Context, resource string, pass fence.Pass) error {
 	for n := 1; ; n++ {
 		err := g.Write(ctx, resource, pass, func(*sql.Tx) error { return nil })
-		// The database may also refuse the order at the commit.
-		if n == attempts || ctx.Err() != nil || !g.dialect.repeatable(err) {
+		// A serialization failure can also occur on commit.
+		if n == maxAttempts || ctx.Err() != nil || !g.dialect.retryable(err) {
 			return err
 		}
 	}

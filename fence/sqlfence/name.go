@@ -7,10 +7,10 @@ import (
 	"unicode/utf8"
 )
 
-// name is a checked name in SQL. It is safe to be put into a statement.
+// name is a validated SQL identifier that is safe to embed in a statement.
 type name struct {
-	schema string // as in the statement, "" for none
-	last   string // of the table or column, as in the statement
+	schema string // as written in SQL; "" if unqualified
+	last   string // the table or column name, as written in SQL
 }
 
 const plain = `[A-Za-z_][A-Za-z0-9_]*`
@@ -20,16 +20,15 @@ var (
 	mysqlName    = regexp.MustCompile("^(?:(" + plain + "|`(?:[^`\\x00]|``)+`)\\.)?(" + plain + "|`(?:[^`\\x00]|``)+`)$")
 )
 
-// name reads a plain name, or one in the dialect's quotes. A table may have a
-// schema before it, and a dot between.
-func (d Dialect) name(s string) (name, error) {
+// parseName parses a plain or quoted identifier. A table name may be qualified with a schema.
+func (d Dialect) parseName(s string) (name, error) {
 	pattern := standardName
 	if d == MySQL {
 		pattern = mysqlName
 	}
 	m := pattern.FindStringSubmatch(s)
 	if m == nil || !utf8.ValidString(s) {
-		return name{}, fmt.Errorf("sqlfence: %q is not the name of a table or column: quote it as in SQL", s)
+		return name{}, fmt.Errorf("sqlfence: %q is not a valid table or column name; quote it as in SQL", s)
 	}
 	return name{schema: m[1], last: m[2]}, nil
 }
@@ -41,8 +40,8 @@ func (n name) String() string {
 	return n.schema + "." + n.last
 }
 
-// stored returns the name as the database's catalog has it.
-func (d Dialect) stored(s string) string {
+// catalogName returns an identifier as it is spelled in the database's catalog.
+func (d Dialect) catalogName(s string) string {
 	for _, quote := range []string{`"`, "`"} {
 		if inside, ok := strings.CutPrefix(s, quote); ok {
 			return strings.ReplaceAll(strings.TrimSuffix(inside, quote), quote+quote, quote)

@@ -1,51 +1,85 @@
-// Package sqlfence guards data in an SQL database, without a driver of its own:
-// PostgreSQL, MySQL and MariaDB, SQLite.
+// Package sqlfence guards data in PostgreSQL, MySQL, MariaDB and SQLite. It does not import a
+// driver. It works with database/sql, and with other libraries such as pgx through [RowFunc].
+// The MySQL dialect is tested against MariaDB.
 //
-// There are two ways. Guard keeps a row per resource in its own table and
-// raises it inside the transaction that writes: it guards everything that the
-// transaction touches. Column keeps the floor in a column of the guarded row
-// itself: one UPDATE compares, raises and writes.
+// There are two guards. [Guard] keeps one row per resource in its own table and raises that
+// row inside the writing transaction, so it protects everything that the transaction touches.
+// [Column] keeps the floor in a column of the guarded row, so a single UPDATE compares, raises
+// and writes. Call the guard's Check method at startup. Runnable examples are in the
+// repository, in internal/test/storetest/example_test.go.
 //
-// # Why it is right at every isolation level
+// # Isolation levels
 //
-// The check must see the newest floor, and nobody may change it until the write
-// is committed. Both ways get this from the lock on one row:
+// A stale pass is never accepted, at any isolation level. That requires the check to see the
+// latest floor, and the floor to stay unchanged until the write commits. Both guards get this
+// from a row lock:
 //
-//   - PostgreSQL (READ COMMITTED by default): INSERT … ON CONFLICT DO UPDATE,
-//     SELECT … FOR NO KEY UPDATE and UPDATE wait until nobody else has the row locked,
-//     lock its newest committed version, and compare with that version and not
-//     with the snapshot's. The lock lasts until the transaction ends. At
-//     REPEATABLE READ and SERIALIZABLE a row that has changed since the snapshot
-//     instead fails the transaction with SQLSTATE 40001.
-//   - MySQL and MariaDB, InnoDB (REPEATABLE READ by default): INSERT … ON
-//     DUPLICATE KEY UPDATE, UPDATE and SELECT … FOR UPDATE are locking reads. They
-//     see the newest committed version whatever the snapshot shows, and lock it
-//     until the transaction ends. Plain reads of the same transaction read the
-//     snapshot, which begins with the first of them: so call Admit before you
-//     read. With innodb_snapshot_isolation a row that has changed since the
-//     snapshot fails the transaction with error 1020. Tables must use InnoDB.
-//     Other engines keep no such lock.
-//   - SQLite (SERIALIZABLE, always): one transaction writes at a time, and a
-//     first statement that writes waits for its turn before it reads. Give the
-//     connection a busy timeout; without one it fails instead of waiting. A
-//     transaction that has read before others wrote fails with SQLITE_BUSY when
-//     it writes: call Admit before you read.
+//   - PostgreSQL (READ COMMITTED by default): INSERT … ON CONFLICT DO UPDATE, SELECT … FOR NO
+//     KEY UPDATE and UPDATE wait for the row lock, then compare against the latest committed
+//     version of the row rather than the snapshot. The lock is held until the transaction ends.
+//   - MySQL and MariaDB (REPEATABLE READ by default): INSERT … ON DUPLICATE KEY UPDATE, UPDATE
+//     and SELECT … FOR UPDATE are locking reads. They see the latest committed version and lock
+//     it until the transaction ends. Plain reads use a snapshot taken at the first such read,
+//     so call Admit before reading. Tables must use InnoDB; other engines have no such lock.
+//   - SQLite (always SERIALIZABLE): only one transaction writes at a time, and a transaction
+//     whose first statement is a write waits for the write lock before it reads. Set a busy
+//     timeout on the connection, and call Admit before reading.
 //
-// The database refuses a valid pass with 40001, 1020 or as the victim of a
-// deadlock (40P01, 1213) when it cannot put the transaction in order. Nothing
-// is written then, and the transaction may be repeated. Guard.Write, Guard.Raise
-// and Column.Update with a *sql.DB do this themselves as long as no code of the
-// caller's has run. With Admit it is for the caller to do.
+// The database may abort a transaction with a valid pass if it cannot serialize it:
 //
-// # What it costs others
+//   - PostgreSQL at REPEATABLE READ or SERIALIZABLE returns 40001 if the row has changed since
+//     the transaction's first statement, and at SERIALIZABLE possibly on commit. This does not
+//     happen at READ COMMITTED. A deadlock victim gets 40P01.
+//   - MySQL and MariaDB return 1213 (deadlock) if the first writers of a resource collide and
+//     one of them rolls back. With innodb_snapshot_isolation, MariaDB also returns 1020 if the
+//     transaction read before Admit and the row has changed since.
+//   - SQLite returns SQLITE_BUSY if the transaction read before another one wrote, or if there
+//     is no busy timeout.
 //
-// Writers to one resource take turns, also the holders of a shared lock: each
-// waits until the writer before it has committed. A process that is paused
-// inside its transaction keeps the row locked, and the next holder waits for
-// it. Bound that with the context here, and with
-// idle_in_transaction_session_timeout (PostgreSQL) or innodb_lock_wait_timeout
-// at the database. When the database ends the paused transaction it rolls it
-// back, so its write cannot come late.
+// Nothing is written in these cases, and the transaction can be retried. With PostgreSQL and
+// MySQL, Guard.Write, Guard.WriteAll, Guard.Raise and a Column given a *sql.DB retry
+// automatically, as long as none of the caller's code has run. With Admit, the caller must
+// retry the whole transaction.
+//
+// # Blocking
+//
+// Writers to one resource are serialized, even if they hold a shared lock: each waits for the
+// previous one to commit. A process that is paused inside its transaction keeps the row locked
+// and blocks the next holder. Limit the wait with the context, and in the database with
+// idle_in_transaction_session_timeout (PostgreSQL) or innodb_lock_wait_timeout. When the
+// database terminates a paused transaction it rolls it back, so its write cannot arrive late.
+//
+// # Durability
+//
+// The floor and the write are in one commit, so they are lost together or not at all. If that
+// commit is lost, the previous holder's writes are accepted again. Use these settings:
+//
+//   - PostgreSQL: synchronous_commit, fsync and full_page_writes on.
+//   - MySQL and MariaDB: innodb_flush_log_at_trx_commit=1 (or 3 in MariaDB), and sync_binlog=1
+//     if the binary log is enabled.
+//   - SQLite: synchronous=FULL with journal_mode=WAL, or synchronous=EXTRA with the default
+//     rollback journal.
+//
+// A replica that takes over must have every acknowledged commit. That requires synchronous
+// replication, such as synchronous_standby_names (PostgreSQL), Galera or group replication.
+// MySQL's semi-synchronous replication falls back to asynchronous after its timeout. Stop the
+// old primary before promoting the replica.
+//
+// # Triggers
+//
+// A trigger can prevent a floor from being stored, or drop a write. Check reports the triggers
+// that it can see. The guards also verify the stored floor, and return an error if it is too
+// low or the write was dropped. Outside a transaction the rest of the statement remains in
+// effect without its floor, so drop such triggers. In PostgreSQL, a write does not notice an
+// AFTER UPDATE trigger that lowers the floor.
+//
+// # What is not guarded
+//
+// The guards do not cover writers that bypass them, side effects outside the database,
+// sequences (which a rollback does not undo), MySQL tables that do not use InnoDB, or rows
+// accessed through views whose triggers write. A holder's own late write is not stale either:
+// a statement that timed out may still commit, so wait for the transaction to end or read the
+// data back.
 package sqlfence
 
 import (
@@ -57,35 +91,35 @@ import (
 	"strings"
 )
 
-// Dialect selects the SQL of a database.
+// Dialect selects a database's SQL dialect.
 type Dialect int
 
-// The dialects. MySQL also stands for MariaDB.
+// The supported dialects. MySQL also covers MariaDB.
 const (
 	PostgreSQL Dialect = iota + 1
 	MySQL
 	SQLite
 )
 
-func (d Dialect) valid() error {
+func (d Dialect) validate() error {
 	if d < PostgreSQL || d > SQLite {
 		return fmt.Errorf("sqlfence: unknown dialect %d", int(d))
 	}
 	return nil
 }
 
-// Querier is a *sql.Tx, *sql.Conn or *sql.DB, or a type that embeds one, as those
-// of many libraries do. A type with only the methods ExecContext and
-// QueryRowContext is refused: behind it may be a pool, which sends a statement
-// again when its answer is lost, or a transaction's statements to several
-// connections. RowFunc makes a Querier of another library's transaction.
+// Querier is a *sql.Tx, *sql.Conn or *sql.DB, or a type that embeds one, as many libraries'
+// types do. A wrapper that exposes only ExecContext and QueryRowContext is rejected, because it
+// may hide a pool. A pool can resend a statement whose response was lost, or spread the
+// statements of one transaction over several connections. Use RowFunc to adapt another
+// library's transaction.
 type Querier interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// single returns an error unless the statements of q are known to go to one
-// connection: that of a transaction, or a *sql.Conn.
-func single(q Querier) error {
+// checkSingleConn returns an error unless q is known to run all its statements on one
+// connection, as a transaction or a *sql.Conn does.
+func checkSingleConn(q Querier) error {
 	switch q.(type) {
 	case RowFunc,
 		interface{ Commit() error },
@@ -94,25 +128,24 @@ func single(q Querier) error {
 		}:
 		return nil
 	}
-	return fmt.Errorf("sqlfence: a %T is no transaction on one connection, as far as can be seen: give a *sql.Tx or a type that embeds it, or use RowFunc", q)
+	return fmt.Errorf("sqlfence: %T is not known to be a transaction on a single connection; pass a *sql.Tx or a type that embeds it, or use RowFunc", q)
 }
 
-// Row is a statement's only row: a *sql.Row, a pgx.Row. Scan returns an error
-// that is sql.ErrNoRows if there is none.
+// Row is the single result row of a statement, such as a *sql.Row or pgx.Row. If there is no
+// row, Scan returns an error that matches sql.ErrNoRows.
 type Row interface {
 	Scan(to ...any) error
 }
 
-// RowFunc makes a Querier for PostgreSQL of a transaction or connection that
-// does not come from database/sql: it runs a statement and returns its row. For
-// pgx:
+// RowFunc adapts a PostgreSQL transaction or connection from a library other than database/sql
+// to a Querier. The function runs a statement and returns its row. For pgx:
 //
 //	tx := sqlfence.RowFunc(func(ctx context.Context, query string, args ...any) sqlfence.Row {
 //		return pgxTx.QueryRow(ctx, query, args...)
 //	})
 type RowFunc func(ctx context.Context, query string, args ...any) Row
 
-// ExecContext runs a statement that returns no row. Its result has no counts.
+// ExecContext runs a statement that returns no rows. The result does not report row counts.
 func (f RowFunc) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
 	if err := f(ctx, query, args...).Scan(); err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return nil, err
@@ -120,8 +153,8 @@ func (f RowFunc) ExecContext(ctx context.Context, query string, args ...any) (sq
 	return driver.ResultNoRows, nil
 }
 
-// row runs a statement that returns one row, and scans it.
-func row(ctx context.Context, q Querier, query string, args []any, to ...any) error {
+// scanRow runs a statement that returns one row, and scans it.
+func scanRow(ctx context.Context, q Querier, query string, args []any, to ...any) error {
 	switch q := q.(type) {
 	case RowFunc:
 		return q(ctx, query, args...).Scan(to...)
@@ -130,29 +163,28 @@ func row(ctx context.Context, q Querier, query string, args []any, to ...any) er
 	}:
 		return q.QueryRowContext(ctx, query, args...).Scan(to...)
 	}
-	return fmt.Errorf("%T has no method QueryRowContext: use RowFunc", q)
+	return fmt.Errorf("%T has no QueryRowContext method; use RowFunc", q)
 }
 
-// attempts is how often a valid pass is tried that the database refuses. Of the
-// transactions in each other's way one succeeds each time.
-const attempts = 100
+// maxAttempts limits how often a transaction is tried if the database aborts it. In each round,
+// one of the conflicting transactions succeeds.
+const maxAttempts = 100
 
-// repeatable reports whether the database has rolled a transaction back that
-// may succeed when it is repeated.
-func (d Dialect) repeatable(err error) bool {
+// retryable reports whether the database rolled back a transaction that may succeed on a retry.
+func (d Dialect) retryable(err error) bool {
 	switch d {
 	case PostgreSQL:
-		var state interface{ SQLState() string } // the drivers' errors have it
+		var state interface{ SQLState() string } // implemented by the drivers' errors
 		return errors.As(err, &state) && (state.SQLState() == "40001" || state.SQLState() == "40P01")
 	case MySQL:
 		return d.hasCode(err, "Error 1213") || d.hasCode(err, "Error 1020")
 	default:
-		return false // its busy timeout waits
+		return false // SQLite waits for its busy timeout instead
 	}
 }
 
-// hasCode reports whether err is the driver's error with a text that begins so.
-// MySQL's driver has no method for the number.
+// hasCode reports whether err wraps a driver error whose message starts with text. The MySQL
+// driver has no method that returns the error number.
 func (d Dialect) hasCode(err error, text string) bool {
 	for ; err != nil; err = errors.Unwrap(err) {
 		if strings.HasPrefix(err.Error(), text) {

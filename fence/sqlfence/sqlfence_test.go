@@ -12,27 +12,26 @@ import (
 	"github.com/distlock/distlock/fence/sqlfence"
 )
 
-// internal/test/storetest tests the guards on real databases. These tests check what
-// they do before they ask one.
+// These tests use fake drivers. internal/test/storetest runs the guards on real databases.
 
 func TestNamesAreChecked(t *testing.T) {
 	for _, name := range []string{"a b", "a;drop", `"a`, `"a"b"`, `"a";drop`, "`a`", "a.b.c", `"a"."b"."c"`, "1a", "a.", ".a", "é", `""`, "\"\x00\"", "\"\xff\"", "a\n"} {
 		if _, err := sqlfence.New(nil, sqlfence.SQLite, name); err == nil {
-			t.Errorf("%q became a table", name)
+			t.Errorf("%q was accepted as a table name", name)
 		}
 		for _, c := range []sqlfence.Column{{Table: name, Key: "id"}, {Table: "t", Key: name}, {Table: "t", Key: "id", Floor: name}} {
 			c.Dialect = sqlfence.SQLite
-			if err := c.Raise(t.Context(), nil, "r", fence.Pass{Token: 1, Floor: 1}, 1); err == nil || !strings.Contains(err.Error(), "not the name") {
+			if err := c.Raise(t.Context(), nil, "r", fence.Pass{Token: 1, Floor: 1}, 1); err == nil || !strings.Contains(err.Error(), "not a valid") {
 				t.Errorf("%+v: %v", c, err)
 			}
 		}
 	}
 	for _, d := range []sqlfence.Dialect{0, 4, -1} {
 		if _, err := sqlfence.New(nil, d, ""); err == nil {
-			t.Errorf("%d is a dialect", d)
+			t.Errorf("%d was accepted as a dialect", d)
 		}
 		if err := (sqlfence.Column{Dialect: d, Table: "t", Key: "id"}).Raise(t.Context(), nil, "r", fence.Pass{Token: 1, Floor: 1}, 1); err == nil {
-			t.Errorf("%d is a dialect", d)
+			t.Errorf("%d was accepted as a dialect", d)
 		}
 	}
 }
@@ -46,7 +45,7 @@ func TestSchema(t *testing.T) {
 	}
 }
 
-func TestInvalidPassIsNotAskedAbout(t *testing.T) {
+func TestInvalidPassRunsNoQuery(t *testing.T) {
 	g, err := sqlfence.New(nil, sqlfence.PostgreSQL, "")
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +59,7 @@ func TestInvalidPassIsNotAskedAbout(t *testing.T) {
 	}
 }
 
-// TestQuotedNames are taken as SQL writes them.
+// TestQuotedNames checks that quoted names are used as written.
 func TestQuotedNames(t *testing.T) {
 	for name, want := range map[string]string{
 		"floors": "main.floors", `"Fence Table"`: `main."Fence Table"`, `"My""App"."t"`: `"My""App"."t"`, `app."é;--"`: `app."é;--"`,
@@ -73,42 +72,41 @@ func TestQuotedNames(t *testing.T) {
 		t.Errorf("%v, %+v", err, g)
 	}
 	if _, err := sqlfence.New(nil, sqlfence.MySQL, `"a"`); err == nil {
-		t.Error("a string became a table")
+		t.Error("a string literal was accepted as a table name")
 	}
 }
 
-// contrary is a driver whose statements change no row, though its queries find
-// one.
-type contrary struct{ queries []string }
+// noMatchDriver is a driver whose updates match no row, although its queries return one.
+type noMatchDriver struct{ queries []string }
 
-func (c *contrary) Connect(context.Context) (driver.Conn, error) { return c, nil }
-func (c *contrary) Driver() driver.Driver                        { return nil }
-func (c *contrary) Begin() (driver.Tx, error)                    { return nil, errors.ErrUnsupported }
-func (c *contrary) Close() error                                 { return nil }
-func (c *contrary) Prepare(query string) (driver.Stmt, error) {
+func (c *noMatchDriver) Connect(context.Context) (driver.Conn, error) { return c, nil }
+func (c *noMatchDriver) Driver() driver.Driver                        { return nil }
+func (c *noMatchDriver) Begin() (driver.Tx, error)                    { return nil, errors.ErrUnsupported }
+func (c *noMatchDriver) Close() error                                 { return nil }
+func (c *noMatchDriver) Prepare(query string) (driver.Stmt, error) {
 	c.queries = append(c.queries, query)
-	return contraryStmt{}, nil
+	return noMatchStmt{}, nil
 }
 
-type contraryStmt struct{}
+type noMatchStmt struct{}
 
-func (contraryStmt) Close() error                               { return nil }
-func (contraryStmt) NumInput() int                              { return -1 }
-func (contraryStmt) Exec([]driver.Value) (driver.Result, error) { return driver.RowsAffected(0), nil }
-func (contraryStmt) Query([]driver.Value) (driver.Rows, error)  { return &contraryRows{}, nil }
+func (noMatchStmt) Close() error                               { return nil }
+func (noMatchStmt) NumInput() int                              { return -1 }
+func (noMatchStmt) Exec([]driver.Value) (driver.Result, error) { return driver.RowsAffected(0), nil }
+func (noMatchStmt) Query([]driver.Value) (driver.Rows, error)  { return &noMatchRows{}, nil }
 
-type contraryRows struct{}
+type noMatchRows struct{}
 
-func (*contraryRows) Columns() []string { return []string{"fence"} }
-func (*contraryRows) Close() error      { return nil }
-func (*contraryRows) Next(to []driver.Value) error {
+func (*noMatchRows) Columns() []string { return []string{"fence"} }
+func (*noMatchRows) Close() error      { return nil }
+func (*noMatchRows) Next(to []driver.Value) error {
 	to[0] = int64(1)
 	return nil
 }
 
-// TestUpdateRunsOnce whatever the driver makes of its count.
+// TestUpdateRunsOnce checks that Update does not retry, whatever row count the driver reports.
 func TestUpdateRunsOnce(t *testing.T) {
-	var d contrary
+	var d noMatchDriver
 	db := sql.OpenDB(&d)
 	defer db.Close()
 	c := sqlfence.Column{Dialect: sqlfence.SQLite, Table: "accounts", Key: "id"}
@@ -121,8 +119,8 @@ func TestUpdateRunsOnce(t *testing.T) {
 	}
 }
 
-// broken is a driver that does each statement, loses the answer, and says that
-// the connection was bad, as some do. A *sql.DB then repeats the statement.
+// broken is a driver that executes each statement, loses the response and reports a bad connection, as
+// some drivers do. A *sql.DB retries such a statement.
 type broken struct{ done int }
 
 func (b *broken) Connect(context.Context) (driver.Conn, error) { return b, nil }
@@ -143,9 +141,8 @@ func (b brokenStmt) Query([]driver.Value) (driver.Rows, error) {
 	return nil, driver.ErrBadConn
 }
 
-// TestLostAnswerIsNotRepeated: a write whose answer is lost is done once, and
-// told as an error.
-func TestLostAnswerIsNotRepeated(t *testing.T) {
+// TestLostResponseIsNotRetried checks that a write whose response is lost runs once and returns an error.
+func TestLostResponseIsNotRetried(t *testing.T) {
 	for dialect, set := range map[sqlfence.Dialect]string{sqlfence.PostgreSQL: "n = n + $1", sqlfence.MySQL: "n = n + ?", sqlfence.SQLite: "n = n + ?"} {
 		var d broken
 		db := sql.OpenDB(&d)
@@ -157,7 +154,7 @@ func TestLostAnswerIsNotRepeated(t *testing.T) {
 	}
 }
 
-// logged is a program's own type around a pool, with the methods of a Querier.
+// logged is an application's wrapper around a pool that has only the methods of a Querier.
 type logged struct{ db *sql.DB }
 
 func (l logged) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
@@ -168,29 +165,29 @@ func (l logged) QueryRowContext(ctx context.Context, query string, args ...any) 
 	return l.db.QueryRowContext(ctx, query, args...)
 }
 
-// TestTypeThatHidesAPool is refused before it does anything: a pool does a write
-// twice whose answer is lost, and sends BEGIN and ROLLBACK to two connections.
-func TestTypeThatHidesAPool(t *testing.T) {
+// TestWrapperThatHidesPoolIsRejected checks that no statement runs on such a wrapper. A pool would repeat
+// a write whose response was lost, and could send BEGIN and ROLLBACK to different connections.
+func TestWrapperThatHidesPoolIsRejected(t *testing.T) {
 	pass := fence.Pass{Token: 5, Floor: 4}
 	for _, dialect := range []sqlfence.Dialect{sqlfence.PostgreSQL, sqlfence.MySQL, sqlfence.SQLite} {
 		var d broken
 		db := sql.OpenDB(&d)
 		err := sqlfence.Column{Dialect: dialect, Table: "accounts", Key: "id"}.Update(t.Context(), logged{db}, "r", pass, 42, "n = n + 1")
-		if err == nil || !strings.Contains(err.Error(), "no transaction on one connection") || d.done != 0 {
+		if err == nil || !strings.Contains(err.Error(), "transaction on a single connection") || d.done != 0 {
 			t.Errorf("dialect %d: done %d times, %v", dialect, d.done, err)
 		}
 		g, err := sqlfence.New(db, dialect, "")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := g.Admit(t.Context(), logged{db}, "r", pass); err == nil || !strings.Contains(err.Error(), "no transaction on one connection") || d.done != 0 {
+		if _, err := g.Admit(t.Context(), logged{db}, "r", pass); err == nil || !strings.Contains(err.Error(), "transaction on a single connection") || d.done != 0 {
 			t.Errorf("dialect %d: Admit did %d statements, %v", dialect, d.done, err)
 		}
 		db.Close()
 	}
 }
 
-// scripted is a driver that answers queries by a function.
+// scripted is a driver that delegates to functions.
 type scripted struct {
 	exec   func(args []driver.Value)
 	query  func(query string) []driver.Value
@@ -234,9 +231,9 @@ func (r *scriptedRow) Next(to []driver.Value) error {
 	return nil
 }
 
-// TestOldNumberOfTheConnection: with MySQL, the number that an earlier write has
-// left at the connection is close to that of a refused one. It is refused even so.
-func TestOldNumberOfTheConnection(t *testing.T) {
+// TestLeftoverInsertIDIsIgnored checks that in MySQL a stale write is rejected even if an earlier write
+// left a very similar LAST_INSERT_ID on the connection.
+func TestLeftoverInsertIDIsIgnored(t *testing.T) {
 	var old int64
 	d := &scripted{
 		exec: func(args []driver.Value) {
@@ -262,9 +259,9 @@ func TestOldNumberOfTheConnection(t *testing.T) {
 	}
 }
 
-// TestRaiseIsRepeatedAtTheCommit: the database may refuse the order of
-// transactions at the commit too, and no code of the caller's has run.
-func TestRaiseIsRepeatedAtTheCommit(t *testing.T) {
+// TestRaiseRetriesFailedCommit checks that Raise retries a serialization failure on commit, which is safe
+// because none of the caller's code has run.
+func TestRaiseRetriesFailedCommit(t *testing.T) {
 	commits := 0
 	d := &scripted{
 		exec:  func([]driver.Value) {},
@@ -291,8 +288,8 @@ func TestRaiseIsRepeatedAtTheCommit(t *testing.T) {
 	}
 }
 
-// TestOtherTransactions are refused in words if they cannot be used.
-func TestOtherTransactions(t *testing.T) {
+// TestUnsupportedQuerierIsRejected checks that an unusable transaction type gets a helpful error.
+func TestUnsupportedQuerierIsRejected(t *testing.T) {
 	g, err := sqlfence.New(nil, sqlfence.PostgreSQL, "")
 	if err != nil {
 		t.Fatal(err)
@@ -302,12 +299,12 @@ func TestOtherTransactions(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := g.AdmitAll(t.Context(), tx, nil); err == nil {
-		t.Error("nothing was admitted")
+		t.Error("AdmitAll accepted an empty map")
 	}
 }
 
-// TestPlaceholders in set cannot address the guard's own arguments, which are in
-// the same statement, and cannot hide its condition.
+// TestPlaceholders checks that set can neither refer to the guard's own arguments, which are in the same
+// statement, nor hide its condition.
 func TestPlaceholders(t *testing.T) {
 	one, none := []any{50}, []any(nil)
 	for _, c := range []struct {
@@ -336,12 +333,12 @@ func TestPlaceholders(t *testing.T) {
 		{sqlfence.MySQL, "a = ?", one, ""},
 		{sqlfence.MySQL, "a = last_insert_id(6)", none, "LAST_INSERT_ID"},
 	} {
-		d := &contrary{}
+		d := &noMatchDriver{}
 		db := sql.OpenDB(d)
 		column := sqlfence.Column{Dialect: c.dialect, Table: "accounts", Key: "id"}
 		err := column.Update(t.Context(), db, "r", fence.Pass{Token: 5, Floor: 4}, 42, c.set, c.args...)
 		db.Close()
-		if refused := len(d.queries) == 0; refused != (c.want != "") || refused && !strings.Contains(err.Error(), c.want) {
+		if rejected := len(d.queries) == 0; rejected != (c.want != "") || rejected && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%q with %v: %v, after %q", c.set, c.args, err, d.queries)
 		}
 		if len(d.queries) > 0 && c.dialect != sqlfence.PostgreSQL && !strings.Contains(d.queries[0], c.set+"\n WHERE") {

@@ -1,5 +1,5 @@
-// Package carry is shared by the passes over HTTP and gRPC: which pass a lock
-// shows, and how it is read from three texts.
+// Package carry holds the code that httpfence and grpcfence share: getting the pass from a
+// lock, and encoding and decoding it as three strings.
 package carry
 
 import (
@@ -10,31 +10,30 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// Shown returns the pass that a lock shows for the resource that its name
-// guards. Errors: the lock's own once it is lost; or that the lock does not
-// include the name.
+// Shown returns the lock's pass for the given name. It returns the lock's own error if the
+// lock is lost, and an error if the lock does not include the name.
 func Shown(lock fence.Holder, name string) (fence.Pass, error) {
-	pass, ok := lock.PassFor(name) // before Err, so that a lock lost in between shows no pass
+	pass, ok := lock.PassFor(name) // before Err, so that a lock lost in between yields no pass
 	if err := lock.Err(); err != nil {
 		return fence.Pass{}, err
 	}
 	if !ok {
-		return fence.Pass{}, fmt.Errorf("the lock is not on %q", name)
+		return fence.Pass{}, fmt.Errorf("the lock does not include %q", name)
 	}
 	return pass, nil
 }
 
-// Texts returns a pass and its resource in the form in which they travel.
+// Texts encodes a resource name, token and floor for transmission.
 func Texts(resource string, pass fence.Pass) [3]string {
 	return [3]string{url.PathEscape(resource), pass.Token.String(), pass.Floor.String()}
 }
 
-// MissingError says which of the three texts is missing.
+// MissingError reports that one of the three keys is missing.
 type MissingError struct{ Key string }
 
-func (e *MissingError) Error() string { return "there is no " + e.Key }
+func (e *MissingError) Error() string { return "missing " + e.Key }
 
-// InvalidError says what is wrong with one of the three texts. It is
+// InvalidError reports that one of the three keys has an invalid value. It wraps
 // fence.ErrInvalidPass.
 type InvalidError struct{ Key, Msg string }
 
@@ -43,9 +42,8 @@ func (e *InvalidError) Error() string { return e.Key + " " + e.Msg }
 // Unwrap returns fence.ErrInvalidPass.
 func (e *InvalidError) Unwrap() error { return fence.ErrInvalidPass }
 
-// Read reads the resource and the pass from the values of three keys. Errors:
-// *MissingError, *InvalidError, and those of fence.Next for a pass that no
-// grant can have given.
+// Read decodes the resource name and the pass from the values of three keys. It returns a
+// *MissingError, an *InvalidError, or the error from fence.Next for an invalid pass.
 func Read(keys [3]string, values func(key string) []string) (resource string, pass fence.Pass, err error) {
 	var texts [3]string
 	for i, key := range keys {
@@ -55,7 +53,7 @@ func Read(keys [3]string, values func(key string) []string) (resource string, pa
 		case 1:
 			texts[i] = all[0]
 		default:
-			return "", fence.Pass{}, &InvalidError{key, "is there more than once"}
+			return "", fence.Pass{}, &InvalidError{key, "appears more than once"}
 		}
 	}
 	resource, err = url.PathUnescape(texts[0])
