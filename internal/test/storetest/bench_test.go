@@ -16,8 +16,8 @@ import (
 	"github.com/distlock/distlock/internal/test/storetest/servers"
 )
 
-// TestBenchBeside: `distlock bench --beside` takes and gives back locks of a real
-// Redis and a real etcd, and leaves nothing there, also when it is interrupted.
+// TestBenchBeside checks that `distlock bench --beside` acquires and releases locks in a real Redis and a
+// real etcd, and leaves nothing behind even if it is interrupted.
 func TestBenchBeside(t *testing.T) {
 	store, err := servers.Redis(true)
 	if err != nil {
@@ -34,7 +34,7 @@ func TestBenchBeside(t *testing.T) {
 	peers := []struct {
 		bench.Peer
 		what string
-		left func() int // keys, and leases
+		left func() int // counts the remaining keys and leases
 	}{
 		{bench.Peer{Kind: "redis", Address: store.DSN}, "Redis, fsync always", func() int {
 			n, err := keys.DBSize(t.Context()).Result()
@@ -45,7 +45,7 @@ func TestBenchBeside(t *testing.T) {
 		}},
 		{bench.Peer{Kind: "etcd", Address: etcd.DSN}, "etcd", func() int {
 			all := `{"key": "AA==", "range_end": "AA=="}`
-			return len(ask(t, etcd.DSN, "/v3/kv/range", all).KVs) + len(ask(t, etcd.DSN, "/v3/lease/leases", "{}").Leases)
+			return len(callEtcd(t, etcd.DSN, "/v3/kv/range", all).KVs) + len(callEtcd(t, etcd.DSN, "/v3/lease/leases", "{}").Leases)
 		}},
 	}
 	cfg := bench.Config{Endpoint: serve(t), Mode: bench.Uncontended, Workers: 8, Connections: 2, Duration: 500 * time.Millisecond, Timeout: 10 * time.Second}
@@ -68,7 +68,7 @@ func TestBenchBeside(t *testing.T) {
 			}
 		}
 	}
-	cfg.Mode, cfg.Duration, cfg.Workers = bench.Uncontended, 5*time.Second, 1000 // a second for each turn
+	cfg.Mode, cfg.Duration, cfg.Workers = bench.Uncontended, 5*time.Second, 1000 // one second per turn
 	for _, p := range peers {
 		cfg.Beside = []bench.Peer{p.Peer}
 		ctx, interrupt := context.WithCancel(t.Context())
@@ -77,7 +77,7 @@ func TestBenchBeside(t *testing.T) {
 			_, err := bench.Run(ctx, cfg)
 			ended <- err
 		}()
-		for p.left() <= 2 && len(ended) == 0 { // until workers begin: the lock that is tried first makes one or two
+		for p.left() <= 2 && len(ended) == 0 { // wait for the workers; the initial probe lock creates one or two
 		}
 		interrupt()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
@@ -89,8 +89,8 @@ func TestBenchBeside(t *testing.T) {
 	}
 }
 
-// ask calls etcd's JSON API.
-func ask(t *testing.T, address, path, request string) (answer struct{ KVs, Leases []any }) {
+// callEtcd calls etcd's JSON API.
+func callEtcd(t *testing.T, address, path, request string) (answer struct{ KVs, Leases []any }) {
 	t.Helper()
 	resp, err := http.Post("http://"+address+path, "application/json", strings.NewReader(request))
 	if err != nil {

@@ -18,9 +18,8 @@ import (
 	"github.com/distlock/distlock/fence/redisfence"
 )
 
-// BenchmarkCost compares guarded writes with unguarded ones, in turns in one
-// run, on servers that bring each write to the disk. It reports the median of
-// each, in microseconds, and their ratio.
+// BenchmarkCost alternates guarded and unguarded writes in one run, on servers that sync every write to
+// disk. It reports the median of each in microseconds, and their ratio.
 //
 //	cd internal/test/storetest && go test -run '^$' -bench Cost -benchtime 2000x
 func BenchmarkCost(b *testing.B) {
@@ -49,10 +48,9 @@ func BenchmarkCost(b *testing.B) {
 			}
 			return x
 		}
-		// The value changes each time: a database may skip a write that changes
-		// nothing.
+		// The value changes every time, because a database may skip a write that changes nothing.
 		update := func(x *texts) string {
-			return fmt.Sprintf("UPDATE %s SET text = %s WHERE id = %s", x.table, on.place(1), on.place(2))
+			return fmt.Sprintf("UPDATE %s SET text = %s WHERE id = %s", x.table, on.placeholder(1), on.placeholder(2))
 		}
 		b.Run(on.name+"/column", func(b *testing.B) {
 			x := sqls(b)
@@ -60,7 +58,7 @@ func BenchmarkCost(b *testing.B) {
 				_, err := x.db.ExecContext(ctx, update(x), strconv.Itoa(n), hash("r"))
 				return err
 			}, func(n int) error {
-				return x.column.Update(ctx, x.db, "r", p, hash("r"), "text = "+on.place(1), strconv.Itoa(n))
+				return x.column.Update(ctx, x.db, "r", p, hash("r"), "text = "+on.placeholder(1), strconv.Itoa(n))
 			})
 		})
 		for name, passes := range map[string]map[string]fence.Pass{"row": {"r": p}, "rows of 10 resources": ten} {
@@ -145,8 +143,8 @@ func BenchmarkCost(b *testing.B) {
 	}
 }
 
-// replace writes a file as a careful program does without a guard: under
-// another name, sync, rename, sync the directory.
+// replace writes a file atomically without a guard: it writes a temporary file, syncs it, renames it and
+// syncs the directory.
 func replace(dir, text string) error {
 	f, err := os.Create(filepath.Join(dir, "bare.new"))
 	if err != nil {
@@ -170,7 +168,7 @@ func replace(dir, text string) error {
 	return d.Sync()
 }
 
-// compare runs both in turns, and alternates which goes first.
+// compare runs both writes in every iteration, and alternates which goes first.
 func compare(b *testing.B, bare, guarded func(n int) error) {
 	b.Helper()
 	writes := [2]func(int) error{bare, guarded}
@@ -192,7 +190,7 @@ func compare(b *testing.B, bare, guarded func(n int) error) {
 		slices.Sort(took[i])
 		median[i] = float64(took[i][len(took[i])/2]) / float64(time.Microsecond)
 	}
-	b.ReportMetric(0, "ns/op") // of both together: not useful
+	b.ReportMetric(0, "ns/op") // would cover both writes, which is not useful
 	b.ReportMetric(math.Round(median[0]), "µs-bare")
 	b.ReportMetric(math.Round(median[1]), "µs-guarded")
 	b.ReportMetric(median[1]/median[0], "ratio")

@@ -16,9 +16,8 @@ import (
 	"github.com/distlock/distlock/fence/fencetest"
 )
 
-// TestStoreCrashes crashes the store in the middle of many writes. Afterwards
-// each resource has the text and the floor of one and the same write: the last
-// acknowledged one or a later one.
+// TestStoreCrashes crashes the store during concurrent writes. Afterwards, each resource must have the
+// data and the floor of the same write: the last acknowledged one or a later one.
 func TestStoreCrashes(t *testing.T) {
 	sqlSubject := func(on *database, way func(*texts) fencetest.Subject) func(*testing.T, string) fencetest.Subject {
 		return func(t *testing.T, dsn string) fencetest.Subject {
@@ -53,7 +52,7 @@ func TestStoreCrashes(t *testing.T) {
 				ended [writers]error
 				wg    sync.WaitGroup
 				begun = make(chan struct{}, enough)
-				first = make(chan struct{}, writers) // one for the first write of each writer, which must connect
+				first = make(chan struct{}, writers) // signals each writer's first write, which has to connect
 			)
 			run := tables.Add(1)
 			resource := func(i int) string { return fmt.Sprintf("crash-%d/%d", run, i) }
@@ -93,7 +92,7 @@ func TestStoreCrashes(t *testing.T) {
 			wg.Wait()
 			for i, err := range ended {
 				if errors.As(err, new(*fence.StaleError)) {
-					t.Errorf("writer %d ended before the crash: %v", i, err)
+					t.Errorf("writer %d stopped before the crash: %v", i, err)
 				}
 			}
 			if err := srv.Restart(); err != nil {
@@ -101,7 +100,7 @@ func TestStoreCrashes(t *testing.T) {
 			}
 			for i := range writers {
 				text, err := s.Read(ctx, resource(i))
-				for range 20 { // connections that died with the server
+				for range 20 { // use up the connections that died with the server
 					if err == nil {
 						break
 					}

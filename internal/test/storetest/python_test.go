@@ -20,82 +20,96 @@ import (
 	"github.com/distlock/distlock/fence/sqlfence"
 )
 
-// python returns a command that has the Python client and Debian's packages.
+// python returns a Python command that can import the distlock client and Debian's packages.
 func python(args ...string) *exec.Cmd {
 	cmd := exec.Command("/usr/bin/python3", args...)
 	cmd.Env = append(os.Environ(), "PYTHONPATH=../../../client/python/src", "PYTHONDONTWRITEBYTECODE=1")
 	return cmd
 }
 
-// contend returns functions that take a lock, and that break the hold of whoever
-// has it.
-func contend(t *testing.T, address, name string) (take func() fence.Pass, lose func()) {
+// dropBankTables removes the tables that an earlier test or example left in a database, and returns dsn.
+func dropBankTables(t *testing.T, driver, dsn string) string {
+	for _, table := range []string{"accounts", "distlock_fence"} {
+		if _, err := openDSN(t, driver, dsn).ExecContext(t.Context(), "DROP TABLE IF EXISTS "+table); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dsn
+}
+
+// readBalance returns the balance of account 1.
+func readBalance(t *testing.T, db *sql.DB) (balance string, err error) {
+	err = db.QueryRowContext(t.Context(), "SELECT balance FROM accounts WHERE id = 1").Scan(&balance)
+	return balance, err
+}
+
+// contend returns functions that acquire a lock and that force-release it.
+func contend(t *testing.T, address, name string) (acquire func() fence.Pass, forceRelease func()) {
 	locks, err := client.New([]string{address})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { locks.Close() })
-	take = func() fence.Pass {
+	acquire = func() fence.Pass {
 		l, err := locks.Acquire(t.Context(), name, client.TTL(time.Minute))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return l.Pass()
 	}
-	lose = func() {
+	forceRelease = func() {
 		if err := locks.Admin().ForceRelease(t.Context(), name, 0, ""); err != nil {
 			t.Fatal(err)
 		}
 	}
-	return take, lose
+	return acquire, forceRelease
 }
 
-// answer tells a program a line, and expects another.
-func (c *child) answer(t *testing.T, line, want string) {
+// expect sends a line to the child, unless the line is empty, and checks the reply.
+func (c *child) expect(t *testing.T, line, want string) {
 	t.Helper()
 	if line != "" {
-		if err := c.tell(line); err != nil {
+		if err := c.writeLine(line); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got, err := c.says(); err != nil || got != want {
-		t.Fatalf("Python says %q, %v; want %q", got, err, want)
+	if got, err := c.readLine(); err != nil || got != want {
+		t.Fatalf("Python printed %q, %v; want %q", got, err, want)
 	}
 }
 
-// inTurns lets Go, Python and Go hold a lock one after the other. In each way,
-// the guards of both turn away the other's late write; program is told the way's
-// name, and adds 10 where Go adds 1.
-func inTurns(t *testing.T, address, name string, program *exec.Cmd, ways map[string]func(pass fence.Pass) error) {
+// alternateHolders has Go, Python and then Go hold a lock. For each guard in ways, both languages must
+// reject the other's late write. program receives the guard's name, and adds 10 where Go adds 1.
+func alternateHolders(t *testing.T, address, name string, program *exec.Cmd, ways map[string]func(pass fence.Pass) error) {
 	t.Helper()
-	take, lose := contend(t, address, name)
-	early := take()
-	lose()
+	acquire, forceRelease := contend(t, address, name)
+	early := acquire()
+	forceRelease()
 	writer := start(t, program)
-	writer.answer(t, "", "holds")
+	writer.expect(t, "", "holds")
 	for way, pay := range ways {
-		writer.answer(t, way+" 10", "accepted")
+		writer.expect(t, way+" 10", "accepted")
 		if got := verdict(pay(early)); got != "stale" {
 			t.Errorf("%s: a late write in Go after one in Python: %s", way, got)
 		}
 	}
-	lose()
-	next := take()
+	forceRelease()
+	next := acquire()
 	for way, pay := range ways {
 		if got := verdict(pay(next)); got != "accepted" {
 			t.Errorf("%s: the next holder's write: %s", way, got)
 		}
-		writer.answer(t, way+" 10", "stale")
+		writer.expect(t, way+" 10", "stale")
 	}
-	lose()
+	forceRelease()
 }
 
-// TestPythonRedisGuard: Go and Python write to one account in Redis.
+// TestPythonRedisGuard checks that Go and Python can share an account in Redis.
 func TestPythonRedisGuard(t *testing.T) {
 	const account = "account/1"
 	ctx, address, v := t.Context(), serve(t), newValues(openRedis(t, redisServer))
 	key := v.guard.Key(account, "balance")
-	inTurns(t, address, account, python("../../../client/python/tests/program_redis.py", address, redisServer.get(t).DSN), map[string]func(fence.Pass) error{
+	alternateHolders(t, address, account, python("../../../client/python/tests/program_redis.py", address, redisServer.get(t).DSN), map[string]func(fence.Pass) error{
 		"redis": func(pass fence.Pass) error {
 			return v.guard.Write(ctx, account, pass, []redisfence.Command{redisfence.Do("INCRBY", key, 1)})
 		},
@@ -105,11 +119,11 @@ func TestPythonRedisGuard(t *testing.T) {
 	}
 }
 
-// TestPythonGuard: the guards of Go and of Python turn away each other's late
-// writes, and the programs of docs/python.md write.
+// TestPythonGuard checks that the Go and Python guards for PostgreSQL reject each other's late writes, and
+// that the programs in docs/python.md work.
 func TestPythonGuard(t *testing.T) {
 	const account = "account/1"
-	ctx, address, dsn := t.Context(), serve(t), fresh(t, "pgx", postgresServer.get(t).DSN)
+	ctx, address, dsn := t.Context(), serve(t), dropBankTables(t, "pgx", postgresServer.get(t).DSN)
 	db := openDSN(t, "pgx", dsn)
 	guard, err := sqlfence.New(db, sqlfence.PostgreSQL, "")
 	if err != nil {
@@ -132,7 +146,7 @@ func TestPythonGuard(t *testing.T) {
 			return sqlfence.Column{Dialect: sqlfence.PostgreSQL, Table: "accounts", Key: "id"}.Update(ctx, db, account, pass, 1, "balance = balance + 1")
 		},
 	}
-	inTurns(t, address, account, python("../../../client/python/tests/program_sql.py", address, dsn), ways)
+	alternateHolders(t, address, account, python("../../../client/python/tests/program_sql.py", address, dsn), ways)
 
 	doc, err := os.ReadFile("../../../docs/python.md")
 	if err != nil {
@@ -145,12 +159,12 @@ func TestPythonGuard(t *testing.T) {
 			t.Errorf("%v\n%s", err, out)
 		}
 	}
-	if got, err := balance("pgx")(t, dsn); err != nil || len(programs) != 2 || got != "222" {
+	if got, err := readBalance(t, db); err != nil || len(programs) != 2 || got != "222" {
 		t.Errorf("the balance is %s, %v; want 100 + 2 × 10 + 2 × 1, and 50 from each of 2 programs", got, err)
 	}
 }
 
-// TestPythonSQLiteGuard: Go and Python write to one account in one file of SQLite.
+// TestPythonSQLiteGuard checks that Go and Python can share an account in one SQLite file.
 func TestPythonSQLiteGuard(t *testing.T) {
 	const account = "account/1"
 	ctx, address, file := t.Context(), serve(t), filepath.Join(t.TempDir(), "bank")
@@ -165,7 +179,7 @@ func TestPythonSQLiteGuard(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	inTurns(t, address, account, python("../../../client/python/tests/program_sqlite.py", address, file), map[string]func(fence.Pass) error{
+	alternateHolders(t, address, account, python("../../../client/python/tests/program_sqlite.py", address, file), map[string]func(fence.Pass) error{
 		"row": func(pass fence.Pass) error {
 			return guard.Write(ctx, account, pass, func(tx *sql.Tx) error {
 				_, err := tx.ExecContext(ctx, "UPDATE accounts SET balance = balance + 1 WHERE id = 1")
@@ -182,8 +196,8 @@ func TestPythonSQLiteGuard(t *testing.T) {
 	}
 }
 
-// TestPythonOverHTTP: a Python client writes through httpfence, and is turned
-// away once the next holder has written.
+// TestPythonOverHTTP checks that a Python client can write through httpfence, and is rejected once the
+// next holder has raised the floor.
 func TestPythonOverHTTP(t *testing.T) {
 	address, name := serve(t), strings.Repeat("é/?#%41 +\";,", 512/13)
 	guard := new(fence.Memory)
@@ -191,25 +205,25 @@ func TestPythonOverHTTP(t *testing.T) {
 	srv := httptest.NewServer(httpfence.Middleware{Guard: guard, Resource: func(*http.Request) string { return name }}.Wrap(written))
 	defer srv.Close()
 	writer := start(t, python("../../../client/python/tests/program_http.py", address, srv.URL, name))
-	writer.answer(t, "", "holds")
-	writer.answer(t, "first", "200 True")
-	take, lose := contend(t, address, name)
-	lose()
-	if err := guard.Raise(t.Context(), name, take()); err != nil {
+	writer.expect(t, "", "holds")
+	writer.expect(t, "first", "200 True")
+	acquire, forceRelease := contend(t, address, name)
+	forceRelease()
+	if err := guard.Raise(t.Context(), name, acquire()); err != nil {
 		t.Fatal(err)
 	}
-	writer.answer(t, "late", "412 "+httpfence.TypeStale+" True True True")
+	writer.expect(t, "late", "412 "+httpfence.TypeStale+" True True True")
 	if written.text != "first" {
 		t.Errorf("the document is %q", written.text)
 	}
 }
 
-// TestGoOverHTTPToPython: a server in Python refuses as httpfence does, and a Go
-// client understands it.
+// TestGoOverHTTPToPython checks that a Python server rejects requests as httpfence does, and that a Go
+// client understands its responses.
 func TestGoOverHTTPToPython(t *testing.T) {
 	const name = "é/?#%41 +\";,"
 	openRedis(t, redisServer)
-	url, err := start(t, python("../../../client/python/tests/program_http_server.py", redisServer.get(t).DSN, name)).says()
+	url, err := start(t, python("../../../client/python/tests/program_http_server.py", redisServer.get(t).DSN, name)).readLine()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,8 +256,8 @@ func TestGoOverHTTPToPython(t *testing.T) {
 		httpfence.TypeInvalidPass:     with(name, pass(0)),
 		httpfence.TypeAnotherResource: with("another", pass(9)),
 	} {
-		var refused *httpfence.ResponseError
-		if err := put(header); !errors.As(err, &refused) || refused.Type != want {
+		var rejected *httpfence.ResponseError
+		if err := put(header); !errors.As(err, &rejected) || rejected.Type != want {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/distlock/distlock/fence/redisfence"
 )
 
-// TestRedisScript: what one script does when some of its commands fail.
+// TestRedisScript checks the effects of a write in which some commands fail.
 func TestRedisScript(t *testing.T) {
 	ctx := t.Context()
 	v := newValues(openRedis(t, redisServer))
@@ -35,7 +35,7 @@ func TestRedisScript(t *testing.T) {
 			t.Errorf("the floor is %s, %v, want %s", got, err, want)
 		}
 	}
-	// The first command fails: nothing has happened.
+	// If the first command fails, nothing changes.
 	if _, err := v.guard.Do(ctx, "r", pass(6), redisfence.Do("LPUSH", n, "x"), redisfence.Do("INCRBY", n, 1)); err == nil || !strings.Contains(err.Error(), "WRONGTYPE") {
 		t.Error(err)
 	}
@@ -43,8 +43,7 @@ func TestRedisScript(t *testing.T) {
 		t.Error("an unknown command was run")
 	}
 	floor("5")
-	// The second command fails: the first has happened, and its floor is
-	// stored.
+	// If the second command fails, the first remains applied and the floor is stored.
 	if _, err := v.guard.Do(ctx, "r", pass(7), redisfence.Do("INCRBY", n, 1), redisfence.Do("LPUSH", n, "x")); err == nil || !strings.Contains(err.Error(), "WRONGTYPE") {
 		t.Error(err)
 	}
@@ -56,7 +55,7 @@ func TestRedisScript(t *testing.T) {
 		t.Error(err)
 	}
 
-	// An operator may lower it, but not make it damaged.
+	// An operator can lower the floor, but cannot set an invalid one.
 	if err := v.guard.Reset(ctx, "r", fence.MaxToken+1); err == nil {
 		t.Error("a floor above every token was set")
 	}
@@ -71,9 +70,9 @@ func TestRedisScript(t *testing.T) {
 	}
 }
 
-// TestRedisValueThatIsNoFloor: it is never taken for a floor, and Reset
+// TestRedisDamagedFloor checks that an invalid value is never treated as a floor, and that Reset
 // replaces it.
-func TestRedisValueThatIsNoFloor(t *testing.T) {
+func TestRedisDamagedFloor(t *testing.T) {
 	ctx := t.Context()
 	v := newValues(openRedis(t, redisServer))
 	for i, value := range []string{"seven", "nan", "-nan", "inf", "-1", "", " 7", "7 ", "0x7", "7e0", "7.0", "9007199254740992", "99999999999999999999"} {
@@ -81,7 +80,7 @@ func TestRedisValueThatIsNoFloor(t *testing.T) {
 		if err := v.redis.Set(ctx, v.guard.FloorKey(resource), value, 0).Err(); err != nil {
 			t.Fatal(err)
 		}
-		if err := v.Write(ctx, resource, pass(9), "x"); err == nil || !strings.Contains(err.Error(), "is no floor") {
+		if err := v.Write(ctx, resource, pass(9), "x"); err == nil || !strings.Contains(err.Error(), "not a valid floor") {
 			t.Errorf("a write over the floor %q: %v", value, err)
 		}
 		if err := v.guard.Raise(ctx, resource, pass(9)); err == nil {
@@ -98,12 +97,12 @@ func TestRedisValueThatIsNoFloor(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := v.Write(ctx, "t", pass(9), "x"); err == nil {
-		t.Error("a write was accepted over a list in place of a floor")
+		t.Error("a write was accepted over a list instead of a floor")
 	}
 }
 
-// TestRedisManyArguments: as many as allowed are written, and more change
-// nothing, not even the floor.
+// TestRedisManyArguments checks that a command with MaxArgs arguments is applied, and that one with more
+// changes nothing, not even the floor.
 func TestRedisManyArguments(t *testing.T) {
 	ctx := t.Context()
 	v := newValues(openRedis(t, redisServer))
@@ -126,8 +125,7 @@ func TestRedisManyArguments(t *testing.T) {
 	}
 }
 
-// TestRedisLargeCounters: Lua's numbers are exact up to 2^53; the replies are
-// exact beyond.
+// TestRedisLargeCounters checks that counter replies are exact above 2^53, where Lua's numbers are not.
 func TestRedisLargeCounters(t *testing.T) {
 	ctx := t.Context()
 	v := newValues(openRedis(t, redisServer))
@@ -141,14 +139,14 @@ func TestRedisLargeCounters(t *testing.T) {
 	}
 }
 
-// forgetful is a connection that loses the first answer after it is told to:
-// the client cannot know whether the script has run.
-type forgetful struct {
+// lossyConn is a connection that drops the next response once lose is set, so the client cannot know
+// whether its request ran.
+type lossyConn struct {
 	net.Conn
 	lose *atomic.Bool
 }
 
-func (f forgetful) Read(p []byte) (int, error) {
+func (f lossyConn) Read(p []byte) (int, error) {
 	n, err := f.Conn.Read(p)
 	if f.lose.CompareAndSwap(true, false) {
 		f.Close()
@@ -157,25 +155,25 @@ func (f forgetful) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestRedisClientThatRepeats: go-redis sends a script again whose answer is
-// lost, by default. The write is done once.
-func TestRedisClientThatRepeats(t *testing.T) {
+// TestRedisResentWriteRunsOnce checks that a write is applied once even though go-redis, by default,
+// resends a script whose response was lost.
+func TestRedisResentWriteRunsOnce(t *testing.T) {
 	ctx := t.Context()
 	openRedis(t, redisServer)
 	var lose atomic.Bool
 	c := redis.NewClient(&redis.Options{Addr: redisServer.get(t).DSN, Dialer: func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		return forgetful{conn, &lose}, err
+		return lossyConn{conn, &lose}, err
 	}})
 	defer c.Close()
 	v := newValues(c)
 	n := v.guard.Key("r", "number")
-	if err := v.guard.Raise(ctx, "r", pass(7)); err != nil { // and is connected
+	if err := v.guard.Raise(ctx, "r", pass(7)); err != nil { // also establishes the connection
 		t.Fatal(err)
 	}
 	lose.Store(true)
 	if err := v.guard.Write(ctx, "r", pass(8), []redisfence.Command{redisfence.Do("INCRBY", n, 5)}); err != nil || lose.Load() {
-		t.Errorf("%v; an answer was lost: %t", err, !lose.Load())
+		t.Errorf("%v; a response was lost: %t", err, !lose.Load())
 	}
 	lose.Store(true)
 	if _, err := v.guard.Do(ctx, "r", pass(8), redisfence.Do("INCRBY", n, 5)); !errors.Is(err, redisfence.ErrRepliesLost) {
@@ -185,7 +183,7 @@ func TestRedisClientThatRepeats(t *testing.T) {
 	if _, err := v.guard.Script(ctx, "r", pass(8), "return redis.call('INCRBY', KEYS[1], 5)", []string{n}); !errors.Is(err, redisfence.ErrRepliesLost) {
 		t.Errorf("a script: %v", err)
 	}
-	// A write that failed half way has failed also when it comes again.
+	// A write that failed halfway reports the same failure when it is resent.
 	lose.Store(true)
 	err := v.guard.Write(ctx, "r", pass(8), []redisfence.Command{redisfence.Do("INCRBY", n, 5), redisfence.Do("LPUSH", n, "x")})
 	if err == nil || !strings.Contains(err.Error(), "WRONGTYPE") {
@@ -196,9 +194,8 @@ func TestRedisClientThatRepeats(t *testing.T) {
 	}
 }
 
-// TestRedisRestrictedUser: a user with the rights that the package comment names,
-// and a client that sends each write twice. What fails is told as failed both
-// times, and what is done as done.
+// TestRedisRestrictedUser uses the permissions listed in the package comment and a client that sends
+// every write twice. The second attempt must report the outcome of the first.
 func TestRedisRestrictedUser(t *testing.T) {
 	ctx := t.Context()
 	root := openRedis(t, redisServer)
@@ -209,7 +206,7 @@ func TestRedisRestrictedUser(t *testing.T) {
 	c := redis.NewClient(&redis.Options{Addr: redisServer.get(t).DSN, Username: "app", Password: "x"})
 	defer c.Close()
 	guard, err := redisfence.New(redisfence.EvalFunc(func(ctx context.Context, script string, keys []string, args ...any) (any, error) {
-		c.Eval(ctx, script, keys, args...) // the answer is lost
+		c.Eval(ctx, script, keys, args...) // the response is lost
 		return c.Eval(ctx, script, keys, args...).Result()
 	}))
 	if err != nil {
@@ -234,7 +231,7 @@ func TestRedisRestrictedUser(t *testing.T) {
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.what, err, c.want)
 		}
-		// The floor has risen with the write, or not at all.
+		// The floor rises only if the write succeeds.
 		if err := guard.Raise(ctx, c.what, pass(8)); isStale(err, 8, 9) != (c.want == "") {
 			t.Errorf("%s: 8 after 9: %v", c.what, err)
 		}
@@ -247,16 +244,16 @@ func TestRedisRestrictedUser(t *testing.T) {
 	}
 }
 
-// TestRedisReplicaRaisesNothing: a replica that lags has an old floor. It must
-// not let a stale pass raise, though the raise would change nothing.
-func TestRedisReplicaRaisesNothing(t *testing.T) {
+// TestRedisReplicaRejectsRaise checks that Raise fails on a replica even if it would change nothing. A
+// lagging replica has an old floor, and would otherwise accept a stale pass.
+func TestRedisReplicaRejectsRaise(t *testing.T) {
 	ctx := t.Context()
 	c := openRedis(t, redisServer)
 	v := newValues(c)
 	if err := v.guard.Raise(ctx, "r", pass(7)); err != nil {
 		t.Fatal(err)
 	}
-	// It is one of a primary that does not answer, as in a partition.
+	// Make the server a replica of an unreachable primary, as in a partition.
 	if err := c.Do(ctx, "REPLICAOF", "127.0.0.1", "1").Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -272,9 +269,9 @@ func TestRedisReplicaRaisesNothing(t *testing.T) {
 	}
 }
 
-// TestRedisUsersScript: a script of the program's own runs in the same step,
-// with its own keys and arguments.
-func TestRedisUsersScript(t *testing.T) {
+// TestRedisCustomScript checks that a caller's script runs atomically with the check, and gets its own
+// keys and arguments.
+func TestRedisCustomScript(t *testing.T) {
 	ctx := t.Context()
 	v := newValues(openRedis(t, redisServer))
 	n := v.guard.Key("r", "number")
@@ -295,7 +292,7 @@ func TestRedisUsersScript(t *testing.T) {
 	if _, err := v.guard.Script(ctx, "r", pass(6), script, []string{n}, 5, "x"); !isStale(err, 6, 7) {
 		t.Error(err)
 	}
-	// What a script has done by the time it fails stays, and so does the floor.
+	// If a script fails, its earlier effects and the floor remain.
 	for i, how := range []string{"raise an error", "return one"} {
 		token := fence.Token(8 + i)
 		if _, err := v.guard.Script(ctx, "r", pass(token), script, []string{n}, 5, how); err == nil {
@@ -313,8 +310,8 @@ func TestRedisUsersScript(t *testing.T) {
 	}
 }
 
-// TestRedisWriteAll: one script with the passes of several resources, under a
-// prefix, writes with all or not at all.
+// TestRedisWriteAll checks that a write to several resources is all-or-nothing, and that all keys have
+// the prefix.
 func TestRedisWriteAll(t *testing.T) {
 	ctx := t.Context()
 	v := newValues(openRedis(t, redisServer), redisfence.Prefix("bank:"), redisfence.Tag("accounts"))
@@ -330,7 +327,7 @@ func TestRedisWriteAll(t *testing.T) {
 		t.Error(err)
 	}
 	if err := v.guard.Raise(ctx, "a", pass(7)); err != nil {
-		t.Errorf("the refused transfer has raised a floor: %v", err)
+		t.Errorf("the rejected transfer raised a floor: %v", err)
 	}
 	keys, err := v.redis.Keys(ctx, "*").Result()
 	if err != nil || slices.ContainsFunc(keys, func(key string) bool { return !strings.HasPrefix(key, "bank:") }) {
@@ -341,8 +338,7 @@ func TestRedisWriteAll(t *testing.T) {
 	}
 }
 
-// TestRedisCheck: a server that keeps what it acknowledges has no fault; others
-// have theirs told.
+// TestRedisCheck checks that Check accepts a durable server and reports the problems of others.
 func TestRedisCheck(t *testing.T) {
 	ctx := t.Context()
 	check := func(c redis.UniversalClient) error {
@@ -359,7 +355,7 @@ func TestRedisCheck(t *testing.T) {
 	}
 	for _, c := range []struct{ name, value, back, want string }{
 		{"appendfsync", "everysec", "always", `appendfsync is "everysec"`},
-		{"no-appendfsync-on-rewrite", "yes", "no", "a crash while a file is rewritten"},
+		{"no-appendfsync-on-rewrite", "yes", "no", "a crash during an AOF rewrite"},
 		{"maxmemory-policy", "allkeys-lru", "noeviction", ""}, // without a limit
 	} {
 		if err := durable.ConfigSet(ctx, c.name, c.value).Err(); err != nil {
@@ -378,7 +374,7 @@ func TestRedisCheck(t *testing.T) {
 	}
 	defer careless.ConfigSet(ctx, "maxmemory", "0")
 	defer careless.ConfigSet(ctx, "maxmemory-policy", "noeviction")
-	for policy, want := range map[string]string{"allkeys-lru": "evicts floors", "volatile-ttl": "evicts the ids of writes"} {
+	for policy, want := range map[string]string{"allkeys-lru": "evicts floors", "volatile-ttl": "evicts write IDs"} {
 		if err := careless.ConfigSet(ctx, "maxmemory-policy", policy).Err(); err != nil {
 			t.Fatal(err)
 		}
@@ -388,8 +384,8 @@ func TestRedisCheck(t *testing.T) {
 	}
 }
 
-// TestRedisCluster: the keys that Key returns are in one slot, whatever the
-// resource's name, and Redis itself refuses others.
+// TestRedisCluster checks that the keys from Key share a slot for any resource name, and that Redis
+// rejects keys in other slots.
 func TestRedisCluster(t *testing.T) {
 	ctx := t.Context()
 	address := clusterServer.get(t).DSN
@@ -421,7 +417,7 @@ func TestRedisCluster(t *testing.T) {
 			t.Errorf("%.20q: %.20q, %v", resource, text, err)
 		}
 	}
-	// Several resources, whose floors a tag puts into one slot.
+	// A tag puts the floors of several resources into one slot.
 	together := newValues(c, redisfence.Tag("all"))
 	if err := together.guard.WriteAll(ctx, map[string]fence.Pass{"a": pass(7), "b": pass(8)}, []redisfence.Command{
 		redisfence.Do("SET", together.guard.Key("a", "x"), 1), redisfence.Do("SET", together.guard.Key("b", "x"), 1),

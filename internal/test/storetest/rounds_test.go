@@ -18,13 +18,12 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// roundTTL is the holders' TTL. Renewals keep a lease while nobody is stopped.
+// roundTTL is the holders' TTL. Renewals keep a lease alive unless its process is suspended.
 const roundTTL = 300 * time.Millisecond
 
-// logged writes the text of a resource, and an entry into the log, in one
-// transaction. A row lock, on the text or before it on the guard's row, gives
-// the entries the order of the commits.
-func (x sqlTarget) logged(ctx context.Context, pass fence.Pass, s string) error {
+// writeAndLog writes a resource's text and a log entry in one transaction. A row lock, on the guard's row
+// or on the text, keeps the entries in commit order.
+func (x sqlTarget) writeAndLog(ctx context.Context, pass fence.Pass, s string) error {
 	write := func(tx *sql.Tx) error {
 		if err := x.set(ctx, tx, x.Resource, s); err != nil {
 			return err
@@ -46,8 +45,8 @@ func (x sqlTarget) logged(ctx context.Context, pass fence.Pass, s string) error 
 	return tx.Commit()
 }
 
-// holdInRounds takes the lock and writes, for each line that it reads. It never
-// checks that it still holds the lock: the worst kind of holder.
+// holdInRounds acquires the lock and writes once for each line that it reads. It is the worst kind of
+// holder: it never checks that it still holds the lock.
 func holdInRounds(c *client.Client, s spec) error {
 	ctx := context.Background()
 	to, err := connect(s)
@@ -57,7 +56,7 @@ func holdInRounds(c *client.Client, s spec) error {
 	defer to.close()
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		lock, err := c.Acquire(ctx, s.Resource, client.TTL(roundTTL))
-		for range 20 { // on a slow machine so short a lease may end before its holder hears of it
+		for range 20 { // on a slow machine, such a short lease can expire before the grant arrives
 			if err == nil {
 				break
 			}
@@ -68,8 +67,8 @@ func holdInRounds(c *client.Client, s spec) error {
 		}
 		pass := lock.Pass()
 		fmt.Println("holds")
-		time.Sleep(rand.N(4 * time.Millisecond)) // its work, to be stopped in
-		err = to.(sqlTarget).logged(ctx, pass, "alice's "+in.Text())
+		time.Sleep(rand.N(4 * time.Millisecond)) // simulated work, during which the process may be suspended
+		err = to.(sqlTarget).writeAndLog(ctx, pass, "alice's "+in.Text())
 		lock.Release(ctx) // she may have lost it
 		fmt.Println(verdict(err))
 	}
@@ -78,16 +77,15 @@ func holdInRounds(c *client.Client, s spec) error {
 
 // tally is the result of the rounds.
 type tally struct {
-	rounds, accepted, refused atomic.Int64
-	stale                     int // entries after one with a higher token
-	lost                      int // those that are the last write to their resource
+	rounds, accepted, rejected atomic.Int64
+	stale                      int // log entries that follow one with a higher token
+	lost                       int // stale entries that are the last write to their resource
 }
 
-// playRounds plays n rounds, several at a time, each on its own resource. In a
-// round Alice, a process, takes the lock and writes, and is stopped for a
-// random time at a random moment: before her write, in the middle of her
-// transaction or after it. Bob waits for the lock and writes.
-func playRounds(t *testing.T, n, abreast int, guarded bool) *tally {
+// playRounds runs n rounds, several at a time on separate resources. In each round Alice, a separate
+// process, acquires the lock and writes. She is suspended for a random time at a random moment: before,
+// during or after her transaction. Meanwhile Bob waits for the lock and writes.
+func playRounds(t *testing.T, n, parallel int, guarded bool) *tally {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	address := serve(t)
@@ -104,10 +102,10 @@ func playRounds(t *testing.T, n, abreast int, guarded bool) *tally {
 
 	var r tally
 	round := func(alice *child, to sqlTarget, number string) error {
-		if err := alice.tell(number); err != nil {
+		if err := alice.writeLine(number); err != nil {
 			return err
 		}
-		if line, err := alice.says(); err != nil || line != "holds" {
+		if line, err := alice.readLine(); err != nil || line != "holds" {
 			return fmt.Errorf("alice: %s, %w", line, err)
 		}
 		time.Sleep(rand.N(5 * time.Millisecond)) // the random moment
@@ -118,7 +116,7 @@ func playRounds(t *testing.T, n, abreast int, guarded bool) *tally {
 		go func() {
 			lock, err := bobs.Acquire(ctx, to.Resource, client.TTL(10*time.Second))
 			if err == nil {
-				err = to.logged(ctx, lock.Pass(), "bob's "+number)
+				err = to.writeAndLog(ctx, lock.Pass(), "bob's "+number)
 				lock.Release(ctx)
 			}
 			bob <- err
@@ -127,14 +125,14 @@ func playRounds(t *testing.T, n, abreast int, guarded bool) *tally {
 		if err := alice.signal(syscall.SIGCONT); err != nil {
 			return err
 		}
-		line, err := alice.says()
+		line, err := alice.readLine()
 		switch {
 		case err != nil:
 			return err
 		case line == "accepted":
 			r.accepted.Add(1)
 		case line == "stale":
-			r.refused.Add(1)
+			r.rejected.Add(1)
 		default:
 			return fmt.Errorf("alice: %s", line)
 		}
@@ -144,7 +142,7 @@ func playRounds(t *testing.T, n, abreast int, guarded bool) *tally {
 
 	var group sync.WaitGroup
 	var next atomic.Int64
-	for i := range abreast {
+	for i := range parallel {
 		mine := s
 		mine.Resource = "document/" + strconv.Itoa(i)
 		alice := startChild(t, "rounds", address, mine)
@@ -168,7 +166,7 @@ func playRounds(t *testing.T, n, abreast int, guarded bool) *tally {
 	}
 	group.Wait()
 
-	// The log has what was committed, in order.
+	// The log lists the committed writes in order.
 	rows, err := admin.QueryContext(ctx, "SELECT resource, token FROM "+s.Table+"_log ORDER BY id")
 	if err != nil {
 		t.Fatal(err)
@@ -194,13 +192,13 @@ func playRounds(t *testing.T, n, abreast int, guarded bool) *tally {
 			r.lost++
 		}
 	}
-	t.Logf("%d rounds: of Alice's writes %d were accepted and %d refused; %d stale writes were accepted, and %d of %d documents lost their last write",
-		r.rounds.Load(), r.accepted.Load(), r.refused.Load(), r.stale, r.lost, len(last))
+	t.Logf("%d rounds: of Alice's writes %d were accepted and %d rejected; %d stale writes were accepted, and %d of %d documents lost their last write",
+		r.rounds.Load(), r.accepted.Load(), r.rejected.Load(), r.stale, r.lost, len(last))
 	return &r
 }
 
-// TestRounds: in 1,000 rounds with random pauses no stale write is accepted;
-// and without the guard some are, so that the test can fail.
+// TestRounds checks that no stale write is accepted in 1,000 rounds with random pauses. Without the guard
+// some are accepted, which shows that the test can fail.
 func TestRounds(t *testing.T) {
 	t.Run("guarded", func(t *testing.T) {
 		rounds := 1000
@@ -211,8 +209,8 @@ func TestRounds(t *testing.T) {
 		if r.rounds.Load() != int64(rounds) || r.stale != 0 || r.lost != 0 {
 			t.Errorf("%d stale writes were accepted in %d rounds", r.stale, r.rounds.Load())
 		}
-		if r.refused.Load() == 0 || r.accepted.Load() == 0 {
-			t.Errorf("the pauses missed: %d accepted, %d refused", r.accepted.Load(), r.refused.Load())
+		if r.rejected.Load() == 0 || r.accepted.Load() == 0 {
+			t.Errorf("the pauses did not produce both outcomes: %d accepted, %d rejected", r.accepted.Load(), r.rejected.Load())
 		}
 	})
 	t.Run("unguarded", func(t *testing.T) {

@@ -17,14 +17,13 @@ func isStale(err error, token, stored fence.Token) bool {
 	return errors.As(err, &stale) && stale.Token == token && stale.Stored == stored
 }
 
-// TestOldSnapshotAdmitsNobody: a transaction that began to read before another
-// holder wrote is refused, at every isolation level; at the default level,
-// where the database can tell, with the guard's own error.
-func TestOldSnapshotAdmitsNobody(t *testing.T) {
+// TestOldSnapshotIsRejected checks that a transaction that started reading before a later holder wrote is
+// rejected at every isolation level. At the default level it gets a StaleError, except in SQLite.
+func TestOldSnapshotIsRejected(t *testing.T) {
 	for _, on := range databases {
 		for _, level := range []sql.IsolationLevel{sql.LevelDefault, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable} {
 			if on.dialect == sqlfence.SQLite && level != sql.LevelDefault {
-				continue // it has no other level
+				continue // SQLite has no other level
 			}
 			for _, way := range []string{"row", "column"} {
 				t.Run(fmt.Sprintf("%s/%v/%s", on.name, level, way), func(t *testing.T) {
@@ -39,9 +38,8 @@ func TestOldSnapshotAdmitsNobody(t *testing.T) {
 						}
 						return x.set(ctx, q, "r", s)
 					}
-					// Both ways begin with a row that both transactions can
-					// see.
-					if err := (columns{x}).make(ctx, "r"); err != nil {
+					// Both guards start with a row that both transactions can see.
+					if err := (columns{x}).insertRow(ctx, "r"); err != nil {
 						t.Fatal(err)
 					}
 					if err := x.guard.Raise(ctx, "r", pass(6)); err != nil {
@@ -54,7 +52,7 @@ func TestOldSnapshotAdmitsNobody(t *testing.T) {
 					defer alice.Rollback()
 					first := "SELECT COUNT(*) FROM " + x.table
 					if on.dialect == sqlfence.MySQL && level == sql.LevelSerializable {
-						first = "SELECT 1" // a read would lock, and make Bob wait
+						first = "SELECT 1" // a read would take a lock and block Bob
 					}
 					var n int
 					if err := alice.QueryRowContext(ctx, first).Scan(&n); err != nil || n != 1 {
@@ -90,8 +88,7 @@ func TestOldSnapshotAdmitsNobody(t *testing.T) {
 	}
 }
 
-// TestOwnTransaction: Admit and the caller's own statements around it, in any
-// table, are one transaction.
+// TestOwnTransaction checks that Admit is atomic with the caller's statements, in any number of tables.
 func TestOwnTransaction(t *testing.T) {
 	for _, on := range databases {
 		t.Run(on.name, func(t *testing.T) {
@@ -148,8 +145,7 @@ func TestOwnTransaction(t *testing.T) {
 	}
 }
 
-// TestWriteThatPanics leaves neither a text nor a floor, nor a connection in
-// use.
+// TestWriteThatPanics checks that a panic leaves no data and no floor, and leaks no connection.
 func TestWriteThatPanics(t *testing.T) {
 	for _, on := range databases {
 		t.Run(on.name, func(t *testing.T) {
@@ -176,9 +172,9 @@ func TestWriteThatPanics(t *testing.T) {
 	}
 }
 
-// TestColumnTellsStaleFromMissing: a stale pass, a missing row, and an update
-// that changes nothing are told apart.
-func TestColumnTellsStaleFromMissing(t *testing.T) {
+// TestColumnDistinguishesStaleFromMissing checks that a stale pass, a missing row and an update that
+// changes nothing have different results.
+func TestColumnDistinguishesStaleFromMissing(t *testing.T) {
 	for _, on := range databases {
 		t.Run(on.name, func(t *testing.T) {
 			ctx := t.Context()
@@ -189,16 +185,16 @@ func TestColumnTellsStaleFromMissing(t *testing.T) {
 			if err := x.column.Raise(ctx, x.db, "r", pass(7), hash("r")); !errors.Is(err, sql.ErrNoRows) {
 				t.Errorf("no row: %v", err)
 			}
-			if err := x.make(ctx, "r"); err != nil {
+			if err := x.insertRow(ctx, "r"); err != nil {
 				t.Fatal(err)
 			}
 			for what, err := range map[string]error{
-				"a write":            x.update(ctx, x.db, "r", pass(7), "a"),
-				"the same again":     x.update(ctx, x.db, "r", pass(7), "a"),
-				"a raise":            x.column.Raise(ctx, x.db, "r", pass(7), hash("r")),
-				"a lower floor":      x.update(ctx, x.db, "r", fence.Pass{Token: 9, Floor: 3}, "a"),
-				"twice, one by one":  errors.Join(x.update(ctx, x.db, "r", pass(7), "b"), x.update(ctx, x.db, "r", pass(7), "b")),
-				"without its effect": x.update(ctx, x.db, "r", pass(7), "b"),
+				"a write":           x.update(ctx, x.db, "r", pass(7), "a"),
+				"the same again":    x.update(ctx, x.db, "r", pass(7), "a"),
+				"a raise":           x.column.Raise(ctx, x.db, "r", pass(7), hash("r")),
+				"a lower floor":     x.update(ctx, x.db, "r", fence.Pass{Token: 9, Floor: 3}, "a"),
+				"twice, one by one": errors.Join(x.update(ctx, x.db, "r", pass(7), "b"), x.update(ctx, x.db, "r", pass(7), "b")),
+				"no change":         x.update(ctx, x.db, "r", pass(7), "b"),
 			} {
 				if err != nil {
 					t.Errorf("%s: %v", what, err)
@@ -221,18 +217,17 @@ func TestColumnTellsStaleFromMissing(t *testing.T) {
 	}
 }
 
-// TestPlainSelectGuardsNothing shows a classic mistake: the check is a plain
-// SELECT in the transaction of the write, which is only right at SQLite's
-// default isolation level.
+// TestPlainSelectGuardsNothing demonstrates a common mistake: checking the floor with a plain SELECT in
+// the writing transaction. At the default isolation level, that works only in SQLite.
 func TestPlainSelectGuardsNothing(t *testing.T) {
 	for _, on := range databases {
 		if on.dialect == sqlfence.SQLite {
-			continue // refuses the second writer
+			continue // SQLite rejects the second writer
 		}
 		t.Run(on.name, func(t *testing.T) {
 			ctx := t.Context()
 			x := newTexts(t, on, on.open(t))
-			if err := (columns{x}).make(ctx, "r"); err != nil {
+			if err := (columns{x}).insertRow(ctx, "r"); err != nil {
 				t.Fatal(err)
 			}
 			check := func(tx *sql.Tx, p fence.Pass) {

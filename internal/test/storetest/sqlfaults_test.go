@@ -17,7 +17,7 @@ import (
 	"github.com/distlock/distlock/fence/sqlfence"
 )
 
-// execute runs statements in which %[1]s is the table x, and %[2]s its guard's.
+// execute runs statements in which %[1]s is x's table and %[2]s is its guard's table.
 func execute(t *testing.T, x *texts, statements ...string) {
 	t.Helper()
 	for _, s := range statements {
@@ -30,8 +30,8 @@ func execute(t *testing.T, x *texts, statements ...string) {
 	}
 }
 
-// TestColumnRunsOnce: a statement that is not idempotent runs once, whatever
-// triggers make of its count.
+// TestColumnRunsOnce checks that a non-idempotent statement runs once, however triggers affect its row
+// count.
 func TestColumnRunsOnce(t *testing.T) {
 	table := "CREATE TABLE %[1]s_a (id INT PRIMARY KEY, balance INT NOT NULL, fence BIGINT NOT NULL DEFAULT 0, at VARCHAR(40))"
 	insert := "INSERT INTO %[1]s_a (id, balance) VALUES (1, 100)"
@@ -60,7 +60,7 @@ func TestColumnRunsOnce(t *testing.T) {
 			if c.view {
 				column.Table = x.table + "_v"
 			}
-			set := "balance = balance + " + c.on.place(1)
+			set := "balance = balance + " + c.on.placeholder(1)
 			if err := column.Update(ctx, x.db, "r", pass(7), 1, set, 50); err != nil {
 				t.Error(err)
 			}
@@ -86,9 +86,9 @@ func TestColumnRunsOnce(t *testing.T) {
 	}
 }
 
-// TestWriteTellsALostTransaction: when the guard's transaction has ended in the
-// middle of write, Write says so, also if no statement of write's has failed.
-func TestWriteTellsALostTransaction(t *testing.T) {
+// TestWriteReportsLostTransaction checks that Write fails if its transaction ends during the callback,
+// even if the callback returns no error.
+func TestWriteReportsLostTransaction(t *testing.T) {
 	for _, c := range []struct {
 		on *database
 		by string
@@ -111,8 +111,8 @@ func TestWriteTellsALostTransaction(t *testing.T) {
 			}
 			err := x.guard.Write(ctx, "r", pass(7), func(tx *sql.Tx) error {
 				switch c.by {
-				case "kill": // and no statement follows
-					return x.cut(ctx, tx)
+				case "kill": // no statement follows
+					return x.killConnection(ctx, tx)
 				case "deadlock":
 					return deadlock(ctx, x, tx)
 				case "tx.Commit":
@@ -123,7 +123,7 @@ func TestWriteTellsALostTransaction(t *testing.T) {
 					tx.ExecContext(ctx, c.by)
 					return nil
 				}
-				tx.ExecContext(ctx, fmt.Sprintf(c.by+"%.0[1]s", x.table)) // its error is not looked at
+				tx.ExecContext(ctx, fmt.Sprintf(c.by+"%.0[1]s", x.table)) // the error is deliberately ignored
 				return x.set(ctx, tx, "r", "late")
 			})
 			if !errors.Is(err, sqlfence.ErrAdmissionLost) {
@@ -139,8 +139,8 @@ func TestWriteTellsALostTransaction(t *testing.T) {
 	}
 }
 
-// deadlock makes the transaction, which has written less, the victim of a
-// deadlock. It goes on as if nothing had happened.
+// deadlock makes tx the victim of a deadlock, by having the other transaction write more. It then keeps
+// using tx as if nothing had happened.
 func deadlock(ctx context.Context, x *texts, tx *sql.Tx) error {
 	other, err := x.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -173,9 +173,9 @@ func deadlock(ctx context.Context, x *texts, tx *sql.Tx) error {
 	return x.set(ctx, tx, "r", "late")
 }
 
-// TestConfirmTellsALostAdmission: an admission that a savepoint's rollback has
-// undone is told, and one in a savepoint that was released is not lost.
-func TestConfirmTellsALostAdmission(t *testing.T) {
+// TestConfirmReportsLostAdmission checks that Confirm fails after a rollback to an earlier savepoint, but
+// not after that savepoint is released.
+func TestConfirmReportsLostAdmission(t *testing.T) {
 	for _, on := range databases {
 		t.Run(on.name, func(t *testing.T) {
 			ctx := t.Context()
@@ -206,7 +206,7 @@ func TestConfirmTellsALostAdmission(t *testing.T) {
 					t.Errorf("%s: %v, want ErrAdmissionLost", end, err)
 				}
 			}
-			// A floor that was stored before does not hide it.
+			// A previously stored floor does not hide the loss.
 			if err := x.guard.Raise(ctx, "r", pass(7)); err != nil {
 				t.Fatal(err)
 			}
@@ -217,10 +217,9 @@ func TestConfirmTellsALostAdmission(t *testing.T) {
 	}
 }
 
-// TestWriteAllTakesOneOrder: writers to the same two resources do not deadlock,
-// though each names them in its own order; and a stale pass for one of them
-// raises neither.
-func TestWriteAllTakesOneOrder(t *testing.T) {
+// TestWriteAllLocksInFixedOrder checks that writers that list the same resources in different orders do
+// not deadlock, and that one stale pass prevents all floors from being raised.
+func TestWriteAllLocksInFixedOrder(t *testing.T) {
 	for _, on := range databases {
 		t.Run(on.name, func(t *testing.T) {
 			ctx := t.Context()
@@ -236,7 +235,7 @@ func TestWriteAllTakesOneOrder(t *testing.T) {
 			if err := x.guard.WriteAll(ctx, passes(5), func(tx *sql.Tx) error { return x.set(ctx, tx, "a", "all") }); err != nil {
 				t.Fatal(err)
 			}
-			// Write would repeat what the database refuses.
+			// Use AdmitAll, because Write would hide a deadlock by retrying.
 			admitAll := func() error {
 				tx, err := x.db.BeginTx(ctx, nil)
 				if err != nil {
@@ -266,12 +265,12 @@ func TestWriteAllTakesOneOrder(t *testing.T) {
 				t.Error(err)
 			}
 			if err := x.guard.WriteAll(ctx, passes(5), func(*sql.Tx) error { return nil }); err != nil {
-				t.Error("a refused write has raised floors:", err)
+				t.Error("a rejected write raised floors:", err)
 			}
 			if on.dialect == sqlfence.SQLite {
-				return // one transaction at a time
+				return // SQLite runs one writer at a time
 			}
-			// Admit in opposite orders deadlocks: what AdmitAll is for.
+			// Calling Admit in opposite orders deadlocks, which is why AdmitAll exists.
 			one, err := x.db.BeginTx(ctx, nil)
 			if err != nil {
 				t.Fatal(err)
@@ -304,22 +303,21 @@ func TestWriteAllTakesOneOrder(t *testing.T) {
 	}
 }
 
-// levels are what a connection may be told about isolation, by its address.
+// levels lists the DSN suffixes that select each isolation level.
 var levels = map[*database][]string{
 	databases[0]: {"&default_transaction_isolation=read%20committed", "&default_transaction_isolation=repeatable%20read", "&default_transaction_isolation=serializable"},
 	databases[1]: {"?tx_isolation=%27READ-COMMITTED%27", "?tx_isolation=%27REPEATABLE-READ%27", "?tx_isolation=%27SERIALIZABLE%27", "?innodb_snapshot_isolation=1"},
 	databases[2]: {""},
 }
 
-// waiting counts the connections that wait for a table.
+// waiting has, for each database, a query that counts the connections waiting for a table.
 var waiting = map[*database]string{
 	databases[0]: "SELECT COUNT(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%%%s%%'",
 	databases[1]: "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '%%%s%%' AND id <> CONNECTION_ID()",
 }
 
-// TestFirstWritersAreAllAdmitted: many write for the first time at once, and the
-// first of them is rolled back while the others wait. None is refused, at any
-// isolation level, by row or by column.
+// TestFirstWritersAreAllAdmitted has many writers write a resource for the first time, and rolls the first
+// one back while the others wait. None may fail, with either guard and at any isolation level.
 func TestFirstWritersAreAllAdmitted(t *testing.T) {
 	const writers = 14
 	for _, on := range databases {
@@ -329,7 +327,7 @@ func TestFirstWritersAreAllAdmitted(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 					defer cancel()
 					x := newTexts(t, on, openDSN(t, on.driver, on.dsn(t)+level))
-					if err := (columns{x}).make(ctx, "r"); err != nil {
+					if err := (columns{x}).insertRow(ctx, "r"); err != nil {
 						t.Fatal(err)
 					}
 					first, err := x.db.BeginTx(ctx, nil)
@@ -380,9 +378,8 @@ func TestFirstWritersAreAllAdmitted(t *testing.T) {
 	}
 }
 
-// TestSearchPathChoosesNoFloor: programs whose users have schemas of their own
-// compare with one floor.
-func TestSearchPathChoosesNoFloor(t *testing.T) {
+// TestSearchPathDoesNotAffectFloor checks that users with different search paths share one floor.
+func TestSearchPathDoesNotAffectFloor(t *testing.T) {
 	on := databases[0]
 	ctx := t.Context()
 	x := newTexts(t, on, on.open(t))
@@ -407,7 +404,7 @@ func TestSearchPathChoosesNoFloor(t *testing.T) {
 	}
 }
 
-// TestPgx: a transaction of pgx's own, without database/sql.
+// TestPgx checks the guards with a native pgx transaction, without database/sql.
 func TestPgx(t *testing.T) {
 	on := databases[0]
 	ctx := t.Context()
@@ -417,7 +414,7 @@ func TestPgx(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close(ctx)
-	if err := (columns{x}).make(ctx, "r"); err != nil {
+	if err := (columns{x}).insertRow(ctx, "r"); err != nil {
 		t.Fatal(err)
 	}
 	write := func(p fence.Pass) error {
@@ -452,7 +449,7 @@ func TestPgx(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := admission.Confirm(ctx); !errors.Is(err, sqlfence.ErrAdmissionLost) || !errors.Is(err, pgx.ErrTxClosed) {
-		t.Errorf("Confirm after the end: %v", err)
+		t.Errorf("Confirm after a rollback: %v", err)
 	}
 	if err := write(pass(7)); !isStale(err, 7, 8) {
 		t.Error(err)
@@ -468,7 +465,7 @@ func TestPgx(t *testing.T) {
 	}
 }
 
-// TestQuotedNames of tables and columns work as in SQL.
+// TestQuotedNames checks that quoted table and column names work as they do in SQL.
 func TestQuotedNames(t *testing.T) {
 	for _, on := range databases {
 		t.Run(on.name, func(t *testing.T) {
@@ -504,7 +501,7 @@ func TestQuotedNames(t *testing.T) {
 	}
 }
 
-// TestCheck: each fault has a line, and a sound database has none.
+// TestCheck checks that Check reports each problem, and none for a correctly configured database.
 func TestCheck(t *testing.T) {
 	dir := t.TempDir()
 	durable := map[*database]string{
@@ -513,7 +510,7 @@ func TestCheck(t *testing.T) {
 	}
 	for _, c := range []struct {
 		on   *database
-		dsn  string   // added, or instead
+		dsn  string   // appended to the default DSN; for SQLite, replaces its parameters
 		make []string // statements; %[1]s is the column's table, %[2]s the guard's
 		want []string // in the error
 	}{

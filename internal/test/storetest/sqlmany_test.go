@@ -20,9 +20,8 @@ import (
 	"github.com/distlock/distlock/fence/sqlfence"
 )
 
-// TestWritersToOtherResourcesDoNotConflict: none of them waits or is refused, at
-// any isolation level, though the guard's table is so small that PostgreSQL may
-// read all rows to find one.
+// TestWritersToOtherResourcesDoNotConflict checks that writers to different resources neither block nor
+// fail at any isolation level, even if the guard's table is so small that PostgreSQL scans all of it.
 func TestWritersToOtherResourcesDoNotConflict(t *testing.T) {
 	for _, on := range databases[:2] { // SQLite has one writer at a time
 		for _, level := range levels[on] {
@@ -43,7 +42,7 @@ func TestWritersToOtherResourcesDoNotConflict(t *testing.T) {
 					}
 					defer tx.Rollback()
 					writers[i] = tx
-					// One that has its row already, and one that writes for the first time.
+					// One resource already has a row, and the other is new.
 					if admissions[i], err = x.guard.AdmitAll(ctx, tx, map[string]fence.Pass{name: pass(7), "first " + name: pass(7)}); err != nil {
 						t.Fatal(err)
 					}
@@ -63,8 +62,8 @@ func TestWritersToOtherResourcesDoNotConflict(t *testing.T) {
 	}
 }
 
-// TestThousandResources with names of 4 KiB are admitted at once, or none of them
-// where one pass is stale.
+// TestThousandResources checks that 1,000 resources with 4 KiB names are admitted together, and that none
+// is admitted if one pass is stale.
 func TestThousandResources(t *testing.T) {
 	odd := strings.Repeat("é\x00'\"%s{}\\ $1", 4<<10/15)
 	passes := func(token fence.Token) map[string]fence.Pass {
@@ -85,7 +84,7 @@ func TestThousandResources(t *testing.T) {
 			t.Errorf("with one stale pass: %.100v", err)
 		}
 		if err := writeAll(passes(8)); err != nil {
-			t.Errorf("the refused write has raised a floor: %.100v", err)
+			t.Errorf("the rejected write raised a floor: %.100v", err)
 		}
 	}
 	for _, on := range databases {
@@ -102,23 +101,23 @@ func TestThousandResources(t *testing.T) {
 	})
 }
 
-// deafToCommit is a connection that loses the answer to the first COMMIT: the
-// client cannot know whether it has happened.
-type deafToCommit struct {
-	forgetful
+// commitLossConn is a connection that drops the response to the first COMMIT, so the client cannot know
+// whether it committed.
+type commitLossConn struct {
+	lossyConn
 	done *atomic.Bool
 }
 
-func (d deafToCommit) Write(p []byte) (int, error) {
+func (d commitLossConn) Write(p []byte) (int, error) {
 	if bytes.Contains(bytes.ToLower(p), []byte("commit")) && d.done.CompareAndSwap(false, true) {
 		d.lose.Store(true)
 	}
 	return d.Conn.Write(p)
 }
 
-// TestLostAnswerToCommit is told as an error. The guard does not repeat the write,
-// and the caller's own repetition sees in its transaction that it has happened.
-func TestLostAnswerToCommit(t *testing.T) {
+// TestLostCommitResponse checks that Write returns an error and does not retry. The caller's own retry can
+// see in its transaction that the first write was applied.
+func TestLostCommitResponse(t *testing.T) {
 	on := databases[0]
 	ctx := t.Context()
 	config, err := pgx.ParseConfig(on.dsn(t))
@@ -128,7 +127,7 @@ func TestLostAnswerToCommit(t *testing.T) {
 	var lose, done atomic.Bool
 	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		return deafToCommit{forgetful{conn, &lose}, &done}, err
+		return commitLossConn{lossyConn{conn, &lose}, &done}, err
 	}
 	db := stdlib.OpenDB(*config)
 	defer db.Close()
@@ -145,7 +144,7 @@ func TestLostAnswerToCommit(t *testing.T) {
 		})
 	}
 	if err := pay(); err == nil || !done.Load() || runs != 1 {
-		t.Errorf("%v after %d runs; an answer was lost: %t", err, runs, done.Load())
+		t.Errorf("%v after %d runs; a response was lost: %t", err, runs, done.Load())
 	}
 	if err := pay(); err != nil {
 		t.Error("again:", err)

@@ -14,14 +14,14 @@ import (
 	"github.com/distlock/distlock/fence/sqlfence"
 )
 
-// TestTriggersThatKeepTheFloor: no write is acknowledged whose floor is not
-// stored, and none that a trigger has dropped.
-func TestTriggersThatKeepTheFloor(t *testing.T) {
+// TestInterferingTriggers checks that a write is not acknowledged if a trigger dropped it or prevented its
+// floor from being stored.
+func TestInterferingTriggers(t *testing.T) {
 	function := func(body string) string {
 		return "CREATE FUNCTION %[1]s_f() RETURNS trigger LANGUAGE plpgsql AS $$ " + body + " $$"
 	}
 	const (
-		kept    = "kept the floor"
+		kept    = "prevented floor"
 		dropped = "dropped the write"
 		attach  = "CREATE TRIGGER t BEFORE UPDATE ON %[1]s_a FOR EACH ROW EXECUTE FUNCTION %[1]s_f()"
 	)
@@ -29,8 +29,7 @@ func TestTriggersThatKeepTheFloor(t *testing.T) {
 		name string
 		on   *database
 		make []string
-		// set is written with token 9 over the floor 5, and with token 9 again
-		// where want is "".
+		// set is written with token 9 over floor 5. If want is "", it is written a second time.
 		set, want string
 	}{
 		{"old values", databases[0], []string{function("BEGIN RETURN OLD; END"), attach}, "balance = 1", kept},
@@ -41,16 +40,16 @@ func TestTriggersThatKeepTheFloor(t *testing.T) {
 		{"dropped at an equal floor", databases[0], []string{function("BEGIN IF NEW.balance < 0 THEN RETURN NULL; END IF; RETURN NEW; END"), attach,
 			"UPDATE %[1]s_a SET fence = 9"}, "balance = -1", dropped},
 		{"nothing new", databases[0], []string{"CREATE TRIGGER u BEFORE UPDATE ON %[1]s_a FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()"}, "balance = 100", ""},
-		{"a number of decimals", databases[0], []string{"ALTER TABLE %[1]s_a ALTER COLUMN fence TYPE NUMERIC(30, 2)"}, "balance = 1", ""},
-		{"a number of decimals", databases[1], []string{"ALTER TABLE %[1]s_a MODIFY fence DECIMAL(20, 2) NOT NULL"}, "balance = 1", ""},
+		{"a decimal type", databases[0], []string{"ALTER TABLE %[1]s_a ALTER COLUMN fence TYPE NUMERIC(30, 2)"}, "balance = 1", ""},
+		{"a decimal type", databases[1], []string{"ALTER TABLE %[1]s_a MODIFY fence DECIMAL(20, 2) NOT NULL"}, "balance = 1", ""},
 		{"unsigned", databases[1], []string{"ALTER TABLE %[1]s_a MODIFY fence BIGINT UNSIGNED NOT NULL"}, "balance = 1", ""},
 		{"set to 0", databases[1], []string{"CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s_a FOR EACH ROW SET NEW.fence = 0"}, "balance = 1", kept},
 		{"the old floor", databases[1], []string{"CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s_a FOR EACH ROW SET NEW.fence = OLD.fence"}, "balance = 1", kept},
-		{"a trigger that is right", databases[1], []string{"CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s_a FOR EACH ROW SET NEW.balance = NEW.balance + 1"}, "balance = 1", ""},
+		{"a harmless trigger", databases[1], []string{"CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s_a FOR EACH ROW SET NEW.balance = NEW.balance + 1"}, "balance = 1", ""},
 		{"replaced", databases[2], []string{"CREATE TRIGGER %[1]s_t AFTER UPDATE ON %[1]s_a WHEN NEW.balance > 100 BEGIN REPLACE INTO %[1]s_a (id, balance) VALUES (NEW.id, 100); END"}, "balance = 500", kept},
-		{"deleted", databases[2], []string{"CREATE TRIGGER %[1]s_t AFTER UPDATE ON %[1]s_a BEGIN DELETE FROM %[1]s_a; END"}, "balance = 500", "no trigger may delete the row"},
-		{"a changed key", databases[2], nil, "id = 2", "may not change the column id"},
-		{"ignored", databases[2], []string{"CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s_a BEGIN SELECT RAISE(IGNORE); END"}, "balance = 1", "a trigger has kept it"},
+		{"deleted", databases[2], []string{"CREATE TRIGGER %[1]s_t AFTER UPDATE ON %[1]s_a BEGIN DELETE FROM %[1]s_a; END"}, "balance = 500", "must not delete the row"},
+		{"a changed key", databases[2], nil, "id = 2", "must not change column id"},
+		{"ignored", databases[2], []string{"CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s_a BEGIN SELECT RAISE(IGNORE); END"}, "balance = 1", "a trigger skipped the update"},
 	} {
 		t.Run(c.on.name+"/"+c.name, func(t *testing.T) {
 			ctx := t.Context()
@@ -86,7 +85,7 @@ func TestTriggersThatKeepTheFloor(t *testing.T) {
 	}
 }
 
-// TestCommentDoesNotHideTheCondition: set ends in a comment.
+// TestCommentDoesNotHideTheCondition checks that set can end in a comment.
 func TestCommentDoesNotHideTheCondition(t *testing.T) {
 	for _, on := range databases {
 		t.Run(on.name, func(t *testing.T) {
@@ -103,9 +102,9 @@ func TestCommentDoesNotHideTheCondition(t *testing.T) {
 	}
 }
 
-// TestCheckOfAColumnNamedEpoch: a trigger that has the word is none that sets the
-// column; one that does is.
-func TestCheckOfAColumnNamedEpoch(t *testing.T) {
+// TestCheckColumnNamedEpoch checks that Check reports a trigger that sets the column, but not one that
+// merely mentions its name.
+func TestCheckColumnNamedEpoch(t *testing.T) {
 	x := newTexts(t, databases[0], openDSN(t, "pgx", durablePostgres.get(t).DSN))
 	execute(t, x, "ALTER TABLE %[1]s ADD at BIGINT", "ALTER TABLE %[1]s RENAME fence TO epoch",
 		"CREATE FUNCTION %[1]s_f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.at = EXTRACT(EPOCH FROM now()); IF NEW.epoch = 5 THEN NEW.text := ''; END IF; RETURN NEW; END $$",
@@ -122,7 +121,7 @@ func TestCheckOfAColumnNamedEpoch(t *testing.T) {
 	}
 }
 
-// TestCheckAsAnOrdinaryUser of PostgreSQL, who may see little of other schemas.
+// TestCheckAsAnOrdinaryUser checks that Check works for a PostgreSQL user with no access to other schemas.
 func TestCheckAsAnOrdinaryUser(t *testing.T) {
 	on := databases[0]
 	ctx := t.Context()
@@ -146,8 +145,8 @@ func TestCheckAsAnOrdinaryUser(t *testing.T) {
 	}
 }
 
-// TestCheckOfAServerThatDoesNotSync: settings that only its start can change.
-func TestCheckOfAServerThatDoesNotSync(t *testing.T) {
+// TestCheckNonDurableServer checks the settings that can be changed only at server startup.
+func TestCheckNonDurableServer(t *testing.T) {
 	x := newTexts(t, databases[1], databases[1].open(t))
 	err := x.guard.Check(t.Context())
 	for _, want := range []string{"innodb_doublewrite is OFF", "innodb_flush_log_at_trx_commit is 0"} {
@@ -157,9 +156,9 @@ func TestCheckOfAServerThatDoesNotSync(t *testing.T) {
 	}
 }
 
-// TestColumnWaitsForNoForeignKey: whoever has added a row that refers to the
-// guarded one does not keep the holder waiting.
-func TestColumnWaitsForNoForeignKey(t *testing.T) {
+// TestColumnIsNotBlockedByForeignKey checks that an uncommitted row that references the guarded row does
+// not block the holder.
+func TestColumnIsNotBlockedByForeignKey(t *testing.T) {
 	on := databases[0]
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -178,8 +177,8 @@ func TestColumnWaitsForNoForeignKey(t *testing.T) {
 	}
 }
 
-// TestColumnReadsOtherRows: an update sums up other rows, while the holder before
-// it adds one. After a Raise it misses none, at any isolation level.
+// TestColumnReadsOtherRows has an update sum other rows while the previous holder inserts one. After a
+// Raise, the sum must include that row at every isolation level.
 func TestColumnReadsOtherRows(t *testing.T) {
 	for on, query := range waiting {
 		for _, level := range levels[on] {
@@ -226,8 +225,8 @@ func TestColumnReadsOtherRows(t *testing.T) {
 	}
 }
 
-// TestAdmitTwice: a transaction may be admitted to a resource several times, and
-// each admission can be confirmed.
+// TestAdmitTwice checks that a transaction can be admitted to a resource several times, and that each
+// admission can be confirmed.
 func TestAdmitTwice(t *testing.T) {
 	for _, on := range databases {
 		t.Run(on.name, func(t *testing.T) {
@@ -257,7 +256,7 @@ func TestAdmitTwice(t *testing.T) {
 				defer tx.Rollback()
 				do(tx)
 			}
-			// Of several passes, in each order.
+			// Two passes, confirmed in either order.
 			in(func(tx *sql.Tx) {
 				a, b := admit(tx, pass(7)), admit(tx, fence.Pass{Token: 9, Floor: 7})
 				if err := errors.Join(a.Confirm(ctx), b.Confirm(ctx)); err != nil {
@@ -291,19 +290,18 @@ func TestAdmitTwice(t *testing.T) {
 	}
 }
 
-// TestAdmitNeedsATransaction: a pool of connections is none.
+// TestAdmitNeedsATransaction checks that Admit rejects a connection pool.
 func TestAdmitNeedsATransaction(t *testing.T) {
 	for _, on := range databases {
 		x := newTexts(t, on, on.open(t))
-		if _, err := x.guard.Admit(t.Context(), x.db, "r", pass(7)); err == nil || !strings.Contains(err.Error(), "no transaction") {
+		if _, err := x.guard.Admit(t.Context(), x.db, "r", pass(7)); err == nil || !strings.Contains(err.Error(), "not known to be a transaction") {
 			t.Errorf("%s: %v", on.name, err)
 		}
 	}
 }
 
-// TestAdmitOutsideATransaction: where the transaction has ended before Admit, or
-// nothing has begun one, each statement would commit by itself, also after a
-// later holder's write. No such write is confirmed.
+// TestAdmitOutsideATransaction checks that no write is confirmed if the transaction ended before Admit or
+// never began. Each statement would autocommit, possibly after a later holder's write.
 func TestAdmitOutsideATransaction(t *testing.T) {
 	type transaction interface {
 		sqlfence.Querier
@@ -335,13 +333,13 @@ func TestAdmitOutsideATransaction(t *testing.T) {
 				}
 				admission, err := x.guard.Admit(ctx, tx, "r", pass(7))
 				if on.dialect != sqlfence.PostgreSQL {
-					if err == nil || !strings.Contains(err.Error(), "no transaction to admit to") {
+					if err == nil || !strings.Contains(err.Error(), "no transaction is open") {
 						t.Errorf("Admit = %v", err)
 					}
 				} else if err := errors.Join(err, admission.Confirm(ctx)); !errors.Is(err, sqlfence.ErrAdmissionLost) {
 					t.Errorf("Confirm = %v", err)
 				}
-				// It leaves nothing open.
+				// No transaction is left open.
 				if err := (rows{x}).Write(ctx, "r", pass(8), "bob's"); err != nil {
 					t.Error(err)
 				}
@@ -350,14 +348,14 @@ func TestAdmitOutsideATransaction(t *testing.T) {
 	}
 }
 
-// around is a type around a *sql.DB, as other libraries have it. It keeps the
-// connection of a statement, so that the next one has another.
-type around struct {
+// dbWrapper embeds a *sql.DB, as other libraries' types do. It holds on to each statement's connection, so
+// that the next statement gets a different one.
+type dbWrapper struct {
 	*sql.DB
 	kept *sql.Conn
 }
 
-func (a *around) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+func (a *dbWrapper) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
 	conn, err := a.Conn(ctx)
 	if err != nil {
 		return nil, err
@@ -366,17 +364,17 @@ func (a *around) ExecContext(ctx context.Context, query string, args ...any) (sq
 	return conn.ExecContext(ctx, query, args...)
 }
 
-// TestTypeAroundADB: the two statements of MySQL's take one connection.
-func TestTypeAroundADB(t *testing.T) {
+// TestWrappedDBUsesOneConnection checks that Column runs both of its MySQL statements on one connection.
+func TestWrappedDBUsesOneConnection(t *testing.T) {
 	on := databases[1]
 	ctx := t.Context()
 	x := newTexts(t, on, on.open(t))
 	execute(t, x, "CREATE TABLE %[1]s_l (id INT)", "CREATE TRIGGER %[1]s_t AFTER UPDATE ON %[1]s FOR EACH ROW INSERT INTO %[1]s_l VALUES (1)")
-	if err := (columns{x}).make(ctx, "r"); err != nil {
+	if err := (columns{x}).insertRow(ctx, "r"); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // the second changes nothing
-		db := &around{DB: x.db}
+		db := &dbWrapper{DB: x.db}
 		if err := x.column.Raise(ctx, db, "r", pass(7), hash("r")); err != nil {
 			t.Error(err)
 		}
@@ -386,9 +384,8 @@ func TestTypeAroundADB(t *testing.T) {
 	}
 }
 
-// TestTriggerThatLowersTheFloorAfterwards: in PostgreSQL no guard notices it, so
-// Check must name it, however it is written. One that keeps a copy of the row is
-// right.
+// TestTriggerThatLowersTheFloorAfterwards checks that Check reports such a trigger however it is written,
+// because a PostgreSQL write cannot detect it. A trigger that copies the row is fine.
 func TestTriggerThatLowersTheFloorAfterwards(t *testing.T) {
 	x := newTexts(t, databases[0], openDSN(t, "pgx", durablePostgres.get(t).DSN))
 	execute(t, x, "CREATE TABLE %[1]s_copy (id BYTEA PRIMARY KEY, fence BIGINT)")
@@ -405,9 +402,9 @@ func TestTriggerThatLowersTheFloorAfterwards(t *testing.T) {
 	}
 }
 
-// TestCreateTableThatIsThere: programs that start at once, and a user who may
-// only use the table, get no error.
-func TestCreateTableThatIsThere(t *testing.T) {
+// TestCreateTableIsIdempotent checks that CreateTable succeeds for programs that start concurrently, and
+// for a user who may only use the table.
+func TestCreateTableIsIdempotent(t *testing.T) {
 	for _, on := range databases {
 		t.Run(on.name, func(t *testing.T) {
 			ctx := t.Context()

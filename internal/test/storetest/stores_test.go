@@ -1,6 +1,6 @@
-// Package storetest tests the guards of package fence on real servers:
-// PostgreSQL, MariaDB, Redis and SQLite. It is a module of its own, since it
-// needs their drivers, which the core does not.
+// Package storetest tests the fence guards against real PostgreSQL, MariaDB, Redis and SQLite, and has the
+// examples that need those stores. It is a separate module so that the main module does not depend on
+// their drivers. The tests start their own servers:
 //
 //	make stores
 package storetest
@@ -28,8 +28,7 @@ import (
 	"github.com/distlock/distlock/internal/test/storetest/servers"
 )
 
-// lazy is a server that is started by the first test to need it, and stopped by
-// TestMain.
+// lazy is a server that is started by the first test that needs it, and stopped by TestMain.
 type lazy struct {
 	start func() (*servers.Server, error)
 	once  sync.Once
@@ -37,13 +36,18 @@ type lazy struct {
 	err   error
 }
 
+func (l *lazy) ensureStarted() (*servers.Server, error) {
+	l.once.Do(func() { l.srv, l.err = l.start() })
+	return l.srv, l.err
+}
+
 func (l *lazy) get(t testing.TB) *servers.Server {
 	t.Helper()
-	l.once.Do(func() { l.srv, l.err = l.start() })
-	if l.err != nil {
-		t.Fatal(l.err)
+	srv, err := l.ensureStarted()
+	if err != nil {
+		t.Fatal(err)
 	}
-	return l.srv
+	return srv
 }
 
 func (l *lazy) stop() error {
@@ -60,7 +64,7 @@ var (
 	redisServer    = &lazy{start: func() (*servers.Server, error) { return servers.Redis(false) }}
 	clusterServer  = &lazy{start: func() (*servers.Server, error) { return servers.Redis(false, "--cluster-enabled", "yes") }}
 
-	// For the benchmarks: each commit is on the disk before its answer.
+	// These servers sync every commit to disk before they respond.
 	durablePostgres = &lazy{start: func() (*servers.Server, error) { return servers.Postgres(true) }}
 	durableMariaDB  = &lazy{start: func() (*servers.Server, error) { return servers.MariaDB(true) }}
 	durableRedis    = &lazy{start: func() (*servers.Server, error) { return servers.Redis(true) }}
@@ -68,13 +72,13 @@ var (
 
 func TestMain(m *testing.M) {
 	if role := os.Getenv(roleEnv); role != "" {
-		if err := play(role); err != nil {
+		if err := runRole(role); err != nil {
 			fmt.Println("error:", err)
 			os.Exit(1)
 		}
 		os.Exit(0)
 	}
-	mysql.SetLogger(&mysql.NopLogger{}) // it logs crashes, which are intended
+	mysql.SetLogger(&mysql.NopLogger{}) // it would log the deliberate crashes
 	os.Exit(run(m))
 }
 
@@ -95,10 +99,9 @@ type database struct {
 	driver  string
 	dialect sqlfence.Dialect
 	dsn     func(t testing.TB) string
-	// Statements for a table of texts by id, with a column fence, and for
-	// setting a text, or adding to it.
+	// Statements that create a table of texts with a fence column, set a text, and append to it.
 	table, upsert, add string
-	// Statements that return a connection's id, and end a connection.
+	// Statements that return a connection's ID and kill a connection.
 	connection, kill string
 }
 
@@ -147,8 +150,8 @@ func openDSN(t testing.TB, driver, dsn string) *sql.DB {
 	return db
 }
 
-// place returns the placeholder of a statement's n-th argument.
-func (d *database) place(n int) string {
+// placeholder returns the placeholder for a statement's nth argument.
+func (d *database) placeholder(n int) string {
 	if d.dialect == sqlfence.PostgreSQL {
 		return fmt.Sprintf("$%d", n)
 	}
@@ -188,7 +191,7 @@ func newTexts(t testing.TB, on *database, db *sql.DB) *texts {
 	return x
 }
 
-// hash returns the key of a resource's row, as a name may be any string.
+// hash returns the key of a resource's row. Names are hashed because they can be any string.
 func hash(resource string) []byte {
 	h := sha256.Sum256([]byte(resource))
 	return h[:]
@@ -214,12 +217,12 @@ func (x *texts) another() (*texts, error) {
 	return &other, err
 }
 
-// errFull is why the writes of Fail fail.
+// errFull is the error that Fail injects.
 var errFull = errors.New("the disk is full")
 
 func (x *texts) Read(ctx context.Context, resource string) (string, error) {
 	var hex sql.NullString
-	err := x.db.QueryRowContext(ctx, fmt.Sprintf("SELECT text FROM %s WHERE id = %s", x.table, x.on.place(1)), hash(resource)).Scan(&hex)
+	err := x.db.QueryRowContext(ctx, fmt.Sprintf("SELECT text FROM %s WHERE id = %s", x.table, x.on.placeholder(1)), hash(resource)).Scan(&hex)
 	if errors.Is(err, sql.ErrNoRows) {
 		return "", nil
 	}
@@ -255,20 +258,19 @@ func (r rows) Raise(ctx context.Context, resource string, pass fence.Pass) error
 	return r.guard.Raise(ctx, resource, pass)
 }
 
-// Interrupt makes the database end the connection after the write, before the
-// commit.
+// Interrupt makes the database kill the connection between the write and the commit.
 func (r rows) Interrupt(ctx context.Context, resource string, pass fence.Pass, s string) error {
 	return r.guard.Write(ctx, resource, pass, func(tx *sql.Tx) error {
 		if err := r.append(ctx, tx, resource, s); err != nil {
 			return err
 		}
-		return r.cut(ctx, tx)
+		return r.killConnection(ctx, tx)
 	})
 }
 
-// cut ends the transaction's connection, from another one. SQLite has no
-// connection to end: its transaction is rolled back.
-func (x *texts) cut(ctx context.Context, tx *sql.Tx) error {
+// killConnection kills the transaction's connection from another connection. SQLite has no connection to
+// kill, so it returns an error, which rolls the transaction back.
+func (x *texts) killConnection(ctx context.Context, tx *sql.Tx) error {
 	if x.on.connection == "" {
 		return errors.New("cut")
 	}
@@ -283,9 +285,9 @@ func (x *texts) cut(ctx context.Context, tx *sql.Tx) error {
 // columns is a subject guarded by a column of the row itself.
 type columns struct{ *texts }
 
-// make inserts the row, with floor 0 and no text, without a guard.
-func (c columns) make(ctx context.Context, resource string) error {
-	insert := fmt.Sprintf("INSERT INTO %s (id) SELECT %s WHERE NOT EXISTS (SELECT 1 FROM %s WHERE id = %s)", c.table, c.on.place(1), c.table, c.on.place(2))
+// insertRow inserts the row with floor 0 and no text, without a guard.
+func (c columns) insertRow(ctx context.Context, resource string) error {
+	insert := fmt.Sprintf("INSERT INTO %s (id) SELECT %s WHERE NOT EXISTS (SELECT 1 FROM %s WHERE id = %s)", c.table, c.on.placeholder(1), c.table, c.on.placeholder(2))
 	switch c.on.dialect {
 	case sqlfence.PostgreSQL:
 		insert = fmt.Sprintf("INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING", c.table)
@@ -300,23 +302,23 @@ func (c columns) make(ctx context.Context, resource string) error {
 
 // update replaces a text.
 func (c columns) update(ctx context.Context, q sqlfence.Querier, resource string, pass fence.Pass, s string) error {
-	return c.column.Update(ctx, q, resource, pass, hash(resource), "text = "+c.on.place(1), fmt.Sprintf("%x", s))
+	return c.column.Update(ctx, q, resource, pass, hash(resource), "text = "+c.on.placeholder(1), fmt.Sprintf("%x", s))
 }
 
-// add adds to a text.
+// add appends to a text.
 func (c columns) add(ctx context.Context, q sqlfence.Querier, resource string, pass fence.Pass, s string) error {
 	return c.column.Update(ctx, q, resource, pass, hash(resource), "text = "+c.concat(), fmt.Sprintf("%x", s))
 }
 
-// concat is the text with an argument at its end.
+// concat returns an SQL expression that appends an argument to the text.
 func (c columns) concat() string {
 	if c.on.dialect == sqlfence.MySQL {
 		return "CONCAT(COALESCE(text, ''), ?)"
 	}
-	return "COALESCE(text, '') || " + c.on.place(1)
+	return "COALESCE(text, '') || " + c.on.placeholder(1)
 }
 
-// Fail ends its own transaction after the update.
+// Fail rolls back its own transaction after the update.
 func (c columns) Fail(ctx context.Context, resource string, pass fence.Pass, s string) error {
 	tx, err := c.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -334,7 +336,7 @@ func (c columns) Another() (fencetest.Subject, error) {
 func (c columns) Write(ctx context.Context, resource string, pass fence.Pass, s string) error {
 	err := c.add(ctx, c.db, resource, pass, s)
 	if errors.Is(err, sql.ErrNoRows) {
-		if err := c.make(ctx, resource); err != nil {
+		if err := c.insertRow(ctx, resource); err != nil {
 			return err
 		}
 		err = c.add(ctx, c.db, resource, pass, s)
@@ -345,7 +347,7 @@ func (c columns) Write(ctx context.Context, resource string, pass fence.Pass, s 
 func (c columns) Raise(ctx context.Context, resource string, pass fence.Pass) error {
 	err := c.column.Raise(ctx, c.db, resource, pass, hash(resource))
 	if errors.Is(err, sql.ErrNoRows) {
-		if err := c.make(ctx, resource); err != nil {
+		if err := c.insertRow(ctx, resource); err != nil {
 			return err
 		}
 		err = c.column.Raise(ctx, c.db, resource, pass, hash(resource))
@@ -362,7 +364,7 @@ func (c columns) Interrupt(ctx context.Context, resource string, pass fence.Pass
 	if err := c.add(ctx, tx, resource, pass, s); err != nil {
 		return err
 	}
-	if err := c.cut(ctx, tx); err != nil {
+	if err := c.killConnection(ctx, tx); err != nil {
 		return err
 	}
 	return tx.Commit()
@@ -401,7 +403,7 @@ func (v values) Write(ctx context.Context, resource string, pass fence.Pass, s s
 	return v.guard.Write(ctx, resource, pass, []redisfence.Command{redisfence.Do("APPEND", v.key(resource), s)})
 }
 
-// Fail makes a second command fail: Redis does not undo the first.
+// Fail makes a second command fail. Redis does not undo the first.
 func (v values) Fail(ctx context.Context, resource string, pass fence.Pass, s string) error {
 	return v.guard.Write(ctx, resource, pass, []redisfence.Command{
 		redisfence.Do("APPEND", v.key(resource), s), redisfence.Do("LPUSH", v.key(resource), s),
@@ -420,7 +422,7 @@ func (v values) Read(ctx context.Context, resource string) (string, error) {
 	return s, err
 }
 
-// Interrupt makes the script fail, at a command that is wrong for its key.
+// Interrupt makes the script fail on a command that does not match its key's type.
 func (v values) Interrupt(ctx context.Context, resource string, pass fence.Pass, s string) error {
 	return v.guard.Write(ctx, resource, pass, []redisfence.Command{redisfence.Do("LPUSH", v.key(resource), s)})
 }

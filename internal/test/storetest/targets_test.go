@@ -54,7 +54,7 @@ type target interface {
 	close() error
 }
 
-// kinds lists all stores and ways to guard them.
+// kinds lists every combination of store and guard.
 var kinds = []string{
 	"PostgreSQL row", "PostgreSQL column", "MariaDB row", "MariaDB column", "SQLite row", "SQLite column", "Redis", "file", "HTTP", "gRPC",
 }
@@ -142,12 +142,11 @@ func (f fileTarget) read(context.Context) (string, error) {
 }
 func (f fileTarget) close() error { return nil }
 
-// shown is a lock that no longer checks the clock: its process was paused after
-// the check.
-type shown fence.Pass
+// pausedLock is a lock that never reports its loss, like one whose process was paused right after checking.
+type pausedLock fence.Pass
 
-func (s shown) PassFor(string) (fence.Pass, bool) { return fence.Pass(s), true }
-func (s shown) Err() error                        { return nil }
+func (s pausedLock) PassFor(string) (fence.Pass, bool) { return fence.Pass(s), true }
+func (s pausedLock) Err() error                        { return nil }
 
 type httpTarget struct {
 	spec
@@ -160,8 +159,8 @@ func (h httpTarget) write(ctx context.Context, pass fence.Pass, s string) error 
 		return err
 	}
 	c := http.Client{Transport: h.base}
-	if h.Guarded { // Transport wants to hear from a guard
-		c.Transport = &httpfence.Transport{Base: h.base, Lock: shown(pass), Name: h.Resource}
+	if h.Guarded { // Transport requires the response to come from a guard
+		c.Transport = &httpfence.Transport{Base: h.base, Lock: pausedLock(pass), Name: h.Resource}
 	}
 	resp, err := c.Do(req)
 	if err != nil {
@@ -202,14 +201,14 @@ func (g grpcTarget) call(ctx context.Context, method, s string) (string, error) 
 }
 
 func (g grpcTarget) write(ctx context.Context, pass fence.Pass, s string) error {
-	_, err := g.call(grpcfence.WithLock(ctx, shown(pass), g.Resource), "Set", s)
+	_, err := g.call(grpcfence.WithLock(ctx, pausedLock(pass), g.Resource), "Set", s)
 	return err
 }
 
 func (g grpcTarget) read(ctx context.Context) (string, error) { return g.call(ctx, "Get", "") }
 func (g grpcTarget) close() error                             { return g.conn.Close() }
 
-// newTarget makes a fresh resource of the kind.
+// newTarget creates a new resource of the given kind.
 func newTarget(t testing.TB, kind string, guarded bool) spec {
 	t.Helper()
 	s := spec{Kind: kind, Guarded: guarded, Resource: fmt.Sprintf("document-%d", tables.Add(1))}

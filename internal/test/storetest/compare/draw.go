@@ -11,14 +11,14 @@ import (
 	"github.com/distlock/distlock/internal/bench"
 )
 
-// bar is one service with a number of workers.
+// bar is the result for one service at one worker count.
 type bar struct {
 	name    string
 	durable bool
 	bench.Result
 }
 
-// bars are those with a number of workers, without the echoes.
+// bars returns the results for a worker count, excluding the echo baselines.
 func (c comparison) bars(workers int) (list []bar) {
 	for _, r := range c.Runs {
 		for _, b := range r.Results {
@@ -39,7 +39,7 @@ func (c comparison) bars(workers int) (list []bar) {
 	return list
 }
 
-// workers are the numbers of workers, in their order.
+// workers returns the worker counts in the order in which they were run.
 func (c comparison) workers() (list []int) {
 	for _, r := range c.Runs {
 		if len(list) == 0 || list[len(list)-1] != r.Workers {
@@ -77,9 +77,8 @@ func table(c comparison) []byte {
 	return out.Bytes()
 }
 
-// plot draws a group of bars for each number of workers, each group with a scale of
-// its own: what is to be compared stands together. It brings its background, so that
-// it can be read on any.
+// plot draws one group of bars per worker count. Each group has its own scale, because bars are compared
+// only within a group. The image includes a background, so it is legible on any page.
 func plot(c comparison) []byte {
 	const (
 		width, left, right = 760, 170, 190

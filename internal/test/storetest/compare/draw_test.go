@@ -13,8 +13,8 @@ import (
 	"github.com/distlock/distlock/internal/bench"
 )
 
-// TestPublish: docs/performance.md has a place for the table, which can be filled
-// again and again, and the plot is XML.
+// TestPublish checks that docs/performance.md has markers for the table, that publishing is idempotent,
+// and that the plot is well-formed XML.
 func TestPublish(t *testing.T) {
 	page, err := os.ReadFile("../../../../docs/performance.md")
 	if err != nil {
@@ -47,7 +47,7 @@ func TestPublish(t *testing.T) {
 			first = string(text)
 		}
 		if string(text) != first {
-			t.Error("the second time gives something else")
+			t.Error("publishing again changed the page")
 		}
 	}
 	for _, row := range []string{
@@ -56,7 +56,7 @@ func TestPublish(t *testing.T) {
 		"| 64 | Redis, in memory | 54,321 | 4.40x |",
 	} {
 		if strings.Count(first, row) != 1 {
-			t.Errorf("the page has not once %q", row)
+			t.Errorf("the page does not contain %q exactly once", row)
 		}
 	}
 	drawn, err := os.Open(filepath.Join(dir, "comparison.svg"))
@@ -77,6 +77,6 @@ func TestPublish(t *testing.T) {
 		}
 	}
 	if !strings.Contains(said, "Redis, in memory") || !strings.Contains(said, "54,321/s") || strings.Contains(said, "bare") {
-		t.Errorf("the plot says %s", said)
+		t.Errorf("unexpected text in the plot: %s", said)
 	}
 }

@@ -1,6 +1,5 @@
-// Command compare measures distlock beside Redis and etcd, by `distlock bench`
-// and with servers of its own, and makes the plot and the table of
-// docs/performance.md anew.
+// Command compare benchmarks distlock against Redis and etcd. It starts its own servers, runs
+// `distlock bench`, and regenerates the plot and the table in docs/performance.md.
 //
 //	make compare
 package main
@@ -26,7 +25,7 @@ import (
 	"github.com/distlock/distlock/internal/test/storetest/servers"
 )
 
-// comparison is what was measured.
+// comparison holds the results of all runs.
 type comparison struct {
 	About string `json:"about"` // the machine and the versions
 	Runs  []run  `json:"runs"`
@@ -35,16 +34,16 @@ type comparison struct {
 // run is one run of `distlock bench`.
 type run struct {
 	Workers int            `json:"workers"`
-	Durable bool           `json:"durable"` // all of them have on disk what they answer
+	Durable bool           `json:"durable"` // every service syncs to disk before it responds
 	Results []bench.Result `json:"results"`
 }
 
 func main() {
-	distlock := flag.String("distlock", "", "the binary")
-	docs := flag.String("docs", "", "directory of the docs")
-	each := flag.Duration("duration", 10*time.Second, "time for each measurement")
-	kept := flag.String("results", "", "file for what was measured")
-	draw := flag.Bool("draw", false, "only draw what -results has")
+	distlock := flag.String("distlock", "", "path to the distlock binary")
+	docs := flag.String("docs", "", "path to the docs directory")
+	each := flag.Duration("duration", 10*time.Second, "duration of each measurement")
+	kept := flag.String("results", "", "file in which to store the results")
+	draw := flag.Bool("draw", false, "draw the existing -results file without measuring")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -84,12 +83,12 @@ func measure(ctx context.Context, distlock string, each time.Duration, to string
 			{"Redis", "redis-server", func() (*servers.Server, error) { return servers.Redis(durable) }},
 		} {
 			if peer.name == "etcd" && !g.durable {
-				continue // it has no such mode
+				continue // etcd has no in-memory mode
 			}
 			s, err := peer.start()
 			var missing *servers.Missing
 			if errors.As(err, &missing) {
-				fmt.Fprintf(os.Stderr, "%s is not installed, and is left out: apt-get install %s\n", missing.Name, missing.Debian)
+				fmt.Fprintf(os.Stderr, "skipping %s, which is not installed; run apt-get install %s\n", missing.Name, missing.Debian)
 				continue
 			}
 			if err != nil {
@@ -106,7 +105,7 @@ func measure(ctx context.Context, distlock string, each time.Duration, to string
 		}
 	}
 	if len(groups) == 0 {
-		return errors.New("there is nothing to compare with")
+		return errors.New("nothing to compare with; install Redis or etcd")
 	}
 	for _, workers := range []int{1, 64, 512} {
 		for _, g := range groups {
@@ -133,13 +132,13 @@ func measure(ctx context.Context, distlock string, each time.Duration, to string
 	return os.WriteFile(to, text, 0o644)
 }
 
-// version is what a program says of itself, as in 3.4.23.
+// version returns the version number that a program reports, such as 3.4.23.
 func version(program string) string {
 	out, _ := exec.Command(program, "--version").Output()
 	return string(regexp.MustCompile(`\d+(\.\d+)+`).Find(out))
 }
 
-// The part of docs/performance.md that is made here.
+// These markers delimit the generated part of docs/performance.md.
 const (
 	begin = "<!-- made by make compare -->\n"
 	end   = "<!-- until here -->"
@@ -165,7 +164,7 @@ func publish(from, docs string) error {
 	before, rest, ok := bytes.Cut(text, []byte(begin))
 	_, after, ok2 := bytes.Cut(rest, []byte(end))
 	if !ok || !ok2 {
-		return fmt.Errorf("%s has no place for the table, between %q and %q", page, strings.TrimSpace(begin), end)
+		return fmt.Errorf("%s has no markers for the table; add %q and %q", page, strings.TrimSpace(begin), end)
 	}
 	return os.WriteFile(page, fmt.Appendf(nil, "%s%s%s%s%s", before, begin, table(c), end, after), 0o644)
 }

@@ -1,6 +1,5 @@
-// Package servers starts PostgreSQL, MariaDB, Redis, etcd and distlock for tests: each on a
-// free port of the loopback interface, with its data in a temporary directory,
-// as a child of the test's process, which ends it.
+// Package servers starts PostgreSQL, MariaDB, Redis, etcd and distlock for tests. Each server is a child
+// of the test process, listens on a free loopback port and keeps its data in a temporary directory.
 package servers
 
 import (
@@ -25,9 +24,9 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Server is a running server. Stop ends it and removes its data.
+// Server is a running server. Stop shuts it down and removes its data.
 type Server struct {
-	// DSN is its address: for sql.Open, or host and port for Redis.
+	// DSN is the server's address: a data source name for sql.Open, or else host:port.
 	DSN string
 
 	as     *syscall.Credential
@@ -37,15 +36,15 @@ type Server struct {
 	dir    string
 	log    *lockedBuffer
 	exited chan struct{}
-	err    error // of the process; valid once exited is closed
+	err    error // the process's exit error; valid once exited is closed
 	quit   syscall.Signal
 	crash  syscall.Signal
 }
 
-// Pid returns the server's process id.
+// Pid returns the server's process ID.
 func (s *Server) Pid() int { return s.cmd.Process.Pid }
 
-// Crash ends the server as if it had crashed, and waits for it.
+// Crash terminates the server without a clean shutdown, and waits for it to exit.
 func (s *Server) Crash() error {
 	if err := s.cmd.Process.Signal(s.crash); err != nil {
 		return err
@@ -54,10 +53,10 @@ func (s *Server) Crash() error {
 	return nil
 }
 
-// Restart starts a server that has ended, with its port and its data.
+// Restart starts a server that has exited, with the same port and data.
 func (s *Server) Restart() error { return s.run() }
 
-// Stop ends the server by its id, and waits for it.
+// Stop shuts the server down, waits for it to exit and removes its data.
 func (s *Server) Stop() error {
 	s.cmd.Process.Signal(s.quit)
 	select {
@@ -69,8 +68,8 @@ func (s *Server) Stop() error {
 	return os.RemoveAll(s.dir)
 }
 
-// Durable says whether a server brings each commit to the disk. Tests about
-// order need no disk, and are ten times faster without.
+// Durable selects whether a server syncs every commit to disk. Tests of ordering do not need that, and
+// run ten times faster without it.
 type Durable bool
 
 // Postgres starts PostgreSQL.
@@ -104,8 +103,8 @@ func Postgres(durable Durable) (*Server, error) {
 		return args, "postgres://test@127.0.0.1:" + port + "/postgres?sslmode=disable"
 	}, pingSQL("pgx"))
 	if err == nil {
-		// A fast shutdown, and an immediate one, after which the server
-		// recovers from its log. SIGKILL would leave processes behind.
+		// SIGINT is a fast shutdown. SIGQUIT is an immediate one, after which the server recovers from its
+		// log. SIGKILL would leave child processes behind.
 		s.quit, s.crash = syscall.SIGINT, syscall.SIGQUIT
 	}
 	return s, err
@@ -167,7 +166,7 @@ func Redis(durable Durable, args ...string) (*Server, error) {
 	})
 }
 
-// Etcd starts etcd with one member; it always brings each write to the disk.
+// Etcd starts a single-member etcd cluster, which always syncs every write to disk.
 func Etcd() (*Server, error) {
 	etcd, err := find("etcd", "etcd-server", "")
 	if err != nil {
@@ -178,14 +177,14 @@ func Etcd() (*Server, error) {
 		return nil, err
 	}
 	return start(nil, dir, func(port string) ([]string, string) {
-		const nobody = "http://127.0.0.1:0" // is another member
+		const peerURL = "http://127.0.0.1:0" // the peer URL, which no other member uses
 		at := "http://127.0.0.1:" + port
 		return []string{etcd, "--data-dir", filepath.Join(dir, "data"), "--listen-client-urls", at, "--advertise-client-urls", at,
-			"--listen-peer-urls", nobody, "--initial-advertise-peer-urls", nobody, "--initial-cluster", "default=" + nobody}, "127.0.0.1:" + port
+			"--listen-peer-urls", peerURL, "--initial-advertise-peer-urls", peerURL, "--initial-cluster", "default=" + peerURL}, "127.0.0.1:" + port
 	}, connects)
 }
 
-// Distlock starts a binary of distlock.
+// Distlock starts the given distlock binary.
 func Distlock(binary string, durable Durable) (*Server, error) {
 	dir, err := tempDir(nil)
 	if err != nil {
@@ -219,8 +218,8 @@ func pingSQL(driver string) func(context.Context, string) error {
 	}
 }
 
-// find returns the newest of a server's programs. When there is none, the error
-// says what to install.
+// find returns the path of the newest installed version of a program, or an error that says what to
+// install.
 func find(name, debian, pattern string) (string, error) {
 	if found, err := filepath.Glob(pattern); err == nil && len(found) > 0 {
 		return found[len(found)-1], nil
@@ -231,15 +230,15 @@ func find(name, debian, pattern string) (string, error) {
 	return "", &Missing{name, debian}
 }
 
-// Missing is a server's program that is not installed.
+// Missing is the error for a server program that is not installed.
 type Missing struct{ Name, Debian string }
 
 func (m *Missing) Error() string {
-	return fmt.Sprintf("these tests run against real servers, and %s is not installed: apt-get install postgresql mariadb-server redis-server etcd-server (here: %s)", m.Name, m.Debian)
+	return fmt.Sprintf("%s is not installed, and these tests need real servers; run apt-get install postgresql mariadb-server redis-server etcd-server (missing package: %s)", m.Name, m.Debian)
 }
 
-// asUser returns the user to run a server as, nil for the test's own:
-// PostgreSQL refuses to run as root.
+// asUser returns the credentials to run a server with, or nil for the test's own. PostgreSQL refuses to
+// run as root.
 func asUser(name string) (*syscall.Credential, error) {
 	if os.Getuid() != 0 {
 		return nil, nil
@@ -285,8 +284,8 @@ func run(as *syscall.Credential, dir string, name string, args ...string) error 
 	return nil
 }
 
-// start starts a server and waits until it answers. It tries again, as another
-// process may take the free port that it found.
+// start starts a server and waits until it responds. It retries, because another process may grab the
+// free port first.
 func start(as *syscall.Credential, dir string, args func(port string) (args []string, dsn string), ping func(ctx context.Context, dsn string) error) (*Server, error) {
 	var err error
 	for range 3 {
@@ -314,7 +313,7 @@ func startOnce(as *syscall.Credential, dir string, args func(string) ([]string, 
 	return s, s.run()
 }
 
-// run starts the process, and waits until it answers.
+// run starts the process and waits until it responds.
 func (s *Server) run() error {
 	s.cmd, s.exited = command(s.as, s.dir, s.args[0], s.args[1:]...), make(chan struct{})
 	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
@@ -334,17 +333,17 @@ func (s *Server) run() error {
 		}
 		select {
 		case <-s.exited:
-			return fmt.Errorf("%s ended: %w\n%s", s.args[0], s.err, s.log)
+			return fmt.Errorf("%s exited: %w\n%s", s.args[0], s.err, s.log)
 		case <-ctx.Done():
 			s.cmd.Process.Kill()
 			<-s.exited
-			return fmt.Errorf("%s does not answer: %w\n%s", s.args[0], err, s.log)
-		case <-time.After(50 * time.Millisecond): // until it listens
+			return fmt.Errorf("%s is not responding: %w\n%s", s.args[0], err, s.log)
+		case <-time.After(50 * time.Millisecond): // poll until it is listening
 		}
 	}
 }
 
-// lockedBuffer is a server's output.
+// lockedBuffer collects a server's output. It is safe for concurrent use.
 type lockedBuffer struct {
 	mu  sync.Mutex
 	buf bytes.Buffer

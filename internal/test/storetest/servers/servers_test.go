@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// TestMissingServerSaysWhatToInstall: when a server is missing the tests fail,
-// and tell a developer what to install.
+// TestMissingServerSaysWhatToInstall checks that the error for a missing server names its package.
 func TestMissingServerSaysWhatToInstall(t *testing.T) {
 	_, err := find("no-such-server", "some-package", "/nowhere/*/no-such-server")
 	if err == nil || !strings.Contains(err.Error(), "apt-get install postgresql mariadb-server redis-server") || !strings.Contains(err.Error(), "some-package") {
@@ -16,8 +15,8 @@ func TestMissingServerSaysWhatToInstall(t *testing.T) {
 	}
 }
 
-// TestStopEndsTheServer, and nothing of it is left.
-func TestStopEndsTheServer(t *testing.T) {
+// TestStopTerminatesServer checks that the server's process is gone after Stop.
+func TestStopTerminatesServer(t *testing.T) {
 	s, err := Redis(true)
 	if err != nil {
 		t.Fatal(err)
@@ -26,6 +25,6 @@ func TestStopEndsTheServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := syscall.Kill(s.Pid(), 0); !errors.Is(err, syscall.ESRCH) {
-		t.Errorf("process %d is still there: %v", s.Pid(), err)
+		t.Errorf("process %d is still running: %v", s.Pid(), err)
 	}
 }

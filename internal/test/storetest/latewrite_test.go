@@ -20,16 +20,16 @@ import (
 	"github.com/distlock/distlock/internal/test/proctest"
 )
 
-// roleEnv makes this test binary another program instead of a test; the other
-// variables tell it the server and the target.
+// roleEnv makes this test binary run as a helper process instead of running tests. The other variables
+// give it the server address and the target.
 const (
 	roleEnv   = "DISTLOCK_STORETEST_ROLE"
 	serverEnv = "DISTLOCK_STORETEST_SERVER"
 	specEnv   = "DISTLOCK_STORETEST_SPEC"
 )
 
-// play runs the program of a child process.
-func play(role string) error {
+// runRole is the main function of a helper process.
+func runRole(role string) error {
 	var s spec
 	if err := json.Unmarshal([]byte(os.Getenv(specEnv)), &s); err != nil {
 		return err
@@ -48,7 +48,7 @@ func play(role string) error {
 	return fmt.Errorf("unknown role %q", role)
 }
 
-// serve runs a distlock server, and returns its address.
+// serve starts a distlock server and returns its address.
 func serve(t testing.TB) string {
 	t.Helper()
 	srv, err := server.New(server.Config{Address: "127.0.0.1", InMemory: true})
@@ -67,7 +67,7 @@ func serve(t testing.TB) string {
 	return srv.Addr().String()
 }
 
-// The client's lock has all that the guards of transports need.
+// httpfence and grpcfence must accept the client's lock.
 var _ fence.Holder = (*client.Lock)(nil)
 
 // child is a child process that reads and prints lines.
@@ -88,7 +88,8 @@ func startChild(t testing.TB, role, address string, s spec) *child {
 func start(t testing.TB, cmd *exec.Cmd) *child {
 	t.Helper()
 	cmd.Stderr = os.Stderr
-	// A session of its own: when others of a group end, the kernel may hang up on those that are stopped.
+	// Use a separate session. When other members of a process group exit, the kernel may send SIGHUP to
+	// the stopped ones.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -102,31 +103,31 @@ func start(t testing.TB, cmd *exec.Cmd) *child {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		cmd.Process.Kill() // also when it is stopped
+		cmd.Process.Kill() // also works on a stopped process
 		cmd.Wait()
 	})
 	return &child{t: t, cmd: cmd, in: in, out: bufio.NewScanner(out)}
 }
 
-// says returns the next line that the child prints.
-func (c *child) says() (string, error) {
+// readLine returns the next line that the child prints.
+func (c *child) readLine() (string, error) {
 	if !c.out.Scan() {
-		return "", fmt.Errorf("the child ended: %v, %v", c.cmd.Wait(), c.out.Err())
+		return "", fmt.Errorf("the child exited: %v, %v", c.cmd.Wait(), c.out.Err())
 	}
 	return c.out.Text(), nil
 }
 
-func (c *child) tell(line string) error {
+func (c *child) writeLine(line string) error {
 	_, err := io.WriteString(c.in, line+"\n")
 	return err
 }
 
 func (c *child) signal(s syscall.Signal) error { return c.cmd.Process.Signal(s) }
 
-// stop stops the process, and returns once all its threads stand still.
+// stop suspends the process, and returns once all its threads have stopped.
 func (c *child) stop() error { return proctest.Stop(c.cmd.Process) }
 
-// holder takes the lock, sees that it holds it, and writes when it is told to.
+// holder acquires the lock, verifies that it is held, and writes when it receives a line on stdin.
 func holder(c *client.Client, s spec) error {
 	ctx := context.Background()
 	to, err := connect(s)
@@ -163,11 +164,10 @@ func verdict(err error) string {
 	}
 }
 
-// TestLateWrite shows what the guards are for. Alice, a separate process, holds
-// the lock, has just checked that she does, and is stopped for longer than her
-// TTL. Bob is granted the lock and writes. Alice wakes, and writes. The guard
-// refuses her write. Without it Bob's write is lost, though the lock service
-// did everything right: this shows that the test can fail.
+// TestLateWrite checks the scenario that guards exist for. Alice, a separate process, verifies that she
+// holds the lock and is then suspended for longer than her TTL. Bob acquires the lock and writes. Alice
+// resumes and writes, and the guard rejects her write. Without the guard, Bob's write is lost even
+// though the lock service behaved correctly, which shows that the test can fail.
 func TestLateWrite(t *testing.T) {
 	address := serve(t)
 	for _, kind := range kinds {
@@ -187,13 +187,13 @@ func TestLateWrite(t *testing.T) {
 				}
 				defer to.close()
 				alice := startChild(t, "holder", address, s)
-				if line, err := alice.says(); err != nil || line != "holds" {
+				if line, err := alice.readLine(); err != nil || line != "holds" {
 					t.Fatal(line, err)
 				}
 				if err := alice.stop(); err != nil {
 					t.Fatal(err)
 				}
-				if err := alice.tell("write"); err != nil { // it is delivered when she wakes
+				if err := alice.writeLine("write"); err != nil { // she reads it when she resumes
 					t.Fatal(err)
 				}
 
@@ -202,7 +202,7 @@ func TestLateWrite(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer c.Close()
-				bob, err := c.Acquire(ctx, s.Resource, client.TTL(time.Minute)) // once Alice's lease has ended
+				bob, err := c.Acquire(ctx, s.Resource, client.TTL(time.Minute)) // granted once Alice's lease expires
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -217,13 +217,13 @@ func TestLateWrite(t *testing.T) {
 				if !guarded {
 					wantVerdict, wantText = "accepted", "alice's"
 				}
-				if line, err := alice.says(); err != nil || line != wantVerdict {
+				if line, err := alice.readLine(); err != nil || line != wantVerdict {
 					t.Errorf("alice's late write: %s, %v; want %s", line, err, wantVerdict)
 				}
 				if text, err := to.read(ctx); err != nil || text != wantText {
 					t.Errorf("the document is %q, %v; want %q", text, err, wantText)
 				}
-				if guarded { // and Bob goes on
+				if guarded { // Bob can still write
 					if err := to.write(ctx, bob.Pass(), "bob's second"); err != nil {
 						t.Error(err)
 					}
