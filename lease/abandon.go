@@ -9,7 +9,7 @@ import (
 
 const (
 	maxAbandoned = 4096 // requests in one AbandonRequest
-	abandonChunk = 256  // // requests in one command
+	abandonChunk = 256  // requests in one command
 )
 
 var invalidRequest = &InvalidError{Field: "request_id", Msg: "must be the acquisition's request ID, from 1 to 2^63-1"}
@@ -62,10 +62,10 @@ func (r *AbandonRequest) task(m *Manager) (task, error) {
 type callGroup struct {
 	requester
 	calls []*call
-	open  int   // // commands that have not completed
-	err   error // // a failed command's error; ErrOutcomeUnknown takes precedence
+	open  int   // commands that have not completed
+	err   error // a failed command's error; ErrOutcomeUnknown takes precedence
 	broke bool
-	locks []string // // broken locks
+	locks []string // broken locks
 }
 
 func (g *callGroup) handle(l *loop) {

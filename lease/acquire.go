@@ -121,7 +121,7 @@ func (b *Bounds) checkAcquire(r *AcquireRequest) error {
 		return invalid("lowest_open_request_id", "requires lease_id and must not exceed request_id")
 	case r.Lease != 0 && (r.TTL != 0 || r.Owner != ""):
 		return invalid("ttl", "ttl and owner cannot be combined with lease_id, because the lease sets them")
-	case r.Lease == 0 && r.Declared && (r.TTL <= 0 || r.TTL > MaxDeclaredTTL): // // the original protocol has no TTL limits
+	case r.Lease == 0 && r.Declared && (r.TTL <= 0 || r.TTL > MaxDeclaredTTL): // the original protocol has no TTL limits
 		return invalid("ttl", "must be positive and at most %v, not %v", MaxDeclaredTTL, r.TTL)
 	case r.Lease == 0 && !r.Declared:
 		if err := b.checkTTL(r.TTL); err != nil {

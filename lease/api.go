@@ -40,8 +40,8 @@ type GrantLeaseRequest struct {
 // AcquireRequest acquires one or more locks atomically.
 type AcquireRequest struct {
 	Caller     Caller
-	Lease      ID        // // 0 creates an implicit lease from TTL and Owner
-	Request    RequestID // // if 0, the manager generates an anonymous ID
+	Lease      ID        // 0 creates an implicit lease from TTL and Owner
+	Request    RequestID // if 0, the manager generates an anonymous ID
 	LowestOpen RequestID
 	// Attempt numbers the calls for one Request, starting at 1. If two of them wait, the lower
 	// one gets ErrSuperseded, and canceling a call undoes nothing. 0 means that the caller
@@ -72,13 +72,13 @@ type AcquireRequest struct {
 // Hold is a granted acquisition.
 type Hold struct {
 	machine.Hold
-	TTL time.Duration // // the lease's TTL
+	TTL time.Duration // the lease's TTL
 }
 
 // ReleaseRequest releases a hold.
 type ReleaseRequest struct {
 	Caller Caller
-	Lease  ID     // // 0 matches any lease
+	Lease  ID     // 0 matches any lease
 	Name   string // optional with Lease; must be one of the hold's locks
 	Token  fence.Token
 	// Request is the grant's request ID. It is optional and requires Lease. With it, a retry
@@ -95,7 +95,7 @@ type ReleaseRequest struct {
 // request. Errors: *Refusal REVISION_DISAGREES, NOT_HELD.
 type SetMetadataRequest struct {
 	Caller   Caller
-	Lease    ID     // // 0 matches any lease
+	Lease    ID     // 0 matches any lease
 	Name     string // optional with Lease; must be one of the hold's locks
 	Token    fence.Token
 	Metadata []machine.Meta
@@ -130,7 +130,7 @@ type Recall struct {
 // AbandonRequest ends requests, whether they wait or hold. It always succeeds.
 type AbandonRequest struct {
 	Caller   Caller
-	Lease    ID // // 0 for requests with implicit leases
+	Lease    ID // 0 for requests with implicit leases
 	Requests []RequestID
 	// EndLease also ends the lease, cleanly: no lock-delay.
 	EndLease bool
@@ -184,8 +184,8 @@ type KeptAlive struct {
 // KeepAlive is the result of renewing one lease.
 type KeepAlive struct {
 	Lease ID
-	TTL   time.Duration // // counts from the renewal's receipt; a recall caps it for an implicit lease
-	Err   error         // // *Refusal if the lease has ended or is another principal's; retry on ErrOutcomeUnknown
+	TTL   time.Duration // counts from the renewal's receipt; a recall caps it for an implicit lease
+	Err   error         // *Refusal if the lease has ended or is another principal's; retry on ErrOutcomeUnknown
 	// Lost lists the latest holds, at most 64, that ended under the live lease without its
 	// client releasing them. LostCount is the total.
 	Lost      []machine.Lost
@@ -197,7 +197,7 @@ type KeepWaiting struct {
 	Request  RequestID
 	Lease    ID // 0 when the request is not known
 	TTL      time.Duration
-	Waiting  bool  // // still queued; otherwise granted
+	Waiting  bool  // still queued; otherwise granted
 	Attached bool  // a call waits for the grant
 	Err      error // *Refusal: REQUEST_ENDED, REQUEST_NOT_FOUND
 }
@@ -242,7 +242,7 @@ type LeaseInfo struct {
 // LockInfo is a lock with its remaining times, which only the leader knows.
 type LockInfo struct {
 	machine.Lock
-	DelayRemaining time.Duration // // the longest lock-delay or the grace period; 0 for none
+	DelayRemaining time.Duration // the longest lock-delay or the grace period; 0 for none
 	// RecallRemaining maps the tokens of recalled holders to their remaining times, or is nil.
 	RecallRemaining map[fence.Token]time.Duration
 }
@@ -250,10 +250,10 @@ type LockInfo struct {
 // TokenCheck is the response to a CheckTokenRequest.
 type TokenCheck struct {
 	Live    bool        // the token belongs to a live hold on the lock
-	Current fence.Token // // highest live token; 0 if the lock is free
+	Current fence.Token // highest live token; 0 if the lock is free
 	Last    fence.Token // last token granted, when known
-	Floor   fence.Token // // lowest live token; 0 if the lock is free
-	Recall  *Recall     // // the hold's recall; nil for none
+	Floor   fence.Token // lowest live token; 0 if the lock is free
+	Recall  *Recall     // the hold's recall; nil for none
 }
 
 // Explanation says why an acquisition waits. It accompanies WaitTimeoutError

@@ -25,7 +25,7 @@ func TestCanceledAttemptUndoesNothing(t *testing.T) {
 		for _, step := range []string{"pending", "in flight", "parked", "granted"} {
 			for _, after := range []bool{true, false} {
 				if !counted && !after {
-					continue // // there is no retry yet, so undoing is correct
+					continue // there is no retry yet, so undoing is correct
 				}
 				t.Run(fmt.Sprint("counted ", counted, " ", step, " after ", after), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) { testCanceledAttempt(t, counted, step, after) })
@@ -85,7 +85,7 @@ func testCanceledAttempt(t *testing.T, counted bool, step string, after bool) {
 	<-first
 	got := <-second
 	if got.err != nil {
-		if !counted && step == "granted" { // // its grant was undone before the retry arrived
+		if !counted && step == "granted" { // its grant was undone before the retry arrived
 			if reason(got.err) != machine.ReasonRequestEnded {
 				t.Fatal(got.err)
 			}
@@ -273,7 +273,7 @@ func TestRetryIsNotAcknowledgedWhileLeaseExpires(t *testing.T) {
 		l.holding(true, false)
 		again := background(func() (Hold, error) { return r.attempt(context.Background(), 2, 0) })
 		synctest.Wait()
-		p := l.nextBatch() // // the retry is in the log, and its result is delayed
+		p := l.nextBatch() // the retry is in the log, and its result is delayed
 		out := l.store.Apply(p.batch)
 		time.Sleep(time.Minute + tick)
 		synctest.Wait()

@@ -14,22 +14,22 @@ type call struct {
 	requester
 	cmd      machine.Command
 	extra    *callExtras // nil for most calls
-	reserved usage       // // capacity reserved until the result is known
+	reserved usage       // capacity reserved until the result is known
 	op       Op
 
 	completed     bool
-	granted       bool // // it completed without an error
+	granted       bool // it completed without an error
 	cannotAcquire bool // see AbandonRequest.CannotAcquire
 
 	// The remaining fields belong to an Acquire.
 	key        waiter
-	timeout    time.Duration // // wait timeout, or WaitForever
+	timeout    time.Duration // wait timeout, or WaitForever
 	attempt    uint32
 	forwarded  bool // see AcquireRequest.Forwarded
 	onPort     bool // its port counts it as parked
 	left       bool // its caller has stopped waiting
-	undone     bool // // the command that undoes it is pending or in flight
-	abandoning bool // // its Abandon is in flight, and undoes any grant that precedes it
+	undone     bool // the command that undoes it is pending or in flight
+	abandoning bool // its Abandon is in flight, and undoes any grant that precedes it
 }
 
 // callExtras holds the fields that most calls lack, to keep those calls small.
@@ -38,13 +38,13 @@ type callExtras struct {
 
 	// Set for an Acquire that waits.
 	leaseID ID
-	wait    *timer        // // nil if the wait has no timeout
+	wait    *timer        // nil if the wait has no timeout
 	entry   *list.Element // in waitingCalls.order
 	arrived time.Duration // when the first call of its request arrived
 	before  *machine.View // the state before the wait timed out, for the explanation
 
 	group  *callGroup    // the operation that this command is part of
-	ends   *call         // // the timed-out call whose wait this command ends
+	ends   *call         // the timed-out call whose wait this command ends
 	undoes *call         // the call that this command undoes, because its caller left
 	renews *confirmation // the renewal whose marks this command clears
 }
@@ -179,9 +179,9 @@ func (c *call) committed(l *loop, r *machine.Result, serving bool) {
 		c.fail(l, context.Canceled)
 	case r.Refusal != nil:
 		c.complete(l, r, l.m.refusalError(r.Refusal))
-	case c.left: // // the undo command completes it
+	case c.left: // the undo command completes it
 	case c.makesLease() && !l.renewOnRetry(r.Lease):
-		c.fail(l, ErrOutcomeUnknown) // // its lease is expiring
+		c.fail(l, ErrOutcomeUnknown) // its lease is expiring
 	case !r.Waiting:
 		if r.Hold != nil {
 			l.m.observer.Granted(0)

@@ -413,7 +413,7 @@ func TestMassExpiryIsSpreadOutAndNeverEarly(t *testing.T) {
 			t.Fatal(a.err)
 		}
 		for i := range 2 {
-			if i == 0 { // // expiry pauses, because another request arrived
+			if i == 0 { // expiry pauses, because another request arrived
 				if held, _ := l.held(); held != 0 {
 					t.Fatalf("%d batches where nothing may be proposed", held)
 				}

@@ -20,7 +20,7 @@ import (
 type chaoticLog struct {
 	script
 	rng   *rand.Rand // under mu
-	calm  bool       // // under mu: stop losing leadership
+	calm  bool       // under mu: stop losing leadership
 	group sync.WaitGroup
 }
 
@@ -98,7 +98,7 @@ func chaos(t *testing.T, seed uint64) {
 	r := start(t, store, l)
 
 	var mu sync.Mutex
-	holders := map[string]int{} // // the client that considers each lock held
+	holders := map[string]int{} // the client that considers each lock held
 	last := map[string]uint64{} // tokens
 	hold := func(id int, name string, token uint64) {
 		mu.Lock()
@@ -191,7 +191,7 @@ func (c *chaosClient) once(hold func(int, string, uint64), unhold func(string)) 
 			return
 		}
 	}
-	if c.rng.IntN(4) == 0 { // // it vanishes, and considers the lock held until its deadline
+	if c.rng.IntN(4) == 0 { // it vanishes, and considers the lock held until its deadline
 		time.Sleep(time.Until(deadline))
 		return
 	}

@@ -9,7 +9,7 @@ import (
 // confirmations is the part of the loop that confirms leadership before it responds to a
 // renewal or a read.
 type confirmations struct {
-	number     uint64 // // the current round
+	number     uint64 // the current round
 	confirming bool
 	queued     []*confirmation // arrived since the round in flight began
 	inRound    []*confirmation
@@ -19,9 +19,9 @@ type confirmations struct {
 type confirmation struct {
 	requester
 	reply       Reply
-	beforeReply func(l *loop) bool      // // renewals only: returns true if a logged command will complete it instead
-	fillReply   func(l *loop, r *Reply) // // fills in the reply; runs on the loop
-	idle        *call                   // // a no-op command (see confirmIfIdle); nil for reads and renewals
+	beforeReply func(l *loop) bool      // renewals only: returns true if a logged command will complete it instead
+	fillReply   func(l *loop, r *Reply) // fills in the reply; runs on the loop
+	idle        *call                   // a no-op command (see confirmIfIdle); nil for reads and renewals
 }
 
 func (c *confirmation) handle(l *loop) {

@@ -43,7 +43,7 @@ func (e *NotLeaderError) Is(target error) bool { return target == ErrNotLeader }
 
 // InvalidError reports a request that failed validation. Nothing was attempted.
 type InvalidError struct {
-	Field string // // the field's name in the API: "name", "ttl", "limit", ...
+	Field string // the field's name in the API: "name", "ttl", "limit", ...
 	Msg   string // what would be valid
 }
 
@@ -52,7 +52,7 @@ func (e *InvalidError) Error() string { return fmt.Sprintf("%s: %s", e.Field, e.
 // LevelError reports a request that some member's build may not support. The level rises about
 // a second after all members have been upgraded.
 type LevelError struct {
-	What         string // // the feature that needs the level, such as "permits"
+	What         string // the feature that needs the level, such as "permits"
 	Level, Needs machine.Level
 }
 
@@ -112,9 +112,9 @@ func (e *RangeError) Error() string {
 
 // MemberError reports a rejected membership change. Nothing was changed.
 type MemberError struct {
-	ID        string // // the member's ID; "" if the error is not about one member
+	ID        string // the member's ID; "" if the error is not about one member
 	Msg       string
-	Temporary bool // // a retry may succeed once other members respond again
+	Temporary bool // a retry may succeed once other members respond again
 }
 
 func (e *MemberError) Error() string {

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	maxExpiries  = 96                    // // leases per expiry command, so that each takes under 1 ms including the disk
+	maxExpiries  = 96                    // leases per expiry command, so that each takes under 1 ms including the disk
 	maxPause     = 10 * time.Millisecond // between batches of a mass expiry
 	forgetEvery  = 30 * time.Second
 	tombstoneTTL = 10 * time.Minute
@@ -17,11 +17,11 @@ const (
 // expiry is the part of the loop that expires leases and lock-delays, and periodically drops
 // old tombstones.
 type expiry struct {
-	lossy  map[ID]struct{} // // live leases with lost holds, which renewals must report
+	lossy  map[ID]struct{} // live leases with lost holds, which renewals must report
 	delays map[uint64]*delayTimer
 
 	due   []ID  // leases whose deadline has passed; propose checks them again
-	pause timer // // delays the next expiry batch
+	pause timer // delays the next expiry batch
 
 	checkpoints []checkpoint
 	forgetAt    timer
@@ -73,7 +73,7 @@ func (l *loop) extendLease(t *timer, from time.Duration) bool {
 		return false
 	}
 	// Only the deadline changes. The wheel re-arms the timer at the old deadline.
-	if t.deadline = max(t.deadline, saturatingAdd(from, t.span)); !t.marked() || l.noMarks() { // // the log has rejected any mark
+	if t.deadline = max(t.deadline, saturatingAdd(from, t.span)); !t.marked() || l.noMarks() { // the log has rejected any mark
 		t.marks = 0
 	}
 	return true

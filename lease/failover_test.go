@@ -380,7 +380,7 @@ func TestLogFailureFailsAllCalls(t *testing.T) {
 		if r.Status().Leader {
 			t.Error("Status still reports this node as the leader")
 		}
-		l.drop(1, true, ErrOutcomeUnknown) // // the log responds late
+		l.drop(1, true, ErrOutcomeUnknown) // the log responds late
 		r.cancel()
 	})
 }
@@ -438,7 +438,7 @@ func TestDrainCompletesCommandsInFlight(t *testing.T) {
 		})
 		r.Drain()
 		synctest.Wait()
-		cancel() // // a client cut off by the shutdown keeps its queue position
+		cancel() // a client cut off by the shutdown keeps its queue position
 		<-canceled
 		l.commit()
 		if a := <-waiter; !errors.Is(a.err, ErrStopping) {

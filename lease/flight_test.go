@@ -61,7 +61,7 @@ func TestSmallBatchWaitsForBatchInFlight(t *testing.T) {
 		l.holding(true, false)
 		batches := func() int { n, _ := l.held(); return n }
 		var asked []<-chan callResult[Hold]
-		for i, want := range []int{1, 1, 1, 2, 2} { // // the fourth request makes three pending
+		for i, want := range []int{1, 1, 1, 2, 2} { // the fourth request makes three pending
 			asked = append(asked, background(func() (Hold, error) { return r.acquireImplicit(fmt.Sprint(i), time.Hour, 0, 0) }))
 			if n := batches(); n != want {
 				t.Fatalf("%d batches in the log after %d requests, not %d", n, i+1, want)
@@ -94,7 +94,7 @@ func TestLaterBatchRejectedFirst(t *testing.T) {
 		l.holding(true, false)
 		first := background(func() (Hold, error) { return r.acquireImplicit("a", time.Hour, 0, 1) })
 		l.mu.Lock()
-		l.term = 0 // // not yet reported to the manager
+		l.term = 0 // not yet reported to the manager
 		l.mu.Unlock()
 		second := background(func() (Hold, error) { return r.acquireImplicit("b", time.Hour, 0, 2) })
 		if a := <-second; !errors.Is(a.err, ErrNotLeader) {

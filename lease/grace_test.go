@@ -34,7 +34,7 @@ func TestGracePeriodSurvivesRestarts(t *testing.T) {
 			time.Sleep(10*time.Second + 700*time.Millisecond)
 			ran += time.Since(begun)
 			r.stop()
-			time.Sleep(time.Hour) // // downtime does not count, because it cannot be measured reliably
+			time.Sleep(time.Hour) // downtime does not count, because it cannot be measured reliably
 		}
 
 		r := start(t, store, NewMemoryLog(store))

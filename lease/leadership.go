@@ -36,7 +36,7 @@ func (l *loop) changeLeadership(change Leadership) {
 	l.leading, l.term, l.hint = true, change.Term, ""
 	now := l.now()
 	l.ledSince = now
-	var left machine.Duration // // remaining grace period
+	var left machine.Duration // remaining grace period
 	l.wheel.now = uint64(now / tick)
 	l.m.store.Read(func(s *machine.Machine) {
 		l.counts, l.readAt, left = s.Counts(), s.Revision(), s.Grace()
@@ -68,7 +68,7 @@ func (l *loop) changeLeadership(change Leadership) {
 				if own {
 					id = 0
 				}
-				by := Caller{Principal: principal} // // act on behalf of the departed caller
+				by := Caller{Principal: principal} // act on behalf of the departed caller
 				l.enqueue(&call{cmd: &machine.Abandon{Caller: by, Lease: id, Request: request}})
 			}
 			return true

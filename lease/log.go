@@ -57,14 +57,14 @@ type Leadership struct {
 // Member is one node of the cluster that keeps the log.
 type Member struct {
 	ID            string
-	Incarnation   string // // identifies its data directory; "" if the earliest builds created it
+	Incarnation   string // identifies its data directory; "" if the earliest builds created it
 	PeerAddress   string
-	ClientAddress string // // "" while the member is unreachable
+	ClientAddress string // "" while the member is unreachable
 	Role          string // RoleVoter or RoleLearner
 	Leader        bool
-	Healthy       bool // // reachable and caught up
+	Healthy       bool // reachable and caught up
 	AppliedIndex  uint64
-	Version       string // // its build version; "" while the member is unreachable
+	Version       string // its build version; "" while the member is unreachable
 	Policy        string // its policy's hash; "" without a policy
 }
 
@@ -72,15 +72,15 @@ type Member struct {
 type Term struct {
 	Term   uint64
 	Leader string    // its ID
-	SeenAt time.Time // // when the reporting node learned of the leader
+	SeenAt time.Time // when the reporting node learned of the leader
 }
 
 // Restored describes the origin of a restored or recovered history. Logs store it with these
 // JSON names.
 type Restored struct {
 	At          time.Time   `json:"at"`
-	ClusterID   string      `json:"clusterId"`   // // the cluster that was backed up
-	BackupAt    time.Time   `json:"backupAt"`    // // zero if recovered from a member's data directory
+	ClusterID   string      `json:"clusterId"`   // the cluster that was backed up
+	BackupAt    time.Time   `json:"backupAt"`    // zero if recovered from a member's data directory
 	TokensAbove fence.Token `json:"tokensAbove"` // every token of this history is above it
 }
 

@@ -29,7 +29,7 @@ type loop struct {
 	reserved usage
 
 	wheel   *wheel
-	leases  map[ID]*timer // // a suspended lease has the deadline never, and is not in the wheel
+	leases  map[ID]*timer // a suspended lease has the deadline never, and is not in the wheel
 	expiry  expiry
 	recalls recalls
 	marks   marks
@@ -136,7 +136,7 @@ func (l *loop) fire(t *timer) {
 		l.forget()
 	case timerGrace:
 		l.recordGrace()
-	case timerPause: // // propose continues with the rest
+	case timerPause: // propose continues with the rest
 	}
 }
 

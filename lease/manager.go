@@ -64,10 +64,10 @@ type Manager struct {
 	inbox     inbox
 	ports     atomic.Uint32 // number of the newest port
 	ready     chan struct{} // closed by the loop
-	ended     chan struct{} // // closed when the loop exits
-	queued    atomic.Int64  // // commands pending for the next batch, as of the last turn
-	longest   atomic.Int64  // // arrival of the oldest parked call as of the last turn, or never
-	replies   sync.Pool     // // reply channels for Do
+	ended     chan struct{} // closed when the loop exits
+	queued    atomic.Int64  // commands pending for the next batch, as of the last turn
+	longest   atomic.Int64  // arrival of the oldest parked call as of the last turn, or never
+	replies   sync.Pool     // reply channels for Do
 	deadlines deadlines     // published by the loop
 
 	leadership atomic.Pointer[Leadership] // published by the loop
@@ -146,7 +146,7 @@ func (m *Manager) Do(ctx context.Context, op Operation) (Reply, error) {
 		m.replies.Put(done) // nothing else is sent to it
 	case <-ctx.Done():
 	}
-	if ctx.Err() != nil && r.Err == nil { // // the caller will not receive the reply, if there is one
+	if ctx.Err() != nil && r.Err == nil { // the caller will not receive the reply, if there is one
 		cause := context.Cause(ctx)
 		if c, ok := t.(*call); ok && c.acquires() && (!replied || c.attempt == 0) {
 			m.inbox.put(&leave{call: c, lost: errors.Is(cause, ErrDetached)})
@@ -177,12 +177,12 @@ func logFailed(err error) error {
 type Status struct {
 	Leader bool
 	Term   uint64
-	Hint   string // // the leader's client address, if another node leads
+	Hint   string // the leader's client address, if another node leads
 	machine.Counts
 	Revision  uint64
 	LastToken uint64
-	Level     machine.Level // // the cluster's feature level
-	Grace     time.Duration // // remaining grace period after a restore; 0 once it has ended
+	Level     machine.Level // the cluster's feature level
+	Grace     time.Duration // remaining grace period after a restore; 0 once it has ended
 }
 
 // Status works on any node, and is not linearizable.

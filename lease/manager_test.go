@@ -21,7 +21,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // passes only when all goroutines are blocked.
 type rig struct {
 	*Manager
-	loop   *loop // // tests read it only while the loop is blocked
+	loop   *loop // tests read it only while the loop is blocked
 	t      *testing.T
 	store  *Store
 	cancel context.CancelFunc
@@ -202,7 +202,7 @@ func TestDetachedWaiterKeepsPositionForOneTTL(t *testing.T) {
 		lose()
 		<-done
 		time.Sleep(9 * time.Second)
-		_, back := wait(nil, 1) // // reconnects in time and keeps its position
+		_, back := wait(nil, 1) // reconnects in time and keeps its position
 		time.Sleep(time.Minute)
 		if err := r.Release(context.Background(), ReleaseRequest{Lease: g.Lease, Name: "a", Token: g.Token}); err != nil {
 			t.Fatal(err)

@@ -14,11 +14,11 @@ import (
 // sent. Leases that are renewed on time have no marks and cost nothing.
 
 const (
-	minMark          = 500 * time.Millisecond // // shorter remaining times are not recorded
-	maxMarks         = 2048                   // // per command
+	minMark          = 500 * time.Millisecond // shorter remaining times are not recorded
+	maxMarks         = 2048                   // per command
 	pauseMarks       = 25 * time.Millisecond  // between commands
-	maxTransferMarks = 1 << 17                // // leases marked before a leadership transfer; the rest may be skipped
-	markWritten      = 0x80                   // // flag in timer.marks
+	maxTransferMarks = 1 << 17                // leases marked before a leadership transfer; the rest may be skipped
+	markWritten      = 0x80                   // flag in timer.marks
 	markSchedule     = 0x7f
 )
 
@@ -51,10 +51,10 @@ func (l *loop) noMarks() bool { return l.marks.inFlight == 0 && l.counts.Marks =
 
 // marks is the part of the loop that records marks.
 type marks struct {
-	queue    []*timer        // // timers due for a mark; propose checks them again
+	queue    []*timer        // timers due for a mark; propose checks them again
 	pause    timer           // until the next Mark command
-	inFlight int             // // uncommitted Mark commands
-	transfer chan<- struct{} // // signaled once the marks for a leadership transfer are logged
+	inFlight int             // uncommitted Mark commands
+	transfer chan<- struct{} // signaled once the marks for a leadership transfer are logged
 }
 
 // queueMark handles a timer when half of its time, or half of the rest, has elapsed.

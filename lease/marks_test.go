@@ -127,7 +127,7 @@ func TestRenewalWaitsForMarkToClear(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if inFlight { // // the mark is in flight
+				if inFlight { // the mark is in flight
 					l.holding(true, false)
 				}
 				time.Sleep(6 * time.Second)
@@ -232,7 +232,7 @@ func TestTransferMarksStaleLeases(t *testing.T) {
 				return true
 			})
 		})
-		l.lead(2) // // the transfer is canceled
+		l.lead(2) // the transfer is canceled
 		if _, err := r.keepAlive(ids[0]); err != nil {
 			t.Fatal(err)
 		}

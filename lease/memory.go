@@ -15,7 +15,7 @@ type MemoryLog struct {
 	mu      sync.Mutex
 	queue   []proposal
 	closed  bool
-	wake    chan struct{} // // has a buffer of one
+	wake    chan struct{} // has a buffer of one
 	stopped chan struct{}
 }
 

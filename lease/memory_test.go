@@ -35,7 +35,7 @@ func TestMemoryLogAppliesAllBatchesInOrder(t *testing.T) {
 		t.Error("not confirmed immediately")
 	}
 	var group sync.WaitGroup
-	for range 3 { // // repeated and concurrent calls to Close are safe
+	for range 3 { // repeated and concurrent calls to Close are safe
 		group.Go(func() { l.Close() })
 	}
 	group.Wait()

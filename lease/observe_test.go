@@ -79,7 +79,7 @@ func TestLongestWait(t *testing.T) {
 		}
 		first, second, third := queue(1), queue(2), queue(3)
 		waits(3 * time.Minute)
-		again := queue(1) // // replaces the first call
+		again := queue(1) // replaces the first call
 		<-first
 		waits(4 * time.Minute)
 		if err := r.Abandon(context.Background(), 0, 2); err != nil {

@@ -24,9 +24,9 @@ type task interface {
 // or nowhere for the manager's own commands.
 type requester struct {
 	port   *Port
-	done   chan Reply    // // set by Do; has a buffer of one
+	done   chan Reply    // set by Do; has a buffer of one
 	tag    uint64        // identifies the operation on its port
-	weight int64         // // counted against the port's limit
+	weight int64         // counted against the port's limit
 	since  time.Duration // when the operation arrived
 }
 
@@ -66,22 +66,22 @@ const (
 
 // Reply is the response to one operation: either Err or the operation's results.
 type Reply struct {
-	Tag    uint64 // // the operation's tag on a Port
+	Tag    uint64 // the operation's tag on a Port
 	Op     Op
-	Waited bool // // Acquire: it was queued
-	Broke  bool // // another principal's lease, hold or wait was ended
+	Waited bool // Acquire: it was queued
+	Broke  bool // another principal's lease, hold or wait was ended
 	// BrokenLocks is as in machine.Result.
 	BrokenLocks []string
 	Err         error
-	Hold        *machine.Hold // // Acquire
-	TTL         time.Duration // // Acquire, GrantLease: the lease's TTL
-	Lease       ID            // // GrantLease
+	Hold        *machine.Hold // Acquire
+	TTL         time.Duration // Acquire, GrantLease: the lease's TTL
+	Lease       ID            // GrantLease
 	KeptAlive   *KeptAlive
 	Check       *TokenCheck
 	Lock        *LockInfo
-	Revision    uint64 // // Lock: the store revision; SetMetadata: the metadata revision
+	Revision    uint64 // Lock: the store revision; SetMetadata: the metadata revision
 	Shown       *LeaseInfo
-	Took        time.Duration // // on a Port: the time from arrival to reply
+	Took        time.Duration // on a Port: the time from arrival to reply
 
 	since  time.Duration // when the operation arrived
 	weight int64

@@ -19,10 +19,10 @@ import (
 type Port struct {
 	m      *Manager
 	number uint32
-	max    int64 // // outstanding weight at which Room blocks
+	max    int64 // outstanding weight at which Room blocks
 	share  *Share
-	ready  chan struct{} // // has a buffer of one; signals that there is something to Take
-	room   chan struct{} // // has a buffer of one; signals that load has dropped
+	ready  chan struct{} // has a buffer of one; signals that there is something to Take
+	room   chan struct{} // has a buffer of one; signals that load has dropped
 
 	// load is the weight of the submitted operations whose replies have not been Sent,
 	// excluding parked ones. It changes only with mu held. outstanding counts the operations,
@@ -35,27 +35,27 @@ type Port struct {
 	out     []Reply
 	losses  []Loss
 	recalls []Recall
-	err     error // // why the port stopped accepting operations
+	err     error // why the port stopped accepting operations
 
 	// Owned by the loop.
-	open     map[uint64]*call // // incomplete acquisitions, by tag
+	open     map[uint64]*call // incomplete acquisitions, by tag
 	parked   int
 	staged   []Reply
 	lost     []Loss
 	recalled []Recall
-	dirty    bool // // the port is in loop.dirtyPorts
+	dirty    bool // the port is in loop.dirtyPorts
 }
 
 // Loss reports that a lease, or a hold under a live lease, ended without the lease's client
 // requesting it.
 type Loss struct {
 	Lease ID
-	Token fence.Token // // the hold's token; 0 if the lease itself ended
+	Token fence.Token // the hold's token; 0 if the lease itself ended
 	Cause machine.EndCause
 	By    string
 	// ByPrincipal is the principal that caused it; "" when that is not known.
 	ByPrincipal string
-	Reason      string // // the reason for a recall
+	Reason      string // the reason for a recall
 }
 
 // maxLosses limits the losses buffered for a slow writer. The next renewal reports any that
@@ -68,7 +68,7 @@ type Share struct {
 	waits int
 	max   int64
 	load  atomic.Int64
-	room  chan struct{} // // has a buffer of one; signals that load has dropped
+	room  chan struct{} // has a buffer of one; signals that load has dropped
 
 	// Owned by the loop.
 	parked, pending int
@@ -103,7 +103,7 @@ type Batch struct {
 	refused []Reply
 	weight  int64
 	ops     int64
-	since   time.Duration // // when its operations arrived
+	since   time.Duration // when its operations arrived
 }
 
 // Batch returns an empty batch with capacity for n operations that have just arrived.
@@ -151,7 +151,7 @@ func (p *Port) Room(ctx context.Context) error {
 		var room <-chan struct{}
 		if p.load.Load() < p.max {
 			if p.share.load.Load() < p.share.max {
-				if shared { // // another port's reader may be able to proceed too
+				if shared { // another port's reader may be able to proceed too
 					wake(p.share.room)
 				}
 				return nil
@@ -201,7 +201,7 @@ func (b *Batch) Parts(n int) iter.Seq[*Batch] {
 			if !yield(&part) || len(rest) == 0 {
 				return
 			}
-			part = Batch{port: b.port} // // the first part carries the whole weight
+			part = Batch{port: b.port} // the first part carries the whole weight
 		}
 	}
 }
@@ -214,7 +214,7 @@ type submission struct {
 
 func (s *submission) handle(l *loop) {
 	p := s.port
-	if p.closed { // // submitted after Close: nothing would receive the replies or end the waits
+	if p.closed { // submitted after Close: nothing would receive the replies or end the waits
 		return
 	}
 	l.streams[p.number] = p

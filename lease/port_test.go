@@ -125,7 +125,7 @@ func TestParkedWaitsDoNotBlockPort(t *testing.T) {
 		for i := range uint64(50) {
 			submit(t, p, func(b *Batch) { b.Acquire(100+i, implicitRequest(RequestID(100+i), WaitForever, "a")) })
 		}
-		synctest.Wait() // // a wait counts as load until it is parked
+		synctest.Wait() // a wait counts as load until it is parked
 		submit(t, p, func(b *Batch) { b.Acquire(200, implicitRequest(200, WaitForever, "b")) })
 		got, _ = replies(t, p)
 		var exhausted *ExhaustedError
@@ -279,7 +279,7 @@ func TestPortClose(t *testing.T) {
 					b.Acquire(1, implicitRequest(1, 0, "a"))
 					b.Acquire(2, implicitRequest(2, WaitForever, "a"))
 					b.Acquire(3, implicitRequest(0, WaitForever, "a"))
-					b.Acquire(4, implicitRequest(0, 0, "b")) // // an anonymous request, which cannot be retried
+					b.Acquire(4, implicitRequest(0, 0, "b")) // an anonymous request, which cannot be retried
 				})
 				synctest.Wait()
 				p.Close(detached)
@@ -292,7 +292,7 @@ func TestPortClose(t *testing.T) {
 				if status.Holds != holds || status.Waiters != waiters {
 					t.Errorf("%d holds, %d waiters", status.Holds, status.Waiters)
 				}
-				if detached { // // the waiter resumes its position, and the unrenewed hold expires after a TTL
+				if detached { // the waiter resumes its position, and the unrenewed hold expires after a TTL
 					again := r.NewPort(10, NewShare(10, 1000))
 					defer again.Close(false)
 					submit(t, again, func(b *Batch) {

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	maxFlights = 4       // // batches in flight; the log groups those that arrive during a sync
-	maxBatch   = 512     // // commands per batch; more would gain nothing and delay other work
-	maxBytes   = 4 << 20 // // approximate batch size, because the log rejects oversized entries
+	maxFlights = 4       // batches in flight; the log groups those that arrive during a sync
+	maxBatch   = 512     // commands per batch; more would gain nothing and delay other work
+	maxBytes   = 4 << 20 // approximate batch size, because the log rejects oversized entries
 	maxWork    = 1 << 14 // requests abandoned in one batch
 )
 
@@ -19,9 +19,9 @@ const (
 // their results.
 type batches struct {
 	pending  []*call   // commands for the next batch
-	inFlight []*flight // // uncommitted batches, in the order proposed
+	inFlight []*flight // uncommitted batches, in the order proposed
 	spare    []*flight // for reuse
-	others   bool      // // other commands were proposed since the last expiry
+	others   bool      // other commands were proposed since the last expiry
 }
 
 // flight is a proposed batch. The log's callback puts it into the inbox with its outcome.
@@ -29,7 +29,7 @@ type batches struct {
 type flight struct {
 	term     uint64
 	proposed time.Duration
-	mass     bool // // it expires maxExpiries leases
+	mass     bool // it expires maxExpiries leases
 	calls    []*call
 	commands []machine.Command
 
@@ -176,7 +176,7 @@ func commandSize(cmd machine.Command) (bytes, parts int) {
 // handle processes the log's result for a batch.
 func (f *flight) handle(l *loop) {
 	b := &l.batches
-	at := slices.Index(b.inFlight, f) // // 0, unless the log rejected a later batch immediately
+	at := slices.Index(b.inFlight, f) // 0, unless the log rejected a later batch immediately
 	b.inFlight = slices.Delete(b.inFlight, at, at+1)
 	defer b.recycle(f)
 	for _, c := range f.calls {
@@ -214,7 +214,7 @@ func (f *flight) handle(l *loop) {
 			l.handleEvent(e, now)
 		}
 	}
-	for i, c := range f.calls { // // new leases have timers only after their events
+	for i, c := range f.calls { // new leases have timers only after their events
 		if c.granted && c.port != nil && c.makesLease() {
 			if t := l.leases[f.out.Results[i].Lease]; t != nil {
 				l.subscribe(c, t)
@@ -239,7 +239,7 @@ func (l *loop) retryOrFail(f *flight) {
 			if again {
 				l.retryExpiries(cmd.Leases, refused)
 			}
-		case *machine.Mark: // // the mark may or may not be in the log
+		case *machine.Mark: // the mark may or may not be in the log
 		default:
 			switch {
 			case !again || c.fromClient():

@@ -34,7 +34,7 @@ type View interface {
 type view struct {
 	*machine.View
 	m     *Manager
-	stale bool // // this node need not be the leader
+	stale bool // this node need not be the leader
 }
 
 // View returns the current state. Errors: as for Do.

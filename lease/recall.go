@@ -21,7 +21,7 @@ import (
 // recalls is the part of the loop that ends recalled holds that are not released in time.
 type recalls struct {
 	byToken map[fence.Token]*recall
-	byLease map[ID][]*recall // // ordered by each hold's first recall
+	byLease map[ID][]*recall // ordered by each hold's first recall
 
 	// A client that counts attempts supports recalls. That is known for the holds granted in
 	// this term, whose tokens are above inherited, except for those in uncounted.
@@ -38,7 +38,7 @@ func newRecalls() recalls {
 type recall struct {
 	timer // its ID is the token
 	lease ID
-	own   bool // // the hold has an implicit lease
+	own   bool // the hold has an implicit lease
 	*machine.Recalled
 }
 
@@ -69,7 +69,7 @@ func (l *loop) handleRecall(e *Event, now time.Duration) {
 		return
 	}
 	promised := t.deadline
-	if promised == never { // // only while its call waits, when there is no hold
+	if promised == never { // only while its call waits, when there is no hold
 		promised = saturatingAdd(now, t.span)
 	}
 	deadline := max(saturatingAdd(now, time.Duration(e.Recall.Within)), promised)
@@ -78,7 +78,7 @@ func (l *loop) handleRecall(e *Event, now time.Duration) {
 		deadline = min(deadline, old.deadline)
 	}
 	r := *e.Recall
-	r.Left = 0 // // the mark is from an earlier leader, and this one knows the actual time
+	r.Left = 0 // the mark is from an earlier leader, and this one knows the actual time
 	l.armRecall(e.Lease, e.Own, e.Token, &r, deadline, now)
 	if p := l.streams[t.port]; p != nil {
 		p.pushRecall(l, Recall{Lease: e.Lease, Token: e.Token, Recalled: e.Recall})

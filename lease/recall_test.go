@@ -347,7 +347,7 @@ func TestHandOverSkipsQueue(t *testing.T) {
 		}
 		to := reply.KeptAlive.Requests[0].Lease
 		over := ReleaseRequest{Lease: g.Lease, Token: g.Token, To: to}
-		leave() // // it keeps its position, but has no call to receive the grant
+		leave() // it keeps its position, but has no call to receive the grant
 		<-second
 		if err := r.Release(t.Context(), over); reason(err) != machine.ReasonWaiterAway {
 			t.Fatalf("to a waiter without a call: %v", err)
@@ -357,7 +357,7 @@ func TestHandOverSkipsQueue(t *testing.T) {
 		}
 		named.Attempt = 2
 		second = background(func() (Hold, error) { return r.Acquire(t.Context(), named) })
-		for range 2 { // // the second is a retry after a lost response
+		for range 2 { // the second is a retry after a lost response
 			if err := r.Release(t.Context(), over); err != nil {
 				t.Fatal(err)
 			}
@@ -524,7 +524,7 @@ func TestRecallKeepsPromiseToOldClients(t *testing.T) {
 				time.Sleep(ttl / 3)
 				sent := time.Now()
 				reply, err := r.Do(t.Context(), &KeepAliveRequest{Leases: []ID{g.Lease}, Recalls: announced})
-				if err != nil { // // treated like a lost response
+				if err != nil { // treated like a lost response
 					break
 				}
 				if reply.KeptAlive.Leases[0].Err != nil {
@@ -546,7 +546,7 @@ func TestRecallKeepsPromiseToOldClients(t *testing.T) {
 		for cut := range 12 {
 			for _, fail := range []bool{false, true} {
 				play(t, within, 0, false, fail, false, cut)
-				play(t, within, 1, !fail, fail, false, cut) // // its recall support is unknown
+				play(t, within, 1, !fail, fail, false, cut) // its recall support is unknown
 			}
 			// These clients are renewed until the end, and notified of the recall.
 			for _, announced := range []bool{false, true} {

@@ -19,12 +19,12 @@ type script struct {
 
 	mu           sync.Mutex
 	term         uint64
-	hold         bool // // hold batches
+	hold         bool // hold batches
 	holdConfirms bool
 	batches      []proposal
 	confirms     []func(error)
-	sizes        []int // // encoded size of each proposed batch
-	counts       []int // // number of commands in each proposed batch
+	sizes        []int // encoded size of each proposed batch
+	counts       []int // number of commands in each proposed batch
 	err          error
 }
 

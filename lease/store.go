@@ -17,9 +17,9 @@ const ringSize = 1 << 14
 type Store struct {
 	mu      sync.RWMutex
 	machine *machine.Machine
-	level   atomic.Uint32 // // the machine's level
-	recent  [][]Event     // // the ring of events, by batch; the first batch may start before oldest
-	oldest  uint64        // // lowest revision in the ring; above the machine's if the ring is empty
+	level   atomic.Uint32 // the machine's level
+	recent  [][]Event     // the ring of events, by batch; the first batch may start before oldest
+	oldest  uint64        // lowest revision in the ring; above the machine's if the ring is empty
 	waiting waitingWatchers
 }
 
@@ -41,7 +41,7 @@ func (s *Store) Apply(b machine.Batch) machine.Outcome {
 		return out
 	}
 	events := out.Events
-	if cap(events) > 2*len(events) { // // a mostly rejected batch: do not retain the unused capacity
+	if cap(events) > 2*len(events) { // a mostly rejected batch: do not retain the unused capacity
 		events = slices.Clone(events)
 	}
 	s.recent = append(s.recent, events)

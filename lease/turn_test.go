@@ -18,7 +18,7 @@ type turnDriver struct {
 	l       *loop
 	clock   *clockwork.FakeClock
 	store   *Store
-	applied time.Duration // // time spent in the machine during the current step
+	applied time.Duration // time spent in the machine during the current step
 	turn    time.Duration // the longest
 	what    string
 	apply   time.Duration // the longest

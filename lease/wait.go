@@ -12,10 +12,10 @@ import (
 // positions; waitingCalls knows which call receives each grant.
 type waitingCalls struct {
 	parked   map[acquisitionID]*call
-	order    list.List        // // parked calls, ordered by their request's arrival
-	byTimer  map[uint64]*call // // calls with a timeout, by timer ID
-	timedOut []*call          // // timed-out calls, whose waits propose ends
-	number   uint64           // // the last timer ID
+	order    list.List        // parked calls, ordered by their request's arrival
+	byTimer  map[uint64]*call // calls with a timeout, by timer ID
+	timedOut []*call          // timed-out calls, whose waits propose ends
+	number   uint64           // the last timer ID
 
 	// newest holds the serial of the latest call of each live request that has an ID and does
 	// not count attempts. Canceling an earlier call undoes nothing.
@@ -31,7 +31,7 @@ func newWaitingCalls(serial uint64) waitingCalls {
 
 // acquisitionID identifies an acquisition as the machine knows it.
 type acquisitionID struct {
-	lease   ID // // explicit or implicit
+	lease   ID // explicit or implicit
 	request RequestID
 }
 
@@ -149,7 +149,7 @@ func (l *loop) addWaitEnds(f *flight) {
 	for ; n < len(w.timedOut) && len(f.calls) < maxWaitEnds; n++ {
 		c := w.timedOut[n]
 		if c.completed || w.parked[c.acquisitionID()] != c {
-			continue // // already granted, or replaced by a retry
+			continue // already granted, or replaced by a retry
 		}
 		if view == nil {
 			view = l.m.store.View()
@@ -168,7 +168,7 @@ func (l *loop) addWaitEnds(f *flight) {
 func (l *loop) waitEnded(end *call, r *machine.Result) {
 	waited := end.extra.ends
 	if r.Refusal != nil || r.Hold != nil {
-		return // // the wait had already ended, and its event completes the call
+		return // the wait had already ended, and its event completes the call
 	}
 	c := l.waiting.parked[waited.acquisitionID()]
 	if c == nil {
@@ -183,13 +183,13 @@ func (l *loop) waitEnded(end *call, r *machine.Result) {
 // if the client does not count attempts. Other clients send Abandon themselves.
 type leave struct {
 	call *call
-	lost bool // // the connection was lost, so the client may retry
+	lost bool // the connection was lost, so the client may retry
 }
 
 func (v *leave) handle(l *loop) {
 	c := v.call
 	if l.servingErr() != nil || l.draining || c.left || c.completed && !c.granted {
-		return // // in particular, a retry may have replaced it
+		return // in particular, a retry may have replaced it
 	}
 	parked := l.waiting.parked[c.acquisitionID()] == c
 	if parked {
@@ -205,7 +205,7 @@ func (v *leave) handle(l *loop) {
 		l.enqueue(&call{cmd: &machine.Abandon{Caller: *machine.CallerOf(c.cmd), Lease: c.key.lease, Request: c.key.request}, extra: &callExtras{undoes: c}})
 		return
 	}
-	if !parked { // // it completes when its result is known, and counts as load until then
+	if !parked { // it completes when its result is known, and counts as load until then
 		c.left = true
 		return
 	}
@@ -229,6 +229,6 @@ func (l *loop) renewOnRetry(id ID) bool {
 	if t == nil {
 		return true
 	}
-	t.marks = 0 // // the machine has removed the mark
+	t.marks = 0 // the machine has removed the mark
 	return l.extendLease(t, l.now())
 }

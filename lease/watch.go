@@ -20,13 +20,13 @@ type Watcher struct {
 	reported uint64 // the last revision that Next returned
 	ready    bool   // Next does not wait
 
-	manager *Manager // // the watch ends when it stops; may be nil
+	manager *Manager // the watch ends when it stops; may be nil
 
 	// The store's mutex guards these fields. While the watcher waits, no event before next
 	// matches it.
-	alarm       chan struct{} // // has a buffer of one
-	prefixEntry *list.Element // // its entry in its prefix's list; nil unless it is waiting
-	orderEntry  *list.Element // // its entry in the list of all waiting watchers
+	alarm       chan struct{} // has a buffer of one
+	prefixEntry *list.Element // its entry in its prefix's list; nil unless it is waiting
+	orderEntry  *list.Element // its entry in the list of all waiting watchers
 }
 
 // Watch returns a watcher of the locks whose names begin with prefix, starting
@@ -138,7 +138,7 @@ func (w *Watcher) startWaiting() bool {
 	if w.next != s.machine.Revision()+1 {
 		return false
 	}
-	select { // // drain a signal left over from a canceled wait
+	select { // drain a signal left over from a canceled wait
 	case <-w.alarm:
 	default:
 	}
@@ -158,7 +158,7 @@ func (w *Watcher) stopWaiting() {
 type waitingWatchers struct {
 	byPrefix map[string]*list.List
 	lengths  map[int]int // number of prefixes by length
-	ordered  list.List   // // oldest first, for progress reports
+	ordered  list.List   // oldest first, for progress reports
 }
 
 func (g *waitingWatchers) add(w *Watcher) {

@@ -31,12 +31,12 @@ func saturatingAdd(t, d time.Duration) time.Duration {
 type timer struct {
 	next, prev *timer // nil while not armed
 	deadline   time.Duration
-	span       time.Duration // // a lease's TTL or a lock-delay's length, for scheduling marks
+	span       time.Duration // a lease's TTL or a lock-delay's length, for scheduling marks
 	id         uint64
 	kind       timerKind
-	level      uint8 // // wheel level, while armed
-	marks      uint8 // // how often the remaining time has halved, plus markWritten
-	expiring   bool  // // the lease's expiry is proposed, so renewals are rejected
+	level      uint8 // wheel level, while armed
+	marks      uint8 // how often the remaining time has halved, plus markWritten
+	expiring   bool  // the lease's expiry is proposed, so renewals are rejected
 	// port is the number of the port that last granted or renewed a lease, and is notified of
 	// its loss. It is 0 for none.
 	port uint32
@@ -63,8 +63,8 @@ func (t *timer) armed() bool { return t != nil && t.next != nil }
 type wheel struct {
 	now   uint64                     // ticks that the wheel has advanced
 	slots [levels][slots]timer       // heads of circular lists
-	due   timer                      // // head of the list of timers detached from a slot and not yet checked
-	lower int                        // // levels below this one still have a slot to detach at now
+	due   timer                      // head of the list of timers detached from a slot and not yet checked
+	lower int                        // levels below this one still have a slot to detach at now
 	count [levels]int                // timers per level
 	used  [levels][slots / 64]uint64 // which slots may have timers
 }

@@ -22,7 +22,7 @@ func (m *Machine) acquire(c *Acquire) Result {
 		if l = m.lease(c.Lease); l == nil {
 			return Result{Refusal: m.LeaseGone(c.Lease)}
 		}
-		if m.foreign(l) { // // Force allows ending other principals' holds, never adding to them
+		if m.foreign(l) { // Force allows ending other principals' holds, never adding to them
 			return notOwner(l, c.Names[0])
 		}
 		if l.implicit() {
@@ -42,7 +42,7 @@ func (m *Machine) acquire(c *Acquire) Result {
 		if a := m.acquisition(l.id, c.Request); a != nil {
 			return m.retryResult(c, l.id, a)
 		}
-		if !m.canRecordEnd(l, c.Request) { // // accept a request only if its end can be recorded
+		if !m.canRecordEnd(l, c.Request) { // accept a request only if its end can be recorded
 			return invalid("request_id", l.id)
 		}
 	}
@@ -259,7 +259,7 @@ func (m *Machine) grant(l *lease, a *acquisition) []HeldLock {
 	for i, name := range a.names() {
 		k := m.editLock(name)
 		m.eachHolder(name, k, func(other *acquisition) bool {
-			a.setFloor(i, other.token) // // a shared hold's floor is the lowest live token
+			a.setFloor(i, other.token) // a shared hold's floor is the lowest live token
 			return false
 		})
 		m.addHolder(name, k, a)

@@ -28,7 +28,7 @@ func TestAbandonedIDsAreLimited(t *testing.T) {
 		r := do(m, &Acquire{Lease: id, Request: 2*i + 1, Names: []string{"a"}, Mode: Exclusive})
 		want := ReasonRequestEnded
 		if i >= maxSpans {
-			want = ReasonInvalid // // its end cannot be recorded
+			want = ReasonInvalid // its end cannot be recorded
 		}
 		if r.Refusal == nil || r.Refusal.Reason != want {
 			t.Fatalf("request %d: %+v", 2*i+1, r)

@@ -2,8 +2,8 @@ package machine
 
 // Caps limit what one principal may have at a time. 0 means no limit.
 type Caps struct {
-	Leases  uint32 // // including implicit leases
-	Waiters uint32 // // waiting requests
+	Leases  uint32 // including implicit leases
+	Waiters uint32 // waiting requests
 }
 
 // usage counts a principal's current leases and waiters.

@@ -19,14 +19,14 @@ func TestCaps(t *testing.T) {
 		{&GrantLease{Caller: capped, TTL: 9}, ""}, // lease 2
 		{acquire(capped, 2, "b"), "leases"},
 		{&GrantLease{Caller: capped, Request: 3, TTL: 9}, "leases"},
-		{acquire(capped, 1, "a"), ""}, // // a retry
+		{acquire(capped, 1, "a"), ""}, // a retry
 		{acquire(other, 4, "b"), ""},  // lease 3
 		{&Acquire{Caller: capped, Lease: 2, Request: 1, Names: []string{"b"}, Mode: Exclusive, Wait: true}, ""},
 		{&Acquire{Caller: capped, Lease: 2, Request: 2, Names: []string{"b"}, Mode: Exclusive, Wait: true}, "waiters"},
 		{&Acquire{Caller: capped, Lease: 2, Request: 3, Names: []string{"c"}, Mode: Exclusive, Wait: true}, ""}, // it need not wait
-		{&Release{Caller: other, Lease: 3, Token: 2}, ""},                                                       // // ends the wait with a grant
+		{&Release{Caller: other, Lease: 3, Token: 2}, ""},                                                       // ends the wait with a grant
 		{&Acquire{Caller: capped, Lease: 2, Request: 4, Names: []string{"a"}, Mode: Exclusive, Wait: true}, ""},
-		{&Abandon{Caller: capped, Lease: 2, Request: 4}, ""}, // // ends the wait without a grant
+		{&Abandon{Caller: capped, Lease: 2, Request: 4}, ""}, // ends the wait without a grant
 		{&Acquire{Caller: capped, Lease: 2, Request: 5, Names: []string{"a"}, Mode: Exclusive, Wait: true}, ""},
 		{&RevokeLease{Caller: capped, Lease: 2}, ""},
 		{acquire(capped, 5, "a"), ""}, // lease 4 waits for lease 1
@@ -49,7 +49,7 @@ func TestCaps(t *testing.T) {
 		}
 	}
 	doAll(m, &ExpireLeases{Leases: []LeaseID{3, 4}, Term: 1})
-	doAll(m, &GrantLease{Caller: Caller{Principal: "next"}, TTL: 9}) // // drops the last used entry
+	doAll(m, &GrantLease{Caller: Caller{Principal: "next"}, TTL: 9}) // drops the last used entry
 	if len(m.usage) != 1 {
 		t.Errorf("a principal without leases is still counted: %v", m.usage)
 	}

@@ -38,17 +38,17 @@ const (
 	kindForget
 	kindAbandonAll
 	kindEndWait
-	kindReleaseRequest // // a Release with a request ID
+	kindReleaseRequest // a Release with a request ID
 	kindMark
 	kindClear
-	kindAs             // // a caller, which precedes its command
-	kindAcquirePermits // // an Acquire with more than one permit
+	kindAs             // a caller, which precedes its command
+	kindAcquirePermits // an Acquire with more than one permit
 	kindHandOver
 	kindSetMetadata
 	kindRecall
 	kindEndRecall
-	kindMarkRecalls // // a Mark that includes recalls
-	kindAsApart     // // kindAs with Caller.Apart set
+	kindMarkRecalls // a Mark that includes recalls
+	kindAsApart     // kindAs with Caller.Apart set
 	kindGrace
 )
 
@@ -408,7 +408,7 @@ func (e *encoder) principal(p string) {
 func (e *encoder) caller(c *Caller) {
 	e.principal(c.Principal)
 	capped := c.Caps != Caps{}
-	n := uint64(len(c.Force)) << 1 // // the low bit is set if caps follow
+	n := uint64(len(c.Force)) << 1 // the low bit is set if caps follow
 	if capped {
 		n++
 	}
@@ -442,9 +442,9 @@ type decoder struct {
 	left     int // commands left, including the one being decoded
 	acquires []Acquire
 	releases []Release
-	names    []string // // backs the names of single-lock acquisitions
-	owner    string   // // the previous acquisition's owner, which most of a batch shares
-	by       Caller   // // the most recently decoded caller
+	names    []string // backs the names of single-lock acquisitions
+	owner    string   // the previous acquisition's owner, which most of a batch shares
+	by       Caller   // the most recently decoded caller
 	byBytes  []byte   // its encoding
 }
 

@@ -227,7 +227,7 @@ func TestMemoryIsBounded(t *testing.T) {
 func TestRememberedNamesAreBounded(t *testing.T) {
 	defer func(was uint64) { maxNames = was }(maxNames)
 	maxNames = 1 << 20
-	m := NewAt(0, 5) // // level 5 has no limit
+	m := NewAt(0, 5) // level 5 has no limit
 	twin := m
 	var names []string
 	for i := range 64 {

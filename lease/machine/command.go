@@ -111,17 +111,17 @@ type Clear struct{ Leases []LeaseID }
 // free of duplicates.
 type Acquire struct {
 	Caller
-	Lease      LeaseID // // 0 creates an implicit lease from TTL, Owner and Metadata
+	Lease      LeaseID // 0 creates an implicit lease from TTL, Owner and Metadata
 	Request    RequestID
 	LowestOpen RequestID // only with Lease and a sequence number; 0 otherwise
 	Names      []string
 	Mode       Mode
-	Limit      uint32 // // Shared only: maximum concurrent permits; 0 for no limit
-	Wait       bool   // // join the queues instead of being refused immediately
-	Permits    uint32 // // permits to acquire on each lock; 0 means 1 (level 6)
+	Limit      uint32 // Shared only: maximum concurrent permits; 0 for no limit
+	Wait       bool   // join the queues instead of being refused immediately
+	Permits    uint32 // permits to acquire on each lock; 0 means 1 (level 6)
 	LockDelay  Duration
-	Actor      string // // thread of work for deadlock detection; "" opts out
-	Metadata   []Meta // // shown to the waiters behind this acquisition
+	Actor      string // thread of work for deadlock detection; "" opts out
+	Metadata   []Meta // shown to the waiters behind this acquisition
 	TTL        Duration
 	Owner      string
 	// Declared marks the original protocol's acquire: every name must be
@@ -133,7 +133,7 @@ type Acquire struct {
 // clean release, and a later Acquire with this ID is refused. It always succeeds.
 type Abandon struct {
 	Caller
-	Lease   LeaseID // // 0 for a request with an implicit lease
+	Lease   LeaseID // 0 for a request with an implicit lease
 	Request RequestID
 }
 
@@ -151,7 +151,7 @@ type AbandonAll struct {
 // granted, nothing changes and the result is the grant. (Level 2.)
 type EndWait struct {
 	Caller
-	Lease   LeaseID // // 0 for a request with an implicit lease
+	Lease   LeaseID // 0 for a request with an implicit lease
 	Request RequestID
 }
 
@@ -181,7 +181,7 @@ type HandOver struct {
 // (Level 6.)
 type SetMetadata struct {
 	Caller
-	Lease    LeaseID // // 0 matches any lease
+	Lease    LeaseID // 0 matches any lease
 	Name     string  // when not empty, one of the hold's locks
 	Token    fence.Token
 	Metadata []Meta
@@ -201,7 +201,7 @@ type Recall struct {
 	Within Duration
 	By     string
 	Reason string
-	To     LeaseID // // suggested handover target; 0 for none
+	To     LeaseID // suggested handover target; 0 for none
 }
 
 // EndRecall ends a recalled hold that was not released in time, and the hold counts as lost.

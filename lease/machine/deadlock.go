@@ -66,8 +66,8 @@ func (m *state) requestActor(c *Acquire) string {
 // that led to it.
 type searchStep struct {
 	acq   *acquisition // nil for the request itself
-	by    string       // // the lock that the previous step (forward) or this one (backward) waits for
-	from  int          // // index of the previous step; -1 for none
+	by    string       // the lock that the previous step (forward) or this one (backward) waits for
+	from  int          // index of the previous step; -1 for none
 	front *acquisition // backward: the acquisition in front of this one
 }
 
@@ -75,8 +75,8 @@ type searchStep struct {
 type search struct {
 	m      *Machine
 	list   []searchStep
-	seen   map[uint64]bool // // visited acquisitions, by position
-	actors map[string]bool // // visited actors
+	seen   map[uint64]bool // visited acquisitions, by position
+	actors map[string]bool // visited actors
 	left   int             // steps left
 }
 
@@ -151,7 +151,7 @@ func (m *Machine) findHandOverCycle(a, w *acquisition) (path []Link, known bool)
 		return nil, true
 	}
 	s := m.newSearch(maxSteps)
-	s.seen[w.position] = true // // w stops waiting
+	s.seen[w.position] = true // w stops waiting
 	s.pushWaits(own, "", -1)
 	for i := 0; i < len(s.list) && s.left >= 0; i++ {
 		x := s.list[i].acq
@@ -169,10 +169,10 @@ func (m *Machine) findHandOverCycle(a, w *acquisition) (path []Link, known bool)
 			look = func(y *acquisition) bool {
 				s.left--
 				switch {
-				case y == w: // // w leaves this queue
+				case y == w: // w leaves this queue
 					m.eachBlocker(name, w.position, look)
 					return s.left >= 0
-				case y == a: // // a is released
+				case y == a: // a is released
 					return s.left >= 0
 				case y.token == 0:
 					s.push(searchStep{acq: y, by: name, from: i})
@@ -209,7 +209,7 @@ func (s *search) visitActor(actor string, fn func(*acquisition) bool) {
 
 // cyclePath returns the cycle from the request, through the steps that lead to i, to own.
 func (s *search) cyclePath(c *Acquire, i int, name string, own *acquisition) (path []Link) {
-	last := uint64(0) // // position of the previous link
+	last := uint64(0) // position of the previous link
 	for ; i >= 0; i = s.list[i].from {
 		link := Link{Actor: c.Actor, Name: name, Lease: c.Lease}
 		before := ^uint64(0)

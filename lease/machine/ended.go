@@ -54,7 +54,7 @@ func (m *Machine) addEnded(l *lease, req RequestID) {
 	joined := span{lease: l.id, from: req, to: req}
 	more := int32(1)
 	if joinsBefore {
-		joined.from = before.from // // replaces before
+		joined.from = before.from // replaces before
 		more--
 	}
 	if joinsAfter {

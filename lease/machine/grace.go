@@ -13,8 +13,8 @@ const DefaultGrace Duration = 30e9
 // grace holds the state of the grace period, and the TTLs that determine its length after the
 // next restore.
 type grace struct {
-	left  Duration                     // // 0 once it has ended
-	freed *btree.Map[string, struct{}] // // locks exempt from the grace period
+	left  Duration                     // 0 once it has ended
+	freed *btree.Map[string, struct{}] // locks exempt from the grace period
 
 	// The longest TTLs granted in the current and the previous rotation. A lease may outlive
 	// both, so LongestTTL also checks the live leases.
@@ -85,7 +85,7 @@ func (m *Machine) BeginGrace(d Duration) {
 	m.grace.left, m.grace.freed = d, &btree.Map[string, struct{}]{}
 	if d > 0 {
 		m.Raise(NewestLevel)
-		m.grace.recent = max(m.grace.recent, d) // // in case of another restore during this one
+		m.grace.recent = max(m.grace.recent, d) // in case of another restore during this one
 	}
 }
 
@@ -111,7 +111,7 @@ func (m *Machine) updateGrace(c *Grace) Result {
 
 // exemptFromGrace allows an unheld lock to be granted before the grace period ends.
 func (m *Machine) exemptFromGrace(name string) Result {
-	m.broke = true // // this may break a hold from the old history
+	m.broke = true // this may break a hold from the old history
 	m.grace.freed.Set(name, struct{}{})
 	m.dirty = append(m.dirty, name)
 	m.settle()

@@ -9,11 +9,11 @@ import (
 // note holds the fields that few holds need. Notes have their own table, keyed by token, to
 // keep all other records small. A note is replaced, never modified.
 type note struct {
-	lease    LeaseID     // // the hold's lease
+	lease    LeaseID     // the hold's lease
 	recall   *Recalled   // nil for none
-	revision uint64      // // metadata revision; 0 for the grant's metadata
-	replaced uint64      // // previous revision, used to recognize a retry
-	metadata []Meta      // // set once revision is not 0
+	revision uint64      // metadata revision; 0 for the grant's metadata
+	replaced uint64      // previous revision, used to recognize a retry
+	metadata []Meta      // set once revision is not 0
 	handedBy fence.Token // the hold that was handed over to this one
 }
 
@@ -33,7 +33,7 @@ func (n *note) metadataOf(a *acquisition) []Meta {
 func (m *Machine) setMetadata(c *SetMetadata) Result {
 	which := &Release{Lease: c.Lease, Name: c.Name, Token: c.Token}
 	a, l := m.findHoldAndLease(which)
-	if l != nil && m.foreign(l) { // // Force allows ending other principals' holds, never modifying them
+	if l != nil && m.foreign(l) { // Force allows ending other principals' holds, never modifying them
 		return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: c.Name, Token: c.Token})
 	}
 	if a == nil {
@@ -45,7 +45,7 @@ func (m *Machine) setMetadata(c *SetMetadata) Result {
 	}
 	n := m.note(a.token)
 	switch {
-	case n.revision != 0 && n.replaced == c.Replaces && slices.Equal(n.metadata, c.Metadata): // // a retry
+	case n.revision != 0 && n.replaced == c.Replaces && slices.Equal(n.metadata, c.Metadata): // a retry
 		return Result{Revision: n.revision}
 	case n.revision != c.Replaces:
 		return refuse(Refusal{Reason: ReasonRevisionDisagrees, Lease: l.id, Name: a.names()[0], Token: a.token, Clock: n.revision, AskedClock: c.Replaces})
@@ -71,10 +71,10 @@ func (m *Machine) recall(c *Recall) Result {
 		return Result{Refusal: r}
 	}
 	for _, a := range list {
-		m.broke = m.broke || m.createdByOther(m.lease(a.lease)) // // for the audit log: the hold will end either way
+		m.broke = m.broke || m.createdByOther(m.lease(a.lease)) // for the audit log: the hold will end either way
 		n := m.note(a.token)
 		r := &Recalled{ID: m.revision + 1, Within: c.Within, By: c.By, ByPrincipal: m.by.Principal, Reason: c.Reason, To: c.To}
-		if n.recall != nil { // // the time only shrinks, so an existing mark stays valid
+		if n.recall != nil { // the time only shrinks, so an existing mark stays valid
 			r.Within, r.Left = min(r.Within, n.recall.Within), n.recall.Left
 		}
 		n.lease, n.recall = a.lease, r
@@ -91,7 +91,7 @@ func (m *Machine) endRecall(c *EndRecall, term uint64) Result {
 	if c.Term != term || a == nil || n.recall == nil || n.recall.ID != c.Recall {
 		return Result{}
 	}
-	m.enforcedRecall, m.by = n.recall, &Caller{Principal: n.recall.ByPrincipal} // // attribute the end to the recaller
+	m.enforcedRecall, m.by = n.recall, &Caller{Principal: n.recall.ByPrincipal} // attribute the end to the recaller
 	m.breakHolds([]*acquisition{a}, EndRecalled, n.recall.By)
 	return Result{}
 }
@@ -134,10 +134,10 @@ func (m *Machine) handOver(c *HandOver) Result {
 	}
 	a := m.findHold(&c.Release)
 	if a == nil || c.Request != 0 && c.Lease == 0 {
-		return m.release(&c.Release) // // a retry of a completed handover, or a refusal
+		return m.release(&c.Release) // a retry of a completed handover, or a refusal
 	}
 	l := m.lease(a.lease)
-	if m.foreign(l) || m.createdByOther(l) { // // this would break the hold, which may start a lock-delay
+	if m.foreign(l) || m.createdByOther(l) { // this would break the hold, which may start a lock-delay
 		return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: c.Name, Token: c.Token})
 	}
 	if m.minted >= maxTokens {
@@ -155,7 +155,7 @@ func (m *Machine) handOver(c *HandOver) Result {
 			m.grantWaiter(w)
 			m.events[len(m.events)-1].HandedBy = a.token
 			m.notes.Set(fence.Token(m.minted), note{lease: w.lease, handedBy: a.token})
-			m.dirty = append(m.dirty, w.names()...) // // queues that w headed may advance
+			m.dirty = append(m.dirty, w.names()...) // queues that w headed may advance
 			m.settle()
 			return Result{}
 		}

@@ -11,7 +11,7 @@ import (
 type index struct {
 	// The low half of a slot is an offset, which is less than MinRemembered. The high half is
 	// part of the hash with its lowest bit set, so 0 means an empty slot.
-	slots []uint32 // // the length is a power of two; at least half are empty
+	slots []uint32 // the length is a power of two; at least half are empty
 }
 
 func newIndex(size int) index { return index{make([]uint32, size)} }

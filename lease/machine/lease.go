@@ -141,7 +141,7 @@ func (m *Machine) recordLost(l *lease, lost Lost) *lease {
 		m.level.countDropped(&s, s.lost[0].Token)
 		s.lost = s.lost[1:]
 	}
-	s.lost = append(slices.Clip(s.lost), lost) // // copy, because a view may share the old list
+	s.lost = append(slices.Clip(s.lost), lost) // copy, because a view may share the old list
 	return m.setSession(l, &s)
 }
 

@@ -22,11 +22,11 @@ const (
 	levelBounds     Level = 2 // AbandonAll, EndWait, Release.Request, random request IDs; limits on spans and searches
 	levelMarks      Level = 3 // Mark and Clear
 	levelCreated    Level = 4 // Lock.Created; clock 0 releases nothing
-	levelPrincipals Level = 5 // // a lease belongs to the principal that created it
+	levelPrincipals Level = 5 // a lease belongs to the principal that created it
 	LevelRecalls    Level = 6 // Recall, EndRecall, HandOver, SetMetadata, permits; a limit on remembered names
 	levelApart      Level = 7 // Caller.Apart
 	levelGrace      Level = 8 // Grace; the longest TTL is recorded
-	levelFairMemory Level = 9 // // a busy principal does not evict other principals' tombstones
+	levelFairMemory Level = 9 // a busy principal does not evict other principals' tombstones
 
 	NewestLevel Level = 9
 )

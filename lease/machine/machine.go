@@ -33,12 +33,12 @@ type Machine struct {
 	state
 
 	// Lookup tables, which are unordered and not part of a View.
-	tokens    map[fence.Token]*acquisition // // holds under explicit leases
-	implicit  tokenSet                     // // holds with implicit leases, which hold finds by lease or lock
-	requests  map[RequestID]LeaseID        // // live leases, by the request that created them
-	sameIDs   map[requestKey]LeaseID       // // leases whose request ID collides with one in requests; usually nil
-	usage     map[string]*usage            // // by principal, for those with leases or waiters
-	lastUsage *usage                       // // the last entry used, which stays in usage even when empty; may be nil
+	tokens    map[fence.Token]*acquisition // holds under explicit leases
+	implicit  tokenSet                     // holds with implicit leases, which hold finds by lease or lock
+	requests  map[RequestID]LeaseID        // live leases, by the request that created them
+	sameIDs   map[requestKey]LeaseID       // leases whose request ID collides with one in requests; usually nil
+	usage     map[string]*usage            // by principal, for those with leases or waiters
+	lastUsage *usage                       // the last entry used, which stays in usage even when empty; may be nil
 	terms     handleCache[leaseTerms]
 	parties   handleCache[parties]
 
@@ -48,9 +48,9 @@ type Machine struct {
 
 	// State of the batch being applied.
 	stamp          int64
-	by             *Caller   // // the current command's caller; never nil
-	broke          bool      // // the command ended another principal's lease, hold or wait
-	enforcedRecall *Recalled // // the recall that the command enforces
+	by             *Caller   // the current command's caller; never nil
+	broke          bool      // the command ended another principal's lease, hold or wait
+	enforcedRecall *Recalled // the recall that the command enforces
 	events         []Event
 	dirty          []string // locks to settle once the command is done
 }
@@ -65,24 +65,24 @@ type View struct{ state }
 type state struct {
 	level        Level
 	minted       uint64 // highest token minted
-	leaseIDs     uint64 // // highest lease ID minted
-	revision     uint64 // // revision of the last event
-	lastPosition uint64 // // highest queue position assigned
+	leaseIDs     uint64 // highest lease ID minted
+	revision     uint64 // revision of the last event
+	lastPosition uint64 // highest queue position assigned
 
-	waits  int // // waiting acquisitions
-	grants int // // granted acquisitions
-	holds  int // // (lock, holder) pairs
+	waits  int // waiting acquisitions
+	grants int // granted acquisitions
+	holds  int // (lock, holder) pairs
 
 	leases  *btree.Map[LeaseID, *lease]
-	acqs    *btree.BTreeG[leaseEntry]     // // acquisitions under explicit leases, by lease and request
+	acqs    *btree.BTreeG[leaseEntry]     // acquisitions under explicit leases, by lease and request
 	locks   *btree.Map[string, *lock]     // by name
-	holders *btree.BTreeG[indexEntry]     // // by lock name and token, for locks with several holders
-	queues  *btree.BTreeG[indexEntry]     // // by lock name and position
-	actors  *btree.BTreeG[indexEntry]     // // acquisitions by actor and position
-	ended   *btree.BTreeG[span]           // // ended sequence numbers, by lease
-	delays  *btree.BTreeG[delayEntry]     // // lock-delays by lock name and ID
-	marks   *btree.Map[LeaseID, Duration] // // remaining lease times; see Mark
-	notes   *btree.Map[fence.Token, note] // // rarely used fields of holds
+	holders *btree.BTreeG[indexEntry]     // by lock name and token, for locks with several holders
+	queues  *btree.BTreeG[indexEntry]     // by lock name and position
+	actors  *btree.BTreeG[indexEntry]     // acquisitions by actor and position
+	ended   *btree.BTreeG[span]           // ended sequence numbers, by lease
+	delays  *btree.BTreeG[delayEntry]     // lock-delays by lock name and ID
+	marks   *btree.Map[LeaseID, Duration] // remaining lease times; see Mark
+	notes   *btree.Map[fence.Token, note] // rarely used fields of holds
 	memory  memory
 	grace   grace
 }
@@ -93,15 +93,15 @@ type lease struct {
 	id      LeaseID
 	terms   unique.Handle[leaseTerms]
 	since   int64       // stamp of its grant
-	session *session    // // nil for an implicit lease
-	acq     acquisition // // implicit leases only
+	session *session    // nil for an implicit lease
+	acq     acquisition // implicit leases only
 }
 
 // leaseTerms are fields that many leases have in common.
 type leaseTerms struct {
 	owner     string
 	ttl       Duration
-	principal string // // the owning principal; "" if created without one
+	principal string // the owning principal; "" if created without one
 }
 
 // handleCache interns values and caches the last handle. The same value usually occurs many
@@ -134,13 +134,13 @@ func (l *lease) request() RequestID {
 
 // session holds the fields of an explicit lease. It is replaced, never modified.
 type session struct {
-	request  RequestID // // the request that created the lease
+	request  RequestID // the request that created the lease
 	metadata []Meta
-	after    fence.Token // // highest token minted before the lease was created
+	after    fence.Token // highest token minted before the lease was created
 
 	// Duplicate detection for requests (RIFL).
-	lowest RequestID // // lower sequence numbers are rejected
-	spans  int32     // // number of spans in the ended table, all at or above lowest
+	lowest RequestID // lower sequence numbers are rejected
+	spans  int32     // number of spans in the ended table, all at or above lowest
 
 	// The latest holds lost under the live lease, oldest first, followed by the number of
 	// older losses that were dropped and their highest token.
@@ -157,10 +157,10 @@ const maxLost = 64
 type acquisition struct {
 	lease    LeaseID
 	request  RequestID
-	position uint64 // // queue position: the store-wide order of arrival
+	position uint64 // queue position: the store-wide order of arrival
 	token    fence.Token
 	since    int64 // stamp of when it joined its queues, or of its grant
-	*terms         // // never nil; replaced, never modified
+	*terms         // never nil; replaced, never modified
 	name     [1]string
 }
 
@@ -193,9 +193,9 @@ type terms struct {
 	delay    Duration
 	actor    string
 	declared bool   // every lock had to be declared
-	permits  uint32 // // 0 means 1
+	permits  uint32 // 0 means 1
 	metadata []Meta
-	allNames []string      // // the locks, if there is more than one
+	allNames []string      // the locks, if there is more than one
 	floors   []fence.Token // by name, when they differ from token
 	clocks   []uint64      // by name, when a lock is declared
 }
@@ -213,21 +213,21 @@ func termsOf(mode Mode, limit, permits uint32, delay Duration, actor string, met
 // in the table.
 type lock struct {
 	sole    *acquisition // the holder, while holders is 1
-	*traits              // // never nil; replaced, never modified
+	*traits              // never nil; replaced, never modified
 	holders int32
 	waiters int32
 }
 
 // traits holds the fields that most locks do not need. Those locks share noTraits.
 type traits struct {
-	shared   int32  // // number of shared holders and waiters
+	shared   int32  // number of shared holders and waiters
 	limit    uint32 // meaningful while shared > 0
 	declared bool
-	extra    uint32      // // permits held beyond one per holder
-	created  uint64      // // revision of the declaration; 0 if declared below level 4
-	delays   int32       // // number of entries in the delays table
-	clock    uint64      // // declared locks only
-	expires  int64       // // declared locks only: when the last grant expires
+	extra    uint32      // permits held beyond one per holder
+	created  uint64      // revision of the declaration; 0 if declared below level 4
+	delays   int32       // number of entries in the delays table
+	clock    uint64      // declared locks only
+	expires  int64       // declared locks only: when the last grant expires
 	last     fence.Token // last token granted on it, unless the sole holder has it
 }
 

@@ -26,15 +26,15 @@ const tombstonesPerChunk = 1 << 8
 // tombstone records the end of a request with an implicit lease, a request with a random ID
 // under a lease, a lease, or a lost hold. One tombstone may cover several of these.
 type tombstone struct {
-	n        uint64 // // sequence number, in order of ending
-	revision uint64 // // store revision when it ended
+	n        uint64 // sequence number, in order of ending
+	revision uint64 // store revision when it ended
 	lease    LeaseID
 	leaseEnd bool // the lease ended, not only a hold under it
 	request  RequestID
 	token    fence.Token
-	names    []string // // the hold's locks
+	names    []string // the hold's locks
 	cause    EndCause
-	parties  unique.Handle[parties] // // access through attribution and partiesOf
+	parties  unique.Handle[parties] // access through attribution and partiesOf
 	at       int64
 }
 
@@ -79,7 +79,7 @@ func (p *tombstone) lost() bool { return p.token != 0 && p.cause != EndReleased 
 // When a third generation starts, the oldest is dropped whole with its indexes, which is
 // cheaper than deleting entries one by one.
 type memory struct {
-	count      uint64 // // n of the latest tombstone
+	count      uint64 // n of the latest tombstone
 	young, old generation
 }
 
@@ -91,7 +91,7 @@ type generation struct {
 	// chunk is never modified.
 	first, next uint64
 	chunks      []*[tombstonesPerChunk]tombstone
-	names       uint64 // // bytes of lock names, including forgotten ones (since level 6)
+	names       uint64 // bytes of lock names, including forgotten ones (since level 6)
 	// traces holds the last token of every lock that had a lost hold in this generation, so
 	// that the former holder can learn whether the lock has been granted since.
 	traces *btree.Map[string, fence.Token]
@@ -161,7 +161,7 @@ func (m *Machine) rememberRequest(req RequestID) {
 
 func (m *Machine) remember(p *tombstone) {
 	if m.memory.young.names >= maxNames {
-		m.memory.count |= MinRemembered - 1 // // the next number starts a new generation
+		m.memory.count |= MinRemembered - 1 // the next number starts a new generation
 	}
 	if m.level.carriesTombstones() && (m.memory.count+1)%MinRemembered == 0 {
 		m.memory.carryOver()
@@ -204,7 +204,7 @@ func (g *generation) toCarry() (list []tombstone) {
 	if g.len() == 0 {
 		return nil
 	}
-	weights := g.weights[g.first-g.weightStart:] // // skip forgotten tombstones, which a restored machine lacks
+	weights := g.weights[g.first-g.weightStart:] // skip forgotten tombstones, which a restored machine lacks
 	sums := make([]uint64, len(g.owners))
 	for _, w := range weights {
 		sums[w.owner] += uint64(w.weight)
@@ -348,7 +348,7 @@ func (m *memory) forget(through uint64) {
 		n := g.first + uint64(sort.Search(g.len(), func(i int) bool { return g.at(g.first+uint64(i)).revision > through }))
 		if n < g.next {
 			g.chunks, g.first = g.chunks[g.chunkOf(n):], n
-			continue // // the next generation may start with older tombstones; see carryOver
+			continue // the next generation may start with older tombstones; see carryOver
 		}
 		g.clear()
 	}
@@ -389,7 +389,7 @@ func (m *memory) token(token fence.Token) *tombstone {
 // principal.
 func (m *memory) request(principal string, id RequestID) *tombstone {
 	if m.find(requestIndex, requestKey{request: id}.hash(), func(p *tombstone) bool { return p.request == id }) == nil {
-		return nil // // most IDs are new, and need one lookup instead of two
+		return nil // most IDs are new, and need one lookup instead of two
 	}
 	if p := m.exactRequest(requestKey{principal: principal, request: id}); p != nil || principal == "" {
 		return p

@@ -32,7 +32,7 @@ func TestMemoryIndexesMatchMaps(t *testing.T) {
 			}
 			p := tombstone{revision: i, lease: LeaseID(id), cause: EndReleased}
 			switch r.IntN(4) {
-			case 0: // // a request under a lease, possibly a duplicate
+			case 0: // a request under a lease, possibly a duplicate
 				p.lease, p.request = LeaseID(r.Uint64N(50)*step+1), RandomRequest+RequestID(r.Uint64N(100))
 			case 1: // one that never had a lease
 				p.lease, p.request = 0, RequestID(1+r.Uint64N(1<<40))
@@ -64,7 +64,7 @@ func TestMemoryIndexesMatchMaps(t *testing.T) {
 			for req, n := range requests {
 				check("the request", m.exactRequest(req), n)
 			}
-			for range 1000 { // // never added
+			for range 1000 { // never added
 				id := r.Uint64N(1<<50) | 1<<52
 				if p := m.lease(LeaseID(id)); p != nil {
 					t.Fatalf("lease %d: %+v", id, p)
@@ -83,7 +83,7 @@ func TestFloodEvictsOnlyItsOwnTombstones(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		level Level
-		times RequestID // // in multiples of MinRemembered
+		times RequestID // in multiples of MinRemembered
 		begin []Command
 		flood func(i RequestID) []Command
 	}{

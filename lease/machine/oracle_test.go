@@ -25,17 +25,17 @@ type oracle struct {
 	acqs       []*oAcq // in order of arrival
 	delays     map[string][]uint64
 	declared   map[string]*uint64 // clock
-	ended      map[oRequest]bool  // // ended requests with implicit leases
+	ended      map[oRequest]bool  // ended requests with implicit leases
 	gone       map[LeaseID]oEnd
 	ends       map[fence.Token]oEnd
 	mintedBy   map[fence.Token]LeaseID
 	marks      map[LeaseID]Duration
-	delayMarks map[uint64]Duration // // marked delays
+	delayMarks map[uint64]Duration // marked delays
 	max        fence.Token
 	revision   uint64             // before the command
-	by         Caller             // // the command's caller
-	statedBy   string             // // the command's By, if it is a ForceRelease
-	owners     map[LeaseID]string // // principals of all leases, including ended ones
+	by         Caller             // the command's caller
+	statedBy   string             // the command's By, if it is a ForceRelease
+	owners     map[LeaseID]string // principals of all leases, including ended ones
 	grace      Duration
 	freed      map[string]bool
 }
@@ -61,8 +61,8 @@ type oEnd struct {
 	cause    EndCause
 	by       string // principal
 	lease    LeaseID
-	names    []string // // the hold's locks; for a lease, set only if it was implicit
-	statedBy string   // // ForceRelease.By
+	names    []string // the hold's locks; for a lease, set only if it was implicit
+	statedBy string   // ForceRelease.By
 }
 
 type oAcq struct {
@@ -72,9 +72,9 @@ type oAcq struct {
 	floors []fence.Token
 	clocks []uint64
 
-	metadata []Meta       // // current metadata
-	revision uint64       // // metadata revision
-	change   *SetMetadata // // the last change
+	metadata []Meta       // current metadata
+	revision uint64       // metadata revision
+	change   *SetMetadata // the last change
 	handedBy fence.Token
 	recall   *oRecall
 }
@@ -166,7 +166,7 @@ func (o *oracle) end(a *oAcq, cause EndCause) {
 	o.ends[a.token] = oEnd{cause, o.by.Principal, a.lease, a.c.Names, o.statedBy}
 	if a.c.LockDelay > 0 && cause != EndReleased && cause != EndUndeclared {
 		for _, name := range a.c.Names {
-			o.delays[name] = append(o.delays[name], 0) // // its ID comes from the event
+			o.delays[name] = append(o.delays[name], 0) // its ID comes from the event
 		}
 	}
 }
@@ -206,7 +206,7 @@ func (o *oracle) createdByOther(id LeaseID) bool {
 func (o *oracle) mayLearnEnd(e oEnd) bool {
 	owner := o.owners[e.lease]
 	if named := o.by.Principal != "" && o.by.Principal != Anonymous; named && (owner == "" || owner == Anonymous) {
-		owner = "the anonymous clients" // // any caller may use their leases, but only while those are live
+		owner = "the anonymous clients" // any caller may use their leases, but only while those are live
 	}
 	return e.by == o.by.Principal || o.mayEnd(&oLease{owner: owner}, &oAcq{c: &Acquire{Names: e.names}})
 }
@@ -291,7 +291,7 @@ type expectation struct {
 	waiting  bool
 	granted  bool
 	lease    LeaseID // 0: a new one, or none
-	revision uint64  // // metadata revision
+	revision uint64  // metadata revision
 }
 
 func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) expectation {
@@ -687,7 +687,7 @@ func (o *oracle) handOver(c *HandOver) Reason {
 		for _, name := range w.c.Names {
 			one := *w.c
 			one.Names = []string{name}
-			var ahead []*oAcq // // excludes the waiters that it may overtake
+			var ahead []*oAcq // excludes the waiters that it may overtake
 			if slices.Contains(a.c.Names, name) {
 				ahead = slices.DeleteFunc(slices.Clone(o.acqs), func(x *oAcq) bool { return x.token == 0 })
 			} else {
@@ -723,7 +723,7 @@ func (o *oracle) handOver(c *HandOver) Reason {
 			continue
 		}
 		if l := o.lease(a.lease); c.Lease == 0 {
-			l.losses++ // // counts only for an explicit lease
+			l.losses++ // counts only for an explicit lease
 		}
 		o.endWithLease(a, EndReleased)
 		o.removeFromCopy(w)
@@ -786,7 +786,7 @@ func (o *oracle) setMetadata(c *SetMetadata) expectation {
 		return expectation{reason: ReasonNotOwner}
 	case a == nil:
 		return expectation{reason: ReasonNotHeld}
-	case a.change != nil && a.change.Replaces == c.Replaces && reflect.DeepEqual(a.metadata, c.Metadata): // // a retry
+	case a.change != nil && a.change.Replaces == c.Replaces && reflect.DeepEqual(a.metadata, c.Metadata): // a retry
 	case a.revision != c.Replaces:
 		return expectation{reason: ReasonRevisionDisagrees}
 	default:
@@ -838,7 +838,7 @@ func (o *oracle) release(c *Release) Reason {
 	}
 	if a != nil {
 		if l := o.lease(a.lease); c.Lease == 0 && o.level >= 2 && !o.createdByOther(l.id) {
-			l.losses++ // // counts only for an explicit lease
+			l.losses++ // counts only for an explicit lease
 		}
 		o.endWithLease(a, EndReleased)
 		return ""
@@ -871,7 +871,7 @@ func (o *oracle) force(c *ForceRelease) Reason {
 			return ""
 		}
 		if e := o.ends[c.Token]; e.cause == EndForceReleased && slices.Contains(e.names, c.Name) && e.statedBy == c.By && e.by == o.by.Principal {
-			return "" // // a retry
+			return "" // a retry
 		}
 		return ReasonNotHeld
 	}
@@ -1194,7 +1194,7 @@ func draw(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command
 		return &ForceRelease{Name: name()}
 	case k > 46:
 		return &Grace{Left: Duration(rapid.IntRange(0, 5).Draw(t, "left"))}
-	case k > 43: // // a handover to a waiter
+	case k > 43: // a handover to a waiter
 		c := &HandOver{Release: Release{Token: token(), Name: name()}, To: leaseID()}
 		if rapid.IntRange(0, 5).Draw(t, "fits") > 0 {
 			var waits []*acquisition
@@ -1364,7 +1364,7 @@ func draw(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command
 func TestOracle(t *testing.T) {
 	explore.Check(t, 2, func(t *rapid.T) {
 		level := rapid.SampledFrom([]Level{1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 9, 9}).Draw(t, "level")
-		rises := level >= 4 && level < NewestLevel && rapid.Bool().Draw(t, "rises") // // raise the level midway
+		rises := level >= 4 && level < NewestLevel && rapid.Bool().Draw(t, "rises") // raise the level midway
 		m, twin, o := NewAt(0, level), NewAt(0, level), newOracle(level)
 		if level == NewestLevel && rapid.Bool().Draw(t, "grace") {
 			o.grace = 9

@@ -91,7 +91,7 @@ func TestOwnership(t *testing.T) {
 	}
 	for what, test := range map[string]struct {
 		command func(Caller) Command
-		enough  []Pattern // // nil if no pattern is enough
+		enough  []Pattern // nil if no pattern is enough
 		few     []Pattern
 	}{
 		"revoke a lease":           {func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 1} }, name("a", "b", "c", "d"), name("a", "b", "c")},
@@ -408,7 +408,7 @@ func TestGuessedAnonymousLeaseIsProtected(t *testing.T) {
 		&Release{Caller: mallory, Lease: 1, Token: 1},
 		&SetMetadata{Caller: mallory, Name: "r/1", Token: 1},
 		&Recall{Caller: mallory, Name: "r/1", Token: 1, Within: 1},
-		&ForceRelease{Caller: force, Name: "r/1"}, // // the hold also includes a/x
+		&ForceRelease{Caller: force, Name: "r/1"}, // the hold also includes a/x
 	} {
 		m := New(0)
 		out := m.Apply(Batch{Commands: []Command{
@@ -443,7 +443,7 @@ func TestForeign(t *testing.T) {
 	for _, c := range []struct {
 		which   Release
 		command func(Caller) Command
-		locks   []string // // the locks involved
+		locks   []string // the locks involved
 	}{
 		{Release{Lease: 1}, func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 1} }, []string{"a", "b", "c", "d"}},
 		{Release{Lease: 2}, func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 2} }, []string{"d"}},

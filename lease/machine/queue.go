@@ -48,7 +48,7 @@ func (m *Machine) endHold(l *lease, a *acquisition, cause EndCause, by string) {
 		if !delayed && m.lock(name).onlyHeldOnce() {
 			m.locks.Delete(name)
 			m.holds--
-			continue // // it has no waiters
+			continue // it has no waiters
 		}
 		m.dirty = append(m.dirty, name)
 		k := m.editLock(name)
@@ -75,7 +75,7 @@ func (m *Machine) endHold(l *lease, a *acquisition, cause EndCause, by string) {
 			m.startDelay(name, a.delay)
 		}
 	}
-	if !l.implicit() { // // an implicit lease shares a tombstone with its hold
+	if !l.implicit() { // an implicit lease shares a tombstone with its hold
 		m.remember(&tombstone{revision: rev, lease: l.id, token: a.token, names: a.names(), cause: cause, parties: m.partiesOf(l, by), at: m.stamp})
 	}
 }

@@ -310,7 +310,7 @@ func (r *Refusal) Error() string {
 	case ReasonRequestMismatch:
 		return "the request ID was used for a different request"
 	case ReasonLockHeld:
-		if r.Name == "" { // // redacted for the caller
+		if r.Name == "" { // redacted for the caller
 			return fmt.Sprintf("cannot hand over the hold: lease %d waits for a lock that is not free", r.Lease)
 		}
 		return fmt.Sprintf("lock %q is not free: %s", r.Name, describeObstacles(r.Explain))
@@ -340,7 +340,7 @@ func (r *Refusal) Error() string {
 	case ReasonTokensExhausted:
 		return "the store has no tokens left"
 	case ReasonNotOwner:
-		if r.Lease == 0 { // // redacted: the caller may not read the lock
+		if r.Lease == 0 { // redacted: the caller may not read the lock
 			if r.Field == "force" {
 				return fmt.Sprintf("lock %q is held by another principal, together with a lock on which you may not use force", r.Name)
 			}
@@ -379,7 +379,7 @@ func (r *Refusal) notHeld() string {
 	switch {
 	case r.Current != 0:
 		fmt.Fprintf(&b, "; token %d holds it now", r.Current)
-	case r.GrantedSince && r.Last == 0: // // redacted: the caller may not read the lock
+	case r.GrantedSince && r.Last == 0: // redacted: the caller may not read the lock
 		b.WriteString("; it has since been granted again")
 	case r.GrantedSince:
 		fmt.Fprintf(&b, "; it has since been granted again, most recently with token %d", r.Last)
@@ -424,7 +424,7 @@ func describeCycle(cycle []Link) string {
 	parts := make([]string, 0, len(cycle))
 	for _, l := range cycle {
 		actor := l.Actor
-		if l == (Link{}) { // // redacted for the caller
+		if l == (Link{}) { // redacted for the caller
 			parts = append(parts, "a client that you may not see waits for a lock held or awaited by")
 			continue
 		}

@@ -175,7 +175,7 @@ func (m *Machine) releaseEnded(c *Release, l *lease) Result {
 		}
 	case c.Request != 0 && !l.implicit() && !m.isHeld(c.Token) && m.memory.token(c.Token) == nil && uint64(c.Token) <= m.minted &&
 		c.Token > max(l.session.after, l.session.droppedTo) && m.hasEnded(l, c.Request):
-		return Result{} // // released so long ago that the tombstone is gone
+		return Result{} // released so long ago that the tombstone is gone
 	}
 	return Result{Refusal: m.notHeld(c, nil)}
 }
@@ -244,7 +244,7 @@ func (m *Machine) forceRelease(c *ForceRelease) Result {
 			return m.exemptFromGrace(c.Name)
 		}
 		if p := m.memory.token(c.Token); p != nil && p.cause == EndForceReleased && p.involves(c.Name) && p.attribution().by == c.By && p.attribution().byPrincipal == m.by.Principal {
-			return Result{} // // a retry by the same caller, whose first response was lost
+			return Result{} // a retry by the same caller, whose first response was lost
 		}
 		return m.noneHeld(c.Name, c.Token)
 	}
@@ -269,7 +269,7 @@ func (m *state) matchingHolds(name string, token fence.Token) []*acquisition {
 // noneHeld rejects a command that matches no hold on a lock.
 func (m *Machine) noneHeld(name string, token fence.Token) Result {
 	var end *Ended
-	if p := m.memory.token(token); p != nil && p.involves(name) { // // the caller may not be allowed to read other locks
+	if p := m.memory.token(token); p != nil && p.involves(name) { // the caller may not be allowed to read other locks
 		end = p.ended()
 	}
 	return Result{Refusal: m.notHeld(&Release{Name: name, Token: token}, end)}
@@ -298,7 +298,7 @@ func (m *Machine) checkBreak(list []*acquisition, name string) *Refusal {
 func (m *Machine) breakHolds(list []*acquisition, cause EndCause, by string) {
 	for _, a := range list {
 		l := m.lease(a.lease)
-		m.broke = true // // even if the caller owns the lease
+		m.broke = true // even if the caller owns the lease
 		m.endHold(l, a, cause, by)
 		m.recordEnd(l, a, cause, by, true)
 	}
@@ -348,7 +348,7 @@ func (m *Machine) releaseClock(c *ReleaseClock) Result {
 	}
 	a := m.holdAt(c.Name, c.Clock)
 	if a == nil {
-		return Result{} // // already expired or released; the original Python tool succeeds too
+		return Result{} // already expired or released; the original Python tool succeeds too
 	}
 	l := m.lease(a.lease)
 	if !m.mayEnd(l, a.names()) {

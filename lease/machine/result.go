@@ -37,7 +37,7 @@ type Hold struct {
 	Request RequestID
 	Token   fence.Token
 	Mode    Mode
-	Permits uint32 // // permits held; 1 by default
+	Permits uint32 // permits held; 1 by default
 	Since   int64  // wall clock stamp of the grant, for display
 	Locks   []HeldLock
 }
@@ -46,7 +46,7 @@ type Hold struct {
 type HeldLock struct {
 	Name  string
 	Floor fence.Token
-	Clock uint64 // // declared locks only; 0 otherwise
+	Clock uint64 // declared locks only; 0 otherwise
 }
 
 // Reason is the machine-readable cause of a refusal. The same strings are used in every
@@ -58,43 +58,43 @@ const (
 	ReasonLeaseNotFound     Reason = "LEASE_NOT_FOUND"    // never existed, or forgotten
 	ReasonLeaseEnded        Reason = "LEASE_ENDED"        // Refusal.Ended says why
 	ReasonRequestEnded      Reason = "REQUEST_ENDED"      // a late duplicate of a request that has ended
-	ReasonRequestNotFound   Reason = "REQUEST_NOT_FOUND"  // // never arrived, or forgotten
-	ReasonRequestMismatch   Reason = "REQUEST_MISMATCH"   // // the ID was used for a different request
+	ReasonRequestNotFound   Reason = "REQUEST_NOT_FOUND"  // never arrived, or forgotten
+	ReasonRequestMismatch   Reason = "REQUEST_MISMATCH"   // the ID was used for a different request
 	ReasonLockHeld          Reason = "LOCK_HELD"          // not free, and the caller would not wait; Refusal.Explain
 	ReasonLimitDisagrees    Reason = "LIMIT_DISAGREES"    // Refusal.Limit is the lock's, Refusal.Asked the request's
 	ReasonDeadlock          Reason = "DEADLOCK"           // Refusal.Circle
-	ReasonDeadlockUnknown   Reason = "DEADLOCK_UNKNOWN"   // // the wait-for graph is too large to search
+	ReasonDeadlockUnknown   Reason = "DEADLOCK_UNKNOWN"   // the wait-for graph is too large to search
 	ReasonNotHeld           Reason = "NOT_HELD"           // Refusal.Ended says why when remembered
-	ReasonLockNotDeclared   Reason = "LOCK_NOT_DECLARED"  // // original protocol only
+	ReasonLockNotDeclared   Reason = "LOCK_NOT_DECLARED"  // original protocol only
 	ReasonLockDeclared      Reason = "LOCK_DECLARED"      // declared twice
 	ReasonClockDisagrees    Reason = "CLOCK_DISAGREES"    // Refusal.Clock is the lock's, Refusal.AskedClock the request's
-	ReasonRevisionDisagrees Reason = "REVISION_DISAGREES" // // Refusal.Clock is the hold's metadata revision, Refusal.AskedClock the request's
-	ReasonNotWaiting        Reason = "NOT_WAITING"        // // the handover target is not waiting for the lock
-	ReasonWaiterAway        Reason = "WAITER_AWAY"        // // the handover target is queued but has no waiting call; retry soon
+	ReasonRevisionDisagrees Reason = "REVISION_DISAGREES" // Refusal.Clock is the hold's metadata revision, Refusal.AskedClock the request's
+	ReasonNotWaiting        Reason = "NOT_WAITING"        // the handover target is not waiting for the lock
+	ReasonWaiterAway        Reason = "WAITER_AWAY"        // the handover target is queued but has no waiting call; retry soon
 	ReasonTokensExhausted   Reason = "TOKENS_EXHAUSTED"   // the counter reached 2^53
 	ReasonNotOwner          Reason = "NOT_OWNER"          // the lease belongs to another principal
-	ReasonExhausted         Reason = "RESOURCE_EXHAUSTED" // // the caller reached a cap: Refusal.Limit of Refusal.Field
-	ReasonInvalid           Reason = "INVALID_ARGUMENT"   // // Refusal.Field; upstream validation normally catches these
+	ReasonExhausted         Reason = "RESOURCE_EXHAUSTED" // the caller reached a cap: Refusal.Limit of Refusal.Field
+	ReasonInvalid           Reason = "INVALID_ARGUMENT"   // Refusal.Field; upstream validation normally catches these
 )
 
 // Refusal is the error for a rejected command, which changed nothing.
 type Refusal struct {
 	Reason       Reason
-	Name         string      // // the lock involved, if any
-	Lease        LeaseID     // // the lease involved, if any
-	Token        fence.Token // // the token involved, if any
+	Name         string      // the lock involved, if any
+	Lease        LeaseID     // the lease involved, if any
+	Token        fence.Token // the token involved, if any
 	Ended        *Ended      // why a lease or hold is gone, when remembered
 	Current      fence.Token // highest token live on Name now; 0 when free
 	Last         fence.Token // last token granted on Name, when known
 	GrantedSince bool        // whether Name was granted to anyone after Token
 	Limit        uint32
 	Asked        uint32
-	Clock        uint64 // // a declared lock's clock, or a hold's metadata revision
+	Clock        uint64 // a declared lock's clock, or a hold's metadata revision
 	AskedClock   uint64
-	ExpiresAt    int64      // // when the hold on a declared lock expires, for display
-	Field        string     // // a request field, or "force" if Force covers only some of the locks
+	ExpiresAt    int64      // when the hold on a declared lock expires, for display
+	Field        string     // a request field, or "force" if Force covers only some of the locks
 	Explain      []Obstacle // why a request would have to wait
-	Circle       []Link     // // the deadlock cycle, ending where it began
+	Circle       []Link     // the deadlock cycle, ending where it began
 }
 
 // EndCause says how a lease or a hold ended.
@@ -107,14 +107,14 @@ const (
 	EndRevoked
 	EndForceReleased
 	EndUndeclared
-	EndRecalled // // recalled and not released in time
+	EndRecalled // recalled and not released in time
 )
 
 // Ended describes how a lease or hold ended.
 type Ended struct {
 	Cause    EndCause
-	By       string // // who revoked, force-released or recalled it, as stated by the caller
-	Reason   string // // the reason for a recall
+	By       string // who revoked, force-released or recalled it, as stated by the caller
+	Reason   string // the reason for a recall
 	At       int64  // wall clock stamp, for display
 	Revision uint64
 	// Principal is the owning principal. It is not stored with a lease's losses, where it is
@@ -128,14 +128,14 @@ type Ended struct {
 // Obstacle is what blocks a request at one of its locks.
 type Obstacle struct {
 	Name     string
-	Position int      // // queue position, starting at 1; 0 if not queued
+	Position int      // queue position, starting at 1; 0 if not queued
 	Ahead    []Waiter // at most MaxExplained of those ahead
 	Holders  []Holder // at most MaxExplained
 	Delays   []Delay  // at most MaxExplained, the latest
 	Limit    uint32
 	// HolderCount counts all holders, including those omitted from Holders.
 	HolderCount int
-	Grace       Duration // // remaining grace period as last recorded, if it blocks the lock
+	Grace       Duration // remaining grace period as last recorded, if it blocks the lock
 }
 
 // MaxExplained limits the holders, waiters and lock-delays listed in one explanation.
@@ -153,7 +153,7 @@ type Link struct {
 type Holder struct {
 	Lease     LeaseID
 	Owner     string
-	Principal string // // the lease's principal
+	Principal string // the lease's principal
 	Request   RequestID
 	Token     fence.Token
 	Floor     fence.Token
@@ -161,11 +161,11 @@ type Holder struct {
 	Since     int64 // stamp of the grant: nanoseconds since 1970 by the leader's clock, for display
 	LockDelay Duration
 	Actor     string
-	Metadata  []Meta // // the acquisition's metadata
+	Metadata  []Meta // the acquisition's metadata
 	// MetadataRevision is the revision that the last SetMetadata returned, or 0 for the
 	// grant's metadata.
 	MetadataRevision uint64
-	Permits          uint32      // // permits held
+	Permits          uint32      // permits held
 	HandedOverBy     fence.Token // the hold that was handed over to this one; 0 for none
 	Recall           *Recalled   // nil for none
 }
@@ -174,22 +174,22 @@ type Holder struct {
 type Recalled struct {
 	ID          uint64 // the revision of its event
 	Within      Duration
-	By          string // // who requested the recall, as stated by the caller
+	By          string // who requested the recall, as stated by the caller
 	ByPrincipal string
 	Reason      string
-	To          LeaseID  // // suggested handover target; 0 for none
-	Left        Duration // // remaining time at the last mark; 0 if unmarked
+	To          LeaseID  // suggested handover target; 0 for none
+	Left        Duration // remaining time at the last mark; 0 if unmarked
 }
 
 // Waiter is one entry in a lock's queue.
 type Waiter struct {
 	Lease     LeaseID
 	Owner     string
-	Principal string // // the lease's principal
+	Principal string // the lease's principal
 	Request   RequestID
 	Mode      Mode
 	Limit     uint32
-	Permits   uint32 // // permits requested
+	Permits   uint32 // permits requested
 	Since     int64  // stamp of when it joined the queue
 	Actor     string
 	Metadata  []Meta
@@ -199,8 +199,8 @@ type Waiter struct {
 type Delay struct {
 	ID       uint64
 	Duration Duration
-	Since    int64    // // stamp of its start
-	Left     Duration // // remaining time at the last mark; 0 if unmarked
+	Since    int64    // stamp of its start
+	Left     Duration // remaining time at the last mark; 0 if unmarked
 }
 
 // Lock is the state of one lock.
@@ -209,17 +209,17 @@ type Lock struct {
 	Holders  []Holder // in token order, at most MaxListed
 	Waiters  []Waiter // in queue order, at most MaxListed
 	Delays   []Delay  // at most MaxListed, the latest
-	Limit    uint32   // // the limit of its shared holders and waiters; 0 for none
+	Limit    uint32   // the limit of its shared holders and waiters; 0 for none
 	Declared bool
 	Created  uint64 // revision at which it was declared; 0 when that was below level 4
-	Clock    uint64 // // declared locks only
+	Clock    uint64 // declared locks only
 	// ExpiresAt is the stamp plus the TTL of a declared lock's last grant, in nanoseconds
 	// since 1970. The original protocol displays it.
 	ExpiresAt int64
 	Last      fence.Token // last token granted, when known
 	// HolderCount and WaiterCount include those that are not listed.
 	HolderCount, WaiterCount int
-	Permits                  uint32 // // total permits held; 0 without a limit
+	Permits                  uint32 // total permits held; 0 without a limit
 	// Grace is the remaining grace period as last recorded, or 0 if it does not block the
 	// lock.
 	Grace Duration
@@ -242,8 +242,8 @@ type Lease struct {
 	Owner    string
 	Metadata []Meta
 	Since    int64     // stamp of its grant
-	Own      bool      // // implicit: created and ended with an acquisition
-	Request  RequestID // // the GrantLease or Acquire that created it
+	Own      bool      // implicit: created and ended with an acquisition
+	Request  RequestID // the GrantLease or Acquire that created it
 	Holds    []Hold    // in token order
 	Waits    []Wait    // in order of request
 	// Principal created and owns the lease. If it is "", any caller may use the lease.
@@ -279,18 +279,18 @@ const (
 	EventDelayEnded             // Name in Locks[0], Delay
 	EventDeclared               // Name in Locks[0]
 	EventUndeclared             // Name in Locks[0]
-	EventChanged                // // Token, Locks: the hold's metadata changed
+	EventChanged                // Token, Locks: the hold's metadata changed
 	EventRecalled               // Token, Locks, Recall
 )
 
 // Event reports one state change. Locks is shared and must not be modified. The watch ring
 // holds thousands of events, so the small fields are grouped to avoid padding.
 type Event struct {
-	Revision uint64 // // store-wide; increases by one with every event
+	Revision uint64 // store-wide; increases by one with every event
 	Kind     EventKind
 	Mode     Mode
 	Cause    EndCause
-	Own      bool // // the lease is implicit
+	Own      bool // the lease is implicit
 	// Elsewhere means that the lease's client did not cause the end: a hold was released by
 	// token alone or by another principal, or a lease was ended by another principal. For an
 	// implicit lease, it is set on the EventLeaseEnded.
@@ -305,7 +305,7 @@ type Event struct {
 	Delay     *Delay    // EventDelayStarted, EventDelayEnded
 	Recall    *Recalled // EventRecalled, and an end with the cause EndRecalled
 	Stamp     int64
-	Principal string      // // the lease's principal
+	Principal string      // the lease's principal
 	HandedBy  fence.Token // EventGranted: the hold that was handed over to this one; 0 for none
 	// ByPrincipal is the principal whose command ended, declared or undeclared
 	// something; "" for an expiry, and below level 5.
@@ -316,5 +316,5 @@ type Event struct {
 type Counts struct {
 	Leases, Locks, Waiters, Holds, Remembered int
 
-	Marks int // // marked leases
+	Marks int // marked leases
 }

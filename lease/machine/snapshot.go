@@ -90,7 +90,7 @@ func Restore(read func(p []byte) (int, error)) (*Machine, error) {
 func (m *Machine) readLocks(r *reader) {
 	var before leaseEntry
 	holders := make(map[string]*acquisition) // the last holder read for a lock
-	extra := make(map[string]int64)          // // permits held beyond one per holder
+	extra := make(map[string]int64)          // permits held beyond one per holder
 	r.table(func(d *decoder) {
 		a := m.decodeAcquisition(d)
 		if d.err != nil {

@@ -20,7 +20,7 @@ const tidyStepSize = 1 << 9
 func (m *Machine) Tidy(t *Tidying) (more bool) {
 	if !t.begun {
 		t.begun = true
-		m.leases.IsoCopy() // // makes the tables copy each node before modifying it
+		m.leases.IsoCopy() // makes the tables copy each node before modifying it
 		m.locks.IsoCopy()
 	}
 	if !t.leases {
