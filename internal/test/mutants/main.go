@@ -42,7 +42,7 @@ var layers = map[string][]string{
 	"files":       {"./internal/userfile"},
 	"server":      {"./transport", "./internal/bound", "./internal/gateway", "./internal/server"},
 	"commands":    {"./cmd/distlock", "-run", "TestScripts/bad|TestScripts/environment|TestScripts/lock|TestScripts/output"},
-	"run":         {"./cmd/distlock", "-run", "TestEndOfRun|TestScripts/elect|TestScripts/run"},
+	"run":         {"./cmd/distlock", "-run", "TestRunExitCodeAndRelease|TestScripts/recall|TestScripts/run"},
 	"supervise":   {"./internal/supervise", "-timeout", "1m"},
 	"terminal":    {"./internal/test/e2e", "-run", "TestTerminalSuspend|TestTerminalComesBack"},
 	"fence":       {"./fence", "./fence/fencetest"},
