@@ -6,7 +6,7 @@
 //
 // A section (a heading of level two) is a session with a directory and a loopback
 // address of its own, so that all run in parallel. In docs/ a server runs already when it
-// begins; the README starts its own. A block begins with ```console, and may name its
+// begins; the README and Getting started start their own. A block begins with ```console, and may name its
 // terminal:
 //
 //	```console terminal-2
@@ -294,13 +294,13 @@ func TestProgramsAreFormatted(t *testing.T) {
 	}
 }
 
-// TestFlagsAreDocumented: docs/operations.md has every flag of the server.
+// TestFlagsAreDocumented: docs/configuration.md has every flag of the server.
 func TestFlagsAreDocumented(t *testing.T) {
 	help, err := exec.Command(filepath.Join(binaries, "distlock"), "serve", "--help").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := os.ReadFile(filepath.Join(repository, "docs", "operations.md"))
+	text, err := os.ReadFile(filepath.Join(repository, "docs", "configuration.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -310,7 +310,7 @@ func TestFlagsAreDocumented(t *testing.T) {
 		case "help", "version", "no-version", "install-completion", "show-completion":
 		default:
 			if !strings.Contains(string(text), "`--"+name+"`") {
-				t.Errorf("docs/operations.md does not speak of --%s", name)
+				t.Errorf("docs/configuration.md does not speak of --%s", name)
 			}
 		}
 	}
@@ -319,13 +319,13 @@ func TestFlagsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestMetricsAreDocumented: docs/operations.md has every metric.
+// TestMetricsAreDocumented: docs/monitoring.md has every metric.
 func TestMetricsAreDocumented(t *testing.T) {
-	code, text := read(t, "internal", "metrics", "metrics.go"), read(t, "docs", "operations.md")
+	code, text := read(t, "internal", "metrics", "metrics.go"), read(t, "docs", "monitoring.md")
 	names := regexp.MustCompile(`(?:counter|histogram|desc)\("(\w+)", "|Name: "distlock_(\w+)"`).FindAllStringSubmatch(code, -1)
 	for _, m := range names {
 		if name := "`distlock_" + m[1] + m[2]; !strings.Contains(text, name) {
-			t.Errorf("docs/operations.md does not speak of %s`", name)
+			t.Errorf("docs/monitoring.md does not speak of %s`", name)
 		}
 	}
 	if len(names) < 15 {
@@ -361,7 +361,7 @@ func TestMethodsAreDocumented(t *testing.T) {
 
 // TestTheStatusIsDocumented: docs/security.md lists all that Status tells everybody.
 func TestTheStatusIsDocumented(t *testing.T) {
-	_, section, found := strings.Cut(read(t, "docs", "security.md"), "\n### What everybody can see\n")
+	_, section, found := strings.Cut(read(t, "docs", "security.md"), "\n### What anyone can see\n")
 	if !found {
 		t.Fatal("docs/security.md does not say what everybody can see")
 	}
@@ -381,16 +381,16 @@ func TestTheStatusIsDocumented(t *testing.T) {
 	}
 }
 
-// TestLevelsAreDocumented: docs/semantics.md says what came with each level.
+// TestLevelsAreDocumented: docs/cluster.md says what came with each level.
 func TestLevelsAreDocumented(t *testing.T) {
 	newest := regexp.MustCompile(`NewestLevel Level = (\d+)`).FindStringSubmatch(read(t, "lease", "machine", "level.go"))
 	if newest == nil {
 		t.Fatal("the newest level was not found")
 	}
-	_, table, _ := strings.Cut(read(t, "docs", "semantics.md"), "\n| level | what came with it |\n")
+	_, table, _ := strings.Cut(read(t, "docs", "cluster.md"), "\n| Level | What it added |\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	if rows := strings.Split(table, "\n"); !strings.HasPrefix(rows[len(rows)-1], "| "+newest[1]+" | ") {
-		t.Errorf("docs/semantics.md does not end with level %s: %q", newest[1], rows[len(rows)-1])
+		t.Errorf("docs/cluster.md does not end with level %s: %q", newest[1], rows[len(rows)-1])
 	}
 }
 
@@ -471,7 +471,7 @@ func TestLinks(t *testing.T) {
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	texts := make(map[string]string)
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/adr/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "*/DESIGN.md", "*/*/DESIGN.md"} {
 		files, err := filepath.Glob(filepath.Join(repository, pattern))
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s: %v", pattern, err)
@@ -528,7 +528,7 @@ func (d *document) programs() iter.Seq[block] {
 	return func(yield func(block) bool) {
 		for _, s := range d.sections {
 			for _, b := range s.blocks {
-				if b.language == "go" && b.terminal != "stores" && !yield(b) { // internal/test/storetest runs those
+				if b.language == "go" && !yield(b) {
 					return
 				}
 			}
@@ -563,7 +563,8 @@ func (d *document) session(t *testing.T, blocks []block) {
 	}
 	address := ownAddress(t)
 	byHTTP := address + ":50080" // for the servers that the docs start
-	if d.name != "README" {
+	startsServer := d.name == "README" || d.name == "getting-started"
+	if !startsServer {
 		byHTTP = address + ":0"
 	}
 	env := append(os.Environ(),
@@ -580,7 +581,7 @@ func (d *document) session(t *testing.T, blocks []block) {
 		}
 		return terminals[name]
 	}
-	if d.name != "README" {
+	if !startsServer {
 		server := open("the section's own server")
 		server.enter("exec distlock --http-address "+address+":50080 --data-dir data", "")
 		server.until(func(lines []string) bool { return strings.Contains(strings.Join(lines, "\n"), "leading") }, nil)
@@ -826,8 +827,6 @@ func (x *terminal) matches(s step, printed []string) bool {
 func (x *terminal) command(shown string) (command string, runs bool) {
 	in := "(cd " + repository + " && "
 	switch {
-	case shown == "go run ./cmd/distlock":
-		return `DISTLOCK_DATA_DIR="$PWD/distlock-data" ` + `bash -c 'cd ` + repository + ` && exec go run ./cmd/distlock'`, true
 	case shown == "go build ./cmd/distlock":
 		return in + "go build -o " + binaries + " ./cmd/distlock)", true
 	case shown == "go test ./..." || strings.HasPrefix(shown, "make "):
@@ -849,7 +848,7 @@ func (x *terminal) own(command string) string {
 // longer ones.
 var hurried = strings.NewReplacer(
 	"--ttl 5s", "--ttl 15s", "client.TTL(2*time.Second)", "client.TTL(10*time.Second)", // a holder is to renew its lease
-	`trap "sleep 1;`, `trap "sleep 5;`, `trap "sleep 2;`, `trap "sleep 5;`, // another run is to say that it waits
+	`trap "sleep 2;`, `trap "sleep 5;`, // another run is to say that it waits
 	"curl -s -m 1 ", "curl -s -m 5 ", // a request is to be in the queue
 	"sleep 0.5; cat events", "until grep -q granted events; do sleep 0.1; done; cat events",
 )
@@ -890,14 +889,14 @@ var jobs = regexp.MustCompile(`^(\[\d\]|bash: line \d+: +\d+ Killed)`)
 
 // patient is what a command says that has looked for a server for a second, as on a busy
 // machine; the docs show what comes then.
-const patient = "distlock: waits for a server: "
+const patient = "distlock: waiting for a server: "
 
 // queued is what a command says that has waited for a lock for half a second.
-const queued = "distlock: waits for lock "
+const queued = "distlock: waiting for lock "
 
 // reached is a warning of servers that other machines reach, as those of users
 // do by default and those of tests never.
-const reached = "WARN everybody who reaches this address can take and break locks: see --tls-cert, or --address 127.0.0.1"
+const reached = "WARN listening without TLS: anyone who can connect can acquire and break locks; see --tls-cert, or use --address 127.0.0.1"
 
 // masked returns a line without the parts that may differ.
 func masked(line string) string {
