@@ -363,7 +363,7 @@ func TestMethodsAreDocumented(t *testing.T) {
 func TestTheStatusIsDocumented(t *testing.T) {
 	_, section, found := strings.Cut(read(t, "docs", "security.md"), "\n### What anyone can see\n")
 	if !found {
-		t.Fatal("docs/security.md does not say what everybody can see")
+		t.Fatal("docs/security.md has no section \"What anyone can see\"")
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	proto := read(t, "proto", "distlock", "v1", "distlock.proto")
