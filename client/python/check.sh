@@ -1,17 +1,18 @@
 #!/bin/sh
-# Builds the wheel and the source distribution, installs them into an empty virtual
-# environment with the current releases of gRPC and protobuf, and tests them there; and
-# tests the same code with Debian's packages.
+# Builds the wheel and the source distribution, and tests the wheel in an empty virtual
+# environment with the current gRPC and protobuf releases. It also tests the same code with
+# Debian's packages.
 set -eu
 cd "$(dirname "$0")"
-tools=${1:?where to install the tools} binary=${2:?the distlock to test with}
+tools=${1:?where to install the tools} binary=${2:?the distlock binary to test with}
 export DISTLOCK_BINARY="$binary" PIP_DISABLE_PIP_VERSION_CHECK=1 PYTHONPYCACHEPREFIX="$tools/cache"
 test -x "$tools/build/bin/mypy" || {
 	python3 -m venv "$tools/build"
 	"$tools/build/bin/pip" install -q --no-compile build setuptools wheel mypy types-grpcio types-protobuf pytest
 }
 rm -rf dist "$tools/empty"
-# With the oldest setuptools that pyproject.toml allows, and with the current one, which must not ask for changes.
+# Build with the oldest setuptools that pyproject.toml allows and with the current one. Neither may
+# report a deprecation.
 for setuptools in "$(sed -n 's/^requires = \["\(setuptools\)>=\(.*\)"\]$/\1==\2/p' pyproject.toml)" setuptools; do
 	"$tools/build/bin/pip" install -q --no-compile --upgrade "$setuptools"
 	"$tools/build/bin/python" -m build --no-isolation --outdir dist . >"$tools/build.log" 2>&1 || { cat "$tools/build.log"; exit 1; }
@@ -19,8 +20,9 @@ for setuptools in "$(sed -n 's/^requires = \["\(setuptools\)>=\(.*\)"\]$/\1==\2/
 	rm -rf build src/distlock.egg-info
 done
 
-# The suite for clients: with threads and with asyncio on Debian's gRPC, and beside them on the current
-# one. A fork hangs now and then with Debian's. Python takes long to start: few scenarios at once.
+# Run the conformance suite for threads and asyncio, on Debian's gRPC and concurrently on the
+# current one. Forks occasionally hang with Debian's gRPC. Parallelism is low because Python starts
+# slowly.
 suite() {
 	name=$1 without=$2
 	shift 2

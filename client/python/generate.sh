@@ -1,6 +1,6 @@
 #!/bin/sh
-# Generates the messages for Python, and copies what it shares with Go. The old protoc is on purpose: its code runs with
-# protobuf 3.21, of Debian 12, and with all releases since.
+# Generates the Python protobuf code and copies the files shared with Go. The old protoc is
+# deliberate: its output works with Debian 12's protobuf 3.21 and with every later release.
 set -eu
 cd "$(dirname "$0")"
 tools=${1:?where to install the tools}
@@ -9,12 +9,12 @@ test -x "$tools/bin/python" || python3 -m venv "$tools"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/distlock/proto" "$work/distlock/stubs"
-# The paths for HTTP are of no use here, and would need another package.
+# The HTTP annotations are not needed here, and would add a dependency.
 sed '/google.api/d; /google\/api/d' ../../proto/distlock/v1/distlock.proto >"$work/distlock/proto/v1.proto"
 cp ../../proto/distlock/distlock.proto "$work/distlock/stubs/distlock.proto"
 cp details.proto "$work/distlock/proto/details.proto"
 "$tools/bin/python" -m grpc_tools.protoc -I "$work" --python_out=src --pyi_out=src "$work"/distlock/proto/*.proto
-# Programs of the Python tool import these.
+# Programs written for the original Python tool import these stubs.
 "$tools/bin/python" -m grpc_tools.protoc -I "$work" --python_out=src --pyi_out=src --grpc_python_out=src "$work/distlock/stubs/distlock.proto"
 # The guards run the scripts and statements of the Go packages redisfence and sqlfence.
 cp ../../fence/redisfence/*.lua ../../fence/sqlfence/*.sql ../../fence/sqlfence/*.regexp src/distlock/

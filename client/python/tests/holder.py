@@ -1,4 +1,4 @@
-"""A holder that writes without looking whether it still holds the lock, for the programs that internal/test/storetest runs."""
+"""A holder that writes without checking its lock, for the programs that internal/test/storetest runs."""
 
 import sys
 from typing import Callable, Dict
@@ -7,7 +7,7 @@ import distlock
 
 
 def write_lines(ways: Dict[str, Callable[[int], object]]) -> None:
-    """Writes for each line of the input, a way and an amount, and says what the guard made of it."""
+    """Performs one write per input line (a method and an amount), and prints the guard's verdict."""
     print("holds", flush=True)
     for line in sys.stdin:
         way, amount = line.split()

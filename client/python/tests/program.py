@@ -1,4 +1,6 @@
-"""The Python client's program for the suite of client/conformance: python program.py [--async] ENDPOINT."""
+"""The conformance program for the threaded client (see client/conformance): python program.py
+ENDPOINT.
+"""
 
 import json
 import os
@@ -11,7 +13,7 @@ import distlock
 
 Answer = Dict[str, Any]
 
-WORDS = {
+ERROR_NAMES = {
     distlock.LostError: "lost",
     distlock.ReleasedError: "released",
     distlock.NotAcquiredError: "not-acquired",
@@ -24,7 +26,7 @@ WORDS = {
 
 
 class Program:
-    """Answers each line that it reads."""
+    """Executes the suite's commands."""
 
     def __init__(self, endpoint: str) -> None:
         self.client = distlock.Client(endpoint, owner="client", timeout=5, on_warning=self.warn)
@@ -81,7 +83,7 @@ class Program:
             time.sleep(0.01)
 
     def fork(self, lock: distlock.HeldLock) -> Answer:
-        """Has a child that tries to use the lock, and lives on."""
+        """Forks a child that tries to use the lock and then stays alive."""
         read, write = os.pipe()
         if os.fork() == 0:
             try:
@@ -101,32 +103,32 @@ class Program:
 
 
 def failure(e: distlock.DistlockError) -> Answer:
-    """Says in the suite's words what has gone wrong."""
-    said: Answer = {"error": WORDS.get(type(e), type(e).__name__), "message": str(e)}
+    """Converts an error to the suite's response format."""
+    response: Answer = {"error": ERROR_NAMES.get(type(e), type(e).__name__), "message": str(e)}
     if isinstance(e, distlock.LostError):
-        said.update(cause=e.cause, by=e.by)
-    return said
+        response.update(cause=e.cause, by=e.by)
+    return response
 
 
-def say(command: Answer, said: Answer) -> None:
-    """Answers a command."""
-    print(json.dumps({**said, "id": command["id"]}) + "\n", end="", flush=True)
+def respond(command: Answer, response: Answer) -> None:
+    """Prints the response to a command."""
+    print(json.dumps({**response, "id": command["id"]}) + "\n", end="", flush=True)
 
 
 def answer(program: Program, command: Answer) -> None:
-    """Does a command, and says what has come of it."""
+    """Executes a command and prints its result."""
     try:
-        say(command, program.do(command))
+        respond(command, program.do(command))
     except distlock.DistlockError as e:
-        say(command, failure(e))
+        respond(command, failure(e))
 
 
 if __name__ == "__main__":
     program = Program(sys.argv[-1])
     for line in sys.stdin:
         command = json.loads(line)
-        if command["do"] == "block":  # and reads nothing meanwhile
+        if command["do"] == "block":  # no input is read in the meantime
             time.sleep(command["ttl"])
-            say(command, {})
+            respond(command, {})
             continue
         threading.Thread(target=answer, args=(program, command), daemon=True).start()

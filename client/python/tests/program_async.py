@@ -1,4 +1,4 @@
-"""The program of the Python client for asyncio, for the suite of client/conformance."""
+"""The conformance program for the asyncio client (see client/conformance)."""
 
 import asyncio
 import json
@@ -7,11 +7,11 @@ import time
 from typing import Dict, Set
 
 import distlock
-from program import Answer, failure, say
+from program import Answer, failure, respond
 
 
 class Program:
-    """Answers each line that it reads."""
+    """Executes the suite's commands."""
 
     def __init__(self, endpoint: str) -> None:
         self.client = distlock.AsyncClient(endpoint, owner="client", timeout=5, on_warning=self.warn)
@@ -52,7 +52,7 @@ class Program:
             self.acquiring[name].cancel()
             return {}
         if what == "block":
-            time.sleep(command["ttl"])  # the whole event loop
+            time.sleep(command["ttl"])  # blocks the whole event loop
             return {}
         if what == "warned":
             return {"warned": "true" if name in self.warned else "false"}
@@ -82,9 +82,9 @@ class Program:
 
     async def answer(self, command: Answer) -> None:
         try:
-            say(command, await self.do(command))
+            respond(command, await self.do(command))
         except distlock.DistlockError as e:
-            say(command, failure(e))
+            respond(command, failure(e))
 
 
 async def main() -> None:

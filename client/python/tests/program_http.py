@@ -1,5 +1,7 @@
-"""Holds a lock, and puts each line that it reads to a server with the Go package httpfence:
-internal/test/storetest runs it. Its arguments are the server of locks, the URL and the lock's name."""
+"""Holds a lock and PUTs each input line to a server that uses the Go package httpfence.
+
+internal/test/storetest runs it with the lock server's endpoint, the URL and the lock name.
+"""
 
 import json
 import sys
@@ -11,7 +13,7 @@ import distlock
 _, endpoint, url, name = sys.argv
 
 with distlock.Client(endpoint) as client:
-    # Its first renewal is far away: until then it does not know that it has lost the lock.
+    # With this TTL, the client does not notice the loss of the lock until long after the test.
     lock = client.lock(name, ttl=120).acquire()
     print("holds", flush=True)
     for line in sys.stdin:

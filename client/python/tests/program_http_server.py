@@ -1,5 +1,7 @@
-"""A server over HTTP that writes to Redis what is put: internal/test/storetest calls it from Go. Its arguments
-are the store and the resource. It says where it listens."""
+"""An HTTP server that writes each PUT body to Redis. It prints its URL on startup.
+
+internal/test/storetest runs it with the Redis address and the resource name.
+"""
 
 import http.server
 import sys
@@ -17,9 +19,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_PUT(self) -> None:
         text = self.rfile.read(int(self.headers["Content-Length"]))
         try:
-            shown = distlock.RequestPass(self.headers, resource)
-            guard.write(shown, resource, ("SET", guard.key(resource, "text"), text))
-            status, headers, body = 200, shown.answer, ""
+            request_pass = distlock.RequestPass(self.headers, resource)
+            guard.write(request_pass, resource, ("SET", guard.key(resource, "text"), text))
+            status, headers, body = 200, request_pass.answer, ""
         except distlock.DistlockError as error:
             status, headers, body = distlock.refusal(error)
         self.send_response(status)

@@ -1,5 +1,7 @@
-"""Holds a lock, and writes to Redis for each line that it reads: internal/test/storetest runs it
-beside the Go guard. Its arguments are the server and the store."""
+"""Holds a lock and writes to Redis for each input line.
+
+internal/test/storetest runs it alongside the Go guard, with the server and Redis addresses.
+"""
 
 import sys
 
@@ -12,6 +14,6 @@ host, port = sys.argv[2].split(":")
 guard = distlock.RedisGuard(redis.Redis(host, int(port)))
 
 with distlock.Client(sys.argv[1]) as client:
-    # Its first renewal is far away: until then it does not know that it has lost the lock.
+    # With this TTL, the client does not notice the loss of the lock until long after the test.
     lock = client.lock("account/1", ttl=120).acquire()
     write_lines({"redis": lambda amount: guard.write(lock, "account/1", ("INCRBY", guard.key("account/1", "balance"), amount))})

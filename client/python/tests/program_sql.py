@@ -1,6 +1,7 @@
-"""Holds a lock, and writes to PostgreSQL for each line that it reads: internal/test/storetest runs it
-beside the Go guards. Its arguments are the server and the database. Before, it attacks the
-guards by itself."""
+"""Tests the PostgreSQL guards, then holds a lock and writes for each input line.
+
+internal/test/storetest runs it alongside the Go guards, with the server address and the DSN.
+"""
 
 import sys
 import threading
@@ -25,8 +26,8 @@ def connect(level: str = "READ COMMITTED") -> Any:
 database = connect()
 
 
-class Shown:
-    """Shows any pass, as a lock whose process was paused after the check."""
+class FixedPass:
+    """Presents an arbitrary pass, like a holder that was paused after checking its lock."""
 
     def __init__(self, token: int, floor: int = 0) -> None:
         self.token, self.floor = token, floor or token
@@ -35,8 +36,8 @@ class Shown:
         return self.token, self.floor
 
 
-def shown(token: int, floor: int = 0) -> Any:
-    return Shown(token, floor)
+def fixed_pass(token: int, floor: int = 0) -> Any:
+    return FixedPass(token, floor)
 
 
 def raises(kind: Any, reason: str, do: Callable[[], object]) -> None:
@@ -48,44 +49,44 @@ def raises(kind: Any, reason: str, do: Callable[[], object]) -> None:
     raise AssertionError(f"no {kind}")
 
 
-def write(lock: Any, *resources: str, connection: Any = database, of: distlock.PostgresGuard = guard, statement: str = "SELECT 1") -> None:
-    with of.write(connection, lock, *resources) as cursor:
+def write(lock: Any, *resources: str, connection: Any = database, using: distlock.PostgresGuard = guard, statement: str = "SELECT 1") -> None:
+    with using.write(connection, lock, *resources) as cursor:
         cursor.execute(statement)
 
 
-def test_mistakes_are_told_and_change_nothing(lock: distlock.HeldLock) -> None:
+def test_misuse_raises_and_changes_nothing(lock: distlock.HeldLock) -> None:
     odd = distlock.PostgresGuard('"Odd name"')
     with database.cursor() as cursor:
         cursor.execute(odd.schema)
     database.commit()
     for statement in ("COMMIT", "ROLLBACK", "COMMIT; BEGIN"):
-        raises(distlock.DistlockError, "ADMISSION_LOST", lambda: write(lock, "account/1", "account/2", of=odd, statement=statement))
+        raises(distlock.DistlockError, "ADMISSION_LOST", lambda: write(lock, "account/1", "account/2", using=odd, statement=statement))
     raises(psycopg2.Error, "", lambda: write(lock, "account/1", statement="UPDATE accounts SET balance = 0; SELECT 1/0"))
-    raises(distlock.InvalidError, "", lambda: write(lock, "account/3"))  # which the lock is not on
+    raises(distlock.InvalidError, "", lambda: write(lock, "account/3"))  # not one of the lock's names
     database.autocommit = True
     raises(distlock.InvalidError, "", lambda: write(lock, "account/1"))
     database.autocommit = False
 
 
-def test_passes_of_no_grant_are_refused() -> None:
+def test_invalid_passes_are_rejected() -> None:
     for token, floor in ((0, 0), (-1, -1), (5, 6), (2**53, 1)):
-        raises(distlock.InvalidError, "INVALID_PASS", lambda: write(shown(token, floor), "invalid"))
-        raises(distlock.InvalidError, "INVALID_PASS", lambda: accounts.raise_floor(database, shown(token, floor), "invalid", 1))
+        raises(distlock.InvalidError, "INVALID_PASS", lambda: write(fixed_pass(token, floor), "invalid"))
+        raises(distlock.InvalidError, "INVALID_PASS", lambda: accounts.raise_floor(database, fixed_pass(token, floor), "invalid", 1))
 
 
-def test_a_thousand_odd_resources() -> None:
+def test_many_resources_with_unusual_names() -> None:
     names = ["é\0'\"%s{}\\ $1" * 270 + str(i) for i in range(1000)]
-    write(shown(7), *names, names[0])
-    guard.raise_floor(database, shown(9), names[500])
-    raises(distlock.StaleError, "STALE", lambda: write(shown(8), *names))
-    write(shown(7), *names[:500], *names[501:])  # the refused write has raised nothing
+    write(fixed_pass(7), *names, names[0])
+    guard.raise_floor(database, fixed_pass(9), names[500])
+    raises(distlock.StaleError, "STALE", lambda: write(fixed_pass(8), *names))
+    write(fixed_pass(7), *names[:500], *names[501:])  # the rejected write raised no floor
 
 
-def test_a_savepoint_takes_the_admission_away() -> None:
+def test_rollback_to_savepoint_voids_admission() -> None:
     with database.cursor() as cursor:
-        first = guard.admit(cursor, shown(7), "nested")
+        first = guard.admit(cursor, fixed_pass(7), "nested")
         cursor.execute("SAVEPOINT here")
-        second = guard.admit(cursor, shown(7), "nested")
+        second = guard.admit(cursor, fixed_pass(7), "nested")
         second.confirm()
         cursor.execute("ROLLBACK TO SAVEPOINT here")
         first.confirm()
@@ -93,8 +94,8 @@ def test_a_savepoint_takes_the_admission_away() -> None:
     database.rollback()
 
 
-def test_a_lost_answer_to_commit_is_told() -> None:
-    """The connection has ended, and its rollback fails too."""
+def test_lost_commit_response_is_reported() -> None:
+    """The caller gets the commit error, although the rollback also fails on the closed connection."""
 
     class Forgetful:
         autocommit = False
@@ -106,22 +107,22 @@ def test_a_lost_answer_to_commit_is_told() -> None:
         def commit(self) -> None:
             self.real.commit()
             self.real.close()
-            raise psycopg2.OperationalError("the answer is lost")
+            raise psycopg2.OperationalError("the response was lost")
 
-    raises(psycopg2.OperationalError, "", lambda: write(shown(7), "forgotten", connection=Forgetful()))
-    raises(distlock.StaleError, "STALE", lambda: write(shown(6), "forgotten"))
+    raises(psycopg2.OperationalError, "", lambda: write(fixed_pass(7), "forgotten", connection=Forgetful()))
+    raises(distlock.StaleError, "STALE", lambda: write(fixed_pass(6), "forgotten"))
 
 
-def test_what_the_database_refuses_is_repeated() -> None:
-    """A writer waits for another, and its snapshot is then too old: SQLSTATE 40001."""
-    guard.raise_floor(database, shown(7), "refused")
+def test_serialization_failures_are_retried() -> None:
+    """A writer that waited for another has an outdated snapshot, which causes SQLSTATE 40001."""
+    guard.raise_floor(database, fixed_pass(7), "refused")
     watch = connect()
     watch.autocommit = True
     for level in ("REPEATABLE READ", "SERIALIZABLE"):
         for use in (
-            lambda on: write(shown(8), "refused", connection=on),
-            lambda on: guard.raise_floor(on, shown(8), "refused"),
-            lambda on: accounts.update(on, shown(8), "refused", 2, "balance = balance + %s", 1),
+            lambda on: write(fixed_pass(8), "refused", connection=on),
+            lambda on: guard.raise_floor(on, fixed_pass(8), "refused"),
+            lambda on: accounts.update(on, fixed_pass(8), "refused", 2, "balance = balance + %s", 1),
         ):
             other, late = connect(), connect(level)
             failed = []
@@ -133,8 +134,8 @@ def test_what_the_database_refuses_is_repeated() -> None:
                     failed.append(e)
 
             with other.cursor() as cursor, watch.cursor() as watching:
-                guard.admit(cursor, shown(8), "refused")
-                accounts.update(cursor, shown(8), "refused", 2, "balance = balance")
+                guard.admit(cursor, fixed_pass(8), "refused")
+                accounts.update(cursor, fixed_pass(8), "refused", 2, "balance = balance")
                 thread = threading.Thread(target=run)
                 thread.start()
                 waits = 0
@@ -148,40 +149,40 @@ def test_what_the_database_refuses_is_repeated() -> None:
             late.close()
 
 
-def test_a_transaction_that_had_begun_is_not_repeated() -> None:
-    """Its earlier statements would be lost, and the rest committed without them."""
+def test_open_transaction_is_not_retried() -> None:
+    """A retry would lose the earlier statements and commit the rest without them."""
     late = connect("REPEATABLE READ")
     with late.cursor() as cursor:
         cursor.execute("UPDATE accounts SET balance = balance WHERE id = 1")
-    guard.raise_floor(database, shown(8), "begun")
-    guard.raise_floor(database, shown(8), "begun")
-    raises(psycopg2.errors.SerializationFailure, "", lambda: write(shown(8), "begun", connection=late))
+    guard.raise_floor(database, fixed_pass(8), "begun")
+    guard.raise_floor(database, fixed_pass(8), "begun")
+    raises(psycopg2.errors.SerializationFailure, "", lambda: write(fixed_pass(8), "begun", connection=late))
     late.close()
 
 
-def test_a_column() -> None:
-    raises(LookupError, "", lambda: accounts.update(database, shown(8), "column", 99, "balance = 0"))
+def test_column_guard() -> None:
+    raises(LookupError, "", lambda: accounts.update(database, fixed_pass(8), "column", 99, "balance = 0"))
     for names in (("accounts; --", "id"), ("accounts", "a.id"), ("accounts", "id", "50%")):
         raises(distlock.InvalidError, "", lambda: distlock.PostgresColumn(*names))
-    raises(distlock.InvalidError, "", lambda: accounts.update(database, shown(8), "column", 2, "balance = $1"))
+    raises(distlock.InvalidError, "", lambda: accounts.update(database, fixed_pass(8), "column", 2, "balance = $1"))
     with database.cursor() as cursor:
-        accounts.update(cursor, shown(9), "column", 2, "balance = 0 -- in a transaction that is rolled back")
+        accounts.update(cursor, fixed_pass(9), "column", 2, "balance = 0 -- in a transaction that is rolled back")
     database.rollback()
-    accounts.update(database, shown(8), "column", 2, "balance = 200")
-    raises(distlock.StaleError, "STALE", lambda: accounts.update(database, shown(7), "column", 2, "balance = 0"))
+    accounts.update(database, fixed_pass(8), "column", 2, "balance = 200")
+    raises(distlock.StaleError, "STALE", lambda: accounts.update(database, fixed_pass(7), "column", 2, "balance = 0"))
 
 
-def test_rows_of_any_kind() -> None:
-    """What the guard reads is not what the program makes of its rows."""
+def test_custom_row_factory() -> None:
+    """The guard works with any row factory."""
     of_dicts = psycopg2.connect(sys.argv[2], cursor_factory=psycopg2.extras.RealDictCursor)
-    write(shown(8), "of any kind", connection=of_dicts)
-    accounts.update(of_dicts, shown(8), "of any kind", 2, "balance = balance")
-    raises(distlock.StaleError, "STALE", lambda: write(shown(7), "of any kind", connection=of_dicts))
+    write(fixed_pass(8), "of any kind", connection=of_dicts)
+    accounts.update(of_dicts, fixed_pass(8), "of any kind", 2, "balance = balance")
+    raises(distlock.StaleError, "STALE", lambda: write(fixed_pass(7), "of any kind", connection=of_dicts))
     of_dicts.close()
 
 
 def test_check() -> None:
-    """The settings of this server lose commits: they are told too."""
+    """The test server runs without fsync, so check reports that too."""
     fine = connect()
     fine.set_session(autocommit=True)
     with fine.cursor() as cursor:
@@ -208,11 +209,11 @@ def test_check() -> None:
 
 
 with distlock.Client(sys.argv[1]) as client:
-    # Its first renewal is far away: until then it does not know that it has lost the lock.
+    # With this TTL, the client does not notice the loss of the lock until long after the test.
     lock = client.lock("account/1", "account/2", ttl=120).acquire()
-    test_mistakes_are_told_and_change_nothing(lock)
+    test_misuse_raises_and_changes_nothing(lock)
     for name, test in list(globals().items()):
-        if name.startswith("test_") and test is not test_mistakes_are_told_and_change_nothing:
+        if name.startswith("test_") and test is not test_misuse_raises_and_changes_nothing:
             test()
 
     def pay(amount: int) -> None:

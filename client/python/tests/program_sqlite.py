@@ -1,5 +1,7 @@
-"""Holds a lock, and writes to SQLite for each line that it reads: internal/test/storetest runs it
-beside the Go guards. Its arguments are the server and the file."""
+"""Holds a lock and writes to SQLite for each input line.
+
+internal/test/storetest runs it alongside the Go guards, with the server address and the file.
+"""
 
 import sqlite3
 import sys
@@ -15,7 +17,7 @@ guard.check(database)
 accounts.check(database)
 
 with distlock.Client(sys.argv[1]) as client:
-    # Its first renewal is far away: until then it does not know that it has lost the lock.
+    # With this TTL, the client does not notice the loss of the lock until long after the test.
     lock = client.lock("account/1", ttl=120).acquire()
 
     def pay(amount: int) -> None:

@@ -1,4 +1,4 @@
-"""Passes connections on to a server until it is killed or stopped, and says at which port: relay.py HOST PORT."""
+"""A TCP relay that prints its port and runs until it is killed or stopped: relay.py HOST PORT."""
 
 import asyncio
 import sys

@@ -1,4 +1,4 @@
-"""What the suite of client/conformance does not ask for."""
+"""Client tests for behavior that client/conformance does not cover."""
 
 import asyncio
 import concurrent.futures
@@ -23,7 +23,7 @@ import pytest
 
 import distlock
 from distlock import clock as clock_module, core, thread
-from distlock.errors import PassingError
+from distlock.errors import TransientError
 from distlock.proto import v1_pb2 as pb
 from distlock.testing import serve
 from distlock.thread import loop, run
@@ -52,8 +52,8 @@ def test_locks(distlock_server: str) -> None:
             pass
 
 
-async def ends_slowly(began: asyncio.Event, ending: asyncio.Event) -> None:
-    """Must be cancelled twice to end."""
+async def slow_to_cancel(began: asyncio.Event, ending: asyncio.Event) -> None:
+    """Exits only after it is canceled twice."""
     began.set()
     try:
         await asyncio.sleep(60)
@@ -63,7 +63,7 @@ async def ends_slowly(began: asyncio.Event, ending: asyncio.Event) -> None:
 
 
 def refusal(client: distlock.Client, name: str, wait: float) -> str:
-    """Says why a lock was not acquired. On a busy machine the server may say so only when the wait is over: then it is asked again."""
+    """Returns the message of a refused acquisition. It retries if a slow server misses the deadline."""
     while True:
         with pytest.raises(distlock.NotAcquiredError) as refused:
             client.lock(name, wait=wait).acquire()
@@ -71,8 +71,8 @@ def refusal(client: distlock.Client, name: str, wait: float) -> str:
             return str(refused.value)
 
 
-def test_a_refusal_says_who_has_the_lock(distlock_server: str) -> None:
-    """In the same words, whether somebody has waited or not."""
+def test_refusal_names_the_holder(distlock_server: str) -> None:
+    """The message is the same whether or not the caller waited."""
     with distlock.Client(distlock_server, owner="ann") as client:
         held = [client.lock("refused", shared=True).acquire()]
         for who in f"ann with token {held[0].token}", f"ann with token {held[0].token} and 1 more":
@@ -85,8 +85,8 @@ def test_a_refusal_says_who_has_the_lock(distlock_server: str) -> None:
             assert "not free: its lock-delay has not ended" in refusal(client, "delayed", wait)
 
 
-def test_a_block_gives_back_its_own_lock(distlock_server: str) -> None:
-    """Threads share what they want, and one may have a block in another."""
+def test_with_block_releases_its_own_lock(distlock_server: str) -> None:
+    """Threads can share a LockRequest, and its with blocks can be nested."""
     with distlock.Client(distlock_server) as client:
         slot = client.lock("slots", limit=4)
         both, first_over = threading.Barrier(2), threading.Event()
@@ -115,8 +115,8 @@ def test_a_block_gives_back_its_own_lock(distlock_server: str) -> None:
         assert not client.get("slots").holders
 
 
-def test_a_block_of_asyncio_gives_back_its_own_lock(distlock_server: str) -> None:
-    """And only who has lost a lock is cancelled."""
+def test_asyncio_block_releases_its_own_lock(distlock_server: str) -> None:
+    """Only the task that lost its lock is canceled."""
 
     async def program() -> None:
         async with distlock.AsyncClient(distlock_server) as client:
@@ -146,7 +146,7 @@ def test_a_block_of_asyncio_gives_back_its_own_lock(distlock_server: str) -> Non
     asyncio.run(program())
 
 
-def test_a_lost_lock_is_no_success(distlock_server: str) -> None:
+def test_with_block_raises_if_lock_was_lost(distlock_server: str) -> None:
     with distlock.Client(distlock_server) as client:
         with pytest.raises(distlock.LostError) as lost:
             with client.lock("broken", ttl=1) as lock:
@@ -156,8 +156,8 @@ def test_a_lost_lock_is_no_success(distlock_server: str) -> None:
         assert (lost.value.cause, lost.value.by) == ("force-released", "ops")
 
 
-def test_nobody_waits_to_give_back_what_is_lost(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The server may be gone."""
+def test_releasing_a_lost_lock_does_not_wait(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The server may be down."""
     over = threading.Event()
 
     async def silent(*_: Any, **__: Any) -> None:
@@ -168,9 +168,9 @@ def test_nobody_waits_to_give_back_what_is_lost(distlock_server: str, monkeypatc
     with distlock.Client(distlock_server) as client, concurrent.futures.ThreadPoolExecutor() as pool:
         lock, lease = client.lock("gone", ttl=0.5).acquire(), client.lease(ttl=0.5)
         with monkeypatch.context() as patch:
-            patch.setattr(client._core.servers, "ask", silent)
+            patch.setattr(client._core.servers, "call_once", silent)
             patch.setattr(client._core.servers, "call", silent)
-            while not (lock.lost and lease._kept.ended):
+            while not (lock.lost and lease._state.ended):
                 time.sleep(0.01)
             try:
                 with pytest.raises(distlock.LostError, match="no renewal"):
@@ -180,7 +180,7 @@ def test_nobody_waits_to_give_back_what_is_lost(distlock_server: str, monkeypatc
                 over.set()
 
 
-def test_a_recalled_lock_says_who_asks(distlock_server: str) -> None:
+def test_recall_reports_caller_and_reason(distlock_server: str) -> None:
     with distlock.Client(distlock_server, owner="bob") as client, client.lock("recalled", ttl=1) as lock:
         client.recall("recalled", within=10, why="deploy")
         while lock.recall is None:
@@ -188,46 +188,46 @@ def test_a_recalled_lock_says_who_asks(distlock_server: str) -> None:
         assert (lock.recall.by, lock.recall.why) == ("bob", "deploy") and not lock.lost
 
 
-def test_a_long_ttl_delays_no_recall(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(core, "RENEW_WITHIN", 0.1)
+def test_long_ttl_does_not_delay_recalls(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(core, "MAX_RENEW_INTERVAL", 0.1)
     with distlock.Client(distlock_server) as client, client.lock("long", ttl=3600) as lock:
-        for why in "deploy", "hurry":  # the first renewal reports one, and a later one the other
+        for why in "deploy", "hurry":  # the first renewal reports one recall, and a later renewal the other
             client.recall("long", within=60, why=why)
             while lock.recall is None or lock.recall.why != why:
                 time.sleep(0.01)
 
 
-def test_recalls_are_told(distlock_server: str) -> None:
-    """Each once, however many renewals report it."""
+def test_on_recall_is_called(distlock_server: str) -> None:
+    """on_recall runs once per recall, however many renewals report it."""
     with distlock.Client(distlock_server) as client:
-        told: "queue.Queue[Any]" = queue.Queue()
-        with client.lock("told", ttl=2, on_recall=lambda lock: told.put(lock.recall)) as lock:
+        recalls: "queue.Queue[Any]" = queue.Queue()
+        with client.lock("told", ttl=2, on_recall=lambda lock: recalls.put(lock.recall)) as lock:
             for why in "deploy", "hurry":
                 client.recall("told", within=60, why=why)
-                assert told.get(timeout=60).why == why
+                assert recalls.get(timeout=60).why == why
             renewed = lock._lease.sent
             while lock._lease.sent == renewed:
                 time.sleep(0.01)
-            assert told.empty()
+            assert recalls.empty()
 
 
 def test_locks_are_listed(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """All pages, in order, and those of one owner or principal."""
+    """list returns every page in order, and filters by owner or principal."""
     monkeypatch.setattr(core, "PAGE", 2)
     names = [f"listed/{i}" for i in range(5)]
 
-    async def with_asyncio(**of: str) -> List[str]:
+    async def with_asyncio(**filters: str) -> List[str]:
         async with distlock.AsyncClient(distlock_server) as client:
-            return [lock.name async for lock in client.list("listed/", **of)]
+            return [lock.name async for lock in client.list("listed/", **filters)]
 
     with distlock.Client(distlock_server, owner="ann") as client, client.lock(*names), client.lock("listed", "listed/bob", owner="bob"):
-        for of, found in (({}, [*names, "listed/bob"]), ({"owner": "bob"}, ["listed/bob"]), ({"owner": "ann"}, names), ({"principal": "cert:ann"}, [])):
-            assert [lock.name for lock in client.list("listed/", **of)] == found == asyncio.run(with_asyncio(**of))
+        for filters, found in (({}, [*names, "listed/bob"]), ({"owner": "bob"}, ["listed/bob"]), ({"owner": "ann"}, names), ({"principal": "cert:ann"}, [])):
+            assert [lock.name for lock in client.list("listed/", **filters)] == found == asyncio.run(with_asyncio(**filters))
         assert next(client.list("listed")).holders[0].owner == "bob"
 
 
 def test_a_holder_is_replaced(distlock_server: str) -> None:
-    """The lock goes to who asks for it, past those who wait before, and is never free."""
+    """The lock goes straight to the replacing client, ahead of earlier waiters."""
     replace = distlock.Replace(within=60, why="a new release")
     with distlock.Client(distlock_server, owner="old") as old, distlock.Client(distlock_server, owner="new") as new:
         with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -245,7 +245,7 @@ def test_a_holder_is_replaced(distlock_server: str) -> None:
             successor = later.result()
             successor.set_metadata({"version": "2"})
             assert new.get("replaced").holders[0].metadata == {"version": "2", "replaced": "old"}
-            restarted = pool.submit(old.lock("replaced", replace=replace).acquire)  # by a supervisor, say
+            restarted = pool.submit(old.lock("replaced", replace=replace).acquire)  # as if restarted by a supervisor
             while len(new.get("replaced").waiters) < 2:
                 time.sleep(0.01)
             assert not successor.recall
@@ -256,8 +256,8 @@ def test_a_holder_is_replaced(distlock_server: str) -> None:
                 new.lock("replaced", wait=0, replace=replace).acquire()
 
 
-def test_a_crowd_is_replaced(distlock_server: str) -> None:
-    """All holders are asked, also those that the server does not list."""
+def test_replace_recalls_all_shared_holders(distlock_server: str) -> None:
+    """Every holder is recalled, including those that the server does not list."""
     with distlock.Client(distlock_server) as old, distlock.Client(distlock_server) as new:
         with concurrent.futures.ThreadPoolExecutor() as pool:
             crowd = [old.lock("crowded", shared=True).acquire() for _ in range(101)]
@@ -269,7 +269,7 @@ def test_a_crowd_is_replaced(distlock_server: str) -> None:
             later.result().release()
 
 
-def test_a_replacement_that_is_refused_leaves_nothing(distlock_server: str) -> None:
+def test_rejected_replace_leaves_no_waiter(distlock_server: str) -> None:
     async def program() -> None:
         async with distlock.AsyncClient(distlock_server) as client, client.lock("kept"):
             with pytest.raises(distlock.InvalidError):
@@ -287,21 +287,21 @@ def test_a_lost_lock_cancels_its_task(distlock_server: str) -> None:
                 async with client.lock("cancelled", ttl=1).cancelling():
                     await client.force_release("cancelled", by="ops")
                     await asyncio.sleep(60)
-            async with client.lock("cancelled", wait=0):  # the task itself goes on
+            async with client.lock("cancelled", wait=0):  # the task itself continues
                 await asyncio.sleep(0)
 
     asyncio.run(program())
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="a task does not know who has cancelled it")
-def test_a_lost_lock_hides_no_other_cancellation(distlock_server: str) -> None:
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="tasks do not count cancellations before Python 3.11")
+def test_lost_lock_does_not_swallow_other_cancellations(distlock_server: str) -> None:
     async def program() -> None:
         async with distlock.AsyncClient(distlock_server) as client:
             began, ending = asyncio.Event(), asyncio.Event()
 
             async def work() -> None:
                 async with client.lock("twice", ttl=1).cancelling():
-                    await ends_slowly(began, ending)
+                    await slow_to_cancel(began, ending)
 
             task = asyncio.ensure_future(work())
             await began.wait()
@@ -314,8 +314,8 @@ def test_a_lost_lock_hides_no_other_cancellation(distlock_server: str) -> None:
     asyncio.run(program())
 
 
-def test_a_signal_ends_a_wait(distlock_server: str) -> None:
-    """Nothing stays at the server of a wait that was interrupted."""
+def test_signal_interrupts_a_wait(distlock_server: str) -> None:
+    """An interrupted wait leaves nothing behind on the server."""
 
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
@@ -332,10 +332,13 @@ def test_a_signal_ends_a_wait(distlock_server: str) -> None:
         signal.signal(signal.SIGALRM, before)
 
 
-@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # it was interrupted before that
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # the interrupt came before the await
 @pytest.mark.parametrize("kind", ["block", "lease", "elect"])
-def test_ctrl_c_at_any_moment_leaves_nothing(kind: str, distlock_server: str) -> None:
-    """It comes in turn wherever Python looks for signals in the package, except as a block calls __exit__: see docs/python.md."""
+def test_ctrl_c_never_leaks_a_lock(kind: str, distlock_server: str) -> None:
+    """Interrupts at each point in the package where Python checks for signals.
+
+    The exception is the entry to __exit__, which cannot be protected (see docs/python.md).
+    """
     package, left = os.path.dirname(distlock.__file__), 0
 
     def profile(frame: Any, event: str, _: object) -> None:
@@ -379,8 +382,8 @@ def test_ctrl_c_at_any_moment_leaves_nothing(kind: str, distlock_server: str) ->
         assert [where[name] for name in names if other.get(name).holders] == []
 
 
-def test_a_signals_handler_may_use_a_client_at_any_moment(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also while its own thread is about to start the client's."""
+def test_signal_handler_can_use_a_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This holds even if the interrupted thread is starting the background thread."""
     monkeypatch.setattr(thread, "_loop", None)
 
     def handle() -> None:
@@ -394,7 +397,7 @@ def test_a_signals_handler_may_use_a_client_at_any_moment(monkeypatch: pytest.Mo
     loop().call_soon_threadsafe(loop().stop)
 
 
-def test_ctrl_c_ends_an_observer(distlock_server: str) -> None:
+def test_ctrl_c_interrupts_observe(distlock_server: str) -> None:
     before = signal.signal(signal.SIGALRM, signal.default_int_handler)
     try:
         with distlock.Client(distlock_server) as client:
@@ -407,22 +410,22 @@ def test_ctrl_c_ends_an_observer(distlock_server: str) -> None:
 
 
 @pytest.mark.parametrize("interrupted", ["release", "close"])
-def test_what_is_interrupted_is_done_before_the_end(interrupted: str, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Close gives back, and waits for it, also when it was interrupted itself."""
+def test_close_completes_interrupted_releases(interrupted: str, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """close waits for an interrupted release, and finishes even if it was interrupted itself."""
 
     def interrupt(_: Any) -> None:
         raise KeyboardInterrupt
 
     with distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:
-        lock, tell = client.lock("interrupted").acquire(), client._core._tell
+        lock, deliver = client.lock("interrupted").acquire(), client._core._deliver
 
-        async def tell_late(*what: Any) -> None:
+        async def deliver_late(*what: Any) -> None:
             await asyncio.sleep(0.1)
-            await tell(*what)
+            await deliver(*what)
 
-        monkeypatch.setattr(client._core, "_tell", tell_late)
+        monkeypatch.setattr(client._core, "_deliver", deliver_late)
         if interrupted == "release":
-            monkeypatch.setattr(core, "at_once", interrupt)
+            monkeypatch.setattr(core, "call_fast", interrupt)
             with pytest.raises(KeyboardInterrupt):
                 lock.release()
         else:
@@ -434,8 +437,8 @@ def test_what_is_interrupted_is_done_before_the_end(interrupted: str, distlock_s
         assert not other.get("interrupted").holders
 
 
-def test_a_program_ends_with_what_it_has_not_ended(distlock_server: str) -> None:
-    """Python ends generators that are still referenced when the client's thread is no more."""
+def test_exit_with_unfinished_generators(distlock_server: str) -> None:
+    """Python closes the remaining generators after it has stopped the background thread."""
     program = """
 import distlock, sys
 client = distlock.Client(sys.argv[1])
@@ -451,8 +454,8 @@ next(blocks), next(who), next(events)
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
-def test_a_programs_end_starts_no_thread() -> None:
-    """Python 3.12.1 would refuse it."""
+def test_exit_starts_no_thread() -> None:
+    """Python 3.12.1 cannot start a thread at exit."""
     program = """
 import atexit, distlock, threading
 client = distlock.Client("127.0.0.1:1")
@@ -462,8 +465,8 @@ atexit.register(lambda: setattr(threading.Thread, "start", None))
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
-def test_a_programs_end_closes_all_clients_together(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without a server each takes two seconds."""
+def test_exit_closes_clients_concurrently(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each client takes two seconds to close if no server responds."""
     closing, together = [], []
 
     async def close() -> None:
@@ -477,16 +480,16 @@ def test_a_programs_end_closes_all_clients_together(distlock_server: str, monkey
     with distlock.Client(distlock_server) as one, distlock.Client(distlock_server) as other:
         one.get("any")
         with monkeypatch.context() as patch:
-            patch.setattr(core, "CLOSE_WITHIN", 60)
-            patch.setattr(core, "_open", [one._core, other._core])
+            patch.setattr(core, "CLOSE_TIMEOUT", 60)
+            patch.setattr(core, "_open_clients", [one._core, other._core])
             for client in one, other:
                 patch.setattr(client._core, "close", close)
             core._close_all()
         assert len(together) == 2
 
 
-def test_the_clients_thread_collects_an_iterator(distlock_server: str) -> None:
-    """It must not wait for itself."""
+def test_background_thread_can_finalize_an_iterator(distlock_server: str) -> None:
+    """The background thread must not wait for itself."""
     with distlock.Client(distlock_server) as client:
         kept = [client.observe("collected")]
         next(kept[0])
@@ -497,7 +500,7 @@ def test_the_clients_thread_collects_an_iterator(distlock_server: str) -> None:
         asyncio.run_coroutine_threadsafe(collect(), loop()).result(timeout=20)
 
 
-def test_what_was_given_back_is_not_handed_over(distlock_server: str) -> None:
+def test_released_lock_cannot_be_handed_over(distlock_server: str) -> None:
     with distlock.Client(distlock_server) as client:
         lock = client.lock("given back").acquire()
         lock.release()
@@ -506,7 +509,7 @@ def test_what_was_given_back_is_not_handed_over(distlock_server: str) -> None:
             lock.hand_over(1)
 
 
-def test_a_hand_over(distlock_server: str) -> None:
+def test_handover(distlock_server: str) -> None:
     with distlock.Client(distlock_server) as client, client.lease(ttl=10) as lease:
         lock = client.lock("handed").acquire()
         with pytest.raises(distlock.NotWaitingError):
@@ -524,7 +527,7 @@ def test_a_hand_over(distlock_server: str) -> None:
 
 
 @pytest.mark.parametrize("fail", [lambda _: 1 / 0, lambda _: sys.exit("lost")])
-def test_a_callback_that_fails_hides_no_loss(fail: Callable[[object], object], distlock_server: str) -> None:
+def test_failing_callback_does_not_hide_other_losses(fail: Callable[[object], object], distlock_server: str) -> None:
     with distlock.Client(distlock_server) as client, client.lease(ttl=1) as lease:
         locks = [lease.lock(name, on_lost=fail).acquire() for name in ("first", "second")]
         for lock in locks:
@@ -534,11 +537,11 @@ def test_a_callback_that_fails_hides_no_loss(fail: Callable[[object], object], d
         lease.check()
 
 
-def test_a_missing_token_file_ends_nothing(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The client looks for signs of life again, and gives back what it could not."""
+def test_client_recovers_from_missing_token_file(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The liveness probe resumes, and the failed release is retried."""
     with distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:
         lock, servers = client.lock("tokened", ttl=60).acquire(), client._core.servers
-        lives, missed, looked = servers._lives, threading.Event(), threading.Event()
+        lives, missed, looked = servers._is_alive, threading.Event(), threading.Event()
 
         def missing() -> None:
             missed.set()
@@ -549,8 +552,8 @@ def test_a_missing_token_file_ends_nothing(distlock_server: str, monkeypatch: py
             looked.set()
             return alive
 
-        monkeypatch.setattr(servers, "_lives", look)
-        servers.waiting += 1  # as a wait for a lock
+        monkeypatch.setattr(servers, "_is_alive", look)
+        servers.waiting += 1  # simulates a lock wait
         with monkeypatch.context() as patch:
             patch.setattr(servers, "metadata", missing)
             assert missed.wait(20)
@@ -562,7 +565,7 @@ def test_a_missing_token_file_ends_nothing(distlock_server: str, monkeypatch: py
             time.sleep(0.01)
 
 
-def test_a_token_file_has_one_token(tmp_path: Path) -> None:
+def test_token_file_must_contain_one_token(tmp_path: Path) -> None:
     file = tmp_path / "token"
     file.touch(0o600)
     for text in "", "two words", "caf\u00e9":
@@ -571,7 +574,7 @@ def test_a_token_file_has_one_token(tmp_path: Path) -> None:
             distlock.Client(token_file=str(file))
 
 
-def test_a_token_goes_on_while_its_file_is_away(tmp_path: Path) -> None:
+def test_last_token_is_used_while_file_is_missing(tmp_path: Path) -> None:
     file = tmp_path / "token"
     file.touch(0o600)
     file.write_text("one")
@@ -586,8 +589,8 @@ def test_a_token_goes_on_while_its_file_is_away(tmp_path: Path) -> None:
         assert client._core.servers.metadata() == (("authorization", "Bearer two"),)
 
 
-def test_a_watch_goes_on_with_another_token(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A server ends a watch when it does not know its token any more."""
+def test_watch_survives_token_rotation(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A server closes a watch when its token is no longer valid."""
     with distlock.Client(distlock_server) as client:
         listen, revision = client._core._listen, next_revision(client)
 
@@ -624,7 +627,7 @@ def test_a_leader_is_observed(distlock_server: str) -> None:
         states.close()  # type: ignore[attr-defined]
 
 
-def test_a_leader_of_asyncio_is_cancelled(distlock_server: str) -> None:
+def test_asyncio_leader_is_canceled_on_loss(distlock_server: str) -> None:
     async def program() -> None:
         async with distlock.AsyncClient(distlock_server) as client:
             terms = []
@@ -646,7 +649,7 @@ def test_a_leader_of_asyncio_is_cancelled(distlock_server: str) -> None:
 
 
 def test_a_leader_is_replaced(distlock_server: str) -> None:
-    """An election takes the options of a lock. Who has replaced another does not do so again when it is replaced itself."""
+    """elect accepts the options of lock, and applies replace only to the first campaign."""
     options = {"ttl": 1, "lock_delay": 0.1, "metadata": {"job": "7"}, "replace": distlock.Replace(within=60)}
 
     def elect(client: distlock.Client, led: "queue.Queue[distlock.HeldLock]") -> None:
@@ -659,13 +662,13 @@ def test_a_leader_is_replaced(distlock_server: str) -> None:
 
     over = threading.Event()
     with distlock.Client(distlock_server) as old, distlock.Client(distlock_server) as new, concurrent.futures.ThreadPoolExecutor() as pool:
-        of_old: "queue.Queue[distlock.HeldLock]" = queue.Queue()
-        of_new: "queue.Queue[distlock.HeldLock]" = queue.Queue()
-        elections = [pool.submit(elect, old, of_old)]
+        old_terms: "queue.Queue[distlock.HeldLock]" = queue.Queue()
+        new_terms: "queue.Queue[distlock.HeldLock]" = queue.Queue()
+        elections = [pool.submit(elect, old, old_terms)]
         try:
-            first = of_old.get(timeout=60)
-            elections.append(pool.submit(elect, new, of_new))
-            second = of_new.get(timeout=60)
+            first = old_terms.get(timeout=60)
+            elections.append(pool.submit(elect, new, new_terms))
+            second = new_terms.get(timeout=60)
             while not old.get("throne").waiters:  # it campaigns again
                 time.sleep(0.01)
             shown = old.get("throne").holders[0]
@@ -680,12 +683,12 @@ def test_a_leader_is_replaced(distlock_server: str) -> None:
             election.result()
 
 
-def test_a_recalled_leader_of_asyncio_cleans_up_undisturbed(distlock_server: str) -> None:
-    """Another recall does not cancel it again, and its caller hears of both."""
+def test_recalled_asyncio_leader_is_canceled_once(distlock_server: str) -> None:
+    """A second recall does not cancel the leader again, and on_recall reports both."""
 
     async def program() -> None:
         async with distlock.AsyncClient(distlock_server) as client:
-            told: List[Any] = []
+            recalls: List[Any] = []
             cleaned: List[bool] = []
 
             async def lead(lock: distlock.AsyncHeldLock) -> None:
@@ -696,19 +699,19 @@ def test_a_recalled_leader_of_asyncio_cleans_up_undisturbed(distlock_server: str
                     await asyncio.sleep(60)
                 finally:
                     await client.recall("cleaning", within=60, why="second")
-                    while len(told) < 2:
+                    while len(recalls) < 2:
                         await asyncio.sleep(0.01)
                     await asyncio.sleep(0)
                     cleaned.append(True)
 
-            await client.elect("cleaning", "here", lead, ttl=2, on_recall=lambda lock: told.append(lock.recall))
-            assert [recall.why for recall in told] == ["first", "second"] and cleaned == [True]
+            await client.elect("cleaning", "here", lead, ttl=2, on_recall=lambda lock: recalls.append(lock.recall))
+            assert [recall.why for recall in recalls] == ["first", "second"] and cleaned == [True]
 
     asyncio.run(program())
 
 
-def test_whatever_a_deposed_leader_raises_it_campaigns_again(distlock_server: str) -> None:
-    """The resource may have turned away its late write, for example."""
+def test_deposed_leader_campaigns_again_after_an_exception(distlock_server: str) -> None:
+    """For example, a guard may have rejected the leader's stale write."""
     turns: List[int] = []
 
     def lead(lock: distlock.Hold) -> int:
@@ -717,7 +720,7 @@ def test_whatever_a_deposed_leader_raises_it_campaigns_again(distlock_server: st
             run(lock._core.force_release("deposed", 0, "ops"))
             while not lock.lost:
                 time.sleep(0.01)
-            raise distlock.StaleError("somebody newer has written")
+            raise distlock.StaleError("a newer holder has written")
         return lock.token
 
     async def program() -> None:
@@ -740,8 +743,8 @@ def test_whatever_a_deposed_leader_raises_it_campaigns_again(distlock_server: st
     assert len(turns) == 2
 
 
-def test_a_leader_of_asyncio_that_is_cancelled_ends_in_order(distlock_server: str) -> None:
-    """It still leads while it cleans up, and nobody leads after that."""
+def test_canceled_asyncio_leader_cleans_up_before_release(distlock_server: str) -> None:
+    """The leader keeps the lock during its cleanup, and releases it afterward."""
 
     async def program() -> None:
         async with distlock.AsyncClient(distlock_server) as client:
@@ -765,7 +768,7 @@ def test_a_leader_of_asyncio_that_is_cancelled_ends_in_order(distlock_server: st
 
 
 @pytest.mark.parametrize("wrong", ["not async", "cancelled twice"])
-def test_whatever_a_leader_of_asyncio_does_the_lock_is_given_back(wrong: str, distlock_server: str) -> None:
+def test_asyncio_elect_always_releases_the_lock(wrong: str, distlock_server: str) -> None:
     async def program() -> None:
         async with distlock.AsyncClient(distlock_server) as client:
             if wrong == "not async":
@@ -775,7 +778,7 @@ def test_whatever_a_leader_of_asyncio_does_the_lock_is_given_back(wrong: str, di
                 began, ending = asyncio.Event(), asyncio.Event()
 
                 async def lead(_: distlock.AsyncHeldLock) -> None:
-                    await ends_slowly(began, ending)
+                    await slow_to_cancel(began, ending)
 
                 election = asyncio.ensure_future(client.elect("wrong", "here", lead))
                 for event in began, ending:
@@ -788,7 +791,7 @@ def test_whatever_a_leader_of_asyncio_does_the_lock_is_given_back(wrong: str, di
     asyncio.run(program())
 
 
-def test_closing_ends_what_asyncio_does_under_a_lock(distlock_server: str) -> None:
+def test_close_cancels_asyncio_blocks_and_leaders(distlock_server: str) -> None:
     async def program() -> None:
         client, began = distlock.AsyncClient(distlock_server), asyncio.Semaphore(0)
 
@@ -810,7 +813,7 @@ def test_closing_ends_what_asyncio_does_under_a_lock(distlock_server: str) -> No
     asyncio.run(program())
 
 
-def test_what_is_given_back_while_the_client_closes_is_free(distlock_server: str) -> None:
+def test_release_during_close_frees_the_lock(distlock_server: str) -> None:
     client = distlock.Client(distlock_server)
     lock = client.lock("closing", ttl=3600).acquire()
 
@@ -822,8 +825,8 @@ def test_what_is_given_back_while_the_client_closes_is_free(distlock_server: str
         other.lock("closing", wait=0).acquire()
 
 
-def test_a_program_may_seed_its_random_numbers(distlock_server: str) -> None:
-    """Two requests with one id would be one."""
+def test_request_ids_ignore_random_seed(distlock_server: str) -> None:
+    """The server would treat two requests with the same ID as one."""
     with distlock.Client(distlock_server) as client:
         for _ in range(2):
             random.seed(7)
@@ -837,18 +840,18 @@ def test_a_program_may_seed_its_random_numbers(distlock_server: str) -> None:
             assert random.getstate() == before
 
 
-def test_a_held_interpreter_is_told_at_the_next_check(distlock_server: str) -> None:
-    """Nothing renews while one call keeps Python's interpreter to itself."""
+def test_check_reports_loss_after_gil_stall(distlock_server: str) -> None:
+    """Renewals stop while a call holds the GIL."""
     import ctypes
 
     with distlock.Client(distlock_server) as client:
         lock = client.lock("starved", ttl=0.5).acquire()
-        ctypes.PyDLL(None).usleep(900_000)  # without giving up the interpreter
+        ctypes.PyDLL(None).usleep(900_000)  # sleeps without releasing the GIL
         with pytest.raises(distlock.LostError):
             lock.check()
 
 
-def test_mistakes_are_explained() -> None:
+def test_argument_errors_are_explained() -> None:
     for endpoint in ("http://localhost:50051", "localhost", "::1:50051", "localhost:0", "localhost:115587"):
         with pytest.raises(distlock.InvalidError, match="HOST:PORT"):
             distlock.Client(endpoint)
@@ -863,9 +866,9 @@ def test_mistakes_are_explained() -> None:
 @pytest.mark.parametrize("value", (-1, 1e10, float("inf"), float("nan"), "1"))
 @pytest.mark.parametrize("field", ("ttl", "wait", "lock_delay", "limit", "permits", "timeout", "within"))
 def test_numbers_are_checked(field: str, value: Any) -> None:
-    """None of them is sent, or waits for ever: the message names the argument."""
+    """Invalid values are rejected before anything is sent, with a message that names the argument."""
     with distlock.Client("127.0.0.1:1") as client:
-        with pytest.raises(distlock.InvalidError, match=f"^{field}: must be a .*number .* it is {value!r}$"):
+        with pytest.raises(distlock.InvalidError, match=f"^{field}: must be a .*number .* got {value!r}$"):
             if field == "timeout":
                 distlock.Client(timeout=value)
             elif field == "within":
@@ -875,7 +878,7 @@ def test_numbers_are_checked(field: str, value: Any) -> None:
 
 
 @pytest.mark.parametrize("platform, clock", (("linux", "CLOCK_BOOTTIME"), ("darwin", "CLOCK_MONOTONIC")))
-def test_a_machine_that_sleeps_does_not_stop_the_clock(platform: str, clock: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clock_counts_suspended_time(platform: str, clock: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "platform", platform)
     monkeypatch.setattr(time, "clock_gettime", lambda chosen: chosen)
     assert runpy.run_path(clock_module.__file__)["now"]() == getattr(time, clock)
@@ -885,19 +888,19 @@ def test_endpoints_may_be_one_string(distlock_server: str) -> None:
     for text in (f"127.0.0.1:1,{distlock_server}", f" 127.0.0.1:1 , {distlock_server}\n"):  # as in DISTLOCK_ENDPOINTS
         with distlock.Client(text) as client:
             assert client.get("one-string").name == "one-string"
-    with pytest.raises(distlock.InvalidError, match='it is ""'):
+    with pytest.raises(distlock.InvalidError, match='got ""'):
         distlock.Client(f"{distlock_server},")
 
 
-def test_a_port_is_not_taken_modulo() -> None:
-    with pytest.raises(distlock.InvalidError, match="^port: .* 65535; it is 115587"):
+def test_out_of_range_port_is_rejected() -> None:
+    with pytest.raises(distlock.InvalidError, match="^port: .* 65535; got 115587"):
         distlock.Distlock(port=50051 + 65536)
 
 
 def test_calls_share_one_connection(distlock_server: str) -> None:
-    """Both clients reuse their connection, whereas the Python tool made one for each call.
+    """Both clients reuse their connection, whereas the original Python tool opened one per call.
 
-    The test also prints the fastest pair of acquire and release of each kind, for docs/python.md. It asserts no time.
+    The test also prints each client's fastest acquire/release pair. It does not assert any timing.
     """
     from distlock.stubs.distlock_pb2 import AcquireLockRequest
     from distlock.stubs.distlock_pb2_grpc import DistlockStub
@@ -906,7 +909,7 @@ def test_calls_share_one_connection(distlock_server: str) -> None:
     original = distlock.Distlock(host, int(port))
     original.create_lock("pair")
 
-    def alone(method: str, request: object) -> object:
+    def unshared(method: str, request: object) -> object:
         with grpc.insecure_channel(distlock_server, options=[("grpc.use_local_subchannel_pool", 1)]) as channel:
             return getattr(DistlockStub(channel), method)(request)
 
@@ -917,7 +920,7 @@ def test_calls_share_one_connection(distlock_server: str) -> None:
 
     with mock.patch("grpc.insecure_channel", wraps=grpc.insecure_channel) as channels, distlock.Client(distlock_server) as client:
         pairs: Dict[str, Callable[[], object]] = {
-            "a connection for each call": lambda: alone("ReleaseLock", alone("AcquireLock", AcquireLockRequest(key="pair"))),
+            "a connection for each call": lambda: unshared("ReleaseLock", unshared("AcquireLock", AcquireLockRequest(key="pair"))),
             "Distlock": lambda: original.release_lock(original.acquire_lock(key="pair", expires_in_seconds=60)),
             "Client": lambda: client.lock("kept").acquire().release(),
         }
@@ -925,7 +928,7 @@ def test_calls_share_one_connection(distlock_server: str) -> None:
     took = {name: min(times[name] for times in rounds) for name in pairs}
     slowest = took["a connection for each call"]
     print("\na pair of acquire and release:", *(f"{name} {t * 1e3:.2f} ms ({slowest / t:.1f} times as fast)" for name, t in took.items()), sep="\n  ")
-    assert 2 * len(rounds) <= channels.call_count < 2.5 * len(rounds)  # those of alone, and a few reconnections
+    assert 2 * len(rounds) <= channels.call_count < 2.5 * len(rounds)  # one per unshared call, plus a few reconnects
 
 
 def test_a_value_is_replaced(distlock_server: str) -> None:
@@ -936,7 +939,7 @@ def test_a_value_is_replaced(distlock_server: str) -> None:
 
         lock.set_value("50 %")
         assert shown() == {"job": "7", "value": "50 %"}
-        lock._revision = 0  # as if the answer had been lost
+        lock._revision = 0  # as if the response had been lost
         lock.set_value("60 %")
         assert shown() == {"job": "7", "value": "60 %"}
         with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -950,7 +953,7 @@ def test_a_value_is_replaced(distlock_server: str) -> None:
         lock.set_value("late")
 
 
-def test_a_change_of_a_lost_lock_says_how(distlock_server: str) -> None:
+def test_set_value_on_lost_lock_reports_the_cause(distlock_server: str) -> None:
     with distlock.Client(distlock_server) as client:
         lock = client.lock("changed").acquire()
         client.force_release("changed", by="ops")
@@ -963,7 +966,7 @@ def next_revision(client: Union[distlock.Client, distlock.AsyncClient]) -> int:
     return int(run(client._core.call(pb.StatusRequest())).revision) + 1
 
 
-def test_a_watch_leaves_out_nothing(distlock_server: str) -> None:
+def test_watch_misses_no_events_across_reconnects(distlock_server: str) -> None:
     with distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:
         events = client.watch("watched/", next_revision(other))
         other.lock("watched/1").acquire().release()
@@ -983,8 +986,8 @@ def test_a_watch_leaves_out_nothing(distlock_server: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["observe", "watch"])
-def test_a_watcher_leaves_a_silent_server(kind: str, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It holds nothing, and has no other call that would show the silence."""
+def test_watcher_leaves_an_unresponsive_server(kind: str, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A watcher holds no locks, so it makes no other call that would detect the silence."""
     with concurrent.futures.ThreadPoolExecutor() as pool, distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:
         left = threading.Event()
 
@@ -992,7 +995,7 @@ def test_a_watcher_leaves_a_silent_server(kind: str, distlock_server: str, monke
             left.set()
             return False
 
-        monkeypatch.setattr(client._core.servers, "_lives", silent)
+        monkeypatch.setattr(client._core.servers, "_is_alive", silent)
         states = client.observe("silent") if kind == "observe" else client.watch("silent", next_revision(other))
         if kind == "observe":
             assert next(states) is None
@@ -1017,8 +1020,8 @@ def test_asyncio_watches_and_sets_values(distlock_server: str) -> None:
     asyncio.run(program())
 
 
-def test_a_cancelled_wait_logs_nothing(distlock_server: str, caplog: pytest.LogCaptureFixture) -> None:
-    """Also when an error ends it at the same time, which nobody asks for any more."""
+def test_canceled_wait_logs_nothing(distlock_server: str, caplog: pytest.LogCaptureFixture) -> None:
+    """This holds even if the wait fails concurrently, with an error that is never retrieved."""
 
     async def program() -> None:
         async with distlock.AsyncClient(distlock_server) as client, client.lock("cancelled-wait"):
@@ -1064,20 +1067,24 @@ use(sys.argv[2])
 @pytest.mark.parametrize("child", ("Client", "Distlock"))
 @pytest.mark.parametrize("parent", ("Client", "Distlock"))
 @pytest.mark.parametrize("supported, outcome", (("1", "works"), ("0", "refused"), ("", "refused")))
-def test_a_child_uses_a_client_only_where_grpc_can(supported: str, outcome: str, parent: str, child: str, distlock_server: str) -> None:
-    """Otherwise the child may hang. By itself: gRPC allows no fork while other threads use it, as other tests' clients do."""
+def test_forked_child_needs_grpc_fork_support(supported: str, outcome: str, parent: str, child: str, distlock_server: str) -> None:
+    """Without gRPC's fork support, the child could hang.
+
+    The program runs in its own process, because gRPC cannot fork while other threads use it, as the
+    clients of other tests do.
+    """
     chosen = [f"GRPC_ENABLE_FORK_SUPPORT={supported}"] if supported else ["-u", "GRPC_ENABLE_FORK_SUPPORT"]
     command = ["env", *chosen, sys.executable, "-c", FORKS, distlock_server, parent, child]
     program = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
     assert program.stdout == outcome + "\n"
 
 
-def test_a_client_is_of_one_process(distlock_server: str) -> None:
-    """After a fork its calls say so, rather than wait for threads that the child has not."""
+def test_forked_child_cannot_use_parent_client(distlock_server: str) -> None:
+    """Calls in a forked child raise ClosedError instead of waiting for threads that do not exist."""
     with distlock.Client(distlock_server) as client, client.lock("parents") as lock, client.lease() as lease:
         child = os.fork()
         if child == 0:
-            signal.alarm(20)  # ends the child if a call hangs
+            signal.alarm(20)  # kills the child if a call hangs
             refused = 0
             for call in (
                 lambda: client.get("parents"),
@@ -1098,37 +1105,40 @@ def test_a_client_is_of_one_process(distlock_server: str) -> None:
         assert client.get("parents").holders
 
 
-@pytest.mark.parametrize("ask", ["force_release", "recall"])
-def test_a_break_hits_nobody_later(distlock_server: str, ask: str) -> None:
-    """What is asked of whoever holds a lock is not repeated once it may have been done."""
+@pytest.mark.parametrize("operation", ["force_release", "recall"])
+def test_call_without_token_is_not_retried(distlock_server: str, operation: str) -> None:
+    """A call that targets the current holder is not retried once it may have been executed."""
     with distlock.Client(distlock_server) as client:
         lock = client.lock("hit", ttl=10).acquire()
-        answer = client._core.servers._answer
+        answer = client._core.servers._await_response
         asked = []
 
         async def lose(sent: Any) -> Any:
             asked.append(await answer(sent))
             if len(asked) == 1:
-                raise PassingError("connection reset by peer")
+                raise TransientError("connection reset by peer")
             return asked[-1]
 
-        client._core.servers._answer = lose  # type: ignore[method-assign]
-        with pytest.raises(distlock.UnavailableError, match="may have been done"):
-            getattr(client, ask)("hit")
+        client._core.servers._await_response = lose  # type: ignore[method-assign]
+        with pytest.raises(distlock.UnavailableError, match="outcome is unknown"):
+            getattr(client, operation)("hit")
         assert len(asked) == 1
         asked.clear()
         with contextlib.suppress(distlock.NotHeldError):
-            getattr(client, ask)("hit", token=lock.token)  # hits nobody else
-        client._core.servers._answer = answer  # type: ignore[method-assign]
+            getattr(client, operation)("hit", token=lock.token)  # a token cannot affect another holder
+        client._core.servers._await_response = answer  # type: ignore[method-assign]
 
 
 def durable(directory: Path, *flags: str) -> Any:
-    """Runs a server that keeps its history on disk, and so has a cluster's id."""
+    """Runs a durable server, which has a cluster ID."""
     return serve("--in-memory=false", "--data-dir", str(directory), *flags)
 
 
-def test_what_another_cluster_has(tmp_path: Path) -> None:
-    """A late release, or one that is the first message there, leaves a stranger's lock alone. What the new cluster grants is kept."""
+def test_release_does_not_affect_a_new_cluster(tmp_path: Path) -> None:
+    """A release does not affect another client's lock in a new cluster, and new grants are kept.
+
+    The release is either late or the first request that the new cluster receives.
+    """
     binary = os.environ.get("DISTLOCK_BINARY", "distlock")
 
     with durable(tmp_path / "there") as endpoint:
@@ -1146,7 +1156,7 @@ def test_what_another_cluster_has(tmp_path: Path) -> None:
                 first.release()
             with pytest.raises(distlock.LostError):
                 late.release()
-            while client._core._settling:  # what is sent in the background
+            while client._core._cleanups:  # background cleanup
                 time.sleep(0.01)
             assert [len(client.get(name).holders) for name in ("late", "first")] == [1, 1]
             new = client.lock("new", ttl=3600).acquire()
@@ -1155,13 +1165,15 @@ def test_what_another_cluster_has(tmp_path: Path) -> None:
             new.release()
 
 
-def test_another_cluster(tmp_path: Path) -> None:
-    """Who has the same lock there, under the same numbers, keeps it, and the lock of the old cluster is lost."""
+def test_cluster_change_loses_old_locks(tmp_path: Path) -> None:
+    """The old lock is lost, and the new cluster's holder with the same token and lease ID is
+    unaffected.
+    """
     binary = os.environ.get("DISTLOCK_BINARY", "distlock")
 
     with durable(tmp_path / "there") as endpoint:
-        said = subprocess.check_output([binary, "lock", "acquire", "a", "--ttl", "1h", "--endpoints", endpoint], text=True)
-        assert "token 1, lease 1," in said
+        output = subprocess.check_output([binary, "lock", "acquire", "a", "--ttl", "1h", "--endpoints", endpoint], text=True)
+        assert "token 1, lease 1," in output
     with distlock.Client(endpoint) as client:
         with durable(tmp_path / "here", "--port", endpoint.split(":")[1]):
             lock = client.lock("a", ttl=30).acquire()
@@ -1174,35 +1186,37 @@ def test_another_cluster(tmp_path: Path) -> None:
             assert "expired" in str(lock.lost)
             with pytest.raises(distlock.LostError):
                 lock.release()
-            time.sleep(0.1)  # what is sent in the background would be there
+            time.sleep(0.1)  # allow time for background cleanup
             assert client.get("a").holders
 
 
-def test_a_service_outlives_its_cluster(tmp_path: Path) -> None:
-    """It checks the tokens that it is shown, and breaks locks by name. Its first call after the cluster was replaced is about the new one."""
-    asks: Dict[str, Callable[[distlock.Client, int], object]] = {
+def test_client_survives_cluster_change(tmp_path: Path) -> None:
+    """A service's first check_token, force_release or recall after the change applies to the new
+    cluster.
+    """
+    operations: Dict[str, Callable[[distlock.Client, int], object]] = {
         "check_token": lambda client, token: client.check_token("check_token", token),
         "force_release": lambda client, _: client.force_release("force_release"),
         "recall": lambda client, _: client.recall("recall"),
     }
     with durable(tmp_path / "here") as endpoint:
-        services = {what: distlock.Client(endpoint) for what in asks}
+        services = {what: distlock.Client(endpoint) for what in operations}
         for service in services.values():
             service.get("a")
     for service in services.values():
-        said = ""
-        while "failed to connect" not in said:  # the connection may seem to live on for a moment
+        output = ""
+        while "failed to connect" not in output:  # the connection may briefly appear to be alive
             with pytest.raises(distlock.UnavailableError) as error:
                 run(service._core.call(pb.GetRequest(name="a"), 0.1))
-            said = str(error.value)
+            output = str(error.value)
     with durable(tmp_path / "there", "--port", endpoint.split(":")[1]), distlock.Client(endpoint) as other:
-        for what, ask in asks.items():
+        for what, operation in operations.items():
             with services[what] as service:
-                assert ask(service, other.lock(what).acquire().token) in (True, None)
+                assert operation(service, other.lock(what).acquire().token) in (True, None)
 
 
-def test_a_watch_ends_with_its_cluster(tmp_path: Path) -> None:
-    """What happened in another one from the same revision on is not what comes next."""
+def test_watch_fails_after_cluster_change(tmp_path: Path) -> None:
+    """Another cluster's events from the same revision do not continue the watch."""
     with durable(tmp_path / "there") as endpoint, distlock.Client(endpoint) as other:
         for i in range(10):
             other.lock(f"old {i}").acquire()
@@ -1212,13 +1226,16 @@ def test_a_watch_ends_with_its_cluster(tmp_path: Path) -> None:
             client.lock("first").acquire()
             assert next(events).name == "first"
         with durable(tmp_path / "there", "--port", endpoint.split(":")[1]):
-            with pytest.raises(distlock.OutOfRangeError, match="another cluster"):
+            with pytest.raises(distlock.OutOfRangeError, match="different cluster"):
                 next(events)
 
 
 @contextlib.contextmanager
 def relay(endpoint: str) -> Iterator[Tuple[str, Callable[[int], None]]]:
-    """Gives another endpoint of a server, and what sends a signal to the process there: killed it refuses, stopped it is silent."""
+    """Yields the endpoint of a relay to the server, and a function that sends the relay a signal.
+
+    A killed relay refuses connections, and a stopped one hangs.
+    """
     command = [sys.executable, str(Path(__file__).with_name("relay.py")), *endpoint.split(":")]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
@@ -1230,13 +1247,13 @@ def relay(endpoint: str) -> Iterator[Tuple[str, Callable[[int], None]]]:
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["refuses", "hangs"])
 @pytest.mark.parametrize("kind", ["threads", "asyncio"])
-def test_an_idle_holder_renews_at_the_next_server(kind: str, how: int, distlock_server: str) -> None:
-    """It makes no other call that would turn to that one."""
+def test_idle_holder_fails_over(kind: str, how: int, distlock_server: str) -> None:
+    """An idle holder makes no other call that would switch endpoints."""
 
-    def renew(lock: core.Hold, hit: Callable[[int], None]) -> None:
-        hit(how)
+    def renew(lock: core.Hold, send_signal: Callable[[int], None]) -> None:
+        send_signal(how)
         before = lock._lease.sent
-        for _ in range(10):  # on a busy machine the next server may seem silent too
+        for _ in range(10):  # on a busy machine the next server may also time out
             run(lock._core._renew_once(lock._lease))
             if lock._lease.sent > before:
                 return
@@ -1244,18 +1261,18 @@ def test_an_idle_holder_renews_at_the_next_server(kind: str, how: int, distlock_
 
     async def program() -> None:
         async with distlock.AsyncClient(endpoint, distlock_server) as client, client.lock(f"idle {how}", ttl=3600) as lock:
-            renew(lock, hit)
+            renew(lock, send_signal)
 
-    with relay(distlock_server) as (endpoint, hit):
+    with relay(distlock_server) as (endpoint, send_signal):
         if kind == "asyncio":
             asyncio.run(program())
         else:
             with distlock.Client(endpoint, distlock_server) as client, client.lock(f"idle {how}", ttl=3600) as lock:
-                renew(lock, hit)
+                renew(lock, send_signal)
 
 
-def test_a_watch_leaves_a_member_that_is_cut_off(distlock_server: str) -> None:
-    """That one says how it is, and knows nothing of what has happened since."""
+def test_watch_leaves_a_partitioned_member(distlock_server: str) -> None:
+    """A partitioned member responds to Status, but does not see new events."""
 
     class CutOff(grpc.GenericRpcHandler):
         def service(self, details: grpc.HandlerCallDetails) -> Any:

@@ -1,4 +1,7 @@
-"""Programs whose threads are greenlets, as with gunicorn -k gevent. Each is a process of its own, because it patches the standard library."""
+"""Tests for programs that use greenlets, as under gunicorn -k gevent.
+
+Each program runs in its own process, because it patches the standard library.
+"""
 
 import subprocess
 import sys
@@ -26,12 +29,12 @@ INITIALIZED = "import grpc.experimental.gevent; grpc.experimental.gevent.init_ge
 
 
 @pytest.mark.parametrize("begins", (GEVENT.format(""), GEVENT.format("") + INITIALIZED, EVENTLET.format("thread=False")))
-def test_a_lock_is_held_among_greenlets(begins: str, distlock_server: str) -> None:
+def test_lock_is_renewed_under_greenlets(begins: str, distlock_server: str) -> None:
     program = subprocess.run([sys.executable, "-c", begins + HOLDS, distlock_server], stdout=subprocess.PIPE, text=True, check=True)
     assert program.stdout == "held\noriginal True\n"
 
 
 @pytest.mark.parametrize("begins, instead", ((GEVENT.format("thread=False"), "gevent.monkey.patch_all()"), (EVENTLET.format(""), "use gevent")))
-def test_a_client_that_would_hang_is_refused(begins: str, instead: str, distlock_server: str) -> None:
+def test_unsupported_monkey_patching_is_rejected(begins: str, instead: str, distlock_server: str) -> None:
     program = subprocess.run([sys.executable, "-c", begins + HOLDS, distlock_server], stderr=subprocess.PIPE, text=True)
     assert program.returncode == 1 and "DistlockError" in program.stderr and instead in program.stderr

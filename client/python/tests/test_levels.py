@@ -1,4 +1,4 @@
-"""What servers of earlier builds are not asked."""
+"""Tests that the client does not send older servers requests that they would misinterpret."""
 
 import asyncio
 import collections
@@ -11,10 +11,10 @@ import pytest
 
 import distlock
 from distlock import servers
-from distlock.levels import NEWER, newest
+from distlock.levels import NEWER, required_level
 from distlock.proto import details_pb2, v1_pb2 as pb
 
-# The requests of the first build, with the highest number of a field.
+# The first build's requests, each with its highest field number.
 FIRST_BUILD = {
     "AbandonRequest": 2,
     "AcquireRequest": 13,
@@ -38,7 +38,7 @@ FIRST_BUILD = {
 }
 
 
-def test_each_new_field_has_a_decision() -> None:
+def test_every_new_field_has_a_level() -> None:
     new = set()
     for name, message in pb.DESCRIPTOR.message_types_by_name.items():
         if not name.endswith("Request"):
@@ -46,7 +46,7 @@ def test_each_new_field_has_a_decision() -> None:
         make = getattr(pb, name)
         if name not in FIRST_BUILD:
             new.add(name)
-            assert newest(make()) == NEWER[name], name
+            assert required_level(make()) == NEWER[name], name
             continue
         for field in message.fields:
             if field.number <= FIRST_BUILD[name]:
@@ -58,12 +58,12 @@ def test_each_new_field_has_a_decision() -> None:
                 setattr(request, field.name, type(getattr(request, field.name))(2))
             else:
                 getattr(request, field.name).append(2)
-            assert newest(request) == NEWER[key], key
-    assert new == set(NEWER), "may an older server ignore it? Add it to levels.py"
+            assert required_level(request) == NEWER[key], key
+    assert new == set(NEWER), "add the new request or field to levels.py, with the level that it needs"
 
 
 class Stub(grpc.GenericRpcHandler):
-    """A server at a level that grants every lock, and counts its calls."""
+    """A fake server at a given level. It grants every lock and counts calls."""
 
     def __init__(self, level: int, refuses: Callable[[], bool] = lambda: False) -> None:
         self.level = level
@@ -72,7 +72,7 @@ class Stub(grpc.GenericRpcHandler):
 
     def service(self, details: Any) -> Optional[Any]:
         method = details.method.rpartition("/")[2]
-        if method == "Watch":  # of the health service
+        if method == "Watch":  # the health service's Watch
             return grpc.unary_stream_rpc_method_handler(self.watch)
         return grpc.unary_unary_rpc_method_handler(lambda request, context: self.answer(method, request, context))
 
@@ -87,8 +87,8 @@ class Stub(grpc.GenericRpcHandler):
         if method == "Status":
             return pb.StatusResponse(level=self.level).SerializeToString()
         if method == "Acquire":
-            asked = pb.AcquireRequest.FromString(request)
-            if asked.wait_forever and asked.names[0] == "held":
+            parsed = pb.AcquireRequest.FromString(request)
+            if parsed.wait_forever and parsed.names[0] == "held":
                 ended = concurrent.futures.Future()  # type: ignore[var-annotated]
                 if context.add_callback(lambda: ended.set_result(None)):
                     ended.result()
@@ -99,7 +99,7 @@ class Stub(grpc.GenericRpcHandler):
                 status.details.add(type_url="type.googleapis.com/google.rpc.ErrorInfo", value=info.SerializeToString())
                 context.set_trailing_metadata((("grpc-status-details-bin", status.SerializeToString()),))
                 context.abort(grpc.StatusCode.UNAVAILABLE, "permits need level 6")
-            hold = pb.Hold(token=1, lease_id=1, request_id=asked.request_id, locks=[pb.HeldLock(name=asked.names[0], floor=1)])
+            hold = pb.Hold(token=1, lease_id=1, request_id=parsed.request_id, locks=[pb.HeldLock(name=parsed.names[0], floor=1)])
             hold.ttl.seconds = 30
             return pb.AcquireResponse(hold=hold).SerializeToString()
         if method == "KeepAlive":
@@ -121,27 +121,27 @@ class Stub(grpc.GenericRpcHandler):
                 server.stop(None).wait()
 
 
-def test_the_first_build_is_asked_nothing_new() -> None:
+def test_first_build_receives_no_new_requests() -> None:
     old = Stub(0)
     with old.serve() as endpoint, distlock.Client(endpoint) as client:
         with client.lock("a") as lock:
             assert not old.calls["Status"]
-            for what, ask in {
+            for what, call in {
                 "permits": lambda: client.lock("b", limit=8, permits=5).acquire(),
                 "recalls": lambda: client.recall("a"),
                 "recalls ": lambda: client.lock("held", replace=distlock.Replace(1)).acquire(),
-                "changes of metadata": lambda: lock.set_value("1"),
+                "metadata updates": lambda: lock.set_value("1"),
                 "lists by owner": lambda: list(client.list(owner="ann")),
                 "lists by principal": lambda: list(client.list(principal="cert:ann")),
             }.items():
                 with pytest.raises(distlock.LevelTooLowError, match=what.strip()):
-                    ask()  # type: ignore[no-untyped-call]
+                    call()  # type: ignore[no-untyped-call]
             calls = {method: n for method, n in old.calls.items() if method in ("List", "Recall", "SetMetadata", "Status")}
             assert calls == {"Status": 1}
-            assert old.calls["Acquire"] <= 2  # one who would replace a holder may wait already when it is refused
+            assert old.calls["Acquire"] <= 2  # the replacing request may already be queued when it fails
 
 
-def test_each_connection_counts() -> None:
+def test_level_is_tracked_per_connection() -> None:
     old, current = Stub(0), Stub(7)
     with old.serve() as first, current.serve() as second, distlock.Client(first, second) as client:
         client.lock("a", limit=8, permits=5).acquire().release()
@@ -149,20 +149,20 @@ def test_each_connection_counts() -> None:
         assert (current.calls["Acquire"], current.calls["Status"]) == (1, 1)
 
 
-def test_calls_at_once_ask_once() -> None:
+def test_concurrent_calls_share_one_status_request() -> None:
     stub = Stub(7)
 
     async def recall(endpoint: str) -> None:
-        asked = servers.Servers([endpoint], None, None)
-        await asyncio.gather(*(asked.ask(pb.RecallRequest(name="a")) for _ in range(5)))
-        asked.close()
+        pool = servers.Servers([endpoint], None, None)
+        await asyncio.gather(*(pool.call_once(pb.RecallRequest(name="a")) for _ in range(5)))
+        pool.close()
 
     with stub.serve() as endpoint:
         asyncio.run(recall(endpoint))
     assert stub.calls == {"Recall": 5, "Status": 1}
 
 
-def test_a_new_connection_may_be_to_another_build() -> None:
+def test_level_is_fetched_again_after_reconnect() -> None:
     old, current = Stub(0), Stub(7)
     with contextlib.ExitStack() as until:
         with current.serve() as endpoint:
@@ -176,14 +176,14 @@ def test_a_new_connection_may_be_to_another_build() -> None:
             assert not old.calls["Recall"]
 
 
-def test_the_level_rises(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_call_waits_for_the_level_to_rise(monkeypatch: pytest.MonkeyPatch) -> None:
     refusals = iter([True] * 3)
     stub = Stub(1, lambda: next(refusals, False))
     with stub.serve() as endpoint, distlock.Client(endpoint) as client:
         client.lock("a", limit=8, permits=5).acquire().release()
         assert stub.calls["Acquire"] == 4
-        # While an older member keeps the level down, the caller gets the error.
-        monkeypatch.setattr(servers, "RISES_WITHIN", 0.1)
+        # If an older member holds the level down, the caller gets the error.
+        monkeypatch.setattr(servers, "LEVEL_TIMEOUT", 0.1)
         stub.refuses = lambda: True
         with pytest.raises(distlock.LevelTooLowError, match="permits need level 6"):
             client.lock("a", limit=8, permits=5).acquire()

@@ -1,4 +1,4 @@
-"""The programs of the original's users run as they are."""
+"""Tests that programs written for the original Python tool run unchanged."""
 
 import asyncio
 import json
@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 from typing import Any, Callable, Dict, Iterator, List
 
 import pytest
-from test_first_attempt import Between
+from test_fast_path import Proxy
 
 from distlock import AlreadyExistsError, Distlock, DistlockAsync, Lock, NotFoundError, UnreleasableError
 from distlock.testing import serve
@@ -18,7 +18,7 @@ from distlock.testing import serve
 
 @pytest.fixture(scope="module", params=["--max-workers=5", "--run-async"])
 def server(request: pytest.FixtureRequest) -> Iterator[str]:
-    """Both kinds of server that the Python tool had."""
+    """Runs a server in each of the original Python tool's two modes."""
     with serve(request.param) as endpoint:
         yield endpoint
 
@@ -43,7 +43,7 @@ def test_threads(server: str) -> None:
     assert Lock.from_pb(lock.to_pb()) == lock
     assert not distlock.acquire_lock(key="a", expires_in_seconds=60, blocking=False).acquired
     began = time.monotonic()
-    with pytest.raises(TimeoutError):  # at its time, though the next poll is later
+    with pytest.raises(TimeoutError):  # on time, although the next poll is later
         distlock.acquire_lock(key="a", expires_in_seconds=60, timeout_seconds=0.2, heartbeat_seconds=60)
     assert 0.2 <= time.monotonic() - began < 30
     with pytest.raises(UnreleasableError, match="at clock 1, but given clock 7"):
@@ -77,7 +77,7 @@ def test_asyncio(server: str) -> None:
 
 
 def test_many_programs(server: str) -> None:
-    """Each takes its lock twice, by the arguments that the tool's documents show."""
+    """Each program acquires its lock repeatedly, with the arguments from the tool's documentation."""
 
     def program(key: str) -> None:
         distlock = Distlock(address=at(server)[0], port=at(server)[1])
@@ -85,7 +85,7 @@ def test_many_programs(server: str) -> None:
         for clock in (1, 2):
             lock = distlock.acquire_lock(key=key, expires_in_seconds=5, blocking=True, timeout_seconds=10, heartbeat_seconds=5)
             assert lock.acquired and lock.clock == clock
-            # The server's time is in UTC and has no zone, and the tool's programs reckon with that.
+            # The tool's programs expect expires_at to be a naive UTC datetime.
             assert timedelta(0) < lock.expires_at - datetime.utcfromtimestamp(time.time()) <= timedelta(seconds=5)
             with pytest.raises(UnreleasableError):
                 distlock.release_lock(Lock(key=key))
@@ -96,7 +96,7 @@ def test_many_programs(server: str) -> None:
         list(threads.map(program, [f"program {i}" for i in range(10)]))
 
 
-def test_locks_and_clients_go_to_other_processes(server: str) -> None:
+def test_locks_and_clients_can_be_pickled(server: str) -> None:
     distlock = Distlock(*at(server))
     distlock.create_lock("sent")
     with distlock.get_lock("sent") as lock:
@@ -106,14 +106,14 @@ def test_locks_and_clients_go_to_other_processes(server: str) -> None:
         assert distlock.get_lock("sent").clock == 2
 
 
-def test_acquire_of_a_lock_marks_it_again() -> None:
+def test_lock_acquire_is_unconditional() -> None:
     lock = Lock(key="a")
     lock.acquire(60)
     lock.acquire(expires_in_seconds=60)
     assert lock.acquired and lock.clock == 2 and not lock.expired
 
 
-def test_a_lock_is_used_like_a_model_of_pydantic() -> None:
+def test_lock_behaves_like_a_pydantic_model() -> None:
     pydantic = pytest.importorskip("pydantic")
     model = pydantic.create_model("Lock", key=(str, ""), acquired=(bool, False), clock=(int, 0), expires_at=(datetime, Lock().expires_at))
     uses: List[Callable[[Any], Any]] = [
@@ -138,14 +138,14 @@ def test_a_lock_is_used_like_a_model_of_pydantic() -> None:
     assert job(lock=Lock(key="a")).model_dump()["lock"]["key"] == job(lock={"key": "a"}).lock.key == "a"
 
 
-def test_a_server_that_hangs_holds_up_nobody(distlock_server: str) -> None:
-    """And a lock that it grants later is given back."""
-    between, distlock = Between(distlock_server), Distlock(*at(distlock_server))
+def test_acquire_times_out_if_server_hangs(distlock_server: str) -> None:
+    """A lock that the server grants after the timeout is released."""
+    proxy, distlock = Proxy(distlock_server), Distlock(*at(distlock_server))
     distlock.create_lock("hangs")
-    hangs = Distlock(*at(between.endpoint))
+    hangs = Distlock(*at(proxy.endpoint))
 
     async def program() -> None:
-        hangs = DistlockAsync(*at(between.endpoint))
+        hangs = DistlockAsync(*at(proxy.endpoint))
         with pytest.raises(TimeoutError):
             await hangs.acquire_lock(key="hangs", expires_in_seconds=3600, timeout_seconds=0.1)
         with pytest.raises(asyncio.TimeoutError):
@@ -154,10 +154,10 @@ def test_a_server_that_hangs_holds_up_nobody(distlock_server: str) -> None:
     over = threading.Event()
 
     def hang(_: Any) -> None:
-        between.before["AcquireLock"] = hang
+        proxy.before["AcquireLock"] = hang
         over.wait()
 
-    between.before["AcquireLock"] = hang
+    proxy.before["AcquireLock"] = hang
     try:
         with pytest.raises(TimeoutError):
             hangs.acquire_lock(key="hangs", expires_in_seconds=3600, timeout_seconds=0.1)
@@ -166,4 +166,4 @@ def test_a_server_that_hangs_holds_up_nobody(distlock_server: str) -> None:
         over.set()
     while distlock.get_lock("hangs").clock == 0 or distlock.get_lock("hangs").acquired:
         time.sleep(0.01)
-    between.stop()
+    proxy.stop()

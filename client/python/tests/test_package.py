@@ -1,4 +1,4 @@
-"""What a user gets who installs the package."""
+"""Tests for the installed package."""
 
 import ast
 import importlib
@@ -19,7 +19,7 @@ from distlock.proto import v1_pb2 as pb
 HERE = pathlib.Path(__file__).resolve().parents[1]
 
 
-def test_the_oldest_python_can_read_each_file() -> None:
+def test_every_file_parses_on_oldest_supported_python() -> None:
     oldest = re.search(r'requires-python = ">=3\.(\d+)"', (HERE / "pyproject.toml").read_text())
     assert oldest
     files = [*HERE.glob("src/**/*.py"), *HERE.glob("tests/*.py")]
@@ -28,7 +28,7 @@ def test_the_oldest_python_can_read_each_file() -> None:
         ast.parse(file.read_text(), str(file), feature_version=(3, int(oldest[1])))
 
 
-def test_programs_of_the_python_tool_find_what_they_import() -> None:
+def test_python_tool_import_paths_exist() -> None:
     from distlock import client, exceptions, models
     from distlock.stubs import distlock_pb2, distlock_pb2_grpc
 
@@ -40,13 +40,13 @@ def test_programs_of_the_python_tool_find_what_they_import() -> None:
 
 
 def test_each_error_survives_pickling() -> None:
-    """Otherwise a pool of multiprocessing hangs when a worker raises it."""
+    """A multiprocessing pool hangs if a worker raises an error that cannot be unpickled."""
     modules = [importlib.import_module(found.name) for found in pkgutil.walk_packages(distlock.__path__, "distlock.") if not found.name.endswith("__main__")]
     errors = {kind for module in modules for kind in vars(module).values() if inspect.isclass(kind) and issubclass(kind, Exception)}
     errors = {kind for kind in errors if kind.__module__.startswith("distlock.")}
     assert len(errors) > 20
     for kind in errors:
-        given = {"problem": pb.Problem(name="a", token=7), "lasting": True}
+        given = {"problem": pb.Problem(name="a", token=7), "permanent": True}
         wanted = inspect.signature(kind).parameters if issubclass(kind, distlock.DistlockError) else {}
         error = kind(*(given.get(name, name) for name in wanted)) if wanted else kind("a", 7)
         for name, _ in inspect.getmembers(kind, lambda value: type(value) in (bool, int, str)):
@@ -57,13 +57,13 @@ def test_each_error_survives_pickling() -> None:
             assert (type(copied), str(copied), copied.args, vars(copied)) == (kind, str(error), error.args, vars(error))
 
 
-def test_python_m_distlock_is_the_server() -> None:
+def test_python_m_distlock_runs_the_server() -> None:
     shown = subprocess.run([sys.executable, "-m", "distlock", "--help"], capture_output=True, text=True, check=True).stdout
     assert "distlock serve" in shown
     missing = subprocess.run([sys.executable, "-m", "distlock"], env={**os.environ, "DISTLOCK_BINARY": "missing"}, capture_output=True, text=True)
-    assert missing.returncode == 1 and missing.stderr.startswith("missing does not start") and missing.stderr.count("\n") == 1
+    assert missing.returncode == 1 and missing.stderr.startswith("cannot start missing") and missing.stderr.count("\n") == 1
     empty = subprocess.run([sys.executable, "-m", "distlock", "--help"], env={**os.environ, "DISTLOCK_BINARY": "", "PATH": "/missing"}, capture_output=True, text=True)
-    assert empty.returncode == 1 and empty.stderr.startswith("distlock does not start")
+    assert empty.returncode == 1 and empty.stderr.startswith("cannot start distlock")
 
 
 def test_an_empty_binary_counts_as_unset(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""The guard against a real Redis."""
+"""Tests for the Redis guard, against a real Redis server."""
 
 import contextlib
 import pathlib
@@ -12,7 +12,7 @@ import redis
 import distlock
 
 
-def answers(client: Any) -> bool:
+def responds(client: Any) -> bool:
     try:
         return bool(client.ping())
     except redis.ConnectionError:
@@ -24,8 +24,8 @@ def store(tmp_path: pathlib.Path) -> Iterator[Any]:
     socket = tmp_path / "redis.sock"
     with subprocess.Popen(["redis-server", "--port", "0", "--unixsocket", str(socket), "--save", ""], stdout=subprocess.DEVNULL) as server:
         client = redis.Redis(unix_socket_path=str(socket))
-        # The socket's file is there a moment before Redis listens on it: only an answer says that it serves.
-        while not answers(client):
+        # The socket file appears before Redis listens on it, so wait for a response.
+        while not responds(client):
             assert server.poll() is None
             time.sleep(0.01)
         yield client
@@ -33,15 +33,15 @@ def store(tmp_path: pathlib.Path) -> Iterator[Any]:
         server.terminate()
 
 
-def test_a_stale_write_is_turned_away(distlock_server: str, store: Any) -> None:
+def test_stale_write_is_rejected(distlock_server: str, store: Any) -> None:
     guard = distlock.RedisGuard(store)
     total = guard.key("orders/42", "total")
     with distlock.Client(distlock_server) as client:
         with client.lock("orders/42") as old:
             assert guard.write(old, "orders/42", ("SET", total, 50), ("INCRBY", total, 5)) == [b"OK", 55]
-            # The floor is where the Go guard keeps it, so that both may write.
+            # The floor has the same key as in the Go guard, so both can write to the resource.
             assert store.get("fence:{orders/42}") == str(old.token).encode()
-            store.set("fence:{orders/42}", old.token + 1)  # the next holder, by whatever client
+            store.set("fence:{orders/42}", old.token + 1)  # simulates a write by the next holder
             with pytest.raises(distlock.StaleError, match=f"token {old.token} is stale"):
                 guard.write(old, "orders/42", ("SET", total, 0))
             assert store.get(total) == b"55"
@@ -50,8 +50,8 @@ def test_a_stale_write_is_turned_away(distlock_server: str, store: Any) -> None:
     assert guard.floor_key("a{b}").startswith("fence:{sha256:")
 
 
-def test_counters_are_numbers_however_large(distlock_server: str, store: Any) -> None:
-    """Lua rounds above 2^53, and the script then answers with a text."""
+def test_large_counters_are_returned_as_integers(distlock_server: str, store: Any) -> None:
+    """Lua rounds integers above 2^53, so the script returns them as strings."""
     guard = distlock.RedisGuard(store)
     number, fields = guard.key("orders/42", "number"), guard.key("orders/42", "fields")
     with distlock.Client(distlock_server) as client, client.lock("orders/42") as lock:
@@ -63,19 +63,19 @@ def test_counters_are_numbers_however_large(distlock_server: str, store: Any) ->
         ]
 
 
-def test_passes_of_no_grant_are_refused(store: Any) -> None:
-    class Shown:
+def test_invalid_passes_are_rejected(store: Any) -> None:
+    class FixedPass:
         def pass_for(self, name: str) -> Any:
             return 0, 0
 
     guard = distlock.RedisGuard(store)
     with pytest.raises(distlock.InvalidError):
-        guard.write(Shown(), "orders/42", ("SET", guard.key("orders/42", "total"), 0))
+        guard.write(FixedPass(), "orders/42", ("SET", guard.key("orders/42", "total"), 0))
     assert not store.keys()
 
 
-def test_a_client_that_repeats_writes_once(distlock_server: str, store: Any) -> None:
-    """redis-py sends a script again whose answer is lost."""
+def test_retried_write_is_applied_once(distlock_server: str, store: Any) -> None:
+    """redis-py sends a script again if the response is lost."""
 
     class Twice:
         def eval(self, *args: Any) -> Any:

@@ -1,4 +1,4 @@
-"""A server with TLS and a policy, and a client that is told of a dead member first."""
+"""Tests against a server with TLS and a policy. The client's first endpoint is a dead member."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ bindings: [{role: orders, principals: ["cert:billing", "token:ci"]}]
 
 @pytest.fixture(scope="module")
 def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tuple[Path, Tuple[str, str]]]:
-    """Makes the files of docs/security.md, and gives their directory and the endpoints."""
+    """Creates the files described in docs/security.md, and yields their directory and the endpoints."""
     here = tmp_path_factory.mktemp("pki")
 
     def run(*args: str) -> str:
@@ -40,11 +40,11 @@ def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tuple[Path, Tu
 def test_tls_a_policy_and_a_dead_member(who: str, members: Tuple[Path, Tuple[str, str]]) -> None:
     here, endpoints = members
     ca, name = str(here / "ca.crt"), f"orders/{who}"
-    shown: Dict[str, object] = {"tls": distlock.TLS(ca), "token_file": str(here / "ci.token")}
+    credentials: Dict[str, object] = {"tls": distlock.TLS(ca), "token_file": str(here / "ci.token")}
     if who == "cert:billing":
-        shown = {"tls": distlock.TLS(ca, str(here / "billing.crt"), str(here / "billing.key"))}
+        credentials = {"tls": distlock.TLS(ca, str(here / "billing.crt"), str(here / "billing.key"))}
 
-    with distlock.Client(*endpoints, **shown) as client:  # type: ignore[arg-type]
+    with distlock.Client(*endpoints, **credentials) as client:  # type: ignore[arg-type]
         with client.lock(name):
             assert client.get(name).holders[0].principal == who
             assert [lock.name for lock in client.list("orders/", principal=who)] == [name]
@@ -52,7 +52,7 @@ def test_tls_a_policy_and_a_dead_member(who: str, members: Tuple[Path, Tuple[str
             client.lock("secrets/1").acquire()
 
     async def program() -> None:
-        async with distlock.AsyncClient(*endpoints, **shown) as client:  # type: ignore[arg-type]
+        async with distlock.AsyncClient(*endpoints, **credentials) as client:  # type: ignore[arg-type]
             async with client.lock(name):
                 assert (await client.get(name)).holders[0].principal == who
             with pytest.raises(distlock.DeniedError, match=f"{who} may not acquire"):
@@ -61,8 +61,8 @@ def test_tls_a_policy_and_a_dead_member(who: str, members: Tuple[Path, Tuple[str
     asyncio.run(program())
 
 
-def test_a_tls_mismatch_ends_a_wait(members: Tuple[Path, Tuple[str, str]], distlock_server: str) -> None:
-    """No repeat helps, so that a client that waits without a limit would wait forever."""
+def test_tls_mismatch_fails_immediately(members: Tuple[Path, Tuple[str, str]], distlock_server: str) -> None:
+    """Retries cannot fix a mismatch, so a wait without a timeout would otherwise never return."""
     here, (_, endpoint) = members
 
     def make(*args: str) -> None:
@@ -78,21 +78,21 @@ def test_a_tls_mismatch_ends_a_wait(members: Tuple[Path, Tuple[str, str]], distl
     ca = str(here / "ca.crt")
     with serve(f"--tls-cert={here / 'other' / 'server.crt'}", f"--tls-key={here / 'other' / 'server.key'}") as elsewhere:
         for at, tls, why in (
-            (endpoint, distlock.TLS(), "certificate is refused"),  # the system's authorities
-            (elsewhere, distlock.TLS(ca), "not for this host name"),
-            (endpoint, None, "wants TLS"),
-            (distlock_server, distlock.TLS(ca), "has no TLS"),
-            (endpoint, distlock.TLS(ca, *other[1:]), "refuses this client's certificate"),
+            (endpoint, distlock.TLS(), "cannot verify the server's certificate"),  # the system's CAs
+            (elsewhere, distlock.TLS(ca), "not valid for this host name"),
+            (endpoint, None, "requires TLS"),
+            (distlock_server, distlock.TLS(ca), "does not use TLS"),
+            (endpoint, distlock.TLS(ca, *other[1:]), "rejected the client certificate"),
         ):
             with distlock.Client(at, tls=tls) as client:
                 with pytest.raises(distlock.UnavailableError, match=f"no connection is possible: {at}: .*{why}"):
                     client.lock("orders/1").acquire()
-                assert not client._core._settling  # close would wait for it
+                assert not client._core._cleanups  # close would wait for it
     with distlock.Client(distlock_server, endpoint, tls=distlock.TLS(ca), token_file=str(here / "ci.token")) as client:
-        assert not client.get("orders/1").holders  # the other member answers
+        assert not client.get("orders/1").holders  # the other member responds
 
 
-def test_a_client_goes_on_while_its_secure_files_are_gone(members: Tuple[Path, Tuple[str, str]], tmp_path: Path) -> None:
+def test_client_reconnects_while_tls_files_are_missing(members: Tuple[Path, Tuple[str, str]], tmp_path: Path) -> None:
     here, (_, endpoint) = members
     files = [tmp_path / name for name in ("ca.crt", "billing.crt", "billing.key")]
     for file in files:
@@ -109,7 +109,7 @@ def test_a_client_goes_on_while_its_secure_files_are_gone(members: Tuple[Path, T
         assert client.check_token("orders/gone", lock.token)
 
 
-def test_a_wrong_token_and_authority_are_refused(members: Tuple[Path, Tuple[str, str]]) -> None:
+def test_invalid_token_and_tls_files_are_rejected(members: Tuple[Path, Tuple[str, str]]) -> None:
     here, endpoints = members
     with distlock.Client(*endpoints, tls=distlock.TLS(str(here / "ca.crt")), token_file=str(here / "wrong.token")) as client:
         with pytest.raises(distlock.UnauthenticatedError):

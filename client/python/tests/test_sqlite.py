@@ -1,4 +1,4 @@
-"""The guards for SQLite by themselves; internal/test/storetest has them beside those of Go."""
+"""Tests for the SQLite guards. internal/test/storetest tests them together with the Go guards."""
 
 import sqlite3
 import sys
@@ -14,8 +14,8 @@ guard = distlock.SqliteGuard()
 accounts = distlock.SqliteColumn("accounts", "id")
 
 
-class Shown:
-    """Shows any pass, as a lock whose process was paused after the check."""
+class FixedPass:
+    """Presents an arbitrary pass, like a holder that was paused after checking its lock."""
 
     def __init__(self, token: int, floor: int = 0) -> None:
         self.token, self.floor = token, floor or token
@@ -24,15 +24,15 @@ class Shown:
         return self.token, self.floor
 
 
-@pytest.fixture(params=["legacy", "each by itself", "dict rows", "never by itself"])
+@pytest.fixture(params=["legacy", "autocommit", "dict rows", "no autocommit"])
 def database(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
-    """A connection in each way that sqlite3 has to begin transactions."""
+    """Yields a connection in each of sqlite3's transaction modes."""
     first = sqlite3.connect(tmp_path / "bank")
     first.executescript(f"PRAGMA journal_mode = WAL; {guard.schema}; CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance INTEGER, fence INTEGER NOT NULL DEFAULT 0)")
     first.executescript("INSERT INTO accounts (id, balance) VALUES (1, 100), (2, 100)")
     first.close()
-    more = {"isolation_level": None} if request.param == "each by itself" else {}
-    if request.param == "never by itself" and sys.version_info >= (3, 12):
+    more = {"isolation_level": None} if request.param == "autocommit" else {}
+    if request.param == "no autocommit" and sys.version_info >= (3, 12):
         more = {"autocommit": False}
     connection = sqlite3.connect(tmp_path / "bank", timeout=60, **more)  # type: ignore[call-overload]
     if request.param == "dict rows":
@@ -50,11 +50,11 @@ def balance(database: Any, id: int = 1) -> int:
 
 
 def pay(database: Any, token: int, *resources: str, statement: str = "UPDATE accounts SET balance = balance + 1 WHERE id = 1") -> None:
-    with guard.write(database, Shown(token), *resources or ("a",)) as cursor:
+    with guard.write(database, FixedPass(token), *resources or ("a",)) as cursor:
         cursor.execute(statement)
 
 
-def test_late_writes_are_turned_away(database: Any) -> None:
+def test_stale_writes_are_rejected(database: Any) -> None:
     guard.check(database)
     accounts.check(database)
     pay(database, 7, "a", "b")
@@ -64,62 +64,62 @@ def test_late_writes_are_turned_away(database: Any) -> None:
             pay(database, 7, *resources)
     assert (refused.value.resource, refused.value.token, refused.value.stored) == ("b", 7, 8)
     pay(database, 7, "a")
-    guard.raise_floor(database, Shown(9), "a")
+    guard.raise_floor(database, FixedPass(9), "a")
     with pytest.raises(distlock.StaleError):
         pay(database, 8, "a")
     with pytest.raises(sqlite3.OperationalError):
         pay(database, 10, "a", statement="no SQL")
-    pay(database, 9, "a")  # what was rolled back has raised nothing
+    pay(database, 9, "a")  # the rolled-back write raised no floor
     assert balance(database) == 104
 
 
-def test_a_column(database: Any) -> None:
-    accounts.update(database, Shown(8), "a", 1, "balance = balance + ? -- a comment", 5)
-    accounts.update(database, Shown(9, floor=7), "a", 1, "balance = balance + 1")  # a shared lock
-    accounts.raise_floor(database, Shown(8), "a", 1)
+def test_column_guard(database: Any) -> None:
+    accounts.update(database, FixedPass(8), "a", 1, "balance = balance + ? -- a comment", 5)
+    accounts.update(database, FixedPass(9, floor=7), "a", 1, "balance = balance + 1")  # a shared lock
+    accounts.raise_floor(database, FixedPass(8), "a", 1)
     with pytest.raises(distlock.StaleError):
-        accounts.update(database, Shown(7), "a", 1, "balance = 0")
+        accounts.update(database, FixedPass(7), "a", 1, "balance = 0")
     with pytest.raises(LookupError):
-        accounts.update(database, Shown(9), "a", 3, "balance = 0")
+        accounts.update(database, FixedPass(9), "a", 3, "balance = 0")
     for text in ("balance = ?1", "balance = :floor", "balance = @a", "balance = $a"):
         with pytest.raises(distlock.InvalidError):
-            accounts.update(database, Shown(9), "a", 1, text)
+            accounts.update(database, FixedPass(9), "a", 1, text)
     for text in ("balance = ?", "balance = 0 /*", "balance = 0, id = ? --"):
         with pytest.raises(sqlite3.Error):
-            accounts.update(database, Shown(9), "a", 1, text)
+            accounts.update(database, FixedPass(9), "a", 1, text)
     cursor = database.cursor()
     cursor.execute("SAVEPOINT own")
-    accounts.update(cursor, Shown(9), "a", 2, "balance = 0")
+    accounts.update(cursor, FixedPass(9), "a", 2, "balance = 0")
     database.rollback()
     assert (balance(database), balance(database, 2)) == (106, 100)
 
 
-def test_an_admission_that_is_lost_is_told(database: Any, tmp_path: Path) -> None:
+def test_lost_admission_is_reported(database: Any, tmp_path: Path) -> None:
     for end in "COMMIT", "ROLLBACK", "INSERT OR ROLLBACK INTO accounts VALUES (1, 0, 0)":
-        with pytest.raises(distlock.DistlockError) as lost, guard.write(database, Shown(7), "a") as cursor:
+        with pytest.raises(distlock.DistlockError) as lost, guard.write(database, FixedPass(7), "a") as cursor:
             try:
                 cursor.execute(end)
             except sqlite3.IntegrityError:
-                pass  # which a program must not do
+                pass  # real programs must not ignore this
         assert lost.value.reason == "ADMISSION_LOST"
     usual = sqlite3.connect(tmp_path / "bank")
-    with pytest.raises(distlock.DistlockError) as lost, guard.write(usual, Shown(7), "a") as cursor:
-        cursor.executescript("UPDATE accounts SET balance = 0")  # commits before it begins
+    with pytest.raises(distlock.DistlockError) as lost, guard.write(usual, FixedPass(7), "a") as cursor:
+        cursor.executescript("UPDATE accounts SET balance = 0")  # commits before it runs
     assert lost.value.reason == "ADMISSION_LOST"
     usual.close()
 
 
-def test_a_transaction_of_your_own(database: Any) -> None:
+def test_caller_managed_transaction(database: Any) -> None:
     cursor = database.cursor()
     if not database.in_transaction:
         cursor.execute("BEGIN")
-    outer = guard.admit(cursor, Shown(7), "a")
+    outer = guard.admit(cursor, FixedPass(7), "a")
     cursor.execute("SAVEPOINT own")
-    inner = guard.admit(cursor, Shown(7), "b")
+    inner = guard.admit(cursor, FixedPass(7), "b")
     cursor.execute("RELEASE own")
     inner.confirm()
     cursor.execute("SAVEPOINT own")
-    undone = guard.admit(cursor, Shown(7), "c")
+    undone = guard.admit(cursor, FixedPass(7), "c")
     cursor.execute("ROLLBACK TO own")
     with pytest.raises(distlock.DistlockError) as lost:
         undone.confirm()
@@ -131,11 +131,11 @@ def test_a_transaction_of_your_own(database: Any) -> None:
         pay(database, 6)
 
 
-def test_outside_of_a_transaction_nobody_is_admitted(tmp_path: Path) -> None:
+def test_admit_requires_a_transaction(tmp_path: Path) -> None:
     database = sqlite3.connect(tmp_path / "bank", isolation_level=None)
     database.execute(guard.schema)
     with pytest.raises(distlock.DistlockError, match="no transaction"):
-        guard.admit(database.cursor(), Shown(7), "a")
+        guard.admit(database.cursor(), FixedPass(7), "a")
     if sys.version_info >= (3, 12):
         database.autocommit = True
         with pytest.raises(distlock.InvalidError, match="autocommit"):
@@ -143,13 +143,13 @@ def test_outside_of_a_transaction_nobody_is_admitted(tmp_path: Path) -> None:
 
 
 def test_writers_wait_for_each_other(database: Any, tmp_path: Path) -> None:
-    """None is refused as locked."""
+    """No writer fails with "database is locked"."""
 
     def many() -> None:
         own = sqlite3.connect(tmp_path / "bank", timeout=60)
         for _ in range(5):
             pay(own, 7)
-            accounts.update(own, Shown(7), "a", 2, "balance = balance + 1")
+            accounts.update(own, FixedPass(7), "a", 2, "balance = balance + 1")
         own.close()
 
     threads = [threading.Thread(target=many) for _ in range(4)]
@@ -160,7 +160,7 @@ def test_writers_wait_for_each_other(database: Any, tmp_path: Path) -> None:
     assert (balance(database), balance(database, 2)) == (120, 120)
 
 
-def test_check_names_each_fault(database: Any) -> None:
+def test_check_reports_every_problem(database: Any) -> None:
     def faults(check: Callable[[Any], None]) -> List[str]:
         with pytest.raises(distlock.DistlockError) as found:
             check(database)
@@ -178,9 +178,9 @@ def test_check_names_each_fault(database: Any) -> None:
     assert [fault.split()[2] for fault in faults(accounts.check)] == ["lower_it"]
     assert [fault.split()[2] for fault in faults(guard.check)] == ["any"]
     with pytest.raises(distlock.DistlockError, match="trigger"):
-        accounts.update(database, Shown(9), "a", 1, "balance = 0")
+        accounts.update(database, FixedPass(9), "a", 1, "balance = 0")
     assert balance(database) == 100
     cursor.execute("PRAGMA busy_timeout = 0")
     assert any("timeout is 0" in fault for fault in faults(guard.check))
-    cursor.execute("PRAGMA journal_mode = DELETE")  # a power cut may bring the journal back
+    cursor.execute("PRAGMA journal_mode = DELETE")  # power loss can bring a deleted journal back
     assert any("set it to EXTRA" in fault for fault in faults(guard.check))

@@ -24,9 +24,9 @@ from .errors import (
     UnavailableError,
 )
 from .exceptions import AlreadyAcquiredError, AlreadyExistsError, NotFoundError, UnreleasableError
+from .httppass import RequestPass, refusal
 from .models import Lock
 from .original import Distlock, DistlockAsync
-from .overhttp import RequestPass, refusal
 from .redisguard import RedisGuard
 from .servers import TLS
 from .sqlguard import PostgresColumn, PostgresGuard

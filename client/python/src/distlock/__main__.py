@@ -1,4 +1,4 @@
-"""python -m distlock starts the server, as with the Python tool. It is a program of its own, which takes the same arguments."""
+"""python -m distlock runs the server binary with the given arguments, as the original Python tool did."""
 
 import os
 import sys
@@ -7,4 +7,4 @@ binary = os.environ.get("DISTLOCK_BINARY") or "distlock"
 try:
     os.execvp(binary, [binary, *sys.argv[1:]])
 except OSError as e:
-    sys.exit(f"{binary} does not start ({e.strerror}): put the server's binary into the PATH, or its path into DISTLOCK_BINARY")
+    sys.exit(f"cannot start {binary} ({e.strerror}); add the server binary to PATH or set DISTLOCK_BINARY")

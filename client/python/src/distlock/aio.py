@@ -1,13 +1,13 @@
-"""The client for asyncio: the same rules, in the same thread, with awaitable calls."""
+"""The asyncio client. It shares its logic and background thread with the threaded client."""
 
 import asyncio
 from types import TracebackType
 from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, Optional, Tuple, Type, TypeVar
 
 from .blocks import Blocks
-from .core import Acquiring, Core, Hold, Kept, Wanted, log_end
+from .core import Acquisition, Core, Hold, LeaseState, Wanted, log_deposed
 from .errors import DistlockError
-from .locks import Clients, Leases
+from .locks import BaseClient, BaseLease
 from .proto import v1_pb2 as pb
 from .thread import loop
 
@@ -15,12 +15,12 @@ T = TypeVar("T")
 
 
 async def _run(work: Coroutine[Any, Any, T]) -> T:
-    """Does something in the client's thread, and waits for it."""
+    """Runs a coroutine in the background thread and awaits its result."""
     return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop()))
 
 
-async def _each(items: AsyncIterator[T]) -> AsyncIterator[T]:
-    """Yields what the client's thread does, until that ends or the loop breaks."""
+async def _iterate(items: AsyncIterator[T]) -> AsyncIterator[T]:
+    """Iterates over an async iterator that runs in the background thread."""
     try:
         while True:
             yield await _run(items.__anext__())  # type: ignore[arg-type]
@@ -31,11 +31,11 @@ async def _each(items: AsyncIterator[T]) -> AsyncIterator[T]:
 
 
 class AsyncHeldLock(Hold):
-    """A lock that is held, or several, until release or the end of its async with block."""
+    """One or more locks, held until release is called or the async with block exits."""
 
-    _task: Optional["asyncio.Task[Any]"] = None  # to cancel when the lock is lost
+    _task: Optional["asyncio.Task[Any]"] = None  # canceled when the lock is lost
     _cancelled = False
-    _cancelling = 0  # how often others had cancelled the task when the block began
+    _cancelling = 0  # the task's cancellation count when the block was entered
 
     def _cancel(self) -> None:
         if self._task and not self._cancelled:
@@ -59,9 +59,9 @@ class AsyncHeldLock(Hold):
 
 
 class AsyncLockRequest:
-    """Locks that somebody wants: take them with acquire(), or for an async with block."""
+    """A request for locks. Call acquire(), or use it in an async with statement."""
 
-    def __init__(self, core: Core, wanted: Wanted, lease: Optional[Kept] = None) -> None:
+    def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState] = None) -> None:
         self._core = core
         self._wanted = wanted
         self._lease = lease
@@ -69,13 +69,13 @@ class AsyncLockRequest:
         self._blocks: Blocks[AsyncHeldLock] = Blocks()
 
     async def acquire(self) -> AsyncHeldLock:
-        """Waits for the locks, and takes them. Who is cancelled meanwhile gets nothing."""
-        acquiring = Acquiring(self._core, self._wanted, self._lease, AsyncHeldLock)
+        """Waits for the locks and acquires them. If the task is canceled, nothing stays acquired."""
+        acquiring = Acquisition(self._core, self._wanted, self._lease, AsyncHeldLock)
         future = asyncio.wrap_future(asyncio.run_coroutine_threadsafe(acquiring.acquire(), loop()))
         try:
             await asyncio.wait({future})
         except asyncio.CancelledError:
-            future.add_done_callback(lambda over: over.cancelled() or over.exception())  # otherwise asyncio logs that nobody asked
+            future.add_done_callback(lambda done: done.cancelled() or done.exception())  # avoids asyncio's "never retrieved" warning
             acquiring.give_up()
             raise
         held = future.result()
@@ -83,16 +83,20 @@ class AsyncLockRequest:
         return held
 
     def cancelling(self) -> "AsyncLockRequest":
-        """Makes the async with block end when the lock is lost, or the client closed: with the error that says so, by cancelling its task."""
+        """Cancels the async with block if the lock is lost or the client is closed.
+
+        The block then raises LostError or ReleasedError. If other code has also canceled the task,
+        CancelledError propagates instead; this needs Python 3.11 or later.
+        """
         self._cancels = True
         return self
 
     async def __aenter__(self) -> AsyncHeldLock:
         held = await self.acquire()
         if self._cancels:
-            here = asyncio.get_running_loop()
-            held._stop = lambda _: here.call_soon_threadsafe(held._cancel)
-        held.check()  # it may have been lost before that
+            event_loop = asyncio.get_running_loop()
+            held._stop = lambda _: event_loop.call_soon_threadsafe(held._cancel)
+        held.check()  # it may have been lost before _stop was set
         held._task = asyncio.current_task()
         held._cancelling = held._task.cancelling() if hasattr(held._task, "cancelling") else 0  # type: ignore[union-attr]
         return self._blocks.begin(held)
@@ -102,7 +106,7 @@ class AsyncLockRequest:
         task, held._task = held._task, None
         lost = held.lost or (held._ended if held._cancelled else None)
         if held._cancelled:
-            # Since Python 3.11 a task knows whether somebody else has cancelled it too.
+            # Since Python 3.11, a task knows whether other code has also canceled it.
             others = hasattr(task, "uncancel") and task.uncancel() > held._cancelling  # type: ignore[union-attr]
             if kind is asyncio.CancelledError and not others:
                 kind = None
@@ -115,15 +119,15 @@ class AsyncLockRequest:
             raise lost from None
 
 
-class AsyncLease(Leases[AsyncLockRequest]):
-    """A lease for many locks: one renewal keeps them all."""
+class AsyncLease(BaseLease[AsyncLockRequest]):
+    """A lease that can hold many locks. One renewal keeps all of them alive."""
 
-    def _ask(self, wanted: Wanted) -> AsyncLockRequest:
-        return AsyncLockRequest(self._core, wanted, self._kept)
+    def _new_request(self, wanted: Wanted) -> AsyncLockRequest:
+        return AsyncLockRequest(self._core, wanted, self._state)
 
     async def revoke(self) -> None:
-        """Ends the lease, and gives back all that is held under it."""
-        await _run(self._core.revoke(self._kept))
+        """Revokes the lease and releases every lock held under it."""
+        await _run(self._core.revoke(self._state))
 
     async def __aenter__(self) -> "AsyncLease":
         return self
@@ -132,14 +136,16 @@ class AsyncLease(Leases[AsyncLockRequest]):
         await self.revoke()
 
 
-class AsyncClient(Clients[AsyncLockRequest]):
-    """Client for asyncio: the arguments are the same. An event loop that is blocked loses nothing."""
+class AsyncClient(BaseClient[AsyncLockRequest]):
+    """The asyncio version of Client, with the same arguments. A blocked event loop does not stop
+    renewals.
+    """
 
-    def _ask(self, wanted: Wanted) -> AsyncLockRequest:
+    def _new_request(self, wanted: Wanted) -> AsyncLockRequest:
         return AsyncLockRequest(self._core, wanted)
 
     async def lease(self, ttl: float = 30, owner: str = "", metadata: Optional[Dict[str, str]] = None) -> AsyncLease:
-        """Makes a lease, and keeps it alive."""
+        """Creates a lease and keeps it alive."""
         return AsyncLease(self._core, await _run(self._core.grant(ttl, owner, metadata or {})))
 
     async def get(self, name: str) -> pb.Lock:
@@ -148,16 +154,16 @@ class AsyncClient(Clients[AsyncLockRequest]):
 
     async def list(self, prefix: str = "", owner: str = "", principal: str = "") -> AsyncIterator[pb.Lock]:
         """See Client.list."""
-        async for page in _each(self._core.list(prefix, owner, principal)):
+        async for page in _iterate(self._core.list(prefix, owner, principal)):
             for lock in page:
                 yield lock
 
     async def check_token(self, name: str, token: int) -> bool:
-        """Tells whether a token holds a lock at this moment."""
+        """Reports whether a token currently holds a lock."""
         return await _run(self._core.check_token(name, token))
 
     async def force_release(self, name: str, token: int = 0, by: str = "") -> None:
-        """Breaks a hold, or all on the lock: for operators."""
+        """Breaks one hold, or every hold on the lock if token is 0. It is meant for operators."""
         await _run(self._core.force_release(name, token, by))
 
     async def recall(self, name: str, token: int = 0, within: float = 0, why: str = "", to_lease_id: int = 0) -> None:
@@ -166,41 +172,41 @@ class AsyncClient(Clients[AsyncLockRequest]):
 
     def observe(self, name: str) -> AsyncIterator[Optional[pb.Holder]]:
         """See Client.observe."""
-        return _each(self._core.observe(name))
+        return _iterate(self._core.observe(name))
 
     def watch(self, prefix: str = "", from_revision: int = 0) -> AsyncIterator[pb.Event]:
         """See Client.watch."""
-        return _each(self._core.watch(prefix, from_revision))
+        return _iterate(self._core.watch(prefix, from_revision))
 
     async def elect(self, name: str, value: str, lead: Callable[[AsyncHeldLock], Awaitable[T]], **options: Any) -> T:
-        """See Client.elect. When the lead is lost, or recalled, lead is cancelled."""
+        """See Client.elect. When the lock is lost or recalled, lead is canceled."""
         while True:
             lock = await self.lock(name, value=value, **options).acquire()
             deposed, ended = await self._lead(lock, lead)
             if not deposed:
                 return ended.result()
-            log_end(lock, None if ended.cancelled() else ended.exception())
+            log_deposed(lock, None if ended.cancelled() else ended.exception())
             options.pop("replace", None)
 
     async def _lead(self, lock: AsyncHeldLock, lead: Callable[[AsyncHeldLock], Awaitable[T]]) -> Tuple[bool, "asyncio.Future[T]"]:
-        """Runs lead, and gives the lock back. Tells whether it was lost or recalled before."""
+        """Runs lead and releases the lock. Returns whether the leader was deposed, and lead's future."""
 
         async def call() -> T:
-            return await lead(lock)  # in the task, which gets every error, also that of a function that is not async
+            return await lead(lock)  # inside the task, so that it captures every error, even if lead is not async
 
-        here, leading = asyncio.get_running_loop(), asyncio.ensure_future(call())
+        event_loop, leading = asyncio.get_running_loop(), asyncio.ensure_future(call())
         cancelled: Optional[asyncio.CancelledError] = None
 
         def stop(_: Hold) -> None:
-            here.call_soon_threadsafe(leading.cancel)
+            event_loop.call_soon_threadsafe(leading.cancel)
 
-        lock._stop, lock._resigns = stop, True
-        if lock.deposed:  # before that
+        lock._stop, lock._stop_on_recall = stop, True
+        if lock.deposed:  # before _stop was set
             leading.cancel()
         while not leading.done():
             try:
                 await asyncio.wait({leading})
-            except asyncio.CancelledError as e:  # each time lead is cancelled too, and the lock is kept until it has ended
+            except asyncio.CancelledError as e:  # forward every cancellation, and keep the lock until lead exits
                 cancelled = e
                 leading.cancel()
         deposed = lock.deposed
@@ -210,7 +216,7 @@ class AsyncClient(Clients[AsyncLockRequest]):
         return deposed, leading
 
     async def close(self) -> None:
-        """Gives back all that the client holds and waits for, within two seconds."""
+        """Releases all of the client's locks and cancels its waits, within two seconds."""
         await _run(self._core.close())
 
     async def __aenter__(self) -> "AsyncClient":

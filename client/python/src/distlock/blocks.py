@@ -1,4 +1,4 @@
-"""With blocks that several threads or tasks begin with one object."""
+"""Tracks the with blocks that several threads or tasks enter on the same object."""
 
 import asyncio
 import threading
@@ -8,39 +8,43 @@ T = TypeVar("T")
 
 
 class Blocks(Generic[T]):
-    """What the with blocks of one object have taken. Each gives back its own."""
+    """The locks acquired by one object's with blocks, so that each block releases its own."""
 
     def __init__(self) -> None:
-        self._taken: Dict[int, Tuple[object, T]] = {}  # in order, by id
+        self._taken: Dict[int, Tuple[object, T]] = {}  # keyed by id, in order of entry
 
     def __getstate__(self) -> Dict[str, Any]:
-        return {"_taken": {}}  # a copy has taken nothing
+        return {"_taken": {}}  # a copy holds no locks
 
     def begin(self, taken: T) -> T:
-        """Keeps what the caller's block has taken."""
+        """Records the lock that the caller's block acquired."""
         self._taken[id(taken)] = _caller(), taken
         return taken
 
     def latest(self) -> T:
-        """Returns what the caller's latest block has taken. Where a framework ends it in another thread or task, it is the latest of all."""
+        """Returns the lock of the caller's innermost block.
+
+        If the caller has no block, this returns the most recent lock of any caller, because some
+        frameworks exit a block in a different thread or task.
+        """
         caller, blocks = _caller(), list(self._taken.values())
         own = [taken for by, taken in blocks if by == caller]
         return own[-1] if own else blocks[-1][1]
 
     def forget(self, taken: object) -> None:
-        """Forgets what a block has taken, if it is known."""
+        """Removes a block's lock, if it is recorded."""
         self._taken.pop(id(taken), None)
 
     def end(self) -> T:
-        """Returns what latest does, and forgets it."""
+        """Removes and returns the lock that latest would return."""
         taken = self.latest()
         self.forget(taken)
         return taken
 
 
 def _caller() -> object:
-    """Returns the task that calls, or the thread."""
+    """Returns the current task, or the current thread's ID."""
     try:
         return asyncio.current_task() or threading.get_ident()
-    except RuntimeError:  # no event loop runs here
+    except RuntimeError:  # this thread has no running event loop
         return threading.get_ident()

@@ -1,4 +1,4 @@
-"""The client for programs with threads."""
+"""The blocking client, for threaded programs."""
 
 import asyncio
 import os
@@ -7,10 +7,10 @@ from types import TracebackType
 from typing import Any, AsyncIterator, Callable, Dict, Iterator, Optional, Type, TypeVar
 
 from .blocks import Blocks
-from .core import Acquiring, Core, Hold, Kept, Wanted, log_end
+from .core import Acquisition, Core, Hold, LeaseState, Wanted, log_deposed
 from .errors import DistlockError
-from .locks import Clients, Leases
-from .original import Distlock as Distlock, DistlockAsync as DistlockAsync  # programs of the Python tool import them from here
+from .locks import BaseClient, BaseLease
+from .original import Distlock as Distlock, DistlockAsync as DistlockAsync  # the original Python tool's import path
 from .proto import v1_pb2 as pb
 from .thread import loop, run
 
@@ -18,37 +18,42 @@ T = TypeVar("T")
 
 
 class HeldLock(Hold):
-    """A lock that is held, or several, until release or the end of its with block."""
+    """One or more locks, held until release is called or the with block exits."""
 
     def release(self, timeout: Optional[float] = None) -> None:
-        """Gives the lock back. Nobody believes in it from now on, whatever the server answers.
+        """Releases the lock. The client stops considering it held, whatever the server responds.
 
-        Raises LostError if the lock had been lost, and UnavailableError when no server
-        has answered in timeout seconds: the release then goes on in the background.
+        Raises LostError if the lock was already lost. Raises UnavailableError if no server responds
+        within timeout seconds; the release then continues in the background.
         """
-        self._core.release_at_once(self, timeout)
+        self._core.release_fast(self, timeout)
 
     def hand_over(self, lease_id: int, timeout: Optional[float] = None) -> None:
-        """Gives the lock to somebody who waits for it under a lease: at no moment is it free.
+        """Hands the lock over to the waiter under lease_id. The lock is never free in between.
 
-        If that is refused, as with NotWaitingError, the lock goes to whoever is next.
+        If the server rejects the handover, for example with NotWaitingError, the lock goes to the
+        next waiter.
         """
         run(self._core.release(self, timeout, lease_id))
 
     def set_value(self, value: str) -> None:
-        """Replaces the value that everybody sees who reads the lock: where a leader is reached, or how far a work is.
+        """Replaces the value that readers of the lock see, such as a leader's address or a job's
+        progress.
 
-        It is one entry of the metadata. Raises what check does.
+        The value is one entry in the metadata. Raises the same errors as check.
         """
         run(self._core.set_value(self, value))
 
     def set_metadata(self, metadata: Dict[str, str]) -> None:
-        """Replaces the metadata of the lock, its value too: at most 4 KiB. Raises what check does."""
+        """Replaces the lock's metadata, including its value.
+
+        The limit is 4 KiB. Raises the same errors as check.
+        """
         run(self._core.set_metadata(self, metadata))
 
 
-def each(items: AsyncIterator[T]) -> Iterator[T]:
-    """Yields what the client's thread does, until that ends or the loop breaks."""
+def _iterate(items: AsyncIterator[T]) -> Iterator[T]:
+    """Iterates over an async iterator that runs in the background thread."""
     try:
         while True:
             yield run(items.__anext__())  # type: ignore[arg-type]
@@ -56,32 +61,32 @@ def each(items: AsyncIterator[T]) -> Iterator[T]:
         pass
     finally:
         if not sys.is_finalizing():
-            # Nobody waits for it: this may be the client's own thread, which collects garbage.
+            # Do not wait: the garbage collector may be running this in the background thread.
             asyncio.run_coroutine_threadsafe(items.aclose(), loop())  # type: ignore[attr-defined]
 
 
 class LockRequest:
-    """Locks that somebody wants: take them with acquire(), or for a with block."""
+    """A request for locks. Call acquire(), or use it in a with statement."""
 
-    def __init__(self, core: Core, wanted: Wanted, lease: Optional[Kept] = None) -> None:
+    def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState] = None) -> None:
         self._core = core
         self._wanted = wanted
         self._lease = lease
         self._blocks: Blocks[HeldLock] = Blocks()
 
     def acquire(self) -> HeldLock:
-        """Waits for the locks, and takes them. Raises NotAcquiredError when the time is up."""
+        """Waits for the locks and acquires them. Raises NotAcquiredError if the wait times out."""
         return self._acquire(lambda held: held)
 
     def _acquire(self, keep: Callable[[HeldLock], HeldLock]) -> HeldLock:
-        acquiring, held = Acquiring(self._core, self._wanted, self._lease, HeldLock), None
+        acquiring, held = Acquisition(self._core, self._wanted, self._lease, HeldLock), None
         try:
-            held = acquiring.at_once() or run(acquiring.acquire())
+            held = acquiring.try_fast() or run(acquiring.acquire())
             assert isinstance(held, HeldLock)
             return keep(held)
         except DistlockError:
             raise
-        except BaseException:  # a signal's: Ctrl-C, or a time limit of Celery
+        except BaseException:  # raised by a signal handler: Ctrl-C, or a Celery time limit
             acquiring.give_up()
             self._blocks.forget(held)
             raise
@@ -97,28 +102,28 @@ class LockRequest:
             held.release()
         except DistlockError:
             if error is None:
-                raise  # a lock that was lost is no success
-        except BaseException:  # a signal's, as above: it may have come before release began
+                raise  # the block must not appear to succeed if its lock was lost
+        except BaseException:  # a signal, which may have arrived before release started
             held = held or self._blocks.latest()
             self._core.give_back_later(held)
             self._blocks.forget(held)
             raise
 
 
-class Lease(Leases[LockRequest]):
-    """A lease for many locks: one renewal keeps them all."""
+class Lease(BaseLease[LockRequest]):
+    """A lease that can hold many locks. One renewal keeps all of them alive."""
 
-    def _ask(self, wanted: Wanted) -> LockRequest:
-        return LockRequest(self._core, wanted, self._kept)
+    def _new_request(self, wanted: Wanted) -> LockRequest:
+        return LockRequest(self._core, wanted, self._state)
 
     def revoke(self) -> None:
-        """Ends the lease, and gives back all that is held under it."""
+        """Revokes the lease and releases every lock held under it."""
         try:
-            run(self._core.revoke(self._kept))
+            run(self._core.revoke(self._state))
         except DistlockError:
             raise
-        except BaseException:  # a signal's, perhaps before it began
-            asyncio.run_coroutine_threadsafe(self._core.revoke(self._kept), loop())
+        except BaseException:  # a signal, which may have arrived before revoke started
+            asyncio.run_coroutine_threadsafe(self._core.revoke(self._state), loop())
             raise
 
     def __enter__(self) -> "Lease":
@@ -128,24 +133,24 @@ class Lease(Leases[LockRequest]):
         self.revoke()
 
 
-class Client(Clients[LockRequest]):
-    """A client of the server or cluster at the endpoints, each HOST:PORT, or several with commas between.
+class Client(BaseClient[LockRequest]):
+    """A client for a server or cluster. Each endpoint is HOST:PORT, or a comma-separated list.
 
-    All threads may use it at once. It renews what it holds in a thread of its own.
+    The client is thread-safe, and renews its leases in a background thread.
 
-    owner       shown for its locks; by default the host and process
-    tls         the files for TLS; None for none
-    token_file  a file with the token to show
-    timeout     seconds for calls that do not wait for a lock
-    on_warning  called when half of a TTL has passed without a renewal, in the client's
-                thread: it must not block, nor call the client
+    owner       the owner shown on its locks; defaults to the host name and process ID
+    tls         the TLS files; None disables TLS
+    token_file  a file that contains the bearer token
+    timeout     seconds allowed for calls that do not wait for a lock
+    on_warning  called when half of a TTL has passed without a renewal; it runs in the
+                background thread, and must not block or call the client
     """
 
-    def _ask(self, wanted: Wanted) -> LockRequest:
+    def _new_request(self, wanted: Wanted) -> LockRequest:
         return LockRequest(self._core, wanted)
 
     def lease(self, ttl: float = 30, owner: str = "", metadata: Optional[Dict[str, str]] = None) -> Lease:
-        """Makes a lease, and keeps it alive."""
+        """Creates a lease and keeps it alive."""
         return Lease(self._core, run(self._core.grant(ttl, owner, metadata or {})))
 
     def get(self, name: str) -> pb.Lock:
@@ -153,56 +158,60 @@ class Client(Clients[LockRequest]):
         return run(self._core.get(name))
 
     def list(self, prefix: str = "", owner: str = "", principal: str = "") -> Iterator[pb.Lock]:
-        """Yields the locks whose names begin with prefix, in order of name, as get returns them.
+        """Yields the locks whose names start with prefix, sorted by name, in the same form as get.
 
-        owner       only locks that somebody holds or waits for whom others see as this one
-        principal   only those of who has been found to be this one, such as cert:billing
+        owner       only locks that this owner holds or waits for
+        principal   only locks of this authenticated principal, such as cert:billing
 
-        Each page of 500 locks is consistent in itself.
+        Each page of 500 locks is a consistent snapshot.
         """
-        for page in each(self._core.list(prefix, owner, principal)):
+        for page in _iterate(self._core.list(prefix, owner, principal)):
             yield from page
 
     def check_token(self, name: str, token: int) -> bool:
-        """Tells whether a token holds a lock at this moment."""
+        """Reports whether a token currently holds a lock."""
         return run(self._core.check_token(name, token))
 
     def force_release(self, name: str, token: int = 0, by: str = "") -> None:
-        """Breaks a hold, or all on the lock: for operators."""
+        """Breaks one hold, or every hold on the lock if token is 0. It is meant for operators."""
         run(self._core.force_release(name, token, by))
 
     def recall(self, name: str, token: int = 0, within: float = 0, why: str = "", to_lease_id: int = 0) -> None:
-        """Asks the holders of a lock to give it back, or to hand it over to a lease that waits for it. Waits for nothing."""
+        """Asks a lock's holders to release it, or to hand it over to a waiting lease. Does not wait
+        for them.
+        """
         run(self._core.recall(name, token, within, why, to_lease_id))
 
     def observe(self, name: str) -> Iterator[Optional[pb.Holder]]:
-        """Yields who holds a lock, now and after each change: None while nobody does.
+        """Yields the lock's holder, or None if it is free, now and after each change.
 
-        Its metadata has the holder's value. What changed while the loop was busy is left
-        out. It goes on over reconnects, until the loop breaks.
+        The holder's value is in its metadata. States that pass while the caller is busy are
+        skipped. The iteration survives reconnects and continues until the caller stops it.
         """
-        return each(self._core.observe(name))
+        return _iterate(self._core.observe(name))
 
     def watch(self, prefix: str = "", from_revision: int = 0) -> Iterator[pb.Event]:
-        """Yields the events of the locks whose names begin with prefix; event.kind is event.KIND_GRANTED, for example.
+        """Yields events, such as KIND_GRANTED, for the locks whose names start with prefix.
 
-        It begins at a revision, or now, when the loop does; and it goes on over reconnects,
-        until the loop breaks. OutOfRangeError says that events were missed, or that another
-        cluster answers: list anew. UnavailableError says that no server has answered in the
-        client's timeout: go on from the revision after that of the last event.
+        The watch starts at from_revision or, by default, when the iteration starts. It survives
+        reconnects and continues until the caller stops it.
+
+        OutOfRangeError means that events were missed or that a different cluster responded; list
+        the locks again. UnavailableError means that no server responded within the client's
+        timeout; resume at the revision after the last event.
         """
-        return each(self._core.watch(prefix, from_revision))
+        return _iterate(self._core.watch(prefix, from_revision))
 
     def elect(self, name: str, value: str, lead: Callable[[HeldLock], T], **options: Any) -> T:
-        """Campaigns for a lock, and calls lead with it; others see the value.
+        """Campaigns for a lock, publishes value, and calls lead with the held lock.
 
-        When the lead was lost, or recalled, it campaigns again once lead has returned,
-        whatever came of it: lead must look with lock.check() whether it still leads, and
-        at lock.recall whether somebody asks for the lead, who then gets it. Otherwise it
-        gives the lead up, and returns what lead returned.
+        lead must call lock.check() to confirm that it still leads, and should return when
+        lock.recall is set, so that the lock can be handed over. If the lock was lost or recalled,
+        elect ignores lead's result or exception and campaigns again. Otherwise it releases the lock
+        and returns lead's result.
 
-        options are those of lock, such as ttl; replace is for the first campaign only, or
-        two would replace each other for ever.
+        options are the arguments of lock, such as ttl. replace applies only to the first campaign,
+        so that two candidates do not replace each other forever.
         """
         while True:
             lock = self.lock(name, value=value, **options).acquire()
@@ -212,10 +221,10 @@ class Client(Clients[LockRequest]):
                 except Exception as e:
                     if not lock.deposed:
                         raise
-                    log_end(lock, e)
+                    log_deposed(lock, e)
                 deposed = lock.deposed
                 run(self._core.give_back(lock))
-            except BaseException:  # of lead, or a signal's at any moment
+            except BaseException:  # from lead, or from a signal at any point
                 run(self._core.give_back(lock))
                 raise
             if not deposed:
@@ -223,8 +232,8 @@ class Client(Clients[LockRequest]):
             options.pop("replace", None)
 
     def close(self) -> None:
-        """Gives back all that the client holds and waits for, within two seconds."""
-        if self._core.pid == os.getpid() and not sys.is_finalizing():  # by then it is closed
+        """Releases all of the client's locks and cancels its waits, within two seconds."""
+        if self._core.pid == os.getpid() and not sys.is_finalizing():  # during finalization it is already closed
             run(self._core.close())
 
     def __enter__(self) -> "Client":

@@ -1,4 +1,4 @@
-"""The time that leases are measured with."""
+"""The clock that measures leases."""
 
 import sys
 import time
@@ -12,5 +12,5 @@ else:
         _CLOCK = time.CLOCK_MONOTONIC  # on macOS it includes sleep, unlike time.monotonic()
 
     def now() -> float:
-        """Returns seconds. A machine that sleeps does not stop them, and a change of the date does not move them."""
+        """Returns monotonic seconds, including any time during which the machine was suspended."""
         return time.clock_gettime(_CLOCK)

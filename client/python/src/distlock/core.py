@@ -1,9 +1,9 @@
-"""The rules of a client, once for all its faces: attempts, renewals, losses, giving back.
+"""The client logic that the threaded and asyncio APIs share: acquire, renew, detect loss, release.
 
-Everything here runs in the client's own thread (see thread.py), as coroutines that
-never wait for each other's locks. Other threads only read: Hold says what they may.
-Two functions are for other threads, Acquiring.at_once and Core.release_at_once: most
-locks are free, and taken and given back without a coroutine.
+Everything here runs in the background thread (see thread.py), as coroutines that never wait for
+each other's locks. Other threads only read state, through Hold. The two main exceptions are
+Acquisition.try_fast and Core.release_fast, which other threads call: most locks are uncontended,
+and these acquire and release them without a coroutine.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from typing import Any, AsyncIterator, Callable, Coroutine, Dict, List, MutableM
 
 import grpc
 
-from . import given
+from . import validate
 from .clock import now
 from .errors import (
     CAUSES,
@@ -33,47 +33,50 @@ from .errors import (
     LostError,
     NotHeldError,
     OutOfRangeError,
-    PassingError,
     ReleasedError,
+    TransientError,
     UnansweredError,
     UnauthenticatedError,
     UnavailableError,
-    answered,
-    of_call,
+    from_rpc_error,
+    is_definite,
 )
 from .proto import v1_pb2 as pb
-from .servers import FOREVER, MAX_ATTEMPT, TLS, Cluster, Sent, Servers, chance
-from .thread import adapt, at_once, begun, loop, run
+from .servers import FOREVER, MAX_ATTEMPT, TLS, Cluster, Sent, Servers, rng
+from .thread import prepare_grpc, call_fast, started, loop, run
 
 DEFAULT_TTL = 30.0
-RENEW_WITHIN = 30.0  # seconds, however long the TTL is: only the answer to a renewal reports a recall or a loss
-CLOSE_WITHIN = 2.0  # seconds that close waits for a server
-AWAITED = 2.0  # seconds that a lock is kept for one who has lost its connection
-MAX_ABANDON = 4096  # requests in one message
-PAGE = 500  # locks in one answer
-VALUE = "value"  # the key of the metadata that has a lock's value
-REPLACED = "replaced"  # the key that lists, after Replace, the owners who had the lock, the latest first
-MAX_REPLACED = 8  # of them
+MAX_RENEW_INTERVAL = 30.0  # seconds, for any TTL, because only a renewal reports a recall or a loss
+CLOSE_TIMEOUT = 2.0  # seconds that close waits for a server
+HANDOVER_GRACE = 2.0  # seconds that a handover waits for a disconnected waiter
+MAX_ABANDON = 4096  # request IDs per message
+PAGE = 500  # locks per response
+VALUE = "value"  # metadata key for a lock's value
+REPLACED = "replaced"  # metadata key for the owners displaced by Replace, most recent first
+MAX_REPLACED = 8  # owners in that list
 MAX_METADATA = 4096  # bytes that a server accepts
 
 
 class Recall(NamedTuple):
-    """Somebody asks for the lock to be given back."""
+    """A request that the holder release the lock."""
 
     by: str
     why: str
-    to_lease_id: int  # who may get it, by handing over; 0 for nobody in particular
+    to_lease_id: int  # the lease to hand the lock over to; 0 if there is none
 
 
 class Replace(NamedTuple):
-    """Asks the holder of a lock to hand it over to who waits for it: within is in seconds, and why is shown."""
+    """Asks the current holder to hand the lock over to the caller.
+
+    within is the holder's deadline in seconds, and why is the reason that the holder sees.
+    """
 
     within: float
     why: str = ""
 
 
 class LateRenewal(NamedTuple):
-    """A warning: half of a TTL has passed without a renewal."""
+    """A warning that half of the TTL has passed without a successful renewal."""
 
     names: List[str]
     remaining: float
@@ -81,72 +84,72 @@ class LateRenewal(NamedTuple):
 
 
 class Wanted(NamedTuple):
-    """What somebody asks for."""
+    """The arguments of an acquisition."""
 
     request: pb.AcquireRequest
-    ttl: Optional[float]  # None for the usual one
-    wait: Optional[float]  # None for ever
+    ttl: Optional[float]  # None means the default
+    wait: Optional[float]  # None means forever
     on_lost: Optional[Callable[["Hold"], object]]
     on_recall: Optional[Callable[["Hold"], object]]
     replace: Optional[Replace] = None
 
 
-class Kept:
-    """A lease that the client renews, with the locks under it."""
+class LeaseState:
+    """A lease that the client renews, and the locks held under it."""
 
-    def __init__(self, of: Cluster, id: int, ttl: float, sent: float, request_id: int = 0) -> None:
-        self.of = of
+    def __init__(self, cluster: Cluster, id: int, ttl: float, sent: float, request_id: int = 0) -> None:
+        self.cluster = cluster
         self.id = id
         self.ttl = ttl
-        self.request_id = request_id  # of the acquisition that made it; 0 for a lease for many locks
+        self.request_id = request_id  # of the acquisition that created an implicit lease; otherwise 0
         self.holds: List["Hold"] = []
         self.ended: Optional[DistlockError] = None
-        self.tried = sent  # when the last renewal was sent
-        self.error: Optional[DistlockError] = None  # of the last renewal
-        self.losses = 0  # that the server has reported
-        self.last = 0  # number of the last request under it
-        self.open: List[int] = []  # requests under it without an answer
-        self.acquiring: Set["asyncio.Task[Any]"] = set()  # under it
+        self.last_attempt = sent  # when the last renewal was sent
+        self.error: Optional[DistlockError] = None  # from the last renewal
+        self.losses = 0  # number of lost holds that the server has reported
+        self.last = 0  # the last request ID used under this lease
+        self.open: List[int] = []  # IDs of requests that have no response yet
+        self.acquiring: Set["asyncio.Task[Any]"] = set()  # acquisitions under this lease
         self.stop_renewing: Callable[[], None] = lambda: None
         self.renewed(sent, ttl)
 
     def renewed(self, sent: float, ttl: float, recalls: Sequence[Any] = ()) -> None:
-        """A renewal was acknowledged. It lists the holds that are to be given back."""
+        """Records an acknowledged renewal and the recalls that it reported."""
         self.sent = sent
-        self.deadline = believed(sent, ttl)
+        self.deadline = local_deadline(sent, ttl)
         self.recalls = recalls
 
     def check(self) -> None:
-        """Raises the error that says how the lease ended."""
+        """Raises the error that ended the lease, if it has ended."""
         if self.ended:
             raise self.ended
         if now() >= self.deadline:
             raise self.overdue(f"lease {self.id}")
 
     def overdue(self, what: str) -> LostError:
-        """Says that something was lost because no renewal succeeded."""
+        """Returns the error for a lock or lease that was lost because no renewal succeeded."""
         return LostError(what, "unreachable", why=str(self.error or ""))
 
 
 class Hold:
-    """A lock that is held, or several. Any thread may read it at any time."""
+    """One or more locks held under one token. Any thread may read it at any time."""
 
-    def __init__(self, core: "Core", lease: Kept, wanted: Wanted, hold: pb.Hold) -> None:
+    def __init__(self, core: "Core", lease: LeaseState, wanted: Wanted, hold: pb.Hold) -> None:
         self._core = core
         self._lease = lease
         self._request = wanted.request
         self._on_lost = wanted.on_lost
         self._on_recall = wanted.on_recall
-        self._stop: Optional[Callable[["Hold"], object]] = None  # ends what is done under the lock, when it is lost or the client is closed
-        self._resigns = False  # the first recall stops it too
+        self._stop: Optional[Callable[["Hold"], object]] = None  # stops the caller's work on loss or client close
+        self._stop_on_recall = False  # whether the first recall also calls _stop
         self._floors = {lock.name: lock.floor for lock in hold.locks}
         self._ended: Optional[DistlockError] = None
-        self._until = FOREVER  # when it is over, once it is recalled
-        self._recalled = 0  # revision of the latest recall
-        self._metadata = dict(wanted.request.metadata)  # as the server has acknowledged it last
+        self._recall_deadline = FOREVER  # set by a recall
+        self._recall_revision = 0  # revision of the latest recall
+        self._metadata = dict(wanted.request.metadata)  # as last acknowledged by the server
         self._revision = 0  # of the metadata
-        self._changing: Optional[asyncio.Lock] = None  # held by the call that changes it
-        self._releasing: Optional[Sent] = None  # a release without an answer yet
+        self._metadata_lock: Optional[asyncio.Lock] = None  # serializes metadata updates
+        self._releasing: Optional[Sent] = None  # a release that is in flight
         self._pid = os.getpid()
         self.names: List[str] = list(self._floors)
         self.token: int = hold.token
@@ -155,38 +158,41 @@ class Hold:
 
     @property
     def name(self) -> str:
-        """The first of its names, in order."""
+        """The first of the lock's names, in sorted order."""
         return self.names[0]
 
     @property
     def floor(self) -> int:
-        """The lowest token that holds the lock: what the guard of a shared lock compares."""
+        """The lowest token among the lock's holders. Guards use it for shared locks."""
         return self._floors[self.name]
 
     def pass_for(self, name: str) -> Tuple[int, int]:
-        """Returns the token and floor to show to the resource that name guards. Raises what check does."""
+        """Returns the token and floor to present to the resource name. Raises the same errors as
+        check.
+        """
         self.check()
         if name not in self._floors:
             raise InvalidError(f"the lock is not on {name!r}")
         return self.token, self._floors[name]
 
     def headers(self, name: str) -> Dict[str, str]:
-        """Returns the headers that show the pass to an HTTP server with the Go package httpfence. Raises what check does."""
+        """Returns the pass as HTTP headers, for httpfence or RequestPass. Raises the same errors as
+        check.
+        """
         token, floor = self.pass_for(name)
         return {"Distlock-Resource": urllib.parse.quote(name, safe=""), "Distlock-Token": str(token), "Distlock-Floor": str(floor)}
 
     @property
     def remaining(self) -> float:
-        """For how many seconds the lock may still be believed held if no renewal succeeds."""
+        """How many more seconds the lock can be considered held if no renewal succeeds."""
         if self._ended or self._lease.ended or self._pid != os.getpid():
             return 0
-        return max(min(self._lease.deadline, self._until) - now(), 0)
+        return max(min(self._lease.deadline, self._recall_deadline) - now(), 0)
 
     def check(self) -> None:
-        """Raises LostError or ReleasedError unless the lock is held at this moment.
+        """Raises LostError or ReleasedError unless the lock is currently held.
 
-        It reads the clock itself: so it is right even before the client's thread has
-        had time to notice anything.
+        It reads the clock, so it is accurate even if the background thread has not run yet.
         """
         self.own()
         if self._ended:
@@ -195,24 +201,24 @@ class Hold:
             raise self._overdue()
 
     def own(self) -> None:
-        """Raises ClosedError in a child of the process that took the lock."""
+        """Raises ClosedError in a forked child of the process that acquired the lock."""
         if self._pid != os.getpid():
             raise ClosedError("the lock belongs to the process that forked this one")
 
     def _overdue(self) -> LostError:
-        # After a recall a renewal promises less than the TTL.
-        if self.recall and self._until <= believed(self._lease.sent, self._lease.ttl):
+        # After a recall, a renewal guarantees less than the TTL.
+        if self.recall and self._recall_deadline <= local_deadline(self._lease.sent, self._lease.ttl):
             return LostError(f'lock "{self.name}"', "recalled", self.recall.by, self.recall.why)
         return self._lease.overdue(f'lock "{self.name}"')
 
     @property
     def deposed(self) -> bool:
-        """Tells whether who leads with the lock must stop: it is lost, asked for, or its client closed."""
+        """Whether a leader must step down: the lock is lost or recalled, or the client is closed."""
         return bool(self.lost or self.recall or self._core.closed)
 
     @property
     def lost(self) -> Optional[LostError]:
-        """How the lock was lost; None while it is held, and when it was given back."""
+        """The error with which the lock was lost, or None if it is held or was released."""
         try:
             self.check()
         except LostError as e:
@@ -222,26 +228,26 @@ class Hold:
         return None
 
 
-_open: "weakref.WeakSet[Core]" = weakref.WeakSet()
+_open_clients: "weakref.WeakSet[Core]" = weakref.WeakSet()
 
 
 @atexit.register
 def _close_all() -> None:
-    """A program that ends gives back what it holds.
+    """Releases everything that the program holds when it exits.
 
-    Python 3.12.0 and 3.12.1 start no thread any more by then, and gRPC may wait for one of
-    its own for ever: hence the bound.
+    The wait has a timeout because Python 3.12.0 and 3.12.1 cannot start threads at this point, and
+    gRPC may wait forever for one of its own.
     """
 
     async def close() -> None:
-        await asyncio.gather(*(core.close() for core in list(_open) if core.pid == os.getpid()))  # also one whose close was interrupted
+        await asyncio.gather(*(core.close() for core in list(_open_clients) if core.pid == os.getpid()))  # includes clients whose close was interrupted
 
-    if begun():
-        concurrent.futures.wait([asyncio.run_coroutine_threadsafe(close(), loop())], CLOSE_WITHIN + 1)
+    if started():
+        concurrent.futures.wait([asyncio.run_coroutine_threadsafe(close(), loop())], CLOSE_TIMEOUT + 1)
 
 
 class Core:
-    """A client. All its coroutines run in the client's thread."""
+    """The state of one client. All of its coroutines run in the background thread."""
 
     def __init__(
         self,
@@ -252,36 +258,36 @@ class Core:
         timeout: float,
         on_warning: Optional[Callable[[LateRenewal], None]],
     ) -> None:
-        adapt()
+        prepare_grpc()
         self.servers = Servers(endpoints, tls, token_file)
         self.owner = owner or f"{socket.gethostname()}:{os.getpid()}"
-        self.timeout = given.seconds("timeout", timeout, positive=True)
+        self.timeout = validate.seconds("timeout", timeout, positive=True)
         self._on_warning = on_warning
-        self.servers.replaced = self._replaced
-        self._leases: Set[Kept] = set()  # also those that are asked for without a task
+        self.servers.replaced = self._on_cluster_change
+        self._leases: Set[LeaseState] = set()  # includes leases requested on the fast path
         self._acquiring: Set["asyncio.Task[Any]"] = set()
-        self._work: Set["asyncio.Task[Any]"] = set()  # in the background
-        self._settling: Set["asyncio.Task[Any]"] = set()  # what the server must still be told
-        self._giving_back: Set["asyncio.Task[Any]"] = set()  # for callers, who may be gone
-        self._pulsing = False
+        self._work: Set["asyncio.Task[Any]"] = set()  # background tasks
+        self._cleanups: Set["asyncio.Task[Any]"] = set()  # cleanup requests that are still being retried
+        self._releases: Set["asyncio.Task[Any]"] = set()  # releases whose callers may have left
+        self._probing = False
         self.closed = False
         self._closing: Optional["asyncio.Task[None]"] = None
         self.pid = os.getpid()
-        _open.add(self)
+        _open_clients.add(self)
 
-    def _begin(self, among: Set["asyncio.Task[Any]"], work: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
+    def _spawn(self, tasks: Set["asyncio.Task[Any]"], work: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
         task = asyncio.get_running_loop().create_task(work)
-        among.add(task)  # otherwise nobody keeps it from being collected
-        task.add_done_callback(among.discard)
+        tasks.add(task)  # the event loop keeps only a weak reference
+        task.add_done_callback(tasks.discard)
         return task
 
-    def _later(self, after: float, work: Callable[[], Coroutine[Any, Any, Any]]) -> Callable[[], None]:
-        """Begins something in the background after so many seconds, and returns what ends it.
+    def _spawn_after(self, after: float, work: Callable[[], Coroutine[Any, Any, Any]]) -> Callable[[], None]:
+        """Starts background work after a delay in seconds, and returns a function that cancels it.
 
-        Most locks are given back before that, and cost no task.
+        Most locks are released before the delay has passed, so they never need a task.
         """
         tasks: List["asyncio.Task[Any]"] = []
-        timer = asyncio.get_running_loop().call_later(after, lambda: None if self.closed else tasks.append(self._begin(self._work, work())))
+        timer = asyncio.get_running_loop().call_later(after, lambda: None if self.closed else tasks.append(self._spawn(self._work, work())))
 
         def end() -> None:
             timer.cancel()
@@ -290,23 +296,23 @@ class Core:
 
         return end
 
-    def begin(self, work: Coroutine[Any, Any, Any]) -> None:
-        """Does something that nobody waits for."""
-        self._begin(self._work, work)
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> None:
+        """Starts background work without waiting for it."""
+        self._spawn(self._work, work)
 
     def own(self) -> None:
-        """Raises ClosedError once the client is closed, and in a child of its process."""
+        """Raises ClosedError if the client is closed, or if this process is a forked child."""
         if self.pid != os.getpid():
-            raise ClosedError("the client belongs to the process that forked this one: make a new one")
+            raise ClosedError("the client belongs to the process that forked this one; create a new client")
         if self.closed:
             raise ClosedError("the client is closed")
 
     # Simple calls.
 
-    async def call(self, request: Any, timeout: Optional[float] = None, once: bool = False, of: Optional[Cluster] = None) -> Any:
-        """Makes a call that the server answers at once."""
+    async def call(self, request: Any, timeout: Optional[float] = None, once: bool = False, cluster: Optional[Cluster] = None) -> Any:
+        """Makes a call that does not block on the server."""
         self.own()
-        return await self.servers.call(lambda: request, now() + (self.timeout if timeout is None else timeout), once=once, of=of)
+        return await self.servers.call(lambda: request, now() + (self.timeout if timeout is None else timeout), once=once, cluster=cluster)
 
     async def get(self, name: str) -> pb.Lock:
         """Returns a lock with its holders and waiters."""
@@ -314,170 +320,172 @@ class Core:
         return lock
 
     async def list(self, prefix: str, owner: str, principal: str) -> AsyncIterator[Sequence[pb.Lock]]:
-        """Yields the locks with a prefix, in order of name and in pages."""
+        """Yields pages of the locks that have a prefix, sorted by name."""
         request = pb.ListRequest(prefix=prefix, owner=owner, principal=principal, page_size=PAGE)
         while True:
-            answer = await self.call(request)
-            yield answer.locks
-            if not answer.next_page_token:
+            response = await self.call(request)
+            yield response.locks
+            if not response.next_page_token:
                 return
-            request.page_token = answer.next_page_token
+            request.page_token = response.next_page_token
 
     async def check_token(self, name: str, token: int) -> bool:
-        """Tells whether a token holds a lock at this moment."""
+        """Reports whether a token currently holds a lock."""
         return bool((await self.call(pb.CheckTokenRequest(name=name, token=token))).live)
 
     async def force_release(self, name: str, token: int, by: str) -> None:
-        """Breaks a hold, or all on the lock."""
+        """Breaks one hold, or every hold on the lock if token is 0."""
         await self.call(pb.ForceReleaseRequest(name=name, token=token, by=by or self.owner), once=not token)
 
     async def recall(self, name: str, token: int, within: float, why: str, to_lease_id: int) -> None:
-        """Asks holders to give a lock back."""
+        """Asks the holders to release a lock."""
         request = pb.RecallRequest(name=name, token=token, by=self.owner, reason=why, to_lease_id=to_lease_id)
-        request.within.FromMicroseconds(int(given.seconds("within", within) * 1e6))
-        await self.call(request, once=not token)  # a repeat would ask the next holder
+        request.within.FromMicroseconds(int(validate.seconds("within", within) * 1e6))
+        await self.call(request, once=not token)  # a retry could recall the next holder
 
     # Watching.
 
     async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[pb.Event]:
-        """Yields the events of the locks with a prefix, from a revision on; 0 for from now on.
+        """Yields events for the locks that have a prefix, starting at from_revision (0 means now).
 
-        It goes on over reconnects, and leaves out nothing. In each cluster revisions count
-        from 1: it ends when another one answers.
+        The watch survives reconnects without missing events. It fails if a different cluster
+        responds, because each cluster numbers its revisions from 1.
         """
         cluster = self.servers.cluster.id if from_revision else ""
-        first, begins = "", 0  # where it begins, by the first server that answers
+        first, start_revision = "", 0  # the first cluster that responded, and the start revision there
         while True:
-            # This finds a server that answers, and says where to begin.
+            # This call finds a responsive server and returns the current revision.
             status = await self.call(pb.StatusRequest())
-            answering = status.cluster_id or cluster
-            if not begins or answering != first:
-                first, begins = answering, status.revision + 1
-            answers = self._listen(prefix, from_revision or begins)
+            responding = status.cluster_id or cluster
+            if not start_revision or responding != first:
+                first, start_revision = responding, status.revision + 1
+            responses = self._listen(prefix, from_revision or start_revision)
             try:
-                async for told in answers:  # the first one at once; what is left of an old cluster refuses
-                    if cluster and answering != cluster:
-                        raise OutOfRangeError("another cluster answers than the one whose events were asked for: list, and watch from there", "OUT_OF_RANGE")
-                    cluster = answering
-                    for event in told.events:
+                async for batch in responses:  # the first arrives immediately; leftover members of an old cluster reject the call
+                    if cluster and responding != cluster:
+                        raise OutOfRangeError("the watch reached a different cluster; list the locks again and start a new watch", "OUT_OF_RANGE")
+                    cluster = responding
+                    for event in batch.events:
                         yield event
-                    from_revision = told.revision + 1
-            except (PassingError, UnauthenticatedError):  # the token may have been replaced: the next call says
+                    from_revision = batch.revision + 1
+            except (TransientError, UnauthenticatedError):  # the token may have been rotated; the next call will show
                 pass
             finally:
-                await answers.aclose()  # type: ignore[attr-defined]
+                await responses.aclose()  # type: ignore[attr-defined]
             await asyncio.sleep(0.05)
 
     async def _listen(self, prefix: str, from_revision: int) -> AsyncIterator[pb.WatchResponse]:
-        """Yields what a server tells of the locks with a prefix, until it ends the call."""
+        """Yields the responses of one Watch call until the server closes the stream."""
         self.own()
-        self._pulse()
-        of = self.servers.cluster
+        self._start_probe()
+        cluster = self.servers.cluster
         call = self.servers.method(pb.WatchRequest)(pb.WatchRequest(prefix=prefix, from_revision=from_revision), metadata=self.servers.headers(pb.WatchRequest))
         channel = self.servers.channel
-        here = asyncio.get_running_loop()
-        said: "asyncio.Queue[Any]" = asyncio.Queue()
+        event_loop = asyncio.get_running_loop()
+        received: "asyncio.Queue[Any]" = asyncio.Queue()
 
-        def hear() -> None:
+        def receive() -> None:
             try:
-                for answer in call:
-                    here.call_soon_threadsafe(said.put_nowait, answer)
-                here.call_soon_threadsafe(said.put_nowait, None)
+                for response in call:
+                    event_loop.call_soon_threadsafe(received.put_nowait, response)
+                event_loop.call_soon_threadsafe(received.put_nowait, None)
             except grpc.RpcError as e:
-                here.call_soon_threadsafe(said.put_nowait, of_call(e))
+                event_loop.call_soon_threadsafe(received.put_nowait, from_rpc_error(e))
 
-        threading.Thread(target=hear, name="distlock watch", daemon=True).start()
+        threading.Thread(target=receive, name="distlock watch", daemon=True).start()
         self.servers.waiting += 1
         try:
             while True:
-                answer = await said.get()
-                if answer is None:
+                response = await received.get()
+                if response is None:
                     return
-                if isinstance(answer, DistlockError):
-                    if isinstance(answer, PassingError):
-                        self.servers.hear(of, answer.cluster)
-                        self.servers.failed(channel, answer)
-                    raise answer
-                yield answer
+                if isinstance(response, DistlockError):
+                    if isinstance(response, TransientError):
+                        self.servers.observe_cluster(cluster, response.cluster)
+                        self.servers.failed(channel, response)
+                    raise response
+                yield response
         finally:
             self.servers.waiting -= 1
             call.cancel()
 
     async def observe(self, name: str) -> AsyncIterator[Optional[pb.Holder]]:
-        """Yields who holds a lock, now and after each change: None while nobody does.
+        """Yields the lock's holder, or None if it is free, now and after each change.
 
-        Each state comes from a read of its own, so none is older than the one before,
-        whichever server answers. It goes on over reconnects.
+        Each state comes from a separate read, so it is never older than the previous one, whichever
+        server responds. The iteration survives reconnects.
         """
-        shown: Optional[Tuple[int, int]] = None
+        previous: Optional[Tuple[int, int]] = None
         while True:
-            answer = await self.call(pb.GetRequest(name=name))
-            holder = answer.lock.holders[0] if answer.lock.holders else None
+            response = await self.call(pb.GetRequest(name=name))
+            holder = response.lock.holders[0] if response.lock.holders else None
             state = (holder.token, holder.metadata_revision) if holder else (0, 0)
-            if state != shown:
-                shown = state
+            if state != previous:
+                previous = state
                 yield holder
                 continue  # it may have changed while the caller was busy
-            events = self._listen(name, answer.revision + 1)
+            events = self._listen(name, response.revision + 1)
             try:
-                async for told in events:
-                    if any(event.name == name for event in told.events):
+                async for batch in events:
+                    if any(event.name == name for event in batch.events):
                         break
-            except (PassingError, OutOfRangeError, UnauthenticatedError):  # as in watch
+            except (TransientError, OutOfRangeError, UnauthenticatedError):  # as in watch
                 await asyncio.sleep(0.05)
             finally:
                 await events.aclose()  # type: ignore[attr-defined]
 
     # Acquiring.
 
-    async def acquire(self, wanted: Wanted, lease: Optional[Kept], make: Callable[..., Hold], first: Optional["Attempts"] = None) -> Hold:
-        """Takes locks, under a lease or with one of their own; first is what has begun without a task.
+    async def acquire(self, wanted: Wanted, lease: Optional[LeaseState], make: Callable[..., Hold], first: Optional["Attempts"] = None) -> Hold:
+        """Acquires locks under lease, or under an implicit lease if that is None.
 
-        Whatever ends it without a grant, nothing stays at the server.
+        first is an attempt that was started on the fast path. If the call ends without a grant, for
+        any reason, it leaves nothing behind on the server.
         """
         self.own()
         attempts = first or Attempts(self, wanted, lease)
         request, ttl = attempts.request, attempts.ttl
         task = asyncio.current_task()
         assert task is not None
-        among = [self._acquiring] + ([lease.acquiring] if lease else [])
-        for tasks in among:
+        task_sets = [self._acquiring] + ([lease.acquiring] if lease else [])
+        for tasks in task_sets:
             tasks.add(task)
-        waits: Callable[[], None] = lambda: None
-        replaces = self._begin(self._work, self._replace(attempts, wanted.replace)) if wanted.replace else None
+        stop_renewing: Callable[[], None] = lambda: None
+        replaces = self._spawn(self._work, self._replace(attempts, wanted.replace)) if wanted.replace else None
         last: Optional[asyncio.TimerHandle] = None
         if wanted.wait:
-            # A server that was paused counts from when it read the request, and would say too late who has the lock.
-            last = asyncio.get_running_loop().call_later(attempts.until - now() - attempts.early * 3 / 4, attempts.again)
+            # A paused server counts the wait from when it read the request, and would report the holder too
+            # late. Send one more attempt shortly before the deadline.
+            last = asyncio.get_running_loop().call_later(attempts.deadline - now() - attempts.early * 3 / 4, attempts.retry)
         try:
             if lease:
                 lease.check()
-            self._pulse(ttl)
+            self._start_probe(ttl)
             if wanted.replace:
-                await self._note_replaced(request, attempts.until)
+                await self._record_replaced(request, attempts.deadline)
             if not lease and wanted.wait != 0:
-                waits = self._later(ttl / 3, lambda: self._keep_waiting(attempts, ttl))
+                stop_renewing = self._spawn_after(ttl / 3, lambda: self._renew_waiter(attempts, ttl))
             while True:
                 try:
-                    answer = await attempts.make()
-                    under = lease or await self._own(answer, attempts, ttl)
+                    response = await attempts.run()
+                    under = lease or await self._adopt_lease(response, attempts, ttl)
                     under.check()
                     break
-                except (LeaseGoneError, LostError):  # as when this program was stopped for longer than the TTL
+                except (LeaseGoneError, LostError):  # for example, this process was stopped for longer than the TTL
                     if lease:
                         raise
-                    attempts.identify()
-            hold = make(self, under, wanted, answer)
+                    attempts.assign_id()
+            hold = make(self, under, wanted, response)
             under.holds.append(hold)
-            self._recalled(under)
+            self._apply_recalls(under)
             return hold
         except BaseException as e:
-            # A repeat can be refused for who asks, or for what: then the request may wait on.
-            waits_on = request.attempt > 1 and isinstance(e, (DeniedError, InvalidError, UnauthenticatedError))
-            if answered(e) and not waits_on:
+            # A retry can be rejected for its credentials or arguments while the first attempt is still queued.
+            may_be_queued = request.attempt > 1 and isinstance(e, (DeniedError, InvalidError, UnauthenticatedError))
+            if is_definite(e) and not may_be_queued:
                 raise
             if not getattr(e, "_unsent", False):
-                self._settle(pb.AbandonRequest(request_id=request.request_id, lease_id=request.lease_id), lease, now() + ttl)
+                self._clean_up(pb.AbandonRequest(request_id=request.request_id, lease_id=request.lease_id), lease, now() + ttl)
             if self.closed:
                 raise ClosedError("the client is closed") from None
             if lease:
@@ -486,9 +494,9 @@ class Core:
                 raise UnansweredError(str(e), e.reason) from None
             raise
         finally:
-            for tasks in among:
+            for tasks in task_sets:
                 tasks.discard(task)
-            waits()
+            stop_renewing()
             if last:
                 last.cancel()
             if replaces:
@@ -496,67 +504,74 @@ class Core:
             if lease and request.request_id in lease.open:
                 lease.open.remove(request.request_id)
 
-    async def _own(self, answer: pb.Hold, attempts: "Attempts", ttl: float) -> Kept:
-        """Begins to renew the lease that was made with a grant."""
-        lease = Kept(attempts.of, answer.lease_id, ttl, attempts.sent, attempts.request.request_id)
+    async def _adopt_lease(self, response: pb.Hold, attempts: "Attempts", ttl: float) -> LeaseState:
+        """Starts renewing the implicit lease that came with a grant."""
+        lease = LeaseState(attempts.cluster, response.lease_id, ttl, attempts.sent, attempts.request.request_id)
         if attempts.request.attempt > 1 or now() - attempts.sent > ttl / 4:
-            # Repeated, or it has waited: only a renewal says since when the server counts.
+            # After a retry or a wait, only a renewal establishes when the server's TTL started.
             sent, renewed = now(), pb.KeepAliveRequest(lease_ids=[lease.id], recalls=True)
-            result = (await self.servers.call(lambda: renewed, attempts.until, of=lease.of)).results[0]
+            result = (await self.servers.call(lambda: renewed, attempts.deadline, cluster=lease.cluster)).results[0]
             if result.HasField("problem"):
-                raise lost(f'lock "{answer.locks[0].name}"', result.problem)
+                raise lost(f'lock "{response.locks[0].name}"', result.problem)
             lease.renewed(sent, seconds(result.ttl), result.recalls)
-        if lease.of is not self.servers.cluster:  # since the answer came
-            self._settle(pb.AbandonRequest(request_id=lease.request_id), None, now() + ttl)
+        if lease.cluster is not self.servers.cluster:  # the cluster changed after the response arrived
+            self._clean_up(pb.AbandonRequest(request_id=lease.request_id), None, now() + ttl)
             raise LostError(f"lease {lease.id}", "expired")
-        self.keep(lease)
+        self.keep_alive(lease)
         return lease
 
-    async def _keep_waiting(self, attempts: "Attempts", ttl: float) -> None:
-        """Renews the lease of a request that waits, so that its place depends on no connection."""
-        vain = 0
+    async def _renew_waiter(self, attempts: "Attempts", ttl: float) -> None:
+        """Renews a queued request's lease, so that its queue position survives a lost connection."""
+        misses = 0
         while True:
-            asked = attempts.sent
+            last_sent = attempts.sent
             try:
-                answer = await self.servers.ask(pb.KeepAliveRequest(request_ids=[attempts.request.request_id]), max(ttl / 3, 0.02))
+                response = await self.servers.call_once(pb.KeepAliveRequest(request_ids=[attempts.request.request_id]), max(ttl / 3, 0.02))
             except DistlockError:
                 pass
             else:
-                state = answer.requests[0]
-                # Granted, not known, or without a call that waits here: the answer is on its
-                # way, or will never come. Then another attempt gets it.
-                vain = vain + 1 if not (state.waiting and state.attached) and asked == attempts.sent else 0
-                if vain > 1:
-                    attempts.again()
-                    vain = 0
+                state = response.requests[0]
+                # If the request is granted, unknown or has no waiting call attached, the response is either in
+                # flight or lost. If that persists, another attempt fetches it.
+                misses = misses + 1 if not (state.waiting and state.attached) and last_sent == attempts.sent else 0
+                if misses > 1:
+                    attempts.retry()
+                    misses = 0
             await asyncio.sleep(ttl / 3)
 
     async def _replace(self, attempts: "Attempts", replace: Replace) -> None:
-        """Recalls the locks that a request waits for: not before it waits, for then nobody could hand them over to it."""
+        """Recalls the locks that a request is waiting for.
+
+        The request must be queued first, or the holder could not hand the locks over to it.
+        """
         while True:
             try:
                 states = (await self.call(pb.KeepAliveRequest(request_ids=[attempts.request.request_id]))).requests
-                if not states:  # the first build knows no request_ids
-                    raise LevelTooLowError("recalls need a newer server: upgrade it", "LEVEL_TOO_LOW")
+                if not states:  # the first build ignores request_ids
+                    raise LevelTooLowError("recalls need a newer server; upgrade it", "LEVEL_TOO_LOW")
                 state = states[0]
                 if state.waiting and state.attached:
-                    others = {name: await self._others(name, state.lease_id) for name in attempts.request.names}
+                    others = {name: await self._other_holders(name, state.lease_id) for name in attempts.request.names}
                     if any(attempts.request.owner in replaced(holder) for _, holders in others.values() for holder in holders):
-                        return  # by a successor, for whom it waits like all others
+                        return  # the holder replaced this owner, which must wait its turn
                     for name, (tokens, _) in others.items():
                         for token in tokens:
                             with contextlib.suppress(NotHeldError):
                                 await self.recall(name, token, replace.within, replace.why, state.lease_id)
                     return
             except DistlockError as e:
-                if answered(e) and not isinstance(e, LeaseGoneError):  # that one queues again
-                    self._settle(pb.AbandonRequest(request_id=attempts.request.request_id), None, now() + attempts.ttl)
-                    attempts.refuse(e)
+                if is_definite(e) and not isinstance(e, LeaseGoneError):  # after LeaseGoneError the request queues again
+                    self._clean_up(pb.AbandonRequest(request_id=attempts.request.request_id), None, now() + attempts.ttl)
+                    attempts.fail(e)
                     return
             await asyncio.sleep(0.02)
 
-    async def _others(self, name: str, lease_id: int) -> Tuple[List[int], List[pb.Holder]]:
-        """Returns a lock's other holders with their tokens: by now the lease itself may be one. Who may not read it, or sees only some of them, gets token 0, for all."""
+    async def _other_holders(self, name: str, lease_id: int) -> Tuple[List[int], List[pb.Holder]]:
+        """Returns the tokens to recall and the lock's holders, excluding lease_id, which may hold
+        it by now.
+
+        If the caller cannot see every holder, the only token is 0, which stands for all of them.
+        """
         try:
             lock = await self.get(name)
         except DeniedError:
@@ -564,78 +579,81 @@ class Core:
         others = [holder for holder in lock.holders if holder.lease_id != lease_id]
         return [0] if lock.holder_count > len(lock.holders) else [holder.token for holder in others], others
 
-    async def _note_replaced(self, request: pb.AcquireRequest, until: float) -> None:
-        """Lists in the metadata of a request whom it is about to replace, and whom they had replaced.
+    async def _record_replaced(self, request: pb.AcquireRequest, deadline: float) -> None:
+        """Records in the request's metadata the owners that it will replace, and those they
+        replaced.
 
-        A supervisor starts again what has ended: without the list the two would replace each other for ever.
+        Without this list, two instances that a supervisor restarts would replace each other
+        forever.
         """
-        request.metadata.pop(REPLACED, "")  # of an earlier acquisition
+        request.metadata.pop(REPLACED, "")  # left over from an earlier acquisition
         owners: List[str] = []
         for name in request.names:
             try:
-                holders = (await self.call(pb.GetRequest(name=name), until - now())).lock.holders
+                holders = (await self.call(pb.GetRequest(name=name), deadline - now())).lock.holders
             except DeniedError:
                 continue
             for holder in holders:
                 owners += [owner for owner in (holder.owner, *replaced(holder)) if owner not in ("", request.owner, *owners) and ", " not in owner]
-        note(request.metadata, ", ".join(owners[:MAX_REPLACED]))
+        add_replaced(request.metadata, ", ".join(owners[:MAX_REPLACED]))
 
     # Leases.
 
-    async def grant(self, ttl: float, owner: str, metadata: Dict[str, str]) -> Kept:
-        """Makes a lease for many locks, and renews it."""
-        ttl = given.seconds("ttl", ttl, positive=True)
-        request = pb.GrantRequest(owner=owner or self.owner, metadata=metadata, request_id=chance.randrange(1, 1 << 63))
+    async def grant(self, ttl: float, owner: str, metadata: Dict[str, str]) -> LeaseState:
+        """Creates a lease that can hold many locks, and starts renewing it."""
+        ttl = validate.seconds("ttl", ttl, positive=True)
+        request = pb.GrantRequest(owner=owner or self.owner, metadata=metadata, request_id=rng.randrange(1, 1 << 63))
         request.ttl.FromMicroseconds(int(ttl * 1e6))
         sent = now()
         while True:
-            of = self.servers.cluster
+            cluster = self.servers.cluster
             id = (await self.call(request)).lease_id
-            if of is self.servers.cluster:
-                break  # otherwise it may be in either one, where the same request gets the same lease
-        lease = Kept(of, id, ttl, sent)
-        self.keep(lease)
+            if cluster is self.servers.cluster:
+                break  # otherwise either cluster may have granted it; a retry returns the same lease
+        lease = LeaseState(cluster, id, ttl, sent)
+        self.keep_alive(lease)
         return lease
 
-    def keep(self, lease: Kept) -> None:
-        """Renews a lease until it ends, and tells in time when it is lost."""
+    def keep_alive(self, lease: LeaseState) -> None:
+        """Renews a lease until it ends, and reports its loss by the deadline."""
         self._leases.add(lease)
-        self._pulse(lease.ttl)
-        lease.stop_renewing = self._later(0 if lease.recalls else min(lease.ttl / 12, RENEW_WITHIN), lambda: self._look_after(lease))
+        self._start_probe(lease.ttl)
+        lease.stop_renewing = self._spawn_after(0 if lease.recalls else min(lease.ttl / 12, MAX_RENEW_INTERVAL), lambda: self._maintain(lease))
 
-    def _pulse(self, ttl: float = FOREVER) -> None:
-        """Begins to look for signs of life, before there is something to lose or to miss."""
-        if not self._pulsing:
-            self._pulsing = True
-            self._begin(self._work, self.servers.pulse())
+    def _start_probe(self, ttl: float = FOREVER) -> None:
+        """Starts the liveness probe. Call it before there is a lock to lose or an event to miss."""
+        if not self._probing:
+            self._probing = True
+            self._spawn(self._work, self.servers.probe())
         self.servers.shortest_ttl = min(self.servers.shortest_ttl, ttl)
 
-    async def _look_after(self, lease: Kept) -> None:
-        await asyncio.gather(self._renew(lease), self._watch(lease))
+    async def _maintain(self, lease: LeaseState) -> None:
+        await asyncio.gather(self._renew(lease), self._enforce_deadlines(lease))
 
-    async def _renew(self, lease: Kept) -> None:
-        """Renews a lease at each third of its TTL, at least every 30 seconds, and more often while that fails.
+    async def _renew(self, lease: LeaseState) -> None:
+        """Renews a lease every third of its TTL, at least every 30 seconds, and faster after a
+        failure.
 
-        An attempt that has no answer yet holds up no other, and still counts if it gets one.
-        Two may be lost in a row: the third leaves at half of the TTL.
+        A pending attempt does not delay the next one, and still counts if it succeeds later. Two
+        attempts in a row can be lost and the third is still sent at half of the TTL.
         """
         while not lease.ended:
-            await asyncio.sleep(max(lease.sent + min(lease.ttl / 3, RENEW_WITHIN) - now(), 0))
+            await asyncio.sleep(max(lease.sent + min(lease.ttl / 3, MAX_RENEW_INTERVAL) - now(), 0))
             if not lease.ended:
-                attempt = self._begin(self._work, self._renew_once(lease))
+                attempt = self._spawn(self._work, self._renew_once(lease))
                 await asyncio.wait({attempt}, timeout=lease.ttl / 12)
             if lease.error:
                 await asyncio.sleep(min(lease.ttl / 20, 0.5))
 
-    async def _renew_once(self, lease: Kept) -> None:
-        sent = lease.tried = now()
+    async def _renew_once(self, lease: LeaseState) -> None:
+        sent = lease.last_attempt = now()
         try:
-            answer = await self.servers.ask(pb.KeepAliveRequest(lease_ids=[lease.id], recalls=True), min(MAX_ATTEMPT, lease.ttl), lease.of)
+            response = await self.servers.call_once(pb.KeepAliveRequest(lease_ids=[lease.id], recalls=True), min(MAX_ATTEMPT, lease.ttl), lease.cluster)
         except DistlockError as e:
             lease.error = e
             return
-        self.servers.hear(lease.of, answer.cluster_id)
-        result = answer.results[0]
+        self.servers.observe_cluster(lease.cluster, response.cluster_id)
+        result = response.results[0]
         if lease.ended or sent < lease.sent:
             return
         if result.HasField("problem"):
@@ -643,19 +661,20 @@ class Core:
             return
         lease.error = None
         lease.renewed(sent, seconds(result.ttl), result.recalls)
-        self._recalled(lease)
-        self._lost(lease, result)
+        self._apply_recalls(lease)
+        self._apply_losses(lease, result)
 
-    def _replaced(self) -> None:
-        """Ends all leases when another cluster answers than before.
+    def _on_cluster_change(self) -> None:
+        """Ends all leases when a different cluster responds.
 
-        There, their numbers are other clients' leases, which must neither be renewed nor ended.
+        In that cluster the same IDs belong to other clients' leases, which must not be renewed or
+        revoked.
         """
         for lease in list(self._leases):
             self.end(lease, LostError(f"lease {lease.id}", "expired"))
 
-    async def _watch(self, lease: Kept) -> None:
-        """Warns when half of the TTL has passed, and ends what is over."""
+    async def _enforce_deadlines(self, lease: LeaseState) -> None:
+        """Warns when half of the TTL has passed, and ends leases and holds at their deadlines."""
         warned = 0.0
         while not lease.ended:
             at = now()
@@ -665,37 +684,37 @@ class Core:
                 return
             if at >= half and warned != lease.sent:
                 warned = lease.sent
-                tell(self._on_warning, LateRenewal([n for h in lease.holds for n in h.names], lease.deadline - at, lease.error))
-            for hold in [h for h in lease.holds if h._until <= at]:
+                notify(self._on_warning, LateRenewal([n for h in lease.holds for n in h.names], lease.deadline - at, lease.error))
+            for hold in [h for h in lease.holds if h._recall_deadline <= at]:
                 self._end_hold(hold, hold._overdue())
-            times = [lease.deadline, *(h._until for h in lease.holds)] + ([half] if at < half else [])
-            # Timers do not count the time that a machine sleeps: look often.
+            times = [lease.deadline, *(h._recall_deadline for h in lease.holds)] + ([half] if at < half else [])
+            # Wake up often, because timers do not advance while the machine is suspended.
             await asyncio.sleep(min(max(min(times) - at, 0.001), 1))
 
-    def _recalled(self, lease: Kept) -> None:
+    def _apply_recalls(self, lease: LeaseState) -> None:
         for recall in lease.recalls:
             for hold in lease.holds:
                 if hold.token == recall.token:
-                    known, hold._recalled = hold._recalled, recall.revision
+                    known, hold._recall_revision = hold._recall_revision, recall.revision
                     hold.recall = Recall(recall.by, recall.reason, recall.to_lease_id)
-                    hold._until = believed(lease.sent, seconds(recall.remaining))
+                    hold._recall_deadline = local_deadline(lease.sent, seconds(recall.remaining))
                     if known != recall.revision:
-                        tell(hold._on_recall, hold)
-                    if not known and hold._resigns:
-                        tell(hold._stop, hold)
+                        notify(hold._on_recall, hold)
+                    if not known and hold._stop_on_recall:
+                        notify(hold._stop, hold)
 
-    def _lost(self, lease: Kept, result: Any) -> None:
-        """Ends the locks that were lost under a lease that lives on."""
+    def _apply_losses(self, lease: LeaseState, result: Any) -> None:
+        """Ends the holds that were lost while their lease stayed alive."""
         by_token = {hold.token: hold for hold in lease.holds}
         for loss in result.lost:
             if loss.token in by_token:
                 self._end_hold(by_token[loss.token], LostError(f'lock "{by_token[loss.token].name}"', CAUSES[loss.cause], loss.by, loss.reason))
         if result.lost_count - lease.losses > len(result.lost):
-            self._begin(self._work, self._look(lease))
+            self._spawn(self._work, self._check_holds(lease))
         lease.losses = result.lost_count
 
-    async def _look(self, lease: Kept) -> None:
-        """Asks for each lock whether it is held: more were lost than the server names."""
+    async def _check_holds(self, lease: LeaseState) -> None:
+        """Checks the token of every hold. It is needed when more were lost than the server listed."""
         for hold in list(lease.holds):
             try:
                 live = await self.check_token(hold.name, hold.token)
@@ -705,7 +724,7 @@ class Core:
             if not live:
                 self._end_hold(hold, LostError(f'lock "{hold.name}"', "force-released"))
 
-    def end(self, lease: Kept, error: DistlockError) -> None:
+    def end(self, lease: LeaseState, error: DistlockError) -> None:
         """Ends a lease and all locks under it."""
         if lease.ended:
             return
@@ -726,34 +745,34 @@ class Core:
         hold._ended = error
         hold._lease.holds.remove(hold)
         if isinstance(error, LostError):
-            tell(hold._on_lost, hold)
+            notify(hold._on_lost, hold)
         if isinstance(error, LostError) or self.closed:
-            tell(hold._stop, hold)
+            notify(hold._stop, hold)
 
-    # What others see beside a lock.
+    # Metadata.
 
     async def set_value(self, hold: Hold, value: str) -> None:
-        """Replaces one entry of the metadata."""
-        await self._change(hold, lambda: {**hold._metadata, VALUE: value})
+        """Replaces the value entry in a hold's metadata."""
+        await self._update_metadata(hold, lambda: {**hold._metadata, VALUE: value})
 
     async def set_metadata(self, hold: Hold, metadata: Dict[str, str]) -> None:
-        """Replaces the metadata of a hold. Calls follow one another in the order in which they began."""
+        """Replaces a hold's metadata. Concurrent calls take effect in the order in which they started."""
         metadata = dict(metadata)
-        note(metadata, hold._metadata.get(REPLACED, ""))
-        await self._change(hold, lambda: metadata)
+        add_replaced(metadata, hold._metadata.get(REPLACED, ""))
+        await self._update_metadata(hold, lambda: metadata)
 
-    async def _change(self, hold: Hold, become: Callable[[], Dict[str, str]]) -> None:
-        hold._changing = hold._changing or asyncio.Lock()
-        async with hold._changing:  # the repeat of an earlier call, whose answer was lost, would undo this one
-            await self._change_now(hold, become())
+    async def _update_metadata(self, hold: Hold, build_metadata: Callable[[], Dict[str, str]]) -> None:
+        hold._metadata_lock = hold._metadata_lock or asyncio.Lock()
+        async with hold._metadata_lock:  # otherwise the retry of an earlier call could undo this one
+            await self._send_metadata(hold, build_metadata())
 
-    async def _change_now(self, hold: Hold, metadata: Dict[str, str]) -> None:
+    async def _send_metadata(self, hold: Hold, metadata: Dict[str, str]) -> None:
         while True:
             hold.check()
             replaces = hold._revision
             request = pb.SetMetadataRequest(lease_id=hold.lease_id, name=hold.name, token=hold.token, metadata=metadata, replaces=replaces)
             try:
-                revision = (await self.call(request, of=hold._lease.of)).revision
+                revision = (await self.call(request, cluster=hold._lease.cluster)).revision
             except (NotHeldError, LeaseGoneError) as e:
                 gone = lost(f'lock "{hold.name}"', e.problem)
                 self._end_hold(hold, gone)
@@ -761,172 +780,181 @@ class Core:
             except DistlockError as e:
                 if e.reason != "REVISION_DISAGREES" or e.problem.revision == replaces:
                     raise
-                hold._revision = e.problem.revision  # a call that was given up came first
+                hold._revision = e.problem.revision  # an abandoned call was applied first
                 continue
             hold._revision, hold._metadata = revision, metadata
             return
 
-    # Giving back.
+    # Releasing.
 
-    def release_at_once(self, hold: Hold, timeout: Optional[float]) -> None:
-        """Does release for another thread. Its first attempt needs no task, and release goes on from there."""
+    def release_fast(self, hold: Hold, timeout: Optional[float]) -> None:
+        """Releases a lock from another thread. It tries the fast path, then falls back to release."""
 
         def send() -> Any:
             if hold._ended or hold.lost:
                 return None
             request = pb.ReleaseRequest(lease_id=hold.lease_id, name=hold.name, token=hold.token)
             try:
-                hold._releasing = self.servers.send(request, min(MAX_ATTEMPT, max(until - now(), 0.001)), hold._lease.of)
-            except DistlockError:  # such as a token's file that is missing for a moment: release repeats it
+                hold._releasing = self.servers.send(request, min(MAX_ATTEMPT, max(deadline - now(), 0.001)), hold._lease.cluster)
+            except DistlockError:  # such as a briefly missing token file; release retries
                 return None
-            self.end(hold._lease, ReleasedError("the lock has been given back"))
+            self.end(hold._lease, ReleasedError("the lock has been released"))
             return hold._releasing.call
 
         try:
             hold.own()
-            until = now() + self._seconds(timeout)
-            if not hold._request.lease_id and at_once(send):
+            deadline = now() + self._seconds(timeout)
+            if not hold._request.lease_id and call_fast(send):
                 hold._releasing = None
                 return
-            run(self.release(hold, max(until - now(), 0)))
+            run(self.release(hold, max(deadline - now(), 0)))
         except DistlockError:
             raise
-        except BaseException:  # a signal's, such as Ctrl-C
+        except BaseException:  # raised by a signal handler, as for Ctrl-C
             self.give_back_later(hold)
             raise
 
     def give_back_later(self, hold: Hold) -> None:
-        """Does give_back for another thread, which does not wait. Nothing happens if it has been given back."""
+        """Schedules give_back from another thread. It has no effect if the lock is already released."""
         asyncio.run_coroutine_threadsafe(self.give_back(hold), loop())
 
-    def _awaited(self) -> None:
-        """Has close wait for the present task, which gives something back: its caller may be gone."""
+    def _delay_close(self) -> None:
+        """Makes close wait for the current task, which is releasing something and may outlive its
+        caller.
+        """
         task = asyncio.current_task()
         assert task is not None
-        self._giving_back.add(task)
-        task.add_done_callback(self._giving_back.discard)
+        self._releases.add(task)
+        task.add_done_callback(self._releases.discard)
 
     def _seconds(self, timeout: Optional[float]) -> float:
-        return self.timeout if timeout is None else given.seconds("timeout", timeout)
+        return self.timeout if timeout is None else validate.seconds("timeout", timeout)
 
     async def release(self, hold: Hold, timeout: Optional[float] = None, to_lease_id: int = 0) -> None:
-        """Gives a lock back. Nobody believes in it from now on, whatever the server answers.
+        """Releases a lock. The client stops considering it held, whatever the server responds.
 
-        With to_lease_id it is handed over to who waits under that lease. If that is
-        refused the lock goes to whoever is next, and the error says why.
+        With to_lease_id, the lock is handed over to the waiter under that lease. If the server
+        rejects the handover, the lock goes to the next waiter and the error gives the reason.
         """
         hold.own()
-        self._awaited()
-        until = now() + self._seconds(timeout)
+        self._delay_close()
+        deadline = now() + self._seconds(timeout)
         request = pb.ReleaseRequest(lease_id=hold.lease_id, name=hold.name, token=hold.token, to_lease_id=to_lease_id)
         before, lease, own = hold.lost, hold._lease, not hold._request.lease_id
         sent, hold._releasing = hold._releasing, None
-        if isinstance(hold._ended, ReleasedError) and not sent:  # also by close
+        if isinstance(hold._ended, ReleasedError) and not sent:  # possibly by close
             if to_lease_id:
                 raise hold._ended
             return
-        self._end_hold(hold, ReleasedError("the lock has been given back"))
+        self._end_hold(hold, ReleasedError("the lock has been released"))
         if own:
-            self.end(lease, ReleasedError("the lock has been given back"))
+            self.end(lease, ReleasedError("the lock has been released"))
         else:
             request.request_id = hold._request.request_id
-        if before:  # there is nothing to wait for: the server may be gone
+        if before:  # already lost, so do not wait for a server that may be down
             if not self.closed:
-                self._settle(request, None if own else lease, max(lease.tried + lease.ttl, now()), lease.of)
+                self._clean_up(request, None if own else lease, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
             raise before
         try:
             if sent or not self.closed:
-                await self._tell(request, until, lease.of, sent)
+                await self._deliver(request, deadline, lease.cluster, sent)
         except (NotHeldError, LeaseGoneError) as e:
             raise lost(f'lock "{hold.name}"', e.problem) from None
         except (DistlockError, asyncio.CancelledError) as e:
-            if not answered(e):
-                self._settle(request, None if own else lease, lease.tried + lease.ttl, lease.of)
+            if not is_definite(e):
+                self._clean_up(request, None if own else lease, lease.last_attempt + lease.ttl, lease.cluster)
             raise
 
-    def abandon(self, lease: Kept) -> None:
-        """Gives back what was asked for with a lease of its own, and perhaps granted."""
-        self.end(lease, ReleasedError("nobody waits for it any more"))
-        self._settle(pb.AbandonRequest(request_id=lease.request_id), None, now() + lease.ttl)
+    def abandon(self, lease: LeaseState) -> None:
+        """Abandons a request with an implicit lease, and releases the lock if it was granted."""
+        self.end(lease, ReleasedError("the acquisition was abandoned"))
+        self._clean_up(pb.AbandonRequest(request_id=lease.request_id), None, now() + lease.ttl)
 
     async def give_back(self, hold: Hold) -> None:
-        """Hands a lock over to who has recalled it for themselves, and releases it otherwise.
+        """Hands a lock over if a recall named a successor, and otherwise releases it.
 
-        Nobody wants to know whether it was lost. What has no answer goes on in the background.
+        Errors are ignored, including a lost lock. If no server responds, the release continues in
+        the background.
         """
         try:
-            await self.release(hold, CLOSE_WITHIN, hold.recall.to_lease_id if hold.recall else 0)
+            await self.release(hold, CLOSE_TIMEOUT, hold.recall.to_lease_id if hold.recall else 0)
         except DistlockError:
             pass
 
-    async def _tell(self, request: Any, until: float, of: Cluster, sent: Optional[Sent] = None) -> None:
-        """Tells the server something until it answers.
+    async def _deliver(self, request: Any, deadline: float, cluster: Cluster, sent: Optional[Sent] = None) -> None:
+        """Retries a request until the server responds.
 
-        A lock that cannot be handed over is released, and the error says why it was not.
+        If a handover is rejected, this releases the lock and raises the rejection.
         """
-        refused: Optional[DistlockError] = None
-        away = now() + AWAITED
+        rejection: Optional[DistlockError] = None
+        grace_deadline = now() + HANDOVER_GRACE
         while True:
             try:
-                await self.servers.call(lambda: request, until, sent=sent, of=of)
+                await self.servers.call(lambda: request, deadline, sent=sent, cluster=cluster)
                 break
             except DistlockError as e:
-                if not answered(e) or isinstance(e, (NotHeldError, LeaseGoneError)) or not getattr(request, "to_lease_id", 0):
+                if not is_definite(e) or isinstance(e, (NotHeldError, LeaseGoneError)) or not getattr(request, "to_lease_id", 0):
                     raise
-                if e.reason != "WAITER_AWAY" or now() >= away:
-                    refused = e
+                if e.reason != "WAITER_AWAY" or now() >= grace_deadline:
+                    rejection = e
                     request.to_lease_id = 0
-                elif now() >= until:
+                elif now() >= deadline:
                     raise UnavailableError(str(e), e.reason) from None
                 else:
-                    await asyncio.sleep(0.02)  # who waits may be about to connect again
-        if refused:
-            raise refused
+                    await asyncio.sleep(0.02)  # the waiter may be about to reconnect
+        if rejection:
+            raise rejection
 
-    def _settle(self, request: Any, lease: Optional[Kept], until: float, of: Optional[Cluster] = None) -> None:
-        """Tells the server something until it answers, or until it cannot matter any more."""
-        meant = of or (lease.of if lease else self.servers.cluster)
+    def _clean_up(self, request: Any, lease: Optional[LeaseState], deadline: float, cluster: Optional[Cluster] = None) -> None:
+        """Retries a cleanup request in the background until the server responds or the lease has
+        expired.
+        """
+        target = cluster or (lease.cluster if lease else self.servers.cluster)
 
-        async def settle() -> None:
-            while lease and not lease.ended or now() < until + 1:
+        async def retry_until_done() -> None:
+            while lease and not lease.ended or now() < deadline + 1:
                 try:
-                    await self._tell(request, now() + MAX_ATTEMPT, meant)
+                    await self._deliver(request, now() + MAX_ATTEMPT, target)
                     return
                 except DistlockError as e:
-                    if answered(e):
+                    if is_definite(e):
                         return
                 await asyncio.sleep(0.1)
 
-        self._begin(self._settling, settle())
+        self._spawn(self._cleanups, retry_until_done())
 
-    async def revoke(self, lease: Kept) -> None:
-        """Ends a lease with all that is held under it."""
-        self._awaited()
+    async def revoke(self, lease: LeaseState) -> None:
+        """Revokes a lease and releases every lock held under it."""
+        self._delay_close()
         gone = isinstance(lease.ended, LostError) or now() >= lease.deadline
-        self.end(lease, ReleasedError("the lease has been given back"))
+        self.end(lease, ReleasedError("the lease has been revoked"))
         self.own()
         request = pb.AbandonRequest(lease_id=lease.id, end_lease=True)
         if gone:  # as in release
-            self._settle(request, None, max(lease.tried + lease.ttl, now()), lease.of)
+            self._clean_up(request, None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
             return
         try:
-            await self.call(request, of=lease.of)
+            await self.call(request, cluster=lease.cluster)
         except LeaseGoneError:
             pass
         except (DistlockError, asyncio.CancelledError) as e:
-            if not answered(e):
-                self._settle(request, None, lease.tried + lease.ttl, lease.of)
+            if not is_definite(e):
+                self._clean_up(request, None, lease.last_attempt + lease.ttl, lease.cluster)
             raise
 
     async def close(self) -> None:
-        """Gives back all that the client holds and waits for, within two seconds. That goes on if the caller is interrupted."""
+        """Releases all locks and cancels all waits within two seconds, even if the caller is
+        interrupted.
+        """
         if not self._closing:
-            self._give_all_back()
+            self._release_all()
             self._closing = asyncio.get_running_loop().create_task(self._close())
         await asyncio.shield(self._closing)
 
-    def _give_all_back(self) -> None:
-        """Is one step with closing: what is given back from now on is left to it."""
+    def _release_all(self) -> None:
+        """Marks the client closed and releases everything in the same step, so later releases can
+        rely on it.
+        """
         self.closed = True
         for task in list(self._acquiring):
             task.cancel()
@@ -934,51 +962,51 @@ class Core:
         for lease in leases:
             self.end(lease, ReleasedError("the client was closed"))
             if not lease.request_id:
-                self._settle(pb.AbandonRequest(lease_id=lease.id, end_lease=True), None, now(), lease.of)
+                self._clean_up(pb.AbandonRequest(lease_id=lease.id, end_lease=True), None, now(), lease.cluster)
         own = [lease.request_id for lease in leases if lease.request_id]
         for i in range(0, len(own), MAX_ABANDON):
-            self._settle(pb.AbandonRequest(request_ids=own[i : i + MAX_ABANDON]), None, now())
+            self._clean_up(pb.AbandonRequest(request_ids=own[i : i + MAX_ABANDON]), None, now())
 
     async def _close(self) -> None:
         if self._acquiring:
             await asyncio.wait(self._acquiring)
-        if self._settling or self._giving_back:
-            await asyncio.wait(self._settling | self._giving_back, timeout=CLOSE_WITHIN)
-        for task in [*self._work, *self._settling]:
+        if self._cleanups or self._releases:
+            await asyncio.wait(self._cleanups | self._releases, timeout=CLOSE_TIMEOUT)
+        for task in [*self._work, *self._cleanups]:
             task.cancel()
         self.servers.close()
 
 
 class Attempts:
-    """One request for locks, in numbered attempts until it is answered."""
+    """One acquire request, which is sent in numbered attempts until the server responds."""
 
-    def __init__(self, core: Core, wanted: Wanted, lease: Optional[Kept]) -> None:
+    def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState]) -> None:
         self.request = wanted.request
         self.ttl = DEFAULT_TTL if wanted.ttl is None else wanted.ttl
         self.sent = now()  # when the last attempt was sent
-        self.of = core.servers.cluster  # that it was for
+        self.cluster = core.servers.cluster  # the cluster that it was sent to
         self._servers = core.servers
         self._wait = wanted.wait
         self._lease = lease
-        self.until = FOREVER if wanted.wait is None else self.sent + (wanted.wait or core.timeout)
-        self.early = min((wanted.wait or 0) / 10, 0.2)  # seconds that the server waits less than the caller: then the answer says who has the lock
-        self._patience = MAX_ATTEMPT if wanted.wait == 0 else FOREVER
+        self.deadline = FOREVER if wanted.wait is None else self.sent + (wanted.wait or core.timeout)
+        self.early = min((wanted.wait or 0) / 10, 0.2)  # seconds by which the server times out first, so that it can report the holder
+        self._attempt_timeout = MAX_ATTEMPT if wanted.wait == 0 else FOREVER
         self._first: Optional[Sent] = None
-        self._asking: Optional["asyncio.Task[Any]"] = None
-        self._refused: Optional[DistlockError] = None
+        self._in_flight: Optional["asyncio.Task[Any]"] = None
+        self._error: Optional[DistlockError] = None
         if wanted.replace and (lease or wanted.wait == 0):
-            raise given.invalid("replace", "is for a lock with a lease of its own, and for who waits for it")
+            raise validate.invalid("replace", "cannot be combined with an explicit lease or with wait=0")
         if lease is None:
             self.request.owner = self.request.owner or core.owner
             self.request.ttl.FromMicroseconds(int(self.ttl * 1e6))
-        self.identify()
+        self.assign_id()
 
-    def identify(self) -> None:
-        """Gives the request a new id: a random one, or under a lease the next number."""
+    def assign_id(self) -> None:
+        """Assigns a new request ID: the lease's next sequence number, or a random one without a lease."""
         self.request.attempt = 0
         lease = self._lease
         if lease is None:
-            self.request.request_id = chance.randrange(1, 1 << 63)
+            self.request.request_id = rng.randrange(1, 1 << 63)
             return
         if self.request.request_id in lease.open:
             lease.open.remove(self.request.request_id)
@@ -987,85 +1015,86 @@ class Attempts:
         self.request.lease_id, self.request.request_id, self.request.lowest_open_request_id = lease.id, lease.last, min(lease.open)
 
     def _next(self) -> pb.AcquireRequest:
-        self.sent, self.of = now(), self._servers.cluster
+        self.sent, self.cluster = now(), self._servers.cluster
         self.request.attempt += 1
         if self._wait is None:
             self.request.wait_forever = True
         elif self._wait:
-            left = self.until - self.early - self.sent
+            left = self.deadline - self.early - self.sent
             self.request.wait.FromMicroseconds(max(int(left * 1e6), 1000))
         return self.request
 
-    def again(self) -> None:
-        """Ends the present attempt, whose answer does not come, for another one."""
-        if self._asking:
-            self._asking.cancel()
+    def retry(self) -> None:
+        """Cancels the current attempt, whose response is overdue, so that another is sent."""
+        if self._in_flight:
+            self._in_flight.cancel()
 
-    def refuse(self, error: DistlockError) -> None:
-        """Ends all attempts with an error."""
-        self._refused = error
-        self.again()
+    def fail(self, error: DistlockError) -> None:
+        """Stops all attempts and makes run raise error."""
+        self._error = error
+        self.retry()
 
     def begin(self) -> Any:
-        """Sends the first attempt, and returns its call. Then make goes on from there."""
-        self._first = self._servers.send(self._next(), min(self._patience, self.until - self.sent))
+        """Sends the first attempt and returns its gRPC call. run continues from there."""
+        self._first = self._servers.send(self._next(), min(self._attempt_timeout, self.deadline - self.sent))
         return self._first.call
 
-    async def make(self) -> pb.Hold:
-        """Asks until there is an answer."""
+    async def run(self) -> pb.Hold:
+        """Sends attempts until the server responds."""
         known = False
-        while not self._refused:
+        while not self._error:
             first, self._first = self._first, None
-            call = self._servers.call(self._next, self.until, self._patience, first, known=known, of=self._lease.of if self._lease else None)
-            asking = self._asking = asyncio.get_running_loop().create_task(call)
+            call = self._servers.call(self._next, self.deadline, self._attempt_timeout, first, known=known, cluster=self._lease.cluster if self._lease else None)
+            in_flight = self._in_flight = asyncio.get_running_loop().create_task(call)
             try:
-                await asyncio.wait({asking})
+                await asyncio.wait({in_flight})
             except asyncio.CancelledError:
-                asking.cancel()
+                in_flight.cancel()
                 raise
-            if self._refused or asking.cancelled():  # by again
+            if self._error or in_flight.cancelled():  # canceled by retry
                 known = True
                 continue
             try:
-                hold: pb.Hold = asking.result().hold
+                hold: pb.Hold = in_flight.result().hold
                 return hold
             except DistlockError as e:
                 if e.reason != "REQUEST_ENDED" or self.request.attempt == 1:
                     raise
-                self.identify()  # an earlier attempt was refused, and its answer lost
+                self.assign_id()  # an earlier attempt was refused, and that response was lost
                 known = False
-        raise self._refused
+        raise self._error
 
 
-class Acquiring:
-    """An acquisition that another thread waits for, and may give up at any moment.
+class Acquisition:
+    """An acquisition that another thread waits for and may cancel at any time.
 
-    Only the client's thread decides what there is to give back: a signal may have interrupted the other one anywhere.
+    Only the background thread decides what must be released, because a signal can interrupt the
+    calling thread anywhere.
     """
 
-    def __init__(self, core: Core, wanted: Wanted, lease: Optional[Kept], make: Callable[..., Hold]) -> None:
+    def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState], make: Callable[..., Hold]) -> None:
         core.own()
         self._core = core
-        self._wanted = wanted._replace(request=pb.AcquireRequest())  # its own: threads may share what they want
+        self._wanted = wanted._replace(request=pb.AcquireRequest())  # copied, because threads may share a LockRequest
         self._wanted.request.CopyFrom(wanted.request)
         self._lease = lease
         self._make = make
-        self._given_up = False
+        self._abandoned = False
         self._first: Optional[Attempts] = None
-        self._asked: Optional[Kept] = None  # the lease that at_once asks for
+        self._pending_lease: Optional[LeaseState] = None  # the lease that try_fast requests
         self._hold: Optional[Hold] = None
         self._task: Optional["asyncio.Task[Any]"] = None
 
-    def at_once(self) -> Optional[Hold]:
-        """Makes the first attempt, which needs no task. Unless it brings a grant at once, acquire goes on from there."""
-        answer = None if self._lease or self._wanted.replace else at_once(self._send)
-        lease = self._asked
-        if not answer or not lease or now() - lease.sent > lease.ttl / 4:
+    def try_fast(self) -> Optional[Hold]:
+        """Makes the first attempt without a task. If it returns None, acquire continues from there."""
+        response = None if self._lease or self._wanted.replace else call_fast(self._send)
+        lease = self._pending_lease
+        if not response or not lease or now() - lease.sent > lease.ttl / 4:
             return None
-        lease.id = answer.hold.lease_id
-        hold = self._make(self._core, lease, self._wanted, answer.hold)
+        lease.id = response.hold.lease_id
+        hold = self._make(self._core, lease, self._wanted, response.hold)
         lease.holds.append(hold)
-        if lease.ended:  # by close, just now: otherwise it will find the hold
+        if lease.ended:  # close has just ended it; a later close would find the hold
             return None
         self._hold = hold
         return hold
@@ -1073,57 +1102,59 @@ class Acquiring:
     def _send(self) -> Any:
         self._core.own()
         first = self._first = Attempts(self._core, self._wanted, None)
-        self._asked = Kept(first.of, 0, first.ttl, first.sent, first.request.request_id)
+        self._pending_lease = LeaseState(first.cluster, 0, first.ttl, first.sent, first.request.request_id)
         try:
             call = first.begin()
-        except PassingError:
+        except TransientError:
             return None
-        self._core.keep(self._asked)  # its first renewal comes later than the answer; close gives it back before too
+        self._core.keep_alive(self._pending_lease)  # the first renewal is due after the response; until then close can release it
         return call
 
     async def acquire(self) -> Hold:
-        """Acquires, for as long as it takes, after at_once or without it."""
-        if self._given_up:
+        """Acquires the locks, however long it takes. It may be called with or without try_fast."""
+        if self._abandoned:
             raise asyncio.CancelledError
         self._task = asyncio.current_task()
-        if self._asked:
-            self._core.end(self._asked, ReleasedError("it was not granted at once"))
+        if self._pending_lease:
+            self._core.end(self._pending_lease, ReleasedError("the lock was not granted immediately"))
         self._hold = await self._core.acquire(self._wanted, self._lease, self._make, self._first)
         return self._hold
 
     def give_up(self) -> None:
-        """Ends it, and gives back what was granted at the same time."""
+        """Cancels the acquisition, and releases the lock if it was granted concurrently."""
         loop().call_soon_threadsafe(self._end)
 
     def _end(self) -> None:
-        self._given_up = True
+        self._abandoned = True
         if self._hold:
-            self._core.begin(self._core.give_back(self._hold))
+            self._core.spawn(self._core.give_back(self._hold))
         elif self._task:
             self._task.cancel()
-        elif self._asked:
-            self._core.abandon(self._asked)
+        elif self._pending_lease:
+            self._core.abandon(self._pending_lease)
 
 
-def log_end(hold: Hold, error: Optional[BaseException]) -> None:
-    """Says how the function of a leader has ended who was deposed."""
+def log_deposed(hold: Hold, error: Optional[BaseException]) -> None:
+    """Logs how a deposed leader's function ended."""
     logging.getLogger("distlock").log(logging.WARNING if error else logging.INFO, "no longer leading %s%s", hold.name, f": {error!r}" if error else "")
 
 
 def replaced(holder: pb.Holder) -> List[str]:
-    """Returns the owners whom a holder has replaced."""
+    """Returns the owners that a holder has replaced."""
     return str(holder.metadata[REPLACED]).split(", ") if REPLACED in holder.metadata else []
 
 
-def note(metadata: MutableMapping[str, str], owners: str) -> None:
-    """Adds the owners who were replaced to metadata, unless that lists some or has no room."""
+def add_replaced(metadata: MutableMapping[str, str], owners: str) -> None:
+    """Adds the replaced owners to metadata, unless it already lists some or would become too large."""
     size = sum(len(text.encode()) for entry in ((REPLACED, owners), *metadata.items()) for text in entry)
     if owners and REPLACED not in metadata and size <= MAX_METADATA:
         metadata[REPLACED] = owners
 
 
-def tell(callback: Optional[Callable[[Any], object]], what: Any) -> None:
-    """Calls back. A mistake there must not end the thread's own work, nor may sys.exit: that would end the thread."""
+def notify(callback: Optional[Callable[[Any], object]], what: Any) -> None:
+    """Runs a user callback and logs any exception, even SystemExit, which would stop the background
+    thread.
+    """
     try:
         if callback:
             callback(what)
@@ -1131,20 +1162,21 @@ def tell(callback: Optional[Callable[[Any], object]], what: Any) -> None:
         logging.getLogger("distlock").exception("a callback failed")
 
 
-def believed(sent: float, ttl: float) -> float:
-    """Returns until when to believe in what a request promised that was sent at some time.
+def local_deadline(sent: float, ttl: float) -> float:
+    """Returns the local deadline for a TTL that was granted to a request sent at the given time.
 
-    The server counts from the receipt, which is later. The margin of a sixth covers clocks
-    that are slewed in opposite directions by up to 8.3 % each, as chrony may do by default.
+    The server counts from when it receives the request, which is later. The margin of one sixth
+    covers clocks that are slewed in opposite directions by up to 8.3% each, which chrony allows by
+    default.
     """
     return sent + ttl - ttl / 6
 
 
 def seconds(duration: Any) -> float:
-    """Converts a Duration of protobuf."""
+    """Converts a protobuf Duration to seconds."""
     return float(duration.seconds + duration.nanos / 1e9)
 
 
 def lost(what: str, problem: pb.Problem) -> LostError:
-    """Says what the server says about the end of a lease."""
+    """Converts the server's report of an ended hold or lease to a LostError."""
     return LostError(what, CAUSES[problem.cause], problem.by, problem.reason_given)

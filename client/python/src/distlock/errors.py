@@ -1,4 +1,4 @@
-"""What can go wrong, one class for each kind. All are DistlockError."""
+"""The client's exceptions. All of them derive from DistlockError."""
 
 import copyreg
 import re
@@ -10,10 +10,10 @@ from .proto import details_pb2, v1_pb2 as pb
 
 
 class DistlockError(Exception):
-    """An unsuccessful call.
+    """The base class for failed calls.
 
-    reason is the server's word for it, as in docs/api.md, or "". problem is all that
-    the server reported of the lock or lease: holders, who waits ahead, how a hold ended.
+    reason is the server's error reason (see docs/api.md), or "". problem has the details that the
+    server reported about the lock or lease: its holders, the waiters ahead, or how a hold ended.
     """
 
     def __init__(self, message: str, reason: str = "", problem: Optional[pb.Problem] = None) -> None:
@@ -22,12 +22,14 @@ class DistlockError(Exception):
         self.problem = problem or pb.Problem()
 
     def __reduce__(self) -> Tuple[Any, ...]:
-        """Copies the attributes without another __init__, whose arguments differ: workers of multiprocessing pickle their errors."""
+        """Supports pickling, which multiprocessing needs. It bypasses __init__, whose signature
+        varies.
+        """
         return copyreg.__newobj__, (type(self), *self.args), vars(self)  # type: ignore[attr-defined]
 
 
 class NotAcquiredError(DistlockError):
-    """The lock is not free, and the caller does not wait, or not any longer."""
+    """The lock is not free, and the caller did not wait or the wait timed out."""
 
 
 class NotHeldError(DistlockError):
@@ -39,23 +41,23 @@ class LeaseGoneError(DistlockError):
 
 
 class NotWaitingError(DistlockError):
-    """A lock was to be handed over to a lease under which nobody waits for it."""
+    """The target lease of a handover is not waiting for the lock."""
 
 
 class DeadlockError(DistlockError):
-    """Waiting would close a circle of those who wait for each other."""
+    """Waiting for the lock would cause a deadlock."""
 
 
 class InvalidError(DistlockError):
-    """The request is invalid; problem.field says where."""
+    """The request is invalid. problem.field names the invalid field."""
 
 
 class ExhaustedError(DistlockError):
-    """One of the server's limits is reached."""
+    """A server limit was reached."""
 
 
 class DeniedError(DistlockError):
-    """The server's policy does not allow it."""
+    """The server's policy does not allow the request."""
 
 
 class UnauthenticatedError(DistlockError):
@@ -63,15 +65,15 @@ class UnauthenticatedError(DistlockError):
 
 
 class LevelTooLowError(DistlockError):
-    """The server, or a member of its cluster, runs a build that lacks what was asked for. Nothing was done."""
+    """The server or a cluster member is too old for the request, which was not executed."""
 
 
 class OutOfRangeError(DistlockError):
-    """A watch asked for events that are no longer kept."""
+    """A watch requested events that the server no longer has."""
 
 
 class StaleError(DistlockError):
-    """A guard has turned a write away: the resource has seen a newer token, stored."""
+    """A guard rejected a write because the resource has seen a newer token, which is in stored."""
 
     resource = ""
     token = 0
@@ -79,13 +81,15 @@ class StaleError(DistlockError):
 
 
 class UnavailableError(DistlockError):
-    """No server answered in time, or none can: its TLS does not fit the client's. The request may have been executed."""
+    """No server responded in time, or the TLS settings do not match. The request may have been
+    executed.
+    """
 
-    _unsent = False  # whether it is certain that no server has the request
+    _unsent = False  # true if the request certainly reached no server
 
 
 class UnansweredError(UnavailableError, NotAcquiredError):
-    """A bounded wait for a lock has ended without an answer."""
+    """The wait for a lock timed out without a response from any server."""
 
 
 class ClosedError(DistlockError):
@@ -93,20 +97,20 @@ class ClosedError(DistlockError):
 
 
 class ReleasedError(DistlockError):
-    """The lock has been given back."""
+    """The lock has been released."""
 
 
 class LostError(DistlockError):
     """The lock or lease was lost.
 
-    cause is "expired", "revoked", "force-released", "released" (by somebody else),
-    "recalled", or "unreachable": no renewal was acknowledged in time. by is who did it,
-    and why what they gave as a reason, or how the last renewal failed.
+    cause is "expired", "revoked", "force-released", "released" (by another client), "recalled", or
+    "unreachable" (no renewal was acknowledged in time). by names the caller that ended it. why is
+    the reason that caller gave, or the error from the last renewal.
     """
 
     def __init__(self, what: str, cause: str, by: str = "", why: str = "") -> None:
         text = f"{what} lost: {cause}" + (f" by {by}" if by else "")
-        text += (", and not given back in time" if cause == "recalled" else "") + (f' ("{why}")' if why else "")
+        text += (", and not released in time" if cause == "recalled" else "") + (f' ("{why}")' if why else "")
         if cause == "unreachable":
             text = f"{what} lost: no renewal was acknowledged before its deadline" + (f": {why}" if why else "")
         super().__init__(text, "LOST")
@@ -115,18 +119,18 @@ class LostError(DistlockError):
         self.why = why
 
 
-class PassingError(DistlockError):
-    """One attempt has failed, and another may succeed. Callers never see it."""
+class TransientError(DistlockError):
+    """An attempt failed, but a retry may succeed. Callers never see this error."""
 
-    def __init__(self, message: str, reason: str = "", leader: str = "", cluster: str = "", lasting: bool = False) -> None:
+    def __init__(self, message: str, reason: str = "", leader: str = "", cluster: str = "", permanent: bool = False) -> None:
         super().__init__(message, reason)
-        self.lasting = lasting  # another attempt there would fail too
+        self.permanent = permanent  # a retry at the same endpoint would also fail
         self.leader = leader
-        self.cluster = cluster  # of a server that refuses what is for another one
+        self.cluster = cluster  # the server's cluster ID, if the request was for a different cluster
 
 
 CAUSES = {
-    pb.END_CAUSE_UNSPECIFIED: "expired",  # so long ago that the server has forgotten it
+    pb.END_CAUSE_UNSPECIFIED: "expired",  # it ended so long ago that the server has forgotten the cause
     pb.END_CAUSE_RELEASED: "released",
     pb.END_CAUSE_EXPIRED: "expired",
     pb.END_CAUSE_REVOKED: "revoked",
@@ -156,41 +160,40 @@ _BY_CODE: Dict[grpc.StatusCode, Type[DistlockError]] = {
     grpc.StatusCode.OUT_OF_RANGE: OutOfRangeError,
 }
 
-NO_ANSWER = "it does not answer"  # within the time that one attempt has
+NO_RESPONSE = "no response"  # within the timeout of one attempt
 
-# Without a reason these come from the way to the server: a proxy or a lost connection
-# has ended the call.
-_PASSING = (grpc.StatusCode.CANCELLED, grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN)
+# Without a reason, these codes mean that a proxy or a lost connection ended the call.
+_TRANSIENT = (grpc.StatusCode.CANCELLED, grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN)
 
 
-_UNCONNECTED = "failed to connect"  # so begins what gRPC says when it has sent no request
+_CONNECT_FAILED = "failed to connect"  # prefix of gRPC's message when it has not sent the request
 
-# What gRPC says, from 1.51 to 1.86, when TLS of client and server do not fit: no repeat helps until somebody
-# changes the client's arguments or files. The Go client's plain has the same.
+# The messages of gRPC 1.51 to 1.86 for mismatched TLS settings. Retries cannot succeed until the
+# client's arguments or files change. The Go client recognizes the same cases.
 _MISMATCHES = (
-    (r"certificate.verify.failed(?:: ([a-z ]{3,}))?", "TLS: the server's certificate is refused ({}): check the ca of distlock.TLS"),
-    (r"not in peer certificate|hostname verification", "TLS: the server's certificate is refused: it is not for this host name"),
-    (r"wrong.version.number", "the server has no TLS: leave out tls"),
-    (r"failed parsing http/2(?!.*http1)", "the server wants TLS: give its authority with tls=distlock.TLS(ca)"),
-    (  # with TLS 1.3 the refusal comes after the handshake
+    (r"certificate.verify.failed(?:: ([a-z ]{3,}))?", "TLS: cannot verify the server's certificate ({}); check the ca argument of distlock.TLS"),
+    (r"not in peer certificate|hostname verification", "TLS: the server's certificate is not valid for this host name"),
+    (r"wrong.version.number", "the server does not use TLS; omit the tls argument"),
+    (r"failed parsing http/2(?!.*http1)", "the server requires TLS; pass its CA certificate with tls=distlock.TLS(ca)"),
+    (  # with TLS 1.3 the rejection arrives after the handshake
         r"unwrap failed|endpoint read failed|alert.[a-z_ ]*(?:certificate|unknown.ca)",
-        "TLS: the server refuses this client's certificate: give one for clients, not expired, that the server's --tls-client-ca has signed",
+        "TLS: the server rejected the client certificate; use an unexpired client certificate signed by the server's --tls-client-ca",
     ),
 )
 
 
-def of_call(error: grpc.RpcError) -> DistlockError:
-    """Says what the end of a call means."""
+def from_rpc_error(error: grpc.RpcError) -> DistlockError:
+    """Converts a gRPC error to a DistlockError."""
     code, message = error.code(), error.details() or ""
     info, problem = _details(error.trailing_metadata())
-    if code is grpc.StatusCode.DEADLINE_EXCEEDED:  # whoever says so
-        return PassingError(NO_ANSWER)
-    for pattern, meaning in _MISMATCHES if message.startswith(_UNCONNECTED) else ():
+    if code is grpc.StatusCode.DEADLINE_EXCEEDED:  # from either side
+        return TransientError(NO_RESPONSE)
+    for pattern, meaning in _MISMATCHES if message.startswith(_CONNECT_FAILED) else ():
         found = re.search(pattern, message, re.I)
         if found:
-            return PassingError(meaning.format(found[found.lastindex or 0]), lasting=True)
-    if code is grpc.StatusCode.UNAVAILABLE or info.reason in ("SUPERSEDED", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER") or not info.reason and code in _PASSING:
-        return PassingError(message, info.reason, info.metadata["leader"], info.metadata["cluster"])
+            return TransientError(meaning.format(found[found.lastindex or 0]), permanent=True)
+    if code is grpc.StatusCode.UNAVAILABLE or info.reason in ("SUPERSEDED", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER") or not info.reason and code in _TRANSIENT:
+        return TransientError(message, info.reason, info.metadata["leader"], info.metadata["cluster"])
     kind = _BY_REASON.get(info.reason) or _BY_CODE.get(code) or DistlockError
     if info.reason == "WAIT_TIMEOUT" and problem.obstacles:
         message = _not_free(problem.obstacles[0])
@@ -198,7 +201,10 @@ def of_call(error: grpc.RpcError) -> DistlockError:
 
 
 def _not_free(lock: pb.Obstacle) -> str:
-    """Says who has a lock, as the server does to those who do not wait. To others it names only the time, which is not the caller's."""
+    """Describes what blocks a lock, in the words that the server uses for LOCK_HELD.
+
+    The server's WAIT_TIMEOUT message gives only the wait time, which differs from the caller's.
+    """
     why = f"{len(lock.ahead)} requests are ahead"
     if lock.holders:
         first = lock.holders[0]
@@ -213,22 +219,24 @@ def _not_free(lock: pb.Obstacle) -> str:
     return f'lock "{lock.name}" is not free: {why}'
 
 
-# The Go client's definite has the same.
-_OPEN = ("", "CANCELED", "CANCELLED", "INTERNAL", "LOST", "OUTCOME_UNKNOWN", "RESOURCE_EXHAUSTED")
+# Reasons that leave the outcome unknown. The Go client has the same list.
+_INDEFINITE = ("", "CANCELED", "CANCELLED", "INTERNAL", "LOST", "OUTCOME_UNKNOWN", "RESOURCE_EXHAUSTED")
 
 
-def answered(error: BaseException) -> bool:
-    """Tells whether an error is the server's final answer. Otherwise the request may have been executed."""
-    return isinstance(error, DistlockError) and not isinstance(error, UnavailableError) and error.reason not in _OPEN
+def is_definite(error: BaseException) -> bool:
+    """Reports whether an error is the server's final response. If not, the request may have been
+    executed.
+    """
+    return isinstance(error, DistlockError) and not isinstance(error, UnavailableError) and error.reason not in _INDEFINITE
 
 
-# The request was not executed.
-_UNDONE = ("NOT_LEADER", "STOPPING", "LOG_FAILED", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER", "LEVEL_TOO_LOW")
+# Reasons that guarantee that the request was not executed.
+_NOT_EXECUTED = ("NOT_LEADER", "STOPPING", "LOG_FAILED", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER", "LEVEL_TOO_LOW")
 
 
-def perhaps_done(error: DistlockError) -> bool:
-    """Tells whether a server may have executed the request."""
-    return error.reason not in _UNDONE and not str(error).startswith(_UNCONNECTED) and not getattr(error, "lasting", False)
+def may_have_executed(error: DistlockError) -> bool:
+    """Reports whether a server may have executed the request."""
+    return error.reason not in _NOT_EXECUTED and not str(error).startswith(_CONNECT_FAILED) and not getattr(error, "permanent", False)
 
 
 def _details(trailers: Any) -> Tuple[details_pb2.ErrorInfo, pb.Problem]:
@@ -244,9 +252,9 @@ def _details(trailers: Any) -> Tuple[details_pb2.ErrorInfo, pb.Problem]:
     return info, problem
 
 
-def unavailable(reasons: Dict[str, DistlockError], lasting: bool, unsent: bool) -> UnavailableError:
-    """Names each endpoint, and why it did not answer."""
+def unavailable(reasons: Dict[str, DistlockError], permanent: bool, unsent: bool) -> UnavailableError:
+    """Returns an error that lists each endpoint and why it failed."""
     why = "; ".join(f"{endpoint}: {reason}" for endpoint, reason in reasons.items())
-    error = UnavailableError(f"no {'connection is possible' if lasting else 'server answered in time'}: {why}", "UNAVAILABLE")
+    error = UnavailableError(f"no {'connection is possible' if permanent else 'server responded in time'}: {why}", "UNAVAILABLE")
     error._unsent = unsent
     return error

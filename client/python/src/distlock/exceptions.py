@@ -1,17 +1,19 @@
-"""The errors of the API in original.py, where programs of the Python tool import them from. Those of Client are in errors.py."""
+"""The original Python tool's exceptions, at their original import path. Client's are in errors.py."""
 
 
 class AlreadyExistsError(KeyError):
-    """A lock of that key has been created before."""
+    """A lock with that key already exists."""
 
 
 class NotFoundError(Exception):
-    """No lock of that key has been created."""
+    """No lock with that key exists."""
 
 
 class UnreleasableError(Exception):
-    """The lock has another clock: somebody else has taken it since. The text is the server's."""
+    """The lock's clock does not match, because it was acquired again. The message comes from the
+    server.
+    """
 
 
 class AlreadyAcquiredError(Exception):
-    """Nothing raises it: programs of the Python tool may name it."""
+    """Never raised. It exists because programs written for the original Python tool may import it."""

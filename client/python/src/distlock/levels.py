@@ -1,6 +1,7 @@
-"""What servers of earlier builds lack.
+"""The features that older servers lack.
 
-A server ignores fields that it does not know: it would report success for something else.
+A server ignores unknown fields, so an older one would execute a different request and report
+success.
 """
 
 from typing import Any, Dict, NamedTuple
@@ -9,38 +10,41 @@ from .proto import v1_pb2 as pb
 
 
 class Need(NamedTuple):
-    """The level that a server must report before the client sends it something; 0 for what an older server refuses, or may ignore."""
+    """The level that a server must report before the client sends it a request or field.
+
+    It is 0 if an older server rejects the request or can safely ignore the field.
+    """
 
     level: int = 0
     what: str = ""
 
 
-# For what every server knows that reports a level: the first build reports none. Later ones
-# say themselves what their cluster's level is too low for.
+# The level for features that every server supports if it reports a level at all. The first build
+# reports none. Later builds reject what their cluster's level does not allow.
 REPORTED = 1
 
-# The requests and fields that servers of the first build lack. A field that a later build
-# adds needs the newest level that its server knows, unless it may be ignored.
+# The requests and fields that the first build lacks. A field added later needs the newest level of
+# the build that adds it, unless older servers can safely ignore it.
 NEWER: Dict[str, Need] = {
     "AcquireRequest.attempt": Need(),  # the server undoes the request when its call ends
     "AcquireRequest.permits": Need(REPORTED, "permits"),
-    "ReleaseRequest.request_id": Need(),  # a late repeat may be told that the hold has ended
-    "ReleaseRequest.to_lease_id": Need(REPORTED, "hand-overs"),
-    "AbandonRequest.request_ids": Need(),  # refused without a request_id
-    "AbandonRequest.end_lease": Need(),  # the same
+    "ReleaseRequest.request_id": Need(),  # a late retry may get the response that the hold has ended
+    "ReleaseRequest.to_lease_id": Need(REPORTED, "handovers"),
+    "AbandonRequest.request_ids": Need(),  # rejected without a request_id
+    "AbandonRequest.end_lease": Need(),  # rejected without a request_id
     "ListRequest.owner": Need(REPORTED, "lists by owner"),
     "ListRequest.principal": Need(REPORTED, "lists by principal"),
     "KeepAliveRequest.recalls": Need(),  # there are no recalls
-    "KeepAliveRequest.request_ids": Need(),  # the wait lives as long as its call
-    "SetMetadataRequest": Need(REPORTED, "changes of metadata"),
+    "KeepAliveRequest.request_ids": Need(),  # the wait lasts as long as its call
+    "SetMetadataRequest": Need(REPORTED, "metadata updates"),
     "RecallRequest": Need(REPORTED, "recalls"),
     "HealthRequest": Need(),  # UNIMPLEMENTED
     "WhoAmIRequest": Need(),  # UNIMPLEMENTED
 }
 
 
-def newest(request: Any) -> Need:
-    """Returns what a request needs."""
+def required_level(request: Any) -> Need:
+    """Returns the level that a request needs."""
     key = ""
     if isinstance(request, pb.AcquireRequest):
         key = "AcquireRequest.permits" if request.permits > 1 else ""

@@ -1,17 +1,17 @@
-"""What every face of the client has in common: how to say which locks are wanted."""
+"""Base classes that the threaded and asyncio APIs share, including the lock method."""
 
 from typing import Callable, Dict, Generic, Optional, TypeVar
 
-from . import given
-from .core import VALUE, Core, Hold, Kept, LateRenewal, Replace, Wanted
+from . import validate
+from .core import VALUE, Core, Hold, LeaseState, LateRenewal, Replace, Wanted
 from .proto import v1_pb2 as pb
 from .servers import TLS
 
-Asked = TypeVar("Asked")
+RequestT = TypeVar("RequestT")
 
 
-class Locks(Generic[Asked]):
-    """Something that locks can be taken from: a client, or a lease."""
+class LockSource(Generic[RequestT]):
+    """A source of locks: a client or a lease."""
 
     def lock(
         self,
@@ -29,64 +29,65 @@ class Locks(Generic[Asked]):
         on_lost: Optional[Callable[[Hold], object]] = None,
         on_recall: Optional[Callable[[Hold], object]] = None,
         replace: Optional[Replace] = None,
-    ) -> Asked:
-        """Says which locks are wanted: all of the names or none, under one token.
+    ) -> RequestT:
+        """Returns a request that acquires all of the named locks atomically, under one token.
 
         Times are in seconds.
 
-        ttl         how long the lock outlives a holder that has died; 30 unless given
-        wait        for how long to ask at most; 0 not to wait for the lock, None for ever
-        shared      others may hold it too, who also share it
-        limit       at most so many hold it at once: a semaphore
-        permits     how many of the limit to take
-        lock_delay  how long the lock stays free for nobody if it is lost
-        actor       the thread of work, so that deadlocks are found
-        owner       shown to others; by default the host and process
-        metadata    shown to others too, and value beside it (see Client.observe)
-        on_lost     called when the lock is lost, in the client's thread: it must not
-                    block, nor call the client
-        on_recall   called in the same way when somebody asks for the lock to be given
-                    back, and again when they ask otherwise: see recall of the lock
-        replace     asks the holder to hand the lock over: at no moment is it free
+        ttl         how long the lock outlives a crashed holder; defaults to 30
+        wait        the longest time to wait; 0 does not wait for the lock, None waits forever
+        shared      allow other shared holders
+        limit       the maximum number of concurrent holders, which makes the lock a semaphore
+        permits     how many of the semaphore's permits to acquire
+        lock_delay  how long the lock stays unavailable after it is lost
+        actor       identifies the thread of work, for deadlock detection
+        owner       shown to other clients; defaults to the host name and process ID
+        metadata    shown to other clients
+        value       one entry in the metadata (see Client.observe)
+        on_lost     called when the lock is lost; it runs in the background thread, and must
+                    not block or call the client
+        on_recall   called in the same way when the lock is recalled, and again when the
+                    recall changes (see Hold.recall)
+        replace     asks the current holder to hand the lock over, so that it is never free
         """
         if replace is not None:
-            given.seconds("within", replace.within)
+            validate.seconds("within", replace.within)
         if ttl is not None:
-            ttl = given.seconds("ttl", ttl, positive=True)
+            ttl = validate.seconds("ttl", ttl, positive=True)
         if wait is not None:
-            wait = given.seconds("wait", wait, otherwise=", or None to wait for ever")
-        limit, permits, lock_delay = given.count("limit", limit), given.count("permits", permits), given.seconds("lock_delay", lock_delay)
+            wait = validate.seconds("wait", wait, otherwise=", or None to wait forever")
+        limit, permits, lock_delay = validate.count("limit", limit), validate.count("permits", permits), validate.seconds("lock_delay", lock_delay)
         for text in (*names, actor, owner, *(() if value is None else (value,))):
-            given.string("names, actor, owner and value", text)
+            validate.string("names, actor, owner and value", text)
         request = pb.AcquireRequest(names=names, limit=limit, permits=permits, actor=actor, owner=owner, metadata=metadata or {})
         request.mode = pb.MODE_SHARED if shared or limit else pb.MODE_EXCLUSIVE
         if value is not None:
             request.metadata[VALUE] = value
         if lock_delay:
             request.lock_delay.FromMicroseconds(int(lock_delay * 1e6))
-        return self._ask(Wanted(request, ttl, wait, on_lost, on_recall, replace))
+        return self._new_request(Wanted(request, ttl, wait, on_lost, on_recall, replace))
 
-    def _ask(self, wanted: Wanted) -> Asked:
+    def _new_request(self, wanted: Wanted) -> RequestT:
         raise NotImplementedError
 
 
-class Leases(Locks[Asked]):
-    """A lease for many locks: one renewal keeps them all."""
+class BaseLease(LockSource[RequestT]):
+    """A lease that can hold many locks. One renewal keeps all of them alive."""
 
-    def __init__(self, core: Core, kept: Kept) -> None:
+    def __init__(self, core: Core, kept: LeaseState) -> None:
         self._core = core
-        self._kept = kept
+        self._state = kept
         self.id = kept.id
 
     def check(self) -> None:
-        """Raises the error that says how the lease ended, unless it lives."""
-        if not self._kept.ended:
-            self._core.own()  # not in a child of its process
-        self._kept.check()
+        """Raises the error that ended the lease, if it has ended."""
+        if not self._state.ended:
+            self._core.own()  # raises in a forked child
+        self._state.check()
 
 
-class Clients(Locks[Asked]):
-    """A client of the server or cluster at the endpoints, each HOST:PORT."""
+class BaseClient(LockSource[RequestT]):
+    """A client for a server or cluster. Each endpoint is HOST:PORT."""
 
     def __init__(
         self,

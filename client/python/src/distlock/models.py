@@ -1,4 +1,4 @@
-"""The lock of the API in original.py. The Python tool's was a model of pydantic: this one has what programs use of that."""
+"""The original Python tool's Lock class, with the parts of the pydantic model API that programs use."""
 
 import copy
 import json
@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class Server(Protocol):
-    """What a lock needs of the client that made it."""
+    """The client methods that a Lock calls."""
 
     async def acquire_lock(self, key: str, expires_in_seconds: int) -> "Lock": ...
 
@@ -23,9 +23,10 @@ class Server(Protocol):
 
 @dataclass
 class Lock:
-    """A lock as it was at the server. In a with block it is taken, for three seconds at most.
+    """A snapshot of a lock on the server. A with block acquires it for at most three seconds.
 
-    A lock from the server has its expires_at in UTC and without a zone, as programs compare it with datetime.utcnow().
+    In a lock returned by the server, expires_at is a naive UTC datetime, because programs compare
+    it with datetime.utcnow().
     """
 
     key: str = ""
@@ -34,36 +35,38 @@ class Lock:
     expires_at: datetime = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
     def __post_init__(self) -> None:
-        if isinstance(self.expires_at, str):  # out of JSON
+        if isinstance(self.expires_at, str):  # from JSON
             self.expires_at = datetime.fromisoformat(self.expires_at.replace("Z", "+00:00"))
         self._from: Optional[Server] = None
         self._blocks: Blocks[Lock] = Blocks()
 
     @property
     def expired(self) -> bool:
-        """Tells whether its time is over, by this machine's clock."""
+        """Whether the lock has expired, according to the local clock."""
         expires_at = self.expires_at if self.expires_at.tzinfo else self.expires_at.replace(tzinfo=timezone.utc)
         return expires_at <= datetime.now(timezone.utc)
 
     def acquire(self, expires_in_seconds: int) -> None:
-        """Marks this object as acquired, whatever it was. Distlock.acquire_lock asks the server."""
+        """Marks this object as acquired, unconditionally. Use Distlock.acquire_lock to call the
+        server.
+        """
         self.acquired = True
         self.clock += 1
         self.expires_at = datetime.now(timezone.utc) + timedelta(seconds=expires_in_seconds)
 
     def release(self, clock: int) -> None:
-        """Marks this object as released. Distlock.release_lock asks the server."""
+        """Marks this object as released. Use Distlock.release_lock to call the server."""
         if clock != self.clock:
             raise UnreleasableError(f"lock {self.key} has clock {self.clock}, not {clock}")
         self.acquired = False
 
     @classmethod
     def from_pb(cls, lock: pb.Lock) -> "Lock":
-        """Makes a lock of a message."""
+        """Converts a protobuf message to a Lock."""
         return cls(lock.key, lock.acquired, lock.clock, lock.expires_at.ToDatetime())
 
     def to_pb(self) -> pb.Lock:
-        """Makes a message of the lock."""
+        """Converts the lock to a protobuf message."""
         message = pb.Lock(key=self.key, acquired=self.acquired, clock=self.clock)
         message.expires_at.FromDatetime(self.expires_at)
         return message
@@ -75,7 +78,7 @@ class Lock:
         return " ".join(f"{name}={value!r}" for name, value in self)
 
     def model_dump(self, *, mode: str = "python", include: Optional[Collection[str]] = None, exclude: Optional[Collection[str]] = None) -> Dict[str, Any]:
-        """Returns the fields; with the mode "json", the time is text."""
+        """Returns the fields as a dict. In "json" mode, expires_at is a string."""
         fields = {name: value for name, value in self if (include is None or name in include) and name not in (exclude or ())}
         if mode == "json" and "expires_at" in fields:
             fields["expires_at"] = self.expires_at.isoformat().replace("+00:00", "Z")
@@ -93,16 +96,16 @@ class Lock:
 
     @classmethod
     def model_validate(cls, fields: Mapping[str, Any]) -> "Lock":
-        """Makes a lock of its fields. It does not check their types."""
+        """Creates a lock from its fields, without checking their types."""
         return cls(**dict(fields))
 
     @classmethod
     def model_validate_json(cls, text: Union[str, bytes]) -> "Lock":
-        """Makes a lock of JSON."""
+        """Creates a lock from JSON."""
         return cls(**json.loads(text))
 
     async def __aenter__(self) -> "Lock":
-        assert self._from is not None, "a lock for a with block comes from get_lock"
+        assert self._from is not None, "use get_lock to get a lock for a with block"
         return self._blocks.begin(await self._from.acquire_lock(key=self.key, expires_in_seconds=3))
 
     async def __aexit__(self, *_: object) -> None:
@@ -110,17 +113,17 @@ class Lock:
         await self._from.release_lock(self._blocks.end())
 
     def __enter__(self) -> "Lock":
-        return at_once(self.__aenter__())
+        return run_blocking(self.__aenter__())
 
     def __exit__(self, *_: object) -> None:
-        at_once(self.__aexit__())
+        run_blocking(self.__aexit__())
 
 
-def at_once(step: Coroutine[Any, Any, T]) -> T:
-    """Does a step that blocks its thread wherever it waits."""
+def run_blocking(step: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that blocks instead of suspending, and returns its result."""
     try:
         step.send(None)
     except StopIteration as e:
         result: T = e.value
         return result
-    raise TypeError("a lock of DistlockAsync is for an async with block")
+    raise TypeError("a lock from DistlockAsync requires async with")

@@ -1,5 +1,8 @@
-"""A guard for data in Redis. It shares its scripts and keys with the Go package redisfence,
-whose documentation says what Redis promises, and how to configure it."""
+"""A guard for data in Redis.
+
+It shares its scripts and keys with the Go package redisfence, whose documentation describes the
+guarantees and the required Redis configuration.
+"""
 
 import hashlib
 import pathlib
@@ -7,11 +10,11 @@ import secrets
 from typing import Any, List, Sequence, Union
 
 from .errors import DistlockError
-from .guard import Holder, shown, stale
+from .guard import Holder, stale, valid_pass
 
-KEPT = 60_000  # milliseconds for which a repeated write is known as one
+RETRY_WINDOW = 60_000  # milliseconds during which a retried write is recognized
 COUNTERS = ("INCR", "INCRBY", "DECR", "DECRBY", "HINCRBY")
-MAX_ARGS = 7000  # of a command: Lua passes no more
+MAX_ARGS = 7000  # per command; a Lua limit
 
 
 def _scripts() -> str:
@@ -24,21 +27,21 @@ def _text(value: Union[bytes, str, int]) -> str:
 
 
 class RedisGuard:
-    """Guards resources in Redis: one script compares, raises the floor, and writes.
+    """Guards resources in Redis. One script checks the token, raises the floor and writes.
 
-    redis is a client with the method eval of redis-py. It may send a script again for
-    half a minute at most. All programs that write to a resource must give the same prefix.
+    redis is a client with redis-py's eval method. It may retry a script for at most 30 seconds. All
+    programs that write to a resource must use the same prefix.
     """
 
     def __init__(self, redis: Any, prefix: str = "") -> None:
         if "{" in prefix or "}" in prefix:
-            raise ValueError("a prefix has no braces")
+            raise ValueError("the prefix must not contain braces")
         self._redis = redis
         self._prefix = prefix
         self._script = _scripts()
 
     def key(self, resource: str, suffix: str) -> str:
-        """Returns a key for data of the resource, in the same slot of a cluster as its floor."""
+        """Returns a key for the resource's data, in the same Redis Cluster slot as its floor."""
         return f"{self._prefix}{{{_tag(resource)}}}:{suffix}"
 
     def floor_key(self, resource: str) -> str:
@@ -46,26 +49,27 @@ class RedisGuard:
         return f"{self._prefix}fence:{{{_tag(resource)}}}"
 
     def write(self, lock: Holder, resource: str, *commands: Sequence[Any]) -> List[Any]:
-        """Runs commands, each a name, a key and arguments, if the lock may still write.
+        """Runs commands unless the lock's token is stale. Each command is a name, a key and
+        arguments.
 
-        resource is one of the lock's names. Returns the commands' replies; none if the
-        write was sent again after it was done. Raises StaleError when the resource has
-        seen a newer token, and what lock.check does. Redis does not roll back: when a
-        command after the first fails, those before it stay done.
+        resource is one of the lock's names. Returns the commands' replies, or an empty list if the
+        write was a retry of one that had succeeded. Raises StaleError if the resource has seen a
+        newer token, and the same errors as lock.check. Redis does not roll back, so if a command
+        fails, the commands before it remain applied.
         """
-        token, floor = shown(lock, resource)
-        keys, args = [self.floor_key(resource)], [1, token, floor, KEPT]
+        token, floor = valid_pass(lock, resource)
+        keys, args = [self.floor_key(resource)], [1, token, floor, RETRY_WINDOW]
         if commands:
             keys.append(f"{keys[0]}:write:{secrets.token_hex(16)}")
         for name, key, *rest in commands:
             if len(rest) > MAX_ARGS:
-                raise ValueError(f"{name} has {len(rest)} arguments, and a script passes on {MAX_ARGS}: use several commands")
+                raise ValueError(f"{name} has {len(rest)} arguments, but the limit is {MAX_ARGS}; split it into several commands")
             keys.append(key)
             args += [name, len(rest), *rest]
-        answer = self._redis.eval(self._script, len(keys), *keys, *args)
-        outcome, replies = _text(answer[0]), list(answer[1:])
+        result = self._redis.eval(self._script, len(keys), *keys, *args)
+        outcome, replies = _text(result[0]), list(result[1:])
         if outcome == "done":
-            # Lua rounds counters above 2^53: the script has read them again, as text.
+            # Lua rounds integers above 2^53, so the script returns such counters as strings.
             return [int(reply) if command[0].upper() in COUNTERS and isinstance(reply, (bytes, str)) else reply for command, reply in zip(commands, replies)]
         if outcome == "repeated" and not _text(replies[0]):
             return []
@@ -75,7 +79,7 @@ class RedisGuard:
 
 
 def _tag(resource: str) -> str:
-    """Returns the hash tag of a resource. Braces would end it too early."""
+    """Returns a resource's hash tag. Names with braces are hashed, because a brace would end the tag."""
     if resource and "{" not in resource and "}" not in resource and not resource.startswith("sha256:"):
         return resource
     return "sha256:" + hashlib.sha256(resource.encode()).hexdigest()

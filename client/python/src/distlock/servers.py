@@ -1,4 +1,4 @@
-"""Where the servers are, and how to ask them."""
+"""Connections to the servers: endpoints, credentials, retries and failover."""
 
 import asyncio
 import contextlib
@@ -10,36 +10,36 @@ from typing import Any, Callable, Dict, List, NamedTuple, Optional, Sequence, Tu
 
 import grpc
 
-from . import given
+from . import validate
 from .clock import now
 from .errors import (
-    NO_ANSWER,
+    NO_RESPONSE,
     DistlockError,
     ExhaustedError,
     InvalidError,
     LeaseGoneError,
     LevelTooLowError,
-    PassingError,
+    TransientError,
     UnavailableError,
-    of_call,
-    perhaps_done,
+    from_rpc_error,
+    may_have_executed,
     unavailable,
 )
-from .levels import Need, newest
+from .levels import Need, required_level
 from .proto import v1_pb2 as pb
 from .thread import connect, disconnect
 
 DEFAULT_ENDPOINT = "localhost:50051"
 
-MAX_ATTEMPT = 5.0  # seconds for an answer that comes at once
-MAX_ENDPOINTS = 32  # learned ones included
-RISES_WITHIN = 10.0  # seconds that a call waits for its server's level to rise
+MAX_ATTEMPT = 5.0  # seconds allowed for one attempt of a call that does not block
+MAX_ENDPOINTS = 32  # including discovered leaders
+LEVEL_TIMEOUT = 10.0  # seconds that a call waits for its server's level to rise
 FOREVER = float("inf")
 
-# Not the module's own: a program that seeds it would give its requests the ids of others.
-chance = random.SystemRandom()
+# Not the global generator: a program that seeds it would reuse other clients' request IDs.
+rng = random.SystemRandom()
 
-# The call and the answer that belong to a request.
+# The gRPC method and response type for each request type.
 _CALLS: Dict[type, Tuple[str, Any]] = {
     pb.AcquireRequest: ("/distlock.v1.LockService/Acquire", pb.AcquireResponse),
     pb.ReleaseRequest: ("/distlock.v1.LockService/Release", pb.ReleaseResponse),
@@ -57,25 +57,28 @@ _CALLS: Dict[type, Tuple[str, Any]] = {
     pb.RevokeRequest: ("/distlock.v1.LeaseService/Revoke", pb.RevokeResponse),
 }
 
-CLUSTER_KEY = "distlock-cluster"  # of the header that names the cluster that a call is for, or that has answered
+CLUSTER_KEY = "distlock-cluster"  # header with the ID of the cluster that a call targets, or that responded
 
 OPTIONS = [
     ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 2000),  # as long as a connection may take to be made
+    ("grpc.min_reconnect_backoff_ms", 2000),  # gRPC uses this as the connect timeout
     ("grpc.max_reconnect_backoff_ms", 1000),
     ("grpc.keepalive_time_ms", 10000),
     ("grpc.keepalive_timeout_ms", 5000),
     ("grpc.http2.max_pings_without_data", 0),
-    ("grpc.enable_http_proxy", 0),  # a proxy for the web would see plaintext
-    ("grpc.use_local_subchannel_pool", 1),  # a new channel is to have a new connection
+    ("grpc.enable_http_proxy", 0),  # an HTTP proxy would see plaintext
+    ("grpc.use_local_subchannel_pool", 1),  # each new channel must open a new connection
 ]
 
 
 class TLS(NamedTuple):
-    """Names files in PEM. They are read again for each connection; while they cannot be used, it goes on with what they had.
+    """Paths of the PEM files for TLS.
 
-    ca has the authorities of servers; None for the system's. cert and key are the
-    client's own; others must not be able to read the key.
+    ca contains the CAs that sign server certificates; None uses the system's CAs. cert and key are
+    the client's certificate and key. The key must not be world-readable.
+
+    The files are reloaded for each connection. If they are unusable at that point, the client keeps
+    their previous contents.
     """
 
     ca: Optional[str] = None
@@ -85,8 +88,8 @@ class TLS(NamedTuple):
     def credentials(self) -> grpc.ChannelCredentials:
         """Reads the files."""
         if (self.cert is None) != (self.key is None):
-            raise InvalidError("a certificate and its key belong together")
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # gRPC says nothing about what is wrong with them
+            raise InvalidError("cert and key must be given together")
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # validate with ssl, because gRPC does not explain invalid files
         for file, load in (self.ca, context.load_verify_locations), (self.cert, lambda cert: context.load_cert_chain(cert, self.key)):
             try:
                 if file:
@@ -102,33 +105,33 @@ class TLS(NamedTuple):
 
 
 def read(file: str, secret: bool = False) -> bytes:
-    """Reads a file that not everybody may change, nor read if it has a secret."""
+    """Reads a file. It must not be world-writable or, if it is secret, accessible to other users."""
     try:
         with open(file, "rb") as f:
             mode = stat.S_IMODE(os.fstat(f.fileno()).st_mode)
             if mode & (0o007 if secret else 0o002):
-                raise InvalidError(f"everybody can {'read' if secret else 'change'} {file}: chmod {'600' if secret else '644'} {file}")
+                raise InvalidError(f"any user can {'read' if secret else 'modify'} {file}; run chmod {'600' if secret else '644'} {file}")
             return f.read()
     except OSError as e:
         raise InvalidError(f"{file}: {e.strerror}") from e
 
 
 class Cluster:
-    """One that has answered.
+    """The identity of a cluster that has responded.
 
-    Leases and tokens count from 1 in each, so that their numbers mean something else in
-    another one, which may answer at the same address later.
+    Each cluster numbers its leases and tokens from 1, so the same numbers mean something else in a
+    different cluster, which may later appear at the same address.
     """
 
     def __init__(self, id: str = "") -> None:
-        self.id = id  # "" until an answer has told it
-        self.silent = False  # an answer has not told it: an older server, or one that keeps nothing
+        self.id = id  # "" until a response reports it
+        self.has_no_id = False  # a response had no ID: the server is older, or in-memory
 
 
-def numbered(request: Any) -> bool:
-    """Tells whether a request does something to a lease or token by its number.
+def is_cluster_specific(request: Any) -> bool:
+    """Reports whether a request acts on a lease ID or token, which is valid in only one cluster.
 
-    Random request ids mean the same everywhere, and a check of a token changes nothing.
+    Random request IDs mean the same in every cluster, and checking a token changes nothing.
     """
     if isinstance(request, (pb.AcquireRequest, pb.AbandonRequest)):
         return request.lease_id != 0
@@ -142,159 +145,167 @@ def numbered(request: Any) -> bool:
 
 
 class Sent(NamedTuple):
-    """One attempt of a call that is under way, or over, and its connection."""
+    """One attempt of a call, in flight or finished, and its connection."""
 
     call: Any
     channel: Optional[grpc.Channel]
-    of: Cluster
+    cluster: Cluster
 
 
 class Servers:
-    """The members of a cluster, or the one server. Only the client's own thread uses it."""
+    """The cluster members, or the single server. Only the background thread uses this class."""
 
     def __init__(self, endpoints: Sequence[str], tls: Optional[TLS], token_file: Optional[str]) -> None:
-        self._endpoints: List[str] = [e for text in endpoints for e in given.endpoints(text)] or [DEFAULT_ENDPOINT]
+        self._endpoints: List[str] = [e for text in endpoints for e in validate.endpoints(text)] or [DEFAULT_ENDPOINT]
         self._tls = tls
         self._token_file = token_file
-        self._shown = ""  # the token read last, as a header has it
+        self._authorization = ""  # the last token read, as a header value
         self._current = 0
         self._channel: Optional[grpc.Channel] = None
-        self._methods: Dict[type, Any] = {}  # of the channel
-        self._idle: Any = None  # a call that lasts as long as the connection, and waits for it to be made
+        self._methods: Dict[type, Any] = {}  # cached for the current channel
+        self._idle: Any = None  # a call that waits for the connection and lasts as long as it does
         self._idle_since = 0.0
-        self._level: Optional[int] = None  # of the server on that connection; None until it has been asked
-        self._learning: Optional["asyncio.Task[None]"] = None  # asks for the level on that connection
-        self.cluster = Cluster()  # that answers now, as far as is known
-        self.replaced: Callable[[], None] = lambda: None  # called when another one answers
-        self.waiting = 0  # calls without an answer yet, and watches
-        self.shortest_ttl = FOREVER  # of what must be renewed
-        self._credentials = tls.credentials() if tls else None  # of the files as read last; what is wrong with them is said at once
+        self._level: Optional[int] = None  # the connected server's level; None until it is known
+        self._level_task: Optional["asyncio.Task[None]"] = None  # the pending request for that level
+        self.cluster = Cluster()  # the cluster that responded last
+        self.replaced: Callable[[], None] = lambda: None  # called when a different cluster responds
+        self.waiting = 0  # pending calls and watches
+        self.shortest_ttl = FOREVER  # among the leases to renew
+        self._credentials = tls.credentials() if tls else None  # as last loaded; invalid files fail here
         if token_file:
             self._token()
 
     def _token(self) -> str:
-        """Reads the token. While its file is missing or half written, as when it is being replaced, the one read last goes on."""
+        """Reads the token. If the file is missing or half written, as during rotation, returns the
+        last one.
+        """
         try:
             words = read(str(self._token_file), secret=True).decode("utf-8-sig", "replace").split()
             if len(words) != 1 or not words[0].isascii() or not words[0].isprintable():
-                raise InvalidError(f"{self._token_file} must have one token, and nothing else")
-            self._shown = "Bearer " + words[0]
+                raise InvalidError(f"{self._token_file} must contain exactly one token")
+            self._authorization = "Bearer " + words[0]
         except InvalidError:
-            if not self._shown:
+            if not self._authorization:
                 raise
-        return self._shown
+        return self._authorization
 
     def metadata(self) -> Optional[Tuple[Tuple[str, str], ...]]:
-        """Returns the headers of a call."""
+        """Returns the authorization header, if there is a token."""
         if not self._token_file:
             return None
         host = self._endpoints[self._current].rpartition(":")[0].strip("[]")
         if not self._tls and host not in ("localhost", "::1") and not host.startswith("127."):
-            raise InvalidError("a token is sent over TLS, or to a server on this machine: use TLS")
+            raise InvalidError("cannot send a token to a remote server without TLS; pass tls=distlock.TLS(ca)")
         return (("authorization", self._token()),)
 
     def headers(self, kind: type) -> Optional[Tuple[Tuple[str, str], ...]]:
-        """Returns metadata with the cluster that a call is for: a server of another one refuses it. What is asked of a server is for whichever answers."""
+        """Returns a call's headers, including the cluster ID, so that other clusters reject the
+        call.
+
+        Status requests have no cluster ID, because any server may respond to them.
+        """
         headers = self.metadata()
         if self.cluster.id and kind is not pb.StatusRequest:
             return (*(headers or ()), (CLUSTER_KEY, self.cluster.id))
         return headers
 
-    def hear(self, of: Cluster, id: str) -> None:
-        """Handles the id of the cluster that has answered what was for another, or for whichever answers."""
-        if not id or of is not self.cluster:  # or it answers what was asked before another one answered
+    def observe_cluster(self, cluster: Cluster, id: str) -> None:
+        """Records that the cluster with this ID responded to a request that was sent to cluster."""
+        if not id or cluster is not self.cluster:  # or the request predates a cluster change
             return
-        if of.id in ("", id):
-            of.id = id
+        if cluster.id in ("", id):
+            cluster.id = id
             return
         self.cluster = Cluster(id)
         self.replaced()
 
-    def _introduced(self, of: Cluster) -> Callable[[Any], None]:
-        """Returns what hears of the cluster from the first answer, before anybody else gets that."""
-        here = asyncio.get_running_loop()
+    def _cluster_id_callback(self, cluster: Cluster) -> Callable[[Any], None]:
+        """Returns a callback that records the cluster ID from the first response before the caller
+        sees it.
+        """
+        event_loop = asyncio.get_running_loop()
 
-        def ended(call: Any) -> None:
+        def on_done(call: Any) -> None:
             if call.code() is grpc.StatusCode.OK:
                 id = dict(call.initial_metadata()).get(CLUSTER_KEY, "")
-                of.silent = not id
-                with contextlib.suppress(RuntimeError):  # the loop has ended
-                    here.call_soon_threadsafe(self.hear, of, id)
+                cluster.has_no_id = not id
+                with contextlib.suppress(RuntimeError):  # the loop is closed
+                    event_loop.call_soon_threadsafe(self.observe_cluster, cluster, id)
 
-        return ended
+        return on_done
 
     def method(self, kind: type) -> Any:
-        """Returns the call for a kind of request, on the present connection."""
+        """Returns the gRPC method for a request type, on the current connection."""
         if self._channel is None:
             if self._tls:
-                with contextlib.suppress(InvalidError):  # while they are missing or half written, what they had goes on
+                with contextlib.suppress(InvalidError):  # keep the previous credentials if the files are unusable
                     self._credentials = self._tls.credentials()
             self._channel = connect(self._endpoints[self._current], OPTIONS, self._credentials)
-            self._stay()
-        elif not self._idle.is_active() and now() > self._idle_since + 1:  # no more often: a server may refuse it
-            self._stay()
+            self._start_idle_call()
+        elif not self._idle.is_active() and now() > self._idle_since + 1:  # at most once a second, because a server may reject it
+            self._start_idle_call()
         if kind not in self._methods:
-            path, answer = _CALLS[kind]
+            path, response = _CALLS[kind]
             make = self._channel.unary_stream if kind is pb.WatchRequest else self._channel.unary_unary
-            self._methods[kind] = make(path, request_serializer=kind.SerializeToString, response_deserializer=answer.FromString)  # type: ignore[attr-defined]
+            self._methods[kind] = make(path, request_serializer=kind.SerializeToString, response_deserializer=response.FromString)  # type: ignore[attr-defined]
         return self._methods[kind]
 
-    def _stay(self) -> None:
-        """Begins the call that lasts as long as the connection.
+    def _start_idle_call(self) -> None:
+        """Starts a call that lasts as long as the connection.
 
-        gRPC stops its thread whenever no call is under way. Starting it takes as long as a call,
-        and without it gRPC does not notice that it has connected again.
+        gRPC stops its polling thread whenever no call is in flight. Restarting the thread takes as
+        long as a call, and without it gRPC does not notice that it has reconnected.
         """
         assert self._channel is not None
         idle: Any = self._channel.unary_stream("/grpc.health.v1.Health/Watch")
-        self._idle, self._level, self._learning = idle(b"", metadata=self.metadata(), wait_for_ready=True), None, None
+        self._idle, self._level, self._level_task = idle(b"", metadata=self.metadata(), wait_for_ready=True), None, None
         self._idle_since = now()
 
-    async def _learn(self, need: Need, within: float) -> None:
-        """Finds out the server's level, if a request needs that: calls at once share one question for each connection."""
+    async def _ensure_level(self, need: Need, timeout: float) -> None:
+        """Fetches the server's level if a request needs it. Concurrent calls share one Status request."""
         if not need.level or self._level is not None and self._idle.is_active() and (self._level == 0 or self._level >= need.level):
             return
         self.method(pb.StatusRequest)
-        if not self._idle.is_active():  # gRPC has connected again, or is about to
-            self._stay()
-        if self._learning is None or self._learning.done():
-            self._learning = asyncio.ensure_future(self._ask_level())
-            self._learning.add_done_callback(lambda asked: asked.cancelled() or asked.exception())  # callers may have left
-        asked = self._learning
-        await asyncio.wait({asked}, timeout=min(within, MAX_ATTEMPT))
-        if not asked.done():
-            raise PassingError(NO_ANSWER)
-        asked.result()
+        if not self._idle.is_active():  # gRPC has reconnected, or is about to
+            self._start_idle_call()
+        if self._level_task is None or self._level_task.done():
+            self._level_task = asyncio.ensure_future(self._fetch_level())
+            self._level_task.add_done_callback(lambda task: task.cancelled() or task.exception())  # callers may have left
+        task = self._level_task
+        await asyncio.wait({task}, timeout=min(timeout, MAX_ATTEMPT))
+        if not task.done():
+            raise TransientError(NO_RESPONSE)
+        task.result()
 
-    async def _ask_level(self) -> None:
+    async def _fetch_level(self) -> None:
         idle = self._idle
-        level = (await self._answer(self.send(pb.StatusRequest()))).level
+        level = (await self._await_response(self.send(pb.StatusRequest()))).level
         if idle is not self._idle:
-            raise PassingError("the connection was lost")
+            raise TransientError("the connection was lost")
         self._level = level
 
     def _check(self, need: Need, learned: bool) -> None:
-        """Refuses to send what the server may not know; learned tells that it has just been asked."""
+        """Raises unless the server's level is high enough. learned means that it was just fetched."""
         if not need.level:
             return
         if self._level is None or not learned and not self._idle.is_active():
-            raise PassingError("the server has not said its level yet")
+            raise TransientError("the server has not reported its level yet")
         if self._level < need.level:
-            message = f"{need.what} need a server at level {need.level}, and this one is at level {self._level}: upgrade it"
-            raise PassingError(message, "LEVEL_TOO_LOW", lasting=self._level == 0)
+            message = f"{need.what} need a server at level {need.level}, but this one is at level {self._level}; upgrade it"
+            raise TransientError(message, "LEVEL_TOO_LOW", permanent=self._level == 0)
 
     @property
     def channel(self) -> Optional[grpc.Channel]:
-        """The present connection, or what is to become one."""
+        """The current channel, which may not be connected yet."""
         return self._channel
 
-    def leave(self, channel: Optional[grpc.Channel], leader: str = "") -> None:
-        """Turns to the leader if it is known, otherwise to the next endpoint.
+    def switch_endpoint(self, channel: Optional[grpc.Channel], leader: str = "") -> None:
+        """Switches to the leader if it is known, and otherwise to the next endpoint.
 
-        What others ask on the connection is asked again on the next one.
+        Other calls on the old connection are retried on the new one.
         """
         if channel is not self._channel:
-            return  # somebody else has left it
+            return  # another call has already switched
         if leader and leader not in self._endpoints and len(self._endpoints) < MAX_ENDPOINTS:
             self._endpoints.append(leader)
         if leader in self._endpoints:
@@ -304,63 +315,66 @@ class Servers:
         self.close()
 
     def failed(self, channel: Optional[grpc.Channel], error: DistlockError) -> None:
-        """Turns to the next endpoint, if there is one, after a server there could not do what it was asked."""
-        stays = error.reason == "OTHER_CLUSTER" or error.reason == "LEVEL_TOO_LOW" and not (isinstance(error, PassingError) and error.lasting)
+        """Switches to the next endpoint, if there is one, after a server failed a request."""
+        stays = error.reason == "OTHER_CLUSTER" or error.reason == "LEVEL_TOO_LOW" and not (isinstance(error, TransientError) and error.permanent)
         if len(self._endpoints) > 1 and channel is not None and not stays:
-            self.leave(channel)
+            self.switch_endpoint(channel)
 
     def close(self) -> None:
-        """Ends the connection, and all calls on it."""
+        """Closes the connection and cancels all calls on it."""
         channel, self._channel = self._channel, None
         self._methods = {}
         if channel is not None:
             disconnect(channel)
 
-    def send(self, request: Any, within: float = MAX_ATTEMPT, of: Optional[Cluster] = None, learned: bool = False) -> Sent:
-        """Begins one attempt of a call. Raises nothing but DistlockError: what goes on in the background relies on it.
+    def send(self, request: Any, timeout: float = MAX_ATTEMPT, cluster: Optional[Cluster] = None, learned: bool = False) -> Sent:
+        """Starts one attempt of a call. It raises only DistlockError, which background tasks rely
+        on.
 
-        of is the cluster whose leases and tokens the request names: they are named to no other.
-        learned is for after _learn.
+        cluster is the cluster that issued the request's lease IDs and tokens, which are never sent
+        to another one. Set learned after calling _ensure_level.
         """
-        if of not in (None, self.cluster) and numbered(request):
-            raise LeaseGoneError("another cluster answers than the one that this lease or lock was in: if it is of the new one, repeat", "OTHER_CLUSTER")
-        self._check(newest(request), learned)
+        if cluster not in (None, self.cluster) and is_cluster_specific(request):
+            raise LeaseGoneError("a different cluster responded; retry if this lease or lock belongs to the new cluster", "OTHER_CLUSTER")
+        self._check(required_level(request), learned)
         try:
             kind = type(request)
-            call = self.method(kind).future(request, timeout=within if within < FOREVER else None, metadata=self.headers(kind))
-            if not self.cluster.id and not self.cluster.silent and kind is not pb.StatusRequest:
-                call.add_done_callback(self._introduced(self.cluster))
+            call = self.method(kind).future(request, timeout=timeout if timeout < FOREVER else None, metadata=self.headers(kind))
+            if not self.cluster.id and not self.cluster.has_no_id and kind is not pb.StatusRequest:
+                call.add_done_callback(self._cluster_id_callback(self.cluster))
             return Sent(call, self._channel, self.cluster)
         except DistlockError:
             raise
-        except Exception as e:  # such as no thread for gRPC
-            raise PassingError(str(e)) from e
+        except Exception as e:  # for example, gRPC could not start a thread
+            raise TransientError(str(e)) from e
 
-    async def ask(self, request: Any, within: float = MAX_ATTEMPT, of: Optional[Cluster] = None) -> Any:
-        """Makes one attempt of a call. After a PassingError another one may succeed, at the next endpoint."""
-        await self._learn(newest(request), within)
-        sent = self.send(request, within, of, learned=True)
+    async def call_once(self, request: Any, timeout: float = MAX_ATTEMPT, cluster: Optional[Cluster] = None) -> Any:
+        """Makes one attempt of a call. After a TransientError, a retry may succeed at the next
+        endpoint.
+        """
+        await self._ensure_level(required_level(request), timeout)
+        sent = self.send(request, timeout, cluster, learned=True)
         try:
-            return await self._answer(sent)
-        except PassingError as e:
-            if within >= MAX_ATTEMPT or str(e) != NO_ANSWER:  # pulse tells a silent server from a slow one
+            return await self._await_response(sent)
+        except TransientError as e:
+            if timeout >= MAX_ATTEMPT or str(e) != NO_RESPONSE:  # the liveness probe distinguishes a dead server from a slow one
                 self.failed(sent.channel, e)
             raise
 
-    async def _answer(self, sent: Sent) -> Any:
+    async def _await_response(self, sent: Sent) -> Any:
         self.waiting += 1
         try:
-            await ended(sent.call)
+            await wait_done(sent.call)
             return sent.call.result()
-        except grpc.FutureCancelledError:  # with its connection
-            raise PassingError("the connection was lost") from None
+        except grpc.FutureCancelledError:  # the connection was closed
+            raise TransientError("the connection was lost") from None
         except grpc.RpcError as e:
-            error = of_call(e)
-            if isinstance(error, PassingError):
-                self.hear(sent.of, error.cluster)
-            # A connection keeps the files with which it began: the next one has what they have now.
-            if isinstance(error, PassingError) and (error.leader or error.lasting or error.reason == "CERTIFICATE_EXPIRED"):
-                self.leave(sent.channel, error.leader)
+            error = from_rpc_error(e)
+            if isinstance(error, TransientError):
+                self.observe_cluster(sent.cluster, error.cluster)
+            # A connection keeps the credentials that it was opened with. A new one reloads them.
+            if isinstance(error, TransientError) and (error.leader or error.permanent or error.reason == "CERTIFICATE_EXPIRED"):
+                self.switch_endpoint(sent.channel, error.leader)
             raise error from None
         finally:
             self.waiting -= 1
@@ -369,101 +383,105 @@ class Servers:
     async def call(
         self,
         make: Callable[[], Any],
-        until: float,
-        patience: float = MAX_ATTEMPT,
+        deadline: float,
+        attempt_timeout: float = MAX_ATTEMPT,
         sent: Optional[Sent] = None,
         once: bool = False,
         known: bool = False,
-        of: Optional[Cluster] = None,
+        cluster: Optional[Cluster] = None,
     ) -> Any:
-        """Asks until there is an answer, in attempts of at most patience seconds.
+        """Retries a call until the server responds, allowing attempt_timeout seconds per attempt.
 
-        make returns the request of the next attempt; sent is the first one, if it is
-        under way. With once, nothing is repeated that a server may have done. With known, a
-        server may know the request from an earlier call. of is the cluster whose leases and
-        tokens it names, the present one by default. Ends with UnavailableError at the
-        time until, or once no endpoint can answer, and with whatever error of the server's is final.
+        make returns the request for the next attempt, and sent is the first attempt if it is
+        already in flight. once disables retries when a server may have executed the request. known
+        means that a server may know the request from an earlier call. cluster is the cluster that
+        issued the request's lease IDs and tokens; it defaults to the current one.
+
+        Raises UnavailableError at the deadline, or when every endpoint has failed permanently. A
+        definite error from the server is raised as it is.
         """
         pause = 0.01
-        reasons: Dict[str, DistlockError] = {}  # why each endpoint did not answer
-        low = 0.0  # since when the level is too low
-        of = of or self.cluster
+        reasons: Dict[str, DistlockError] = {}  # why each endpoint failed
+        too_low_since = 0.0  # when the level was first reported as too low
+        cluster = cluster or self.cluster
         while True:
             channel, endpoint = sent.channel if sent else self._channel, self._endpoints[self._current]
             try:
                 if not sent:
                     request = make()
-                    await self._learn(newest(request), max(until - now(), 0.001))
+                    await self._ensure_level(required_level(request), max(deadline - now(), 0.001))
                     channel = self._channel
-                    sent = self.send(request, min(patience, max(until - now(), 0.001)), of, learned=True)
-                return await self._answer(sent)
-            except (PassingError, ExhaustedError) as e:
+                    sent = self.send(request, min(attempt_timeout, max(deadline - now(), 0.001)), cluster, learned=True)
+                return await self._await_response(sent)
+            except (TransientError, ExhaustedError) as e:
                 busy = isinstance(e, ExhaustedError)
-                # A busy server has not looked whether it knows the request. With a field it has: that is a cap.
+                # An overloaded server has not checked whether it knows the request. If the error names a field, the
+                # server has checked, and the request exceeds a limit.
                 if busy and not (known and e.reason == "RESOURCE_EXHAUSTED" and not e.problem.field):
                     raise
-                if once and perhaps_done(e):
+                if once and may_have_executed(e):
                     raise UnavailableError(
-                        f"it may have been done or not, and a repeat could hit the next holder: look at the lock, then name its token ({e})",
+                        f"the outcome is unknown, and a retry could affect the next holder; inspect the lock, then retry with its token ({e})",
                         "OUTCOME_UNKNOWN",
                     ) from None
-                # A deposed leader says so to those who wait, and they keep their places.
-                known = known or perhaps_done(e) or patience == FOREVER and e.reason != ""
+                # A deposed leader returns an error to its waiters, but they keep their queue positions.
+                known = known or may_have_executed(e) or attempt_timeout == FOREVER and e.reason != ""
                 sent = None
                 reasons[endpoint] = e
-                lasting = len(reasons) >= len(self._endpoints) and all(getattr(reason, "lasting", False) for reason in reasons.values())
-                if e.reason == "LEVEL_TOO_LOW":  # an older member may keep the level down for long
-                    low = low or now()
-                    if lasting or now() >= min(until, low + RISES_WITHIN):
+                permanent = len(reasons) >= len(self._endpoints) and all(getattr(reason, "permanent", False) for reason in reasons.values())
+                if e.reason == "LEVEL_TOO_LOW":  # an older member may hold the level down for a long time
+                    too_low_since = too_low_since or now()
+                    if permanent or now() >= min(deadline, too_low_since + LEVEL_TIMEOUT):
                         raise LevelTooLowError(str(e), e.reason) from None
-                if lasting or now() >= until:
-                    raise unavailable(reasons, lasting, not known) from None
+                if permanent or now() >= deadline:
+                    raise unavailable(reasons, permanent, not known) from None
                 if not busy:
                     self.failed(channel, e)
-            await asyncio.sleep(min(pause * chance.uniform(0.5, 1), max(until - now(), 0)))
+            await asyncio.sleep(min(pause * rng.uniform(0.5, 1), max(deadline - now(), 0)))
             pause = min(pause * 2, 0.5)
 
-    async def pulse(self) -> None:
-        """Leaves a server that has stopped without closing its connections, until the client is closed.
+    async def probe(self) -> None:
+        """Probes the server until the client is closed, and switches endpoints if it stops
+        responding.
 
-        The same goes for a network that swallows what is sent. A wait for a lock, or a
-        watch, has no bound that would show either.
+        This detects a server that has hung without closing its connections, and a network that
+        drops packets. Lock waits and watches have no timeout that would reveal either.
         """
-        far, silences = 0.0, 0  # seconds that an answer may take at least; a slow server is not a silent one
+        min_timeout, timeouts = 0.0, 0  # the minimum timeout adapts, so that a slow server is not considered dead
         while True:
-            within = max(min(1.0, self.shortest_ttl / 8), 0.25, far)
-            await asyncio.sleep(min(0.5, within / 2))
+            timeout = max(min(1.0, self.shortest_ttl / 8), 0.25, min_timeout)
+            await asyncio.sleep(min(0.5, timeout / 2))
             channel = self._channel
             if channel is None or not self.waiting:
                 continue
-            began = now()
+            started = now()
             try:
-                lives = await self._lives(channel, within)
-            except Exception:  # such as a token's file that is missing for a moment
+                alive = await self._is_alive(channel, timeout)
+            except Exception:  # such as a briefly missing token file
                 continue
-            if lives:
-                far, silences = min(2 * (now() - began), 10), 0
+            if alive:
+                min_timeout, timeouts = min(2 * (now() - started), 10), 0
                 continue
-            self.leave(channel)
-            silences += 1
-            if silences % len(self._endpoints) == 0:  # all of them: it may be the way
-                far = min(2 * within, 10)
+            self.switch_endpoint(channel)
+            timeouts += 1
+            if timeouts % len(self._endpoints) == 0:  # every endpoint timed out, so the network may be slow
+                min_timeout = min(2 * timeout, 10)
 
-    async def _lives(self, channel: grpc.Channel, within: float) -> bool:
+    async def _is_alive(self, channel: grpc.Channel, timeout: float) -> bool:
         check: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
-        call = check.future(b"", timeout=within, metadata=self.metadata())
-        await ended(call)
-        return call.code() is not grpc.StatusCode.DEADLINE_EXCEEDED  # an error that comes at once also reaches the others
+        call = check.future(b"", timeout=timeout, metadata=self.metadata())
+        await wait_done(call)
+        return call.code() is not grpc.StatusCode.DEADLINE_EXCEEDED  # other calls see an immediate error themselves
 
 
-async def ended(call: Any) -> None:
-    """Waits until a call has ended, in one of gRPC's threads."""
+async def wait_done(call: Any) -> None:
+    """Waits until a gRPC call completes. gRPC reports that from one of its own threads."""
     loop = asyncio.get_running_loop()
-    over = asyncio.Event()
+    done = asyncio.Event()
 
-    def tell(_: Any) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop has ended
-            loop.call_soon_threadsafe(over.set)
+    def notify(_: Any) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(done.set)
 
-    call.add_done_callback(tell)
-    await over.wait()
+    call.add_done_callback(notify)
+    await done.wait()

@@ -1,5 +1,8 @@
-"""Guards for data in SQLite. They share their statements and marks with the Go package
-sqlfence, whose documentation says what SQLite promises."""
+"""Guards for data in SQLite.
+
+They share their statements and marks with the Go package sqlfence, whose documentation describes
+the guarantees.
+"""
 
 import contextlib
 import pathlib
@@ -8,86 +11,90 @@ import secrets
 from typing import Any, Iterator, List, Sequence
 
 from .errors import DistlockError, InvalidError
-from .guard import Holder, shown, stale
-from .sqlguard import NAME, Shown, admission_lost, all_shown, checked, judge, sets_column, undone
+from .guard import Holder, stale, valid_pass
+from .sqlguard import NAME, ResourcePass, admission_lost, sorted_passes, valid_name, check_floors, sets_column, rollback_on_error
 
 _STATEMENTS = {path.stem: path.read_text().strip() for path in pathlib.Path(__file__).parent.glob("sqlite_*.sql")}
 
 
 class SqliteGuard:
-    """Guards what a transaction writes: a row for each resource is compared and raised in the same one.
+    """Guards a transaction's writes by checking and raising one row per resource in that
+    transaction.
 
-    It works with the connections of sqlite3. All programs that write to a resource must use
-    the same table, in the file that they write to. Its name is written as in SQL; without a
-    schema it is in main. schema is the statement that makes it, for your migrations.
+    It works with sqlite3 connections. All programs that write to a resource must use the same guard
+    table, in the file that they write to. table uses SQL syntax, and its schema defaults to main.
+    The schema attribute is the statement that creates the table, for use in your migrations.
     """
 
     def __init__(self, table: str = "distlock_fence") -> None:
-        self._table = _in_schema(table)
+        self._table = _qualified(table)
         self.schema = _statement("schema", table=self._table)
 
     def check(self, connection: Any) -> None:
-        """Raises DistlockError with a line for each fault of the table, and of settings that may lose marks.
+        """Raises DistlockError with one line for each problem in the table, or setting that could
+        lose marks.
 
-        Call it when a program starts: it ends the connection's transaction with a rollback.
+        Call it at startup, because it rolls back the connection's transaction.
         """
         _check(connection, self._table, "id", ["floor", "admission"], True)
 
     @contextlib.contextmanager
     def write(self, connection: Any, lock: Holder, *resources: str) -> Iterator[Any]:
-        """Gives a cursor for a with block, and commits at its end: no newer holder can have written by then.
+        """Yields a cursor for a guarded transaction, and commits when the with block exits.
 
-        resources are among the lock's names. Raises StaleError before the block when one
-        has seen a newer token, and what lock.check does. Any error rolls back.
+        No newer holder can have written before the commit. resources must be among the lock's
+        names. Before the block runs, this raises StaleError if a resource has seen a newer token,
+        and the same errors as lock.check. Any error rolls the transaction back.
 
-        One transaction writes at a time: the others wait for as long as the connection's
-        timeout says.
+        SQLite allows one writer at a time. The others wait for up to the connection's timeout.
         """
-        with _committed(connection) as cursor:
+        with _transaction(connection) as cursor:
             admission = self._admit(cursor, lock, resources, outermost=True)
-            shown(lock, resources[0])  # it may have been lost while others were writing
+            valid_pass(lock, resources[0])  # the lock may have been lost while waiting for other writers
             yield cursor
             admission.confirm()
 
     def raise_floor(self, connection: Any, lock: Holder, *resources: str) -> None:
-        """Keeps those out who were overtaken, without writing. Call it before you read what you will write."""
+        """Fences out stale holders without writing. Call it before reading data that you will write
+        back.
+        """
         with self.write(connection, lock, *resources):
             pass
 
     def admit(self, cursor: Any, lock: Holder, *resources: str) -> "SqliteAdmission":
-        """Is the check of write alone, for a transaction that you begin and end.
+        """Checks the pass as write does, inside a transaction that you manage.
 
-        Call it before the transaction reads, or SQLite may refuse it as locked, and confirm
-        of what it returns last before the commit. After any error, roll back.
+        Call it before the transaction reads anything, or SQLite may fail with "database is locked".
+        Call confirm on the result just before you commit. Roll back after any error.
         """
         return self._admit(cursor, lock, resources, outermost=False)
 
     def _admit(self, cursor: Any, lock: Holder, resources: Sequence[str], outermost: bool) -> "SqliteAdmission":
-        passes, number, stored = all_shown(lock, resources), secrets.randbits(63), []
+        passes, number, stored = sorted_passes(lock, resources), secrets.randbits(63), []
         for id, name, _, floor in passes:
             stored += [seen for (seen,) in _rows(cursor, _statement("admit", table=self._table), id, name.encode(), floor, number)]
         if not cursor.connection.in_transaction:
-            raise DistlockError("there is no transaction to admit to: begin one")
-        judge(passes, stored)
+            raise DistlockError("no transaction is open; begin one before calling admit")
+        check_floors(passes, stored)
         cursor.execute(f"SAVEPOINT distlock_fence_{number}")
         return SqliteAdmission(cursor, self._table, passes, number, outermost)
 
 
 class SqliteAdmission:
-    """What admit has done to a transaction."""
+    """The result of admit, which is valid for one transaction."""
 
-    def __init__(self, cursor: Any, table: str, passes: Sequence[Shown], number: int, outermost: bool) -> None:
+    def __init__(self, cursor: Any, table: str, passes: Sequence[ResourcePass], number: int, outermost: bool) -> None:
         self._cursor = cursor
         self._table = table
         self._passes = passes
         self._number = number
-        self._outermost = outermost  # no savepoint is around its own
+        self._outermost = outermost  # whether no other savepoint encloses the guard's
 
     def confirm(self) -> None:
-        """Raises DistlockError if the transaction was ended, or rolled back, since it was admitted.
+        """Raises DistlockError if the transaction was committed or rolled back after admit.
 
-        Where your own transaction was committed early, it does so only if somebody else was
-        admitted since: no write was late then.
+        If you manage the transaction and committed it early, this raises only if another writer has
+        been admitted since. Otherwise none of the writes were stale.
         """
         try:
             self._cursor.execute(f"RELEASE SAVEPOINT distlock_fence_{self._number}")
@@ -95,73 +102,73 @@ class SqliteAdmission:
         except Exception as e:
             if self._outermost or "no such savepoint" not in str(e):
                 raise admission_lost() from e
-        # It may have been released with a savepoint around it, or by an earlier confirm.
+        # The savepoint may have been released with an enclosing one, or by an earlier confirm.
         for id, _, _, floor in self._passes:
             if _rows(self._cursor, _statement("confirm", table=self._table), id, floor, self._number) != [(1,)]:
                 raise admission_lost()
 
 
 class SqliteColumn:
-    """Guards the rows of a table by one of their columns, which keeps the floor: INTEGER NOT NULL DEFAULT 0.
+    """Guards a table's rows with a column that stores the floor: INTEGER NOT NULL DEFAULT 0.
 
-    Anybody may insert a row, with 0 there, but only update may change one. table, key and
-    floor are written as in SQL; key is the column that names a row, and is unique.
+    Any code may insert a row with a floor of 0, but only update may change a row. table, key and
+    floor use SQL syntax. key is the unique column that identifies a row.
     """
 
     def __init__(self, table: str, key: str, floor: str = "fence") -> None:
-        self._names = {"table": _in_schema(table), "key": checked(key, NAME), "floor": checked(floor, NAME)}
+        self._names = {"table": _qualified(table), "key": valid_name(key, NAME), "floor": valid_name(floor, NAME)}
 
     def check(self, connection: Any) -> None:
-        """Is SqliteGuard.check for the column and its table."""
-        _check(connection, self._names["table"], _stored(self._names["key"]), [_stored(self._names["floor"])], False)
+        """Checks the column and its table, like SqliteGuard.check."""
+        _check(connection, self._names["table"], _catalog_name(self._names["key"]), [_catalog_name(self._names["floor"])], False)
 
     def update(self, where: Any, lock: Holder, resource: str, key: object, set: str, *args: object) -> None:
-        """Changes the row whose key column is key, if the lock may still write.
+        """Updates the row with the given key, unless the lock's token is stale.
 
-        set is the text after SET, with ? for each of args. It must not change the floor or
-        the key. resource is one of the lock's names. where is a connection, which then
-        commits, or a cursor, for a transaction that you end; roll back after any error.
+        set is the SQL after SET, with ? for each of args. It must not change the floor or the key.
+        resource is one of the lock's names. If where is a connection, update commits. If it is a
+        cursor, you manage the transaction, and must roll back after any error.
 
-        Raises StaleError when the row has seen a newer token, LookupError when there is no
-        such row, and what lock.check does.
+        Raises StaleError if the row has seen a newer token, LookupError if the row does not exist,
+        and the same errors as lock.check.
         """
         if not hasattr(where, "commit"):
             self._update(where, lock, resource, key, set, args)
             return
-        with _committed(where) as cursor:
+        with _transaction(where) as cursor:
             self._update(cursor, lock, resource, key, set, args)
 
     def raise_floor(self, where: Any, lock: Holder, resource: str, key: object) -> None:
-        """Keeps those out who were overtaken, without writing. The rest is as in update."""
+        """Fences out stale holders without writing. The arguments and errors are those of update."""
         self.update(where, lock, resource, key, "")
 
     def _update(self, cursor: Any, lock: Holder, resource: str, key: object, set: str, args: Sequence[object]) -> None:
-        token, floor = shown(lock, resource)
+        token, floor = valid_pass(lock, resource)
         if re.search(r"\?\d|[:@$]\w", set):
-            raise InvalidError(f"{set!r} has a placeholder with a number or a name, or a text that looks so: use ? for each argument, in order")
+            raise InvalidError(f"{set!r} appears to contain a numbered or named placeholder; use ? for each argument, in order")
         cursor.execute(_statement("update", **self._names, set=set and ", " + set), (floor, *args, key, token))
         found = cursor.rowcount > 0
         rows = _rows(cursor, _statement("floor", **self._names), key)
         table = self._names["table"]
         if not rows:
-            raise LookupError(f"no row of {table} has the key {key!r}")
+            raise LookupError(f"no row in {table} has the key {key!r}")
         stored = rows[0][0]
         if stored is None:
-            raise DistlockError(f"the floor of {key!r} in {table} is NULL: the column must be NOT NULL, and 0 at first")
+            raise DistlockError(f"the floor of {key!r} in {table} is NULL; the column must be NOT NULL DEFAULT 0")
         if not found and stored > token:
             raise stale(resource, token, stored)
         if not found or stored < floor:
-            raise DistlockError(f"a trigger of {table} has kept the floor {floor} from being stored, and the write is not guarded")
+            raise DistlockError(f"a trigger on {table} prevented floor {floor} from being stored, so the write is not guarded")
 
 
 @contextlib.contextmanager
-def _committed(connection: Any) -> Iterator[Any]:
-    """Gives a cursor in a transaction that writes, and commits it."""
-    if getattr(connection, "autocommit", False) is True:  # since Python 3.12; then commit does nothing
-        raise InvalidError("the connection commits each statement by itself: set its autocommit to False")
+def _transaction(connection: Any) -> Iterator[Any]:
+    """Yields a cursor in a write transaction, and commits it."""
+    if getattr(connection, "autocommit", False) is True:  # Python 3.12 and later; commit would do nothing
+        raise InvalidError("the connection is in autocommit mode; set autocommit to False")
     cursor = connection.cursor()
     try:
-        with undone(connection):
+        with rollback_on_error(connection):
             if not connection.in_transaction:
                 cursor.execute("BEGIN IMMEDIATE")
             yield cursor
@@ -172,7 +179,7 @@ def _committed(connection: Any) -> Iterator[Any]:
 
 def _check(connection: Any, table: str, key: str, floors: List[str], own: bool) -> None:
     schema, last = re.fullmatch(f"({NAME})\\.({NAME})", table).groups()  # type: ignore[union-attr]
-    name, faults = _stored(last), []
+    name, problems = _catalog_name(last), []
     cursor = connection.cursor()
 
     def rows(query: str, *args: object) -> List[Any]:
@@ -180,45 +187,45 @@ def _check(connection: Any, table: str, key: str, floors: List[str], own: bool) 
 
     try:
         journal = rows(f"PRAGMA {schema}.journal_mode")[0][0]
-        # With a rollback journal a commit is its removal, which only EXTRA waits for.
+        # With a rollback journal, a commit deletes the journal, and only EXTRA syncs that deletion.
         if rows(f"PRAGMA {schema}.synchronous")[0][0] < (2 if journal == "wal" else 3):
             full = "FULL" if journal == "wal" else "EXTRA, or PRAGMA journal_mode to WAL"
-            faults.append(f"PRAGMA synchronous is too low: a crash may lose commits that were acknowledged, and their floors; set it to {full}")
+            problems.append(f"PRAGMA synchronous is too low, so a crash may lose acknowledged commits and their floors; set it to {full}")
         if journal in ("off", "memory"):
-            faults.append("PRAGMA journal_mode keeps no journal on the disk: a crash may break the file; set it to WAL or DELETE")
+            problems.append("PRAGMA journal_mode keeps no journal on disk, so a crash may corrupt the file; set it to WAL or DELETE")
         if rows("PRAGMA busy_timeout")[0][0] == 0:
-            faults.append("the connection's timeout is 0: a write fails where it should wait for its turn")
+            problems.append("the connection's timeout is 0, so concurrent writes fail instead of waiting; set a timeout")
         columns = {column: (kind, notnull, pk, hidden) for column, kind, notnull, pk, hidden in rows(
-            'SELECT lower(name), upper(type), "notnull", pk, hidden FROM pragma_table_xinfo(?, ?)', name, _stored(schema)
+            'SELECT lower(name), upper(type), "notnull", pk, hidden FROM pragma_table_xinfo(?, ?)', name, _catalog_name(schema)
         )}  # fmt: skip
         if not columns:
-            faults.append(f"there is no table {table}: make it")
+            problems.append(f"there is no table {table}; create it")
         for floor in floors if columns else ():
             kind, notnull, _, hidden = columns.get(floor.lower(), ("", 0, 0, 0))
             if "INT" not in kind or not notnull or hidden:
-                faults.append(f"{table} needs a column {floor} that is INTEGER NOT NULL DEFAULT 0")
+                problems.append(f"{table} needs a column {floor} that is INTEGER NOT NULL DEFAULT 0")
         unique = [column for column, (_, _, pk, _) in columns.items() if pk]
         indexes = rows(
             'SELECT lower(MAX(c.name)) FROM pragma_index_list(?1, ?2) i JOIN pragma_index_info(i.name, ?2) c WHERE i."unique" AND NOT i.partial '
-            "GROUP BY i.name HAVING COUNT(*) = 1", name, _stored(schema)
+            "GROUP BY i.name HAVING COUNT(*) = 1", name, _catalog_name(schema)
         )  # fmt: skip
         if columns and unique != [key.lower()] and (key.lower(),) not in indexes:
-            faults.append(f"{table} has no unique key on the column {key} alone: two rows could have two floors; add one")
+            problems.append(f"{table} has no unique key on the column {key} alone, so one key could have two floors; add one")
         triggers = "SELECT name, sql FROM {}.sqlite_master WHERE type = 'trigger' AND lower(tbl_name) = lower(?1)"
         for trigger, source in rows(triggers.format(schema) + " UNION ALL " + triggers.format("temp"), name):
             if own:
-                faults.append(f"the trigger {trigger} of {table} may change or drop floors: drop it")
+                problems.append(f"the trigger {trigger} on {table} may change or discard floors; drop it")
             elif sets_column(source, [name], floors[0]):
-                faults.append(f"the trigger {trigger} of {table} sets the column {floors[0]}: leave that column to the guard")
+                problems.append(f"the trigger {trigger} on {table} sets the column {floors[0]}; only the guard may set it")
     finally:
         cursor.close()
         connection.rollback()
-    if faults:
-        raise DistlockError("\n".join(faults))
+    if problems:
+        raise DistlockError("\n".join(problems))
 
 
 def _rows(cursor: Any, query: str, *args: object) -> List[Any]:
-    """Returns the rows of a query as tuples, whatever the caller makes of rows."""
+    """Returns a query's rows as tuples, regardless of the cursor's row factory."""
     factory, cursor.row_factory = cursor.row_factory, None
     try:
         cursor.execute(query, args)
@@ -227,16 +234,16 @@ def _rows(cursor: Any, query: str, *args: object) -> List[Any]:
         cursor.row_factory = factory
 
 
-def _in_schema(table: str) -> str:
-    table = checked(table, f"(?:{NAME}\\.)?{NAME}")
+def _qualified(table: str) -> str:
+    table = valid_name(table, f"(?:{NAME}\\.)?{NAME}")
     return "main." + table if re.fullmatch(NAME, table) else table
 
 
-def _stored(name: str) -> str:
-    """Returns a name as the database's catalog has it."""
+def _catalog_name(name: str) -> str:
+    """Returns an identifier as the database catalog stores it."""
     return name[1:-1].replace('""', '"') if name[0] == '"' else name
 
 
 def _statement(name: str, **names: str) -> str:
-    """Returns a statement of the Go package."""
+    """Returns one of the Go package's statements."""
     return re.sub(r"\{(\w+)\}", lambda m: names[m[1]], _STATEMENTS["sqlite_" + name])

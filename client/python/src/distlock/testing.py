@@ -1,6 +1,6 @@
-"""For tests: a fixture of pytest that starts a server. The plugin is found by itself.
+"""A pytest fixture that starts a server. pytest discovers this plugin automatically.
 
-The binary is that of the environment variable DISTLOCK_BINARY, or distlock in the PATH if that is empty or not set.
+The server binary is $DISTLOCK_BINARY or, if that is empty or unset, distlock on the PATH.
 """
 
 import contextlib
@@ -14,19 +14,19 @@ import pytest
 
 @contextlib.contextmanager
 def serve(*flags: str) -> Iterator[str]:
-    """Starts a server that keeps nothing, with more flags if need be, and gives its endpoint to the with block."""
+    """Runs an in-memory server with the given extra flags, and yields its endpoint."""
     binary = os.environ.get("DISTLOCK_BINARY") or "distlock"
     command = [binary, "--in-memory", "--address", "127.0.0.1", "--port", "0", "--http-address", "none", *flags]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as server:
         assert server.stderr is not None
-        said = ""
+        output = ""
         for line in server.stderr:
-            said += line
+            output += line
             address = re.search(r'distlock serves .*"address": "([^"]+)"', line)
             if address:
                 break
         else:
-            raise RuntimeError(f"{binary} does not serve: {said}")
+            raise RuntimeError(f"{binary} failed to start: {output}")
         try:
             yield address.group(1)
         finally:
@@ -36,6 +36,6 @@ def serve(*flags: str) -> Iterator[str]:
 
 @pytest.fixture(scope="session")
 def distlock_server() -> Iterator[str]:
-    """Starts a server that keeps nothing, and returns its endpoint."""
+    """Starts an in-memory server and returns its endpoint."""
     with serve() as endpoint:
         yield endpoint

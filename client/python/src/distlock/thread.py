@@ -1,4 +1,4 @@
-"""The thread that renews: one for each process, whatever its other threads do. And what gRPC needs of a process: see adapt."""
+"""The background thread that renews leases, one per process, and gRPC's fork and greenlet setup."""
 
 import asyncio
 import os
@@ -15,120 +15,123 @@ from .errors import ClosedError, DistlockError
 
 T = TypeVar("T")
 
-AT_ONCE = 0.05  # seconds that at_once waits
+FAST_PATH_TIMEOUT = 0.05  # seconds that call_fast waits
 
-_lock = threading.RLock()  # a signal's handler may take a lock while its thread is in loop
+_lock = threading.RLock()  # reentrant, because a signal handler may use a client during loop()
 _loop: Optional[asyncio.AbstractEventLoop] = None
 _channels: "weakref.WeakSet[grpc.Channel]" = weakref.WeakSet()  # open connections
-_inherited = False  # whether this process was forked while its parent had one
+_inherited = False  # whether the parent had an open connection when it forked this process
 
 
-def adapt(loops: bool = True) -> None:
-    """Adapts gRPC to gevent, before gRPC is used. Raises DistlockError where each call would hang.
+def prepare_grpc(loops: bool = True) -> None:
+    """Sets up gRPC for gevent before first use. Raises DistlockError if every call would hang.
 
-    loops tells whether the calls need the thread's event loop.
+    loops is true if the calls need the background thread's event loop.
     """
     if _inherited and not cygrpc.is_fork_support_enabled():
         raise DistlockError(
-            "gRPC does not work in this process, because it was forked while its parent had a connection: start processes "
-            "with the method spawn or forkserver of multiprocessing, or set GRPC_ENABLE_FORK_SUPPORT=1 for the parent"
+            "gRPC cannot be used in a process that was forked while its parent had a connection; start processes "
+            "with multiprocessing's spawn or forkserver method, or set GRPC_ENABLE_FORK_SUPPORT=1 for the parent"
         )
     gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
     if gevent and gevent.is_module_patched("threading"):
         if not cygrpc.g_gevent_activated:
             grpc.experimental.gevent.init_gevent()
     elif loops and gevent and gevent.is_module_patched("select"):
-        raise DistlockError("gevent has patched select and not threads: call gevent.monkey.patch_all() without arguments")
+        raise DistlockError("gevent has patched select but not threading; call gevent.monkey.patch_all() without arguments")
     if eventlet and eventlet.is_monkey_patched("thread"):
-        raise DistlockError("gRPC does not work with eventlet's threads: use gevent, or call eventlet.monkey_patch(thread=False)")
+        raise DistlockError("gRPC does not work with eventlet's threads; use gevent, or call eventlet.monkey_patch(thread=False)")
 
 
 def connect(endpoint: str, options: Any, credentials: Optional[grpc.ChannelCredentials] = None) -> grpc.Channel:
-    """Returns a new connection, for disconnect."""
-    adapt(loops=False)
+    """Opens a connection. Close it with disconnect."""
+    prepare_grpc(loops=False)
     channel = grpc.secure_channel(endpoint, credentials, options) if credentials else grpc.insecure_channel(endpoint, options)
     _channels.add(channel)
     return channel
 
 
 def disconnect(channel: grpc.Channel) -> None:
-    """Ends a connection, and all calls on it."""
+    """Closes a connection and cancels all calls on it."""
     channel.close()
     _channels.discard(channel)
 
 
 def loop() -> asyncio.AbstractEventLoop:
-    """Returns the thread's event loop, and starts the thread when it is first needed."""
+    """Returns the background thread's event loop, and starts the thread on first use."""
     global _loop
     if _loop is None:
         with _lock:
             if _loop is None:
-                begun = asyncio.SelectorEventLoop()
-                threading.Thread(target=begun.run_forever, name="distlock", daemon=True).start()
-                _loop = _loop or begun  # a signal's handler may have been faster
+                new_loop = asyncio.SelectorEventLoop()
+                threading.Thread(target=new_loop.run_forever, name="distlock", daemon=True).start()
+                _loop = _loop or new_loop  # a signal handler may have set it first
     return _loop
 
 
-def begun() -> bool:
-    """Tells whether the thread has been needed: without it nothing is held."""
+def started() -> bool:
+    """Reports whether the thread has started. If it has not, no locks are held."""
     return _loop is not None
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
-    """Does something in the thread, and waits for it.
+    """Runs a coroutine in the background thread and waits for its result.
 
-    Whatever interrupts the caller, the work begins, and is cancelled where it waits: so what gives
-    something back does so. A future of concurrent.futures will not do: Ctrl-C could leave its lock
-    taken, and then the thread would wait for it for ever.
+    If the caller is interrupted, the coroutine still starts and is canceled at its first await, so
+    that its cleanup runs. A concurrent.futures.Future is not safe here: Ctrl-C could leave its
+    internal lock held, and the background thread would then block forever.
 
-    At the program's end Python stops the thread, and then ends generators that are still referenced.
+    At exit, Python stops the thread before it closes the remaining generators, so calls from those
+    raise ClosedError.
     """
     if sys.is_finalizing():
         work.close()
-        raise ClosedError("the program has ended, and its clients are closed")
-    over = threading.Lock()
+        raise ClosedError("the program is exiting, and its clients are closed")
+    done = threading.Lock()
     tasks: List["asyncio.Task[T]"] = []
 
     def begin() -> None:
         if not tasks:
             tasks.append(loop().create_task(work))
-            tasks[0].add_done_callback(ended)
+            tasks[0].add_done_callback(on_done)
 
-    def ended(task: "asyncio.Task[T]") -> None:
-        task.cancelled() or task.exception()  # otherwise asyncio logs that nobody asked
-        over.release()
+    def on_done(task: "asyncio.Task[T]") -> None:
+        task.cancelled() or task.exception()  # avoids asyncio's "never retrieved" warning
+        done.release()
 
     def cancel() -> None:
         begin()
         loop().call_soon(tasks[0].cancel)  # after its first step
 
-    over.acquire()
+    done.acquire()
     try:
         loop().call_soon_threadsafe(begin)
-        over.acquire()
-    except BaseException:  # a signal's, such as Ctrl-C
+        done.acquire()
+    except BaseException:  # raised by a signal handler, as for Ctrl-C
         loop().call_soon_threadsafe(cancel)
         raise
     return tasks[0].result()
 
 
-def at_once(send: Callable[[], Any]) -> Any:
-    """Has the thread begin a call of gRPC, and returns the answer. It needs no task, so it is faster than run.
+def call_fast(send: Callable[[], Any]) -> Any:
+    """Starts a gRPC call in the background thread and returns its response.
 
-    Returns None if no answer comes at once, or an error, or if send returns no call.
-    Raises what send raises. Why the caller's own thread does not begin the call: Ctrl-C
-    could leave locks of gRPC's taken, and then no thread could make a call any more.
+    This is faster than run because it needs no task. It returns None if the response is not
+    immediate, if the call fails, or if send returns no call. Exceptions from send propagate.
+
+    The calling thread must not start the call itself: Ctrl-C could leave gRPC's internal locks
+    held, which would block all later calls.
     """
-    over = threading.Lock()
-    answers: List[Any] = []
+    done = threading.Lock()
+    responses: List[Any] = []
     errors: List[Exception] = []
 
-    def ended(call: Any) -> None:
+    def on_done(call: Any) -> None:
         try:
-            answers.append(call.result())
+            responses.append(call.result())
         except (grpc.RpcError, grpc.FutureCancelledError):
-            pass  # who goes on from there asks the call again
-        over.release()
+            pass  # the slow path reads the error from the call
+        done.release()
 
     def begin() -> None:
         call = None
@@ -137,20 +140,20 @@ def at_once(send: Callable[[], Any]) -> Any:
         except Exception as e:
             errors.append(e)
         if call:
-            call.add_done_callback(ended)
+            call.add_done_callback(on_done)
         else:
-            over.release()
+            done.release()
 
-    over.acquire()
+    done.acquire()
     loop().call_soon_threadsafe(begin)
-    over.acquire(timeout=AT_ONCE)
+    done.acquire(timeout=FAST_PATH_TIMEOUT)
     if errors:
         raise errors[0]
-    return answers[0] if answers else None
+    return responses[0] if responses else None
 
 
 def _forked() -> None:
-    """A child has none of its parent's threads: it starts its own."""
+    """Resets the state in a forked child, which inherits no threads and must start its own."""
     global _loop, _lock, _inherited
     _loop, _lock, _inherited = None, threading.RLock(), _inherited or bool(_channels)
 

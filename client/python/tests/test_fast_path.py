@@ -1,4 +1,4 @@
-"""What may come between while a lock is taken or given back, above all during the first attempt, which needs no task."""
+"""Tests for failures during an acquire or release, especially on the fast path."""
 
 import concurrent.futures
 import contextlib
@@ -16,14 +16,14 @@ from distlock import thread
 from distlock.proto import details_pb2, v1_pb2 as pb
 
 
-class Between(grpc.GenericRpcHandler):
-    """Passes calls on to a server, and does something before or after the next of a kind."""
+class Proxy(grpc.GenericRpcHandler):
+    """Forwards calls to a server, and runs a hook before or after the next call to a method."""
 
     def __init__(self, endpoint: str) -> None:
         self._channel = grpc.insecure_channel(endpoint)
         self.before: Dict[str, Callable[[Any], object]] = {}
         self.after: Dict[str, Callable[[Any], object]] = {}
-        self.asked: List[pb.AcquireRequest] = []
+        self.received: List[pb.AcquireRequest] = []
         self.endpoint = "127.0.0.1:0"
         self.start()
 
@@ -34,7 +34,7 @@ class Between(grpc.GenericRpcHandler):
         self._server.start()
 
     def cut(self) -> None:
-        """Ends the connections."""
+        """Closes the connections."""
         self._server.stop(None)
 
     def stop(self) -> None:
@@ -43,7 +43,10 @@ class Between(grpc.GenericRpcHandler):
 
     @contextlib.contextmanager
     def hold(self, when: str, kind: str, then: Callable[[], object]) -> Iterator[None]:
-        """Holds the next call of a kind until the block ends, before or after the server has it. Calls then meanwhile."""
+        """Stalls the next call to a method, before or after forwarding it, until the block exits.
+
+        then is called when the call stalls.
+        """
         over, passed_on = threading.Event(), threading.Event()
         self.after[kind] = lambda _: passed_on.set()
 
@@ -66,7 +69,7 @@ class Between(grpc.GenericRpcHandler):
 
         def pass_on(request: bytes, context: Any) -> Any:
             if kind == "Acquire":
-                self.asked.append(pb.AcquireRequest.FromString(request))
+                self.received.append(pb.AcquireRequest.FromString(request))
             self.before.pop(kind, lambda _: None)(context)
             try:
                 answer = self._channel.unary_unary(details.method)(request, timeout=30)  # type: ignore
@@ -81,19 +84,19 @@ class Between(grpc.GenericRpcHandler):
 
 
 @pytest.fixture
-def between(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Between]:
-    """Here a first attempt may take as long as it likes."""
-    monkeypatch.setattr(thread, "AT_ONCE", 60)
-    between = Between(distlock_server)
-    yield between
-    between.stop()
+def proxy(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Proxy]:
+    """Returns a proxy, and raises the fast path's timeout so that tests stay on it."""
+    monkeypatch.setattr(thread, "FAST_PATH_TIMEOUT", 60)
+    proxy = Proxy(distlock_server)
+    yield proxy
+    proxy.stop()
 
 
 @pytest.fixture
-def client(between: Between) -> Iterator[distlock.Client]:
-    with distlock.Client(between.endpoint) as client:
-        client.lock("first").acquire().release()  # makes the connection
-        between.asked.clear()
+def client(proxy: Proxy) -> Iterator[distlock.Client]:
+    with distlock.Client(proxy.endpoint) as client:
+        client.lock("first").acquire().release()  # opens the connection
+        proxy.received.clear()
         yield client
 
 
@@ -108,37 +111,37 @@ def lose(context: Any) -> None:
 
 
 def assert_free(other: distlock.Client, name: str) -> None:
-    """Nothing is left at the server, or it is given back soon."""
-    for _ in range(2):  # who waited behind the first would have it now
+    """Asserts that the lock is free, or becomes free soon."""
+    for _ in range(2):  # a leftover waiter would hold the lock after the first round
         other.lock(name, wait=20).acquire().release()
 
 
-def test_a_lost_answer_is_asked_for_again(between: Between, client: distlock.Client, other: distlock.Client) -> None:
-    between.after["Acquire"] = between.after["Release"] = lose
+def test_lost_response_is_retried(proxy: Proxy, client: distlock.Client, other: distlock.Client) -> None:
+    proxy.after["Acquire"] = proxy.after["Release"] = lose
     lock = client.lock("lost-answer").acquire()
-    assert [asked.attempt for asked in between.asked] == [1, 2] and between.asked[0].request_id == between.asked[1].request_id
+    assert [received.attempt for received in proxy.received] == [1, 2] and proxy.received[0].request_id == proxy.received[1].request_id
     assert other.get("lost-answer").holders[0].token == lock.token
     lock.release()
-    assert not between.after and not other.get("lost-answer").holders
+    assert not proxy.after and not other.get("lost-answer").holders
 
 
 @pytest.mark.parametrize("code", (grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.UNAUTHENTICATED))
-def test_a_refused_repeat_leaves_nothing(code: grpc.StatusCode, between: Between, client: distlock.Client, other: distlock.Client) -> None:
-    """The first attempt has got the lock."""
+def test_rejected_retry_releases_the_lock(code: grpc.StatusCode, proxy: Proxy, client: distlock.Client, other: distlock.Client) -> None:
+    """The first attempt was granted the lock, so the client must release it."""
 
     def lose_and_refuse(context: Any) -> None:
-        between.before["Acquire"] = lambda context: context.abort(code, "refused")
+        proxy.before["Acquire"] = lambda context: context.abort(code, "refused")
         lose(context)
 
-    between.after["Acquire"] = lose_and_refuse
+    proxy.after["Acquire"] = lose_and_refuse
     with pytest.raises(distlock.DistlockError, match="refused"):
         client.lock("refused", ttl=3600).acquire()
-    assert len(between.asked) == 2
+    assert len(proxy.received) == 2
     assert_free(other, "refused")
 
 
-def test_a_certificate_that_has_ended_costs_a_connection(between: Between, client: distlock.Client) -> None:
-    """The next one begins with what the files have by then."""
+def test_expired_certificate_causes_a_reconnect(proxy: Proxy, client: distlock.Client) -> None:
+    """The new connection reloads the certificate files."""
     peers: List[str] = []
     status = details_pb2.Status()
     detail = status.details.add()
@@ -146,85 +149,85 @@ def test_a_certificate_that_has_ended_costs_a_connection(between: Between, clien
 
     def refuse(context: Any) -> None:
         peers.append(context.peer())
-        between.before["Acquire"] = refuse
+        proxy.before["Acquire"] = refuse
         if peers[-1] == peers[0]:
             context.set_trailing_metadata((("grpc-status-details-bin", status.SerializeToString()),))
-            context.abort(grpc.StatusCode.UNAUTHENTICATED, "the certificate has ended")
+            context.abort(grpc.StatusCode.UNAUTHENTICATED, "the certificate has expired")
 
-    between.before["Acquire"] = refuse
+    proxy.before["Acquire"] = refuse
     client.lock("certified").acquire().release()
     assert len(peers) == 2
 
 
-def test_a_busy_server_is_asked_again_for_what_it_may_know(between: Between, client: distlock.Client) -> None:
+def test_busy_server_is_retried_if_it_may_know_the_request(proxy: Proxy, client: distlock.Client) -> None:
     def busy(context: Any) -> None:
         context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "busy")
 
     def lose_and_be_busy(context: Any) -> None:
-        between.before["Acquire"] = busy
+        proxy.before["Acquire"] = busy
         lose(context)
 
-    between.before["Acquire"] = busy
+    proxy.before["Acquire"] = busy
     with pytest.raises(distlock.ExhaustedError, match="busy"):
         client.lock("busy").acquire()
-    between.after["Acquire"] = lose_and_be_busy
+    proxy.after["Acquire"] = lose_and_be_busy
     client.lock("busy").acquire().release()
-    assert [asked.attempt for asked in between.asked] == [1, 1, 2, 3]
+    assert [received.attempt for received in proxy.received] == [1, 1, 2, 3]
 
 
 @pytest.mark.parametrize("kind", ("Acquire", "Release"))
-def test_a_server_that_dies_during_a_call_is_asked_again(kind: str, between: Between, client: distlock.Client, other: distlock.Client) -> None:
-    asked = threading.Event()
+def test_call_is_retried_after_server_crash(kind: str, proxy: Proxy, client: distlock.Client, other: distlock.Client) -> None:
+    received = threading.Event()
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        with between.hold("before", kind, asked.set):
+        with proxy.hold("before", kind, received.set):
             pair = pool.submit(lambda: client.lock("dies", ttl=3600).acquire().release())
-            asked.wait()
-            between.cut()
-        between.stop()
-        between.start()
+            received.wait()
+            proxy.cut()
+        proxy.stop()
+        proxy.start()
         pair.result()
     assert_free(other, "dies")
 
 
 @pytest.mark.parametrize("when", ("before", "after"))
 @pytest.mark.parametrize("kind", ("Acquire", "Release"))
-def test_ctrl_c_during_a_first_attempt_leaves_nothing(
-    kind: str, when: str, between: Between, client: distlock.Client, other: distlock.Client
+def test_ctrl_c_on_fast_path_leaks_no_lock(
+    kind: str, when: str, proxy: Proxy, client: distlock.Client, other: distlock.Client
 ) -> None:
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs begin without it
-    with between.hold(when, kind, lambda: signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)):
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # shells start background jobs with SIGINT ignored
+    with proxy.hold(when, kind, lambda: signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)):
         with pytest.raises(KeyboardInterrupt):
             client.lock("interrupted", ttl=3600).acquire().release()
         assert_free(other, "interrupted")
-    assert_free(other, "interrupted")  # also when the request comes late
+    assert_free(other, "interrupted")  # even if the request arrives late
 
 
 @pytest.mark.parametrize("when", ("before", "after"))
 @pytest.mark.parametrize("kind", ("Acquire", "Release"))
-def test_a_close_during_a_first_attempt_leaves_nothing(kind: str, when: str, between: Between, client: distlock.Client, other: distlock.Client) -> None:
-    asked = threading.Event()
+def test_close_on_fast_path_leaks_no_lock(kind: str, when: str, proxy: Proxy, client: distlock.Client, other: distlock.Client) -> None:
+    received = threading.Event()
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        with between.hold(when, kind, asked.set):
+        with proxy.hold(when, kind, received.set):
             pair = pool.submit(lambda: client.lock("closed", ttl=3600).acquire().release())
-            asked.wait()
+            received.wait()
             client.close()
             assert isinstance(pair.exception(), distlock.ClosedError if kind == "Acquire" else type(None))
             assert_free(other, "closed")
         assert_free(other, "closed")
 
 
-def test_wait_bounds_the_confirmation_too(between: Between, other: distlock.Client) -> None:
-    """A grant that came after a wait is confirmed by a renewal, whose answer may not come."""
+def test_wait_limit_covers_the_confirming_renewal(proxy: Proxy, other: distlock.Client) -> None:
+    """A grant after a wait is confirmed by a renewal, which may get no response."""
     over = threading.Event()
     lock = other.lock("unconfirmed").acquire()
 
     def silent(_: Any) -> None:
-        between.before["KeepAlive"] = silent
+        proxy.before["KeepAlive"] = silent
         lock.release()
         over.wait()
 
-    between.before["KeepAlive"] = silent
-    with concurrent.futures.ThreadPoolExecutor() as pool, distlock.Client(between.endpoint, timeout=3600) as client:
+    proxy.before["KeepAlive"] = silent
+    with concurrent.futures.ThreadPoolExecutor() as pool, distlock.Client(proxy.endpoint, timeout=3600) as client:
         try:
             waits = pool.submit(client.lock("unconfirmed", ttl=3, wait=2).acquire)
             assert isinstance(waits.exception(20), distlock.UnansweredError)
@@ -233,26 +236,26 @@ def test_wait_bounds_the_confirmation_too(between: Between, other: distlock.Clie
             over.set()
 
 
-def test_threads_may_share_what_they_want(between: Between, client: distlock.Client) -> None:
-    """A repeat of one's request does not get the other's lock."""
+def test_threads_can_share_a_lock_request(proxy: Proxy, client: distlock.Client) -> None:
+    """One thread's retry must not return another thread's lock."""
     wanted = client.lock("wanted", shared=True)
-    asked, other_has_it = threading.Event(), threading.Event()
+    received, other_has_it = threading.Event(), threading.Event()
 
     def lose_late(context: Any) -> None:
-        asked.set()
+        received.set()
         other_has_it.wait()
         lose(context)
 
-    between.after["Acquire"] = lose_late
+    proxy.after["Acquire"] = lose_late
     with concurrent.futures.ThreadPoolExecutor() as pool:
         first = pool.submit(wanted.acquire)
-        asked.wait()
+        received.wait()
         second = wanted.acquire()
         other_has_it.set()
         assert first.result().token < second.token
 
 
-def test_a_token_that_cannot_be_read_is_explained(distlock_server: str, tmp_path: pathlib.Path) -> None:
+def test_world_readable_token_file_is_explained(distlock_server: str, tmp_path: pathlib.Path) -> None:
     token = tmp_path / "token"
     token.write_text("secret")
     token.chmod(0o644)

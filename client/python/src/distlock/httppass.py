@@ -1,4 +1,7 @@
-"""The server's side of a pass over HTTP, for any framework. Headers and refusals are those of the Go package httpfence."""
+"""Server-side handling of passes sent over HTTP, for any web framework.
+
+The headers and error responses match those of the Go package httpfence.
+"""
 
 import json
 import re
@@ -6,7 +9,7 @@ import urllib.parse
 from typing import Any, Dict, Tuple
 
 from .errors import DistlockError, InvalidError, StaleError
-from .guard import shown
+from .guard import valid_pass
 
 _HEADERS = ("Distlock-Resource", "Distlock-Token", "Distlock-Floor")
 _REFUSED = {
@@ -18,24 +21,25 @@ _REFUSED = {
 
 
 class RequestPass:
-    """The pass that a request has brought: the guards take it in place of a lock.
+    """The pass in an HTTP request. Guards accept it in place of a lock.
 
-    headers are the request's, and resource is what the request is about: a pass for
-    another one raises InvalidError, as does none. The answer to a write that is done has
-    to have the headers in answer: by them the client knows that a guard has seen its pass.
+    headers are the request headers, and resource is the resource that the request accesses. A
+    missing pass, or a pass for another resource, raises InvalidError. The response to a successful
+    write must include the headers in the answer attribute, which confirm to the client that a guard
+    checked its pass.
     """
 
     def __init__(self, headers: Any, resource: str) -> None:
         texts = [headers.get(name) for name in _HEADERS]
         for name, text in zip(_HEADERS, texts):
             if text is None:
-                raise InvalidError(f"the request has no header {name}", "PASS_REQUIRED")
+                raise InvalidError(f"the request has no {name} header", "PASS_REQUIRED")
         if urllib.parse.unquote(texts[0]) != resource:
-            raise InvalidError(f"the request is about {resource!r}, and its pass for {texts[0]}", "ANOTHER_RESOURCE")
+            raise InvalidError(f"the request is for {resource!r}, but its pass is for {texts[0]}", "ANOTHER_RESOURCE")
         if not all(re.fullmatch("[0-9]{1,20}", text) for text in texts[1:]):
-            raise InvalidError("a pass has two numbers", "INVALID_PASS")
+            raise InvalidError("Distlock-Token and Distlock-Floor must be decimal integers", "INVALID_PASS")
         self._resource, self._pass = resource, (int(texts[1]), int(texts[2]))
-        shown(self, resource)
+        valid_pass(self, resource)
         self.answer = {"Distlock-Token": str(self._pass[0])}
 
     def pass_for(self, name: str) -> Tuple[int, int]:
@@ -46,7 +50,10 @@ class RequestPass:
 
 
 def refusal(error: DistlockError) -> Tuple[int, Dict[str, str], str]:
-    """Returns the answer to a request that RequestPass or a guard has refused: its status, headers and body. Raises any other error."""
+    """Returns the status, headers and body for an error from RequestPass or a guard.
+
+    Any other error is raised again.
+    """
     if error.reason not in _REFUSED:
         raise error
     status, title = _REFUSED[error.reason]

@@ -1,4 +1,4 @@
-"""What users give, checked in one place: each mistake gets one line that names it."""
+"""Argument validation. Each error is one line that names the argument."""
 
 import numbers
 from typing import Any, List
@@ -10,40 +10,40 @@ YEAR = 365 * 86400  # seconds; gRPC cannot wait for centuries
 
 
 def seconds(field: str, value: Any, positive: bool = False, otherwise: str = "") -> float:
-    """Returns a time of at most a year."""
+    """Validates a duration in seconds, of at most one year."""
     if not isinstance(value, numbers.Real) or not 0 <= value <= YEAR or positive and value == 0:  # type: ignore[operator]
-        raise invalid(field, f"must be a number of seconds {'above' if positive else 'from'} 0, and at most {YEAR}{otherwise}; it is {value!r}")
+        raise invalid(field, f"must be a number of seconds {'above' if positive else 'of at least'} 0 and at most {YEAR}{otherwise}; got {value!r}")
     return float(value)
 
 
 def count(field: str, value: Any, least: int = 0, most: int = (1 << 32) - 1) -> int:
-    """Returns a whole number."""
+    """Validates an integer."""
     if not isinstance(value, numbers.Integral) or not least <= value <= most:  # type: ignore[operator]
-        raise invalid(field, f"must be a whole number from {least} to {most}; it is {value!r}")
+        raise invalid(field, f"must be a whole number from {least} to {most}; got {value!r}")
     return int(value)
 
 
 def string(field: str, value: Any) -> str:
-    """Returns a text. Several go one by one, not as a list."""
+    """Validates a string. A common mistake is to pass a list instead of separate arguments."""
     if not isinstance(value, str):
-        raise invalid(field, f"must be a str; it is {value!r}")
+        raise invalid(field, f"must be a str; got {value!r}")
     return value
 
 
 def endpoints(text: str) -> List[str]:
-    """Returns the endpoints of a list with commas, such as the command line's DISTLOCK_ENDPOINTS."""
+    """Splits and validates a comma-separated list of endpoints, as in DISTLOCK_ENDPOINTS."""
     return [endpoint(one.strip()) for one in string("endpoint", text).split(",")]
 
 
 def endpoint(text: str) -> str:
-    """Returns HOST:PORT. gRPC would take a higher port modulo 65536."""
+    """Validates HOST:PORT. gRPC would silently reduce a larger port modulo 65536."""
     host, _, port = text.rpartition(":")
     is_port = port.isascii() and port.isdecimal() and 0 < int(port) < 1 << 16
     if "://" in text or not is_port or ":" in host and not host.startswith("["):
-        raise invalid("endpoint", f'must be HOST:PORT with a port from 1 to 65535, as in localhost:50051; it is "{text}"')
+        raise invalid("endpoint", f'must be HOST:PORT with a port from 1 to 65535, as in localhost:50051; got "{text}"')
     return text
 
 
 def invalid(field: str, message: str) -> InvalidError:
-    """Says what is wrong with an argument, as a server does."""
+    """Returns an error for an invalid argument, in the same form as the server's."""
     return InvalidError(f"{field}: {message}", "INVALID_ARGUMENT", pb.Problem(field=field))
