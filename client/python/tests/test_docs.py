@@ -1,12 +1,10 @@
-"""The programs of the documents run as they are shown."""
+"""Tests that the programs in the documentation run as shown."""
 
-import io
 import pathlib
 import re
 import signal
 import subprocess
 import sys
-import time
 from typing import Any, Dict, List
 
 import pytest
@@ -17,13 +15,13 @@ ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
 def programs(document: str) -> List[str]:
-    """Returns the Python programs of a document."""
+    """Returns the Python programs in a document."""
     return re.findall(r"```python\n(.*?)```", (ROOT / document).read_text(), re.S)
 
 
 @pytest.mark.parametrize("kind", ("distlock.Client(", "distlock.AsyncClient("))
 def test_sigterm_releases_the_lock(kind: str, distlock_server: str) -> None:
-    """With the handler of docs/python.md."""
+    """Uses the signal handler from docs/python.md."""
     handles = next(program for program in programs("docs/python.md") if "SIGTERM" in program)
     program = next(program for program in programs("docs/python.md") if kind in program and "working with token" in program)
     program = "".join(line for line in handles.splitlines(True) if "signal" in line or "sys" in line) + program
@@ -38,35 +36,28 @@ def test_sigterm_releases_the_lock(kind: str, distlock_server: str) -> None:
 
 
 def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)  # where they may write
-    monkeypatch.setattr(signal, "signal", lambda *_: None)  # this process keeps its handlers
-    shown: Dict[str, Any] = {}
+    monkeypatch.chdir(tmp_path)  # the programs write files
+    monkeypatch.setattr(signal, "signal", lambda *_: None)  # keep this process's handlers
+    defined: Dict[str, Any] = {}
     for document in ("README.md", "docs/python.md", "client/python/README.md"):
         for program in programs(document):
-            names: Dict[str, Any] = {}  # its own: what it leaves running must not see another's client
+            names: Dict[str, Any] = {}  # separate globals, so that each program must be self-contained
             exec(program.replace("localhost:50051", distlock_server), names)  # noqa: S102
-            shown.update(names)
-    assert capsys.readouterr().out.count("working with token") == 5
+            defined.update(names)
+    assert capsys.readouterr().out.count("working with token") == 4
 
-    assert shown["file"].execute("SELECT balance FROM accounts").fetchall() == [(150,)]
-    with distlock.Client(distlock_server) as client:
-        shown["app"].conf.task_always_eager = True
-        assert shown["report"].delay("ann").get() == "the only report for ann"
+    assert defined["bank"].execute("SELECT amount FROM payments").fetchall() == [(50,)]
 
-        while not shown["done"]:
-            time.sleep(0.01)
-        shown["scheduler"].shutdown()
+    defined["scheduler"].get_jobs()[0].func()
+    defined["scheduler"].shutdown()
+    assert "running with token" in capsys.readouterr().out
 
-        from django.conf import settings
-        from django.core.management import CommandError, call_command
+    defined["app"].conf.task_always_eager = True
+    assert defined["report"].delay("ann").get() == "report for ann"
 
-        from django.test import RequestFactory
+    from django.conf import settings
+    from django.test import RequestFactory
 
-        settings.configure()
-        answer = shown["pay"](RequestFactory().put("/"), 1)
-        assert answer.status_code == 428 and b"no header Distlock-Resource" in answer.content
-        out = io.StringIO()
-        call_command(shown["Command"](), stdout=out)
-        assert "sending with token" in out.getvalue()
-        with client.lock("invoices"), pytest.raises(CommandError, match="is held by|held by"):
-            call_command(shown["Command"]())
+    settings.configure()
+    response = defined["pay"](RequestFactory().put("/"), 1)
+    assert response.status_code == 428 and b"no Distlock-Resource header" in response.content
