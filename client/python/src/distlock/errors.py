@@ -211,7 +211,7 @@ def _not_free(lock: pb.Obstacle) -> str:
         why = "held" + (f" by {first.owner}" if first.owner else "") + f" with token {first.token}"
         why += f" and {lock.holder_count - 1} more" if lock.holder_count > 1 else ""
     elif lock.holder_count:
-        why = "held by somebody whom you may not see"
+        why = "held by a client that you may not see"
     elif lock.grace:
         why = f"the cluster was restored, and clients of the old cluster may still hold it for another {max(lock.delay_remaining.seconds, 1)}s"
     elif lock.HasField("delay_remaining"):
