@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: distlock/distlock.proto
 
-// The protocol of the Python tool of the same name, kept working for its
-// clients. New clients use distlock.v1.
+// The protocol of the original Python tool, supported for its existing clients.
+// New clients should use distlock.v1.
 
 package distlockpb
 

@@ -4,8 +4,8 @@
 // - protoc             (unknown)
 // source: distlock/distlock.proto
 
-// The protocol of the Python tool of the same name, kept working for its
-// clients. New clients use distlock.v1.
+// The protocol of the original Python tool, supported for its existing clients.
+// New clients should use distlock.v1.
 
 package distlockpb
 
@@ -34,16 +34,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type DistlockClient interface {
-	// CreateLock declares a lock: clock 0, not acquired.
+	// CreateLock declares a lock, which starts out free with clock 0.
 	CreateLock(ctx context.Context, in *Lock, opts ...grpc.CallOption) (*EmptyResponse, error)
-	// AcquireLock never blocks: a free or expired lock is acquired with the next
-	// clock; a held one is returned as it is, with acquired false.
+	// AcquireLock never blocks. It acquires a free or expired lock with the next
+	// clock value, and returns a held lock unchanged, with acquired set to false.
 	AcquireLock(ctx context.Context, in *AcquireLockRequest, opts ...grpc.CallOption) (*Lock, error)
-	// ReleaseLock takes key and clock.
+	// ReleaseLock releases the lock identified by key and clock.
 	ReleaseLock(ctx context.Context, in *Lock, opts ...grpc.CallOption) (*EmptyResponse, error)
 	GetLock(ctx context.Context, in *Lock, opts ...grpc.CallOption) (*Lock, error)
 	ListLocks(ctx context.Context, in *EmptyRequest, opts ...grpc.CallOption) (*Locks, error)
-	// DeleteLock works whether or not the lock is held, and forgets its clock.
+	// DeleteLock deletes a lock and its clock, whether or not the lock is held.
 	DeleteLock(ctx context.Context, in *Lock, opts ...grpc.CallOption) (*EmptyResponse, error)
 }
 
@@ -119,16 +119,16 @@ func (c *distlockClient) DeleteLock(ctx context.Context, in *Lock, opts ...grpc.
 // All implementations must embed UnimplementedDistlockServer
 // for forward compatibility.
 type DistlockServer interface {
-	// CreateLock declares a lock: clock 0, not acquired.
+	// CreateLock declares a lock, which starts out free with clock 0.
 	CreateLock(context.Context, *Lock) (*EmptyResponse, error)
-	// AcquireLock never blocks: a free or expired lock is acquired with the next
-	// clock; a held one is returned as it is, with acquired false.
+	// AcquireLock never blocks. It acquires a free or expired lock with the next
+	// clock value, and returns a held lock unchanged, with acquired set to false.
 	AcquireLock(context.Context, *AcquireLockRequest) (*Lock, error)
-	// ReleaseLock takes key and clock.
+	// ReleaseLock releases the lock identified by key and clock.
 	ReleaseLock(context.Context, *Lock) (*EmptyResponse, error)
 	GetLock(context.Context, *Lock) (*Lock, error)
 	ListLocks(context.Context, *EmptyRequest) (*Locks, error)
-	// DeleteLock works whether or not the lock is held, and forgets its clock.
+	// DeleteLock deletes a lock and its clock, whether or not the lock is held.
 	DeleteLock(context.Context, *Lock) (*EmptyResponse, error)
 	mustEmbedUnimplementedDistlockServer()
 }

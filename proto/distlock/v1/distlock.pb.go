@@ -4,11 +4,11 @@
 // 	protoc        (unknown)
 // source: distlock/v1/distlock.proto
 
-// The public API of distlock: leases that expire, locks held under them, and
-// fencing tokens that only ever rise.
+// The public API of distlock: expiring leases, locks held under them, and
+// monotonically increasing fencing tokens.
 //
 // Every error carries a google.rpc.ErrorInfo with domain "distlock" and one of
-// the reasons listed in docs/api.md; refusals that concern a lock also carry a
+// the reasons listed in docs/api.md. Errors that concern a lock also carry a
 // Problem detail.
 
 package distlockv1
@@ -31,15 +31,15 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Consistency says what a read may miss.
+// Consistency selects how up to date a read must be.
 type Consistency int32
 
 const (
-	Consistency_CONSISTENCY_UNSPECIFIED Consistency = 0 // taken as CONSISTENCY_LINEARIZABLE
-	// The answer has every change acknowledged before the request: the leader
-	// first confirms that it still leads.
+	Consistency_CONSISTENCY_UNSPECIFIED Consistency = 0 // treated as CONSISTENCY_LINEARIZABLE
+	// The response reflects every change acknowledged before the request. The
+	// leader first confirms that it is still the leader.
 	Consistency_CONSISTENCY_LINEARIZABLE Consistency = 1
-	// The state of the node that answers, which may be behind.
+	// The responding node's local state, which may be out of date.
 	Consistency_CONSISTENCY_STALE Consistency = 2
 )
 
@@ -88,7 +88,7 @@ func (Consistency) EnumDescriptor() ([]byte, []int) {
 type Mode int32
 
 const (
-	Mode_MODE_UNSPECIFIED Mode = 0 // taken as MODE_EXCLUSIVE
+	Mode_MODE_UNSPECIFIED Mode = 0 // treated as MODE_EXCLUSIVE
 	Mode_MODE_EXCLUSIVE   Mode = 1
 	Mode_MODE_SHARED      Mode = 2
 )
@@ -144,7 +144,7 @@ const (
 	EndCause_END_CAUSE_REVOKED        EndCause = 3
 	EndCause_END_CAUSE_FORCE_RELEASED EndCause = 4
 	EndCause_END_CAUSE_UNDECLARED     EndCause = 5
-	// It was recalled, and not given back in time.
+	// The hold was recalled and not released in time.
 	EndCause_END_CAUSE_RECALLED EndCause = 6
 )
 
@@ -211,9 +211,9 @@ const (
 	Event_KIND_DELAY_ENDED   Event_Kind = 6
 	Event_KIND_DECLARED      Event_Kind = 7
 	Event_KIND_UNDECLARED    Event_Kind = 8
-	// A hold has other metadata: Get shows it.
+	// A hold's metadata changed. Use Get to read it.
 	Event_KIND_CHANGED Event_Kind = 9
-	// A holder was asked to give back what it holds.
+	// A holder was asked to release its hold.
 	Event_KIND_RECALLED Event_Kind = 10
 )
 
@@ -279,41 +279,40 @@ type AcquireRequest struct {
 	// 1 to 64 names of 1 to 512 bytes of UTF-8, without control characters or duplicates.
 	Names []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
 	Mode  Mode     `protobuf:"varint,2,opt,name=mode,proto3,enum=distlock.v1.Mode" json:"mode,omitempty"`
-	// With MODE_SHARED: at most this many hold at once; 0 for no limit.
+	// With MODE_SHARED, the maximum number of concurrent holders; 0 means no limit.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	// The lease to hold under; 0 makes a lease of its own with `ttl`, which lives
-	// as long as the hold.
+	// The lease to hold the locks under. 0 creates an implicit lease with `ttl`,
+	// which ends with the hold.
 	LeaseId uint64 `protobuf:"varint,4,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
-	// TTL of a lease of its own.
+	// The TTL of the implicit lease.
 	Ttl *durationpb.Duration `protobuf:"bytes,5,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	// Owner of a lease of its own, as free text.
+	// The owner of the implicit lease, as free text.
 	Owner string `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
-	// Time to stay in the queue. Absent or 0: not at all.
+	// How long to wait in the queue. If absent or 0, the request does not wait.
 	Wait *durationpb.Duration `protobuf:"bytes,7,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Stay in the queue without bound.
+	// Wait in the queue indefinitely.
 	WaitForever bool `protobuf:"varint,8,opt,name=wait_forever,json=waitForever,proto3" json:"wait_forever,omitempty"`
 	// How long the locks stay ungrantable if this hold is lost.
 	LockDelay *durationpb.Duration `protobuf:"bytes,9,opt,name=lock_delay,json=lockDelay,proto3" json:"lock_delay,omitempty"`
-	// Names this request, so that a repeat is safe; below 2^63. With a lease of its
-	// own a random number. Under lease_id a sequence number below 2^62 of the only
-	// client that has the lease or, if several have it, a random number from 2^62
-	// on. 0: the server makes an id, and a repeat is a new request.
+	// Identifies this request, so that retries are safe. Must be below 2^63. With an
+	// implicit lease, use a random number. With lease_id, use a sequence number below
+	// 2^62 if only one client uses the lease, or a random number of at least 2^62 if
+	// several do. If 0, the server assigns an ID, and a retry is a new request.
 	RequestId uint64 `protobuf:"varint,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Under lease_id with request_id: the lowest id of this lease that has no
-	// answer yet. Lower ids are refused from then on.
+	// With lease_id and request_id, the lowest request ID under this lease that has
+	// no response yet. The server rejects lower IDs from then on.
 	LowestOpenRequestId uint64 `protobuf:"varint,11,opt,name=lowest_open_request_id,json=lowestOpenRequestId,proto3" json:"lowest_open_request_id,omitempty"`
-	// The thread of work this belongs to, for deadlock detection; optional.
+	// Identifies the requesting thread of work, for deadlock detection. Optional.
 	Actor string `protobuf:"bytes,12,opt,name=actor,proto3" json:"actor,omitempty"`
-	// Shown to the waiters behind it; at most 4 KiB.
+	// Shown to waiters queued behind this request. At most 4 KiB.
 	Metadata map[string]string `protobuf:"bytes,13,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The number of this attempt of the request, from 1 on. When two attempts
-	// wait, the lower one is answered SUPERSEDED. With it, a call that ends undoes
-	// nothing, and a wait with a lease of its own lives for its TTL after its last
-	// renewal (KeepAliveRequest.request_ids). 0: the client does not count
-	// attempts; its wait lives as long as its call, and is undone when the call is
-	// cancelled.
+	// The attempt number of this request, starting at 1. If two attempts are waiting,
+	// the lower one fails with SUPERSEDED. When attempt is set, ending the call does
+	// not undo the request, and a wait with an implicit lease lasts for one TTL after
+	// its last renewal (KeepAliveRequest.request_ids). If 0, the wait lasts as long as
+	// the call, and is undone when the call is canceled.
 	Attempt uint32 `protobuf:"varint,14,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// How many of `limit` the hold takes, on each of its locks; 0 for 1.
+	// How many of the `limit` permits the hold takes on each of its locks; 0 means 1.
 	Permits       uint32 `protobuf:"varint,15,opt,name=permits,proto3" json:"permits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -498,19 +497,19 @@ func (x *AcquireResponse) GetHold() *Hold {
 	return nil
 }
 
-// Hold is an acquisition that has its locks.
+// Hold is a granted acquisition.
 type Hold struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Token   uint64                 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
 	LeaseId uint64                 `protobuf:"varint,2,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
-	// The client counts it from before it sent the request; for a grant that
-	// waited, from the client's last acknowledged renewal.
+	// The client measures the TTL from just before it sent the request or, if the
+	// request waited, from its last acknowledged renewal.
 	Ttl       *durationpb.Duration   `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	Mode      Mode                   `protobuf:"varint,4,opt,name=mode,proto3,enum=distlock.v1.Mode" json:"mode,omitempty"`
 	Locks     []*HeldLock            `protobuf:"bytes,5,rep,name=locks,proto3" json:"locks,omitempty"`
 	RequestId uint64                 `protobuf:"varint,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	GrantedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=granted_at,json=grantedAt,proto3" json:"granted_at,omitempty"`
-	// How many of the limit it takes: 1 unless it asked for more.
+	// The number of permits held: 1 unless more were requested.
 	Permits       uint32 `protobuf:"varint,8,opt,name=permits,proto3" json:"permits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -657,16 +656,17 @@ func (x *HeldLock) GetFloor() uint64 {
 type ReleaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Token uint64                 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
-	// The lease that holds it; 0 for any lease.
+	// The hold's lease; 0 matches any lease.
 	LeaseId uint64 `protobuf:"varint,2,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
 	// One of the hold's locks; required without lease_id.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// The request_id of the hold, only with lease_id. If it is a sequence number, a
-	// repeat succeeds for as long as the lease lives. Optional.
+	// The hold's request_id. Optional, and only valid with lease_id. If it is a
+	// sequence number, retries succeed for as long as the lease is live.
 	RequestId uint64 `protobuf:"varint,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Hands the locks over to a waiter of this lease, past those ahead of it: at no
-	// moment are they free. A call must wait for that grant. If it cannot be granted
-	// (NOT_WAITING, LOCK_HELD, DEADLOCK), nothing is released.
+	// Hands the locks over to a waiter under this lease, ahead of the rest of the
+	// queue and without the locks ever being free. The waiter must have a call waiting
+	// for the grant. If the grant fails (NOT_WAITING, LOCK_HELD, DEADLOCK), nothing is
+	// released.
 	ToLeaseId     uint64 `protobuf:"varint,5,opt,name=to_lease_id,json=toLeaseId,proto3" json:"to_lease_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -775,18 +775,18 @@ func (*ReleaseResponse) Descriptor() ([]byte, []int) {
 
 type SetMetadataRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The lease that holds it; 0 for any lease.
+	// The hold's lease; 0 matches any lease.
 	LeaseId uint64 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
 	// One of the hold's locks.
 	Name  string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
 	// At most 4 KiB.
 	Metadata map[string]string `protobuf:"bytes,4,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The revision of the metadata that this replaces: what the last SetMetadata
-	// answered; 0 for the metadata of the grant. If the hold has another, the call is
-	// refused with REVISION_DISAGREES, unless it is the last change once more: the same
-	// metadata for the same revision. So it may be repeated, and a late one undoes
-	// nothing newer.
+	// The metadata revision to replace: the one that the last SetMetadata returned, or
+	// 0 for the metadata set at the grant. If the hold has a different revision, the
+	// call fails with REVISION_DISAGREES, unless it repeats the last change (the same
+	// metadata and revision). Retries are therefore safe, and a delayed call cannot
+	// overwrite newer metadata.
 	Replaces      uint64 `protobuf:"varint,5,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -859,7 +859,7 @@ func (x *SetMetadataRequest) GetReplaces() uint64 {
 
 type SetMetadataResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the next SetMetadata replaces.
+	// The value to pass as `replaces` in the next SetMetadata.
 	Revision      uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -907,13 +907,13 @@ type RecallRequest struct {
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// 0 recalls every hold on the lock.
 	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
-	// How long the holder may take; 0 for no longer than it was promised.
+	// How long the holder has to release; 0 allows only the time it was already promised.
 	Within *durationpb.Duration `protobuf:"bytes,3,opt,name=within,proto3" json:"within,omitempty"`
-	// Who asks; shown to the holder.
+	// The requester's name, shown to the holder.
 	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
-	// Why; shown to the holder. At most 512 bytes.
+	// The reason for the recall, shown to the holder. At most 512 bytes.
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
-	// A lease that waits for the lock: the holder may hand the lock over to it.
+	// A lease that is waiting for the lock. The holder may hand the lock over to it.
 	ToLeaseId     uint64 `protobuf:"varint,6,opt,name=to_lease_id,json=toLeaseId,proto3" json:"to_lease_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1027,23 +1027,23 @@ func (*RecallResponse) Descriptor() ([]byte, []int) {
 	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{9}
 }
 
-// Recall is what a holder is asked, to give back all that it holds with a token.
+// Recall asks a holder to release all the locks that it holds under a token.
 type Recall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Token uint64                 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
-	// How long the hold may still last. Absent in what a stream reports by itself: the
-	// answer to the next renewal says it, and the client counts it from when it sent
-	// that.
+	// How much longer the hold may last. Absent in notifications that a stream pushes.
+	// The response to the next renewal includes it, and the client measures it from
+	// when it sent that renewal.
 	Remaining *durationpb.Duration `protobuf:"bytes,2,opt,name=remaining,proto3" json:"remaining,omitempty"`
 	Reason    string               `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	By        string               `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
-	// Who has been found to ask.
+	// The authenticated principal that requested the recall.
 	ByPrincipal string `protobuf:"bytes,5,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// To whom the holder may hand over; 0 for nobody in particular.
+	// The lease that the holder may hand over to; 0 if there is none.
 	ToLeaseId uint64 `protobuf:"varint,6,opt,name=to_lease_id,json=toLeaseId,proto3" json:"to_lease_id,omitempty"`
-	// Of the hold.
+	// The hold's lease.
 	LeaseId uint64 `protobuf:"varint,7,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
-	// Of its event: another recall of the same hold has another.
+	// The revision of the recall's event, which distinguishes recalls of the same hold.
 	Revision      uint64 `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1138,12 +1138,12 @@ func (x *Recall) GetRevision() uint64 {
 type AbandonRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId uint64                 `protobuf:"varint,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// 0 for requests with leases of their own.
+	// 0 for requests with implicit leases.
 	LeaseId uint64 `protobuf:"varint,2,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
-	// More ids of the same kind; at most 4,096.
+	// Additional request IDs of the same kind; at most 4,096.
 	RequestIds []uint64 `protobuf:"varint,3,rep,packed,name=request_ids,json=requestIds,proto3" json:"request_ids,omitempty"`
-	// Also ends the lease cleanly: its holds are released without lock-delay, and
-	// its waiters leave. Only with lease_id; needs no request ids.
+	// Also ends the lease cleanly: its holds are released without lock-delay, and its
+	// waiters leave their queues. Requires lease_id, but no request IDs.
 	EndLease      bool `protobuf:"varint,4,opt,name=end_lease,json=endLease,proto3" json:"end_lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1350,12 +1350,12 @@ func (x *GetResponse) GetRevision() uint64 {
 type ListRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Prefix string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// 1 to 1000; 0 for 100. A page of large locks may hold fewer.
+	// 1 to 1000; 0 means 100. A page of large locks may contain fewer.
 	PageSize    int32       `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken   string      `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Consistency Consistency `protobuf:"varint,4,opt,name=consistency,proto3,enum=distlock.v1.Consistency" json:"consistency,omitempty"`
-	// Only locks that somebody with this owner, and with this principal, holds or waits
-	// for; empty for any. Such a page may be empty and not the last.
+	// Returns only locks with a holder or waiter that matches both owner and principal.
+	// An empty value matches anything. A filtered page may be empty without being the last.
 	Owner         string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	Principal     string `protobuf:"bytes,6,opt,name=principal,proto3" json:"principal,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1439,7 +1439,7 @@ type ListResponse struct {
 	Locks []*Lock                `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// Watch from revision + 1 to see everything after this answer.
+	// Watch from revision + 1 to see every change after this response.
 	Revision      uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1499,9 +1499,9 @@ func (x *ListResponse) GetRevision() uint64 {
 type Lock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// At most 100; holder_count counts all.
+	// At most 100; holder_count has the total.
 	Holders []*Holder `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
-	// At most 100; waiter_count counts all.
+	// At most 100; waiter_count has the total.
 	Waiters     []*Waiter `protobuf:"bytes,3,rep,name=waiters,proto3" json:"waiters,omitempty"`
 	WaiterCount int32     `protobuf:"varint,4,opt,name=waiter_count,json=waiterCount,proto3" json:"waiter_count,omitempty"`
 	Limit       uint32    `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
@@ -1511,10 +1511,10 @@ type Lock struct {
 	Clock          uint64               `protobuf:"varint,8,opt,name=clock,proto3" json:"clock,omitempty"`
 	LastToken      uint64               `protobuf:"varint,9,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
 	HolderCount    int32                `protobuf:"varint,10,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
-	// How many of the limit all holders take together; 0 without a limit.
+	// The total number of permits held; 0 if the lock has no limit.
 	Permits uint32 `protobuf:"varint,11,opt,name=permits,proto3" json:"permits,omitempty"`
-	// The grace period after a restore keeps the lock from being granted, and
-	// delay_remaining is what is left of it.
+	// The lock cannot be granted because of the grace period after a restore.
+	// delay_remaining is the time left in that period.
 	Grace         bool `protobuf:"varint,12,opt,name=grace,proto3" json:"grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1645,17 +1645,17 @@ type Holder struct {
 	Actor     string                 `protobuf:"bytes,7,opt,name=actor,proto3" json:"actor,omitempty"`
 	Metadata  map[string]string      `protobuf:"bytes,8,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	LockDelay *durationpb.Duration   `protobuf:"bytes,9,opt,name=lock_delay,json=lockDelay,proto3" json:"lock_delay,omitempty"`
-	// Who has been found to hold it, such as "cert:billing"; empty for a lease from
-	// before the cluster knew principals.
+	// The holder's authenticated principal, such as "cert:billing". Empty if the lease
+	// was granted before the cluster supported principals.
 	Principal string `protobuf:"bytes,10,opt,name=principal,proto3" json:"principal,omitempty"`
-	// How many of the limit it takes: 1 unless it asked for more.
+	// The number of permits held: 1 unless more were requested.
 	Permits uint32 `protobuf:"varint,11,opt,name=permits,proto3" json:"permits,omitempty"`
-	// What SetMetadata answered last; 0 for the metadata of the grant.
+	// The revision that SetMetadata last returned; 0 for the metadata set at the grant.
 	MetadataRevision uint64 `protobuf:"varint,12,opt,name=metadata_revision,json=metadataRevision,proto3" json:"metadata_revision,omitempty"`
-	// Set while it is asked to give the lock back.
+	// Set while the hold is being recalled.
 	Recall *Recall `protobuf:"bytes,13,opt,name=recall,proto3" json:"recall,omitempty"`
-	// The token of the hold that was handed over to this one, past those who waited
-	// before it; 0 for none.
+	// The token of the hold that handed the lock over to this one, ahead of earlier
+	// waiters; 0 if there was no handover.
 	HandedOverBy  uint64 `protobuf:"varint,14,opt,name=handed_over_by,json=handedOverBy,proto3" json:"handed_over_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1799,7 +1799,7 @@ type Waiter struct {
 	Metadata  map[string]string      `protobuf:"bytes,6,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Limit     uint32                 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
 	Principal string                 `protobuf:"bytes,8,opt,name=principal,proto3" json:"principal,omitempty"`
-	// How many of the limit it asks for.
+	// The number of permits requested.
 	Permits       uint32 `protobuf:"varint,9,opt,name=permits,proto3" json:"permits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1954,13 +1954,13 @@ type CheckTokenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The token has a live hold on the lock.
 	Live bool `protobuf:"varint,1,opt,name=live,proto3" json:"live,omitempty"`
-	// Highest live token, 0 when nobody holds the lock.
+	// The highest live token; 0 if the lock is free.
 	CurrentToken uint64 `protobuf:"varint,2,opt,name=current_token,json=currentToken,proto3" json:"current_token,omitempty"`
-	// Last token granted, when known.
+	// The last token granted, if known.
 	LastToken uint64 `protobuf:"varint,3,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
-	// Lowest live token, 0 when nobody holds the lock.
+	// The lowest live token; 0 if the lock is free.
 	Floor uint64 `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`
-	// Set while the holder with the token is asked to give the lock back.
+	// Set while the token's hold is being recalled.
 	Recall        *Recall `protobuf:"bytes,5,opt,name=recall,proto3" json:"recall,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2036,7 +2036,7 @@ type ForceReleaseRequest struct {
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// 0 breaks every hold on the lock.
 	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
-	// Who breaks it; shown to the holder.
+	// The requester's name, shown to the holder.
 	By            string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2131,10 +2131,10 @@ func (*ForceReleaseResponse) Descriptor() ([]byte, []int) {
 
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Names that begin with it; empty for all.
+	// Watches locks whose names start with this prefix; empty for all locks.
 	Prefix string `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// First revision wanted; 0 for from now on. Events no longer kept are
-	// refused with OUT_OF_RANGE naming the oldest kept.
+	// The first revision to send; 0 sends only new events. If the revision is no longer
+	// retained, the call fails with OUT_OF_RANGE and reports the oldest one available.
 	FromRevision  uint64 `protobuf:"varint,2,opt,name=from_revision,json=fromRevision,proto3" json:"from_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2186,8 +2186,8 @@ func (x *WatchRequest) GetFromRevision() uint64 {
 
 type WatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty in the first answer, which comes at once and gives the revision after
-	// which the stream goes on.
+	// Empty in the first response, which is sent immediately and gives the revision
+	// after which the stream starts.
 	Events []*Event `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
 	// The store's revision up to which this stream is complete.
 	Revision      uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -2253,16 +2253,16 @@ type Event struct {
 	By       string                 `protobuf:"bytes,10,opt,name=by,proto3" json:"by,omitempty"`
 	Time     *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=time,proto3" json:"time,omitempty"`
 	Delay    *durationpb.Duration   `protobuf:"bytes,12,opt,name=delay,proto3" json:"delay,omitempty"`
-	// Of the lease.
+	// The lease's principal.
 	Principal string `protobuf:"bytes,13,opt,name=principal,proto3" json:"principal,omitempty"`
-	// Who ended, recalled, declared or undeclared it.
+	// The principal that ended or recalled the hold, or declared or undeclared the lock.
 	ByPrincipal string `protobuf:"bytes,14,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// Of a recall, and of a hold that ended by one.
+	// The reason for a recall. Also set when a hold ends because of one.
 	Reason string `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
-	// How long a recalled holder may take.
+	// How long a recalled holder has to release.
 	Within *durationpb.Duration `protobuf:"bytes,16,opt,name=within,proto3" json:"within,omitempty"`
-	// Of a grant: the token of the hold that was handed over to this one, past those who
-	// waited before it; 0 for none.
+	// For a grant, the token of the hold that handed the lock over, ahead of earlier
+	// waiters; 0 if there was no handover.
 	HandedOverBy  uint64 `protobuf:"varint,17,opt,name=handed_over_by,json=handedOverBy,proto3" json:"handed_over_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2422,7 +2422,7 @@ type GrantRequest struct {
 	Ttl      *durationpb.Duration   `protobuf:"bytes,1,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	Owner    string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
 	Metadata map[string]string      `protobuf:"bytes,3,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// A random number below 2^63, so that a repeat finds the same lease.
+	// A random number below 2^63, so that a retry returns the same lease.
 	RequestId     uint64 `protobuf:"varint,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2540,16 +2540,16 @@ func (x *GrantResponse) GetTtl() *durationpb.Duration {
 
 type KeepAliveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 10,000, with request_ids.
+	// At most 10,000, including request_ids.
 	LeaseIds []uint64 `protobuf:"varint,1,rep,packed,name=lease_ids,json=leaseIds,proto3" json:"lease_ids,omitempty"`
-	// Acquisitions with leases of their own that are not answered yet: renews these
-	// leases, so that their places in the queues do not depend on a connection.
+	// Pending acquisitions with implicit leases. Renewing these leases keeps their
+	// queue positions independent of any connection.
 	RequestIds []uint64 `protobuf:"varint,2,rep,packed,name=request_ids,json=requestIds,proto3" json:"request_ids,omitempty"`
-	// The client understands recalls: it relies on a recalled hold only for as long as
-	// the answer allows. Otherwise a lease with a recalled hold is refused with
-	// LEASE_ENDED, unless the hold lasts for another TTL. So it is also understood of
-	// clients that send request_ids or name their cluster, and of holds whose Acquire
-	// had an attempt, until the leader changes.
+	// Indicates that the client supports recalls, and relies on a recalled hold only
+	// for as long as the response allows. Otherwise, renewing a lease with a recalled
+	// hold fails with LEASE_ENDED, unless the hold will last for another TTL. Support is
+	// also assumed for clients that send request_ids or a cluster ID and, until the
+	// leader changes, for holds whose Acquire had an attempt number.
 	Recalls       bool `protobuf:"varint,3,opt,name=recalls,proto3" json:"recalls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2608,12 +2608,12 @@ func (x *KeepAliveRequest) GetRecalls() bool {
 
 type KeepAliveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order asked.
+	// In the same order as lease_ids.
 	Results []*KeepAliveResponse_Result `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// In the order asked.
+	// In the same order as request_ids.
 	Requests []*KeepAliveResponse_Request `protobuf:"bytes,2,rep,name=requests,proto3" json:"requests,omitempty"`
-	// In the answer to a single call, not on a stream: the cluster_id of
-	// ClusterService.Status. Empty where nothing is kept on disk.
+	// The cluster_id from ClusterService.Status. Set in unary responses only, not on a
+	// stream. Empty on an in-memory server.
 	ClusterId     string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2670,18 +2670,18 @@ func (x *KeepAliveResponse) GetClusterId() string {
 	return ""
 }
 
-// Loss says that a lease, or a hold under a live lease, ended without the word
-// of the lease's client.
+// Loss reports that a lease, or a hold under a live lease, ended without the
+// client's request.
 type Loss struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LeaseId uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
-	// Of the hold; 0 when the lease itself ended.
+	// The hold's token; 0 if the lease itself ended.
 	Token uint64   `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	Cause EndCause `protobuf:"varint,3,opt,name=cause,proto3,enum=distlock.v1.EndCause" json:"cause,omitempty"`
 	By    string   `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
-	// Who has been found to have ended it.
+	// The authenticated principal that ended it.
 	ByPrincipal string `protobuf:"bytes,5,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// Why it was recalled.
+	// The reason for the recall, if there was one.
 	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2762,7 +2762,7 @@ func (x *Loss) GetReason() string {
 type RevokeRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LeaseId uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
-	// Who revokes it; shown to the holder.
+	// The requester's name, shown to the holder.
 	By            string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3064,11 +3064,11 @@ type Lease struct {
 	Owner     string                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
 	Metadata  map[string]string      `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	GrantedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=granted_at,json=grantedAt,proto3" json:"granted_at,omitempty"`
-	// At most 100; hold_count counts all.
+	// At most 100; hold_count has the total.
 	Holds []*Hold `protobuf:"bytes,7,rep,name=holds,proto3" json:"holds,omitempty"`
-	// Locks it waits for, at most 100; waiting_count counts all.
+	// The locks that the lease is waiting for. At most 100; waiting_count has the total.
 	WaitingFor []string `protobuf:"bytes,8,rep,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
-	// Made with an acquisition, ends with it.
+	// The lease is implicit: an acquisition created it, and it ends with that acquisition.
 	Own           bool   `protobuf:"varint,9,opt,name=own,proto3" json:"own,omitempty"`
 	HoldCount     int32  `protobuf:"varint,10,opt,name=hold_count,json=holdCount,proto3" json:"hold_count,omitempty"`
 	WaitingCount  int32  `protobuf:"varint,11,opt,name=waiting_count,json=waitingCount,proto3" json:"waiting_count,omitempty"`
@@ -3191,34 +3191,34 @@ func (x *Lease) GetPrincipal() string {
 	return ""
 }
 
-// Problem is the detail of an error about a lock or lease. It travels in a
-// header of at most 8 KiB: its lists are cut to fit, and Get shows the rest.
+// Problem is the detail of an error about a lock or lease. It is sent in a header
+// of at most 8 KiB, so its lists are truncated to fit. Use Get to see the rest.
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The same word as ErrorInfo.reason.
+	// The same value as ErrorInfo.reason.
 	Reason  string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	Name    string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	LeaseId uint64 `protobuf:"varint,3,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
 	Token   uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
-	// How the lease or hold ended, when that is remembered.
+	// How the lease or hold ended, if the server still has a record of it.
 	Cause        EndCause               `protobuf:"varint,5,opt,name=cause,proto3,enum=distlock.v1.EndCause" json:"cause,omitempty"`
 	By           string                 `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
 	EndedAt      *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
 	CurrentToken uint64                 `protobuf:"varint,8,opt,name=current_token,json=currentToken,proto3" json:"current_token,omitempty"`
 	LastToken    uint64                 `protobuf:"varint,9,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
-	// The lock was granted to somebody since.
+	// The lock has been granted again since then.
 	GrantedSince bool `protobuf:"varint,10,opt,name=granted_since,json=grantedSince,proto3" json:"granted_since,omitempty"`
-	// What a waiting or refused request waits for, lock by lock.
+	// What blocks a waiting or refused request, for each lock.
 	Obstacles  []*Obstacle `protobuf:"bytes,11,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
 	Circle     []*Link     `protobuf:"bytes,12,rep,name=circle,proto3" json:"circle,omitempty"`
 	Limit      uint32      `protobuf:"varint,13,opt,name=limit,proto3" json:"limit,omitempty"`
 	AskedLimit uint32      `protobuf:"varint,14,opt,name=asked_limit,json=askedLimit,proto3" json:"asked_limit,omitempty"`
 	Field      string      `protobuf:"bytes,15,opt,name=field,proto3" json:"field,omitempty"`
-	// Who has been found to have ended it.
+	// The authenticated principal that ended it.
 	ByPrincipal string `protobuf:"bytes,16,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// Why it was recalled, in the words of who did.
+	// The reason that the requester gave for the recall.
 	ReasonGiven string `protobuf:"bytes,17,opt,name=reason_given,json=reasonGiven,proto3" json:"reason_given,omitempty"`
-	// Of the hold's present metadata.
+	// The hold's current metadata revision.
 	Revision      uint64 `protobuf:"varint,18,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3383,16 +3383,16 @@ func (x *Problem) GetRevision() uint64 {
 type Obstacle struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Place in the queue, 1 is the head; 0 when not queued.
+	// The queue position, where 1 is the head; 0 if not queued.
 	Position int32 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
-	// At most 16 each.
+	// holders and ahead list at most 16 entries each.
 	Holders        []*Holder            `protobuf:"bytes,3,rep,name=holders,proto3" json:"holders,omitempty"`
 	Ahead          []*Waiter            `protobuf:"bytes,4,rep,name=ahead,proto3" json:"ahead,omitempty"`
 	HolderCount    int32                `protobuf:"varint,5,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
 	DelayRemaining *durationpb.Duration `protobuf:"bytes,6,opt,name=delay_remaining,json=delayRemaining,proto3" json:"delay_remaining,omitempty"`
 	Limit          uint32               `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
-	// The grace period after a restore keeps the lock from being granted, and
-	// delay_remaining is what is left of it.
+	// The lock cannot be granted because of the grace period after a restore.
+	// delay_remaining is the time left in that period.
 	Grace         bool `protobuf:"varint,8,opt,name=grace,proto3" json:"grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3595,12 +3595,12 @@ type StatusResponse struct {
 	InMemory  bool                   `protobuf:"varint,11,opt,name=in_memory,json=inMemory,proto3" json:"in_memory,omitempty"`
 	Members   []*Member              `protobuf:"bytes,12,rep,name=members,proto3" json:"members,omitempty"`
 	StartedAt *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
-	// Where this history began, when it was restored from a backup.
+	// Set if the cluster was restored from a backup.
 	Restored *Restored `protobuf:"bytes,14,opt,name=restored,proto3" json:"restored,omitempty"`
-	// Of the commands that the members use: it rises once every member runs a
-	// build that knows the higher level.
+	// The feature level, which determines the commands that members use. It rises once
+	// every member runs a build that supports the higher level.
 	Level uint32 `protobuf:"varint,15,opt,name=level,proto3" json:"level,omitempty"`
-	// The last 16 at most that the node has seen since it started, oldest first.
+	// Up to 16 of the latest terms that the node has seen since it started, oldest first.
 	Terms         []*Term `protobuf:"bytes,16,rep,name=terms,proto3" json:"terms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3748,13 +3748,13 @@ func (x *StatusResponse) GetTerms() []*Term {
 	return nil
 }
 
-// Term says who leads, or has led, in a term.
+// Term identifies the leader of a Raft term.
 type Term struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Term   uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
 	Leader string                 `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`
-	// When the node that answers heard of the leader: of the first one after the
-	// node's start that may be long after the election.
+	// When the responding node learned of the leader. For the first term after the
+	// node starts, this may be long after the election.
 	SeenAt        *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=seen_at,json=seenAt,proto3" json:"seen_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3811,18 +3811,18 @@ func (x *Term) GetSeenAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// Restored describes the backup that a history began with.
+// Restored describes the backup that a cluster was restored from.
 type Restored struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	// The cluster that was backed up, and the time of the backup.
 	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// Unset when the history was recovered from a member's data directory.
+	// Unset if the cluster was recovered from a member's data directory.
 	BackupAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=backup_at,json=backupAt,proto3" json:"backup_at,omitempty"`
-	// Every token of this history is above it, no older one is.
+	// All tokens issued since the restore are above this value; no earlier token is.
 	TokensAbove uint64 `protobuf:"varint,4,opt,name=tokens_above,json=tokensAbove,proto3" json:"tokens_above,omitempty"`
-	// What is left of the grace period, in which nothing is granted, because
-	// clients of the old cluster may still hold locks. Unset when it is over.
+	// The time left in the grace period, during which nothing is granted because
+	// clients of the old cluster may still hold locks. Unset once it is over.
 	GraceRemaining *durationpb.Duration `protobuf:"bytes,5,opt,name=grace_remaining,json=graceRemaining,proto3" json:"grace_remaining,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -3895,7 +3895,7 @@ func (x *Restored) GetGraceRemaining() *durationpb.Duration {
 
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The member's name.
 	Id            string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ClientAddress string `protobuf:"bytes,2,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
 	PeerAddress   string `protobuf:"bytes,3,opt,name=peer_address,json=peerAddress,proto3" json:"peer_address,omitempty"`
@@ -3903,12 +3903,12 @@ type Member struct {
 	Leader        bool   `protobuf:"varint,5,opt,name=leader,proto3" json:"leader,omitempty"`
 	Healthy       bool   `protobuf:"varint,6,opt,name=healthy,proto3" json:"healthy,omitempty"`
 	AppliedIndex  uint64 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// Of its data directory, made at random with it: a name means one disk. Empty
-	// for a directory that the first builds made.
+	// A random ID generated with the member's data directory, which ties the name to
+	// one disk. Empty for directories that the earliest builds created.
 	Incarnation string `protobuf:"bytes,8,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// Of its build; empty of a member that does not answer.
+	// The member's build version; empty if it does not respond.
 	Version string `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
-	// The beginning of the SHA-256 of its policy's file; empty without a policy.
+	// A prefix of the SHA-256 hash of the member's policy file; empty without a policy.
 	Policy        string `protobuf:"bytes,10,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4016,7 +4016,7 @@ func (x *Member) GetPolicy() string {
 
 type HealthRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The log entry after which to tell the digest; 0 for the node's last.
+	// The log index at which to report the digest; 0 means the node's latest entry.
 	DigestIndex   uint64 `protobuf:"varint,1,opt,name=digest_index,json=digestIndex,proto3" json:"digest_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4062,19 +4062,19 @@ func (x *HealthRequest) GetDigestIndex() uint64 {
 type HealthResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// The node's clock when it answered.
+	// The node's clock at the time of the response.
 	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
-	// Of everything that the node has applied, up to an entry of the log. Members
-	// with the same digest_begun and digest_index must have the same digest. Empty
-	// where it is not kept, or not any more.
+	// A digest of everything that the node has applied, up to digest_index. Members
+	// with the same digest_begun and digest_index must have the same digest. Empty if
+	// the node does not have, or no longer has, that digest.
 	Digest      string   `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
 	DigestIndex uint64   `protobuf:"varint,4,opt,name=digest_index,json=digestIndex,proto3" json:"digest_index,omitempty"`
 	DigestBegun uint64   `protobuf:"varint,5,opt,name=digest_begun,json=digestBegun,proto3" json:"digest_begun,omitempty"`
 	Usage       []*Usage `protobuf:"bytes,6,rep,name=usage,proto3" json:"usage,omitempty"`
-	// Absent where nothing is kept on disk, and where the disk does not answer.
+	// Absent on an in-memory server, or if the disk does not respond.
 	Disk         *Disk          `protobuf:"bytes,7,opt,name=disk,proto3" json:"disk,omitempty"`
 	Certificates []*Certificate `protobuf:"bytes,8,rep,name=certificates,proto3" json:"certificates,omitempty"`
-	// Why the disk cannot be written now, as /readyz says; empty if it can.
+	// Why the disk is currently not writable, as reported by /readyz; empty if it is.
 	DiskTrouble   string `protobuf:"bytes,9,opt,name=disk_trouble,json=diskTrouble,proto3" json:"disk_trouble,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4173,11 +4173,11 @@ func (x *HealthResponse) GetDiskTrouble() string {
 	return ""
 }
 
-// Usage is how much is used of what has a bound.
+// Usage reports how much of a limited resource is in use.
 type Usage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// leases, locks, waiters, commands, connections, HTTP connections, calls, or
-	// files that are open.
+	// The resource: leases, locks, waiters, commands, connections, HTTP connections,
+	// calls, or files (open file descriptors).
 	Of            string `protobuf:"bytes,1,opt,name=of,proto3" json:"of,omitempty"`
 	Used          uint64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
 	Most          uint64 `protobuf:"varint,3,opt,name=most,proto3" json:"most,omitempty"`
@@ -4236,13 +4236,13 @@ func (x *Usage) GetMost() uint64 {
 	return 0
 }
 
-// Disk is what the data directory is on.
+// Disk describes the disk that holds the data directory.
 type Disk struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	FreeBytes  uint64                 `protobuf:"varint,1,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	TotalBytes uint64                 `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	// How long the latest writes to the log took, with their sync: the median and
-	// the 99th percentile of as many as syncs says.
+	// The median and 99th percentile latency of recent log writes, including the sync.
+	// syncs is the number of samples.
 	SyncMedian    *durationpb.Duration `protobuf:"bytes,3,opt,name=sync_median,json=syncMedian,proto3" json:"sync_median,omitempty"`
 	SyncP99       *durationpb.Duration `protobuf:"bytes,4,opt,name=sync_p99,json=syncP99,proto3" json:"sync_p99,omitempty"`
 	Syncs         uint32               `protobuf:"varint,5,opt,name=syncs,proto3" json:"syncs,omitempty"`
@@ -4315,10 +4315,10 @@ func (x *Disk) GetSyncs() uint32 {
 	return 0
 }
 
-// Certificate is one that the node shows.
+// Certificate describes a certificate that the node presents.
 type Certificate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whom: clients or members.
+	// The audience: clients or members.
 	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
 	Ends          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=ends,proto3" json:"ends,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4407,9 +4407,9 @@ func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
 
 type WhoAmIResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Such as "cert:billing" or "token:ci"; "anonymous" for whoever shows nothing.
+	// For example "cert:billing" or "token:ci"; "anonymous" for a caller without credentials.
 	Principal string `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
-	// Everything that is allowed. Without a policy that is every verb for all locks.
+	// All of the caller's rights. Without a policy, that is every verb on all locks.
 	Allowed       []*Allowed `protobuf:"bytes,2,rep,name=allowed,proto3" json:"allowed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4459,12 +4459,12 @@ func (x *WhoAmIResponse) GetAllowed() []*Allowed {
 	return nil
 }
 
-// Allowed is a verb of the policy, and the locks that it is allowed for.
+// Allowed is a policy verb and the locks that it is allowed on.
 type Allowed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Verb  string                 `protobuf:"bytes,1,opt,name=verb,proto3" json:"verb,omitempty"`
-	// Of one lock or, with prefix, the beginning of the names of some; that of all
-	// locks is empty. So it is for admin, which is not about locks.
+	// A lock name or, if prefix is set, a name prefix. It is empty for all locks, and
+	// for the admin verb, which does not apply to locks.
 	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Prefix        bool   `protobuf:"varint,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4524,11 +4524,11 @@ func (x *Allowed) GetPrefix() bool {
 
 type AddMemberRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node's name. A node that asks for itself adds # and the incarnation of
-	// its data directory; otherwise the leader asks the node for it.
+	// The node's name. A node that adds itself appends # and its data directory's
+	// incarnation. Otherwise the leader requests the incarnation from the node.
 	Id          string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	PeerAddress string `protobuf:"bytes,2,opt,name=peer_address,json=peerAddress,proto3" json:"peer_address,omitempty"`
-	// The cluster that the node's data directory belongs to, when it has one.
+	// The cluster that the node's data directory belongs to, if any.
 	ClusterId     string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4791,7 +4791,7 @@ func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
 
 type TransferLeadershipRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty for the voter that has caught up furthest.
+	// If empty, the most up-to-date voter is chosen.
 	Id            string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4916,7 +4916,7 @@ func (*BackupRequest) Descriptor() ([]byte, []int) {
 
 type BackupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The next piece of the backup's file.
+	// The next chunk of the backup file.
 	Chunk         []byte `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4962,16 +4962,16 @@ func (x *BackupResponse) GetChunk() []byte {
 type KeepAliveResponse_Result struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LeaseId uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
-	// Time to live from receipt; absent when the lease is gone.
+	// Time to live, measured from receipt; absent if the lease is gone.
 	Ttl *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Set when the lease is gone.
 	Problem *Problem `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
-	// Holds under the live lease that ended without the word of the lease's
-	// client: the latest, at most 64. lost_count counts all since the lease was
-	// made: a client that knows of fewer checks its tokens.
+	// Holds under the live lease that ended without the client's request: the most
+	// recent 64 at most. lost_count is the total since the lease was granted. A client
+	// that knows of fewer losses should check its tokens.
 	Lost      []*Loss `protobuf:"bytes,4,rep,name=lost,proto3" json:"lost,omitempty"`
 	LostCount uint64  `protobuf:"varint,5,opt,name=lost_count,json=lostCount,proto3" json:"lost_count,omitempty"`
-	// The holds under the lease that are to be given back.
+	// The holds under the lease that are being recalled.
 	Recalls       []*Recall `protobuf:"bytes,6,rep,name=recalls,proto3" json:"recalls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5052,17 +5052,17 @@ func (x *KeepAliveResponse_Result) GetRecalls() []*Recall {
 type KeepAliveResponse_Request struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId uint64                 `protobuf:"varint,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The lease made with it; 0 when the request is not known.
+	// The request's implicit lease; 0 if the request is unknown.
 	LeaseId uint64 `protobuf:"varint,2,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
-	// Time to live from receipt; absent when the lease is gone.
+	// Time to live, measured from receipt; absent if the lease is gone.
 	Ttl *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	// The request waits in its queues. Otherwise it was granted: a repeat of
-	// the Acquire gets the hold.
+	// The request is still queued. If false, it was granted, and retrying the
+	// Acquire returns the hold.
 	Waiting bool `protobuf:"varint,4,opt,name=waiting,proto3" json:"waiting,omitempty"`
-	// A call waits here for the grant. Otherwise repeat the Acquire.
+	// A call is waiting on this server for the grant. If false, retry the Acquire.
 	Attached bool `protobuf:"varint,5,opt,name=attached,proto3" json:"attached,omitempty"`
-	// Set when the request has ended (REQUEST_ENDED), or is not known
-	// (REQUEST_NOT_FOUND): it may not have arrived yet.
+	// Set if the request has ended (REQUEST_ENDED) or is unknown (REQUEST_NOT_FOUND).
+	// An unknown request may not have arrived yet.
 	Problem       *Problem `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

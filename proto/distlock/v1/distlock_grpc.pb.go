@@ -4,11 +4,11 @@
 // - protoc             (unknown)
 // source: distlock/v1/distlock.proto
 
-// The public API of distlock: leases that expire, locks held under them, and
-// fencing tokens that only ever rise.
+// The public API of distlock: expiring leases, locks held under them, and
+// monotonically increasing fencing tokens.
 //
 // Every error carries a google.rpc.ErrorInfo with domain "distlock" and one of
-// the reasons listed in docs/api.md; refusals that concern a lock also carry a
+// the reasons listed in docs/api.md. Errors that concern a lock also carry a
 // Problem detail.
 
 package distlockv1
@@ -42,39 +42,37 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// LockService takes, gives back and inspects locks.
+// LockService acquires, releases and inspects locks.
 type LockServiceClient interface {
-	// Acquire takes one or several locks, all at once or none. It answers when
-	// they are granted, or refuses at once or when `wait` has passed. A call that
-	// ended without an answer may be repeated with the same request_id and a
-	// higher attempt, and finds its place or its hold; a client that gives up
-	// sends Abandon. Only a request without an id, or without an attempt, is
-	// undone when its call is cancelled.
+	// Acquire acquires one or more locks atomically. It returns when they are
+	// granted, and otherwise fails immediately or after `wait` has elapsed. If a call
+	// ends without a response, retry it with the same request_id and a higher attempt
+	// to recover its queue position or hold, or send Abandon to give up. Canceling the
+	// call undoes the request only if it has no request_id or no attempt.
 	Acquire(ctx context.Context, in *AcquireRequest, opts ...grpc.CallOption) (*AcquireResponse, error)
-	// Release gives a hold back. Under a live lease it may be repeated.
+	// Release releases a hold. It is safe to retry while the lease is live.
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
 	// Abandon ends requests in any state: a waiter leaves its queues, a grant is
-	// undone without lock-delay, and a later Acquire with the id is refused. It
-	// may be repeated, and succeeds again.
+	// undone without lock-delay, and a later Acquire with the same ID is rejected. It
+	// is idempotent.
 	Abandon(ctx context.Context, in *AbandonRequest, opts ...grpc.CallOption) (*AbandonResponse, error)
-	// Get shows one lock with its holders and waiters.
+	// Get returns one lock with its holders and waiters.
 	Get(ctx context.Context, in *GetRequest, opts ...grpc.CallOption) (*GetResponse, error)
-	// List shows locks in order of name, in pages.
+	// List returns a page of locks, sorted by name.
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*ListResponse, error)
-	// CheckToken tells whether a token has a live hold at this moment. A resource
-	// that can compare tokens should do that instead.
+	// CheckToken reports whether a token currently has a live hold. A resource that
+	// can compare tokens should do that instead.
 	CheckToken(ctx context.Context, in *CheckTokenRequest, opts ...grpc.CallOption) (*CheckTokenResponse, error)
-	// ForceRelease breaks a hold for an operator.
+	// ForceRelease lets an operator break a hold.
 	ForceRelease(ctx context.Context, in *ForceReleaseRequest, opts ...grpc.CallOption) (*ForceReleaseResponse, error)
-	// SetMetadata replaces the metadata of a hold. Only the principal whose lease it
-	// is may do that.
+	// SetMetadata replaces a hold's metadata. Only the lease's principal may call it.
 	SetMetadata(ctx context.Context, in *SetMetadataRequest, opts ...grpc.CallOption) (*SetMetadataResponse, error)
-	// Recall asks the holders of a lock to give back all that they hold with it. The
-	// hold ends when `within` has passed, but never before what its client was
-	// promised last without the recall. It may be repeated, and only shortens the
-	// time.
+	// Recall asks a lock's holders to release it, along with any other locks in the
+	// same hold. The hold ends after `within`, but never before the expiry that its
+	// client was last promised without the recall. It is safe to retry, and can only
+	// shorten the remaining time.
 	Recall(ctx context.Context, in *RecallRequest, opts ...grpc.CallOption) (*RecallResponse, error)
-	// Watch streams the events of locks, from a revision on.
+	// Watch streams lock events, starting at a given revision.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 }
 
@@ -199,39 +197,37 @@ type LockService_WatchClient = grpc.ServerStreamingClient[WatchResponse]
 // All implementations must embed UnimplementedLockServiceServer
 // for forward compatibility.
 //
-// LockService takes, gives back and inspects locks.
+// LockService acquires, releases and inspects locks.
 type LockServiceServer interface {
-	// Acquire takes one or several locks, all at once or none. It answers when
-	// they are granted, or refuses at once or when `wait` has passed. A call that
-	// ended without an answer may be repeated with the same request_id and a
-	// higher attempt, and finds its place or its hold; a client that gives up
-	// sends Abandon. Only a request without an id, or without an attempt, is
-	// undone when its call is cancelled.
+	// Acquire acquires one or more locks atomically. It returns when they are
+	// granted, and otherwise fails immediately or after `wait` has elapsed. If a call
+	// ends without a response, retry it with the same request_id and a higher attempt
+	// to recover its queue position or hold, or send Abandon to give up. Canceling the
+	// call undoes the request only if it has no request_id or no attempt.
 	Acquire(context.Context, *AcquireRequest) (*AcquireResponse, error)
-	// Release gives a hold back. Under a live lease it may be repeated.
+	// Release releases a hold. It is safe to retry while the lease is live.
 	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)
 	// Abandon ends requests in any state: a waiter leaves its queues, a grant is
-	// undone without lock-delay, and a later Acquire with the id is refused. It
-	// may be repeated, and succeeds again.
+	// undone without lock-delay, and a later Acquire with the same ID is rejected. It
+	// is idempotent.
 	Abandon(context.Context, *AbandonRequest) (*AbandonResponse, error)
-	// Get shows one lock with its holders and waiters.
+	// Get returns one lock with its holders and waiters.
 	Get(context.Context, *GetRequest) (*GetResponse, error)
-	// List shows locks in order of name, in pages.
+	// List returns a page of locks, sorted by name.
 	List(context.Context, *ListRequest) (*ListResponse, error)
-	// CheckToken tells whether a token has a live hold at this moment. A resource
-	// that can compare tokens should do that instead.
+	// CheckToken reports whether a token currently has a live hold. A resource that
+	// can compare tokens should do that instead.
 	CheckToken(context.Context, *CheckTokenRequest) (*CheckTokenResponse, error)
-	// ForceRelease breaks a hold for an operator.
+	// ForceRelease lets an operator break a hold.
 	ForceRelease(context.Context, *ForceReleaseRequest) (*ForceReleaseResponse, error)
-	// SetMetadata replaces the metadata of a hold. Only the principal whose lease it
-	// is may do that.
+	// SetMetadata replaces a hold's metadata. Only the lease's principal may call it.
 	SetMetadata(context.Context, *SetMetadataRequest) (*SetMetadataResponse, error)
-	// Recall asks the holders of a lock to give back all that they hold with it. The
-	// hold ends when `within` has passed, but never before what its client was
-	// promised last without the recall. It may be repeated, and only shortens the
-	// time.
+	// Recall asks a lock's holders to release it, along with any other locks in the
+	// same hold. The hold ends after `within`, but never before the expiry that its
+	// client was last promised without the recall. It is safe to retry, and can only
+	// shorten the remaining time.
 	Recall(context.Context, *RecallRequest) (*RecallResponse, error)
-	// Watch streams the events of locks, from a revision on.
+	// Watch streams lock events, starting at a given revision.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	mustEmbedUnimplementedLockServiceServer()
 }
@@ -533,11 +529,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// LeaseService makes, renews and ends leases.
+// LeaseService grants, renews and revokes leases.
 type LeaseServiceClient interface {
 	Grant(ctx context.Context, in *GrantRequest, opts ...grpc.CallOption) (*GrantResponse, error)
-	// KeepAlive renews many leases in one message. Each lease lives for its TTL
-	// from the moment the server received the message.
+	// KeepAlive renews many leases in one message. Each lease's TTL restarts when
+	// the server receives the message.
 	KeepAlive(ctx context.Context, in *KeepAliveRequest, opts ...grpc.CallOption) (*KeepAliveResponse, error)
 	Revoke(ctx context.Context, in *RevokeRequest, opts ...grpc.CallOption) (*RevokeResponse, error)
 	Get(ctx context.Context, in *GetLeaseRequest, opts ...grpc.CallOption) (*GetLeaseResponse, error)
@@ -606,11 +602,11 @@ func (c *leaseServiceClient) List(ctx context.Context, in *ListLeasesRequest, op
 // All implementations must embed UnimplementedLeaseServiceServer
 // for forward compatibility.
 //
-// LeaseService makes, renews and ends leases.
+// LeaseService grants, renews and revokes leases.
 type LeaseServiceServer interface {
 	Grant(context.Context, *GrantRequest) (*GrantResponse, error)
-	// KeepAlive renews many leases in one message. Each lease lives for its TTL
-	// from the moment the server received the message.
+	// KeepAlive renews many leases in one message. Each lease's TTL restarts when
+	// the server receives the message.
 	KeepAlive(context.Context, *KeepAliveRequest) (*KeepAliveResponse, error)
 	Revoke(context.Context, *RevokeRequest) (*RevokeResponse, error)
 	Get(context.Context, *GetLeaseRequest) (*GetLeaseResponse, error)
@@ -798,31 +794,31 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ClusterService returns the state of the server or cluster, and changes its
-// members. Any member answers; the leader makes the changes.
+// ClusterService reports the state of the server or cluster, and changes its
+// membership. Any member accepts these calls; the leader makes the changes.
 type ClusterServiceClient interface {
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
-	// Health tells operators how the node that is asked fares: its disk, its
-	// certificates, its clock, and how much is used of what has a bound.
+	// Health reports on the node that receives the call: its disk, certificates and
+	// clock, and its usage of limited resources.
 	Health(ctx context.Context, in *HealthRequest, opts ...grpc.CallOption) (*HealthResponse, error)
-	// WhoAmI tells a caller who it has been found to be, and what the policy of the
-	// node that is asked allows it.
+	// WhoAmI returns the caller's authenticated principal, and its rights under the
+	// policy of the node that receives the call.
 	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
-	// AddMember adds a learner, which gets the log but has no vote, or records
-	// that a member has moved to another peer address. It is refused while a
-	// member of that name has another data directory, or answers at its old
-	// address. It may be repeated.
+	// AddMember adds a learner, which receives the log but does not vote, or records
+	// a member's new peer address. It fails if a member with that name has a different
+	// data directory, or still responds at its old address. It is safe to retry.
 	AddMember(ctx context.Context, in *AddMemberRequest, opts ...grpc.CallOption) (*AddMemberResponse, error)
-	// PromoteMember makes a learner that has caught up a voter. It may be
-	// repeated.
+	// PromoteMember promotes a learner that has caught up to a voter. It is safe to
+	// retry.
 	PromoteMember(ctx context.Context, in *PromoteMemberRequest, opts ...grpc.CallOption) (*PromoteMemberResponse, error)
-	// RemoveMember removes a member, which then stops serving. It may be
-	// repeated: the id of no member is answered like one just removed.
+	// RemoveMember removes a member, which then stops serving. It is safe to retry,
+	// because removing an unknown ID also succeeds.
 	RemoveMember(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*RemoveMemberResponse, error)
-	// TransferLeadership makes another voter lead. A repeat must name the voter:
-	// without an id each call moves the leadership on.
+	// TransferLeadership makes another voter the leader. A retry must name the voter,
+	// because each call without an ID moves the leadership again.
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error)
-	// Backup streams a consistent copy of everything while the cluster serves.
+	// Backup streams a consistent copy of the entire state while the cluster keeps
+	// serving.
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupResponse], error)
 }
 
@@ -927,31 +923,31 @@ type ClusterService_BackupClient = grpc.ServerStreamingClient[BackupResponse]
 // All implementations must embed UnimplementedClusterServiceServer
 // for forward compatibility.
 //
-// ClusterService returns the state of the server or cluster, and changes its
-// members. Any member answers; the leader makes the changes.
+// ClusterService reports the state of the server or cluster, and changes its
+// membership. Any member accepts these calls; the leader makes the changes.
 type ClusterServiceServer interface {
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
-	// Health tells operators how the node that is asked fares: its disk, its
-	// certificates, its clock, and how much is used of what has a bound.
+	// Health reports on the node that receives the call: its disk, certificates and
+	// clock, and its usage of limited resources.
 	Health(context.Context, *HealthRequest) (*HealthResponse, error)
-	// WhoAmI tells a caller who it has been found to be, and what the policy of the
-	// node that is asked allows it.
+	// WhoAmI returns the caller's authenticated principal, and its rights under the
+	// policy of the node that receives the call.
 	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)
-	// AddMember adds a learner, which gets the log but has no vote, or records
-	// that a member has moved to another peer address. It is refused while a
-	// member of that name has another data directory, or answers at its old
-	// address. It may be repeated.
+	// AddMember adds a learner, which receives the log but does not vote, or records
+	// a member's new peer address. It fails if a member with that name has a different
+	// data directory, or still responds at its old address. It is safe to retry.
 	AddMember(context.Context, *AddMemberRequest) (*AddMemberResponse, error)
-	// PromoteMember makes a learner that has caught up a voter. It may be
-	// repeated.
+	// PromoteMember promotes a learner that has caught up to a voter. It is safe to
+	// retry.
 	PromoteMember(context.Context, *PromoteMemberRequest) (*PromoteMemberResponse, error)
-	// RemoveMember removes a member, which then stops serving. It may be
-	// repeated: the id of no member is answered like one just removed.
+	// RemoveMember removes a member, which then stops serving. It is safe to retry,
+	// because removing an unknown ID also succeeds.
 	RemoveMember(context.Context, *RemoveMemberRequest) (*RemoveMemberResponse, error)
-	// TransferLeadership makes another voter lead. A repeat must name the voter:
-	// without an id each call moves the leadership on.
+	// TransferLeadership makes another voter the leader. A retry must name the voter,
+	// because each call without an ID moves the leadership again.
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error)
-	// Backup streams a consistent copy of everything while the cluster serves.
+	// Backup streams a consistent copy of the entire state while the cluster keeps
+	// serving.
 	Backup(*BackupRequest, grpc.ServerStreamingServer[BackupResponse]) error
 	mustEmbedUnimplementedClusterServiceServer()
 }

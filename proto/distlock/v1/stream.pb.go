@@ -69,8 +69,8 @@ func (x *MultiplexRequest) GetOperations() []*Operation {
 // Operation is one call on a stream.
 type Operation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Chosen by the client, above 0, and different from all unanswered operations
-	// of the stream: a second use ends the stream.
+	// Chosen by the client. Must be greater than 0 and unique among the stream's
+	// in-flight operations; a duplicate ends the stream.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Types that are valid to be assigned to Call:
 	//
@@ -303,13 +303,13 @@ func (*Operation_SetMetadata) isOperation_Call() {}
 
 func (*Operation_Recall) isOperation_Call() {}
 
-// CancelRequest ends an Acquire of the same stream as if its call had been
-// cancelled. An Acquire with an attempt is answered and keeps its place until
-// Abandon; without an attempt the wait is abandoned, and a grant that is not
-// yet answered is undone. Only the Acquire is answered, not the CancelRequest.
+// CancelRequest ends an Acquire on the same stream as if its call had been
+// canceled. An Acquire with an attempt gets a response, but keeps its queue position
+// until Abandon. Without an attempt, the wait is abandoned, and a grant that has not
+// been sent yet is undone. The CancelRequest itself gets no response.
 type CancelRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id of the operation.
+	// The ID of the operation to cancel.
 	Id            uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -355,14 +355,14 @@ func (x *CancelRequest) GetId() uint64 {
 type MultiplexResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Answers []*Answer              `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
-	// Losses of leases granted or renewed on this stream, soon after they happen.
-	// A slow reader may miss some: the next renewal reports them too.
+	// Losses under leases granted or renewed on this stream, sent soon after they
+	// happen. A slow reader may miss some, but the next renewal reports them too.
 	Losses []*Loss `protobuf:"bytes,2,rep,name=losses,proto3" json:"losses,omitempty"`
-	// In one message of a stream, the first unless the server has just started:
-	// the cluster_id of ClusterService.Status. Empty where nothing is kept on disk.
+	// The cluster_id from ClusterService.Status. Sent once per stream, in the first
+	// message unless the server has just started. Empty on an in-memory server.
 	ClusterId string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// Recalls of holds under leases granted or renewed on this stream, soon after
-	// they are made, without the time that is left: renew at once, the answer says it.
+	// Recalls of holds under leases granted or renewed on this stream, sent soon after
+	// they are requested. They omit the remaining time; renew immediately to get it.
 	Recalls       []*Recall `protobuf:"bytes,4,rep,name=recalls,proto3" json:"recalls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -426,7 +426,7 @@ func (x *MultiplexResponse) GetRecalls() []*Recall {
 	return nil
 }
 
-// Answer ends one operation.
+// Answer is the response to one operation.
 type Answer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -662,14 +662,14 @@ func (*Answer_SetMetadata) isAnswer_Result() {}
 
 func (*Answer_Recall) isAnswer_Result() {}
 
-// Failure is the error of one operation: the one that a single call would end
-// with.
+// Failure is the error of one operation, the same error that the equivalent unary
+// call would return.
 type Failure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Status code of gRPC.
+	// The gRPC status code.
 	Code    int32  `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	// Reason and metadata of the google.rpc.ErrorInfo.
+	// The reason and metadata from the google.rpc.ErrorInfo.
 	Reason        string            `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	Metadata      map[string]string `protobuf:"bytes,4,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Problem       *Problem          `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`

@@ -26,21 +26,21 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// StreamService carries the calls of LockService and LeaseService for clients
-// that make many at once: gathered calls leave in one message, and so do the
-// answers. A call means the same here as a single call, with the same bounds
-// and errors.
+// StreamService carries LockService and LeaseService calls for clients that make
+// many of them concurrently. It batches requests and responses into shared
+// messages. Each operation has the same semantics, limits and errors as the
+// equivalent unary call.
 type StreamServiceClient interface {
-	// Multiplex carries many operations in both directions. An operation is
-	// answered when it is done, in any order; a waiting one holds up no other.
+	// Multiplex carries many operations in both directions. Responses are sent as
+	// operations complete, in any order, so a waiting operation blocks no other.
 	//
-	// When the stream ends, however it ends, waits with a request_id and an
-	// attempt keep their places for a repeat, as those of a lost Acquire do. Waits
-	// without an attempt are abandoned, unless the connection was lost. Closing
-	// only the sending side lets everything under way finish.
+	// When the stream ends for any reason, waits with a request_id and an attempt
+	// keep their queue positions for a retry, as they do after a lost Acquire call.
+	// Waits without an attempt are abandoned, unless the connection was lost. Closing
+	// only the sending side lets all in-flight operations finish.
 	//
-	// The server stops reading while too many operations are not answered, or
-	// their answers not taken; parked waits do not count.
+	// The server stops reading while too many operations are in flight or their
+	// responses are unread. Queued waits do not count.
 	Multiplex(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[MultiplexRequest, MultiplexResponse], error)
 }
 
@@ -69,21 +69,21 @@ type StreamService_MultiplexClient = grpc.BidiStreamingClient[MultiplexRequest, 
 // All implementations must embed UnimplementedStreamServiceServer
 // for forward compatibility.
 //
-// StreamService carries the calls of LockService and LeaseService for clients
-// that make many at once: gathered calls leave in one message, and so do the
-// answers. A call means the same here as a single call, with the same bounds
-// and errors.
+// StreamService carries LockService and LeaseService calls for clients that make
+// many of them concurrently. It batches requests and responses into shared
+// messages. Each operation has the same semantics, limits and errors as the
+// equivalent unary call.
 type StreamServiceServer interface {
-	// Multiplex carries many operations in both directions. An operation is
-	// answered when it is done, in any order; a waiting one holds up no other.
+	// Multiplex carries many operations in both directions. Responses are sent as
+	// operations complete, in any order, so a waiting operation blocks no other.
 	//
-	// When the stream ends, however it ends, waits with a request_id and an
-	// attempt keep their places for a repeat, as those of a lost Acquire do. Waits
-	// without an attempt are abandoned, unless the connection was lost. Closing
-	// only the sending side lets everything under way finish.
+	// When the stream ends for any reason, waits with a request_id and an attempt
+	// keep their queue positions for a retry, as they do after a lost Acquire call.
+	// Waits without an attempt are abandoned, unless the connection was lost. Closing
+	// only the sending side lets all in-flight operations finish.
 	//
-	// The server stops reading while too many operations are not answered, or
-	// their answers not taken; parked waits do not count.
+	// The server stops reading while too many operations are in flight or their
+	// responses are unread. Queued waits do not count.
 	Multiplex(grpc.BidiStreamingServer[MultiplexRequest, MultiplexResponse]) error
 	mustEmbedUnimplementedStreamServiceServer()
 }

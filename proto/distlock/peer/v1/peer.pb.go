@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: distlock/peer/v1/peer.proto
 
-// What the members of a cluster ask each other besides raft's own messages. It
-// is served on the peer port only.
+// Calls between cluster members, other than Raft's own messages. They are served
+// on the peer port only.
 
 package peerv1
 
@@ -143,16 +143,16 @@ func (*AboutRequest) Descriptor() ([]byte, []int) {
 type AboutResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Where clients reach it.
+	// The address at which clients reach the member.
 	ClientAddress string `protobuf:"bytes,2,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
 	Version       string `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
 	AppliedIndex  uint64 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	LastIndex     uint64 `protobuf:"varint,5,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	Term          uint64 `protobuf:"varint,6,opt,name=term,proto3" json:"term,omitempty"`
 	Leader        bool   `protobuf:"varint,7,opt,name=leader,proto3" json:"leader,omitempty"`
-	// The newest kind of log entry that it knows.
+	// The highest feature level that the member supports.
 	Level uint32 `protobuf:"varint,8,opt,name=level,proto3" json:"level,omitempty"`
-	// The beginning of its policy's hash; empty without a policy.
+	// A prefix of the member's policy hash; empty without a policy.
 	Policy        string `protobuf:"bytes,9,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -253,11 +253,12 @@ func (x *AboutResponse) GetPolicy() string {
 
 type DigestRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The entry at which the asker's digest begins: only digests with the same
-	// beginning can be compared.
+	// The log index at which the caller's digest starts. Only digests with the same
+	// start can be compared.
 	Begun uint64 `protobuf:"varint,1,opt,name=begun,proto3" json:"begun,omitempty"`
 	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
-	// The asker, and its own digest: the asker may have stopped when others ask.
+	// The caller's ID and digest, included because the caller may have stopped by the
+	// time other members query it.
 	NodeId        string `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Sum           uint64 `protobuf:"fixed64,4,opt,name=sum,proto3" json:"sum,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -324,8 +325,8 @@ func (x *DigestRequest) GetSum() uint64 {
 
 type DigestResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The entry asked for, or the member's last one if that is earlier. 0 when the
-	// digest is no longer known, or has another beginning.
+	// The requested index, or the member's last one if that is lower. 0 if the digest
+	// is no longer available or has a different start.
 	Index         uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	Sum           uint64 `protobuf:"fixed64,2,opt,name=sum,proto3" json:"sum,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -4,8 +4,8 @@
 // - protoc             (unknown)
 // source: distlock/peer/v1/peer.proto
 
-// What the members of a cluster ask each other besides raft's own messages. It
-// is served on the peer port only.
+// Calls between cluster members, other than Raft's own messages. They are served
+// on the peer port only.
 
 package peerv1
 
@@ -33,8 +33,8 @@ const (
 //
 // PeerService is called by members of the same cluster.
 type PeerServiceClient interface {
-	// Term returns the term that the voter has persisted. With the answers of a
-	// majority the leader proves that there was no newer leader when it asked.
+	// Term returns the term that the voter has persisted. Responses from a majority
+	// prove to the leader that no newer leader existed when it sent the requests.
 	Term(ctx context.Context, in *TermRequest, opts ...grpc.CallOption) (*TermResponse, error)
 	// About returns the state of the member.
 	About(ctx context.Context, in *AboutRequest, opts ...grpc.CallOption) (*AboutResponse, error)
@@ -86,8 +86,8 @@ func (c *peerServiceClient) Digest(ctx context.Context, in *DigestRequest, opts 
 //
 // PeerService is called by members of the same cluster.
 type PeerServiceServer interface {
-	// Term returns the term that the voter has persisted. With the answers of a
-	// majority the leader proves that there was no newer leader when it asked.
+	// Term returns the term that the voter has persisted. Responses from a majority
+	// prove to the leader that no newer leader existed when it sent the requests.
 	Term(context.Context, *TermRequest) (*TermResponse, error)
 	// About returns the state of the member.
 	About(context.Context, *AboutRequest) (*AboutResponse, error)

@@ -50,22 +50,22 @@ class DistlockServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def CreateLock(self, request, context):
-        """CreateLock declares a lock: clock 0, not acquired.
+        """CreateLock declares a lock, which starts out free with clock 0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AcquireLock(self, request, context):
-        """AcquireLock never blocks: a free or expired lock is acquired with the next
-        clock; a held one is returned as it is, with acquired false.
+        """AcquireLock never blocks. It acquires a free or expired lock with the next
+        clock value, and returns a held lock unchanged, with acquired set to false.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReleaseLock(self, request, context):
-        """ReleaseLock takes key and clock.
+        """ReleaseLock releases the lock identified by key and clock.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -84,7 +84,7 @@ class DistlockServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DeleteLock(self, request, context):
-        """DeleteLock works whether or not the lock is held, and forgets its clock.
+        """DeleteLock deletes a lock and its clock, whether or not the lock is held.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
