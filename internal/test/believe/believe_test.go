@@ -18,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestCompareSeesEveryDifference: each kind of difference is found on its own.
+// TestCompareSeesEveryDifference checks that Compare detects each kind of difference in isolation.
 func TestCompareSeesEveryDifference(t *testing.T) {
 	hold := believe.Hold{Name: "a", Token: 1}
 	crowd := []believe.Report{{Holds: []believe.Hold{hold}, Waits: map[string]int{"b": 1}}}
@@ -27,14 +27,14 @@ func TestCompareSeesEveryDifference(t *testing.T) {
 	}
 	same := state(map[believe.Hold]string{hold: "x"}, map[string]int{"b": 1})
 	if d := believe.Compare(crowd, same, crowd, true); !d.None() {
-		t.Errorf("the same: %v", d)
+		t.Errorf("identical states differ: %v", d)
 	}
 	for what, s := range map[string]believe.State{
-		"not held":        state(nil, map[string]int{"b": 1}),
-		"another's":       state(map[believe.Hold]string{hold: "x", {Name: "a", Token: 2}: "y"}, map[string]int{"b": 1}),
-		"not in a queue":  state(map[believe.Hold]string{hold: "x"}, nil),
-		"a ghost waits":   state(map[believe.Hold]string{hold: "x"}, map[string]int{"b": 2}),
-		"granted to many": state(map[believe.Hold]string{{Name: "a", Token: 2}: "y"}, map[string]int{"b": 1}),
+		"not held":                  state(nil, map[string]int{"b": 1}),
+		"unknown holder":            state(map[believe.Hold]string{hold: "x", {Name: "a", Token: 2}: "y"}, map[string]int{"b": 1}),
+		"not in a queue":            state(map[believe.Hold]string{hold: "x"}, nil),
+		"unknown waiter":            state(map[believe.Hold]string{hold: "x"}, map[string]int{"b": 2}),
+		"granted to another client": state(map[believe.Hold]string{{Name: "a", Token: 2}: "y"}, map[string]int{"b": 1}),
 	} {
 		if d := believe.Compare(crowd, s, crowd, true); d.None() {
 			t.Errorf("%s: no difference", what)
@@ -42,16 +42,16 @@ func TestCompareSeesEveryDifference(t *testing.T) {
 	}
 	operated := []believe.Report{{Holds: []believe.Hold{{Name: "op/a", Token: 1}}}}
 	if d := believe.Compare(operated, state(nil, nil), operated, false); !d.None() {
-		t.Errorf("what an operator has just ended: %v", d)
+		t.Errorf("a hold that an operator just ended was reported: %v", d)
 	}
 	if d := believe.Compare(operated, state(nil, nil), operated, true); d.None() {
-		t.Error("what an operator ended long ago: no difference")
+		t.Error("a hold that an operator ended long ago was not reported")
 	}
 }
 
 var inMemory = client.WithDialOptions(grpc.WithContextDialer(memnet.Dial))
 
-// serve runs a server for as long as the test, with a client of it.
+// serve runs a server until the test ends and returns a client connected to it.
 func serve(t *testing.T) (context.Context, *server.Server, *client.Client) {
 	t.Helper()
 	l, err := memnet.Listen("tcp", "127.0.0.1:0")
@@ -69,19 +69,19 @@ func serve(t *testing.T) (context.Context, *server.Server, *client.Client) {
 		cancel()
 		<-ended
 	})
-	look, err := client.New([]string{l.Addr().String()}, inMemory)
+	observer, err := client.New([]string{l.Addr().String()}, inMemory)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { look.Close() })
-	return ctx, srv, look
+	t.Cleanup(func() { observer.Close() })
+	return ctx, srv, observer
 }
 
-// TestACrowdWithoutFaults comes to rest, agrees with the server, and leaves
-// nothing behind.
-func TestACrowdWithoutFaults(t *testing.T) {
+// TestCrowdsAgreeWithServerWithoutFaults checks that crowds become idle, agree with the server
+// and leave nothing behind.
+func TestCrowdsAgreeWithServerWithoutFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, srv, look := serve(t)
+		ctx, srv, observer := serve(t)
 		var crowds believe.Crowds
 		for i := range 4 {
 			cfg := believe.Config{
@@ -100,7 +100,7 @@ func TestACrowdWithoutFaults(t *testing.T) {
 		}
 		for range 3 {
 			time.Sleep(700 * time.Millisecond)
-			ops, err := believe.Round(ctx, look, crowds, 3*time.Second)
+			ops, err := believe.Round(ctx, observer, crowds, 3*time.Second)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -112,17 +112,17 @@ func TestACrowdWithoutFaults(t *testing.T) {
 	})
 }
 
-// party is a Party that says always the same.
+// party is a Party that always returns the same reports.
 type party []believe.Report
 
 func (p party) Tell(believe.Order) error           { return nil }
 func (p party) Reports() ([]believe.Report, error) { return p, nil }
 
-// TestTwice: a hold that the server does not have and a broken promise are
-// found, and a server out of reach is not taken for one that agrees.
+// TestTwice checks that Twice detects a hold that the server lacks and a violation that a
+// client reports, and that it does not count an unreachable server as agreeing.
 func TestTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, _, look := serve(t)
+		ctx, _, observer := serve(t)
 		gone, away := context.WithCancel(ctx)
 		away()
 		fine, broken := party{{}}, party{{Faults: []string{"a promise"}}}
@@ -137,11 +137,11 @@ func TestTwice(t *testing.T) {
 			{"they agree", ctx, fine, true, false},
 			{"not held", ctx, wrong, true, true},
 			{"a broken promise", ctx, broken, false, true},
-			{"out of reach", gone, wrong, false, false},
-			{"out of reach, and a broken promise", gone, broken, false, true},
+			{"unreachable", gone, wrong, false, false},
+			{"unreachable, with a broken promise", gone, broken, false, true},
 		} {
-			if compared, err := believe.Twice(x.ctx, look, x.party); compared != x.compared || (err != nil) != x.fails {
-				t.Errorf("%s: compared is %v, and the error %v", x.what, compared, err)
+			if compared, err := believe.Twice(x.ctx, observer, x.party); compared != x.compared || (err != nil) != x.fails {
+				t.Errorf("%s: compared = %v, err = %v", x.what, compared, err)
 			}
 		}
 	})

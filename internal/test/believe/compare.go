@@ -9,13 +9,13 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// State is what the server has, of all locks.
+// State is the server's view of all locks.
 type State struct {
 	Holds map[Hold]string // with their owners
 	Waits map[string]int
 }
 
-// Read lists what the server has.
+// Read fetches the server's state.
 func Read(ctx context.Context, c *client.Client) (State, error) {
 	s := State{Holds: make(map[Hold]string), Waits: make(map[string]int)}
 	for k, err := range c.List(ctx, "") {
@@ -37,13 +37,12 @@ func Read(ctx context.Context, c *client.Client) (State, error) {
 
 // Difference lists where the server and the crowds disagree.
 type Difference struct {
-	// Twice are holds that crowds believed in before and after the server was
-	// read, and that it does not have: their locks may have been granted to
-	// others.
+	// Twice lists holds that the server lacks although a crowd considered them held both
+	// before and after the read. Their locks may have been granted to other clients.
 	Twice []string
-	// Unknown are holds that no crowd believes in, and waits of no crowd.
+	// Unknown lists holds and waiters on the server that no crowd knows about.
 	Unknown []string
-	// Missing are waits that the server does not have.
+	// Missing lists waiters that the server lacks.
 	Missing []string
 }
 
@@ -55,7 +54,7 @@ func (d Difference) String() string {
 	for _, part := range []struct {
 		what string
 		list []string
-	}{{"believed, and not held", d.Twice}, {"held or waiting, and nobody knows", d.Unknown}, {"waiting, and not in the queue", d.Missing}} {
+	}{{"considered held but not on the server", d.Twice}, {"on the server but unknown to clients", d.Unknown}, {"waiting but not queued", d.Missing}} {
 		if n := len(part.list); n > 0 {
 			fmt.Fprintf(&b, "%s: %d: %s; ", part.what, n, strings.Join(part.list[:min(n, 12)], ", "))
 		}
@@ -63,9 +62,9 @@ func (d Difference) String() string {
 	return strings.TrimSuffix(b.String(), "; ")
 }
 
-// Compare compares a state with what crowds reported before it was read and
-// after it. A holder hears later of an end by an operator, so that holds which
-// operators may end count only when the crowds are quiet.
+// Compare compares a server state with the crowds' reports from before and after it was read.
+// When an operator ends a hold, the holder finds out only later, so holds that operators may
+// end are compared only if quiet is set.
 func Compare(before []Report, s State, after []Report, quiet bool) (d Difference) {
 	believed := map[Hold]int{}
 	waits := map[string]int{}

@@ -1,7 +1,7 @@
-// Package believe has clients of package client take, keep, lose and release
-// locks in every way there is, and compares what the server has with what they
-// believe. Crowd does the work, Compare the comparison; the faults are the
-// caller's: a simulation, or real processes behind a proxy.
+// Package believe checks that real clients and the server agree on which locks are held. A
+// Crowd uses package client to acquire, hold, lose and release locks in every supported way,
+// and Compare compares its view with the server's. The caller injects the faults, either in a
+// simulation or with real processes behind a proxy.
 package believe
 
 import (
@@ -16,61 +16,61 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// Config says what a Crowd does.
+// Config configures a Crowd.
 type Config struct {
 	Endpoints []string
-	Options   []client.Option // of each of its clients
-	Owner     string          // another for each crowd
+	Options   []client.Option // for each of the crowd's clients
+	Owner     string          // must be unique per crowd
 	Seed      uint64
-	Hot       int           // locks that all crowds compete for
-	Callers   int           // goroutines that use the client at once
-	Locks     int           // the most under one lease
+	Hot       int           // number of locks that all crowds compete for
+	Callers   int           // number of goroutines that use the client concurrently
+	Locks     int           // maximum number of locks under one lease
 	MinTTL    time.Duration // of leases
 	MaxTTL    time.Duration
-	Pause     time.Duration // between two operations of a caller, and about as long as a lock is held
+	Pause     time.Duration // average time between a caller's operations, and roughly how long a lock is held
 }
 
-// Hold is a lock that a crowd believes to hold.
+// Hold is a lock that a crowd considers held.
 type Hold struct {
 	Name  string
 	Token uint64
 }
 
-// Report is what a crowd believes and has done.
+// Report is a crowd's view of its locks and a summary of its activity.
 type Report struct {
 	Holds  []Hold
-	Waits  map[string]int // acquisitions that wait without a bound, by lock
-	Busy   int            // callers in the middle of something that ends by itself
-	Ops    int            // operations done
-	Faults []string       // promises that were broken
+	Waits  map[string]int // acquisitions waiting with no time limit, by lock
+	Busy   int            // callers in an operation that will finish without outside help
+	Ops    int            // completed operations
+	Faults []string       // violations of the client's guarantees
 }
 
-// Crowd is a client, replaced now and then, and its callers. Its methods may be
-// called from any goroutine.
+// Crowd is a group of callers that share a client, which is occasionally replaced. It is safe
+// for concurrent use.
 type Crowd struct {
 	cfg   Config
 	ctx   context.Context
 	end   context.CancelFunc
 	group sync.WaitGroup
 
-	mu      sync.Mutex
-	changed *sync.Cond
-	client  *client.Client
-	locks   map[*client.Lock]*client.Client // with the client that took it
-	waits   map[string]int
-	busy    int
-	ops     int
-	faults  []string
-	resting bool // nothing new begins, and held locks are kept
-	giving  bool // held locks are released
+	mu        sync.Mutex
+	changed   *sync.Cond
+	client    *client.Client
+	locks     map[*client.Lock]*client.Client // maps each lock to the client that acquired it
+	waits     map[string]int
+	busy      int
+	ops       int
+	faults    []string
+	resting   bool // start no new operations, and keep held locks
+	releasing bool // release held locks
 }
 
-// Start begins the work.
+// Start creates a crowd and starts its callers.
 func Start(cfg Config) (*Crowd, error) {
 	c := &Crowd{cfg: cfg, locks: make(map[*client.Lock]*client.Client), waits: make(map[string]int)}
 	c.changed = sync.NewCond(&c.mu)
 	c.ctx, c.end = context.WithCancel(context.Background())
-	fresh, err := c.fresh()
+	fresh, err := c.newClient()
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func Start(cfg Config) (*Crowd, error) {
 	return c, nil
 }
 
-func (c *Crowd) fresh() (*client.Client, error) {
+func (c *Crowd) newClient() (*client.Client, error) {
 	return client.New(c.cfg.Endpoints, append(c.cfg.Options[:len(c.cfg.Options):len(c.cfg.Options)], client.WithOwner(c.cfg.Owner))...)
 }
 
@@ -101,17 +101,17 @@ func (c *Crowd) set(fn func()) {
 	c.changed.Broadcast()
 }
 
-// Rest makes the crowd begin nothing new, and keep its locks.
+// Rest makes the crowd stop starting operations and keep its locks.
 func (c *Crowd) Rest() { c.set(func() { c.resting = true }) }
 
-// Give makes the crowd begin nothing new, and release its locks, also those
-// granted from now on.
-func (c *Crowd) Give() { c.set(func() { c.resting, c.giving = true, true }) }
+// Give makes the crowd stop starting operations and release its locks, including any that are
+// granted later.
+func (c *Crowd) Give() { c.set(func() { c.resting, c.releasing = true, true }) }
 
-// Work makes the crowd go on after Rest or Give.
-func (c *Crowd) Work() { c.set(func() { c.resting, c.giving = false, false }) }
+// Work resumes normal operation after Rest or Give.
+func (c *Crowd) Work() { c.set(func() { c.resting, c.releasing = false, false }) }
 
-// Report returns what the crowd believes now.
+// Report returns the crowd's current view.
 func (c *Crowd) Report() Report {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,7 +127,7 @@ func (c *Crowd) Report() Report {
 	return r
 }
 
-// Close ends the crowd as a process that stops cleanly does.
+// Close stops the crowd like a process that shuts down cleanly.
 func (c *Crowd) Close() {
 	c.end()
 	c.set(func() {})
@@ -138,32 +138,32 @@ func (c *Crowd) Close() {
 	c.group.Wait()
 }
 
-// pause stops a caller while the crowd rests: a caller with locks goes on when
-// they are to be released, one without locks when there is work again. It
-// returns false at the end.
+// pause blocks a caller while the crowd rests. A caller that holds locks continues once they
+// are to be released, and any caller continues once work resumes. pause returns false if the
+// crowd is closed.
 func (c *Crowd) pause(holds int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.busy--
-	for c.resting && !(c.giving && holds > 0) && c.ctx.Err() == nil {
+	for c.resting && !(c.releasing && holds > 0) && c.ctx.Err() == nil {
 		c.changed.Wait()
 	}
 	c.busy++
 	return c.ctx.Err() == nil
 }
 
-// given reports whether locks are to be released.
-func (c *Crowd) given() bool {
+// shouldRelease reports whether the crowd has been asked to release its locks.
+func (c *Crowd) shouldRelease() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.giving
+	return c.releasing
 }
 
 func (c *Crowd) fault(format string, args ...any) {
 	c.set(func() { c.faults = append(c.faults, c.cfg.Owner+": "+fmt.Sprintf(format, args...)) })
 }
 
-func (c *Crowd) now() *client.Client {
+func (c *Crowd) currentClient() *client.Client {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.client
@@ -182,61 +182,61 @@ func (c *Crowd) ttl(r *rand.Rand) time.Duration {
 
 func (c *Crowd) hot(r *rand.Rand) string { return fmt.Sprint("hot/", r.IntN(c.cfg.Hot)) }
 
-// op does one operation of a caller.
+// op performs one random operation for a caller.
 func (c *Crowd) op(r *rand.Rand, caller int) {
 	own := fmt.Sprint("own/", c.cfg.Owner, "/", caller)
 	switch n := r.IntN(100); {
 	case n < 35:
-		c.hold(r, c.now(), c.hot(r), client.TTL(c.ttl(r)))
+		c.hold(r, c.currentClient(), c.hot(r), client.TTL(c.ttl(r)))
 	case n < 50:
-		c.hold(r, c.now(), own, client.TTL(c.ttl(r)))
+		c.hold(r, c.currentClient(), own, client.TTL(c.ttl(r)))
 	case n < 60:
-		c.hold(r, c.now(), "op/"+own, client.TTL(c.ttl(r)))
+		c.hold(r, c.currentClient(), "op/"+own, client.TTL(c.ttl(r)))
 	case n < 66:
-		c.hold(r, c.now(), own, client.TTL(c.ttl(r)), client.NoRenew())
+		c.hold(r, c.currentClient(), own, client.TTL(c.ttl(r)), client.NoRenew())
 	case n < 74:
 		ctx, cancel := context.WithTimeout(c.ctx, 2*c.cfg.MaxTTL)
-		id, err := c.now().Admin().Grant(ctx, c.ttl(r))
+		id, err := c.currentClient().Admin().Grant(ctx, c.ttl(r))
 		cancel()
 		if err == nil {
-			c.hold(r, c.now(), own+"/under", client.UnderLeaseID(id))
+			c.hold(r, c.currentClient(), own+"/under", client.UnderLeaseID(id))
 		}
 	case n < 94:
 		c.lease(r, own)
 	case n < 97 && caller == 0:
-		c.replace()
+		c.replaceClient()
 	default:
-		c.hold(r, c.now(), c.hot(r), client.TTL(c.ttl(r)), client.Wait(time.Duration(r.Int64N(int64(c.cfg.MaxTTL)))))
+		c.hold(r, c.currentClient(), c.hot(r), client.TTL(c.ttl(r)), client.Wait(time.Duration(r.Int64N(int64(c.cfg.MaxTTL)))))
 	}
 }
 
-// taker takes locks, from a client or under one of its leases.
-type taker struct {
+// acquirer acquires locks, either directly on a client or under one of its leases.
+type acquirer struct {
 	acquire, try func(ctx context.Context, name string) (*client.Lock, error)
 }
 
-func byItself(c *client.Client, opts ...client.AcquireOption) taker {
+func withImplicitLease(c *client.Client, opts ...client.AcquireOption) acquirer {
 	var now []client.TryAcquireOption
 	for _, opt := range opts {
 		if opt, ok := opt.(client.TryAcquireOption); ok {
 			now = append(now, opt)
 		}
 	}
-	return taker{
+	return acquirer{
 		func(ctx context.Context, name string) (*client.Lock, error) { return c.Acquire(ctx, name, opts...) },
 		func(ctx context.Context, name string) (*client.Lock, error) { return c.TryAcquire(ctx, name, now...) },
 	}
 }
 
-func under(l *client.Lease) taker {
-	return taker{
+func underLease(l *client.Lease) acquirer {
+	return acquirer{
 		func(ctx context.Context, name string) (*client.Lock, error) { return l.Acquire(ctx, name) },
 		func(ctx context.Context, name string) (*client.Lock, error) { return l.TryAcquire(ctx, name) },
 	}
 }
 
-// take asks for a lock in one of many ways; nil when it is not granted.
-func (c *Crowd) take(r *rand.Rand, by *client.Client, from taker, name string) *client.Lock {
+// acquire requests a lock in a randomly chosen way. It returns nil if the lock is not granted.
+func (c *Crowd) acquire(r *rand.Rand, by *client.Client, from acquirer, name string) *client.Lock {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	var l *client.Lock
@@ -244,7 +244,7 @@ func (c *Crowd) take(r *rand.Rand, by *client.Client, from taker, name string) *
 	switch r.IntN(5) {
 	case 0:
 		l, err = from.try(ctx, name)
-	case 1: // cancelled at any moment, often beside its answer
+	case 1: // canceled at a random moment, often racing with the response
 		at := time.Duration(r.Int64N(int64(5 * time.Millisecond)))
 		if r.IntN(2) == 0 {
 			at = time.Duration(r.Int64N(int64(c.cfg.MaxTTL)))
@@ -276,25 +276,25 @@ func (c *Crowd) take(r *rand.Rand, by *client.Client, from taker, name string) *
 	return l
 }
 
-// hold takes a lock, keeps it for a while and releases it, unless it is lost.
+// hold acquires a lock, holds it for a while and releases it, unless it is lost first.
 func (c *Crowd) hold(r *rand.Rand, by *client.Client, name string, opts ...client.AcquireOption) {
-	if l := c.take(r, by, byItself(by, opts...), name); l != nil {
+	if l := c.acquire(r, by, withImplicitLease(by, opts...), name); l != nil {
 		c.keep(r, l)
-		c.give(r, l)
+		c.release(r, l)
 	}
 }
 
-// keep holds a lock for a while, and as long as the crowd rests.
+// keep holds a lock for a while, and for as long as the crowd rests.
 func (c *Crowd) keep(r *rand.Rand, l *client.Lock) {
-	if !c.given() && l.Err() == nil {
+	if !c.shouldRelease() && l.Err() == nil {
 		c.sleep(r, c.cfg.Pause)
 		c.pause(1)
 	}
 }
 
-// give releases a lock: normally, with a context that has ended or ends
-// meanwhile, or by its token as an operator does.
-func (c *Crowd) give(r *rand.Rand, l *client.Lock) {
+// release releases a lock in a randomly chosen way: normally, with a context that is canceled
+// before or during the call, or by token as an operator would.
+func (c *Crowd) release(r *rand.Rand, l *client.Lock) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.cfg.MaxTTL)
 	defer cancel()
 	switch r.IntN(6) {
@@ -305,14 +305,14 @@ func (c *Crowd) give(r *rand.Rand, l *client.Lock) {
 	}
 	if strings.HasPrefix(l.Name(), "op/") && r.IntN(2) == 0 {
 		if r.IntN(2) == 0 {
-			c.now().Admin().ForceRelease(ctx, l.Name(), l.Token(), "operator")
+			c.currentClient().Admin().ForceRelease(ctx, l.Name(), l.Token(), "operator")
 		} else {
-			c.now().Admin().Release(ctx, l.Name(), l.Token())
+			c.currentClient().Admin().Release(ctx, l.Name(), l.Token())
 		}
 	}
 	l.Release(ctx)
 	if l.Err() == nil {
-		c.fault("%s is believed after its release", l.Name())
+		c.fault("%s is still considered held after its release", l.Name())
 	}
 	c.set(func() { delete(c.locks, l) })
 }
@@ -321,7 +321,7 @@ func (c *Crowd) give(r *rand.Rand, l *client.Lock) {
 func (c *Crowd) lease(r *rand.Rand, own string) {
 	ctx, cancel := context.WithTimeout(c.ctx, 2*c.cfg.MaxTTL)
 	defer cancel()
-	by := c.now()
+	by := c.currentClient()
 	lease, err := by.Grant(ctx, c.ttl(r))
 	if err != nil {
 		return
@@ -333,21 +333,21 @@ func (c *Crowd) lease(r *rand.Rand, own string) {
 	var mu sync.Mutex
 	var locks []*client.Lock
 	var group sync.WaitGroup
-	const at = 8 // acquisitions at once
-	for k := range min(at, n) {
+	const workers = 8 // concurrent acquisitions
+	for k := range min(workers, n) {
 		seeded := rand.New(rand.NewPCG(r.Uint64(), uint64(k)))
 		c.set(func() { c.busy++ })
 		group.Go(func() {
 			defer c.set(func() { c.busy-- })
-			for i := k; i < n && lease.Err() == nil && !c.given(); i += at {
+			for i := k; i < n && lease.Err() == nil && !c.shouldRelease(); i += workers {
 				name := fmt.Sprint(own, "/", i)
 				if i < 2 && seeded.IntN(2) == 0 {
 					name = c.hot(seeded)
 				}
-				if l := c.take(seeded, by, under(lease), name); l != nil {
+				if l := c.acquire(seeded, by, underLease(lease), name); l != nil {
 					if name[0] == 'h' || seeded.IntN(8) == 0 {
 						c.keep(seeded, l)
-						c.give(seeded, l)
+						c.release(seeded, l)
 						continue
 					}
 					mu.Lock()
@@ -357,11 +357,11 @@ func (c *Crowd) lease(r *rand.Rand, own string) {
 			}
 		})
 	}
-	c.set(func() { c.busy-- }) // its goroutines are busy instead
+	c.set(func() { c.busy-- }) // the workers count as busy instead
 	group.Wait()
 	c.set(func() { c.busy++ })
 	for range 1 + r.IntN(3) {
-		if lease.Err() == nil && !c.given() {
+		if lease.Err() == nil && !c.shouldRelease() {
 			c.sleep(r, c.cfg.Pause)
 			c.pause(1)
 		}
@@ -369,7 +369,7 @@ func (c *Crowd) lease(r *rand.Rand, own string) {
 	c.set(func() { c.ops += len(locks) })
 	if r.IntN(3) > 0 {
 		for _, l := range locks {
-			c.give(r, l)
+			c.release(r, l)
 		}
 	}
 	ended, stop := context.WithTimeout(context.Background(), c.cfg.MaxTTL)
@@ -377,15 +377,15 @@ func (c *Crowd) lease(r *rand.Rand, own string) {
 	lease.Revoke(ended)
 	for _, l := range locks {
 		if l.Err() == nil {
-			c.fault("%s is believed after the end of its lease", l.Name())
+			c.fault("%s is still considered held after its lease was revoked", l.Name())
 		}
 		c.set(func() { delete(c.locks, l) })
 	}
 }
 
-// replace closes the client while callers use it, and makes another.
-func (c *Crowd) replace() {
-	fresh, err := c.fresh()
+// replaceClient creates a new client and closes the old one while callers are still using it.
+func (c *Crowd) replaceClient() {
+	fresh, err := c.newClient()
 	if err != nil {
 		c.fault("%v", err)
 		return
@@ -393,7 +393,7 @@ func (c *Crowd) replace() {
 	var old *client.Client
 	var had []*client.Lock
 	c.set(func() {
-		if c.ctx.Err() != nil { // Close closes the present one
+		if c.ctx.Err() != nil { // Close closes the current client
 			old = fresh
 			return
 		}
@@ -409,7 +409,7 @@ func (c *Crowd) replace() {
 	defer c.mu.Unlock()
 	for _, l := range had {
 		if c.locks[l] == old && l.Err() == nil {
-			c.faults = append(c.faults, c.cfg.Owner+": "+l.Name()+" is believed after Close")
+			c.faults = append(c.faults, c.cfg.Owner+": "+l.Name()+" is still considered held after Close")
 		}
 	}
 }

@@ -9,23 +9,23 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// Order is what crowds are told to do.
+// Order is a command for crowds.
 type Order string
 
-// The orders, by the names of Crowd's methods.
+// Each order calls the Crowd method of the same name.
 const (
 	Rest Order = "rest"
 	Give Order = "give"
 	Work Order = "work"
 )
 
-// Party is all clients of a server.
+// Party is the set of all clients of a server.
 type Party interface {
 	Tell(Order) error
 	Reports() ([]Report, error)
 }
 
-// Crowds are a Party in this process.
+// Crowds is a Party that runs in this process.
 type Crowds []*Crowd
 
 // Tell implements Party.
@@ -51,12 +51,12 @@ func (list Crowds) Reports() (reports []Report, err error) {
 	return reports, nil
 }
 
-// Twice reads the server while the crowds work, and fails when they believed
-// all the while in a hold that it does not have. The server may be out of
-// reach: compared says whether it was read, and callers must see to it that it
-// was now and then.
-func Twice(ctx context.Context, look *client.Client, party Party) (compared bool, err error) {
-	d, _, err := once(ctx, look, party, false)
+// Twice reads the server's state while the crowds work. It returns an error if the server
+// lacks a hold that a crowd considered held throughout the read. The server may be
+// unreachable, so compared reports whether the read succeeded. Callers must check that it
+// succeeds at least occasionally.
+func Twice(ctx context.Context, observer *client.Client, party Party) (compared bool, err error) {
+	d, _, err := compareOnce(ctx, observer, party, false)
 	var unread *unreadError
 	switch {
 	case errors.As(err, &unread):
@@ -69,19 +69,19 @@ func Twice(ctx context.Context, look *client.Client, party Party) (compared bool
 	return true, nil
 }
 
-// unreadError says that the server was not read.
+// unreadError means that the server's state could not be read.
 type unreadError struct{ error }
 
 func (e *unreadError) Unwrap() error { return e.error }
 
-// once compares once. Errors: *unreadError, the party's, and promises that its
-// clients found broken.
-func once(ctx context.Context, look *client.Client, party Party, quiet bool) (d Difference, state State, err error) {
+// compareOnce makes one comparison. Its error is an *unreadError, an error from the party, or a
+// violation that one of the party's clients found.
+func compareOnce(ctx context.Context, observer *client.Client, party Party, quiet bool) (d Difference, state State, err error) {
 	before, err := party.Reports()
 	if err != nil {
 		return d, state, err
 	}
-	state, unread := Read(ctx, look)
+	state, unread := Read(ctx, observer)
 	after, err := party.Reports()
 	if err != nil {
 		return d, state, err
@@ -97,11 +97,11 @@ func once(ctx context.Context, look *client.Client, party Party, quiet bool) (d 
 	return Compare(before, state, after, quiet), state, nil
 }
 
-// Round is a quiet moment after faults: the crowds rest until the server has
-// exactly what they believe, then release everything until it has nothing. Each
-// step may take up to patience: the longest TTL, the TTL of a dead client, and
-// the longest operation. Then the crowds work again.
-func Round(ctx context.Context, look *client.Client, party Party, patience time.Duration) (ops int, err error) {
+// Round checks consistency after the faults have ended. First the crowds rest until the
+// server's state matches their view exactly. Then they release everything until the server is
+// empty, and finally they resume work. Each step may take up to patience, which must cover the
+// longest TTL, the TTL of a dead client and the longest operation.
+func Round(ctx context.Context, observer *client.Client, party Party, patience time.Duration) (ops int, err error) {
 	steps := []struct {
 		order Order
 		done  func(d Difference, s State, busy, holds int) bool
@@ -118,7 +118,7 @@ func Round(ctx context.Context, look *client.Client, party Party, patience time.
 		began := time.Now()
 		for {
 			quiet := time.Since(began) > patience/2
-			d, s, err := once(ctx, look, party, quiet)
+			d, s, err := compareOnce(ctx, observer, party, quiet)
 			if err != nil {
 				return 0, fmt.Errorf("%s: %w", step.order, err)
 			}
@@ -138,7 +138,7 @@ func Round(ctx context.Context, look *client.Client, party Party, patience time.
 				break
 			}
 			if time.Since(began) > patience {
-				return ops, fmt.Errorf("%s: after %v: %d busy, %d believed, %d held, %d queues; %v", step.order, patience, busy, holds, len(s.Holds), len(s.Waits), d)
+				return ops, fmt.Errorf("%s: after %v: %d busy, %d considered held, %d held on the server, %d queues; %v", step.order, patience, busy, holds, len(s.Holds), len(s.Waits), d)
 			}
 			time.Sleep(20 * time.Millisecond)
 		}

@@ -1,6 +1,6 @@
-// Package check holds the service's promises as functions over a recorded
-// history. The simulation and the tests of real processes record; a violation
-// names the invariant and the events that contradict each other.
+// Package check verifies distlock's invariants against a recorded history. The simulation and
+// the end-to-end tests record the history. Each violation names the invariant and the events
+// that contradict each other.
 package check
 
 import (
@@ -11,33 +11,33 @@ import (
 	"time"
 )
 
-// Kind says what an event reports, and so which of its fields mean anything.
+// Kind is the type of an event. It determines which of the event's fields are set.
 type Kind uint8
 
-// What clients saw.
+// Events that clients observe.
 const (
 	Asked      Kind = 1 + iota // an acquisition is sent for the first time: Request, Sent, Forever
-	Acquired                   // its grant is acknowledged: Request, Lease, Token, Locks, Sent
-	Refused                    // it got a definite no: Request
-	Cancelling                 // its client no longer wants it: Request
-	Cancelled                  // its abandonment is acknowledged: Request
-	Gone                       // client Who ended: its requests need no answer
+	Acquired                   // the grant is acknowledged: Request, Lease, Token, Locks, Sent
+	Refused                    // the acquisition is definitely refused: Request
+	Cancelling                 // the client gives up on the acquisition: Request
+	Cancelled                  // the abandonment is acknowledged: Request
+	Gone                       // client Who exited, so its requests need no response
 	Releasing                  // a release is sent for the first time: Token
 	Released                   // a release is acknowledged: Token
 	Revoked                    // a revocation is acknowledged: Lease
 	Renewed                    // a renewal sent at Sent is acknowledged: Lease, TTL
-	Promised                   // a renewal sent at Sent leaves the hold with Token, for TTL
-	Believes                   // Who believes in its hold of Locks with Token, until Until at the latest
-	Doubts                     // Who no longer believes in Token
+	Promised                   // a renewal sent at Sent guarantees the hold with Token for TTL
+	Believes                   // Who considers Locks held with Token, at most until Until
+	Doubts                     // Who stops considering Token held
 	Wrote                      // a guarded resource accepted a write: Locks[0], Token, Floor
-	Read                       // a linearizable read begun at Sent: Locks[0], Holders
-	Progressed                 // a request made by Who at Sent was served
+	Read                       // a linearizable read that started at Sent: Locks[0], Holders
+	Progressed                 // a request that Who sent at Sent was served
 )
 
-// What the store did, each change once, in the order of its commit.
+// Changes to the store. Each is recorded once, in commit order.
 const (
-	LeaseMade  Kind = 64 + iota // Lease, TTL, Request if it was made with an acquisition
-	Touched                     // the leader gave Lease, or that made with Request, its whole TTL again (a renewal, a repeat, a waiter that left)
+	LeaseMade  Kind = 64 + iota // Lease, TTL, and Request for an implicit lease
+	Touched                     // the leader restarted the TTL of Lease, or of Request's implicit lease (on a renewal, a retry, or a waiter leaving)
 	LeaseEnded                  // Lease, Cause
 	Queued                      // Request waits for Locks
 	Granted                     // Request, Lease, Token, Locks
@@ -45,25 +45,25 @@ const (
 	HoldEnded                   // Token, Cause
 )
 
-// What happened to the world.
+// Events in the cluster and its environment.
 const (
 	Applied   Kind = 128 + iota // replica Who has state Hash at Index
-	Disturbed                   // from here on the leader's clocks may begin anew
+	Disturbed                   // the leader may restart its lease timers at this point
 	Healed                      // the last fault has ended
 	Noted                       // Cause is a note for the reader
 )
 
-// The causes of an end, in the service's own words.
+// The reasons why a hold, lease or wait ends.
 const (
 	Expired  = "expired"
-	Recalled = "recalled"  // not given back in time
-	ByOthers = "by others" // revoked, force-released, deleted: at once, on purpose
+	Recalled = "recalled"  // not released before the recall deadline
+	ByOthers = "by others" // revoked, force-released or deleted: deliberate and immediate
 	Cleanly  = "released"
 )
 
-// Event is one thing that happened.
+// Event is one entry in a history.
 type Event struct {
-	At   time.Duration // on the judge's one clock
+	At   time.Duration // on the single reference clock
 	Kind Kind
 	Who  int // the client or node
 
@@ -74,10 +74,10 @@ type Event struct {
 	Locks   []string
 	Floors  []uint64 // of a grant, by lock
 	Shared  bool
-	Forever bool // the wait has no bound
+	Forever bool // the wait has no time limit
 	Limit   int  // of a shared hold; 0 for none
-	Permits int  // of the limit; 0 for one
-	Handed  bool // a hold was handed over to a grant: it may pass others
+	Permits int  // the share of Limit that the hold uses; 0 means 1
+	Handed  bool // the grant comes from a handover, so it may skip the queue
 	TTL     time.Duration
 	Sent    time.Duration
 	Until   time.Duration
@@ -87,16 +87,16 @@ type Event struct {
 	Hash    uint64
 }
 
-// History is the recorded events, and the bounds that the promises depend on.
+// History holds the recorded events and the limits that the invariants depend on.
 type History struct {
-	// Rate is how much faster or slower than the judge's clock a server's may
-	// run: 0.01 for 1 %.
+	// Rate is how much faster or slower than the reference clock a server's clock may run:
+	// 0.01 means 1%.
 	Rate float64
-	// Lag bounds an expiry's lag when nothing is wrong: a tick of the wheel
-	// and the commits that it may wait for.
+	// Lag is how late an expiry may be in the absence of faults: one tick of the timer wheel
+	// plus the commits that it may wait for.
 	Lag time.Duration
-	// Heal bounds the time from the end of the last fault to progress: two
-	// elections and a TTL.
+	// Heal is the longest allowed time from the end of the last fault to progress: two
+	// elections plus one TTL.
 	Heal time.Duration
 	// End is when the recording ended.
 	End time.Duration
@@ -105,8 +105,8 @@ type History struct {
 	events []Event
 }
 
-// Add records an event. It may be called from any goroutine; events of equal
-// times keep the order in which they were added.
+// Add records an event. It is safe for concurrent use. Events with the same time keep the
+// order in which they were added.
 func (h *History) Add(e Event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -159,7 +159,7 @@ func (e Event) String() string {
 	return b.String()
 }
 
-// Violation is a broken promise.
+// Violation is a violation of an invariant.
 type Violation struct {
 	Invariant string // "I1" to "I8"
 	At        time.Duration
@@ -168,19 +168,19 @@ type Violation struct {
 
 func (v Violation) String() string { return fmt.Sprintf("%s at %v: %s", v.Invariant, v.At, v.Msg) }
 
-// Invariants are the checkers by name.
+// Invariants lists every invariant with its checker.
 var Invariants = []struct {
 	Name, Promise string
 	Check         func(*History) []Violation
 }{
 	{"I1", "accepted tokens never decrease; locally valid windows of an exclusive lock never overlap", ExclusionHolds},
-	{"I2", "tokens strictly rise, per lock and store-wide", TokensRise},
-	{"I3", "nothing acknowledged is lost; a request has one answer", NothingIsLost},
-	{"I4", "no lease or hold ends before the send time of its last acknowledged renewal and what it promised", NoLeaseEndsEarly},
-	{"I5", "expiry is late by a tick and its commits at most", NoLeaseEndsLate},
-	{"I6", "waiters are served in order; each gets a definite answer; a cancelled one is never granted", QueuesAreFair},
+	{"I2", "tokens strictly increase, per lock and store-wide", TokensRise},
+	{"I3", "nothing acknowledged is lost; a request has one outcome", NothingIsLost},
+	{"I4", "no lease or hold ends before the send time of its last acknowledged renewal plus the TTL that it promised", NoLeaseEndsEarly},
+	{"I5", "expiry is late by at most one tick plus its commits", NoLeaseEndsLate},
+	{"I6", "waiters are served in order; each gets a definite response; a canceled waiter is never granted", QueuesAreFair},
 	{"I7", "replicas are identical at equal index", ReplicasAgree},
-	{"I8", "after the faults there is progress", FaultsHeal},
+	{"I8", "the service makes progress after the faults end", FaultsHeal},
 }
 
 // All runs every checker.
@@ -199,7 +199,7 @@ type collector struct {
 }
 
 func (c *collector) add(at time.Duration, format string, args ...any) {
-	const most = 10 // the first ones are enough
+	const most = 10 // the first few are enough
 	if len(c.list) < most {
 		c.list = append(c.list, Violation{c.name, at, fmt.Sprintf(format, args...)})
 	}

@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// inTime returns the events in order of time.
-func (h *History) inTime() []Event {
+// byTime returns the events sorted by time.
+func (h *History) byTime() []Event {
 	list := h.Events()
 	slices.SortStableFunc(list, func(a, b Event) int { return cmp.Compare(a.At, b.At) })
 	return list
 }
 
-// inOrder returns the events in the order in which they were added: of what
-// the store did, the order of commit.
+// inOrder returns the events in the order in which they were added. For changes to the store,
+// that is commit order.
 func (h *History) inOrder() []Event { return h.Events() }
 
-// window is the time in which one client believes that it holds a lock.
+// window is a period in which one client considers a lock held.
 type window struct {
 	who     int
 	token   uint64
@@ -27,18 +27,17 @@ type window struct {
 	until   time.Duration
 }
 
-// ExclusionHolds is I1. A guarded resource accepts no write under a token below
-// a floor that it accepted before. The windows in which clients believe in a
-// lock, by their own clocks, overlap only if all are shared; and no more
-// overlap than the limit allows. A hold that others ended on purpose is covered
-// by fencing only.
+// ExclusionHolds checks I1. A guarded resource never accepts a write whose token is below a
+// floor that it has already accepted. The windows in which clients consider a lock held, by
+// their own clocks, overlap only if all of them are shared, and only up to the lock's limit. A
+// hold that another party ended deliberately is protected by fencing alone.
 func ExclusionHolds(h *History) []Violation {
 	v := &collector{name: "I1"}
 	open := map[string][]window{}
-	shut := map[uint64]bool{} // tokens whose hold others ended
-	floors := trueFloors(h, v)
+	shut := map[uint64]bool{} // tokens of holds that another party ended
+	floors := expectedFloors(h, v)
 	rising := map[string]uint64{}
-	for _, e := range h.inTime() {
+	for _, e := range h.byTime() {
 		switch e.Kind {
 		case Wrote:
 			lock := e.Locks[0]
@@ -72,7 +71,7 @@ func ExclusionHolds(h *History) []Violation {
 				}
 				for _, w := range list {
 					if !e.Shared || !w.shared {
-						v.add(e.At, "client %d counts on %s with token %d, and client %d does with token %d until %v",
+						v.add(e.At, "client %d considers %s held with token %d, and so does client %d with token %d until %v",
 							e.Who, lock, e.Token, w.who, w.token, w.until)
 					}
 				}
@@ -82,7 +81,7 @@ func ExclusionHolds(h *History) []Violation {
 					permits += w.permits
 				}
 				if e.Limit > 0 && permits > e.Limit {
-					v.add(e.At, "%d clients count on %d permits of %s, whose limit is %d", len(list), permits, lock, e.Limit)
+					v.add(e.At, "%d clients claim %d permits of %s, whose limit is %d", len(list), permits, lock, e.Limit)
 				}
 				open[lock] = list
 			}
@@ -93,12 +92,12 @@ func ExclusionHolds(h *History) []Violation {
 
 func floorKey(token uint64, lock string) string { return fmt.Sprint(token, " ", lock) }
 
-// trueFloors computes every grant's floors again: the lowest token live on the
-// lock at that moment. A higher floor would refuse living holders, a lower one
-// would let dead ones write.
-func trueFloors(h *History, v *collector) map[string]uint64 {
+// expectedFloors recomputes the floors of every grant. A floor is the lowest live token on the
+// lock at the time of the grant. A higher floor would reject live holders, and a lower one
+// would let former holders write.
+func expectedFloors(h *History, v *collector) map[string]uint64 {
 	floors := map[string]uint64{}
-	live := map[string][]uint64{} // in order of grant, and so of token
+	live := map[string][]uint64{} // in grant order, which is also token order
 	for _, e := range h.inOrder() {
 		switch e.Kind {
 		case Granted:
@@ -107,7 +106,7 @@ func trueFloors(h *History, v *collector) map[string]uint64 {
 				floor := live[lock][0]
 				floors[floorKey(e.Token, lock)] = floor
 				if e.Floors != nil && e.Floors[i] != floor {
-					v.add(e.At, "token %d of %s has floor %d, and the lowest live is %d", e.Token, lock, e.Floors[i], floor)
+					v.add(e.At, "token %d of %s has floor %d, but the lowest live token is %d", e.Token, lock, e.Floors[i], floor)
 				}
 			}
 		case HoldEnded:
@@ -119,9 +118,8 @@ func trueFloors(h *History, v *collector) map[string]uint64 {
 	return floors
 }
 
-// TokensRise is I2. In the order of commit every grant's token is above all
-// before it; and a grant that was asked for after another was acknowledged has
-// the higher token.
+// TokensRise checks I2. In commit order, every grant's token is higher than all earlier ones.
+// A grant that was requested after another was acknowledged has the higher token.
 func TokensRise(h *History) []Violation {
 	v := &collector{name: "I2"}
 	var last uint64
@@ -135,7 +133,7 @@ func TokensRise(h *History) []Violation {
 		last = max(last, e.Token)
 	}
 	var acks []Event
-	for _, e := range h.inTime() {
+	for _, e := range h.byTime() {
 		if e.Kind == Acquired {
 			acks = append(acks, e)
 		}
@@ -155,7 +153,7 @@ func TokensRise(h *History) []Violation {
 			v.add(e.At, "request %d was granted token 0", e.Request)
 		}
 		if e.Token <= highest.Token && e.Request != highest.Request {
-			v.add(e.At, "request %d got token %d, asked for after token %d was acknowledged", e.Request, e.Token, highest.Token)
+			v.add(e.At, "request %d got token %d but was sent after token %d was acknowledged", e.Request, e.Token, highest.Token)
 		}
 		if other, ok := seen[e.Token]; ok && other.Request != e.Request {
 			v.add(e.At, "token %d was granted to requests %d and %d", e.Token, other.Request, e.Request)
@@ -165,9 +163,9 @@ func TokensRise(h *History) []Violation {
 	return v.list
 }
 
-// NothingIsLost is I3. Whatever a client was told is in the store, and was
-// before it was told; a request has one answer, however often it was asked; and
-// a read never contradicts what was acknowledged before it began.
+// NothingIsLost checks I3. Everything acknowledged to a client was committed first. A request
+// has one outcome, however often it is retried. A read never contradicts what was acknowledged
+// before the read started.
 func NothingIsLost(h *History) []Violation {
 	v := &collector{name: "I3"}
 	store := false
@@ -175,7 +173,7 @@ func NothingIsLost(h *History) []Violation {
 	requests := map[uint64]uint64{} // request → token granted
 	ended := map[uint64]Event{}     // holds, by token
 	leases := map[uint64]Event{}    // ended
-	events := h.inTime()
+	events := h.byTime()
 	for _, e := range events {
 		switch e.Kind {
 		case Granted:
@@ -198,14 +196,14 @@ func NothingIsLost(h *History) []Violation {
 		switch e.Kind {
 		case Acquired:
 			if a, again := answers[e.Request]; again && a.Token != e.Token {
-				v.add(e.At, "request %d was answered with token %d and token %d", e.Request, a.Token, e.Token)
+				v.add(e.At, "request %d received both token %d and token %d", e.Request, a.Token, e.Token)
 			}
 			answers[e.Request], acked[e.Token] = e, e
 			if !store {
 				continue
 			}
 			if g, ok := granted[e.Token]; !ok || g.Request != e.Request {
-				v.add(e.At, "token %d was acknowledged to request %d and never granted to it", e.Token, e.Request)
+				v.add(e.At, "token %d was acknowledged to request %d but never granted to it", e.Token, e.Request)
 			} else if g.At > e.At {
 				v.add(e.At, "token %d was acknowledged before its grant was committed, at %v", e.Token, g.At)
 			}
@@ -218,11 +216,11 @@ func NothingIsLost(h *History) []Violation {
 				released[e.Token] = e
 			}
 			if end, ok := ended[e.Token]; store && (!ok || end.At > e.At) {
-				v.add(e.At, "the release of token %d was acknowledged, and the hold lived on", e.Token)
+				v.add(e.At, "the release of token %d was acknowledged, but the hold had not ended", e.Token)
 			}
 		case Revoked:
 			if end, ok := leases[e.Lease]; store && (!ok || end.At > e.At) {
-				v.add(e.At, "the revocation of lease %d was acknowledged, and the lease lived on", e.Lease)
+				v.add(e.At, "the revocation of lease %d was acknowledged, but the lease had not ended", e.Lease)
 			}
 		case Read:
 			for token, a := range acked {
@@ -235,9 +233,9 @@ func NothingIsLost(h *History) []Violation {
 				end, lost := ended[token]
 				switch {
 				case held && gone && r.At < e.Sent:
-					v.add(e.At, "%s is read as held with token %d, whose release was acknowledged at %v", e.Locks[0], token, r.At)
+					v.add(e.At, "a read shows %s held with token %d, whose release was acknowledged at %v", e.Locks[0], token, r.At)
 				case !held && !going && a.At < e.Sent && e.At < a.Sent+a.TTL && !(lost && end.At <= e.At):
-					v.add(e.At, "%s is read without token %d, which was acknowledged at %v and not given back", e.Locks[0], token, a.At)
+					v.add(e.At, "a read of %s is missing token %d, which was acknowledged at %v and not released", e.Locks[0], token, a.At)
 				}
 			}
 		}
@@ -245,8 +243,8 @@ func NothingIsLost(h *History) []Violation {
 	return v.list
 }
 
-// NoLeaseEndsEarly is I4, by the fastest of the servers' clocks. A hold that is
-// recalled ends apart from its lease, and a renewal may promise less for it.
+// NoLeaseEndsEarly checks I4, assuming the fastest server clock. A recalled hold ends
+// independently of its lease, and a renewal may promise it less than the full TTL.
 func NoLeaseEndsEarly(h *History) []Violation {
 	v := &collector{name: "I4"}
 	promised, holds := map[uint64]time.Duration{}, map[uint64]time.Duration{}
@@ -270,8 +268,8 @@ func NoLeaseEndsEarly(h *History) []Violation {
 	return v.list
 }
 
-// NoLeaseEndsLate is I5, by the slowest of the servers' clocks: a lease lives
-// no longer than its TTL, from when the leader last gave it, plus the lag.
+// NoLeaseEndsLate checks I5, assuming the slowest server clock. A lease expires no later than
+// its TTL plus the lag after the leader last restarted its timer.
 func NoLeaseEndsLate(h *History) []Violation {
 	v := &collector{name: "I5"}
 	type life struct{ from, ttl time.Duration }
@@ -284,7 +282,7 @@ func NoLeaseEndsLate(h *History) []Violation {
 			v.add(at, "lease %d lived %v longer than its TTL and the lag allow", id, at-due)
 		}
 	}
-	for _, e := range h.inTime() {
+	for _, e := range h.byTime() {
 		switch e.Kind {
 		case Disturbed:
 			disturbed = e.At
@@ -315,12 +313,10 @@ func NoLeaseEndsLate(h *History) []Violation {
 	return v.list
 }
 
-// QueuesAreFair is I6. Grants go to the head of each queue, and past none, unless
-// a holder handed its hold over; a
-// request whose abandonment was acknowledged is not granted later; and every
-// request has a definite answer by the end, if its client lived. A waiter
-// without a bound leaves its queues only when its client cancels or its lease
-// ends.
+// QueuesAreFair checks I6. A grant goes to the head of each queue, unless a holder handed its
+// hold over. A request is never granted after its abandonment was acknowledged. Every request
+// has a definite response by the end of the run, unless its client died. A waiter with no time
+// limit leaves its queues only when its client cancels or its lease ends.
 func QueuesAreFair(h *History) []Violation {
 	v := &collector{name: "I6"}
 	queues := map[string][]uint64{}
@@ -350,17 +346,17 @@ func QueuesAreFair(h *History) []Violation {
 		case Left:
 			leave(e)
 			if a, ok := asked[e.Request]; ok && a.Forever && e.Cause == Cleanly && !cancelling[e.Request] && !gone[a.Who] {
-				v.add(e.At, "request %d of client %d left its queues, and would have waited for ever", e.Request, a.Who)
+				v.add(e.At, "request %d of client %d left its queues although it had no wait limit", e.Request, a.Who)
 			}
 		case Granted:
 			for _, lock := range e.Locks {
 				if q := queues[lock]; len(q) > 0 && q[0] != e.Request && !e.Handed {
-					v.add(e.At, "%s was granted to request %d past %d", lock, e.Request, q[0])
+					v.add(e.At, "%s was granted to request %d ahead of %d", lock, e.Request, q[0])
 				}
 			}
 			leave(e)
 			if at, ok := cancelled[e.Request]; ok && at < e.At {
-				v.add(e.At, "request %d was granted, and its abandonment was acknowledged at %v", e.Request, at)
+				v.add(e.At, "request %d was granted after its abandonment was acknowledged at %v", e.Request, at)
 			}
 		case Cancelled:
 			cancelled[e.Request] = e.At
@@ -373,13 +369,13 @@ func QueuesAreFair(h *History) []Violation {
 	}
 	for _, e := range h.inOrder() {
 		if a, open := asked[e.Request]; open && e.Kind == Asked && !gone[e.Who] && a.At == e.At {
-			v.add(h.End, "request %d of client %d, asked at %v, is never answered", e.Request, e.Who, e.At)
+			v.add(h.End, "request %d of client %d, sent at %v, never got a response", e.Request, e.Who, e.At)
 		}
 	}
 	return v.list
 }
 
-// ReplicasAgree is I7.
+// ReplicasAgree checks I7: all replicas have the same state at the same index.
 func ReplicasAgree(h *History) []Violation {
 	v := &collector{name: "I7"}
 	first := map[uint64]Event{}
@@ -396,13 +392,12 @@ func ReplicasAgree(h *History) []Violation {
 	return v.list
 }
 
-// FaultsHeal is I8: a request made during the last fault, or later, is served
-// within the bound.
+// FaultsHeal checks I8: a request made during or after the last fault is served within h.Heal.
 func FaultsHeal(h *History) []Violation {
 	v := &collector{name: "I8"}
 	var healed time.Duration
 	ever, served := false, false
-	events := h.inTime()
+	events := h.byTime()
 	for _, e := range events {
 		if e.Kind == Healed {
 			healed, ever = e.At, true
@@ -418,7 +413,7 @@ func FaultsHeal(h *History) []Violation {
 		}
 	}
 	if ever && !served {
-		v.add(h.End, "nobody was served after the last fault had ended")
+		v.add(h.End, "no client was served after the last fault had ended")
 	}
 	return v.list
 }

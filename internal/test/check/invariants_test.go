@@ -8,7 +8,7 @@ import (
 
 const s = time.Second
 
-// good is a history in which everything happens and every promise is kept.
+// good returns a history that covers a typical run and satisfies every invariant.
 func good() []Event {
 	return []Event{
 		{At: 0, Kind: Asked, Who: 1, Request: 1},
@@ -48,7 +48,7 @@ func good() []Event {
 	}
 }
 
-func judge(events []Event) []Violation {
+func violations(events []Event) []Violation {
 	h := &History{Rate: 0, Lag: s / 100, Heal: 5 * s, End: 30 * s}
 	for _, e := range events {
 		h.Add(e)
@@ -57,13 +57,13 @@ func judge(events []Event) []Violation {
 }
 
 func TestGoodHistory(t *testing.T) {
-	for _, v := range judge(good()) {
+	for _, v := range violations(good()) {
 		t.Error(v)
 	}
 }
 
-// TestBadHistories breaks the good history in one way at a time, and expects
-// the invariant that this breaks to say so.
+// TestBadHistories corrupts the good history in one way at a time and checks that the right
+// invariant reports it.
 func TestBadHistories(t *testing.T) {
 	at := func(list []Event, kind Kind, n int) *Event {
 		for i := range list {
@@ -82,7 +82,7 @@ func TestBadHistories(t *testing.T) {
 		{"a late write is accepted", "I1", "accepted a write under token 1", func(l []Event) []Event {
 			return append(l, Event{At: 20 * s, Kind: Wrote, Locks: []string{"a"}, Token: 1, Floor: 1})
 		}},
-		{"a floor is too high", "I1", "has floor 2, and the lowest live is 1", func(l []Event) []Event {
+		{"a floor is too high", "I1", "has floor 2, but the lowest live token is 1", func(l []Event) []Event {
 			at(l, Granted, 0).Floors = []uint64{2}
 			return l
 		}},
@@ -90,11 +90,11 @@ func TestBadHistories(t *testing.T) {
 			at(l, Wrote, 1).Floor = 1
 			return append(l, Event{At: 12 * s, Kind: Wrote, Locks: []string{"a"}, Token: 1, Floor: 1})
 		}},
-		{"two believe", "I1", "client 1 does with token 1", func(l []Event) []Event {
+		{"two exclusive holders overlap", "I1", "so does client 1 with token 1", func(l []Event) []Event {
 			at(l, Believes, 0).Until = 12 * s
 			return l
 		}},
-		{"a shared and an exclusive one believe", "I1", "counts on a", func(l []Event) []Event {
+		{"a shared and an exclusive holder overlap", "I1", "considers a held", func(l []Event) []Event {
 			return append(l, Event{At: 12 * s, Kind: Believes, Who: 9, Token: 9, Locks: []string{"a"}, Shared: true, Until: 13 * s})
 		}},
 		{"a limit is exceeded", "I1", "whose limit is 1", func(l []Event) []Event {
@@ -103,7 +103,7 @@ func TestBadHistories(t *testing.T) {
 			}
 			return l
 		}},
-		{"permits exceed a limit", "I1", "count on 4 permits of b, whose limit is 3", func(l []Event) []Event {
+		{"permits exceed a limit", "I1", "claim 4 permits of b, whose limit is 3", func(l []Event) []Event {
 			for who := range 2 {
 				l = append(l, Event{At: 20 * s, Kind: Believes, Who: who, Token: uint64(20 + who), Locks: []string{"b"}, Shared: true, Limit: 3, Permits: 2, Until: 25 * s})
 			}
@@ -116,13 +116,13 @@ func TestBadHistories(t *testing.T) {
 			at(l, Granted, 1).Token = 1
 			return l
 		}},
-		{"a token falls for the clients", "I2", "asked for after token 2 was acknowledged", func(l []Event) []Event {
+		{"clients see tokens decrease", "I2", "was sent after token 2 was acknowledged", func(l []Event) []Event {
 			return append(l, Event{At: 20 * s, Kind: Acquired, Request: 8, Token: 1, Sent: 19 * s})
 		}},
 		{"token 0", "I2", "token 0", func(l []Event) []Event {
 			return append(l, Event{At: 20 * s, Kind: Acquired, Request: 8, Sent: 19 * s})
 		}},
-		{"a token for two", "I2", "granted to requests", func(l []Event) []Event {
+		{"two requests get the same token", "I2", "granted to requests", func(l []Event) []Event {
 			return append(l, Event{At: 20 * s, Kind: Acquired, Request: 8, Token: 2, Sent: 5})
 		}},
 		{"an acknowledged grant is not in the store", "I3", "never granted", func(l []Event) []Event {
@@ -135,21 +135,21 @@ func TestBadHistories(t *testing.T) {
 		{"a request is granted twice", "I3", "was granted token 1 and token 3", func(l []Event) []Event {
 			return append(l, Event{At: 20 * s, Kind: Granted, Request: 1, Token: 3, Locks: []string{"a"}})
 		}},
-		{"a request is answered twice", "I3", "answered with token", func(l []Event) []Event {
+		{"a request gets two different responses", "I3", "received both token", func(l []Event) []Event {
 			return append(l, Event{At: 20 * s, Kind: Acquired, Request: 1, Token: 2, Sent: 3})
 		}},
-		{"an acknowledged release is lost", "I3", "the hold lived on", func(l []Event) []Event {
+		{"an acknowledged release is lost", "I3", "the hold had not ended", func(l []Event) []Event {
 			at(l, HoldEnded, 1).At = 17 * s
 			return l
 		}},
-		{"an acknowledged revocation is lost", "I3", "the lease lived on", func(l []Event) []Event {
+		{"an acknowledged revocation is lost", "I3", "the lease had not ended", func(l []Event) []Event {
 			return append(l, Event{At: 11 * s, Kind: Revoked, Lease: 2})
 		}},
-		{"a read misses a hold", "I3", "is read without token 1", func(l []Event) []Event {
+		{"a read misses a hold", "I3", "is missing token 1", func(l []Event) []Event {
 			at(l, Read, 0).Holders = nil
 			return l
 		}},
-		{"a read shows what was released", "I3", "is read as held with token 2", func(l []Event) []Event {
+		{"a read shows what was released", "I3", "shows a held with token 2", func(l []Event) []Event {
 			at(l, Read, 1).Holders = []uint64{2}
 			return l
 		}},
@@ -164,38 +164,38 @@ func TestBadHistories(t *testing.T) {
 		{"a lease never ends", "I5", "longer than its TTL", func(l []Event) []Event {
 			return append(l, Event{At: 5 * s, Kind: LeaseMade, Lease: 9, TTL: s})
 		}},
-		{"a waiter is passed over", "I6", "past 2", func(l []Event) []Event {
+		{"a waiter is passed over", "I6", "ahead of 2", func(l []Event) []Event {
 			*at(l, Granted, 1) = Event{At: 10 * s, Kind: Granted, Request: 3, Lease: 3, Token: 2, Locks: []string{"a"}}
 			return l
 		}},
-		{"a waiter is forgotten", "I6", "never answered", func(l []Event) []Event {
+		{"a waiter is forgotten", "I6", "never got a response", func(l []Event) []Event {
 			return append(l, Event{At: 5 * s, Kind: Asked, Who: 5, Request: 5})
 		}},
-		{"a waiter is put out", "I6", "would have waited for ever", func(l []Event) []Event {
+		{"a waiter is dropped from the queue", "I6", "had no wait limit", func(l []Event) []Event {
 			at(l, Asked, 2).Forever = true
 			at(l, Left, 0).Cause = Cleanly
 			return l
 		}},
-		{"a cancelled one is granted", "I6", "its abandonment was acknowledged", func(l []Event) []Event {
+		{"a canceled waiter is granted", "I6", "its abandonment was acknowledged", func(l []Event) []Event {
 			return append(l, Event{At: 20 * s, Kind: Granted, Request: 3, Token: 3, Locks: []string{"a"}})
 		}},
 		{"replicas differ", "I7", "at index 9", func(l []Event) []Event {
 			at(l, Applied, 1).Hash = 8
 			return l
 		}},
-		{"no progress", "I8", "nobody was served", func(l []Event) []Event { return l[:len(l)-1] }},
+		{"no progress", "I8", "no client was served", func(l []Event) []Event { return l[:len(l)-1] }},
 		{"progress comes late", "I8", "after the last fault", func(l []Event) []Event {
 			at(l, Progressed, 0).At = 29 * s
 			return l
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for _, v := range judge(c.spoil(good())) {
+			for _, v := range violations(c.spoil(good())) {
 				if v.Invariant == c.invariant && strings.Contains(v.String(), c.says) {
 					return
 				}
 			}
-			t.Errorf("%s does not object; what was said: %v", c.invariant, judge(c.spoil(good())))
+			t.Errorf("%s did not report the violation; got: %v", c.invariant, violations(c.spoil(good())))
 		})
 	}
 }
@@ -210,7 +210,7 @@ func TestEndedByOthersIsCoveredByFencingOnly(t *testing.T) {
 			l[i].Cause = ByOthers
 		}
 	}
-	for _, v := range judge(l) {
+	for _, v := range violations(l) {
 		t.Error(v)
 	}
 }

@@ -17,45 +17,47 @@ import (
 
 const maxTTL = 2500 * time.Millisecond
 
-// client lives by the rules of package client: it counts a lease's deadline
-// from before it sent, less the margin, on its own clock; it repeats requests
-// under their ids until they are answered; it abandons what it no longer
-// wants. It is one goroutine, and whatever it renews in the meantime.
+// client is a simulated client that follows the rules of package client. It computes a
+// lease's deadline on its own clock, from the send time of the request, minus the safety
+// margin. It retries a request under the same ID until it gets a response, and abandons
+// requests that it has given up on. Each client runs in one goroutine.
 type client struct {
-	w    *World
-	id   int
-	who  int // changes when it dies and another takes its place
-	rate float64
-	rng  *rand.Rand
-	at   int // the node it talks to
+	w         *World
+	id        int
+	who       int // identity in the history; changes when the client dies and is replaced
+	rate      float64
+	rng       *rand.Rand
+	nodeIndex int // index of the node that it talks to
 
-	mu     sync.Mutex
-	calls  uint64
-	asked  uint64
-	killed chan struct{}
-	over   bool
-	done   chan struct{} // closed when it has nothing more to do
+	mu       sync.Mutex
+	calls    uint64
+	requests uint64
+	killed   chan struct{}
+	stopped  bool
+	done     chan struct{} // closed when the client has finished
 }
 
 func newClient(w *World, id int, rate float64) *client {
 	return &client{w: w, id: id, who: id, rate: rate, rng: w.rng(20, uint64(id)), killed: make(chan struct{}), done: make(chan struct{})}
 }
 
-// kill ends a client at the end of the run.
+// kill stops the client at the end of the run.
 func (c *client) kill() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.over {
-		c.over = true
+	if !c.stopped {
+		c.stopped = true
 		close(c.killed)
 	}
 }
 
-// now is the time by the client's clock.
+// now returns the time on the client's clock.
 func (c *client) now() time.Duration { return time.Duration(float64(c.w.time()) * c.rate) }
 
-// truly converts a span of the client's clock to the judge's.
-func (c *client) truly(d time.Duration) time.Duration { return time.Duration(float64(d) / c.rate) }
+// toWorldTime converts a duration on the client's clock to the simulation's reference clock.
+func (c *client) toWorldTime(d time.Duration) time.Duration {
+	return time.Duration(float64(d) / c.rate)
+}
 
 func (c *client) key() uint64 {
 	c.mu.Lock()
@@ -64,10 +66,10 @@ func (c *client) key() uint64 {
 	return 30<<56 | uint64(c.id)<<40 | c.calls
 }
 
-// sleep sleeps by the client's clock; false when the run is over.
+// sleep sleeps for d on the client's clock. It returns false if the run is over.
 func (c *client) sleep(d time.Duration) bool {
 	wake := make(chan struct{})
-	c.w.after(c.truly(d), c.key(), func() bool { close(wake); return true })
+	c.w.after(c.toWorldTime(d), c.key(), func() bool { close(wake); return true })
 	select {
 	case <-wake:
 		return true
@@ -88,20 +90,20 @@ type reply struct {
 }
 
 var (
-	errTimeout = errors.New("sim: no answer in time")
+	errTimeout = errors.New("sim: request timed out")
 	errRefused = errors.New("sim: connection refused")
 	errKilled  = errors.New("sim: the run is over")
 )
 
-// call is one attempt over the network: the request or the answer may be lost
-// or late, the node may be down. When the attempt is given up its connection is
-// cut with cause, which the node may or may not notice. The judge calls ack for
-// an answer that reaches the client, even after it gave up.
+// call makes one attempt over the network. The request or the response may be lost or
+// delayed, and the node may be down. When the client gives up on the attempt, it closes the
+// connection with cause, which the node may or may not notice. The scheduler calls ack for
+// every response that reaches the client, even after the client has given up.
 func (c *client) call(patience time.Duration, cause error, fn func(context.Context, *lease.Manager) (any, error), ack func(any, error)) (any, error) {
-	n := c.w.cluster.nodes[c.at%len(c.w.cluster.nodes)]
+	n := c.w.cluster.nodes[c.nodeIndex%len(c.w.cluster.nodes)]
 	key := c.key()
 	r := c.w.rng(key)
-	clear := c.w.clear || c.quiet()
+	clear := c.w.faultFree || c.quiet()
 	delay := func() time.Duration {
 		d := time.Duration(50+r.IntN(3000)) * time.Microsecond
 		if !clear && r.IntN(25) == 0 {
@@ -120,11 +122,11 @@ func (c *client) call(patience time.Duration, cause error, fn func(context.Conte
 				return true
 			}
 			n.after(0, key<<4|2, func() bool {
-				manager, life := n.manager, n.life.Load()
+				manager, life := n.manager, n.incarnation.Load()
 				go func() {
 					v, err := fn(ctx, manager)
 					c.w.after(back, key<<4|3, func() bool {
-						if n.life.Load() != life || lostBack {
+						if n.incarnation.Load() != life || lostBack {
 							return false
 						}
 						if ack != nil {
@@ -139,20 +141,20 @@ func (c *client) call(patience time.Duration, cause error, fn func(context.Conte
 			return false
 		})
 	}
-	c.w.after(c.truly(patience), key<<4|4, func() bool {
+	c.w.after(c.toWorldTime(patience), key<<4|4, func() bool {
 		given <- reply{nil, errTimeout}
 		return true
 	})
 	select {
 	case x := <-given:
 		if x.err == errTimeout || x.err == errRefused {
-			c.at++
+			c.nodeIndex++
 			n.after(there+delay(), key<<4|5, func() bool { cancel(cause); return true })
 		}
 		var other *lease.NotLeaderError
 		if errors.As(x.err, &other) {
-			c.at++
-			fmt.Sscanf(other.Hint, nodeAddress, &c.at)
+			c.nodeIndex++
+			fmt.Sscanf(other.Hint, nodeAddress, &c.nodeIndex)
 		}
 		return x.value, x.err
 	case <-c.killed:
@@ -161,8 +163,8 @@ func (c *client) call(patience time.Duration, cause error, fn func(context.Conte
 	}
 }
 
-// connection returns an attempt's context, cancelled when the node notices that
-// the connection was cut.
+// connection returns the context for an attempt. It is canceled when the node notices that
+// the connection was closed.
 func connection() (context.Context, context.CancelCauseFunc) {
 	return context.WithCancelCause(context.Background())
 }
@@ -179,19 +181,19 @@ func (c *client) closing() bool {
 	return c.w.closing
 }
 
-// open reports whether an answer leaves the outcome unknown, or nothing
-// happened.
-func open(err error) bool {
+// retryable reports whether err means that the request had no effect or that its outcome is
+// unknown.
+func retryable(err error) bool {
 	return errors.Is(err, errTimeout) || errors.Is(err, errRefused) || errors.Is(err, lease.ErrNotLeader) ||
 		errors.Is(err, lease.ErrOutcomeUnknown) || errors.Is(err, lease.ErrStopping) || errors.Is(err, lease.ErrSuperseded) ||
 		errors.Is(err, lease.ErrDetached) || errors.Is(err, context.Canceled)
 }
 
-// persist repeats a call until it is answered.
-func (c *client) persist(fn func(context.Context, *lease.Manager) (any, error), ack func(any, error)) (any, error) {
+// callUntilDone retries a call until it gets a definite response.
+func (c *client) callUntilDone(fn func(context.Context, *lease.Manager) (any, error), ack func(any, error)) (any, error) {
 	for {
 		v, err := c.call(500*time.Millisecond, lease.ErrDetached, fn, ack)
-		if err == nil || !open(err) {
+		if err == nil || !retryable(err) {
 			return v, err
 		}
 		if !c.sleep(time.Duration(5+c.rng.IntN(100)) * time.Millisecond) {
@@ -200,34 +202,33 @@ func (c *client) persist(fn func(context.Context, *lease.Manager) (any, error), 
 	}
 }
 
-// live runs a client's life: one operation after the other.
-func (c *client) live() {
+// run performs random operations, one at a time, until the run winds down.
+func (c *client) run() {
 	defer close(c.done)
 	for !c.closing() && c.sleep(time.Duration(c.rng.IntN(150))*time.Millisecond) {
 		switch k := c.rng.IntN(20); {
 		case k < 12:
-			c.ownLease()
+			c.useImplicitLease()
 		case k < 16:
-			c.sharedLease()
+			c.useExplicitLease()
 		case k < 18:
-			c.look()
+			c.readLock()
 		case k < 19:
-			c.meddle()
+			c.actAsOperator()
 		default:
 			c.sleep(time.Duration(c.rng.IntN(2000)) * time.Millisecond)
 		}
 	}
 }
 
-// probe measures the progress after the faults, on locks that nobody else
-// wants.
+// probe measures progress after the faults have ended, using uncontended locks.
 func (c *client) probe() {
 	defer close(c.done)
 	for i := range uint64(20) {
 		sent := c.w.time()
 		name := fmt.Sprint("probe", i)
-		v, err := c.persist(func(ctx context.Context, m *lease.Manager) (any, error) {
-			return words{m}.Acquire(ctx, lease.AcquireRequest{Request: lease.RequestID(c.w.id(c.id, i+1)), Names: []string{name}, TTL: time.Second})
+		v, err := c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) {
+			return managerAPI{m}.Acquire(ctx, lease.AcquireRequest{Request: lease.RequestID(c.w.id(c.id, i+1)), Names: []string{name}, TTL: time.Second})
 		}, nil)
 		if err == errKilled {
 			return
@@ -242,10 +243,10 @@ func (c *client) probe() {
 	}
 }
 
-// want is an acquisition to make.
-type want struct {
+// acquisition describes an acquire request that the client is about to make.
+type acquisition struct {
 	lease   lease.ID
-	request uint64 // as the history knows it
+	request uint64 // the request's ID in the history
 	id      lease.RequestID
 	lowest  lease.RequestID
 	names   []string
@@ -257,8 +258,8 @@ type want struct {
 	ttl     time.Duration
 }
 
-func (c *client) wish() *want {
-	w := &want{mode: machine.Exclusive}
+func (c *client) randomAcquisition() *acquisition {
+	w := &acquisition{mode: machine.Exclusive}
 	switch c.rng.IntN(10) {
 	case 0, 1:
 		w.names = []string{"a", "b"}
@@ -285,23 +286,23 @@ func (c *client) wish() *want {
 	return w
 }
 
-// ownLease takes locks with a lease of their own, keeps them for a while and
-// releases them, or dies with them.
-func (c *client) ownLease() {
-	w := c.wish()
-	c.asked++
-	w.id = lease.RequestID(c.w.id(c.id, c.asked))
+// useImplicitLease acquires locks with an implicit lease and holds them for a while. It then
+// releases them, or dies while holding them.
+func (c *client) useImplicitLease() {
+	w := c.randomAcquisition()
+	c.requests++
+	w.id = lease.RequestID(c.w.id(c.id, c.requests))
 	w.request = uint64(w.id)
 	g, sent, ok := c.acquire(w)
 	if !ok {
 		return
 	}
-	l := &held{c: c, lease: g.Lease, ttl: w.ttl, given: g.TTL, sent: sent}
+	l := &clientLease{c: c, lease: g.Lease, ttl: w.ttl, grantedTTL: g.TTL, sent: sent}
 	l.holds = append(l.holds, &hold{grant: g, limit: w.limit})
-	// A grant that waited began its TTL at an unknown time: renew it first.
+	// If the request waited, its TTL started at an unknown time, so renew before using the lock.
 	for c.now()-sent > w.ttl/4 {
 		if !l.renew() {
-			if l.over || !c.sleep(20*time.Millisecond) {
+			if l.ended || !c.sleep(20*time.Millisecond) {
 				return
 			}
 			if c.now()-l.sent > 20*w.ttl {
@@ -311,34 +312,34 @@ func (c *client) ownLease() {
 		}
 		break
 	}
-	l.believe()
+	l.recordHeld()
 	l.use(c.rng.IntN(8))
 	if c.rng.IntN(6) == 0 {
-		c.vanish(l)
+		c.die(l)
 		return
 	}
-	l.doubt(l.holds[0])
-	c.handBack(l, l.holds[0], 0, g.Locks[0].Name)
+	l.recordNotHeld(l.holds[0])
+	c.releaseOrHandOver(l, l.holds[0], 0, g.Locks[0].Name)
 }
 
-// vanish lets the client die and another take its place: the dead one's leases
-// expire.
-func (c *client) vanish(l *held) {
+// die simulates the client's death and its replacement by a new client. The dead client's
+// leases are left to expire.
+func (c *client) die(l *clientLease) {
 	for _, h := range l.holds {
 		c.w.record(check.Event{At: 0, Kind: check.Gone, Who: c.who, Token: uint64(h.grant.Token)})
 	}
 	c.who += 100
 }
 
-// sharedLease holds several locks under one lease, in turn.
-func (c *client) sharedLease() {
+// useExplicitLease acquires several locks under one lease, one after another.
+func (c *client) useExplicitLease() {
 	ttl := []time.Duration{300 * time.Millisecond, time.Second, maxTTL}[c.rng.IntN(3)]
-	c.asked++
-	request := lease.RequestID(c.w.id(c.id, c.asked))
+	c.requests++
+	request := lease.RequestID(c.w.id(c.id, c.requests))
 	sent := c.now()
 	began := c.w.time()
-	v, err := c.persist(func(ctx context.Context, m *lease.Manager) (any, error) {
-		id, err := words{m}.GrantLease(ctx, lease.GrantLeaseRequest{Request: request, TTL: ttl})
+	v, err := c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) {
+		id, err := managerAPI{m}.GrantLease(ctx, lease.GrantLeaseRequest{Request: request, TTL: ttl})
 		c.w.record(check.Event{Kind: check.Touched, Lease: uint64(id)})
 		return id, err
 	}, func(v any, err error) {
@@ -349,14 +350,14 @@ func (c *client) sharedLease() {
 	if err != nil {
 		return
 	}
-	l := &held{c: c, lease: v.(lease.ID), ttl: ttl, given: ttl, sent: sent}
+	l := &clientLease{c: c, lease: v.(lease.ID), ttl: ttl, grantedTTL: ttl, sent: sent}
 	for seq := range 1 + c.rng.IntN(5) {
-		if l.over || c.now() >= l.deadline() || c.closing() {
+		if l.ended || c.now() >= l.deadline() || c.closing() {
 			break
 		}
-		w := c.wish()
+		w := c.randomAcquisition()
 		w.lease, w.ttl = l.lease, 0
-		if w.wait == lease.WaitForever { // its lease is renewed between acquisitions only
+		if w.wait == lease.WaitForever { // the lease is only renewed between acquisitions
 			w.wait = ttl / 3
 		}
 		w.id = lease.RequestID(seq + 1)
@@ -365,32 +366,32 @@ func (c *client) sharedLease() {
 		if g, _, ok := c.acquire(w); ok {
 			h := &hold{grant: g, limit: w.limit}
 			l.holds = append(l.holds, h)
-			l.believe()
+			l.recordHeld()
 		}
-		if !l.renew() && l.over {
+		if !l.renew() && l.ended {
 			break
 		}
 		l.use(c.rng.IntN(3))
 		if len(l.holds) > 0 && c.rng.IntN(2) == 0 {
 			h := l.holds[0]
 			l.holds = l.holds[1:]
-			l.doubt(h)
-			c.handBack(l, h, l.lease, h.grant.Locks[0].Name)
+			l.recordNotHeld(h)
+			c.releaseOrHandOver(l, h, l.lease, h.grant.Locks[0].Name)
 		}
 	}
 	if c.rng.IntN(3) == 0 {
-		c.vanish(l)
+		c.die(l)
 		return
 	}
 	for _, h := range l.holds {
-		l.doubt(h)
+		l.recordNotHeld(h)
 		if c.rng.IntN(2) == 0 {
 			c.release(l.lease, "", uint64(h.grant.Token))
 		}
 	}
 	id := l.lease
-	c.persist(func(ctx context.Context, m *lease.Manager) (any, error) {
-		return nil, words{m}.RevokeLease(ctx, id, "itself")
+	c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) {
+		return nil, managerAPI{m}.RevokeLease(ctx, id, "itself")
 	},
 		func(_ any, err error) {
 			if err == nil {
@@ -399,8 +400,8 @@ func (c *client) sharedLease() {
 		})
 }
 
-// acquire repeats a request until it is answered, or gives up.
-func (c *client) acquire(w *want) (g lease.Hold, sent time.Duration, ok bool) {
+// acquire retries a request until it gets a definite response or gives up.
+func (c *client) acquire(w *acquisition) (g lease.Hold, sent time.Duration, ok bool) {
 	who := c.who
 	began := c.w.time()
 	c.record(check.Event{Kind: check.Asked, Request: w.request, Sent: began, Forever: w.wait == lease.WaitForever})
@@ -424,7 +425,7 @@ func (c *client) acquire(w *want) (g lease.Hold, sent time.Duration, ok bool) {
 			c.record(check.Event{Kind: check.Cancelling, Request: w.request})
 		}
 		sent = c.now()
-		truly := c.w.time()
+		worldSent := c.w.time()
 		v, err := c.call(attempt, cause, func(ctx context.Context, m *lease.Manager) (any, error) {
 			return c.serveAcquire(ctx, m, w, wait)
 		}, func(v any, err error) {
@@ -435,7 +436,7 @@ func (c *client) acquire(w *want) (g lease.Hold, sent time.Duration, ok bool) {
 			e := check.Event{Kind: check.Acquired, Who: who, Request: w.request, Lease: uint64(g.Lease), Token: uint64(g.Token), Locks: w.names, Sent: began, TTL: g.TTL}
 			c.w.record(e)
 			if w.lease == 0 {
-				e.Kind, e.Sent, e.Locks = check.Renewed, truly, nil
+				e.Kind, e.Sent, e.Locks = check.Renewed, worldSent, nil
 				c.w.record(e)
 				e.Kind = check.Promised
 				c.w.record(e)
@@ -446,11 +447,11 @@ func (c *client) acquire(w *want) (g lease.Hold, sent time.Duration, ok bool) {
 			return v.(lease.Hold), sent, true
 		case err == errKilled:
 			return g, 0, false
-		case !open(err):
+		case !retryable(err):
 			var held *lease.HeldError
 			var timeout *lease.WaitTimeoutError
 			if w.wait == lease.WaitForever && (errors.As(err, &held) || errors.As(err, &timeout)) {
-				c.w.cluster.broken("I6", "request %d would wait for ever, and was told: %v", w.request, err)
+				c.w.cluster.addViolation("I6", "request %d has no wait limit but failed with: %v", w.request, err)
 			}
 			c.record(check.Event{Kind: check.Refused, Request: w.request, Cause: err.Error()})
 			return g, 0, false
@@ -462,8 +463,8 @@ func (c *client) acquire(w *want) (g lease.Hold, sent time.Duration, ok bool) {
 			return g, 0, false
 		}
 	}
-	c.persist(func(ctx context.Context, m *lease.Manager) (any, error) {
-		return nil, words{m}.Abandon(ctx, w.lease, w.id)
+	c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) {
+		return nil, managerAPI{m}.Abandon(ctx, w.lease, w.id)
 	}, func(_ any, err error) {
 		if err == nil {
 			c.w.record(check.Event{Kind: check.Cancelled, Who: who, Request: w.request})
@@ -472,10 +473,10 @@ func (c *client) acquire(w *want) (g lease.Hold, sent time.Duration, ok bool) {
 	return g, 0, false
 }
 
-// serveAcquire is the server's side of the call. However the call ends, it may
-// renew the lease.
-func (c *client) serveAcquire(ctx context.Context, m *lease.Manager, w *want, wait time.Duration) (lease.Hold, error) {
-	g, err := words{m}.Acquire(ctx, lease.AcquireRequest{
+// serveAcquire is the server side of an acquire call. The call may renew the lease whatever
+// its outcome.
+func (c *client) serveAcquire(ctx context.Context, m *lease.Manager, w *acquisition, wait time.Duration) (lease.Hold, error) {
+	g, err := managerAPI{m}.Acquire(ctx, lease.AcquireRequest{
 		Lease: w.lease, Request: w.id, LowestOpen: w.lowest, Names: w.names, Mode: w.mode, Limit: w.limit, Permits: w.permits,
 		Wait: wait, LockDelay: w.delay, TTL: w.ttl,
 	})
@@ -483,15 +484,15 @@ func (c *client) serveAcquire(ctx context.Context, m *lease.Manager, w *want, wa
 	return g, err
 }
 
-// handBack releases a hold; one that is recalled goes to whom it is recalled for,
-// if that can be.
-func (c *client) handBack(l *held, h *hold, id lease.ID, name string) {
+// releaseOrHandOver releases a hold. If the hold was recalled for a particular waiter, it
+// first tries to hand the hold over to that waiter.
+func (c *client) releaseOrHandOver(l *clientLease, h *hold, id lease.ID, name string) {
 	if r, recalled := l.recalls[h.grant.Token]; recalled && r.to != 0 {
 		token := h.grant.Token
 		c.record(check.Event{Kind: check.Releasing, Token: uint64(token)})
 		who := c.who
-		_, err := c.persist(func(ctx context.Context, m *lease.Manager) (any, error) {
-			return nil, words{m}.Release(ctx, lease.ReleaseRequest{Lease: id, Name: name, Token: token, To: r.to})
+		_, err := c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) {
+			return nil, managerAPI{m}.Release(ctx, lease.ReleaseRequest{Lease: id, Name: name, Token: token, To: r.to})
 		}, func(_ any, err error) {
 			if err == nil {
 				c.w.record(check.Event{Kind: check.Released, Who: who, Token: uint64(token)})
@@ -507,8 +508,8 @@ func (c *client) handBack(l *held, h *hold, id lease.ID, name string) {
 func (c *client) release(id lease.ID, name string, token uint64) {
 	c.record(check.Event{Kind: check.Releasing, Token: token})
 	who := c.who
-	c.persist(func(ctx context.Context, m *lease.Manager) (any, error) {
-		return nil, words{m}.Release(ctx, lease.ReleaseRequest{Lease: id, Name: name, Token: fence.Token(token)})
+	c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) {
+		return nil, managerAPI{m}.Release(ctx, lease.ReleaseRequest{Lease: id, Name: name, Token: fence.Token(token)})
 	}, func(_ any, err error) {
 		if err == nil {
 			c.w.record(check.Event{Kind: check.Released, Who: who, Token: token})
@@ -516,12 +517,12 @@ func (c *client) release(id lease.ID, name string, token uint64) {
 	})
 }
 
-// look reads a lock, linearizably.
-func (c *client) look() {
+// readLock performs a linearizable read of a random lock.
+func (c *client) readLock() {
 	name := string(rune('a' + c.rng.IntN(3)))
 	sent := c.w.time()
 	v, err := c.call(500*time.Millisecond, context.Canceled, func(ctx context.Context, m *lease.Manager) (any, error) {
-		info, _, err := words{m}.Lock(ctx, name)
+		info, _, err := managerAPI{m}.Lock(ctx, name)
 		return info, err
 	}, nil)
 	if err != nil {
@@ -534,14 +535,13 @@ func (c *client) look() {
 	c.record(e)
 }
 
-// meddle force-releases a lock, as an operator does, or recalls it, perhaps for
-// one who waits.
-func (c *client) meddle() {
+// actAsOperator force-releases a random lock or recalls it, for its last waiter if it has one.
+func (c *client) actAsOperator() {
 	name := string(rune('a' + c.rng.IntN(3)))
 	if c.rng.IntN(4) > 0 {
 		within := time.Duration(c.rng.IntN(3000)) * time.Millisecond
 		c.call(500*time.Millisecond, context.Canceled, func(ctx context.Context, m *lease.Manager) (any, error) {
-			info, _, err := words{m}.Lock(ctx, name)
+			info, _, err := managerAPI{m}.Lock(ctx, name)
 			if err != nil {
 				return nil, err
 			}
@@ -549,66 +549,66 @@ func (c *client) meddle() {
 			if n := len(info.Waiters); n > 0 {
 				to = info.Waiters[n-1].Lease
 			}
-			return nil, words{m}.Recall(ctx, name, within, to)
+			return nil, managerAPI{m}.Recall(ctx, name, within, to)
 		}, nil)
 		return
 	}
 	c.call(500*time.Millisecond, context.Canceled, func(ctx context.Context, m *lease.Manager) (any, error) {
-		return nil, words{m}.ForceRelease(ctx, name, 0, "operator")
+		return nil, managerAPI{m}.ForceRelease(ctx, name, 0, "operator")
 	}, nil)
 }
 
-// held is a lease as its client sees it, with the holds under it.
-type held struct {
-	c     *client
-	lease lease.ID
-	ttl   time.Duration
-	given time.Duration // by the last answer: less than the TTL when its own hold is recalled
-	sent  time.Duration // by the client's clock
-	holds []*hold
-	over  bool
-	// recalls are those of the last renewal, also of holds whose grant was not
-	// heard of yet.
+// clientLease is the client's view of a lease and its holds.
+type clientLease struct {
+	c          *client
+	lease      lease.ID
+	ttl        time.Duration
+	grantedTTL time.Duration // from the last response; less than ttl if an implicit lease's hold is recalled
+	sent       time.Duration // on the client's clock
+	holds      []*hold
+	ended      bool
+	// recalls come from the last renewal. They may include holds whose grant the client has
+	// not received yet.
 	recalls map[fence.Token]recall
 }
 
 type recall struct {
-	until time.Duration // by the client's clock
+	until time.Duration // on the client's clock
 	to    lease.ID
 }
 
 type hold struct {
-	grant    lease.Hold
-	limit    uint32
-	revision uint64 // of its value
-	doubted  bool   // a change of it was given up
+	grant     lease.Hold
+	limit     uint32
+	revision  uint64 // of the hold's value
+	uncertain bool   // the client gave up on an update, which may still take effect
 }
 
-// deadline computes a deadline as package client does.
-func (l *held) deadline() time.Duration { return l.sent + careful(l.given) }
+// deadline computes the lease's deadline the same way as package client.
+func (l *clientLease) deadline() time.Duration { return l.sent + minusMargin(l.grantedTTL) }
 
-// careful is how much of a time that was promised a client counts on.
-func careful(d time.Duration) time.Duration { return d - d/6 }
+// minusMargin returns the part of a promised duration that a client relies on.
+func minusMargin(d time.Duration) time.Duration { return d - d/6 }
 
-// until is the deadline of one hold.
-func (l *held) until(h *hold) time.Duration {
+// holdDeadline returns the deadline of one hold, which a recall may bring forward.
+func (l *clientLease) holdDeadline(h *hold) time.Duration {
 	if r, recalled := l.recalls[h.grant.Token]; recalled {
 		return min(l.deadline(), r.until)
 	}
 	return l.deadline()
 }
 
-// believe records until when the client believes in its holds.
-func (l *held) believe() {
-	if l.over || l.c.now() >= l.deadline() {
+// recordHeld records how long the client considers each of its holds valid.
+func (l *clientLease) recordHeld() {
+	if l.ended || l.c.now() >= l.deadline() {
 		return
 	}
 	for _, h := range l.holds {
-		if l.c.now() >= l.until(h) {
+		if l.c.now() >= l.holdDeadline(h) {
 			continue
 		}
 		e := check.Event{
-			Kind: check.Believes, Token: uint64(h.grant.Token), Until: l.c.truly(l.until(h)),
+			Kind: check.Believes, Token: uint64(h.grant.Token), Until: l.c.toWorldTime(l.holdDeadline(h)),
 			Shared: h.grant.Mode == machine.Shared, Limit: int(h.limit), Permits: int(h.grant.Permits),
 		}
 		for _, k := range h.grant.Locks {
@@ -618,14 +618,14 @@ func (l *held) believe() {
 	}
 }
 
-func (l *held) doubt(h *hold) {
+func (l *clientLease) recordNotHeld(h *hold) {
 	l.c.record(check.Event{Kind: check.Doubts, Token: uint64(h.grant.Token)})
 }
 
-// renew makes one attempt; it reports whether it was acknowledged.
-func (l *held) renew() bool {
+// renew makes one renewal attempt and reports whether it was acknowledged.
+func (l *clientLease) renew() bool {
 	c := l.c
-	sent, truly := c.now(), c.w.time()
+	sent, worldSent := c.now(), c.w.time()
 	id := l.lease
 	var tokens []fence.Token
 	for _, h := range l.holds {
@@ -633,55 +633,55 @@ func (l *held) renew() bool {
 	}
 	v, err := c.call(max(l.ttl/3, 20*time.Millisecond), context.Canceled, func(ctx context.Context, m *lease.Manager) (any, error) {
 		c.w.record(check.Event{Kind: check.Touched, Lease: uint64(id)})
-		k, recalls, err := words{m}.KeepAlive(ctx, id)
-		return renewed{k, recalls}, err
+		k, recalls, err := managerAPI{m}.KeepAlive(ctx, id)
+		return renewal{k, recalls}, err
 	}, func(v any, err error) {
-		if r, ok := v.(renewed); ok && err == nil && r.Err == nil {
-			c.w.record(check.Event{Kind: check.Renewed, Who: c.id, Lease: uint64(id), TTL: r.TTL, Sent: truly})
+		if r, ok := v.(renewal); ok && err == nil && r.Err == nil {
+			c.w.record(check.Event{Kind: check.Renewed, Who: c.id, Lease: uint64(id), TTL: r.TTL, Sent: worldSent})
 			for _, token := range tokens {
 				if r.lost(token) {
 					continue
 				}
-				c.w.record(check.Event{Kind: check.Promised, Who: c.id, Token: uint64(token), TTL: r.promises(token), Sent: truly})
+				c.w.record(check.Event{Kind: check.Promised, Who: c.id, Token: uint64(token), TTL: r.promisedTTL(token), Sent: worldSent})
 			}
 		}
 	})
 	switch {
 	case err != nil:
 		return false
-	case v.(renewed).Err != nil:
+	case v.(renewal).Err != nil:
 		var gone *lease.Refusal
-		l.over = errors.As(v.(renewed).Err, &gone)
+		l.ended = errors.As(v.(renewal).Err, &gone)
 		return false
 	}
-	l.sent, l.given, l.recalls = sent, v.(renewed).TTL, map[fence.Token]recall{}
+	l.sent, l.grantedTTL, l.recalls = sent, v.(renewal).TTL, map[fence.Token]recall{}
 	l.holds = slices.DeleteFunc(l.holds, func(h *hold) bool {
-		r := v.(renewed)
+		r := v.(renewal)
 		lost := r.lost(h.grant.Token)
 		if lost {
-			l.doubt(h)
+			l.recordNotHeld(h)
 		}
 		return lost
 	})
-	for _, r := range v.(renewed).recalls {
-		l.recalls[r.Token] = recall{sent + careful(r.Remaining), r.To}
+	for _, r := range v.(renewal).recalls {
+		l.recalls[r.Token] = recall{sent + minusMargin(r.Remaining), r.To}
 	}
 	return true
 }
 
-// lost reports whether the answer says that a hold has ended.
-func (r *renewed) lost(token fence.Token) bool {
+// lost reports whether the response says that the hold has ended.
+func (r *renewal) lost(token fence.Token) bool {
 	return slices.ContainsFunc(r.Lost, func(x machine.Lost) bool { return x.Token == token })
 }
 
-// renewed is the answer to a renewal.
-type renewed struct {
+// renewal is the response to a renewal request.
+type renewal struct {
 	lease.KeepAlive
 	recalls []lease.Recall
 }
 
-// promises is for how long the answer leaves a hold.
-func (r *renewed) promises(token fence.Token) time.Duration {
+// promisedTTL returns how long the response guarantees the hold.
+func (r *renewal) promisedTTL(token fence.Token) time.Duration {
 	for _, x := range r.recalls {
 		if x.Token == token {
 			return min(r.TTL, x.Remaining)
@@ -690,58 +690,58 @@ func (r *renewed) promises(token fence.Token) time.Duration {
 	return r.TTL
 }
 
-// advertise changes the value of a hold, perhaps to what it is. Nobody else does: so
-// once a change is acknowledged the next one finds it, whatever arrives late. One that
-// is given up is followed by another at once, and comes before or after it.
-func (l *held) advertise(h *hold) {
+// updateValue sets the value of a hold, possibly to its current value. No other client
+// changes it, so an update that follows an acknowledged one must find the expected revision,
+// even if old requests arrive late. When the client gives up on an update, it immediately
+// sends another, and the two may be applied in either order.
+func (l *clientLease) updateValue(h *hold) {
 	c := l.c
-	name, at := h.grant.Locks[0].Name, c.at
+	name, at := h.grant.Locks[0].Name, c.nodeIndex
 	for changes := 1 + c.rng.IntN(3); changes > 0; {
 		value := fmt.Sprint(c.rng.IntN(2))
-		replaces := h.revision // a request that arrives late still has what it was sent with
+		replaces := h.revision // a late request must keep the revision that it was sent with
 		set := func(ctx context.Context, m *lease.Manager) (any, error) {
-			return words{m}.SetValue(ctx, h.grant.Token, name, value, replaces)
+			return managerAPI{m}.SetValue(ctx, h.grant.Token, name, value, replaces)
 		}
 		var v any
 		var err error
 		if c.rng.IntN(4) == 0 {
-			if v, err = c.call(time.Millisecond, lease.ErrDetached, set, nil); err != nil && open(err) {
-				h.doubted, c.at = true, at // the next one takes the same way, and may be faster
+			if v, err = c.call(time.Millisecond, lease.ErrDetached, set, nil); err != nil && retryable(err) {
+				h.uncertain, c.nodeIndex = true, at // the next request goes to the same node and may overtake this one
 				continue
 			}
 		} else {
-			v, err = c.persist(set, nil)
+			v, err = c.callUntilDone(set, nil)
 		}
 		var refusal *lease.Refusal
 		switch {
 		case err == nil:
-			h.revision, h.doubted, at = v.(uint64), false, c.at
+			h.revision, h.uncertain, at = v.(uint64), false, c.nodeIndex
 			changes--
 			continue
 		case errors.As(err, &refusal) && refusal.Reason == machine.ReasonRevisionDisagrees:
-			if h.doubted {
-				h.revision, h.doubted = refusal.Clock, false
+			if h.uncertain {
+				h.revision, h.uncertain = refusal.Clock, false
 				continue
 			}
-			c.w.cluster.broken("I3", "value %s of token %d: %v", value, h.grant.Token, err)
+			c.w.cluster.addViolation("I3", "value %s of token %d: %v", value, h.grant.Token, err)
 		}
 		return
 	}
 }
 
-// use keeps the locks for some renewals and writes to what they guard. Now and
-// then the client is stopped right after it checked its deadline, and writes
-// late.
-func (l *held) use(renewals int) {
+// use holds the locks for a number of renewals and writes to the resources that they guard.
+// Occasionally the client pauses right after checking its deadline, and so writes late.
+func (l *clientLease) use(renewals int) {
 	c := l.c
 	for range renewals {
-		if len(l.holds) > 0 && !l.over && c.now() < l.deadline() {
+		if len(l.holds) > 0 && !l.ended && c.now() < l.deadline() {
 			if c.rng.IntN(12) == 0 {
 				c.sleep(l.ttl/10 + time.Duration(c.rng.Int64N(int64(3*l.ttl))))
 			}
 			h := l.holds[c.rng.IntN(len(l.holds))]
 			if c.rng.IntN(5) == 0 {
-				l.advertise(h)
+				l.updateValue(h)
 			}
 			k := h.grant.Locks[c.rng.IntN(len(h.grant.Locks))]
 			pass := fence.Pass{Token: h.grant.Token, Floor: k.Floor}
@@ -752,13 +752,13 @@ func (l *held) use(renewals int) {
 		if !c.sleep(l.ttl/6 + time.Duration(c.rng.Int64N(int64(l.ttl/3)))) {
 			return
 		}
-		if l.over || c.now() >= l.deadline() {
+		if l.ended || c.now() >= l.deadline() {
 			return
 		}
 		if l.renew() {
-			l.believe()
+			l.recordHeld()
 		}
-		if len(l.recalls) > 0 && c.rng.IntN(2) == 0 { // most give back what is recalled; some do not look
+		if len(l.recalls) > 0 && c.rng.IntN(2) == 0 { // clients usually release a recalled hold, but some ignore the recall
 			return
 		}
 	}

@@ -7,17 +7,17 @@ import (
 	"github.com/jonboulle/clockwork"
 )
 
-// clock is a node's clock: it runs at a rate of its own, and its wall time
-// jumps. Spans are monotonic, like those of the real clock.
+// clock is a node's clock. It runs at its own rate, and its wall time can jump. Durations are
+// monotonic, as with the real clock.
 type clock struct {
 	w    *World
 	n    *node
 	rate float64
 
 	mu    sync.Mutex
-	wall  time.Duration // the sum of its jumps
+	wall  time.Duration // sum of all jumps
 	read  map[int64]time.Duration
-	timer uint64 // to tell timers apart
+	timer uint64 // the last timer ID issued
 }
 
 var epoch = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -38,8 +38,8 @@ func (c *clock) Now() time.Time {
 	return t
 }
 
-// Since implements clockwork.Clock. Times that this clock gave out know their
-// monotonic reading, as those of package time do.
+// Since implements clockwork.Clock. As in package time, it uses the monotonic reading for
+// times that this clock returned.
 func (c *clock) Since(t time.Time) time.Duration {
 	local := c.local()
 	c.mu.Lock()
@@ -67,18 +67,18 @@ type timer struct {
 	id  uint64
 
 	mu  sync.Mutex
-	gen uint64 // of the latest Reset
+	gen uint64 // incremented by every Reset
 	set bool
 }
 
 // NewTimer implements clockwork.Clock.
 func (c *clock) NewTimer(d time.Duration) clockwork.Timer {
-	t := c.make()
+	t := c.newTimer()
 	t.Reset(d)
 	return t
 }
 
-func (c *clock) make() *timer {
+func (c *clock) newTimer() *timer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.timer++
@@ -139,7 +139,7 @@ func (c *clock) Sleep(d time.Duration) { <-c.After(d) }
 
 // AfterFunc implements clockwork.Clock.
 func (c *clock) AfterFunc(d time.Duration, fn func()) clockwork.Timer {
-	t := c.make()
+	t := c.newTimer()
 	t.fn = fn
 	t.Reset(d)
 	return t

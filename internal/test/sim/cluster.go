@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	electionLeast = 150 * time.Millisecond
-	electionMost  = 600 * time.Millisecond
-	slowDisk      = 150 * time.Millisecond
+	minElectionTimeout = 150 * time.Millisecond
+	maxElectionTimeout = 600 * time.Millisecond
+	slowDisk           = 150 * time.Millisecond
 )
 
-// cluster is the consensus as an omniscient observer sees it: one sequence of
-// committed entries, at most one leader in a term. Nodes learn of it later.
-// Only the scheduler's goroutine touches it.
+// cluster models consensus from a global point of view: there is one sequence of committed
+// entries and at most one leader per term. Nodes learn about changes with a delay. Only the
+// scheduler goroutine accesses it.
 type cluster struct {
 	w       *World
 	nodes   []*node
@@ -33,11 +33,11 @@ type cluster struct {
 	term    uint64
 	leader  *node
 	rng     *rand.Rand
-	seen    uint64 // entries whose events are in the history
+	seen    uint64 // number of entries whose events are in the history
 	healing bool
 
-	guard     fence.Memory      // of the resource behind the locks
-	leftovers []check.Violation // violations that no event shows; under the world's mutex
+	guard     fence.Memory      // protects the resource behind the locks
+	leftovers []check.Violation // violations that the history does not show; guarded by w.mu
 }
 
 type entry struct {
@@ -46,7 +46,7 @@ type entry struct {
 	outcome machine.Outcome
 }
 
-// node is a replica: what it has applied is on its disk.
+// node is a replica. Every entry that it has applied counts as durable.
 type node struct {
 	w     *World
 	c     *cluster
@@ -54,19 +54,19 @@ type node struct {
 	clock *clock
 	rng   *rand.Rand
 
-	up, paused, cut bool
-	life            atomic.Int64 // rises with every start
-	deferred        []func() bool
-	slow            bool // its disk is slow
+	up, paused, partitioned bool
+	incarnation             atomic.Int64 // incremented on every start and crash
+	deferred                []func() bool
+	slow                    bool // its disk is slow
 
-	// Of the present life.
-	store   *lease.Store
-	manager *lease.Manager
-	log     *log
-	stop    context.CancelFunc
-	ended   chan struct{}
-	applied uint64
-	face    *face // its network to real clients; under their mutex
+	// These fields belong to the current incarnation.
+	store    *lease.Store
+	manager  *lease.Manager
+	log      *log
+	stop     context.CancelFunc
+	ended    chan struct{}
+	applied  uint64
+	endpoint *endpoint // serves real clients; guarded by live.mu
 
 	snapshot      []byte
 	snapshotIndex uint64
@@ -74,8 +74,8 @@ type node struct {
 
 func newCluster(w *World) *cluster { return &cluster{w: w, rng: w.rng(2)} }
 
-// begin starts n nodes.
-func (c *cluster) begin(n int, rate func() float64) {
+// startNodes starts n nodes and elects the first.
+func (c *cluster) startNodes(n int, rate func() float64) {
 	for i := range n {
 		x := &node{w: c.w, c: c, id: i, rng: c.w.rng(3, uint64(i))}
 		x.clock = newClock(c.w, x, rate())
@@ -85,14 +85,14 @@ func (c *cluster) begin(n int, rate func() float64) {
 	c.elect(c.nodes[0])
 }
 
-// after is World.after for an event at the node: it is dropped when the node
-// crashes, and delayed while it is paused.
+// after is like World.after for a task on this node. The task is dropped if the node crashes,
+// and delayed while the node is paused.
 func (n *node) after(d time.Duration, key uint64, fn func() bool) {
-	life := n.life.Load()
+	life := n.incarnation.Load()
 	var run func() bool
 	run = func() bool {
 		switch {
-		case n.life.Load() != life || !n.up:
+		case n.incarnation.Load() != life || !n.up:
 			return false
 		case n.paused:
 			n.deferred = append(n.deferred, run)
@@ -105,14 +105,14 @@ func (n *node) after(d time.Duration, key uint64, fn func() bool) {
 
 func (n *node) start() {
 	n.w.note(n.id, "starts")
-	n.life.Add(1)
+	n.incarnation.Add(1)
 	n.up, n.paused = true, false
 	n.store, n.applied = lease.NewStore(0), 0
 	durable := n.log.durable()
 	if n.snapshot != nil && n.snapshotIndex <= durable && n.rng.IntN(4) > 0 {
 		m, err := machine.Restore(bytes.NewReader(n.snapshot).Read)
 		if err != nil {
-			panic(fmt.Sprintf("seed %d: a snapshot cannot be read: %v", n.w.seed, err))
+			panic(fmt.Sprintf("seed %d: failed to read a snapshot: %v", n.w.seed, err))
 		}
 		n.store.Restore(m)
 		n.applied = n.snapshotIndex
@@ -136,20 +136,20 @@ func (n *node) start() {
 	}
 }
 
-// crash loses all that is not on the disk.
+// crash stops the node and discards everything that is not on disk.
 func (n *node) crash() {
 	if !n.up {
 		return
 	}
 	n.up, n.paused, n.deferred = false, false, nil
-	n.life.Add(1)
+	n.incarnation.Add(1)
 	n.stop()
 	if n.w.live != nil {
-		n.w.live.gone(n)
+		n.w.live.disconnect(n)
 	}
-	n.w.note(n.id, "is gone")
+	n.w.note(n.id, "crashed")
 	if n.c.leader == n {
-		n.c.settle(n)
+		n.c.resolveInFlight(n)
 		n.c.leader = nil
 	}
 }
@@ -167,7 +167,7 @@ func (n *node) catchUp(index uint64) {
 func (n *node) apply(e *entry, index uint64) machine.Outcome {
 	batch, err := machine.DecodeBatch(e.data)
 	if err != nil {
-		panic(fmt.Sprintf("seed %d: an entry cannot be read: %v", n.w.seed, err))
+		panic(fmt.Sprintf("seed %d: failed to decode an entry: %v", n.w.seed, err))
 	}
 	batch.Term = e.term
 	out := n.store.Apply(batch)
@@ -185,7 +185,7 @@ func (n *node) apply(e *entry, index uint64) machine.Outcome {
 	if index > n.c.seen {
 		n.c.seen = index
 		e.outcome = out
-		n.c.publish(out, handed(batch, out))
+		n.c.publish(out, handoverTargets(batch, out))
 	} else if !reflect.DeepEqual(e.outcome, out) {
 		hash.Write([]byte("another outcome"))
 	}
@@ -193,14 +193,14 @@ func (n *node) apply(e *entry, index uint64) machine.Outcome {
 	return out
 }
 
-// grantee is who may have been granted by a hand-over.
+// grantee identifies a request that may have been granted through a handover.
 type grantee struct {
 	lease   lease.ID
 	request lease.RequestID
 }
 
-// handed returns to whom holds may have been handed over by a batch.
-func handed(b machine.Batch, out machine.Outcome) map[grantee]bool {
+// handoverTargets returns the requests to which a batch may have handed over holds.
+func handoverTargets(b machine.Batch, out machine.Outcome) map[grantee]bool {
 	list := map[grantee]bool{}
 	for i, c := range b.Commands {
 		if over, ok := c.(*machine.HandOver); ok && out.Results[i].Refusal == nil {
@@ -216,7 +216,7 @@ func handed(b machine.Batch, out machine.Outcome) map[grantee]bool {
 func (c *cluster) publish(out machine.Outcome, handed map[grantee]bool) {
 	for _, e := range out.Events {
 		x := check.Event{Request: uint64(e.Request), Lease: uint64(e.Lease), Token: uint64(e.Token), TTL: time.Duration(e.TTL), Shared: e.Mode == machine.Shared}
-		if !e.Own { // sequence numbers are of one lease
+		if !e.Own { // sequence numbers are only unique within a lease
 			x.Request |= uint64(e.Lease) << 40
 		}
 		for _, k := range e.Locks {
@@ -257,27 +257,27 @@ func (c *cluster) publish(out machine.Outcome, handed map[grantee]bool) {
 	}
 }
 
-// reaches reports whether the node reaches a majority.
-func (c *cluster) reaches(n *node) bool {
+// hasQuorum reports whether the node can reach a majority.
+func (c *cluster) hasQuorum(n *node) bool {
 	if len(c.nodes) == 1 {
 		return true
 	}
-	if n.cut {
+	if n.partitioned {
 		return false
 	}
 	count := 0
 	for _, o := range c.nodes {
-		if o.up && !o.paused && !o.cut {
+		if o.up && !o.paused && !o.partitioned {
 			count++
 		}
 	}
 	return count > len(c.nodes)/2
 }
 
-// settle decides about a deposed or dead leader's proposals in flight: a prefix
-// of them reached the voters of the next leader.
-func (c *cluster) settle(old *node) {
-	for _, p := range old.log.take() {
+// resolveInFlight decides the outcome of a deposed or crashed leader's pending proposals. A
+// random prefix of them has reached the next leader's voters and is committed.
+func (c *cluster) resolveInFlight(old *node) {
+	for _, p := range old.log.inFlight() {
 		if p.term == c.term && c.rng.IntN(2) == 0 {
 			c.commit(p.term, p.data)
 		} else {
@@ -298,16 +298,16 @@ func (c *cluster) commit(term uint64, data []byte) {
 func (c *cluster) elect(n *node) {
 	old := c.leader
 	if old != nil {
-		c.settle(old)
+		c.resolveInFlight(old)
 	}
 	c.term++
 	c.leader = n
 	term := c.term
 	c.w.note(n.id, "elected in term %d", term)
-	c.w.record(check.Event{Kind: check.Disturbed, Who: n.id}) // proposals of the last leader may take effect now
+	c.w.record(check.Event{Kind: check.Disturbed, Who: n.id}) // the previous leader's proposals may take effect now
 	n.catchUp(uint64(len(c.entries)))
 	if old == n && c.rng.IntN(2) == 0 {
-		n.log.lose("") // otherwise the loss is not reported
+		n.log.loseLeadership("") // in the other case, the loss of leadership is not reported
 	}
 	if old != nil && old != n && old.up {
 		old.learn(time.Duration(c.rng.IntN(400))*time.Millisecond, term)
@@ -327,21 +327,21 @@ func (c *cluster) elect(n *node) {
 	})
 }
 
-// learn tells a node of a newer term, once it can be reached.
+// learn notifies the node of a newer term as soon as the node is reachable.
 func (n *node) learn(d time.Duration, term uint64) {
 	n.after(d, 3<<56|uint64(n.id)<<48|term, func() bool {
-		if n.cut {
+		if n.partitioned {
 			n.learn(20*time.Millisecond, term)
 			return false
 		}
 		if n.c.term != term {
-			return false // newer news is on its way
+			return false // a notification of a later term is on its way
 		}
 		hint := ""
 		if n.c.leader != nil {
 			hint = n.c.leader.address()
 		}
-		n.log.lose(hint)
+		n.log.loseLeadership(hint)
 		n.catchUp(uint64(len(n.c.entries)))
 		return true
 	})
@@ -359,7 +359,7 @@ func (c *cluster) replicate() {
 			d *= 100
 		}
 		o.after(d, 4<<56|uint64(o.id)<<48|index, func() bool {
-			if !o.cut && !o.log.leads() {
+			if !o.partitioned && !o.log.leads() {
 				o.catchUp(index)
 			}
 			return false
@@ -367,38 +367,38 @@ func (c *cluster) replicate() {
 	}
 }
 
-// watch elects another leader when the present one has been out of reach for
-// an election timeout.
-func (c *cluster) watch(missing time.Duration) {
+// watchLeader elects a new leader once the current one has been unreachable for an election
+// timeout.
+func (c *cluster) watchLeader(missing time.Duration) {
 	const every = 20 * time.Millisecond
 	c.w.after(every, 5<<56, func() bool {
-		if c.leader != nil && c.leader.up && !c.leader.paused && c.reaches(c.leader) {
-			c.watch(0)
+		if c.leader != nil && c.leader.up && !c.leader.paused && c.hasQuorum(c.leader) {
+			c.watchLeader(0)
 			return false
 		}
-		if missing < electionLeast+time.Duration(c.rng.Int64N(int64(electionMost-electionLeast))) {
-			c.watch(missing + every)
+		if missing < minElectionTimeout+time.Duration(c.rng.Int64N(int64(maxElectionTimeout-minElectionTimeout))) {
+			c.watchLeader(missing + every)
 			return false
 		}
 		var able []*node
 		for _, n := range c.nodes {
-			if n.up && !n.paused && !n.cut {
+			if n.up && !n.paused && !n.partitioned {
 				able = append(able, n)
 			}
 		}
 		if len(able) <= len(c.nodes)/2 {
-			c.watch(missing)
+			c.watchLeader(missing)
 			return false
 		}
 		c.elect(able[c.rng.IntN(len(able))])
-		c.watch(0)
+		c.watchLeader(0)
 		return true
 	})
 }
 
-// trouble schedules the faults of a run.
-func (c *cluster) trouble(r *rand.Rand) {
-	c.watch(0)
+// scheduleFaults schedules the node faults of a run.
+func (c *cluster) scheduleFaults(r *rand.Rand) {
+	c.watchLeader(0)
 	at := time.Duration(0)
 	for i := uint64(0); at < faultsFor-3*time.Second; i++ {
 		at += time.Duration(r.IntN(1500)) * time.Millisecond
@@ -413,8 +413,8 @@ func (c *cluster) trouble(r *rand.Rand) {
 }
 
 var faults = [...]string{
-	"election", "election", "power cut", "power cut", "clean restart", "stopped", "stopped", "cut off", "cut off",
-	"wall clock jumps", "snapshot", "slow disk", "hand-over",
+	"election", "election", "power cut", "power cut", "clean restart", "paused", "paused", "partitioned", "partitioned",
+	"wall clock jumps", "snapshot", "slow disk", "handover",
 }
 
 func (c *cluster) fault(kind, which int, lasts time.Duration, coin bool) bool {
@@ -427,8 +427,8 @@ func (c *cluster) fault(kind, which int, lasts time.Duration, coin bool) bool {
 		c.w.after(lasts, 7<<56|uint64(n.id), func() bool { fn(); return true })
 	}
 	switch kind {
-	case 0, 1: // leadership moves, or is won again
-		if n.up && !n.paused && !n.cut && c.leader != nil {
+	case 0, 1: // another node is elected, or the same one again
+		if n.up && !n.paused && !n.partitioned && c.leader != nil {
 			c.elect(n)
 		}
 	case 2, 3: // power cut
@@ -445,27 +445,27 @@ func (c *cluster) fault(kind, which int, lasts time.Duration, coin bool) bool {
 				return true
 			})
 		}
-	case 5, 6: // a stop of the process
+	case 5, 6: // process pause
 		n.pause()
 		later(n.resume)
-	case 7, 8: // a partition
-		n.cut = true
+	case 7, 8: // partition
+		n.partitioned = true
 		later(func() { n.join() })
-	case 9: // the wall clock
+	case 9: // wall clock jump
 		d := time.Hour
 		if which == 0 {
 			d = -time.Hour
 		}
 		n.clock.jump(d)
 		return false
-	case 10: // a snapshot
-		n.snap()
+	case 10: // snapshot
+		n.takeSnapshot()
 		return false
-	case 11: // the disk
+	case 11: // slow disk
 		n.slow = true
 		later(func() { n.slow = false })
 		return false
-	case 12: // a hand-over, which may fail
+	case 12: // leadership handover, which may fail
 		if c.leader != nil && c.leader.up && !c.leader.paused && c.leader.log.leads() {
 			c.handOver(c.leader, c.term)
 		}
@@ -474,20 +474,20 @@ func (c *cluster) fault(kind, which int, lasts time.Duration, coin bool) bool {
 	return true
 }
 
-// handOver announces a hand-over to a leader's manager. A while later, whether
-// the manager is ready or not, another node leads, or the leadership goes on.
+// handOver announces a leadership handover to the leader's manager. A little later, whether or
+// not the manager is ready, either another node takes over or the leader continues.
 func (c *cluster) handOver(from *node, term uint64) {
-	from.log.tell(lease.Leadership{Leader: true, Term: term, Leaving: make(chan struct{})})
+	from.log.notify(lease.Leadership{Leader: true, Term: term, Leaving: make(chan struct{})})
 	to := c.nodes[c.rng.IntN(len(c.nodes))]
-	goesOn := c.rng.IntN(3) == 0
+	aborted := c.rng.IntN(3) == 0
 	c.w.after(time.Duration(1+c.rng.IntN(60))*time.Millisecond, 14<<56|term, func() bool {
 		switch {
 		case c.leader != from || c.term != term || !from.log.leads():
 			return false
-		case goesOn:
-			from.log.tell(lease.Leadership{Leader: true, Term: term})
+		case aborted:
+			from.log.notify(lease.Leadership{Leader: true, Term: term})
 			return false
-		case !to.up || to.paused || to.cut || to == from:
+		case !to.up || to.paused || to.partitioned || to == from:
 			return false
 		}
 		c.elect(to)
@@ -522,25 +522,25 @@ func (n *node) resume() {
 	if n.w.live != nil {
 		n.w.live.freeze(n, false)
 	}
-	n.w.note(n.id, "goes on")
+	n.w.note(n.id, "resumed")
 	list := n.deferred
 	n.deferred = nil
 	for i, fn := range list {
-		n.w.after(1, 9<<56|uint64(n.id)<<32|uint64(i), fn) // all at one time, in order
+		n.w.after(1, 9<<56|uint64(n.id)<<32|uint64(i), fn) // at the same instant, in their original order
 	}
 	n.w.record(check.Event{Kind: check.Disturbed, Who: n.id})
 }
 
 func (n *node) join() {
-	n.cut = false
-	n.w.note(n.id, "reached again")
+	n.partitioned = false
+	n.w.note(n.id, "reachable again")
 	n.w.record(check.Event{Kind: check.Disturbed, Who: n.id})
 	if n.up && n.c.leader != nil && n.c.leader != n {
 		n.learn(time.Millisecond, n.c.term)
 	}
 }
 
-func (n *node) snap() {
+func (n *node) takeSnapshot() {
 	if !n.up {
 		return
 	}
@@ -554,7 +554,7 @@ func (c *cluster) heal() {
 	c.healing = true
 	for _, n := range c.nodes {
 		n.slow = false
-		if n.cut {
+		if n.partitioned {
 			n.join()
 		}
 		n.resume()
@@ -562,38 +562,38 @@ func (c *cluster) heal() {
 	}
 }
 
-// broken adds a violation that no event shows.
-func (c *cluster) broken(invariant, format string, args ...any) {
+// addViolation reports a violation that the history does not show.
+func (c *cluster) addViolation(invariant, format string, args ...any) {
 	c.w.mu.Lock()
 	defer c.w.mu.Unlock()
 	c.leftovers = append(c.leftovers, check.Violation{Invariant: invariant, At: c.w.time(), Msg: fmt.Sprintf(format, args...)})
 }
 
-// stop ends the run: nothing may be left in the store by now.
+// stop ends the run and checks that the store is empty.
 func (c *cluster) stop() {
 	for _, n := range c.nodes {
 		if n == c.leader {
 			if s := n.manager.Status(); s.Leases+s.Locks+s.Waiters+s.Holds > 0 {
-				c.broken("I5", "left behind at the end: %+v", s.Counts)
+				c.addViolation("I5", "left behind at the end: %+v", s.Counts)
 			}
 			c.leader.catchUp(uint64(len(c.entries)))
 		}
 	}
-	c.end()
+	c.shutDown()
 	if c.leader == nil {
-		c.broken("I8", "nobody leads at the end")
+		c.addViolation("I8", "there is no leader at the end of the run")
 	}
 }
 
-// end stops all nodes, once each has applied all entries.
-func (c *cluster) end() {
+// shutDown brings every running node up to date and stops it.
+func (c *cluster) shutDown() {
 	for _, n := range c.nodes {
 		if n.up {
 			n.catchUp(uint64(len(c.entries)))
 			n.stop()
 			<-n.ended
 			if c.w.live != nil {
-				c.w.live.gone(n)
+				c.w.live.disconnect(n)
 			}
 		}
 	}
@@ -604,24 +604,24 @@ type log struct {
 	n          *node
 	leadership chan lease.Leadership
 	applied    uint64
-	told       time.Duration // when the last change reaches the manager; changes keep their order
+	notifyAt   time.Duration // when the latest leadership change reaches the manager; keeps changes in order
 
 	mu      sync.Mutex
-	term    uint64 // in which the node believes that it leads; 0 for none
+	term    uint64 // the term in which the node considers itself leader, or 0
 	known   leadership
 	pending []*proposal
 	count   uint64
 }
 
 type proposal struct {
-	term uint64
-	data []byte
-	done func(machine.Outcome, error)
-	lost bool
-	over bool
+	term     uint64
+	data     []byte
+	done     func(machine.Outcome, error)
+	lost     bool
+	finished bool
 }
 
-// durable returns the index that a node's disk has.
+// durable returns the last index on the node's disk.
 func (l *log) durable() uint64 {
 	if l == nil {
 		return 0
@@ -629,8 +629,8 @@ func (l *log) durable() uint64 {
 	return l.applied
 }
 
-// take returns the proposals in flight.
-func (l *log) take() []*proposal {
+// inFlight returns a copy of the pending proposals.
+func (l *log) inFlight() []*proposal {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return append([]*proposal(nil), l.pending...)
@@ -648,29 +648,29 @@ func (l *log) lead(term uint64) {
 	l.known.change("")
 	l.mu.Unlock()
 	l.fail()
-	l.tell(lease.Leadership{Leader: true, Term: term})
+	l.notify(lease.Leadership{Leader: true, Term: term})
 }
 
-// lose reports the loss to the manager and fails the proposals in flight, in
-// either order: each is a step of its own.
-func (l *log) lose(hint string) {
+// loseLeadership notifies the manager and fails the pending proposals. These are two separate
+// steps, in either order.
+func (l *log) loseLeadership(hint string) {
 	l.mu.Lock()
 	l.term = 0
 	l.known.change(hint)
 	l.mu.Unlock()
-	if l.told > l.n.w.time() || l.n.rng.IntN(2) == 0 {
+	if l.notifyAt > l.n.w.time() || l.n.rng.IntN(2) == 0 {
 		l.fail()
-		l.tell(lease.Leadership{Hint: hint})
+		l.notify(lease.Leadership{Hint: hint})
 		return
 	}
 	l.leadership <- lease.Leadership{Hint: hint}
 	l.n.after(time.Microsecond, l.key(13), func() bool { l.fail(); return true })
 }
 
-// tell reports a leadership a little later, as a step of its own.
-func (l *log) tell(state lease.Leadership) {
-	l.told = max(l.told, l.n.w.time()) + time.Duration(1+l.n.rng.IntN(5000))*time.Microsecond
-	l.n.after(l.told-l.n.w.time(), l.key(12), func() bool { l.leadership <- state; return true })
+// notify reports a leadership change to the manager after a short delay, as a separate step.
+func (l *log) notify(state lease.Leadership) {
+	l.notifyAt = max(l.notifyAt, l.n.w.time()) + time.Duration(1+l.n.rng.IntN(5000))*time.Microsecond
+	l.n.after(l.notifyAt-l.n.w.time(), l.key(12), func() bool { l.leadership <- state; return true })
 }
 
 func (l *log) key(kind uint64) uint64 {
@@ -680,15 +680,15 @@ func (l *log) key(kind uint64) uint64 {
 	return kind<<56 | uint64(l.n.id)<<48 | l.count
 }
 
-// fail ends the proposals in flight with an unknown outcome.
+// fail completes the pending proposals with an unknown outcome.
 func (l *log) fail() {
 	l.mu.Lock()
 	list := l.pending
 	l.pending = nil
 	l.mu.Unlock()
 	for _, p := range list {
-		if !p.over {
-			p.over = true
+		if !p.finished {
+			p.finished = true
 			p.done(machine.Outcome{}, lease.ErrOutcomeUnknown)
 		}
 	}
@@ -696,7 +696,7 @@ func (l *log) fail() {
 
 // Propose implements lease.Log.
 func (l *log) Propose(b machine.Batch, done func(machine.Outcome, error)) {
-	defer l.n.w.enter()()
+	defer l.n.w.lockScheduler()()
 	l.mu.Lock()
 	term := l.term
 	p := &proposal{term: term, data: machine.AppendBatch(nil, &b), done: done}
@@ -713,20 +713,20 @@ func (l *log) Propose(b machine.Batch, done func(machine.Outcome, error)) {
 	if l.n.slow {
 		took = time.Duration(l.n.rng.Int64N(int64(slowDisk)))
 	}
-	l.n.after(took, key, func() bool { return l.arrive(p, key) })
+	l.n.after(took, key, func() bool { return l.tryCommit(p, key) })
 }
 
-// arrive commits a proposal that is on a quorum's disks, if its proposer still
-// leads. Otherwise its outcome is told later.
-func (l *log) arrive(p *proposal, key uint64) bool {
+// tryCommit commits a proposal that has reached a quorum's disks, provided that its proposer
+// is still the leader. Otherwise the outcome is reported later.
+func (l *log) tryCommit(p *proposal, key uint64) bool {
 	c, n := l.n.c, l.n
 	switch {
-	case p.over || p.lost || c.leader != n || c.term != p.term:
+	case p.finished || p.lost || c.leader != n || c.term != p.term:
 		return false
-	case !c.reaches(n):
+	case !c.hasQuorum(n):
 		n.after(10*time.Millisecond, key, func() bool {
 			c.w.record(check.Event{Kind: check.Disturbed, Who: n.id})
-			return l.arrive(p, key)
+			return l.tryCommit(p, key)
 		})
 		return false
 	}
@@ -736,12 +736,12 @@ func (l *log) arrive(p *proposal, key uint64) bool {
 		l.pending = append([]*proposal(nil), l.pending[1:]...)
 	}
 	l.mu.Unlock()
-	if !first { // a log keeps the order
-		n.after(100*time.Microsecond, key, func() bool { return l.arrive(p, key) })
+	if !first { // proposals commit in order
+		n.after(100*time.Microsecond, key, func() bool { return l.tryCommit(p, key) })
 		return false
 	}
 	c.commit(p.term, p.data)
-	p.over = true
+	p.finished = true
 	e := &c.entries[len(c.entries)-1]
 	n.applied++
 	out := n.apply(e, n.applied)
@@ -751,9 +751,9 @@ func (l *log) arrive(p *proposal, key uint64) bool {
 	return true
 }
 
-// Confirm implements lease.Log: one round to the voters and back.
+// Confirm implements lease.Log. It takes one round trip to the voters.
 func (l *log) Confirm(term uint64, done func(error)) {
-	defer l.n.w.enter()()
+	defer l.n.w.lockScheduler()()
 	n, c := l.n, l.n.c
 	if len(c.nodes) == 1 {
 		done(nil)
@@ -762,10 +762,10 @@ func (l *log) Confirm(term uint64, done func(error)) {
 	key := l.key(11)
 	there := time.Duration(100+n.rng.IntN(5000)) * time.Microsecond
 	back := time.Duration(100+n.rng.IntN(5000)) * time.Microsecond
-	n.w.after(there, key, func() bool { // at the voters
-		sound := c.leader == n && c.term == term && c.reaches(n)
+	n.w.after(there, key, func() bool { // the request reaches the voters
+		confirmed := c.leader == n && c.term == term && c.hasQuorum(n)
 		n.after(back, key, func() bool {
-			if sound {
+			if confirmed {
 				done(nil)
 			} else {
 				done(lease.ErrNotLeader)

@@ -8,10 +8,10 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// TestNobodyStarves hands one lock on among many contenders that always ask
-// again, some for a shared hold, and counts the grants between two of one
-// contender: never more than there are contenders.
-func TestNobodyStarves(t *testing.T) {
+// TestNoContenderStarves passes one lock among many contenders, some of them shared, that
+// request it again after every release. The number of grants between two grants to the same
+// contender must never exceed the number of contenders.
+func TestNoContenderStarves(t *testing.T) {
 	const contenders = 40
 	handOffs := 50_000
 	if explore.Long() {
@@ -31,9 +31,9 @@ func TestNobodyStarves(t *testing.T) {
 		}
 		return c
 	}
-	of := map[machine.LeaseID]int{}
+	contenderOf := map[machine.LeaseID]int{}
 	for i, l := range leases {
-		of[l] = i
+		contenderOf[l] = i
 	}
 	type grant struct {
 		who   int
@@ -42,13 +42,13 @@ func TestNobodyStarves(t *testing.T) {
 	var holders []grant
 	last := make([]int, contenders)
 	granted, most := 0, 0
-	take := func(out machine.Outcome) {
+	recordGrants := func(out machine.Outcome) {
 		for _, e := range out.Events {
 			if e.Kind != machine.EventGranted {
 				continue
 			}
 			granted++
-			who := of[e.Lease]
+			who := contenderOf[e.Lease]
 			if gap := granted - last[who]; granted > 2*contenders {
 				most = max(most, gap)
 			}
@@ -57,23 +57,23 @@ func TestNobodyStarves(t *testing.T) {
 		}
 	}
 	for who := range contenders {
-		take(m.Apply(machine.Batch{Commands: []machine.Command{acquire(who)}}))
+		recordGrants(m.Apply(machine.Batch{Commands: []machine.Command{acquire(who)}}))
 	}
 	for granted < handOffs {
 		if len(holders) == 0 {
-			t.Fatalf("nobody holds the lock after %d grants", granted)
+			t.Fatalf("the lock has no holder after %d grants", granted)
 		}
 		g := holders[0]
 		holders = holders[1:]
-		take(m.Apply(machine.Batch{Commands: []machine.Command{&machine.Release{Lease: leases[g.who], Token: g.token}, acquire(g.who)}}))
+		recordGrants(m.Apply(machine.Batch{Commands: []machine.Command{&machine.Release{Lease: leases[g.who], Token: g.token}, acquire(g.who)}}))
 	}
 	for who, at := range last {
 		if granted-at > contenders {
-			t.Errorf("I6: contender %d was granted last at %d of %d", who, at, granted)
+			t.Errorf("I6: contender %d last got the lock at grant %d of %d", who, at, granted)
 		}
 	}
 	if most > contenders {
-		t.Errorf("I6: somebody waited for %d grants, among %d contenders", most, contenders)
+		t.Errorf("I6: a contender waited for %d grants, among %d contenders", most, contenders)
 	}
 	t.Logf("%d hand-offs among %d contenders, the longest wait was %d grants", granted, contenders, most)
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/jonboulle/clockwork"
 )
 
-// Drift returns a clock that runs at a rate of its own on the time of the
-// synctest bubble, for an unchanged server or client.
+// Drift returns a clock that runs at rate times the speed of the synctest bubble's clock. It
+// is for use with an unmodified server or client.
 func Drift(rate float64) clockwork.Clock {
 	return drift{clockwork.NewRealClock(), time.Now(), rate}
 }
@@ -23,9 +23,9 @@ type drift struct {
 	rate   float64
 }
 
-// out converts a span of this clock to the bubble's, rounded up: a timer must
-// not fire before its time.
-func (d drift) out(t time.Duration) time.Duration {
+// toBubble converts a duration on this clock to bubble time. It rounds up, because a timer
+// must not fire early.
+func (d drift) toBubble(t time.Duration) time.Duration {
 	if t <= 0 {
 		return 0
 	}
@@ -44,24 +44,24 @@ func (d drift) Since(t time.Time) time.Duration { return d.Now().Sub(t) }
 func (d drift) Until(t time.Time) time.Duration { return t.Sub(d.Now()) }
 
 // After implements clockwork.Clock.
-func (d drift) After(t time.Duration) <-chan time.Time { return d.Clock.After(d.out(t)) }
+func (d drift) After(t time.Duration) <-chan time.Time { return d.Clock.After(d.toBubble(t)) }
 
 // Sleep implements clockwork.Clock.
-func (d drift) Sleep(t time.Duration) { d.Clock.Sleep(d.out(t)) }
+func (d drift) Sleep(t time.Duration) { d.Clock.Sleep(d.toBubble(t)) }
 
 // NewTimer implements clockwork.Clock.
 func (d drift) NewTimer(t time.Duration) clockwork.Timer {
-	return driftTimer{d.Clock.NewTimer(d.out(t)), d}
+	return driftTimer{d.Clock.NewTimer(d.toBubble(t)), d}
 }
 
 // AfterFunc implements clockwork.Clock.
 func (d drift) AfterFunc(t time.Duration, fn func()) clockwork.Timer {
-	return driftTimer{d.Clock.AfterFunc(d.out(t), fn), d}
+	return driftTimer{d.Clock.AfterFunc(d.toBubble(t), fn), d}
 }
 
 // NewTicker implements clockwork.Clock.
 func (d drift) NewTicker(t time.Duration) clockwork.Ticker {
-	return driftTicker{d.Clock.NewTicker(d.out(t)), d}
+	return driftTicker{d.Clock.NewTicker(d.toBubble(t)), d}
 }
 
 type driftTimer struct {
@@ -70,7 +70,7 @@ type driftTimer struct {
 }
 
 // Reset implements clockwork.Timer.
-func (t driftTimer) Reset(d time.Duration) bool { return t.Timer.Reset(t.d.out(d)) }
+func (t driftTimer) Reset(d time.Duration) bool { return t.Timer.Reset(t.d.toBubble(d)) }
 
 type driftTicker struct {
 	clockwork.Ticker
@@ -78,25 +78,25 @@ type driftTicker struct {
 }
 
 // Reset implements clockwork.Ticker.
-func (t driftTicker) Reset(d time.Duration) { t.Ticker.Reset(t.d.out(d)) }
+func (t driftTicker) Reset(d time.Duration) { t.Ticker.Reset(t.d.toBubble(d)) }
 
-// Link is a network in memory between clients and a server: every way has a
-// latency, and can be stopped or broken. It implements net.Listener for the
+// Link is an in-memory network between clients and one server. Traffic has latency in both
+// directions, and connections can be stalled or broken. Link implements net.Listener for the
 // server.
 type Link struct {
 	accept chan net.Conn
 	closed chan struct{}
 	once   sync.Once
 
-	mu    sync.Mutex
-	rng   *rand.Rand
-	stall map[int]time.Time // by client: nothing passes until then
-	slow  map[int]time.Duration
-	ice   bool // nothing passes
-	conns map[int][]net.Conn
+	mu     sync.Mutex
+	rng    *rand.Rand
+	stall  map[int]time.Time // by client: when its stall ends
+	slow   map[int]time.Duration
+	frozen bool // all traffic is stopped
+	conns  map[int][]net.Conn
 }
 
-// NewLink returns a network whose latencies a seed decides.
+// NewLink returns a network whose latencies are derived from seed.
 func NewLink(seed uint64) *Link {
 	return &Link{
 		accept: make(chan net.Conn), closed: make(chan struct{}), rng: rand.New(rand.NewPCG(seed, 77)),
@@ -127,8 +127,8 @@ func (l *Link) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), 
 func (l *Link) Dial(ctx context.Context, client int) (net.Conn, error) {
 	near, a := net.Pipe()
 	b, far := net.Pipe()
-	go l.carry(client, a, b)
-	go l.carry(client, b, a)
+	go l.forward(client, a, b)
+	go l.forward(client, b, a)
 	l.mu.Lock()
 	l.conns[client] = append(l.conns[client], near, far)
 	l.mu.Unlock()
@@ -142,8 +142,8 @@ func (l *Link) Dial(ctx context.Context, client int) (net.Conn, error) {
 	}
 }
 
-// carry copies bytes in one direction, in order, each piece after its latency.
-func (l *Link) carry(client int, from, to net.Conn) {
+// forward copies bytes in one direction, in order, delaying each chunk by its latency.
+func (l *Link) forward(client int, from, to net.Conn) {
 	type piece struct {
 		at   time.Time
 		data []byte
@@ -154,7 +154,7 @@ func (l *Link) carry(client int, from, to net.Conn) {
 			time.Sleep(time.Until(p.at))
 			for {
 				l.mu.Lock()
-				until, ice := l.stall[client], l.ice
+				until, ice := l.stall[client], l.frozen
 				l.mu.Unlock()
 				if ice {
 					time.Sleep(10 * time.Millisecond)
@@ -195,14 +195,14 @@ func (l *Link) carry(client int, from, to net.Conn) {
 	}
 }
 
-// Stall lets nothing pass to or from a client for a while.
+// Stall stops all traffic to and from a client for d.
 func (l *Link) Stall(client int, d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stall[client] = time.Now().Add(d)
 }
 
-// Slow adds to a client's latency, each way.
+// Slow sets a client's extra latency in each direction.
 func (l *Link) Slow(client int, d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -220,14 +220,14 @@ func (l *Link) Reset(client int) {
 	}
 }
 
-// Freeze stops all traffic, or lets it pass again.
+// Freeze stops or resumes all traffic.
 func (l *Link) Freeze(frozen bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.ice = frozen
+	l.frozen = frozen
 }
 
-// Mend ends all stalls. Slow clients stay slow, as they are far away.
+// Mend ends all stalls. Slow clients stay slow, because their latency stands for distance.
 func (l *Link) Mend() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

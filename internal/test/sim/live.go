@@ -23,10 +23,10 @@ import (
 	"github.com/distlock/distlock/transport"
 )
 
-// live has clients of package client talk to real replicas over a network in
-// memory: managers, transport, forwarding between members. Only the log and the
-// clocks are simulated. The seed decides the faults, but the clients' actions
-// do not replay, as clients draw their own random numbers.
+// live connects real clients (package client) to real replicas over an in-memory network. The
+// managers, the transport and forwarding between members are real; only the log and the clocks
+// are simulated. The seed determines the faults, but a run does not replay exactly, because
+// the clients draw their own random numbers.
 type live struct {
 	w *World
 
@@ -34,8 +34,8 @@ type live struct {
 	group sync.WaitGroup
 }
 
-// face is a node's network in one life.
-type face struct {
+// endpoint is the network side of one incarnation of a node.
+type endpoint struct {
 	server         *transport.Server
 	clients, peers *Link
 	conns          map[int]*grpc.ClientConn // to the other members
@@ -47,8 +47,8 @@ func (n *node) address() string { return fmt.Sprintf(nodeAddress, n.id) }
 
 // serve starts a node's transport.
 func (v *live) serve(n *node) {
-	seed := v.w.seed<<8 | uint64(n.life.Load())<<2 | uint64(n.id)
-	f := &face{clients: NewLink(seed), peers: NewLink(seed + 1<<40), conns: make(map[int]*grpc.ClientConn)}
+	seed := v.w.seed<<8 | uint64(n.incarnation.Load())<<2 | uint64(n.id)
+	f := &endpoint{clients: NewLink(seed), peers: NewLink(seed + 1<<40), conns: make(map[int]*grpc.ClientConn)}
 	f.server = transport.NewServer(transport.Config{
 		MaxMessageBytes: 1 << 20,
 		Manager:         n.manager, Cluster: member{n, n.log, f}, Leaderless: time.Second,
@@ -58,15 +58,15 @@ func (v *live) serve(n *node) {
 	v.group.Go(func() { f.server.Serve(f.clients) })
 	v.group.Go(func() { f.server.ServePeers(f.peers) })
 	v.mu.Lock()
-	n.face = f
+	n.endpoint = f
 	v.mu.Unlock()
 }
 
-// gone ends a node's network as a crash does: nothing in flight arrives.
-func (v *live) gone(n *node) {
+// disconnect shuts down a node's network as a crash would: all traffic in flight is lost.
+func (v *live) disconnect(n *node) {
 	v.mu.Lock()
-	f := n.face
-	n.face = nil
+	f := n.endpoint
+	n.endpoint = nil
 	conns := f.conns
 	f.conns = nil
 	v.mu.Unlock()
@@ -82,10 +82,10 @@ func (v *live) gone(n *node) {
 	})
 }
 
-// freeze stops all traffic of a node, as a stop of its process does.
+// freeze stops or resumes a node's traffic, as pausing its process would.
 func (v *live) freeze(n *node, frozen bool) {
 	v.mu.Lock()
-	f := n.face
+	f := n.endpoint
 	v.mu.Unlock()
 	f.clients.Freeze(frozen)
 	f.peers.Freeze(frozen)
@@ -98,7 +98,7 @@ func (v *live) dial(ctx context.Context, address string, client int) (net.Conn, 
 	var id int
 	fmt.Sscanf(address, nodeAddress, &id)
 	v.mu.Lock()
-	f := v.w.cluster.nodes[id].face
+	f := v.w.cluster.nodes[id].endpoint
 	v.mu.Unlock()
 	if f == nil {
 		return nil, errDown
@@ -106,37 +106,37 @@ func (v *live) dial(ctx context.Context, address string, client int) (net.Conn, 
 	return f.clients.Dial(ctx, client)
 }
 
-// each calls fn for the clients' network of every node.
-func (v *live) each(fn func(*Link)) {
+// eachLink calls fn with the client-facing link of every running node.
+func (v *live) eachLink(fn func(*Link)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, n := range v.w.cluster.nodes {
-		if n.face != nil {
-			fn(n.face.clients)
+		if n.endpoint != nil {
+			fn(n.endpoint.clients)
 		}
 	}
 }
 
-// leadership is what a node knows of the leader, under its log's mutex.
+// leadership is what a node knows about the leader. It is guarded by log.mu.
 type leadership struct {
-	hint string
-	led  context.Context
-	over context.CancelFunc
+	hint   string
+	ctx    context.Context
+	cancel context.CancelFunc
 }
 
 func (k *leadership) change(hint string) {
-	if k.over != nil {
-		k.over()
+	if k.cancel != nil {
+		k.cancel()
 	}
 	k.hint = hint
-	k.led, k.over = context.WithCancel(context.Background())
+	k.ctx, k.cancel = context.WithCancel(context.Background())
 }
 
-// member implements transport.Cluster for one life of a node.
+// member implements transport.Cluster for one incarnation of a node.
 type member struct {
 	n *node
 	l *log
-	f *face
+	f *endpoint
 }
 
 // Leader implements transport.Cluster.
@@ -147,10 +147,10 @@ func (m member) Leader(ctx context.Context, _ int) (grpc.ClientConnInterface, co
 		m.l.mu.Unlock()
 		switch {
 		case term != 0:
-			return nil, known.led, nil
+			return nil, known.ctx, nil
 		case known.hint != "":
-			conn, err := m.to(known.hint)
-			return conn, known.led, err
+			conn, err := m.connTo(known.hint)
+			return conn, known.ctx, err
 		}
 		select {
 		case <-time.After(5 * time.Millisecond):
@@ -160,7 +160,7 @@ func (m member) Leader(ctx context.Context, _ int) (grpc.ClientConnInterface, co
 	}
 }
 
-func (m member) to(address string) (grpc.ClientConnInterface, error) {
+func (m member) connTo(address string) (grpc.ClientConnInterface, error) {
 	v := m.n.w.live
 	var id int
 	fmt.Sscanf(address, nodeAddress, &id)
@@ -175,7 +175,7 @@ func (m member) to(address string) (grpc.ClientConnInterface, error) {
 	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			v.mu.Lock()
-			f := v.w.cluster.nodes[id].face
+			f := v.w.cluster.nodes[id].endpoint
 			v.mu.Unlock()
 			if f == nil {
 				return nil, errDown
@@ -188,57 +188,57 @@ func (m member) to(address string) (grpc.ClientConnInterface, error) {
 	return conn, err
 }
 
-var errNot = errors.New("sim: not simulated")
+var errNotSimulated = errors.New("sim: not simulated")
 
 // Members implements transport.Cluster.
 func (m member) Members(context.Context) ([]lease.Member, string, uint64) { return nil, "", 0 }
 
 // AddMember implements transport.Cluster.
-func (m member) AddMember(string, string, string) (string, error) { return "", errNot }
+func (m member) AddMember(string, string, string) (string, error) { return "", errNotSimulated }
 
 // PromoteMember implements transport.Cluster.
-func (m member) PromoteMember(string) error { return errNot }
+func (m member) PromoteMember(string) error { return errNotSimulated }
 
 // RemoveMember implements transport.Cluster.
-func (m member) RemoveMember(string) error { return errNot }
+func (m member) RemoveMember(string) error { return errNotSimulated }
 
 // TransferLeadership implements transport.Cluster.
-func (m member) TransferLeadership(string) (string, error) { return "", errNot }
+func (m member) TransferLeadership(string) (string, error) { return "", errNotSimulated }
 
 // Backup implements transport.Cluster.
-func (m member) Backup(io.Writer) error { return errNot }
+func (m member) Backup(io.Writer) error { return errNotSimulated }
 
-// enter lets a goroutine outside the scheduler touch the scheduler's state,
-// until the returned function is called.
-func (w *World) enter() func() {
+// lockScheduler lets another goroutine access the scheduler's state until it calls the
+// returned function.
+func (w *World) lockScheduler() func() {
 	if w.live == nil {
 		return func() {}
 	}
-	w.stage.Lock()
-	return w.stage.Unlock
+	w.stepMu.Lock()
+	return w.stepMu.Unlock
 }
 
 const (
-	liveTTL     = 2 * time.Second
-	liveFaults  = faultsFor - 3*time.Second
-	slowest     = 250 * time.Millisecond     // there and back: twice the longest that network adds
-	livePatient = 4*liveTTL + 10*time.Second // an operation may take twice the longest TTL, and a call ten seconds; releasing many locks one by one takes longer
+	liveTTL      = 2 * time.Second
+	liveFaults   = faultsFor - 3*time.Second
+	maxRoundTrip = 250 * time.Millisecond     // round trip: twice the largest delay that scheduleNetworkFaults adds
+	livePatience = 4*liveTTL + 10*time.Second // an operation may take twice the longest TTL, and a call ten seconds; releasing many locks one by one takes longer
 )
 
-// RunLive simulates a seed with clients of package client: faults, and then a
-// quiet moment at which server and clients must agree. It must be called inside
-// a synctest bubble. It returns the number of operations.
+// RunLive simulates a seed with real clients. It injects faults and then checks that servers
+// and clients agree once the faults have ended. It must be called inside a synctest bubble. It
+// returns the number of operations, and how often it compared servers and clients under faults.
 func RunLive(seed uint64) (ops, compared int, err error) {
 	w := newWorld(seed)
 	w.history = &check.History{Lag: time.Hour, Heal: time.Hour}
 	v := &live{w: w}
 	w.live = v
 	r := w.rng(1)
-	s := shapeOf(r)
-	w.stage.Lock()
+	s := randomSetup(r)
+	w.stepMu.Lock()
 	w.cluster = newCluster(w)
-	w.cluster.begin(s.nodes, s.server)
-	w.stage.Unlock()
+	w.cluster.startNodes(s.nodes, s.server)
+	w.stepMu.Unlock()
 	synctest.Wait()
 	w.advance(100 * time.Millisecond)
 
@@ -256,7 +256,7 @@ func RunLive(seed uint64) (ops, compared int, err error) {
 	}
 	var crowds believe.Crowds
 	const observer = 99
-	look, err := shipped.New(endpoints, option(observer, 1)...)
+	observerClient, err := shipped.New(endpoints, option(observer, 1)...)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -275,11 +275,11 @@ func RunLive(seed uint64) (ops, compared int, err error) {
 		}
 		crowds = append(crowds, crowd)
 	}
-	w.cluster.trouble(r)
-	w.network(w.rng(4), count)
+	w.cluster.scheduleFaults(r)
+	w.scheduleNetworkFaults(w.rng(4), count)
 	result := make(chan error, 1)
 	stop := make(chan struct{})
-	go func() { // the judge
+	go func() { // checks mutual exclusion
 		for {
 			select {
 			case <-stop:
@@ -287,17 +287,17 @@ func RunLive(seed uint64) (ops, compared int, err error) {
 				return
 			case <-time.After(10 * time.Millisecond):
 			}
-			if err := exclusive(crowds); err != nil {
+			if err := checkExclusion(crowds); err != nil {
 				result <- fmt.Errorf("at %v: %w", w.time(), err)
 				return
 			}
 		}
 	}()
-	within, giveUp := context.WithCancel(context.Background())
+	faultCtx, giveUp := context.WithCancel(context.Background())
 	twice := make(chan error, 1)
 	go func() {
-		for within.Err() == nil {
-			read, err := believe.Twice(within, look, crowds)
+		for faultCtx.Err() == nil {
+			read, err := believe.Twice(faultCtx, observerClient, crowds)
 			if read {
 				compared++
 			}
@@ -310,12 +310,12 @@ func RunLive(seed uint64) (ops, compared int, err error) {
 		twice <- nil
 	}()
 	w.advance(w.time() + liveFaults)
-	w.stage.Lock()
+	w.stepMu.Lock()
 	w.cluster.heal()
-	w.stage.Unlock()
-	v.each(func(l *Link) { l.Mend() })
+	w.stepMu.Unlock()
+	v.eachLink(func(l *Link) { l.Mend() })
 	giveUp()
-	// await advances the time until done.
+	// await advances virtual time until done delivers a result.
 	await := func(done <-chan error) error {
 		for {
 			select {
@@ -331,13 +331,13 @@ func RunLive(seed uint64) (ops, compared int, err error) {
 		done := make(chan error, 1)
 		go func() {
 			var err error
-			ops, err = believe.Round(context.Background(), look, crowds, livePatient+time.Duration(locks)*slowest)
+			ops, err = believe.Round(context.Background(), observerClient, crowds, livePatience+time.Duration(locks)*maxRoundTrip)
 			done <- err
 		}()
 		err = await(done)
 	}
 	if err != nil {
-		err = fmt.Errorf("%w\nwho waits there then:\n%s\nwhat members were told:\n%s", err, waiting(), v.told())
+		err = fmt.Errorf("%w\nblocked client goroutines:\n%s\nmember events and status:\n%s", err, clientStacks(), v.memberReport())
 	}
 	close(stop)
 	err = errors.Join(err, await(result))
@@ -346,28 +346,28 @@ func RunLive(seed uint64) (ops, compared int, err error) {
 		for _, c := range crowds {
 			c.Close()
 		}
-		closed <- look.Close()
+		closed <- observerClient.Close()
 	}()
 	err = errors.Join(err, await(closed))
-	w.stage.Lock()
-	w.cluster.end()
-	w.stage.Unlock()
+	w.stepMu.Lock()
+	w.cluster.shutDown()
+	w.stepMu.Unlock()
 	ended := make(chan error, 1)
 	go func() {
 		v.group.Wait()
 		ended <- nil
 	}()
 	err = errors.Join(err, await(ended))
-	time.Sleep(10 * time.Second) // what is still on its way arrives
+	time.Sleep(10 * time.Second) // let traffic in flight arrive
 	for _, broken := range check.All(w.history) {
 		err = errors.Join(err, errors.New(broken.String()))
 	}
 	return ops, compared, err
 }
 
-// waiting returns the stacks of acquisitions and streams, for a round that
-// failed.
-func waiting() string {
+// clientStacks returns the goroutine stacks of client acquisitions and streams, to help debug
+// a failed round.
+func clientStacks() string {
 	buf := make([]byte, 16<<20)
 	buf = buf[:runtime.Stack(buf, true)]
 	var list []string
@@ -379,8 +379,8 @@ func waiting() string {
 	return strings.Join(list, "\n\n")
 }
 
-// told returns the members' story, and the counts of their managers.
-func (v *live) told() string {
+// memberReport returns the members' notes from the history and the status of their managers.
+func (v *live) memberReport() string {
 	var list []string
 	for _, e := range v.w.history.Events() {
 		if e.Kind == check.Noted {
@@ -393,13 +393,13 @@ func (v *live) told() string {
 	return strings.Join(list, "\n")
 }
 
-// exclusive fails when two clients believe in one lock at once.
-func exclusive(crowds believe.Crowds) error {
+// checkExclusion returns an error if two clients consider the same lock held at the same time.
+func checkExclusion(crowds believe.Crowds) error {
 	tokens := map[string]uint64{}
 	for _, c := range crowds {
 		for _, h := range c.Report().Holds {
 			if other, ok := tokens[h.Name]; ok && other != h.Token {
-				return fmt.Errorf("I1: tokens %d and %d of %s are believed at once", other, h.Token, h.Name)
+				return fmt.Errorf("I1: tokens %d and %d of %s are both considered held", other, h.Token, h.Name)
 			}
 			tokens[h.Name] = h.Token
 		}
@@ -407,8 +407,8 @@ func exclusive(crowds believe.Crowds) error {
 	return nil
 }
 
-// network schedules the faults between clients and servers.
-func (w *World) network(r *rand.Rand, clients int) {
+// scheduleNetworkFaults schedules the faults between clients and servers.
+func (w *World) scheduleNetworkFaults(r *rand.Rand, clients int) {
 	at := time.Duration(0)
 	for i := uint64(0); ; i++ {
 		at += time.Duration(r.IntN(900)) * time.Millisecond
@@ -417,7 +417,7 @@ func (w *World) network(r *rand.Rand, clients int) {
 		}
 		who, kind, d := r.IntN(clients), r.IntN(5), time.Duration(r.IntN(2500))*time.Millisecond
 		w.after(at, 14<<56|i, func() bool {
-			w.live.each(func(l *Link) {
+			w.live.eachLink(func(l *Link) {
 				switch kind {
 				case 0:
 					l.Stall(who, d)

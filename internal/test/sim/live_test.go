@@ -2,8 +2,8 @@ package sim
 
 import "testing"
 
-// TestShippedClients simulates seeds with clients of package client, and
-// compares what the servers have with what the clients believe.
+// TestShippedClients simulates seeds with real clients and compares the servers' state with
+// the locks that the clients consider held.
 func TestShippedClients(t *testing.T) {
 	ran, total, compared, blind := 0, 0, 0, 0
 	eachSeed(t, 3, func(t *testing.T, seed uint64) {

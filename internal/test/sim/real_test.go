@@ -20,13 +20,13 @@ import (
 	"github.com/distlock/distlock/internal/test/sim"
 )
 
-// TestRealClients has clients of package client talk to a server of package
-// server, both unchanged, in virtual time over a network in memory that is
-// slow, stalls and breaks, with clocks that are slewed in opposite directions. A judge
-// checks every millisecond which client believes in which lock.
+// TestRealClients runs unmodified clients against an unmodified server in virtual time. The
+// in-memory network delays, stalls and breaks connections, and the clocks are slewed in
+// opposite directions. Every millisecond, a monitor checks that no two clients consider the
+// same lock held.
 func TestRealClients(t *testing.T) {
 	for seed := range explore.Seeds(t, 6) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { // nothing of the client is kept from one bubble to the next
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { // no client state carries over from one bubble to the next
 			synctest.Test(t, func(t *testing.T) { realClients(t, seed) })
 		})
 	}
@@ -44,7 +44,7 @@ func realClients(t *testing.T, seed uint64) {
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Run(ctx) }()
 
-	j := &judge{held: map[string]map[uint64]*client.Lock{}, history: &check.History{Rate: sim.Fast - 1 + 1e-4, Lag: time.Hour, Heal: time.Minute}, begin: time.Now()}
+	j := &monitor{held: map[string]map[uint64]*client.Lock{}, history: &check.History{Rate: sim.Fast - 1 + 1e-4, Lag: time.Hour, Heal: time.Minute}, begin: time.Now()}
 	stop := make(chan struct{})
 	var watching, working sync.WaitGroup
 	watching.Go(func() {
@@ -53,7 +53,7 @@ func realClients(t *testing.T, seed uint64) {
 			case <-stop:
 				return
 			case <-time.After(time.Millisecond):
-				j.look(t)
+				j.checkExclusion(t)
 			}
 		}
 	})
@@ -100,19 +100,18 @@ func realClients(t *testing.T, seed uint64) {
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
-	time.Sleep(10 * time.Second) // what is still on its way arrives
+	time.Sleep(10 * time.Second) // let traffic in flight arrive
 	j.history.End = time.Since(j.begin)
 	for _, v := range check.All(j.history) {
 		t.Error(v)
 	}
 	if j.grants < clients*rounds/4 {
-		t.Errorf("%d grants", j.grants)
+		t.Errorf("only %d grants", j.grants)
 	}
 }
 
-// judge knows all clients' locks, and asks each whether its client still
-// believes in it.
-type judge struct {
+// monitor tracks the locks of all clients and checks which of them are still considered held.
+type monitor struct {
 	begin   time.Time
 	history *check.History
 
@@ -121,7 +120,7 @@ type judge struct {
 	grants int
 }
 
-func (j *judge) look(t *testing.T) {
+func (j *monitor) checkExclusion(t *testing.T) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for name, list := range j.held {
@@ -132,7 +131,7 @@ func (j *judge) look(t *testing.T) {
 			}
 		}
 		if len(tokens) > 1 {
-			t.Errorf("I1 at %v: tokens %v of %s are counted on at once", time.Since(j.begin), tokens, name)
+			t.Errorf("I1 at %v: tokens %v of %s are all considered held", time.Since(j.begin), tokens, name)
 			for _, token := range tokens {
 				delete(list, token)
 			}
@@ -140,8 +139,8 @@ func (j *judge) look(t *testing.T) {
 	}
 }
 
-// use takes a lock for a while.
-func (j *judge) use(ctx context.Context, c *client.Client, id int, r *rand.Rand) {
+// use acquires a lock, holds it for a while and releases it.
+func (j *monitor) use(ctx context.Context, c *client.Client, id int, r *rand.Rand) {
 	name := string(rune('a' + r.IntN(2)))
 	ttl := time.Duration(400+r.IntN(2000)) * time.Millisecond
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)

@@ -10,7 +10,7 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// TestSeeds simulates runs and checks each against every promise.
+// TestSeeds simulates runs and checks each against every invariant.
 func TestSeeds(t *testing.T) {
 	var virtual time.Duration
 	ran, steps, events, recalled, handed := 0, 0, 0, 0, 0
@@ -21,7 +21,7 @@ func TestSeeds(t *testing.T) {
 			t.Error(v)
 		}
 		if len(list) > 0 {
-			t.Logf("before that:\n%s", w.Story(list[0].At, 200))
+			t.Logf("preceding events:\n%s", w.Story(list[0].At, 200))
 		}
 		ran++
 		virtual += w.Virtual()
@@ -36,24 +36,24 @@ func TestSeeds(t *testing.T) {
 			}
 		}
 	})
-	t.Logf("%d seeds, %.1f virtual hours, %d steps, %d events in the histories; %d holds not given back after a recall, %d handed over",
+	t.Logf("%d seeds, %.1f virtual hours, %d steps, %d events in the histories; %d holds not released after a recall, %d handed over",
 		ran, virtual.Hours(), steps, events, recalled, handed)
 	if ran >= 40 && (recalled == 0 || handed == 0) {
-		t.Error("nothing was recalled, or handed over")
+		t.Error("want at least one recall that timed out and one handover")
 	}
 }
 
-// eachSeed simulates seeds, each in a bubble of its own, until one fails.
+// eachSeed simulates seeds, each in its own bubble, until one fails.
 func eachSeed(t *testing.T, smallest int, simulate func(t *testing.T, seed uint64)) {
 	for seed := range explore.Seeds(t, smallest) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { // a bubble that fails ends the test that it is in
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { // a subtest, because a failing bubble stops the enclosing test
 			synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
 		})
 	}
 }
 
-// TestASeedReplays: the same seed gives the same history, to the nanosecond.
-func TestASeedReplays(t *testing.T) {
+// TestSeedReplaysExactly checks that a seed always produces the same history, to the nanosecond.
+func TestSeedReplaysExactly(t *testing.T) {
 	for seed := range explore.Seeds(t, 4) {
 		var digests []uint64
 		for range 2 {

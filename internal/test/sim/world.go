@@ -1,12 +1,13 @@
-// Package sim runs the real lease manager, over the real machine, as one or
-// three replicas on a simulated log, network and set of clocks, in virtual
-// time. Clients follow the rules of package client. A seed decides everything:
-// who speaks when, what is lost or late, who crashes, pauses, is cut off, and
-// whose clock runs fast or jumps. Package check judges the history.
+// Package sim is a deterministic simulation of distlock. It runs the real lease manager and
+// state machine on one or three replicas, in virtual time, with a simulated log, network and
+// clocks. The simulated clients follow the rules of package client. A seed determines
+// everything: the order of requests, which messages are lost or delayed, which nodes crash,
+// pause or are partitioned, and which clocks drift or jump. Package check verifies the
+// resulting history.
 //
-// One goroutine, the scheduler's, makes one thing happen at a time and waits
-// until everybody it concerns has come to rest (testing/synctest tells when).
-// So the order in which goroutines run decides nothing, and a seed replays.
+// A single scheduler goroutine runs one task at a time and then uses testing/synctest to wait
+// until all other goroutines are blocked. Goroutine scheduling therefore cannot affect the
+// result, and a seed replays exactly.
 package sim
 
 import (
@@ -26,21 +27,21 @@ import (
 
 // World is one simulated run.
 type World struct {
-	seed    uint64
-	history *check.History
-	clear   bool // no faults: seeds that measure the lag
+	seed      uint64
+	history   *check.History
+	faultFree bool // the run has no faults, so that it measures expiry lag
 
-	// stage is held while something happens, and by goroutines outside the
-	// scheduler while they touch its state.
-	stage sync.Mutex
-	live  *live // nil where clients are those of this package
+	// stepMu is held while a task runs. Goroutines other than the scheduler hold it while
+	// they access the scheduler's state.
+	stepMu sync.Mutex
+	live   *live // nil if the run uses simulated clients
 
 	mu    sync.Mutex
 	queue queue
 	begin time.Time
-	wake  chan struct{} // buffered, one: something earlier is due
-	// quiet is set once faults have ended, and closing once clients begin
-	// nothing new.
+	wake  chan struct{} // capacity 1; signals that an earlier task may have been queued
+	// quiet is set once the faults have ended, and closing once clients must stop starting
+	// new operations.
 	quiet, closing bool
 
 	cluster *cluster
@@ -48,14 +49,14 @@ type World struct {
 	Steps   int
 }
 
-// The parts of a run: faults happen, then clients finish what they began, then
-// what they left behind expires.
+// A run has three phases: faults are injected, clients finish their operations, and whatever
+// they left behind expires.
 const (
 	faultsFor = 20 * time.Second
 	settleFor = 5 * time.Second
 	expireFor = 8 * time.Second
 
-	settleAtMost = 120 // seconds until the last client is done
+	settleAtMost = 120 // seconds to wait for the last client to finish
 )
 
 func newWorld(seed uint64) *World {
@@ -66,23 +67,23 @@ func newWorld(seed uint64) *World {
 func Run(seed uint64) *World {
 	w := newWorld(seed)
 	r := w.rng(1)
-	w.clear = r.IntN(8) == 0
-	w.history = &check.History{Lag: 25 * time.Millisecond, Heal: 2*electionMost + maxTTL*11/10 + time.Second}
-	if !w.clear {
+	w.faultFree = r.IntN(8) == 0
+	w.history = &check.History{Lag: 25 * time.Millisecond, Heal: 2*maxElectionTimeout + maxTTL*11/10 + time.Second}
+	if !w.faultFree {
 		w.history.Lag += 2 * slowDisk
 	}
-	s := shapeOf(r)
+	s := randomSetup(r)
 	w.history.Rate = s.drift
 	w.cluster = newCluster(w)
-	w.cluster.begin(s.nodes, s.server)
+	w.cluster.startNodes(s.nodes, s.server)
 	for i := range 3 + r.IntN(4) {
 		c := newClient(w, i, s.client())
 		w.clients = append(w.clients, c)
-		go c.live()
+		go c.run()
 	}
 	synctest.Wait()
-	if !w.clear {
-		w.cluster.trouble(r)
+	if !w.faultFree {
+		w.cluster.scheduleFaults(r)
 	}
 	w.advance(faultsFor)
 	w.cluster.heal()
@@ -111,7 +112,7 @@ func Run(seed uint64) *World {
 	return w
 }
 
-// slew is by how much chrony changes the rate of a clock at most, by default.
+// slew is the largest fraction by which chrony changes a clock's rate by default.
 const slew = 0.083
 
 // Slow and Fast are the rates of clocks that are slewed in opposite directions.
@@ -120,19 +121,19 @@ const (
 	Fast = 1 + slew
 )
 
-// shape is the number of nodes, and what draws the rates of clocks.
-type shape struct {
+// setup is a run's node count and the functions that choose its clock rates.
+type setup struct {
 	nodes          int
 	server, client func() float64
-	drift          float64 // of the servers' clocks, for the judge
+	drift          float64 // of the servers' clocks, for the checker
 }
 
-// shapeOf draws a shape: the servers' clocks are slewed, or the clients', or the clients'
-// are as slow as can be while the servers' are as fast.
-func shapeOf(r *rand.Rand) shape {
+// randomSetup chooses a setup with one of three kinds of drift: slewed server clocks, slewed
+// client clocks, or the slowest client clocks against the fastest server clocks.
+func randomSetup(r *rand.Rand) setup {
 	always := func(rate float64) func() float64 { return func() float64 { return rate } }
 	slewed := func() float64 { return Slow + r.Float64()*(Fast-Slow) }
-	s := shape{nodes: 3, server: slewed, client: always(1), drift: 1/Slow - 1 + 1e-4}
+	s := setup{nodes: 3, server: slewed, client: always(1), drift: 1/Slow - 1 + 1e-4}
 	if r.IntN(3) == 0 {
 		s.nodes = 1
 	}
@@ -148,7 +149,7 @@ func shapeOf(r *rand.Rand) shape {
 // Virtual returns the run's length in virtual time.
 func (w *World) Virtual() time.Duration { return w.time() }
 
-// busy reports whether a client is not done yet.
+// busy reports whether any client is still running.
 func (w *World) busy() bool {
 	for _, c := range w.clients {
 		select {
@@ -160,7 +161,7 @@ func (w *World) busy() bool {
 	return false
 }
 
-// finish kills clients that are not done: each is a violation already.
+// finish kills the clients that are still running. Each of them already counts as a violation.
 func (w *World) finish() {
 	for _, c := range w.clients {
 		c.kill()
@@ -171,13 +172,13 @@ func (w *World) finish() {
 	synctest.Wait()
 }
 
-// Check returns the promises that the history breaks, and what was left behind
-// at the end.
+// Check returns the invariant violations of the run, including any state left in the store at
+// the end.
 func (w *World) Check() []check.Violation {
 	return append(check.All(w.history), w.cluster.leftovers...)
 }
 
-// Digest is the same for two runs of a seed.
+// Digest returns a hash of the history. Two runs of the same seed have the same digest.
 func (w *World) Digest() uint64 {
 	list := w.lines()
 	sum := fnv.New64a()
@@ -196,7 +197,7 @@ func (w *World) lines() []string {
 	return list
 }
 
-// Story returns the last n events up to a time, to read.
+// Story formats the last n events up to the given time.
 func (w *World) Story(until time.Duration, n int) string {
 	var list []string
 	for _, e := range w.history.Events() {
@@ -207,8 +208,8 @@ func (w *World) Story(until time.Duration, n int) string {
 	return strings.Join(list[max(0, len(list)-n):], "\n")
 }
 
-// rng returns a random source of its own for the given parts, so that the order
-// in which goroutines draw does not matter.
+// rng returns an independent random source for the given key parts, so that the order in which
+// goroutines draw numbers does not matter.
 func (w *World) rng(parts ...uint64) *rand.Rand {
 	sum := uint64(14695981039346656037)
 	for _, p := range parts {
@@ -218,7 +219,7 @@ func (w *World) rng(parts ...uint64) *rand.Rand {
 	return rand.New(rand.NewPCG(w.seed, sum))
 }
 
-// id makes request ids.
+// id returns the ID of a client's nth request.
 func (w *World) id(client int, n uint64) uint64 { return uint64(client+1)<<32 | n }
 
 func (w *World) record(e check.Event) {
@@ -228,22 +229,22 @@ func (w *World) record(e check.Event) {
 	w.history.Add(e)
 }
 
-// note records a note for the story.
+// note adds a human-readable note to the history.
 func (w *World) note(node int, format string, args ...any) {
 	w.record(check.Event{Kind: check.Noted, Who: node, Cause: fmt.Sprintf(format, args...)})
 }
 
-// time returns the virtual time since the beginning.
+// time returns the virtual time since the start of the run.
 func (w *World) time() time.Duration { return time.Since(w.begin) }
 
-// happening is something that the scheduler makes happen.
-type happening struct {
+// task is a function that the scheduler runs at a given virtual time.
+type task struct {
 	at  time.Duration
-	key uint64 // breaks ties, independent of who scheduled first
+	key uint64 // breaks ties regardless of the order of scheduling
 	fn  func() bool
 }
 
-type queue []happening
+type queue []task
 
 func (q queue) Len() int { return len(q) }
 func (q queue) Less(i, j int) bool {
@@ -253,19 +254,19 @@ func (q queue) Less(i, j int) bool {
 	return q[i].key < q[j].key
 }
 func (q queue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
-func (q *queue) Push(x any)   { *q = append(*q, x.(happening)) }
+func (q *queue) Push(x any)   { *q = append(*q, x.(task)) }
 func (q *queue) Pop() any {
 	old := *q
 	x := old[len(old)-1]
-	old[len(old)-1] = happening{}
+	old[len(old)-1] = task{}
 	*q = old[:len(old)-1]
 	return x
 }
 
-// after schedules fn. fn returns false when it did nothing that anyone could
-// react to.
+// after schedules fn to run after d. fn returns false if it did nothing that another goroutine
+// could react to.
 func (w *World) after(d time.Duration, key uint64, fn func() bool) {
-	h := happening{w.time() + max(d, 1), key, fn}
+	h := task{w.time() + max(d, 1), key, fn}
 	w.mu.Lock()
 	heap.Push(&w.queue, h)
 	w.mu.Unlock()
@@ -277,7 +278,7 @@ func (w *World) after(d time.Duration, key uint64, fn func() bool) {
 	}
 }
 
-// advance makes all that is due happen, up to a time.
+// advance runs all tasks that are due up to the given time.
 func (w *World) advance(until time.Duration) {
 	for {
 		next := until
@@ -288,17 +289,17 @@ func (w *World) advance(until time.Duration) {
 		}
 		w.mu.Unlock()
 		switch {
-		case !w.reach(next):
+		case !w.sleepUntil(next):
 			continue
 		case !due:
 			return
 		}
 		w.mu.Lock()
-		h := heap.Pop(&w.queue).(happening)
+		h := heap.Pop(&w.queue).(task)
 		w.mu.Unlock()
-		w.stage.Lock()
+		w.stepMu.Lock()
 		did := h.fn()
-		w.stage.Unlock()
+		w.stepMu.Unlock()
 		if did {
 			w.Steps++
 			synctest.Wait()
@@ -306,8 +307,8 @@ func (w *World) advance(until time.Duration) {
 	}
 }
 
-// reach lets time pass until then; false when something earlier has come up.
-func (w *World) reach(at time.Duration) bool {
+// sleepUntil sleeps until at. It returns false if a newly queued task interrupts the sleep.
+func (w *World) sleepUntil(at time.Duration) bool {
 	d := at - w.time()
 	if d <= 0 {
 		return true

@@ -14,15 +14,15 @@ import (
 	"github.com/distlock/distlock/internal/test/sim"
 )
 
-// TestFarAway: a client whose packets take 400 ms each way waits for a lock,
-// gets it over whatever connection there is by then, and keeps it.
-func TestFarAway(t *testing.T) {
+// TestHighLatencyClient checks that a client with 400 ms of latency in each direction can wait
+// for a lock, receive the grant even after a reconnect, and keep the lock.
+func TestHighLatencyClient(t *testing.T) {
 	for _, unary := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) { farAway(t, unary) })
+		synctest.Test(t, func(t *testing.T) { testHighLatency(t, unary) })
 	}
 }
 
-func farAway(t *testing.T, unary bool) {
+func testHighLatency(t *testing.T, unary bool) {
 	const near, far = 1, 2
 	link := sim.NewLink(1)
 	link.Slow(far, 400*time.Millisecond)
@@ -53,8 +53,8 @@ func farAway(t *testing.T, unary bool) {
 		}
 		time.AfterFunc(2*time.Second, func() { link.Reset(far) })
 		time.AfterFunc(2*time.Second+time.Duration(i)*200*time.Millisecond, func() { held.Release(ctx) })
-		within, stop := context.WithTimeout(ctx, time.Minute)
-		l, err := waiter.Acquire(within, "a", client.TTL(3*time.Second))
+		waitCtx, stop := context.WithTimeout(ctx, time.Minute)
+		l, err := waiter.Acquire(waitCtx, "a", client.TTL(3*time.Second))
 		stop()
 		if err != nil {
 			t.Fatalf("unary %v, released %d: %v", unary, i, err)
@@ -65,7 +65,7 @@ func farAway(t *testing.T, unary bool) {
 		}
 		l.Release(ctx)
 	}
-	// A client too far away for its TTL does not hold up others for long.
+	// A client whose latency is too high for its TTL must not block others for long.
 	for range 10 {
 		held, err := holder.Acquire(ctx, "a")
 		if err != nil {
@@ -81,11 +81,11 @@ func farAway(t *testing.T, unary bool) {
 		link.Reset(far)
 		time.Sleep(time.Second)
 		held.Release(ctx)
-		within, over := context.WithTimeout(ctx, 10*time.Second)
-		if held, err = holder.Acquire(within, "a"); err != nil {
+		waitCtx, cancelWait := context.WithTimeout(ctx, 10*time.Second)
+		if held, err = holder.Acquire(waitCtx, "a"); err != nil {
 			t.Fatalf("unary %v: %v", unary, err)
 		}
-		over()
+		cancelWait()
 		held.Release(ctx)
 		stop()
 		<-done
@@ -96,5 +96,5 @@ func farAway(t *testing.T, unary bool) {
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
-	time.Sleep(10 * time.Second) // what is on its way arrives
+	time.Sleep(10 * time.Second) // let traffic in flight arrive
 }
