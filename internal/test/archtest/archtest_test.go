@@ -1,5 +1,5 @@
-// Package archtest checks the code against the architecture: which package may
-// import which, what the pure machine may use, and what may be in the top
+// Package archtest checks the code against the architecture: which imports each package is
+// allowed, what the deterministic state machine may use, and what may be in the top-level
 // directory.
 package archtest
 
@@ -25,10 +25,11 @@ import (
 
 const module = "github.com/distlock/distlock"
 
-// arrows is the plan: for each package of this module, the packages of this
-// module that its code may import. Every package has a row, so that a new one
-// is a decision, but for those under internal/test, which may import all. docs/architecture.md draws it.
-var arrows = map[string][]string{
+// allowedImports lists, for each package in this module, the other packages of the module that
+// its non-test code may import. Every package needs an entry, so that adding one is a
+// deliberate decision. Packages under internal/test are exempt and may import anything.
+// docs/architecture.md has a diagram.
+var allowedImports = map[string][]string{
 	"fence":                     {},
 	"fence/fencetest":           {"fence"},
 	"fence/filefence":           {"internal/flock", "fence"},
@@ -70,9 +71,9 @@ var arrows = map[string][]string{
 	"internal/flock":            {},
 }
 
-// inTests are imports that only test files may have, beside those above. A test
-// may always import its own package, and those under internal/test.
-var inTests = map[string][]string{
+// allowedTestImports lists the additional imports that only test files may use. A test may
+// always import its own package and those under internal/test.
+var allowedTestImports = map[string][]string{
 	"fence":              {"fence/fencetest"},
 	"fence/filefence":    {"fence/fencetest", "internal/test/explore"},
 	"fence/httpfence":    {"fence/fencetest", "internal/test/explore", "internal/test/memnet"},
@@ -88,41 +89,40 @@ var inTests = map[string][]string{
 	"cmd/distlock":       {"internal/test/proctest", "internal/test/ptytest", "client/clienttest", "proto/distlock", "proto/distlock/v1"},
 }
 
-// pure is all that the machine's code may import from other modules: nothing
-// that could make replicas differ. The random seed of hash/maphash decides where something
-// stands in a table, and never what is found.
-var pure = []string{"cmp", "errors", "fmt", "slices", "sort", "strings", "unique", "encoding/binary", "hash/maphash", "math/bits", "github.com/tidwall/btree"}
+// machineImports lists everything that the state machine may import from other modules. None
+// of it can make replicas diverge. The random seed of hash/maphash affects where an item is
+// stored in a table, but never the result of a lookup.
+var machineImports = []string{"cmp", "errors", "fmt", "slices", "sort", "strings", "unique", "encoding/binary", "hash/maphash", "math/bits", "github.com/tidwall/btree"}
 
-// light lists, for packages under fence, what a guard may import beside the
-// standard library: every program with a guard gets it too, and drivers are the
-// program's own choice.
-var light = map[string][]string{
+// guardImports lists what packages under fence may import besides the standard library. Every
+// program that uses a guard inherits these dependencies, and programs choose their own drivers.
+var guardImports = map[string][]string{
 	"fence/grpcfence": {"google.golang.org/grpc", "google.golang.org/genproto/googleapis/rpc", "google.golang.org/protobuf"},
 }
 
-// heavy reports whether a package under fence imports more than it may.
-func heavy(room, path string) bool {
-	if room != "fence" && !strings.HasPrefix(room, "fence/") || !strings.Contains(path, ".") {
+// forbiddenInGuard reports whether dir is under fence and is not allowed to import path.
+func forbiddenInGuard(dir, path string) bool {
+	if dir != "fence" && !strings.HasPrefix(dir, "fence/") || !strings.Contains(path, ".") {
 		return false
 	}
-	return !slices.ContainsFunc(light[room], func(of string) bool { return path == of || strings.HasPrefix(path, of+"/") })
+	return !slices.ContainsFunc(guardImports[dir], func(of string) bool { return path == of || strings.HasPrefix(path, of+"/") })
 }
 
-// top lists what may be in the top directory, beside dotfiles.
-var top = []string{
+// topLevelEntries lists what may be in the top-level directory, apart from dotfiles.
+var topLevelEntries = []string{
 	"cmd", "client", "docs", "fence", "internal", "lease", "proto", "transport",
 	"go.mod", "go.sum", "README.md", "LICENSE", "CHANGELOG.md", "Makefile",
 }
 
-// pkg is what `go list -json` tells of a package.
+// pkg is the part of the `go list -json` output that these tests use.
 type pkg struct {
 	ImportPath                         string
 	Imports, TestImports, XTestImports []string
 }
 
-// list runs `go list` over the module. Packages that do not build are the
-// compiler's business: their imports are listed nevertheless.
-func list(t *testing.T, flags ...string) []pkg {
+// listPackages runs `go list` on the module. It also lists the imports of packages that do not
+// build, and leaves those errors to the compiler.
+func listPackages(t *testing.T, flags ...string) []pkg {
 	t.Helper()
 	args := append([]string{"list", "-e", "-json=ImportPath,Imports,TestImports,XTestImports"}, flags...)
 	cmd := exec.Command("go", append(args, module+"/...")...)
@@ -144,53 +144,53 @@ func list(t *testing.T, flags ...string) []pkg {
 	}
 }
 
-// broken lists every import that is not in the plan.
-func broken(pkgs []pkg) []string {
+// importViolations lists every import that is not allowed.
+func importViolations(pkgs []pkg) []string {
 	var found []string
 	for _, p := range pkgs {
-		room := strings.TrimPrefix(p.ImportPath, module+"/")
-		if strings.HasPrefix(room, "internal/test/") {
+		dir := strings.TrimPrefix(p.ImportPath, module+"/")
+		if strings.HasPrefix(dir, "internal/test/") {
 			continue
 		}
-		code, ok := arrows[room]
+		code, ok := allowedImports[dir]
 		if !ok {
-			found = append(found, fmt.Sprintf("%s has no row in archtest's plan", room))
+			found = append(found, fmt.Sprintf("%s has no entry in archtest's allowedImports", dir))
 			continue
 		}
 		for _, path := range p.Imports {
-			to, house := strings.CutPrefix(path, module+"/")
+			to, inModule := strings.CutPrefix(path, module+"/")
 			switch {
-			case house && !slices.Contains(code, to):
-				found = append(found, fmt.Sprintf("%s imports %s", room, to))
-			case !house && room == "lease/machine" && !slices.Contains(pure, path):
-				found = append(found, fmt.Sprintf("%s imports %s, and is not pure", room, path))
-			case !house && heavy(room, path):
-				found = append(found, fmt.Sprintf("%s imports %s, and everybody who guards a resource with it", room, path))
+			case inModule && !slices.Contains(code, to):
+				found = append(found, fmt.Sprintf("%s imports %s", dir, to))
+			case !inModule && dir == "lease/machine" && !slices.Contains(machineImports, path):
+				found = append(found, fmt.Sprintf("%s imports %s, which is not in machineImports", dir, path))
+			case !inModule && forbiddenInGuard(dir, path):
+				found = append(found, fmt.Sprintf("%s imports %s, which every user of the guard would inherit", dir, path))
 			}
 		}
 		for _, path := range slices.Concat(p.TestImports, p.XTestImports) {
-			to, house := strings.CutPrefix(path, module+"/")
-			if house && to != room && !strings.HasPrefix(to, "internal/test/") && !slices.Contains(code, to) && !slices.Contains(inTests[room], to) {
-				found = append(found, fmt.Sprintf("a test of %s imports %s", room, to))
+			to, inModule := strings.CutPrefix(path, module+"/")
+			if inModule && to != dir && !strings.HasPrefix(to, "internal/test/") && !slices.Contains(code, to) && !slices.Contains(allowedTestImports[dir], to) {
+				found = append(found, fmt.Sprintf("a test of %s imports %s", dir, to))
 			}
 		}
 	}
 	return found
 }
 
-func TestArrows(t *testing.T) {
-	pkgs := list(t)
+func TestImportsAreAllowed(t *testing.T) {
+	pkgs := listPackages(t)
 	if len(pkgs) < 10 {
-		t.Fatalf("go list names %d packages only", len(pkgs))
+		t.Fatalf("go list found only %d packages", len(pkgs))
 	}
-	for _, b := range broken(pkgs) {
+	for _, b := range importViolations(pkgs) {
 		t.Error(b)
 	}
 }
 
-// TestCoreBringsNoDriver: the core's users get no driver of a database or a browser with
-// it. The tests that need drivers are modules of their own.
-func TestCoreBringsNoDriver(t *testing.T) {
+// TestCoreRequiresNoDrivers checks that the main module does not pull in database or browser
+// drivers. Tests that need them are in separate modules.
+func TestCoreRequiresNoDrivers(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(root(t), "go.mod"))
 	if err != nil {
 		t.Fatal(err)
@@ -207,14 +207,14 @@ func TestCoreBringsNoDriver(t *testing.T) {
 	}
 }
 
-// TestBrokenArrowsAreSeen adds files to the module, only as an overlay for go
-// list, and expects the plan to object to each.
-func TestBrokenArrowsAreSeen(t *testing.T) {
+// TestForbiddenImportsAreDetected adds files with forbidden imports through a `go list` overlay
+// and checks that each one is reported.
+func TestForbiddenImportsAreDetected(t *testing.T) {
 	dir, replace := t.TempDir(), make(map[string]string)
 	var want []string
-	for i, c := range []struct{ room, imports, want string }{
-		{"lease/machine", "time", "lease/machine imports time, and is not pure"},
-		{"lease/machine", "math/rand/v2", "lease/machine imports math/rand/v2, and is not pure"},
+	for i, c := range []struct{ dir, imports, want string }{
+		{"lease/machine", "time", "lease/machine imports time, which is not in machineImports"},
+		{"lease/machine", "math/rand/v2", "lease/machine imports math/rand/v2, which is not in machineImports"},
 		{"lease/machine", module + "/lease", "lease/machine imports lease"},
 		{"lease", module + "/transport", "lease imports transport"},
 		{"lease", module + "/proto/distlock/v1", "lease imports proto/distlock/v1"},
@@ -222,20 +222,20 @@ func TestBrokenArrowsAreSeen(t *testing.T) {
 		{"client", module + "/lease", "client imports lease"},
 		{"proto/distlock/v1", module + "/lease", "proto/distlock/v1 imports lease"},
 		{"fence", module + "/lease/machine", "fence imports lease/machine"},
-		{"fence", "google.golang.org/grpc", "fence imports google.golang.org/grpc, and everybody who guards a resource with it"},
-		{"fence/filefence", "google.golang.org/grpc", "fence/filefence imports google.golang.org/grpc, and everybody who guards a resource with it"},
+		{"fence", "google.golang.org/grpc", "fence imports google.golang.org/grpc, which every user of the guard would inherit"},
+		{"fence/filefence", "google.golang.org/grpc", "fence/filefence imports google.golang.org/grpc, which every user of the guard would inherit"},
 		{"fence/filefence", module + "/client", "fence/filefence imports client"},
 		{"cmd/distlock", module + "/lease", "cmd/distlock imports lease"},
 		{"transport", module + "/cmd/distlock", "a test of transport imports cmd/distlock"},
-		{"internal/attic", "time", "internal/attic has no row in archtest's plan"},
+		{"internal/attic", "time", "internal/attic has no entry in archtest's allowedImports"},
 	} {
 		name := fmt.Sprintf("broken%d.go", i)
 		if strings.HasPrefix(c.want, "a test of ") {
 			name = fmt.Sprintf("broken%d_test.go", i)
 		}
 		source := filepath.Join(dir, name)
-		write(t, source, fmt.Sprintf("package %s\n\nimport _ %q\n", packageName(c.room), c.imports))
-		replace[filepath.Join(root(t), c.room, name)] = source
+		write(t, source, fmt.Sprintf("package %s\n\nimport _ %q\n", packageName(c.dir), c.imports))
+		replace[filepath.Join(root(t), c.dir, name)] = source
 		want = append(want, c.want)
 	}
 	overlay, err := json.Marshal(map[string]any{"Replace": replace})
@@ -243,33 +243,33 @@ func TestBrokenArrowsAreSeen(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, filepath.Join(dir, "overlay.json"), string(overlay))
-	got := broken(list(t, "-overlay", filepath.Join(dir, "overlay.json")))
+	got := importViolations(listPackages(t, "-overlay", filepath.Join(dir, "overlay.json")))
 	slices.Sort(got)
 	slices.Sort(want)
 	if !slices.Equal(got, want) {
-		t.Errorf("seen were\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
 
 // packageName returns the package clause of the files in a directory.
-func packageName(room string) string {
-	switch room {
+func packageName(dir string) string {
+	switch dir {
 	case "cmd/distlock":
 		return "main"
 	case "proto/distlock/v1":
 		return "distlockv1"
 	default:
-		return filepath.Base(room)
+		return filepath.Base(dir)
 	}
 }
 
-// impure lists what imports do not show: statements in the machine's files that
-// could make replicas differ, or run concurrently.
-func impure(files []*ast.File, fset *token.FileSet) []string {
-	// To tell a map of the machine's own, types of other packages are not
-	// needed: the errors of their absence do not matter.
+// impurities lists the problems that imports do not reveal: statements in the state machine
+// that could make replicas diverge or that introduce concurrency.
+func impurities(files []*ast.File, fset *token.FileSet) []string {
+	// Recognizing the machine's own maps does not need the types of other packages, so the
+	// errors about those missing types are ignored.
 	info := &types.Info{Types: make(map[ast.Expr]types.TypeAndValue)}
-	config := types.Config{Importer: nothing{}, Error: func(error) {}}
+	config := types.Config{Importer: emptyImporter{}, Error: func(error) {}}
 	config.Check("machine", fset, files, info)
 
 	var found []string
@@ -287,9 +287,9 @@ func impure(files []*ast.File, fset *token.FileSet) []string {
 				object(n, "a channel")
 			case *ast.RangeStmt:
 				if of := info.TypeOf(n.X); of == nil {
-					object(n, "a range over what has no type")
+					object(n, "a range over a value of unknown type")
 				} else if _, ok := of.Underlying().(*types.Map); ok {
-					object(n, "a range over a map, in another order every time")
+					object(n, "a range over a map, whose order is random")
 				}
 			}
 			return true
@@ -298,10 +298,10 @@ func impure(files []*ast.File, fset *token.FileSet) []string {
 	return found
 }
 
-// nothing is an importer of empty packages.
-type nothing struct{}
+// emptyImporter imports every package as an empty one.
+type emptyImporter struct{}
 
-func (nothing) Import(path string) (*types.Package, error) {
+func (emptyImporter) Import(path string) (*types.Package, error) {
 	p := types.NewPackage(path, filepath.Base(path))
 	p.MarkComplete()
 	return p, nil
@@ -325,14 +325,14 @@ func TestMachineIsPure(t *testing.T) {
 		files = append(files, file)
 	}
 	if len(files) < 5 {
-		t.Fatalf("the machine has %d files only", len(files))
+		t.Fatalf("found only %d files in lease/machine", len(files))
 	}
-	for _, i := range impure(files, fset) {
+	for _, i := range impurities(files, fset) {
 		t.Error(i)
 	}
 }
 
-func TestImpurityIsSeen(t *testing.T) {
+func TestImpurityIsDetected(t *testing.T) {
 	for body, pure := range map[string]bool{
 		"go g()": false, "select {}": false, "_ = make(chan int)": false,
 		"for range map[string]int{} {}":                             false,
@@ -345,22 +345,21 @@ func TestImpurityIsSeen(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := impure([]*ast.File{file}, fset); (len(got) == 0) != pure {
+		if got := impurities([]*ast.File{file}, fset); (len(got) == 0) != pure {
 			t.Errorf("%q: %q", body, got)
 		}
 	}
 }
 
-// strays lists what is in the top directory and should not be, and what is
-// missing.
-func strays(names, ignored []string) []string {
+// topLevelViolations lists the unexpected and the missing entries of the top-level directory.
+func topLevelViolations(names, ignored []string) []string {
 	var found []string
 	for _, name := range names {
-		if !strings.HasPrefix(name, ".") && !slices.Contains(top, name) && !matches(ignored, name) {
-			found = append(found, name+" stands at the top: find it a room")
+		if !strings.HasPrefix(name, ".") && !slices.Contains(topLevelEntries, name) && !matches(ignored, name) {
+			found = append(found, name+" is not allowed in the top-level directory; move it into a subdirectory")
 		}
 	}
-	for _, name := range top {
+	for _, name := range topLevelEntries {
 		if !slices.Contains(names, name) {
 			found = append(found, name+" is missing")
 		}
@@ -388,26 +387,26 @@ func TestTopLevel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range strays(names, strings.Fields(string(ignore))) {
+	for _, s := range topLevelViolations(names, strings.Fields(string(ignore))) {
 		t.Error(s)
 	}
 }
 
-func TestStraysAreSeen(t *testing.T) {
-	names := append(slices.Clone(top), ".git", "distlock-data", "x.test")
+func TestTopLevelViolationsAreDetected(t *testing.T) {
+	names := append(slices.Clone(topLevelEntries), ".git", "distlock-data", "x.test")
 	ignored := []string{"/distlock-data/", "*.test"}
-	if got := strays(names, ignored); len(got) != 0 {
-		t.Errorf("of a tidy top: %q", got)
+	if got := topLevelViolations(names, ignored); len(got) != 0 {
+		t.Errorf("with only the allowed entries: %q", got)
 	}
-	if got := strays(append(names, "utils"), ignored); len(got) != 1 {
-		t.Errorf("with a stray: %q", got)
+	if got := topLevelViolations(append(names, "utils"), ignored); len(got) != 1 {
+		t.Errorf("with an extra entry: %q", got)
 	}
-	if got := strays(names[1:], ignored); len(got) != 1 {
+	if got := topLevelViolations(names[1:], ignored); len(got) != 1 {
 		t.Errorf("without %s: %q", names[0], got)
 	}
 }
 
-// root returns the top directory.
+// root returns the repository's top-level directory.
 func root(t *testing.T) string {
 	t.Helper()
 	dir, err := filepath.Abs(filepath.Join("..", "..", ".."))
@@ -424,9 +423,9 @@ func write(t *testing.T, name, text string) {
 	}
 }
 
-// TestDesignsNameEveryFile: a DESIGN.md with a table of files must have all
-// files of its directory.
-func TestDesignsNameEveryFile(t *testing.T) {
+// TestDesignDocsListEveryFile checks that a DESIGN.md with a file table lists every source file
+// in its directory.
+func TestDesignDocsListEveryFile(t *testing.T) {
 	designs, err := filepath.Glob(filepath.Join(root(t), "*", "DESIGN.md"))
 	if err != nil {
 		t.Fatal(err)
@@ -467,7 +466,7 @@ func TestDesignsNameEveryFile(t *testing.T) {
 	}
 }
 
-// TestCommentsNameErrorsThatExist: every ErrX that a comment names must exist.
+// TestCommentsNameErrorsThatExist checks that every ErrX mentioned in a comment exists.
 func TestCommentsNameErrorsThatExist(t *testing.T) {
 	named := regexp.MustCompile(`\bErr[A-Z]\w+`)
 	var inComments []string // "file: name"
@@ -488,7 +487,7 @@ func TestCommentsNameErrorsThatExist(t *testing.T) {
 				inComments = append(inComments, path+": "+name)
 			}
 		}
-		ast.Inspect(file, func(n ast.Node) bool { // also those of others' packages, by their use
+		ast.Inspect(file, func(n ast.Node) bool { // includes identifiers from other modules that this one uses
 			if id, ok := n.(*ast.Ident); ok {
 				there[id.Name] = true
 			}
@@ -501,7 +500,7 @@ func TestCommentsNameErrorsThatExist(t *testing.T) {
 	}
 	for _, c := range inComments {
 		if _, name, _ := strings.Cut(c, ": "); !there[name] {
-			t.Errorf("%s is not there", c)
+			t.Errorf("%s does not exist", c)
 		}
 	}
 	if len(inComments) < 20 {

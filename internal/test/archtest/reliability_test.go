@@ -2,17 +2,17 @@ package archtest
 
 import "maps"
 
-// init adds the rows of the reliability suite: tools for tests, and tests.
-// Nothing that users run imports them.
+// init adds the entries for the reliability suite, which consists of tests and test tools. No
+// production code imports these packages.
 func init() {
-	maps.Copy(arrows, map[string][]string{
+	maps.Copy(allowedImports, map[string][]string{
 		"internal/test/check":   {},
 		"internal/test/believe": {"client"},
 		"internal/test/sim":     {"internal/test/believe", "internal/test/check", "client", "transport", "lease", "lease/machine", "fence"},
 		"internal/test/mutants": {},
 	})
-	inTests["internal/test/e2e"] = append(inTests["internal/test/e2e"], "internal/test/check", "internal/test/believe")
-	maps.Copy(inTests, map[string][]string{
+	allowedTestImports["internal/test/e2e"] = append(allowedTestImports["internal/test/e2e"], "internal/test/check", "internal/test/believe")
+	maps.Copy(allowedTestImports, map[string][]string{
 		"internal/test/sim":     {"internal/server"},
 		"internal/test/believe": {"internal/server"},
 	})

@@ -16,25 +16,25 @@ import (
 	"testing"
 )
 
-// hurry lists the packages with tests of real processes or sockets, which may read a clock
-// outside a synctest bubble.
-var hurry = []string{"client/conformance", "internal/test/e2e", "internal/replica", "internal/server", "transport"}
+// realTimePackages lists the packages whose tests use real processes or sockets, and may
+// therefore use real time outside a synctest bubble.
+var realTimePackages = []string{"client/conformance", "internal/test/e2e", "internal/replica", "internal/server", "transport"}
 
-// excused are functions that may break a rule below, and why.
-var excused = map[string]string{
-	"internal/test/doctest finish": "there is a limit only while -rewrite replaces what the docs say",
+// exemptions lists the functions that may break one of the rules below, with the reason.
+var exemptions = map[string]string{
+	"internal/test/doctest finish": "the time limit applies only when -rewrite updates the docs",
 	"internal/test/e2e needsRoot":  "CI runs as root",
 }
 
-// realTime are the functions that no test may call outside a bubble.
-var realTime = map[string][]string{
+// realTimeFuncs lists the functions that tests must not call outside a bubble.
+var realTimeFuncs = map[string][]string{
 	"time":    {"After", "AfterFunc", "NewTicker", "NewTimer", "Sleep", "Tick"},
 	"context": {"WithDeadline", "WithDeadlineCause", "WithTimeout", "WithTimeoutCause"},
 }
 
-// testFiles are the test files of one package, with types as far as the files have them.
+// testFiles holds one package's test files and the type information derivable from them alone.
 type testFiles struct {
-	room string // the directory
+	dir  string // relative to the repository root
 	info *types.Info
 	all  []*ast.File
 }
@@ -44,13 +44,13 @@ var (
 	parsed    = make(map[string][]*testFiles) // by directory
 )
 
-// parseTests parses the test files of a directory, by package: x and x_test.
-func parseTests(t *testing.T, room string) []*testFiles {
+// parseTests parses the test files in a directory and groups them by package (x and x_test).
+func parseTests(t *testing.T, dir string) []*testFiles {
 	t.Helper()
-	if parsed[room] != nil {
-		return parsed[room]
+	if parsed[dir] != nil {
+		return parsed[dir]
 	}
-	names, err := filepath.Glob(filepath.Join(root(t), room, "*_test.go"))
+	names, err := filepath.Glob(filepath.Join(root(t), dir, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,36 +60,36 @@ func parseTests(t *testing.T, room string) []*testFiles {
 		if err != nil {
 			t.Fatal(err)
 		}
-		addTest(t, packages, room, filepath.Base(name), string(text))
+		addTest(t, packages, dir, filepath.Base(name), string(text))
 	}
-	parsed[room] = slices.Collect(maps.Values(packages))
-	return parsed[room]
+	parsed[dir] = slices.Collect(maps.Values(packages))
+	return parsed[dir]
 }
 
-func addTest(t *testing.T, packages map[string]*testFiles, room, name, text string) {
+func addTest(t *testing.T, packages map[string]*testFiles, dir, name, text string) {
 	t.Helper()
-	file, err := parser.ParseFile(positions, filepath.Join(room, name), text, parser.SkipObjectResolution)
+	file, err := parser.ParseFile(positions, filepath.Join(dir, name), text, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if packages[file.Name.Name] == nil {
-		packages[file.Name.Name] = &testFiles{room: room}
+		packages[file.Name.Name] = &testFiles{dir: dir}
 	}
 	packages[file.Name.Name].all = append(packages[file.Name.Name].all, file)
 }
 
-// entry matches the functions that `go test` calls, without benchmarks.
-var entry = regexp.MustCompile(`^(Test|Fuzz|Example|init$)`)
+// entryPoint matches the functions that `go test` calls, except benchmarks.
+var entryPoint = regexp.MustCompile(`^(Test|Fuzz|Example|init$)`)
 
-// hurried lists the calls of realTime that a test reaches outside a bubble. It follows
-// every use of a function and of a type with methods, so it may list a call that no test
-// makes, and misses only one that another package makes.
-func (p *testFiles) hurried() []string {
+// realTimeCalls lists the calls to realTimeFuncs that a test can reach outside a bubble. It
+// follows every use of a function or of a type with methods, so it may report a call that no
+// test makes. It only misses calls made by other packages.
+func (p *testFiles) realTimeCalls() []string {
 	p.info = &types.Info{Defs: make(map[*ast.Ident]types.Object), Uses: make(map[*ast.Ident]types.Object)}
-	config := types.Config{Importer: nothing{}, Error: func(error) {}}
-	config.Check(p.room, positions, p.all, p.info)
+	config := types.Config{Importer: emptyImporter{}, Error: func(error) {}}
+	config.Check(p.dir, positions, p.all, p.info)
 
-	// The nodes are what the package declares; a method belongs to its type.
+	// The graph's nodes are the package's declarations. A method counts as part of its type.
 	calls, uses := make(map[types.Object][]string), make(map[types.Object][]types.Object)
 	bubbles := make(map[types.Object]bool) // functions that run another in a bubble
 	var roots []types.Object
@@ -100,7 +100,7 @@ func (p *testFiles) hurried() []string {
 				return !p.isBubble(n.Fun) && !bubbles[p.object(n.Fun)]
 			case *ast.SelectorExpr:
 				from, of := p.imported(n)
-				if slices.Contains(realTime[from], of) && excused[p.room+" "+name] == "" {
+				if slices.Contains(realTimeFuncs[from], of) && exemptions[p.dir+" "+name] == "" {
 					calls[node] = append(calls[node], fmt.Sprintf("%s: %s.%s outside a synctest bubble", positions.Position(n.Pos()), from, of))
 				}
 			case *ast.Ident:
@@ -146,7 +146,7 @@ func (p *testFiles) hurried() []string {
 		if !ok {
 			return
 		}
-		if f.Recv == nil && entry.MatchString(name) {
+		if f.Recv == nil && entryPoint.MatchString(name) {
 			roots = append(roots, node)
 		}
 		takes := slices.ContainsFunc(f.Type.Params.List, func(p *ast.Field) bool { _, ok := p.Type.(*ast.FuncType); return ok })
@@ -192,7 +192,7 @@ func (p *testFiles) isBubble(f ast.Expr) bool {
 	return from == "testing/synctest" && name == "Test"
 }
 
-// object returns what a function's name stands for, or nil.
+// object returns the object that a function name refers to, or nil.
 func (p *testFiles) object(f ast.Expr) types.Object {
 	if id, ok := f.(*ast.Ident); ok {
 		return p.info.Uses[id]
@@ -200,22 +200,22 @@ func (p *testFiles) object(f ast.Expr) types.Object {
 	return nil
 }
 
-// TestNoTestReadsRealTime: what waits for real time fails on a machine that is busy
-// enough.
+// TestNoTestReadsRealTime checks that tests use virtual time. A test that waits on the real
+// clock fails on a sufficiently busy machine.
 func TestNoTestReadsRealTime(t *testing.T) {
-	for room := range arrows {
-		if slices.Contains(hurry, room) {
+	for dir := range allowedImports {
+		if slices.Contains(realTimePackages, dir) {
 			continue
 		}
-		for _, p := range parseTests(t, room) {
-			for _, h := range p.hurried() {
+		for _, p := range parseTests(t, dir) {
+			for _, h := range p.realTimeCalls() {
 				t.Error(h)
 			}
 		}
 	}
 }
 
-func TestRealTimeIsSeen(t *testing.T) {
+func TestRealTimeUseIsDetected(t *testing.T) {
 	const header = "package x\nimport (\"context\"; \"testing\"; \"testing/synctest\"; clock \"time\")\n"
 	for text, want := range map[string]bool{
 		"func TestA(t *testing.T) { clock.Sleep(1) }":                                                                                                 true,
@@ -232,28 +232,28 @@ func TestRealTimeIsSeen(t *testing.T) {
 	} {
 		packages := make(map[string]*testFiles)
 		addTest(t, packages, "x", "x_test.go", header+text)
-		if got := packages["x"].hurried(); (len(got) > 0) != want {
-			t.Errorf("%s\nhas %q", text, got)
+		if got := packages["x"].realTimeCalls(); (len(got) > 0) != want {
+			t.Errorf("%s\ngot %q", text, got)
 		}
 	}
 }
 
-var ofLoad = regexp.MustCompile(`^/proc/(loadavg|stat$|pressure)`)
+var loadFiles = regexp.MustCompile(`^/proc/(loadavg|stat$|pressure)`)
 
-// unreliable lists where a package's tests are left out for another reason than a tool
-// that is missing and that CI has, and where they look at the machine's load.
+// unreliable lists the places where a package's tests inspect the machine's load, or skip for
+// any reason other than a missing tool that CI installs.
 func (p *testFiles) unreliable(ci string) []string {
 	var found []string
 	for _, file := range p.all {
 		for _, d := range file.Decls {
 			f, _ := d.(*ast.FuncDecl)
-			tool := false // the function looks for one
+			tool := false // the function looks up a tool that CI installs
 			ast.Inspect(d, func(n ast.Node) bool {
 				at := func(what string) { found = append(found, fmt.Sprintf("%s: %s", positions.Position(n.Pos()), what)) }
 				switch n := n.(type) {
 				case *ast.BasicLit:
 					text, _ := strconv.Unquote(n.Value)
-					if p.room != "internal/test/archtest" && ofLoad.MatchString(text) {
+					if p.dir != "internal/test/archtest" && loadFiles.MatchString(text) {
 						at("a test that depends on the machine's load")
 					}
 				case *ast.CallExpr:
@@ -263,8 +263,8 @@ func (p *testFiles) unreliable(ci string) []string {
 					case s.Sel.Name == "LookPath" && len(n.Args) == 1:
 						name, ok := n.Args[0].(*ast.BasicLit)
 						tool = ok && strings.Contains(ci, strings.Trim(name.Value, `"`))
-					case slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, s.Sel.Name) && !tool && excused[p.room+" "+f.Name.Name] == "":
-						at("a test is left out, and not for a tool that CI installs")
+					case slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, s.Sel.Name) && !tool && exemptions[p.dir+" "+f.Name.Name] == "":
+						at("a test is skipped for a reason other than a missing tool that CI installs")
 					}
 				}
 				return true
@@ -274,16 +274,16 @@ func (p *testFiles) unreliable(ci string) []string {
 	return found
 }
 
-// TestNoTestIsLeftOut: nobody notices a test that is always skipped, or that tries again
-// where it is slow.
-func TestNoTestIsLeftOut(t *testing.T) {
+// TestNoTestIsSkipped rejects tests that skip or that adapt to the machine's load. Such a test
+// can stop checking anything without being noticed.
+func TestNoTestIsSkipped(t *testing.T) {
 	ci, err := os.ReadFile(filepath.Join(root(t), ".ci", "run"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	const others = " openssl " // which Debian's postgresql needs
-	for room := range arrows {
-		for _, p := range parseTests(t, room) {
+	const others = " openssl " // a dependency of Debian's postgresql
+	for dir := range allowedImports {
+		for _, p := range parseTests(t, dir) {
 			for _, u := range p.unreliable(string(ci) + others) {
 				t.Error(u)
 			}
@@ -298,7 +298,7 @@ func TestNoTestIsLeftOut(t *testing.T) {
 		packages := make(map[string]*testFiles)
 		addTest(t, packages, "x", "x_test.go", "package x\nfunc TestA(t *testing.T) {\n"+text+"\n}\n")
 		if got := packages["x"].unreliable(string(ci)); len(got) != want {
-			t.Errorf("%s has %q", text, got)
+			t.Errorf("%s: got %q", text, got)
 		}
 	}
 }
