@@ -1,6 +1,6 @@
-// Command elsewhere checks the types of this module's packages and tests as the
-// compilers for other systems do, from source. `go vet` with GOOS would compile the
-// standard library and everything else for each system first.
+// Command elsewhere type-checks this module's packages and tests for other operating systems.
+// It works from source, which is faster than `go vet` with GOOS: that would first compile the
+// standard library and all dependencies for each system.
 package main
 
 import (
@@ -22,7 +22,7 @@ func main() {
 			os.Exit(1)
 		}
 		if packages.PrintErrors(list) > 0 {
-			fmt.Fprintf(os.Stderr, "these are for %s\n", system)
+			fmt.Fprintf(os.Stderr, "the errors above are for GOOS=%s\n", system)
 			os.Exit(1)
 		}
 	}

@@ -1,8 +1,8 @@
-// Package explore drives explorations: tests that look for faults in random schedules.
+// Package explore drives explorations, which are tests that search random schedules for bugs.
 //
-// `go test` plays each with fixed seeds, at its smallest size, which shows that it still
-// works. `make explore` gives each a part of its time: it then goes on with random seeds.
-// A failure names the command that plays its seed again.
+// `go test` runs each exploration at its smallest size with fixed seeds, to show that it still
+// works. `make explore` gives each one a share of a time budget, which it spends on random
+// seeds. A failure prints the command that replays its seed.
 package explore
 
 import (
@@ -18,22 +18,22 @@ import (
 )
 
 var (
-	budget = flag.Duration("explore", 0, "explore random seeds for this long; 0 plays the fixed seeds of the smallest size")
-	only   = flag.Uint64("seed", 0, "explore this seed alone")
+	budget = flag.Duration("explore", 0, "explore random seeds for this long; 0 runs only the fixed seeds, at the smallest size")
+	only   = flag.Uint64("seed", 0, "explore only this seed")
 )
 
-// Long reports whether there is time for more than the smallest size.
+// Long reports whether the exploration should run at more than its smallest size.
 func Long() bool { return *budget > 0 || *only > 0 }
 
-// Seeds yields the seeds 1 to smallest and then, while there is time, random ones. It
-// ends when the test has failed.
+// Seeds yields the seeds 1 to smallest, and then random seeds until the time budget is spent.
+// It stops as soon as the test fails.
 func Seeds(t testing.TB, smallest int) iter.Seq[uint64] {
 	t.Helper()
 	return func(yield func(uint64) bool) {
 		began, played, seed := time.Now(), 0, uint64(0)
-		defer func() { // also when t.FailNow ends the goroutine
+		defer func() { // also runs when t.FailNow exits the goroutine
 			if t.Failed() && seed > 0 {
-				t.Logf("to play this again: %s", Command(t, seed))
+				t.Logf("to replay this seed: %s", Command(t, seed))
 			}
 			if Long() {
 				t.Logf("explored %d seeds in %v", played, time.Since(began).Round(time.Second))
@@ -45,7 +45,7 @@ func Seeds(t testing.TB, smallest int) iter.Seq[uint64] {
 			case *only > 0:
 				seed = *only
 			case played >= smallest:
-				seed = rand.Uint64()>>1 | 1<<32 // never a fixed one
+				seed = rand.Uint64()>>1 | 1<<32 // never collides with a fixed seed
 			}
 			proceed := yield(seed)
 			played++
@@ -56,14 +56,13 @@ func Seeds(t testing.TB, smallest int) iter.Seq[uint64] {
 	}
 }
 
-// Command returns the command that plays a seed of the test again.
+// Command returns the command that replays a seed of the test.
 func Command(t testing.TB, seed uint64) string {
 	test, _, _ := strings.Cut(t.Name(), "/")
 	return fmt.Sprintf("go test ./%s -run '^%s$' -count=1 -timeout 0 -args -seed %d", packageDir(), test, seed)
 }
 
-// packageDir returns the directory of the package under test, where tests run, in its
-// module.
+// packageDir returns the directory of the package under test, relative to its module root.
 func packageDir() string {
 	here, err := os.Getwd()
 	if err != nil {

@@ -19,7 +19,7 @@ func TestSmallestSizeHasFixedSeeds(t *testing.T) {
 	}
 }
 
-func TestABudgetIsSpentOnRandomSeeds(t *testing.T) {
+func TestBudgetIsSpentOnRandomSeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		set(t, budget, 10*time.Second)
 		var got []uint64
@@ -33,9 +33,9 @@ func TestABudgetIsSpentOnRandomSeeds(t *testing.T) {
 	})
 }
 
-func TestASeedIsPlayedAgain(t *testing.T) {
+func TestSeedCanBeReplayed(t *testing.T) {
 	command := Command(t, 42)
-	if want := "go test ./internal/test/explore -run '^TestASeedIsPlayedAgain$' -count=1 -timeout 0 -args -seed 42"; command != want {
+	if want := "go test ./internal/test/explore -run '^TestSeedCanBeReplayed$' -count=1 -timeout 0 -args -seed 42"; command != want {
 		t.Errorf("%q, want %q", command, want)
 	}
 	set(t, only, 42)

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Check is rapid.Check for each of the Seeds, unless -rapid.seed names one.
+// Check runs rapid.Check for each seed from Seeds, or only once if -rapid.seed is set.
 func Check(t *testing.T, smallest int, property func(*rapid.T)) {
 	t.Helper()
 	if flag.Lookup("rapid.seed").Value.String() != "0" {

@@ -8,13 +8,13 @@ import (
 // layer is one exploration.
 type layer struct {
 	name    string
-	share   int           // of the budget, relative to the others
-	least   time.Duration // in less time it finds nothing
-	command string        // for bash; $TIME is how long it goes on
+	share   int           // relative share of the budget
+	minTime time.Duration // a shorter run would find nothing
+	command string        // run by bash; $TIME is replaced with the duration
 }
 
-func test(name string, share int, least time.Duration, pkg, pattern string) layer {
-	return layer{name, share, least, "go test ./" + pkg + " -run '^(" + pattern + ")$' -count=1 -timeout 0 -v -args -explore $TIME"}
+func test(name string, share int, minTime time.Duration, pkg, pattern string) layer {
+	return layer{name, share, minTime, "go test ./" + pkg + " -run '^(" + pattern + ")$' -count=1 -timeout 0 -v -args -explore $TIME"}
 }
 
 // layers lists every exploration.

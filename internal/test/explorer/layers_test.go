@@ -16,7 +16,8 @@ var (
 	onlyFuzz  = regexp.MustCompile(`-run '\^\$' `)
 )
 
-// TestLayersAreComplete: each layer names tests that exist, and every fuzz test has a layer.
+// TestLayersAreComplete checks that every layer names existing tests and that every fuzz test
+// has a layer.
 func TestLayersAreComplete(t *testing.T) {
 	root := filepath.Join("..", "..", "..")
 	functions := make(map[string]bool) // "dir TestName"
@@ -47,7 +48,7 @@ func TestLayersAreComplete(t *testing.T) {
 		}
 		m := inCommand.FindStringSubmatch(onlyFuzz.ReplaceAllString(l.command, ""))
 		if m == nil {
-			t.Errorf("layer %s: cannot read %q", l.name, l.command)
+			t.Errorf("layer %s: cannot parse %q", l.name, l.command)
 			continue
 		}
 		for _, name := range strings.Split(m[2], "|") {

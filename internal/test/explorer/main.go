@@ -1,10 +1,10 @@
-// Command explorer runs every exploration for a part of a budget, one after the other,
-// and records a run without a failure for the tree that it tested:
+// Command explorer runs the explorations one after another, each for its share of a time
+// budget. If none fails, it records the run for the git tree that it tested:
 //
 //	go run ./internal/test/explorer -budget 2h
 //
-// A record is a git note on the tree (refs/notes/explored). With -check, the command only
-// reports whether the tree has a record, which a release needs.
+// The record is a git note on the tree (refs/notes/explored), and a release requires one. With
+// -check, the command only reports whether the tree has a record.
 package main
 
 import (
@@ -22,17 +22,17 @@ import (
 	"time"
 )
 
-// leastBudget is what a record needs.
-const leastBudget = 2 * time.Hour
+// minBudget is the smallest budget for which a run is recorded.
+const minBudget = 2 * time.Hour
 
 const notes = "--ref=explored"
 
 func main() {
-	budget := flag.Duration("budget", leastBudget, "time for all layers together")
-	match := flag.String("run", "", "only the layers whose name matches")
-	check := flag.Bool("check", false, "only report whether this tree has a record")
+	budget := flag.Duration("budget", minBudget, "total time for all layers")
+	match := flag.String("run", "", "run only the layers whose name matches this regular expression")
+	check := flag.Bool("check", false, "only report whether this tree has a recorded run")
 	flag.Parse()
-	err := explored()
+	err := checkRecord()
 	if !*check {
 		err = run(*budget, *match)
 	}
@@ -65,7 +65,7 @@ func run(budget time.Duration, match string) error {
 	out := io.MultiWriter(os.Stdout, &record)
 	failed := 0
 	for _, l := range chosen {
-		part := max(budget*time.Duration(l.share)/time.Duration(shares), l.least).Round(time.Second)
+		part := max(budget*time.Duration(l.share)/time.Duration(shares), l.minTime).Round(time.Second)
 		fmt.Printf("== %s, for %v\n", l.name, part)
 		began := time.Now()
 		log, err := l.explore(part)
@@ -79,13 +79,13 @@ func run(budget time.Duration, match string) error {
 	switch {
 	case failed > 0:
 		return fmt.Errorf("%d of %d layers failed", failed, len(chosen))
-	case tree == "" || len(chosen) < len(layers) || budget < leastBudget:
+	case tree == "" || len(chosen) < len(layers) || budget < minBudget:
 		return nil
 	}
 	return git(nil, "notes", notes, "add", "-f", "-m", record.String(), tree)
 }
 
-// explore runs the layer, and returns the file with its output.
+// explore runs the layer and returns the path of its log file.
 func (l layer) explore(part time.Duration) (log string, err error) {
 	dir := filepath.Join(".bench", "explored")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -98,45 +98,45 @@ func (l layer) explore(part time.Duration) (log string, err error) {
 	}
 	defer file.Close()
 	cmd := exec.Command("bash", "-c", strings.ReplaceAll(l.command, "$TIME", part.String()))
-	replay := &replays{}
+	replay := &replayCollector{}
 	cmd.Stdout = io.MultiWriter(file, replay)
 	cmd.Stderr = cmd.Stdout
 	err = cmd.Run()
 	os.Stdout.Write(replay.found.Bytes())
-	if err != nil && strings.HasPrefix(l.name, "fuzz ") && onlyTimeIsOver(log) {
+	if err != nil && strings.HasPrefix(l.name, "fuzz ") && failedOnlyByTimeout(log) {
 		err = nil
 	}
 	return log, err
 }
 
-// onlyTimeIsOver reports whether a fuzz test failed only because its time was over
+// failedOnlyByTimeout reports whether a fuzz test failed only because its time ran out
 // (golang/go#75804).
-func onlyTimeIsOver(log string) bool {
+func failedOnlyByTimeout(log string) bool {
 	text, err := os.ReadFile(log)
 	return err == nil && bytes.Contains(text, []byte("context deadline exceeded")) && !bytes.Contains(text, []byte("Failing input"))
 }
 
-// replays keeps the lines that tell how to play a failure again.
-type replays struct {
+// replayCollector is a writer that collects the lines that say how to replay a failure.
+type replayCollector struct {
 	rest  []byte
 	found bytes.Buffer
 }
 
-func (r *replays) Write(p []byte) (int, error) {
+func (r *replayCollector) Write(p []byte) (int, error) {
 	r.rest = append(r.rest, p...)
 	for {
 		line, rest, ok := bytes.Cut(r.rest, []byte("\n"))
 		if !ok {
 			return len(p), nil
 		}
-		if bytes.Contains(line, []byte("to play this again: ")) {
+		if bytes.Contains(line, []byte("to replay this seed: ")) {
 			r.found.Write(append(bytes.TrimSpace(line), '\n'))
 		}
 		r.rest = rest
 	}
 }
 
-// cleanTree returns the id of the tree that HEAD and the working tree have.
+// cleanTree returns the ID of HEAD's tree. It fails if there are uncommitted changes.
 func cleanTree() (string, error) {
 	var changed, tree strings.Builder
 	if err := errors.Join(git(&changed, "status", "--porcelain"), git(&tree, "rev-parse", "HEAD^{tree}")); err != nil {
@@ -148,14 +148,14 @@ func cleanTree() (string, error) {
 	return strings.TrimSpace(tree.String()), nil
 }
 
-// explored returns an error unless the tree has a record.
-func explored() error {
+// checkRecord returns an error unless the tree has a recorded run.
+func checkRecord() error {
 	tree, err := cleanTree()
 	if err != nil {
 		return err
 	}
 	if err := git(os.Stdout, "notes", notes, "show", tree); err != nil {
-		return fmt.Errorf("tree %.12s has no recorded run: run make explore BUDGET=%v", tree, leastBudget)
+		return fmt.Errorf("tree %.12s has no recorded run: run make explore BUDGET=%v", tree, minBudget)
 	}
 	return nil
 }

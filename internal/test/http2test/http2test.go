@@ -1,5 +1,6 @@
-// Package http2test speaks HTTP/2 by hand, to test a server with what no gRPC
-// client does: it opens no windows, ends no streams, and breaks frames.
+// Package http2test is a low-level HTTP/2 client. It tests a server with behavior that no gRPC
+// client shows, such as keeping flow-control windows closed, never ending a stream, or sending
+// malformed frames.
 package http2test
 
 import (
@@ -15,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Conn is a connection to a gRPC server. One goroutine may write, and one read.
+// Conn is a connection to a gRPC server. One goroutine may write while another reads.
 type Conn struct {
 	net.Conn
 	*http2.Framer
@@ -25,14 +26,14 @@ type Conn struct {
 	enc  *hpack.Encoder
 }
 
-// Dial connects to a server, and sends it the settings. The connection ends with the
-// test. The network is package net's unless another is given with DialOn.
+// Dial connects to a server over TCP and sends the settings. The connection is closed when the
+// test ends. Use DialOn for a different network.
 func Dial(t testing.TB, address string, settings ...http2.Setting) *Conn {
 	t.Helper()
 	return DialOn(t, (&net.Dialer{}).DialContext, address, settings...)
 }
 
-// DialOn is Dial on another network.
+// DialOn is like Dial but uses the given dial function.
 func DialOn(t testing.TB, dial func(ctx context.Context, network, address string) (net.Conn, error), address string, settings ...http2.Setting) *Conn {
 	t.Helper()
 	conn, err := dial(t.Context(), "tcp", address)
@@ -45,11 +46,11 @@ func DialOn(t testing.TB, dial func(ctx context.Context, network, address string
 	}
 	t.Cleanup(func() { c.Close() })
 	c.t = t
-	c.SetDeadline(time.Now().Add(time.Hour)) // of a bubble; otherwise go test ends the test before
+	c.SetDeadline(time.Now().Add(time.Hour)) // matters in a bubble; in real time, go test times out first
 	return c
 }
 
-// Open is Dial outside of a test. Methods that need a test must not be called.
+// Open is like Dial for use outside a test. Do not call methods that report to a test.
 func Open(address string, settings ...http2.Setting) (*Conn, error) {
 	conn, err := net.DialTimeout("tcp", address, 5*time.Second)
 	if err != nil {
@@ -72,11 +73,12 @@ func begin(conn net.Conn, settings []http2.Setting) (*Conn, error) {
 	return c, nil
 }
 
-// Lazy is the settings of a client to which a server may send nothing of an
-// answer until Open.
+// Lazy returns a setting that prevents the server from sending any response data until the
+// client calls Conn.Open.
 func Lazy() http2.Setting { return http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0} }
 
-// Headers returns the headers of a call on a new stream, and more after them.
+// Headers allocates a stream and encodes the headers of a call on it. more holds additional
+// header names and values.
 func (c *Conn) Headers(method string, more ...string) (id uint32, block []byte) {
 	id = c.next
 	c.next += 2
@@ -90,19 +92,19 @@ func (c *Conn) Headers(method string, more ...string) (id uint32, block []byte) 
 	return id, c.head.Bytes()
 }
 
-// Begin sends the headers of a call, and returns its stream.
+// Begin sends the headers of a call and returns its stream ID.
 func (c *Conn) Begin(method string, more ...string) (uint32, error) {
 	id, block := c.Headers(method, more...)
 	return id, c.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: block, EndHeaders: true})
 }
 
-// Message encodes a message as it is in a stream.
+// Message encodes a message with the gRPC length prefix.
 func Message(msg proto.Message) ([]byte, error) {
 	data, err := proto.Marshal(msg)
 	return append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(data))), data...), err
 }
 
-// Call makes a call of one small message, and returns its stream.
+// Call sends a request with one small message and returns its stream ID.
 func (c *Conn) Call(method string, msg proto.Message) uint32 {
 	c.t.Helper()
 	id, err := c.Begin(method)
@@ -119,7 +121,7 @@ func (c *Conn) Call(method string, msg proto.Message) uint32 {
 	return id
 }
 
-// Open lets the server send more bytes of the answer to a call; id 0 is for the
+// Open lets the server send more bytes of a call's response. An id of 0 opens the window of the
 // whole connection.
 func (c *Conn) Open(id uint32, bytes uint32) {
 	c.t.Helper()
@@ -128,7 +130,7 @@ func (c *Conn) Open(id uint32, bytes uint32) {
 	}
 }
 
-// Next reads some bytes of a call's answer, or its end.
+// Next reads until it receives response data or the end of a response, on any stream.
 func (c *Conn) Next() (id uint32, n int, end bool) {
 	c.t.Helper()
 	for {
@@ -147,7 +149,7 @@ func (c *Conn) Next() (id uint32, n int, end bool) {
 	}
 }
 
-// Ended reads until a call has ended, and returns how many bytes it had.
+// Ended reads until a call has ended and returns the size of its response.
 func (c *Conn) Ended(id uint32) (sum int) {
 	c.t.Helper()
 	for {
@@ -160,19 +162,19 @@ func (c *Conn) Ended(id uint32) (sum int) {
 	}
 }
 
-// Cut reads until the server has closed the connection. It is for tests in a synctest
-// bubble, where time passes only while everybody waits: after half a minute the server
-// closes every connection like this, because it answers no pings.
+// Cut reads until the server closes the connection. It is for tests in a synctest bubble, where
+// time advances only while all goroutines are blocked. The test fails if this takes 30 seconds,
+// because by then the server closes any connection that does not respond to pings.
 func (c *Conn) Cut() {
 	c.t.Helper()
 	began := time.Now()
 	for {
 		if _, err := c.ReadFrame(); err != nil {
 			if took := time.Since(began); took >= 30*time.Second {
-				c.t.Errorf("the server has closed the connection only after %v", took)
+				c.t.Errorf("the server took %v to close the connection", took)
 			}
 			if e, ok := err.(net.Error); ok && e.Timeout() {
-				c.t.Error("the server has not closed the connection")
+				c.t.Error("the server did not close the connection")
 			}
 			return
 		}

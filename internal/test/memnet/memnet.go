@@ -1,9 +1,9 @@
-// Package memnet is a loopback network in memory, for tests in a synctest bubble. A
-// goroutine that waits for a real socket keeps the bubble's time from advancing; one
-// that waits for a connection of memnet does not.
+// Package memnet is an in-memory loopback network for tests in a synctest bubble. A goroutine
+// that blocks on a real socket keeps the bubble's time from advancing, but one that blocks on
+// a memnet connection does not.
 //
-// All tests of a process share the network, as they would share the loopback
-// interface. Port 0 picks a port that has not been used for long.
+// All tests in a process share the network, as they would share the loopback interface. Port 0
+// picks the least recently used port.
 package memnet
 
 import (
@@ -33,12 +33,12 @@ var (
 	lastPort  = uint16(firstPort)
 )
 
-// Address returns an address that nobody listens on.
+// Address returns an address that has no listener.
 func Address() string { return netip.AddrPortFrom(loopback, newPort()).String() }
 
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// newPort returns the port that was returned longest ago and has no listener.
+// newPort returns the least recently used port that has no listener.
 func newPort() uint16 {
 	mu.Lock()
 	defer mu.Unlock()
@@ -52,8 +52,7 @@ func newPort() uint16 {
 	}
 }
 
-// Listen is net.Listen on this network. The address of a listener on every interface
-// is 127.0.0.1.
+// Listen is net.Listen on this network. Listening on all interfaces binds to 127.0.0.1.
 func Listen(_, address string) (net.Listener, error) {
 	at, err := parse(address)
 	if err != nil {
@@ -95,13 +94,13 @@ func DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	return nil, opError("dial", at, os.NewSyscallError("connect", syscall.ECONNREFUSED))
 }
 
-// Dial is DialContext in the form that grpc.WithContextDialer wants.
+// Dial is DialContext with the signature that grpc.WithContextDialer expects.
 func Dial(ctx context.Context, address string) (net.Conn, error) {
 	return DialContext(ctx, "tcp", address)
 }
 
-// parse resolves an address of this machine. It asks no resolver: that of package net
-// keeps channels of the first bubble that uses it.
+// parse resolves a local address. It avoids the resolver in package net, which keeps channels
+// that belong to the first bubble that uses it.
 func parse(address string) (netip.AddrPort, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -184,7 +183,7 @@ func (l *listener) Close() error {
 // Addr implements net.Listener.
 func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.at) }
 
-// conn gives a buffered connection addresses, and the errors of package net.
+// conn wraps a buffered connection to provide addresses and the errors of package net.
 type conn struct {
 	net.Conn
 	local, remote netip.AddrPort

@@ -69,7 +69,7 @@ func TestClose(t *testing.T) {
 	})
 }
 
-func TestListenersHaveAddressesOfTheirOwn(t *testing.T) {
+func TestListenerOwnsAddressUntilClosed(t *testing.T) {
 	l, err := memnet.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

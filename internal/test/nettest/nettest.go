@@ -1,4 +1,4 @@
-// Package nettest has a network whose faults tests choose.
+// Package nettest provides proxies that let tests inject network faults.
 package nettest
 
 import (
@@ -11,45 +11,46 @@ import (
 	"time"
 )
 
-// Network is what connections are made on.
+// Network provides the functions for listening and dialing.
 type Network struct {
 	Listen func(network, address string) (net.Listener, error)
 	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// TCP is that of the machine.
+// TCP is the machine's real network.
 var TCP = Network{net.Listen, new(net.Dialer).DialContext}
 
-// Faulty is one client's network: a proxy in front of each server. It can
-// hold up or delay either direction, or break all connections. Its methods may be
-// called from any goroutine.
+// Faulty is one client's view of the network, with a proxy in front of each server. It can
+// stall or delay traffic in either direction, or break all connections. It is safe for
+// concurrent use.
 type Faulty struct {
 	on        Network
-	addresses map[string]string // of the proxy, by that of the server
+	addresses map[string]string // maps a server address to its proxy address
 
 	mu      sync.Mutex
 	changed *sync.Cond
 	held    [2]bool // by direction: ToServer, FromServer
-	only    string  // the only server to hold up; all when empty
+	only    string  // if set, stall traffic for this server only
 	delay   time.Duration
-	twin    bool // what the client sends on a new connection reaches the server on a second one too
-	refuses bool // new connections are closed at once
+	twin    bool // duplicate client traffic on new connections over a second connection
+	refuses bool // close new connections immediately
 	conns   map[net.Conn]struct{}
-	lost    map[net.Conn]struct{} // connections that carry nothing any more
+	lost    map[net.Conn]struct{} // connections whose traffic is dropped
 	closed  bool
 	group   sync.WaitGroup
 }
 
-// The directions, for Hold.
+// The traffic directions that Hold accepts.
 const (
 	ToServer = iota
 	FromServer
 )
 
-// New makes a network without faults, until the test ends.
+// New starts a TCP proxy for each server, initially without faults. The proxies run until the
+// test ends.
 func New(t testing.TB, servers ...string) *Faulty { return TCP.Faulty(t, servers...) }
 
-// Faulty is New on a network.
+// Faulty is like New but uses this network.
 func (on Network) Faulty(t testing.TB, servers ...string) *Faulty {
 	t.Helper()
 	p := &Faulty{on: on, addresses: make(map[string]string), conns: make(map[net.Conn]struct{}), lost: make(map[net.Conn]struct{})}
@@ -83,10 +84,10 @@ func (on Network) Faulty(t testing.TB, servers ...string) *Faulty {
 	return p
 }
 
-// Address returns where a client reaches a server.
+// Address returns the address of a server's proxy.
 func (p *Faulty) Address(server string) string { return p.addresses[server] }
 
-// Pairs names each server and its proxy, for a client process.
+// Pairs returns a comma-separated list of server=proxy addresses to pass to a client process.
 func (p *Faulty) Pairs(servers []string) string {
 	var list []string
 	for _, s := range servers {
@@ -102,7 +103,7 @@ func (p *Faulty) set(fn func()) {
 	p.changed.Broadcast()
 }
 
-// Hold stops one direction or both; held bytes go on once mended.
+// Hold stalls traffic in the given directions. The stalled bytes are delivered after Mend.
 func (p *Faulty) Hold(ways ...int) {
 	p.set(func() {
 		for _, w := range ways {
@@ -111,18 +112,18 @@ func (p *Faulty) Hold(ways ...int) {
 	})
 }
 
-// HoldOnly is Hold in both directions, for one server.
+// HoldOnly stalls traffic in both directions for one server.
 func (p *Faulty) HoldOnly(server string) {
 	p.set(func() { p.only, p.held = server, [2]bool{true, true} })
 }
 
-// Slow delays each piece that is sent.
+// Slow delays each chunk of data by d.
 func (p *Faulty) Slow(d time.Duration) { p.set(func() { p.delay = d }) }
 
-// Twin sends what clients send twice, on new connections.
+// Twin makes new connections deliver the client's traffic to the server twice.
 func (p *Faulty) Twin() { p.set(func() { p.twin = true }) }
 
-// Cut breaks all connections, and lets nobody make new ones.
+// Cut breaks all connections and rejects new ones.
 func (p *Faulty) Cut() {
 	p.set(func() { p.refuses = true })
 	p.Reset()
@@ -133,8 +134,8 @@ func (p *Faulty) Mend() {
 	p.set(func() { p.held, p.only, p.delay, p.twin, p.refuses = [2]bool{}, "", 0, false, false })
 }
 
-// Swallow makes the present connections carry nothing any more, though they
-// stay open; new ones work.
+// Swallow silently drops all traffic on existing connections, which stay open. New connections
+// work normally.
 func (p *Faulty) Swallow() {
 	p.set(func() {
 		for c := range p.conns {
@@ -143,7 +144,7 @@ func (p *Faulty) Swallow() {
 	})
 }
 
-// Reset breaks all connections; new ones may be made.
+// Reset breaks all existing connections. New connections are still accepted.
 func (p *Faulty) Reset() {
 	p.set(func() {
 		for c := range p.conns {
@@ -180,12 +181,12 @@ func (p *Faulty) serve(near net.Conn, server string) {
 			defer second.Close()
 		}
 	}
-	p.group.Go(func() { p.carry(near, far, nil, server, FromServer) })
-	p.carry(far, near, second, server, ToServer)
+	p.group.Go(func() { p.forward(near, far, nil, server, FromServer) })
+	p.forward(far, near, second, server, ToServer)
 }
 
-// carry copies bytes in one direction, and also to second if there is one.
-func (p *Faulty) carry(to, from, second net.Conn, server string, way int) {
+// forward copies bytes in one direction, and also to second if it is not nil.
+func (p *Faulty) forward(to, from, second net.Conn, server string, way int) {
 	defer to.Close()
 	defer from.Close()
 	defer p.set(func() {

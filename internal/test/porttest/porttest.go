@@ -1,4 +1,4 @@
-// Package porttest gives tests free ports of the loopback interface.
+// Package porttest allocates free loopback ports for tests.
 package porttest
 
 import (
@@ -9,30 +9,29 @@ import (
 	"testing"
 )
 
-// The ranges of the packages, whose tests run side by side. All are below the
-// ports that the kernel gives to connections: otherwise a connection might take a
-// port first. The Makefile has 7,900.
+// Each package has its own range, because the packages' tests run concurrently. All ranges are
+// below the kernel's ephemeral ports, so that an outgoing connection cannot take a port first.
+// The Makefile uses port 7900.
 var (
 	E2E     = newRange(10_000, 22_000)
 	Console = newRange(32_000, 700)
 )
 
-// Range is some ports. It is safe for concurrent use.
+// Range is a range of ports. It is safe for concurrent use.
 type Range struct {
 	first, count uint32
 	last         atomic.Uint32 // the last port tried
 }
 
-// newRange returns the range of count ports from first on. It begins anywhere in
-// the range, as other runs of the tests may be under way.
+// newRange returns a range of count ports that starts at first. Allocation starts at a random
+// port, because other test runs may be in progress.
 func newRange(first, count uint32) *Range {
 	r := &Range{first: first, count: count}
 	r.last.Store(rand.Uint32N(count))
 	return r
 }
 
-// Address returns an address that nobody listens on, and that it has not
-// returned recently.
+// Address returns an address that has no listener and was not returned recently.
 func (r *Range) Address(t testing.TB) string {
 	t.Helper()
 	for range r.count {

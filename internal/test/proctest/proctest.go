@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package proctest stops processes for tests.
+// Package proctest provides helpers for tests that pause and signal processes.
 package proctest
 
 import (
@@ -12,15 +12,15 @@ import (
 	"time"
 )
 
-// Stop stops a process, and returns once all its threads stand still. It looks at
-// them itself: wait4(2) says so only once, and has once not said so at all.
+// Stop sends SIGSTOP to a process and waits until all its threads are stopped. It polls /proc,
+// because wait4(2) reports a stop only once and cannot be relied on to report it at all.
 func Stop(p *os.Process) error {
 	for {
 		if err := p.Signal(syscall.SIGSTOP); err != nil {
 			return err
 		}
 		for range 50 {
-			if still, err := stands(p.Pid); still || err != nil {
+			if stopped, err := isStopped(p.Pid); stopped || err != nil {
 				return err
 			}
 			time.Sleep(time.Millisecond)
@@ -28,11 +28,11 @@ func Stop(p *os.Process) error {
 	}
 }
 
-// stands reports whether all threads of a process are stopped.
-func stands(pid int) (bool, error) {
+// isStopped reports whether all threads of a process are stopped.
+func isStopped(pid int) (bool, error) {
 	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
 	if err != nil || len(threads) == 0 {
-		return false, fmt.Errorf("process %d has gone: %v", pid, err)
+		return false, fmt.Errorf("process %d has exited: %v", pid, err)
 	}
 	for _, thread := range threads {
 		// pid (name) state …

@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// DefaultSignals makes the processes that this one starts handle signals as usual, also
-// where nohup or a shell's & has made this process ignore some.
+// DefaultSignals gives child processes the default signal handling, even if nohup or a shell's
+// & has made this process ignore some signals.
 func DefaultSignals() {
 	for _, sig := range []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT} {
 		if signal.Ignored(sig) {

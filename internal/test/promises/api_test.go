@@ -19,8 +19,8 @@ const (
 	differ = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 )
 
-// TestAPIOfReleases: a program written for a release compiles with this build and runs,
-// except for what testdata/RELEASE.txt lists, as apidiff reports it.
+// TestAPIOfReleases checks that a program written for a release compiles and runs with this
+// build. The only exceptions are the apidiff findings listed in testdata/RELEASE.txt.
 func TestAPIOfReleases(t *testing.T) {
 	t.Parallel()
 	tools := t.TempDir()
@@ -62,7 +62,7 @@ func TestAPIOfReleases(t *testing.T) {
 				t.Errorf("apidiff reports:\n%s\nand testdata/%s.txt has:\n%s", &changes, release, allowed)
 			}
 			main := filepath.Join(t.TempDir(), "main.go")
-			if err := os.WriteFile(main, []byte(everyName(public, allowed)), 0o600); err != nil {
+			if err := os.WriteFile(main, []byte(programUsingAllNames(public, allowed)), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			t.Log(run(t, ".", "go", "run", main))
@@ -70,9 +70,9 @@ func TestAPIOfReleases(t *testing.T) {
 	}
 }
 
-// everyName returns a program that uses each exported name, field and method of packages
-// but those that have been removed.
-func everyName(public []*types.Package, changes string) string {
+// programUsingAllNames returns a program that uses every exported name, field and method of the
+// packages, except those that changes lists as removed.
+func programUsingAllNames(public []*types.Package, changes string) string {
 	var imports, uses strings.Builder
 	for i, p := range public {
 		fmt.Fprintf(&imports, "import p%d %q\n", i, p.Path())

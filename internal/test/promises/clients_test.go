@@ -13,38 +13,38 @@ import (
 )
 
 const (
-	noCommand = "it has no such command"
-	margin    = "it counts on more of a TTL: its margin is for clocks whose rates differ by 1 %"
+	noCommand = "it does not support this command"
+	margin    = "it relies on more of the TTL, because its margin assumes that clock rates differ by at most 1%"
 )
 
-// What the clients cannot do, by scenario, and why.
+// The scenarios that each old client cannot pass, with the reason.
 var (
-	ofSecond = map[string]string{"deadline": margin, "renewal": margin}
-	// The first release fails these beside its own server too.
-	ofFirst = map[string]string{
+	secondReleaseSkips = map[string]string{"deadline": margin, "renewal": margin}
+	// The first release also fails these against its own server.
+	firstReleaseSkips = map[string]string{
 		"deadline": margin, "renewal": margin,
 		"elect": noCommand, "frozen": noCommand, "handover": noCommand, "value": noCommand,
-		"cancel":    "where no server answers, it reports that instead of the cancelled wait",
-		"close":     "it reports a wait that Close ends as another error",
+		"cancel":    "if no server responds, it reports that instead of the cancellation",
+		"close":     "it returns a different error when Close interrupts a wait",
 		"many":      "it knows only the first 100 locks of a lease",
-		"place":     "its place in a queue ends with its connection",
-		"proxy":     "its place in a queue ends with its connection",
-		"recall":    "it has no word for this cause",
-		"release":   "it makes no further attempt once its caller has given up",
-		"swallowed": "it keeps a connection that carries nothing any more",
+		"place":     "it loses its queue position when its connection closes",
+		"proxy":     "it loses its queue position when its connection closes",
+		"recall":    "it does not recognize this cause",
+		"release":   "it stops retrying once its caller has given up",
+		"swallowed": "it keeps using a connection that drops all traffic",
 	}
-	compiledToday = map[string]string{"elect": noCommand, "frozen": noCommand, "handover": noCommand, "value": noCommand}
+	recompiledSkips = map[string]string{"elect": noCommand, "frozen": noCommand, "handover": noCommand, "value": noCommand}
 )
 
-// TestClientsOfReleases plays the suite of client/conformance with the clients of the
-// releases, against a server of this build.
+// TestClientsOfReleases runs the client/conformance suite with each release's clients against a
+// server from this build.
 func TestClientsOfReleases(t *testing.T) {
 	t.Parallel() // its clients wait most of the time
 	suite := filepath.Join(t.TempDir(), "suite")
 	run(t, ".", "go", "test", "-c", "-o", suite, "../../../client/conformance")
 	first, second := checkOut(t, releases[0]), checkOut(t, releases[1])
 
-	// The same source is compiled with the first release's client, and with today's.
+	// Compile the same source against the first release's client and against the current one.
 	source, err := os.ReadFile("testdata/program/main.go")
 	if err == nil {
 		err = os.MkdirAll(filepath.Join(first, "cmd", "program"), 0o700)
@@ -65,10 +65,10 @@ func TestClientsOfReleases(t *testing.T) {
 		name, program, without string
 		cannot                 map[string]string
 	}{
-		{"Go " + releases[0], filepath.Join(first, "program"), "fork", ofFirst},
-		{"Go " + releases[0] + " compiled today", today, "fork", compiledToday},
-		{"Go " + releases[1], filepath.Join(second, "program"), "fork", ofSecond},
-		{"Python " + releases[1], "/usr/bin/python3 " + filepath.Join(python, "tests", "program.py"), "cancel,fork", ofSecond},
+		{"Go " + releases[0], filepath.Join(first, "program"), "fork", firstReleaseSkips},
+		{"Go " + releases[0] + " compiled today", today, "fork", recompiledSkips},
+		{"Go " + releases[1], filepath.Join(second, "program"), "fork", secondReleaseSkips},
+		{"Python " + releases[1], "/usr/bin/python3 " + filepath.Join(python, "tests", "program.py"), "cancel,fork", secondReleaseSkips},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

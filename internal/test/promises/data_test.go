@@ -1,6 +1,6 @@
-// Package promises checks that the programs and data of every release work with this
-// build: data directories and backups (in testdata, made by the release itself), the API
-// of the Go packages, and the clients.
+// Package promises checks that this build is compatible with every release. It covers data
+// directories and backups (recorded in testdata by the release itself), the API of the Go
+// packages, and the clients.
 package promises
 
 import (
@@ -33,11 +33,11 @@ import (
 // releases are the commits of the releases, oldest first.
 var releases = []string{"6658922", "5dce556"}
 
-// ttl is that of the leases in the data of the releases.
+// ttl is the TTL of the leases in the recorded data.
 const ttl = 10 * time.Minute
 
-// TestDirectoriesOfReleasesOpen: this build finds every holder, waiter, token, floor and
-// counter in a release's data directory that the release itself reported.
+// TestDirectoriesOfReleasesOpen checks that this build opens a release's data directory and
+// finds every holder, waiter, token, floor and counter that the release itself reported.
 func TestDirectoriesOfReleasesOpen(t *testing.T) {
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) {
@@ -47,20 +47,20 @@ func TestDirectoriesOfReleasesOpen(t *testing.T) {
 				for _, d := range append(differences("locks", want.Locks, got.Locks), differences("leases", want.Leases, got.Leases)...) {
 					t.Error(d)
 				}
-				again := proto.CloneOf(first)
+				again := proto.CloneOf(firstRequest)
 				again.Attempt = 2
 				r, err := pb.NewLockServiceClient(conn).Acquire(t.Context(), again)
 				if err != nil || r.GetHold().GetToken() != 1 {
-					t.Errorf("the first request, repeated, got %v, %v", r, err)
+					t.Errorf("retrying the first request returned %v, %v", r, err)
 				}
-				grants(t, conn)
+				checkNextToken(t, conn)
 			})
 		})
 	}
 }
 
-// TestBackupsOfReleasesOpen: a restore ends the leases, and keeps declared locks,
-// lock-delays and tokens.
+// TestBackupsOfReleasesOpen checks that restoring a release's backup ends the leases and keeps
+// declared locks, lock-delays and tokens.
 func TestBackupsOfReleasesOpen(t *testing.T) {
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) {
@@ -76,7 +76,7 @@ func TestBackupsOfReleasesOpen(t *testing.T) {
 					t.Fatal(err)
 				}
 				if info.Leases != len(want.Leases) || info.Locks != len(want.Locks) {
-					t.Errorf("%+v, not %d leases and %d locks", info, len(want.Leases), len(want.Locks))
+					t.Errorf("got %+v, want %d leases and %d locks", info, len(want.Leases), len(want.Locks))
 				}
 				before := make(map[any]map[string]any)
 				for _, k := range want.Locks {
@@ -89,19 +89,20 @@ func TestBackupsOfReleasesOpen(t *testing.T) {
 					k := k.(map[string]any)
 					names = append(names, k["name"])
 					if was := before[k["name"]]; k["lastToken"] != was["lastToken"] || k["declared"] != was["declared"] {
-						t.Errorf("%v, and was %v", k, was)
+						t.Errorf("restored lock is %v, but was %v", k, was)
 					}
 				}
 				if !slices.Equal(names, []any{"a", "declared/free", "declared/held", "delayed"}) {
-					t.Errorf("the locks %v", names)
+					t.Errorf("unexpected locks after the restore: %v", names)
 				}
-				grants(t, conn)
+				checkNextToken(t, conn)
 			})
 		})
 	}
 }
 
-// inBubble unpacks the data of a release, and what the release itself reported of it.
+// inBubble runs test in a synctest bubble with a release's unpacked data and the state that the
+// release reported for it.
 func inBubble(t *testing.T, release string, test func(t *testing.T, dir string, want state)) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // after the release
@@ -118,8 +119,8 @@ func inBubble(t *testing.T, release string, test func(t *testing.T, dir string, 
 	})
 }
 
-// grants checks that the next token is above all others.
-func grants(t *testing.T, conn *grpc.ClientConn) {
+// checkNextToken checks that a new grant gets a higher token than all earlier ones.
+func checkNextToken(t *testing.T, conn *grpc.ClientConn) {
 	t.Helper()
 	last, err := pb.NewClusterServiceClient(conn).Status(t.Context(), &pb.StatusRequest{})
 	if err != nil {
@@ -131,14 +132,13 @@ func grants(t *testing.T, conn *grpc.ClientConn) {
 	}
 }
 
-// first is the request that holds the lock a in the data of each release.
-var first = &pb.AcquireRequest{
+// firstRequest is the request that holds lock "a" in each release's data.
+var firstRequest = &pb.AcquireRequest{
 	Names: []string{"a"}, Ttl: durationpb.New(ttl), Owner: "ann", RequestId: 101, Attempt: 1, Actor: "thread 1",
 	LockDelay: durationpb.New(5 * time.Second), Metadata: map[string]string{"job": "7", "host": "é"},
 }
 
-// unpack returns a directory with a release's data, its backup, and what the release itself
-// said of them.
+// unpack extracts a release's data, backup and reported state, and returns the directory.
 func unpack(t *testing.T, release string) string {
 	t.Helper()
 	f, err := os.Open(filepath.Join("testdata", release+".tar.gz"))
@@ -174,7 +174,7 @@ func write(path string, h *tar.Header, from io.Reader) error {
 		return err
 	}
 	defer f.Close()
-	// Most of a log is zeros: space for later, which need not be written.
+	// Most of a log file is preallocated zeros, so write it as a sparse file.
 	part, zeros := make([]byte, 64<<10), make([]byte, 64<<10)
 	for at := int64(0); at < h.Size; {
 		n, err := io.ReadFull(from, part[:min(int64(len(part)), h.Size-at)])
@@ -189,7 +189,7 @@ func write(path string, h *tar.Header, from io.Reader) error {
 	return f.Truncate(h.Size)
 }
 
-// serve runs a server on a data directory, and returns a connection to it.
+// serve runs a server on a data directory and returns a connection to it.
 func serve(t *testing.T, dir string) *grpc.ClientConn {
 	t.Helper()
 	s, err := server.New(server.Config{Address: "127.0.0.1", DataDir: dir, Listen: memnet.Listen, Dial: memnet.DialContext})
@@ -212,7 +212,7 @@ func serve(t *testing.T, dir string) *grpc.ClientConn {
 
 func connect(t *testing.T, address string, opts ...grpc.DialOption) *grpc.ClientConn {
 	t.Helper()
-	// A server that starts is not an error.
+	// Retry while the server is starting.
 	const retry = `{"methodConfig": [{"name": [{}], "waitForReady": true, "retryPolicy": {
 		"maxAttempts": 5, "initialBackoff": "1s", "maxBackoff": "5s", "backoffMultiplier": 2, "retryableStatusCodes": ["UNAVAILABLE"]}}]}`
 	conn, err := grpc.NewClient("passthrough:///"+address, append(opts,
@@ -223,7 +223,7 @@ func connect(t *testing.T, address string, opts ...grpc.DialOption) *grpc.Client
 	return conn
 }
 
-// state is what a server reports, as JSON has it.
+// state is what a server reports, decoded from JSON.
 type state struct {
 	Locks  []any `json:"locks"`
 	Leases []any `json:"leases"`
@@ -254,8 +254,8 @@ func stateOf(t *testing.T, conn *grpc.ClientConn) (all state) {
 	return all
 }
 
-// differences lists what of want is not in got. Time goes on meanwhile, and a newer build
-// may report more.
+// differences lists the parts of want that are missing or different in got. It ignores changes
+// in remaining times, and extra fields that a newer build may report.
 func differences(at string, want, got any) []string {
 	var found []string
 	switch want := want.(type) {
@@ -280,5 +280,5 @@ func differences(at string, want, got any) []string {
 			return nil
 		}
 	}
-	return []string{fmt.Sprintf("%s is %v, and was %v", at, got, want)}
+	return []string{fmt.Sprintf("%s is %v, but was %v", at, got, want)}
 }

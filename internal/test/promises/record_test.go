@@ -24,9 +24,9 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-var record = flag.String("record", "", "the commit of a new release: write its data to testdata")
+var record = flag.String("record", "", "write the data of the release at this commit to testdata")
 
-// TestRecord writes the data of a release to testdata, if it is asked to.
+// TestRecord writes a release's data to testdata if -record is set.
 func TestRecord(t *testing.T) {
 	if *record == "" {
 		return
@@ -63,13 +63,13 @@ func TestRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.backUp(filepath.Join(made, "backup"))
-	server.Process.Kill() // so that nothing ends as at a clean stop
+	server.Process.Kill() // a clean shutdown would change the state
 	server.Wait()
 	pack(t, made, filepath.Join("testdata", *record+".tar.gz"))
 }
 
-// recorder gives a server of a release something to keep. It asks by the protocol itself,
-// which all releases share.
+// recorder populates a release's server with state. It uses the gRPC protocol directly, because
+// all releases share it.
 type recorder struct {
 	t       *testing.T
 	ctx     context.Context
@@ -90,8 +90,8 @@ func (r *recorder) check(err error) {
 	}
 }
 
-// ask completes a request for a lock with a lease of its own.
-func (r *recorder) ask(owner string, req *pb.AcquireRequest) *pb.AcquireRequest {
+// newRequest fills in the fields that req needs to acquire a lock with an implicit lease.
+func (r *recorder) newRequest(owner string, req *pb.AcquireRequest) *pb.AcquireRequest {
 	r.request++
 	req.Ttl, req.Owner, req.RequestId, req.Attempt = durationpb.New(ttl), owner, r.request, 1
 	return req
@@ -104,7 +104,7 @@ func (r *recorder) hold(req *pb.AcquireRequest) *pb.Hold {
 	return got.GetHold()
 }
 
-// wait queues a request, and returns when it is in the queue of its first lock.
+// wait sends a request and returns once it is queued for its first lock.
 func (r *recorder) wait(req *pb.AcquireRequest) {
 	r.t.Helper()
 	waiters := func() int32 {
@@ -125,37 +125,38 @@ func shared(limit, permits uint32, list ...string) *pb.AcquireRequest {
 	return &pb.AcquireRequest{Names: list, Mode: pb.Mode_MODE_SHARED, Limit: limit, Permits: permits}
 }
 
-// fill makes what every release knows: some of it before its first snapshot, some after.
+// fill creates the state that every release supports, partly before the first snapshot and
+// partly after it.
 func (r *recorder) fill(snapshots string) {
-	r.hold(first)
+	r.hold(firstRequest)
 	lease, err := r.leases.Grant(r.ctx, &pb.GrantRequest{Ttl: durationpb.New(ttl), Owner: "bob", Metadata: map[string]string{"host": "b1"}, RequestId: 1})
 	r.check(err)
 	several := names("m/1", "m/2", "m/3")
 	several.LeaseId, several.RequestId, several.LowestOpenRequestId, several.Attempt = lease.GetLeaseId(), 1, 1, 1
 	r.hold(several)
-	r.wait(r.ask("cid", names("a")))
-	r.wait(r.ask("dan", names("a", "m/2")))
+	r.wait(r.newRequest("cid", names("a")))
+	r.wait(r.newRequest("dan", names("a", "m/2")))
 
-	readers := []*pb.Hold{r.hold(r.ask("r1", shared(0, 0, "read"))), r.hold(r.ask("r2", shared(0, 0, "read"))), r.hold(r.ask("r3", shared(0, 0, "read")))}
-	_, err = r.locks.Release(r.ctx, &pb.ReleaseRequest{Name: "read", Token: readers[0].GetToken()}) // whose token is the others' floor
+	readers := []*pb.Hold{r.hold(r.newRequest("r1", shared(0, 0, "read"))), r.hold(r.newRequest("r2", shared(0, 0, "read"))), r.hold(r.newRequest("r3", shared(0, 0, "read")))}
+	_, err = r.locks.Release(r.ctx, &pb.ReleaseRequest{Name: "read", Token: readers[0].GetToken()}) // its token is the other readers' floor
 	r.check(err)
-	r.wait(r.ask("writer", names("read")))
+	r.wait(r.newRequest("writer", names("read")))
 	for _, owner := range []string{"p1", "p2", "p3"} {
-		r.hold(r.ask(owner, shared(3, 0, "pool")))
+		r.hold(r.newRequest(owner, shared(3, 0, "pool")))
 	}
-	r.wait(r.ask("p4", shared(3, 0, "pool")))
-	r.wait(r.ask("p5", shared(3, 0, "pool")))
+	r.wait(r.newRequest("p4", shared(3, 0, "pool")))
+	r.wait(r.newRequest("p5", shared(3, 0, "pool")))
 
 	lost := names("delayed")
 	lost.LockDelay = durationpb.New(ttl)
-	_, err = r.leases.Revoke(r.ctx, &pb.RevokeRequest{LeaseId: r.hold(r.ask("eve", lost)).GetLeaseId(), By: "ops"})
+	_, err = r.leases.Revoke(r.ctx, &pb.RevokeRequest{LeaseId: r.hold(r.newRequest("eve", lost)).GetLeaseId(), By: "ops"})
 	r.check(err)
 	declared := original.NewDistlockClient(r.conn)
 	for _, key := range []string{"declared/free", "declared/held"} {
 		_, err = declared.CreateLock(r.ctx, &original.Lock{Key: key})
 		r.check(err)
 	}
-	for range 3 { // its clock counts them
+	for range 3 { // each cycle advances the lock's clock
 		k, err := declared.AcquireLock(r.ctx, &original.AcquireLockRequest{Key: "declared/held", ExpiresInSeconds: int64(ttl / time.Second)})
 		r.check(err)
 		_, err = declared.ReleaseLock(r.ctx, k)
@@ -168,30 +169,30 @@ func (r *recorder) fill(snapshots string) {
 	for made, _ := os.ReadDir(snapshots); len(made) == 0; made, _ = os.ReadDir(snapshots) {
 		req := names("churn")
 		req.Metadata = large
-		h := r.hold(r.ask("churn", req))
+		h := r.hold(r.newRequest("churn", req))
 		_, err = r.locks.Release(r.ctx, &pb.ReleaseRequest{Name: "churn", Token: h.GetToken()})
 		r.check(err)
 	}
-	r.hold(r.ask("late", names("late")))
-	r.wait(r.ask("later", names("late")))
+	r.hold(r.newRequest("late", names("late")))
+	r.wait(r.newRequest("later", names("late")))
 	_, err = r.locks.Release(r.ctx, &pb.ReleaseRequest{Name: "read", Token: readers[1].GetToken()})
 	r.check(err)
 }
 
-// fillNewer makes what came after the first release.
+// fillNewer creates the state that the first release does not support.
 func (r *recorder) fillNewer() {
-	r.hold(r.ask("q1", shared(5, 2, "permits")))
-	r.hold(r.ask("q2", shared(5, 3, "permits")))
-	r.wait(r.ask("q3", shared(5, 4, "permits")))
-	h := r.hold(r.ask("s", names("set")))
+	r.hold(r.newRequest("q1", shared(5, 2, "permits")))
+	r.hold(r.newRequest("q2", shared(5, 3, "permits")))
+	r.wait(r.newRequest("q3", shared(5, 4, "permits")))
+	h := r.hold(r.newRequest("s", names("set")))
 	_, err := r.locks.SetMetadata(r.ctx, &pb.SetMetadataRequest{LeaseId: h.GetLeaseId(), Name: "set", Token: h.GetToken(), Metadata: map[string]string{"value": "new"}})
 	r.check(err)
-	r.hold(r.ask("old", names("recalled")))
+	r.hold(r.newRequest("old", names("recalled")))
 	_, err = r.locks.Recall(r.ctx, &pb.RecallRequest{Name: "recalled", Within: durationpb.New(ttl), By: "ops", Reason: "deploy"})
 	r.check(err)
-	h = r.hold(r.ask("giver", names("handed")))
-	r.wait(r.ask("passed over", names("handed")))
-	r.wait(r.ask("heir", names("handed")))
+	h = r.hold(r.newRequest("giver", names("handed")))
+	r.wait(r.newRequest("passed over", names("handed")))
+	r.wait(r.newRequest("heir", names("handed")))
 	k, err := r.locks.Get(r.ctx, &pb.GetRequest{Name: "handed"})
 	r.check(err)
 	_, err = r.locks.Release(r.ctx, &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Name: "handed", Token: h.GetToken(), ToLeaseId: k.GetLock().GetWaiters()[1].GetLeaseId()})

@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// checkOut returns the absolute path of a release's source, which stays in .bench for the
-// next run.
+// checkOut returns the absolute path of a release's source, which is cached in .bench.
 func checkOut(t *testing.T, release string) string {
 	t.Helper()
 	root, err := filepath.Abs("../../..")
@@ -25,7 +24,7 @@ func checkOut(t *testing.T, release string) string {
 	return tree
 }
 
-// run runs a command, and returns what it prints.
+// run runs a command and returns its standard output.
 func run(t *testing.T, dir, name string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), name, args...)

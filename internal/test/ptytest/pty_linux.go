@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Open opens a pseudo-terminal of 24 lines: keyboard is what a person types and
-// sees, and screen is the terminal for programs. Closing keyboard ends reads of
-// it, and hangs up the terminal.
+// Open opens a pseudo-terminal with 24 rows. keyboard is the master side, which the test uses
+// to type and to read output, and screen is the terminal that programs use. Closing keyboard
+// interrupts reads from it and hangs up the terminal.
 func Open(columns int) (keyboard, screen *os.File, err error) {
 	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {

@@ -1,8 +1,8 @@
-// Package usertext has texts that users may write as names, owners, metadata and reasons.
-// The tests send them through each output.
+// Package usertext provides awkward strings that users may supply as names, owners, metadata
+// and reasons. Tests send them through every output format.
 package usertext
 
-// Samples are texts that an output could act on, hide or change.
+// Samples are strings that an output format might interpret, hide or alter.
 var Samples = []string{
 	"erase\x1b[2J\x07\u009b2J\x7f",
 	"two\r\nlines\tand\u2028more",

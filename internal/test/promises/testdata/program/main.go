@@ -1,5 +1,5 @@
-// Command program is the first release's client for the suite of client/conformance. Its
-// source uses only what that release has, and has to work with every later one.
+// Command program drives the first release's client for the client/conformance suite. It uses
+// only the API of that release and must keep working with every later one.
 package main
 
 import (
@@ -168,7 +168,7 @@ func word(err error) string {
 	switch {
 	case errors.Is(err, client.ErrUnavailable):
 		return "unavailable"
-	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled): // the first release reports a wait that its caller ends so
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled): // how the first release reports a wait that its caller canceled
 		return "not-acquired"
 	}
 	return "other"
