@@ -1,11 +1,11 @@
 # make help lists the targets.
 GO            ?= go
-# The same settings for everything, so that each package is compiled once. Leaving out DWARF saves
-# a tenth of the time. Stack traces and profiles do not need it; for a debugger, use go build.
+# Use the same flags everywhere, so that each package is compiled once. Omitting DWARF saves a tenth
+# of the build time. Stack traces and profiles do not need it; for a debugger, use go build.
 export GOFLAGS     := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -ldflags=-w
 export CGO_ENABLED := 0
 STATICCHECK   := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-# Buf's own build: compiling it takes longer than all of distlock.
+# Use the prebuilt Buf, because compiling it takes longer than compiling all of distlock.
 BUF           := buf-bin==1.75.0
 PROTOC_GEN_GO := google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12
 PROTOC_GRPC   := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
@@ -18,7 +18,7 @@ BENCHSTAT     := golang.org/x/perf/cmd/benchstat@v0.0.0-20260908200009-22c9c6c9d
 BENCH         ?= .
 BENCHED       ?= ./lease/... ./transport ./internal/replica
 COUNT         ?= 6
-# What to compare with: the last commit, or the one before where nothing has changed since.
+# The benchmark baseline: HEAD if there are uncommitted changes, otherwise its parent.
 BASE          ?= $(shell git diff --quiet HEAD && echo HEAD~1 || echo HEAD)
 SCALE         ?= 1000000
 
@@ -35,35 +35,35 @@ test: ## run every test, and each exploration at its smallest size
 	$(GO) test ./...
 
 .PHONY: check
-check: lint test ## what to run before a push
+check: lint test ## lint and test; run this before pushing
 
-# Packages whose goroutines share memory. hashicorp/raft is left out, because it has races of its own.
+# Packages whose goroutines share memory. hashicorp/raft is not instrumented, because it has its own races.
 RACE := ./client ./internal/bound ./internal/gateway ./internal/replica ./internal/replica/peer ./internal/server ./internal/supervise ./lease ./transport/...
 
-# -cpu 1, because Go 1.26 gives all timers of a synctest bubble one race context: two threads that start
-# expired timers at the same moment crash the detector. It finds races by missing synchronization, also on one thread.
+# -cpu 1 is needed because Go 1.26 gives all timers in a synctest bubble one race context, so two threads that fire
+# timers at the same time crash the detector. It detects missing synchronization, so it also works on one thread.
 .PHONY: race
-race: ## look for data races (needs gcc); the test left out measures memory, which the detector takes too
+race: ## run the race detector (needs gcc); skips one test that measures memory, which the detector inflates
 	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
 
 .PHONY: promises
-promises: ## check that data, programs and clients of every release keep working (needs the history, and python3-grpcio)
+promises: ## check that every release's data, programs and clients still work (needs the git history and python3-grpcio)
 	$(GO) test -tags promises -count=1 ./internal/test/promises
 
-# SHORT=-short plays 200 rounds of random pauses instead of 1,000.
+# SHORT=-short runs 200 rounds of random pauses instead of 1,000.
 SHORT ?=
 
 .PHONY: stores
-stores: ## hold the guards against real PostgreSQL, MariaDB and Redis, and bench beside Redis and etcd (needs postgresql, mariadb-server, redis-server, etcd-server, python3-grpcio, python3-psycopg2, python3-redis)
-	cd internal/test/storetest && $(GO) mod tidy # the core's requirements are this module's too
+stores: ## test the guards against real PostgreSQL, MariaDB and Redis, and the benchmark comparison with Redis and etcd (needs postgresql, mariadb-server, redis-server, etcd-server, python3-grpcio, python3-psycopg2, python3-redis)
+	cd internal/test/storetest && $(GO) mod tidy # pick up the main module's requirements
 	cd internal/test/storetest && $(GO) vet ./... && $(GO) test -vet=off -count=1 -timeout 15m $(SHORT) ./...
 
-# Where the screenshots of docs/console.md go; none are made without it.
+# The directory for the screenshots in docs/console.md. If it is empty, none are taken.
 SHOTS ?=
 
 .PHONY: console
-console: ## look at the console with a real browser (needs Debian's chromium); SHOTS=docs/console makes the screenshots anew
-	cd internal/test/consoletest && $(GO) mod tidy # the core's requirements are this module's too
+console: ## test the console in a real browser (needs Debian's chromium); SHOTS=docs/console regenerates the screenshots
+	cd internal/test/consoletest && $(GO) mod tidy # pick up the main module's requirements
 	cd internal/test/consoletest && $(GO) vet ./... && \
 	  bash -o pipefail -c "$(GO) test -vet=off -count=1 -v ./... $(if $(SHOTS),-run TestEverybodyCanUseIt -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
 
@@ -74,28 +74,28 @@ original: $(BUF_INSTALLED) ## drive the server from Python and buf curl (needs p
 RULES := docs/deploy/prometheus
 
 .PHONY: alerts
-alerts: ## check the rules for Prometheus, and make each alert fire by its fault (needs promtool, of Debian's prometheus)
-	@command -v promtool >/dev/null || { echo "promtool is not there: install Debian's package prometheus, or Prometheus itself"; exit 1; }
+alerts: ## check the Prometheus rules and trigger each alert with its fault (needs promtool from Debian's prometheus package)
+	@command -v promtool >/dev/null || { echo "promtool not found: install Prometheus, for example Debian's prometheus package"; exit 1; }
 	promtool check rules $(RULES)/alerts.yml
 	promtool test rules $(RULES)/alerts_test.yml
 	$(GO) test -tags alerts -count=1 -run TestEveryAlertFires ./internal/server
 
 .PHONY: lint
-lint: ## gofmt, vet, staticcheck
+lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l .)" || { echo "gofmt -w these:"; gofmt -l .; exit 1; }
 	$(GO) vet -tags alerts,original,promises,upgrade ./...
 	GOGC=300 $(GO) run $(STATICCHECK) ./...
 
 .PHONY: elsewhere
-elsewhere: ## check the types for macOS and Windows: the client and in-memory servers are to build there
+elsewhere: ## type-check for macOS and Windows, where the client and in-memory servers must build
 	$(GO) run ./internal/test/elsewhere darwin windows
 
 .PHONY: python
-python: build ## build the Python client, and test it with Debian's gRPC and the current one (needs python3-grpcio, python3-pytest, python3-redis, python3-venv, redis-server)
+python: build ## build the Python client and test it with Debian's gRPC and the latest gRPC (needs python3-grpcio, python3-pytest, python3-redis, python3-venv, redis-server)
 	client/python/check.sh $(TOOLS)/python-client $(CURDIR)/distlock
 
 .PHONY: conformance
-conformance: ## run the suite for clients against PROGRAM, which cannot do what WITHOUT says (see client/conformance/README.md)
+conformance: ## run the client conformance suite against PROGRAM; WITHOUT lists the features that it lacks (see client/conformance/README.md)
 	$(GO) test -count=1 -v ./client/conformance $(if $(PROGRAM),-args -program "$(PROGRAM)" -without "$(WITHOUT)")
 
 $(BUF_INSTALLED):
@@ -105,7 +105,7 @@ $(BUF_INSTALLED):
 	touch $@
 
 .PHONY: generate
-generate: $(BUF_INSTALLED) ## generate the code of the protocols (needs python3-venv)
+generate: $(BUF_INSTALLED) ## generate the protobuf and gRPC code (needs python3-venv)
 	GOBIN=$(TOOLS) $(GO) install $(PROTOC_GEN_GO)
 	GOBIN=$(TOOLS) $(GO) install $(PROTOC_GRPC)
 	cd proto && PATH=$(TOOLS):$$PATH buf lint
@@ -113,16 +113,16 @@ generate: $(BUF_INSTALLED) ## generate the code of the protocols (needs python3-
 	client/python/generate.sh $(TOOLS)/python-generate
 
 .PHONY: check-generated
-check-generated: generate ## fail when the generated code is not up to date
+check-generated: generate ## fail if the generated code is out of date
 	@test -z "$$(git status --porcelain proto client/python/src)" || { git --no-pager diff proto client/python/src; echo "run 'make generate' and commit"; exit 1; }
 
 EXAMPLES   ?= 50
-# Of the examples; none for others each time.
+# The seed for generating examples. If it is empty, every run uses different examples.
 SEED       ?=
 OPENAPI_AT ?= 127.0.0.1:7900
 
 .PHONY: openapi
-openapi: build ## ask a server by HTTP what its OpenAPI document has, and what it has not: EXAMPLES times each call (needs python3-venv)
+openapi: build ## test the HTTP API against its OpenAPI document with valid and invalid requests, EXAMPLES per call (needs python3-venv)
 	test -x $(TOOLS)/python/bin/schemathesis || { python3 -m venv $(TOOLS)/python && $(TOOLS)/python/bin/pip install -q --no-compile $(SCHEMATHESIS); }
 	./distlock --in-memory --address 127.0.0.1 --port 0 --http-address $(OPENAPI_AT) --audit-log /dev/null --log-level error & pid=$$!; \
 	  cd $(TOOLS)/python && PYTHONPATH=$(CURDIR)/internal/gateway/testdata SCHEMATHESIS_HOOKS=schemathesis_hooks PYTHONDONTWRITEBYTECODE=1 \
@@ -131,22 +131,22 @@ openapi: build ## ask a server by HTTP what its OpenAPI document has, and what i
 	    --checks not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,negative_data_rejection,unsupported_method; \
 	  code=$$?; kill $$pid; wait $$pid; exit $$code
 
-# The last commit of level 1, which everything newer must be able to replace.
+# The last commit at feature level 1. Every newer build must be able to upgrade from it.
 OLD ?= 6658922
 
 .PHONY: upgrade
-upgrade: ## run the build of OLD beside this one, and upgrade a cluster under load in both orders
+upgrade: ## run the build at OLD alongside this one and upgrade a cluster under load in both orders
 	rm -rf .bench/old && mkdir -p .bench/old
 	git archive $(OLD) | tar x -C .bench/old
 	cd .bench/old && CGO_ENABLED=0 $(GO) build -trimpath -o distlock-old ./cmd/distlock
 	$(GO) test -tags upgrade ./internal/test/e2e -v -timeout 20m -run '^TestUpgrade' -args -old $(CURDIR)/.bench/old/distlock-old
 
-# Time for all explorations together; a release needs two hours. ONLY chooses some by name.
+# The total time for all explorations; a release needs two hours. ONLY selects explorations by name.
 BUDGET ?= 2h
 ONLY   ?=
 
 .PHONY: explore
-explore: ## look for faults with random schedules, for BUDGET
+explore: ## search random schedules for bugs for BUDGET
 	$(GO) run ./internal/test/explorer -budget $(BUDGET) -run '$(ONLY)'
 
 .PHONY: explored
@@ -154,15 +154,15 @@ explored: ## fail unless the explorations have passed for this tree
 	$(GO) run ./internal/test/explorer -check
 
 .PHONY: believe
-believe: ## compare what clients believe with what servers have, under faults, for BUDGET
+believe: ## check for BUDGET that clients and servers agree on held locks under faults
 	$(GO) run ./internal/test/explorer -budget $(BUDGET) -run '^believe$$'
 
 .PHONY: hostile
-hostile: ## attack servers as one peer can, for BUDGET
+hostile: ## test servers against a single hostile peer for BUDGET
 	$(GO) run ./internal/test/explorer -budget $(BUDGET) -run '^hostile'
 
 .PHONY: mutants
-mutants: ## plant each known bug, and run the tests that must catch it; an interrupted run continues
+mutants: ## plant each known bug and run the tests that must catch it; an interrupted run resumes
 	$(GO) run ./internal/test/mutants $(MUTANTS)
 
 .PHONY: bench
@@ -173,18 +173,18 @@ bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare the
 	git worktree remove --force .bench/base
 	$(GO) run $(BENCHSTAT) .bench/before.txt .bench/after.txt
 
-# Time for each measurement of compare.
+# The duration of each measurement in make compare.
 EACH ?= 10s
 
 .PHONY: compare
-compare: build ## measure beside Redis and etcd, EACH at a time, and make the plot and the table of docs/performance.md anew (needs redis-server, etcd-server)
+compare: build ## benchmark against Redis and etcd (EACH per measurement) and regenerate the plot and table in docs/performance.md (needs redis-server, etcd-server)
 	mkdir -p .bench
-	cd internal/test/storetest && $(GO) mod tidy # the core's requirements are this module's too
+	cd internal/test/storetest && $(GO) mod tidy # pick up the main module's requirements
 	cd internal/test/storetest && TMPDIR=$(CURDIR)/.bench $(GO) run ./compare -distlock $(CURDIR)/distlock -docs $(CURDIR)/docs \
 	  -results $(CURDIR)/.bench/comparison.json -duration $(EACH)
 
 .PHONY: memory
-memory: build ## the memory of LEASES leases with a lock each that are held in peace, in memory and durable
+memory: build ## measure the memory used by LEASES idle leases with one lock each, on an in-memory and a durable server
 	for kept in "--in-memory" "--data-dir"; do \
 	  dir=$$(mktemp -d); [ $$kept = --in-memory ] || kept="$$kept $$dir"; \
 	  ./distlock --run-async $$kept --address 127.0.0.1 --port 50151 --http-address none --metrics-address localhost:50152 --pprof --log-level error & pid=$$!; sleep 25; \
@@ -194,7 +194,7 @@ memory: build ## the memory of LEASES leases with a lock each that are held in p
 	done
 
 .PHONY: scale
-scale: build ## keep SCALE leases with a lock each alive from 100 connections; the cost of a lock among many
+scale: build ## benchmark one lock among many, then keep SCALE leases with one lock each alive over 100 connections
 	$(GO) test -run '^$$' -bench AcquireRelease -benchmem ./lease/machine
 	dir=$$(mktemp -d); ./distlock --run-async --data-dir $$dir --port 50151 --metrics-address localhost:50152 --pprof & pid=$$!; sleep 1; \
 	  ./distlock bench keepalive --no-echo --endpoints localhost:50151 --metrics http://localhost:50152/metrics \
