@@ -44,7 +44,7 @@ RACE := ./client ./internal/bound ./internal/gateway ./internal/replica ./intern
 # timers at the same time crash the detector. It detects missing synchronization, so it also works on one thread.
 .PHONY: race
 race: ## run the race detector (needs gcc); skips one test that measures memory, which the detector inflates
-	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestWhoMayNothingCostsLittle$$' $(RACE)
+	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestUnauthorizedRequestsAreCheap$$' $(RACE)
 
 .PHONY: promises
 promises: ## check that every release's data, programs and clients still work (needs the git history and python3-grpcio)
@@ -65,7 +65,7 @@ SHOTS ?=
 console: ## test the console in a real browser (needs Debian's chromium); SHOTS=docs/console regenerates the screenshots
 	cd internal/test/consoletest && $(GO) mod tidy # pick up the main module's requirements
 	cd internal/test/consoletest && $(GO) vet ./... && \
-	  bash -o pipefail -c "$(GO) test -vet=off -count=1 -v ./... $(if $(SHOTS),-run TestEverybodyCanUseIt -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
+	  bash -o pipefail -c "$(GO) test -vet=off -count=1 -v ./... $(if $(SHOTS),-run TestAccessibility -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
 
 .PHONY: original
 original: $(BUF_INSTALLED) ## drive the server from Python and buf curl (needs python3-grpcio, python3-grpc-tools)

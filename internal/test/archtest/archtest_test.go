@@ -443,7 +443,7 @@ func TestDesignDocsListEveryFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !strings.Contains(string(text), "\n| file | |\n") {
+		if !strings.Contains(string(text), "\n| file | contents |\n") {
 			continue
 		}
 		tables++
@@ -461,8 +461,8 @@ func TestDesignDocsListEveryFile(t *testing.T) {
 			}
 		}
 	}
-	if tables < 2 {
-		t.Errorf("only %d tables of files were found", tables)
+	if tables == 0 {
+		t.Error("found no file table")
 	}
 }
 

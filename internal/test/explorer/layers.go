@@ -24,9 +24,9 @@ var layers = append([]layer{
 	test("shipped", 10, time.Minute, "internal/test/sim", "TestShippedClients"),
 	test("clients", 4, time.Minute, "internal/test/sim", "TestRealClients"),
 	test("oracle", 5, 10*time.Second, "lease/machine", "TestOracle"),
-	test("manager", 4, 10*time.Second, "lease", "TestChaos|TestADeadHolderIsFreeInBoundedTime|TestWheelAgainstAList"),
-	test("policies", 2, 10*time.Second, "internal/auth", "TestPolicyAgainstTheNaiveJudge"),
-	test("refusals", 1, 10*time.Second, "internal/server", "TestWhoMayNothingCostsLittle"),
+	test("manager", 4, 10*time.Second, "lease", "TestChaos|TestDeadHolderExpiresInBoundedTime|TestWheelMatchesList"),
+	test("policies", 2, 10*time.Second, "internal/auth", "TestPolicyMatchesModel"),
+	test("refusals", 1, 10*time.Second, "internal/server", "TestUnauthorizedRequestsAreCheap"),
 	test("files", 4, time.Minute, "internal/replica", "TestEveryPrefixOfTheLog|TestFlippedBitsAreNeverServed"),
 	test("power cuts", 4, time.Minute, "internal/replica/logstore", "TestPowerCut"),
 	// With real processes.
