@@ -203,7 +203,8 @@ func (p *testFiles) object(f ast.Expr) types.Object {
 // TestNoTestReadsRealTime checks that tests use virtual time. A test that waits on the real
 // clock fails on a sufficiently busy machine.
 func TestNoTestReadsRealTime(t *testing.T) {
-	for dir := range allowedImports {
+	for _, p := range listPackages(t) {
+		dir := strings.TrimPrefix(p.ImportPath, module+"/")
 		if slices.Contains(realTimePackages, dir) {
 			continue
 		}
@@ -282,7 +283,8 @@ func TestNoTestIsSkipped(t *testing.T) {
 		t.Fatal(err)
 	}
 	const others = " openssl " // a dependency of Debian's postgresql
-	for dir := range allowedImports {
+	for _, p := range listPackages(t) {
+		dir := strings.TrimPrefix(p.ImportPath, module+"/")
 		for _, p := range parseTests(t, dir) {
 			for _, u := range p.unreliable(string(ci) + others) {
 				t.Error(u)
