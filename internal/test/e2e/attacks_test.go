@@ -28,14 +28,14 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// attackers are the connections that attack at once.
+// attackers is the number of concurrent attacking connections.
 const attackers = 8
 
-// attackEnv makes the test's binary a process that runs one kind of attack.
+// attackEnv makes the test binary run one kind of attack instead of the tests.
 const attackEnv = "DISTLOCK_E2E_ATTACK"
 
-// attackKinds are attacks that one peer can make: each runs on one connection until that
-// ends. The numbers are vulnerabilities of this kind that other servers had.
+// attackKinds lists the attacks that a single peer can mount. Each runs on one connection until
+// the connection closes. The CVE numbers refer to similar vulnerabilities in other servers.
 var attackKinds = []attackKind{
 	{"resets", func(c *http2test.Conn) error { // CVE-2023-44487
 		for {
@@ -48,7 +48,7 @@ var attackKinds = []attackKind{
 			}
 		}
 	}},
-	{"resets of calls that are served", func(c *http2test.Conn) error {
+	{"resets of complete requests", func(c *http2test.Conn) error {
 		msg, err := http2test.Message(&pb.ListRequest{PageSize: 1000})
 		for err == nil {
 			var id uint32
@@ -114,7 +114,7 @@ var attackKinds = []attackKind{
 		}
 		return err
 	}},
-	{"frames of one byte", func(c *http2test.Conn) error { // CVE-2019-9511
+	{"one-byte frames", func(c *http2test.Conn) error { // CVE-2019-9511
 		id, err := c.Begin(pb.StreamService_Multiplex_FullMethodName)
 		if err == nil {
 			err = c.WriteData(id, false, []byte{0, 0, 15, 0, 0})
@@ -124,7 +124,7 @@ var attackKinds = []attackKind{
 		}
 		return err
 	}},
-	{"requests that lack their end", func(c *http2test.Conn) error {
+	{"truncated requests", func(c *http2test.Conn) error {
 		part := append([]byte{0, 0, 1, 0, 0}, make([]byte, 16<<10-5)...)
 		for {
 			id, err := c.Begin(pb.LockService_List_FullMethodName)
@@ -136,7 +136,7 @@ var attackKinds = []attackKind{
 			}
 		}
 	}},
-	{"what comes behind a request", func(c *http2test.Conn) error {
+	{"trailing data after a request", func(c *http2test.Conn) error {
 		msg, err := http2test.Message(&pb.WatchRequest{Prefix: "other/"})
 		rest := make([]byte, 16<<10) // empty messages
 		for err == nil {
@@ -151,7 +151,7 @@ var attackKinds = []attackKind{
 		}
 		return err
 	}},
-	{"operations that nobody reads", func(c *http2test.Conn) error {
+	{"unread operation responses", func(c *http2test.Conn) error {
 		err := c.WriteSettings(http2test.Lazy())
 		var many pb.MultiplexRequest
 		for i := range 1000 {
@@ -167,7 +167,7 @@ var attackKinds = []attackKind{
 		}
 		return err
 	}},
-	{"renewals of leases that are gone", func(c *http2test.Conn) error {
+	{"renewals of missing leases", func(c *http2test.Conn) error {
 		err := c.WriteSettings(http2test.Lazy())
 		gone := make([]uint64, 10_000)
 		for i := range gone {
@@ -183,7 +183,7 @@ var attackKinds = []attackKind{
 		}
 		return err
 	}},
-	{"small answers that nobody reads", func(c *http2test.Conn) error {
+	{"unread small responses", func(c *http2test.Conn) error {
 		err := c.WriteSettings(http2test.Lazy())
 		for err == nil {
 			err = checkHealth(c)
@@ -201,7 +201,7 @@ var attackKinds = []attackKind{
 			}
 		}
 	}},
-	{"resets beside calls that are answered", func(c *http2test.Conn) error {
+	{"resets mixed with valid calls", func(c *http2test.Conn) error {
 		for {
 			err := checkHealth(c)
 			for n := 0; n < 20 && err == nil; n++ {
@@ -236,7 +236,7 @@ var attackKinds = []attackKind{
 		}
 		return io.EOF
 	}},
-	{"watches that nobody reads", func(c *http2test.Conn) error {
+	{"unread watches", func(c *http2test.Conn) error {
 		err := c.WriteSettings(http2test.Lazy())
 		msg, _ := http2test.Message(&pb.WatchRequest{})
 		for err == nil {
@@ -251,7 +251,7 @@ var attackKinds = []attackKind{
 	{"broken frames", func(c *http2test.Conn) error {
 		for range 10 {
 			id, _ := c.Begin(pb.LockService_Acquire_FullMethodName)
-			c.WriteData(id, false, []byte{0, 0, 0, 0, 200, 1, 2, 3}) // promises 200 bytes
+			c.WriteData(id, false, []byte{0, 0, 0, 0, 200, 1, 2, 3}) // declares a length of 200 bytes
 			c.WriteData(id, id%4 == 1, []byte{9, 0xff, 0xff, 0xff, 0xff})
 		}
 		c.WriteRawFrame(http2.FrameType(0xee), 0xff, 0, make([]byte, 100))
@@ -264,19 +264,19 @@ var attackKinds = []attackKind{
 
 type attackKind struct {
 	name string
-	on   func(*http2test.Conn) error
+	run  func(*http2test.Conn) error
 }
 
 const flooding, renewing = "a flood", "renewals of the same leases"
 
-// saturating lists the attacks that keep the processors busy with complete requests or new
-// connections. The server cannot tell them from honest load, and does not idle to slow them down.
+// saturating lists the attacks that keep the CPUs busy with complete requests or new connections.
+// The server cannot distinguish them from legitimate load, and does not idle to slow them down.
 var saturating = []string{
-	flooding, renewing, "health checks", "small answers that nobody reads", "watches that nobody reads",
-	"what comes behind a request", "broken frames",
+	flooding, renewing, "health checks", "unread small responses", "unread watches",
+	"trailing data after a request", "broken frames",
 }
 
-// checkHealth asks for the health of the server.
+// checkHealth sends a health check without reading the response.
 func checkHealth(c *http2test.Conn) error {
 	id, err := c.Begin(healthpb.Health_Check_FullMethodName)
 	if err == nil {
@@ -285,8 +285,8 @@ func checkHealth(c *http2test.Conn) error {
 	return err
 }
 
-// attack runs one kind of attack on several connections at once, and
-// reconnects, until it is killed.
+// attack runs one kind of attack on several concurrent connections. It keeps reconnecting until
+// the process is killed.
 func attack(address, kind string) error {
 	switch kind {
 	case flooding:
@@ -302,7 +302,7 @@ func attack(address, kind string) error {
 		for range attackers {
 			group.Go(func() {
 				for {
-					if k.on == nil {
+					if k.run == nil {
 						http1(address)
 						continue
 					}
@@ -312,14 +312,14 @@ func attack(address, kind string) error {
 						continue
 					}
 					go io.Copy(io.Discard, c.Conn) // until it is closed
-					k.on(c)
+					k.run(c)
 					c.Close()
 				}
 			})
 		}
 		group.Wait()
 	}
-	return fmt.Errorf("no attack %q", kind)
+	return fmt.Errorf("unknown attack %q", kind)
 }
 
 func http1(address string) {
@@ -337,8 +337,8 @@ func http1(address string) {
 	io.Copy(io.Discard, conn)
 }
 
-// flood asks for everything faster than a log can write it, by streams and by
-// unary calls, and does not slow down whatever it is answered.
+// flood sends requests faster than the log can write them, over both streams and unary calls. It
+// never backs off, whatever the response.
 func flood(address string) error {
 	ctx := context.Background()
 	var group sync.WaitGroup
@@ -396,8 +396,8 @@ func flood(address string) error {
 	return nil
 }
 
-// renew renews the same leases over and over, and reads the answers: each is
-// right, and none is needed.
+// renew renews the same leases in a tight loop and reads the responses. Every renewal is valid
+// but unnecessary.
 func renew(address string) error {
 	ctx := context.Background()
 	var group sync.WaitGroup
@@ -436,26 +436,26 @@ func renew(address string) error {
 	return nil
 }
 
-// attackResult is what a client that acquires and releases one lock at a time notices of an attack.
+// attackResult is the effect of an attack on a client that acquires and releases a lock in a loop.
 type attackResult struct {
-	alone, attacked float64 // pairs per second
-	memory          int     // the server's peak, in MiB
+	alone, attacked float64 // acquire/release pairs per second
+	memory          int     // peak server memory, in MiB
 }
 
-// runAttack measures for at least span before and during an attack. The attackers are a process
-// that gets only idle processor time, because on a network they would have their own processors.
+// runAttack measures throughput before and during an attack, for at least span. The attacking
+// process gets only idle CPU time, because real attackers would run on their own machines.
 func runAttack(t *testing.T, srv *server, kind attackKind, span time.Duration) (r attackResult) {
 	t.Helper()
-	quiet := srv.client()
-	lists(t, t.Context(), quiet)
-	held, err := quiet.Acquire(t.Context(), "held", client.TTL(time.Minute))
+	victim := srv.client()
+	createLargeListing(t, t.Context(), victim)
+	held, err := victim.Acquire(t.Context(), "held", client.TTL(time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
 	throughput := func(span time.Duration) float64 {
 		began, pairs := time.Now(), 0
 		for ; pairs < 100 || time.Since(began) < span; pairs++ {
-			lock, err := quiet.Acquire(t.Context(), "quiet")
+			lock, err := victim.Acquire(t.Context(), "quiet")
 			if err == nil {
 				err = lock.Release(t.Context())
 			}
@@ -466,7 +466,7 @@ func runAttack(t *testing.T, srv *server, kind attackKind, span time.Duration) (
 		return float64(pairs) / time.Since(began).Seconds()
 	}
 	r.alone = throughput(span / 2)
-	peak := srv.peak()
+	peak := srv.samplePeakMemory()
 	cmd := exec.Command("chrt", "--idle", "0", os.Args[0], srv.address, kind.name)
 	cmd.Env = append(os.Environ(), attackEnv+"=1")
 	cmd.Stderr = os.Stderr
@@ -475,20 +475,21 @@ func runAttack(t *testing.T, srv *server, kind attackKind, span time.Duration) (
 	}
 	defer cmd.Wait()
 	defer cmd.Process.Kill()
-	throughput(4 * span) // the attackers use up what a connection may send at once
+	throughput(4 * span) // let the attackers exhaust their burst allowance
 	r.attacked = throughput(span)
-	if err := held.Release(t.Context()); err != nil && explore.Long() { // on a slow machine nobody may have renewed it
-		t.Errorf("the lease of another client: %v", err)
+	if err := held.Release(t.Context()); err != nil && explore.Long() { // on a slow machine the lease may have expired
+		t.Errorf("the legitimate client lost its lease: %v", err)
 	}
 	r.memory = peak() >> 20
 	return r
 }
 
-// TestAttacks attacks servers in the ways that one peer can, with messages that cost it
-// almost nothing. Another client keeps half its throughput, or a tenth if the attack saturates
-// the server, and the server's memory is bounded.
-// Each kind is a seed; a plain `go test` plays the first, and checks no figure.
-// The test is not parallel, because it measures.
+// TestAttacks runs the attacks that a single peer can mount with very cheap messages. A legitimate
+// client must keep half its throughput (a tenth if the attack saturates the server), and the
+// server's memory must stay bounded.
+//
+// Each kind of attack is one seed. A plain `go test` runs only the first and does not check the
+// measurements. The test is not parallel because it measures throughput.
 func TestAttacks(t *testing.T) {
 	seeds, span := 1, time.Duration(0)
 	if explore.Long() {
@@ -498,20 +499,20 @@ func TestAttacks(t *testing.T) {
 		kind := attackKinds[(seed-1)%uint64(len(attackKinds))]
 		t.Run(kind.name, func(t *testing.T) {
 			r := runAttack(t, startServer(t, "--data-dir", t.TempDir(), "--max-calls", "10000"), kind, span)
-			t.Logf("%s: another client kept %.2f of %.0f pairs a second; the server took %d MiB", kind.name, r.attacked/r.alone, r.alone, r.memory)
+			t.Logf("%s: the legitimate client kept %.2f of %.0f pairs per second; the server used %d MiB", kind.name, r.attacked/r.alone, r.alone, r.memory)
 			least := 0.5
 			if slices.Contains(saturating, kind.name) {
 				least = 0.1
 			}
 			if explore.Long() && (r.attacked < least*r.alone || r.memory > 1024) {
-				t.Errorf("want at least %.2f, and at most 1 GiB", least)
+				t.Errorf("want at least %.2f of the throughput and at most 1 GiB of memory", least)
 			}
 		})
 	}
 }
 
-// lists makes a server keep locks whose list takes about 1 MiB.
-func lists(t testing.TB, ctx context.Context, c *client.Client) {
+// createLargeListing acquires enough locks that listing them returns about 1 MiB.
+func createLargeListing(t testing.TB, ctx context.Context, c *client.Client) {
 	t.Helper()
 	pad := map[string]string{"pad": strings.Repeat("x", 4000)}
 	for i := range 250 {
@@ -521,8 +522,8 @@ func lists(t testing.TB, ctx context.Context, c *client.Client) {
 	}
 }
 
-// peak samples a server's memory until stopped, and returns the maximum.
-func (s *server) peak() (stop func() int) {
+// samplePeakMemory samples the server's memory until stop is called. stop returns the maximum.
+func (s *server) samplePeakMemory() (stop func() int) {
 	end, ended := make(chan struct{}), make(chan int)
 	go func() {
 		most := 0

@@ -12,14 +12,14 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// TestMixedBuilds replaces the build of one server, or of three in any order and back,
-// while clients of both builds compete for a lock, and for permits, which the first build
-// does not know. A plain `go test` has this build alone.
+// TestMixedBuilds upgrades a single server, or upgrades and downgrades three members in random
+// order. Meanwhile clients of both builds compete for a lock, and new clients compete for permits,
+// which the first build does not support. A plain `go test` uses only the current build.
 func TestMixedBuilds(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {
 		old, tree := "", ""
 		if explore.Long() {
-			tree = earlier(t, []string{firstBuild, "5dce556"}[x.seed/2%2])
+			tree = buildCommit(t, []string{firstBuild, "5dce556"}[x.seed/2%2])
 			old = tree + "/distlock"
 		}
 		g := newSingle(t)
@@ -42,15 +42,15 @@ func TestMixedBuilds(t *testing.T) {
 
 		signal := anyOf(syscall.SIGKILL, syscall.SIGTERM)
 		if len(g.members) > 1 {
-			for range 6 { // one member is always old, so that the others may go back
+			for range 6 { // one member stays old, so that the others can be downgraded
 				x.inject(restartAs(pick(x.rng, g.members[:2]...), pick(x.rng, old, ""), signal(x.rng)))
 			}
 		}
 		for _, m := range g.members {
 			x.inject(restartAs(m, "", signal(x.rng)))
 		}
-		c := patientClient(t, servers...)
-		await(t, "a level with permits", func() bool {
+		c := untimedClient(t, servers...)
+		await(t, "a feature level that supports permits", func() bool {
 			lock, err := c.Acquire(t.Context(), "other permits", client.Limit(limit), client.Permits(limit))
 			return err == nil && lock.Release(t.Context()) == nil
 		})

@@ -30,13 +30,13 @@ func (s *server) dial() *grpc.ClientConn {
 	return conn
 }
 
-// TestClusterForwards: every member takes every unary call, from a client that does not
+// TestClusterForwards checks that a follower serves every unary call, so that clients need not
 // know the leader.
 func TestClusterForwards(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, "--election-timeout", "1m") // so that the leader stays
+	g := startGroup(t, "--election-timeout", "1m") // keep the leader stable
 	leader := g.leader()
-	g.settled(leader, 3)
+	g.awaitVoters(leader, 3)
 	follower := g.others(leader)[0]
 	ctx := t.Context()
 	ok := func(what string, err error) {
@@ -51,10 +51,10 @@ func TestClusterForwards(t *testing.T) {
 	a, err := locks.Acquire(ctx, &pb.AcquireRequest{Names: []string{"a"}, Ttl: durationpb.New(time.Hour), Owner: "plain"})
 	ok("Acquire", err)
 	if _, err := locks.Acquire(ctx, &pb.AcquireRequest{Names: []string{"a"}, Ttl: durationpb.New(time.Hour)}); status.Code(err) != codes.Aborted {
-		t.Errorf("a refusal at a follower: %v", err)
+		t.Errorf("acquiring a held lock at a follower: %v", err)
 	}
 	if _, err := locks.Acquire(ctx, &pb.AcquireRequest{}); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("a bad request at a follower: %v", err)
+		t.Errorf("an invalid request at a follower: %v", err)
 	}
 	_, err = leases.KeepAlive(ctx, &pb.KeepAliveRequest{LeaseIds: []uint64{a.GetHold().GetLeaseId()}})
 	ok("KeepAlive", err)
@@ -71,14 +71,14 @@ func TestClusterForwards(t *testing.T) {
 	_, err = old.CreateLock(ctx, &original.Lock{Key: "old"})
 	ok("CreateLock", err)
 	if _, err := old.CreateLock(ctx, &original.Lock{Key: "old"}); status.Code(err) != codes.AlreadyExists || status.Convert(err).Message() != "A lock with key old already exists" {
-		t.Errorf("the original's error at a follower: %v", err)
+		t.Errorf("the original protocol's error at a follower: %v", err)
 	}
 	if k, err := old.AcquireLock(ctx, &original.AcquireLockRequest{Key: "old"}); err != nil || !k.GetAcquired() || k.GetClock() != 1 {
 		t.Errorf("AcquireLock at a follower: %v, %v", k, err)
 	}
 
-	// A wait that is cancelled is abandoned. One whose connection is lost keeps its place
-	// for the client's next attempt.
+	// A canceled wait is abandoned. A wait that loses its connection keeps its queue position for
+	// the client's next attempt.
 	waiting := func(n int) {
 		t.Helper()
 		waitFor(t, ctx, func() bool {
@@ -100,12 +100,12 @@ func TestClusterForwards(t *testing.T) {
 		}()
 		return done
 	}
-	cancelled, stop := context.WithCancel(ctx)
-	done := wait(cancelled, conn, 0)
+	canceled, stop := context.WithCancel(ctx)
+	done := wait(canceled, conn, 0)
 	waiting(1)
 	stop()
 	if a := <-done; status.Code(a.err) != codes.Canceled {
-		t.Errorf("cancelled: %v", a.err)
+		t.Errorf("canceled: %v", a.err)
 	}
 	waiting(0)
 
@@ -129,17 +129,17 @@ func TestClusterForwards(t *testing.T) {
 	next := <-second
 	ok("the wait behind it", next.err)
 	if next.hold.GetToken() <= first.hold.GetToken() {
-		t.Errorf("the wait lost its place: token %d, and %d for the one behind it", first.hold.GetToken(), next.hold.GetToken())
+		t.Errorf("the wait lost its queue position: token %d, and %d for the one behind it", first.hold.GetToken(), next.hold.GetToken())
 	}
 	_, err = locks.Abandon(ctx, &pb.AbandonRequest{RequestId: 78})
 	ok("Abandon", err)
 
-	// The leader answers though it no longer leads.
-	waitFor(t, ctx, func() bool { // it is refused while the follower seems to be down
+	// The leader responds to a transfer even though it has stepped down by then.
+	waitFor(t, ctx, func() bool { // rejected while the follower appears to be down
 		resp, err := pb.NewClusterServiceClient(conn).TransferLeadership(ctx, &pb.TransferLeadershipRequest{Id: follower.id})
 		return err == nil && resp.GetLeader() == follower.id
 	})
-	// Any member gives a backup. What is restored from it begins above its tokens.
+	// Any member can serve a backup. A restored server issues tokens above those in the backup.
 	backup, dir := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "restored")
 	follower.must("cluster", "backup", backup)
 	follower.must("cluster", "restore", backup, "--data-dir", dir, "--holders-stopped")

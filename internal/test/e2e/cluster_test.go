@@ -31,18 +31,18 @@ type member struct {
 	*server
 	id      string
 	dataDir string
-	listen  string // where it listens for other members
-	peer    string // where they reach it: its proxy, if it has one
-	http    string // where it serves HTTP, if it does
+	listen  string // address on which it listens for other members
+	peer    string // address that other members dial: its proxy, if it has one
+	http    string // HTTP address, if any
 
 	conn *grpc.ClientConn // see connection
 }
 
-// group is the servers of a cluster, or a single server.
+// group is a cluster or a single server.
 type group struct {
 	t       testing.TB
 	net     *partitions // nil if the members reach each other directly
-	args    []string    // flags that all members have
+	args    []string    // flags common to all members
 	members []*member
 }
 
@@ -91,7 +91,7 @@ func (g *group) assignAddress(m *member) {
 	m.listen = freeAddress(g.t)
 	m.peer = m.listen
 	if g.net != nil {
-		m.peer = g.net.before(m.id, m.listen)
+		m.peer = g.net.addProxy(m.id, m.listen)
 	}
 }
 
@@ -100,7 +100,7 @@ func (g *group) flags(m *member, more ...string) []string {
 	return slices.Concat([]string{"--node-id", m.id, "--peer-address", m.peer, "--peer-listen", m.listen, "--data-dir", m.dataDir}, g.args, more)
 }
 
-// start starts all members, and waits until a cluster has a leader.
+// start starts all members. For a cluster it also waits for a leader.
 func (g *group) start() *group {
 	g.t.Helper()
 	for _, m := range g.members {
@@ -112,7 +112,7 @@ func (g *group) start() *group {
 	return g
 }
 
-// useBinary sets the build that all members run; "" is the one under test.
+// useBinary sets the binary for all members; "" means the binary under test.
 func (g *group) useBinary(path string) *group {
 	for _, m := range g.members {
 		m.binary = path
@@ -120,7 +120,7 @@ func (g *group) useBinary(path string) *group {
 	return g
 }
 
-// join starts a node that asks a member to add it.
+// join starts m with --join pointing at an existing member.
 func (g *group) join(m, through *member) {
 	m.args = g.flags(m, "--join", through.address)
 	m.spawn()
@@ -147,21 +147,21 @@ func (m *member) connection() *grpc.ClientConn {
 	return m.conn
 }
 
-// status returns the member's view of the cluster. A command of the binary would take more
-// of the machine than the cluster does.
+// status returns the member's view of the cluster. It uses gRPC because polling with the CLI would
+// use more CPU than the cluster itself.
 func (m *member) status() (*pb.StatusResponse, error) {
-	ctx, cancel := context.WithTimeout(m.t.Context(), 5*time.Second) // it may be stopped
+	ctx, cancel := context.WithTimeout(m.t.Context(), 5*time.Second) // the process may be stopped
 	defer cancel()
 	return pb.NewClusterServiceClient(m.connection()).Status(ctx, &pb.StatusRequest{})
 }
 
-func (m *member) leads() bool {
+func (m *member) isLeader() bool {
 	s, err := m.status()
 	return err == nil && s.GetLeader() == m.id
 }
 
-// connect makes a connection that retries at once, where gRPC's own would wait
-// for up to two minutes.
+// connect returns a connection that reconnects quickly. By default gRPC backs off for up to two
+// minutes.
 func connect(t testing.TB, address string) *grpc.ClientConn {
 	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -174,12 +174,12 @@ func connect(t testing.TB, address string) *grpc.ClientConn {
 	return conn
 }
 
-// leader waits until a member other than those excepted leads.
+// leader waits until a member that is not in except is the leader, and returns it.
 func (g *group) leader(except ...*member) (leader *member) {
 	g.t.Helper()
 	await(g.t, "a leader", func() bool {
 		for _, m := range g.members {
-			if !slices.Contains(except, m) && m.leads() {
+			if !slices.Contains(except, m) && m.isLeader() {
 				leader = m
 				return true
 			}
@@ -189,8 +189,8 @@ func (g *group) leader(except ...*member) (leader *member) {
 	return leader
 }
 
-// settled waits until a member sees this many voters, all of them up.
-func (g *group) settled(at *member, voters int) (s *pb.StatusResponse) {
+// awaitVoters waits until a member sees a leader and the given number of voters, all healthy.
+func (g *group) awaitVoters(at *member, voters int) (s *pb.StatusResponse) {
 	g.t.Helper()
 	await(g.t, "healthy voters", func() bool {
 		s, _ = at.status()
@@ -200,8 +200,8 @@ func (g *group) settled(at *member, voters int) (s *pb.StatusResponse) {
 	return s
 }
 
-// sameEverywhere waits until all members list the same locks.
-func (g *group) sameEverywhere() {
+// awaitSameLocks waits until all members list the same locks.
+func (g *group) awaitSameLocks() {
 	g.t.Helper()
 	ctx := g.t.Context()
 	await(g.t, "the members to have the same locks", func() bool {
@@ -226,8 +226,8 @@ func (g *group) sameEverywhere() {
 	})
 }
 
-// TestClusterGrowsAndIsReplaced: a server that was alone gets a peer address, two others
-// join it, and it is removed. Its locks are still held, and tokens rise.
+// TestClusterGrowsAndIsReplaced gives a standalone server a peer address, joins two members to it,
+// and then removes it. Its locks must still be held, and tokens must keep increasing.
 func TestClusterGrowsAndIsReplaced(t *testing.T) {
 	t.Parallel()
 	g := &group{t: t, net: newPartitions(t), args: []string{"--election-timeout", "1s"}}
@@ -241,7 +241,7 @@ func TestClusterGrowsAndIsReplaced(t *testing.T) {
 		m := g.add()
 		g.join(m, first)
 		waitFor(t, t.Context(), func() bool {
-			if m.ended() { // the cluster did not reach it in time: a supervisor would start it again
+			if m.hasExited() { // the cluster did not reach it in time; restart it as a supervisor would
 				m.spawn()
 			}
 			s, _ := first.status()
@@ -250,45 +250,45 @@ func TestClusterGrowsAndIsReplaced(t *testing.T) {
 		return m
 	}
 	second := join(2)
-	g.settled(first, 2)
+	g.awaitVoters(first, 2)
 	join(3)
-	before := g.settled(first, 3)
-	waitFor(t, t.Context(), func() bool { // a change is refused while a member seems to be down
+	before := g.awaitVoters(first, 3)
+	waitFor(t, t.Context(), func() bool { // membership changes are rejected while a member appears to be down
 		out, code := second.try("cluster", "remove", "n1")
 		return code == 0 || strings.Contains(out, "there is no member n1")
 	})
 	<-first.exited
 	if code := first.cmd.ProcessState.ExitCode(); code != 78 || !strings.Contains(first.logs(), "was removed from cluster") {
-		t.Errorf("the removed member ended with %d", code)
+		t.Errorf("the removed member exited with %d", code)
 	}
 	g.members = g.members[1:]
-	if after := g.settled(second, 2); after.GetClusterId() != before.GetClusterId() {
-		t.Errorf("the cluster's id changed from %s to %s", before.GetClusterId(), after.GetClusterId())
+	if after := g.awaitVoters(second, 2); after.GetClusterId() != before.GetClusterId() {
+		t.Errorf("the cluster ID changed from %s to %s", before.GetClusterId(), after.GetClusterId())
 	}
 	if out, code := second.try("lock", "acquire", "held"); code != 75 {
-		t.Errorf("a lock of the first server: exit code %d: %s", code, out)
+		t.Errorf("acquiring a lock held since the first server: exit code %d: %s", code, out)
 	}
 	if out := second.must("lock", "acquire", "new", "--ttl", "1h"); !strings.Contains(out, "token 2,") {
 		t.Errorf("the second token: %s", out)
 	}
-	g.sameEverywhere()
+	g.awaitSameLocks()
 }
 
-// TestFailOver: the leader of three members is killed. Its lock and the queue for it go on
-// at the next leader, in order. Without a majority the last member reports why nobody
-// executes commands.
-func TestFailOver(t *testing.T) {
+// TestFailover kills the leader of three members. The held lock and its queue must survive, in
+// order, on the next leader. Once the majority is gone, the last member must report why it cannot
+// serve requests.
+func TestFailover(t *testing.T) {
 	t.Parallel()
 	reasons, err := os.ReadFile("../../../docs/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A call waits for a leader for a few election timeouts. A member that cannot close its log
-	// within the drain timeout exits with an error.
+	// A call waits a few election timeouts for a leader, so keep them short. A member exits with an
+	// error if it cannot close its log within the drain timeout, so keep that long.
 	g := startSecureGroup(t, "--election-timeout", "300ms", "--drain-timeout", "1m")
 	leader := g.leader()
-	g.settled(leader, 3)
-	ctx, c := t.Context(), patientClient(t, g.endpoints()...)
+	g.awaitVoters(leader, 3)
+	ctx, c := t.Context(), untimedClient(t, g.endpoints()...)
 	held, err := c.Acquire(ctx, "queue", client.TTL(time.Hour))
 	if err != nil {
 		t.Fatal(err)
@@ -308,7 +308,7 @@ func TestFailOver(t *testing.T) {
 	const waiters = 3
 	for n := range waiters {
 		go func() {
-			lock, err := patientClient(t, g.members[n].address, g.members[(n+1)%3].address).Acquire(ctx, "queue", client.TTL(time.Hour))
+			lock, err := untimedClient(t, g.members[n].address, g.members[(n+1)%3].address).Acquire(ctx, "queue", client.TTL(time.Hour))
 			if err != nil {
 				t.Errorf("waiter %d: %v", n, err)
 				turns <- turn{n: n}
@@ -323,18 +323,18 @@ func TestFailOver(t *testing.T) {
 
 	leader.kill()
 	if err := held.Release(ctx); err != nil {
-		t.Errorf("a release after the fail-over: %v", err)
+		t.Errorf("a release after the failover: %v", err)
 	}
 	last := held.Token()
 	for want := range waiters {
 		got := <-turns
 		if got.n != want || got.token <= last {
-			t.Errorf("waiter %d got token %d after token %d, and waiter %d was next", got.n, got.token, last, want)
+			t.Errorf("waiter %d got token %d after token %d, but waiter %d was next", got.n, got.token, last, want)
 		}
 		last = got.token
 	}
-	// says waits for a command's answer: members need a moment to notice what has happened.
-	says := func(at *member, code int, want string, args ...string) {
+	// awaitOutput repeats a command until it prints want. Members take a moment to detect changes.
+	awaitOutput := func(at *member, code int, want string, args ...string) {
 		t.Helper()
 		waitFor(t, ctx, func() bool {
 			cmd := at.command(ctx, args...)
@@ -345,37 +345,37 @@ func TestFailOver(t *testing.T) {
 	ready := func(at *member, code int, want string) {
 		t.Helper()
 		waitFor(t, ctx, func() bool {
-			got, answer := byHTTP(ctx, at.http, "/readyz", "")
-			return got == code && strings.Contains(answer, want)
+			got, response := httpCall(ctx, at.http, "/readyz", "")
+			return got == code && strings.Contains(response, want)
 		})
 	}
-	says(follower, 3, "not up: "+leader.id, "cluster", "status")
+	awaitOutput(follower, 3, "not up: "+leader.id, "cluster", "status")
 	leader.start()
-	g.settled(leader, 3)
-	g.sameEverywhere()
-	says(leader, 0, "VERSION", "cluster", "status")
+	g.awaitVoters(leader, 3)
+	g.awaitSameLocks()
+	awaitOutput(leader, 0, "VERSION", "cluster", "status")
 
 	for _, m := range g.members {
 		ready(m, http.StatusOK, "ready")
 	}
 	for _, m := range g.others(follower) {
 		if code := m.stop(syscall.SIGTERM); code != 0 {
-			t.Errorf("%s ended with %d", m.id, code)
+			t.Errorf("%s exited with %d", m.id, code)
 		}
 	}
 	ready(follower, http.StatusServiceUnavailable, "no leader answers")
-	if code, answer := byHTTP(ctx, follower.http, "/livez", ""); code != http.StatusOK {
-		t.Errorf("alive: %d %s", code, answer)
+	if code, response := httpCall(ctx, follower.http, "/livez", ""); code != http.StatusOK {
+		t.Errorf("/livez: %d %s", code, response)
 	}
 	var refused sync.WaitGroup
 	for _, args := range [][]string{{"lock", "ls"}, {"lock", "acquire", "a"}, {"cluster", "remove", leader.id}} {
-		refused.Go(func() { says(follower, 1, "knows no leader: most members must be up", args...) })
+		refused.Go(func() { awaitOutput(follower, 1, "knows no leader: most members must be up", args...) })
 	}
-	refused.Go(func() { says(follower, 1, "there is no leader", "doctor") })
-	code, answer := byHTTP(ctx, follower.http, "/v1/locks/acquire", `{"names":["a"],"ttl":"1m"}`)
+	refused.Go(func() { awaitOutput(follower, 1, "there is no leader", "doctor") })
+	code, response := httpCall(ctx, follower.http, "/v1/locks/acquire", `{"names":["a"],"ttl":"1m"}`)
 	var failure struct{ Reason string }
-	if json.Unmarshal([]byte(answer), &failure); code < 500 || failure.Reason == "" || !strings.Contains(string(reasons), "`"+failure.Reason+"`") {
-		t.Errorf("a call by HTTP: %d %s", code, answer)
+	if json.Unmarshal([]byte(response), &failure); code < 500 || failure.Reason == "" || !strings.Contains(string(reasons), "`"+failure.Reason+"`") {
+		t.Errorf("an HTTP call: %d %s", code, response)
 	}
 	refused.Wait()
 	leader.start()

@@ -18,9 +18,9 @@ import (
 	"time"
 )
 
-// authority writes the certificate of an authority. It returns what writes a
-// member's certificate, and the flags that name them.
-func authority(t *testing.T, dir string) func(node string) []string {
+// newPeerCA writes a CA certificate to dir. It returns a function that issues a member certificate
+// and returns the flags for using it.
+func newPeerCA(t *testing.T, dir string) func(node string) []string {
 	t.Helper()
 	write := func(name, kind string, der []byte) string {
 		file := filepath.Join(dir, name)
@@ -65,12 +65,12 @@ func authority(t *testing.T, dir string) func(node string) []string {
 	}
 }
 
-// startSecureGroup starts a cluster of three over mutual TLS, without proxies,
-// which could not read the greetings.
+// startSecureGroup starts a three-member cluster with mutual TLS. It uses no proxies, because they
+// could not read the encrypted handshakes.
 func startSecureGroup(t *testing.T, args ...string) *group {
 	t.Helper()
 	g := newGroup(t, nil, args...)
-	certify := authority(t, t.TempDir())
+	certify := newPeerCA(t, t.TempDir())
 	for _, m := range g.members {
 		m.http = freeAddress(t)
 		m.args = slices.Concat(m.args, []string{"--http-address", m.http}, certify(m.id))

@@ -33,107 +33,105 @@ func needStrace(t *testing.T) {
 		if os.Getenv("CI") != "" {
 			t.Fatal(err)
 		}
-		t.Skip("strace is not installed: apt-get install strace to include this one")
+		t.Skip("this test needs strace (apt-get install strace)")
 	}
 }
 
-// sysCall is one that the server makes, and a number that it often reaches: strace counts
-// the calls of each thread separately.
+// sysCall is a system call that the server makes, with a call count that it commonly reaches.
+// strace counts calls per thread.
 type sysCall struct {
-	name string
-	most int
+	name     string
+	maxCount int
 }
 
 var (
-	atWrites    = []sysCall{{"pwrite64", 10}, {"fdatasync", 8}, {"write", 40}}
-	atSnapshots = []sysCall{{"mkdirat", 1}, {"fsync", 3}, {"renameat", 1}, {"unlinkat", 2}}
-	atStarts    = []sysCall{{"renameat", 4}, {"mkdirat", 4}, {"fsync", 4}, {"ftruncate", 4}, {"fallocate", 4}, {"fdatasync", 4}, {"pwrite64", 4}, {"openat", 6}}
+	writeCalls    = []sysCall{{"pwrite64", 10}, {"fdatasync", 8}, {"write", 40}}
+	snapshotCalls = []sysCall{{"mkdirat", 1}, {"fsync", 3}, {"renameat", 1}, {"unlinkat", 2}}
+	startupCalls  = []sysCall{{"renameat", 4}, {"mkdirat", 4}, {"fsync", 4}, {"ftruncate", 4}, {"fallocate", 4}, {"fdatasync", 4}, {"pwrite64", 4}, {"openat", 6}}
 )
 
-// inject returns what strace is to do at one of the calls.
-func inject(rng *rand.Rand, at []sysCall, fault string) string {
+// injectSpec returns an strace inject expression that triggers fault at a random one of the calls.
+func injectSpec(rng *rand.Rand, at []sysCall, fault string) string {
 	c := pick(rng, at...)
-	return fmt.Sprintf("%s:%s:when=%d", c.name, fault, 1+rng.IntN(c.most))
+	return fmt.Sprintf("%s:%s:when=%d", c.name, fault, 1+rng.IntN(c.maxCount))
 }
 
-// TestCrashes kills the server under load: at random, at the entry to its nth
-// write or sync, and at the calls that put a snapshot in place and remove the
-// previous one. Every restart is checked against all that was acknowledged, and
-// requests of unknown outcome are repeated by their ids. Writes and syncs that
-// fail (EIO, ENOSPC) must end the server before it acknowledges anything more.
-// A plain `go test` kills it once at a write, and once while it starts.
+// TestCrashes kills the server under load: at a random time, on entry to its nth write or sync,
+// and at the calls that install a snapshot and remove the previous one. After every restart it
+// checks everything that was acknowledged, and retries requests with an unknown outcome by request
+// ID. After a failed write or sync (EIO, ENOSPC), the server must exit without acknowledging
+// anything else. A plain `go test` kills the server once at a write and once during startup.
 //
-// It does not use runExploration, because its clients must stand still during each
-// restart: the checker reads the server before anything else changes it.
+// The test does not use runExploration, because its clients must pause during each restart so
+// that the checker can read the state before anything changes it.
 func TestCrashes(t *testing.T) {
 	needStrace(t)
-	playSeeds(t, 1, func(t *testing.T, seed uint64) {
+	runSeeds(t, 1, func(t *testing.T, seed uint64) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		if !explore.Long() {
 			c := newCrasher(t)
 			c.crash(0, "pwrite64:signal=KILL:when=5", 0)
-			c.judge()
+			c.finish()
 			crashFirstStart(t, "renameat:signal=KILL:when=1")
 			return
 		}
-		// Snapshots need so much data that every start would be slow with it: they
-		// have a server of their own.
+		// Snapshots need enough data to slow down every start, so they get a separate server.
 		writes, snapshots := newCrasher(t), newCrasher(t, "--snapshot-mib", "1")
 		for k := range 8 {
-			c, point := writes, "" // at random
+			c, point := writes, "" // kill at a random time
 			switch {
 			case k == 7:
-				c, point = snapshots, inject(rng, atSnapshots, "signal=KILL")
-			case k%4 == 3: // an error in place of the call
-				point = inject(rng, atWrites[:2], "error="+pick(rng, "EIO", "ENOSPC"))
+				c, point = snapshots, injectSpec(rng, snapshotCalls, "signal=KILL")
+			case k%4 == 3: // fail the call instead of killing the server
+				point = injectSpec(rng, writeCalls[:2], "error="+pick(rng, "EIO", "ENOSPC"))
 			case k%4 > 0:
-				point = inject(rng, atWrites, "signal=KILL")
+				point = injectSpec(rng, writeCalls, "signal=KILL")
 			}
 			c.crash(k, point, time.Duration(50+rng.IntN(250))*time.Millisecond)
 		}
-		writes.judge()
-		snapshots.judge()
-		crashFirstStart(t, inject(rng, atStarts, "signal=KILL"))
+		writes.finish()
+		snapshots.finish()
+		crashFirstStart(t, injectSpec(rng, startupCalls, "signal=KILL"))
 	})
 }
 
 func newCrasher(t *testing.T, args ...string) *crasher {
-	c := &crasher{t: t, trace: filepath.Join(t.TempDir(), "trace"), begin: time.Now(), history: &check.History{}, asked: map[uint64]time.Duration{}, open: map[uint64]*pb.AcquireRequest{}}
+	c := &crasher{t: t, trace: filepath.Join(t.TempDir(), "trace"), begin: time.Now(), history: &check.History{}, firstSent: map[uint64]time.Duration{}, unresolved: map[uint64]*pb.AcquireRequest{}}
 	c.srv = newServer(t, append([]string{"--data-dir", t.TempDir(), "--run-async"}, args...)...)
 	return c
 }
 
-// crash works the server until the injected fault, or its kill after a while, and checks
-// what is left. Without a point it is killed at random.
+// crash loads the server until it hits the injected fault or is killed, then restarts it and
+// verifies its state. If point is empty, the server is simply killed after the given delay.
 func (c *crasher) crash(round int, point string, after time.Duration) {
 	c.srv.wrap = nil
 	if point != "" {
 		name, _, _ := strings.Cut(point, ":")
-		os.Remove(c.trace) // of the round before
+		os.Remove(c.trace) // left by the previous round
 		c.srv.wrap = []string{"strace", "-f", "-qq", "-o", c.trace, "-e", "trace=" + name, "-e", "inject=" + point}
 	}
 	c.srv.spawn()
 	crashed := c.load(round, after, strings.Contains(strings.Join(c.srv.args, " "), "--snapshot-mib"))
-	c.t.Logf("round %d: fault %q, ended before the kill: %v", round, point, crashed)
+	c.t.Logf("round %d: fault %q, exited before the kill: %v", round, point, crashed)
 	c.srv.wrap = nil
 	c.srv.start()
 	c.verify()
 	c.srv.kill()
 }
 
-// judge checks the history of all restarts.
-func (c *crasher) judge() {
+// finish checks the history across all restarts.
+func (c *crasher) finish() {
 	checkHistory(c.t, c.history, c.begin)
-	c.t.Logf("%d acquisitions and %d releases acknowledged, %d unknown ones resolved by request id, %d reads compared", c.acquired, c.released, c.resolved, c.reads)
+	c.t.Logf("%d acquisitions and %d releases acknowledged, %d unknown outcomes resolved by request ID, %d reads compared", c.acquired, c.released, c.resolved, c.reads)
 }
 
-// crashFirstStart kills the server at one of the calls that make its data
-// directory: what is left behind must start.
+// crashFirstStart kills the server at one of the calls that create its data directory, and checks
+// that it can start from what is left.
 func crashFirstStart(t *testing.T, point string) {
 	name, _, _ := strings.Cut(point, ":")
 	srv := newServer(t, "--data-dir", t.TempDir()+"/data")
 	srv.wrap = []string{"strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace=" + name, "-e", "inject=" + point}
-	if name == "openat" { // only calls on the directory's files, of which there are dozens
+	if name == "openat" { // count only calls on the directory's files, of which there are dozens
 		srv.wrap = append(srv.wrap, "-P", srv.args[1])
 	}
 	srv.spawn()
@@ -144,7 +142,7 @@ func crashFirstStart(t *testing.T, point string) {
 		cancel()
 	}()
 	_, err := pb.NewLockServiceClient(srv.dial()).Get(ctx, &pb.GetRequest{Name: "a"}, grpc.WaitForReady(true))
-	t.Logf("a first start, to be killed at %s: %v", point, err)
+	t.Logf("first start, with a kill at %s: %v", point, err)
 	srv.kill()
 	srv.wrap = nil
 	srv.start()
@@ -155,15 +153,14 @@ func crashFirstStart(t *testing.T, point string) {
 }
 
 var (
-	synced  = regexp.MustCompile(`sync.* = 0\b`)
-	toDisk  = regexp.MustCompile(`\.wal", .*O_DSYNC.* = \d`)
-	written = regexp.MustCompile(`pwrite64.* = \d{1,6}\b`) // not the zeros ahead of it, a MiB
+	syncCall  = regexp.MustCompile(`sync.* = 0\b`)
+	dsyncOpen = regexp.MustCompile(`\.wal", .*O_DSYNC.* = \d`)
+	logWrite  = regexp.MustCompile(`pwrite64.* = \d{1,6}\b`) // excludes the 1 MiB zero-fill writes
 )
 
-// TestEveryAcknowledgementIsSynced: a kill does not lose what the kernel has,
-// but a power cut does. Of acquisitions made one after the other, each needs a
-// sync of its own before its answer, or a write that is one. On a file system in memory
-// it is always a sync.
+// TestEveryAcknowledgementIsSynced checks that each sequential acquisition is synced before it is
+// acknowledged, by a sync call or an O_DSYNC write. On an in-memory file system it is always a
+// sync call. Killing the server cannot test this: only a power failure loses the page cache.
 func TestEveryAcknowledgementIsSynced(t *testing.T) {
 	t.Parallel()
 	needStrace(t)
@@ -188,9 +185,9 @@ func everyAcknowledgementIsSynced(t *testing.T, dir string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n := len(synced.FindAll(text, -1))
-		if toDisk.Match(text) { // then a write of the log is its own sync
-			n += len(written.FindAll(text, -1))
+		n := len(syncCall.FindAll(text, -1))
+		if dsyncOpen.Match(text) { // with O_DSYNC, every log write counts as a sync
+			n += len(logWrite.FindAll(text, -1))
 		}
 		return n
 	}
@@ -208,17 +205,17 @@ func everyAcknowledgementIsSynced(t *testing.T, dir string) {
 	}
 }
 
-// crasher keeps the history over all restarts of a server.
+// crasher records the history of a server across restarts.
 type crasher struct {
 	t       *testing.T
 	srv     *server
-	trace   string // strace's file
+	trace   string // strace output file
 	begin   time.Time
 	history *check.History
 
 	mu                                  sync.Mutex
-	asked                               map[uint64]time.Duration      // when each request was first sent
-	open                                map[uint64]*pb.AcquireRequest // outcome unknown, by id
+	firstSent                           map[uint64]time.Duration      // when each request was first sent
+	unresolved                          map[uint64]*pb.AcquireRequest // requests with an unknown outcome, by ID
 	recent                              []string
 	acquired, released, resolved, reads int
 }
@@ -229,8 +226,8 @@ func (c *crasher) dial() *grpc.ClientConn { return connect(c.t, c.srv.address) }
 
 const crashTTL = 20 * time.Minute
 
-// load works until the server has crashed, or kills it after a while; for snapshots it adds
-// metadata that soon makes the server take one.
+// load sends requests until the server crashes, or kills it after a delay. If snapshots is set,
+// the requests carry enough metadata to trigger a snapshot quickly.
 func (c *crasher) load(round int, after time.Duration, snapshots bool) (crashed bool) {
 	linger, held := 1500*time.Millisecond, 2
 	var metadata map[string]string
@@ -275,16 +272,16 @@ func (c *crasher) load(round int, after time.Duration, snapshots bool) (crashed 
 	}
 	runUntil(after)
 	if c.srv.wrap != nil {
-		// The injected fault may still come, or have hit during the start. A slow server
-		// gets enough work to reach it, however long that takes.
-		await(c.t, "grants, or the crash", func() bool { return grants.Load() >= 100 || failed.Load() == workers || c.srv.ended() })
+		// The injected fault may still be ahead, or may have hit during startup. Give a slow server
+		// enough work to reach it, however long that takes.
+		await(c.t, "grants, or the crash", func() bool { return grants.Load() >= 100 || failed.Load() == workers || c.srv.hasExited() })
 		runUntil(linger)
-		if c.injected() { // after an injected error it must end by itself
-			await(c.t, "the end of the server after a failed write", c.srv.ended)
+		if c.injected() { // after an injected error the server must exit on its own
+			await(c.t, "the server to exit after a failed write", c.srv.hasExited)
 		}
 	}
-	crashed = c.srv.ended()
-	c.srv.kill() // before the calls are given up: the server must not hear of it
+	crashed = c.srv.hasExited()
+	c.srv.kill() // kill first, so that the server does not see the calls being canceled
 	stop()
 	return crashed
 }
@@ -298,23 +295,23 @@ func (c *crasher) injected() bool {
 	return strings.Contains(string(text), "(INJECTED)")
 }
 
-// acquire makes one attempt and records what it learns.
+// acquire makes one attempt and records the result.
 func (c *crasher) acquire(ctx context.Context, locks pb.LockServiceClient, req *pb.AcquireRequest) (*pb.Hold, error) {
 	c.mu.Lock()
-	sent, again := c.asked[req.RequestId]
+	sent, again := c.firstSent[req.RequestId]
 	if !again {
 		sent = c.now()
-		c.asked[req.RequestId] = sent
+		c.firstSent[req.RequestId] = sent
 	}
 	c.mu.Unlock()
 	resp, err := locks.Acquire(ctx, req)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {
-		c.open[req.RequestId] = req
+		c.unresolved[req.RequestId] = req
 		return nil, err
 	}
-	delete(c.open, req.RequestId)
+	delete(c.unresolved, req.RequestId)
 	c.acquired++
 	c.recent = append(c.recent, req.Names[0])
 	g := resp.GetHold()
@@ -335,17 +332,17 @@ func (c *crasher) release(ctx context.Context, locks pb.LockServiceClient, g *pb
 	return nil
 }
 
-// verify repeats each request of unknown outcome twice, and reads every lock
-// acknowledged since the last restart.
+// verify retries each request with an unknown outcome twice, and reads every lock acknowledged
+// since the last restart.
 func (c *crasher) verify() {
 	ctx := c.t.Context()
 	conn := c.dial()
 	defer conn.Close()
 	locks := pb.NewLockServiceClient(conn)
-	open := c.open
-	c.open = map[uint64]*pb.AcquireRequest{}
+	open := c.unresolved
+	c.unresolved = map[uint64]*pb.AcquireRequest{}
 	// The first connection may still reach the process that was killed.
-	answered := func(call func() error) (err error) {
+	retryUnavailable := func(call func() error) (err error) {
 		for ctx.Err() == nil {
 			if err = call(); status.Code(err) != codes.Unavailable {
 				return err
@@ -356,11 +353,11 @@ func (c *crasher) verify() {
 	}
 	for _, req := range open {
 		for range 2 {
-			if err := answered(func() error {
+			if err := retryUnavailable(func() error {
 				_, err := c.acquire(ctx, locks, req)
 				return err
 			}); err != nil {
-				c.t.Errorf("request %d, asked again: %v", req.RequestId, err)
+				c.t.Errorf("retrying request %d: %v", req.RequestId, err)
 				return
 			}
 		}
@@ -369,7 +366,7 @@ func (c *crasher) verify() {
 	for _, name := range c.recent {
 		sent := c.now()
 		var resp *pb.GetResponse
-		if err := answered(func() (err error) {
+		if err := retryUnavailable(func() (err error) {
 			resp, err = locks.Get(ctx, &pb.GetRequest{Name: name})
 			return err
 		}); err != nil {

@@ -26,11 +26,11 @@ import (
 	"github.com/distlock/distlock/internal/test/nettest"
 )
 
-// crowdEnv makes the test's binary a process of a crowd. Its value is the longest TTL.
+// crowdEnv makes the test binary run a crowd instead of the tests. Its value is the maximum TTL.
 const crowdEnv = "DISTLOCK_E2E_CROWD"
 
-// crowd is a process that runs one believe.Crowd and one rival. It reads an order from
-// each line of its standard input, and answers with one line.
+// crowd is the main function of a process that runs one believe.Crowd and one rival. It reads one
+// command per line from stdin and prints one line in response.
 func crowd(servers, owner, seed string) error {
 	endpoints, dial := rival.Through(servers)
 	n, err := strconv.ParseUint(seed, 10, 64)
@@ -52,7 +52,7 @@ func crowd(servers, owner, seed string) error {
 	if err != nil {
 		return err
 	}
-	// A slow client clock is as wrong as two clocks that are slewed by 8.3 % in opposite directions.
+	// The clock rates model the worst case: two clocks slewed by 8.3% in opposite directions.
 	competes := &rival.Rival{Name: fmt.Sprint("rivals/", n%2), Referee: os.NewFile(3, "referee"), Rate: []float64{1, 0.917 / 1.083, 1.083 / 0.917}[n%3]}
 	if _, err := competes.Start(context.Background(), endpoints, dial); err != nil {
 		return err
@@ -79,19 +79,19 @@ func crowd(servers, owner, seed string) error {
 	return nil // the parent is gone
 }
 
-// worker is a crowd's process, behind a network of its own.
+// worker is a crowd process with its own faulty network.
 type worker struct {
 	*child
 	net *nettest.Faulty
-	ops int // at its last report
+	ops int // as of its last report
 }
 
-func (w *worker) ask(order string) (string, error) {
+func (w *worker) send(order string) (string, error) {
 	if _, err := fmt.Fprintln(w.in, order); err != nil {
 		return "", err
 	}
 	if !w.out.Scan() {
-		return "", fmt.Errorf("a crowd ended: %w", errors.Join(w.out.Err(), io.ErrUnexpectedEOF))
+		return "", fmt.Errorf("a crowd process exited: %w", errors.Join(w.out.Err(), io.ErrUnexpectedEOF))
 	}
 	return w.out.Text(), nil
 }
@@ -102,19 +102,19 @@ type workers struct {
 	servers  []string
 	referee  *referee
 	next     uint64        // the seed of the next worker
-	longest  time.Duration // TTL
-	finished int           // operations of workers that were killed
+	maxTTL   time.Duration // maximum TTL
+	finished int           // operations completed by workers that were killed
 
-	mu   sync.Mutex // held to ask workers, and to replace one
+	mu   sync.Mutex // held while querying or replacing workers
 	list []*worker
 }
 
 // startCrowds starts processes that each run a crowd and a rival.
 func startCrowds(t *testing.T, servers []string, seed uint64, referee *referee) *workers {
-	p := &workers{t: t, servers: servers, referee: referee, next: seed % 8 * 1000, longest: time.Second}
+	p := &workers{t: t, servers: servers, referee: referee, next: seed % 8 * 1000, maxTTL: time.Second}
 	n := 2
 	if explore.Long() {
-		n, p.longest = 4, 5*time.Second
+		n, p.maxTTL = 4, 5*time.Second
 	}
 	for range n {
 		p.list = append(p.list, p.start(p.next))
@@ -128,20 +128,20 @@ func (p *workers) start(seed uint64) *worker {
 	reports := p.referee.listen(check.Event{})
 	defer reports.Close()
 	cmd := exec.Command(os.Args[0], net.Pairs(p.servers), fmt.Sprint("crowd", seed), fmt.Sprint(seed))
-	cmd.Env = append(os.Environ(), crowdEnv+"="+p.longest.String())
+	cmd.Env = append(os.Environ(), crowdEnv+"="+p.maxTTL.String())
 	cmd.ExtraFiles = []*os.File{reports}
 	return &worker{child: startChild(p.t, cmd), net: net}
 }
 
-// workload compares what the crowds believe with what the servers have. In the end it also
-// checks the history of all rivals.
+// workload compares the crowds' view of their locks with the servers' state. When it finishes, it
+// also checks the history of all rivals.
 func (p *workers) workload() workload {
-	reader := patientClient(p.t, p.servers...)
-	if explore.Long() { // a comparison is skipped while no server answers
+	reader := untimedClient(p.t, p.servers...)
+	if explore.Long() { // allow timeouts, so that a comparison is skipped while no server responds
 		reader = newClient(p.t, p.servers)
 	}
 	return workload{
-		name:     "operations of crowds",
+		name:     "crowd operations",
 		progress: p.ops,
 		monitor: func() {
 			p.mu.Lock()
@@ -151,11 +151,11 @@ func (p *workers) workload() workload {
 			}
 		},
 		finish: func() {
-			if _, err := believe.Round(p.t.Context(), reader, p, patient()); err != nil {
+			if _, err := believe.Round(p.t.Context(), reader, p, waitLimit()); err != nil {
 				p.t.Errorf("after the faults: %v", err)
 			}
 			for _, w := range p.list {
-				if _, err := w.ask("close"); err != nil {
+				if _, err := w.send("close"); err != nil {
 					p.t.Error(err)
 				}
 				w.cmd.Wait()
@@ -165,7 +165,7 @@ func (p *workers) workload() workload {
 	}
 }
 
-// faults returns the faults of the crowds' processes and networks.
+// faults returns the process and network faults for the crowds.
 func (p *workers) faults() []fault {
 	return append(networkFaults(p.servers, func(r *rand.Rand) *nettest.Faulty { return pick(r, p.list...).net }),
 		fault{"client killed", func(r *rand.Rand, _ func()) { p.replace(r.IntN(len(p.list))) }},
@@ -180,7 +180,7 @@ func (p *workers) faults() []fault {
 // Tell implements believe.Party.
 func (p *workers) Tell(o believe.Order) error {
 	for _, w := range p.list {
-		if _, err := w.ask(string(o)); err != nil {
+		if _, err := w.send(string(o)); err != nil {
 			return err
 		}
 	}
@@ -190,7 +190,7 @@ func (p *workers) Tell(o believe.Order) error {
 // Reports implements believe.Party.
 func (p *workers) Reports() (list []believe.Report, err error) {
 	for _, w := range p.list {
-		line, err := w.ask("report")
+		line, err := w.send("report")
 		if err != nil {
 			return nil, err
 		}
@@ -204,7 +204,7 @@ func (p *workers) Reports() (list []believe.Report, err error) {
 	return list, nil
 }
 
-// ops returns how many operations there were.
+// ops returns the total number of operations so far.
 func (p *workers) ops() int {
 	if _, err := p.Reports(); err != nil {
 		p.t.Error(err)
@@ -216,7 +216,7 @@ func (p *workers) ops() int {
 	return n
 }
 
-// replace kills a worker and starts another in its place, a rival for the same lock.
+// replace kills a worker and starts a new one whose rival competes for the same lock.
 func (p *workers) replace(i int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// escapes are ways in which a command leaves its process group, or its parent.
-// Each runs `sleep $N` somewhere and goes on.
+// escapes lists ways for a process to leave its process group or its parent. Each one starts
+// `sleep $N` in the background.
 var escapes = []string{
 	`sleep $N &`,
 	`setsid sleep $N &`,
@@ -29,8 +29,8 @@ var escapes = []string{
 	`bash -c "trap '' TERM HUP INT; (setsid sleep $N &) ; (setsid sleep $N &)"`,
 }
 
-// sleepers counts the processes that are `sleep N`.
-func sleepers(n int) (count int) {
+// countSleepers counts the running `sleep n` processes.
+func countSleepers(n int) (count int) {
 	found, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, file := range found {
 		pid, _ := strconv.Atoi(strings.Split(file, "/")[2])
@@ -41,24 +41,24 @@ func sleepers(n int) (count int) {
 	return count
 }
 
-// nextSleep makes each test's sleepers its own.
-func nextSleep() int { return 1_000_000_000 + rand.IntN(1_000_000_000) }
+// uniqueSleepSeconds returns a random duration that identifies one test's sleep processes.
+func uniqueSleepSeconds() int { return 1_000_000_000 + rand.IntN(1_000_000_000) }
 
-// everyEscape is a script that starts all.
+// everyEscape returns a script that runs all of the escapes.
 func everyEscape(n int) string {
 	return "N=" + strconv.Itoa(n) + "; " + strings.Join(escapes, "\n") + "\n"
 }
 
-const escaped = 10 // how many sleepers everyEscape starts
+const escapedSleepers = 10 // how many sleepers everyEscape starts
 
-// TestRunHarmed: distlock, its guard or both are killed or stopped. The command dies with
-// all that it has started before another has the lock. The lock-delay gives a process time
-// that the kernel does not run for seconds; one that loses its lock for that before it is
-// harmed ends in the same way.
-func TestRunHarmed(t *testing.T) {
+// TestRunKilledOrStopped kills or stops `distlock run`, its guard, or both. The command and all
+// its descendants must be dead before another client gets the lock. The lock-delay allows for a
+// process that is not scheduled for several seconds. If such a stall costs the run its lock before
+// the test signals it, the expected outcome is the same.
+func TestRunKilledOrStopped(t *testing.T) {
 	t.Parallel()
 	const ttl = 2 * time.Second
-	for name, harm := range map[string]func(s *server, run, guard int){
+	for name, disrupt := range map[string]func(s *server, run, guard int){
 		"run killed":   func(_ *server, run, _ int) { syscall.Kill(run, syscall.SIGKILL) },
 		"run stopped":  func(_ *server, run, _ int) { syscall.Kill(run, syscall.SIGSTOP) },
 		"guard killed": func(_ *server, _, guard int) { syscall.Kill(guard, syscall.SIGKILL) },
@@ -75,8 +75,8 @@ func TestRunHarmed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := startServer(t, "--in-memory")
-			n := nextSleep()
-			cmd := s.patient("run", "job", "--ttl", ttl.String(), "--lock-delay", "12s", "--", "sh", "-c", everyEscape(n)+"sleep 1000")
+			n := uniqueSleepSeconds()
+			cmd := s.untimedCommand("run", "job", "--ttl", ttl.String(), "--lock-delay", "12s", "--", "sh", "-c", everyEscape(n)+"sleep 1000")
 			cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
@@ -86,14 +86,14 @@ func TestRunHarmed(t *testing.T) {
 			guard := 0
 			waitFor(t, t.Context(), func() bool {
 				guard = guardOf(cmd.Process.Pid)
-				return guard != 0 && sleepers(n) == escaped || len(ended) > 0
+				return guard != 0 && countSleepers(n) == escapedSleepers || len(ended) > 0
 			})
 			if len(ended) == 0 {
-				harm(s, cmd.Process.Pid, guard)
+				disrupt(s, cmd.Process.Pid, guard)
 			}
-			out, err := s.patient("run", "job", "--", "sh", "-c", fmt.Sprintf("pgrep -f '^sleep %d' | wc -l", n)).Output()
+			out, err := s.untimedCommand("run", "job", "--", "sh", "-c", fmt.Sprintf("pgrep -f '^sleep %d' | wc -l", n)).Output()
 			if err != nil || strings.TrimSpace(string(out)) != "0" {
-				t.Errorf("when another had the lock, %s sleepers lived (%v)", bytes.TrimSpace(out), err)
+				t.Errorf("%s sleep processes were still running under the next holder (%v)", bytes.TrimSpace(out), err)
 			}
 			syscall.Kill(cmd.Process.Pid, syscall.SIGCONT)
 			if code := <-ended; code != 76 && (name != "run killed" || code != 137) {
@@ -103,7 +103,7 @@ func TestRunHarmed(t *testing.T) {
 	}
 }
 
-// guardOf returns the guard of a run, or 0 if there is none yet.
+// guardOf returns the PID of a run's guard, or 0 if it has not started yet.
 func guardOf(run int) (guard int) {
 	var text []byte
 	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", run))
@@ -119,9 +119,9 @@ func guardOf(run int) (guard int) {
 	return guard
 }
 
-// TestRunForksWithoutEnd: a process that is always another one by the time that
-// it is looked at is caught all the same.
-func TestRunForksWithoutEnd(t *testing.T) {
+// TestRunKillsForkChain checks that run kills a chain of processes in which each one forks and
+// exits before it can be inspected.
+func TestRunKillsForkChain(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
 	script := t.TempDir() + "/chain"
@@ -130,40 +130,41 @@ func TestRunForksWithoutEnd(t *testing.T) {
 	}
 	s.must("run", "job", "--", "sh", "-c", "sh "+script+"; sleep 0.2")
 	if out, _ := exec.Command("pgrep", "-f", script).Output(); len(out) > 0 {
-		t.Errorf("these live: %s", out)
+		t.Errorf("still running: %s", out)
 	}
 }
 
-// TestRunAsInit: as process 1 of a container distlock reaps orphans, passes
-// signals on, and ends with the command's code.
+// TestRunAsInit checks that as PID 1 of a container, distlock reaps orphans, forwards signals and
+// exits with the command's exit code.
 func TestRunAsInit(t *testing.T) {
 	t.Parallel()
 	needsRoot(t)
 	s := startServer(t, "--in-memory")
 	script := `(setsid sh -c "sleep 0.1" &); (sh -c "sleep 0.1 &"); trap "exit 7" TERM; sleep 0.2; while ps -eo stat= | grep -q Z; do sleep 0.1; done; echo 0; kill -TERM 1; while :; do sleep 0.02; done`
 	cmd := exec.CommandContext(t.Context(), "unshare", "--pid", "--fork", "--kill-child", "--mount-proc", binary, "run", "job", "--", "sh", "-c", script)
-	cmd.Env = s.patient().Env
+	cmd.Env = s.untimedCommand().Env
 	out, err := cmd.Output()
 	if code := exitCode(err); code != 7 || !strings.HasPrefix(string(out), "0\n") {
 		t.Errorf("exit code %d, want 7; output: %s", code, out)
 	}
 }
 
-// TestRunSeesItsDescendants: where it could not, it runs nothing, and says why.
-func TestRunSeesItsDescendants(t *testing.T) {
+// TestRunRejectsForeignProc checks that run reports an error instead of starting the command if
+// /proc would not show its descendants.
+func TestRunRejectsForeignProc(t *testing.T) {
 	t.Parallel()
 	needsRoot(t)
 	s := startServer(t, "--in-memory")
 	cmd := exec.Command("unshare", "--pid", "--fork", binary, "run", "job", "--", "echo", "never")
-	cmd.Env = s.patient().Env
+	cmd.Env = s.untimedCommand().Env
 	out, err := cmd.CombinedOutput()
 	if want := "distlock: distlock run: /proc is of another PID namespace"; exitCode(err) != 1 || !strings.HasPrefix(string(out), want) {
 		t.Errorf("%v: %s", err, out)
 	}
 }
 
-// rootEnv makes this test's program, when it is set-user-ID root, another user's
-// process that its caller may not kill.
+// rootEnv makes a setuid-root copy of the test binary switch to root, so that its caller is not
+// permitted to kill it.
 const rootEnv = "DISTLOCK_TEST_ROOT"
 
 func becomeRoot(ready string) error {
@@ -180,25 +181,25 @@ func becomeRoot(ready string) error {
 	return nil
 }
 
-// TestRunCannotKill: a process that distlock is not permitted to kill is named, and its
-// lock is left to expire.
+// TestRunCannotKill checks that distlock names a process that it is not permitted to kill, and
+// lets the lock expire instead of releasing it.
 func TestRunCannotKill(t *testing.T) {
 	t.Parallel()
 	needsRoot(t)
 	s := startServer(t, "--in-memory")
-	dir, err := os.MkdirTemp("/var/tmp", "distlock-e2e") // where set-user-ID counts
+	dir, err := os.MkdirTemp("/var/tmp", "distlock-e2e") // a file system that honors setuid
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	root := copyOf(t, os.Args[0], dir+"/root")
+	root := copyExecutable(t, os.Args[0], dir+"/root")
 	if err := os.Chmod(root, 0o755|os.ModeSetuid|os.ModeSetgid); err != nil {
 		t.Fatal(err)
 	}
 	os.Chmod(dir, 0o777)
-	cmd := s.patient("run", "job", "--ttl", "1h", "--", "sh", "-c",
+	cmd := s.untimedCommand("run", "job", "--ttl", "1h", "--", "sh", "-c",
 		root+" "+dir+"/ready >/dev/null 2>&1 & while ! test -e "+dir+"/ready; do sleep 0.05; done; exit 5")
-	cmd.Path = copyOf(t, binary, dir+"/distlock")
+	cmd.Path = copyExecutable(t, binary, dir+"/distlock")
 	cmd.Env = append(cmd.Env, rootEnv+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	out, err := cmd.CombinedOutput()

@@ -1,15 +1,15 @@
 //go:build linux
 
-// Package e2e tests the real binary as its users run it, in separate processes.
+// Package e2e tests the real binary the way users run it, in separate processes.
 //
-// A server is one process, and a group is a cluster of them. Most tests script one scenario
-// against these. An exploration (harness_test.go) combines workloads with faults instead:
+// A server is one process, and a group is a cluster of servers. Most tests script a single
+// scenario. An exploration (harness_test.go) instead combines workloads with faults:
 //
-//	group ← workloads (clients) → checkers, during the faults and after them
+//	group ← workloads (clients) → checkers, during and after the faults
 //	  ↑          ↑
-//	faults of processes, networks, builds and operators
+//	process, network, upgrade and operator faults
 //
-// Tests assert order and outcome, never a duration. Power cuts are out of reach here, and are
+// Tests assert order and outcome, never durations. Power failures cannot be tested here and are
 // simulated elsewhere.
 package e2e
 
@@ -39,11 +39,11 @@ import (
 	"github.com/distlock/distlock/internal/test/proctest"
 )
 
-// binary is the distlock that every test here runs, built once by TestMain.
+// binary is the path of the distlock binary under test. TestMain builds it once.
 var binary string
 
 func TestMain(m *testing.M) {
-	slog.SetDefault(slog.New(slog.DiscardHandler)) // warnings of the clients
+	slog.SetDefault(slog.New(slog.DiscardHandler)) // discard client warnings
 	// This binary also serves as the tests' client processes.
 	for env, client := range map[string]func(args []string) error{
 		writerEnv:  func(args []string) error { return writer(args[0], args[1], args[2]) },
@@ -62,14 +62,14 @@ func TestMain(m *testing.M) {
 		return
 	}
 	proctest.DefaultSignals()
-	os.Setenv("DISTLOCK_HTTP_ADDRESS", "none") // many servers run at once, and one has the usual address
+	os.Setenv("DISTLOCK_HTTP_ADDRESS", "none") // concurrent servers cannot share the default address
 	dir, err := os.MkdirTemp("", "distlock-e2e")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 	binary = filepath.Join(dir, "distlock")
-	os.Setenv("CGO_ENABLED", "0") // as `make build` does, also where these tests need cgo for the race detector
+	os.Setenv("CGO_ENABLED", "0") // match `make build`, even if the tests use cgo for the race detector
 	build := exec.Command("go", "build", "-o", binary, "github.com/distlock/distlock/cmd/distlock")
 	build.Stdout, build.Stderr = os.Stderr, os.Stderr
 	if err := build.Run(); err != nil {
@@ -85,24 +85,24 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// server is one distlock server process. It can be killed and started again
-// on the same address and data directory.
+// server is one distlock server process. It can be killed and restarted with the same address and
+// data directory.
 type server struct {
 	t       testing.TB
 	address string
 	args    []string
-	dir     string   // where it is started; by default this directory
-	binary  string   // the binary to run; by default the one under test
+	dir     string   // working directory; defaults to the test's
+	binary  string   // defaults to the binary under test
 	wrap    []string // a command to run the server under
 
 	cmd    *exec.Cmd
 	exited chan struct{} // closed once cmd has been waited for
 
 	mu  sync.Mutex
-	log bytes.Buffer // standard error of all its processes
+	log bytes.Buffer // stderr, accumulated across restarts
 }
 
-// newServer prepares a server on a free port of the loopback interface.
+// newServer prepares a server on a free loopback port without starting it.
 func newServer(t testing.TB, args ...string) *server {
 	t.Helper()
 	return &server{t: t, address: freeAddress(t), args: args}
@@ -114,7 +114,7 @@ func startServer(t testing.TB, args ...string) *server {
 	return newServer(t, args...).started()
 }
 
-// started is start for use in an expression.
+// started starts the server and returns it, for chaining.
 func (s *server) started() *server {
 	s.t.Helper()
 	s.start()
@@ -125,14 +125,14 @@ var ports = porttest.E2E
 
 func freeAddress(t testing.TB) string {
 	t.Helper()
-	// A process forked now would inherit the socket that probes the port, and keep the port
-	// in use until it is scheduled to exec.
+	// A process forked now would inherit the socket that probes the port and keep the port in use
+	// until it execs.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	return ports.Address(t)
 }
 
-// spawn starts the process and does not wait for it to answer. It ends with the test.
+// spawn starts the process without waiting for it to listen. It is killed when the test ends.
 func (s *server) spawn() {
 	s.t.Helper()
 	host, port, _ := net.SplitHostPort(s.address)
@@ -143,8 +143,8 @@ func (s *server) spawn() {
 	if s.wrap != nil {
 		cmd = exec.Command(s.wrap[0], append(append(s.wrap[1:len(s.wrap):len(s.wrap)], exe), args...)...)
 	}
-	// The kernel continues the stopped processes of a group that is orphaned, as the group of
-	// these tests is without a terminal, whenever certain others exit.
+	// Use a separate process group. Without a terminal the tests' own group is orphaned, and the
+	// kernel resumes the stopped processes in an orphaned group when certain other processes exit.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	pipe, err := cmd.StderrPipe()
 	if err != nil {
@@ -205,7 +205,7 @@ func (s *server) signal(sig syscall.Signal) {
 	}
 }
 
-// stop sends a signal that ends the process, and returns its exit code.
+// stop sends sig, waits for the process to exit and returns its exit code.
 func (s *server) stop(sig syscall.Signal) int {
 	s.t.Helper()
 	s.signal(sig)
@@ -213,16 +213,15 @@ func (s *server) stop(sig syscall.Signal) int {
 	return s.cmd.ProcessState.ExitCode()
 }
 
-// kill kills the process and the command that it runs under, and waits until both are gone.
+// kill kills the process and its wrapper command, and waits for both to exit.
 func (s *server) kill() {
-	if !s.ended() {
+	if !s.hasExited() {
 		syscall.Kill(-s.cmd.Process.Pid, syscall.SIGKILL)
 	}
 	<-s.exited
 }
 
-// ended reports whether the process has ended.
-func (s *server) ended() bool {
+func (s *server) hasExited() bool {
 	select {
 	case <-s.exited:
 		return true
@@ -231,36 +230,36 @@ func (s *server) ended() bool {
 	}
 }
 
-// command prepares a command of the binary that talks to the server.
+// command prepares a distlock command that connects to the server.
 func (s *server) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Env = append(os.Environ(), "DISTLOCK_ENDPOINTS="+s.address)
 	return cmd
 }
 
-// patient prepares a command that waits for a slow server as long as the test does.
-func (s *server) patient(args ...string) *exec.Cmd {
+// untimedCommand prepares a command that does not time out on a slow server.
+func (s *server) untimedCommand(args ...string) *exec.Cmd {
 	cmd := s.command(s.t.Context(), args...)
 	cmd.Env = append(cmd.Env, "DISTLOCK_TIMEOUT=1h")
 	return cmd
 }
 
-// slowServer matches what a command reports when a server has not answered for a while, as
-// any may on a busy machine.
+// slowServer matches the notice that a command prints when the server is slow to respond, which
+// can happen to any command on a busy machine.
 var slowServer = regexp.MustCompile(`(?m)^distlock: waits for a server: .*\n`)
 
-// try runs a patient command and returns its output and exit code.
+// try runs a command and returns its combined output and exit code.
 func (s *server) try(args ...string) (string, int) {
 	s.t.Helper()
-	out, err := s.patient(args...).CombinedOutput()
+	out, err := s.untimedCommand(args...).CombinedOutput()
 	return string(slowServer.ReplaceAll(out, nil)), exitCode(err)
 }
 
-// must runs a patient command that must succeed, and returns its standard output: on
-// standard error the command also reports that it waits for a slow server.
+// must runs a command that must succeed. It returns only stdout, because stderr may contain the
+// slowServer notice.
 func (s *server) must(args ...string) string {
 	s.t.Helper()
-	cmd := s.patient(args...)
+	cmd := s.untimedCommand(args...)
 	var errs bytes.Buffer
 	cmd.Stderr = &errs
 	out, err := cmd.Output()
@@ -270,13 +269,13 @@ func (s *server) must(args ...string) string {
 	return string(out)
 }
 
-// client returns a client that waits for a slow server as long as the test does.
+// client returns a client that does not time out on a slow server.
 func (s *server) client() *client.Client {
 	s.t.Helper()
-	return patientClient(s.t, s.address)
+	return untimedClient(s.t, s.address)
 }
 
-func patientClient(t testing.TB, endpoints ...string) *client.Client {
+func untimedClient(t testing.TB, endpoints ...string) *client.Client {
 	t.Helper()
 	return newClient(t, endpoints, client.WithCallTimeout(time.Hour))
 }
@@ -297,10 +296,10 @@ type child struct {
 	t   testing.TB
 	cmd *exec.Cmd
 	in  io.WriteCloser
-	out *bufio.Scanner // nil if the command came with a standard output
+	out *bufio.Scanner // nil if the caller set cmd.Stdout
 }
 
-// startChild starts a client process. It ends with the test.
+// startChild starts a client process. It is killed when the test ends.
 func startChild(t testing.TB, cmd *exec.Cmd) *child {
 	t.Helper()
 	cmd.Stderr = os.Stderr
@@ -330,7 +329,7 @@ func (c *child) kill() {
 	c.cmd.Wait()
 }
 
-// exitCode returns the code that a shell would report for a command's end.
+// exitCode converts a command's error to the exit code that a shell would report.
 func exitCode(err error) int {
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
@@ -345,7 +344,7 @@ func exitCode(err error) int {
 	return 0
 }
 
-// waitFor polls other processes or their files until the condition is met, without a limit.
+// waitFor polls until condition is true. It has no timeout of its own.
 func waitFor(t testing.TB, ctx context.Context, condition func() bool) {
 	t.Helper()
 	for !condition() {
@@ -357,7 +356,7 @@ func waitFor(t testing.TB, ctx context.Context, condition func() bool) {
 	}
 }
 
-// needsRoot skips a test where it cannot run; CI runs it.
+// needsRoot skips the test unless it runs as root. CI never skips it.
 func needsRoot(t *testing.T) {
 	t.Helper()
 	if os.Geteuid() != 0 && os.Getenv("CI") == "" {

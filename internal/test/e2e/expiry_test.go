@@ -15,8 +15,8 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// BenchmarkExpiryLag lets b.N leases with a TTL of 2 to 5 s expire unrenewed, and reports
-// how long after its TTL a client sees the end of each. None may end earlier.
+// BenchmarkExpiryLag lets b.N leases with TTLs of 2 to 5 s expire, and reports how long after the
+// TTL a client sees each expiry. No lease may expire early.
 func BenchmarkExpiryLag(b *testing.B) {
 	srv := startServer(b, "--data-dir", b.TempDir())
 	ctx, watcher := b.Context(), srv.client()
@@ -73,7 +73,7 @@ func BenchmarkExpiryLag(b *testing.B) {
 	for _, e := range ends {
 		l := leases[e.token]
 		if early := l.asked.Add(l.ttl).Sub(e.seen); early > 0 {
-			b.Errorf("a lease of %v ended %v before its time", l.ttl, early)
+			b.Errorf("a lease of %v expired %v early", l.ttl, early)
 		}
 		lags = append(lags, e.seen.Sub(l.granted.Add(l.ttl)))
 	}
@@ -81,7 +81,7 @@ func BenchmarkExpiryLag(b *testing.B) {
 	reportSpans(b, "lag", lags)
 }
 
-// reportSpans reports the median, the 99th percentile and the maximum of sorted spans.
+// reportSpans reports the median, 99th percentile and maximum of the sorted durations.
 func reportSpans(b *testing.B, name string, spans []time.Duration) {
 	b.ReportMetric(0, "ns/op")
 	for what, at := range map[string]int{"p50": len(spans) / 2, "p99": len(spans) * 99 / 100, "max": len(spans) - 1} {

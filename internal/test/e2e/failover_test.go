@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// BenchmarkFailOver kills b.N leaders of three members that reach each other directly, with
-// a server's defaults, and reports how long it takes until another leads, and until a client
-// has its next grant.
+// BenchmarkFailOver kills the leader of a three-member cluster b.N times, with default settings
+// and no proxies. It reports the time until a new leader is elected and until a client gets its
+// next grant.
 func BenchmarkFailOver(b *testing.B) {
 	g := newGroup(b, nil, "--election-timeout", "200ms").start()
-	g.settled(g.members[0], 3)
-	c := patientClient(b, g.endpoints()...)
+	g.awaitVoters(g.members[0], 3)
+	c := untimedClient(b, g.endpoints()...)
 	grant := func(name string) {
 		lock, err := c.Acquire(b.Context(), name)
 		if err != nil {
@@ -27,7 +27,7 @@ func BenchmarkFailOver(b *testing.B) {
 	for n := range b.N {
 		leader := g.leader()
 		grant("before")
-		time.Sleep(time.Duration(n%10) * 13 * time.Millisecond) // between any two heartbeats
+		time.Sleep(time.Duration(n%10) * 13 * time.Millisecond) // vary the offset from the last heartbeat
 		killed := time.Now()
 		leader.kill()
 		leads := make(chan time.Duration)
@@ -39,7 +39,7 @@ func BenchmarkFailOver(b *testing.B) {
 		granted = append(granted, time.Since(killed))
 		elected = append(elected, <-leads)
 		leader.start()
-		g.settled(g.members[n%3], 3)
+		g.awaitVoters(g.members[n%3], 3)
 	}
 	slices.Sort(elected)
 	slices.Sort(granted)

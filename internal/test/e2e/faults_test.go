@@ -15,18 +15,18 @@ import (
 	"github.com/distlock/distlock/internal/test/nettest"
 )
 
-// TestFaults kills, stops and disconnects servers and clients, one node or three, under
-// four workloads at once, each with its checker:
+// TestFaults kills, stops and disconnects servers (one or three) and clients while four workloads
+// run concurrently. Each workload checks its own property:
 //
-//   - crowds: what clients believe is what the servers have;
-//   - rivals: the times in which two processes rely on a lock never overlap, and a
-//     resource guarded by it accepts no late write, though their clocks are slewed, and
-//     though one of them has the client of the first build and is recalled;
-//   - linear: the answers are those of a single lock service, in some order;
-//   - successors: a lock goes from its holder to the client that replaces it, and to no other.
+//   - crowds: the clients' view of their locks matches the servers' state.
+//   - rivals: two processes never rely on a lock at the same time, and a guarded resource accepts
+//     no late write, even though their clocks are slewed and one of them uses the first build's
+//     client and is recalled.
+//   - linearizability: the responses match those of a single lock service in some order.
+//   - successors: a lock passes from its holder only to the client that replaces it.
 //
-// A plain `go test` kills the leader of three once. Seeds choose the faults, not their
-// timing.
+// A plain `go test` kills the leader of three members once. The seed determines the faults but not
+// their timing.
 func TestFaults(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {
 		var g *group
@@ -41,7 +41,7 @@ func TestFaults(t *testing.T) {
 		successors, nets := startSuccessors(t, servers)
 		x.add(successors)
 		if !explore.Long() {
-			x.finish() // a holder that misses a recall because the leader died learns of it only 30 s later
+			x.finish() // if the leader's death drops a recall, the holder only learns of it 30 s later
 			x.add(calls, crowds.workload())
 			x.inject(g.faults()[0])
 			return
@@ -57,7 +57,7 @@ func anyOf[T any](targets ...T) func(*rand.Rand) T {
 	return func(r *rand.Rand) T { return pick(r, targets...) }
 }
 
-// networkFaults returns the faults of the network between a client and the servers.
+// networkFaults returns the faults for the network between a client and the servers.
 func networkFaults(servers []string, target func(*rand.Rand) *nettest.Faulty) []fault {
 	of := func(name string, cause func(*rand.Rand, *nettest.Faulty)) fault {
 		return fault{name, func(r *rand.Rand, hold func()) {
@@ -75,14 +75,14 @@ func networkFaults(servers []string, target func(*rand.Rand) *nettest.Faulty) []
 		of("client slow", func(r *rand.Rand, net *nettest.Faulty) { net.Slow(time.Duration(r.IntN(200)) * time.Millisecond) }),
 		of("connections swallowed", func(_ *rand.Rand, net *nettest.Faulty) { net.Swallow() }),
 		of("connections reset", func(_ *rand.Rand, net *nettest.Faulty) { net.Reset() }),
-		of("requests doubled", func(_ *rand.Rand, net *nettest.Faulty) {
+		of("requests duplicated", func(_ *rand.Rand, net *nettest.Faulty) {
 			net.Twin()
 			net.Reset()
 		}),
 	}
 }
 
-// processFaults returns the faults of a server's process.
+// processFaults returns the faults for a server process.
 func processFaults(role string, target func(*rand.Rand) *member) []fault {
 	return []fault{
 		{role + " killed", func(r *rand.Rand, hold func()) {
@@ -100,8 +100,8 @@ func processFaults(role string, target func(*rand.Rand) *member) []fault {
 	}
 }
 
-// restartAs returns the fault that ends a member with a signal and starts it with a build;
-// "" is the one under test.
+// restartAs returns a fault that stops a member with sig and restarts it with the binary at path;
+// "" means the binary under test.
 func restartAs(m *member, path string, sig syscall.Signal) fault {
 	return fault{fmt.Sprintf("%s %v, and restarted as %s", m.id, sig, cmp.Or(path, "this build")), func(*rand.Rand, func()) {
 		m.stop(sig)
@@ -110,8 +110,7 @@ func restartAs(m *member, path string, sig syscall.Signal) fault {
 	}}
 }
 
-// faults returns the faults of a group's processes and of the network between them. The
-// first one kills the leader.
+// faults returns the process and network faults for a group. The first one kills the leader.
 func (g *group) faults() []fault {
 	if len(g.members) == 1 {
 		return processFaults("server", anyOf(g.members...))
@@ -122,29 +121,29 @@ func (g *group) faults() []fault {
 		return func(r *rand.Rand, hold func()) {
 			leader := g.leader()
 			followers := g.others(leader)
-			var ways []way
+			var links []link
 			for _, i := range r.Perm(len(followers))[:peers] {
 				if to {
-					ways = append(ways, way{followers[i].id, leader.id})
+					links = append(links, link{followers[i].id, leader.id})
 				}
 				if from {
-					ways = append(ways, way{leader.id, followers[i].id})
+					links = append(links, link{leader.id, followers[i].id})
 				}
 			}
-			g.net.set(true, ways...)
+			g.net.set(true, links...)
 			hold()
-			g.net.mend()
+			g.net.heal()
 		}
 	}
 	return slices.Concat(processFaults("leader", leader), processFaults("follower", follower), []fault{
-		{"leader alone", partition(true, true, 2)},
-		{"nothing reaches the leader", partition(true, false, 2)},
-		{"nothing leaves the leader", partition(false, true, 2)},
-		{"leader and a follower apart", partition(true, true, 1)},
+		{"leader isolated", partition(true, true, 2)},
+		{"traffic to the leader blocked", partition(true, false, 2)},
+		{"traffic from the leader blocked", partition(false, true, 2)},
+		{"leader cut off from one follower", partition(true, true, 1)},
 		{"members slow", func(r *rand.Rand, hold func()) {
-			g.net.slow(time.Duration(r.IntN(125)) * time.Millisecond)
+			g.net.setDelay(time.Duration(r.IntN(125)) * time.Millisecond)
 			hold()
-			g.net.mend()
+			g.net.heal()
 		}},
 		{"members' connections reset", func(*rand.Rand, func()) { g.net.reset() }},
 	})

@@ -24,13 +24,12 @@ import (
 	"github.com/distlock/distlock/internal/test/proctest"
 )
 
-// writerEnv makes this test binary a writer in place of a test: see writer.
+// writerEnv makes the test binary run writer instead of the tests.
 const writerEnv = "DISTLOCK_E2E_WRITER"
 
-// writer is a program as users write it. It takes the lock, checks that it
-// still holds it, and writes its text to the document at the URL; between check
-// and write it pauses. It reports its progress on standard output, and goes on
-// at a line on standard input.
+// writer is a typical user program. It acquires the lock, checks that it still holds it, and
+// writes text to the document at url. Between the check and the write it waits for a line on
+// stdin. It reports its progress on stdout.
 func writer(server, url, text string) error {
 	in := bufio.NewReader(os.Stdin)
 	c, err := client.New([]string{server}, client.WithCallTimeout(time.Hour))
@@ -39,7 +38,7 @@ func writer(server, url, text string) error {
 	}
 	defer c.Close()
 	var lock *client.Lock
-	for lock == nil || lock.Err() != nil { // a slow program may lose it at once
+	for lock == nil || lock.Err() != nil { // a slow process may lose the lock immediately
 		lost := new(client.LostError)
 		if lock, err = c.Acquire(context.Background(), "document", client.TTL(time.Second)); err != nil && !errors.As(err, &lost) {
 			return err
@@ -66,7 +65,7 @@ func writer(server, url, text string) error {
 	return err
 }
 
-// document is a resource: a text that is written over HTTP.
+// document is the protected resource: a text that is written over HTTP.
 type document struct {
 	guarded bool
 	guard   fence.Memory
@@ -75,7 +74,7 @@ type document struct {
 	text string
 }
 
-// ServeHTTP answers 412 to a write that the guard refuses.
+// ServeHTTP responds with 412 if the guard rejects the write.
 func (d *document) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -110,64 +109,64 @@ func (d *document) read() string {
 	return d.text
 }
 
-// writing is a writer's process.
-type writing struct{ *child }
+// writerProcess is a running writer.
+type writerProcess struct{ *child }
 
-func startWriter(t *testing.T, srv *server, url, text string) *writing {
+func startWriter(t *testing.T, srv *server, url, text string) *writerProcess {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], srv.address, url, text)
 	cmd.Env = append(os.Environ(), writerEnv+"=1")
-	return &writing{startChild(t, cmd)}
+	return &writerProcess{startChild(t, cmd)}
 }
 
-// says returns the next line that the writer prints.
-func (w *writing) says() string {
+// readLine returns the next line that the writer prints.
+func (w *writerProcess) readLine() string {
 	w.t.Helper()
 	if !w.out.Scan() {
-		w.t.Fatalf("the writer ended: %v", w.cmd.Wait())
+		w.t.Fatalf("the writer exited: %v", w.cmd.Wait())
 	}
 	return w.out.Text()
 }
 
-func (w *writing) write() {
+func (w *writerProcess) write() {
 	w.t.Helper()
 	if _, err := io.WriteString(w.in, "write\n"); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// stop stops the process, and returns once all its threads stand still.
-func (w *writing) stop() {
+// stop suspends the process and waits until all its threads have stopped.
+func (w *writerProcess) stop() {
 	w.t.Helper()
 	if err := proctest.Stop(w.cmd.Process); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *writing) signal(sig syscall.Signal) {
+func (w *writerProcess) signal(sig syscall.Signal) {
 	w.t.Helper()
 	if err := w.cmd.Process.Signal(sig); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// holds reads the token from what a writer says that has the lock.
-func holds(said string, token *fence.Token) bool {
-	n, _ := fmt.Sscanf(said, "held by token %d", token)
+// parseHeldToken parses the line that a writer prints once it holds the lock.
+func parseHeldToken(line string, token *fence.Token) bool {
+	n, _ := fmt.Sscanf(line, "held by token %d", token)
 	return n == 1
 }
 
-// TestLateWrite is what fencing is for. Alice holds the lock, has just seen
-// that she does, and is stopped for longer than her TTL. Bob is granted the
-// lock and writes. Alice wakes and writes. A guard turns her away; without one
-// Bob's write is lost, though the lock service did everything right.
+// TestLateWrite shows what fencing is for. Alice checks that she holds the lock and is then
+// stopped for longer than her TTL. Bob acquires the lock and writes. Alice resumes and writes. A
+// guard rejects her write. Without a guard Bob's write is lost, even though the lock service
+// behaved correctly.
 func TestLateWrite(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
 		guarded bool
-		answer  string // to Alice
-		text    string // in the end
+		answer  string // the response to Alice's write
+		text    string // the final document
 	}{
 		{"guarded", true, `412 Precondition Failed resource "document": token %d is stale, the resource has seen %d`, "bob's"},
 		{"unguarded", false, "200 OK", "alice's"},
@@ -180,19 +179,19 @@ func TestLateWrite(t *testing.T) {
 			defer resource.Close()
 
 			alice := startWriter(t, srv, resource.URL, "alice's")
-			var hers, his fence.Token // a grant that comes too late is asked for again
-			if got := alice.says(); !holds(got, &hers) {
+			var hers, his fence.Token // not fixed, because a writer retries if its grant arrives too late
+			if got := alice.readLine(); !parseHeldToken(got, &hers) {
 				t.Fatalf("alice: %s", got)
 			}
 			alice.stop()
-			alice.write() // the write is ordered, but cannot be made
+			alice.write() // she cannot act on this until she resumes
 
 			bob := startWriter(t, srv, resource.URL, "bob's")
-			if got := bob.says(); !holds(got, &his) || his <= hers { // once alice's lease has ended
+			if got := bob.readLine(); !parseHeldToken(got, &his) || his <= hers { // blocks until Alice's lease expires
 				t.Fatalf("bob: %s", got)
 			}
 			bob.write()
-			if got := bob.says(); got != "200 OK" {
+			if got := bob.readLine(); got != "200 OK" {
 				t.Fatalf("bob: %s", got)
 			}
 
@@ -201,11 +200,11 @@ func TestLateWrite(t *testing.T) {
 			if c.guarded {
 				want = fmt.Sprintf(want, hers, his)
 			}
-			if got := alice.says(); got != want {
-				t.Errorf("alice, late: %s, want %s", got, want)
+			if got := alice.readLine(); got != want {
+				t.Errorf("alice's late write: %s, want %s", got, want)
 			}
 			if got := doc.read(); got != c.text {
-				t.Errorf("the document is %s in the end, want %s", got, c.text)
+				t.Errorf("the final document is %s, want %s", got, c.text)
 			}
 		})
 	}

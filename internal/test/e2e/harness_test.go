@@ -14,8 +14,8 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// exploration plays one seed against real servers: a test adds workloads and injects faults,
-// and the workloads' checkers decide whether a promise was broken.
+// exploration runs one seed against real servers. A test adds workloads and injects faults, and
+// the workloads' checkers detect violated guarantees.
 type exploration struct {
 	t         *testing.T
 	seed      uint64
@@ -23,24 +23,24 @@ type exploration struct {
 	workloads []workload
 }
 
-// workload is a set of running clients and their checkers. Each function may be nil.
+// workload is a set of running clients and their checkers. Any of the functions may be nil.
 type workload struct {
 	name     string
-	progress func() int // counts operations; it must rise again after faults
-	monitor  func()     // checks what must hold even during random faults
-	finish   func()     // stops the clients and checks what they saw
+	progress func() int // counts operations; must keep increasing after faults
+	monitor  func()     // checks invariants while random faults are injected
+	finish   func()     // stops the clients and checks their results
 }
 
-// fault is something that goes wrong. Its function causes it, calls hold for as long as it
-// lasts, and repairs it.
+// fault is an injectable failure. inject causes it, calls hold, which blocks for the fault's
+// duration, and then repairs it.
 type fault struct {
 	name   string
 	inject func(r *rand.Rand, hold func())
 }
 
-// runExploration calls play for each seed, and then finishes the workloads that it added.
+// runExploration calls play for each seed, and then finishes the workloads that play added.
 func runExploration(t *testing.T, play func(t *testing.T, x *exploration)) {
-	playSeeds(t, 1, func(t *testing.T, seed uint64) {
+	runSeeds(t, 1, func(t *testing.T, seed uint64) {
 		x := newExploration(t, seed)
 		play(t, x)
 		x.finish()
@@ -51,14 +51,14 @@ func newExploration(t *testing.T, seed uint64) *exploration {
 	return &exploration{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 0))}
 }
 
-// add adds workloads, and waits until they are under way.
+// add adds workloads and waits until they make progress.
 func (x *exploration) add(workloads ...workload) {
 	x.t.Helper()
 	x.workloads = append(x.workloads, workloads...)
 	x.awaitProgress()
 }
 
-// inject injects a fault, repairs it at once, and waits until the workloads have recovered.
+// inject injects a fault, repairs it immediately, and waits for the workloads to recover.
 func (x *exploration) inject(f fault) {
 	x.t.Helper()
 	x.t.Logf("%s %s", time.Now().Format("15:04:05.000"), f.name)
@@ -66,8 +66,8 @@ func (x *exploration) inject(f fault) {
 	x.awaitProgress()
 }
 
-// injectAtRandom injects faults for 20 s while the monitors run. Faults from the same list
-// follow each other; faults from different lists overlap.
+// injectAtRandom injects faults for 20 s while the monitors run. Faults from the same list run
+// one at a time; faults from different lists overlap.
 func (x *exploration) injectAtRandom(lists ...[]fault) {
 	until := time.Now().Add(20 * time.Second)
 	running := func() bool { return time.Now().Before(until) && !x.t.Failed() }
@@ -125,34 +125,34 @@ func (x *exploration) awaitProgress() {
 	}
 }
 
-// playSeeds plays a test's seeds, and returns when one has failed.
-func playSeeds(t *testing.T, smallest int, play func(t *testing.T, seed uint64)) {
+// runSeeds runs a subtest for each seed and stops at the first failure.
+func runSeeds(t *testing.T, smallest int, play func(t *testing.T, seed uint64)) {
 	t.Parallel()
 	for seed := range explore.Seeds(t, smallest) {
 		if !t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { play(t, seed) }) {
-			t.Log("a seed repeats what is done to these processes, not their timing: it may take several runs to fail again")
+			t.Log("a seed determines the faults but not their timing, so reproducing this failure may take several runs")
 		}
 	}
 }
 
-// patient returns how long an exploration waits for something that must happen. A plain
-// `go test` has no limit, because a slow machine must not fail it.
-func patient() time.Duration {
+// waitLimit returns how long an exploration waits for an expected event. A plain `go test` has no
+// limit, so that it cannot fail on a slow machine.
+func waitLimit() time.Duration {
 	if explore.Long() {
 		return 5 * time.Minute
 	}
 	return math.MaxInt64
 }
 
-// await polls until done reports true, or the test has failed.
+// await polls until done returns true or the test has failed.
 func await(t testing.TB, what string, done func() bool) {
 	t.Helper()
 	for began := time.Now(); !done(); time.Sleep(5 * time.Millisecond) {
 		if t.Failed() {
 			t.FailNow()
 		}
-		if time.Since(began) > patient() {
-			t.Fatalf("waiting for %s since %v", what, began.Format(time.TimeOnly))
+		if time.Since(began) > waitLimit() {
+			t.Fatalf("timed out waiting for %s (since %v)", what, began.Format(time.TimeOnly))
 		}
 	}
 }
@@ -173,5 +173,5 @@ func startGoroutines(t testing.TB, n int, run func(ctx context.Context, worker i
 	return stop
 }
 
-// pick returns a random choice.
+// pick returns one of the choices at random.
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }

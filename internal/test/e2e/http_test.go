@@ -19,8 +19,8 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// byHTTP asks a server by HTTP; a body makes it a POST.
-func byHTTP(ctx context.Context, address, path, body string) (code int, answer string) {
+// httpCall sends a GET request, or a POST request if body is not empty.
+func httpCall(ctx context.Context, address, path, body string) (code int, response string) {
 	verb := http.MethodGet
 	if body != "" {
 		verb = http.MethodPost
@@ -44,9 +44,9 @@ func byHTTP(ctx context.Context, address, path, body string) (code int, answer s
 	return resp.StatusCode, string(text)
 }
 
-// TestReadinessWithADiskThatHangs: a server whose disk does not sync reports it by HTTP and
-// by gRPC, though nobody writes, and is ready when the disk goes on.
-func TestReadinessWithADiskThatHangs(t *testing.T) {
+// TestReadinessWithStalledDisk checks that an idle server reports a stalled disk over both HTTP and
+// gRPC, and becomes ready again when the disk recovers.
+func TestReadinessWithStalledDisk(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("strace"); err != nil {
 		if os.Getenv("CI") != "" {
@@ -57,12 +57,12 @@ func TestReadinessWithADiskThatHangs(t *testing.T) {
 	at := freeAddress(t)
 	srv := startServer(t, "--data-dir", t.TempDir(), "--http-address", at)
 	ctx, health := t.Context(), healthpb.NewHealthClient(srv.dial())
-	until := func(code int, says string, serving healthpb.HealthCheckResponse_ServingStatus) {
+	until := func(code int, want string, serving healthpb.HealthCheckResponse_ServingStatus) {
 		t.Helper()
 		waitFor(t, ctx, func() bool {
-			got, answer := byHTTP(ctx, at, "/readyz", "")
+			got, response := httpCall(ctx, at, "/readyz", "")
 			checked, _ := health.Check(ctx, &healthpb.HealthCheckRequest{})
-			return got == code && strings.Contains(answer, says) && checked.GetStatus() == serving
+			return got == code && strings.Contains(response, want) && checked.GetStatus() == serving
 		})
 	}
 	until(http.StatusOK, "ready", healthpb.HealthCheckResponse_SERVING)
@@ -72,24 +72,23 @@ func TestReadinessWithADiskThatHangs(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(http.StatusServiceUnavailable, "not ready: the disk hangs: a write has taken ", healthpb.HealthCheckResponse_NOT_SERVING)
-	if code, answer := byHTTP(ctx, at, "/livez", ""); code != http.StatusOK {
-		t.Errorf("alive: %d %s", code, answer)
+	if code, response := httpCall(ctx, at, "/livez", ""); code != http.StatusOK {
+		t.Errorf("/livez: %d %s", code, response)
 	}
 	hang.Process.Signal(os.Interrupt)
 	hang.Wait()
 	until(http.StatusOK, "ready", healthpb.HealthCheckResponse_SERVING)
 }
 
-// TestAttackHTTP: connections by HTTP that send nothing, stop in the middle of a
-// request, or read nothing of long lists, hold up neither others by HTTP nor
-// those by gRPC.
+// TestAttackHTTP checks that HTTP connections that send nothing, stall in mid-request or never
+// read a large listing do not block other HTTP or gRPC clients.
 func TestAttackHTTP(t *testing.T) {
 	t.Parallel()
 	at := freeAddress(t)
 	srv := startServer(t, "--in-memory", "--http-address", at)
-	ctx, quiet := t.Context(), srv.client()
-	lists(t, ctx, quiet)
-	before, peak := srv.memory(), srv.peak()
+	ctx, victim := t.Context(), srv.client()
+	createLargeListing(t, ctx, victim)
+	before, peak := srv.memory(), srv.samplePeakMemory()
 	half := "POST /v1/leases/keep-alive HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 1000000\r\n\r\n" + strings.Repeat(" ", 900_000)
 	conns := 90
 	if explore.Long() {
@@ -106,32 +105,32 @@ func TestAttackHTTP(t *testing.T) {
 			conn.(*net.TCPConn).SetReadBuffer(4 << 10)
 			fmt.Fprint(conn, strings.Repeat("GET /v1/locks/list?pageSize=1000 HTTP/1.1\r\nHost: localhost\r\n\r\n", 8))
 		case 1:
-			go fmt.Fprint(conn, half) // until the server reads on, or the test ends
+			go fmt.Fprint(conn, half) // blocks until the server reads it or the test ends
 		}
 	}
 	for range 5 {
-		if lock, err := quiet.Acquire(ctx, "quiet"); err != nil {
-			t.Errorf("another client by gRPC: %v", err)
+		if lock, err := victim.Acquire(ctx, "quiet"); err != nil {
+			t.Errorf("legitimate gRPC client: %v", err)
 		} else if err := lock.Release(ctx); err != nil {
 			t.Error(err)
 		}
 		for _, path := range []string{"/v1/locks/list?prefix=listed/1&pageSize=10", "/readyz"} {
-			code, answer := byHTTP(ctx, at, path, "")
-			for path == "/readyz" && strings.Contains(answer, "no leader answers") { // the probe itself allows only a second
-				code, answer = byHTTP(ctx, at, path, "")
+			code, response := httpCall(ctx, at, path, "")
+			for path == "/readyz" && strings.Contains(response, "no leader answers") { // the readiness probe times out after one second
+				code, response = httpCall(ctx, at, path, "")
 			}
 			if code != 200 {
-				t.Errorf("another client by HTTP: %s: %d %.200s", path, code, answer)
+				t.Errorf("legitimate HTTP client: %s: %d %.200s", path, code, response)
 			}
 		}
 	}
 	if most := peak(); most > before+600<<20 {
-		t.Errorf("the server took %d MiB, and %d before", most>>20, before>>20)
+		t.Errorf("the server used %d MiB, up from %d", most>>20, before>>20)
 	}
 }
 
-// scriptOfTheDocs is that of docs/http.md, for a server at an address.
-func scriptOfTheDocs(t *testing.T, at string, changes ...[2]string) string {
+// docsScript returns the script from docs/http.md with the given server address and replacements.
+func docsScript(t *testing.T, at string, changes ...[2]string) string {
 	t.Helper()
 	docs, err := os.ReadFile("../../../docs/http.md")
 	if err != nil {
@@ -151,9 +150,9 @@ func scriptOfTheDocs(t *testing.T, at string, changes ...[2]string) string {
 	return script
 }
 
-// TestTheScriptOfTheDocsInAnotherCluster: when another cluster answers, the script ends its
-// command, and does not renew the lease that has the number of its own there.
-func TestTheScriptOfTheDocsInAnotherCluster(t *testing.T) {
+// TestDocsScriptDetectsAnotherCluster checks that when a different cluster responds, the script
+// stops its command and does not renew that cluster's lease with the same ID.
+func TestDocsScriptDetectsAnotherCluster(t *testing.T) {
 	t.Parallel()
 	at, there := freeAddress(t), t.TempDir()
 	srv := startServer(t, "--http-address", at, "--data-dir", there)
@@ -164,7 +163,7 @@ func TestTheScriptOfTheDocsInAnotherCluster(t *testing.T) {
 	srv.args = []string{"--http-address", at, "--data-dir", t.TempDir()}
 	srv.start()
 	started := t.TempDir() + "/started"
-	cmd := exec.CommandContext(t.Context(), "bash", "-c", scriptOfTheDocs(t, at, [2]string{"read -t 8", "read -t 2"}), "locked", "a", "sh", "-c", "echo $$ >"+started+"; exec sleep 1000")
+	cmd := exec.CommandContext(t.Context(), "bash", "-c", docsScript(t, at, [2]string{"read -t 8", "read -t 2"}), "locked", "a", "sh", "-c", "echo $$ >"+started+"; exec sleep 1000")
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -174,34 +173,34 @@ func TestTheScriptOfTheDocsInAnotherCluster(t *testing.T) {
 	srv.start()
 	cmd.Wait()
 	if alive(child) {
-		t.Error("the script has ended before its command")
+		t.Error("the script exited before its command")
 	}
 	if out := srv.must("lock", "get", "a"); !strings.Contains(out, "held") {
 		t.Errorf("the lock in the other cluster: %s", out)
 	}
 }
 
-// TestTheScriptOfTheDocsIsKilled: then its command ends, and nobody renews its lock.
-func TestTheScriptOfTheDocsIsKilled(t *testing.T) {
+// TestDocsScriptKilled checks that killing the script stops both its command and the renewals.
+func TestDocsScriptKilled(t *testing.T) {
 	t.Parallel()
 	at := freeAddress(t)
 	srv := startServer(t, "--in-memory", "--http-address", at)
-	script := scriptOfTheDocs(t, at, [2]string{`\"30s\"`, `\"4s\"`}, [2]string{"read -t 8", "read -t 1"}, [2]string{"wait $command", "echo waits; wait $command"})
+	script := docsScript(t, at, [2]string{`\"30s\"`, `\"4s\"`}, [2]string{"read -t 8", "read -t 1"}, [2]string{"wait $command", "echo waits; wait $command"})
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", script, "locked", "a", "sleep", "1000")
-	out, err := cmd.StdoutPipe() // which ends with the last process that the script has begun
+	out, err := cmd.StdoutPipe() // reaches EOF when the script's last descendant exits
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	if said, err := bufio.NewReader(out).ReadString('\n'); said != "waits\n" {
-		t.Fatalf("%v: %q", err, said)
+	if printed, err := bufio.NewReader(out).ReadString('\n'); printed != "waits\n" {
+		t.Fatalf("%v: %q", err, printed)
 	}
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	io.Copy(io.Discard, out)
 	cmd.Wait()
-	srv.free("a")
+	srv.awaitFree("a")
 }

@@ -22,23 +22,21 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// lockState is a lock as a register of tokens: the holder's, and the last token
-// granted.
+// lockState models a lock as the holder's token and the last token granted.
 type lockState struct{ holder, last uint64 }
 
 type lockOp struct {
 	kind  string // "acquire", "release", "get", "check"
 	key   string
-	token uint64 // of release and check
+	token uint64 // for release and check
 }
 
-type lockAnswer struct {
+type lockResult struct {
 	ok    bool   // granted, released, live
 	token uint64 // granted, or read
 }
 
-// lockModel is what a linearizable lock service does. Leases outlast the run,
-// so nothing expires.
+// lockModel specifies a linearizable lock service. Leases outlast the test, so nothing expires.
 var lockModel = porcupine.Model{
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
 		byKey := map[string][]porcupine.Operation{}
@@ -58,7 +56,7 @@ var lockModel = porcupine.Model{
 	},
 	Init: func() any { return lockState{} },
 	Step: func(state, input, output any) (bool, any) {
-		s, in, out := state.(lockState), input.(lockOp), output.(lockAnswer)
+		s, in, out := state.(lockState), input.(lockOp), output.(lockResult)
 		switch in.kind {
 		case "acquire":
 			if !out.ok {
@@ -77,23 +75,23 @@ var lockModel = porcupine.Model{
 	DescribeState:     func(state any) string { return fmt.Sprintf("%+v", state) },
 }
 
-// TestModelTellsBadHistories: the model must reject bad histories.
-func TestModelTellsBadHistories(t *testing.T) {
+// TestModelRejectsInvalidHistories checks the model against known good and bad histories.
+func TestModelRejectsInvalidHistories(t *testing.T) {
 	op := func(call, ret int64, kind string, token uint64, ok bool, got uint64) porcupine.Operation {
-		return porcupine.Operation{Call: call, Return: ret, Input: lockOp{kind, "a", token}, Output: lockAnswer{ok, got}}
+		return porcupine.Operation{Call: call, Return: ret, Input: lockOp{kind, "a", token}, Output: lockResult{ok, got}}
 	}
 	for name, c := range map[string]struct {
 		good    bool
 		history []porcupine.Operation
 	}{
-		"in turn":                  {true, []porcupine.Operation{op(1, 2, "acquire", 0, true, 1), op(3, 4, "release", 1, true, 0), op(5, 6, "acquire", 0, true, 2)}},
-		"two hold":                 {false, []porcupine.Operation{op(1, 2, "acquire", 0, true, 1), op(3, 4, "acquire", 0, true, 2)}},
-		"a token falls":            {false, []porcupine.Operation{op(1, 2, "acquire", 0, true, 5), op(3, 4, "release", 5, true, 0), op(5, 6, "acquire", 0, true, 4)}},
-		"a stale read":             {false, []porcupine.Operation{op(1, 2, "acquire", 0, true, 1), op(3, 4, "get", 0, false, 0)}},
-		"a read in the middle":     {true, []porcupine.Operation{op(1, 4, "acquire", 0, true, 1), op(2, 3, "get", 0, false, 0)}},
-		"refused by a free lock":   {false, []porcupine.Operation{op(1, 2, "acquire", 0, false, 0)}},
-		"live after its release":   {false, []porcupine.Operation{op(1, 2, "acquire", 0, true, 1), op(3, 4, "release", 1, true, 0), op(5, 6, "check", 1, true, 0)}},
-		"an acknowledged one lost": {false, []porcupine.Operation{op(1, 2, "acquire", 0, true, 1), op(3, 4, "get", 0, true, 0)}},
+		"in turn":                 {true, []porcupine.Operation{op(1, 2, "acquire", 0, true, 1), op(3, 4, "release", 1, true, 0), op(5, 6, "acquire", 0, true, 2)}},
+		"two holders":             {false, []porcupine.Operation{op(1, 2, "acquire", 0, true, 1), op(3, 4, "acquire", 0, true, 2)}},
+		"token decreases":         {false, []porcupine.Operation{op(1, 2, "acquire", 0, true, 5), op(3, 4, "release", 5, true, 0), op(5, 6, "acquire", 0, true, 4)}},
+		"a stale read":            {false, []porcupine.Operation{op(1, 2, "acquire", 0, true, 1), op(3, 4, "get", 0, false, 0)}},
+		"a concurrent read":       {true, []porcupine.Operation{op(1, 4, "acquire", 0, true, 1), op(2, 3, "get", 0, false, 0)}},
+		"free lock refused":       {false, []porcupine.Operation{op(1, 2, "acquire", 0, false, 0)}},
+		"live after its release":  {false, []porcupine.Operation{op(1, 2, "acquire", 0, true, 1), op(3, 4, "release", 1, true, 0), op(5, 6, "check", 1, true, 0)}},
+		"acknowledged grant lost": {false, []porcupine.Operation{op(1, 2, "acquire", 0, true, 1), op(3, 4, "get", 0, true, 0)}},
 	} {
 		if got := porcupine.CheckOperations(lockModel, c.history); got != c.good {
 			t.Errorf("%s: %v", name, got)
@@ -101,10 +99,10 @@ func TestModelTellsBadHistories(t *testing.T) {
 	}
 }
 
-// linear has callers take, release and read locks, without leases that end. There must be
-// an order in which a single lock service would have given the same answers. Half of the
-// callers make single calls, the others share streams.
-type linear struct {
+// linearWorkload has callers acquire, release and read locks whose leases never expire. There must
+// be an order in which a single lock service would have returned the same responses. Half of the
+// callers make unary calls, and the rest share streams.
+type linearWorkload struct {
 	t        *testing.T
 	begin    time.Time
 	ended    atomic.Bool
@@ -120,11 +118,11 @@ func startLinear(t *testing.T, endpoints []string, seed uint64) workload {
 	if explore.Long() {
 		keys, callers = 4, 8
 	}
-	l := &linear{t: t, begin: time.Now()}
+	l := &linearWorkload{t: t, begin: time.Now()}
 	for key := range keys {
-		var lines []*line
+		var lines []*endpointConn
 		for _, e := range endpoints {
-			line := newLine(l.t, e)
+			line := newEndpointConn(l.t, e)
 			t.Cleanup(line.close)
 			lines = append(lines, line)
 		}
@@ -137,51 +135,50 @@ func startLinear(t *testing.T, endpoints []string, seed uint64) workload {
 	return workload{name: "linearizable calls", progress: l.progress, finish: l.finish}
 }
 
-func (l *linear) progress() int {
+func (l *linearWorkload) progress() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.history)
 }
 
-// finish ends the calls, and checks that they are linearizable.
-func (l *linear) finish() {
+// finish stops the callers and checks that the history is linearizable.
+func (l *linearWorkload) finish() {
 	l.ended.Store(true)
 	l.callers.Wait()
 	if l.t.Failed() {
 		return
 	}
-	if got := porcupine.CheckOperationsTimeout(lockModel, l.history, patient()); got != porcupine.Ok { // Unknown is a failure too
+	if got := porcupine.CheckOperationsTimeout(lockModel, l.history, waitLimit()); got != porcupine.Ok { // Unknown is a failure too
 		l.t.Errorf("%d calls are not linearizable: %v", len(l.history), got)
 	}
 }
 
-// line is how the callers of one lock reach one endpoint: a connection, and a
-// stream on it.
-type line struct {
+// endpointConn is the connection and stream that one lock's callers share to reach one endpoint.
+type endpointConn struct {
 	pb.LockServiceClient
 	conn *grpc.ClientConn
 
 	mu      sync.Mutex
 	stream  grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]
-	end     context.CancelFunc // of the stream
-	last    uint64             // id of an operation
+	end     context.CancelFunc // cancels the stream
+	last    uint64             // last operation ID
 	waiting map[uint64]chan *pb.Answer
 	group   sync.WaitGroup
 }
 
-func newLine(t *testing.T, endpoint string) *line {
+func newEndpointConn(t *testing.T, endpoint string) *endpointConn {
 	conn := connect(t, endpoint)
-	return &line{LockServiceClient: pb.NewLockServiceClient(conn), conn: conn}
+	return &endpointConn{LockServiceClient: pb.NewLockServiceClient(conn), conn: conn}
 }
 
-func (l *line) close() {
+func (l *endpointConn) close() {
 	l.conn.Close()
 	l.group.Wait()
 }
 
 // do runs an operation on the stream, and returns its failure as the error that
 // a unary call would return.
-func (l *line) do(ctx context.Context, op *pb.Operation) (*pb.Answer, error) {
+func (l *endpointConn) do(ctx context.Context, op *pb.Operation) (*pb.Answer, error) {
 	answer := make(chan *pb.Answer, 1)
 	l.mu.Lock()
 	if l.stream == nil {
@@ -198,7 +195,7 @@ func (l *line) do(ctx context.Context, op *pb.Operation) (*pb.Answer, error) {
 	l.last++
 	op.Id = l.last
 	l.waiting[op.Id] = answer
-	l.stream.Send(&pb.MultiplexRequest{Operations: []*pb.Operation{op}}) // after an error the stream ends, and answers
+	l.stream.Send(&pb.MultiplexRequest{Operations: []*pb.Operation{op}}) // on error the stream fails, and listen unblocks the caller
 	l.mu.Unlock()
 	select {
 	case a := <-answer:
@@ -218,7 +215,7 @@ func (l *line) do(ctx context.Context, op *pb.Operation) (*pb.Answer, error) {
 	}
 }
 
-func (l *line) listen(stream grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]) {
+func (l *endpointConn) listen(stream grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]) {
 	for {
 		m, err := stream.Recv()
 		l.mu.Lock()
@@ -241,11 +238,11 @@ func (l *line) listen(stream grpc.BidiStreamingClient[pb.MultiplexRequest, pb.Mu
 	}
 }
 
-// caller plays one client that wants a lock.
-func (l *linear) caller(ctx context.Context, rng *rand.Rand, n int, key string, lines []*line, streams bool) {
+// caller simulates one client that competes for a lock.
+func (l *linearWorkload) caller(ctx context.Context, rng *rand.Rand, n int, key string, lines []*endpointConn, streams bool) {
 	at := n % len(lines)
-	// try repeats a call until it is answered, and counts the attempts.
-	try := func(fn func(*line) error) (reason string, attempts int, err error) {
+	// try retries a call until it gets a response, and counts the attempts.
+	try := func(fn func(*endpointConn) error) (reason string, attempts int, err error) {
 		for {
 			attempts++
 			err := fn(lines[at])
@@ -264,14 +261,14 @@ func (l *linear) caller(ctx context.Context, rng *rand.Rand, n int, key string, 
 			time.Sleep(time.Duration(5+rng.IntN(20)) * time.Millisecond)
 		}
 	}
-	acquire := func(s *line, r *pb.AcquireRequest) (*pb.AcquireResponse, error) {
+	acquire := func(s *endpointConn, r *pb.AcquireRequest) (*pb.AcquireResponse, error) {
 		if !streams {
 			return s.Acquire(ctx, r)
 		}
 		a, err := s.do(ctx, &pb.Operation{Call: &pb.Operation_Acquire{Acquire: r}})
 		return a.GetAcquire(), err
 	}
-	release := func(s *line, r *pb.ReleaseRequest) (err error) {
+	release := func(s *endpointConn, r *pb.ReleaseRequest) (err error) {
 		if streams {
 			_, err = s.do(ctx, &pb.Operation{Call: &pb.Operation_Release{Release: r}})
 		} else {
@@ -279,14 +276,14 @@ func (l *linear) caller(ctx context.Context, rng *rand.Rand, n int, key string, 
 		}
 		return err
 	}
-	check := func(s *line, r *pb.CheckTokenRequest) (*pb.CheckTokenResponse, error) {
+	check := func(s *endpointConn, r *pb.CheckTokenRequest) (*pb.CheckTokenResponse, error) {
 		if !streams {
 			return s.CheckToken(ctx, r)
 		}
 		a, err := s.do(ctx, &pb.Operation{Call: &pb.Operation_CheckToken{CheckToken: r}})
 		return a.GetCheckToken(), err
 	}
-	add := func(call time.Time, in lockOp, out lockAnswer) {
+	add := func(call time.Time, in lockOp, out lockResult) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.history = append(l.history, porcupine.Operation{ClientId: n, Call: int64(call.Sub(l.begin)), Return: int64(time.Since(l.begin)), Input: in, Output: out})
@@ -303,23 +300,23 @@ func (l *linear) caller(ctx context.Context, rng *rand.Rand, n int, key string, 
 			if token == 0 {
 				return
 			}
-			k = 0 // its release
+			k = 0 // force a release
 		}
 		switch {
 		case token != 0 && k < 5:
-			_, _, err := try(func(s *line) error {
+			_, _, err := try(func(s *endpointConn) error {
 				return release(s, &pb.ReleaseRequest{LeaseId: leaseID, Name: key, Token: token})
 			})
 			if err != nil {
 				fail("release of token %d: %v", token, err)
 				return
 			}
-			add(call, lockOp{"release", key, token}, lockAnswer{ok: true})
+			add(call, lockOp{"release", key, token}, lockResult{ok: true})
 			last, token = token, 0
 		case token == 0 && k < 5:
 			id := l.requests.Add(1)
 			var g *pb.Hold
-			reason, attempts, err := try(func(s *line) error {
+			reason, attempts, err := try(func(s *endpointConn) error {
 				resp, err := acquire(s, &pb.AcquireRequest{RequestId: id, Names: []string{key}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Hour)})
 				g = resp.GetHold()
 				return err
@@ -327,18 +324,18 @@ func (l *linear) caller(ctx context.Context, rng *rand.Rand, n int, key string, 
 			switch {
 			case err == nil:
 				token, leaseID = g.GetToken(), g.GetLeaseId()
-				add(call, lockOp{"acquire", key, 0}, lockAnswer{true, token})
+				add(call, lockOp{"acquire", key, 0}, lockResult{true, token})
 			case reason == "LOCK_HELD":
-				add(call, lockOp{"acquire", key, 0}, lockAnswer{})
+				add(call, lockOp{"acquire", key, 0}, lockResult{})
 			case reason == "REQUEST_ENDED" && attempts > 1:
-				// An attempt whose answer was lost was refused.
+				// An earlier attempt was refused, and its response was lost.
 			default:
 				fail("acquire: %v", err)
 				return
 			}
 		case k < 7:
 			var held uint64
-			if _, _, err := try(func(s *line) error {
+			if _, _, err := try(func(s *endpointConn) error {
 				resp, err := s.Get(ctx, &pb.GetRequest{Name: key})
 				held = 0
 				for _, h := range resp.GetLock().GetHolders() {
@@ -349,10 +346,10 @@ func (l *linear) caller(ctx context.Context, rng *rand.Rand, n int, key string, 
 				fail("get: %v", err)
 				return
 			}
-			add(call, lockOp{"get", key, 0}, lockAnswer{token: held})
+			add(call, lockOp{"get", key, 0}, lockResult{token: held})
 		case max(token, last) != 0:
 			var live bool
-			if _, _, err := try(func(s *line) error {
+			if _, _, err := try(func(s *endpointConn) error {
 				resp, err := check(s, &pb.CheckTokenRequest{Name: key, Token: max(token, last)})
 				live = resp.GetLive()
 				return err
@@ -360,7 +357,7 @@ func (l *linear) caller(ctx context.Context, rng *rand.Rand, n int, key string, 
 				fail("check: %v", err)
 				return
 			}
-			add(call, lockOp{"check", key, max(token, last)}, lockAnswer{ok: live})
+			add(call, lockOp{"check", key, max(token, last)}, lockResult{ok: live})
 		}
 	}
 }

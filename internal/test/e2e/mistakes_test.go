@@ -21,13 +21,13 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// TestMistakes lets an operator make mistakes with a cluster of three, each
-// repaired as the docs say, while members are killed, stopped, cut off and
-// started: directories are lost, copied, set back and used twice, members get
-// other addresses and lists, leave and come back, and in the end two of three
-// are lost. Meanwhile locks are granted. No token may be granted twice, no
-// acknowledged grant may be lost unless the operator ran recover, and the
-// members' states must be equal in the end. A plain `go test` makes one mistake.
+// TestMistakes simulates operator mistakes on a three-member cluster and repairs each one as the
+// docs describe. Data directories are lost, copied, rolled back and used twice. Members get wrong
+// addresses and member lists, leave and rejoin, and finally two of the three are lost. Meanwhile
+// members are killed, stopped, partitioned and restarted, and clients acquire locks.
+//
+// No token may be granted twice, no acknowledged grant may be lost unless the operator ran
+// recover, and all members must end up with the same state. A plain `go test` makes one mistake.
 func TestMistakes(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {
 		o := newOperator(t, x.rng)
@@ -64,22 +64,22 @@ func TestMistakes(t *testing.T) {
 	})
 }
 
-// operator has a cluster of three members, and makes mistakes.
+// operator runs a three-member cluster and makes mistakes.
 type operator struct {
 	*group
 	rng    *rand.Rand
 	client *client.Client
 
-	mu    sync.Mutex
-	acked []believe.Hold    // grants that the cluster must have
-	by    map[uint64]string // lock by token, of all grants ever
+	mu          sync.Mutex
+	acked       []believe.Hold    // grants that the cluster must have
+	lockByToken map[uint64]string // lock name by token, for every grant so far
 }
 
 func newOperator(t *testing.T, rng *rand.Rand) *operator {
-	o := &operator{group: startGroup(t, "--drain-timeout", "1s"), rng: rng, by: map[uint64]string{}}
+	o := &operator{group: startGroup(t, "--drain-timeout", "1s"), rng: rng, lockByToken: map[uint64]string{}}
 	o.client = newClient(t, o.endpoints())
-	o.healthy(3)
-	for _, m := range o.members { // until it has the first entry, a wrong list of another ends it
+	o.awaitHealthy(3)
+	for _, m := range o.members { // a member without its first entry exits if it sees another node's wrong member list
 		await(t, "the first entry of "+m.id, func() bool {
 			s, _ := m.status()
 			return s.GetClusterId() != ""
@@ -88,14 +88,14 @@ func newOperator(t *testing.T, rng *rand.Rand) *operator {
 	return o
 }
 
-// mistake returns the fault that makes a mistake with a random member. It ends when all
-// three members are up again.
+// mistake returns a fault that applies do to a random member and waits until all three members
+// are healthy again.
 func (o *operator) mistake(name string, do func(*member)) fault {
 	return fault{name, func(r *rand.Rand, _ func()) {
 		m := pick(r, o.members...)
 		o.t.Logf("%s: %s", name, m.id)
 		do(m)
-		o.healthy(3)
+		o.awaitHealthy(3)
 	}}
 }
 
@@ -110,24 +110,24 @@ func (o *operator) acquire(name string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	token := uint64(lock.Token())
-	if other, ok := o.by[token]; ok {
+	if other, ok := o.lockByToken[token]; ok {
 		o.t.Errorf("token %d was granted for %s and for %s", token, other, name)
 	}
-	o.by[token], o.acked = name, append(o.acked, believe.Hold{Name: name, Token: token})
+	o.lockByToken[token], o.acked = name, append(o.acked, believe.Hold{Name: name, Token: token})
 }
 
 func (o *operator) grants() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return len(o.by)
+	return len(o.lockByToken)
 }
 
-// check checks that the members have the same locks, and every acknowledged grant. No
-// acquisition may be under way.
+// check verifies that all members have the same locks, including every acknowledged grant. No
+// acquisition may be in flight.
 func (o *operator) check() {
 	o.t.Helper()
-	o.healthy(3)
-	o.sameEverywhere()
+	o.awaitHealthy(3)
+	o.awaitSameLocks()
 	for _, m := range o.members {
 		c := newClient(o.t, []string{m.address})
 		var state believe.State
@@ -154,19 +154,19 @@ func (o *operator) cli(args ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// must repeats a command until it succeeds, because an election may be under way.
+// must retries a command until it succeeds, because an election may be in progress.
 func (o *operator) must(args ...string) {
 	o.t.Helper()
 	line := "distlock " + strings.Join(args, " ")
 	await(o.t, line, func() bool {
 		out, err := o.cli(args...)
 		o.t.Logf("%s: %v: %s", line, err, out)
-		return err == nil || strings.Contains(out, "there is no member") // an attempt whose outcome was unknown has removed it
+		return err == nil || strings.Contains(out, "there is no member") // an earlier attempt with an unknown outcome removed it
 	})
 }
 
-// healthy waits until n voters are up.
-func (o *operator) healthy(n int) {
+// awaitHealthy waits until n voters are up.
+func (o *operator) awaitHealthy(n int) {
 	o.t.Helper()
 	await(o.t, fmt.Sprint(n, " members"), func() bool {
 		out, err := o.cli("cluster", "members")
@@ -180,26 +180,26 @@ func (o *operator) healthy(n int) {
 	})
 }
 
-// ends waits until a process that must not run ends by itself, with a line that
-// says why.
-func (o *operator) ends(s *server, why ...string) {
+// expectExit waits for a misconfigured process to exit on its own, and checks that its last log
+// line contains one of the given reasons.
+func (o *operator) expectExit(s *server, why ...string) {
 	o.t.Helper()
-	await(o.t, fmt.Sprintf("the end of a process: %q", why), s.ended)
+	await(o.t, fmt.Sprintf("a process to exit with one of %q", why), s.hasExited)
 	last := lastLines(s.logs(), 1)
-	code := 78 // a supervisor must not start it again
+	code := 78 // tells a supervisor not to restart it
 	if strings.Contains(last, "uses it") || strings.Contains(last, "only delete it") || strings.Contains(last, "cannot join") {
-		code = 1 // the other process may end, or the old member be removed
+		code = 1 // a restart may succeed once the other process exits or the old member is removed
 	}
 	if s.cmd.ProcessState.ExitCode() != code || !strings.HasPrefix(last, "distlock: ") || !slices.ContainsFunc(why, func(s string) bool { return strings.Contains(last, s) }) {
-		o.t.Fatalf("it ended with %v, and says\n%s\nwant %q", s.cmd.ProcessState, last, why)
+		o.t.Fatalf("the process exited with %v and logged\n%s\nwant one of %q", s.cmd.ProcessState, last, why)
 	}
 	s.mu.Lock()
 	s.log.Reset()
 	s.mu.Unlock()
 }
 
-// stranger starts a process beside the members.
-func (o *operator) stranger(args ...string) *server {
+// spawnOutsider starts a server that is not one of the members.
+func (o *operator) spawnOutsider(args ...string) *server {
 	s := newServer(o.t, args...)
 	s.spawn()
 	return s
@@ -217,7 +217,7 @@ func (o *operator) loseDir(m *member) {
 	}
 }
 
-func (o *operator) copyOf(dir string) string {
+func (o *operator) copyDir(dir string) string {
 	var out []byte
 	var err error
 	for range 20 { // a file may vanish from a directory in use
@@ -230,8 +230,7 @@ func (o *operator) copyOf(dir string) string {
 	return ""
 }
 
-// disturb kills, stops or cuts off a member now and then; the member recovers
-// by itself.
+// disturb may kill, stop or partition a random member. The member recovers without help.
 func (o *operator) disturb() {
 	switch m := pick(o.rng, o.members...); o.rng.IntN(5) {
 	case 0:
@@ -243,21 +242,21 @@ func (o *operator) disturb() {
 	}
 }
 
-// cut cuts a member off for a while, from one or both others, in one or both
-// directions; the next step does not wait for the end of it.
+// cut partitions a member from one or both of the others, in one or both directions. It returns
+// immediately, and the partition heals after a random delay.
 func (o *operator) cut(m *member) {
-	var ways []way
+	var links []link
 	for _, other := range o.others(m) {
-		for _, w := range []way{{m.id, other.id}, {other.id, m.id}} {
+		for _, w := range []link{{m.id, other.id}, {other.id, m.id}} {
 			if o.rng.IntN(4) > 0 {
-				ways = append(ways, w)
+				links = append(links, w)
 			}
 		}
 	}
 	d := time.Duration(o.rng.IntN(4000)) * time.Millisecond
-	o.t.Logf("cut for %v: %v", d, ways)
-	o.net.set(true, ways...)
-	time.AfterFunc(d, o.net.mend)
+	o.t.Logf("cut for %v: %v", d, links)
+	o.net.set(true, links...)
+	time.AfterFunc(d, o.net.heal)
 }
 
 func (o *operator) crash(m *member) {
@@ -273,28 +272,28 @@ func (o *operator) pause(m *member) {
 	m.signal(syscall.SIGCONT)
 }
 
-// wipe loses a member's directory, and starts the member as usual. It is
-// refused, and replaced.
+// wipe removes a member's directory and starts the member as usual. The cluster rejects it, and
+// the operator replaces it.
 func (o *operator) wipe(m *member) {
 	o.loseDir(m)
 	m.spawn()
-	o.ends(m.server, "another data directory")
+	o.expectExit(m.server, "another data directory")
 	if o.rng.IntN(2) == 0 {
 		o.crash(pick(o.rng, o.others(m)...))
-		o.healthy(2)
+		o.awaitHealthy(2)
 	}
 	o.replace(m)
 }
 
-// wipeAndJoin loses a directory and joins without the removal.
+// wipeAndJoin removes a member's directory and rejoins without removing the old member first.
 func (o *operator) wipeAndJoin(m *member) {
 	o.loseDir(m)
 	o.join(m, pick(o.rng, o.others(m)...))
-	o.ends(m.server, "another data directory")
+	o.expectExit(m.server, "another data directory")
 	o.replace(m)
 }
 
-// replace replaces a member whose directory is gone by a new one of its name.
+// replace replaces a member that lost its directory with a new member of the same name.
 func (o *operator) replace(m *member) {
 	o.must("cluster", "remove", m.id)
 	if _, err := os.Stat(m.dataDir); err == nil {
@@ -303,60 +302,60 @@ func (o *operator) replace(m *member) {
 	o.join(m, pick(o.rng, o.others(m)...))
 }
 
-// copyElsewhere starts a copy of a member's directory at an address of its own.
+// copyElsewhere starts a copy of a member's directory at a different address.
 func (o *operator) copyElsewhere(m *member) {
-	dir := o.copyOf(m.dataDir)
-	o.ends(o.stranger("--peer-address", freeAddress(o.t), "--data-dir", dir), "only delete it", "nothing runs at its old address") // the member may be down
+	dir := o.copyDir(m.dataDir)
+	o.expectExit(o.spawnOutsider("--peer-address", freeAddress(o.t), "--data-dir", dir), "only delete it", "nothing runs at its old address") // the member may be down
 }
 
-// copyInPlace starts an older copy of a member's directory instead of it.
+// copyInPlace starts a member from an outdated copy of its directory.
 func (o *operator) copyInPlace(m *member) {
 	m.kill()
-	old := o.copyOf(m.dataDir)
+	old := o.copyDir(m.dataDir)
 	m.spawn()
-	o.healthy(3)
+	o.awaitHealthy(3)
 	m.kill()
 	twin := &server{t: o.t, address: m.address, args: []string{"--peer-address", m.peer, "--peer-listen", m.listen, "--data-dir", old}}
 	twin.spawn()
-	o.ends(twin, "this is start")
+	o.expectExit(twin, "this is start")
 	m.spawn()
 }
 
-// wrongList starts a new node, n9, with a list that has it in the place of a member.
+// wrongList starts a new node, n9, with an initial member list in which it replaces m.
 func (o *operator) wrongList(m *member) {
 	at := freeAddress(o.t)
 	list := "n9=" + at
 	for _, other := range o.others(m) {
 		list += "," + other.id + "=" + other.peer
 	}
-	o.ends(o.stranger("--node-id", "n9", "--peer-address", at, "--data-dir", o.unusedDir(), "--initial-cluster", list), "has a history already")
+	o.expectExit(o.spawnOutsider("--node-id", "n9", "--peer-address", at, "--data-dir", o.unusedDir(), "--initial-cluster", list), "has a history already")
 }
 
-// wrongAddress starts a member where the others do not look for it.
+// wrongAddress starts a member at a peer address that the others do not know.
 func (o *operator) wrongAddress(m *member) {
 	m.kill()
 	usual := m.args
-	m.args = withoutList(slices.Clone(usual))
+	m.args = withoutInitialCluster(slices.Clone(usual))
 	m.args[slices.Index(m.args, "--peer-address")+1] = freeAddress(o.t)
 	m.spawn()
-	o.ends(m.server, "cluster add n", "that has not begun") // it may have nothing yet
+	o.expectExit(m.server, "cluster add n", "that has not begun") // its log may still be empty
 	m.args = usual
 	m.spawn()
 }
 
-// move changes a member's address, as the docs say.
+// move changes a member's address by the documented procedure.
 func (o *operator) move(m *member) {
 	m.kill()
 	o.assignAddress(m)
 	m.args[slices.Index(m.args, "--peer-address")+1] = m.peer
 	m.args[slices.Index(m.args, "--peer-listen")+1] = m.listen
-	m.args = withoutList(m.args)
+	m.args = withoutInitialCluster(m.args)
 	o.must("cluster", "add", m.id, m.peer)
 	m.spawn()
 }
 
-// withoutList drops the initial list, which only a first start needs.
-func withoutList(args []string) []string {
+// withoutInitialCluster removes --initial-cluster, which only the first start needs.
+func withoutInitialCluster(args []string) []string {
 	if at := slices.Index(args, "--initial-cluster"); at >= 0 {
 		return slices.Delete(args, at, at+2)
 	}
@@ -365,23 +364,22 @@ func withoutList(args []string) []string {
 
 // startTwice starts a second process on a member's directory.
 func (o *operator) startTwice(m *member) {
-	o.healthy(3) // it has the directory
-	o.ends(o.stranger("--peer-address", freeAddress(o.t), "--data-dir", m.dataDir), "another")
+	o.awaitHealthy(3) // make sure that the member has locked its directory
+	o.expectExit(o.spawnOutsider("--peer-address", freeAddress(o.t), "--data-dir", m.dataDir), "another")
 }
 
-// leave removes a member that runs, and lets it come back.
+// leave removes a running member and then rejoins it.
 func (o *operator) leave(m *member) {
 	o.must("cluster", "remove", m.id)
-	o.ends(m.server, "was removed from")
+	o.expectExit(m.server, "was removed from")
 	m.spawn()
-	o.ends(m.server, "was removed from")
+	o.expectExit(m.server, "was removed from")
 	o.loseDir(m)
 	o.join(m, pick(o.rng, o.others(m)...))
 }
 
-// loseOthers loses all directories but one, and makes that member a cluster of its
-// own. Grants that had been acknowledged may be lost, but no token is granted
-// again.
+// loseOthers removes all directories but one, and recovers the survivor as a single-member
+// cluster. Acknowledged grants may be lost, but no token may be granted twice.
 func (o *operator) loseOthers(survivor *member) {
 	survivor.kill()
 	for _, m := range o.others(survivor) {
@@ -393,11 +391,11 @@ func (o *operator) loseOthers(survivor *member) {
 	}
 	survivor.args = o.flags(survivor)
 	survivor.spawn()
-	o.healthy(1)
+	o.awaitHealthy(1)
 	for _, m := range o.others(survivor) {
 		o.join(m, survivor)
 	}
-	o.healthy(3)
+	o.awaitHealthy(3)
 	o.acked = nil
 	for i := range 50 {
 		o.acquire(fmt.Sprint("after/", i))

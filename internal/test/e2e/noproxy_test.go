@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestNoProxyOfTheWeb: HTTPS_PROXY is for the web. The client speaks plaintext
-// to a lock service, and must not send it to a proxy.
-func TestNoProxyOfTheWeb(t *testing.T) {
+// TestClientIgnoresWebProxy checks that the client ignores HTTPS_PROXY. That variable is meant for
+// web traffic, and plaintext lock requests must not be sent to a proxy.
+func TestClientIgnoresWebProxy(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
 	proxy, err := net.Listen("tcp", "127.0.0.1:0")
@@ -24,13 +24,13 @@ func TestNoProxyOfTheWeb(t *testing.T) {
 	go func() {
 		defer close(asked)
 		if conn, err := proxy.Accept(); err == nil {
-			t.Error("the proxy was asked")
+			t.Error("the client connected to the proxy")
 			conn.Close()
 			stop()
 		}
 	}()
 	_, port, _ := strings.Cut(s.address, ":")
-	cmd := s.command(ctx, "lock", "ls", "--timeout", "1h", "--endpoints", "LOCALHOST:"+port) // Go asks no proxy for "localhost" and for loopback addresses
+	cmd := s.command(ctx, "lock", "ls", "--timeout", "1h", "--endpoints", "LOCALHOST:"+port) // uppercase, because Go never proxies "localhost" or loopback addresses
 	url := "http://" + proxy.Addr().String()
 	cmd.Env = append(cmd.Env, "HTTPS_PROXY="+url, "https_proxy="+url, "HTTP_PROXY="+url, "NO_PROXY=", "no_proxy=")
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -14,8 +14,8 @@ import (
 	original "github.com/distlock/distlock/proto/distlock"
 )
 
-// TestOriginalService: times, messages, keys and the order of lists are the
-// original's, also after a restart.
+// TestOriginalService checks that expiry times, messages, keys and list order match the original
+// Python tool, including after a restart.
 func TestOriginalService(t *testing.T) {
 	t.Parallel()
 	srv := startServer(t, "--data-dir", t.TempDir(), "--min-ttl", "2s", "--max-ttl", "1h")
@@ -27,7 +27,7 @@ func TestOriginalService(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	take := func(key string, seconds int64) *original.Lock {
+	acquire := func(key string, seconds int64) *original.Lock {
 		t.Helper()
 		k, err := c.AcquireLock(ctx, &original.AcquireLockRequest{Key: key, ExpiresInSeconds: seconds})
 		if err != nil {
@@ -37,32 +37,32 @@ func TestOriginalService(t *testing.T) {
 	}
 	left := func(k *original.Lock) time.Duration { return time.Until(k.GetExpiresAt().AsTime()) }
 
-	// Times beyond this server's bounds.
+	// Durations outside this server's TTL limits are accepted.
 	week, century := 7*24*time.Hour, 100*365*24*time.Hour
-	if k := take("ant", 7*24*3600); !k.GetAcquired() || left(k) < week-time.Minute || left(k) > week {
+	if k := acquire("ant", 7*24*3600); !k.GetAcquired() || left(k) < week-time.Minute || left(k) > week {
 		t.Errorf("for a week: %v, %v left", k, left(k))
 	}
-	if k := take("m", int64(century/time.Second)); !k.GetAcquired() || left(k) < century-time.Minute {
+	if k := acquire("m", int64(century/time.Second)); !k.GetAcquired() || left(k) < century-time.Minute {
 		t.Errorf("for a century: %v, %v left", k, left(k))
 	}
-	if k := take("b", 1); !k.GetAcquired() {
+	if k := acquire("b", 1); !k.GetAcquired() {
 		t.Errorf("for a second: %v", k)
 	}
 	_, err := c.AcquireLock(ctx, &original.AcquireLockRequest{Key: "zebra", ExpiresInSeconds: int64(century/time.Second) + 1})
 	if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "expires_in_seconds: must be from ") {
 		t.Errorf("for more than a century: %v", err)
 	}
-	// A negative time is granted, and has expired.
+	// A negative duration is granted, already expired.
 	for clock := int64(1); clock <= 2; clock++ {
-		if k := take("zebra", -5); !k.GetAcquired() || k.GetClock() != clock || left(k) > -4*time.Second {
+		if k := acquire("zebra", -5); !k.GetAcquired() || k.GetClock() != clock || left(k) > -4*time.Second {
 			t.Errorf("for -5 s: %v, %v left", k, left(k))
 		}
-		// The server has held it for the shortest TTL that there is.
+		// The server holds the lock for the shortest possible TTL.
 		if k, err := c.GetLock(ctx, &original.Lock{Key: "zebra"}); err != nil || k.GetAcquired() || left(k) > time.Millisecond {
 			t.Errorf("after -5 s: %v, %v left (%v)", k, left(k), err)
 		}
 	}
-	// Who held a lock before it was created keeps it, whatever clock is given.
+	// A client that held the lock before CreateLock keeps it, whatever clock a release passes.
 	srv.must("lock", "acquire", "ours", "--ttl", "1h")
 	if _, err := c.CreateLock(ctx, &original.Lock{Key: "ours"}); err != nil {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestOriginalService(t *testing.T) {
 	if _, err := c.ReleaseLock(ctx, &original.Lock{Key: "ours"}); err != nil {
 		t.Fatal(err)
 	}
-	if k := take("ours", 5); k.GetAcquired() {
+	if k := acquire("ours", 5); k.GetAcquired() {
 		t.Errorf("a release with clock 0 broke another client's hold: %v", k)
 	}
 	if _, err := c.DeleteLock(ctx, &original.Lock{Key: "ours"}); err != nil {
@@ -106,11 +106,11 @@ func TestOriginalService(t *testing.T) {
 			got = append(got, k.GetKey())
 		}
 		if strings.Join(got, " ") != strings.Join(want, " ") {
-			t.Errorf("the list is %v, created were %v", got, want)
+			t.Errorf("the list is %v, want %v", got, want)
 		}
 	}
 	list(keys...)
-	// Who is deleted and created again comes last.
+	// A lock that is deleted and recreated is listed last.
 	if _, err := c.DeleteLock(ctx, &original.Lock{Key: "ant"}); err != nil {
 		t.Fatal(err)
 	}
@@ -122,12 +122,13 @@ func TestOriginalService(t *testing.T) {
 	srv.start()
 	c = original.NewDistlockClient(srv.dial())
 	list("zebra", "m", "b", "ant")
-	if k := take("m", 5); k.GetAcquired() {
+	if k := acquire("m", 5); k.GetAcquired() {
 		t.Errorf("a hold for a century is gone after a restart: %v", k)
 	}
 }
 
-// TestOriginalTwoServers in one directory, with the original's flags alone.
+// TestOriginalTwoServers checks that two servers can share a working directory when started with
+// only the original Python tool's flags.
 func TestOriginalTwoServers(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -141,12 +142,12 @@ func TestOriginalTwoServers(t *testing.T) {
 	}
 	first.kill()
 	second.kill()
-	// In the other order, each with its own data.
+	// Restart them in reverse order. Each must find its own data.
 	second.start()
 	first.start()
 	for name, s := range map[string]*server{"first": first, "second": second} {
 		if out := s.must("lock", "ls"); strings.Count(out, "\n") != 2 || !strings.Contains(out, name) {
-			t.Errorf("%s has after the restart:\n%s", name, out)
+			t.Errorf("locks on the %s server after the restart:\n%s", name, out)
 		}
 	}
 }

@@ -17,13 +17,12 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// python is Debian's, as Debian's grpc packages belong to it.
+// python is the system interpreter, which is the one that sees Debian's gRPC packages.
 const python = "/usr/bin/python3"
 
-// TestOriginalProtocol drives the original's protocol from Python, with
-// Debian's python3-grpcio and stubs made by python3-grpc-tools from our copy of
-// the proto: a real foreign client. It needs the build tag "original" because
-// of those packages; see `make original`.
+// TestOriginalProtocol tests the original Python tool's protocol with an independent client:
+// Debian's python3-grpcio, with stubs that python3-grpc-tools generates from our copy of the proto
+// file. It is behind the "original" build tag because it needs those packages; see `make original`.
 func TestOriginalProtocol(t *testing.T) {
 	for _, mode := range [][]string{nil, {"--run-async"}} {
 		t.Run("serve "+strings.Join(mode, " "), func(t *testing.T) { originalProtocol(t, mode) })
@@ -35,7 +34,7 @@ func originalProtocol(t *testing.T, mode []string) {
 	generate := exec.Command(python, "-m", "grpc_tools.protoc", "-I", "../../../proto/distlock",
 		"--python_out="+stubs, "--grpc_python_out="+stubs, "distlock.proto")
 	if out, err := generate.CombinedOutput(); err != nil {
-		t.Fatalf("making Python stubs failed: %v\n%s\nInstall them with: apt-get install python3-grpcio python3-grpc-tools", err, out)
+		t.Fatalf("failed to generate Python stubs: %v\n%s\nInstall them with: apt-get install python3-grpcio python3-grpc-tools", err, out)
 	}
 	srv := startServer(t, append([]string{"--data-dir", t.TempDir()}, mode...)...)
 	ctx := t.Context()
@@ -60,7 +59,7 @@ func originalProtocol(t *testing.T, mode []string) {
 	for lines.Scan() {
 		line := lines.Text()
 		if ask, ok := strings.CutPrefix(line, "ASK "); ok {
-			answer, err := answerOriginal(ctx, srv, c, ask)
+			answer, err := handleClientRequest(ctx, srv, c, ask)
 			if err != nil {
 				answer = "error " + err.Error()
 			}
@@ -75,8 +74,8 @@ func originalProtocol(t *testing.T, mode []string) {
 	}
 }
 
-// answerOriginal does for the Python client what it needs from our side.
-func answerOriginal(ctx context.Context, srv *server, c *client.Client, ask string) (string, error) {
+// handleClientRequest performs an action that the Python client requests from the test.
+func handleClientRequest(ctx context.Context, srv *server, c *client.Client, ask string) (string, error) {
 	words := strings.Fields(ask)
 	switch words[0] {
 	case "restart":

@@ -13,14 +13,13 @@ import (
 	"time"
 )
 
-// partitions stands between the members of a cluster: each member's peer
-// address is a proxy, which learns from the greeting who connects, so that each
-// direction between two members can be cut. What is sent over a cut direction
-// hangs, as if packets were dropped, and goes on once it is mended.
+// partitions simulates the network between cluster members. Each member's peer address is a proxy
+// that identifies the caller from the handshake, so each direction between two members can be cut
+// separately. Data sent over a cut link stalls, as if packets were dropped, until the link heals.
 type partitions struct {
 	t       testing.TB
 	mu      sync.Mutex
-	cut     map[way]bool
+	cut     map[link]bool
 	delay   time.Duration
 	changed chan struct{}
 	open    map[net.Conn]struct{}
@@ -28,10 +27,10 @@ type partitions struct {
 	group   sync.WaitGroup
 }
 
-type way struct{ from, to string }
+type link struct{ from, to string }
 
 func newPartitions(t testing.TB) *partitions {
-	p := &partitions{t: t, cut: make(map[way]bool), changed: make(chan struct{}), open: make(map[net.Conn]struct{})}
+	p := &partitions{t: t, cut: make(map[link]bool), changed: make(chan struct{}), open: make(map[net.Conn]struct{})}
 	t.Cleanup(func() {
 		p.mu.Lock()
 		p.closed = true
@@ -46,8 +45,8 @@ func newPartitions(t testing.TB) *partitions {
 	return p
 }
 
-// before puts a proxy in front of the member to, which listens at address.
-func (p *partitions) before(to, address string) string {
+// addProxy starts a proxy for member to, which listens at address, and returns the proxy's address.
+func (p *partitions) addProxy(to, address string) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		p.t.Fatal(err)
@@ -64,26 +63,26 @@ func (p *partitions) before(to, address string) string {
 			p.group.Add(1)
 			go func() {
 				defer p.group.Done()
-				p.carry(conn, to, address)
+				p.forward(conn, to, address)
 			}()
 		}
 	}()
 	return l.Addr().String()
 }
 
-// set cuts or mends ways.
-func (p *partitions) set(cut bool, ways ...way) {
+// set cuts or restores links.
+func (p *partitions) set(cut bool, links ...link) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, w := range ways {
+	for _, w := range links {
 		p.cut[w] = cut
 	}
 	close(p.changed)
 	p.changed = make(chan struct{})
 }
 
-// slow delays each piece that is sent between members by d.
-func (p *partitions) slow(d time.Duration) {
+// setDelay delays every chunk of data sent between members by d.
+func (p *partitions) setDelay(d time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.delay = d
@@ -101,8 +100,8 @@ func (p *partitions) reset() {
 	}
 }
 
-// mend ends all cuts and delays.
-func (p *partitions) mend() {
+// heal removes all cuts and delays.
+func (p *partitions) heal() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	clear(p.cut)
@@ -111,8 +110,8 @@ func (p *partitions) mend() {
 	p.changed = make(chan struct{})
 }
 
-// pass waits until a way is open; it returns false at the end of the test.
-func (p *partitions) pass(w way) bool {
+// awaitOpen blocks until the link is open. It returns false if the test ends first.
+func (p *partitions) awaitOpen(w link) bool {
 	for {
 		p.mu.Lock()
 		cut, delay, changed, closed := p.cut[w], p.delay, p.changed, p.closed
@@ -146,13 +145,12 @@ func (p *partitions) drop(c net.Conn) {
 	p.mu.Unlock()
 }
 
-func (p *partitions) carry(in net.Conn, to, address string) {
+func (p *partitions) forward(in net.Conn, to, address string) {
 	if !p.track(in) {
 		return
 	}
 	defer p.drop(in)
-	// The greeting: 16 bytes that never change, the kind, and JSON with its
-	// length before it.
+	// The handshake is a fixed 16-byte prefix, a kind byte and length-prefixed JSON.
 	head := make([]byte, 16+1+2)
 	if _, err := io.ReadFull(in, head); err != nil {
 		return
@@ -165,9 +163,9 @@ func (p *partitions) carry(in net.Conn, to, address string) {
 	if err := json.Unmarshal(text, &hello); err != nil {
 		return
 	}
-	name, _, _ := strings.Cut(hello.NodeID, "#") // without its data directory's incarnation
-	there, back := way{name, to}, way{to, name}
-	if !p.pass(there) {
+	name, _, _ := strings.Cut(hello.NodeID, "#") // strip the data directory's incarnation
+	there, back := link{name, to}, link{to, name}
+	if !p.awaitOpen(there) {
 		return
 	}
 	out, err := net.Dial("tcp", address)
@@ -184,12 +182,12 @@ func (p *partitions) carry(in net.Conn, to, address string) {
 	p.copy(out, in, there)
 }
 
-func (p *partitions) copy(to, from net.Conn, w way) {
+func (p *partitions) copy(to, from net.Conn, w link) {
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := from.Read(buf)
 		if n > 0 {
-			if !p.pass(w) {
+			if !p.awaitOpen(w) {
 				return
 			}
 			if _, err := to.Write(buf[:n]); err != nil {
@@ -200,7 +198,7 @@ func (p *partitions) copy(to, from net.Conn, w way) {
 			break
 		}
 	}
-	if p.pass(w) { // a close travels like data
+	if p.awaitOpen(w) { // a cut link also delays the close
 		to.Close()
 		from.Close()
 	}

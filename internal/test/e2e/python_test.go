@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// overTLS calls the original's service as a Python program does: with the
-// authority of the server, and a certificate and key, or none.
+// overTLS is a Python program that calls the original service over TLS. It takes the server's CA
+// and an optional client certificate and key.
 const overTLS = `
 import sys, grpc
 def read(name):
@@ -29,14 +29,14 @@ for method in ("CreateLock", "AcquireLock", "GetLock", "ListLocks"):
     print(method, call(method, b"" if method == "ListLocks" else name))
 `
 
-// TestPythonOverTLS: Python's gRPC accepts the certificates of distlock cert, and
-// its calls are those of the certificate's principal.
+// TestPythonOverTLS checks that Python's gRPC accepts certificates from `distlock cert`, and that
+// its calls are attributed to the certificate's principal.
 func TestPythonOverTLS(t *testing.T) {
 	p := newPKI(t)
 	p.cert("server", "--host", "127.0.0.1")
 	p.cert("client", "alice")
 	srv := startServer(t, p.serverFlags()...)
-	ask := func(cert, key string) string {
+	call := func(cert, key string) string {
 		cmd := exec.CommandContext(t.Context(), python, "-c", overTLS, srv.address, p.file("ca.crt"), cert, key)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
@@ -44,26 +44,26 @@ func TestPythonOverTLS(t *testing.T) {
 		}
 		return string(out)
 	}
-	if out := ask(p.file("alice.crt"), p.file("alice.key")); strings.Count(out, " ok ") != 4 {
+	if out := call(p.file("alice.crt"), p.file("alice.key")); strings.Count(out, " ok ") != 4 {
 		t.Errorf("with a certificate:\n%s", out)
 	}
-	if out := ask("", ""); !strings.Contains(out, "CreateLock ALREADY_EXISTS A lock with key job already exists") || !strings.Contains(out, "GetLock ok") {
+	if out := call("", ""); !strings.Contains(out, "CreateLock ALREADY_EXISTS A lock with key job already exists") || !strings.Contains(out, "GetLock ok") {
 		t.Errorf("without one:\n%s", out)
 	}
-	if out, code := srv.try(append([]string{"lock", "get", "job"}, p.as("alice")...)...); code != 0 || !strings.Contains(out, "cert:alice") {
+	if out, code := srv.try(append([]string{"lock", "get", "job"}, p.clientFlags("alice")...)...); code != 0 || !strings.Contains(out, "cert:alice") {
 		t.Errorf("exit code %d:\n%s", code, out)
 	}
 }
 
-// TestBufCurl: a client that knows nothing of distlock asks the server for its
-// methods, and calls them by hand, with a certificate. It is buf, as `make generate`
-// has it too, and its gRPC is not that of Go or Python.
+// TestBufCurl checks that a generic client with a certificate can discover the methods by
+// reflection and call them. It uses buf, which `make generate` already needs and whose gRPC
+// implementation is independent of the Go and Python ones.
 func TestBufCurl(t *testing.T) {
 	p := newPKI(t)
 	p.cert("server", "--host", "127.0.0.1")
 	p.cert("client", "alice")
 	srv := startServer(t, p.serverFlags()...)
-	ask := func(path string, args ...string) string {
+	call := func(path string, args ...string) string {
 		args = append([]string{"curl", "--protocol", "grpc", "--cacert", p.file("ca.crt"), "--cert", p.file("alice.crt"), "--key", p.file("alice.key"), "https://" + srv.address + path}, args...)
 		out, err := exec.CommandContext(t.Context(), "buf", args...).CombinedOutput()
 		if err != nil {
@@ -71,13 +71,13 @@ func TestBufCurl(t *testing.T) {
 		}
 		return string(out)
 	}
-	if out := ask("", "--list-services"); !strings.Contains(out, "distlock.v1.LockService\n") {
+	if out := call("", "--list-services"); !strings.Contains(out, "distlock.v1.LockService\n") {
 		t.Errorf("the services:\n%s", out)
 	}
-	if out := ask("/distlock.v1.LockService/Acquire", "-d", `{"names": ["job"], "mode": "MODE_EXCLUSIVE", "ttl": "60s"}`); !strings.Contains(out, `"token"`) {
+	if out := call("/distlock.v1.LockService/Acquire", "-d", `{"names": ["job"], "mode": "MODE_EXCLUSIVE", "ttl": "60s"}`); !strings.Contains(out, `"token"`) {
 		t.Errorf("an acquisition:\n%s", out)
 	}
-	if out := ask("/distlock.v1.LockService/Get", "-d", `{"name": "job"}`); !strings.Contains(out, `"cert:alice"`) {
+	if out := call("/distlock.v1.LockService/Get", "-d", `{"name": "job"}`); !strings.Contains(out, `"cert:alice"`) {
 		t.Errorf("the lock:\n%s", out)
 	}
 }

@@ -19,15 +19,14 @@ import (
 	"github.com/distlock/distlock/internal/test/nettest"
 )
 
-// TestRestores restores a backup, or recovers the data of one member, while clients hold
-// locks that may be newer than that data, and do not reach the new cluster. It must not
-// grant a lock while another client relies on it. A plain `go test` does not wait for the
-// end of the grace period.
+// TestRestores restores a backup, or recovers one member's data, while clients hold locks that may
+// be newer than that data and cannot reach the new cluster. The new cluster must not grant a lock
+// that another client still relies on. A plain `go test` does not wait out the grace period.
 func TestRestores(t *testing.T) {
-	runExploration(t, playRestore)
+	runExploration(t, runRestore)
 }
 
-func playRestore(t *testing.T, x *exploration) {
+func runRestore(t *testing.T, x *exploration) {
 	g := newSingle(t)
 	if x.seed%3 == 0 {
 		g = newGroup(t, newPartitions(t), "--election-timeout", "300ms")
@@ -76,10 +75,10 @@ func playRestore(t *testing.T, x *exploration) {
 			how = []string{"cluster", "restore", backup, "--data-dir", m.args[dir]}
 		}
 		t.Logf("%s, a TTL of %v: %s", how[1], ttl, m.must(how...))
-		m.args = withoutList(m.args)
+		m.args = withoutInitialCluster(m.args)
 		m.start()
 	}})
-	for _, name := range locks { // these rivals wait for what the first ones hold
+	for _, name := range locks { // these rivals wait for the locks that the first ones hold
 		compete(name)
 	}
 	if _, err := m.client().TryAcquire(t.Context(), "new"); !errors.Is(err, client.ErrNotAcquired) {

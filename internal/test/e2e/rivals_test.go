@@ -20,12 +20,12 @@ import (
 	"github.com/distlock/distlock/internal/test/nettest"
 )
 
-// earlier returns the directory of an earlier commit, with its distlock and a rival that
-// uses its client.
-func earlier(t *testing.T, commit string) string {
+// buildCommit checks out an earlier commit and builds its distlock binary and a rival that uses
+// its client. It returns the directory that contains both.
+func buildCommit(t *testing.T, commit string) string {
 	t.Helper()
-	earlierMu.Lock()
-	defer earlierMu.Unlock()
+	buildMu.Lock()
+	defer buildMu.Unlock()
 	make := exec.Command("sh", "-ec", `
 		cd ../../..
 		tree=.bench/$0
@@ -38,15 +38,15 @@ func earlier(t *testing.T, commit string) string {
 		printf 'package main\n\nimport "github.com/distlock/distlock/internal/rival"\n\nfunc main() { rival.Main() }\n' > $tree/cmd/rival/main.go
 		cd $tree && go build -o . ./cmd/rival ./cmd/distlock`, commit)
 	if out, err := make.CombinedOutput(); err != nil {
-		t.Fatalf("the build of %s: %v\n%s", commit, err, out)
+		t.Fatalf("building %s: %v\n%s", commit, err, out)
 	}
 	return "../../../.bench/" + commit
 }
 
-var earlierMu sync.Mutex
+var buildMu sync.Mutex
 
-// firstBuild is the first release. Its client does not understand recalls, and its server
-// does not know permits.
+// firstBuild is the commit of the first release. Its client does not support recalls, and its
+// server does not support permits.
 const firstBuild = "6658922"
 
 // referee records what rivals report, and guards the resources that their locks protect.
@@ -68,13 +68,13 @@ func newReferee(t *testing.T) *referee {
 	return &referee{t: t, begin: time.Now(), granted: map[string]int{}}
 }
 
-// compete starts a rival in this process. Its holds are like the event given: shared, with
-// a limit and permits.
-func (j *referee) compete(endpoints []string, like check.Event, r *rival.Rival) *nettest.Faulty {
+// compete starts a rival in this process. The template event describes its holds: whether they are
+// shared, the limit and the permits.
+func (j *referee) compete(endpoints []string, template check.Event, r *rival.Rival) *nettest.Faulty {
 	j.t.Helper()
 	net := nettest.New(j.t, endpoints...)
 	servers, dial := rival.Through(net.Pairs(endpoints))
-	reports := j.listen(like)
+	reports := j.listen(template)
 	r.Referee = reports
 	ctx, cancel := context.WithCancel(j.t.Context())
 	done, err := r.Start(ctx, servers, dial)
@@ -89,8 +89,7 @@ func (j *referee) compete(endpoints []string, like check.Event, r *rival.Rival) 
 	return net
 }
 
-// competeAs starts a process with a rival that uses the client of an earlier build, in
-// its tree.
+// competeAs starts a rival process from tree, a directory returned by buildCommit.
 func (j *referee) competeAs(tree string, endpoints []string, name string, unary bool) *nettest.Faulty {
 	j.t.Helper()
 	net := nettest.New(j.t, endpoints...)
@@ -106,12 +105,12 @@ func (j *referee) competeAs(tree string, endpoints []string, name string, unary 
 	return net
 }
 
-// startRecalls starts a rival that uses the client of the first build, and one of this build
-// that replaces it again and again. It also returns the network of the former.
+// startRecalls starts a rival that uses the first build's client, and a current rival that
+// repeatedly replaces it. It also returns the first rival's network.
 func (j *referee) startRecalls(endpoints []string, unary bool) (workload, *nettest.Faulty) {
 	j.t.Helper()
 	const name = "rivals/first"
-	net := j.competeAs(earlier(j.t, firstBuild), endpoints, name, unary)
+	net := j.competeAs(buildCommit(j.t, firstBuild), endpoints, name, unary)
 	j.compete(endpoints, check.Event{}, &rival.Rival{Name: name, Options: []client.AcquireOption{client.Replace(client.RecallRequest{})}})
 	w := j.grantsOf(name)
 	w.finish = func() {
@@ -135,8 +134,8 @@ func (j *referee) grants(name string) int {
 
 func (j *referee) at(ns int64) time.Duration { return time.Duration(ns - j.begin.UnixNano()) }
 
-// listen returns the pipe on which a new rival reports. Its holds are like the event given.
-func (j *referee) listen(like check.Event) *os.File {
+// listen returns the pipe for a new rival's reports. The template event describes its holds.
+func (j *referee) listen(template check.Event) *os.File {
 	from, to, err := os.Pipe()
 	if err != nil {
 		j.t.Fatal(err)
@@ -144,22 +143,22 @@ func (j *referee) listen(like check.Event) *os.File {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.rivals++
-	like.Who = j.rivals
-	j.readers.Go(func() { j.record(from, like) })
+	template.Who = j.rivals
+	j.readers.Go(func() { j.record(from, template) })
 	return to
 }
 
-// record adds a rival's reports to the history until the rival ends.
-func (j *referee) record(from *os.File, like check.Event) {
+// record adds a rival's reports to the history until the rival exits.
+func (j *referee) record(from *os.File, template check.Event) {
 	defer from.Close()
 	for lines := bufio.NewScanner(from); lines.Scan(); {
 		var what, name string
 		var token uint64
 		var x, y int64
 		if _, err := fmt.Sscan(lines.Text(), &what, &name, &token, &x, &y); err != nil {
-			continue // it was killed while it wrote
+			continue // the rival was killed in mid-line
 		}
-		e := like
+		e := template
 		e.At, e.Token, e.Locks = j.at(x), token, []string{name}
 		switch what {
 		case "acquired":
@@ -174,7 +173,7 @@ func (j *referee) record(from *os.File, like check.Event) {
 			e.Kind = check.Doubts
 		case "writes":
 			j.guard.Write(context.Background(), name, fence.Pass{Token: fence.Token(token), Floor: fence.Token(x)}, func() error {
-				j.history.Add(check.Event{At: time.Since(j.begin), Kind: check.Wrote, Who: like.Who, Locks: []string{name}, Token: token, Floor: uint64(x), Shared: like.Shared})
+				j.history.Add(check.Event{At: time.Since(j.begin), Kind: check.Wrote, Who: template.Who, Locks: []string{name}, Token: token, Floor: uint64(x), Shared: template.Shared})
 				return nil
 			})
 			continue

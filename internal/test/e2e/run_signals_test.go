@@ -20,15 +20,14 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// counting is a command that says "INT" at each SIGINT, and ends at SIGUSR1.
-const counting = `trap "echo INT" INT; trap "echo end; exit 0" USR1; echo up; `
+// echoSignals is a shell prefix that prints "INT" on each SIGINT and exits on SIGUSR1.
+const echoSignals = `trap "echo INT" INT; trap "echo end; exit 0" USR1; echo up; `
 
-// grouped starts `distlock run` in a process group of its own, with a command that
-// goes on for ever after what it does first, inside another command of distlock's if
-// there is one around it.
-func (s *server) grouped(name, first string, around ...string) (cmd *exec.Cmd, lines *bufio.Scanner) {
+// runInOwnGroup starts `distlock run` in its own process group, with a command that runs first and
+// then loops forever. If around is given, the run is nested in that distlock command.
+func (s *server) runInOwnGroup(name, first string, around ...string) (cmd *exec.Cmd, lines *bufio.Scanner) {
 	s.t.Helper()
-	cmd = s.patient(append(around, "run", name, "--ttl", "1h", "--", "sh", "-c", first+"while :; do sleep 0.02; done")...)
+	cmd = s.untimedCommand(append(around, "run", name, "--ttl", "1h", "--", "sh", "-c", first+"while :; do sleep 0.02; done")...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	out, err := cmd.StdoutPipe()
 	if err == nil {
@@ -40,47 +39,47 @@ func (s *server) grouped(name, first string, around ...string) (cmd *exec.Cmd, l
 	return cmd, bufio.NewScanner(out)
 }
 
-// once reads what counting says about one SIGINT. What was sent to distlock before
-// SIGUSR1 has come before it.
-func once(t *testing.T, cmd *exec.Cmd, lines *bufio.Scanner) {
+// expectOneSIGINT checks that echoSignals reports exactly one SIGINT. Signals sent to distlock
+// before the SIGUSR1 arrive before it, so a duplicate would show up in the output.
+func expectOneSIGINT(t *testing.T, cmd *exec.Cmd, lines *bufio.Scanner) {
 	t.Helper()
-	var said []string
+	var printed []string
 	for lines.Scan() {
-		if said = append(said, lines.Text()); len(said) == 1 {
+		if printed = append(printed, lines.Text()); len(printed) == 1 {
 			cmd.Process.Signal(syscall.SIGUSR1)
 		}
 	}
-	if err := cmd.Wait(); err != nil || strings.Join(said, " ") != "INT end" {
-		t.Errorf("the command said %q (%v)", said, err)
+	if err := cmd.Wait(); err != nil || strings.Join(printed, " ") != "INT end" {
+		t.Errorf("the command printed %q (%v)", printed, err)
 	}
 }
 
-// TestRunGroupSignalAtOnce: a signal that the whole group gets when the command has
-// hardly begun reaches it once.
-func TestRunGroupSignalAtOnce(t *testing.T) {
+// TestRunEarlyGroupSignalArrivesOnce checks that a signal sent to the whole process group right
+// after the command starts reaches the command exactly once.
+func TestRunEarlyGroupSignalArrivesOnce(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
 	for range 3 {
-		cmd, lines := s.grouped("job", counting+"kill -INT 0; ")
+		cmd, lines := s.runInOwnGroup("job", echoSignals+"kill -INT 0; ")
 		lines.Scan()
-		once(t, cmd, lines)
+		expectOneSIGINT(t, cmd, lines)
 	}
 }
 
-// TestRunInRunGetsSignalOnce: a signal to a run alone reaches the command of a run
-// inside it once, though the inner run gets it too.
-func TestRunInRunGetsSignalOnce(t *testing.T) {
+// TestNestedRunGetsSignalOnce checks that a signal sent only to an outer run reaches the inner
+// run's command exactly once, even though the inner run receives it too.
+func TestNestedRunGetsSignalOnce(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
 	for range 5 {
-		cmd, lines := s.grouped("inner", counting, "run", "outer", "--", binary)
+		cmd, lines := s.runInOwnGroup("inner", echoSignals, "run", "outer", "--", binary)
 		lines.Scan()
 		cmd.Process.Signal(syscall.SIGINT)
-		once(t, cmd, lines)
+		expectOneSIGINT(t, cmd, lines)
 	}
 }
 
-// witnessOf is the witness of a run, and whether it is stopped.
+// witnessOf returns the PID of a run's witness process and whether it is stopped.
 func witnessOf(run int) (pid int, stopped bool) {
 	out, _ := exec.Command("ps", "--ppid", fmt.Sprint(run), "-o", "pid=,stat=,comm=").Output()
 	for line := range strings.Lines(string(out)) {
@@ -92,9 +91,9 @@ func witnessOf(run int) (pid int, stopped bool) {
 	return 0, false
 }
 
-// TestRunWitnessComesBack: a witness that was killed, or stopped with its whole
-// group, is there again: a signal reaches the command once.
-func TestRunWitnessComesBack(t *testing.T) {
+// TestRunRestoresWitness checks that run restores a witness that was killed, or stopped along with
+// its process group, so that a signal still reaches the command exactly once.
+func TestRunRestoresWitness(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
 	for name, do := range map[string]func(t *testing.T, run, witness int){
@@ -120,7 +119,7 @@ func TestRunWitnessComesBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cmd, lines := s.grouped(name, counting)
+			cmd, lines := s.runInOwnGroup(name, echoSignals)
 			lines.Scan()
 			run := cmd.Process.Pid
 			witness, _ := witnessOf(run)
@@ -129,15 +128,15 @@ func TestRunWitnessComesBack(t *testing.T) {
 			}
 			do(t, run, witness)
 			syscall.Kill(-run, syscall.SIGINT)
-			once(t, cmd, lines)
+			expectOneSIGINT(t, cmd, lines)
 		})
 	}
 }
 
-// readerless returns a pipe whose reader has gone.
-func readerless(t *testing.T) *os.File {
+// brokenPipe returns the write end of a pipe whose read end is closed.
+func brokenPipe(t *testing.T) *os.File {
 	t.Helper()
-	syscall.ForkLock.RLock() // a process forked now would be a reader until its exec
+	syscall.ForkLock.RLock() // a process forked now would keep the read end open until it execs
 	defer syscall.ForkLock.RUnlock()
 	reader, writer, err := os.Pipe()
 	if err != nil {
@@ -148,8 +147,8 @@ func readerless(t *testing.T) *os.File {
 	return writer
 }
 
-// unread is a pipe that is full, as a terminal that Ctrl-S holds.
-func unread(t *testing.T) *os.File {
+// fullPipe returns the write end of a full pipe, which blocks like a terminal paused with Ctrl-S.
+func fullPipe(t *testing.T) *os.File {
 	t.Helper()
 	reader, writer, err := os.Pipe()
 	if err != nil {
@@ -169,28 +168,28 @@ func unread(t *testing.T) *os.File {
 	return writer
 }
 
-// TestRunUnreadStderr: a standard error that nobody reads holds up neither the
-// command's start, nor what ends it, nor the run's own end.
-func TestRunUnreadStderr(t *testing.T) {
+// TestRunWithBlockedStderr checks that a blocked stderr does not delay starting the command,
+// stopping it, or exiting.
+func TestRunWithBlockedStderr(t *testing.T) {
 	t.Parallel()
-	// The shell would report there what has ended its sleep.
+	// Redirect stderr, or the shell would block reporting the signal that killed its sleep.
 	const script = `exec 2>/dev/null; trap "" TERM; trap "echo; exit 7" USR1; echo up; while :; do sleep 0.02; done`
 	for name, x := range map[string]struct {
 		args []string
 		do   func(s *server)
 		code int
 	}{
-		"the lock is asked for": {[]string{"--ttl", "1h", "--recall-signal", "USR1"}, func(s *server) { s.must("lock", "release", "job", "--ask", "--within", "1h") }, 7},
-		"the lock is broken":    {[]string{"--ttl", "1h"}, func(s *server) { s.must("lock", "release", "job", "--force") }, 76},
-		// The signal comes after half the TTL, and the end of the command just before that of the TTL.
-		"no server answers": {[]string{"--ttl", "30s", "--warn-signal", "USR1"}, func(s *server) { s.signal(syscall.SIGSTOP) }, 7},
+		"the lock is recalled": {[]string{"--ttl", "1h", "--recall-signal", "USR1"}, func(s *server) { s.must("lock", "release", "job", "--ask", "--within", "1h") }, 7},
+		"the lock is broken":   {[]string{"--ttl", "1h"}, func(s *server) { s.must("lock", "release", "job", "--force") }, 76},
+		// The signal is sent after half the TTL, and the command is killed just before the TTL expires.
+		"no server responds": {[]string{"--ttl", "30s", "--warn-signal", "USR1"}, func(s *server) { s.signal(syscall.SIGSTOP) }, 7},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := startServer(t, "--in-memory")
 			s.must("lock", "acquire", "job", "--ttl", "1h")
-			cmd := s.patient(slices.Concat([]string{"run", "job"}, x.args, []string{"--", "sh", "-c", script})...)
-			cmd.Stderr = unread(t)
+			cmd := s.untimedCommand(slices.Concat([]string{"run", "job"}, x.args, []string{"--", "sh", "-c", script})...)
+			cmd.Stderr = fullPipe(t)
 			out, err := cmd.StdoutPipe()
 			if err == nil {
 				err = cmd.Start()
@@ -198,14 +197,14 @@ func TestRunUnreadStderr(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			waitFor(t, t.Context(), func() bool { // until it writes what it waits for
+			waitFor(t, t.Context(), func() bool { // until run blocks writing its waiting notice
 				waits, _ := exec.Command("ps", "-L", "-p", fmt.Sprint(cmd.Process.Pid), "-o", "wchan:30=").Output()
 				return strings.Contains(string(waits), "pipe_write")
 			})
 			s.must("lock", "release", "job", "--force")
 			out.Read(make([]byte, 100))
 			x.do(s)
-			out.Read(make([]byte, 100)) // until the command ends
+			out.Read(make([]byte, 100)) // until the command exits
 			s.signal(syscall.SIGCONT)
 			if code := exitCode(cmd.Wait()); code != x.code {
 				t.Errorf("exit code %d, want %d", code, x.code)
@@ -214,8 +213,8 @@ func TestRunUnreadStderr(t *testing.T) {
 	}
 }
 
-// TestKeepaliveUnread: a lease is renewed though nobody reads the output.
-func TestKeepaliveUnread(t *testing.T) {
+// TestKeepaliveWithBlockedStdout checks that a blocked stdout does not stop renewals.
+func TestKeepaliveWithBlockedStdout(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
 	var id int
@@ -223,13 +222,13 @@ func TestKeepaliveUnread(t *testing.T) {
 	if _, err := fmt.Sscanf(out, "lease %d,", &id); err != nil {
 		t.Fatal(err, out)
 	}
-	cmd := s.patient("lease", "keepalive", fmt.Sprint(id))
-	cmd.Stdout = unread(t)
+	cmd := s.untimedCommand("lease", "keepalive", fmt.Sprint(id))
+	cmd.Stdout = fullPipe(t)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	renewals, before := 0, time.Duration(0)
-	for renewals < 3 { // the first look, the first renewal, and one after its output
+	for renewals < 3 { // the first reading, the first renewal, and a renewal after the blocked write
 		_, left, _ := strings.Cut(s.must("lease", "get", fmt.Sprint(id)), ": ")
 		now, err := time.ParseDuration(strings.Fields(left)[0])
 		if err != nil {
@@ -239,16 +238,17 @@ func TestKeepaliveUnread(t *testing.T) {
 			renewals++
 		}
 		before = now
-		time.Sleep(time.Second) // between questions to another process
+		time.Sleep(time.Second) // polling interval
 	}
 	cmd.Process.Signal(syscall.SIGTERM)
 	cmd.Wait()
 }
 
-// TestServerUnreadStderr: a server serves though nobody reads its log, and ends.
-func TestServerUnreadStderr(t *testing.T) {
+// TestServerWithBlockedStderr checks that a server whose log is not being read still serves
+// requests and shuts down.
+func TestServerWithBlockedStderr(t *testing.T) {
 	t.Parallel()
-	for what, stderr := range map[string]func(*testing.T) *os.File{"not read": unread, "no reader": readerless} {
+	for what, stderr := range map[string]func(*testing.T) *os.File{"full pipe": fullPipe, "broken pipe": brokenPipe} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			s := &server{t: t, address: freeAddress(t)}
@@ -267,60 +267,60 @@ func TestServerUnreadStderr(t *testing.T) {
 	}
 }
 
-// TestRunReaderless: a command keeps its lock, and goes on, when the reader of what
-// distlock reports has gone.
-func TestRunReaderless(t *testing.T) {
+// TestRunWithBrokenStderr checks that a command keeps running, with its lock, after the reader of
+// distlock's stderr has exited.
+func TestRunWithBrokenStderr(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
-	// The run reports that it is asked for the lock, and then tells its command. The shell
-	// would write there what has ended its sleep.
-	cmd := s.patient("run", "job", "--", "sh", "-c", `exec 2>/dev/null; trap "echo finished; exit 0" TERM; `+binary+` lock release job --ask --within 1h >&2; while :; do sleep 0.02; done`)
-	cmd.Stderr = readerless(t)
+	// The run reports the recall and then signals its command. The shell's stderr is redirected,
+	// or it would report the signal that killed its sleep to the broken pipe.
+	cmd := s.untimedCommand("run", "job", "--", "sh", "-c", `exec 2>/dev/null; trap "echo finished; exit 0" TERM; `+binary+` lock release job --ask --within 1h >&2; while :; do sleep 0.02; done`)
+	cmd.Stderr = brokenPipe(t)
 	if out, err := cmd.Output(); err != nil || string(out) != "finished\n" {
 		t.Errorf("%v: %q", err, out)
 	}
 }
 
-// TestAcquireLeavesNothing: a client that is gone has neither a place in the queue nor
-// the lock: it got a signal, or nobody reads the token.
+// TestAcquireLeavesNothing checks that `lock acquire` leaves neither a waiter nor a hold behind if
+// it is killed by a signal or cannot print the token.
 func TestAcquireLeavesNothing(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
 	s.must("lock", "acquire", "w", "--ttl", "1h")
 	for _, sig := range []syscall.Signal{syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGTERM} {
-		waits := s.patient("lock", "acquire", "w", "--wait", "1h", "--ttl", "1h")
+		waits := s.untimedCommand("lock", "acquire", "w", "--wait", "1h", "--ttl", "1h")
 		if err := waits.Start(); err != nil {
 			t.Fatal(err)
 		}
-		s.waits("w")
+		s.awaitWaiter("w")
 		waits.Process.Signal(sig)
 		if code := exitCode(waits.Wait()); code != 128+int(sig) {
 			t.Errorf("%v: exit code %d", sig, code)
 		}
 		if text := s.must("lock", "get", "w"); strings.Contains(text, "waits") {
-			t.Errorf("%v: it waits on:\n%s", sig, text)
+			t.Errorf("%v: the waiter is still queued:\n%s", sig, text)
 		}
 	}
 	s.must("lock", "release", "w", "--force")
-	cmd := s.patient("lock", "acquire", "w", "--ttl", "1h")
-	cmd.Stdout = readerless(t)
+	cmd := s.untimedCommand("lock", "acquire", "w", "--ttl", "1h")
+	cmd.Stdout = brokenPipe(t)
 	if err := cmd.Run(); err == nil {
-		t.Error("nobody has the token, and it reports success")
+		t.Error("the command succeeded without printing the token")
 	}
 	if text := s.must("lock", "get", "w"); !strings.Contains(text, "free") {
-		t.Errorf("nobody has the token:\n%s", text)
+		t.Errorf("the lock is held although the token was not printed:\n%s", text)
 	}
 }
 
-// TestUnreadLeavesNothing: a command that is interrupted while nobody reads the token or
-// id that it prints gives back what it has got.
-func TestUnreadLeavesNothing(t *testing.T) {
+// TestBlockedStdoutLeavesNothing checks that a command releases its lock or lease if it is
+// interrupted while blocked printing the token or ID.
+func TestBlockedStdoutLeavesNothing(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
 	for _, args := range [][]string{{"lease", "grant", "--ttl", "1h"}, {"lock", "acquire", "w", "--ttl", "1h"}} {
 		for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGQUIT} {
-			cmd := s.patient(args...)
-			cmd.Stdout = unread(t)
+			cmd := s.untimedCommand(args...)
+			cmd.Stdout = fullPipe(t)
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
@@ -330,14 +330,14 @@ func TestUnreadLeavesNothing(t *testing.T) {
 				t.Errorf("%v: exit code %d", args, code)
 			}
 			if kept := s.must("lease", "ls", "-o", "name"); kept != "" {
-				t.Errorf("%v: %q is kept", args, kept)
+				t.Errorf("%v: lease %q was left behind", args, kept)
 			}
 		}
 	}
 }
 
-// TestGrantLeavesNothing: a lease is kept exactly if its id was printed, whenever the
-// command is interrupted.
+// TestGrantLeavesNothing interrupts `lease grant` at random times, and checks that the lease
+// exists if and only if its ID was printed.
 func TestGrantLeavesNothing(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
@@ -347,7 +347,7 @@ func TestGrantLeavesNothing(t *testing.T) {
 	for seed := range explore.Seeds(t, 12) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		var out bytes.Buffer
-		cmd := s.patient("lease", "grant", "--ttl", "1h")
+		cmd := s.untimedCommand("lease", "grant", "--ttl", "1h")
 		cmd.Stdout = &out
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)

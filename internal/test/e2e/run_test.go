@@ -20,10 +20,10 @@ import (
 	"github.com/distlock/distlock/internal/test/proctest"
 )
 
-// run starts `distlock run` and returns it running.
+// run starts `distlock run` without waiting for it.
 func (s *server) run(output *bytes.Buffer, args ...string) *exec.Cmd {
 	s.t.Helper()
-	cmd := s.patient(append([]string{"run"}, args...)...)
+	cmd := s.untimedCommand(append([]string{"run"}, args...)...)
 	if output != nil {
 		cmd.Stdout, cmd.Stderr = output, output
 	}
@@ -33,13 +33,13 @@ func (s *server) run(output *bytes.Buffer, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// waits waits until the lock has a waiter.
-func (s *server) waits(name string) {
+// awaitWaiter waits until the lock has a waiter.
+func (s *server) awaitWaiter(name string) {
 	s.t.Helper()
 	waitFor(s.t, s.t.Context(), func() bool { return strings.Contains(s.must("lock", "get", name), "waits") })
 }
 
-// alive reports whether a process runs; a zombie does not.
+// alive reports whether a process exists and is not a zombie.
 func alive(pid int) bool {
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
@@ -49,7 +49,7 @@ func alive(pid int) bool {
 	return !strings.HasPrefix(strings.TrimSpace(rest), "Z")
 }
 
-// readPID waits for a file with a process id.
+// readPID waits until file contains a PID, and returns it.
 func readPID(t *testing.T, file string) int {
 	t.Helper()
 	var pid int
@@ -64,9 +64,9 @@ func readPID(t *testing.T, file string) int {
 	return pid
 }
 
-// TestRunSignalAtItsStart: a signal ends a run whenever it arrives, whether its whole
-// group gets it or distlock alone.
-func TestRunSignalAtItsStart(t *testing.T) {
+// TestRunSignalDuringStartup checks that a signal terminates a run no matter when it arrives, and
+// whether it is sent to the process group or only to distlock.
+func TestRunSignalDuringStartup(t *testing.T) {
 	t.Parallel()
 	srv := startServer(t, "--in-memory")
 	began := time.Now()
@@ -75,7 +75,7 @@ func TestRunSignalAtItsStart(t *testing.T) {
 	for seed := range explore.Seeds(t, 12) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		var output bytes.Buffer
-		cmd := srv.patient("run", fmt.Sprint(seed), "--", "sleep", "1000")
+		cmd := srv.untimedCommand("run", fmt.Sprint(seed), "--", "sleep", "1000")
 		cmd.Stderr, cmd.SysProcAttr = &output, &syscall.SysProcAttr{Setpgid: true}
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
@@ -92,9 +92,9 @@ func TestRunSignalAtItsStart(t *testing.T) {
 	}
 }
 
-// TestRunOneAfterTheOther: the second command starts only when the first has
-// ended, and has the higher token.
-func TestRunOneAfterTheOther(t *testing.T) {
+// TestRunSerializesCommands checks that each command starts only after the previous one has
+// exited, and gets a higher token.
+func TestRunSerializesCommands(t *testing.T) {
 	t.Parallel()
 	srv := startServer(t, "--in-memory")
 	log := filepath.Join(t.TempDir(), "log")
@@ -127,9 +127,8 @@ func TestRunOneAfterTheOther(t *testing.T) {
 	}
 }
 
-// TestRunWithoutServer: when the server hangs or is gone for longer than the TTL, the
-// command and its children are killed, even if they ignore SIGTERM. The run reports why,
-// with exit code 76.
+// TestRunWithoutServer checks that when the server hangs or is down for longer than the TTL, run
+// kills the command and its children even if they ignore SIGTERM, reports why, and exits with 76.
 func TestRunWithoutServer(t *testing.T) {
 	t.Parallel()
 	for name, sig := range map[string]syscall.Signal{"stopped": syscall.SIGSTOP, "killed": syscall.SIGKILL} {
@@ -146,7 +145,7 @@ func TestRunWithoutServer(t *testing.T) {
 				t.Errorf("exit code %d, want 76", code)
 			}
 			if alive(child) || alive(grandchild) {
-				t.Error("the run has ended before its command")
+				t.Error("the run exited before its command")
 			}
 			if got := output.String(); !strings.HasSuffix(got, "the command was stopped\n") {
 				t.Errorf("output:\n%s", got)
@@ -155,8 +154,8 @@ func TestRunWithoutServer(t *testing.T) {
 	}
 }
 
-// TestRunServerHangs: a run that does not wait for the lock, or not for long, does not
-// wait for a server that accepts connections and does not answer.
+// TestRunServerHangs checks that a command with -n or a short -w gives up on a server that accepts
+// connections but does not respond.
 func TestRunServerHangs(t *testing.T) {
 	t.Parallel()
 	srv := startServer(t, "--in-memory")
@@ -175,9 +174,9 @@ func TestRunServerHangs(t *testing.T) {
 	all.Wait()
 }
 
-// TestRunAnotherCluster: when another cluster answers at the server's address, the run
-// reports that its lock is lost. The holder of the same lock there, with the same lease id
-// and token, keeps it.
+// TestRunAnotherCluster checks that run reports its lock as lost when a different cluster responds
+// at the server's address. That cluster's holder, which has the same lock name, lease ID and token,
+// must keep its lock.
 func TestRunAnotherCluster(t *testing.T) {
 	t.Parallel()
 	another := t.TempDir()
@@ -206,9 +205,9 @@ func TestRunAnotherCluster(t *testing.T) {
 	}
 }
 
-// TestRunHoldAtLeastEndedBySignal: a signal ends the wait after the command, and
-// leaves the lock to expire, so that the next run does not start at once.
-func TestRunHoldAtLeastEndedBySignal(t *testing.T) {
+// TestRunHoldAtLeastInterrupted checks that a signal cuts short the --hold-at-least wait but
+// leaves the lock to expire, so that the next run cannot start immediately.
+func TestRunHoldAtLeastInterrupted(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
 	file := filepath.Join(t.TempDir(), "pid")
@@ -219,8 +218,8 @@ func TestRunHoldAtLeastEndedBySignal(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	var err error
-	// A signal before the run has noticed that is for the command, and another after it has
-	// said that the lock expires ends the run at once.
+	// Keep signaling, because a signal that arrives before run notices the command's exit is meant
+	// for the command. An extra signal after the expiry notice kills the run (exit code 143).
 	waitFor(t, t.Context(), func() bool {
 		cmd.Process.Signal(syscall.SIGTERM)
 		select {
@@ -232,16 +231,16 @@ func TestRunHoldAtLeastEndedBySignal(t *testing.T) {
 	})
 	code := exitCode(err)
 	if another := code == 143; !another && (code != 0 || !strings.Contains(stderr.String(), "not released, and expires in ")) {
-		t.Errorf("exit code %d, want that of the command, 0: %s", code, &stderr)
+		t.Errorf("exit code %d, want the command's exit code 0: %s", code, &stderr)
 	}
 	if out, code := s.try("run", "cron", "-n", "--", "true"); code != 75 {
 		t.Errorf("the next run: exit code %d: %s", code, out)
 	}
 }
 
-// copyOf copies a program. Another process does it: while this one has the copy open for
-// writing, a process that it starts inherits that, and the copy cannot be run.
-func copyOf(t *testing.T, from, to string) string {
+// copyExecutable copies a program with cp. If this process wrote the copy, a child forked in the
+// meantime would inherit the open file, and running the copy would fail with ETXTBSY.
+func copyExecutable(t *testing.T, from, to string) string {
 	t.Helper()
 	if out, err := exec.Command("cp", from, to).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -249,20 +248,20 @@ func copyOf(t *testing.T, from, to string) string {
 	return to
 }
 
-// TestRunBinaryReplaced: an upgrade replaces the binary while a run waits for its lock.
+// TestRunBinaryReplaced checks that a waiting run still works after an upgrade replaces its binary.
 func TestRunBinaryReplaced(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "--in-memory")
 	s.must("lock", "acquire", "job", "--ttl", "1h")
-	own := copyOf(t, binary, t.TempDir()+"/distlock")
-	cmd := s.patient("run", "job", "--", "echo", "ran")
+	own := copyExecutable(t, binary, t.TempDir()+"/distlock")
+	cmd := s.untimedCommand("run", "job", "--", "echo", "ran")
 	cmd.Path = own
 	var out bytes.Buffer
 	cmd.Stdout = &out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	s.waits("job")
+	s.awaitWaiter("job")
 	if err := os.Remove(own); err != nil {
 		t.Fatal(err)
 	}

@@ -20,19 +20,19 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// sample is one acquire and release.
+// sample is the timing of one acquire/release pair.
 type sample struct {
 	at   time.Time
 	took time.Duration
 }
 
-// BenchmarkManyLocks holds b.N locks, and reports the server's memory, how long others take
-// during a snapshot and between two, and when the first grant comes after kill -9.
+// BenchmarkManyLocks holds b.N locks. It reports the server's memory, other clients' latency during
+// and between snapshots, and the time to the first grant after kill -9.
 func BenchmarkManyLocks(b *testing.B) {
 	s := startServer(b, "--data-dir", b.TempDir(), "--snapshot-mib", "1", "--log-level", "debug", "--run-async")
-	s.hold(b.N, time.Hour)
+	s.acquireMany(b.N, time.Hour)
 	b.ReportMetric(float64(s.memory()>>20), "MiB")
-	w := s.watch(8)
+	w := s.startProbe(8)
 	var inside, outside []time.Duration
 	for min(len(inside), len(outside)) < 100 {
 		time.Sleep(500 * time.Millisecond)
@@ -45,17 +45,17 @@ func BenchmarkManyLocks(b *testing.B) {
 	s.kill()
 	began := time.Now()
 	s.spawn()
-	if _, err := patientClient(b, s.address).Acquire(b.Context(), "first"); err != nil {
+	if _, err := untimedClient(b, s.address).Acquire(b.Context(), "first"); err != nil {
 		b.Fatal(err)
 	}
 	b.ReportMetric(float64(time.Since(began).Milliseconds()), "ms-until-first-grant")
 }
 
-// BenchmarkMassExpiry lets b.N leases end at once, and reports how long that takes, and how
-// long others take before it and meanwhile.
+// BenchmarkMassExpiry lets b.N leases expire simultaneously. It reports how long that takes, and
+// other clients' latency before and during the expiry.
 func BenchmarkMassExpiry(b *testing.B) {
 	s := startServer(b, "--data-dir", b.TempDir(), "--run-async")
-	c := patientClient(b, s.address)
+	c := untimedClient(b, s.address)
 	locks := func() int {
 		st, err := c.Admin().Status(b.Context())
 		if err != nil {
@@ -63,15 +63,15 @@ func BenchmarkMassExpiry(b *testing.B) {
 		}
 		return int(st.Locks)
 	}
-	s.hold(b.N, 6*time.Second+time.Duration(b.N/5_000)*time.Second)
-	w := s.watch(8)
+	s.acquireMany(b.N, 6*time.Second+time.Duration(b.N/5_000)*time.Second)
+	w := s.startProbe(8)
 	time.Sleep(2 * time.Second)
 	w.stop()
 	_, before := w.split(nil)
 	reportSpans(b, "before", before)
 	s.stop(syscall.SIGTERM)
-	s.start() // from now on all have the same deadline
-	w = s.watch(8)
+	s.start() // the restart gives all leases the same deadline
+	w = s.startProbe(8)
 	for locks() >= b.N {
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -86,13 +86,13 @@ func BenchmarkMassExpiry(b *testing.B) {
 	b.ReportMetric(last.Sub(first).Seconds(), "s-until-all-ended")
 }
 
-// hold takes n locks and does not renew them.
-func (s *server) hold(n int, ttl time.Duration) {
+// acquireMany acquires n locks and does not renew them.
+func (s *server) acquireMany(n int, ttl time.Duration) {
 	s.t.Helper()
 	var next atomic.Int64
 	var group sync.WaitGroup
 	for range 4 {
-		c := patientClient(s.t, s.address)
+		c := untimedClient(s.t, s.address)
 		for range 256 {
 			group.Add(1)
 			go func() {
@@ -113,21 +113,21 @@ func (s *server) hold(n int, ttl time.Duration) {
 	group.Wait()
 }
 
-// watcher measures pairs of acquire and release with several workers.
-type watcher struct {
+// latencyProbe times acquire/release pairs from several workers.
+type latencyProbe struct {
 	cancel  context.CancelFunc
 	group   sync.WaitGroup
 	mu      sync.Mutex
 	samples []sample
 }
 
-func (s *server) watch(workers int) *watcher {
+func (s *server) startProbe(workers int) *latencyProbe {
 	s.t.Helper()
-	w := &watcher{}
+	w := &latencyProbe{}
 	ctx, cancel := context.WithCancel(s.t.Context())
 	w.cancel = cancel
 	for n := range workers {
-		c := patientClient(s.t, s.address)
+		c := untimedClient(s.t, s.address)
 		w.group.Add(1)
 		go func() {
 			defer w.group.Done()
@@ -148,13 +148,13 @@ func (s *server) watch(workers int) *watcher {
 	return w
 }
 
-func (w *watcher) stop() {
+func (w *latencyProbe) stop() {
 	w.cancel()
 	w.group.Wait()
 }
 
-// split separates the samples that overlap any of the spans.
-func (w *watcher) split(spans [][2]time.Time) (inside, outside []time.Duration) {
+// split returns the sorted latencies of the samples that do and do not overlap any of the spans.
+func (w *latencyProbe) split(spans [][2]time.Time) (inside, outside []time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, x := range w.samples {
@@ -173,14 +173,14 @@ func (w *watcher) split(spans [][2]time.Time) (inside, outside []time.Duration) 
 	return inside, outside
 }
 
-var stampOfLog = regexp.MustCompile(`^(\S+) DEBUG raft (starting snapshot|snapshot complete)`)
+var snapshotLogLine = regexp.MustCompile(`^(\S+) DEBUG raft (starting snapshot|snapshot complete)`)
 
-// snapshots returns the spans in which the server took a snapshot. Its log has
-// whole seconds only, so that the spans are wider.
+// snapshots returns the time spans in which the server took a snapshot. They are rounded outward,
+// because log timestamps have a resolution of one second.
 func (s *server) snapshots() (spans [][2]time.Time) {
 	var from time.Time
 	for line := range strings.Lines(s.logs()) {
-		m := stampOfLog.FindStringSubmatch(line)
+		m := snapshotLogLine.FindStringSubmatch(line)
 		if m == nil {
 			continue
 		}
@@ -198,7 +198,7 @@ func (s *server) snapshots() (spans [][2]time.Time) {
 	return spans
 }
 
-// memory is the server's resident memory.
+// memory returns the server's resident memory in bytes.
 func (s *server) memory() int {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", s.cmd.Process.Pid))
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// pki is a directory of certificates, made as a user makes them.
+// pki is a directory of certificates created with `distlock cert`.
 type pki struct {
 	t   *testing.T
 	dir string
@@ -36,8 +36,9 @@ func (p *pki) cert(args ...string) {
 
 func (p *pki) file(name string) string { return filepath.Join(p.dir, name) }
 
-// as are the flags of a client with a certificate; without one for "".
-func (p *pki) as(name string) []string {
+// clientFlags returns the TLS flags for the named client, or for one without a certificate if name
+// is empty.
+func (p *pki) clientFlags(name string) []string {
 	flags := []string{"--tls-ca", p.file("ca.crt")}
 	if name != "" {
 		flags = append(flags, "--tls-cert", p.file(name+".crt"), "--tls-key", p.file(name+".key"))
@@ -45,13 +46,13 @@ func (p *pki) as(name string) []string {
 	return flags
 }
 
-// serverFlags are the flags of a server with the directory's certificate.
+// serverFlags returns the flags for a server that uses this directory's certificate.
 func (p *pki) serverFlags(more ...string) []string {
 	return append([]string{"--in-memory", "--run-async", "--tls-cert", p.file("server.crt"), "--tls-key", p.file("server.key"), "--tls-client-ca", p.file("ca.crt")}, more...)
 }
 
-// TestTLS: who may connect, by the flags of both sides, and what a client is
-// told who may not.
+// TestTLS checks which combinations of server and client flags can connect, and the error that a
+// rejected client reports.
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	ours, theirs := newPKI(t), newPKI(t)
@@ -61,62 +62,62 @@ func TestTLS(t *testing.T) {
 		p.cert("client", "spiffe://ours/api")
 		p.cert("client", "spiffe://theirs/job")
 	}
-	sent := func(p *pki, name string) []string { return append(ours.as(""), p.as(name)[2:]...) }
+	sent := func(p *pki, name string) []string { return append(ours.clientFlags(""), p.clientFlags(name)[2:]...) }
 	type row struct {
 		name   string
 		client []string
 		code   int
-		says   string
+		want   string
 	}
 	for _, c := range []struct {
 		server []string
 		rows   []row
 	}{
 		{ours.serverFlags(), []row{
-			{"a certificate where one may be shown", ours.as("alice"), 0, "acquired a"},
-			{"none where one may be shown", ours.as(""), 0, "acquired a"},
-			{"another authority's certificate", sent(theirs, "alice"), 1, "TLS: the server refuses this client's certificate (unknown certificate authority): give one for clients"},
-			{"another authority's server", theirs.as("alice"), 1, "certificate signed by unknown authority: give the authority of the servers with --tls-ca"},
+			{"optional certificate, presented", ours.clientFlags("alice"), 0, "acquired a"},
+			{"optional certificate, omitted", ours.clientFlags(""), 0, "acquired a"},
+			{"client certificate from another CA", sent(theirs, "alice"), 1, "TLS: the server refuses this client's certificate (unknown certificate authority): give one for clients"},
+			{"server certificate from another CA", theirs.clientFlags("alice"), 1, "certificate signed by unknown authority: give the authority of the servers with --tls-ca"},
 			{"plaintext", nil, 1, "the server wants TLS: give its authority with --tls-ca"},
 		}},
 		{ours.serverFlags("--tls-client-auth", "require"), []row{
-			{"a certificate where one is required", ours.as("alice"), 0, "acquired a"},
-			{"none where one is required", ours.as(""), 1, "the server wants a certificate of this client: give --tls-cert"},
-			{"a server's certificate as a client's", ours.as("server"), 1, "TLS: the server refuses this client's certificate (bad certificate)"},
+			{"required certificate, presented", ours.clientFlags("alice"), 0, "acquired a"},
+			{"required certificate, omitted", ours.clientFlags(""), 1, "the server wants a certificate of this client: give --tls-cert"},
+			{"server certificate used by a client", ours.clientFlags("server"), 1, "TLS: the server refuses this client's certificate (bad certificate)"},
 		}},
 		{ours.serverFlags("--tls-trust-domain", "theirs="+theirs.file("ca.crt")), []row{
 			{"their workload", sent(theirs, "job"), 0, "acquired a"},
-			{"ours, which has no file of its own", sent(ours, "api"), 0, "acquired a"},
-			{"ours, which they have signed", sent(theirs, "api"), 1, "bad certificate"},
-			{"theirs, which we have signed", sent(ours, "job"), 1, "bad certificate"},
-			{"another name, which they have signed", sent(theirs, "alice"), 1, "bad certificate"},
+			{"our workload, whose trust domain has no CA file", sent(ours, "api"), 0, "acquired a"},
+			{"our workload, signed by their CA", sent(theirs, "api"), 1, "bad certificate"},
+			{"their workload, signed by our CA", sent(ours, "job"), 1, "bad certificate"},
+			{"plain name, signed by their CA", sent(theirs, "alice"), 1, "bad certificate"},
 		}},
 		{ours.serverFlags("--tls-mode", "optional"), []row{
 			{"plaintext where it is accepted", nil, 0, "acquired a"},
-			{"TLS where plaintext is accepted", ours.as("alice"), 0, "acquired a"},
+			{"TLS where plaintext is accepted", ours.clientFlags("alice"), 0, "acquired a"},
 		}},
 		{[]string{"--in-memory"}, []row{
-			{"TLS where there is none", ours.as(""), 1, "the server has no TLS: leave out --tls"},
+			{"TLS to a plaintext server", ours.clientFlags(""), 1, "the server has no TLS: leave out --tls"},
 		}},
 	} {
 		srv := startServer(t, c.server...)
 		for i, row := range c.rows {
 			out, code := srv.try(append([]string{"lock", "acquire", fmt.Sprint("a", i)}, row.client...)...)
-			if code != row.code || !strings.Contains(out, row.says) {
-				t.Errorf("%s: exit code %d, want %d and %q:\n%s", row.name, code, row.code, row.says, out)
+			if code != row.code || !strings.Contains(out, row.want) {
+				t.Errorf("%s: exit code %d, want %d and %q:\n%s", row.name, code, row.code, row.want, out)
 			}
-			if code == 1 && !strings.HasPrefix(out, "distlock: no connection is possible: ") { // no repeat would help
-				t.Errorf("%s: it repeats the call:\n%s", row.name, out)
+			if code == 1 && !strings.HasPrefix(out, "distlock: no connection is possible: ") { // retrying cannot help
+				t.Errorf("%s: the client retried a permanent error:\n%s", row.name, out)
 			}
 			if strings.Contains(out, "rpc error") || strings.Contains(out, "desc =") {
-				t.Errorf("%s: not plain:\n%s", row.name, out)
+				t.Errorf("%s: the output contains a raw gRPC error:\n%s", row.name, out)
 			}
 		}
 	}
 }
 
-// TestTLSVersions, asked of OpenSSL: 1.2 at least, HTTP/2 alone, and the
-// authority that verifies.
+// TestTLSVersions uses OpenSSL to check that the server requires TLS 1.2 or later, negotiates only
+// HTTP/2, and presents a certificate that verifies against the CA.
 func TestTLSVersions(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("openssl"); err != nil {
@@ -126,7 +127,7 @@ func TestTLSVersions(t *testing.T) {
 	p.cert("server", "--host", "127.0.0.1")
 	p.cert("client", "alice")
 	srv := startServer(t, p.serverFlags()...)
-	ask := func(args ...string) string {
+	call := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), "openssl", append([]string{"s_client", "-connect", srv.address, "-CAfile", p.file("ca.crt"), "-verify_ip", "127.0.0.1", "-verify_return_error"}, args...)...)
 		cmd.Stdin = strings.NewReader("")
 		out, _ := cmd.CombinedOutput()
@@ -143,16 +144,16 @@ func TestTLSVersions(t *testing.T) {
 		{[]string{"-alpn", "h2", "-tls1_1", "-cipher", "ALL:@SECLEVEL=0"}, "alert protocol version"},
 		{[]string{"-alpn", "http/1.1"}, "No ALPN negotiated"},
 	} {
-		if out := ask(row.args...); !strings.Contains(out, row.want) {
+		if out := call(row.args...); !strings.Contains(out, row.want) {
 			t.Errorf("%v: no %q in\n%s", row.args, row.want, out)
 		}
 	}
 }
 
-// TestCertificatesAreReplaced: SIGHUP makes a server load its files again. It uses them for
-// new connections, and goes on with the previous ones if they are broken. The client
-// loads its own files by itself, and connects without them when they are gone.
-func TestCertificatesAreReplaced(t *testing.T) {
+// TestCertificateReload checks that SIGHUP makes a server reload its certificates for new
+// connections, and that it keeps the previous ones if the new files are invalid. The client reloads
+// its files automatically, and can still reconnect after they are removed.
+func TestCertificateReload(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
 	p.cert("server", "--host", "127.0.0.1")
@@ -176,7 +177,7 @@ func TestCertificatesAreReplaced(t *testing.T) {
 	rename("", ".gone")
 	srv.kill()
 	srv.start()
-	if lock, err = c.Acquire(ctx, "a", client.TTL(time.Hour)); err != nil { // the server was in memory
+	if lock, err = c.Acquire(ctx, "a", client.TTL(time.Hour)); err != nil { // the in-memory server lost the lock
 		t.Fatal(err)
 	}
 	rename(".gone", "")
@@ -187,7 +188,7 @@ func TestCertificatesAreReplaced(t *testing.T) {
 		if err := lock.SetValue(ctx, "kept"); err != nil {
 			t.Errorf("the lock was lost: %v", err)
 		}
-		srv.must(append([]string{"lock", "get", "a"}, p.as("alice")...)...)
+		srv.must(append([]string{"lock", "get", "a"}, p.clientFlags("alice")...)...)
 	}
 	p.cert("init", "--rotate")
 	p.cert("server", "--renew")
@@ -203,9 +204,9 @@ func TestCertificatesAreReplaced(t *testing.T) {
 	without.must("lock", "acquire", "a")
 }
 
-// TestANodeThatMayNotJoinIsAddedByAnOperator: it says what to do, and asks
-// seldom, for each question is a refusal in the cluster's audit.
-func TestANodeThatMayNotJoinIsAddedByAnOperator(t *testing.T) {
+// TestOperatorAddsUnauthorizedNode checks that a node that may not join logs the command to add
+// it. The node must retry only rarely, because every attempt adds a denial to the audit log.
+func TestOperatorAddsUnauthorizedNode(t *testing.T) {
 	t.Parallel()
 	ctx, dir := t.Context(), t.TempDir()
 	file := func(name, text string) string {
@@ -240,6 +241,6 @@ func TestANodeThatMayNotJoinIsAddedByAnOperator(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := strings.Count(string(text), `"outcome":"denied"`); n < 1 || n > 1+int(time.Since(began)/time.Minute) {
-		t.Errorf("%d refusals:\n%s", n, text)
+		t.Errorf("%d denials in the audit log:\n%s", n, text)
 	}
 }

@@ -24,10 +24,9 @@ import (
 	"github.com/distlock/distlock/internal/test/explore"
 )
 
-// TestSoak works a server with everything that comes and goes: connections,
-// leases that are left to expire, waits that are given up, watches, locks of
-// new names. Heap, goroutines, file descriptors and disk must be flat for two
-// minutes. A plain `go test` only sees that the work and the samples are possible.
+// TestSoak churns connections, expiring leases, abandoned waits, watches and new lock names on one
+// server. Heap, goroutine, file descriptor and disk usage must stay flat for two minutes. A plain
+// `go test` only checks that the workload and the sampling work.
 func TestSoak(t *testing.T) {
 	runExploration(t, soak)
 }
@@ -63,7 +62,7 @@ func soak(t *testing.T, x *exploration) {
 		what   string
 		of     func(usage) float64
 		factor float64
-		room   float64 // what the server remembers grows up to a bound
+		slack  float64 // allows for retained state, which grows up to a limit
 	}{
 		{"heap bytes", func(u usage) float64 { return u.heap }, 1.25, 48 << 20},
 		{"goroutines", func(u usage) float64 { return u.goroutines }, 1.25, 40},
@@ -72,13 +71,13 @@ func soak(t *testing.T, x *exploration) {
 	} {
 		a, b := median(early, c.of), median(late, c.of)
 		t.Logf("%s: %.0f early, %.0f late", c.what, a, b)
-		if b > a*c.factor+c.room {
-			t.Errorf("%s grow: from %.0f to %.0f", c.what, a, b)
+		if b > a*c.factor+c.slack {
+			t.Errorf("%s grew from %.0f to %.0f", c.what, a, b)
 		}
 	}
 }
 
-// soakOnce runs one client from beginning to end.
+// soakOnce creates a client, runs a batch of operations and closes it.
 func soakOnce(ctx context.Context, t *testing.T, address string, n, i int, r *rand.Rand, done *atomic.Int64) {
 	c, err := client.New([]string{address}, client.WithOwner(fmt.Sprint("soak-", n)))
 	if err != nil {
@@ -109,11 +108,11 @@ func soakOnce(ctx context.Context, t *testing.T, address string, n, i int, r *ra
 		cancel()
 		done.Add(1)
 		if err != nil {
-			continue // given up
+			continue // timed out
 		}
 		switch r.IntN(8) {
 		case 0:
-			c.Admin().Grant(ctx, 300*time.Millisecond) // nobody renews it
+			c.Admin().Grant(ctx, 300*time.Millisecond) // left to expire
 		case 1:
 			c.TryAcquire(ctx, name+"/left", client.TTL(300*time.Millisecond), client.NoRenew())
 		}
@@ -123,7 +122,7 @@ func soakOnce(ctx context.Context, t *testing.T, address string, n, i int, r *ra
 	group.Wait()
 }
 
-// usage is what a server process uses.
+// usage is the resource usage of a server process.
 type usage struct{ heap, goroutines, files, disk float64 }
 
 func (s *server) usage(metrics, dir string) (u usage, err error) {
@@ -146,7 +145,7 @@ func (s *server) usage(metrics, dir string) (u usage, err error) {
 		}
 	}
 	if u.heap == 0 || u.goroutines == 0 {
-		return u, fmt.Errorf("the metrics tell of no heap or no goroutines")
+		return u, fmt.Errorf("the heap or goroutine metric is missing")
 	}
 	files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", s.cmd.Process.Pid))
 	if err != nil {
@@ -158,7 +157,7 @@ func (s *server) usage(metrics, dir string) (u usage, err error) {
 		if err == nil && !d.IsDir() && syscall.Stat(path, &st) == nil {
 			u.disk += float64(st.Blocks) * 512
 		}
-		return nil // files come and go
+		return nil // files may disappear during the walk
 	})
 	return u, nil
 }

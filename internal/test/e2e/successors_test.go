@@ -17,9 +17,9 @@ import (
 	"github.com/distlock/distlock/internal/test/nettest"
 )
 
-// successors replace the holders of locks again and again. Two clients replace each
-// other, and a third waits for its turn: it gets a lock only when a hand-over is refused,
-// because the call of the client that replaces the holder is away.
+// successors is a workload in which two clients repeatedly replace each other as a lock's holder
+// while a third waits in the queue. The third may get the lock only when a handover is rejected
+// because the successor's call is not connected at that moment.
 type successors struct {
 	t       *testing.T
 	ttl     time.Duration
@@ -31,7 +31,7 @@ type successors struct {
 	cancel             context.CancelFunc
 }
 
-// startSuccessors also returns the networks of the three clients.
+// startSuccessors starts the workload. It also returns the three clients' networks.
 func startSuccessors(t *testing.T, endpoints []string) (_ workload, nets []*nettest.Faulty) {
 	ctx, cancel := context.WithCancel(t.Context())
 	s := &successors{t: t, ttl: time.Hour, cancel: cancel}
@@ -45,7 +45,7 @@ func startSuccessors(t *testing.T, endpoints []string) (_ workload, nets []*nett
 	t.Cleanup(s.stop)
 	locks := 2
 	if explore.Long() {
-		// A holder that missed the recall, because the leader died, learns of it from its next renewal.
+		// If the leader's death drops a recall, the holder learns of it at its next renewal.
 		locks, s.ttl = 20, 30*time.Second
 	}
 	for i := range locks {
@@ -75,25 +75,25 @@ func startSuccessors(t *testing.T, endpoints []string) (_ workload, nets []*nett
 				held.Release(ctx)
 			}
 			if n := passed.Load(); n > refused.Load() {
-				t.Errorf("%s went %d times to the client that waited, and %d hand-overs were refused", name, n, refused.Load())
+				t.Errorf("%s went %d times to the queued client, but only %d handovers were rejected", name, n, refused.Load())
 			}
 			s.refused.Add(refused.Load())
 		})
 	}
 	return workload{name: "replaced holders", progress: func() int { return int(s.done.Load()) }, finish: func() {
 		s.stop()
-		t.Logf("refused hand-overs: %d", s.refused.Load())
+		t.Logf("rejected handovers: %d", s.refused.Load())
 	}}, nets
 }
 
-// replace lets a client replace the holder, and returns the new hold, or nil after a fault.
+// replace has a client replace the holder. It returns the new hold, or nil on failure.
 func (s *successors) replace(ctx context.Context, held *client.Lock, by *client.Client, refused *atomic.Int64) *client.Lock {
 	next := make(chan *client.Lock)
 	go func() {
 		l, err := by.Acquire(ctx, held.Name(), client.TTL(s.ttl), client.Replace(client.RecallRequest{Within: time.Hour}),
-			client.Owner(fmt.Sprint("after ", held.Token()))) // whoever was replaced would not replace its successor
+			client.Owner(fmt.Sprint("after ", held.Token()))) // a new owner, because a replaced owner does not replace its successor
 		if err == nil && held.Err() == nil {
-			s.t.Errorf("two hold %s: tokens %d and %d", held.Name(), held.Token(), l.Token())
+			s.t.Errorf("two clients hold %s: tokens %d and %d", held.Name(), held.Token(), l.Token())
 		}
 		next <- l
 	}()
@@ -126,7 +126,7 @@ func (s *successors) replace(ctx context.Context, held *client.Lock, by *client.
 	return l
 }
 
-// stop ends the replacing, and leaves no lock held.
+// stop stops the workload and leaves no lock held.
 func (s *successors) stop() {
 	s.ended.Store(true)
 	s.replacing.Wait()

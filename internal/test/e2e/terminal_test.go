@@ -22,21 +22,20 @@ import (
 	"github.com/distlock/distlock/internal/test/ptytest"
 )
 
-// terminal is a pseudo-terminal with an interactive shell on it, and this test
-// at its keyboard.
+// terminal is a pseudo-terminal with an interactive shell that the test types into.
 type terminal struct {
 	t   *testing.T
 	pty *os.File
 
-	prompted bool // the shell waits for a command: only this test's goroutine asks
+	prompted bool // the shell is at its prompt; used only by the test's goroutine
 
-	mu     sync.Mutex
-	screen bytes.Buffer
-	came   chan struct{} // has an entry when something has been added to screen
+	mu      sync.Mutex
+	screen  bytes.Buffer
+	updated chan struct{} // signaled when screen grows
 }
 
-// openTerminal starts bash on a terminal of 80 columns, with `distlock` in its
-// path and talking to the server.
+// openTerminal starts bash on an 80-column terminal, with `distlock` on its PATH and configured
+// for the server.
 func (s *server) openTerminal(t *testing.T) *terminal {
 	t.Helper()
 	pty, tty, err := ptytest.Open(80)
@@ -45,14 +44,14 @@ func (s *server) openTerminal(t *testing.T) *terminal {
 	}
 	defer tty.Close()
 	shell := exec.Command("bash", "--norc", "--noprofile", "-i")
-	shell.Env = append(s.patient().Env, "PS1=ready$ ", "HISTFILE=", "TERM=dumb",
+	shell.Env = append(s.untimedCommand().Env, "PS1=ready$ ", "HISTFILE=", "TERM=dumb",
 		"PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
 	shell.Stdin, shell.Stdout, shell.Stderr = tty, tty, tty
 	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := shell.Start(); err != nil {
 		t.Fatal(err)
 	}
-	x := &terminal{t: t, pty: pty, came: make(chan struct{}, 1)}
+	x := &terminal{t: t, pty: pty, updated: make(chan struct{}, 1)}
 	read := make(chan struct{})
 	go func() {
 		defer close(read)
@@ -62,7 +61,7 @@ func (s *server) openTerminal(t *testing.T) *terminal {
 			x.screen.Write(chunk[:n])
 			x.mu.Unlock()
 			select {
-			case x.came <- struct{}{}:
+			case x.updated <- struct{}{}:
 			default:
 			}
 			if err != nil {
@@ -73,14 +72,14 @@ func (s *server) openTerminal(t *testing.T) *terminal {
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := exec.Command("ps", "-o", "pid,ppid,pgid,tpgid,stat,wchan:20,args", "-t", strings.TrimPrefix(tty.Name(), "/dev/")).Output()
-			t.Logf("on the terminal:\n%s", out)
+			t.Logf("processes on the terminal:\n%s", out)
 		}
 		shell.Process.Kill()
 		shell.Wait()
 		pty.Close()
 		<-read
 		if t.Failed() {
-			t.Logf("the terminal:\n%s", x.text())
+			t.Logf("terminal output:\n%s", x.text())
 		}
 	})
 	x.await(`ready\$ `)
@@ -93,7 +92,7 @@ func (x *terminal) text() string {
 	return x.screen.String()
 }
 
-// press types keys, as they are.
+// press sends raw keystrokes.
 func (x *terminal) press(keys string) {
 	x.t.Helper()
 	if _, err := x.pty.WriteString(keys); err != nil {
@@ -101,8 +100,8 @@ func (x *terminal) press(keys string) {
 	}
 }
 
-// await waits until a pattern has been shown, and clears the screen up to its
-// end. It returns what the pattern's first group matched.
+// await waits for pattern to appear, and consumes the output through the end of the match. It
+// returns the first submatch.
 func (x *terminal) await(pattern string) string {
 	x.t.Helper()
 	re := regexp.MustCompile(pattern)
@@ -120,13 +119,13 @@ func (x *terminal) await(pattern string) string {
 			return group
 		}
 		x.mu.Unlock()
-		<-x.came
+		<-x.updated
 	}
 }
 
-// command types a line once the shell asks for one, and waits until it has been
-// echoed. A line that comes earlier is echoed by the terminal, and what the
-// last command still prints would be taken for the answer to it.
+// command waits for the prompt, types a line and waits for its echo. If the line were typed
+// earlier, the terminal would echo it immediately, and the previous command's remaining output
+// would be mistaken for this command's.
 func (x *terminal) command(line string) {
 	x.t.Helper()
 	if !x.prompted {
@@ -144,8 +143,8 @@ func (x *terminal) status() string {
 	return x.await(`status=(\d+)\r\n(?s:.*?)ready\$ `)
 }
 
-// free waits until nobody holds a lock.
-func (s *server) free(name string) {
+// awaitFree waits until the lock is free.
+func (s *server) awaitFree(name string) {
 	s.t.Helper()
 	waitFor(s.t, s.t.Context(), func() bool { return strings.Contains(s.must("lock", "get", name), ": free") })
 }
@@ -165,8 +164,8 @@ const (
 	ctrlBackslash = "\x1c"
 )
 
-// TestTerminalReads: the command reads from the terminal. It was stopped by
-// SIGTTIN for ever, and its lock was held as long.
+// TestTerminalReads checks that the command can read from the terminal, instead of being stopped
+// by SIGTTIN while it holds the lock.
 func TestTerminalReads(t *testing.T) {
 	s, x := terminalTest(t)
 	x.command("distlock run t -- sh -c 'echo up; read line; echo got:$line:'")
@@ -183,32 +182,32 @@ func TestTerminalReads(t *testing.T) {
 	x.press(ctrlD)
 	x.await(`WORDS\r\n`)
 	x.await(`ready\$ `)
-	s.free("t")
+	s.awaitFree("t")
 }
 
-// TestTerminalInterrupt: Ctrl-C reaches the command once, ends the run, the
-// pipeline and the script it is in, and gives the lock back.
+// TestTerminalInterrupt checks that Ctrl-C reaches the command once, terminates the run and the
+// enclosing pipeline or script, and releases the lock.
 func TestTerminalInterrupt(t *testing.T) {
 	s, x := terminalTest(t)
-	n := nextSleep()
+	n := uniqueSleepSeconds()
 	x.command(fmt.Sprint("distlock run t -- sleep ", n))
-	sleeps(t, n)
+	awaitSleeper(t, n)
 	x.press(ctrlC)
 	x.await(`ready\$ `)
 	if got := x.status(); got != "130" {
 		t.Errorf("status %s, want 130", got)
 	}
-	s.free("t")
+	s.awaitFree("t")
 
 	x.command(fmt.Sprintf(`bash -c "distlock run t -- sleep %d; echo went on"`, n+1))
-	sleeps(t, n+1)
+	awaitSleeper(t, n+1)
 	x.press(ctrlC)
 	if shown := x.await(`((?s:.*?))ready\$ `); strings.Contains(shown, "went on") {
-		t.Error("the script went on after its command had been interrupted")
+		t.Error("the script continued after its command was interrupted")
 	}
-	s.free("t")
+	s.awaitFree("t")
 
-	// While it waits for the lock.
+	// Interrupt a run that is still waiting for the lock.
 	s.must("lock", "acquire", "t", "--owner", "ann", "--ttl", "1h")
 	x.command("distlock run t -- echo never")
 	x.await(`distlock: waits for lock "t", held by ann with token \d+ for `)
@@ -219,8 +218,8 @@ func TestTerminalInterrupt(t *testing.T) {
 	}
 }
 
-// counterEnv makes this test's program one that counts the signals it gets. It
-// shows them after each line it reads, and ends on "quit".
+// counterEnv makes the test binary record the signals that it receives. It prints them after each
+// line of input, and exits on "quit".
 const counterEnv = "DISTLOCK_TEST_COUNTER"
 
 func counter() error {
@@ -242,19 +241,18 @@ func counter() error {
 	return nil
 }
 
-// sleeps waits until a process sleeps for so many seconds. A shell that is
-// interrupted between two commands may go on with the next.
-func sleeps(t *testing.T, seconds int) {
+// awaitSleeper waits until `sleep seconds` is running. Interrupting any earlier is unreliable,
+// because a shell that is interrupted between two commands may continue with the next.
+func awaitSleeper(t *testing.T, seconds int) {
 	t.Helper()
-	waitFor(t, t.Context(), func() bool { return sleepers(seconds) > 0 })
+	waitFor(t, t.Context(), func() bool { return countSleepers(seconds) > 0 })
 }
 
-// TestTerminalSignalsComeOnce: a signal reaches the command once, whether the
-// terminal sends it to the whole process group, or a shell does, or somebody
-// sends it to distlock alone.
-func TestTerminalSignalsComeOnce(t *testing.T) {
+// TestTerminalSignalsArriveOnce checks that a signal reaches the command exactly once, whether the
+// terminal or a shell sends it to the process group or it is sent only to distlock.
+func TestTerminalSignalsArriveOnce(t *testing.T) {
 	_, x := terminalTest(t)
-	name := fmt.Sprint("counted", nextSleep())
+	name := fmt.Sprint("counted", uniqueSleepSeconds())
 	x.command("distlock run " + name + " -- env " + counterEnv + "=1 " + os.Args[0])
 	x.await(`counts\r\n`)
 	seen := func(want string) {
@@ -262,17 +260,17 @@ func TestTerminalSignalsComeOnce(t *testing.T) {
 		for got := ""; got != want; {
 			x.press("\n")
 			got = strings.TrimSpace(x.await(`seen(.*) end\r\n`))
-			if !strings.HasPrefix(want, got) { // also when one comes again after later ones
+			if !strings.HasPrefix(want, got) { // also catches a duplicate that arrives after later signals
 				t.Fatalf("the command has seen %q, want %q", got, want)
 			}
 		}
 	}
-	run, came := processOf(t, "run", name, "--"), ""
+	run, came := findProcess(t, "run", name, "--"), ""
 	for _, s := range []struct {
 		to  int // 0: the terminal sends it
 		sig syscall.Signal
 	}{
-		// No signal that the group got twice in a row: that may be one to the witness.
+		// Never send the group the same signal twice in a row: the witness may see only one.
 		{0, syscall.SIGINT}, {0, syscall.SIGQUIT}, {run, syscall.SIGTERM}, {-run, syscall.SIGUSR1},
 		{run, syscall.SIGINT}, {-run, syscall.SIGHUP}, {run, syscall.SIGTERM},
 	} {
@@ -288,8 +286,8 @@ func TestTerminalSignalsComeOnce(t *testing.T) {
 	x.await(`ready\$ `)
 }
 
-// TestTerminalWithoutShell: where no shell could continue a run, as with ssh -t or docker run
-// -t, Ctrl-Z does nothing, whether the run is the session's first process or a script's.
+// TestTerminalWithoutShell checks that Ctrl-Z is ignored when there is no shell to resume the run,
+// as with `ssh -t` or `docker run -t`, whether the run is the session leader or part of a script.
 func TestTerminalWithoutShell(t *testing.T) {
 	for name, line := range map[string]string{"alone": "exec distlock %s", "in a script": "exec sh -c 'distlock %s; true'"} {
 		t.Run(name, func(t *testing.T) {
@@ -305,13 +303,13 @@ func TestTerminalWithoutShell(t *testing.T) {
 			}
 			x.press(ctrlZ)
 			x.press("quit\n")
-			s.free("t")
+			s.awaitFree("t")
 		})
 	}
 }
 
-// processOf is the process whose arguments after the program begin as given.
-func processOf(t *testing.T, args ...string) (pid int) {
+// findProcess waits for a distlock process whose arguments start with args, and returns its PID.
+func findProcess(t *testing.T, args ...string) (pid int) {
 	t.Helper()
 	want := binary + "\x00" + strings.Join(args, "\x00") + "\x00"
 	waitFor(t, t.Context(), func() bool {
@@ -327,8 +325,8 @@ func processOf(t *testing.T, args ...string) (pid int) {
 	return pid
 }
 
-// TestTerminalSuspend: Ctrl-Z stops the job, which says what will become of its
-// lock, and fg goes on with it.
+// TestTerminalSuspend checks that Ctrl-Z stops the job with a warning about when the lock will be
+// lost, and that fg resumes it.
 func TestTerminalSuspend(t *testing.T) {
 	s, x := terminalTest(t)
 	x.command("distlock run t --ttl 1h -- sh -c 'echo up; exec cat'")
@@ -348,10 +346,10 @@ func TestTerminalSuspend(t *testing.T) {
 	if got := x.status(); got != "0" {
 		t.Errorf("status %s", got)
 	}
-	// In the background it is stopped when it wants to read, as any job is.
+	// Like any background job, the run is stopped when it reads from the terminal.
 	x.command("distlock run t --ttl 1h -- cat &")
 	x.await(`distlock: suspended; lock "t" is lost in`)
-	x.command("until jobs -s | grep -q .; do sleep 0.1; done; jobs") // it says so, and then stops
+	x.command("until jobs -s | grep -q .; do sleep 0.1; done; jobs") // the warning is printed before the job stops
 	x.await(`Stopped`)
 	x.command("fg")
 	x.await(`-- cat\r\n`)
@@ -359,11 +357,11 @@ func TestTerminalSuspend(t *testing.T) {
 	x.await(`later\r\nlater\r\n`)
 	x.press(ctrlC)
 	x.await(`ready\$ `)
-	s.free("t")
+	s.awaitFree("t")
 }
 
-// TestTerminalCommandStopsItself: the shell gets its terminal back, as from any
-// program that does so.
+// TestTerminalCommandStopsItself checks that the shell regains the terminal when the command stops
+// itself, as it would without distlock.
 func TestTerminalCommandStopsItself(t *testing.T) {
 	s, x := terminalTest(t)
 	x.command("distlock run t --ttl 1h -- sh -c 'kill -STOP $$; echo goes on'")
@@ -373,11 +371,11 @@ func TestTerminalCommandStopsItself(t *testing.T) {
 	x.command("fg")
 	x.await(`\ngoes on\r\n`)
 	x.await(`ready\$ `)
-	s.free("t")
+	s.awaitFree("t")
 }
 
-// TestTerminalSuspendTooLong: a run that is suspended for longer than its TTL loses its
-// lock, like any holder that is paused, and its command is killed.
+// TestTerminalSuspendTooLong checks that a run suspended for longer than its TTL loses its lock,
+// like any paused holder, and that its command is killed.
 func TestTerminalSuspendTooLong(t *testing.T) {
 	_, x := terminalTest(t)
 	x.command("distlock run t --ttl 20s -- sh -c 'echo up:$$; exec cat'")
@@ -397,9 +395,9 @@ func TestTerminalSuspendTooLong(t *testing.T) {
 	}
 }
 
-// TestTerminalCommandThatIsNotStopped: Ctrl-Z does nothing to a command that
-// ignores it, nor to its run.
-func TestTerminalCommandThatIsNotStopped(t *testing.T) {
+// TestTerminalCommandIgnoresSuspend checks that Ctrl-Z does not stop the run if the command ignores
+// SIGTSTP.
+func TestTerminalCommandIgnoresSuspend(t *testing.T) {
 	_, x := terminalTest(t)
 	x.command(`distlock run t -- sh -c 'trap "" TSTP; echo up; read line; echo got:$line:'`)
 	x.await(`up\r\n`)
@@ -409,23 +407,23 @@ func TestTerminalCommandThatIsNotStopped(t *testing.T) {
 	x.await(`ready\$ `)
 }
 
-// TestTerminalComesBack: a shell that the command had started, and that had
-// taken the terminal, is killed with it; the terminal is the script's again.
+// TestTerminalComesBack checks that the enclosing script regains the terminal after run kills an
+// interactive shell that had taken it over.
 func TestTerminalComesBack(t *testing.T) {
 	s, x := terminalTest(t)
 	x.command(`sh -c "distlock run t -- bash --norc -i; echo ended; read line; echo got:\$line:"`)
 	x.await(`ready\$ `)
 	s.must("lock", "release", "t", "--force")
 	x.await(`the command was stopped\r\n`)
-	x.await(`ended\r\n`) // the terminal is as it was by then
+	x.await(`ended\r\n`) // the terminal has been restored by now
 	x.press("words\n")
 	x.await(`got:words:`)
 	x.await(`ready\$ `)
 }
 
-// TestReleaseForceBreaksWhatItShowed: a client that gets the lock while the question is
-// open keeps it.
-func TestReleaseForceBreaksWhatItShowed(t *testing.T) {
+// TestReleaseForceBreaksOnlyShownHold checks that a client that acquires the lock while the
+// confirmation prompt is open keeps it.
+func TestReleaseForceBreaksOnlyShownHold(t *testing.T) {
 	s, x := terminalTest(t)
 	s.must("lock", "acquire", "x", "y", "--owner", "a", "--ttl", "1h")
 	x.command("distlock lock release x --force")
@@ -434,22 +432,22 @@ func TestReleaseForceBreaksWhatItShowed(t *testing.T) {
 	s.must("lock", "acquire", "x", "--owner", "b", "--ttl", "1h")
 	x.press("y\n")
 	if code := x.status(); code == "0" {
-		t.Error("a hold that had ended is broken")
+		t.Error("breaking an already released hold succeeded")
 	}
 	if out := s.must("lock", "get", "x"); !strings.Contains(out, "held") {
 		t.Errorf("the next holder: %s", out)
 	}
 }
 
-// TestCtrlCAtTheQuestion: Ctrl-C ends the command at once, and nothing is broken.
-func TestCtrlCAtTheQuestion(t *testing.T) {
+// TestCtrlCAtPrompt checks that Ctrl-C at the confirmation prompt exits without breaking the lock.
+func TestCtrlCAtPrompt(t *testing.T) {
 	s, x := terminalTest(t)
 	s.must("lock", "acquire", "x", "y", "--ttl", "1h")
 	x.command("distlock lock release x --force")
 	x.await(`go on\? \[y/N\] `)
 	x.press(ctrlC)
 	if code := x.status(); code != "130" {
-		t.Errorf("it ended with %s", code)
+		t.Errorf("status %s, want 130", code)
 	}
 	if out := s.must("lock", "get", "x"); !strings.Contains(out, "held") {
 		t.Error(out)

@@ -15,14 +15,14 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-var oldBinary = flag.String("old", "", "a build of the level before")
+var oldBinary = flag.String("old", "", "path of a binary with the previous feature level")
 
-// TestUpgrade replaces the build of a cluster under load, member by member,
-// with the leader last or first. No held lock is lost. The level rises only
-// once every member is new: until then a member may go back.
+// TestUpgrade performs a rolling upgrade of a cluster under load, with the leader last or first.
+// No held lock may be lost. The feature level must rise only after every member is upgraded; until
+// then a member can be downgraded.
 func TestUpgrade(t *testing.T) {
 	if *oldBinary == "" {
-		t.Fatal("-old must name a build of the level before; make upgrade makes one")
+		t.Fatal("-old must name a binary with the previous feature level; `make upgrade` builds one")
 	}
 	for _, order := range []string{"leader last", "leader first"} {
 		t.Run(order, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestUpgrade(t *testing.T) {
 			replace := func(m *member, exe string) {
 				t.Helper()
 				x.inject(restartAs(m, exe, syscall.SIGTERM))
-				g.settled(m, 3)
+				g.awaitVoters(m, 3)
 				x.awaitProgress()
 			}
 			leader := g.leader()
@@ -71,24 +71,24 @@ func TestUpgrade(t *testing.T) {
 				members = append(members, leader)
 			}
 			replace(members[0], "")
-			replace(members[0], *oldBinary) // it may go back
+			replace(members[0], *oldBinary) // a downgrade is still possible
 			replace(members[0], "")
 			replace(members[1], "")
-			time.Sleep(3 * time.Second)           // the leader asks every second
-			if n := level(); n > max(before, 1) { // the first builds do not report their level, which is 1
-				t.Fatalf("level %d beside an old member", n)
+			time.Sleep(3 * time.Second)           // the leader polls the members' levels every second
+			if n := level(); n > max(before, 1) { // the earliest builds do not report their level, which is 1
+				t.Fatalf("the level rose to %d while a member was still old", n)
 			}
 			replace(members[2], "")
 			await(t, "the newest level, with no old member", func() bool { return level() == uint32(machine.NewestLevel) })
 			x.finish()
-			g.sameEverywhere()
+			g.awaitSameLocks()
 			for _, k := range kept {
 				if err := k.Err(); err != nil {
 					t.Errorf("%s: %v", k.Name(), err)
 					continue
 				}
 				if check, err := c.CheckToken(t.Context(), k.Name(), k.Token()); err != nil || !check.Live {
-					t.Errorf("%s: believed with token %d: %+v %v", k.Name(), k.Token(), check, err)
+					t.Errorf("%s: considered held with token %d: %+v %v", k.Name(), k.Token(), check, err)
 				}
 				if err := k.Release(t.Context()); err != nil {
 					t.Errorf("%s: %v", k.Name(), err)
@@ -97,27 +97,26 @@ func TestUpgrade(t *testing.T) {
 			if err := lease.Revoke(t.Context()); err != nil {
 				t.Error(err)
 			}
-			workUnderNew(t, c, endpoints)
+			checkCrowds(t, c, endpoints)
 
-			// The way back is a restored backup: an old build stops, and says so.
+			// A downgrade requires restoring a backup from here on: an old build must exit and say why.
 			m := g.leader()
 			m.stop(syscall.SIGTERM)
 			m.binary = *oldBinary
 			m.spawn()
-			await(t, "the end of an old build on data of a level that it does not know", m.ended)
+			await(t, "the old build to exit on an unknown feature level", m.hasExited)
 			if log := m.logs(); !strings.Contains(log, "newer version") && !strings.Contains(log, "refusing to start") {
-				t.Errorf("the old build says:\n%s", log[max(0, len(log)-1000):])
+				t.Errorf("the old build logged:\n%s", log[max(0, len(log)-1000):])
 			}
 			m.binary = ""
-			m.start() // nothing was harmed
-			g.settled(m, 3)
+			m.start() // the failed start must not have damaged the data
+			g.awaitVoters(m, 3)
 		})
 	}
 }
 
-// workUnderNew lets crowds work at the new level, and compares them with the
-// servers.
-func workUnderNew(t *testing.T, look *client.Client, endpoints []string) {
+// checkCrowds runs crowds at the new feature level and compares their view with the servers' state.
+func checkCrowds(t *testing.T, look *client.Client, endpoints []string) {
 	t.Helper()
 	var crowds believe.Crowds
 	for i := range 2 {
@@ -131,7 +130,7 @@ func workUnderNew(t *testing.T, look *client.Client, endpoints []string) {
 		crowds = append(crowds, c)
 	}
 	time.Sleep(3 * time.Second)
-	if _, err := believe.Round(t.Context(), look, crowds, patient()); err != nil {
+	if _, err := believe.Round(t.Context(), look, crowds, waitLimit()); err != nil {
 		t.Error(err)
 	}
 	for _, c := range crowds {
@@ -139,9 +138,9 @@ func workUnderNew(t *testing.T, look *client.Client, endpoints []string) {
 	}
 }
 
-// TestUpgradeOfOneNode: the new build reads a data directory of the old one,
-// also after a kill.
-func TestUpgradeOfOneNode(t *testing.T) {
+// TestUpgradeSingleNode checks that the new build reads the old build's data directory, even after
+// the old build was killed.
+func TestUpgradeSingleNode(t *testing.T) {
 	s := newSingle(t).useBinary(*oldBinary).start().members[0]
 	c := newClient(t, []string{s.address})
 	var kept []*client.Lock
@@ -173,5 +172,5 @@ func TestUpgradeOfOneNode(t *testing.T) {
 	if err := next.Release(t.Context()); err != nil {
 		t.Error(err)
 	}
-	workUnderNew(t, c, []string{s.address})
+	checkCrowds(t, c, []string{s.address})
 }

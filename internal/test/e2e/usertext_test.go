@@ -25,8 +25,9 @@ import (
 	"github.com/distlock/distlock/internal/test/usertext"
 )
 
-// shown fails if a text for people lacks some values as they are shown, or has hidden characters.
-func shown(t *testing.T, what, text string, values ...string) {
+// checkEscaped checks that human-readable output contains each value in escaped form and has no
+// hidden characters.
+func checkEscaped(t *testing.T, what, text string, values ...string) {
 	t.Helper()
 	if at := strings.IndexFunc(text, func(r rune) bool { return r != '\n' && escape.Hidden(r) }); at >= 0 {
 		t.Errorf("%s has a hidden character: %q", what, text[max(at-40, 0):min(at+40, len(text))])
@@ -38,8 +39,8 @@ func shown(t *testing.T, what, text string, values ...string) {
 	}
 }
 
-// exact fails if a document lacks some values. Each document is decoded by next.
-func exact(t *testing.T, what string, next func(any) error, values ...string) {
+// checkExact checks that the documents decoded by next contain each value unchanged.
+func checkExact(t *testing.T, what string, next func(any) error, values ...string) {
 	t.Helper()
 	found := map[string]bool{}
 	var gather func(any)
@@ -74,14 +75,14 @@ func exact(t *testing.T, what string, next func(any) error, values ...string) {
 	}
 }
 
-func exactJSON(t *testing.T, what, text string, values ...string) {
+func checkExactJSON(t *testing.T, what, text string, values ...string) {
 	t.Helper()
-	exact(t, what, json.NewDecoder(strings.NewReader(text)).Decode, values...)
+	checkExact(t, what, json.NewDecoder(strings.NewReader(text)).Decode, values...)
 }
 
-// TestUserTextStaysText sends text that an output could act on through all outputs of the
-// command line and the server. People see all of it, and programs get exact values. The
-// console has a test of its own.
+// TestUserTextStaysText sends text that a terminal or parser might interpret through every CLI and
+// server output. Human-readable output must show all of it, and machine-readable output must
+// preserve the exact values. The console has its own test.
 func TestUserTextStaysText(t *testing.T) {
 	t.Parallel()
 	dir, at := t.TempDir(), freeAddress(t)
@@ -121,11 +122,11 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 			held, err = s.client().Acquire(ctx, name, client.Owner(text), client.Metadata(map[string]string{text: text}), client.Value(text), client.TTL(time.Hour), client.NoRenew())
 			return err
 		}
-		if err := hold(); err != nil { // only old data has such names
+		if err := hold(); err != nil { // such names are invalid and occur only in old data
 			if out, code := s.try("lock", "acquire", "--", name); code != 2 {
 				t.Errorf("%+q: exit code %d: %s", name, code, out)
 			} else {
-				shown(t, "the refusal of a name", out)
+				checkEscaped(t, "the invalid name error", out)
 			}
 			if name = fmt.Sprint("plain", i); hold() != nil {
 				t.Fatal(err)
@@ -138,17 +139,17 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 		quoted := escape.Text(strconv.Quote(name))
 
 		out, code := s.try("lock", "acquire", "--wait", "1ms", "--", name)
-		shown(t, "a lock that is not acquired", out, text)
+		checkEscaped(t, "the not-acquired error", out, text)
 		if code != 75 || !strings.Contains(out, quoted) {
 			t.Errorf("exit code %d without %s: %s", code, quoted, out)
 		}
 		out, code = s.try("lock", "release", "--force", "--yes", "--", name)
-		shown(t, "a refusal by the policy", out)
+		checkEscaped(t, "the permission error", out)
 		if code != 1 || !strings.Contains(out, quoted) {
 			t.Errorf("exit code %d without %s: %s", code, quoted, out)
 		}
-		shown(t, "lock get", s.must("lock", "get", "--", name), name, text)
-		exactJSON(t, "lock get", s.must("lock", "get", "-o", "json", "--", name), name, text)
+		checkEscaped(t, "lock get", s.must("lock", "get", "--", name), name, text)
+		checkExactJSON(t, "lock get", s.must("lock", "get", "-o", "json", "--", name), name, text)
 	}
 
 	get := func(path string) io.Reader {
@@ -161,18 +162,18 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 		t.Cleanup(func() { resp.Body.Close() })
 		return resp.Body
 	}
-	exact(t, "the list by HTTP", json.NewDecoder(get("/v1/locks/list")).Decode, slices.Concat(names, texts)...)
+	checkExact(t, "the HTTP listing", json.NewDecoder(get("/v1/locks/list")).Decode, slices.Concat(names, texts)...)
 	for _, list := range []string{"lock", "lease"} {
-		shown(t, list+" ls", s.must(list, "ls"), slices.Concat(names, texts)...)
-		shown(t, list+" ls -o wide", s.must(list, "ls", "-o", "wide"), slices.Concat(names, texts)...)
+		checkEscaped(t, list+" ls", s.must(list, "ls"), slices.Concat(names, texts)...)
+		checkEscaped(t, list+" ls -o wide", s.must(list, "ls", "-o", "wide"), slices.Concat(names, texts)...)
 		for _, format := range []string{"json", "jsonl", "yaml"} {
 			out, what := s.must(list, "ls", "-o", format), list+" ls -o "+format
-			shown(t, what, out)
+			checkEscaped(t, what, out)
 			next := json.NewDecoder(strings.NewReader(out)).Decode
 			if format == "yaml" {
 				next = yaml.NewDecoder(strings.NewReader(out)).Decode
 			}
-			exact(t, what, next, slices.Concat(names, texts)...)
+			checkExact(t, what, next, slices.Concat(names, texts)...)
 		}
 	}
 	if got := strings.Split(strings.TrimSuffix(s.must("lock", "ls", "-o", "name", "-0"), "\x00"), "\x00"); !slices.Equal(got, slices.Sorted(slices.Values(names))) {
@@ -180,11 +181,11 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 	}
 
 	for _, name := range names {
-		shown(t, "lock release", s.must("lock", "release", "--force", "--yes", "--by", name, "--token-file", ops, "--", name), name)
+		checkEscaped(t, "lock release", s.must("lock", "release", "--force", "--yes", "--by", name, "--token-file", ops, "--", name), name)
 	}
 	s.must("lock", "acquire", "last")
 	watch := func(format string) string {
-		cmd := s.patient("lock", "watch", "--from", from, "-o", format)
+		cmd := s.untimedCommand("lock", "watch", "--from", from, "-o", format)
 		out, err := cmd.StdoutPipe()
 		if err == nil {
 			err = cmd.Start()
@@ -194,26 +195,26 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 		}
 		defer cmd.Wait()
 		defer cmd.Process.Kill()
-		return untilLast(t, out)
+		return readUntilLast(t, out)
 	}
-	shown(t, "lock watch", watch("table"), slices.Concat(names, texts)...)
+	checkEscaped(t, "lock watch", watch("table"), slices.Concat(names, texts)...)
 	events := watch("json")
-	shown(t, "lock watch -o json", events)
-	exactJSON(t, "lock watch -o json", events, slices.Concat(names, texts)...)
+	checkEscaped(t, "lock watch -o json", events)
+	checkExactJSON(t, "lock watch -o json", events, slices.Concat(names, texts)...)
 
 	var data strings.Builder
-	for line := range strings.Lines(untilLast(t, get("/v1/locks/watch?fromRevision="+from))) {
+	for line := range strings.Lines(readUntilLast(t, get("/v1/locks/watch?fromRevision="+from))) {
 		if text, ok := strings.CutPrefix(line, "data: "); ok {
 			data.WriteString(text)
 		}
 	}
-	exactJSON(t, "the events by HTTP", data.String(), slices.Concat(names, texts)...)
+	checkExactJSON(t, "the HTTP events", data.String(), slices.Concat(names, texts)...)
 
 	metrics, err := io.ReadAll(get("/metrics"))
 	if err != nil || !strings.Contains(string(metrics), "distlock_grants_total") {
 		t.Errorf("the metrics are %q, %v", metrics, err)
 	}
-	shown(t, "the metrics", string(metrics))
+	checkEscaped(t, "the metrics", string(metrics))
 	for _, text := range texts {
 		if strings.Contains(string(metrics), text) || strings.Contains(string(metrics), escape.Value(text)) {
 			t.Errorf("the metrics have %+q", text)
@@ -225,29 +226,29 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown(t, "the audit", string(written))
-	exactJSON(t, "the audit", string(written), names...)
+	checkEscaped(t, "the audit log", string(written))
+	checkExactJSON(t, "the audit log", string(written), names...)
 
-	names = names[:10]                                   // more refusals in a second are only counted
-	for _, format := range []string{"json", "console"} { // where the audit is in the log
+	names = names[:10]                                   // further denials in the same second are counted but not logged
+	for _, format := range []string{"json", "console"} { // without --audit-log, audit records go to the server log
 		s := startServer(t, append(flags, "--log-format", format)...)
 		for _, name := range names {
 			s.try("lock", "release", "--force", "--yes", "--", name)
 		}
 		s.stop(syscall.SIGTERM)
-		shown(t, "the log", s.logs())
+		checkEscaped(t, "the log", s.logs())
 		var fields strings.Builder
 		for line := range strings.Lines(s.logs()) {
 			if at := strings.Index(line, "{"); at >= 0 {
 				fields.WriteString(line[at:])
 			}
 		}
-		exactJSON(t, "the log", fields.String(), names...)
+		checkExactJSON(t, "the log", fields.String(), names...)
 	}
 }
 
-// untilLast reads events up to those of the lock "last".
-func untilLast(t *testing.T, from io.Reader) string {
+// readUntilLast reads events until the first one for the lock "last".
+func readUntilLast(t *testing.T, from io.Reader) string {
 	t.Helper()
 	var text strings.Builder
 	lines := bufio.NewScanner(from)
@@ -257,6 +258,6 @@ func untilLast(t *testing.T, from io.Reader) string {
 			return text.String()
 		}
 	}
-	t.Fatalf("the events end: %v", lines.Err())
+	t.Fatalf("the event stream ended early: %v", lines.Err())
 	return ""
 }

@@ -1,5 +1,5 @@
-// Package rival has clients that compete for locks and report until when they rely on
-// them. It also compiles in the tree of the first build, with the client of that.
+// Package rival provides clients that compete for locks and report how long they rely on them. It
+// must also compile in the first release's source tree, against that release's client.
 package rival
 
 import (
@@ -20,20 +20,20 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// Rival acquires a lock again and again, reports until when it relies on it, and writes to
-// what the lock guards. Reports have the time of this machine.
+// Rival repeatedly acquires a lock, reports how long it relies on it, and writes to the guarded
+// resource. Reports use the machine's real clock.
 type Rival struct {
 	Name    string
 	Referee io.Writer
-	Rate    float64       // of the client's clock, against this machine's; 0 is 1
-	TTL     time.Duration // 0 is half a second
-	Keeps   bool          // it keeps the lock until it loses it
+	Rate    float64       // client clock speed relative to real time; 0 means 1
+	TTL     time.Duration // 0 means 500 ms
+	Keeps   bool          // hold the lock until it is lost
 	Options []client.AcquireOption
 	Resting atomic.Bool
 }
 
-// Start begins to compete, until the context ends. Then it releases the lock, and done is
-// closed.
+// Start competes for the lock in the background until ctx is canceled. It then releases the lock
+// and closes done.
 func (r *Rival) Start(ctx context.Context, endpoints []string, dial client.Option) (done <-chan struct{}, err error) {
 	if r.Rate == 0 {
 		r.Rate = 1
@@ -74,15 +74,15 @@ func (r *Rival) run(ctx context.Context, c *client.Client) {
 			continue
 		}
 		say("acquired", lock.Token(), asked.UnixNano(), time.Now().UnixNano())
-		for n := rand.IntN(300); n > 0 || r.Keeps; n-- { // often longer than the TTL, so that faults meet it
-			now := time.Now() // first: a pause after it must not stretch the window
+		for n := rand.IntN(300); n > 0 || r.Keeps; n-- { // often longer than the TTL, so that faults hit a held lock
+			now := time.Now() // read first, so that a pause cannot extend the reported window
 			left := lock.Remaining()
 			if left == 0 || lock.Err() != nil || r.Resting.Load() || ctx.Err() != nil {
 				break
 			}
 			say("believes", lock.Token(), now.UnixNano(), now.Add(time.Duration(float64(left)/r.Rate)).UnixNano())
 			if lock.Err() == nil {
-				if rand.IntN(40) == 0 { // delayed between check and write
+				if rand.IntN(40) == 0 { // simulate a pause between the check and the write
 					time.Sleep(time.Duration(rand.Int64N(int64(time.Second))))
 				}
 				say("writes", lock.Token(), int64(lock.Pass().Floor), 0)
@@ -96,8 +96,8 @@ func (r *Rival) run(ctx context.Context, c *client.Client) {
 	}
 }
 
-// Through parses what nettest.Faulty.Pairs has made, and returns the servers and how to
-// dial them.
+// Through parses the result of nettest.Faulty.Pairs. It returns the servers and an option that
+// dials them through their proxies.
 func Through(pairs string) (endpoints []string, dial client.Option) {
 	proxies := map[string]string{}
 	for _, pair := range strings.Split(pairs, ",") {
@@ -109,8 +109,8 @@ func Through(pairs string) (endpoints []string, dial client.Option) {
 	}))
 }
 
-// Main is a process with one rival: its arguments are the servers, the lock, and whether
-// it makes unary calls. It ends with its standard input.
+// Main runs one rival as a process, until stdin is closed. The arguments are the servers, the lock
+// name, and whether to use unary calls.
 func Main() {
 	endpoints, dial := Through(os.Args[1])
 	if os.Args[3] == "true" {
@@ -130,7 +130,7 @@ func Main() {
 	<-done
 }
 
-// clock is the machine's clock at another rate.
+// clock is the real clock running at a different rate.
 type clock struct {
 	clockwork.Clock
 	start time.Time
@@ -147,7 +147,7 @@ func (c clock) NewTimer(d time.Duration) clockwork.Timer {
 	return timer{c.Clock.NewTimer(c.real(d)), c}
 }
 
-// real returns how long a time of the clock really takes.
+// real converts a duration on this clock to real time.
 func (c clock) real(d time.Duration) time.Duration { return time.Duration(float64(d) / c.rate) }
 
 type timer struct {

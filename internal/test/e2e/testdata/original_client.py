@@ -1,9 +1,9 @@
 """A client of the original protocol, driven by TestOriginalProtocol.
 
-Stubs made from our copy of the proto are on PYTHONPATH. The one argument is
-the server's address. Lines on standard output that begin with "ASK " are
-requests to the test (restart the server; take or release a lock with our own
-client); the test answers each with one line on standard input.
+Stubs generated from our copy of the proto file are on PYTHONPATH. The only
+argument is the server's address. Lines on stdout that start with "ASK " are
+requests to the test (restart the server, or acquire or release a lock with the
+Go client). The test responds to each with one line on stdin.
 """
 import sys
 import threading
@@ -41,7 +41,7 @@ def refused(call, request, code, details):
         check(error.code() == code, "%r: code %s, want %s" % (details, error.code(), code))
         check(error.details() == details, "details %r, want %r" % (error.details(), details))
         return
-    check(False, "not refused: " + details)
+    check(False, "not rejected: " + details)
 
 
 def near(timestamp, seconds, text):
@@ -49,7 +49,7 @@ def near(timestamp, seconds, text):
     check(seconds - 5 < left <= seconds + 1, "%s: %.3f s left, want about %d" % (text, left, seconds))
 
 
-# Nothing exists.
+# Every call on a missing lock fails.
 missing = "A lock with key ghost does not exist"
 for call, request in (
     (stub.AcquireLock, pb.AcquireLockRequest(key="ghost")),
@@ -67,7 +67,7 @@ fresh = stub.GetLock(pb.Lock(key="a"))
 check(fresh.key == "a" and fresh.clock == 0 and not fresh.acquired, "a new lock")
 check(fresh.expires_at.seconds == 0 and fresh.expires_at.nanos == 0, "a new lock's expires_at is the epoch")
 
-# Acquire: free, held, default of 60 s after 0.
+# Acquire a free lock, then a held one.
 first = stub.AcquireLock(pb.AcquireLockRequest(key="a", expires_in_seconds=30))
 check(first.acquired and first.clock == 1 and first.key == "a", "acquire of a free lock")
 near(first.expires_at, 30, "acquire for 30 s")
@@ -77,14 +77,14 @@ check(held.expires_at == first.expires_at, "a held lock's expires_at is its hold
 got = stub.GetLock(pb.Lock(key="a"))
 check(got.acquired and got.clock == 1 and got.expires_at == first.expires_at, "get of a held lock")
 
-# Release: wrong clock, right clock, again.
+# Release with the wrong clock, with the right one, and a second time.
 try:
     stub.ReleaseLock(pb.Lock(key="a", clock=7))
-    check(False, "a release with the wrong clock is refused")
+    check(False, "a release with the wrong clock is rejected")
 except grpc.RpcError as error:
     check(error.code() == grpc.StatusCode.ABORTED, "wrong clock: %s" % error.code())
     check("7" in error.details() and "1" in error.details(), "both clocks are named: %r" % error.details())
-check(stub.GetLock(pb.Lock(key="a")).acquired, "a refused release changes nothing")
+check(stub.GetLock(pb.Lock(key="a")).acquired, "a rejected release changes nothing")
 stub.ReleaseLock(pb.Lock(key="a", clock=1))
 check(not stub.GetLock(pb.Lock(key="a")).acquired, "released")
 stub.ReleaseLock(pb.Lock(key="a", clock=1))
@@ -93,7 +93,7 @@ check(default.acquired and default.clock == 2, "acquire again")
 near(default.expires_at, 60, "0 seconds means 60")
 stub.ReleaseLock(pb.Lock(key="a", clock=2))
 
-# Expiry: taken over after it, and released after it.
+# An expired lock can be acquired by another client, and can still be released.
 brief = stub.AcquireLock(pb.AcquireLockRequest(key="a", expires_in_seconds=1))
 check(brief.clock == 3, "third clock")
 deadline = time.time() + 10
@@ -110,13 +110,13 @@ while stub.GetLock(pb.Lock(key="a")).acquired:
     time.sleep(0.05)
 stub.ReleaseLock(pb.Lock(key="a", clock=4))
 
-# Our own clients and the original's exclude each other.
+# The Go client and original clients exclude each other.
 token = int(ask("take a"))
 other = stub.AcquireLock(pb.AcquireLockRequest(key="a", expires_in_seconds=5))
 check(not other.acquired, "our client's hold excludes the original's")
 ask("release a %d" % token)
 mine = stub.AcquireLock(pb.AcquireLockRequest(key="a", expires_in_seconds=30))
-check(mine.acquired and mine.clock == 6, "a clock for each grant, whoever asks: %d" % mine.clock)
+check(mine.acquired and mine.clock == 6, "every grant advances the clock: %d" % mine.clock)
 ask("held a")
 stub.ReleaseLock(pb.Lock(key="a", clock=mine.clock))
 
@@ -131,7 +131,7 @@ again = stub.AcquireLock(pb.AcquireLockRequest(key="b", expires_in_seconds=30))
 check(again.acquired and again.clock == 1, "a deleted lock's clock is forgotten")
 
 # Twenty threads contend on one key for ten seconds; the server is killed and
-# restarted in the middle. A call that a restart cut has an unknown outcome.
+# restarted halfway through. A call interrupted by the restart has an unknown outcome.
 stub.CreateLock(pb.Lock(key="hot"))
 inside, guard, clocks, failures, cut = [0], threading.Lock(), [], [], [0]
 stop_at = time.time() + 10
@@ -167,7 +167,7 @@ def contend(number):
                 break
             except grpc.RpcError as error:
                 if error.code() == grpc.StatusCode.ABORTED:
-                    break  # released by the cut call and taken by another since
+                    break  # the interrupted call released it, and another thread has acquired it
                 if error.code() != grpc.StatusCode.UNAVAILABLE:
                     failures.append("release: %s" % error)
                     return
@@ -186,6 +186,6 @@ for t in threads:
     t.join()
 check(not failures, "; ".join(failures[:3]))
 check(before > 50 and len(clocks) > before + 50, "grants before and after the restart: %d, %d" % (before, len(clocks) - before))
-check(clocks == sorted(set(clocks)), "clocks strictly rise in the order of holding")
+check(clocks == sorted(set(clocks)), "clocks strictly increase from holder to holder")
 check(stub.GetLock(pb.Lock(key="b")).clock == 1, "a lock outlives the restart")
-print("PASSED %d checks, %d grants by 20 threads, %d calls cut by the restart" % (checks, len(clocks), cut[0]), flush=True)
+print("PASSED %d checks, %d grants by 20 threads, %d calls interrupted by the restart" % (checks, len(clocks), cut[0]), flush=True)

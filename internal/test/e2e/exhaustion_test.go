@@ -23,9 +23,9 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestDiskFull fills the disk under a working server: it acknowledges nothing
-// more and says why; once there is space, a restart has every acknowledged
-// grant. The test mounts a small tmpfs, for which it must be root.
+// TestDiskFull fills the disk of a running server. The server must stop acknowledging requests,
+// log the reason and exit. After space is freed, the restarted server must have every
+// acknowledged grant. The test needs root to mount a small tmpfs.
 func TestDiskFull(t *testing.T) {
 	t.Parallel()
 	needsRoot(t)
@@ -36,7 +36,7 @@ func TestDiskFull(t *testing.T) {
 	t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
 	data := filepath.Join(dir, "data")
 	srv := startServer(t, "--data-dir", data)
-	// A file that takes all the space that the server has not reserved.
+	// Fill all the space that the server has not preallocated.
 	ballast, err := os.Create(filepath.Join(dir, "ballast"))
 	if err != nil {
 		t.Fatal(err)
@@ -83,7 +83,7 @@ func TestDiskFull(t *testing.T) {
 		t.Errorf("exit code %d, want 1", code)
 	}
 	if !strings.Contains(srv.logs(), "no space left on device") {
-		t.Errorf("the log does not say why:\n%s", srv.logs())
+		t.Errorf("the log does not mention the full disk:\n%s", srv.logs())
 	}
 	if err := os.Remove(ballast.Name()); err != nil {
 		t.Fatal(err)
@@ -96,10 +96,10 @@ func TestDiskFull(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !check.Live {
-			t.Fatalf("%s with token %d was acknowledged and is gone: %+v", name, token, check)
+			t.Fatalf("%s with token %d was acknowledged but lost: %+v", name, token, check)
 		}
 	}
-	t.Logf("%d grants acknowledged before the disk was full, all there after the restart; the server said:\n%s", len(known), lastLines(srv.logs(), 4))
+	t.Logf("%d grants acknowledged before the disk was full, all present after the restart; server log:\n%s", len(known), lastLines(srv.logs(), 4))
 	lock, err := c.TryAcquire(ctx, "after", client.TTL(time.Minute))
 	if err != nil {
 		t.Fatal(err)
@@ -116,13 +116,13 @@ func lastLines(text string, n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
-// TestTooManyConnections: file descriptors are few, but clients that only connect cannot
-// keep the log from its files. When they have gone there is room for others again.
+// TestTooManyConnections checks that idle connections cannot use up the file descriptors that the
+// log needs, and that new clients can connect once the idle connections are closed.
 func TestTooManyConnections(t *testing.T) {
 	t.Parallel()
 	srv := (&server{t: t, address: freeAddress(t), args: []string{"--data-dir", t.TempDir(), "--snapshot-mib", "1"},
 		wrap: []string{"sh", "-c", `ulimit -n 128; exec "$0" "$@"`}}).started()
-	// A client of the package would open another connection when the server seems to hang.
+	// Use raw gRPC, because the Go client opens another connection if the server seems to hang.
 	ctx, locks := t.Context(), pb.NewLockServiceClient(srv.dial())
 	acquire := func(names ...string) *pb.ReleaseRequest {
 		t.Helper()
@@ -142,16 +142,16 @@ func TestTooManyConnections(t *testing.T) {
 		defer conn.Close()
 		idle = append(idle, conn)
 	}
-	for i := range 100 { // the log grows, and snapshots are written: both open files
+	for i := range 100 { // log growth and snapshots both open files
 		if _, err := locks.Release(ctx, acquire(longNames(fmt.Sprint(i))...)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if _, err := locks.Release(ctx, held); err != nil {
-		t.Errorf("a client that had a connection has lost the lock: %v", err)
+		t.Errorf("an already connected client lost its lock: %v", err)
 	}
 	if strings.Contains(srv.logs(), "too many open files") {
-		t.Error("descriptors have run out")
+		t.Error("the server ran out of file descriptors")
 	}
 	for _, conn := range idle {
 		conn.Close()
@@ -159,8 +159,8 @@ func TestTooManyConnections(t *testing.T) {
 	srv.must("lock", "acquire", "late")
 }
 
-// longNames returns name and as many long names as one call may have: a grant of them takes
-// 30 KB of the log.
+// longNames returns name plus as many long names as one request allows. Granting them writes
+// 30 KB to the log.
 func longNames(name string) []string {
 	names := []string{name}
 	for n := range 63 {

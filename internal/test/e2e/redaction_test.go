@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// TestWhoMayNotRead is told so, and can do all that the policy allows.
-func TestWhoMayNotRead(t *testing.T) {
+// TestCallerWithoutReadPermission checks that a caller who may not read locks is told that the
+// holder is hidden, and can still do everything that the policy allows.
+func TestCallerWithoutReadPermission(t *testing.T) {
 	t.Parallel()
 	policy := t.TempDir() + "/policy.yaml"
 	if err := os.WriteFile(policy, []byte(`
@@ -39,8 +40,8 @@ bindings: [{role: blind, principals: ["*"]}]
 		}
 	}
 
-	// A run reports what it waits for only after a while, so this one waits without a limit.
-	run := s.patient("run", "orders/9", "--", "true")
+	// run prints what it is waiting for only after a delay, so let it wait indefinitely.
+	run := s.untimedCommand("run", "orders/9", "--", "true")
 	stderr, err := run.StderrPipe()
 	if err == nil {
 		err = run.Start()
@@ -54,6 +55,6 @@ bindings: [{role: blind, principals: ["*"]}]
 	for lines.Scan() && slowServer.MatchString(lines.Text()+"\n") {
 	}
 	if got := lines.Text(); got != `distlock: waits for "orders/9"; you may not see who holds it` {
-		t.Errorf("a run that waits: %s", got)
+		t.Errorf("a waiting run printed: %s", got)
 	}
 }

@@ -18,10 +18,10 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// BenchmarkEverybodyReturns has a server with b.N leases, which is stopped, for a third of
-// their TTL and for all of it, and all clients come back at once on new connections. No
-// lease may be lost that its holder may still believe in. It reports how long others take
-// before it and during the next TTL.
+// BenchmarkEverybodyReturns pauses a server with b.N leases, once for a third of the TTL and once
+// for the full TTL. After each pause all clients reconnect simultaneously. No lease may be lost
+// while its holder could still consider it valid. The benchmark reports another client's latency
+// before the pauses and during the TTL after each.
 func BenchmarkEverybodyReturns(b *testing.B) {
 	ttl := 3 * time.Second
 	if b.N >= 100_000 {
@@ -41,7 +41,7 @@ func BenchmarkEverybodyReturns(b *testing.B) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	others := func(span time.Duration) []time.Duration {
-		w := srv.watch(1)
+		w := srv.startProbe(1)
 		time.Sleep(span)
 		w.stop()
 		_, took := w.split(nil)
@@ -57,12 +57,12 @@ func BenchmarkEverybodyReturns(b *testing.B) {
 		reportSpans(b, "after-"+name, others(ttl+ttl/3))
 		b.ReportMetric(float64(fleet.granted.Load()-granted), "granted-anew-"+name)
 		if n := fleet.lost.Load() - lost; n > 0 {
-			b.Errorf("%d leases were lost that were still alive", n)
+			b.Errorf("%d leases were lost before their deadline", n)
 		}
 	}
 }
 
-// fleet keeps leases alive from many connections, without the client.
+// fleet renews leases over many raw gRPC connections.
 type fleet struct {
 	address       string
 	ttl           time.Duration
@@ -82,7 +82,7 @@ func (f *fleet) cut() {
 	clear(f.conns)
 }
 
-// run keeps n leases alive until ctx ends.
+// run keeps n leases alive until ctx is canceled.
 func (f *fleet) run(ctx context.Context, n int) {
 	ids, deadlines := make([]uint64, n), make([]time.Time, n)
 	at := make(map[uint64]int, n)
@@ -106,7 +106,7 @@ func (f *fleet) run(ctx context.Context, n int) {
 	}
 }
 
-// session renews all leases at once, and then every third of the TTL.
+// session renews all leases immediately, and then every third of the TTL.
 func (f *fleet) session(ctx context.Context, conn *grpc.ClientConn, ids []uint64, deadlines []time.Time, at map[uint64]int) {
 	rpc, err := pb.NewStreamServiceClient(conn).Multiplex(ctx)
 	if err != nil {
@@ -153,7 +153,7 @@ func (f *fleet) session(ctx context.Context, conn *grpc.ClientConn, ids []uint64
 							deadlines[i] = sent.Add(f.ttl)
 							continue
 						}
-						if time.Now().Before(deadlines[i]) { // not when it was sent: it may have come too late
+						if time.Now().Before(deadlines[i]) { // not the send time, because the renewal may have arrived late
 							f.lost.Add(1)
 						}
 						delete(at, ids[i])

@@ -9,9 +9,9 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// TestKilledServerKeepsPlaces: after kill -9 waiters find their places again, in order. A
-// request by HTTP without an id loses its place, because nobody could ask for it again.
-func TestKilledServerKeepsPlaces(t *testing.T) {
+// TestKilledServerKeepsQueueOrder checks that waiters keep their queue positions across kill -9.
+// An HTTP request without a request ID loses its position, because it cannot be retried.
+func TestKilledServerKeepsQueueOrder(t *testing.T) {
 	t.Parallel()
 	http := freeAddress(t)
 	srv := startServer(t, "--data-dir", t.TempDir(), "--http-address", http)
@@ -27,7 +27,7 @@ func TestKilledServerKeepsPlaces(t *testing.T) {
 			return err == nil && info.WaiterCount == n
 		})
 	}
-	go byHTTP(ctx, http, "/v1/locks/acquire", `{"names":["place"],"ttl":"1h","waitForever":true}`)
+	go httpCall(ctx, http, "/v1/locks/acquire", `{"names":["place"],"ttl":"1h","waitForever":true}`)
 	queued(1)
 	const waiters = 5
 	order := make(chan int, waiters)
@@ -52,7 +52,7 @@ func TestKilledServerKeepsPlaces(t *testing.T) {
 	}
 	for want := range waiters {
 		if n := <-order; n != want {
-			t.Errorf("waiter %d was served in place of waiter %d", n, want)
+			t.Errorf("waiter %d was served instead of waiter %d", n, want)
 		}
 	}
 }
