@@ -349,7 +349,7 @@ func TestFailover(t *testing.T) {
 			return got == code && strings.Contains(response, want)
 		})
 	}
-	awaitOutput(follower, 3, "not up: "+leader.id, "cluster", "status")
+	awaitOutput(follower, 3, "members not up: "+leader.id, "cluster", "status")
 	leader.start()
 	g.awaitVoters(leader, 3)
 	g.awaitSameLocks()
@@ -363,13 +363,13 @@ func TestFailover(t *testing.T) {
 			t.Errorf("%s exited with %d", m.id, code)
 		}
 	}
-	ready(follower, http.StatusServiceUnavailable, "no leader answers")
+	ready(follower, http.StatusServiceUnavailable, "no leader is reachable")
 	if code, response := httpCall(ctx, follower.http, "/livez", ""); code != http.StatusOK {
 		t.Errorf("/livez: %d %s", code, response)
 	}
 	var refused sync.WaitGroup
 	for _, args := range [][]string{{"lock", "ls"}, {"lock", "acquire", "a"}, {"cluster", "remove", leader.id}} {
-		refused.Go(func() { awaitOutput(follower, 1, "knows no leader: most members must be up", args...) })
+		refused.Go(func() { awaitOutput(follower, 1, "knows no leader: a majority of members must be up", args...) })
 	}
 	refused.Go(func() { awaitOutput(follower, 1, "there is no leader", "doctor") })
 	code, response := httpCall(ctx, follower.http, "/v1/locks/acquire", `{"names":["a"],"ttl":"1m"}`)

@@ -158,7 +158,7 @@ func TestRunRejectsForeignProc(t *testing.T) {
 	cmd := exec.Command("unshare", "--pid", "--fork", binary, "run", "job", "--", "echo", "never")
 	cmd.Env = s.untimedCommand().Env
 	out, err := cmd.CombinedOutput()
-	if want := "distlock: distlock run: /proc is of another PID namespace"; exitCode(err) != 1 || !strings.HasPrefix(string(out), want) {
+	if want := "distlock: distlock run: /proc belongs to another PID namespace"; exitCode(err) != 1 || !strings.HasPrefix(string(out), want) {
 		t.Errorf("%v: %s", err, out)
 	}
 }
@@ -208,7 +208,7 @@ func TestRunCannotKill(t *testing.T) {
 	if code := exitCode(err); code != 76 {
 		t.Errorf("exit code %d, want 76", code)
 	}
-	if want := fmt.Sprintf("distlock: not permitted to kill process %d (root) of root: lock \"job\" is not released, and expires in ", pid); !strings.Contains(string(out), want) {
+	if want := fmt.Sprintf("distlock: not permitted to kill process %d (root) owned by root: lock \"job\" is still held and will expire in ", pid); !strings.Contains(string(out), want) {
 		t.Errorf("got %q, want %q", out, want)
 	}
 	if out, code := s.try("run", "job", "-n", "--", "true"); code != 75 {

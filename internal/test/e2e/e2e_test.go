@@ -246,7 +246,7 @@ func (s *server) untimedCommand(args ...string) *exec.Cmd {
 
 // slowServer matches the notice that a command prints when the server is slow to respond, which
 // can happen to any command on a busy machine.
-var slowServer = regexp.MustCompile(`(?m)^distlock: waits for a server: .*\n`)
+var slowServer = regexp.MustCompile(`(?m)^distlock: waiting for a server: .*\n`)
 
 // try runs a command and returns its combined output and exit code.
 func (s *server) try(args ...string) (string, int) {

@@ -71,7 +71,7 @@ func TestReadinessWithStalledDisk(t *testing.T) {
 	if err := hang.Start(); err != nil {
 		t.Fatal(err)
 	}
-	until(http.StatusServiceUnavailable, "not ready: the disk hangs: a write has taken ", healthpb.HealthCheckResponse_NOT_SERVING)
+	until(http.StatusServiceUnavailable, "not ready: the disk is stalled: a write has taken ", healthpb.HealthCheckResponse_NOT_SERVING)
 	if code, response := httpCall(ctx, at, "/livez", ""); code != http.StatusOK {
 		t.Errorf("/livez: %d %s", code, response)
 	}
@@ -116,7 +116,7 @@ func TestAttackHTTP(t *testing.T) {
 		}
 		for _, path := range []string{"/v1/locks/list?prefix=listed/1&pageSize=10", "/readyz"} {
 			code, response := httpCall(ctx, at, path, "")
-			for path == "/readyz" && strings.Contains(response, "no leader answers") { // the readiness probe times out after one second
+			for path == "/readyz" && strings.Contains(response, "no leader is reachable") { // the readiness probe times out after one second
 				code, response = httpCall(ctx, at, path, "")
 			}
 			if code != 200 {

@@ -187,7 +187,7 @@ func (o *operator) expectExit(s *server, why ...string) {
 	await(o.t, fmt.Sprintf("a process to exit with one of %q", why), s.hasExited)
 	last := lastLines(s.logs(), 1)
 	code := 78 // tells a supervisor not to restart it
-	if strings.Contains(last, "uses it") || strings.Contains(last, "only delete it") || strings.Contains(last, "cannot join") {
+	if strings.Contains(last, "is using it") || strings.Contains(last, "just delete it") || strings.Contains(last, "cannot join") {
 		code = 1 // a restart may succeed once the other process exits or the old member is removed
 	}
 	if s.cmd.ProcessState.ExitCode() != code || !strings.HasPrefix(last, "distlock: ") || !slices.ContainsFunc(why, func(s string) bool { return strings.Contains(last, s) }) {
@@ -277,7 +277,7 @@ func (o *operator) pause(m *member) {
 func (o *operator) wipe(m *member) {
 	o.loseDir(m)
 	m.spawn()
-	o.expectExit(m.server, "another data directory")
+	o.expectExit(m.server, "with a different one", "a different data directory")
 	if o.rng.IntN(2) == 0 {
 		o.crash(pick(o.rng, o.others(m)...))
 		o.awaitHealthy(2)
@@ -289,7 +289,7 @@ func (o *operator) wipe(m *member) {
 func (o *operator) wipeAndJoin(m *member) {
 	o.loseDir(m)
 	o.join(m, pick(o.rng, o.others(m)...))
-	o.expectExit(m.server, "another data directory")
+	o.expectExit(m.server, "with a different one", "a different data directory")
 	o.replace(m)
 }
 
@@ -305,7 +305,7 @@ func (o *operator) replace(m *member) {
 // copyElsewhere starts a copy of a member's directory at a different address.
 func (o *operator) copyElsewhere(m *member) {
 	dir := o.copyDir(m.dataDir)
-	o.expectExit(o.spawnOutsider("--peer-address", freeAddress(o.t), "--data-dir", dir), "only delete it", "nothing runs at its old address") // the member may be down
+	o.expectExit(o.spawnOutsider("--peer-address", freeAddress(o.t), "--data-dir", dir), "just delete it", "nothing is running at its old address") // the member may be down
 }
 
 // copyInPlace starts a member from an outdated copy of its directory.
@@ -317,7 +317,7 @@ func (o *operator) copyInPlace(m *member) {
 	m.kill()
 	twin := &server{t: o.t, address: m.address, args: []string{"--peer-address", m.peer, "--peer-listen", m.listen, "--data-dir", old}}
 	twin.spawn()
-	o.expectExit(twin, "this is start")
+	o.expectExit(twin, "is stale: this is its start")
 	m.spawn()
 }
 
@@ -328,7 +328,7 @@ func (o *operator) wrongList(m *member) {
 	for _, other := range o.others(m) {
 		list += "," + other.id + "=" + other.peer
 	}
-	o.expectExit(o.spawnOutsider("--node-id", "n9", "--peer-address", at, "--data-dir", o.unusedDir(), "--initial-cluster", list), "has a history already")
+	o.expectExit(o.spawnOutsider("--node-id", "n9", "--peer-address", at, "--data-dir", o.unusedDir(), "--initial-cluster", list), "already belongs to cluster")
 }
 
 // wrongAddress starts a member at a peer address that the others do not know.
@@ -338,7 +338,7 @@ func (o *operator) wrongAddress(m *member) {
 	m.args = withoutInitialCluster(slices.Clone(usual))
 	m.args[slices.Index(m.args, "--peer-address")+1] = freeAddress(o.t)
 	m.spawn()
-	o.expectExit(m.server, "cluster add n", "that has not begun") // its log may still be empty
+	o.expectExit(m.server, "cluster add n", "that has not formed yet") // its log may still be empty
 	m.args = usual
 	m.spawn()
 }
@@ -365,7 +365,7 @@ func withoutInitialCluster(args []string) []string {
 // startTwice starts a second process on a member's directory.
 func (o *operator) startTwice(m *member) {
 	o.awaitHealthy(3) // make sure that the member has locked its directory
-	o.expectExit(o.spawnOutsider("--peer-address", freeAddress(o.t), "--data-dir", m.dataDir), "another")
+	o.expectExit(o.spawnOutsider("--peer-address", freeAddress(o.t), "--data-dir", m.dataDir), "another distlock server")
 }
 
 // leave removes a running member and then rejoins it.
@@ -386,7 +386,7 @@ func (o *operator) loseOthers(survivor *member) {
 		o.loseDir(m)
 	}
 	out, err := o.cli("cluster", "recover", "--holders-stopped", "--data-dir", survivor.dataDir)
-	if err != nil || !strings.Contains(out, "alone: tokens above") {
+	if err != nil || !strings.Contains(out, "the only member of cluster") {
 		o.t.Fatalf("recover: %v: %s", err, out)
 	}
 	survivor.args = o.flags(survivor)

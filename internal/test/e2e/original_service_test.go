@@ -49,7 +49,7 @@ func TestOriginalService(t *testing.T) {
 		t.Errorf("for a second: %v", k)
 	}
 	_, err := c.AcquireLock(ctx, &original.AcquireLockRequest{Key: "zebra", ExpiresInSeconds: int64(century/time.Second) + 1})
-	if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "expires_in_seconds: must be from ") {
+	if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "expires_in_seconds: must be between ") {
 		t.Errorf("for more than a century: %v", err)
 	}
 	// A negative duration is granted, already expired.
@@ -81,7 +81,7 @@ func TestOriginalService(t *testing.T) {
 	if want := "Could not release lock: Tried to release lock at clock 1, but given clock 0. Perhaps client is out of sync?"; status.Convert(err).Message() != want {
 		t.Errorf("a release with a wrong clock: %v", err)
 	}
-	for key, want := range map[string]string{"": "key: must not be empty", strings.Repeat("k", 2000): "key: must be at most 512 bytes, and is 2000"} {
+	for key, want := range map[string]string{"": "key: must not be empty", strings.Repeat("k", 2000): "key: must be at most 512 bytes, got 2000"} {
 		for name, call := range map[string]func() error{
 			"create":  func() error { _, err := c.CreateLock(ctx, &original.Lock{Key: key}); return err },
 			"acquire": func() error { _, err := c.AcquireLock(ctx, &original.AcquireLockRequest{Key: key}); return err },

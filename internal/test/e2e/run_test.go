@@ -200,7 +200,7 @@ func TestRunAnotherCluster(t *testing.T) {
 	if out := srv.must("lock", "get", "job"); !strings.Contains(out, "held") {
 		t.Errorf("the lock in the other cluster: %s", out)
 	}
-	if got := output.String(); !strings.Contains(got, "distlock: another cluster answers: it was ") {
+	if got := output.String(); !strings.Contains(got, "distlock: the cluster ID changed from ") {
 		t.Error(got)
 	}
 }
@@ -230,7 +230,7 @@ func TestRunHoldAtLeastInterrupted(t *testing.T) {
 		}
 	})
 	code := exitCode(err)
-	if another := code == 143; !another && (code != 0 || !strings.Contains(stderr.String(), "not released, and expires in ")) {
+	if another := code == 143; !another && (code != 0 || !strings.Contains(stderr.String(), "still held and will expire in ")) {
 		t.Errorf("exit code %d, want the command's exit code 0: %s", code, &stderr)
 	}
 	if out, code := s.try("run", "cron", "-n", "--", "true"); code != 75 {

@@ -76,14 +76,14 @@ func TestTLS(t *testing.T) {
 		{ours.serverFlags(), []row{
 			{"optional certificate, presented", ours.clientFlags("alice"), 0, "acquired a"},
 			{"optional certificate, omitted", ours.clientFlags(""), 0, "acquired a"},
-			{"client certificate from another CA", sent(theirs, "alice"), 1, "TLS: the server refuses this client's certificate (unknown certificate authority): give one for clients"},
-			{"server certificate from another CA", theirs.clientFlags("alice"), 1, "certificate signed by unknown authority: give the authority of the servers with --tls-ca"},
-			{"plaintext", nil, 1, "the server wants TLS: give its authority with --tls-ca"},
+			{"client certificate from another CA", sent(theirs, "alice"), 1, "TLS: the server rejected the client certificate (unknown certificate authority); use an unexpired client certificate"},
+			{"server certificate from another CA", theirs.clientFlags("alice"), 1, "certificate signed by unknown authority; specify the server's CA with --tls-ca"},
+			{"plaintext", nil, 1, "the server requires TLS; specify its CA with --tls-ca"},
 		}},
 		{ours.serverFlags("--tls-client-auth", "require"), []row{
 			{"required certificate, presented", ours.clientFlags("alice"), 0, "acquired a"},
-			{"required certificate, omitted", ours.clientFlags(""), 1, "the server wants a certificate of this client: give --tls-cert"},
-			{"server certificate used by a client", ours.clientFlags("server"), 1, "TLS: the server refuses this client's certificate (bad certificate)"},
+			{"required certificate, omitted", ours.clientFlags(""), 1, "the server requires a client certificate; set --tls-cert"},
+			{"server certificate used by a client", ours.clientFlags("server"), 1, "TLS: the server rejected the client certificate (bad certificate)"},
 		}},
 		{ours.serverFlags("--tls-trust-domain", "theirs="+theirs.file("ca.crt")), []row{
 			{"their workload", sent(theirs, "job"), 0, "acquired a"},
@@ -97,7 +97,7 @@ func TestTLS(t *testing.T) {
 			{"TLS where plaintext is accepted", ours.clientFlags("alice"), 0, "acquired a"},
 		}},
 		{[]string{"--in-memory"}, []row{
-			{"TLS to a plaintext server", ours.clientFlags(""), 1, "the server has no TLS: leave out --tls"},
+			{"TLS to a plaintext server", ours.clientFlags(""), 1, "the server does not use TLS; remove --tls"},
 		}},
 	} {
 		srv := startServer(t, c.server...)
@@ -106,7 +106,7 @@ func TestTLS(t *testing.T) {
 			if code != row.code || !strings.Contains(out, row.want) {
 				t.Errorf("%s: exit code %d, want %d and %q:\n%s", row.name, code, row.code, row.want, out)
 			}
-			if code == 1 && !strings.HasPrefix(out, "distlock: no connection is possible: ") { // retrying cannot help
+			if code == 1 && !strings.HasPrefix(out, "distlock: cannot connect: ") { // retrying cannot help
 				t.Errorf("%s: the client retried a permanent error:\n%s", row.name, out)
 			}
 			if strings.Contains(out, "rpc error") || strings.Contains(out, "desc =") {
@@ -193,11 +193,11 @@ func TestCertificateReload(t *testing.T) {
 	p.cert("init", "--rotate")
 	p.cert("server", "--renew")
 	p.cert("client", "alice", "--renew")
-	hangUp(`files are loaded {"what": "the certificates for clients"`)
+	hangUp(`files reloaded {"what": "certificates for clients"`)
 	if err := os.WriteFile(p.file("server.crt"), []byte("nothing"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	hangUp(`said before {"what": "the certificates for clients"`)
+	hangUp(`still using the previous files {"what": "certificates for clients"`)
 
 	without := startServer(t, "--in-memory")
 	without.signal(syscall.SIGHUP)

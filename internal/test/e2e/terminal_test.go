@@ -199,10 +199,10 @@ func TestTerminalInterrupt(t *testing.T) {
 	}
 	s.awaitFree("t")
 
-	x.command(fmt.Sprintf(`bash -c "distlock run t -- sleep %d; echo went on"`, n+1))
+	x.command(fmt.Sprintf(`bash -c "distlock run t -- sleep %d; echo continued"`, n+1))
 	awaitSleeper(t, n+1)
 	x.press(ctrlC)
-	if shown := x.await(`((?s:.*?))ready\$ `); strings.Contains(shown, "went on") {
+	if shown := x.await(`((?s:.*?))ready\$ `); strings.Contains(shown, "continued") {
 		t.Error("the script continued after its command was interrupted")
 	}
 	s.awaitFree("t")
@@ -210,7 +210,7 @@ func TestTerminalInterrupt(t *testing.T) {
 	// Interrupt a run that is still waiting for the lock.
 	s.must("lock", "acquire", "t", "--owner", "ann", "--ttl", "1h")
 	x.command("distlock run t -- echo never")
-	x.await(`distlock: waits for lock "t", held by ann with token \d+ for `)
+	x.await(`distlock: waiting for lock "t", held by ann with token \d+ for `)
 	x.press(ctrlC)
 	x.await(`ready\$ `)
 	if got := x.status(); got != "130" {
@@ -334,7 +334,7 @@ func TestTerminalSuspend(t *testing.T) {
 	x.press("before\n")
 	x.await(`before\r\nbefore\r\n`)
 	x.press(ctrlZ)
-	x.await(`distlock: suspended; lock "t" is lost in \S+ unless this goes on\r\n`)
+	x.await(`distlock: suspended; lock "t" is going to be lost in \S+ unless you resume the command\r\n`)
 	x.await(`Stopped +distlock run t.*\r\n`)
 	x.await(`ready\$ `)
 	x.command("fg")
@@ -348,7 +348,7 @@ func TestTerminalSuspend(t *testing.T) {
 	}
 	// Like any background job, the run is stopped when it reads from the terminal.
 	x.command("distlock run t --ttl 1h -- cat &")
-	x.await(`distlock: suspended; lock "t" is lost in`)
+	x.await(`distlock: suspended; lock "t" is going to be lost in`)
 	x.command("until jobs -s | grep -q .; do sleep 0.1; done; jobs") // the warning is printed before the job stops
 	x.await(`Stopped`)
 	x.command("fg")
@@ -364,12 +364,12 @@ func TestTerminalSuspend(t *testing.T) {
 // itself, as it would without distlock.
 func TestTerminalCommandStopsItself(t *testing.T) {
 	s, x := terminalTest(t)
-	x.command("distlock run t --ttl 1h -- sh -c 'kill -STOP $$; echo goes on'")
-	x.await(`suspended; lock "t" is lost in`)
+	x.command("distlock run t --ttl 1h -- sh -c 'kill -STOP $$; echo resumed'")
+	x.await(`suspended; lock "t" is going to be lost in`)
 	x.await(`Stopped`)
 	x.await(`ready\$ `)
 	x.command("fg")
-	x.await(`\ngoes on\r\n`)
+	x.await(`\nresumed\r\n`)
 	x.await(`ready\$ `)
 	s.awaitFree("t")
 }
@@ -427,7 +427,7 @@ func TestReleaseForceBreaksOnlyShownHold(t *testing.T) {
 	s, x := terminalTest(t)
 	s.must("lock", "acquire", "x", "y", "--owner", "a", "--ttl", "1h")
 	x.command("distlock lock release x --force")
-	x.await(`go on\? \[y/N\] `)
+	x.await(`continue\? \[y/N\] `)
 	s.must("lock", "release", "x", "--force", "--yes")
 	s.must("lock", "acquire", "x", "--owner", "b", "--ttl", "1h")
 	x.press("y\n")
@@ -444,7 +444,7 @@ func TestCtrlCAtPrompt(t *testing.T) {
 	s, x := terminalTest(t)
 	s.must("lock", "acquire", "x", "y", "--ttl", "1h")
 	x.command("distlock lock release x --force")
-	x.await(`go on\? \[y/N\] `)
+	x.await(`continue\? \[y/N\] `)
 	x.press(ctrlC)
 	if code := x.status(); code != "130" {
 		t.Errorf("status %s, want 130", code)
