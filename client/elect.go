@@ -21,6 +21,8 @@ var ErrRecalled = errors.New("recalled")
 // Elect runs a leader election on the named lock. It acquires the lock, publishes value
 // for other clients to see (see Observe), and calls lead. The context passed to lead is
 // canceled before any other candidate can become leader, even if no server is reachable.
+// This guarantee does not hold if the lock is force-released or the leader's VM is paused:
+// another candidate may then lead first, so protect writes with the fencing token.
 //
 // That context is also canceled when the lock is recalled. lead can then finish its work
 // for as long as l.Context() is live. When it returns, Elect passes the lock to the

@@ -44,6 +44,9 @@ If the lock cannot be renewed, the command and its descendants get SIGTERM, and
 then SIGKILL before the lock can be granted to another client. If the lock is
 recalled, the command gets SIGTERM and must exit by the recall's deadline.
 
+If a lock name starts with a dash, put it between two '--' separators:
+  distlock run -- -name -- CMD
+
 The command's environment includes:
   DISTLOCK_NAME           the lock name
   DISTLOCK_NAMES          all lock names, one per line
