@@ -366,7 +366,7 @@ func simplifyStatus(s *status.Status) (message string, permanent bool) {
 	switch {
 	case strings.Contains(text, "first record does not look like a TLS handshake"):
 		return "the server does not use TLS; remove --tls, --tls-ca, --tls-cert and their environment variables", true
-	case strings.Contains(text, "http2.GoAwayFrame"): // a TLS server sends GOAWAY to a plaintext client
+	case strings.Contains(text, "http2.GoAwayFrame"): // sent to plaintext clients by transport.explainFailure
 		return "the server requires TLS; specify its CA with --tls-ca", true
 	case strings.Contains(text, "looked like an HTTP/1.1 header"):
 		return "the server speaks HTTP/1.1, not gRPC", false

@@ -97,7 +97,7 @@ func (m *Manager) refusalError(r *Refusal) error {
 
 func (b *Bounds) checkAcquire(r *AcquireRequest) error {
 	if len(r.Names) == 0 || len(r.Names) > b.MaxNamesPerCall {
-		return invalid("names", "must list 1 to %d locks, not %d", b.MaxNamesPerCall, len(r.Names))
+		return invalid("names", "must list 1 to %d locks, got %d", b.MaxNamesPerCall, len(r.Names))
 	}
 	for _, name := range r.Names {
 		if err := checkName("name", name); err != nil {
@@ -110,19 +110,19 @@ func (b *Bounds) checkAcquire(r *AcquireRequest) error {
 	case r.Limit > 0 && r.Mode != machine.Shared:
 		return invalid("limit", "requires shared mode")
 	case r.Permits > 1 && r.Limit == 0:
-		return invalid("permits", "must be 1 without a limit, not %d", r.Permits)
+		return invalid("permits", "must be 1 without a limit, got %d", r.Permits)
 	case r.Permits > 1 && r.Permits > r.Limit:
-		return invalid("permits", "must be at most the limit of %d, not %d", r.Limit, r.Permits)
+		return invalid("permits", "must be at most the limit of %d, got %d", r.Limit, r.Permits)
 	case r.Wait < 0 && r.Wait != WaitForever:
-		return invalid("wait", "must not be negative, but is %v", r.Wait)
+		return invalid("wait", "must not be negative, got %v", r.Wait)
 	case r.LockDelay < 0 || r.LockDelay > b.MaxLockDelay:
-		return invalid("lock_delay", "must be from 0 to %v, not %v", b.MaxLockDelay, r.LockDelay)
+		return invalid("lock_delay", "must be from 0 to %v, got %v", b.MaxLockDelay, r.LockDelay)
 	case r.LowestOpen > 0 && (r.Lease == 0 || r.LowestOpen > r.Request):
 		return invalid("lowest_open_request_id", "requires lease_id and must not exceed request_id")
 	case r.Lease != 0 && (r.TTL != 0 || r.Owner != ""):
 		return invalid("ttl", "ttl and owner cannot be combined with lease_id, because the lease sets them")
 	case r.Lease == 0 && r.Declared && (r.TTL <= 0 || r.TTL > MaxDeclaredTTL): // the original protocol has no TTL limits
-		return invalid("ttl", "must be positive and at most %v, not %v", MaxDeclaredTTL, r.TTL)
+		return invalid("ttl", "must be positive and at most %v, got %v", MaxDeclaredTTL, r.TTL)
 	case r.Lease == 0 && !r.Declared:
 		if err := b.checkTTL(r.TTL); err != nil {
 			return err

@@ -44,7 +44,7 @@ func invalid(field, format string, args ...any) error {
 
 func (b *Bounds) checkTTL(ttl time.Duration) error {
 	if ttl < b.MinTTL || ttl > b.MaxTTL {
-		return invalid("ttl", "must be from %v to %v, not %v", b.MinTTL, b.MaxTTL, ttl)
+		return invalid("ttl", "must be from %v to %v, got %v", b.MinTTL, b.MaxTTL, ttl)
 	}
 	return nil
 }
@@ -61,7 +61,7 @@ func checkText(field, s string) error { return checkString(field, s, MaxText) }
 func checkString(field, s string, limit int) error {
 	switch {
 	case len(s) > limit:
-		return invalid(field, "must be at most %d bytes, not %d", limit, len(s))
+		return invalid(field, "must be at most %d bytes, got %d", limit, len(s))
 	case !utf8.ValidString(s):
 		return invalid(field, "must be valid UTF-8")
 	}
@@ -75,7 +75,7 @@ func checkMetadata(list []machine.Meta) error {
 		}
 	}
 	if size := metadataSize(list); size > MaxMetadata {
-		return invalid("metadata", "must be at most %d bytes in total, not %d", MaxMetadata, size)
+		return invalid("metadata", "must be at most %d bytes in total, got %d", MaxMetadata, size)
 	}
 	return nil
 }

@@ -168,7 +168,7 @@ func (r *RecallRequest) task(m *Manager) (task, error) {
 		return nil, err
 	}
 	if r.Within < 0 || r.Within > m.bounds.MaxTTL {
-		return nil, invalid("within", "must be from 0 to %v, not %v", m.bounds.MaxTTL, r.Within)
+		return nil, invalid("within", "must be from 0 to %v, got %v", m.bounds.MaxTTL, r.Within)
 	}
 	cmd := &machine.Recall{Caller: r.Caller, Name: r.Name, Token: r.Token, Within: machine.Duration(r.Within), By: r.By, Reason: r.Reason, To: r.To}
 	return newCall(OpRecall, cmd), checkString("reason", r.Reason, MaxReason)

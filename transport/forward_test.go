@@ -116,7 +116,7 @@ func TestRejectedRetryMeansUnknownOutcome(t *testing.T) {
 		}{
 			{lease.ErrStopping, ReasonOutcomeUnknown},
 			{lease.ErrLogFailed, ReasonOutcomeUnknown},
-			{&lease.ExhaustedError{What: "commands that wait for the log", Max: 1}, ReasonOutcomeUnknown},
+			{&lease.ExhaustedError{What: "pending commands", Max: 1}, ReasonOutcomeUnknown},
 			{&lease.Refusal{Reason: machine.ReasonExhausted, Field: "leases", Limit: 1}, ReasonExhausted}, // checked for an earlier attempt first
 		} {
 			f := newForwarder(&lossyLeader{retryErr: c.why}, nil, newGate(Access{}, nil), t.Context(), nil, time.Minute)

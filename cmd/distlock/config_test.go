@@ -178,7 +178,7 @@ func TestConfigFileChangeIsLogged(t *testing.T) {
 		{write("min-ttl: 2s\n"), "restart the server to apply it", ""},
 		{write("# nothing\n"), "restart the server to apply it", ""},
 		{write("min-ttl: soon\n"), "would fail to restart", path + ":1: min-ttl must be a duration"},
-		{write("min-ttl: 2m\n"), "would fail to restart", path + ":1: min-ttl must be at most max-ttl"}, // max-ttl comes from a flag
+		{write("min-ttl: 2m\n"), "would fail to restart", path + ":1: min-ttl must not exceed max-ttl"}, // max-ttl comes from a flag
 		{write("policy: " + path + ".no\n"), "would fail to restart", "no such file"},
 		{func() error { return os.Remove(path) }, "would fail to restart", "no such file"},
 	} {

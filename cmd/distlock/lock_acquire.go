@@ -232,7 +232,7 @@ func describeObstacle(o client.Obstacle) string {
 			text += fmt.Sprintf(" and %d more", o.HolderCount-1)
 		}
 	case o.HolderCount > 0:
-		text = "held by a client that you are not authorized to see"
+		text = "held by a client that you may not see"
 	case o.Grace:
 		text = fmt.Sprintf(graceText, formatDuration(o.DelayRemaining))
 	case o.DelayRemaining > 0:

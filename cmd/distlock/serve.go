@@ -221,7 +221,7 @@ func parsePairs(flag, form string, given []string) (values map[string]string, er
 	for _, m := range given {
 		name, value, ok := strings.Cut(m, "=")
 		if !ok {
-			return nil, usage("--%s must be %s,%s,..., got %q", flag, form, form, m)
+			return nil, usage("--%s must have the form %s,%s,..., got %q", flag, form, form, m)
 		}
 		if values == nil {
 			values = make(map[string]string)

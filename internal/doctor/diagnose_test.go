@@ -95,13 +95,13 @@ func TestDiagnose(t *testing.T) {
 			r.Servers[2].Trouble, r.Peers[2].Trouble = Silent, Silent
 		}, []string{"wrong n3 clients connections to n3.example:50051 and n3.example:50052 are accepted but get no response"}},
 		"a disk that hangs": {func(r *Report) {
-			r.Servers[0].Health.DiskTrouble = "the disk hangs: a write has taken 3s so far"
+			r.Servers[0].Health.DiskTrouble = "the disk is stalled: a write has taken 3s so far"
 			for _, s := range r.Servers {
 				s.Status.Members = slices.Clone(s.Status.Members)
 				s.Status.Members[0].Healthy, s.Status.Members[0].Version = false, ""
 			}
 			r.updateMembers()
-		}, []string{"wrong n1 disk the disk hangs: a write has taken 3s"}},
+		}, []string{"wrong n1 disk the disk is stalled: a write has taken 3s"}},
 		"a slow disk":                       {func(r *Report) { r.Servers[0].Health.Disk.SyncP99 = 234567 * time.Microsecond }, []string{"hint n1 fsync 230ms"}},
 		"too few syncs to call a disk slow": {func(r *Report) { r.Servers[0].Health.Disk.SyncP99, r.Servers[0].Health.Disk.Syncs = time.Second, 20 }, nil},
 		"many leases":                       {func(r *Report) { r.Servers[0].Health.Usage[0].Used = 80 }, []string{"hint n1 limits 80 of at most 100 leases"}},
@@ -210,7 +210,7 @@ func TestAdviceForLostDataDir(t *testing.T) {
 	for voters, want := range map[int]string{3: "if that is lost: distlock cluster remove n1", 1: "distlock cluster backup FILE"} {
 		r := healthyReport()
 		r.Members = r.Members[:voters]
-		r.Servers[0].Health.DiskTrouble = "the disk cannot be written: data directory d was removed, moved or replaced under this server"
+		r.Servers[0].Health.DiskTrouble = "the disk is not writable: data directory d was removed, moved or replaced while in use"
 		r.diagnose(now)
 		if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Check == "disk" && strings.Contains(f.Do, want) }) {
 			t.Errorf("with %d voters no finding advises %q: %+v", voters, want, r.Findings)

@@ -40,7 +40,7 @@ type RestoreConfig struct {
 // check returns a usageError for settings that no server could start with.
 func (c *RestoreConfig) check() error {
 	if c.PeerAddress != "" && !isPeerAddress(c.PeerAddress) {
-		return usageError(fmt.Sprintf("peer address %q must be HOST:PORT", c.PeerAddress))
+		return usageError(fmt.Sprintf("peer address must be HOST:PORT, got %q", c.PeerAddress))
 	}
 	return checkName(cmp.Or(c.NodeID, defaultNodeID))
 }

@@ -636,7 +636,7 @@ func TestLeaseAndWaiterCaps(t *testing.T) {
 			a := <-answers
 			if a.error == nil {
 				held = append(held, a.Hold)
-			} else if status.Code(a.error) != codes.ResourceExhausted || !strings.Contains(a.error.Error(), "the policy allows the caller 3 leases at once") {
+			} else if status.Code(a.error) != codes.ResourceExhausted || !strings.Contains(a.error.Error(), "the caller has reached its policy limit of 3 leases") {
 				t.Fatal(a.error)
 			}
 		}
@@ -667,7 +667,7 @@ func TestLeaseAndWaiterCaps(t *testing.T) {
 				break
 			}
 		}
-		if _, err := ask(g.as(t, "token:ann"), "a/of bob"); status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "1 waiters at once") {
+		if _, err := ask(g.as(t, "token:ann"), "a/of bob"); status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "policy limit of 1 waiters") {
 			t.Errorf("a second waiter: %v", err)
 		}
 		if _, err := ask(g.as(t, "token:ann"), "a/free"); err != nil {

@@ -145,10 +145,10 @@ func TestHTTPAPI(t *testing.T) {
 			{"/v1/locks/check-token?name=orders/42&token=1", "", 200, `"live":false`},
 			{"/openapi.json", "", 200, `"openapi": "3`},
 
-			{"/v1/locks/list?page_size=1", "", 400, "is written pageSize"},
+			{"/v1/locks/list?page_size=1", "", 400, "must be spelled pageSize"},
 			{"/v1/locks/list?pageSize=x", "", 400, "page_size: must be a whole number"},
-			{"/v1/locks/list?prefix=a&prefix=b", "", 400, "twice"},
-			{"/v1/locks/acquire", `{"names":["a"],"tll":"1m"}`, 400, `tll: is no field`},
+			{"/v1/locks/list?prefix=a&prefix=b", "", 400, "prefix: must not be repeated"},
+			{"/v1/locks/acquire", `{"names":["a"],"tll":"1m"}`, 400, `tll: is not a field`},
 			{"/v1/locks/acquire", `{"names":["a"]}`, 400, `"field":"ttl"`},
 			{"/v1/locks/acquire", `{"names":["` + strings.Repeat("a", 2<<20) + `"]}`, 413, "request: must be at most"},
 			{"/v1/locks/none", "", 404, "path: "},

@@ -212,7 +212,7 @@ func TestStartupErrors(t *testing.T) {
 	}{
 		{"port in use", Config{Address: "127.0.0.1", Port: port, InMemory: true}, []string{"127.0.0.1:" + taken, "in use", "--port"}},
 		{"bad address", Config{Address: "256.0.0.1", InMemory: true}, []string{"cannot listen on 256.0.0.1:0"}},
-		{"directory in use", Config{Address: "127.0.0.1", DataDir: dir}, []string{dir, "another distlock server uses it"}},
+		{"directory in use", Config{Address: "127.0.0.1", DataDir: dir}, []string{dir, "another distlock server is using it"}},
 		{"directory is a file", Config{Address: "127.0.0.1", DataDir: file}, []string{file, "not a directory"}},
 		{"directory under a file", Config{Address: "127.0.0.1", DataDir: filepath.Join(file, "data")}, []string{file, "not a directory"}},
 		{"damaged directory", Config{Address: "127.0.0.1", DataDir: broken}, []string{"identity.json is damaged"}},

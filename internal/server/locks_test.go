@@ -568,7 +568,7 @@ func TestServerLimits(t *testing.T) {
 		}
 		_, err := r.locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{"d"}, Ttl: span(time.Hour)})
 		checkError(t, err, codes.ResourceExhausted, "RESOURCE_EXHAUSTED")
-		if m := status.Convert(err).Message(); m != "the server's limit of 3 locks is reached" {
+		if m := status.Convert(err).Message(); m != "the server has reached its limit of 3 locks" {
 			t.Errorf("message %q", m)
 		}
 		made, err := r.leases().Grant(ctx, &pb.GrantRequest{Ttl: span(time.Hour)})

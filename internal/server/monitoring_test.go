@@ -191,9 +191,9 @@ func TestAlertsAndDashboardUseExportedMetrics(t *testing.T) {
 				}
 			}
 		}
-		for _, name := range regexp.MustCompile("`(distlock_\\w+)").FindAllStringSubmatch(readDoc(t, "operations.md"), -1) {
+		for _, name := range regexp.MustCompile("`(distlock_\\w+)").FindAllStringSubmatch(readDoc(t, "monitoring.md"), -1) {
 			if all[name[1]] == nil {
-				t.Errorf("docs/operations.md mentions %s, which is not exported", name[1])
+				t.Errorf("docs/monitoring.md mentions %s, which is not exported", name[1])
 			}
 		}
 	})
@@ -210,7 +210,7 @@ func TestRunbookCoversEveryAlert(t *testing.T) {
 	for _, r := range rules(t) {
 		text, ok := entries[r.Alert]
 		delete(entries, r.Alert)
-		for _, part := range []string{"- **Users:** ", "- **Look:** ", "- **Do:** "} {
+		for _, part := range []string{"- **Impact:** ", "- **Check:** ", "- **Fix:** "} {
 			if !strings.Contains(text, part) {
 				t.Errorf("docs/runbook.md has an entry for %s: %v, without %q", r.Alert, ok, part)
 			}

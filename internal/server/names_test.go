@@ -48,7 +48,7 @@ func TestControlCharactersInNames(t *testing.T) {
 					return err
 				},
 			} {
-				if err := ask(); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), fmt.Sprintf("leave out %U, at byte 1", []rune(c)[0])) {
+				if err := ask(); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), fmt.Sprintf("remove %U at byte 1", []rune(c)[0])) {
 					t.Errorf("%s with %q: %v", what, c, err)
 				}
 			}

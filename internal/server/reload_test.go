@@ -229,12 +229,12 @@ func TestInvalidCertificates(t *testing.T) {
 		}
 		good := shown()
 		for _, row := range []struct{ name, from, to, says string }{
-			{"a client certificate as the server's", m.file("bob"), "cert", "is a client's certificate (bob), but must be a server certificate"},
+			{"a client certificate as the server's", m.file("bob"), "cert", "is a client certificate (bob), but must be a server certificate"},
 			{"one that has expired", old.file("server"), "cert", "cert.crt expired on"},
-			{"a leaf as a CA", m.file("bob"), "clients ca", "contains a client's certificate (bob), but must contain the CA"},
-			{"a truncated file", m.file("cut"), "clients ca", "is cut off or damaged"},
-			{"another member's", m.file("n2"), "peer", "the certificate names member n2, and must name n1"},
-			{"a client certificate as a member's", m.file("bob"), "peer", "is a client's certificate (bob), but must be a peer certificate"},
+			{"a leaf as a CA", m.file("bob"), "clients ca", "contains a client certificate (bob), but must contain the CA"},
+			{"a truncated file", m.file("cut"), "clients ca", "is truncated or corrupt"},
+			{"another member's", m.file("n2"), "peer", "the certificate names member n2, but must name n1"},
+			{"a client certificate as a member's", m.file("bob"), "peer", "is a client certificate (bob), but must be a peer certificate"},
 			{"a server certificate as the peer CA", m.file("server"), "peers ca", "must contain the CA that signs certificates for members"},
 			{"an unrelated peer CA", old.file("peer-ca"), "peers ca", "is not signed by the peer CA"},
 		} {

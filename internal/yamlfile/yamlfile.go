@@ -90,9 +90,9 @@ func Text(n *yaml.Node, what string) (string, error) {
 		return n.Value, nil
 	}
 	if n.Kind == yaml.ScalarNode && n.Value != "" {
-		return "", Wrong(n, "%s must be a string, but is %s; put it in quotes", what, Shown(n))
+		return "", Wrong(n, "%s must be a string, got %s: put it in quotes", what, Shown(n))
 	}
-	return "", Wrong(n, "%s must be a string, but is %s", what, Shown(n))
+	return "", Wrong(n, "%s must be a string, got %s", what, Shown(n))
 }
 
 // Shown describes a node for an error message.
@@ -106,7 +106,7 @@ func Shown(n *yaml.Node) string {
 		return "an alias (write out its value)"
 	}
 	if n.Value == "" && n.Tag == "!!null" {
-		return "empty"
+		return "an empty value"
 	}
 	return fmt.Sprintf("%.200q", n.Value)
 }
@@ -118,7 +118,7 @@ type Pair struct{ Key, Value *yaml.Node }
 func Pairs(n *yaml.Node, what string) iter.Seq2[Pair, error] {
 	return func(yield func(Pair, error) bool) {
 		if n.Kind != yaml.MappingNode || n.Tag != "!!map" {
-			yield(Pair{}, Wrong(n, "%s must be a mapping of keys to values, but is %s", what, Shown(n)))
+			yield(Pair{}, Wrong(n, "%s must be a mapping of keys to values, got %s", what, Shown(n)))
 			return
 		}
 		lines := make(map[string]int)
@@ -140,7 +140,7 @@ func Pairs(n *yaml.Node, what string) iter.Seq2[Pair, error] {
 // EachItem calls do for each item of a list.
 func EachItem(n *yaml.Node, what string, do func(*yaml.Node) error) error {
 	if n.Kind != yaml.SequenceNode || n.Tag != "!!seq" {
-		return Wrong(n, "%s must be a list, but is %s", what, Shown(n))
+		return Wrong(n, "%s must be a list, got %s", what, Shown(n))
 	}
 	for _, item := range n.Content {
 		if err := do(item); err != nil {
