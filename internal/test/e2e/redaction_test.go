@@ -27,9 +27,9 @@ bindings: [{role: blind, principals: ["*"]}]
 		want string
 	}{
 		{"lock acquire orders/9 orders/10 --owner secret --ttl 1h", 0, "acquired orders/9"},
-		{"lock acquire orders/9", 75, `lock "orders/9" not acquired: held by a client that you are not authorized to see`},
-		{"lock acquire orders/9 -w 0.3", 75, `lock "orders/9" is held by a client that you are not authorized to see`},
-		{"run orders/9 -w 0.3 -- true", 75, `lock "orders/9" is held by a client that you are not authorized to see`},
+		{"lock acquire orders/9", 75, `lock "orders/9" not acquired: held by a client that you may not see`},
+		{"lock acquire orders/9 -w 0.3", 75, `lock "orders/9" is held by a client that you may not see`},
+		{"run orders/9 -w 0.3 -- true", 75, `lock "orders/9" is held by a client that you may not see`},
 		{"lease get 98765", 1, "lease 98765 not found"},
 		{"lock release orders/9 --force", 0, "released orders/9"},
 		{"lock acquire orders/9 --owner secret --ttl 1h", 0, "acquired orders/9"},
