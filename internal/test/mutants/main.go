@@ -1,9 +1,8 @@
 //go:build unix
 
-// Command mutants measures the tests: it plants one known bug at a time, by an
-// overlay that leaves the working tree alone, and runs the layer of tests that must
-// catch it. Results are kept while the tree stays the same, so an interrupted run
-// continues where it ended.
+// Command mutants checks that the tests catch known bugs. It plants one bug at a time through a
+// build overlay, which leaves the working tree untouched, and runs the test layer that must catch
+// it. Results are cached until the tree changes, so an interrupted run resumes where it stopped.
 package main
 
 import (
@@ -26,8 +25,8 @@ import (
 	"time"
 )
 
-// layers are the arguments of `go test` that run each layer.
-// rapid must leave no file of a failure: it would be in the working tree.
+// layers maps each test layer to its `go test` arguments. -rapid.nofailfile keeps rapid from
+// writing failure files into the working tree.
 var layers = map[string][]string{
 	"machine":     {"./lease/machine", "-args", "-rapid.nofailfile"},
 	"manager":     {"./lease", "-args", "-rapid.nofailfile"},
@@ -49,40 +48,40 @@ var layers = map[string][]string{
 }
 
 func main() {
-	match := flag.String("run", "", "only the bugs whose layer or name matches")
-	within := flag.Duration("within", 0, "end after this time, with the bugs in random order (default: run all)")
-	flag.Bool("gate", true, "has no effect: only the layer that must catch a bug is run")
+	match := flag.String("run", "", "plant only the bugs whose layer or name matches this regular expression")
+	timeLimit := flag.Duration("within", 0, "plant bugs in random order and stop after this long (default: plant all)")
+	flag.Bool("gate", true, "ignored; each bug is always tested only by the layer that must catch it")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, *match, *within); err != nil {
+	if err := run(ctx, *match, *timeLimit); err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)
 		os.Exit(1)
 	}
 }
 
-func run(interrupted context.Context, match string, within time.Duration) error {
+func run(interrupted context.Context, match string, timeLimit time.Duration) error {
 	pattern, err := regexp.Compile(match)
 	if err != nil {
 		return err
 	}
 	ctx := interrupted
-	if within > 0 {
+	if timeLimit > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, within)
+		ctx, cancel = context.WithTimeout(ctx, timeLimit)
 		defer cancel()
 		rand.Shuffle(len(mutants), func(i, j int) { mutants[i], mutants[j] = mutants[j], mutants[i] })
 	}
-	var caught, survived, leftOut int
+	var caught, survived, skipped int
 	for _, m := range mutants {
-		if !pattern.MatchString(m.by + " " + m.name) {
+		if !pattern.MatchString(m.layer + " " + m.name) {
 			continue
 		}
-		began := time.Now()
+		start := time.Now()
 		verdict, err := m.verdict(ctx)
 		switch {
 		case ctx.Err() != nil:
-			leftOut++
+			skipped++
 			continue
 		case err != nil:
 			return fmt.Errorf("%s: %w", m.name, err)
@@ -91,19 +90,19 @@ func run(interrupted context.Context, match string, within time.Duration) error 
 		default:
 			survived++
 		}
-		fmt.Printf("%-8s %4.0fs  %-11s  %s\n", verdict, time.Since(began).Seconds(), m.by, m.name)
+		fmt.Printf("%-8s %4.0fs  %-11s  %s\n", verdict, time.Since(start).Seconds(), m.layer, m.name)
 	}
-	fmt.Printf("%d planted bugs caught, %d not caught, %d left out\n", caught, survived, leftOut)
+	fmt.Printf("%d planted bugs caught, %d survived, %d skipped\n", caught, survived, skipped)
 	switch {
 	case survived > 0:
-		return fmt.Errorf("%d planted bugs are not caught by their layer", survived)
+		return fmt.Errorf("%d planted bugs were not caught by their layer", survived)
 	case interrupted.Err() != nil:
 		return errors.New("interrupted")
 	}
 	return nil
 }
 
-// resultsFile has the results for one state of the tree.
+// resultsFile caches the verdicts for one state of the working tree.
 const resultsFile = ".bench/mutants.json"
 
 type results struct {
@@ -111,7 +110,7 @@ type results struct {
 	Verdicts map[string]string
 }
 
-// verdict returns "caught" or "SURVIVED", from an earlier run if the tree is the same.
+// verdict returns "caught" or "SURVIVED". It reuses a cached verdict if the tree is unchanged.
 func (m mutant) verdict(ctx context.Context) (string, error) {
 	tree, err := treeDigest()
 	if err != nil {
@@ -119,12 +118,12 @@ func (m mutant) verdict(ctx context.Context) (string, error) {
 	}
 	var known results
 	if text, err := os.ReadFile(resultsFile); err == nil {
-		json.Unmarshal(text, &known) // a damaged file has no results
+		json.Unmarshal(text, &known) // treat a corrupt file as empty
 	}
 	if known.Tree != tree || known.Verdicts == nil {
 		known = results{tree, make(map[string]string)}
 	}
-	key := fmt.Sprintf("%q", append([]string{m.old, m.new}, layers[m.by]...))
+	key := fmt.Sprintf("%q", append([]string{m.old, m.new}, layers[m.layer]...))
 	if v := known.Verdicts[key]; v != "" {
 		return v, nil
 	}
@@ -132,7 +131,7 @@ func (m mutant) verdict(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if now, err := treeDigest(); err != nil || now != tree { // somebody edits it: the result may be of either
+	if now, err := treeDigest(); err != nil || now != tree { // do not cache the verdict if the tree changed during the test
 		return verdict, err
 	}
 	known.Verdicts[key] = verdict
@@ -143,8 +142,8 @@ func (m mutant) verdict(ctx context.Context) (string, error) {
 	return verdict, err
 }
 
-// treeDigest covers the Go version and all files that git does not ignore, except
-// this directory: tests read documents and other packages' sources too.
+// treeDigest hashes the Go version and every file that git does not ignore, except those in this
+// directory. It covers the whole tree because tests also read docs and other packages' sources.
 func treeDigest() (string, error) {
 	list, err := exec.Command("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", ".", ":!internal/test/mutants").Output()
 	if err != nil {
@@ -171,9 +170,9 @@ func (m mutant) test(ctx context.Context) (verdict string, err error) {
 	if err != nil {
 		return "", err
 	}
-	// A bug that makes a test hang is caught too; but a layer that is slower than this
-	// would seem to catch everything.
-	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-vet=off", "-count=1", "-failfast", "-timeout", "5m"}, layers[m.by]...)...)
+	// A timeout counts as catching the bug, since a bug may make a test hang. Every layer must
+	// therefore pass well within this limit, or it would appear to catch everything.
+	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-vet=off", "-count=1", "-failfast", "-timeout", "5m"}, layers[m.layer]...)...)
 	// The overlay also applies to what tests build themselves.
 	cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -181,7 +180,7 @@ func (m mutant) test(ctx context.Context) (verdict string, err error) {
 	cmd.WaitDelay = time.Second
 	out, err := cmd.CombinedOutput()
 	switch {
-	case ctx.Err() != nil: // which has killed the tests
+	case ctx.Err() != nil: // the cancellation killed the tests
 		return "", ctx.Err()
 	case cmd.ProcessState == nil:
 		return "", err
@@ -193,28 +192,28 @@ func (m mutant) test(ctx context.Context) (verdict string, err error) {
 	return "caught", nil
 }
 
-// notRun matches what `go test` says when it failed for another reason than a test.
+// notRun matches the output of a `go test` that failed before it could run the tests.
 var notRun = regexp.MustCompile(`\[(build|setup) failed\]|flag provided but not defined`)
 
-// plant writes the file with the bug, and the overlay that puts it in place.
+// plant writes the mutated file and an overlay for it to dir, and returns the overlay's path.
 func (m mutant) plant(dir string) (overlay string, err error) {
 	all, err := sources(".")
 	if err != nil {
 		return "", err
 	}
-	place, text, err := m.mutate(all)
+	path, text, err := m.mutate(all)
 	if err != nil {
 		return "", err
 	}
 	file, overlay := filepath.Join(dir, "mutant.go"), filepath.Join(dir, "overlay.json")
-	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{place: file}})
+	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{path: file}})
 	if err != nil {
 		return "", err
 	}
 	return overlay, errors.Join(os.WriteFile(file, text, 0o600), os.WriteFile(overlay, replace, 0o600))
 }
 
-// sources returns the module's files in which bugs may be, by their absolute paths.
+// sources returns the contents of the Go files that bugs can be planted in, by absolute path.
 func sources(root string) (map[string][]byte, error) {
 	list, err := exec.Command("git", "-C", root, "ls-files", "-z", "--", "*.go", ":!*_test.go", ":!internal/test/mutants").Output()
 	if err != nil {
@@ -233,18 +232,17 @@ func sources(root string) (map[string][]byte, error) {
 	return all, nil
 }
 
-// mutate returns the path of the file that has the text to change, and the file with the
-// bug in it.
-func (m mutant) mutate(all map[string][]byte) (place string, text []byte, err error) {
+// mutate finds the file that contains m.old, and returns its path and its mutated contents.
+func (m mutant) mutate(all map[string][]byte) (path string, text []byte, err error) {
 	found := 0
 	for file, content := range all {
 		if n := bytes.Count(content, []byte(m.old)); n > 0 {
 			found += n
-			place, text = file, bytes.Replace(content, []byte(m.old), []byte(m.new), 1)
+			path, text = file, bytes.Replace(content, []byte(m.old), []byte(m.new), 1)
 		}
 	}
 	if found != 1 {
-		return "", nil, fmt.Errorf("the text to change is in the module %d times: update the planted bug", found)
+		return "", nil, fmt.Errorf("the text to replace occurs %d times in the module, but must occur once; update the planted bug", found)
 	}
-	return place, text, nil
+	return path, text, nil
 }

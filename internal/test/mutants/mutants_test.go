@@ -26,7 +26,8 @@ func (i imports) Import(path string) (*types.Package, error) {
 	return i[path].Types, nil
 }
 
-// TestMutantsCompile: each bug can be planted, and only tests can catch it.
+// TestMutantsCompile checks that each bug can be planted and still compiles, so that only a test
+// can catch it.
 func TestMutantsCompile(t *testing.T) {
 	all, err := sources(root)
 	if err != nil {
@@ -37,7 +38,7 @@ func TestMutantsCompile(t *testing.T) {
 		Mode: packages.NeedName | packages.NeedCompiledGoFiles | packages.NeedImports | packages.NeedTypes | packages.NeedSyntax | packages.NeedTypesSizes,
 	}, "./...")
 	if err != nil || packages.PrintErrors(list) > 0 {
-		t.Fatal("the packages do not load: ", err)
+		t.Fatal("failed to load the packages: ", err)
 	}
 	seen := make(map[string]bool)
 	for _, m := range mutants {
@@ -45,15 +46,15 @@ func TestMutantsCompile(t *testing.T) {
 			t.Errorf("%s: two bugs have this name", m.name)
 		}
 		seen[m.name] = true
-		place, text, err := m.mutate(all)
+		path, text, err := m.mutate(all)
 		if err != nil {
 			t.Errorf("%s: %v", m.name, err)
 			continue
 		}
-		p := list[slices.IndexFunc(list, func(p *packages.Package) bool { return slices.Contains(p.CompiledGoFiles, place) })]
+		p := list[slices.IndexFunc(list, func(p *packages.Package) bool { return slices.Contains(p.CompiledGoFiles, path) })]
 		files := slices.Clone(p.Syntax)
-		at := slices.Index(p.CompiledGoFiles, place)
-		if files[at], err = parser.ParseFile(p.Fset, place, text, parser.SkipObjectResolution); err == nil {
+		at := slices.Index(p.CompiledGoFiles, path)
+		if files[at], err = parser.ParseFile(p.Fset, path, text, parser.SkipObjectResolution); err == nil {
 			_, err = (&types.Config{Importer: imports(p.Imports), Sizes: p.TypesSizes}).Check(p.PkgPath, p.Fset, files, nil)
 		}
 		if err != nil {
@@ -62,19 +63,19 @@ func TestMutantsCompile(t *testing.T) {
 	}
 }
 
-// TestLayersHaveTests: each bug has a layer, and each part of a layer's pattern matches
-// a test, so that a renamed one is noticed.
+// TestLayersHaveTests checks that each bug has a layer, and that each alternative in a layer's
+// -run pattern matches a test. Otherwise a renamed test would silently drop out of its layer.
 func TestLayersHaveTests(t *testing.T) {
 	used := make(map[string]bool)
 	for _, m := range mutants {
-		if used[m.by] = true; layers[m.by] == nil {
-			t.Errorf("%s: there is no layer %q", m.name, m.by)
+		if used[m.layer] = true; layers[m.layer] == nil {
+			t.Errorf("%s: there is no layer %q", m.name, m.layer)
 		}
 	}
 	declared := regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 	for name, args := range layers {
 		if !used[name] {
-			t.Errorf("layer %s catches no bug", name)
+			t.Errorf("no bug uses layer %s", name)
 		}
 		var tests []string
 		pattern := ""
