@@ -4,13 +4,13 @@ modules:
 lint:
   use: [STANDARD]
   except:
-    # Clear names beat the pattern: LockService.Get takes a GetRequest.
+    # Prefer short message names: LockService.Get takes a GetRequest.
     - RPC_REQUEST_STANDARD_NAME
     - RPC_RESPONSE_STANDARD_NAME
   ignore:
-    # Another tool's protocol, kept as it is.
+    # The original Python tool's protocol, which must stay unchanged.
     - distlock/distlock.proto
-    # Google's, as it is.
+    # Unmodified copies of Google's definitions.
     - google
 breaking:
   use: [FILE]

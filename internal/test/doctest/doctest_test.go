@@ -1,34 +1,34 @@
 //go:build linux
 
-// Package doctest runs what the README and the docs show: every command of
-// every ```console block, against real servers, and compares what they print
-// with what the docs say. Go programs in the docs are compiled.
+// Package doctest tests the README and the manual. It runs every command in their ```console
+// blocks against real servers, and compares the output with what the page shows. It also compiles
+// their Go programs, and checks that the reference pages are complete.
 //
-// A section (a heading of level two) is a session with a directory and a loopback
-// address of its own, so that all run in parallel. In docs/ a server runs already when it
-// begins; the README and Getting started start their own. A block begins with ```console, and may name its
-// terminal:
+// Each section (a level-two heading) runs as a session with its own directory and loopback
+// address, so that sections can run in parallel. A session starts with a server already running,
+// except in the README and Getting started, which start their own. A block may name its terminal,
+// and blocks with the same terminal share a shell:
 //
 //	```console terminal-2
 //	$ distlock lock get demo
 //	demo: free
 //	```
 //
-// A Go program with a name, as in ```go lead, is a command once $ go install has named it.
+// If the opening fence contains the word "waits", the block's last command is left running. A
+// later block for that terminal can begin with the rest of the command's output.
 //
-// Nothing here has a time limit but `go test -timeout`, which then names the line that has
-// not ended.
+// A named Go block, such as ```go lead, is built as a command with that name. The page's
+// "go install ./lead" only checks that the command exists.
 //
-// Blocks of the same terminal share a shell. A command whose block ends in the
-// word "waits" is left running; a later block of that terminal that begins
-// with output shows how it went on. Times, durations, addresses and versions
-// may differ from what the docs say; nothing else may. Lines that begin with
-// [1] are the interactive shell's word on its jobs, and a line of three dots
-// stands for any lines.
+// Output must match exactly, except for values that vary between runs, such as times, durations,
+// addresses and versions. The shell's job messages, such as "[1] 4242", are ignored, and a line
+// of three dots matches any number of lines.
+//
+// The only time limit is `go test -timeout`, whose report names the line that is still running.
+//
+// To replace the output in the pages with the actual output, run:
 //
 //	go test ./internal/test/doctest -rewrite
-//
-// replaces what the docs say with what the commands print.
 package doctest
 
 import (
@@ -57,11 +57,11 @@ import (
 	"time"
 )
 
-var rewrite = flag.Bool("rewrite", false, "replace the output shown in the docs with the commands' own")
+var rewrite = flag.Bool("rewrite", false, "replace the output shown in the docs with the actual output")
 
 var (
-	repository string // its top directory
-	binaries   string // a directory with distlock and the programs of the docs
+	repository string // the repository's root directory
+	binaries   string // the directory that holds distlock and the docs' Go programs
 	documents  []*document
 )
 
@@ -71,7 +71,7 @@ func TestMain(m *testing.M) {
 }
 
 func run(m *testing.M) int {
-	// Most of a section's time is spent waiting for its servers.
+	// Sections mostly wait for their servers, so run more of them in parallel than by default.
 	if flag.Lookup("test.parallel").Value.String() == strconv.Itoa(runtime.GOMAXPROCS(0)) {
 		flag.Set("test.parallel", strconv.Itoa(4*runtime.GOMAXPROCS(0)))
 	}
@@ -83,7 +83,7 @@ func run(m *testing.M) int {
 		panic(err)
 	}
 	defer os.RemoveAll(binaries)
-	os.Setenv("CGO_ENABLED", "0") // as `make build` does, also where these tests need cgo for the race detector
+	os.Setenv("CGO_ENABLED", "0") // match `make build`, even when these tests use cgo for the race detector
 	if documents, err = load(); err == nil {
 		err = build()
 	}
@@ -94,14 +94,14 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-// load parses the documents that have commands or programs.
+// load parses the README and the pages in docs/.
 func load() ([]*document, error) {
 	files, err := filepath.Glob(filepath.Join(repository, "docs", "*.md"))
 	if err != nil {
 		return nil, err
 	}
 	var all []*document
-	for _, file := range append([]string{filepath.Join(repository, "README.md")}, files...) { // which takes longest
+	for _, file := range append([]string{filepath.Join(repository, "README.md")}, files...) { // the README is slowest, so start it first
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return nil, err
@@ -115,9 +115,9 @@ func load() ([]*document, error) {
 	return all, nil
 }
 
-// build builds distlock and the Go programs of the docs. With an overlay these are in
-// the module, where they find its packages, without a file there. Errors name the
-// document's line.
+// build compiles distlock and the Go programs in the docs. An overlay places the programs inside
+// the module, so that they can import its packages without adding files to the working tree.
+// Compiler errors refer to the line in the document.
 func build() error {
 	sources, err := os.MkdirTemp("", "distlock-programs")
 	if err != nil {
@@ -132,7 +132,7 @@ func build() error {
 				name = fmt.Sprintf("%s-%d", d.name, b.line)
 			}
 			source := filepath.Join(sources, name+".go")
-			text := fmt.Sprintf("//line %s:%d\n%s\n", d.file, b.line+1, hurried.Replace(strings.Join(b.text, "\n")))
+			text := fmt.Sprintf("//line %s:%d\n%s\n", d.file, b.line+1, relaxTimings.Replace(strings.Join(b.text, "\n")))
 			if err := os.WriteFile(source, []byte(text), 0o600); err != nil {
 				return err
 			}
@@ -153,7 +153,7 @@ func build() error {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("go build: %w\n%s", err, out)
 	}
-	// Sessions have another home, and run go commands.
+	// Sessions run go commands with a different HOME, so pin the settings that depend on it.
 	for _, name := range []string{"GOCACHE", "GOMODCACHE", "GOFLAGS", "GOPATH"} {
 		value, err := exec.Command("go", "env", name).Output()
 		if err != nil {
@@ -164,25 +164,25 @@ func build() error {
 	return nil
 }
 
-// step is one command and what follows it in the docs.
+// step is a command and the output that the docs show for it.
 type step struct {
-	command string // "" for the rest of a command that was left running
+	command string // empty for further output from a command that was left running
 	output  []string
-	line    int // of the first line of output, from 0
+	line    int // zero-based index of the first output line
 	waits   bool
 }
 
-// block is a fenced block.
+// block is a fenced code block.
 type block struct {
 	language string
 	terminal string
 	waits    bool // its last command is left running
 	text     []string
-	line     int // of its first line of text
+	line     int // zero-based index of the first line after the opening fence
 	steps    []step
 }
 
-// section is a session's worth of blocks.
+// section holds the blocks under one level-two heading. They run in one session.
 type section struct {
 	title  string
 	blocks []block
@@ -223,12 +223,12 @@ func parse(lines []string) (sections []section, err error) {
 		}
 	}
 	if in != nil {
-		return nil, fmt.Errorf("line %d: a block has no end", in.line)
+		return nil, fmt.Errorf("line %d: code block has no closing fence", in.line)
 	}
 	return sections, nil
 }
 
-// split splits a console block into commands and their output.
+// split divides a console block into steps.
 func (b *block) split() error {
 	for i, line := range b.text {
 		if command, ok := strings.CutPrefix(line, "$ "); ok {
@@ -247,14 +247,14 @@ func (b *block) split() error {
 		s.output = append(s.output, line)
 	}
 	if len(b.steps) == 0 {
-		return fmt.Errorf("line %d: a console block without a command", b.line)
+		return fmt.Errorf("line %d: console block is empty", b.line)
 	}
 	b.steps[len(b.steps)-1].waits = b.waits
 	return nil
 }
 
 func TestDocs(t *testing.T) {
-	commands, unused := 0, maps.Clone(effects)
+	commands, unused := 0, maps.Clone(postconditions)
 	for _, d := range documents {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -278,11 +278,12 @@ func TestDocs(t *testing.T) {
 		}
 	}
 	if commands < 20 || len(unused) > 0 {
-		t.Errorf("the docs show %d commands only, and none of %q", commands, slices.Collect(maps.Keys(unused)))
+		t.Errorf("found %d commands in the docs, want at least 20; unused postconditions: %q", commands, slices.Collect(maps.Keys(unused)))
 	}
 }
 
-// TestProgramsAreFormatted: build has compiled them.
+// TestProgramsAreFormatted checks that the Go programs in the docs are formatted with gofmt.
+// build has already checked that they compile.
 func TestProgramsAreFormatted(t *testing.T) {
 	for _, d := range documents {
 		for b := range d.programs() {
@@ -294,7 +295,7 @@ func TestProgramsAreFormatted(t *testing.T) {
 	}
 }
 
-// TestFlagsAreDocumented: docs/configuration.md has every flag of the server.
+// TestFlagsAreDocumented checks that docs/configuration.md lists every server flag.
 func TestFlagsAreDocumented(t *testing.T) {
 	help, err := exec.Command(filepath.Join(binaries, "distlock"), "serve", "--help").Output()
 	if err != nil {
@@ -310,22 +311,22 @@ func TestFlagsAreDocumented(t *testing.T) {
 		case "help", "version", "no-version", "install-completion", "show-completion":
 		default:
 			if !strings.Contains(string(text), "`--"+name+"`") {
-				t.Errorf("docs/configuration.md does not speak of --%s", name)
+				t.Errorf("docs/configuration.md does not mention --%s", name)
 			}
 		}
 	}
 	if len(flags) < 10 {
-		t.Errorf("serve --help shows %d flags only:\n%s", len(flags), help)
+		t.Errorf("serve --help shows only %d flags:\n%s", len(flags), help)
 	}
 }
 
-// TestMetricsAreDocumented: docs/monitoring.md has every metric.
+// TestMetricsAreDocumented checks that docs/monitoring.md lists every metric.
 func TestMetricsAreDocumented(t *testing.T) {
 	code, text := read(t, "internal", "metrics", "metrics.go"), read(t, "docs", "monitoring.md")
 	names := regexp.MustCompile(`(?:counter|histogram|desc)\("(\w+)", "|Name: "distlock_(\w+)"`).FindAllStringSubmatch(code, -1)
 	for _, m := range names {
 		if name := "`distlock_" + m[1] + m[2]; !strings.Contains(text, name) {
-			t.Errorf("docs/monitoring.md does not speak of %s`", name)
+			t.Errorf("docs/monitoring.md does not mention %s`", name)
 		}
 	}
 	if len(names) < 15 {
@@ -333,7 +334,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestMethodsAreDocumented: docs/api.md has every method.
+// TestMethodsAreDocumented checks that docs/api.md lists every RPC method.
 func TestMethodsAreDocumented(t *testing.T) {
 	text := read(t, "docs", "api.md")
 	methods := 0
@@ -350,7 +351,7 @@ func TestMethodsAreDocumented(t *testing.T) {
 			methods++
 			row := regexp.MustCompile("(?m)^\\| `" + service + "\\.[^|]*`(?:" + service + "\\.)?" + m[1] + "`|^\\| `" + service + "\\." + m[1] + "`")
 			if !row.MatchString(text) {
-				t.Errorf("docs/api.md does not speak of %s.%s", service, m[1])
+				t.Errorf("docs/api.md does not mention %s.%s", service, m[1])
 			}
 		}
 	}
@@ -359,8 +360,9 @@ func TestMethodsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestTheStatusIsDocumented: docs/security.md lists all that Status tells everybody.
-func TestTheStatusIsDocumented(t *testing.T) {
+// TestStatusFieldsAreDocumented checks that docs/security.md lists every field that Status
+// exposes to any caller.
+func TestStatusFieldsAreDocumented(t *testing.T) {
 	_, section, found := strings.Cut(read(t, "docs", "security.md"), "\n### What anyone can see\n")
 	if !found {
 		t.Fatal("docs/security.md has no section \"What anyone can see\"")
@@ -375,13 +377,14 @@ func TestTheStatusIsDocumented(t *testing.T) {
 		for _, field := range regexp.MustCompile(`(?m)^  [\w. ]+ (\w+) = \d+;`).FindAllStringSubmatch(body[1], -1) {
 			name := regexp.MustCompile(`_.`).ReplaceAllStringFunc(field[1], func(s string) string { return strings.ToUpper(s[1:]) })
 			if !strings.Contains(section, "`"+name+"`") {
-				t.Errorf("%s.%s is missing", message, name)
+				t.Errorf("docs/security.md does not mention %s.%s", message, name)
 			}
 		}
 	}
 }
 
-// TestLevelsAreDocumented: docs/cluster.md says what came with each level.
+// TestLevelsAreDocumented checks that the table of feature levels in docs/cluster.md ends with
+// the newest level.
 func TestLevelsAreDocumented(t *testing.T) {
 	newest := regexp.MustCompile(`NewestLevel Level = (\d+)`).FindStringSubmatch(read(t, "lease", "machine", "level.go"))
 	if newest == nil {
@@ -390,39 +393,40 @@ func TestLevelsAreDocumented(t *testing.T) {
 	_, table, _ := strings.Cut(read(t, "docs", "cluster.md"), "\n| Level | What it added |\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	if rows := strings.Split(table, "\n"); !strings.HasPrefix(rows[len(rows)-1], "| "+newest[1]+" | ") {
-		t.Errorf("docs/cluster.md does not end with level %s: %q", newest[1], rows[len(rows)-1])
+		t.Errorf("the table in docs/cluster.md does not end with level %s: %q", newest[1], rows[len(rows)-1])
 	}
 }
 
-// TestContributingNamesWhatIsThere: every file, test and target that
-// docs/contributing.md names exists.
-func TestContributingNamesWhatIsThere(t *testing.T) {
+// TestContributingReferencesExist checks that every file, test and make target mentioned in
+// docs/contributing.md exists.
+func TestContributingReferencesExist(t *testing.T) {
 	text := read(t, "docs", "contributing.md")
-	named := regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(text, -1)
+	names := regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(text, -1)
 	targets, tests := read(t, "Makefile"), 0
-	for _, m := range named {
+	for _, m := range names {
 		switch name := m[1]; {
 		case strings.HasPrefix(name, "make "):
 			if target := strings.Fields(name)[1]; !strings.Contains(targets, "\n"+target+":") {
-				t.Errorf("there is no target %s", target)
+				t.Errorf("make target %s does not exist", target)
 			}
 		case strings.HasPrefix(name, "Test"):
 			tests++
 			out, err := exec.Command("git", "-C", repository, "grep", "-l", "func "+name+"(").Output()
 			if err != nil || len(out) == 0 {
-				t.Errorf("there is no test %s", name)
+				t.Errorf("test %s does not exist", name)
 			}
 		case strings.Contains(name, "/") && !strings.ContainsAny(name, " *<"):
 			if _, err := os.Stat(filepath.Join(repository, name)); err != nil {
-				t.Errorf("%s is not there", name)
+				t.Errorf("%s does not exist", name)
 			}
 		}
 	}
-	if len(named) < 40 || tests < 4 {
-		t.Errorf("only %d names were found, %d of them tests", len(named), tests)
+	if len(names) < 40 || tests < 4 {
+		t.Errorf("only %d names were found, %d of them tests", len(names), tests)
 	}
 }
 
+// read returns the contents of a file, given its path in the repository.
 func read(t *testing.T, path ...string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(append([]string{repository}, path...)...))
@@ -432,9 +436,8 @@ func read(t *testing.T, path ...string) string {
 	return string(text)
 }
 
-// TestLinks: every link from one document of the repository to another leads
-// somewhere.
-func TestLinks(t *testing.T) {
+// TestLinksResolve checks that every relative link points to an existing file and heading.
+func TestLinksResolve(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)#:]+)(?:#([^)]+))?\)`)
 	heading := regexp.MustCompile(`(?m)^#+ (.+)$`)
 	seen := 0
@@ -443,7 +446,7 @@ func TestLinks(t *testing.T) {
 			seen++
 			target := filepath.Join(filepath.Dir(file), to[1])
 			if _, err := os.Stat(target); err != nil {
-				t.Errorf("%s links to %s, which is not there", file, to[1])
+				t.Errorf("%s links to %s, which does not exist", file, to[1])
 				continue
 			}
 			if to[2] == "" {
@@ -458,16 +461,16 @@ func TestLinks(t *testing.T) {
 				found = found || strings.ReplaceAll(strings.ToLower(h[1]), " ", "-") == to[2]
 			}
 			if !found {
-				t.Errorf("%s links to %s#%s, and there is no such heading", file, to[1], to[2])
+				t.Errorf("%s links to %s#%s, but that heading does not exist", file, to[1], to[2])
 			}
 		}
 	}
 	if seen < 10 {
-		t.Errorf("%d links seen only", seen)
+		t.Errorf("only %d links were found", seen)
 	}
 }
 
-// pages are the texts of the repository's documents, by path.
+// pages returns the contents of the repository's Markdown documents, by path.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	texts := make(map[string]string)
@@ -487,33 +490,33 @@ func pages(t *testing.T) map[string]string {
 	return texts
 }
 
-// TestTables: each row has as many cells as its table's head. A reader does not see
-// those beyond it.
-func TestTables(t *testing.T) {
+// TestTableRowsMatchHeader checks that each table row has as many cells as the header, because
+// Markdown renderers drop extra cells.
+func TestTableRowsMatchHeader(t *testing.T) {
 	escaped, rows := regexp.MustCompile(`\\\|`), 0
 	for file, text := range pages(t) {
-		head := 0
+		header := 0
 		for i, line := range strings.Split(text, "\n") {
 			if !strings.HasPrefix(line, "|") {
-				head = 0
+				header = 0
 				continue
 			}
 			rows++
 			cells := strings.Count(escaped.ReplaceAllString(line, ""), "|")
-			if head == 0 {
-				head = cells
+			if header == 0 {
+				header = cells
 			}
-			if cells != head {
-				t.Errorf("%s:%d has %d cells, and its table %d", file, i+1, cells-1, head-1)
+			if cells != header {
+				t.Errorf("%s:%d has %d cells, but the table header has %d", file, i+1, cells-1, header-1)
 			}
 		}
 	}
 	if rows < 100 {
-		t.Errorf("only %d rows were seen", rows)
+		t.Errorf("only %d rows were found", rows)
 	}
 }
 
-// document is a page, with the edits that -rewrite makes to its lines.
+// document is a parsed page, plus the edits that -rewrite will apply to it.
 type document struct {
 	file, name string
 	lines      []string
@@ -523,7 +526,7 @@ type document struct {
 	edits []edit
 }
 
-// programs yields the Go programs of the document.
+// programs yields the document's Go blocks.
 func (d *document) programs() iter.Seq[block] {
 	return func(yield func(block) bool) {
 		for _, s := range d.sections {
@@ -541,6 +544,7 @@ type edit struct {
 	text     []string
 }
 
+// save applies the edits and writes the document back to its file.
 func (d *document) save(t *testing.T) {
 	slices.SortFunc(d.edits, func(a, b edit) int { return a.from - b.from })
 	var out []string
@@ -557,34 +561,34 @@ func (d *document) save(t *testing.T) {
 
 // session runs the blocks of a section.
 func (d *document) session(t *testing.T, blocks []block) {
-	dir := directory(t)
+	dir := sessionDir(t)
 	if err := os.Symlink(filepath.Join(binaries, "distlock"), filepath.Join(dir, "distlock")); err != nil {
 		t.Fatal(err)
 	}
-	address := ownAddress(t)
-	byHTTP := address + ":50080" // for the servers that the docs start
+	address := reserveAddress(t)
+	httpAddress := address + ":50080" // for servers that the page starts
 	startsServer := d.name == "README" || d.name == "getting-started"
 	if !startsServer {
-		byHTTP = address + ":0"
+		httpAddress = address + ":0"
 	}
 	env := append(os.Environ(),
 		"PATH="+binaries+":"+os.Getenv("PATH"), "HOME="+dir,
-		"DISTLOCK_ADDRESS="+address, "DISTLOCK_ENDPOINTS="+address+":50051", "DISTLOCK_HTTP_ADDRESS="+byHTTP,
-		// A busy machine may take longer than the defaults.
+		"DISTLOCK_ADDRESS="+address, "DISTLOCK_ENDPOINTS="+address+":50051", "DISTLOCK_HTTP_ADDRESS="+httpAddress,
+		// The defaults may be too short on a busy machine.
 		"DISTLOCK_TTL=10m", "DISTLOCK_TIMEOUT=10m",
 	)
 	terminals := make(map[string]*terminal)
 	open := func(name string) *terminal {
 		if terminals[name] == nil {
 			terminals[name] = openTerminal(t, dir, address, env)
-			terminals[name].rewrites = *rewrite
+			terminals[name].rewriting = *rewrite
 		}
 		return terminals[name]
 	}
 	if !startsServer {
-		server := open("the section's own server")
+		server := open("background server")
 		server.enter("exec distlock --http-address "+address+":50080 --data-dir data", "")
-		server.until(func(lines []string) bool { return strings.Contains(strings.Join(lines, "\n"), "leading") }, nil)
+		server.waitFor(func(lines []string) bool { return strings.Contains(strings.Join(lines, "\n"), "leading") }, nil)
 	}
 	for _, b := range blocks {
 		term := open(b.terminal)
@@ -596,24 +600,26 @@ func (d *document) session(t *testing.T, blocks []block) {
 	}
 }
 
-// step runs a command, and compares or replaces what the document says that it prints.
+// step runs a command and compares its output with the document. With -rewrite, it records an
+// edit instead.
 func (d *document) step(t *testing.T, term *terminal, s step) {
 	term.t = t
 	got, ok := term.step(s)
 	if *rewrite && (ok || !s.waits) {
-		if !same(s.output, got) { // what matches stays: times always differ
+		if !outputMatches(s.output, got) { // keep matching output, or every run would change the timestamps
 			d.mu.Lock()
 			defer d.mu.Unlock()
-			d.edits = append(d.edits, edit{s.line, s.line + len(s.output), shown(got)})
+			d.edits = append(d.edits, edit{s.line, s.line + len(s.output), userView(got)})
 		}
 	} else if !ok {
-		t.Fatalf("%s:%d: $ %s\nprints\n\t%s\nand the docs say\n\t%s", d.file, s.line, s.command,
-			strings.Join(shown(got), "\n\t"), strings.Join(s.output, "\n\t"))
+		t.Fatalf("%s:%d: $ %s\nprinted\n\t%s\nbut the docs show\n\t%s", d.file, s.line, s.command,
+			strings.Join(userView(got), "\n\t"), strings.Join(s.output, "\n\t"))
 	}
 }
 
-// directory returns one in memory, if there is room: a disk may stall for seconds.
-func directory(t *testing.T) string {
+// sessionDir returns a temporary directory. It prefers memory if enough is free, because a disk
+// can stall for seconds.
+func sessionDir(t *testing.T) string {
 	const memory = "/dev/shm"
 	var free syscall.Statfs_t
 	if err := syscall.Statfs(memory, &free); err != nil || free.Bavail*uint64(free.Bsize) < 2<<30 {
@@ -629,36 +635,36 @@ func directory(t *testing.T) string {
 
 var lastAddress = rand.Uint32()
 
-// ownAddress returns a loopback address that no other section has, in this run or another
-// one, where the servers of the docs have their usual ports. Columns fit, because it is as
-// long as 127.0.0.1.
-func ownAddress(t *testing.T) string {
+// reserveAddress returns a loopback address that no other section is using, in this test run or
+// any other, so that the section's servers can listen on their usual ports. The address has the
+// same length as 127.0.0.1, which keeps columns aligned in the output.
+func reserveAddress(t *testing.T) string {
 	for {
 		n := 100 + atomic.AddUint32(&lastAddress, 1)%900
 		address := fmt.Sprintf("127.%d.%d.%d", n/100, n/10%10, n%10)
-		if l, err := net.Listen("tcp", address+":50050"); err == nil { // nothing else uses this port
+		if l, err := net.Listen("tcp", address+":50050"); err == nil { // this port serves only as the reservation
 			t.Cleanup(func() { l.Close() })
 			return address
 		}
 	}
 }
 
-// terminal is a shell, and what its commands have printed.
+// terminal is a shell and the output of its commands.
 type terminal struct {
-	t     *testing.T
-	stdin *bufio.Writer
-	typed int // commands so far
+	t       *testing.T
+	stdin   *bufio.Writer
+	entered int // the number of commands entered
 
-	address  string // what its commands are to mean by 127.0.0.1
-	rewrites bool   // the docs are to say what its commands print
+	address   string // replaces 127.0.0.1 in commands
+	rewriting bool   // the output will replace what the docs show
 
 	mu      sync.Mutex
-	lines   []string      // not yet compared
-	changed chan struct{} // buffered, one
+	lines   []string      // output that has not been compared yet
+	changed chan struct{} // signals new output; has capacity 1
 }
 
-// openTerminal starts a shell in a process group of its own, which ends with
-// the test, including all that runs in it.
+// openTerminal starts a shell in its own process group. The whole group is killed when the test
+// ends.
 func openTerminal(t *testing.T, dir, address string, env []string) *terminal {
 	t.Helper()
 	cmd := exec.Command("bash", "--norc", "--noprofile")
@@ -677,11 +683,11 @@ func openTerminal(t *testing.T, dir, address string, env []string) *terminal {
 	}
 	in.Close()
 	term := &terminal{t: t, stdin: bufio.NewWriter(stdin), address: address, changed: make(chan struct{}, 1)}
-	// When kill -9 has returned, the process is gone.
+	// Make kill -9 wait until the process has exited.
 	fmt.Fprintln(term.stdin, `kill() { builtin kill "$@"; local code=$?; [ "$1" != -9 ] || wait "${@:2}" 2>/dev/null; return $code; }`)
-	read := make(chan struct{})
+	readDone := make(chan struct{})
 	go func() {
-		defer close(read)
+		defer close(readDone)
 		defer close(term.changed)
 		for lines := bufio.NewScanner(out); lines.Scan(); {
 			term.mu.Lock()
@@ -696,28 +702,28 @@ func openTerminal(t *testing.T, dir, address string, env []string) *terminal {
 	t.Cleanup(func() {
 		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		cmd.Wait()
-		<-read
+		<-readDone
 		out.Close()
 	})
 	return term
 }
 
-const mark = "=== end of command"
+const endMarker = "=== end of command"
 
-// enter types a command, and waits for its effect, if it has one. Then the shell prints the
-// command's end, and keeps its exit code for $?.
-func (x *terminal) enter(command, effect string) {
-	x.typed++
+// enter sends a command to the shell without waiting for it. After the command, the shell waits
+// for the postcondition, if any, prints endMarker, and restores the command's exit code in $?.
+func (x *terminal) enter(command, postcondition string) {
+	x.entered++
 	fmt.Fprintf(x.stdin, "%s\n__code=$?; until %s; do sleep 0.1; done 2>/dev/null; printf '%s %d\\n'; (exit $__code)\n",
-		command, cmp.Or(effect, "true"), mark, x.typed)
+		command, cmp.Or(postcondition, "true"), endMarker, x.entered)
 	if err := x.stdin.Flush(); err != nil {
 		x.t.Fatal(err)
 	}
 }
 
-// until waits until ok accepts what has been printed, and takes it. It also ends when the
-// shell has, or with enough.
-func (x *terminal) until(ok func(lines []string) bool, enough <-chan time.Time) ([]string, bool) {
+// waitFor waits until ok accepts the pending output, then consumes and returns that output. It
+// returns false if the shell exits or timeout fires first.
+func (x *terminal) waitFor(ok func(lines []string) bool, timeout <-chan time.Time) ([]string, bool) {
 	for {
 		x.mu.Lock()
 		lines := x.lines
@@ -732,37 +738,38 @@ func (x *terminal) until(ok func(lines []string) bool, enough <-chan time.Time) 
 			if !more {
 				return lines, false
 			}
-		case <-enough:
+		case <-timeout:
 			return lines, false
 		}
 	}
 }
 
-// step runs one command, or waits for more output of the last one.
+// step runs a command, or waits for more output from the previous one. It returns the output and
+// whether it matches.
 func (x *terminal) step(s step) ([]string, bool) {
 	if s.command == "" {
 		return x.finish(s)
 	}
-	command, runs := x.command(s.command)
+	command, runs := x.translate(s.command)
 	if !runs {
 		return s.output, true
 	}
-	x.enter(command, x.own(effects[s.command]))
+	x.enter(command, x.withAddress(postconditions[s.command]))
 	return x.finish(s)
 }
 
-// finish waits for the end of a command, unless it goes on, and for the output
-// of it and of its background jobs.
+// finish waits for a command to exit, unless it is left running, and collects the output of the
+// command and its background jobs.
 func (x *terminal) finish(s step) ([]string, bool) {
 	var matched bool
 	decided := func(printed []string) bool {
-		if !strings.Contains(strings.Join(s.output, "\n"), queued) { // a slow machine says so earlier than the docs
-			printed = slices.DeleteFunc(slices.Clone(printed), func(line string) bool { return strings.HasPrefix(line, queued) })
+		if !strings.Contains(strings.Join(s.output, "\n"), waitingForLock) { // a slow machine may print this notice where the docs do not
+			printed = slices.DeleteFunc(slices.Clone(printed), func(line string) bool { return strings.HasPrefix(line, waitingForLock) })
 		}
 		matched = x.matches(s, printed)
-		return matched || !x.rewrites && !begins(significant(s.output), significant(printed))
+		return matched || !x.rewriting && !mayStillMatch(significant(s.output), significant(printed))
 	}
-	end := fmt.Sprintf("%s %d", mark, x.typed)
+	end := fmt.Sprintf("%s %d", endMarker, x.entered)
 	background := strings.HasSuffix(s.command, "&")
 	if !s.waits {
 		var before []string
@@ -779,7 +786,7 @@ func (x *terminal) finish(s step) ([]string, bool) {
 			}
 			return false
 		}
-		lines, ok := x.until(ended, nil)
+		lines, ok := x.waitFor(ended, nil)
 		if !ok {
 			return lines, false
 		}
@@ -790,79 +797,78 @@ func (x *terminal) finish(s step) ([]string, bool) {
 		x.lines = append(before, x.lines...)
 		x.mu.Unlock()
 	}
-	var enough <-chan time.Time
-	if x.rewrites { // the docs may show more lines than there are now
-		enough = time.After(time.Minute)
+	var timeout <-chan time.Time
+	if x.rewriting { // outdated docs may show more lines than the command prints
+		timeout = time.After(time.Minute)
 	}
-	lines, _ := x.until(decided, enough)
+	lines, _ := x.waitFor(decided, timeout)
 	return lines, matched
 }
 
-// begins reports whether a command that has printed this may still print what the docs say.
-func begins(said, printed []string) bool {
+// mayStillMatch reports whether the output so far is consistent with the start of want.
+func mayStillMatch(want, printed []string) bool {
 	for i, line := range printed {
 		switch {
-		case i == len(said):
+		case i == len(want):
 			return false
-		case said[i] == "...":
+		case want[i] == "...":
 			return true
-		case said[i] != line:
+		case want[i] != line:
 			return false
 		}
 	}
 	return true
 }
 
-// matches reports whether the output is what the docs say; while rewriting,
-// whether it has as many lines.
+// matches reports whether the output matches the docs. With -rewrite, it only checks that the
+// output has at least as many lines.
 func (x *terminal) matches(s step, printed []string) bool {
-	if x.rewrites {
+	if x.rewriting {
 		return len(significant(printed)) >= len(significant(s.output))
 	}
-	return same(s.output, printed)
+	return outputMatches(s.output, printed)
 }
 
-// command returns what to run for a command of the docs: go commands run in the
-// repository, and write nothing there.
-func (x *terminal) command(shown string) (command string, runs bool) {
+// translate returns the command to run for a command in the docs, or false to skip it. Go
+// commands run in the repository, but must not write to it.
+func (x *terminal) translate(documented string) (command string, runs bool) {
 	in := "(cd " + repository + " && "
 	switch {
-	case shown == "go build ./cmd/distlock":
+	case documented == "go build ./cmd/distlock":
 		return in + "go build -o " + binaries + " ./cmd/distlock)", true
-	case shown == "go test ./..." || strings.HasPrefix(shown, "make "):
-		return "", false // this test is part of it
-	case strings.HasPrefix(shown, "go install ./"):
-		return "type " + strings.ReplaceAll(strings.TrimPrefix(shown, "go install "), "./", "") + " >/dev/null", true // compile has built them
-	case strings.HasPrefix(shown, "go "):
-		x.t.Fatalf("$ %s: this test does not know how to run it", shown)
+	case documented == "go test ./..." || strings.HasPrefix(documented, "make "):
+		return "", false // these would run this test recursively
+	case strings.HasPrefix(documented, "go install ./"):
+		return "type " + strings.ReplaceAll(strings.TrimPrefix(documented, "go install "), "./", "") + " >/dev/null", true // build has compiled them
+	case strings.HasPrefix(documented, "go "):
+		x.t.Fatalf("$ %s: unsupported go command; add it to terminal.translate", documented)
 	}
-	return x.own(hurried.Replace(shown)), true
+	return x.withAddress(relaxTimings.Replace(documented)), true
 }
 
-// own returns a command with the section's address.
-func (x *terminal) own(command string) string {
+// withAddress replaces the loopback addresses in a command with the section's address.
+func (x *terminal) withAddress(command string) string {
 	return strings.NewReplacer("localhost:50080", x.address+":50080", "127.0.0.1", x.address).Replace(command)
 }
 
-// hurried has the times of the docs in which a busy machine may not have done its part, and
-// longer ones.
-var hurried = strings.NewReplacer(
-	"--ttl 5s", "--ttl 15s", "client.TTL(2*time.Second)", "client.TTL(10*time.Second)", // a holder is to renew its lease
-	`trap "sleep 2;`, `trap "sleep 5;`, // another run is to say that it waits
-	"curl -s -m 1 ", "curl -s -m 5 ", // a request is to be in the queue
+// relaxTimings lengthens the durations in the docs that may be too short on a busy machine.
+var relaxTimings = strings.NewReplacer(
+	"--ttl 5s", "--ttl 15s", "client.TTL(2*time.Second)", "client.TTL(10*time.Second)", // time for a holder to renew its lease
+	`trap "sleep 2;`, `trap "sleep 5;`, // time for a second run to report that it is waiting
+	"curl -s -m 1 ", "curl -s -m 5 ", // time for a request to be queued
 	"sleep 0.5; cat events", "until grep -q granted events; do sleep 0.1; done; cat events",
 )
 
-// effects are what commands lead to soon after they have returned or gone to the
-// background, and what the next command of the docs relies on.
-var effects = map[string]string{
+// postconditions maps commands that take effect asynchronously to a shell condition. The session
+// waits for that condition, because the next command in the docs depends on it.
+var postconditions = map[string]string{
 	"./distlock --data-dir demo 2>server.log &": "grep -q leading server.log",
 	"lead 10.0.0.8:8080 &":                      "distlock lock get scheduler | grep -q ^waits",
 	"distlock cluster transfer n2":              "distlock lock ls --consistency stale --endpoints 127.0.0.1:6441 | grep -q orders/42",
 	"curl -sN 'localhost:50080/v1/locks/watch?prefix=orders/&fromRevision=1' >events &": "grep -q 'id: 0' events",
 }
 
-// Parts of the output that differ from run to run.
+// masks match the parts of the output that vary between runs.
 var masks = []struct {
 	pattern *regexp.Regexp
 	mask    string
@@ -875,7 +881,7 @@ var masks = []struct {
 	{regexp.MustCompile(`\b(dev\b|v\d+\.\d+\.\d+[-+.\w]*)`), "VERSION"},
 	{regexp.MustCompile(`"(clusterId|incarnation)": ?"[0-9a-f]+"`), `"$1": "ID"`},
 	{regexp.MustCompile(`"requestId":"\d{15,}"`), `"requestId":"RANDOM"`},
-	{regexp.MustCompile(`\b\d{14,15}\b`), "AFTER A RESTORE"}, // a token or a lease
+	{regexp.MustCompile(`\b\d{14,15}\b`), "AFTER A RESTORE"}, // a token or lease ID
 	{regexp.MustCompile(`"appliedIndex":\d+`), `"appliedIndex":N`},
 	{regexp.MustCompile(`\bcluster [0-9a-f]{16}\b`), "cluster ID"},
 	{regexp.MustCompile(`(?m)(HOST:N +)[0-9a-f]{8}$`), "HOST:N DISK"},
@@ -884,21 +890,21 @@ var masks = []struct {
 	{regexp.MustCompile(` +`), " "},
 }
 
-// jobs matches the shell's messages about its jobs, interactive or not.
-var jobs = regexp.MustCompile(`^(\[\d\]|bash: line \d+: +\d+ Killed)`)
+// jobMessage matches the job status messages of interactive and non-interactive shells.
+var jobMessage = regexp.MustCompile(`^(\[\d\]|bash: line \d+: +\d+ Killed)`)
 
-// patient is what a command says that has looked for a server for a second, as on a busy
-// machine; the docs show what comes then.
-const patient = "distlock: waiting for a server: "
+// waitingForServer starts the notice that a command prints after a second without reaching a
+// server. That can happen on a busy machine, so the comparison ignores it.
+const waitingForServer = "distlock: waiting for a server: "
 
-// queued is what a command says that has waited for a lock for half a second.
-const queued = "distlock: waiting for lock "
+// waitingForLock starts the notice that a command prints after waiting half a second for a lock.
+const waitingForLock = "distlock: waiting for lock "
 
-// reached is a warning of servers that other machines reach, as those of users
-// do by default and those of tests never.
-const reached = "WARN listening without TLS: anyone who can connect can acquire and break locks; see --tls-cert, or use --address 127.0.0.1"
+// noTLSWarning is logged by servers that other machines can reach. Users see it by default, but
+// the servers in these tests listen on loopback addresses and never log it.
+const noTLSWarning = "WARN listening without TLS: anyone who can connect can acquire and break locks; see --tls-cert, or use --address 127.0.0.1"
 
-// masked returns a line without the parts that may differ.
+// masked replaces the parts of a line that vary between runs with placeholders.
 func masked(line string) string {
 	for _, m := range masks {
 		line = m.pattern.ReplaceAllString(line, m.mask)
@@ -906,52 +912,53 @@ func masked(line string) string {
 	return strings.TrimSpace(line)
 }
 
-// same compares what the docs say with what was printed.
-func same(said, printed []string) bool {
-	said, printed = significant(said), significant(printed)
-	for len(said) > 0 {
-		if said[0] == "..." {
+// outputMatches reports whether the printed output matches want, the output in the docs.
+func outputMatches(want, printed []string) bool {
+	want, printed = significant(want), significant(printed)
+	for len(want) > 0 {
+		if want[0] == "..." {
 			for i := range len(printed) + 1 {
-				if same(said[1:], printed[i:]) {
+				if outputMatches(want[1:], printed[i:]) {
 					return true
 				}
 			}
 			return false
 		}
-		if len(printed) == 0 || said[0] != printed[0] {
+		if len(printed) == 0 || want[0] != printed[0] {
 			return false
 		}
-		said, printed = said[1:], printed[1:]
+		want, printed = want[1:], printed[1:]
 	}
 	return len(printed) == 0
 }
 
+// significant masks the lines, and drops those that the comparison ignores.
 func significant(lines []string) []string {
 	var out []string
 	for _, line := range lines {
-		if line = masked(line); line != "" && !jobs.MatchString(line) && !strings.Contains(line, reached) && !strings.HasPrefix(line, patient) {
+		if line = masked(line); line != "" && !jobMessage.MatchString(line) && !strings.Contains(line, noTLSWarning) && !strings.HasPrefix(line, waitingForServer) {
 			out = append(out, line)
 		}
 	}
 	return out
 }
 
-// shown returns output as a user sees it, who has another machine and no addresses
-// of tests.
-func shown(lines []string) []string {
+// userView converts output to what a user would see, replacing this machine's host name and the
+// test's addresses.
+func userView(lines []string) []string {
 	host, _ := os.Hostname()
 	var out []string
 	for _, line := range lines {
 		if host != "" {
 			line = strings.ReplaceAll(line, host+":", "myhost:")
 		}
-		if jobs.MatchString(line) || strings.HasPrefix(line, patient) {
+		if jobMessage.MatchString(line) || strings.HasPrefix(line, waitingForServer) {
 			continue
 		}
 		line = regexp.MustCompile(`"http": "127\.0\.0\.1:\d+"`).ReplaceAllString(line, `"http": "127.0.0.1:50080"`)
 		line = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllStringFunc(line, func(address string) string {
 			if strings.HasPrefix(address, "127.0.0.1:64") && len(address) == len("127.0.0.1:6441") || address == "127.0.0.1:50080" {
-				return address // chosen by the docs, or the default
+				return address // set explicitly in the docs, or the default
 			}
 			if !strings.Contains(line, "INFO distlock serves ") {
 				return "myhost:50051"
@@ -960,7 +967,7 @@ func shown(lines []string) []string {
 		})
 		out = append(out, line)
 		if at, _, ok := strings.Cut(line, "INFO distlock serves "); ok {
-			out = append(out, at+reached)
+			out = append(out, at+noTLSWarning)
 		}
 	}
 	for len(out) > 0 && strings.TrimSpace(out[len(out)-1]) == "" {
@@ -988,21 +995,22 @@ func TestParse(t *testing.T) {
 	}
 	for _, bad := range []string{"```console\n$ a\n", "```console\n```\n"} {
 		if _, err := parse(strings.Split(bad, "\n")); err == nil {
-			t.Errorf("%q parses", bad)
+			t.Errorf("parse accepted %q", bad)
 		}
 	}
 }
 
-// TestTheWarningIsTheServers: no test here sees it printed.
-func TestTheWarningIsTheServers(t *testing.T) {
-	if !strings.Contains(read(t, "internal", "server", "server.go"), strings.TrimPrefix(reached, "WARN ")) {
-		t.Errorf("the server has no warning %q", reached)
+// TestNoTLSWarningMatchesServer compares noTLSWarning with the server's source, because no
+// server in these tests logs it.
+func TestNoTLSWarningMatchesServer(t *testing.T) {
+	if !strings.Contains(read(t, "internal", "server", "server.go"), strings.TrimPrefix(noTLSWarning, "WARN ")) {
+		t.Errorf("the server has no warning %q", noTLSWarning)
 	}
 }
 
-func TestSame(t *testing.T) {
+func TestOutputMatches(t *testing.T) {
 	for _, c := range []struct {
-		said, printed string
+		docs, printed string
 		want          bool
 	}{
 		{"token 1", "token 1", true},
@@ -1018,26 +1026,26 @@ func TestSame(t *testing.T) {
 		{"a\n...\nd", "a\nb\nc", false},
 		{"a\n...", "a", true},
 	} {
-		if got := same(strings.Split(c.said, "\n"), strings.Split(c.printed, "\n")); got != c.want {
-			t.Errorf("said %q, printed %q: %v", c.said, c.printed, got)
+		if got := outputMatches(strings.Split(c.docs, "\n"), strings.Split(c.printed, "\n")); got != c.want {
+			t.Errorf("docs show %q, command printed %q: match = %v", c.docs, c.printed, got)
 		}
 	}
 }
 
-// TestShown: what is written into the docs is what a user sees.
-func TestShown(t *testing.T) {
-	got := shown([]string{`2026-12-20T09:18:00Z INFO distlock serves {"address": "127.0.0.1:41234", "http": "127.0.0.1:41235"}`, ""})
+// TestUserView checks that -rewrite writes the output as a user would see it.
+func TestUserView(t *testing.T) {
+	got := userView([]string{`2026-12-20T09:18:00Z INFO distlock serves {"address": "127.0.0.1:41234", "http": "127.0.0.1:41235"}`, ""})
 	want := []string{
 		`2026-12-20T09:18:00Z INFO distlock serves {"address": "[::]:50051", "http": "127.0.0.1:50080"}`,
-		"2026-12-20T09:18:00Z " + reached,
+		"2026-12-20T09:18:00Z " + noTLSWarning,
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
 }
 
-// TestTerminal: a shell keeps its state and exit codes, and output that differs
-// from the docs is noticed.
+// TestTerminal checks that a terminal preserves shell variables and exit codes between commands,
+// and detects output that differs from the docs.
 func TestTerminal(t *testing.T) {
 	x := openTerminal(t, t.TempDir(), "127.0.0.1", os.Environ())
 	for _, s := range []step{
@@ -1054,10 +1062,10 @@ func TestTerminal(t *testing.T) {
 		}
 	}
 	if got, ok := x.step(step{command: "echo b", output: []string{"a"}}); ok {
-		t.Errorf("%q passes for a", got)
+		t.Errorf("output %q matched a", got)
 	}
-	x.rewrites = true
+	x.rewriting = true
 	if got, ok := x.step(step{command: "echo b", output: []string{"a"}}); !ok || !slices.Equal(got, []string{"b"}) {
-		t.Errorf("%q is not what the docs are to say", got)
+		t.Errorf("output for -rewrite = %q, want b", got)
 	}
 }
