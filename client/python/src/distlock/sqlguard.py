@@ -1,6 +1,6 @@
 """Guards for data in PostgreSQL.
 
-They share their statements and marks with the Go package sqlfence, whose documentation describes
+They share their statements and floors with the Go package sqlfence, whose documentation describes
 the guarantees.
 """
 
@@ -53,7 +53,7 @@ class PostgresGuard:
 
     def check(self, connection: Any) -> None:
         """Raises DistlockError with one line for each problem in the table, or setting that could
-        lose marks.
+        lose floors.
 
         Call it at startup, because it rolls back the connection's transaction.
         """

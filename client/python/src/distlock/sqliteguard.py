@@ -1,6 +1,6 @@
 """Guards for data in SQLite.
 
-They share their statements and marks with the Go package sqlfence, whose documentation describes
+They share their statements and floors with the Go package sqlfence, whose documentation describes
 the guarantees.
 """
 
@@ -32,7 +32,7 @@ class SqliteGuard:
 
     def check(self, connection: Any) -> None:
         """Raises DistlockError with one line for each problem in the table, or setting that could
-        lose marks.
+        lose floors.
 
         Call it at startup, because it rolls back the connection's transaction.
         """
