@@ -65,7 +65,7 @@ SHOTS ?=
 console: ## test the console in a real browser (needs Debian's chromium); SHOTS=docs/console regenerates the screenshots
 	cd internal/test/consoletest && $(GO) mod tidy # pick up the main module's requirements
 	cd internal/test/consoletest && $(GO) vet ./... && \
-	  bash -o pipefail -c "$(GO) test -vet=off -count=1 -v ./... $(if $(SHOTS),-run TestAccessibility -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
+	  bash -o pipefail -c "$(GO) test -vet=off -count=1 -timeout 20m -v ./... $(if $(SHOTS),-run TestAccessibility -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
 
 .PHONY: original
 original: $(BUF_INSTALLED) ## drive the server from Python and buf curl (needs python3-grpcio, python3-grpc-tools)

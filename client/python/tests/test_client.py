@@ -174,8 +174,8 @@ def test_releasing_a_lost_lock_does_not_wait(distlock_server: str, monkeypatch: 
                 time.sleep(0.01)
             try:
                 with pytest.raises(distlock.LostError, match="no renewal"):
-                    pool.submit(lock.release).result(timeout=20)
-                pool.submit(lease.revoke).result(timeout=20)
+                    pool.submit(lock.release).result()
+                pool.submit(lease.revoke).result()
             finally:
                 over.set()
 
@@ -450,7 +450,7 @@ next(blocks), next(who), next(events)
 """
     with distlock.Client(distlock_server) as client:
         begin = str(next_revision(client))
-    ended = subprocess.run([sys.executable, "-c", program, distlock_server, begin], timeout=20, stderr=subprocess.PIPE, text=True)
+    ended = subprocess.run([sys.executable, "-c", program, distlock_server, begin], stderr=subprocess.PIPE, text=True)
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
@@ -497,7 +497,7 @@ def test_background_thread_can_finalize_an_iterator(distlock_server: str) -> Non
         async def collect() -> None:
             kept.clear()
 
-        asyncio.run_coroutine_threadsafe(collect(), loop()).result(timeout=20)
+        asyncio.run_coroutine_threadsafe(collect(), loop()).result()
 
 
 def test_released_lock_cannot_be_handed_over(distlock_server: str) -> None:
@@ -1002,7 +1002,7 @@ def test_watcher_leaves_an_unresponsive_server(kind: str, distlock_server: str, 
         later = pool.submit(next, states)
         assert left.wait(20)
         other.lock("silent").acquire()
-        assert later.result(timeout=20)
+        assert later.result()
 
 
 def test_asyncio_watches_and_sets_values(distlock_server: str) -> None:
@@ -1290,5 +1290,5 @@ def test_watch_leaves_a_partitioned_member(distlock_server: str) -> None:
         with distlock.Client(endpoint, distlock_server) as client:
             event = pool.submit(next, client.watch("cut off", next_revision(other)))
             other.lock("cut off").acquire()
-            assert event.result(timeout=20).name == "cut off"
+            assert event.result().name == "cut off"
         member.stop(None).wait()

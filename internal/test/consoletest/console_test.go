@@ -269,7 +269,7 @@ func TestTruncatedLists(t *testing.T) {
 	defer cancel()
 	for i := range 130 {
 		waiting.Go(func() {
-			c.Acquire(ctx, "pool", client.Limit(200), client.Permits(200), client.Owner(fmt.Sprint("waiter-", i)))
+			c.Acquire(ctx, "pool", client.Limit(200), client.Permits(200), client.TTL(10*time.Minute), client.Owner(fmt.Sprint("waiter-", i)))
 		})
 	}
 	p.waitForText("Waiters (130)")
@@ -573,7 +573,7 @@ func TestLongListsOnPhone(t *testing.T) {
 }
 
 // cluster starts three members and returns them with the leader's index.
-func cluster(t testing.TB) (nodes []*node, leader int) {
+func cluster(t *testing.T) (nodes []*node, leader int) {
 	t.Helper()
 	var peers, list []string
 	for i := range 3 {

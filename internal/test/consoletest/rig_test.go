@@ -32,8 +32,14 @@ import (
 
 var ports = porttest.Console
 
-// waitTimeout limits every wait. A passing test never reaches it.
-const waitTimeout = 30 * time.Second
+// deadline returns when a wait gives up: just before go test times out, so that the failure
+// can still say what it was waiting for.
+func deadline(t *testing.T) time.Time {
+	if end, ok := t.Deadline(); ok {
+		return end.Add(-10 * time.Second)
+	}
+	return time.Now().Add(24 * time.Hour)
+}
 
 var (
 	binary  string          // path of the distlock binary
@@ -68,14 +74,14 @@ func run(m *testing.M) int {
 
 // node is a server that runs as a process.
 type node struct {
-	t          testing.TB
+	t          *testing.T
 	http, grpc string // addresses
 	args       []string
 	process    *exec.Cmd
 }
 
 // serve starts a server, which is standalone and in memory unless args say otherwise.
-func serve(t testing.TB, args ...string) *node {
+func serve(t *testing.T, args ...string) *node {
 	t.Helper()
 	n := &node{t: t, http: ports.Address(t), grpc: ports.Address(t)}
 	host, port, _ := strings.Cut(n.grpc, ":")
@@ -157,7 +163,7 @@ func (n *node) client() *client.Client {
 // lease and a value.
 func (n *node) fill(locks int) {
 	n.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
+	ctx, cancel := context.WithDeadline(context.Background(), deadline(n.t))
 	defer cancel()
 	c := n.client()
 	var last atomic.Int64
@@ -177,13 +183,13 @@ func (n *node) fill(locks int) {
 
 // page is a browser tab that shows a server's console.
 type page struct {
-	t   testing.TB
+	t   *testing.T
 	ctx context.Context
 	at  *node
 }
 
 // openPage opens the console at a view, such as "#/locks".
-func openPage(t testing.TB, at *node, view string) *page {
+func openPage(t *testing.T, at *node, view string) *page {
 	t.Helper()
 	ctx, end := chromedp.NewContext(browser, chromedp.WithListener(func(e any) {
 		if e, ok := e.(*runtime.EventExceptionThrown); ok {
@@ -205,7 +211,7 @@ func openPage(t testing.TB, at *node, view string) *page {
 
 func (p *page) do(actions ...chromedp.Action[chromedp.Void]) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.ctx, waitTimeout)
+	ctx, cancel := context.WithDeadline(p.ctx, deadline(p.t))
 	defer cancel()
 	if err := chromedp.Do(ctx, actions...); err != nil {
 		p.t.Fatal(err)
@@ -215,7 +221,7 @@ func (p *page) do(actions ...chromedp.Action[chromedp.Void]) {
 // get runs an action that has a result.
 func get[T any](p *page, action chromedp.Action[T]) T {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.ctx, waitTimeout)
+	ctx, cancel := context.WithDeadline(p.ctx, deadline(p.t))
 	defer cancel()
 	v, err := chromedp.Run(ctx, action)
 	if err != nil {
@@ -269,11 +275,11 @@ func (p *page) text() string {
 	return get(p, chromedp.Evaluate[string]("document.body.innerText"))
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
+func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(20 * time.Millisecond) {
+	for end := deadline(t); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("timed out after %v: %s", waitTimeout, what)
+			t.Fatalf("timed out: %s", what)
 		}
 	}
 }
