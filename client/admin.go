@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"slices"
@@ -89,7 +90,7 @@ func goneError(p *pb.Problem) error {
 	e.setProblem(p)
 	lost := &LostError{Cause: e.Cause, By: e.By, ByPrincipal: e.ByPrincipal, LeaseID: e.LeaseID}
 	if e.Message = lost.Error(); e.Cause == "" {
-		e.Message = "lease not found"
+		e.Message = fmt.Sprintf("lease %d not found", e.LeaseID)
 	}
 	return e
 }

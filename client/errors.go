@@ -369,7 +369,7 @@ func simplifyStatus(s *status.Status) (message string, permanent bool) {
 	case strings.Contains(text, "http2.GoAwayFrame"): // sent to plaintext clients by transport.explainFailure
 		return "the server requires TLS; specify its CA with --tls-ca", true
 	case strings.Contains(text, "looked like an HTTP/1.1 header"):
-		return "the server speaks HTTP/1.1, not gRPC", false
+		return "the server speaks HTTP/1.1, not gRPC; use its gRPC port (--port), not its HTTP address", false
 	case strings.HasPrefix(text, "unexpected HTTP status code"): // the response's details follow the semicolon
 		text, _, _ = strings.Cut(text, ";")
 		return "not a gRPC server: " + text, false

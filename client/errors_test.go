@@ -15,7 +15,7 @@ func TestSimplifyStatus(t *testing.T) {
 		`connection error: desc = "transport: Error while dialing: dial tcp 10.0.0.1:5: i/o timeout"`:                                                                 "i/o timeout",
 		`connection error: desc = "transport: Error while dialing: dial tcp: lookup nohost.invalid on 10.0.0.53:53: no such host"`:                                    "no such host",
 		`connection error: desc = "transport: Error while dialing: dial tcp: lookup nohost.invalid: Temporary failure in name resolution"`:                            "Temporary failure in name resolution",
-		`connection error: desc = "error reading server preface: http2: failed reading the frame payload: frame header looked like an HTTP/1.1 header"`:               "the server speaks HTTP/1.1, not gRPC",
+		`connection error: desc = "error reading server preface: http2: failed reading the frame payload: frame header looked like an HTTP/1.1 header"`:               "the server speaks HTTP/1.1, not gRPC; use its gRPC port (--port), not its HTTP address",
 		`connection error: desc = "error reading server preface: EOF"`:                                                                                                "the server closed the connection before the gRPC handshake; it may be starting or may require TLS",
 		`connection error: desc = "transport: authentication handshake failed: tls: first record does not look like a TLS handshake"`:                                 "the server does not use TLS; remove --tls, --tls-ca, --tls-cert and their environment variables",
 		`error reading from server: read tcp 127.0.0.1:1->127.0.0.1:2: read: connection reset by peer`:                                                                "the connection was lost",

@@ -19,7 +19,7 @@ func (r *AbandonRequest) task(m *Manager) (task, error) {
 	case len(r.Requests) > maxAbandoned:
 		return nil, invalid("request_ids", "must have at most %d entries", maxAbandoned)
 	case r.EndLease && r.Lease == 0:
-		return nil, invalid("lease_id", "is required to end a lease")
+		return nil, invalid("lease_id", "required to end a lease")
 	case len(r.Requests) == 0 && !r.EndLease:
 		return nil, invalidRequest
 	}

@@ -123,6 +123,8 @@ func (b *Bounds) checkAcquire(r *AcquireRequest) error {
 		return invalid("ttl", "ttl and owner cannot be combined with lease_id, because the lease sets them")
 	case r.Lease == 0 && r.Declared && (r.TTL <= 0 || r.TTL > MaxDeclaredTTL): // the original protocol has no TTL limits
 		return invalid("ttl", "must be positive and at most %v, got %v", MaxDeclaredTTL, r.TTL)
+	case r.Lease == 0 && r.TTL == 0:
+		return invalid("ttl", "must be set, from %v to %v, unless the request has a lease_id", b.MinTTL, b.MaxTTL)
 	case r.Lease == 0 && !r.Declared:
 		if err := b.checkTTL(r.TTL); err != nil {
 			return err

@@ -220,7 +220,7 @@ func (s *submission) handle(l *loop) {
 	l.streams[p.number] = p
 	for _, in := range s.inputs {
 		if t, ok := in.(task); ok && len(p.open) > 0 && p.open[t.from().tag] != nil {
-			p.fail(&InvalidError{Field: "id", Msg: "is already in use by an outstanding operation"})
+			p.fail(&InvalidError{Field: "id", Msg: "already in use by an outstanding operation"})
 		}
 		if p.err != nil {
 			return

@@ -226,7 +226,7 @@ func TestUnreadableLocksAreRedacted(t *testing.T) {
 	if !errors.As(r.Err, &refusal) || strings.Contains(r.Err.Error(), "secret") || refusal.Circle[1] != (machine.Link{}) || refusal.Circle[0].Name != "r/x" {
 		t.Errorf("%v", r.Err)
 	}
-	if got, want := r.Err.Error(), `would deadlock: mine waits for "r/x" held or awaited by a client that you may not see waits for a lock held or awaited by mine`; !strings.Contains(got, want) {
+	if got, want := r.Err.Error(), `would deadlock: mine waits for "r/x", held or awaited by a client that you may not see, which waits for a lock held or awaited by mine`; !strings.Contains(got, want) {
 		t.Errorf("%s", got)
 	}
 	timeout := lease.Reply{Err: &lease.WaitTimeoutError{Explain: lease.Explanation{Obstacles: []lease.Obstacle{

@@ -70,7 +70,7 @@ func decodeError(msg any, data []byte) error {
 			return &lease.InvalidError{Field: field, Msg: "must be valid UTF-8"}
 		}
 	}
-	return &lease.InvalidError{Field: "request", Msg: "is not a valid message for this method"}
+	return &lease.InvalidError{Field: "request", Msg: "not a valid message for this method"}
 }
 
 // invalidUTF8Field returns the name of the first field that contains invalid UTF-8, or "".

@@ -26,7 +26,7 @@ func duration(field string, d *durationpb.Duration) (time.Duration, error) {
 	}
 	// AsDuration saturates: a value that changed was out of range.
 	if err := d.CheckValid(); err != nil || int64(d.AsDuration()/time.Second) != d.GetSeconds() {
-		return 0, &lease.InvalidError{Field: field, Msg: "is out of range"}
+		return 0, &lease.InvalidError{Field: field, Msg: "out of range"}
 	}
 	return d.AsDuration(), nil
 }

@@ -193,8 +193,8 @@ func TestUndecodableRequestsAreInvalid(t *testing.T) {
 			{"metadata's value", acquire, text(13, string(append(text(1, "k"), text(2, "\xff")...))), "metadata", "metadata: must be valid UTF-8"},
 			{"get", get, text(1, "\xed\xa0\x80"), "name", "name: must be valid UTF-8"},
 			{"the original's key", create, text(1, "\xff"), "key", "key: must be valid UTF-8"},
-			{"garbage", acquire, []byte{0xff, 0xff, 0xff}, "request", "request: is not a valid message for this method"},
-			{"cut short", acquire, text(1, "name")[:3], "request", "request: is not a valid message for this method"},
+			{"garbage", acquire, []byte{0xff, 0xff, 0xff}, "request", "request: not a valid message for this method"},
+			{"cut short", acquire, text(1, "name")[:3], "request", "request: not a valid message for this method"},
 			{"too long", acquire, text(1, strings.Repeat("n", 998)), "request", "request: must be at most 1000 bytes, got 1001"},
 		} {
 			var out []byte

@@ -261,7 +261,7 @@ func parsePage(size int32, token string) (int, string, error) {
 	}
 	at, err := base64.RawURLEncoding.DecodeString(token)
 	if err != nil {
-		return 0, "", &lease.InvalidError{Field: "page_token", Msg: "was not issued by this server"}
+		return 0, "", &lease.InvalidError{Field: "page_token", Msg: "not issued by this server; restart the listing without it"}
 	}
 	return int(size), string(at), nil
 }
@@ -435,7 +435,7 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 	var after uint64
 	if token != "" {
 		if after, err = strconv.ParseUint(token, 10, 64); err != nil {
-			return nil, &lease.InvalidError{Field: "page_token", Msg: "was not issued by this server"}
+			return nil, &lease.InvalidError{Field: "page_token", Msg: "not issued by this server; restart the listing without it"}
 		}
 	}
 	stale, err := isStale(r.GetConsistency())

@@ -19,7 +19,7 @@ func noArgs(cmd *cobra.Command, args []string) error {
 		}
 		return usage("unknown command %q for %s; see '%s --help'", args[0], cmd.CommandPath(), cmd.CommandPath())
 	}
-	return usage("%s takes no arguments, got %q", cmd.CommandPath(), args[0])
+	return usage("unexpected argument %q; see '%s --help'", args[0], cmd.CommandPath())
 }
 
 // suggestCommand returns the command that the user probably meant, or "" if there is none. It
@@ -52,7 +52,7 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 		if len(args) == len(names) {
 			return nil
 		}
-		return usage("%s takes %s, got %d arguments", cmd.CommandPath(), strings.Join(names, " "), len(args))
+		return usage("expected %s, got %s; see '%s --help'", strings.Join(names, " "), pluralize(len(args), "argument"), cmd.CommandPath())
 	}
 }
 
@@ -61,7 +61,7 @@ func atMostOneArg(name string) cobra.PositionalArgs {
 		if len(args) <= 1 {
 			return nil
 		}
-		return usage("%s takes at most one %s, got %d arguments", cmd.CommandPath(), name, len(args))
+		return usage("expected at most one %s, got %d arguments; see '%s --help'", name, len(args), cmd.CommandPath())
 	}
 }
 
@@ -71,7 +71,7 @@ func optionalArg(args []string) string { return append(args, "")[0] }
 // commandGroup returns a command that only holds subcommands.
 func commandGroup(use, short string, commands ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short, Args: noArgs, RunE: func(cmd *cobra.Command, args []string) error {
-		return usage("%s requires a subcommand; see '%s --help'", cmd.CommandPath(), cmd.CommandPath())
+		return usage("%q requires a subcommand; see '%s --help'", cmd.Name(), cmd.CommandPath())
 	}}
 	cmd.AddCommand(commands...)
 	return cmd
@@ -85,7 +85,7 @@ func commandLine(cmd *cobra.Command) []string {
 	return args
 }
 
-// emptyValueFormat is the message for an empty flag, variable, key or argument.
+// emptyValueFormat is the message for an empty flag, variable or key.
 const emptyValueFormat = "%s is empty: set a value or remove it"
 
 // checkEmpty rejects empty flags and arguments, as in --endpoints "$UNSET". Otherwise the command
@@ -107,7 +107,7 @@ func checkEmpty(cmd *cobra.Command, args []string) error {
 	}
 	if i := slices.Index(args, ""); i >= 0 {
 		names := strings.Fields(use)
-		return usage(emptyValueFormat, strings.Trim(names[min(i+1, len(names)-1)], "[]."))
+		return usage("%s is empty: pass a value", strings.Trim(names[min(i+1, len(names)-1)], "[]."))
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -90,8 +91,8 @@ func backup(cmd *cobra.Command, file string, from func(io.Writer) error) (info s
 // backupFile writes, verifies and syncs a temporary file, then atomically renames it to file.
 func backupFile(file string, from func(io.Writer) error) (info server.BackupInfo, err error) {
 	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".part-")
-	if err != nil {
-		return info, err
+	if err != nil { // the cause omits the temporary file's name
+		return info, fmt.Errorf("cannot create %s: %w", file, cmp.Or(errors.Unwrap(err), err))
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()
@@ -152,7 +153,8 @@ passed since its first start. If you have stopped all holders, skip this grace
 period with --holders-stopped.
 
 Restore on one machine only: each restored directory is a standalone server, and
-two of them would grant the same locks. Start the other members with empty data
+two of them would grant the same locks. To add members, start the restored
+server with --node-id and --peer-address, then start the others with empty data
 directories and --join.`,
 		Example: "  distlock cluster restore /backup/distlock-2026-11-23 --data-dir distlock-data",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -179,7 +181,7 @@ directories and --join.`,
 				return fmt.Errorf("failed to restore %s: %w", args[0], err)
 			}
 			showRestored(cmd.OutOrStdout(), cfg.Dir, res, fmt.Sprintf("restored %s into %s: cluster %s, tokens above %d", args[0], cfg.Dir, res.NewClusterID, res.TokensAbove))
-			fmt.Fprintln(cmd.OutOrStdout(), "this is a standalone server: to add members, start them with empty data directories and --join; do not restore this backup on them")
+			fmt.Fprintln(cmd.OutOrStdout(), "this is a standalone server: to add members, start it with --node-id and --peer-address, then start the others with empty data directories and --join; do not restore this backup on them")
 			return nil
 		},
 	}

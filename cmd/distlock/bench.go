@@ -19,12 +19,7 @@ func benchCommand() *cobra.Command {
 	stream, noEcho, beside := true, false, []string(nil)
 	cmd := &cobra.Command{
 		Use: "bench [MODE]", Short: "Benchmark a server",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 1 {
-				return usage("bench takes at most one MODE, got %d arguments", len(args))
-			}
-			return nil
-		},
+		Args: atMostOneArg("MODE"),
 		Example: `  distlock bench --workers 64 --duration 10s
   distlock bench --pipeline 4096 --metrics http://localhost:50080/metrics
   distlock bench handoff --workers 32

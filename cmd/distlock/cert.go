@@ -49,7 +49,7 @@ func (c *certFlags) add(cmd *cobra.Command, ttl time.Duration) *cobra.Command {
 }
 
 func (c *certFlags) addDir(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&c.dir, "dir", "pki", "`DIR` that holds the CA and certificates")
+	cmd.Flags().StringVar(&c.dir, "dir", "pki", "keep the CA and certificates in `DIR`")
 	cmd.MarkFlagDirname("dir")
 }
 
@@ -164,7 +164,7 @@ old CA are no longer trusted, and its files are renamed and kept.`,
 			}
 			peer, next := "", "server --host HOST"
 			if c.Peers {
-				peer, next = " --peer", "peer NODE --host HOST"
+				peer, next = " --peer", "peer NODE"
 			}
 			var w pki.Written
 			var err error
@@ -230,10 +230,10 @@ func certPeerCommand() *cobra.Command {
 	c := &certFlags{}
 	c.Peers = true
 	return c.addLeaf(&cobra.Command{
-		Use: "peer NODE --host HOST", Short: "Create a certificate for a cluster member", Args: exactArgs("NODE"),
+		Use: "peer NODE", Short: "Create a certificate for a cluster member", Args: exactArgs("NODE"),
 		Long: `Create NODE.crt and NODE.key, which identify a member to the other members. The
-certificate contains the member's name, as distlock://peer/NODE, and the hosts
-given with --host, which must include the host of its --peer-address.
+certificate contains the member's name, as distlock://peer/NODE. Members verify
+that name instead of the host, so --host is optional.
 
 Members have a separate CA (peer-ca.crt and peer-ca.key), so that a client
 certificate cannot pass for a member's. That CA is created on first use.`,
@@ -258,7 +258,7 @@ certificate cannot pass for a member's. That CA is created on first use.`,
 			}
 			return nil
 		},
-	}, "DNS name or IP address in the member's --peer-address; repeatable")
+	}, "DNS name or IP address to add to the certificate; repeatable")
 }
 
 func certClientCommand() *cobra.Command {

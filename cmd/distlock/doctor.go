@@ -22,14 +22,14 @@ and every known member from this machine. It changes nothing, and finishes
 within --timeout even if a server hangs. Use -o wide to also see passed checks.
 
 Findings:
-  WRONG   locks are at risk, or will be
-  hint    worth checking, but may be intentional
-  unseen  not checked; requires the admin verb or a newer server
+  PROBLEM  locks are at risk, or will be
+  hint     worth checking, but may be intentional
+  skipped  not checked; requires the admin verb or a newer server
 
 Exit codes:
-  0  nothing is wrong
+  0  no problems were found
   1  there is no leader, or no server responds
-  3  there is a leader, but something is wrong`,
+  3  there is a leader, but problems were found`,
 		Example: `  distlock doctor --endpoints n1:50051,n2:50051,n3:50051
   distlock doctor -o wide`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -66,6 +66,9 @@ Exit codes:
 	return cmd
 }
 
+// resultLabels names the results in text output. JSON and YAML use the results' own values.
+var resultLabels = map[doctor.Result]string{doctor.Fine: "healthy", doctor.Hint: "hint", doctor.Unseen: "skipped", doctor.Wrong: "PROBLEM"}
+
 // showReport prints the findings grouped by subject. If all is set, it includes passed checks.
 func showReport(w io.Writer, r *doctor.Report, all bool) {
 	counts := make(map[doctor.Result]int)
@@ -91,24 +94,23 @@ func showReport(w io.Writer, r *doctor.Report, all bool) {
 		}
 		fmt.Fprintln(w, printable(about))
 		for _, f := range list {
-			result := string(f.Result)
-			if f.Result == doctor.Wrong {
-				result = "WRONG"
+			if f.Check == "rights" {
+				f.Check = "permissions"
 			}
-			writeWrapped(w, fmt.Sprintf("  %-6s  ", result), printable(f.Check+": "+f.Says))
+			writeWrapped(w, fmt.Sprintf("  %-7s  ", resultLabels[f.Result]), printable(f.Check+": "+f.Says))
 			if f.Do != "" {
-				writeWrapped(w, "          > ", printable(f.Do))
+				writeWrapped(w, "           > ", printable(f.Do))
 			}
 		}
 	}
 	if len(fine) > 0 {
-		fmt.Fprintf(w, "fine: %s\n", strings.Join(fine, ", "))
+		fmt.Fprintf(w, "healthy: %s\n", strings.Join(fine, ", "))
 	}
 	leader := "no leader"
 	if r.Leader != "" {
 		leader = "leader " + printable(r.Leader)
 	}
-	fmt.Fprintf(w, "%s, %s: %d wrong, %s, %d unseen\n", pluralize(len(r.Members), "member"), leader, counts[doctor.Wrong], pluralize(counts[doctor.Hint], "hint"), counts[doctor.Unseen])
+	fmt.Fprintf(w, "%s, %s: %s, %s, %d skipped\n", pluralize(len(r.Members), "member"), leader, pluralize(counts[doctor.Wrong], "problem"), pluralize(counts[doctor.Hint], "hint"), counts[doctor.Unseen])
 }
 
 // pageWidth is the maximum text width, even on a wider terminal.

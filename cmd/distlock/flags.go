@@ -39,7 +39,7 @@ func (d *durationFlag) Set(text string) error {
 	}
 	value, err := time.ParseDuration(text)
 	if err != nil {
-		return errors.New("must be a duration such as 30s, or a number of seconds")
+		return errors.New("must be a duration such as 30s (units: ms, s, m, h), or a number of seconds")
 	}
 	*d = durationFlag(value)
 	return nil
@@ -162,9 +162,12 @@ func (l *lifetimeFlag) Set(text string) error {
 	return nil
 }
 
-// String implements pflag.Value.
+// String returns "0" for zero, so that the help text omits the default.
 func (l *lifetimeFlag) String() string {
-	if d := time.Duration(*l); d == 0 || d%day != 0 {
+	if *l == 0 {
+		return "0"
+	}
+	if d := time.Duration(*l); d%day != 0 {
 		return d.String()
 	}
 	return fmt.Sprintf("%dd", time.Duration(*l)/day)

@@ -44,6 +44,9 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 	if cmd.Flags().Changed("limit") && f.limit == 0 {
 		return nil, usage("--limit must be at least 1")
 	}
+	if f.permits > 1 && f.limit == 0 {
+		return nil, usage("--permits requires --limit")
+	}
 	if f.permits != 1 && (f.permits == 0 || f.permits > f.limit) {
 		return nil, usage("--permits must be from 1 to --limit, got %d", f.permits)
 	}
@@ -229,7 +232,7 @@ func describeObstacle(o client.Obstacle) string {
 			text += ", recalled by " + describeRecaller(*r)
 		}
 		if o.HolderCount > 1 {
-			text += fmt.Sprintf(" and %d more", o.HolderCount-1)
+			text += fmt.Sprintf(" (1 of %d holders)", o.HolderCount)
 		}
 	case o.HolderCount > 0:
 		text = "held by a client that you may not see"

@@ -24,7 +24,7 @@ func releaseCommand() *cobra.Command {
 	var within time.Duration
 	var by, reason string
 	cmd := &cobra.Command{
-		Use: "release NAME --token N", Short: "Release a lock, recall it from its holder, or break it",
+		Use: "release NAME", Short: "Release a lock, recall it from its holder, or break it",
 		Example: `  distlock lock release orders/42 --token 17
   distlock lock release orders/42 --ask --within 1m --reason "new disks"
   distlock lock release orders/42 --force`,
@@ -66,7 +66,7 @@ func releaseCommand() *cobra.Command {
 			return nil
 		}),
 	}
-	cmd.Flags().Uint64Var(&token, "token", 0, "fencing token of the hold")
+	cmd.Flags().Uint64Var(&token, "token", 0, "fencing token of the hold; required unless you use --ask or --force")
 	cmd.Flags().BoolVar(&force, "force", false, "break the lock: the holder is notified and any lock-delay applies; without --token, break every hold and end the lock's grace period after a restore")
 	cmd.Flags().BoolVar(&ask, "ask", false, "recall the lock: ask the holder (without --token, every holder) to release it; a holder that takes too long loses it")
 	durationVar(cmd.Flags(), &within, "within", "", 30*time.Second, "with --ask, how long the holder has to release the lock")

@@ -90,6 +90,6 @@ NAME. No server is contacted, and the principal does not have to exist.`,
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		},
 	}
-	cmd.Flags().StringVar(&as, "as", "", "`PRINCIPAL` that performs the operation")
+	cmd.Flags().StringVar(&as, "as", "", "test the operation as `PRINCIPAL`")
 	return cmd
 }

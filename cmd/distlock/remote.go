@@ -152,7 +152,7 @@ func (a *access) add(cmd *cobra.Command) {
 	flags.StringVar(&a.files.CA, "tls-ca", "", "CA `FILE` for verifying servers")
 	flags.StringVar(&a.files.Cert, "tls-cert", "", "client certificate `FILE`")
 	flags.StringVar(&a.files.Key, "tls-key", "", "key `FILE` for --tls-cert")
-	flags.StringVar(&a.tokenFile, "token-file", "", "`FILE` that contains an access token")
+	flags.StringVar(&a.tokenFile, "token-file", "", "read the access token from `FILE`")
 	bindEnv(flags, "tls", "tls-ca", "tls-cert", "tls-key", "token-file")
 }
 

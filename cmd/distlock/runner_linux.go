@@ -94,7 +94,7 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 		case e := <-process.Events():
 			switch {
 			case e.Stopped != 0:
-				notify("suspended; %s going to be lost in %s unless you resume the command", lockSubject(lock), formatDuration(lock.Remaining()))
+				notify("suspended; %s will be lost in %s unless you resume the command", lockNoun(lock), formatDuration(lock.Remaining()))
 				flushStderr(100 * time.Millisecond) // try to print before the shell's prompt
 				process.Suspend(e.Stopped)
 			case e.Slow != "":
@@ -271,10 +271,17 @@ func (r *runner) notStarted(lock *client.Lock, err error) error {
 
 // lockSubject returns the start of a sentence about a hold, such as `lock "a" is`.
 func lockSubject(lock *client.Lock) string {
-	if names := lock.Names(); len(names) > 1 {
-		return fmt.Sprintf("the locks %s are", quoteNames(names))
+	if len(lock.Names()) > 1 {
+		return lockNoun(lock) + " are"
 	}
-	return fmt.Sprintf("lock %q is", lock.Name())
+	return lockNoun(lock) + " is"
+}
+
+func lockNoun(lock *client.Lock) string {
+	if names := lock.Names(); len(names) > 1 {
+		return "the locks " + quoteNames(names)
+	}
+	return fmt.Sprintf("lock %q", lock.Name())
 }
 
 // Exit codes for a command that cannot be run, following the shell convention.

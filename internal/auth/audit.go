@@ -24,7 +24,7 @@ import (
 // The outcomes of an Event.
 const (
 	Allowed = "allowed" // the policy allowed the request; its result is unknown
-	Denied  = "denied"  // rejected by the policy, by a cap, or by authentication
+	Denied  = "denied"  // rejected by the policy's rules or by authentication, but not by a cap
 	Done    = "done"
 	Failed  = "failed" // allowed, but did not succeed
 )

@@ -309,8 +309,11 @@ func (r *Rights) CheckAny(verb Verb, prefix string) error {
 	if r.Any(verb, prefix) {
 		return nil
 	}
-	return &DeniedError{Principal: r.principal, Verb: verb.String(), Name: prefix, Prefix: true,
-		Rule: r.missingRule(fmt.Sprintf("%s for names that begin with %q", verb, prefix))}
+	what := verb.String()
+	if prefix != "" {
+		what += fmt.Sprintf(" for names that begin with %q", prefix)
+	}
+	return &DeniedError{Principal: r.principal, Verb: verb.String(), Name: prefix, Prefix: true, Rule: r.missingRule(what)}
 }
 
 // Why explains a decision. It names the first rule that allows the verb for name, or
@@ -330,14 +333,14 @@ func (r *Rights) Why(verb Verb, name string) string {
 	}
 	switch {
 	case near != nil:
-		return fmt.Sprintf("%s would need to allow %s", near.text, verb)
+		return fmt.Sprintf("%s does not allow %s", near.text, verb)
 	case verb == Admin:
-		return r.missingRule(`admin for prefix ""`)
+		return r.missingRule("admin for all names")
 	}
 	return r.missingRule(fmt.Sprintf("%s for %q", verb, name))
 }
 
-// missingRule describes which role would need a rule that allows what.
+// missingRule says that none of the principal's roles allows what.
 func (r *Rights) missingRule(what string) string {
 	var names []string
 	for _, role := range r.roles {
@@ -347,11 +350,11 @@ func (r *Rights) missingRule(what string) string {
 	}
 	switch len(names) {
 	case 0:
-		return fmt.Sprintf("no role is bound to %s, which would need one that allows %s", r.principal, what)
+		return fmt.Sprintf("no role is bound to %s", r.principal)
 	case 1:
-		return fmt.Sprintf("role %s would need a rule that allows %s", names[0], what)
+		return fmt.Sprintf("role %s has no rule that allows %s", names[0], what)
 	}
-	return fmt.Sprintf("one of the roles %s would need a rule that allows %s", strings.Join(names, ", "), what)
+	return fmt.Sprintf("roles %s have no rule that allows %s", strings.Join(names, ", "), what)
 }
 
 // DeniedError reports that the policy denies a request. It maps to PERMISSION_DENIED.
@@ -374,5 +377,9 @@ func (e *DeniedError) Error() string {
 	case e.Verb == Admin.String():
 		what = "change the cluster or make a backup"
 	}
-	return fmt.Sprintf("%s may not %s: %s", e.Principal, what, e.Rule)
+	text := fmt.Sprintf("%s may not %s: %s", e.Principal, what, e.Rule)
+	if e.Principal == Anonymous {
+		text += "; no credentials were sent, so use an access token or a client certificate"
+	}
+	return text
 }

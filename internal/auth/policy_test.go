@@ -167,12 +167,12 @@ func TestWhy(t *testing.T) {
 	}{
 		{p, "cert:alice", Acquire, "orders/1", `role orders, rule 1 (line 3, prefix "orders/")`},
 		{p, "cert:alice", Read, "config", `role orders, rule 2 (line 3, name "config")`},
-		{p, "cert:alice", Force, "orders/1", `role orders, rule 1 (line 3, prefix "orders/") would need to allow force`},
-		{p, "cert:alice", Acquire, "x", `role orders would need a rule that allows acquire for "x"`},
-		{p, "cert:alice", Admin, "", `role orders would need a rule that allows admin for prefix ""`},
+		{p, "cert:alice", Force, "orders/1", `role orders, rule 1 (line 3, prefix "orders/") does not allow force`},
+		{p, "cert:alice", Acquire, "x", `role orders has no rule that allows acquire for "x"`},
+		{p, "cert:alice", Admin, "", `role orders has no rule that allows admin for all names`},
 		{p, "cert:ops", Admin, "", `the built-in operator role allows everything`},
-		{p, "token:ci", Acquire, "x", `no role is bound to token:ci, which would need one that allows acquire for "x"`},
-		{p2, "token:ci", Acquire, "z", `one of the roles a, b would need a rule that allows acquire for "z"`},
+		{p, "token:ci", Acquire, "x", `no role is bound to token:ci`},
+		{p2, "token:ci", Acquire, "z", `roles a, b have no rule that allows acquire for "z"`},
 	} {
 		r := c.p.Of(c.principal)
 		if got := r.Why(c.verb, c.name); got != c.want {
@@ -400,7 +400,7 @@ func TestPolicyMatchesModel(t *testing.T) {
 					if got, want := r.Any(v, name), j.anyWithPrefix(principal, v.String(), name); got != want {
 						t.Fatalf("any %s %s %q: %v, but the model says %v\n%s", principal, v, name, got, want, j.yaml())
 					}
-					if allows := !strings.Contains(r.Why(v, name), "would need"); allows != r.May(v, name) {
+					if allows := !strings.Contains(r.Why(v, name), "no r") && !strings.Contains(r.Why(v, name), "does not allow"); allows != r.May(v, name) {
 						t.Fatalf("%s %s %q: %s\n%s", principal, v, name, r.Why(v, name), j.yaml())
 					}
 					if v == Force {
@@ -480,5 +480,12 @@ func TestNext(t *testing.T) {
 	}
 	if _, ok := p.Of(Anonymous).Next(Force, ""); ok {
 		t.Error("Next found a name for a verb that is never allowed")
+	}
+}
+
+func TestAnonymousDenialMentionsCredentials(t *testing.T) {
+	const want = "anonymous may not read any lock: no role is bound to anonymous; no credentials were sent"
+	if err := parse(t, "bindings: []").Of(Anonymous).CheckAny(Read, ""); err == nil || !strings.HasPrefix(err.Error(), want) {
+		t.Errorf("got %v, want %s", err, want)
 	}
 }

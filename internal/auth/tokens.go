@@ -219,9 +219,9 @@ func AddToken(path string, e TokenEntry, rotate bool, ready func() error) error 
 		case !IsName(e.Name):
 			return nil, fmt.Errorf("a token name must be 1 to %d letters, digits, '-', '_' and '.', got %.200q", maxName, e.Name)
 		case exists && !rotate:
-			return nil, fmt.Errorf("%s already has a token %s: use --rotate to add a second one, or choose another name", path, e.Name)
+			return nil, fmt.Errorf("%s already has a token for %s: use --rotate to add a second one, or choose another name", path, e.Name)
 		case !exists && rotate:
-			return nil, fmt.Errorf("%s has no token %s to rotate: omit --rotate to create one", path, e.Name)
+			return nil, fmt.Errorf("%s has no token for %s to rotate: omit --rotate to create one", path, e.Name)
 		}
 		if n := len(lines); n > 0 && !strings.HasSuffix(lines[n-1], "\n") {
 			lines[n-1] += "\n"
@@ -236,13 +236,13 @@ func RevokeToken(path, name string, old bool) (removed int, err error) {
 	err = editTokenFile(path, false, nil, func(list []TokenEntry, lines []string) ([]string, error) {
 		list = slices.DeleteFunc(list, func(e TokenEntry) bool { return e.Name != name })
 		if len(list) == 0 {
-			return nil, fmt.Errorf("%s has no token %.200q: run 'distlock token ls' to list the tokens", path, name)
+			return nil, fmt.Errorf("%s has no token for %.200q: run 'distlock token ls --tokens %[1]s' to list the tokens", path, name)
 		}
 		if old {
 			list = list[:len(list)-1]
 		}
 		if removed = len(list); removed == 0 {
-			return nil, fmt.Errorf("%s has no old token %s: there is only one", path, name)
+			return nil, fmt.Errorf("%s has no old token for %s: there is only one", path, name)
 		}
 		for _, e := range slices.Backward(list) {
 			lines = slices.Delete(lines, e.line-1, e.line)

@@ -234,7 +234,7 @@ func TestEditTokens(t *testing.T) {
 		t.Errorf("%s\nwant %s", got, want)
 	}
 	revoke("a", true, 0, "there is only one")
-	revoke("c", false, 0, `has no token "c"`)
+	revoke("c", false, 0, `has no token for "c"`)
 	add(a1, true, "")
 	revoke("a", false, 2, "")
 	if got, want := readFile(t, path), "# ours\n"+b.String()+"\n"; got != want {

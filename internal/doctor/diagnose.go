@@ -142,9 +142,9 @@ func (r *Report) peerOf(node string) *Peer {
 // removalAdvice explains how the cluster can continue without a member.
 func (r *Report) removalAdvice(node string) string {
 	if r.Leader == "" {
-		return "restart other members until there is a leader; only if a majority is permanently lost: distlock cluster recover"
+		return "restart other members until there is a leader. Run distlock cluster recover only if a majority is permanently lost"
 	}
-	return "distlock cluster remove " + node
+	return "run distlock cluster remove " + node
 }
 
 const noResponseFormat = "connections to %s are accepted but get no response"
@@ -166,7 +166,7 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 	_, responded := r.byNode()[about]
 	addresses, restartAdvice := s.Address, "start the server there, or correct the address"
 	if p := r.peerOf(about); p != nil && p.Trouble == s.Trouble {
-		addresses, restartAdvice = addresses+" and "+p.Address, "restart it with its data directory; if that is lost: "+r.removalAdvice(about)
+		addresses, restartAdvice = addresses+" and "+p.Address, "restart it with its data directory. If the directory is lost, "+r.removalAdvice(about)
 	}
 	switch s.Trouble {
 	case "":
@@ -322,7 +322,7 @@ func (r *Report) checkPeer(p *Peer, now time.Time) {
 	case m.Healthy && len(r.Members) > 1:
 		r.add(Hint, p.Node, check, "no action is needed if only members should reach it, because they can", "cannot reach %s from this machine: %s", p.Address, p.Why)
 	default:
-		r.add(Wrong, p.Node, check, "restart the member with its data directory; if that is lost: "+r.removalAdvice(p.Node)+"; if it is running, check for a firewall or a different --peer-address",
+		r.add(Wrong, p.Node, check, "if the member is running, check for a firewall or a different --peer-address. Otherwise, restart it with its data directory. If the directory is lost, "+r.removalAdvice(p.Node),
 			"cannot reach %s: %s", p.Address, p.Why)
 	}
 }
@@ -350,7 +350,7 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 			do = "put its data directory back before restarting it, because with an empty one it would grant the same locks again. " +
 				"If the directory is lost, take a backup while the server is still running: distlock cluster backup FILE; then stop it, run distlock cluster restore FILE --data-dir DIR, and start it with that directory"
 		case s.dataDirGone():
-			do = "restart it with its original data directory; if that is lost: " + r.removalAdvice(node)
+			do = "restart it with its original data directory. If the directory is lost, " + r.removalAdvice(node)
 		}
 		r.add(Wrong, node, "disk", do, "%s", h.DiskTrouble)
 	}
@@ -478,7 +478,7 @@ func (r *Report) checkMembers(servers map[string]*Server) {
 		r.add(Fine, Cluster, "leader", "", "%s", r.Leader)
 	}
 	if voters > 0 && voters%2 == 0 {
-		r.add(Hint, Cluster, "voters", "add a voter, or demote one to a learner", "%d voters tolerate no more failures than %d", voters, voters-1)
+		r.add(Hint, Cluster, "voters", "add a voter, or remove one with distlock cluster remove ID", "%d voters tolerate no more failures than %d", voters, voters-1)
 	}
 }
 

@@ -207,7 +207,7 @@ func TestSharedValuesAreReported(t *testing.T) {
 // TestAdviceForLostDataDir checks that the advice is to replace the member if others have the data,
 // and to take a backup if it has the only copy.
 func TestAdviceForLostDataDir(t *testing.T) {
-	for voters, want := range map[int]string{3: "if that is lost: distlock cluster remove n1", 1: "distlock cluster backup FILE"} {
+	for voters, want := range map[int]string{3: "If the directory is lost, run distlock cluster remove n1", 1: "distlock cluster backup FILE"} {
 		r := healthyReport()
 		r.Members = r.Members[:voters]
 		r.Servers[0].Health.DiskTrouble = "the disk is not writable: data directory d was removed, moved or replaced while in use"

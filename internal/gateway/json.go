@@ -195,10 +195,14 @@ func (r reader) token(field string) (json.Token, error) {
 	begin := r.InputOffset()
 	t, err := r.Token()
 	if err != nil {
-		return nil, fieldErrorf("request", "is not valid JSON at byte %d, in %s", r.InputOffset(), field)
+		where := ""
+		if field != "request" {
+			where = ", in " + field
+		}
+		return nil, fieldErrorf("request", "invalid JSON at byte %d%s", r.InputOffset(), where)
 	}
 	if s, ok := t.(string); ok && strings.ContainsRune(s, utf8.RuneError) && hasLoneSurrogate(r.all[begin:r.InputOffset()]) {
-		return nil, fieldErrorf(field, "contains an unpaired surrogate")
+		return nil, fieldErrorf(field, "must not contain an unpaired surrogate")
 	}
 	return t, nil
 }
@@ -259,7 +263,7 @@ func (r reader) object(field string, member func(key string) error) error {
 		}
 		key := t.(string)
 		if seen[key] {
-			return fieldErrorf(field, "has duplicate key %.100q", key)
+			return fieldErrorf(field, "duplicate key %.100q", key)
 		}
 		seen[key] = true
 		return member(key)
@@ -321,7 +325,7 @@ func fieldOf(d protoreflect.MessageDescriptor, key string) (protoreflect.FieldDe
 	if f := d.Fields().ByTextName(key); f != nil {
 		return nil, fieldErrorf(key, "must be spelled %s", f.JSONName())
 	}
-	return nil, fieldErrorf(fmt.Sprintf("%.100s", key), "is not a field of this request")
+	return nil, fieldErrorf(fmt.Sprintf("%.100s", key), "unknown field")
 }
 
 // value reads a single value. fresh is an empty value of the field's type.
@@ -352,6 +356,9 @@ func (r reader) value(field string, f protoreflect.FieldDescriptor, fresh protor
 		kind = ""
 	}
 	if want := kindOf(f); kind != want {
+		if isDuration(f) {
+			want = `a duration such as "30s"`
+		}
 		return none, fieldErrorf(field, "must be %s", want)
 	}
 	return parse(field, f, text)

@@ -101,7 +101,7 @@ func readBackup(from io.Reader) (info BackupInfo, n note, m *machine.Machine, er
 	for i := range 2 { // the magic, then the info
 		line, err := in.ReadSlice('\n')
 		if err != nil || i == 0 && string(line) != backupMagic {
-			return info, n, nil, fmt.Errorf("%w: invalid header", ErrNotBackup)
+			return info, n, nil, fmt.Errorf("%w: it does not start with a distlock backup header", ErrNotBackup)
 		}
 		sum.Write(line)
 		if i == 1 {

@@ -103,7 +103,7 @@ const changeTimeout = 5 * time.Second
 // change runs one membership change, and translates raft's errors.
 func (m *membership) change(fn func() error) error {
 	if !m.hasPort() {
-		return memberError("", "this node has no peer address: restart it with --node-id and --peer-address to make it a member of a cluster")
+		return memberError("", "the server that received this request has no peer address: restart that server with --node-id and --peer-address to make it a cluster member")
 	}
 	if err := m.life.Err(); err != nil { // raft may still consider this node the leader
 		return fmt.Errorf("%w: %w", lease.ErrLogFailed, err)
@@ -157,7 +157,7 @@ func (m *membership) addOrMove(node peer.Endpoint) error {
 	member, found := peer.Find(c.Servers, name)
 	switch {
 	case found && !onlyName && member.ID != node.ID:
-		return memberError(name, fmt.Sprintf("it is already a member with a different data directory: if that directory is lost, run distlock cluster remove %s first", name))
+		return memberError(name, fmt.Sprintf("it is already a member with a different data directory: if that directory is lost, run distlock cluster remove %s first; otherwise choose another --node-id", name))
 	case found && string(member.Address) == node.Address:
 		return nil
 	}

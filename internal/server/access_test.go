@@ -636,7 +636,7 @@ func TestLeaseAndWaiterCaps(t *testing.T) {
 			a := <-answers
 			if a.error == nil {
 				held = append(held, a.Hold)
-			} else if status.Code(a.error) != codes.ResourceExhausted || !strings.Contains(a.error.Error(), "the caller has reached its policy limit of 3 leases") {
+			} else if status.Code(a.error) != codes.ResourceExhausted || !strings.Contains(a.error.Error(), "the caller has reached its policy limit on leases (3)") {
 				t.Fatal(a.error)
 			}
 		}
@@ -667,7 +667,7 @@ func TestLeaseAndWaiterCaps(t *testing.T) {
 				break
 			}
 		}
-		if _, err := ask(g.as(t, "token:ann"), "a/of bob"); status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "policy limit of 1 waiters") {
+		if _, err := ask(g.as(t, "token:ann"), "a/of bob"); status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "policy limit on waiters (1)") {
 			t.Errorf("a second waiter: %v", err)
 		}
 		if _, err := ask(g.as(t, "token:ann"), "a/free"); err != nil {

@@ -148,7 +148,7 @@ func TestHTTPAPI(t *testing.T) {
 			{"/v1/locks/list?page_size=1", "", 400, "must be spelled pageSize"},
 			{"/v1/locks/list?pageSize=x", "", 400, "page_size: must be a whole number"},
 			{"/v1/locks/list?prefix=a&prefix=b", "", 400, "prefix: must not be repeated"},
-			{"/v1/locks/acquire", `{"names":["a"],"tll":"1m"}`, 400, `tll: is not a field`},
+			{"/v1/locks/acquire", `{"names":["a"],"tll":"1m"}`, 400, `tll: unknown field`},
 			{"/v1/locks/acquire", `{"names":["a"]}`, 400, `"field":"ttl"`},
 			{"/v1/locks/acquire", `{"names":["` + strings.Repeat("a", 2<<20) + `"]}`, 413, "request: must be at most"},
 			{"/v1/locks/none", "", 404, "path: "},

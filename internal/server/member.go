@@ -78,7 +78,7 @@ func (s *Server) join(ctx context.Context) error {
 					return fmt.Errorf("cannot join the cluster at %s: %s", s.cfg.Join, text)
 				default:
 					if isNew(text) {
-						s.cfg.Logger.Warn("cannot join the cluster yet; retrying", zap.String("join", s.cfg.Join), zap.String("error", text))
+						s.cfg.Logger.Warn("cannot join the cluster yet; retrying", zap.String("join", s.cfg.Join), zap.String("error", text), s.joinAdvice(text))
 					}
 				}
 			}
@@ -94,6 +94,24 @@ func (s *Server) join(ctx context.Context) error {
 		case <-time.After(joinRetryInterval):
 		}
 	}
+}
+
+// joinAdvice returns a log field that says how to fix a TLS failure, and no field for other errors.
+func (s *Server) joinAdvice(text string) zap.Field {
+	var advice string
+	switch {
+	case strings.Contains(text, "http2.GoAwayFrame"): // see transport.explainFailure
+		advice = "the --join server requires TLS: restart this node with --tls-cert, --tls-key and --tls-client-ca, which also verifies that server; or "
+	case strings.Contains(text, "unknown authority"):
+		advice = "restart this node with a --tls-client-ca that includes the CA of the --join server; or "
+	case strings.Contains(text, "certificate required"):
+		advice = "the --join server requires a client certificate, which a joining node does not send: "
+	case strings.Contains(text, "does not look like a TLS handshake"):
+		advice = "the --join server does not use TLS: restart this node without --tls-cert; or "
+	default:
+		return zap.Skip()
+	}
+	return zap.String("advice", fmt.Sprintf("%shave an operator run 'distlock cluster add %s %s'", advice, s.replica.NodeID(), s.cfg.PeerAddress))
 }
 
 // isPermanent reports whether the cluster has rejected this node permanently. A rejection because

@@ -95,6 +95,10 @@ func TestJoinRetriesUntilPermanentError(t *testing.T) {
 			status.Error(codes.Unavailable, "no leader"),
 			tooFew.Err(),
 			status.Error(codes.Unimplemented, "unexpected HTTP status code received from server: 404 (Not Found)"),
+			status.Error(codes.Unavailable, "initial http2 frame from server is not a settings frame: *http2.GoAwayFrame"),
+			status.Error(codes.Unavailable, "x509: certificate signed by unknown authority"),
+			status.Error(codes.Unavailable, "remote error: tls: certificate required"),
+			status.Error(codes.Unavailable, "tls: first record does not look like a TLS handshake"),
 			status.Error(codes.FailedPrecondition, "it has another directory"),
 		}}
 		port, err := memnet.Listen("tcp", address)
@@ -110,8 +114,11 @@ func TestJoinRetriesUntilPermanentError(t *testing.T) {
 		if err := r.stop(); err == nil || !strings.Contains(err.Error(), "cannot join the cluster at "+address+": it has another directory") {
 			t.Errorf("after a permanent rejection, Run returned %v", err)
 		}
-		if n := seen.FilterMessage("cannot join the cluster yet; retrying").Len(); n != 4 {
-			t.Errorf("%d warnings for 4 reasons: %v", n, seen.All())
+		if n := seen.FilterMessage("cannot join the cluster yet; retrying").Len(); n != 8 {
+			t.Errorf("%d warnings for 8 reasons: %v", n, seen.All())
+		}
+		if n := seen.FilterFieldKey("advice").Len(); n != 4 {
+			t.Errorf("%d warnings have advice, want one for each of the 4 TLS failures: %v", n, seen.All())
 		}
 	})
 }

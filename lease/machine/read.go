@@ -308,7 +308,7 @@ func (r *Refusal) Error() string {
 	case ReasonRequestNotFound:
 		return "request not found: it has not arrived, or it ended too long ago"
 	case ReasonRequestMismatch:
-		return "the request ID was used for a different request"
+		return "the request ID was used for a different request; use a new ID, or retry with the original arguments"
 	case ReasonLockHeld:
 		if r.Name == "" { // redacted for the caller
 			return fmt.Sprintf("cannot hand over the hold: lease %d waits for a lock that is not free", r.Lease)
@@ -354,8 +354,11 @@ func (r *Refusal) Error() string {
 		}
 		return fmt.Sprintf("lease %d belongs to another principal", r.Lease)
 	case ReasonExhausted:
-		return fmt.Sprintf("the caller has reached its policy limit of %d %s", r.Limit, r.Field)
+		return fmt.Sprintf("the caller has reached its policy limit on %s (%d)", r.Field, r.Limit)
 	case ReasonInvalid:
+		if r.Field == "lease_id" {
+			return fmt.Sprintf("lease %d is an implicit lease and cannot hold more locks; create a lease with 'distlock lease grant' or GrantLease", r.Lease)
+		}
 		return r.Field + " is not valid"
 	}
 	return string(r.Reason)
@@ -407,7 +410,7 @@ func describeObstacles(list []Obstacle) string {
 			who = " by " + h.Owner
 		}
 		if o.HolderCount > 1 {
-			return fmt.Sprintf("held%s with token %d and %d more", who, h.Token, o.HolderCount-1)
+			return fmt.Sprintf("held%s with token %d (1 of %d holders)", who, h.Token, o.HolderCount)
 		}
 		return fmt.Sprintf("held%s with token %d", who, h.Token)
 	case o.HolderCount > 0:
@@ -417,7 +420,7 @@ func describeObstacles(list []Obstacle) string {
 	case len(o.Delays) > 0:
 		return "its lock-delay has not ended"
 	}
-	return fmt.Sprintf("%d requests are ahead", len(o.Ahead))
+	return fmt.Sprintf("%d ahead in the queue", len(o.Ahead))
 }
 
 func describeCycle(cycle []Link) string {
@@ -425,7 +428,7 @@ func describeCycle(cycle []Link) string {
 	for _, l := range cycle {
 		actor := l.Actor
 		if l == (Link{}) { // redacted for the caller
-			parts = append(parts, "a client that you may not see waits for a lock held or awaited by")
+			parts = append(parts, "a client that you may not see, which waits for a lock held or awaited by")
 			continue
 		}
 		if actor == "" {
@@ -435,7 +438,7 @@ func describeCycle(cycle []Link) string {
 			parts = append(parts, actor)
 			continue
 		}
-		parts = append(parts, fmt.Sprintf("%s waits for %q held or awaited by", actor, l.Name))
+		parts = append(parts, fmt.Sprintf("%s, which waits for %q, held or awaited by", actor, l.Name))
 	}
-	return strings.Join(slices.Compact(parts), " ")
+	return strings.Replace(strings.Join(slices.Compact(parts), " "), ", which waits", " waits", 1)
 }

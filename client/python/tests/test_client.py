@@ -75,7 +75,7 @@ def test_refusal_names_the_holder(distlock_server: str) -> None:
     """The message is the same whether or not the caller waited."""
     with distlock.Client(distlock_server, owner="ann") as client:
         held = [client.lock("refused", shared=True).acquire()]
-        for who in f"ann with token {held[0].token}", f"ann with token {held[0].token} and 1 more":
+        for who in f"ann with token {held[0].token}", f"ann with token {held[0].token} (1 of 2 holders)":
             for wait in 0, 0.1:
                 assert refusal(client, "refused", wait) == f'lock "refused" is not free: held by {who}'
             held.append(client.lock("refused", shared=True).acquire())

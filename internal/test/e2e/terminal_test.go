@@ -334,7 +334,7 @@ func TestTerminalSuspend(t *testing.T) {
 	x.press("before\n")
 	x.await(`before\r\nbefore\r\n`)
 	x.press(ctrlZ)
-	x.await(`distlock: suspended; lock "t" is going to be lost in \S+ unless you resume the command\r\n`)
+	x.await(`distlock: suspended; lock "t" will be lost in \S+ unless you resume the command\r\n`)
 	x.await(`Stopped +distlock run t.*\r\n`)
 	x.await(`ready\$ `)
 	x.command("fg")
@@ -348,7 +348,7 @@ func TestTerminalSuspend(t *testing.T) {
 	}
 	// Like any background job, the run is stopped when it reads from the terminal.
 	x.command("distlock run t --ttl 1h -- cat &")
-	x.await(`distlock: suspended; lock "t" is going to be lost in`)
+	x.await(`distlock: suspended; lock "t" will be lost in`)
 	x.command("until jobs -s | grep -q .; do sleep 0.1; done; jobs") // the warning is printed before the job stops
 	x.await(`Stopped`)
 	x.command("fg")
@@ -365,7 +365,7 @@ func TestTerminalSuspend(t *testing.T) {
 func TestTerminalCommandStopsItself(t *testing.T) {
 	s, x := terminalTest(t)
 	x.command("distlock run t --ttl 1h -- sh -c 'kill -STOP $$; echo resumed'")
-	x.await(`suspended; lock "t" is going to be lost in`)
+	x.await(`suspended; lock "t" will be lost in`)
 	x.await(`Stopped`)
 	x.await(`ready\$ `)
 	x.command("fg")

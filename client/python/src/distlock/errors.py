@@ -205,11 +205,11 @@ def _not_free(lock: pb.Obstacle) -> str:
 
     The server's WAIT_TIMEOUT message gives only the wait time, which differs from the caller's.
     """
-    why = f"{len(lock.ahead)} requests are ahead"
+    why = f"{len(lock.ahead)} ahead in the queue"
     if lock.holders:
         first = lock.holders[0]
         why = "held" + (f" by {first.owner}" if first.owner else "") + f" with token {first.token}"
-        why += f" and {lock.holder_count - 1} more" if lock.holder_count > 1 else ""
+        why += f" (1 of {lock.holder_count} holders)" if lock.holder_count > 1 else ""
     elif lock.holder_count:
         why = "held by a client that you may not see"
     elif lock.grace:
