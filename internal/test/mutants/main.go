@@ -33,7 +33,7 @@ var layers = map[string][]string{
 	"simulation":  {"./internal/test/sim", "-run", "TestSeeds", "-args", "-explore", "30s"},
 	"client":      {"./client"},
 	"conformance": {"./client/conformance"},
-	"clients":     {"./internal/test/sim", "-run", "TestRealClients|TestFarAway"},
+	"clients":     {"./internal/test/sim", "-run", "TestRealClients|TestHighLatencyClient"},
 	"replica":     {"./internal/replica", "-timeout", "4m"},
 	"crashes":     {"./internal/test/e2e", "-run", "TestEveryAcknowledgement"},
 	"transport":   {"./transport"},
