@@ -107,7 +107,7 @@ func (o *runOptions) parse(cmd *cobra.Command) (err error) {
 		return err
 	}
 	if o.replace > 0 {
-		o.opts = append(o.opts, client.Replace(client.RecallRequest{Within: o.replace, Reason: "being replaced by another run", By: o.request.owner}))
+		o.opts = append(o.opts, client.Replace(client.RecallRequest{Within: o.replace, Reason: "to be replaced by another run", By: o.request.owner}))
 	}
 	if o.nonblock || flags.Changed("wait") {
 		o.opts = append(o.opts, client.Wait(o.request.wait))
