@@ -39,10 +39,17 @@ type view struct {
 
 // View returns the current state. Errors: as for Do.
 func (m *Manager) View(ctx context.Context) (View, error) {
-	if _, err := m.Do(ctx, leaseTimes(nil)); err != nil {
+	if err := m.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	return &view{m.store.View(), m, false}, nil
+}
+
+// Confirm returns nil if this node is the leader, and has therefore applied every change that was
+// acknowledged before the call. It returns the same errors as Do.
+func (m *Manager) Confirm(ctx context.Context) error {
+	_, err := m.Do(ctx, leaseTimes(nil))
+	return err
 }
 
 // StaleView returns this node's state, whether or not it is the leader. Another node may have
@@ -145,7 +152,7 @@ func (m *Manager) Watch(ctx context.Context, prefix string, from uint64) (*Watch
 	var outside *RangeError
 	if errors.As(err, &outside) && outside.Asked >= outside.Oldest {
 		// Only the leader can tell that no node has reached that revision.
-		if _, err := m.Do(ctx, leaseTimes(nil)); err != nil {
+		if err := m.Confirm(ctx); err != nil {
 			return nil, err
 		}
 		w, err = m.store.Watch(prefix, from)

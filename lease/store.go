@@ -15,12 +15,30 @@ const ringSize = 1 << 14
 // Store is one node's copy of the machine, with its recent events. The log's apply goroutine
 // writes it, and any goroutine may read it.
 type Store struct {
-	mu      sync.RWMutex
-	machine *machine.Machine
-	level   atomic.Uint32 // the machine's level
-	recent  [][]Event     // the ring of events, by batch; the first batch may start before oldest
-	oldest  uint64        // lowest revision in the ring; above the machine's if the ring is empty
-	waiting waitingWatchers
+	mu         sync.RWMutex
+	machine    *machine.Machine
+	level      atomic.Uint32 // the machine's level
+	recent     [][]Event     // the ring of events, by batch; the first batch may start before oldest
+	oldest     uint64        // lowest revision in the ring; above the machine's if the ring is empty
+	waiting    waitingWatchers
+	subscriber Subscriber // may be nil
+}
+
+// Subscriber receives every change of a Store, in order. Its methods run while the store is
+// locked, so they must return immediately.
+type Subscriber interface {
+	// Applied reports the events of a batch, which must not be modified.
+	Applied([]Event)
+	// Restored reports the state from which the following events continue.
+	Restored(*machine.View)
+}
+
+// Subscribe replaces the store's subscriber, and reports the current state to it.
+func (s *Store) Subscribe(subscriber Subscriber) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.subscriber = subscriber
+	subscriber.Restored(s.machine.Copy())
 }
 
 // NewStore returns an empty store whose tokens, lease IDs and revisions start above base. Use
@@ -53,6 +71,9 @@ func (s *Store) Apply(b machine.Batch) machine.Outcome {
 		}
 	}
 	s.waiting.notify(out.Events)
+	if s.subscriber != nil {
+		s.subscriber.Applied(events)
+	}
 	return out
 }
 
@@ -111,4 +132,7 @@ func (s *Store) Restore(m *machine.Machine) {
 	s.level.Store(uint32(m.Level()))
 	s.recent, s.oldest = nil, m.Revision()+1
 	s.waiting.wakeAll()
+	if s.subscriber != nil {
+		s.subscriber.Restored(m.Copy())
+	}
 }

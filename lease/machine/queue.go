@@ -146,6 +146,7 @@ func (m *Machine) grantWaiter(a *acquisition) {
 	l, fresh := m.editAcquisition(a)
 	m.dequeue(l, a)
 	m.grant(l, fresh)
+	m.events[len(m.events)-1].Waited = true
 }
 
 // editAcquisition returns a mutable copy of an acquisition, along with its lease. An implicit

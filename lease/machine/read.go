@@ -231,12 +231,33 @@ func (m *state) EachParty(name string, fn func(Party) bool) {
 	more := true
 	yield := func(a *acquisition) bool {
 		l := m.lease(a.lease)
-		more = fn(Party{Lease: a.lease, Token: a.token, Owner: l.owner(), Principal: l.principal()})
+		more = fn(Party{
+			Lease: a.lease, Request: a.request, Token: a.token, Owner: l.owner(), Principal: l.principal(),
+			Mode: a.mode, Since: a.since, Position: a.position, HandedBy: m.note(a.token).handedBy,
+		})
 		return more
 	}
 	if m.eachHolder(name, m.lock(name), yield); more {
 		entries(m.queues, name)(yield)
 	}
+}
+
+// AllParties calls fn for the parties of all locks in name order, until fn returns false.
+func (m *state) AllParties(fn func(name string, p Party) bool) {
+	more := true
+	m.locks.Scan(func(name string, _ *lock) bool {
+		m.EachParty(name, func(p Party) bool {
+			more = fn(name, p)
+			return more
+		})
+		return more
+	})
+}
+
+// IsActive reports whether a request holds its locks under token or, if token is 0, waits for them.
+func (m *state) IsActive(id LeaseID, req RequestID, token fence.Token) bool {
+	a := m.acquisition(id, req)
+	return a != nil && a.token == token
 }
 
 // AscendLocks calls fn for the locks with a name of at least from, in order,

@@ -253,8 +253,13 @@ type Lock struct {
 // Party is a holder or a waiter of a lock; a waiter has no token.
 type Party struct {
 	Lease            LeaseID
+	Request          RequestID
 	Token            fence.Token
 	Owner, Principal string
+	Mode             Mode
+	Since            int64  // stamp of its grant, or of when it joined the queue
+	Position         uint64 // the store-wide order of arrival
+	HandedBy         fence.Token
 }
 
 // MaxListed limits the holders and waiters listed with a lock.
@@ -316,6 +321,7 @@ type Event struct {
 	Mode     Mode
 	Cause    EndCause
 	Own      bool // the lease is implicit
+	Waited   bool // EventGranted: it follows an EventQueued
 	// Elsewhere means that the lease's client did not cause the end: a hold was released by
 	// token alone or by another principal, or a lease was ended by another principal. For an
 	// implicit lease, it is set on the EventLeaseEnded.
