@@ -27,7 +27,7 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	out := &pb.StatusResponse{
 		Version: node.Version, NodeId: node.ID, ClusterId: node.ClusterID, Term: st.Term, Revision: st.Revision,
 		LastToken: st.LastToken, Leases: int64(st.Leases), Locks: int64(st.Locks), Waiters: int64(st.Waiters),
-		InMemory: node.InMemory, StartedAt: timestamppb.New(node.StartedAt), Level: uint32(st.Level),
+		InMemory: node.InMemory, StartedAt: timestamppb.New(node.StartedAt), Level: uint32(st.Level), History: historyStatus(s.cfg.History),
 	}
 	for _, t := range node.Terms {
 		out.Terms = append(out.Terms, &pb.Term{Term: t.Term, Leader: t.Leader, SeenAt: timestamppb.New(t.SeenAt)})

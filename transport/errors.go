@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/history"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -34,6 +35,7 @@ const (
 	ReasonLogFailed      = "LOG_FAILED"
 	ReasonSuperseded     = "SUPERSEDED"
 	ReasonOutOfRange     = "OUT_OF_RANGE"
+	ReasonNoHistory      = "NO_HISTORY"
 	ReasonCanceled       = "CANCELED"
 	ReasonDeadline       = "DEADLINE_EXCEEDED"
 	ReasonMembership     = "MEMBERSHIP"
@@ -74,6 +76,7 @@ var codeOf = map[string]codes.Code{
 	ReasonLogFailed:                         codes.Unavailable,
 	ReasonSuperseded:                        codes.Aborted,
 	ReasonOutOfRange:                        codes.OutOfRange,
+	ReasonNoHistory:                         codes.FailedPrecondition,
 	ReasonCanceled:                          codes.Canceled,
 	ReasonDeadline:                          codes.DeadlineExceeded,
 	ReasonMembership:                        codes.FailedPrecondition,
@@ -247,8 +250,10 @@ func describe(err error) (string, *pb.Problem) {
 		return string(machine.ReasonInvalid), &pb.Problem{Field: invalid.Field}
 	case errors.As(err, &exhausted):
 		return ReasonExhausted, nil
-	case errors.As(err, &outside):
+	case errors.As(err, &outside), errors.As(err, new(*history.RangeError)):
 		return ReasonOutOfRange, nil
+	case errors.Is(err, errNoHistory), errors.Is(err, history.ErrUnreadable):
+		return ReasonNoHistory, nil
 	case errors.As(err, &member):
 		return ReasonMembership, nil
 	case errors.As(err, &denied):

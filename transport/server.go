@@ -39,6 +39,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/distlock/distlock/internal/bound"
+	"github.com/distlock/distlock/internal/history"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	original "github.com/distlock/distlock/proto/distlock"
@@ -53,6 +54,7 @@ type Manager interface {
 	Do(context.Context, lease.Operation) (lease.Reply, error)
 	NewPort(bound int, share *lease.Share) *lease.Port
 	View(context.Context) (lease.View, error)
+	Confirm(context.Context) error
 	StaleView() lease.View
 	StaleLock(name string) (lease.LockInfo, uint64, error)
 	StaleLease(lease.ID) (lease.LeaseInfo, error)
@@ -93,9 +95,10 @@ type Node struct {
 // Config configures a Server. Manager, Node and MaxMessageBytes are required.
 type Config struct {
 	Manager  Manager
-	Security Security // for client connections; the zero value is plaintext
-	Access   Access   // the zero value allows everything
-	Cluster  Cluster  // nil for an in-memory server
+	Security Security         // for client connections; the zero value is plaintext
+	Access   Access           // the zero value allows everything
+	Cluster  Cluster          // nil for an in-memory server
+	History  *history.History // nil if this node keeps none
 	Node     func() Node
 	// Health returns this node's health report, with the digest at the given log index; may be nil.
 	Health func(digestIndex uint64) *pb.HealthResponse
@@ -209,7 +212,7 @@ func NewServer(cfg Config) *Server {
 		grpc.StreamInterceptor(s.interceptStream),
 	)
 	e := executor{cfg.Manager, s.work}
-	s.grpc.RegisterService(withEnvelopes(&pb.LockService_ServiceDesc), &lockService{executor: e, watches: &s.watches})
+	s.grpc.RegisterService(withEnvelopes(&pb.LockService_ServiceDesc), &lockService{executor: e, cfg: &s.cfg, watches: &s.watches})
 	s.grpc.RegisterService(withEnvelopes(&pb.LeaseService_ServiceDesc), &leaseService{executor: e, cluster: s.cluster})
 	s.grpc.RegisterService(withEnvelopes(&pb.ClusterService_ServiceDesc), &clusterService{cfg: &s.cfg, work: s.work})
 	s.grpc.RegisterService(withEnvelopes(&original.Distlock_ServiceDesc), &originalService{executor: e})

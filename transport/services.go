@@ -60,6 +60,7 @@ func (e executor) execute(ctx context.Context, op lease.Operation) (r lease.Repl
 type lockService struct {
 	pb.UnimplementedLockServiceServer
 	executor
+	cfg     *Config
 	watches *atomic.Int64 // open
 }
 
@@ -289,71 +290,6 @@ func (s *lockService) SetMetadata(ctx context.Context, r *pb.SetMetadataRequest)
 func (s *lockService) Recall(ctx context.Context, r *pb.RecallRequest) (*pb.RecallResponse, error) {
 	_, err := s.do(ctx, r)
 	return &pb.RecallResponse{}, err
-}
-
-// Watch streams events as they occur. A slow reader delays only itself: gRPC's flow control
-// blocks Send, and the watcher stores only a position.
-func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServer) (err error) {
-	c := callerOf(stream.Context())
-	defer func() { c.auditDenial(err) }()
-	mayWatch := func(c *caller) error { return c.rights.CheckAny(auth.Watch, r.GetPrefix()) }
-	if err = mayWatch(c); err == nil {
-		err = c.countRequest()
-	}
-	if err != nil {
-		return err
-	}
-	from := r.GetFromRevision()
-	if from == 0 {
-		from = s.m.Status().Revision + 1
-	}
-	w, err := s.m.Watch(stream.Context(), r.GetPrefix(), from)
-	if err != nil {
-		return err
-	}
-	s.watches.Add(1)
-	defer s.watches.Add(-1)
-	out := &pb.WatchResponse{Revision: from - 1}
-	ctx, stop := c.monitor(stream.Context(), mayWatch)
-	defer stop()
-	wanted := func(name string) bool {
-		return strings.HasPrefix(name, r.GetPrefix()) && c.rights.May(auth.Watch, name)
-	}
-	for {
-		if err := stream.Send(out); err != nil {
-			return err
-		}
-		if err := w.Ready(ctx); err != nil {
-			return accessLost(ctx, err)
-		}
-		events, revision, err := w.Next(stream.Context())
-		if err == nil {
-			err = c.refresh()
-		}
-		if err == nil {
-			err = mayWatch(c)
-		}
-		if err != nil {
-			return err
-		}
-		out = &pb.WatchResponse{}
-		bytes := 0
-		for _, e := range events {
-			first := len(out.Events)
-			out.Events = appendEvent(out.Events, e, wanted)
-			for _, p := range out.Events[first:] {
-				bytes += proto.Size(p)
-			}
-			if out.Revision = e.Revision; bytes < messageBytes {
-				continue
-			}
-			if err := stream.Send(out); err != nil {
-				return err
-			}
-			out, bytes = &pb.WatchResponse{}, 0
-		}
-		out.Revision = revision
-	}
 }
 
 type leaseService struct {

@@ -25,6 +25,7 @@ type serveFlags struct {
 	runAsync    bool
 	showVersion bool
 	snapshotMiB int64
+	historyMiB  int64
 	logFormat   string
 	logLevel    string
 	maxWorkers  int
@@ -74,6 +75,8 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.runAsync, "run-async", false, "ignore --max-workers and set no limit")
 	flags.StringVar(&f.DataDir, "data-dir", d.DataDir, "data directory (default distlock-data[-PORT])")
 	flags.Int64Var(&f.snapshotMiB, "snapshot-mib", d.SnapshotBytes>>20, "MiB of log between snapshots")
+	durationVar(flags, &f.HistoryAge, "history-age", "", 7*24*time.Hour, "how long to keep the lock history; 0 disables it")
+	flags.Int64Var(&f.historyMiB, "history-mib", 1024, "MiB of lock history to keep; 0 disables it")
 	flags.BoolVar(&f.InMemory, "in-memory", false, "store nothing on disk")
 	flags.StringVar(&f.NodeID, "node-id", "", "name of this member (default n1)")
 	flags.StringVar(&f.PeerAddress, "peer-address", "", "other members reach this one at `ADDR`")
@@ -166,7 +169,7 @@ func (f *serveFlags) resolve(flags *pflag.FlagSet) errorList {
 	if f.InMemory && (f.file.has("in-memory", "data-dir") || allOnCommandLine(flags, "in-memory", "data-dir")) {
 		errs = append(errs, usage("--in-memory and --data-dir cannot be combined"))
 	}
-	f.SnapshotBytes = f.snapshotMiB << 20
+	f.SnapshotBytes, f.HistoryBytes = f.snapshotMiB<<20, f.historyMiB<<20
 	if !f.runAsync {
 		f.MaxWorkers = f.maxWorkers
 	}
@@ -195,9 +198,12 @@ func (f *serveFlags) checkNumbers(flags *pflag.FlagSet) (errs errorList) {
 	if f.snapshotMiB < 1 || f.snapshotMiB > 1<<20 {
 		errs = append(errs, usage("--snapshot-mib must be from 1 to %d, got %d", 1<<20, f.snapshotMiB))
 	}
+	if f.historyMiB < 0 || f.historyMiB > 1<<20 {
+		errs = append(errs, usage("--history-mib must be from 0 to %d, got %d", 1<<20, f.historyMiB))
+	}
 	flags.Visit(func(flag *pflag.Flag) {
 		switch value := flag.Value.String(); {
-		case value == flag.DefValue, flag.Name == "port":
+		case value == flag.DefValue, flag.Name == "port", flag.Name == "history-mib", flag.Name == "history-age":
 		case flag.Name == "max-workers", flag.Name == "snapshot-mib": // checked above
 		case value == "0" && flag.DefValue != "0":
 			errs = append(errs, usage("--%s must be greater than 0, got %s", flag.Name, value))

@@ -36,6 +36,11 @@ type Config struct {
 	// SnapshotBytes is how much is written to the log between snapshots.
 	SnapshotBytes int64
 
+	// HistoryAge and HistoryBytes limit the lock history. It is off if either is 0, and on an
+	// in-memory server.
+	HistoryAge   time.Duration
+	HistoryBytes int64
+
 	// These fields configure a cluster member. A server without PeerAddress is standalone.
 	NodeID         string            // default: the ID in the data directory, or n1 for a new one
 	PeerAddress    string            // where the other members reach this node
@@ -172,7 +177,7 @@ func (c *Config) normalize() (errs []error) {
 		field string
 		value time.Duration
 	}{
-		{"DrainTimeout", c.DrainTimeout}, {"MinTTL", c.Bounds.MinTTL}, {"MaxTTL", c.Bounds.MaxTTL}, {"MaxLockDelay", c.Bounds.MaxLockDelay},
+		{"DrainTimeout", c.DrainTimeout}, {"HistoryAge", c.HistoryAge}, {"MinTTL", c.Bounds.MinTTL}, {"MaxTTL", c.Bounds.MaxTTL}, {"MaxLockDelay", c.Bounds.MaxLockDelay},
 	} {
 		if n.value < 0 {
 			errs = append(errs, fieldErrorf("{%s} must not be negative, got %v", n.field, n.value))

@@ -117,12 +117,13 @@ func (s *Server) serve() error {
 	return nil
 }
 
-// closeLog closes the log. If the disk hangs, it waits until the drain deadline, but for at least
-// minCloseTime.
+// closeLog closes the history and the log. If the disk hangs, it waits until the drain deadline,
+// but gives the log at least minCloseTime.
 func (s *Server) closeLog(drainCtx context.Context) error {
 	if s.replica == nil {
 		return s.log.Close()
 	}
+	s.closeHistory(drainCtx)
 	deadline, _ := drainCtx.Deadline()
 	return s.replica.CloseWithin(max(time.Until(deadline), minCloseTime))
 }

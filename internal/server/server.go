@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/history"
 	"github.com/distlock/distlock/internal/metrics"
 	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/lease"
@@ -37,6 +38,7 @@ type Server struct {
 	store     *lease.Store
 	log       lease.Log
 	replica   *replica.Replica // nil for an in-memory server
+	history   *history.History // nil if it is off
 	manager   *lease.Manager
 	transport *transport.Server
 	started   time.Time
@@ -134,6 +136,7 @@ func (s *Server) openLog() error {
 		return err
 	}
 	s.store = lease.NewStore(0)
+	s.subscribeHistory()
 	synced := s.syncs.add
 	if s.metrics != nil {
 		synced = func(took time.Duration) { s.syncs.add(took); s.metrics.Synced(took) }
@@ -181,7 +184,8 @@ func (s *Server) open() (err error) {
 	if s.manager, err = lease.New(leases); err != nil {
 		return errors.Join(err, s.log.Close())
 	}
-	config.Manager = s.manager
+	s.startHistory()
+	config.Manager, config.History = s.manager, s.history
 	if s.replica != nil {
 		config.Cluster, config.Alone = s.replica, !s.isMember()
 		config.Leaderless = max(time.Second, 5*s.cfg.ElectionTimeout)
@@ -226,6 +230,7 @@ func (s *Server) MetricsAddr() net.Addr { return s.metricsPort.address() }
 // Close closes a server that was never run.
 func (s *Server) Close() error {
 	s.transport.Stop(context.Background()) // no calls are in flight
+	s.closeHistory(context.Background())
 	return errors.Join(s.closeListeners(), s.log.Close(), s.access.audit.Close(context.Background()))
 }
 

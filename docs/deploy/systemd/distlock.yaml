@@ -32,6 +32,12 @@ data-dir: /var/lib/distlock
 # MiB of log between snapshots
 #snapshot-mib: 64
 
+# how long to keep the lock history; 0 disables it
+#history-age: 168h0m0s
+
+# MiB of lock history to keep; 0 disables it
+#history-mib: 1024
+
 # store nothing on disk
 #in-memory: false
 

@@ -2218,8 +2218,9 @@ type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Watches locks whose names start with this prefix; empty for all locks.
 	Prefix string `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// The first revision to send; 0 sends only new events. If the revision is no longer
-	// retained, the call fails with OUT_OF_RANGE and reports the oldest one available.
+	// The first revision to send; 0 sends only new events. Older events come from the lock
+	// history. If any of them is no longer retained, the call fails with OUT_OF_RANGE and
+	// reports the oldest revision available.
 	FromRevision  uint64 `protobuf:"varint,2,opt,name=from_revision,json=fromRevision,proto3" json:"from_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2502,6 +2503,517 @@ func (x *Event) GetHandedOverBy() uint64 {
 	return 0
 }
 
+type HistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Selects one lock. If it is empty, prefix selects the locks.
+	Name   string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// Selects the entries that overlap this period. By default, it covers the whole history.
+	Since *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
+	Until *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=until,proto3" json:"until,omitempty"`
+	// Selects the holders and waiters at one instant, instead of a period.
+	At *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`
+	// 1 to 1000; 0 means 100. A page of large entries may contain fewer.
+	PageSize  int32  `protobuf:"varint,6,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken string `protobuf:"bytes,7,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Every member keeps its own history. A linearizable call reads the leader's, and a
+	// stale one reads that of the member that receives it.
+	Consistency   Consistency `protobuf:"varint,8,opt,name=consistency,proto3,enum=distlock.v1.Consistency" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryRequest) Reset() {
+	*x = HistoryRequest{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryRequest) ProtoMessage() {}
+
+func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
+func (*HistoryRequest) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *HistoryRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HistoryRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *HistoryRequest) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *HistoryRequest) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *HistoryRequest) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *HistoryRequest) GetPageSize() int32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *HistoryRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *HistoryRequest) GetConsistency() Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return Consistency_CONSISTENCY_UNSPECIFIED
+}
+
+type HistoryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Sorted by name, and then by when each joined the queue or was granted.
+	Entries []*HistoryEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// How far back the history reaches.
+	Since *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
+	// The parts of the requested period for which entries may be missing, oldest first.
+	// Every page repeats them.
+	Gaps []*HistoryGap `protobuf:"bytes,4,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	// The member whose history this is.
+	NodeId        string `protobuf:"bytes,5,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryResponse) Reset() {
+	*x = HistoryResponse{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryResponse) ProtoMessage() {}
+
+func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
+func (*HistoryResponse) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *HistoryResponse) GetEntries() []*HistoryEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *HistoryResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *HistoryResponse) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *HistoryResponse) GetGaps() []*HistoryGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *HistoryResponse) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+// HistoryEntry describes one acquisition on one lock: its wait, its hold, or both. All
+// times are by the clock of the leader at that time.
+type HistoryEntry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// 0 if it was never granted.
+	Token     uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	LeaseId   uint64 `protobuf:"varint,3,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	Owner     string `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	Principal string `protobuf:"bytes,5,opt,name=principal,proto3" json:"principal,omitempty"`
+	Mode      Mode   `protobuf:"varint,6,opt,name=mode,proto3,enum=distlock.v1.Mode" json:"mode,omitempty"`
+	// Absent if it did not wait, or if its wait began and ended in a gap.
+	QueuedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=queued_at,json=queuedAt,proto3" json:"queued_at,omitempty"`
+	// Absent if it was never granted.
+	GrantedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=granted_at,json=grantedAt,proto3" json:"granted_at,omitempty"`
+	// Absent while it holds or waits.
+	EndedAt *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
+	// The time from queued_at to granted_at or, without a grant, to ended_at. Absent if
+	// either is unknown.
+	Waited *durationpb.Duration `protobuf:"bytes,10,opt,name=waited,proto3" json:"waited,omitempty"`
+	// Up to four holders from when it joined the queue, followed by the holder whose end
+	// allowed the grant, if that is another one.
+	WaitedFor []*HistoryHolder `protobuf:"bytes,11,rep,name=waited_for,json=waitedFor,proto3" json:"waited_for,omitempty"`
+	// How it ended. Without a token, END_CAUSE_RELEASED means that the waiter gave up.
+	Cause EndCause `protobuf:"varint,12,opt,name=cause,proto3,enum=distlock.v1.EndCause" json:"cause,omitempty"`
+	// The name given by the client that broke, revoked or recalled it.
+	By string `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
+	// The authenticated principal that ended it.
+	ByPrincipal string `protobuf:"bytes,14,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
+	// The reason for the recall that ended it.
+	Reason string `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
+	// It was still holding or waiting when a gap began. ended_at is that time, and there
+	// is no cause.
+	EndUnknown bool `protobuf:"varint,16,opt,name=end_unknown,json=endUnknown,proto3" json:"end_unknown,omitempty"`
+	// The token of the hold that handed the lock over to this one; 0 for none.
+	HandedOverBy uint64 `protobuf:"varint,17,opt,name=handed_over_by,json=handedOverBy,proto3" json:"handed_over_by,omitempty"`
+	// If not 0, this entry stands for that many holds between granted_at and ended_at, and
+	// has no holder. Each was released within a second of its request.
+	Counted       uint64 `protobuf:"varint,18,opt,name=counted,proto3" json:"counted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryEntry) Reset() {
+	*x = HistoryEntry{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryEntry) ProtoMessage() {}
+
+func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
+func (*HistoryEntry) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *HistoryEntry) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *HistoryEntry) GetLeaseId() uint64 {
+	if x != nil {
+		return x.LeaseId
+	}
+	return 0
+}
+
+func (x *HistoryEntry) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetMode() Mode {
+	if x != nil {
+		return x.Mode
+	}
+	return Mode_MODE_UNSPECIFIED
+}
+
+func (x *HistoryEntry) GetQueuedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.QueuedAt
+	}
+	return nil
+}
+
+func (x *HistoryEntry) GetGrantedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.GrantedAt
+	}
+	return nil
+}
+
+func (x *HistoryEntry) GetEndedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EndedAt
+	}
+	return nil
+}
+
+func (x *HistoryEntry) GetWaited() *durationpb.Duration {
+	if x != nil {
+		return x.Waited
+	}
+	return nil
+}
+
+func (x *HistoryEntry) GetWaitedFor() []*HistoryHolder {
+	if x != nil {
+		return x.WaitedFor
+	}
+	return nil
+}
+
+func (x *HistoryEntry) GetCause() EndCause {
+	if x != nil {
+		return x.Cause
+	}
+	return EndCause_END_CAUSE_UNSPECIFIED
+}
+
+func (x *HistoryEntry) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetByPrincipal() string {
+	if x != nil {
+		return x.ByPrincipal
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetEndUnknown() bool {
+	if x != nil {
+		return x.EndUnknown
+	}
+	return false
+}
+
+func (x *HistoryEntry) GetHandedOverBy() uint64 {
+	if x != nil {
+		return x.HandedOverBy
+	}
+	return 0
+}
+
+func (x *HistoryEntry) GetCounted() uint64 {
+	if x != nil {
+		return x.Counted
+	}
+	return 0
+}
+
+type HistoryHolder struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Token         uint64                 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
+	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	Principal     string                 `protobuf:"bytes,3,opt,name=principal,proto3" json:"principal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryHolder) Reset() {
+	*x = HistoryHolder{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryHolder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryHolder) ProtoMessage() {}
+
+func (x *HistoryHolder) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryHolder.ProtoReflect.Descriptor instead.
+func (*HistoryHolder) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *HistoryHolder) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *HistoryHolder) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *HistoryHolder) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+// HistoryGap is a period for which a member's history is incomplete.
+type HistoryGap struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
+	// Absent if the member is missing events now.
+	Until *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	// If not 0, only short holds are missing: this many, on all locks together, were
+	// counted without their lock's name.
+	Counted       uint64 `protobuf:"varint,3,opt,name=counted,proto3" json:"counted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryGap) Reset() {
+	*x = HistoryGap{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryGap) ProtoMessage() {}
+
+func (x *HistoryGap) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryGap.ProtoReflect.Descriptor instead.
+func (*HistoryGap) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *HistoryGap) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *HistoryGap) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *HistoryGap) GetCounted() uint64 {
+	if x != nil {
+		return x.Counted
+	}
+	return 0
+}
+
 type GrantRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Ttl      *durationpb.Duration   `protobuf:"bytes,1,opt,name=ttl,proto3" json:"ttl,omitempty"`
@@ -2515,7 +3027,7 @@ type GrantRequest struct {
 
 func (x *GrantRequest) Reset() {
 	*x = GrantRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2527,7 +3039,7 @@ func (x *GrantRequest) String() string {
 func (*GrantRequest) ProtoMessage() {}
 
 func (x *GrantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2540,7 +3052,7 @@ func (x *GrantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRequest.ProtoReflect.Descriptor instead.
 func (*GrantRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{27}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GrantRequest) GetTtl() *durationpb.Duration {
@@ -2581,7 +3093,7 @@ type GrantResponse struct {
 
 func (x *GrantResponse) Reset() {
 	*x = GrantResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2593,7 +3105,7 @@ func (x *GrantResponse) String() string {
 func (*GrantResponse) ProtoMessage() {}
 
 func (x *GrantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2606,7 +3118,7 @@ func (x *GrantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantResponse.ProtoReflect.Descriptor instead.
 func (*GrantResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{28}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GrantResponse) GetLeaseId() uint64 {
@@ -2642,7 +3154,7 @@ type KeepAliveRequest struct {
 
 func (x *KeepAliveRequest) Reset() {
 	*x = KeepAliveRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2654,7 +3166,7 @@ func (x *KeepAliveRequest) String() string {
 func (*KeepAliveRequest) ProtoMessage() {}
 
 func (x *KeepAliveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2667,7 +3179,7 @@ func (x *KeepAliveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveRequest.ProtoReflect.Descriptor instead.
 func (*KeepAliveRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{29}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *KeepAliveRequest) GetLeaseIds() []uint64 {
@@ -2706,7 +3218,7 @@ type KeepAliveResponse struct {
 
 func (x *KeepAliveResponse) Reset() {
 	*x = KeepAliveResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2718,7 +3230,7 @@ func (x *KeepAliveResponse) String() string {
 func (*KeepAliveResponse) ProtoMessage() {}
 
 func (x *KeepAliveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2731,7 +3243,7 @@ func (x *KeepAliveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *KeepAliveResponse) GetResults() []*KeepAliveResponse_Result {
@@ -2774,7 +3286,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2786,7 +3298,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2799,7 +3311,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{31}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Loss) GetLeaseId() uint64 {
@@ -2855,7 +3367,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2867,7 +3379,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2880,7 +3392,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{32}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RevokeRequest) GetLeaseId() uint64 {
@@ -2905,7 +3417,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2917,7 +3429,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2930,7 +3442,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{33}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{38}
 }
 
 type GetLeaseRequest struct {
@@ -2943,7 +3455,7 @@ type GetLeaseRequest struct {
 
 func (x *GetLeaseRequest) Reset() {
 	*x = GetLeaseRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2955,7 +3467,7 @@ func (x *GetLeaseRequest) String() string {
 func (*GetLeaseRequest) ProtoMessage() {}
 
 func (x *GetLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2968,7 +3480,7 @@ func (x *GetLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseRequest.ProtoReflect.Descriptor instead.
 func (*GetLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{34}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GetLeaseRequest) GetLeaseId() uint64 {
@@ -2994,7 +3506,7 @@ type GetLeaseResponse struct {
 
 func (x *GetLeaseResponse) Reset() {
 	*x = GetLeaseResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3006,7 +3518,7 @@ func (x *GetLeaseResponse) String() string {
 func (*GetLeaseResponse) ProtoMessage() {}
 
 func (x *GetLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3019,7 +3531,7 @@ func (x *GetLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseResponse.ProtoReflect.Descriptor instead.
 func (*GetLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GetLeaseResponse) GetLease() *Lease {
@@ -3040,7 +3552,7 @@ type ListLeasesRequest struct {
 
 func (x *ListLeasesRequest) Reset() {
 	*x = ListLeasesRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3052,7 +3564,7 @@ func (x *ListLeasesRequest) String() string {
 func (*ListLeasesRequest) ProtoMessage() {}
 
 func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3065,7 +3577,7 @@ func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesRequest.ProtoReflect.Descriptor instead.
 func (*ListLeasesRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListLeasesRequest) GetPageSize() int32 {
@@ -3099,7 +3611,7 @@ type ListLeasesResponse struct {
 
 func (x *ListLeasesResponse) Reset() {
 	*x = ListLeasesResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3111,7 +3623,7 @@ func (x *ListLeasesResponse) String() string {
 func (*ListLeasesResponse) ProtoMessage() {}
 
 func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3124,7 +3636,7 @@ func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesResponse.ProtoReflect.Descriptor instead.
 func (*ListLeasesResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{37}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListLeasesResponse) GetLeases() []*Lease {
@@ -3164,7 +3676,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3176,7 +3688,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3189,7 +3701,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{38}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Lease) GetLeaseId() uint64 {
@@ -3311,7 +3823,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3323,7 +3835,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3336,7 +3848,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{39}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Problem) GetReason() string {
@@ -3485,7 +3997,7 @@ type Obstacle struct {
 
 func (x *Obstacle) Reset() {
 	*x = Obstacle{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3497,7 +4009,7 @@ func (x *Obstacle) String() string {
 func (*Obstacle) ProtoMessage() {}
 
 func (x *Obstacle) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3510,7 +4022,7 @@ func (x *Obstacle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Obstacle.ProtoReflect.Descriptor instead.
 func (*Obstacle) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Obstacle) GetName() string {
@@ -3580,7 +4092,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3592,7 +4104,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3605,7 +4117,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Link) GetActor() string {
@@ -3637,7 +4149,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3649,7 +4161,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3662,7 +4174,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{42}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{47}
 }
 
 type StatusResponse struct {
@@ -3686,14 +4198,16 @@ type StatusResponse struct {
 	// every member runs a build that supports the higher level.
 	Level uint32 `protobuf:"varint,15,opt,name=level,proto3" json:"level,omitempty"`
 	// Up to 16 of the latest terms that the node has seen since it started, oldest first.
-	Terms         []*Term `protobuf:"bytes,16,rep,name=terms,proto3" json:"terms,omitempty"`
+	Terms []*Term `protobuf:"bytes,16,rep,name=terms,proto3" json:"terms,omitempty"`
+	// The responding node's lock history; absent if it keeps none.
+	History       *HistoryStatus `protobuf:"bytes,17,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3705,7 +4219,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3718,7 +4232,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *StatusResponse) GetVersion() string {
@@ -3833,6 +4347,86 @@ func (x *StatusResponse) GetTerms() []*Term {
 	return nil
 }
 
+func (x *StatusResponse) GetHistory() *HistoryStatus {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+// HistoryStatus summarizes a node's lock history.
+type HistoryStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How far back it reaches. Absent if its file is not open.
+	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
+	// The size of its file.
+	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The number of periods in which the node missed events.
+	Gaps uint32 `protobuf:"varint,3,opt,name=gaps,proto3" json:"gaps,omitempty"`
+	// False while the node is missing events.
+	Recording     bool `protobuf:"varint,4,opt,name=recording,proto3" json:"recording,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryStatus) Reset() {
+	*x = HistoryStatus{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryStatus) ProtoMessage() {}
+
+func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
+func (*HistoryStatus) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *HistoryStatus) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *HistoryStatus) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetGaps() uint32 {
+	if x != nil {
+		return x.Gaps
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetRecording() bool {
+	if x != nil {
+		return x.Recording
+	}
+	return false
+}
+
 // Term identifies the leader of a Raft term.
 type Term struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -3847,7 +4441,7 @@ type Term struct {
 
 func (x *Term) Reset() {
 	*x = Term{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3859,7 +4453,7 @@ func (x *Term) String() string {
 func (*Term) ProtoMessage() {}
 
 func (x *Term) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3872,7 +4466,7 @@ func (x *Term) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Term.ProtoReflect.Descriptor instead.
 func (*Term) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{44}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Term) GetTerm() uint64 {
@@ -3915,7 +4509,7 @@ type Restored struct {
 
 func (x *Restored) Reset() {
 	*x = Restored{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3927,7 +4521,7 @@ func (x *Restored) String() string {
 func (*Restored) ProtoMessage() {}
 
 func (x *Restored) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3940,7 +4534,7 @@ func (x *Restored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restored.ProtoReflect.Descriptor instead.
 func (*Restored) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{45}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Restored) GetAt() *timestamppb.Timestamp {
@@ -4001,7 +4595,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4013,7 +4607,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4026,7 +4620,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{46}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Member) GetId() string {
@@ -4109,7 +4703,7 @@ type HealthRequest struct {
 
 func (x *HealthRequest) Reset() {
 	*x = HealthRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4715,7 @@ func (x *HealthRequest) String() string {
 func (*HealthRequest) ProtoMessage() {}
 
 func (x *HealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4728,7 @@ func (x *HealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthRequest.ProtoReflect.Descriptor instead.
 func (*HealthRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{47}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *HealthRequest) GetDigestIndex() uint64 {
@@ -4167,7 +4761,7 @@ type HealthResponse struct {
 
 func (x *HealthResponse) Reset() {
 	*x = HealthResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4179,7 +4773,7 @@ func (x *HealthResponse) String() string {
 func (*HealthResponse) ProtoMessage() {}
 
 func (x *HealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4192,7 +4786,7 @@ func (x *HealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthResponse.ProtoReflect.Descriptor instead.
 func (*HealthResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{48}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HealthResponse) GetNodeId() string {
@@ -4272,7 +4866,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4284,7 +4878,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4297,7 +4891,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{49}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Usage) GetOf() string {
@@ -4337,7 +4931,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4349,7 +4943,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4362,7 +4956,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{50}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -4412,7 +5006,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4424,7 +5018,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4437,7 +5031,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{51}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Certificate) GetTo() string {
@@ -4462,7 +5056,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4474,7 +5068,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4487,7 +5081,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{52}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
 }
 
 type WhoAmIResponse struct {
@@ -4502,7 +5096,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4514,7 +5108,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4527,7 +5121,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{53}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -4558,7 +5152,7 @@ type Allowed struct {
 
 func (x *Allowed) Reset() {
 	*x = Allowed{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4570,7 +5164,7 @@ func (x *Allowed) String() string {
 func (*Allowed) ProtoMessage() {}
 
 func (x *Allowed) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4583,7 +5177,7 @@ func (x *Allowed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allowed.ProtoReflect.Descriptor instead.
 func (*Allowed) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{54}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Allowed) GetVerb() string {
@@ -4621,7 +5215,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4633,7 +5227,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4646,7 +5240,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AddMemberRequest) GetId() string {
@@ -4679,7 +5273,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4691,7 +5285,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4704,7 +5298,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AddMemberResponse) GetClusterId() string {
@@ -4723,7 +5317,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4735,7 +5329,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4748,7 +5342,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *PromoteMemberRequest) GetId() string {
@@ -4766,7 +5360,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4778,7 +5372,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4791,7 +5385,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
 }
 
 type RemoveMemberRequest struct {
@@ -4803,7 +5397,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4815,7 +5409,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4828,7 +5422,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -4846,7 +5440,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4858,7 +5452,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4871,7 +5465,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
 }
 
 type TransferLeadershipRequest struct {
@@ -4884,7 +5478,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4896,7 +5490,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4909,7 +5503,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -4928,7 +5522,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5534,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4953,7 +5547,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -4971,7 +5565,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4983,7 +5577,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4996,7 +5590,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
 }
 
 type BackupResponse struct {
@@ -5009,7 +5603,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5021,7 +5615,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5034,7 +5628,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *BackupResponse) GetChunk() []byte {
@@ -5065,7 +5659,7 @@ type KeepAliveResponse_Result struct {
 
 func (x *KeepAliveResponse_Result) Reset() {
 	*x = KeepAliveResponse_Result{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5077,7 +5671,7 @@ func (x *KeepAliveResponse_Result) String() string {
 func (*KeepAliveResponse_Result) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5090,7 +5684,7 @@ func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse_Result.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse_Result) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30, 0}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35, 0}
 }
 
 func (x *KeepAliveResponse_Result) GetLeaseId() uint64 {
@@ -5156,7 +5750,7 @@ type KeepAliveResponse_Request struct {
 
 func (x *KeepAliveResponse_Request) Reset() {
 	*x = KeepAliveResponse_Request{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5168,7 +5762,7 @@ func (x *KeepAliveResponse_Request) String() string {
 func (*KeepAliveResponse_Request) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5181,7 +5775,7 @@ func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse_Request.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse_Request) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30, 1}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35, 1}
 }
 
 func (x *KeepAliveResponse_Request) GetRequestId() uint64 {
@@ -5446,7 +6040,55 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x0fKIND_UNDECLARED\x10\b\x12\x10\n" +
 	"\fKIND_CHANGED\x10\t\x12\x11\n" +
 	"\rKIND_RECALLED\x10\n" +
-	"\"\xf2\x01\n" +
+	"\"\xc4\x02\n" +
+	"\x0eHistoryRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x120\n" +
+	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
+	"\x05until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12*\n" +
+	"\x02at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1b\n" +
+	"\tpage_size\x18\x06 \x01(\x05R\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\a \x01(\tR\tpageToken\x12:\n" +
+	"\vconsistency\x18\b \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\"\xe6\x01\n" +
+	"\x0fHistoryResponse\x123\n" +
+	"\aentries\x18\x01 \x03(\v2\x19.distlock.v1.HistoryEntryR\aentries\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +
+	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12+\n" +
+	"\x04gaps\x18\x04 \x03(\v2\x17.distlock.v1.HistoryGapR\x04gaps\x12\x17\n" +
+	"\anode_id\x18\x05 \x01(\tR\x06nodeId\"\xa0\x05\n" +
+	"\fHistoryEntry\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x19\n" +
+	"\blease_id\x18\x03 \x01(\x04R\aleaseId\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x1c\n" +
+	"\tprincipal\x18\x05 \x01(\tR\tprincipal\x12%\n" +
+	"\x04mode\x18\x06 \x01(\x0e2\x11.distlock.v1.ModeR\x04mode\x127\n" +
+	"\tqueued_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bqueuedAt\x129\n" +
+	"\n" +
+	"granted_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tgrantedAt\x125\n" +
+	"\bended_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\aendedAt\x121\n" +
+	"\x06waited\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\x06waited\x129\n" +
+	"\n" +
+	"waited_for\x18\v \x03(\v2\x1a.distlock.v1.HistoryHolderR\twaitedFor\x12+\n" +
+	"\x05cause\x18\f \x01(\x0e2\x15.distlock.v1.EndCauseR\x05cause\x12\x0e\n" +
+	"\x02by\x18\r \x01(\tR\x02by\x12!\n" +
+	"\fby_principal\x18\x0e \x01(\tR\vbyPrincipal\x12\x16\n" +
+	"\x06reason\x18\x0f \x01(\tR\x06reason\x12\x1f\n" +
+	"\vend_unknown\x18\x10 \x01(\bR\n" +
+	"endUnknown\x12$\n" +
+	"\x0ehanded_over_by\x18\x11 \x01(\x04R\fhandedOverBy\x12\x18\n" +
+	"\acounted\x18\x12 \x01(\x04R\acounted\"Y\n" +
+	"\rHistoryHolder\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1c\n" +
+	"\tprincipal\x18\x03 \x01(\tR\tprincipal\"\x8a\x01\n" +
+	"\n" +
+	"HistoryGap\x120\n" +
+	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
+	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x18\n" +
+	"\acounted\x18\x03 \x01(\x04R\acounted\"\xf2\x01\n" +
 	"\fGrantRequest\x12+\n" +
 	"\x03ttl\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12C\n" +
@@ -5564,7 +6206,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x05actor\x18\x01 \x01(\tR\x05actor\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
 	"\blease_id\x18\x03 \x01(\x04R\aleaseId\"\x0f\n" +
-	"\rStatusRequest\"\x8a\x04\n" +
+	"\rStatusRequest\"\xc0\x04\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1d\n" +
@@ -5585,7 +6227,13 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"started_at\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\x121\n" +
 	"\brestored\x18\x0e \x01(\v2\x15.distlock.v1.RestoredR\brestored\x12\x14\n" +
 	"\x05level\x18\x0f \x01(\rR\x05level\x12'\n" +
-	"\x05terms\x18\x10 \x03(\v2\x11.distlock.v1.TermR\x05terms\"g\n" +
+	"\x05terms\x18\x10 \x03(\v2\x11.distlock.v1.TermR\x05terms\x124\n" +
+	"\ahistory\x18\x11 \x01(\v2\x1a.distlock.v1.HistoryStatusR\ahistory\"\x89\x01\n" +
+	"\rHistoryStatus\x120\n" +
+	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x12\n" +
+	"\x04gaps\x18\x03 \x01(\rR\x04gaps\x12\x1c\n" +
+	"\trecording\x18\x04 \x01(\bR\trecording\"g\n" +
 	"\x04Term\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x123\n" +
@@ -5682,7 +6330,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x18END_CAUSE_FORCE_RELEASED\x10\x04\x12\x18\n" +
 	"\x14END_CAUSE_UNDECLARED\x10\x05\x12\x16\n" +
 	"\x12END_CAUSE_RECALLED\x10\x06\x12\x15\n" +
-	"\x11END_CAUSE_OVERDUE\x10\a2\xf6\a\n" +
+	"\x11END_CAUSE_OVERDUE\x10\a2\xd7\b\n" +
 	"\vLockService\x12b\n" +
 	"\aAcquire\x12\x1b.distlock.v1.AcquireRequest\x1a\x1c.distlock.v1.AcquireResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/locks/acquire\x12b\n" +
 	"\aRelease\x12\x1b.distlock.v1.ReleaseRequest\x1a\x1c.distlock.v1.ReleaseResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/locks/release\x12b\n" +
@@ -5694,7 +6342,8 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\fForceRelease\x12 .distlock.v1.ForceReleaseRequest\x1a!.distlock.v1.ForceReleaseResponse\"\"\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/locks/force-release\x12s\n" +
 	"\vSetMetadata\x12\x1f.distlock.v1.SetMetadataRequest\x1a .distlock.v1.SetMetadataResponse\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/locks/set-metadata\x12^\n" +
 	"\x06Recall\x12\x1a.distlock.v1.RecallRequest\x1a\x1b.distlock.v1.RecallResponse\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/locks/recall\x12Y\n" +
-	"\x05Watch\x12\x19.distlock.v1.WatchRequest\x1a\x1a.distlock.v1.WatchResponse\"\x17\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/locks/watch0\x012\xf8\x03\n" +
+	"\x05Watch\x12\x19.distlock.v1.WatchRequest\x1a\x1a.distlock.v1.WatchResponse\"\x17\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/locks/watch0\x01\x12_\n" +
+	"\aHistory\x12\x1b.distlock.v1.HistoryRequest\x1a\x1c.distlock.v1.HistoryResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/locks/history2\xf8\x03\n" +
 	"\fLeaseService\x12[\n" +
 	"\x05Grant\x12\x19.distlock.v1.GrantRequest\x1a\x1a.distlock.v1.GrantResponse\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/leases/grant\x12l\n" +
 	"\tKeepAlive\x12\x1d.distlock.v1.KeepAliveRequest\x1a\x1e.distlock.v1.KeepAliveResponse\" \x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/leases/keep-alive\x12_\n" +
@@ -5724,7 +6373,7 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 }
 
 var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
+var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
@@ -5757,191 +6406,217 @@ var file_distlock_v1_distlock_proto_goTypes = []any{
 	(*WatchRequest)(nil),               // 28: distlock.v1.WatchRequest
 	(*WatchResponse)(nil),              // 29: distlock.v1.WatchResponse
 	(*Event)(nil),                      // 30: distlock.v1.Event
-	(*GrantRequest)(nil),               // 31: distlock.v1.GrantRequest
-	(*GrantResponse)(nil),              // 32: distlock.v1.GrantResponse
-	(*KeepAliveRequest)(nil),           // 33: distlock.v1.KeepAliveRequest
-	(*KeepAliveResponse)(nil),          // 34: distlock.v1.KeepAliveResponse
-	(*Loss)(nil),                       // 35: distlock.v1.Loss
-	(*RevokeRequest)(nil),              // 36: distlock.v1.RevokeRequest
-	(*RevokeResponse)(nil),             // 37: distlock.v1.RevokeResponse
-	(*GetLeaseRequest)(nil),            // 38: distlock.v1.GetLeaseRequest
-	(*GetLeaseResponse)(nil),           // 39: distlock.v1.GetLeaseResponse
-	(*ListLeasesRequest)(nil),          // 40: distlock.v1.ListLeasesRequest
-	(*ListLeasesResponse)(nil),         // 41: distlock.v1.ListLeasesResponse
-	(*Lease)(nil),                      // 42: distlock.v1.Lease
-	(*Problem)(nil),                    // 43: distlock.v1.Problem
-	(*Obstacle)(nil),                   // 44: distlock.v1.Obstacle
-	(*Link)(nil),                       // 45: distlock.v1.Link
-	(*StatusRequest)(nil),              // 46: distlock.v1.StatusRequest
-	(*StatusResponse)(nil),             // 47: distlock.v1.StatusResponse
-	(*Term)(nil),                       // 48: distlock.v1.Term
-	(*Restored)(nil),                   // 49: distlock.v1.Restored
-	(*Member)(nil),                     // 50: distlock.v1.Member
-	(*HealthRequest)(nil),              // 51: distlock.v1.HealthRequest
-	(*HealthResponse)(nil),             // 52: distlock.v1.HealthResponse
-	(*Usage)(nil),                      // 53: distlock.v1.Usage
-	(*Disk)(nil),                       // 54: distlock.v1.Disk
-	(*Certificate)(nil),                // 55: distlock.v1.Certificate
-	(*WhoAmIRequest)(nil),              // 56: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 57: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 58: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 59: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 60: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 61: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 62: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 63: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 64: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 65: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 66: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 67: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 68: distlock.v1.BackupResponse
-	nil,                                // 69: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 70: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 71: distlock.v1.Holder.MetadataEntry
-	nil,                                // 72: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 73: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 74: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 75: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 76: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 77: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 78: google.protobuf.Timestamp
+	(*HistoryRequest)(nil),             // 31: distlock.v1.HistoryRequest
+	(*HistoryResponse)(nil),            // 32: distlock.v1.HistoryResponse
+	(*HistoryEntry)(nil),               // 33: distlock.v1.HistoryEntry
+	(*HistoryHolder)(nil),              // 34: distlock.v1.HistoryHolder
+	(*HistoryGap)(nil),                 // 35: distlock.v1.HistoryGap
+	(*GrantRequest)(nil),               // 36: distlock.v1.GrantRequest
+	(*GrantResponse)(nil),              // 37: distlock.v1.GrantResponse
+	(*KeepAliveRequest)(nil),           // 38: distlock.v1.KeepAliveRequest
+	(*KeepAliveResponse)(nil),          // 39: distlock.v1.KeepAliveResponse
+	(*Loss)(nil),                       // 40: distlock.v1.Loss
+	(*RevokeRequest)(nil),              // 41: distlock.v1.RevokeRequest
+	(*RevokeResponse)(nil),             // 42: distlock.v1.RevokeResponse
+	(*GetLeaseRequest)(nil),            // 43: distlock.v1.GetLeaseRequest
+	(*GetLeaseResponse)(nil),           // 44: distlock.v1.GetLeaseResponse
+	(*ListLeasesRequest)(nil),          // 45: distlock.v1.ListLeasesRequest
+	(*ListLeasesResponse)(nil),         // 46: distlock.v1.ListLeasesResponse
+	(*Lease)(nil),                      // 47: distlock.v1.Lease
+	(*Problem)(nil),                    // 48: distlock.v1.Problem
+	(*Obstacle)(nil),                   // 49: distlock.v1.Obstacle
+	(*Link)(nil),                       // 50: distlock.v1.Link
+	(*StatusRequest)(nil),              // 51: distlock.v1.StatusRequest
+	(*StatusResponse)(nil),             // 52: distlock.v1.StatusResponse
+	(*HistoryStatus)(nil),              // 53: distlock.v1.HistoryStatus
+	(*Term)(nil),                       // 54: distlock.v1.Term
+	(*Restored)(nil),                   // 55: distlock.v1.Restored
+	(*Member)(nil),                     // 56: distlock.v1.Member
+	(*HealthRequest)(nil),              // 57: distlock.v1.HealthRequest
+	(*HealthResponse)(nil),             // 58: distlock.v1.HealthResponse
+	(*Usage)(nil),                      // 59: distlock.v1.Usage
+	(*Disk)(nil),                       // 60: distlock.v1.Disk
+	(*Certificate)(nil),                // 61: distlock.v1.Certificate
+	(*WhoAmIRequest)(nil),              // 62: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 63: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 64: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 65: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 66: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 67: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 68: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 69: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 70: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 71: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 72: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 73: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 74: distlock.v1.BackupResponse
+	nil,                                // 75: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 76: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 77: distlock.v1.Holder.MetadataEntry
+	nil,                                // 78: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 79: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 80: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 81: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 82: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 83: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 84: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	77,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	77,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	77,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	69,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	77,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	83,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	83,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	83,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	75,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	83,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
 	6,   // 6: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	77,  // 7: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	83,  // 7: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 8: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
 	7,   // 9: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	78,  // 10: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	77,  // 11: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
-	70,  // 12: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	77,  // 13: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	77,  // 14: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	84,  // 10: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	83,  // 11: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	76,  // 12: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	83,  // 13: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	83,  // 14: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
 	0,   // 15: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
 	21,  // 16: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
 	0,   // 17: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
 	21,  // 18: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
 	22,  // 19: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
 	23,  // 20: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	77,  // 21: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	83,  // 21: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
 	1,   // 22: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	78,  // 23: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	71,  // 24: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	77,  // 25: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	84,  // 23: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	77,  // 24: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	83,  // 25: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
 	14,  // 26: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	77,  // 27: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	77,  // 28: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	83,  // 27: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	83,  // 28: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 29: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	78,  // 30: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	72,  // 31: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	84,  // 30: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	78,  // 31: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
 	14,  // 32: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
 	30,  // 33: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
 	3,   // 34: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
 	1,   // 35: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
 	2,   // 36: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	78,  // 37: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	77,  // 38: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	77,  // 39: distlock.v1.Event.within:type_name -> google.protobuf.Duration
-	77,  // 40: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	73,  // 41: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	77,  // 42: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	74,  // 43: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	75,  // 44: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
-	2,   // 45: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
-	0,   // 46: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
-	42,  // 47: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
-	0,   // 48: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
-	42,  // 49: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	77,  // 50: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	77,  // 51: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	76,  // 52: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	78,  // 53: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
-	6,   // 54: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
-	2,   // 55: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	78,  // 56: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
-	44,  // 57: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
-	45,  // 58: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
-	22,  // 59: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
-	23,  // 60: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	77,  // 61: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	50,  // 62: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	78,  // 63: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
-	49,  // 64: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
-	48,  // 65: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
-	78,  // 66: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	78,  // 67: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	78,  // 68: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	77,  // 69: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	78,  // 70: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	53,  // 71: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	54,  // 72: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	55,  // 73: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	77,  // 74: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	77,  // 75: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	78,  // 76: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	58,  // 77: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	77,  // 78: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	43,  // 79: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	35,  // 80: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	14,  // 81: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	77,  // 82: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	43,  // 83: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	4,   // 84: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	8,   // 85: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	15,  // 86: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	17,  // 87: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	19,  // 88: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	24,  // 89: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	26,  // 90: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	10,  // 91: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	12,  // 92: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	28,  // 93: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	31,  // 94: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	33,  // 95: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	36,  // 96: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	38,  // 97: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	40,  // 98: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	46,  // 99: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	51,  // 100: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	56,  // 101: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	59,  // 102: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	61,  // 103: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	63,  // 104: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	65,  // 105: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	67,  // 106: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	5,   // 107: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	9,   // 108: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	16,  // 109: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	18,  // 110: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	20,  // 111: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	25,  // 112: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	27,  // 113: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	11,  // 114: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	13,  // 115: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	29,  // 116: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	32,  // 117: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	34,  // 118: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	37,  // 119: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	39,  // 120: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	41,  // 121: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	47,  // 122: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	52,  // 123: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	57,  // 124: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	60,  // 125: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	62,  // 126: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	64,  // 127: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	66,  // 128: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	68,  // 129: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	107, // [107:130] is the sub-list for method output_type
-	84,  // [84:107] is the sub-list for method input_type
-	84,  // [84:84] is the sub-list for extension type_name
-	84,  // [84:84] is the sub-list for extension extendee
-	0,   // [0:84] is the sub-list for field type_name
+	84,  // 37: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	83,  // 38: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	83,  // 39: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	84,  // 40: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	84,  // 41: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	84,  // 42: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	0,   // 43: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
+	33,  // 44: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
+	84,  // 45: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	35,  // 46: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
+	1,   // 47: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
+	84,  // 48: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	84,  // 49: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	84,  // 50: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	83,  // 51: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	34,  // 52: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
+	2,   // 53: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
+	84,  // 54: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	84,  // 55: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	83,  // 56: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	79,  // 57: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	83,  // 58: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	80,  // 59: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	81,  // 60: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	2,   // 61: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
+	0,   // 62: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
+	47,  // 63: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
+	0,   // 64: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
+	47,  // 65: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
+	83,  // 66: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	83,  // 67: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	82,  // 68: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	84,  // 69: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	6,   // 70: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
+	2,   // 71: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
+	84,  // 72: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	49,  // 73: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
+	50,  // 74: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
+	22,  // 75: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
+	23,  // 76: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
+	83,  // 77: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	56,  // 78: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
+	84,  // 79: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	55,  // 80: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
+	54,  // 81: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
+	53,  // 82: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
+	84,  // 83: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	84,  // 84: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	84,  // 85: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	84,  // 86: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	83,  // 87: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	84,  // 88: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	59,  // 89: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	60,  // 90: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	61,  // 91: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	83,  // 92: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	83,  // 93: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	84,  // 94: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	64,  // 95: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	83,  // 96: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	48,  // 97: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	40,  // 98: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	14,  // 99: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	83,  // 100: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	48,  // 101: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	4,   // 102: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	8,   // 103: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	15,  // 104: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	17,  // 105: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	19,  // 106: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	24,  // 107: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	26,  // 108: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	10,  // 109: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	12,  // 110: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	28,  // 111: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	31,  // 112: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	36,  // 113: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	38,  // 114: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	41,  // 115: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	43,  // 116: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	45,  // 117: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	51,  // 118: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	57,  // 119: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	62,  // 120: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	65,  // 121: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	67,  // 122: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	69,  // 123: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	71,  // 124: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	73,  // 125: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	5,   // 126: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	9,   // 127: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	16,  // 128: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	18,  // 129: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	20,  // 130: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	25,  // 131: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	27,  // 132: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	11,  // 133: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	13,  // 134: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	29,  // 135: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	32,  // 136: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	37,  // 137: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	39,  // 138: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	42,  // 139: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	44,  // 140: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	46,  // 141: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	52,  // 142: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	58,  // 143: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	63,  // 144: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	66,  // 145: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	68,  // 146: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	70,  // 147: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	72,  // 148: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	74,  // 149: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	126, // [126:150] is the sub-list for method output_type
+	102, // [102:126] is the sub-list for method input_type
+	102, // [102:102] is the sub-list for extension type_name
+	102, // [102:102] is the sub-list for extension extendee
+	0,   // [0:102] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -5955,7 +6630,7 @@ func file_distlock_v1_distlock_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   73,
+			NumMessages:   79,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -329,6 +329,112 @@ class HeldLock(_message.Message):
     slots: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, name: _Optional[str] = ..., floor: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ...) -> None: ...
 
+class HistoryEntry(_message.Message):
+    __slots__ = ["by", "by_principal", "cause", "counted", "end_unknown", "ended_at", "granted_at", "handed_over_by", "lease_id", "mode", "name", "owner", "principal", "queued_at", "reason", "token", "waited", "waited_for"]
+    BY_FIELD_NUMBER: _ClassVar[int]
+    BY_PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_FIELD_NUMBER: _ClassVar[int]
+    ENDED_AT_FIELD_NUMBER: _ClassVar[int]
+    END_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
+    GRANTED_AT_FIELD_NUMBER: _ClassVar[int]
+    HANDED_OVER_BY_FIELD_NUMBER: _ClassVar[int]
+    LEASE_ID_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    QUEUED_AT_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    WAITED_FIELD_NUMBER: _ClassVar[int]
+    WAITED_FOR_FIELD_NUMBER: _ClassVar[int]
+    by: str
+    by_principal: str
+    cause: EndCause
+    counted: int
+    end_unknown: bool
+    ended_at: _timestamp_pb2.Timestamp
+    granted_at: _timestamp_pb2.Timestamp
+    handed_over_by: int
+    lease_id: int
+    mode: Mode
+    name: str
+    owner: str
+    principal: str
+    queued_at: _timestamp_pb2.Timestamp
+    reason: str
+    token: int
+    waited: _duration_pb2.Duration
+    waited_for: _containers.RepeatedCompositeFieldContainer[HistoryHolder]
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., queued_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., waited: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waited_for: _Optional[_Iterable[_Union[HistoryHolder, _Mapping]]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., end_unknown: bool = ..., handed_over_by: _Optional[int] = ..., counted: _Optional[int] = ...) -> None: ...
+
+class HistoryGap(_message.Message):
+    __slots__ = ["counted", "since", "until"]
+    COUNTED_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_FIELD_NUMBER: _ClassVar[int]
+    counted: int
+    since: _timestamp_pb2.Timestamp
+    until: _timestamp_pb2.Timestamp
+    def __init__(self, since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., counted: _Optional[int] = ...) -> None: ...
+
+class HistoryHolder(_message.Message):
+    __slots__ = ["owner", "principal", "token"]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    owner: str
+    principal: str
+    token: int
+    def __init__(self, token: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ...) -> None: ...
+
+class HistoryRequest(_message.Message):
+    __slots__ = ["at", "consistency", "name", "page_size", "page_token", "prefix", "since", "until"]
+    AT_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_FIELD_NUMBER: _ClassVar[int]
+    at: _timestamp_pb2.Timestamp
+    consistency: Consistency
+    name: str
+    page_size: int
+    page_token: str
+    prefix: str
+    since: _timestamp_pb2.Timestamp
+    until: _timestamp_pb2.Timestamp
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ...) -> None: ...
+
+class HistoryResponse(_message.Message):
+    __slots__ = ["entries", "gaps", "next_page_token", "node_id", "since"]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedCompositeFieldContainer[HistoryEntry]
+    gaps: _containers.RepeatedCompositeFieldContainer[HistoryGap]
+    next_page_token: str
+    node_id: str
+    since: _timestamp_pb2.Timestamp
+    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ...) -> None: ...
+
+class HistoryStatus(_message.Message):
+    __slots__ = ["bytes", "gaps", "recording", "since"]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    RECORDING_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    bytes: int
+    gaps: int
+    recording: bool
+    since: _timestamp_pb2.Timestamp
+    def __init__(self, since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., bytes: _Optional[int] = ..., gaps: _Optional[int] = ..., recording: bool = ...) -> None: ...
+
 class Hold(_message.Message):
     __slots__ = ["granted_at", "hold_at_most", "lease_id", "locks", "mode", "permits", "request_id", "token", "ttl"]
     GRANTED_AT_FIELD_NUMBER: _ClassVar[int]
@@ -801,8 +907,9 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ["cluster_id", "in_memory", "last_token", "leader", "leases", "level", "locks", "members", "node_id", "restored", "revision", "started_at", "term", "terms", "version", "waiters"]
+    __slots__ = ["cluster_id", "history", "in_memory", "last_token", "leader", "leases", "level", "locks", "members", "node_id", "restored", "revision", "started_at", "term", "terms", "version", "waiters"]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     IN_MEMORY_FIELD_NUMBER: _ClassVar[int]
     LAST_TOKEN_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
@@ -819,6 +926,7 @@ class StatusResponse(_message.Message):
     VERSION_FIELD_NUMBER: _ClassVar[int]
     WAITERS_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
+    history: HistoryStatus
     in_memory: bool
     last_token: int
     leader: str
@@ -834,7 +942,7 @@ class StatusResponse(_message.Message):
     terms: _containers.RepeatedCompositeFieldContainer[Term]
     version: str
     waiters: int
-    def __init__(self, version: _Optional[str] = ..., node_id: _Optional[str] = ..., cluster_id: _Optional[str] = ..., leader: _Optional[str] = ..., term: _Optional[int] = ..., revision: _Optional[int] = ..., last_token: _Optional[int] = ..., leases: _Optional[int] = ..., locks: _Optional[int] = ..., waiters: _Optional[int] = ..., in_memory: bool = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., started_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., restored: _Optional[_Union[Restored, _Mapping]] = ..., level: _Optional[int] = ..., terms: _Optional[_Iterable[_Union[Term, _Mapping]]] = ...) -> None: ...
+    def __init__(self, version: _Optional[str] = ..., node_id: _Optional[str] = ..., cluster_id: _Optional[str] = ..., leader: _Optional[str] = ..., term: _Optional[int] = ..., revision: _Optional[int] = ..., last_token: _Optional[int] = ..., leases: _Optional[int] = ..., locks: _Optional[int] = ..., waiters: _Optional[int] = ..., in_memory: bool = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., started_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., restored: _Optional[_Union[Restored, _Mapping]] = ..., level: _Optional[int] = ..., terms: _Optional[_Iterable[_Union[Term, _Mapping]]] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ...) -> None: ...
 
 class Term(_message.Message):
     __slots__ = ["leader", "seen_at", "term"]

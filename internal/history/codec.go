@@ -1,0 +1,133 @@
+package history
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"slices"
+)
+
+// coder either encodes or decodes a value, so that one function describes both directions. A value
+// ends with a checksum of its key and itself, because bbolt has none.
+type coder struct {
+	buf      []byte
+	decoding bool
+	recent   []string // the strings that later ones may refer to
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func checksum(key, value []byte) uint32 {
+	return crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
+}
+
+func encode(key []byte, code func(*coder)) []byte {
+	c := coder{buf: make([]byte, 0, 96)}
+	code(&c)
+	return binary.BigEndian.AppendUint32(c.buf, checksum(key, c.buf))
+}
+
+// decode is the reverse of encode. Errors: errDamaged.
+func decode(key, value []byte, code func(*coder)) error {
+	n := len(value) - crc32.Size
+	if n < 0 || checksum(key, value[:n]) != binary.BigEndian.Uint32(value[n:]) {
+		return fmt.Errorf("%w: wrong checksum", errDamaged)
+	}
+	code(&coder{buf: value[:n], decoding: true})
+	return nil
+}
+
+type integer interface {
+	~int | ~int64 | ~uint8 | ~uint64
+}
+
+// number codes an integer as an unsigned varint. Like all functions here, it does not write to v
+// while encoding.
+func number[T integer](c *coder, v *T) {
+	if !c.decoding {
+		c.buf = binary.AppendUvarint(c.buf, uint64(*v))
+		return
+	}
+	n, size := binary.Uvarint(c.buf)
+	*v, c.buf = T(n), c.buf[size:]
+}
+
+// delta codes an integer as its difference from a nearby one.
+func delta[T integer](c *coder, v *T, base T) {
+	if !c.decoding {
+		c.buf = binary.AppendVarint(c.buf, int64(*v-base))
+		return
+	}
+	n, size := binary.Varint(c.buf)
+	*v, c.buf = base+T(n), c.buf[size:]
+}
+
+// offset codes a stamp that is either 0 or at least base.
+func (c *coder) offset(v *int64, base int64) {
+	var n int64
+	if *v != 0 {
+		n = *v - base + 1
+	}
+	if number(c, &n); c.decoding && n != 0 {
+		*v = base + n - 1
+	}
+}
+
+func (c *coder) flags(flags ...*bool) {
+	var bits uint8
+	for i, f := range flags {
+		if *f {
+			bits |= 1 << i
+		}
+	}
+	if number(c, &bits); c.decoding {
+		for i, f := range flags {
+			*f = bits>>i&1 == 1
+		}
+	}
+}
+
+// maxRecent limits the strings that are remembered, so that a reference takes one byte.
+const maxRecent = 64
+
+// text codes each string as twice its length followed by its bytes or, if it is among the recent
+// ones, as twice its index plus one.
+func (c *coder) text(texts ...*string) {
+	for _, s := range texts {
+		n := 2 * len(*s)
+		if i := slices.Index(c.recent, *s); i >= 0 {
+			n = 2*i + 1
+		}
+		switch number(c, &n); {
+		case n%2 == 1 && c.decoding:
+			*s = c.recent[n/2]
+		case n%2 == 1:
+		case c.decoding:
+			*s, c.buf = string(c.buf[:n/2]), c.buf[n/2:]
+		default:
+			c.buf = append(c.buf, *s...)
+		}
+		if n%2 == 0 && n > 0 && len(c.recent) < maxRecent {
+			c.recent = append(c.recent, *s)
+		}
+	}
+}
+
+func list[T any](c *coder, items *[]T, code func(*T, *coder)) {
+	n := len(*items)
+	if number(c, &n); c.decoding && n > 0 {
+		*items = make([]T, n)
+	}
+	for i := range *items {
+		code(&(*items)[i], c)
+	}
+}
+
+// optional codes whether a pointer is set, and reports that.
+func optional[T any](c *coder, p **T) bool {
+	set := *p != nil
+	if c.flags(&set); c.decoding && set {
+		*p = new(T)
+	}
+	return set
+}

@@ -1,0 +1,111 @@
+package history
+
+import (
+	"encoding/binary"
+
+	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// Entry describes one acquisition on one lock: its wait, its hold, or both. Times are stamps of the
+// log, in nanoseconds since 1970.
+type Entry struct {
+	Name string
+	Holder
+	Lease machine.LeaseID
+	Mode  machine.Mode
+
+	Queued  bool  // Start is when it joined the queue
+	Start   int64 // when it joined the queue or was granted
+	Granted int64 // set if Token is
+	End     int64 // set if Cause or EndUnknown is
+
+	// WaitedFor lists up to maxWaitedFor holders from when it joined the queue, and then the holder
+	// whose end allowed the grant.
+	WaitedFor []Holder
+	HandedBy  fence.Token
+
+	Cause                   machine.EndCause // 0 unless its end was recorded
+	By, ByPrincipal, Reason string
+	// EndUnknown means that it was still open when a gap began, and End is that time.
+	EndUnknown bool
+
+	// Counted is the number of short holds between Start and End that this entry replaces. Such an
+	// entry has no holder.
+	Counted uint64
+
+	order uint64 // breaks ties between equal starts: the first event's revision, or see foundInView
+}
+
+// Holder identifies a hold. A waiter has no token.
+type Holder struct {
+	Token            fence.Token
+	Owner, Principal string
+}
+
+// IsOpen reports whether the hold or wait has not ended.
+func (e *Entry) IsOpen() bool { return e.Cause == 0 && !e.EndUnknown }
+
+// endInGap ends an entry at the last time at which it is known to have been open.
+func (e *Entry) endInGap(gapStart int64) {
+	e.End, e.EndUnknown = max(gapStart, e.Start, e.Granted), true
+}
+
+// A key is a lock's name, a zero byte, and a fixed count of big-endian numbers. The keys of one
+// lock are therefore adjacent, and sorted by those numbers.
+func appendKey(key []byte, name string, numbers ...uint64) []byte {
+	key = append(append(key, name...), 0)
+	for _, n := range numbers {
+		key = binary.BigEndian.AppendUint64(key, n)
+	}
+	return key
+}
+
+// splitKey parses a key that has len(numbers) numbers. It panics if the key is too short.
+func splitKey(key []byte, numbers ...*uint64) (name []byte) {
+	end := len(key) - 8*len(numbers)
+	for i, n := range numbers {
+		*n = binary.BigEndian.Uint64(key[end+8*i:])
+	}
+	return key[:end-1]
+}
+
+// Position returns the key by which entries are listed.
+func (e *Entry) Position() []byte { return appendKey(nil, e.Name, uint64(e.Start), e.order) }
+
+// openKey returns the key of an open entry. A lock's waiters sort before its holders.
+func openKey(name string, token fence.Token, id acquisitionID) []byte {
+	return appendKey(nil, name, uint64(token), uint64(id.lease), uint64(id.request))
+}
+
+func splitOpenKey(key []byte) (name string, id acquisitionID) {
+	return string(splitKey(key, new(uint64), (*uint64)(&id.lease), (*uint64)(&id.request))), id
+}
+
+// code encodes or decodes the fields that are not in the position. The duration comes first, so
+// that a scan can read it alone.
+func (e *Entry) code(c *coder) {
+	c.offset(&e.End, e.Start)
+	c.offset(&e.Granted, e.Start)
+	e.Holder.code(c)
+	number(c, &e.Lease)
+	number(c, &e.Mode)
+	number(c, &e.HandedBy)
+	number(c, &e.Cause)
+	number(c, &e.Counted)
+	c.flags(&e.Queued, &e.EndUnknown)
+	c.text(&e.By, &e.ByPrincipal, &e.Reason)
+	list(c, &e.WaitedFor, (*Holder).code)
+}
+
+func (h *Holder) code(c *coder) {
+	number(c, &h.Token)
+	c.text(&h.Owner, &h.Principal)
+}
+
+// codeOpen is like code, for an entry that is stored under its openKey.
+func (e *Entry) codeOpen(c *coder) {
+	number(c, &e.Start)
+	number(c, &e.order)
+	e.code(c)
+}

@@ -1,0 +1,144 @@
+package history
+
+import (
+	"context"
+	"errors"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// foundInView marks the order of an entry whose first event was missed. The other bits are its
+// queue position, which is never above that event's revision.
+const foundInView = 1 << 63
+
+// reconcile marks a gap up to the view's revision, and makes the open entries match the view. It
+// takes many transactions, and may be repeated with a later view if it is interrupted.
+func (f *file) reconcile(ctx context.Context, view *machine.View) error {
+	err := f.update(func(t *txn) error {
+		t.InGap, t.Revision, t.EventsFrom = true, view.Revision(), view.Revision()+1
+		return nil
+	})
+	if err == nil {
+		err = f.openMissed(ctx, view)
+	}
+	if err == nil {
+		err = f.endMissed(ctx, view)
+	}
+	if err != nil {
+		return err
+	}
+	return f.update(func(t *txn) error {
+		t.endGap(f.cfg.Clock.Now().UnixNano())
+		return nil
+	})
+}
+
+// openMissed adds the holds and waits that began during the gap.
+func (f *file) openMissed(ctx context.Context, view *machine.View) error {
+	type lockParty struct {
+		name string
+		machine.Party
+	}
+	var chunk []lockParty
+	write := func(t *txn) error {
+		for _, p := range chunk {
+			if err := t.openParty(p.name, p.Party); err != nil {
+				return err
+			}
+		}
+		return ctx.Err()
+	}
+	bytes := 0
+	for name, p := range view.AllParties {
+		chunk, bytes = append(chunk, lockParty{name, p}), bytes+entryBytes+len(name)+len(p.Owner)+len(p.Principal)
+		if bytes < f.txnBytes() {
+			continue
+		}
+		if err := f.update(write); err != nil {
+			return err
+		}
+		chunk, bytes = chunk[:0], 0
+	}
+	return f.update(write)
+}
+
+func (t *txn) openParty(name string, p machine.Party) (err error) {
+	id := acquisitionID{p.Lease, p.Request}
+	if t.open.Get(openKey(name, p.Token, id)) != nil {
+		return nil
+	}
+	e := &Entry{
+		Name: name, Holder: Holder{Owner: p.Owner, Principal: p.Principal}, Lease: p.Lease, Mode: p.Mode,
+		Queued: p.Token == 0, Start: p.Since, order: foundInView | p.Position,
+	}
+	if p.Token != 0 {
+		if t.open.Get(openKey(name, 0, id)) != nil { // it was granted during the gap
+			if e, err = t.removeOpen(name, 0, id); err != nil {
+				return err
+			}
+		}
+		e.Token, e.Granted, e.HandedBy = p.Token, max(p.Since, e.Start), p.HandedBy
+	}
+	return t.putOpen(e, id)
+}
+
+// endMissed ends the open entries that are not in the view.
+func (f *file) endMissed(ctx context.Context, view *machine.View) error {
+	for from := []byte{}; from != nil; {
+		var next []byte
+		err := f.update(func(t *txn) (err error) {
+			next, err = t.endMissedFrom(from, view)
+			return errors.Join(err, ctx.Err())
+		})
+		if err != nil {
+			return err
+		}
+		from = next
+	}
+	return nil
+}
+
+// endMissedFrom checks one transaction's worth of entries, and returns the next key or nil.
+func (t *txn) endMissedFrom(from []byte, view *machine.View) (next []byte, err error) {
+	var ended [][]byte
+	c := t.open.Cursor()
+	key, value := c.Seek(from)
+	for bytes := 0; key != nil && bytes < t.file.txnBytes(); key, value = c.Next() {
+		bytes += len(key) + len(value)
+		e, id, err := decodeOpen(key, value)
+		if err != nil {
+			return nil, err
+		}
+		if view.IsActive(id.lease, id.request, e.Token) {
+			continue
+		}
+		e.endInGap(t.Stamp)
+		if err := t.putEnded(e); err != nil {
+			return nil, err
+		}
+		ended = append(ended, key)
+	}
+	next = append(next, key...)
+	for _, key := range ended {
+		if err := t.open.Delete(key); err != nil {
+			return nil, err
+		}
+	}
+	return next, nil
+}
+
+// adoptIdentity prepares a file without open entries for another log, whose revisions may repeat
+// those of the old one.
+func (t *txn) adoptIdentity() error {
+	t.Identity = t.file.cfg.Identity
+	all, err := t.allSegments()
+	for _, s := range all {
+		s.Revision = 0
+		err = errors.Join(err, s.bucket.Put(headerKey, encode(s.key, s.code)))
+	}
+	if err = errors.Join(err, t.tx.DeleteBucket(eventsBucket)); err != nil {
+		return err
+	}
+	t.events, err = t.tx.CreateBucket(eventsBucket)
+	return err
+}

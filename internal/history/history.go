@@ -1,0 +1,162 @@
+// Package history records who held and waited for each lock, in one bbolt file per member. It
+// derives everything from the state machine's events, on its own goroutine:
+//
+//	Store.Apply -> queue -> recorder -> window -> file <- Query, Events
+//
+// Applying a batch only appends to the queue. The recorder collects a second of events in a
+// window, which counts short holds at high rates, and writes the window in one transaction along
+// with its last revision. Events that the log replays after a restart are therefore skipped.
+//
+// Events can be missed: the queue overflows, a write fails, or a snapshot replaces the state. The
+// recorder then marks a gap, and reconciles its open entries with a view of the state.
+//
+// The history is not an audit log. Anyone who can write to the data directory can change it.
+package history
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+	"go.uber.org/zap"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// Config configures a History. All exported fields are required.
+type Config struct {
+	Path string
+	// Identity names the log that the events come from. Revisions of different logs are unrelated,
+	// so a new identity starts a gap.
+	Identity string
+	MaxAge   time.Duration
+	MaxBytes int64 // at least MinBytes
+	// DiskSpace returns the free space and the size of the file system; both are 0 if unknown.
+	DiskSpace func() (free, size uint64)
+	Clock     clockwork.Clock
+	Logger    *zap.Logger
+
+	beforeCommit func() error // lets tests stall or fail the disk
+}
+
+// MinBytes is the lowest size limit.
+const MinBytes = 1 << 20
+
+// ErrUnreadable means that the history file is not open or is damaged.
+var ErrUnreadable = errors.New("the lock history of this member cannot be read")
+
+// History is one member's lock history. All methods are safe for concurrent use.
+type History struct {
+	cfg      Config
+	queue    queue
+	file     file
+	progress atomic.Pointer[progress]
+	readers  chan struct{} // limits concurrent reads, to leave CPU time for grants
+	hurry    chan struct{} // asks the recorder to write its window now
+	stop     func()
+	done     chan struct{} // closed when the recorder has exited
+}
+
+// progress is the recorder's state after its latest attempt to write.
+type progress struct {
+	meta
+	bytes    int64
+	open     bool // meta was read from the file
+	failing  bool
+	replaced chan struct{} // closed when a newer value is published
+}
+
+// covers reports whether the file is up to date with a revision.
+func (p *progress) covers(revision uint64) bool { return p.open && !p.InGap && p.Revision >= revision }
+
+// New returns a history that queues events until Start is called.
+func New() *History {
+	h := &History{readers: make(chan struct{}, 2), hurry: make(chan struct{}, 1), done: make(chan struct{})}
+	h.queue.wake = make(chan struct{}, 1)
+	h.progress.Store(&progress{replaced: make(chan struct{})})
+	return h
+}
+
+// Start starts recording. The caller must hold the data directory's lock. The recorder calls
+// resume after it has missed events, and resume must call Restored with the current state. Start
+// cannot fail, because the server must work without its history.
+func (h *History) Start(cfg Config, resume func()) {
+	ctx, stop := context.WithCancel(context.Background())
+	h.cfg, h.file.cfg, h.stop = cfg, cfg, stop
+	go func() {
+		defer close(h.done)
+		(&recorder{History: h, resume: resume}).run(ctx)
+	}()
+}
+
+// Close writes the queued events and closes the file. If the disk hangs, it stops waiting when ctx
+// is done.
+func (h *History) Close(ctx context.Context) {
+	h.stop()
+	select {
+	case <-h.done:
+	case <-ctx.Done():
+	}
+}
+
+// Applied queues the events of a batch, which must not be empty. It never waits for the disk.
+func (h *History) Applied(events []machine.Event) { h.queue.addEvents(events) }
+
+// Restored queues the state from which the following events continue.
+func (h *History) Restored(view *machine.View) { h.queue.addView(view) }
+
+// Status summarizes a history.
+type Status struct {
+	Since     int64 // how far back it reaches; 0 if the file is not open
+	Bytes     int64
+	Gaps      int
+	Recording bool
+}
+
+// Status returns the state after the latest write. It does not wait for the disk.
+func (h *History) Status() Status {
+	p := h.progress.Load()
+	s := Status{Bytes: p.bytes, Recording: !p.failing && !p.InGap && !h.queue.isDropping()}
+	if p.open {
+		s.Since = h.reach(&p.meta)
+		s.Gaps = len(overlapping(p.Gaps, s.Since, forever))
+	}
+	return s
+}
+
+// reach returns the earliest time for which queries are answered.
+func (h *History) reach(m *meta) int64 {
+	return max(m.Since, h.cfg.Clock.Now().UnixNano()-int64(h.cfg.MaxAge))
+}
+
+// maxCatchUp is how long a read waits for the recorder.
+const maxCatchUp = 2 * flushInterval
+
+// catchUp waits briefly until the file has every event that was applied before the call, and
+// returns the revision of the last such event.
+func (h *History) catchUp(ctx context.Context) (revision uint64, err error) {
+	revision = h.queue.lastRevision()
+	timer := h.cfg.Clock.NewTimer(maxCatchUp)
+	defer timer.Stop()
+	for p := h.progress.Load(); !p.covers(revision) && !p.failing; p = h.progress.Load() {
+		signal(h.hurry)
+		select {
+		case <-p.replaced:
+		case <-timer.Chan():
+			return revision, nil
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
+	}
+	return revision, nil
+}
+
+// signal sends on a channel with a buffer of one, unless a signal is already pending.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,82 @@
+package history
+
+import (
+	"sync"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+const (
+	// maxQueued limits the queue to about 50 MiB, which is two seconds of events at the highest rates.
+	maxQueued = 1 << 18
+	// wakeAt is the number of queued events that wakes the recorder before its next write is due.
+	wakeAt = 1 << 12
+)
+
+// queue passes batches and views to the recorder, in order. After an overflow, it drops all events
+// until the next view.
+type queue struct {
+	wake chan struct{}
+
+	mu       sync.Mutex
+	items    []item
+	events   int    // in items
+	revision uint64 // of the last event or view, even if it was dropped
+	dropping bool
+}
+
+// item is either a batch's events or a view.
+type item struct {
+	events []machine.Event
+	view   *machine.View
+}
+
+func (q *queue) addEvents(events []machine.Event) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.revision = events[len(events)-1].Revision
+	if q.dropping = q.dropping || q.events >= maxQueued; q.dropping {
+		return
+	}
+	q.items = append(q.items, item{events: events})
+	if q.events += len(events); q.events >= wakeAt {
+		signal(q.wake)
+	}
+}
+
+func (q *queue) addView(view *machine.View) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if n := len(q.items); n > 0 && q.items[n-1].view != nil { // a view can keep a whole state in memory
+		q.items = q.items[:n-1]
+	}
+	q.items, q.revision, q.dropping = append(q.items, item{view: view}), view.Revision(), false
+	signal(q.wake)
+}
+
+// drain empties the queue, and reports whether events after the returned items were dropped.
+func (q *queue) drain() (items []item, dropped bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	items, q.items, q.events = q.items, nil, 0
+	return items, q.dropping
+}
+
+// drop empties the queue, and drops all events until the next view.
+func (q *queue) drop() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.items, q.events, q.dropping = nil, 0, true
+}
+
+func (q *queue) isDropping() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.dropping
+}
+
+func (q *queue) lastRevision() uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.revision
+}

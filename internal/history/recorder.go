@@ -1,0 +1,206 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+const (
+	flushInterval = time.Second
+	trimInterval  = time.Minute
+	// restFactor is how much longer the recorder rests after a failure than its last reconciliation
+	// took. It limits the CPU time that a recorder uses while it cannot keep up.
+	restFactor = 4
+)
+
+var errBehind = errors.New("events arrive faster than they can be written")
+
+// recorder is the goroutine that moves events from the queue to the file.
+type recorder struct {
+	*History
+	resume func()
+
+	window   window
+	rate     rate
+	revision uint64 // of the last event in the window or the file
+
+	stopped   bool // recording has failed, and was not restarted yet
+	warned    bool
+	restartAt time.Time
+	rest      time.Duration
+	trimmedAt time.Time
+}
+
+func (r *recorder) run(ctx context.Context) {
+	ticker := r.cfg.Clock.NewTicker(flushInterval)
+	defer ticker.Stop()
+	defer r.file.close()
+	r.check(r.open(ctx))
+	for {
+		flush := true
+		select {
+		case <-r.queue.wake:
+			flush = false
+		case <-r.hurry:
+			flush = !r.rate.isHigh() // a hold is counted only if it starts and ends in one window
+		case <-ticker.Chan():
+			r.maintain(ctx)
+		case <-ctx.Done():
+		}
+		last := ctx.Err() != nil
+		if !r.stopped {
+			r.check(r.record(ctx, flush || last))
+		}
+		if last {
+			return
+		}
+	}
+}
+
+// check stops recording after an error, until maintain restarts it.
+func (r *recorder) check(err error) {
+	if err == nil || errors.Is(err, context.Canceled) {
+		return
+	}
+	if errors.Is(err, errDamaged) {
+		r.cfg.Logger.Warn("the lock history file is damaged; starting a new one", zap.String("movedTo", r.file.setAside()), zap.Error(err))
+	} else if !r.warned {
+		r.cfg.Logger.Warn("failed to record the lock history; it will have a gap", zap.Error(err))
+	}
+	r.queue.drop()
+	r.window, r.stopped, r.warned = window{}, true, true
+	r.restartAt = r.cfg.Clock.Now().Add(r.rest)
+	r.publish(true)
+}
+
+// maintain restarts a stopped recorder, or enforces the age limit, when that is due.
+func (r *recorder) maintain(ctx context.Context) {
+	switch now := r.cfg.Clock.Now(); {
+	case r.stopped && !now.Before(r.restartAt):
+		r.stopped = false
+		if r.check(r.open(ctx)); !r.stopped {
+			r.resume()
+		}
+	case !r.stopped && now.Sub(r.trimmedAt) >= trimInterval:
+		r.trimmedAt = now
+		r.check(r.file.trim())
+		r.publish(r.progress.Load().failing)
+	}
+}
+
+// open opens the file anew, because a failed write may or may not have taken effect.
+func (r *recorder) open(ctx context.Context) error {
+	if err := r.file.open(); err != nil {
+		return err
+	}
+	if r.file.meta.Identity != r.cfg.Identity {
+		if err := r.file.reconcile(ctx, machine.New(0).Copy()); err != nil {
+			return err
+		}
+		if err := r.file.update((*txn).adoptIdentity); err != nil {
+			return err
+		}
+	}
+	r.revision = r.file.meta.Revision
+	r.publish(r.progress.Load().failing)
+	return nil
+}
+
+// record drains the queue, and then writes the window if flush is set.
+func (r *recorder) record(ctx context.Context, flush bool) error {
+	items, dropped := r.queue.drain()
+	for i, it := range items {
+		var err error
+		if it.view != nil {
+			err = r.continueFrom(ctx, it.view)
+		} else {
+			err = r.add(it.events)
+		}
+		if err != nil {
+			return err
+		}
+		items[i] = item{}
+	}
+	switch {
+	case dropped:
+		return errors.Join(errBehind, r.flush())
+	case !flush:
+		return nil
+	case r.file.meta.InGap: // a restart interrupted the reconciliation; retry once the log is replayed
+		r.resume()
+		return nil
+	}
+	return r.flush()
+}
+
+func (r *recorder) add(events []machine.Event) error {
+	for i := range events {
+		switch e := &events[i]; {
+		case e.Revision <= r.revision || r.file.meta.InGap:
+			continue
+		case e.Revision > r.revision+1:
+			return errors.Join(errBehind, r.flush())
+		default:
+			r.revision = e.Revision
+			r.window.add(e, &r.rate)
+		}
+		if r.window.bytes >= r.file.txnBytes() {
+			if err := r.flush(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// continueFrom marks a gap if the view is ahead of the recorded events. After a restart, the view
+// is usually behind them.
+func (r *recorder) continueFrom(ctx context.Context, view *machine.View) error {
+	switch {
+	case view.Revision() < r.revision:
+		return nil
+	case view.Revision() > r.revision || r.file.meta.InGap:
+		if err := r.flush(); err != nil {
+			return err
+		}
+		began := r.cfg.Clock.Now()
+		err := r.file.reconcile(ctx, view)
+		r.rest, r.revision = restFactor*r.cfg.Clock.Since(began), view.Revision()
+		if err != nil {
+			return err
+		}
+	}
+	r.succeed()
+	return nil
+}
+
+func (r *recorder) flush() error {
+	w := r.window
+	if r.window = (window{}); w.revision == 0 {
+		return nil
+	}
+	w.finish()
+	if err := r.file.update(func(t *txn) error { return t.write(&w) }); err != nil {
+		return err
+	}
+	r.succeed()
+	return nil
+}
+
+func (r *recorder) succeed() {
+	if r.warned {
+		r.warned = false
+		r.cfg.Logger.Info("recording the lock history again")
+	}
+	r.publish(false)
+}
+
+func (r *recorder) publish(failing bool) {
+	p := &progress{meta: r.file.meta, bytes: r.file.size, open: r.file.db != nil, failing: failing, replaced: make(chan struct{})}
+	close(r.progress.Swap(p).replaced)
+}

@@ -1,0 +1,202 @@
+package history
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+
+	"go.etcd.io/bbolt"
+	"go.uber.org/zap"
+)
+
+// segment is a bucket of the entries that ended during one period. Segments keep the pages that a
+// transaction changes close together, and let old entries be dropped without a scan.
+//
+// An entry's key is its position after one byte, which says whether it started before First. A
+// query for an earlier time reads only those entries, which are few.
+type segment struct {
+	bucket *bbolt.Bucket
+	key    []byte
+
+	First    int64  // stamp of the last event before the segment
+	Last     int64  // the latest end of an entry or stamp of an event
+	Created  int64  // by the local clock
+	Bytes    int64  // of entries and events
+	Revision uint64 // of the last chunk of events written with it
+}
+
+const (
+	startedBefore = 'b'
+	startedWithin = 'w'
+
+	// A segment takes at most this fraction of the age and size limits, so dropping one loses little.
+	minSegments     = 32
+	maxSegmentBytes = 8 << 20
+)
+
+var headerKey = []byte("h")
+
+func (s *segment) code(c *coder) {
+	number(c, &s.First)
+	number(c, &s.Last)
+	number(c, &s.Created)
+	number(c, &s.Bytes)
+	number(c, &s.Revision)
+}
+
+func (t *txn) segment(key []byte) (*segment, error) {
+	s := &segment{bucket: t.segments.Bucket(key), key: key}
+	return s, decode(key, s.bucket.Get(headerKey), s.code)
+}
+
+// allSegments returns the segments, oldest first.
+func (t *txn) allSegments() (all []*segment, err error) {
+	err = t.segments.ForEachBucket(func(key []byte) error {
+		s, err := t.segment(key)
+		all = append(all, s)
+		return err
+	})
+	return all, err
+}
+
+// grow accounts for data that ends at a stamp, and returns the segment to which it belongs.
+func (t *txn) grow(bytes int, stamp int64) (s *segment, err error) {
+	if t.current == nil {
+		if t.current, err = t.newestSegment(); err != nil {
+			return nil, err
+		}
+	}
+	s = t.current
+	s.Bytes, s.Last = s.Bytes+int64(bytes), max(s.Last, stamp)
+	return s, nil
+}
+
+// newestSegment returns the last segment, or adds one if that is full or old.
+func (t *txn) newestSegment() (*segment, error) {
+	now := t.file.cfg.Clock.Now().UnixNano()
+	if key, _ := t.segments.Cursor().Last(); key != nil {
+		s, err := t.segment(key)
+		age := max(now-s.Created, s.Created-now) // the clock may have been set back
+		if err != nil || s.Bytes < min(t.file.ceiling/minSegments, maxSegmentBytes) && age <= int64(t.file.cfg.MaxAge)/minSegments {
+			return s, err
+		}
+	}
+	n, err := t.segments.NextSequence()
+	if err != nil {
+		return nil, err
+	}
+	s := &segment{key: binary.BigEndian.AppendUint64(nil, n), First: t.Stamp, Created: now}
+	s.bucket, err = t.segments.CreateBucket(s.key)
+	return s, err
+}
+
+func (t *txn) saveSegment() error {
+	if s := t.current; s != nil {
+		return s.bucket.Put(headerKey, encode(s.key, s.code))
+	}
+	return nil
+}
+
+// putEnded stores an entry that has ended.
+func (t *txn) putEnded(e *Entry) error {
+	position := e.Position()
+	value := encode(position, e.code)
+	s, err := t.grow(len(position)+len(value), e.End)
+	if err != nil {
+		return err
+	}
+	kind := byte(startedWithin)
+	if e.Start < s.First {
+		kind = startedBefore
+	}
+	return s.bucket.Put(append([]byte{kind}, position...), value)
+}
+
+var errTooSmall = errors.New("the current holds and waits do not fit; raise --history-mib, or free disk space")
+
+func (t *txn) dropOldest() error {
+	key, _ := t.segments.Cursor().First()
+	if key == nil {
+		return errTooSmall
+	}
+	s, err := t.segment(key)
+	if err != nil {
+		return err
+	}
+	return t.drop(s)
+}
+
+// drop deletes a segment, and the events up to its last one.
+func (t *txn) drop(s *segment) error {
+	t.Since = max(t.Since, s.Last+1)
+	t.Gaps, t.Counted = overlapping(t.Gaps, t.Since, forever), overlapping(t.Counted, t.Since, forever)
+	return errors.Join(t.dropEvents(s.Revision), t.segments.DeleteBucket(s.key))
+}
+
+// trim drops the segments that are too old. bbolt never shrinks a file, so trim also replaces one
+// that is mostly unused, or that exceeds a lowered size limit.
+func (f *file) trim() error {
+	cutoff := f.cfg.Clock.Now().UnixNano() - int64(f.cfg.MaxAge)
+	var expired [][]byte
+	err := f.view(func(t *txn) error {
+		all, err := t.allSegments()
+		for _, s := range all {
+			if s.Last < cutoff {
+				expired = append(expired, append([]byte(nil), s.key...))
+			}
+		}
+		return err
+	})
+	for ; err == nil && len(expired) > 0; expired = expired[1:] {
+		err = f.commit(0, func(t *txn) error {
+			s, err := t.segment(expired[0])
+			if err != nil {
+				return err
+			}
+			return t.drop(s)
+		})
+	}
+	for err == nil && f.size > f.cfg.MaxBytes && f.used() > f.cfg.MaxBytes*3/4 {
+		err = f.commit(0, (*txn).dropOldest)
+	}
+	if err != nil || f.size <= f.cfg.MaxBytes && (f.size < 2*maxSegmentBytes || f.used() > f.size/4) {
+		return err
+	}
+	if err := f.compact(); err != nil {
+		f.cfg.Logger.Warn("failed to shrink the lock history file; retrying in a minute", zap.Error(err))
+		return nil
+	}
+	return f.open()
+}
+
+// used returns the size of the pages that hold data.
+func (f *file) used() (bytes int64) {
+	f.db.View(func(tx *bbolt.Tx) error {
+		stats := f.db.Stats()
+		bytes = tx.Size() - int64(stats.FreePageN+stats.PendingPageN)*int64(f.db.Info().PageSize)
+		return nil
+	})
+	return bytes
+}
+
+const compactingSuffix = ".tmp"
+
+// compact replaces the file with a copy that has no unused pages. The caller must reopen it.
+func (f *file) compact() error {
+	if free, total := f.cfg.DiskSpace(); total > 0 && int64(free) < 2*f.used() {
+		return fmt.Errorf("the disk needs %d MiB of free space", 2*f.used()>>20+1)
+	}
+	path := f.cfg.Path + compactingSuffix
+	defer os.Remove(path)
+	to, err := openDB(path, func(*os.File) {})
+	if err != nil {
+		return err
+	}
+	to.AllocSize = f.txnBytes()
+	err = guard(func() error { return bbolt.Compact(to, f.db, maxSegmentBytes) })
+	if err = errors.Join(err, to.Close()); err != nil {
+		return err
+	}
+	return os.Rename(path, f.cfg.Path)
+}

@@ -1,0 +1,129 @@
+package history
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// maxWaitedFor limits the holders that are noted when a request joins a queue.
+const maxWaitedFor = 4
+
+// write stores a finished window.
+func (t *txn) write(w *window) error {
+	type change struct {
+		name  string
+		event *machine.Event
+	}
+	var changes []change
+	for _, e := range w.listed {
+		for _, k := range e.Locks {
+			changes = append(changes, change{k.Name, e})
+		}
+	}
+	// bbolt splits pages only when it commits, so inserting in random order takes quadratic time.
+	slices.SortStableFunc(changes, func(a, b change) int { return strings.Compare(a.name, b.name) })
+	var lastEnd *machine.Event // on the same lock
+	for i, c := range changes {
+		if i > 0 && c.name != changes[i-1].name {
+			lastEnd = nil
+		}
+		if err := t.apply(c.name, c.event, lastEnd); err != nil {
+			return err
+		}
+		if c.event.Kind == machine.EventHoldEnded {
+			lastEnd = c.event
+		}
+	}
+	for _, count := range w.counts {
+		if count.Counted == 0 {
+			continue
+		}
+		if err := t.putEnded(count); err != nil {
+			return err
+		}
+	}
+	t.advance(w)
+	return t.putEvents(w.listed)
+}
+
+// apply updates the entry of an event on one of its locks.
+func (t *txn) apply(name string, event, lastEnd *machine.Event) (err error) {
+	id := acquisitionID{event.Lease, event.Request}
+	e := &Entry{Name: name, Holder: holderOf(event), Lease: event.Lease, Mode: event.Mode, Start: event.Stamp, order: event.Revision}
+	switch event.Kind {
+	case machine.EventQueued:
+		e.Queued = true
+		if e.WaitedFor, err = t.holders(name); err != nil {
+			return err
+		}
+		return t.putOpen(e, id)
+	case machine.EventGranted:
+		if event.Waited {
+			if e, err = t.removeOpen(name, 0, id); err != nil {
+				return err
+			}
+			if lastEnd != nil && lastEnd.Stamp == event.Stamp && lastEnd.Revision > e.order&^foundInView && !slices.Contains(e.WaitedFor, holderOf(lastEnd)) {
+				e.WaitedFor = append(e.WaitedFor, holderOf(lastEnd))
+			}
+		}
+		e.Token, e.Granted, e.HandedBy = event.Token, max(event.Stamp, e.Start), event.HandedBy
+		return t.putOpen(e, id)
+	case machine.EventHoldEnded, machine.EventAbandoned:
+		if e, err = t.removeOpen(name, event.Token, id); err != nil {
+			return err
+		}
+		e.End = max(event.Stamp, e.Start, e.Granted) // a new leader's clock may be behind
+		e.Cause, e.By, e.ByPrincipal = event.Cause, event.By, event.ByPrincipal
+		if r := event.Recall; r != nil {
+			e.By, e.ByPrincipal, e.Reason = r.By, r.ByPrincipal, r.Reason
+		}
+		return t.putEnded(e)
+	}
+	return nil
+}
+
+func holderOf(e *machine.Event) Holder { return Holder{e.Token, e.Owner, e.Principal} }
+
+// holders returns a lock's first holders.
+func (t *txn) holders(name string) (list []Holder, err error) {
+	c, prefix := t.open.Cursor(), appendKey(nil, name)
+	for key, value := c.Seek(appendKey(nil, name, 1)); bytes.HasPrefix(key, prefix) && len(list) < maxWaitedFor; key, value = c.Next() {
+		e, _, err := decodeOpen(key, value)
+		if err != nil {
+			return nil, err
+		}
+		if e.Name == name { // the earliest builds allowed zero bytes in names
+			list = append(list, e.Holder)
+		}
+	}
+	return list, nil
+}
+
+func (t *txn) putOpen(e *Entry, id acquisitionID) error {
+	key := openKey(e.Name, e.Token, id)
+	return t.open.Put(key, encode(key, e.codeOpen))
+}
+
+func (t *txn) removeOpen(name string, token fence.Token, id acquisitionID) (*Entry, error) {
+	key, c := openKey(name, token, id), t.open.Cursor()
+	found, value := c.Seek(key)
+	if !bytes.Equal(found, key) {
+		return nil, fmt.Errorf("no open entry for lock %q and lease %d", name, id.lease)
+	}
+	e, _, err := decodeOpen(key, value)
+	if err != nil {
+		return nil, err
+	}
+	return e, c.Delete()
+}
+
+func decodeOpen(key, value []byte) (*Entry, acquisitionID, error) {
+	name, id := splitOpenKey(key)
+	e := &Entry{Name: name}
+	return e, id, decode(key, value, e.codeOpen)
+}
