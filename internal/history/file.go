@@ -193,7 +193,7 @@ func (f *file) update(fn func(*txn) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for errors.Is(err, bolterrors.ErrMaxSizeReached) {
-		if err = f.commit(0, (*txn).dropOldest); err == nil {
+		if err = f.makeRoom(); err == nil {
 			err = f.commit(limit, fn)
 		}
 	}

@@ -136,9 +136,8 @@ func (t *txn) adoptIdentity() error {
 		s.Revision = 0
 		err = errors.Join(err, s.bucket.Put(headerKey, encode(s.key, s.code)))
 	}
-	if err = errors.Join(err, t.tx.DeleteBucket(eventsBucket)); err != nil {
-		return err
+	if err == nil {
+		t.events, err = t.recreate(eventsBucket)
 	}
-	t.events, err = t.tx.CreateBucket(eventsBucket)
 	return err
 }

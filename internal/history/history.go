@@ -10,7 +10,8 @@
 // Events can be missed: the queue overflows, a write fails, or a snapshot replaces the state. The
 // recorder then marks a gap, and reconciles its open entries with a view of the state.
 //
-// The history is not an audit log. Anyone who can write to the data directory can change it.
+// The history is not an audit log: anyone who can write to the data directory can change it. bbolt
+// reads through a memory map, so a read that the disk stalls also delays garbage collection.
 package history
 
 import (

@@ -162,7 +162,7 @@ func (r *recorder) add(events []machine.Event) error {
 // is usually behind them.
 func (r *recorder) continueFrom(ctx context.Context, view *machine.View) error {
 	switch {
-	case view.Revision() < r.revision:
+	case view.Revision() < r.revision && r.file.meta.InGap:
 		return nil
 	case view.Revision() > r.revision || r.file.meta.InGap:
 		if err := r.flush(); err != nil {

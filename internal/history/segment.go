@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"go.etcd.io/bbolt"
 	"go.uber.org/zap"
@@ -115,20 +116,35 @@ func (t *txn) putEnded(e *Entry) error {
 
 var errTooSmall = errors.New("the current holds and waits do not fit; raise --history-mib, or free disk space")
 
-func (t *txn) dropOldest() error {
-	key, _ := t.segments.Cursor().First()
-	if key == nil {
-		return errTooSmall
+// makeRoom drops the oldest segment. If there is none, it drops the open entries, because even
+// ending them would need room, and returns errTooSmall.
+func (f *file) makeRoom() error {
+	var tooSmall error
+	err := f.commit(0, func(t *txn) (err error) {
+		if key, _ := t.segments.Cursor().First(); key != nil {
+			return t.drop(key)
+		}
+		tooSmall, t.InGap, t.Stamp, t.Gaps = errTooSmall, true, 0, nil
+		t.open, err = t.recreate(openBucket)
+		return err
+	})
+	return errors.Join(err, tooSmall)
+}
+
+// recreate replaces a bucket with an empty one.
+func (t *txn) recreate(name []byte) (*bbolt.Bucket, error) {
+	if err := t.tx.DeleteBucket(name); err != nil {
+		return nil, err
 	}
+	return t.tx.CreateBucket(name)
+}
+
+// drop deletes a segment, and the events up to its last one.
+func (t *txn) drop(key []byte) error {
 	s, err := t.segment(key)
 	if err != nil {
 		return err
 	}
-	return t.drop(s)
-}
-
-// drop deletes a segment, and the events up to its last one.
-func (t *txn) drop(s *segment) error {
 	t.Since = max(t.Since, s.Last+1)
 	t.Gaps, t.Counted = overlapping(t.Gaps, t.Since, forever), overlapping(t.Counted, t.Since, forever)
 	return errors.Join(t.dropEvents(s.Revision), t.segments.DeleteBucket(s.key))
@@ -143,22 +159,16 @@ func (f *file) trim() error {
 		all, err := t.allSegments()
 		for _, s := range all {
 			if s.Last < cutoff {
-				expired = append(expired, append([]byte(nil), s.key...))
+				expired = append(expired, slices.Clone(s.key))
 			}
 		}
 		return err
 	})
 	for ; err == nil && len(expired) > 0; expired = expired[1:] {
-		err = f.commit(0, func(t *txn) error {
-			s, err := t.segment(expired[0])
-			if err != nil {
-				return err
-			}
-			return t.drop(s)
-		})
+		err = f.commit(0, func(t *txn) error { return t.drop(expired[0]) })
 	}
 	for err == nil && f.size > f.cfg.MaxBytes && f.used() > f.cfg.MaxBytes*3/4 {
-		err = f.commit(0, (*txn).dropOldest)
+		err = f.makeRoom()
 	}
 	if err != nil || f.size <= f.cfg.MaxBytes && (f.size < 2*maxSegmentBytes || f.used() > f.size/4) {
 		return err

@@ -82,6 +82,7 @@ var allowedTestImports = map[string][]string{
 	"fence/grpcfence":    {"fence/fencetest", "internal/test/explore"},
 	"client":             {"client/clienttest", "internal/gateway", "internal/server", "lease", "lease/machine", "proto/distlock", "transport"},
 	"internal/bench":     {"internal/server"},
+	"internal/history":   {"lease"},
 	"internal/gateway":   {"internal/bound"},
 	"internal/mcpserver": {"client/clienttest"},
 	"client/clienttest":  {},

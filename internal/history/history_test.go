@@ -1,0 +1,425 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/lease/machine"
+)
+
+func numbered(i int) string { return fmt.Sprint("orders/", i) }
+
+func TestRecallHandoverAndDelay(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		first, third := r.request("one", "a"), r.request("three", "a")
+		third.LockDelay = 5
+		r.apply(first)
+		r.acquire("two", "a")
+		r.apply(third)
+		r.apply(&machine.HandOver{Release: machine.Release{Caller: first.Caller, Lease: 1, Token: 1}, To: 3, Waiters: []machine.RequestID{third.Request}})
+		operator := machine.Caller{Principal: "operator", Force: []machine.Pattern{{Prefix: true}}}
+		recalled := r.apply(&machine.Recall{Caller: operator, Name: "a", Within: 7, By: "ann", Reason: "deploy"}).Events[0]
+		r.apply(&machine.EndRecall{Token: 2, Recall: recalled.Revision})
+
+		e := r.query(Query{Name: "a"}).Entries[2]
+		if e.Owner != "three" || e.HandedBy != 1 || e.Cause != machine.EndRecalled || e.By != "ann" || e.ByPrincipal != "operator" || e.Reason != "deploy" {
+			r.Errorf("%+v", e)
+		}
+		events, _ := r.events(recalled.Revision - 1)
+		want := machine.Recalled{Within: 7, By: "ann", ByPrincipal: "operator", Reason: "deploy"}
+		if len(events) != 4 || events[0].HandedBy != 1 || *events[1].Recall != want || *events[2].Recall != want || events[3].Delay.Duration != 5 {
+			r.Errorf("%+v", events)
+		}
+	})
+}
+
+func TestLeaderClockGoesBack(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.pass(time.Minute)
+		release := r.acquire("one", "a")
+		r.store.Apply(machine.Batch{Stamp: now() - int64(time.Second), Commands: []machine.Command{release}})
+		if list := r.query(Query{Name: "a"}).Entries; len(list) != 1 || list[0].End != list[0].Granted || list[0].Cause != machine.EndReleased {
+			r.Errorf("%+v", list[0])
+		}
+	})
+}
+
+func TestStalledDiskLeavesAGap(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		release := r.acquire("before", "a")
+		r.pass(2 * flushInterval)
+		stall := make(chan struct{})
+		r.stall.Store(&stall)
+		r.apply(release)
+		r.pass(flushInterval)
+
+		// These would deadlock the bubble if they waited for the disk.
+		r.churn(maxQueued/4+200, 0, numbered)
+		r.acquire("during", "a")
+		page := r.query(Query{Name: "a"})
+		if len(page.Gaps) != 1 || page.Gaps[0].To != forever || len(page.Entries) != 1 || !page.Entries[0].EndUnknown || r.Status().Recording {
+			r.Errorf("during the stall: %+v, %+v", page, r.Status())
+		}
+		if _, oldest := r.events(1); oldest != r.revision()+1 {
+			r.Errorf("events are served from %d during the stall", oldest)
+		}
+		if r.queue.events > maxQueued+400 {
+			r.Errorf("%d events are queued", r.queue.events)
+		}
+
+		close(stall)
+		r.pass(3 * flushInterval)
+		page = r.query(Query{Name: "a"})
+		if len(page.Gaps) != 1 || page.Gaps[0].To > now() || !r.Status().Recording || r.Status().Gaps != 1 {
+			r.Errorf("after the stall: %+v, %+v", page, r.Status())
+		}
+		if list := page.Entries; len(list) != 2 || list[0].Cause != machine.EndReleased || list[1].Owner != "during" || !list[1].IsOpen() {
+			r.Errorf("%+v", list)
+		}
+	})
+}
+
+func TestCloseDoesNotWaitForAStalledDisk(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		stall := make(chan struct{})
+		defer close(stall)
+		r.stall.Store(&stall)
+		r.acquire("one", "a")
+		ctx, cancel := context.WithTimeout(r.Context(), time.Second)
+		defer cancel()
+		if r.Close(ctx); ctx.Err() == nil {
+			r.Error("Close did not try to write")
+		}
+	})
+}
+
+func TestFullDiskWarnsOnce(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.commits.Store(0)
+		r.churn(1000, flushInterval, numbered)
+		if r.Status().Recording {
+			r.Error("recording on a full disk")
+		}
+		r.commits.Store(1000)
+		r.pass(2 * flushInterval)
+		if logs := r.logs.All(); len(logs) != 2 || !strings.Contains(logs[0].Message, "gap") || !strings.Contains(logs[1].Message, "again") {
+			r.Errorf("%v", logs)
+		}
+	})
+}
+
+func TestNewLogMayRepeatRevisionsAndTokens(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.acquire("old", "a")
+		r.churn(50, time.Minute, numbered)
+		r.log, r.requests, r.cfg.Identity = nil, 0, "second"
+		r.restart()
+		r.pass(time.Second)
+		r.acquire("new", "a")
+		page := r.query(Query{Name: "a"})
+		if list := page.Entries; len(list) != 2 || !list[0].EndUnknown || list[1].Owner != "new" || !list[1].IsOpen() || len(page.Gaps) != 1 {
+			r.Errorf("%+v", page)
+		}
+		if events, _ := r.events(1); len(events) != 1 || events[0].Owner != "new" {
+			r.Errorf("%+v", events)
+		}
+	})
+}
+
+func TestFirstStartRecordsTheReplayedLog(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.acquire("in the snapshot", "a")
+		r.pass(time.Hour)
+		r.snapshot = len(r.log)
+		began := now()
+		r.apply(r.acquire("in the log", "b"))
+		r.pass(time.Hour)
+		r.Close(r.Context())
+		os.Remove(r.cfg.Path)
+		r.start()
+		if page := r.query(Query{}); len(page.Entries) != 2 || page.Since != began || len(page.Gaps) != 0 {
+			r.Errorf("%+v", page)
+		}
+		_, err := r.Query(r.Context(), Query{Until: began - 1})
+		if outside, ok := errors.AsType[*RangeError](err); !ok || outside.Since != began {
+			r.Error(err)
+		}
+	})
+}
+
+func TestShortHoldsAreCountedAtHighRates(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		const burstHolds, flood = int(burst / perHold), 9000
+		r.churn(burstHolds, 0, numbered)
+		if page := r.query(Query{}); len(page.Entries) != burstHolds {
+			r.Fatalf("a burst has %d entries", len(page.Entries))
+		}
+		r.churn(flood, 10*time.Millisecond, func(int) string { return "hot" })
+		long := r.acquire("long", "hot")
+		waiter := r.acquire("gives up", "hot")
+		r.apply(waiter)
+		r.apply(r.acquire("quiet", "quiet"))
+		r.churn(flood, 10*time.Millisecond, func(i int) string { return fmt.Sprint("unique/", i) })
+		for range 3 {
+			r.acquire("lost", "lost")
+			r.apply(&machine.ForceRelease{Caller: machine.Caller{Force: []machine.Pattern{{Prefix: true}}}, Name: "lost"})
+		}
+		r.pass(ShortHold)
+		r.apply(long)
+
+		count := func(q Query) (listed, counted int) {
+			for _, e := range r.query(q).Entries {
+				if counted += int(e.Counted); e.Counted == 0 {
+					listed++
+				}
+			}
+			return listed, counted
+		}
+		if listed, counted := count(Query{Name: "hot"}); listed+counted != flood+2 || listed > 300 {
+			r.Errorf("the hot lock has %d listed and %d counted", listed, counted)
+		}
+		if hot := r.query(Query{Name: "hot"}).Entries; hot[len(hot)-2].Owner != "long" || hot[len(hot)-1].Owner != "gives up" {
+			r.Errorf("the last entries are %+v and %+v", hot[len(hot)-2], hot[len(hot)-1])
+		}
+		if len(r.tokens("quiet")) != 1 || len(r.tokens("lost")) != 3 {
+			r.Errorf("quiet has %d, lost has %d", r.tokens("quiet"), r.tokens("lost"))
+		}
+		page := r.query(Query{Prefix: "unique/"})
+		if len(page.Gaps) != 0 || len(page.Counted) != 1 || int(page.Counted[0].Holds)+len(page.Entries) != flood || len(page.Entries) > 2*maxCountedLocks {
+			r.Errorf("%d entries, counted %v, gaps %v", len(page.Entries), page.Counted, page.Gaps)
+		}
+		_, oldest := r.events(1)
+		if events, _ := r.events(oldest); oldest < uint64(4*(burstHolds+2*flood)) || len(events) != 7 {
+			r.Errorf("%d events from %d", len(events), oldest)
+		}
+
+		r.pass(2 * time.Second)
+		r.churn(100, 0, func(int) string { return "afterward" })
+		if listed, _ := count(Query{Name: "afterward"}); listed != 100 {
+			r.Errorf("%d holds are listed after the flood", listed)
+		}
+	})
+}
+
+// Waits that begin before a flood and end during it must not stay open.
+func TestContendedFloodIsFullyAccountedFor(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		const holds = 30_000
+		var queue []*machine.Abandon
+		for i := range holds {
+			if queue = append(queue, r.acquire("worker", "a")); len(queue) > 20 {
+				r.apply(queue[0])
+				queue = queue[1:]
+			}
+			if i%100 == 0 {
+				r.pass(10 * time.Millisecond)
+			}
+		}
+		for _, release := range queue {
+			r.apply(release)
+		}
+		r.kill()
+		r.start()
+		page, total := r.query(Query{Name: "a"}), uint64(0)
+		for _, e := range page.Entries {
+			if total += max(e.Counted, 1); e.Cause != machine.EndReleased {
+				r.Fatalf("%+v", e)
+			}
+		}
+		if total != holds || len(page.Entries) > holds-1000 || len(page.Gaps) != 0 {
+			r.Errorf("%d entries for %d holds, gaps %v", len(page.Entries), total, page.Gaps)
+		}
+	})
+}
+
+func TestAgeLimit(t *testing.T) {
+	withRig(t, func(c *Config) { c.MaxAge = time.Hour }, func(r *rig) {
+		r.acquire("forever", "held")
+		for range 6 {
+			r.apply(r.acquire("one", "a"))
+			r.pass(25 * time.Minute)
+		}
+		if got := r.tokens("a"); !slices.Equal(got, []fence.Token{6, 7}) || len(r.tokens("held")) != 1 || r.Status().Since != now()-int64(time.Hour) {
+			r.Errorf("tokens %d, status %+v", got, r.Status())
+		}
+		r.cfg.MaxAge *= 100 // shows what is left in the file
+		r.restart()
+		if got := r.tokens("a"); !slices.Equal(got, []fence.Token{6, 7}) || r.Status().Since <= now()-int64(75*time.Minute) {
+			r.Errorf("tokens %d, status %+v", got, r.Status())
+		}
+		_, oldest := r.events(1)
+		if events, _ := r.events(oldest); len(events) != 4 {
+			r.Errorf("%d events from %d", len(events), oldest)
+		}
+	})
+}
+
+// checkTail requires the history to be complete from its start on, and returns its number of holds.
+func (r *rig) checkTail() int {
+	r.Helper()
+	page := r.query(Query{})
+	want := 0
+	for _, b := range r.log {
+		if b.Stamp >= page.Since {
+			want += len(b.Commands) / 2
+		}
+	}
+	if len(page.Entries) != want || len(page.Gaps) != 0 || r.logs.Len() != 0 {
+		r.Fatalf("%d entries, want %d; gaps %v, logs %v", len(page.Entries), want, page.Gaps, r.logs.All())
+	}
+	return want
+}
+
+func TestSizeLimit(t *testing.T) {
+	withRig(t, func(c *Config) { c.MaxBytes = 3 * MinBytes }, func(r *rig) {
+		r.churn(25_000, 200*time.Millisecond, numbered)
+		kept := r.checkTail()
+		if size := r.fileSize(); size > 3*MinBytes || size < 2*MinBytes || kept < 8000 || kept > 24_000 {
+			r.Errorf("%d bytes hold %d entries", size, kept)
+		}
+		r.cfg.MaxBytes = MinBytes
+		r.restart()
+		r.pass(flushInterval)
+		if size, kept := r.fileSize(), r.checkTail(); size > MinBytes || kept < 2000 {
+			r.Errorf("after lowering the limit, %d bytes hold %d entries", size, kept)
+		}
+		r.churn(5000, 200*time.Millisecond, numbered)
+		if size, kept := r.fileSize(), r.checkTail(); size > MinBytes || kept < 2000 {
+			r.Errorf("later, %d bytes hold %d entries", size, kept)
+		}
+	})
+}
+
+func TestFileLeavesRoomForTheLog(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.free.Store(3 * MinBytes)
+		r.churn(12_000, 200*time.Millisecond, numbered)
+		if size, kept := r.fileSize(), r.checkTail(); size > MinBytes || kept < 2000 {
+			r.Errorf("%d bytes hold %d entries", size, kept)
+		}
+	})
+}
+
+func TestOpenEntriesExceedTheLimit(t *testing.T) {
+	withRig(t, func(c *Config) { c.MaxBytes = MinBytes }, func(r *rig) {
+		var releases []machine.Command
+		for i := range 1000 {
+			releases = append(releases, r.acquire("one", numbered(i)+strings.Repeat("x", 500)))
+		}
+		r.pass(3 * flushInterval)
+		if logs := r.logs.All(); r.Status().Recording || r.fileSize() > MinBytes || !strings.Contains(fmt.Sprint(logs[0].ContextMap()), "--history-mib") {
+			r.Fatalf("%+v, %v", r.Status(), logs)
+		}
+		r.apply(releases...)
+		r.acquire("two", "a")
+		r.pass(3 * flushInterval)
+		if !r.Status().Recording || len(r.tokens("a")) != 1 {
+			r.Errorf("%+v, %v", r.Status(), r.logs.All())
+		}
+	})
+}
+
+func TestDamagedFileIsReplaced(t *testing.T) {
+	for name, damage := range map[string]func([]byte) []byte{
+		"garbage":   func(b []byte) []byte { return []byte(strings.Repeat("garbage", 2000)) },
+		"short":     func(b []byte) []byte { return b[:100] },
+		"truncated": func(b []byte) []byte { return b[:3*os.Getpagesize()] },
+		"zeroed":    func(b []byte) []byte { clear(b[2*os.Getpagesize():]); return b },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, nil, func(r *rig) {
+				r.churn(500, flushInterval, numbered)
+				r.Close(r.Context())
+				content, _ := os.ReadFile(r.cfg.Path)
+				os.WriteFile(r.cfg.Path, damage(content), 0o600)
+				r.start()
+				r.pass(2 * flushInterval)
+				r.acquire("one", "a")
+				if _, err := os.Stat(r.cfg.Path + ".damaged"); err != nil || len(r.tokens("a")) != 1 {
+					r.Errorf("%v; logs %v", err, r.logs.All())
+				}
+			})
+		})
+	}
+}
+
+func TestChangedEntryIsNotServed(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.apply(r.acquire("alice", "a"))
+		r.Close(r.Context())
+		content, _ := os.ReadFile(r.cfg.Path)
+		os.WriteFile(r.cfg.Path, []byte(strings.ReplaceAll(string(content), "alice", "alicf")), 0o600)
+		r.start()
+		_, err := r.Query(r.Context(), Query{Until: forever, Limit: 1, Readable: func(string) bool { return true }})
+		_, _, _, eventsErr := r.Events(r.Context(), 1, 3)
+		if !errors.Is(err, ErrUnreadable) || !errors.Is(eventsErr, ErrUnreadable) {
+			r.Errorf("%v; %v", err, eventsErr)
+		}
+	})
+}
+
+func TestNewerFormatIsLeftAlone(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.Close(r.Context())
+		db, err := bbolt.Open(r.cfg.Path, 0o600, nil)
+		if err != nil {
+			r.Fatal(err)
+		}
+		db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(metaBucket).Put(formatKey, []byte("2")) })
+		db.Close()
+		before, _ := os.ReadFile(r.cfg.Path)
+		r.start()
+		r.churn(100, 3*flushInterval, numbered)
+		_, err = r.Query(r.Context(), Query{})
+		if after, _ := os.ReadFile(r.cfg.Path); !errors.Is(err, ErrUnreadable) || !slices.Equal(before, after) || r.logs.Len() != 1 {
+			r.Errorf("%v; logs %v", err, r.logs.All())
+		}
+	})
+}
+
+// Joining periods may widen them, but must never uncover a time.
+func TestPeriodsStayBounded(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	var list, all []Period
+	for at := int64(0); len(all) < 300; at += random.Int64N(int64(time.Minute)) - int64(time.Second) {
+		p := Period{at, at + random.Int64N(int64(time.Second)), 1}
+		list, all = addPeriod(list, p), append(all, p)
+	}
+	var holds uint64
+	for _, p := range list {
+		holds += p.Holds
+	}
+	if len(list) != maxPeriods || holds != 300 {
+		t.Errorf("%d periods with %d holds", len(list), holds)
+	}
+	for _, p := range all {
+		if !slices.ContainsFunc(list, func(q Period) bool { return q.From <= p.From && p.To <= q.To }) {
+			t.Fatalf("%v is not covered", p)
+		}
+	}
+}
+
+func TestManyStringsRoundTrip(t *testing.T) {
+	want := []string{"", "same"}
+	for i := range 3 * maxRecent {
+		want = append(want, numbered(i/2), "same", "")
+	}
+	code := func(texts *[]string) func(*coder) {
+		return func(c *coder) { list(c, texts, func(s *string, c *coder) { c.text(s) }) }
+	}
+	var got []string
+	if err := decode(nil, encode(nil, code(&want)), code(&got)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("%q, %v", got, err)
+	}
+}
