@@ -119,10 +119,81 @@ func TestFullDiskWarnsOnce(t *testing.T) {
 	})
 }
 
-func TestNewLogMayRepeatRevisionsAndTokens(t *testing.T) {
+func TestCrashDuringReconciliation(t *testing.T) {
+	for commits := range int64(5) {
+		withRig(t, nil, func(r *rig) {
+			release := r.acquire("before", "a")
+			r.pass(flushInterval)
+			r.commits.Store(0)
+			r.apply(release)
+			release = r.acquire("during", "a")
+			r.pass(flushInterval)
+			r.commits.Store(commits)
+			r.pass(flushInterval)
+			r.kill()
+			r.start()
+			r.apply(release)
+			r.acquire("after", "a")
+			r.pass(2 * flushInterval)
+			list := r.query(Query{Name: "a"}).Entries
+			if last := len(list) - 1; slices.IndexFunc(list, (*Entry).IsOpen) != last || list[last].Owner != "after" || list[0].Owner != "before" {
+				r.Errorf("after %d commits: %d entries, the first is %+v", commits, len(list), list[0])
+			}
+			if n := r.logs.FilterMessageSnippet("gap").Len(); n > 2 {
+				r.Errorf("after %d commits: %v", commits, r.logs.All())
+			}
+		})
+	}
+}
+
+func TestGapEndsWithTheFirstReplayedEvent(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
+		r.acquire("recorded", "a")
+		want := Period{From: now(), To: now() + int64(2*time.Minute)}
+		r.Close(r.Context())
+		r.pass(time.Minute)
+		r.acquire("in the snapshot", "b")
+		r.snapshot = len(r.log)
+		r.pass(time.Minute)
+		r.acquire("in the log", "c")
+		r.pass(time.Hour)
+		r.start()
+		if page := r.query(Query{}); len(page.Entries) != 3 || !slices.Equal(page.Gaps, []Period{want}) {
+			r.Errorf("%+v, want %v", page, want)
+		}
+	})
+}
+
+func TestUnreadableLocksAreOmitted(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.apply(r.acquire("ended", "a", "b", "c"))
+		r.acquire("open", "a", "b", "c")
+		page, err := r.Query(r.Context(), Query{Until: forever, Limit: 2, Readable: func(name string) bool { return name == "b" }})
+		if err != nil || page.More || len(page.Entries) != 2 || page.Entries[0].Name != "b" || page.Entries[1].Name != "b" {
+			r.Errorf("%+v, %v", page, err)
+		}
+	})
+}
+
+// A replayed log puts more than a second into one window.
+func TestLongHoldIsNeverCounted(t *testing.T) {
+	var w window
+	for i, held := range []time.Duration{0, ShortHold - 1, ShortHold} {
+		granted := machine.Event{Revision: uint64(2*i + 1), Kind: machine.EventGranted, Locks: []machine.HeldLock{{Name: "a"}}}
+		ended := granted
+		ended.Revision, ended.Kind, ended.Cause, ended.Stamp = granted.Revision+1, machine.EventHoldEnded, machine.EndReleased, int64(held)
+		w.add(&granted, &rate{debt: burst})
+		w.add(&ended, nil)
+	}
+	if len(w.listed) != 4 || w.listed[3].Revision != 6 || w.counts["a"].Counted != 1 {
+		t.Errorf("%d events are listed, and %d holds counted", len(w.listed), w.counts["a"].Counted)
+	}
+}
+
+func TestNewLogMayRepeatRevisionsAndTokens(t *testing.T) {
+	withRig(t, func(c *Config) { c.MaxAge = time.Hour }, func(r *rig) {
 		r.acquire("old", "a")
-		r.churn(50, time.Minute, numbered)
+		r.churn(50, 30*time.Minute, numbered)
 		r.log, r.requests, r.cfg.Identity = nil, 0, "second"
 		r.restart()
 		r.pass(time.Second)
@@ -131,6 +202,7 @@ func TestNewLogMayRepeatRevisionsAndTokens(t *testing.T) {
 		if list := page.Entries; len(list) != 2 || !list[0].EndUnknown || list[1].Owner != "new" || !list[1].IsOpen() || len(page.Gaps) != 1 {
 			r.Errorf("%+v", page)
 		}
+		r.pass(45 * time.Minute) // drops the old log's events
 		if events, _ := r.events(1); len(events) != 1 || events[0].Owner != "new" {
 			r.Errorf("%+v", events)
 		}
