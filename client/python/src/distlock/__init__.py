@@ -13,6 +13,7 @@ from .errors import (
     LeaseGoneError,
     LevelTooLowError,
     LostError,
+    NoHistoryError,
     NotAcquiredError,
     NotHeldError,
     NotWaitingError,
@@ -24,6 +25,7 @@ from .errors import (
     UnavailableError,
 )
 from .exceptions import AlreadyAcquiredError, AlreadyExistsError, NotFoundError, UnreleasableError
+from .history import History, HistoryEntry, HistoryGap, HistoryHolder
 from .httppass import RequestPass, refusal
 from .models import Lock
 from .original import Distlock, DistlockAsync
@@ -50,6 +52,10 @@ __all__ = [
     "DistlockError",
     "ExhaustedError",
     "HeldLock",
+    "History",
+    "HistoryEntry",
+    "HistoryGap",
+    "HistoryHolder",
     "Hold",
     "InvalidError",
     "LateRenewal",
@@ -60,6 +66,7 @@ __all__ = [
     "LockRequest",
     "LostError",
     "NearlyOverdue",
+    "NoHistoryError",
     "NotAcquiredError",
     "NotFoundError",
     "NotHeldError",

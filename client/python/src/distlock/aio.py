@@ -7,6 +7,7 @@ from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, Opt
 from .blocks import Blocks
 from .core import Acquisition, Core, Hold, LeaseState, Wanted, log_deposed
 from .errors import DistlockError
+from .history import History, When, read_instant, read_period
 from .locks import BaseClient, BaseLease
 from .proto import v1_pb2 as pb
 from .thread import loop
@@ -157,6 +158,14 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
         async for page in _iterate(self._core.list(prefix, owner, principal)):
             for lock in page:
                 yield lock
+
+    async def history(self, name: str, *, since: Optional[When] = None, until: Optional[When] = None, limit: Optional[int] = None, stale: bool = False) -> History:
+        """See Client.history."""
+        return await _run(read_period(self._core, name, since, until, limit, stale))
+
+    async def history_at(self, at: When, prefix: str = "", *, limit: Optional[int] = None, stale: bool = False) -> History:
+        """See Client.history_at."""
+        return await _run(read_instant(self._core, at, prefix, limit, stale))
 
     async def check_token(self, name: str, token: int) -> bool:
         """Reports whether a token currently holds a lock."""

@@ -9,6 +9,7 @@ from typing import Any, AsyncIterator, Callable, Dict, Iterator, Optional, Type,
 from .blocks import Blocks
 from .core import Acquisition, Core, Hold, LeaseState, Wanted, log_deposed
 from .errors import DistlockError
+from .history import History, When, read_instant, read_period
 from .locks import BaseClient, BaseLease
 from .original import Distlock as Distlock, DistlockAsync as DistlockAsync  # the original Python tool's import path
 from .proto import v1_pb2 as pb
@@ -168,6 +169,28 @@ class Client(BaseClient[LockRequest]):
         """
         for page in _iterate(self._core.list(prefix, owner, principal)):
             yield from page
+
+    def history(self, name: str, *, since: Optional[When] = None, until: Optional[When] = None, limit: Optional[int] = None, stale: bool = False) -> History:
+        """Returns a lock's past and present holds and waits, oldest first.
+
+        since, until  only entries that overlap this period; each is a datetime (local time if it
+                      is naive), or a timedelta that means that long ago by the local clock
+        limit         return only the first entries, and set truncated if there are more
+        stale         read the connected member's history, which works without a leader
+
+        Raises OutOfRangeError if until is before the start of the history, and NoHistoryError if
+        the server keeps none.
+        """
+        return run(read_period(self._core, name, since, until, limit, stale))
+
+    def history_at(self, at: When, prefix: str = "", *, limit: Optional[int] = None, stale: bool = False) -> History:
+        """Returns the holders and waiters at one instant, for the locks whose names start with
+        prefix.
+
+        The entries are sorted by name. at is like until in history, and the other arguments and
+        the errors are the same.
+        """
+        return run(read_instant(self._core, at, prefix, limit, stale))
 
     def check_token(self, name: str, token: int) -> bool:
         """Reports whether a token currently holds a lock."""

@@ -69,7 +69,15 @@ class LevelTooLowError(DistlockError):
 
 
 class OutOfRangeError(DistlockError):
-    """A watch requested events that the server no longer has."""
+    """A watch requested events that the server no longer has, or the lock history starts after the
+    requested time.
+    """
+
+
+class NoHistoryError(DistlockError):
+    """The server has no lock history: it is in-memory, its history is disabled, or the file is
+    unreadable.
+    """
 
 
 class StaleError(DistlockError):
@@ -160,6 +168,7 @@ _BY_REASON: Dict[str, Type[DistlockError]] = {
     "DEADLOCK": DeadlockError,
     "DEADLOCK_UNKNOWN": ExhaustedError,
     "LIMIT_DISAGREES": InvalidError,
+    "NO_HISTORY": NoHistoryError,
 }
 
 _BY_CODE: Dict[grpc.StatusCode, Type[DistlockError]] = {

@@ -41,6 +41,7 @@ NEWER: Dict[str, Need] = {
     "SetMetadataRequest": Need(REPORTED, "metadata updates"),
     "RecallRequest": Need(REPORTED, "recalls"),
     "HealthRequest": Need(),  # UNIMPLEMENTED
+    "HistoryRequest": Need(),  # UNIMPLEMENTED
     "WhoAmIRequest": Need(),  # UNIMPLEMENTED
 }
 

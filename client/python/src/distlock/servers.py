@@ -51,6 +51,7 @@ _CALLS: Dict[type, Tuple[str, Any]] = {
     pb.SetMetadataRequest: ("/distlock.v1.LockService/SetMetadata", pb.SetMetadataResponse),
     pb.RecallRequest: ("/distlock.v1.LockService/Recall", pb.RecallResponse),
     pb.WatchRequest: ("/distlock.v1.LockService/Watch", pb.WatchResponse),
+    pb.HistoryRequest: ("/distlock.v1.LockService/History", pb.HistoryResponse),
     pb.GrantRequest: ("/distlock.v1.LeaseService/Grant", pb.GrantResponse),
     pb.KeepAliveRequest: ("/distlock.v1.LeaseService/KeepAlive", pb.KeepAliveResponse),
     pb.StatusRequest: ("/distlock.v1.ClusterService/Status", pb.StatusResponse),
@@ -141,7 +142,7 @@ def is_cluster_specific(request: Any) -> bool:
         return request.token != 0
     if isinstance(request, pb.RecallRequest):
         return request.token != 0 or request.to_lease_id != 0
-    return not isinstance(request, (pb.GrantRequest, pb.CheckTokenRequest, pb.GetRequest, pb.ListRequest, pb.WatchRequest, pb.StatusRequest))
+    return not isinstance(request, (pb.GrantRequest, pb.CheckTokenRequest, pb.GetRequest, pb.ListRequest, pb.WatchRequest, pb.HistoryRequest, pb.StatusRequest))
 
 
 class Sent(NamedTuple):

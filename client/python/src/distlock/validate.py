@@ -1,6 +1,7 @@
 """Argument validation. Each error is one line that names the argument."""
 
 import numbers
+from datetime import datetime, timedelta, timezone
 from typing import Any, List
 
 from .errors import InvalidError
@@ -21,6 +22,18 @@ def hold_time(field: str, value: Any) -> float:
     if not isinstance(value, numbers.Real) or not 0.1 <= float(value) <= YEAR:
         raise invalid(field, f"must be a number of seconds from 0.1 to {YEAR}, or None for no limit; got {value!r}")
     return float(value)
+
+
+def instant(field: str, value: Any, now: datetime) -> datetime:
+    """Converts a datetime, or a timedelta before now, to UTC. A naive datetime is in local time."""
+    try:
+        if isinstance(value, datetime):
+            return value.astimezone(timezone.utc)
+        if isinstance(value, timedelta) and value >= timedelta(0):
+            return now - value
+    except (OverflowError, ValueError):
+        raise invalid(field, f"must be a time between the years 1 and 9999; got {value!r}") from None
+    raise invalid(field, f"must be a datetime, or a timedelta of at least 0 that means that long ago; got {value!r}")
 
 
 def count(field: str, value: Any, least: int = 0, most: int = (1 << 32) - 1) -> int:

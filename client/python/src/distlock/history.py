@@ -1,0 +1,162 @@
+"""Lock history: the result types, and the paged read that both clients share."""
+
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from typing import Any, Iterable, List, Optional, Tuple, Union
+
+from . import validate
+from .core import PAGE, Core
+from .errors import DistlockError, LevelTooLowError, cause_name
+from .proto import v1_pb2 as pb
+
+When = Union[datetime, timedelta]  # a timedelta means that long ago
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+
+@dataclass(frozen=True)
+class HistoryHolder:
+    """A holder that an entry waited for."""
+
+    token: int
+    owner: str
+    principal: str
+
+
+@dataclass(frozen=True)
+class HistoryEntry:
+    """One acquisition on one lock: its wait, its hold, or both. Times are in UTC, by the leader's
+    clock.
+    """
+
+    name: str
+    token: int  # 0 if it was never granted
+    lease_id: int
+    owner: str
+    principal: str
+    shared: bool
+    queued_at: Optional[datetime]  # None if it did not wait, or if the whole wait was in a gap
+    granted_at: Optional[datetime]
+    ended_at: Optional[datetime]  # None while it holds or waits
+    waited: Optional[timedelta]  # None if it did not wait, or if the wait has no known end
+    waited_for: Tuple[HistoryHolder, ...]  # up to four holders when it queued, and the last one before its grant
+    cause: str  # as in LostError, or "" if it has no known end; "released" without a token means that the waiter gave up
+    by: str  # the name given by the client that broke, revoked or recalled it
+    by_principal: str
+    reason: str  # of the recall that ended it
+    end_unknown: bool  # it was still holding or waiting when a gap began at ended_at
+    handed_over_by: int  # the token of the hold that handed the lock over, or 0
+    counted: int  # if not 0, the entry stands for that many short holds, and has no holder
+
+
+@dataclass(frozen=True)
+class HistoryGap:
+    """A period for which entries may be missing."""
+
+    since: datetime
+    until: Optional[datetime]  # None if the member was missing events during the call
+    counted: int  # if not 0, only short holds are missing: this many, on all locks together
+
+
+@dataclass(frozen=True)
+class History:
+    """The result of Client.history or Client.history_at."""
+
+    entries: Tuple[HistoryEntry, ...]  # by name, and then oldest first
+    gaps: Tuple[HistoryGap, ...]  # oldest first
+    since: datetime  # how far back the history reaches
+    node_id: str  # the member that sent the last page
+    truncated: bool  # more than limit entries matched
+
+
+async def read_period(core: Core, name: str, since: Optional[When], until: Optional[When], limit: Optional[int], stale: bool) -> History:
+    """Reads one lock's entries that overlap a period."""
+    if not validate.string("name", name):  # the server would select every lock
+        raise validate.invalid("name", "must not be empty; pass a lock's name, or use history_at for a prefix")
+    request, now = pb.HistoryRequest(name=name), datetime.now(timezone.utc)
+    if since is not None:
+        request.since.FromDatetime(validate.instant("since", since, now))
+    if until is not None:
+        request.until.FromDatetime(validate.instant("until", until, now))
+    return await _read(core, request, limit, stale)
+
+
+async def read_instant(core: Core, at: When, prefix: str, limit: Optional[int], stale: bool) -> History:
+    """Reads the holders and waiters at one instant."""
+    request = pb.HistoryRequest(prefix=validate.string("prefix", prefix))
+    request.at.FromDatetime(validate.instant("at", at, datetime.now(timezone.utc)))
+    return await _read(core, request, limit, stale)
+
+
+async def _read(core: Core, request: pb.HistoryRequest, limit: Optional[int], stale: bool) -> History:
+    if limit is not None:
+        limit = validate.count("limit", limit, least=1)
+    request.consistency = pb.CONSISTENCY_STALE if stale else pb.CONSISTENCY_LINEARIZABLE
+    entries: List[HistoryEntry] = []
+    gaps: Tuple[HistoryGap, ...] = ()
+    while True:
+        request.page_size = PAGE if limit is None else min(PAGE, limit - len(entries))
+        try:
+            page: pb.HistoryResponse = await core.call(request)
+        except DistlockError as e:
+            if e.reason == "UNIMPLEMENTED":
+                raise LevelTooLowError("the server is too old to keep a lock history; upgrade it", "LEVEL_TOO_LOW") from None
+            raise
+        entries.extend(map(_entry, page.entries))
+        gaps = _merge([*gaps, *map(_gap, page.gaps)])
+        if not page.next_page_token or len(entries) == limit:
+            return History(tuple(entries), gaps, _time(page.since), page.node_id, truncated=bool(page.next_page_token))
+        request.page_token = page.next_page_token
+
+
+def _merge(gaps: Iterable[HistoryGap]) -> Tuple[HistoryGap, ...]:
+    """Joins overlapping gaps of the same kind. Every page repeats the gaps, and they may grow
+    between pages.
+    """
+    merged: List[HistoryGap] = []
+    for gap in sorted(gaps, key=lambda gap: (gap.counted > 0, gap.since)):
+        last = merged[-1] if merged else None
+        if last and bool(last.counted) == bool(gap.counted) and (last.until is None or gap.since <= last.until):
+            until = max(last.until, gap.until) if last.until and gap.until else None
+            merged[-1] = HistoryGap(last.since, until, max(last.counted, gap.counted))
+        else:
+            merged.append(gap)
+    return tuple(sorted(merged, key=lambda gap: gap.since))
+
+
+def _entry(entry: pb.HistoryEntry) -> HistoryEntry:
+    return HistoryEntry(
+        name=entry.name,
+        token=entry.token,
+        lease_id=entry.lease_id,
+        owner=entry.owner,
+        principal=entry.principal,
+        shared=entry.mode == pb.MODE_SHARED,
+        queued_at=_optional_time(entry, "queued_at"),
+        granted_at=_optional_time(entry, "granted_at"),
+        ended_at=_optional_time(entry, "ended_at"),
+        waited=entry.waited.ToTimedelta() if entry.HasField("waited") else None,
+        waited_for=tuple(HistoryHolder(holder.token, holder.owner, holder.principal) for holder in entry.waited_for),
+        cause=cause_name(entry.cause) if entry.cause else "",
+        by=entry.by,
+        by_principal=entry.by_principal,
+        reason=entry.reason,
+        end_unknown=entry.end_unknown,
+        handed_over_by=entry.handed_over_by,
+        counted=entry.counted,
+    )
+
+
+def _gap(gap: pb.HistoryGap) -> HistoryGap:
+    return HistoryGap(_time(gap.since), _optional_time(gap, "until"), gap.counted)
+
+
+def _optional_time(message: Any, field: str) -> Optional[datetime]:
+    return _time(getattr(message, field)) if message.HasField(field) else None
+
+
+def _time(stamp: Any) -> datetime:
+    """Rounds a Timestamp up to microseconds. If it were rounded down, history_at(entry.granted_at)
+    would ask for a time before the grant.
+    """
+    return _EPOCH + timedelta(seconds=stamp.seconds, microseconds=(stamp.nanos + 999) // 1000)
