@@ -22,7 +22,7 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// startCluster runs a server with a data directory, so that it has a cluster ID.
+// startCluster runs a server with a data directory, so that it has a cluster ID and a history.
 func startCluster(t *testing.T) (address string) {
 	t.Helper()
 	dir := t.TempDir() // removed after the server has stopped
@@ -30,7 +30,7 @@ func startCluster(t *testing.T) (address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := server.New(server.Config{Listener: l, DataDir: dir, DrainTimeout: 10 * time.Millisecond})
+	s, err := server.New(server.Config{Listener: l, DataDir: dir, DrainTimeout: 10 * time.Millisecond, HistoryAge: time.Hour, HistoryBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -47,8 +47,12 @@ var (
 	// ErrLevelTooLow means that the request needs a newer build than the server, or another
 	// member of its cluster, is running. The request was not executed.
 	ErrLevelTooLow = errors.New("level too low")
-	// ErrOutOfRange means that a watch requested events that the server has discarded.
+	// ErrOutOfRange means that a watch requested events that the server has discarded, or that
+	// the lock history does not reach back to the requested time.
 	ErrOutOfRange = errors.New("events no longer kept")
+	// ErrNoHistory means that the server has no lock history: it runs in memory, has the history
+	// disabled, cannot read its file, or is too old to keep one.
+	ErrNoHistory = errors.New("no lock history")
 	// ErrMembership means that the requested cluster membership change is not possible.
 	ErrMembership = errors.New("membership")
 	// ErrReleased is returned by Lock.Err after Release.
@@ -146,6 +150,7 @@ var sentinels = map[string]error{
 	"RESOURCE_EXHAUSTED": ErrExhausted,
 	"OUTCOME_UNKNOWN":    ErrUnavailable,
 	"OUT_OF_RANGE":       ErrOutOfRange,
+	"NO_HISTORY":         ErrNoHistory,
 	"MEMBERSHIP":         ErrMembership,
 	levelTooLow:          ErrLevelTooLow,
 }

@@ -215,6 +215,8 @@ type Status struct {
 	Members                            []Member
 	Terms                              []Term    // the latest terms that the server has seen since it started, oldest first
 	Restored                           *Restored // nil unless the cluster was restored or recovered
+
+	History *HistoryStatus // the server's own lock history; nil if it keeps none
 }
 
 // Term records the leader of one Raft term.

@@ -178,7 +178,7 @@ func (s Status) MarshalJSON() ([]byte, error) {
 		field{"version", s.Version}, field{"nodeId", s.NodeID}, field{"clusterId", s.ClusterID}, field{"leader", s.Leader}, field{"term", s.Term},
 		field{"revision", s.Revision}, field{"lastToken", uint64(s.LastToken)}, field{"leases", s.Leases}, field{"locks", s.Locks},
 		field{"waiters", s.Waiters}, field{"inMemory", s.InMemory}, listField("members", s.Members), timeField("startedAt", s.StartedAt),
-		pointerField("restored", s.Restored), field{"level", s.Level}, listField("terms", s.Terms),
+		pointerField("restored", s.Restored), field{"level", s.Level}, listField("terms", s.Terms), pointerField("history", s.History),
 	)
 }
 
@@ -228,4 +228,39 @@ func (d Disk) MarshalJSON() ([]byte, error) {
 // MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (c ShownCertificate) MarshalJSON() ([]byte, error) {
 	return object(field{"to", c.To}, timeField("ends", c.Ends))
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format. A History spans pages, so it
+// has nextSince instead of nextPageToken.
+func (h History) MarshalJSON() ([]byte, error) {
+	return object(
+		listField("entries", h.Entries), timeField("nextSince", h.NextSince), timeField("since", h.Since), listField("gaps", h.Gaps),
+		field{"nodeId", h.NodeID},
+	)
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (e HistoryEntry) MarshalJSON() ([]byte, error) {
+	return object(
+		field{"name", e.Name}, field{"token", uint64(e.Token)}, field{"leaseId", e.LeaseID}, field{"owner", e.Owner}, field{"principal", e.Principal},
+		modeField(e.Shared), timeField("queuedAt", e.QueuedAt), timeField("grantedAt", e.GrantedAt), timeField("endedAt", e.EndedAt),
+		durationField("waited", e.Waited), listField("waitedFor", e.WaitedFor), field{"cause", e.Cause}, field{"by", e.By},
+		field{"byPrincipal", e.ByPrincipal}, field{"reason", e.Reason}, field{"endUnknown", e.EndUnknown},
+		field{"handedOverBy", uint64(e.HandedOverBy)}, field{"counted", e.Counted},
+	)
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (h HistoryHolder) MarshalJSON() ([]byte, error) {
+	return object(field{"token", uint64(h.Token)}, field{"owner", h.Owner}, field{"principal", h.Principal})
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (g HistoryGap) MarshalJSON() ([]byte, error) {
+	return object(timeField("since", g.Since), timeField("until", g.Until), field{"counted", g.Counted})
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (s HistoryStatus) MarshalJSON() ([]byte, error) {
+	return object(timeField("since", s.Since), field{"bytes", s.Bytes}, field{"gaps", s.Gaps}, field{"recording", s.Recording})
 }

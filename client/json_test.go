@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -12,6 +13,9 @@ import (
 	"github.com/distlock/distlock/internal/gateway"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
+
+// pageToken matches the one field that the client omits, because it fetches all pages.
+var pageToken = regexp.MustCompile(`"nextPageToken":"[^"]*",`)
 
 // TestJSONMatchesGateway checks that the client's types marshal to the same JSON as the HTTP
 // gateway produces for the corresponding messages, whichever fields are set.
@@ -27,12 +31,17 @@ func TestJSONMatchesGateway(t *testing.T) {
 		{&pb.StatusResponse{}, func(m proto.Message) any { return statusOf(m.(*pb.StatusResponse)) }},
 		{&pb.HealthResponse{}, func(m proto.Message) any { return healthOf(m.(*pb.HealthResponse)) }},
 		{&pb.Obstacle{}, func(m proto.Message) any { return obstacle(m.(*pb.Obstacle)) }},
+		{&pb.HistoryResponse{}, func(m proto.Message) any {
+			h := History{Entries: mapSlice(m.(*pb.HistoryResponse).GetEntries(), historyEntry)}
+			h.addCoverage(m.(*pb.HistoryResponse))
+			return h
+		}},
 	} {
 		full := try.msg.ProtoReflect().New().Interface()
 		n := int64(0)
 		fillIn(full.ProtoReflect(), &n)
 		for what, m := range map[string]proto.Message{"empty": try.msg, "full": full} {
-			want := gateway.Marshal(m)
+			want := pageToken.ReplaceAll(gateway.Marshal(m), nil)
 			got, err := json.Marshal(try.convert(m))
 			if err != nil {
 				t.Fatal(err)

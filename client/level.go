@@ -49,6 +49,7 @@ var requiredLevels = map[string]levelRequirement{
 	"SetMetadataRequest":           {anyReportedLevel, "metadata changes"},
 	"RecallRequest":                {anyReportedLevel, "recalls"},
 	"HealthRequest":                {}, // UNIMPLEMENTED
+	"HistoryRequest":               {}, // UNIMPLEMENTED
 	"WhoAmIRequest":                {}, // UNIMPLEMENTED
 }
 

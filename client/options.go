@@ -46,10 +46,12 @@ type (
 	LeaseTryAcquireOption interface{ leaseTryAcquire(*acquireOptions) }
 	// GrantOption is an option for Client.Grant and Admin.Grant.
 	GrantOption interface{ grant(*grantOptions) }
-	// ReadOption is an option for Client.Get, Admin.Lease and Admin.Leases.
+	// ReadOption is an option for Client.Get, Client.HistoryAt, Admin.Lease and Admin.Leases.
 	ReadOption interface{ read(*readOptions) }
 	// ListOption is an option for Client.List.
 	ListOption interface{ list(*listOptions) }
+	// HistoryOption is an option for Client.History.
+	HistoryOption interface{ history(*historyOptions) }
 )
 
 // HoldOption configures the hold. Every method that acquires a lock accepts it.
@@ -192,8 +194,9 @@ type listOptions struct {
 // StaleOption is accepted by the methods that read locks and leases.
 type StaleOption struct{}
 
-func (StaleOption) read(o *readOptions) { o.stale = true }
-func (StaleOption) list(o *listOptions) { o.stale = true }
+func (StaleOption) read(o *readOptions)       { o.stale = true }
+func (StaleOption) list(o *listOptions)       { o.stale = true }
+func (StaleOption) history(o *historyOptions) { o.stale = true }
 
 // Stale reads from whichever node responds, even if it is not the leader. The result may
 // be out of date, but the read puts no load on the leader and works without one. Only the
@@ -202,3 +205,26 @@ func (StaleOption) list(o *listOptions) { o.stale = true }
 //
 // Without Stale, a read reflects every change that was acknowledged before it began.
 func Stale() StaleOption { return StaleOption{} }
+
+type historyOptions struct {
+	readOptions
+	since, until time.Time
+	maxEntries   int
+}
+
+type historyOption func(*historyOptions)
+
+func (f historyOption) history(o *historyOptions) { f(o) }
+
+// Since omits the holds and waits that ended before t. The zero time omits none.
+func Since(t time.Time) HistoryOption { return historyOption(func(o *historyOptions) { o.since = t }) }
+
+// Until omits the holds and waits that began after t. The zero time omits none.
+func Until(t time.Time) HistoryOption { return historyOption(func(o *historyOptions) { o.until = t }) }
+
+// MaxEntries cuts the result after its oldest n entries; 0 means no limit. History.NextSince
+// reports the cut. So that a caller can always continue, the result includes every entry that was
+// in progress at the time given to Since, even if there are more than n.
+func MaxEntries(n int) HistoryOption {
+	return historyOption(func(o *historyOptions) { o.maxEntries = n })
+}

@@ -1,0 +1,199 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/distlock/distlock/fence"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+)
+
+// History is a selection of past and present holds and waits. Check Since and Gaps before you
+// conclude that a lock was free.
+type History struct {
+	Entries []HistoryEntry // by name, and then by when each joined the queue or was granted
+	Gaps    []HistoryGap   // the parts of the requested period that may lack entries, oldest first
+	Since   time.Time      // how far back the history reaches
+	NodeID  string         // the member that responded last
+	// NextSince is zero unless MaxEntries cut the list. Pass it to Since to read the rest. That
+	// call repeats the entries that had not ended before NextSince.
+	NextSince time.Time
+}
+
+// HistoryEntry describes one acquisition on one lock: its wait, its hold, or both. Times are by
+// the clock of the leader at that time.
+type HistoryEntry struct {
+	Name      string
+	Token     fence.Token // 0 if it was never granted
+	LeaseID   uint64
+	Owner     string
+	Principal string
+	Shared    bool
+
+	QueuedAt  time.Time     // zero if it did not wait, or if its wait began and ended in a gap
+	GrantedAt time.Time     // zero if it was never granted
+	EndedAt   time.Time     // zero while it holds or waits
+	Waited    time.Duration // from QueuedAt to the grant or the end; 0 if either is unknown
+	// WaitedFor lists up to four holders from when it joined the queue, followed by the holder
+	// whose end allowed the grant, if that is another one.
+	WaitedFor    []HistoryHolder
+	HandedOverBy fence.Token // the hold that was handed over to this one; 0 for none
+
+	Cause       Cause  // how it ended; without a token, CauseReleased means that the waiter gave up
+	By          string // the self-reported name of the caller that ended it
+	ByPrincipal string // that caller's authenticated principal
+	Reason      string // the reason for the recall that ended it
+	EndUnknown  bool   // it still held or waited when a gap began, and EndedAt is that time
+
+	// Counted is 0 unless the entry stands for that many short holds between GrantedAt and
+	// EndedAt. Such an entry has no token and no holder.
+	Counted uint64
+}
+
+// HistoryHolder identifies a hold that a waiter waited for.
+type HistoryHolder struct {
+	Token            fence.Token
+	Owner, Principal string
+}
+
+// HistoryGap is a period for which a member's history is incomplete.
+type HistoryGap struct {
+	Since time.Time
+	Until time.Time // zero if the member is missing events now
+	// Counted is 0 unless only short holds are missing: that many, on all locks together, were
+	// counted without their lock's name.
+	Counted uint64
+}
+
+// HistoryStatus summarizes a server's lock history.
+type HistoryStatus struct {
+	Since     time.Time // how far back it reaches; zero if its file is not open
+	Bytes     uint64    // the size of its file
+	Gaps      int       // the number of periods in which the server missed events
+	Recording bool      // false while the server is missing events
+}
+
+// History returns the holds and waits on the named lock, oldest first. By default, it returns all
+// that the server has, which can be millions; see Since, Until and MaxEntries.
+//
+// Errors include ErrNoHistory, and ErrOutOfRange if Until is before the start of the history.
+func (c *Client) History(ctx context.Context, name string, opts ...HistoryOption) (History, error) {
+	var o historyOptions
+	for _, opt := range opts {
+		opt.history(&o)
+	}
+	switch {
+	case name == "": // the server would select all locks
+		return History{}, invalid("name", "the lock name is empty; pass the name of a lock")
+	case o.maxEntries < 0:
+		return History{}, invalid("max_entries", "MaxEntries is negative; pass 0 for no limit")
+	}
+	req := &pb.HistoryRequest{Name: name, Consistency: o.consistency()}
+	if !o.since.IsZero() {
+		req.Since = timestamppb.New(o.since)
+	}
+	if !o.until.IsZero() {
+		req.Until = timestamppb.New(o.until)
+	}
+	return c.readHistory(ctx, req, o.maxEntries)
+}
+
+// HistoryAt returns the holds and waits at one instant, on the locks whose names begin with
+// prefix. Each entry also shows what happened later: it held the lock at that instant if it has a
+// token and GrantedAt is not after at. Otherwise it waited, unless it is Counted.
+//
+// Errors include ErrNoHistory, and ErrOutOfRange if at is before the start of the history.
+func (c *Client) HistoryAt(ctx context.Context, at time.Time, prefix string, opts ...ReadOption) (History, error) {
+	return c.readHistory(ctx, &pb.HistoryRequest{Prefix: prefix, At: timestamppb.New(at), Consistency: consistency(opts)}, 0)
+}
+
+// readHistory fetches pages until it has maxEntries entries, or all of them if maxEntries is 0.
+func (c *Client) readHistory(ctx context.Context, req *pb.HistoryRequest, maxEntries int) (History, error) {
+	var h History
+	req.PageSize = pageSize
+	for e, err := range pages(func(token string) ([]HistoryEntry, string, error) {
+		req.PageToken = token
+		resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.History, req)
+		h.addCoverage(resp)
+		return mapSlice(resp.GetEntries(), historyEntry), resp.GetNextPageToken(), err
+	}) {
+		if err != nil && toError(err).Code == codes.Unimplemented {
+			err = &Error{Reason: "NO_HISTORY", Code: codes.Unimplemented, Message: "this server is too old to keep a lock history; upgrade it"}
+		}
+		if err != nil {
+			return History{}, err
+		}
+		// A cut at or before the requested time would make the next call return the same entries.
+		if start := cmp.Or(e.QueuedAt, e.GrantedAt); maxEntries > 0 && len(h.Entries) >= maxEntries && start.After(timeOf(req.GetSince())) {
+			h.NextSince = start
+			break
+		}
+		h.Entries = append(h.Entries, e)
+	}
+	return h, nil
+}
+
+// addCoverage merges a page's start and gaps into h. They can differ between pages, because time
+// passes and another member may respond, so h claims only what every page covers.
+func (h *History) addCoverage(page *pb.HistoryResponse) {
+	h.NodeID = page.GetNodeId()
+	if since := timeOf(page.GetSince()); since.After(h.Since) {
+		h.Since = since
+	}
+	known := len(h.Gaps)
+	for _, g := range mapSlice(page.GetGaps(), historyGap) {
+		switch i := slices.IndexFunc(h.Gaps[:known], g.isVersionOf); {
+		case slices.Contains(h.Gaps[:known], g):
+		case i >= 0:
+			h.Gaps[i].widen(g)
+		default:
+			h.Gaps = append(h.Gaps, g)
+		}
+	}
+	slices.SortStableFunc(h.Gaps, func(a, b HistoryGap) int { return a.Since.Compare(b.Since) })
+}
+
+// isVersionOf reports whether g is the same gap as other, possibly with one end moved.
+func (g HistoryGap) isVersionOf(other HistoryGap) bool {
+	return (g.Counted > 0) == (other.Counted > 0) && (g.Since.Equal(other.Since) || g.Until.Equal(other.Until))
+}
+
+// widen extends g to cover another version of the same gap.
+func (g *HistoryGap) widen(other HistoryGap) {
+	if other.Since.Before(g.Since) {
+		g.Since = other.Since
+	}
+	if other.Until.IsZero() || !g.Until.IsZero() && other.Until.After(g.Until) {
+		g.Until = other.Until
+	}
+	g.Counted = max(g.Counted, other.Counted)
+}
+
+func historyEntry(e *pb.HistoryEntry) HistoryEntry {
+	return HistoryEntry{
+		Name: e.GetName(), Token: fence.Token(e.GetToken()), LeaseID: e.GetLeaseId(), Owner: e.GetOwner(), Principal: e.GetPrincipal(),
+		Shared: e.GetMode() == pb.Mode_MODE_SHARED, QueuedAt: timeOf(e.GetQueuedAt()), GrantedAt: timeOf(e.GetGrantedAt()),
+		EndedAt: timeOf(e.GetEndedAt()), Waited: e.GetWaited().AsDuration(), HandedOverBy: fence.Token(e.GetHandedOverBy()),
+		WaitedFor: mapSlice(e.GetWaitedFor(), func(h *pb.HistoryHolder) HistoryHolder {
+			return HistoryHolder{Token: fence.Token(h.GetToken()), Owner: h.GetOwner(), Principal: h.GetPrincipal()}
+		}),
+		Cause: causes[e.GetCause()], By: e.GetBy(), ByPrincipal: e.GetByPrincipal(), Reason: e.GetReason(), EndUnknown: e.GetEndUnknown(),
+		Counted: e.GetCounted(),
+	}
+}
+
+func historyGap(g *pb.HistoryGap) HistoryGap {
+	return HistoryGap{Since: timeOf(g.GetSince()), Until: timeOf(g.GetUntil()), Counted: g.GetCounted()}
+}
+
+func historyStatus(s *pb.HistoryStatus) *HistoryStatus {
+	if s == nil {
+		return nil
+	}
+	return &HistoryStatus{Since: timeOf(s.GetSince()), Bytes: s.GetBytes(), Gaps: int(s.GetGaps()), Recording: s.GetRecording()}
+}
