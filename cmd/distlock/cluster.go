@@ -80,6 +80,7 @@ Exit codes:
 				}
 				fmt.Fprintf(w, "distlock %s, up %s, %s%s; term %d, last token %d\n", s.Version, ago(s.StartedAt), durability, level, s.Term, s.LastToken)
 				fmt.Fprintf(w, "%s, %s, %d waiting\n", pluralize(int(s.Leases), "lease"), pluralize(int(s.Locks), "lock"), s.Waiters)
+				fmt.Fprintln(w, describeHistory(s))
 				if s.Restored != nil {
 					format := "restored %s from a backup of cluster %s\n"
 					if s.Restored.BackupAt.IsZero() {

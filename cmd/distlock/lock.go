@@ -17,7 +17,7 @@ import (
 
 func lockCommand() *cobra.Command {
 	return commandGroup("lock", "Acquire, release and inspect locks",
-		acquireCommand(), releaseCommand(), getCommand(), lsCommand(), checkCommand(), watchCommand(), observeCommand())
+		acquireCommand(), releaseCommand(), getCommand(), lsCommand(), historyCommand(), checkCommand(), watchCommand(), observeCommand())
 }
 
 // metadataText formats metadata as sorted KEY=VALUE pairs.

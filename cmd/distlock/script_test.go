@@ -47,9 +47,10 @@ func TestScripts(t *testing.T) {
 			if err != nil {
 				return err
 			}
+			durable := strings.HasSuffix(env.WorkDir, "script-cluster") || strings.HasSuffix(env.WorkDir, "script-history")
 			s, err := server.New(server.Config{
 				Listener: listener, DrainTimeout: time.Second, Version: "test",
-				InMemory: !strings.HasSuffix(env.WorkDir, "script-cluster"), DataDir: filepath.Join(env.WorkDir, "served"),
+				InMemory: !durable, DataDir: filepath.Join(env.WorkDir, "served"), HistoryAge: time.Hour, HistoryBytes: 1 << 20,
 			})
 			if err != nil {
 				return err
@@ -212,6 +213,16 @@ var commands = map[string]func(ts *testscript.TestScript, neg bool, args []strin
 			}
 			grant.Hold.Locks[0].Slots = nil
 			return proto.Marshal(&grant)
+		})
+	},
+	// staleonly rejects history requests that are not stale reads.
+	"staleonly": func(ts *testscript.TestScript, neg bool, args []string) {
+		proxy(ts, func(_ context.Context, method string, request []byte, call func([]byte) ([]byte, error)) ([]byte, error) {
+			var r pb.HistoryRequest
+			if method == pb.LockService_History_FullMethodName && proto.Unmarshal(request, &r) == nil && r.GetConsistency() != pb.Consistency_CONSISTENCY_STALE {
+				return nil, status.Error(codes.FailedPrecondition, "not a stale read")
+			}
+			return call(request)
 		})
 	},
 	// narrow FILE checks that no line is wider than 80 columns.
