@@ -17,13 +17,15 @@ var masks = []struct {
 }{
 	{regexp.MustCompile(`\b\d{8}T\d{6}(\.\d+)?Z`), "TIME"},
 	{regexp.MustCompile(`\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)`), "TIME"},
+	{regexp.MustCompile(`\b\d{4}-\d\d-\d\d\b`), "DATE"},
 	{regexp.MustCompile(`\b\d\d:\d\d:\d\d(\.\d+)?\b`), "TIME"},
 	{regexp.MustCompile(`(\[::\]|[A-Za-z0-9_.-]+):\d+\b`), "HOST:N"},
 	{regexp.MustCompile(`\b(\d+h)?(\d+m)?\d+(\.\d+)?(h|m|s|ms|µs)\b`), "DURATION"},
 	{regexp.MustCompile(`\b(dev\b|v\d+\.\d+\.\d+[-+.\w]*)`), "VERSION"},
 	{regexp.MustCompile(`"(clusterId|incarnation)": ?"[0-9a-f]+"`), `"$1": "ID"`},
 	{regexp.MustCompile(`"requestId":"\d{15,}"`), `"requestId":"RANDOM"`},
-	{regexp.MustCompile(`\b\d{14,15}\b`), "AFTER A RESTORE"}, // a token or lease ID
+	{regexp.MustCompile(`\b\d{14,15}\b`), "AFTER A RESTORE"},    // a token or lease ID
+	{regexp.MustCompile(`"history":\{[^}]*\}`), `"history":{}`}, // its file may not be open yet
 	{regexp.MustCompile(`"appliedIndex":\d+`), `"appliedIndex":N`},
 	{regexp.MustCompile(`\bcluster [0-9a-f]{16}\b`), "cluster ID"},
 	{regexp.MustCompile(`(?m)(HOST:N +)[0-9a-f]{8}$`), "HOST:N DISK"},

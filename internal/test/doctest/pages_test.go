@@ -99,7 +99,7 @@ func TestStatusFieldsAreDocumented(t *testing.T) {
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	proto := read(t, "proto", "distlock", "v1", "distlock.proto")
-	for _, message := range []string{"StatusResponse", "Member", "Term", "Restored"} {
+	for _, message := range []string{"StatusResponse", "Member", "Term", "Restored", "HistoryStatus"} {
 		body := regexp.MustCompile(`(?s)\nmessage ` + message + ` \{\n(.*?)\n\}`).FindStringSubmatch(proto)
 		if body == nil {
 			t.Fatalf("message %s was not found", message)
