@@ -20,7 +20,6 @@ type historyFlags struct {
 
 func historyCommand() *cobra.Command {
 	f := &historyFlags{}
-	var stale bool
 	cmd := &cobra.Command{
 		Use: "history NAME | --at TIME [PREFIX]", Short: "Show who held and waited for a lock in the past", Args: f.check,
 		Long: `List the holds and waits on a lock, oldest first. With --at, show who held and
@@ -35,9 +34,6 @@ TIME is one of:
 		Example: `  distlock lock history orders/42 --since 1h
   distlock lock history --at 03:12 orders/`,
 		RunE: f.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			if stale {
-				f.consistency = "stale"
-			}
 			if f.at.text != "" {
 				return f.printInstant(cmd, c, optionalArg(args))
 			}
@@ -48,7 +44,6 @@ TIME is one of:
 	cmd.Flags().Var(&f.until, "until", "omit what began after `TIME`")
 	cmd.Flags().Var(&f.at, "at", "show the holders and waiters at `TIME`")
 	cmd.Flags().IntVar(&f.limit, "limit", 10000, "stop after `N` entries; 0 for no limit")
-	cmd.Flags().BoolVar(&stale, "stale", false, "short for --consistency stale")
 	for _, flag := range []string{"since", "until", "at", "limit"} {
 		completeFlag(cmd, flag)
 	}

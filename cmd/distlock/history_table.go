@@ -12,7 +12,7 @@ import (
 )
 
 var (
-	periodColumns  = []column{{"START", 0}, {"TOKEN", 0}, {"MODE", 0}, {"OWNER", 8}, {"PRINCIPAL", 9}, {"HELD", 0}, {"OUTCOME", 18}, {"WAITED", 12}}
+	periodColumns  = []column{{"START", 0}, {"END", 0}, {"TOKEN", 0}, {"MODE", 0}, {"OWNER", 8}, {"PRINCIPAL", 9}, {"HELD", 0}, {"OUTCOME", 14}, {"WAITED", 8}}
 	instantColumns = []column{{"NAME", 12}, {"STATE", 0}, {"TOKEN", 0}, {"MODE", 0}, {"SINCE", 0}, {"OWNER", 8}, {"PRINCIPAL", 9}}
 )
 
@@ -27,7 +27,7 @@ func (r historyResult) showPeriod(w io.Writer, name string, now time.Time) {
 	var rows [][]string
 	for i, e := range entries {
 		rows = append(rows, []string{
-			start(e).Format(time.TimeOnly), tokenCell(e), modeCell(e), orDash(e.Owner), visiblePrincipal(e.Principal),
+			start(e).Format(time.TimeOnly), endCell(e), tokenCell(e), modeCell(e), orDash(e.Owner), visiblePrincipal(e.Principal),
 			heldCell(e, now), outcomeCell(e), waitedCell(e, now),
 		})
 		if date := start(e).Format(time.DateOnly); i == len(entries)-1 || date != start(entries[i+1]).Format(time.DateOnly) {
@@ -120,6 +120,13 @@ func (r historyResult) cutWarning() string {
 }
 
 func countedHolds(n uint64) string { return pluralize(int(n), "short hold") + ", counted" }
+
+func endCell(e client.HistoryEntry) string {
+	if e.EndedAt.IsZero() || e.EndUnknown {
+		return "-"
+	}
+	return e.EndedAt.Local().Format(time.TimeOnly)
+}
 
 func tokenCell(e client.HistoryEntry) string {
 	if e.Token == 0 {

@@ -74,17 +74,17 @@ func TestShowPeriod(t *testing.T) {
 	r.showPeriod(&out, "a", second(20))
 	checkText(t, out.String(), `
 a on 2026-12-25 (INCOMPLETE: see the warnings below)
-START     TOKEN  OWNER  HELD  OUTCOME                          WAITED
-23:59:50  1      ann    5s    recalled by ops (cert:ops): fix  -
-23:59:52  -      cy     -     gave up                          1s for ann
-23:59:53  -      di     -     expired while waiting            1s
-23:59:55  2      bob    1s    released                         4s for ann (handed over)
+START     END       TOKEN  OWNER  HELD  OUTCOME                          WAITED
+23:59:50  23:59:55  1      ann    5s    recalled by ops (cert:ops): fix  -
+23:59:52  23:59:53  -      cy     -     gave up                          1s for ann
+23:59:53  23:59:54  -      di     -     expired while waiting            1s
+23:59:55  23:59:56  2      bob    1s    released                         4s for ann (handed over)
 a on 2026-12-26 (INCOMPLETE: see the warnings below)
-START     TOKEN  MODE    OWNER  PRINCIPAL  HELD  OUTCOME                   WAITED
-00:00:00  -      -       -      -          -     512 short holds, counted  -
-00:00:02  600    shared  ed     token:ci   >2s   end unknown (gap)         -
-00:00:08  700    -       -      -          2s    still holds               -
-00:00:09  -      -       flo    -          -     still waits               1s for token 700
+START     END       TOKEN  MODE    OWNER  PRINCIPAL  HELD  OUTCOME                   WAITED
+00:00:00  00:00:01  -      -       -      -          -     512 short holds, counted  -
+00:00:02  -         600    shared  ed     token:ci   >2s   end unknown (gap)         -
+00:00:08  -         700    -       -      -          2s    still holds               -
+00:00:09  -         -      -       flo    -          -     still waits               1s for token 700
 WARNING: the history of n1 starts at 2026-12-25 23:59:00, after --since; earlier holds are missing
 WARNING: n1 has a gap from 2026-12-26 00:00:04 to 2026-12-26 00:00:05; holds in it may be missing
 WARNING: n1 counted 70 short holds without their lock names from 2026-12-26 00:00:06 to 2026-12-26 00:00:07

@@ -132,8 +132,8 @@ func (h *History) reach(m *meta) int64 {
 	return max(m.Since, h.cfg.Clock.Now().UnixNano()-int64(h.cfg.MaxAge))
 }
 
-// maxCatchUp is how long a read waits for the recorder.
-const maxCatchUp = 2 * flushInterval
+// maxCatchUp is how long a read waits for the recorder. Clients give an attempt five seconds.
+const maxCatchUp = 4 * time.Second
 
 // catchUp waits briefly until the file has every event that was applied before the call, and
 // returns the revision of the last such event.

@@ -37,6 +37,9 @@ func (d *document) session(t *testing.T, blocks []block) {
 		"DISTLOCK_ADDRESS="+address, "DISTLOCK_ENDPOINTS="+address+":50051", "DISTLOCK_HTTP_ADDRESS="+httpAddress,
 		"DISTLOCK_TIMEOUT=10m", // the default may be too short on a busy machine
 	)
+	if time.Now().Hour() == 23 { // `lock history` starts another table at midnight
+		env = append(env, "TZ=Etc/GMT-12")
+	}
 	terminals := make(map[string]*terminal)
 	open := func(name string) *terminal {
 		if terminals[name] == nil {
