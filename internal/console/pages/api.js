@@ -10,7 +10,8 @@ export const signedIn = () => token !== '';
 export class Failure extends Error {
   constructor({ message, reason = '', metadata = {} }, status = 0) {
     super(message);
-    Object.assign(this, { reason, metadata, status });
+    Object.assign(this, { reason, metadata });
+    this.status = status;
   }
   /** Whether signing in as another principal may help. */
   get denied() { return this.status === 401 || this.status === 403; }
@@ -20,8 +21,23 @@ export class Failure extends Error {
 
 const requestTimeout = 10_000; // ms; does not apply to streams
 
+let skew = 0; // ms by which the server's clock is ahead of the browser's
+
+/** @returns {number} the server's time in ms, to within about a second */
+export const serverNow = () => Date.now() + skew;
+
+/**
+ * Adjusts skew as little as a response's Date header requires. The header is truncated to seconds.
+ * @param {Response} response
+ * @param {number} sentAt
+ */
+function syncClock(response, sentAt) {
+  const date = Date.parse(response.headers.get('Date') ?? '');
+  if (date) skew = Math.min(Math.max(skew, date - Date.now()), date + 1_000 - sentAt);
+}
+
 async function send(path, options) {
-  const headers = { ...options.headers };
+  const headers = { ...options.headers }, sentAt = Date.now();
   if (token) headers.Authorization = `Bearer ${token}`;
   let response;
   try {
@@ -30,6 +46,7 @@ async function send(path, options) {
     if (options.signal?.aborted && options.signal.reason?.name === 'AbortError') throw error;
     throw new Failure({ message: 'the server is not responding' });
   }
+  syncClock(response, sentAt);
   if (response.ok) return response;
   const body = await response.json().catch(() => ({ message: `the server returned HTTP ${response.status}` }));
   throw new Failure(body, response.status);
@@ -130,7 +147,10 @@ export async function* watch(values, signal) {
   }
 }
 
-/** Returns the events that the server retains for one lock, oldest first. */
+/** About as many events as a server keeps in memory. A watch from further back would replay days of history. */
+const recentRevisions = 16_000;
+
+/** Returns the recent events of one lock, oldest first. */
 export async function pastEvents(name) {
   const { revision: until } = await read('cluster/status');
   const signal = AbortSignal.timeout(2_000); // the server sends nothing if there are no events
@@ -141,6 +161,52 @@ export async function pastEvents(name) {
       if (revision >= until) return;
     }
   };
-  await gather(1).catch(({ metadata }) => metadata?.oldest && gather(Number(metadata.oldest))).catch(() => {});
+  await gather(Math.max(until - recentRevisions, 1)).catch(({ metadata }) => metadata?.oldest && gather(Number(metadata.oldest))).catch(() => {});
   return found;
+}
+
+/**
+ * @typedef {{token: number, owner: string, principal: string}} Party
+ * @typedef {Party & {leaseId: number, mode: string, queuedAt?: string, grantedAt?: string, endedAt?: string, waited?: string,
+ *   waitedFor: Party[], cause: string, by: string, byPrincipal: string, reason: string, endUnknown: boolean,
+ *   handedOverBy: number, counted: number}} Entry
+ * @typedef {{since: string, until?: string, counted: number}} Gap
+ * @typedef {{entries: Entry[], gaps: Gap[], since: string, nextPageToken: string, from: number}} History from is the requested start
+ */
+
+const maxEntries = 1_000; // the largest page
+const maxProbes = 16; // enough to bisect a day down to about a second
+
+/** @type {(entry: Entry) => number} */
+export const startOf = entry => Date.parse(entry.queuedAt ?? entry.grantedAt ?? '');
+
+/**
+ * Returns one page of a lock's history from a time until now. The server lists the oldest entries first, so if they
+ * do not fit, it searches for a later start from which they do. If it finds none, the page has a nextPageToken.
+ * @param {string} name
+ * @param {number} from
+ * @returns {Promise<History>}
+ */
+export async function recentHistory(name, from) {
+  /** @type {History[]} */
+  const fitting = [], full = [];
+  let low = from, high = serverNow();
+  for (let probe = 0; probe < maxProbes; probe++) {
+    /** @type {History} */
+    const page = { ...await read('locks/history', { name, since: new Date(from).toISOString(), pageSize: maxEntries }), from };
+    const { entries } = page;
+    if (page.nextPageToken) {
+      full.unshift(page);
+      if (!entries.some(e => e.endedAt)) break; // no later start excludes any of them
+      const middle = startOf(entries[entries.length >> 1]), halfPage = startOf(entries[entries.length - 1]) - middle;
+      low = Math.max(from, middle);
+      from = Math.max((low + high) / 2, fitting.length ? 0 : high - halfPage); // first assume a steady rate
+    } else {
+      fitting.unshift(page);
+      if (!full.length || entries.length >= maxEntries / 4) break;
+      high = from;
+      from = (low + high) / 2;
+    }
+  }
+  return fitting[0]?.entries.length || !full.length ? fitting[0] : full[0];
 }

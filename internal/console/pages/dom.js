@@ -33,12 +33,14 @@ export function draw(name, properties, ...children) {
   return fill(document.createElementNS('http://www.w3.org/2000/svg', name), properties, children);
 }
 
-const handlers = ['onclick', 'oninput', 'onchange', 'onsubmit', 'onkeydown', 'onscroll'];
+const handlers = ['onclick', 'oninput', 'onchange', 'onsubmit', 'onkeydown', 'onscroll', 'onfocus', 'onpointerover'];
 
 function fill(node, properties, children) {
   for (const [name, value] of Object.entries(properties ?? {})) {
     if (value === undefined || value === null || value === false) continue;
     if (name === 'width%') node.style.width = `${value}%`;
+    else if (name === 'left%') node.style.left = `${value}%`;
+    else if (name === 'top') node.style.top = `${value}px`;
     else if (name === 'height') node.setAttribute('height', value);
     else if (name === 'tall') node.style.height = `${value}px`;
     else if (name.startsWith('on') || name === 'value' || name === 'checked' || name === 'key') node[name] = value;
@@ -67,6 +69,10 @@ export function render(parent, ...children) {
     if (!have || !canPatch(have, want)) {
       parent.insertBefore(want, at);
       continue;
+    }
+    while (at !== have && at.key === undefined) { // moving have in front of obsolete nodes would drop its focus
+      at = at.nextSibling;
+      at.previousSibling.remove();
     }
     if (have === at) at = at.nextSibling;
     else parent.insertBefore(have, at);

@@ -39,6 +39,8 @@ export class Live {
   locks = new Map();
   events = [];
   revision = 0;
+  /** @type {?(event: {name: string, kind: string}) => void} called for every event, if a view has set it */
+  onEvent = null;
 
   #changed;
   #controller = null;
@@ -200,6 +202,7 @@ export class Live {
   }
 
   #apply(e) {
+    this.onEvent?.(e);
     this.events.push(e);
     if (this.events.length > 2 * maxEvents) this.events = this.events.slice(-maxEvents);
     const lock = this.locks.get(e.name) ?? empty(e.name);

@@ -1,10 +1,11 @@
-// The detail view of a lock: its holders, its waiters and what blocks them, and recent events.
+// The detail view of a lock: its holders, its waiters and what blocks them, its timeline and recent events.
 
 import { change, pastEvents, read } from './api.js';
 import { openDialog } from './dialog.js';
 import { bdi, h } from './dom.js';
 import { graph } from './graph.js';
 import { ago, command, count, milliseconds, plural, short, since, nameList } from './format.js';
+import { Timeline } from './timeline.js';
 import { facts, mark, metadata, more, emptyState, ownerLink, remaining, stateOf, to } from './views.js';
 
 const leasesPerTick = 20; // holder leases fetched per tick, in rotation
@@ -16,6 +17,7 @@ export function lock(app, { name }) {
   let events = [];
   let nextHolder = 0; // index of the next holder whose lease is fetched
   const leases = new Map(); // by ID, with the time of the response
+  const timeline = new Timeline(app, name);
 
   const now = () => live.get(name) ?? uncached;
 
@@ -42,9 +44,9 @@ export function lock(app, { name }) {
     },
 
     render() {
-      const lock = now();
+      const lock = uncached = now(); // the live cache drops a lock when it becomes free
       if (!lock) return [h('h1', {}, bdi(name)), failure ? emptyState('Unavailable', failure.message) : emptyState('Loading lock')];
-      if (lock.partial) live.complete([lock]);
+      if (lock.partial && live.get(name)) live.complete([lock]);
       const state = stateOf(lock);
       const known = events.at(-1)?.revision ?? 0;
       const recent = [...events, ...live.events.filter(e => e.name === name && e.revision > known)].reverse().slice(0, 50);
@@ -56,6 +58,7 @@ export function lock(app, { name }) {
           lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders (${count(lock.holderCount)})` : 'Holder', holders(app, lock, leases)),
           lock.waiterCount > 0 && section(`Waiters (${count(lock.waiterCount)})`, queue(live, lock))),
         lock.waiterCount > 0 && section('Wait-for graph', graph(live, lock)),
+        h('section', { key: 'timeline', class: 'timeline' }, h('h2', {}, 'Timeline'), timeline.render(lock)), // the key preserves its focus
         recent.length > 0 && section('Recent events', history(recent)),
       ];
     },

@@ -104,9 +104,10 @@ export function locks({ live }, filter) {
     render() {
       const items = selector.select();
       const some = Object.values(filter).some(v => v);
+      const openFree = filter.prefix && live.read && !live.get(filter.prefix) && h('a', { href: to.lock(filter.prefix) }, 'Open the free lock ', bdi(filter.prefix));
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Locks'), h('p', { role: 'status' }, (live.read || items.length > 0) && (some ? `${count(items.length)} of ${plural(live.names.length, 'lock')}` : plural(items.length, 'lock')),
-          live.state === 'loading' && items.length > 0 && ', loading more', live.full && ', list truncated: filter by prefix')),
+          live.state === 'loading' && items.length > 0 && ', loading more', live.full && ', list truncated: filter by prefix'), h('p', {}, openFree)),
         filters('locks', filter, [['prefix', 'Name prefix', 'orders/'], ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing'], ['waiting', 'Has waiters']]),
         items.length ? table({
           label: 'Locks', items, key: lock => lock.name, cells: lock => cells(lock, selector.role(lock)),

@@ -1,0 +1,295 @@
+// The timeline of a lock's last day: one row per owner, and one bar per acquisition.
+
+import { Failure, recentHistory, serverNow, startOf } from './api.js';
+import { bdi, h, visible } from './dom.js';
+import { command, count, milliseconds, plural, short } from './format.js';
+
+/**
+ * @import { Entry, Gap, History, Party } from './api.js'
+ * @typedef {{live: import('./live.js').Live, pulse: {status: any}, may: (verb: string, name: string) => boolean, paint: () => void}} App
+ * @typedef {{lastToken?: number, holderCount: number, waiterCount: number}} Lock
+ * @typedef {string | number | false | undefined | Node | unknown[]} Content
+ * @typedef {{id: string, start: number, end: number, top: number, label: string, describe: () => Content, entry?: Entry}} Bar
+ *   A bar without an entry is a gap. end is Infinity while it lasts.
+ * @typedef {{name: string, isOwner: boolean, height: number}} Row
+ */
+
+const second = 1_000, minute = 60 * second, hour = 60 * minute, day = 24 * hour;
+const refreshInterval = 3 * second; // a History call can make the server sync its disk
+const maxOwners = 12; // rows, including the one that groups the rest
+const maxLanes = 6; // per row, for bars that overlap
+const laneHeight = 18, rowPadding = 5; // px
+const tickSteps = [second, minute].flatMap(unit => [1, 2, 5, 10, 15, 30].map(n => n * unit)).concat([1, 2, 3, 6, 12].map(n => n * hour));
+const recordedKinds = ['queued', 'granted', 'ended', 'abandoned'];
+
+export class Timeline {
+  #app;
+  #name;
+  /** @type {?History} */
+  #history = null;
+  /** @type {?Failure} */
+  #failure = null;
+  /** @type {{rows: Row[], bars: Bar[], crowded: boolean}} */
+  #layout = { rows: [], bars: [], crowded: false };
+  #selected = ''; // the ID of the bar whose details are shown
+  #events = 0; // how many of the lock's events have arrived
+  #loadedVersion = '';
+  #narrowedTo = 0; // the start of the period, if the whole day does not fit
+  #nextRefresh = 0;
+  #asOf = 0; // when the history was last known to be current, by the server's clock
+
+  /** @param {App} app @param {string} name */
+  constructor(app, name) {
+    this.#app = app;
+    this.#name = name;
+    app.live.onEvent = e => { if (e.name === name && recordedKinds.includes(e.kind)) this.#events++; };
+  }
+
+  /** Returns the timeline, and starts a refresh if the lock has changed. @param {Lock} lock @returns {Content} */
+  render(lock) {
+    this.#refresh(lock);
+    const history = this.#history, failure = this.#failure;
+    if (!history) return note(failure ? explain(failure) : 'Loading history');
+    const since = Math.max(history.from, Date.parse(history.since));
+    const { entries, gaps } = history;
+    const equivalent = command('lock history', this.#name, '--since', '24h');
+    return [
+      note(coverage(history, since, this.#narrowedTo > 0), failure && ` Failed to refresh it: ${failure.message}.`),
+      h('div', {}, entries.length > 0 && this.#chart(since)),
+      this.#layout.crowded && note(`Some bars hide others, because a row has room for ${maxLanes} at a time. The arrow keys reach all of them.`),
+      gaps.length > 3 && note(`The history has ${count(gaps.length)} gaps in this period. These are the latest three.`),
+      gaps.slice(-3).map(gap => note(describeGap(gap))),
+      equivalent && note('Equivalent command: ', h('code', {}, equivalent)),
+    ];
+  }
+
+  /** Returns a value that changes when the history may have. @param {Lock} lock @returns {string} */
+  #version(lock) {
+    const { live, may } = this.#app;
+    const watched = live.state !== 'polling' && this.#name.startsWith(live.prefix) && may('watch', this.#name);
+    return [live.state === 'lost', watched ? this.#events : [lock.lastToken, lock.holderCount, lock.waiterCount]].join();
+  }
+
+  /** @param {Lock} lock @returns {Promise<void>} */
+  async #refresh(lock) {
+    const { live, pulse, paint } = this.#app;
+    if (live.state === 'loading' && !live.names.length) return; // the watch must start first, so that no change is missed
+    const version = this.#version(lock), now = serverNow();
+    const gapEnded = this.#history?.gaps.some(gap => !gap.until) && pulse.status?.history?.recording;
+    if (version === this.#loadedVersion && !gapEnded) {
+      if (live.state !== 'lost') this.#asOf = now;
+      return;
+    }
+    if (performance.now() < this.#nextRefresh) return;
+    this.#nextRefresh = Infinity;
+    try {
+      this.#history = await recentHistory(this.#name, Math.max(this.#narrowedTo, now - day));
+      this.#narrowedTo = this.#history.from > now - day ? this.#history.from : 0;
+      this.#layout = layOut(this.#history, now);
+      [this.#failure, this.#loadedVersion, this.#asOf] = [null, version, now];
+    } catch (error) {
+      if (!(error instanceof Failure)) throw error;
+      this.#failure = error;
+      if (!error.retryable || isUnsupported(error)) [this.#history, this.#loadedVersion] = [null, version];
+    } finally {
+      this.#nextRefresh = performance.now() + refreshInterval;
+      paint();
+    }
+  }
+
+  // The bars are the options of one list box, so the chart is a single tab stop and a refresh cannot move the focus.
+  /** @param {number} since @returns {Content} */
+  #chart(since) {
+    const { rows, bars: all } = this.#layout;
+    const entries = all.filter(bar => bar.entry);
+    const to = Math.max(...entries.map(bar => bar.end < Infinity ? bar.end : Math.max(this.#asOf, grantOf(bar) || bar.start)));
+    const from = Math.min(Math.max(entries[0].start, since), to - second);
+    /** @type {(time: number) => number} */
+    const x = time => 100 * (Math.min(Math.max(time, from), to) - from) / (to - from);
+    const bars = all.filter(bar => bar.entry || bar.end > from && bar.start < to);
+    const at = bars.findIndex(bar => bar.id === this.#selected), selected = bars[at];
+    /** @type {(bar?: Bar) => void} */
+    const select = bar => {
+      if (bar) this.#selected = bar.id;
+      this.#app.paint();
+    };
+    /** @type {(e: KeyboardEvent) => void} */
+    const onkeydown = e => {
+      const now = bars.findIndex(bar => bar.id === this.#selected); // keys can repeat faster than paints
+      const next = { ArrowLeft: now - 1, ArrowUp: now - 1, ArrowRight: now + 1, ArrowDown: now + 1, Home: 0, End: bars.length - 1 }[e.key];
+      if (next === undefined || e.altKey || e.metaKey) return;
+      e.preventDefault();
+      select(bars[next]);
+    };
+    const kinds = new Set(bars.flatMap(bar => segments(bar).map(([kind]) => kind)));
+    return [
+      h('div', { class: 'chart' },
+        h('div', { 'aria-hidden': 'true' }, rows.map(({ name, isOwner, height }) =>
+          h('div', { class: 'owner', tall: height }, isOwner ? h('span', { title: visible(name) }, bdi(name)) : h('span', { class: 'quiet' }, name)))),
+        h('div', { class: 'axis', 'aria-hidden': 'true' }, ticks(from, to).map(([time, text]) =>
+          h('span', { 'left%': x(time) }, h('time', { datetime: new Date(time).toISOString() }, text)))),
+        h('div', {
+          class: 'tracks', role: 'listbox', tabindex: 0, 'aria-label': 'Holds and waits, oldest first', 'aria-activedescendant': selected?.id,
+          onkeydown, onfocus: () => bars.some(bar => bar.id === this.#selected) || select(bars.at(-1)),
+        }, bars.map(bar => {
+          const left = x(bar.start), width = x(bar.end) - left;
+          return h('div', {
+            key: bar.id, id: bar.id, class: 'entry', role: 'option', 'aria-label': bar.label, 'aria-selected': String(bar === selected),
+            'left%': left, 'width%': width, top: bar.top, onpointerover: () => select(bar),
+          }, segments(bar).filter(([, , end]) => end >= from).map(([kind, start, end]) =>
+            h('i', { class: kind, 'width%': kind !== 'lost' && 100 * (x(end) - x(start)) / (width || 1) })));
+        }))),
+      h('ul', { class: 'legend' }, Object.entries(legend).map(([kind, text]) => kinds.has(kind) && h('li', {}, h('i', { class: kind }), text))),
+      h('p', { class: selected ? 'details' : 'details quiet' }, selected?.describe() ?? 'For details, point at a bar, or focus the chart and use the arrow keys.'),
+    ];
+  }
+}
+
+const legend = { held: 'held', waiting: 'waiting', lost: 'hold lost', counted: 'short holds, counted but not listed', missing: 'gap in the history' };
+
+/** @type {(...text: (Content | null)[]) => Node} */
+const note = (...text) => h('p', { class: 'quiet' }, text);
+
+/** An older server has no such path, and an older leader no such method. @type {(failure: Failure) => boolean} */
+const isUnsupported = ({ status }) => status === 404 || status === 501;
+
+/** @type {(failure: Failure) => string} */
+const explain = failure => `No timeline: ${isUnsupported(failure) ? 'this server is too old to keep a lock history' : failure.message}.`;
+
+/** Says which period the timeline covers, and why if that is less than a day. @type {(history: History, since: number, narrowed: boolean) => string} */
+function coverage({ entries, from, nextPageToken }, since, narrowed) {
+  const period = narrowed || since > from ? `since ${moment(since)}` : 'in the last 24 hours';
+  const text = `${entries.length ? 'Holds and waits' : 'No holds or waits'} ${period}${since > from ? ', when the history starts' : ''}.`;
+  if (nextPageToken) return `${text} This lock has too many to draw, so only the first ${count(entries.length)} are shown.`;
+  return narrowed ? `${text} This lock is too busy to draw the whole day.` : text;
+}
+
+/** NaN if it was never granted. @type {(bar: Bar) => number} */
+const grantOf = bar => Date.parse(bar.entry?.grantedAt ?? '');
+
+/** Returns the kind, start and end of each part of a bar. @type {(bar: Bar) => [string, number, number][]} */
+function segments(bar) {
+  const { entry, start, end } = bar;
+  if (!entry || entry.counted) return [[entry ? 'counted' : 'missing', start, end]];
+  if (!entry.token) return [['waiting', start, end]];
+  /** @type {[string, number, number][]} */
+  const parts = [['held', grantOf(bar), end]];
+  if (entry.queuedAt) parts.unshift(['waiting', start, grantOf(bar)]);
+  if (entry.cause && entry.cause !== 'released') parts.push(['lost', end, end]);
+  return parts;
+}
+
+/** Assigns each entry to a row, and to a lane in it. @type {(history: History, now: number) => {rows: Row[], bars: Bar[], crowded: boolean}} */
+function layOut({ entries, gaps }, now) {
+  const ids = new Set();
+  /** @type {(id: string, start: number, end: string | undefined, describe: () => Content, entry?: Entry) => Bar} */
+  const newBar = (id, start, end, describe, entry) => {
+    while (ids.has(id)) id += '+'; // one lease can make several requests at the same instant
+    ids.add(id);
+    return { id, start, end: end ? Date.parse(end) : Infinity, top: 0, label: h('p', {}, describe()).textContent, describe, entry };
+  };
+  /** @type {Bar[]} */
+  const bars = [], counted = [];
+  /** @type {Map<string, Bar[]>} */
+  const owners = new Map();
+  for (const e of entries) {
+    const bar = newBar(`entry-${e.leaseId}-${e.queuedAt ?? e.grantedAt}`, startOf(e), e.endedAt, () => describeEntry(e), e);
+    const owner = e.owner || e.principal;
+    bars.push(bar);
+    if (e.counted) counted.push(bar);
+    else if (!owners.get(owner)?.push(bar)) owners.set(owner, [bar]);
+  }
+  bars.push(...gaps.map(gap => newBar(`gap-${gap.since}`, Date.parse(gap.since), gap.until, () => describeGap(gap))));
+
+  // Current holders get their own rows first, and then the owners that held or waited the longest.
+  /** @type {(own: Bar[]) => number} */
+  const weight = own => own.reduce((sum, bar) => sum + Math.min(bar.end, now) - bar.start + (bar.end === Infinity && bar.entry?.token ? day : 0), 0);
+  const rest = new Set(owners.size > maxOwners ? [...owners].sort((a, b) => weight(b[1]) - weight(a[1])).slice(maxOwners - 1).map(([name]) => name) : []);
+
+  /** @type {Row[]} */
+  const rows = [];
+  let top = 0, crowded = false;
+  /** @type {(name: string, isOwner: boolean, own: Bar[]) => void} */
+  const addRow = (name, isOwner, own) => {
+    /** @type {number[]} */
+    const ends = []; // by lane
+    for (const bar of own.sort(byStart)) {
+      let lane = ends.findIndex(end => end <= bar.start);
+      if (lane < 0 && ends.length === maxLanes) [lane, crowded] = [ends.indexOf(Math.min(...ends)), true];
+      else if (lane < 0) lane = ends.length;
+      ends[lane] = Math.max(ends[lane] ?? 0, bar.end);
+      bar.top = top + rowPadding + 2 + lane * laneHeight;
+    }
+    const height = ends.length * laneHeight + 2 * rowPadding;
+    rows.push({ name, isOwner, height });
+    top += height;
+  };
+  for (const [name, own] of owners) if (!rest.has(name)) addRow(name || 'no owner', name !== '', own);
+  if (rest.size) addRow(`${count(rest.size)} others`, false, [...rest].flatMap(name => owners.get(name) ?? []));
+  if (counted.length) addRow('counted', false, counted);
+  return { rows, bars: bars.sort(byStart), crowded };
+}
+
+/** @type {(a: Bar, b: Bar) => number} */
+const byStart = (a, b) => a.start - b.start;
+
+/** @type {(options: Intl.DateTimeFormatOptions) => (time: number) => string} */
+const formatter = options => new Intl.DateTimeFormat(undefined, { hourCycle: 'h23', ...options }).format;
+const date = formatter({ month: 'short', day: 'numeric' });
+const toMinute = formatter({ hour: '2-digit', minute: '2-digit' });
+const toSecond = formatter({ hour: '2-digit', minute: '2-digit', second: '2-digit' });
+
+/** @type {(time: string | number) => string} */
+const moment = time => `${date(+new Date(time))} ${toSecond(+new Date(time))}`;
+
+/** Returns round local times with their labels, as many as fit the window. @type {(from: number, to: number) => [number, string][]} */
+function ticks(from, to) {
+  const step = tickSteps.find(step => (to - from) / step <= Math.min(innerWidth, 1_120) / (step < minute ? 115 : 85)) ?? day;
+  const offset = new Date(to).getTimezoneOffset() * minute;
+  /** @type {[number, string][]} */
+  const found = [];
+  for (let time = Math.ceil((from - offset) / step) * step + offset; time <= to; time += step) {
+    found.push([time, step < minute ? toSecond(time) : date(time) === date(time - 1) ? toMinute(time) : date(time)]);
+  }
+  return found;
+}
+
+/** @type {(party: Party) => Content} */
+const who = ({ owner, principal }) => owner || principal ? bdi(owner || principal) : 'another client';
+
+/** @type {(from: string, to?: string) => string} */
+function period(from, to) {
+  if (!to) return `since ${moment(from)}`;
+  return `from ${moment(from)} to ${date(Date.parse(from)) === date(Date.parse(to)) ? toSecond(Date.parse(to)) : moment(to)}`;
+}
+
+/** @type {(entry: Entry) => Content} */
+function describeEntry(e) {
+  const { queuedAt, grantedAt = '', endedAt } = e;
+  if (e.counted) return `${plural(e.counted, 'short hold')} ${period(grantedAt, endedAt)}. The server was too busy to list them, so it only counted them. Each was released within a second of its request.`;
+  const held = endedAt && Date.parse(endedAt) - Date.parse(grantedAt);
+  return [
+    h('b', {}, e.owner ? bdi(e.owner) : 'No owner'), e.principal && [', principal ', bdi(e.principal)], e.token > 0 && `, token ${e.token}`, `, ${e.mode}.`,
+    queuedAt && [
+      grantedAt || endedAt ? ' Waited ' : ' Waiting ', e.waited && `${short(milliseconds(e.waited))} `, period(queuedAt, grantedAt || endedAt),
+      e.waitedFor.map((holder, i) => [i ? ', ' : ' for ', who(holder), ` (token ${holder.token})`]), '.',
+    ],
+    grantedAt && [' Held ', endedAt && `${held ? short(held) : 'under 1ms'} `, period(grantedAt, endedAt), e.handedOverBy > 0 && `, handed over by token ${e.handedOverBy}`, '.'],
+    endedAt && [' ', describeEnd(e), '.'],
+  ];
+}
+
+/** @type {(entry: Entry) => Content} */
+function describeEnd({ token, cause, by, byPrincipal, reason, endUnknown }) {
+  if (endUnknown) return 'A gap began then, so its end is unknown';
+  if (cause === 'released') return token ? 'Released' : 'Gave up';
+  return [
+    token ? 'Lost: ' : 'Stopped waiting: ', cause, (by || byPrincipal) && [' by ', bdi(by || byPrincipal)],
+    by && byPrincipal && by !== byPrincipal && [' (principal ', bdi(byPrincipal), ')'], reason && [', reason: ', bdi(reason)],
+  ];
+}
+
+/** @type {(gap: Gap) => string} */
+const describeGap = ({ since, until, counted }) => `Gap ${period(since, until)}: ${counted
+  ? `the server counted ${plural(counted, 'short hold')} without recording their locks, so some may have been on this one`
+  : 'the server missed events, so holds and waits may be missing'}.`;
