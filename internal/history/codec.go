@@ -22,7 +22,7 @@ func checksum(key, value []byte) uint32 {
 }
 
 func encode(key []byte, code func(*coder)) []byte {
-	c := coder{buf: make([]byte, 0, 96)}
+	c := coder{buf: make([]byte, 0, 96), recent: make([]string, 0, 4)}
 	code(&c)
 	return binary.BigEndian.AppendUint32(c.buf, checksum(key, c.buf))
 }
@@ -33,7 +33,7 @@ func decode(key, value []byte, code func(*coder)) error {
 	if n < 0 || checksum(key, value[:n]) != binary.BigEndian.Uint32(value[n:]) {
 		return fmt.Errorf("%w: wrong checksum", errDamaged)
 	}
-	code(&coder{buf: value[:n], decoding: true})
+	code(&coder{buf: value[:n], decoding: true, recent: make([]string, 0, 4)})
 	return nil
 }
 

@@ -58,8 +58,9 @@ func (t *txn) putEvents(events []*machine.Event) error {
 	for len(events) > 0 && events[0].Revision < t.EventsFrom {
 		events = events[1:]
 	}
+	var chunk []machine.Event
 	for part := range slices.Chunk(events, chunkEvents) {
-		var chunk []machine.Event
+		chunk = chunk[:0]
 		for _, e := range part {
 			chunk = append(chunk, *e)
 		}

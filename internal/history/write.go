@@ -19,7 +19,7 @@ func (t *txn) write(w *window) error {
 		name  string
 		event *machine.Event
 	}
-	var changes []change
+	changes := make([]change, 0, len(w.listed))
 	for _, e := range w.listed {
 		for _, k := range e.Locks {
 			changes = append(changes, change{k.Name, e})
