@@ -110,7 +110,12 @@ func (c *crasher) crash(round int, point string, after time.Duration) {
 		os.Remove(c.trace) // left by the previous round
 		c.srv.wrap = []string{"strace", "-f", "-qq", "-o", c.trace, "-e", "trace=" + name, "-e", "inject=" + point}
 	}
+	args := c.srv.args
+	if strings.Contains(point, ":error=") { // the error must hit the log, because the server outlives its history
+		c.srv.args = append([]string{"--history-mib", "0"}, args...)
+	}
 	c.srv.spawn()
+	c.srv.args = args
 	crashed := c.load(round, after, strings.Contains(strings.Join(c.srv.args, " "), "--snapshot-mib"))
 	c.t.Logf("round %d: fault %q, exited before the kill: %v", round, point, crashed)
 	c.srv.wrap = nil
@@ -176,7 +181,7 @@ func TestEveryAcknowledgementIsSynced(t *testing.T) {
 
 func everyAcknowledgementIsSynced(t *testing.T, dir string) {
 	syncs := filepath.Join(t.TempDir(), "syncs")
-	srv := newServer(t, "--data-dir", dir, "--run-async")
+	srv := newServer(t, "--data-dir", dir, "--run-async", "--history-mib", "0") // its syncs would be counted too
 	srv.wrap = []string{"strace", "-f", "-qq", "-o", syncs, "-e", "trace=fsync,fdatasync,openat,pwrite64"}
 	srv.start()
 	defer srv.kill()

@@ -33,7 +33,7 @@ func TestSoak(t *testing.T) {
 
 func soak(t *testing.T, x *exploration) {
 	dir, metrics := t.TempDir(), freeAddress(t)
-	srv := startServer(t, "--data-dir", dir, "--run-async", "--metrics-address", metrics)
+	srv := startServer(t, "--data-dir", dir, "--run-async", "--metrics-address", metrics, "--history-mib", "4") // the history grows up to its limit
 	var done atomic.Int64
 	stop := startGoroutines(t, 8, func(ctx context.Context, n int) {
 		r := rand.New(rand.NewPCG(uint64(n), x.seed))
