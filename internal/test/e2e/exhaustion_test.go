@@ -23,33 +23,47 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
+// smallDisk mounts a small tmpfs for the duration of the test, and returns its path. It needs root.
+func smallDisk(t testing.TB) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=160m"); err != nil {
+		t.Fatalf("mount: %v", err)
+	}
+	t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
+	return dir
+}
+
+// fillDisk fills all the space on a small disk that its server has not preallocated.
+func fillDisk(t testing.TB, dir string) (free func()) {
+	t.Helper()
+	ballast, err := os.Create(filepath.Join(dir, "ballast"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ballast.Close()
+	for block := make([]byte, 1<<16); err == nil; {
+		_, err = ballast.Write(block)
+	}
+	if !errors.Is(err, syscall.ENOSPC) {
+		t.Fatal(err)
+	}
+	return func() {
+		if err := os.Remove(ballast.Name()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // TestDiskFull fills the disk of a running server. The server must stop acknowledging requests,
 // log the reason and exit. After space is freed, the restarted server must have every
 // acknowledged grant. The test needs root to mount a small tmpfs.
 func TestDiskFull(t *testing.T) {
 	t.Parallel()
 	needsRoot(t)
-	dir := t.TempDir()
-	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=160m"); err != nil {
-		t.Fatalf("mount: %v", err)
-	}
-	t.Cleanup(func() { syscall.Unmount(dir, syscall.MNT_DETACH) })
-	data := filepath.Join(dir, "data")
-	srv := startServer(t, "--data-dir", data)
-	// Fill all the space that the server has not preallocated.
-	ballast, err := os.Create(filepath.Join(dir, "ballast"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	block := make([]byte, 1<<16)
-	for {
-		if _, err := ballast.Write(block); errors.Is(err, syscall.ENOSPC) {
-			break
-		} else if err != nil {
-			t.Fatal(err)
-		}
-	}
-	ballast.Close()
+	dir := smallDisk(t)
+	srv := startServer(t, "--data-dir", filepath.Join(dir, "data"))
+	free := fillDisk(t, dir)
 
 	ctx, serving := t.Context(), make(chan struct{})
 	calls, stop := context.WithCancel(ctx)
@@ -85,9 +99,7 @@ func TestDiskFull(t *testing.T) {
 	if !strings.Contains(srv.logs(), "no space left on device") {
 		t.Errorf("the log does not mention the full disk:\n%s", srv.logs())
 	}
-	if err := os.Remove(ballast.Name()); err != nil {
-		t.Fatal(err)
-	}
+	free()
 	srv.start()
 	c := srv.client()
 	for name, token := range known {

@@ -33,6 +33,7 @@ var layers = append([]layer{
 	test("believe", 25, time.Minute, "internal/test/e2e", "TestFaults|TestRestores|TestMixedBuilds"),
 	test("crashes", 12, time.Minute, "internal/test/e2e", "TestCrashes"),
 	test("mistakes", 10, time.Minute, "internal/test/e2e", "TestMistakes"),
+	test("history", 6, time.Minute, "internal/test/e2e", "TestHistoryMatchesOracle"),
 	test("soak", 8, 3*time.Minute, "internal/test/e2e", "TestSoak"),
 	test("hostile", 8, 5*time.Minute, "internal/test/e2e", "TestAttacks|TestAttackHTTP"),
 	{"upgrade", 3, 3 * time.Minute, "make upgrade"},
