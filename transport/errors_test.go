@@ -23,6 +23,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/history"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -59,6 +60,9 @@ var errorTable = []struct {
 	{&lease.InvalidError{Field: "ttl", Msg: "must be more"}, codes.InvalidArgument, "INVALID_ARGUMENT"},
 	{&lease.ExhaustedError{What: "locks", Max: 5}, codes.ResourceExhausted, "RESOURCE_EXHAUSTED"},
 	{&lease.RangeError{Asked: 1, Oldest: 5}, codes.OutOfRange, "OUT_OF_RANGE"},
+	{&history.RangeError{Since: 1}, codes.OutOfRange, "OUT_OF_RANGE"},
+	{errNoHistory, codes.FailedPrecondition, "NO_HISTORY"},
+	{history.ErrUnreadable, codes.FailedPrecondition, "NO_HISTORY"},
 	{&lease.NotLeaderError{Hint: "10.0.0.2:50051"}, codes.Unavailable, "NOT_LEADER"},
 	{lease.ErrNotLeader, codes.Unavailable, "NOT_LEADER"},
 	{lease.ErrStopping, codes.Unavailable, "STOPPING"},

@@ -152,12 +152,13 @@ func FuzzRequests(f *testing.F) {
 		&original.Lock{Key: "a", Clock: -1},
 		&original.AcquireLockRequest{Key: "a", ExpiresInSeconds: -1},
 		&original.Lock{Key: "a"},
+		&pb.HistoryRequest{Prefix: "a", Since: timestamp(1), PageSize: 10, PageToken: "YQ"},
 	} {
 		f.Add(uint8(method), marshal(f, r))
 	}
 	m := startManager(f)
-	d := executor{m: m}
-	locks, leases, orig := &lockService{executor: d}, &leaseService{executor: d, cluster: &clusterID{node: func() Node { return Node{} }}}, &originalService{executor: d}
+	d, node := executor{m: m}, func() Node { return Node{} }
+	locks, leases, orig := &lockService{executor: d, cfg: &Config{History: startHistory(f), Node: node}}, &leaseService{executor: d, cluster: &clusterID{node: node}}, &originalService{executor: d}
 	ctx := newGate(Access{}, m).as(context.Background(), callOn(&conn{}, ""))
 	f.Fuzz(func(t *testing.T, method uint8, data []byte) {
 		checkWellFormed(t, []func() error{
@@ -178,6 +179,7 @@ func FuzzRequests(f *testing.F) {
 			func() error { return try(ctx, data, &original.Lock{}, orig.GetLock) },
 			func() error { return try(ctx, data, &original.Lock{}, orig.DeleteLock) },
 		}[method%16]())
+		checkWellFormed(t, try(ctx, data, &pb.HistoryRequest{}, locks.History)) // another number would renumber the corpus
 	})
 }
 

@@ -51,7 +51,7 @@ func startWithPolicy(t *testing.T, policy string, names ...string) *authRig {
 		t.Fatal(err)
 	}
 	g.writePolicy(t, policy)
-	g.rig = start(t, func(cfg *Config) {
+	g.rig = start(t, withHistory, func(cfg *Config) {
 		cfg.InMemory, cfg.DataDir = false, filepath.Join(dir, "data")
 		cfg.Policy, cfg.Tokens, cfg.AuditLog = g.policy, file, filepath.Join(dir, "audit")
 		cfg.HTTPAddress, cfg.Pprof = "127.0.0.1:0", true
@@ -120,6 +120,14 @@ var entryPoints = []struct {
 		_, err := r.locks().Get(ctx, &pb.GetRequest{Name: name, Consistency: pb.Consistency_CONSISTENCY_STALE})
 		return err
 	}},
+	{"History", "read", func(ctx context.Context, r *rig, name string) error {
+		_, err := r.locks().History(ctx, &pb.HistoryRequest{Name: name})
+		return err
+	}},
+	{"History, stale", "read", func(ctx context.Context, r *rig, name string) error {
+		_, err := r.locks().History(ctx, &pb.HistoryRequest{Name: name, Consistency: pb.Consistency_CONSISTENCY_STALE})
+		return err
+	}},
 	{"CheckToken", "read", func(ctx context.Context, r *rig, name string) error {
 		_, err := r.locks().CheckToken(ctx, &pb.CheckTokenRequest{Name: name, Token: 1})
 		return err
@@ -160,6 +168,9 @@ var entryPoints = []struct {
 	}},
 	{"Get by HTTP", "read", func(ctx context.Context, r *rig, name string) error {
 		return r.doHTTPAs(ctx, "/v1/locks/get?name="+url.QueryEscape(name), "").err()
+	}},
+	{"History by HTTP", "read", func(ctx context.Context, r *rig, name string) error {
+		return r.doHTTPAs(ctx, "/v1/locks/history?name="+url.QueryEscape(name), "").err()
 	}},
 	{"ForceRelease by HTTP", "force", func(ctx context.Context, r *rig, name string) error {
 		return r.doHTTPAs(ctx, "/v1/locks/force-release", fmt.Sprintf(`{"name":%q}`, name)).err()

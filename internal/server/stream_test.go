@@ -80,10 +80,11 @@ func (r *rig) cycles(n int) {
 	r.t.Helper()
 	p := multiplex(r.t, soon(r.t), r.conn)
 	const batchSize = 128
+	first := r.manager.Status().Revision + 1 // above the request IDs of earlier cycles
 	for round := range uint64(n / batchSize) {
 		var acquires, releases []*pb.Operation
 		for id := range uint64(batchSize) {
-			acquires = append(acquires, acquireOp(round*batchSize+id+1, fmt.Sprint("busy/", id), false))
+			acquires = append(acquires, acquireOp(first+round*batchSize+id, fmt.Sprint("busy/", id), false))
 		}
 		p.send(acquires...)
 		for id, a := range p.receive(batchSize) {
