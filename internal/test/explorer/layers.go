@@ -25,6 +25,7 @@ var layers = append([]layer{
 	test("clients", 4, time.Minute, "internal/test/sim", "TestRealClients"),
 	test("oracle", 5, 10*time.Second, "lease/machine", "TestOracle"),
 	test("manager", 4, 10*time.Second, "lease", "TestChaos|TestDeadHolderExpiresInBoundedTime|TestWheelMatchesList"),
+	test("recorder", 2, 10*time.Second, "internal/history", "TestHistoryMatchesOracle"),
 	test("policies", 2, 10*time.Second, "internal/auth", "TestPolicyMatchesModel"),
 	test("refusals", 1, 10*time.Second, "internal/server", "TestUnauthorizedRequestsAreCheap"),
 	test("files", 4, time.Minute, "internal/replica", "TestEveryPrefixOfTheLog|TestFlippedBitsAreNeverServed"),
