@@ -123,7 +123,7 @@ func (c *Client) readHistory(ctx context.Context, req *pb.HistoryRequest, maxEnt
 		return mapSlice(resp.GetEntries(), historyEntry), resp.GetNextPageToken(), err
 	}) {
 		if err != nil && toError(err).Code == codes.Unimplemented {
-			err = &Error{Reason: "NO_HISTORY", Code: codes.Unimplemented, Message: "this server is too old to keep a lock history; upgrade it"}
+			err = &Error{Reason: "NO_HISTORY", Code: codes.Unimplemented, Message: "the server or its leader is too old to keep a lock history; upgrade it"}
 		}
 		if err != nil {
 			return History{}, err

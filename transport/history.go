@@ -41,7 +41,8 @@ func (s *lockService) History(ctx context.Context, r *pb.HistoryRequest) (*pb.Hi
 	if err != nil {
 		return nil, err
 	}
-	q.Readable = func(name string) bool { return c.rights.May(auth.Read, name) }
+	rights := c.rights
+	q.Readable = func(name string) bool { return rights.May(auth.Read, name) }
 	var page history.Page
 	s.work.yield(func() {
 		if !stale {
@@ -63,16 +64,18 @@ func (s *lockService) History(ctx context.Context, r *pb.HistoryRequest) (*pb.Hi
 }
 
 func historyQuery(r *pb.HistoryRequest) (history.Query, error) {
-	size, after, pageErr := parsePage(r.GetPageSize(), r.GetPageToken())
+	size, token, pageErr := parsePage(r.GetPageSize(), r.GetPageToken())
 	since, sinceErr := stamp("since", r.GetSince(), 0)
 	until, untilErr := stamp("until", r.GetUntil(), math.MaxInt64)
 	at, atErr := stamp("at", r.GetAt(), 0)
-	q := history.Query{Name: r.GetName(), Prefix: r.GetPrefix(), Since: since, Until: until, After: []byte(after), Limit: size}
+	q := history.Query{Name: r.GetName(), Prefix: r.GetPrefix(), Since: since, Until: until, Limit: size}
 	switch err := cmp.Or(pageErr, sinceErr, untilErr, atErr); {
 	case err != nil:
 		return q, err
 	case q.Name != "" && q.Prefix != "":
 		return q, &lease.InvalidError{Field: "prefix", Msg: "cannot be combined with name"}
+	case token != "" && !q.Continue([]byte(token)):
+		return q, &lease.InvalidError{Field: "page_token", Msg: "not issued for this name or prefix; restart the listing without it"}
 	case since > until:
 		return q, &lease.InvalidError{Field: "since", Msg: "must not be after until"}
 	case r.GetAt() == nil:
@@ -111,7 +114,7 @@ func historyResponse(page history.Page, node string) *pb.HistoryResponse {
 		out.Entries, bytes = append(out.Entries, entry), bytes+proto.Size(entry)
 	}
 	if n := len(out.Entries); page.More || n < len(page.Entries) {
-		out.NextPageToken = pageToken(string(page.Entries[n-1].Position()))
+		out.NextPageToken = pageToken(string(page.Token(n)))
 	}
 	return out
 }

@@ -116,12 +116,12 @@ func (w *watcher) readHistory(ctx context.Context, ringErr error) ([]lease.Event
 		return nil, 0, ringErr
 	}
 	yieldToOthers(ctx)
-	events, through, oldest, err := w.history.Events(ctx, w.next, outside.Oldest)
+	page, err := w.history.Events(ctx, w.next, outside.Oldest)
 	switch {
 	case errors.Is(err, history.ErrUnreadable):
 		return nil, 0, ringErr
-	case err == nil && w.next < oldest:
-		return nil, 0, &lease.RangeError{Asked: w.next, Oldest: oldest}
+	case err == nil && w.next < page.Oldest:
+		return nil, 0, &lease.RangeError{Asked: w.next, Oldest: page.Oldest}
 	}
-	return events, through, err
+	return page.Events, page.Through, err
 }

@@ -332,6 +332,9 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 	if s.Status.InMemory {
 		r.add(Hint, node, "disk", "start it with --data-dir unless this is a test", "it stores nothing on disk, so a restart loses all locks")
 	}
+	if history := s.Status.History; history != nil && !history.Recording {
+		r.add(Hint, node, "history", "see its log for the cause; locks are unaffected", "its lock history is not being recorded")
+	}
 	if h == nil {
 		return
 	}

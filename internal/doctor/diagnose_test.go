@@ -102,6 +102,7 @@ func TestDiagnose(t *testing.T) {
 			}
 			r.updateMembers()
 		}, []string{"wrong n1 disk the disk is stalled: a write has taken 3s"}},
+		"a history with missing events":     {func(r *Report) { r.Servers[0].Status.History = &client.HistoryStatus{} }, []string{"hint n1 history not being recorded"}},
 		"a slow disk":                       {func(r *Report) { r.Servers[0].Health.Disk.SyncP99 = 234567 * time.Microsecond }, []string{"hint n1 fsync 230ms"}},
 		"too few syncs to call a disk slow": {func(r *Report) { r.Servers[0].Health.Disk.SyncP99, r.Servers[0].Health.Disk.Syncs = time.Second, 20 }, nil},
 		"many leases":                       {func(r *Report) { r.Servers[0].Health.Usage[0].Used = 80 }, []string{"hint n1 limits 80 of at most 100 leases"}},

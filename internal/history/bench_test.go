@@ -68,7 +68,7 @@ func BenchmarkQuery(b *testing.B) {
 					if entries += len(page.Entries); !page.More {
 						break
 					}
-					q.After = page.Entries[q.Limit-1].Position()
+					q.Continue(page.Token(q.Limit))
 				}
 			}
 			b.ReportMetric(float64(entries), "entries")

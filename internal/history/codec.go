@@ -1,10 +1,13 @@
 package history
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
 	"slices"
+
+	"go.etcd.io/bbolt"
 )
 
 // coder either encodes or decodes a value, so that one function describes both directions. A value
@@ -29,11 +32,37 @@ func encode(key []byte, code func(*coder)) []byte {
 
 // decode is the reverse of encode. Errors: errDamaged.
 func decode(key, value []byte, code func(*coder)) error {
-	n := len(value) - crc32.Size
-	if n < 0 || checksum(key, value[:n]) != binary.BigEndian.Uint32(value[n:]) {
+	if err := verify(key, value); err != nil {
+		return err
+	}
+	code(&coder{buf: value, decoding: true, recent: make([]string, 0, 4)})
+	return nil
+}
+
+func verify(key, value []byte) error {
+	if n := len(value) - crc32.Size; n < 0 || checksum(key, value[:n]) != binary.BigEndian.Uint32(value[n:]) {
 		return fmt.Errorf("%w: wrong checksum", errDamaged)
 	}
-	code(&coder{buf: value[:n], decoding: true, recent: make([]string, 0, 4)})
+	return nil
+}
+
+// scan calls fn for the pairs of a bucket, starting at a key, until fn returns false or an error.
+// It verifies each pair first, because a damaged key could otherwise end the scan early. It also
+// verifies the pair before the first, because a damaged page could misdirect the search.
+func scan(b *bbolt.Bucket, from []byte, fn func(key, value []byte) (more bool, err error)) error {
+	c := b.Cursor()
+	c.Seek(from)
+	if key, value := c.Prev(); key != nil && (verify(key, value) != nil || bytes.Compare(key, from) >= 0) {
+		return fmt.Errorf("%w: wrong checksum or order", errDamaged)
+	}
+	for key, value := c.Seek(from); key != nil; key, value = c.Next() {
+		if verify(key, value) != nil || bytes.Compare(key, from) < 0 {
+			return fmt.Errorf("%w: wrong checksum or order", errDamaged)
+		}
+		if more, err := fn(key, value); !more || err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -70,8 +70,8 @@ func splitKey(key []byte, numbers ...*uint64) (name []byte) {
 	return key[:end-1]
 }
 
-// Position returns the key by which entries are listed.
-func (e *Entry) Position() []byte { return appendKey(nil, e.Name, uint64(e.Start), e.order) }
+// position returns the key by which entries are listed.
+func (e *Entry) position() []byte { return appendKey(nil, e.Name, uint64(e.Start), e.order) }
 
 // openKey returns the key of an open entry. A lock's waiters sort before its holders.
 func openKey(name string, token fence.Token, id acquisitionID) []byte {

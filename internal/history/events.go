@@ -15,39 +15,44 @@ const (
 	maxEventBytes = 32 << 10
 )
 
-// Events returns the next events about locks, starting at revision from, and the revision up to
-// which they are complete. That revision is less than before. If the history lacks an event
-// between from and before, Events returns only oldest, the revision from which it lacks none.
-// Errors: ErrUnreadable, ctx's.
-func (h *History) Events(ctx context.Context, from, before uint64) (events []machine.Event, through, oldest uint64, err error) {
+// EventPage is the result of Events.
+type EventPage struct {
+	Events  []machine.Event
+	Through uint64 // the revision up to which Events is complete
+	Oldest  uint64 // the revision from which the history lacks no event
+}
+
+// Events returns the next events about locks, from one revision up to but excluding another. If
+// the history lacks any of them, the page has only Oldest, which is above from. Errors:
+// ErrUnreadable, ctx's.
+func (h *History) Events(ctx context.Context, from, before uint64) (EventPage, error) {
 	if !h.progress.Load().covers(before - 1) {
 		if _, err := h.catchUp(ctx); err != nil {
-			return nil, 0, 0, err
+			return EventPage{}, err
 		}
 	}
-	err = h.read(ctx, func(t *txn) error {
-		if oldest = min(t.EventsFrom, before); t.Revision < before-1 || t.Identity != h.cfg.Identity {
-			oldest = before
+	return read(ctx, &h.file, func(t *txn) (page EventPage, err error) {
+		if page.Oldest = min(t.EventsFrom, before); t.Revision < before-1 || t.Identity != h.cfg.Identity {
+			page.Oldest = before
 		}
-		if from < oldest {
-			return nil
+		if from < page.Oldest {
+			return page, nil
 		}
-		c, bytes := t.events.Cursor(), 0
-		through = before - 1
-		for key, value := c.Seek(revisionKey(from)); key != nil; key, value = c.Next() {
+		page.Through = before - 1
+		bytes := 0
+		err = scan(t.events, revisionKey(from), func(key, value []byte) (more bool, err error) {
 			var chunk []machine.Event
-			if err := decode(key, value, codeChunk(&chunk)); err != nil {
-				return err
+			err = decode(key, value, codeChunk(&chunk))
+			page.Events, bytes = append(page.Events, chunk...), bytes+len(value)
+			last := binary.BigEndian.Uint64(key)
+			if bytes >= maxEventBytes {
+				page.Through = min(page.Through, last)
 			}
-			events, bytes = append(events, chunk...), bytes+len(value)
-			if last := binary.BigEndian.Uint64(key); bytes >= maxEventBytes || last >= through {
-				through = min(through, last)
-				break
-			}
-		}
-		return nil
+			return last < page.Through, err
+		})
+		page.Events = slices.DeleteFunc(page.Events, func(e machine.Event) bool { return e.Revision < from || e.Revision > page.Through })
+		return page, err
 	})
-	return slices.DeleteFunc(events, func(e machine.Event) bool { return e.Revision < from || e.Revision > through }), through, oldest, err
 }
 
 func revisionKey(revision uint64) []byte { return binary.BigEndian.AppendUint64(nil, revision) }
@@ -67,11 +72,11 @@ func (t *txn) putEvents(events []*machine.Event) error {
 		last := part[len(part)-1]
 		key := revisionKey(last.Revision)
 		value := encode(key, codeChunk(&chunk))
-		s, err := t.grow(len(key)+len(value), last.Stamp)
+		s, err := t.segmentFor(last.Stamp)
 		if err != nil {
 			return err
 		}
-		s.Revision = last.Revision
+		s.Revision, s.Bytes = last.Revision, s.Bytes+int64(len(key)+len(value))
 		if err := t.events.Put(key, value); err != nil {
 			return err
 		}

@@ -1,12 +1,11 @@
 package history
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
-	"runtime/debug"
-	"sync"
-	"time"
+	"sync/atomic"
 
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
@@ -30,17 +29,11 @@ var (
 
 const format = "1"
 
-var errDamaged = errors.New("the history file is damaged")
-
 // file is the bbolt database. Only the recorder writes to it.
 type file struct {
 	cfg Config
 
-	// Readers hold mu while they use db. The recorder locks it to replace db, and to make sure
-	// that no reader keeps freed pages in use.
-	mu     sync.RWMutex
-	db     *bbolt.DB // nil while closed
-	handle *os.File  // db's file
+	handle atomic.Pointer[handle] // nil while the file is closed
 
 	// These fields belong to the recorder.
 	meta    meta // as of the last transaction
@@ -57,65 +50,41 @@ type txn struct {
 	current                *segment // nil until something is added to it
 }
 
-// guard turns the panics and memory faults with which bbolt reacts to a damaged file into errors.
-func guard(fn func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("%w: %v", errDamaged, p)
-		}
-	}()
-	return fn()
-}
-
-func openDB(path string, opened func(*os.File)) (*bbolt.DB, error) {
-	return bbolt.Open(path, 0o600, &bbolt.Options{
-		Timeout: time.Nanosecond, // do not wait for another process
-		OpenFile: func(name string, flag int, mode os.FileMode) (*os.File, error) {
-			f, err := os.OpenFile(name, flag, mode)
-			opened(f)
-			return f, err
-		},
-	})
-}
-
 // open opens or creates the file, after closing it if it was open. Errors: errDamaged, file system
 // errors.
-func (f *file) open() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.closeLocked()
+func (f *file) open() (err error) {
+	if old := f.handle.Load(); old != nil {
+		defer old.excludeReaders()()
+		old.close()
+	}
 	os.Remove(f.cfg.Path + compactingSuffix)
-	err := guard(func() (err error) {
-		if f.db, err = openDB(f.cfg.Path, func(handle *os.File) { f.handle = handle }); err != nil {
-			return err
+	h, err := openHandle(f.cfg.Path)
+	if err == nil {
+		if err = h.guard(func() error { return f.load(h.db) }); err != nil {
+			h.close()
+			h = nil
 		}
-		empty := false
-		err = f.db.View(func(tx *bbolt.Tx) error {
-			first, _ := tx.Cursor().First()
-			if empty = first == nil; empty {
-				return nil
-			}
-			t, err := f.begin(tx)
-			f.meta = t.meta
-			return err
-		})
-		if empty {
-			return f.db.Update(f.create)
+	}
+	if f.handle.Store(h); err == nil {
+		f.measure()
+	}
+	return err
+}
+
+// load reads the meta value, or initializes an empty database.
+func (f *file) load(db *bbolt.DB) error {
+	empty := false
+	err := db.View(func(tx *bbolt.Tx) error {
+		first, _ := tx.Cursor().First()
+		if empty = first == nil; empty {
+			return nil
 		}
+		t, err := f.begin(tx)
+		f.meta = t.meta
 		return err
 	})
-	if err == nil {
-		f.measure()
-		return nil
-	}
-	if !errors.Is(err, errDamaged) {
-		f.closeLocked()
-	}
-	// The other errors of bbolt.Open are about the contents, and not all of them are exported.
-	var system interface{ Timeout() bool } // implemented by syscall.Errno and os.PathError
-	if !errors.As(err, &system) && !errors.Is(err, bolterrors.ErrTimeout) && !errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, errDamaged) {
-		return fmt.Errorf("%w: %w", errDamaged, err)
+	if empty {
+		return db.Update(f.create)
 	}
 	return err
 }
@@ -132,27 +101,33 @@ func (f *file) create(tx *bbolt.Tx) error {
 }
 
 func (f *file) close() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.closeLocked()
-}
-
-func (f *file) closeLocked() {
-	if f.db != nil {
-		f.db.Close()
+	if h := f.handle.Swap(nil); h != nil {
+		defer h.excludeReaders()()
+		h.close()
 	}
-	f.db, f.handle = nil, nil
 }
 
-// setAside renames a damaged file, and returns its new name. It bypasses bbolt, whose own locks may
-// still be held after a panic.
+// setAside closes and renames a damaged file, and returns its new name.
 func (f *file) setAside() string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.handle.Close()
-	f.db, f.handle = nil, nil
+	f.close()
 	os.Rename(f.cfg.Path, f.cfg.Path+".damaged")
 	return f.cfg.Path + ".damaged"
+}
+
+// check returns an error if a reader has found damage, or if the file was deleted or replaced.
+func (f *file) check() error {
+	h := f.handle.Load()
+	return h.guard(func() error {
+		opened, err := h.os.Stat()
+		if err != nil {
+			return err
+		}
+		named, err := os.Stat(f.cfg.Path)
+		if err == nil && !os.SameFile(opened, named) {
+			return fmt.Errorf("%s was replaced", f.cfg.Path)
+		}
+		return err
+	})
 }
 
 func (f *file) begin(tx *bbolt.Tx) (*txn, error) {
@@ -164,15 +139,10 @@ func (f *file) begin(tx *bbolt.Tx) (*txn, error) {
 	return t, decode(metaKey, b.Get(metaKey), t.meta.code)
 }
 
-// view runs a read transaction, on any goroutine.
-func (f *file) view(fn func(*txn) error) error {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	if f.db == nil {
-		return fmt.Errorf("%w; see its log", ErrUnreadable)
-	}
-	return guard(func() error {
-		return f.db.View(func(tx *bbolt.Tx) error {
+// view runs a read transaction.
+func (f *file) view(h *handle, fn func(*txn) error) error {
+	return h.guard(func() error {
+		return h.db.View(func(tx *bbolt.Tx) error {
 			t, err := f.begin(tx)
 			if err != nil {
 				return err
@@ -180,6 +150,42 @@ func (f *file) view(fn func(*txn) error) error {
 			return fn(t)
 		})
 	})
+}
+
+// read runs a read transaction for a client, once it is its turn. The transaction has its own
+// goroutine, which the caller abandons if ctx is done, so that a hung disk cannot keep the server
+// from stopping. Errors: fn's, ErrUnreadable, ctx's.
+func read[T any](ctx context.Context, f *file, fn func(*txn) (T, error)) (none T, err error) {
+	h := f.handle.Load()
+	if h == nil {
+		return none, fmt.Errorf("%w; see its log", ErrUnreadable)
+	}
+	leave, err := h.enter(ctx, 1)
+	if err == nil && f.handle.Load() != h { // it was reopened meanwhile
+		leave()
+		return read(ctx, f, fn)
+	}
+	var result T
+	done := make(chan error, 1)
+	go func(err error) {
+		defer leave()
+		if err == nil {
+			err = f.view(h, func(t *txn) (err error) {
+				result, err = fn(t)
+				return err
+			})
+		}
+		done <- err
+	}(err)
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		return none, ctx.Err()
+	}
+	if errors.Is(err, errDamaged) {
+		return none, fmt.Errorf("%w, because its file is damaged; ask another member, or retry to read the new file", ErrUnreadable)
+	}
+	return result, err
 }
 
 // update runs a write transaction. While the file is full, it drops the oldest segment and calls
@@ -190,8 +196,7 @@ func (f *file) update(fn func(*txn) error) error {
 	if !errors.Is(err, bolterrors.ErrMaxSizeReached) {
 		return err
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	defer f.handle.Load().excludeReaders()() // a reader would keep the freed pages in use
 	for errors.Is(err, bolterrors.ErrMaxSizeReached) {
 		if err = f.makeRoom(); err == nil {
 			err = f.commit(limit, fn)
@@ -202,10 +207,11 @@ func (f *file) update(fn func(*txn) error) error {
 
 // commit runs a write transaction that fails if the file would grow beyond limit, unless that is 0.
 func (f *file) commit(limit int64, fn func(*txn) error) error {
-	f.db.MaxSize, f.db.AllocSize = int(limit), f.txnBytes()
+	h := f.handle.Load()
+	h.db.MaxSize, h.db.AllocSize = int(limit), min(f.txnBytes(), int(limit))
 	var t *txn
-	err := guard(func() error {
-		return f.db.Update(func(tx *bbolt.Tx) (err error) {
+	err := h.guard(func() error {
+		return h.db.Update(func(tx *bbolt.Tx) (err error) {
 			if t, err = f.begin(tx); err != nil {
 				return err
 			}
@@ -228,7 +234,7 @@ func (f *file) commit(limit int64, fn func(*txn) error) error {
 // measure updates the size and the ceiling. The log needs the disk more than the history does, so
 // the file grows to at most a quarter of the space that would be free without it.
 func (f *file) measure() {
-	if info, err := f.handle.Stat(); err == nil {
+	if info, err := f.handle.Load().os.Stat(); err == nil {
 		f.size = info.Size()
 	}
 	f.ceiling = f.cfg.MaxBytes

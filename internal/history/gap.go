@@ -134,7 +134,7 @@ func (t *txn) adoptIdentity() error {
 	all, err := t.allSegments()
 	for _, s := range all {
 		s.Revision = 0
-		err = errors.Join(err, s.bucket.Put(headerKey, encode(s.key, s.code)))
+		err = errors.Join(err, s.bucket.Put(headerKey, encode(headerKey, s.code)))
 	}
 	if err == nil {
 		t.events, err = t.recreate(eventsBucket)

@@ -10,8 +10,9 @@
 // Events can be missed: the queue overflows, a write fails, or a snapshot replaces the state. The
 // recorder then marks a gap, and reconciles its open entries with a view of the state.
 //
-// The history is not an audit log: anyone who can write to the data directory can change it. bbolt
-// reads through a memory map, so a read that the disk stalls also delays garbage collection.
+// The history is not an audit log: anyone who can write to the data directory can change it.
+// Checksums cover keys and values, but not bbolt's page headers, whose damage can hide entries.
+// bbolt reads through a memory map, so a read that the disk stalls also delays garbage collection.
 package history
 
 import (
@@ -54,7 +55,6 @@ type History struct {
 	queue    queue
 	file     file
 	progress atomic.Pointer[progress]
-	readers  chan struct{} // limits concurrent reads, to leave CPU time for grants
 	hurry    chan struct{} // asks the recorder to write its window now
 	stop     func()
 	done     chan struct{} // closed when the recorder has exited
@@ -74,7 +74,7 @@ func (p *progress) covers(revision uint64) bool { return p.open && !p.InGap && p
 
 // New returns a history that queues events until Start is called.
 func New() *History {
-	h := &History{readers: make(chan struct{}, 2), hurry: make(chan struct{}, 1), done: make(chan struct{})}
+	h := &History{hurry: make(chan struct{}, 1), done: make(chan struct{})}
 	h.queue.wake = make(chan struct{}, 1)
 	h.progress.Store(&progress{replaced: make(chan struct{})})
 	return h

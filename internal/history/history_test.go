@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -160,6 +158,25 @@ func TestGapEndsWithTheFirstReplayedEvent(t *testing.T) {
 		r.start()
 		if page := r.query(Query{}); len(page.Entries) != 3 || !slices.Equal(page.Gaps, []Period{want}) {
 			r.Errorf("%+v, want %v", page, want)
+		}
+	})
+}
+
+func TestNextPageFromAShorterHistoryHasAGap(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.churn(300, time.Minute, func(int) string { return "a" })
+		q := Query{Name: "a", Until: forever, Limit: 10, Readable: func(string) bool { return true }}
+		first, _ := r.Query(r.Context(), q)
+		if other := (Query{Name: "b"}); !q.Continue(first.Token(10)) || other.Continue(first.Token(10)) || other.Continue([]byte("b")) {
+			r.Fatal("a token must fit only its own lock")
+		}
+		if next, err := r.Query(r.Context(), q); err != nil || len(next.Gaps) != 0 || next.Entries[0].Token != 11 {
+			r.Fatalf("%+v, %v", next, err)
+		}
+		r.cfg.Path, r.snapshot = r.cfg.Path+"2", len(r.log) // a member that joins now
+		r.restart()
+		if next, err := r.Query(r.Context(), q); err != nil || !slices.Equal(next.Gaps, []Period{{From: first.Since, To: now()}}) {
+			r.Errorf("%+v, %v", next, err)
 		}
 	})
 }
@@ -398,64 +415,6 @@ func TestOpenEntriesExceedTheLimit(t *testing.T) {
 		r.pass(3 * flushInterval)
 		if !r.Status().Recording || len(r.tokens("a")) != 1 {
 			r.Errorf("%+v, %v", r.Status(), r.logs.All())
-		}
-	})
-}
-
-func TestDamagedFileIsReplaced(t *testing.T) {
-	for name, damage := range map[string]func([]byte) []byte{
-		"garbage":   func(b []byte) []byte { return []byte(strings.Repeat("garbage", 2000)) },
-		"short":     func(b []byte) []byte { return b[:100] },
-		"truncated": func(b []byte) []byte { return b[:3*os.Getpagesize()] },
-		"zeroed":    func(b []byte) []byte { clear(b[2*os.Getpagesize():]); return b },
-	} {
-		t.Run(name, func(t *testing.T) {
-			withRig(t, nil, func(r *rig) {
-				r.churn(500, flushInterval, numbered)
-				r.Close(r.Context())
-				content, _ := os.ReadFile(r.cfg.Path)
-				os.WriteFile(r.cfg.Path, damage(content), 0o600)
-				r.start()
-				r.pass(2 * flushInterval)
-				r.acquire("one", "a")
-				if _, err := os.Stat(r.cfg.Path + ".damaged"); err != nil || len(r.tokens("a")) != 1 {
-					r.Errorf("%v; logs %v", err, r.logs.All())
-				}
-			})
-		})
-	}
-}
-
-func TestChangedEntryIsNotServed(t *testing.T) {
-	withRig(t, nil, func(r *rig) {
-		r.apply(r.acquire("alice", "a"))
-		r.Close(r.Context())
-		content, _ := os.ReadFile(r.cfg.Path)
-		os.WriteFile(r.cfg.Path, []byte(strings.ReplaceAll(string(content), "alice", "alicf")), 0o600)
-		r.start()
-		_, err := r.Query(r.Context(), Query{Until: forever, Limit: 1, Readable: func(string) bool { return true }})
-		_, _, _, eventsErr := r.Events(r.Context(), 1, 3)
-		if !errors.Is(err, ErrUnreadable) || !errors.Is(eventsErr, ErrUnreadable) {
-			r.Errorf("%v; %v", err, eventsErr)
-		}
-	})
-}
-
-func TestNewerFormatIsLeftAlone(t *testing.T) {
-	withRig(t, nil, func(r *rig) {
-		r.Close(r.Context())
-		db, err := bbolt.Open(r.cfg.Path, 0o600, nil)
-		if err != nil {
-			r.Fatal(err)
-		}
-		db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(metaBucket).Put(formatKey, []byte("2")) })
-		db.Close()
-		before, _ := os.ReadFile(r.cfg.Path)
-		r.start()
-		r.churn(100, 3*flushInterval, numbered)
-		_, err = r.Query(r.Context(), Query{})
-		if after, _ := os.ReadFile(r.cfg.Path); !errors.Is(err, ErrUnreadable) || !slices.Equal(before, after) || r.logs.Len() != 1 {
-			r.Errorf("%v; logs %v", err, r.logs.All())
 		}
 	})
 }

@@ -2,6 +2,7 @@ package history
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -19,8 +20,34 @@ type Query struct {
 	Instant bool
 	// Readable reports whether the caller may see a lock.
 	Readable func(name string) bool
-	After    []byte // the Position of the previous page's last entry
 	Limit    int
+
+	// Continue sets these fields.
+	after      []byte // the position of the previous page's last entry
+	firstSince int64  // the first page's Since
+}
+
+// keyPrefix returns the start of all selected positions.
+func (q *Query) keyPrefix() []byte {
+	if q.Name != "" {
+		return appendKey(nil, q.Name)
+	}
+	return []byte(q.Prefix)
+}
+
+// Token returns a value for Query.Continue that selects the entries after the page's first n.
+func (p *Page) Token(n int) []byte {
+	return append(binary.BigEndian.AppendUint64(nil, uint64(p.firstSince)), p.Entries[n-1].position()...)
+}
+
+// Continue moves the query to the page that a token selects. It reports whether the token fits.
+func (q *Query) Continue(token []byte) bool {
+	const sinceBytes, shortestPosition = 8, 18
+	if len(token) < sinceBytes+shortestPosition || !bytes.HasPrefix(token[sinceBytes:], q.keyPrefix()) {
+		return false
+	}
+	q.firstSince, q.after = int64(binary.BigEndian.Uint64(token)), token[sinceBytes:]
+	return true
 }
 
 // Page is the result of a Query.
@@ -30,6 +57,8 @@ type Page struct {
 	Since   int64    // how far back the history reaches
 	Gaps    []Period // the last one ends at math.MaxInt64 if events are being missed now
 	Counted []Period // may include holds of the selected locks
+
+	firstSince int64
 }
 
 // RangeError reports a query for a time before the history's start.
@@ -42,46 +71,31 @@ func (e *RangeError) Error() string {
 
 // Query returns a page of entries. It reflects every event that was applied before the call, or
 // reports a gap. Errors: *RangeError, ErrUnreadable, ctx's.
-func (h *History) Query(ctx context.Context, q Query) (page Page, err error) {
+func (h *History) Query(ctx context.Context, q Query) (Page, error) {
 	revision, err := h.catchUp(ctx)
 	if err != nil {
-		return page, err
+		return Page{}, err
 	}
-	err = h.read(ctx, func(t *txn) error {
+	return read(ctx, &h.file, func(t *txn) (page Page, err error) {
 		if page.Since = h.reach(&t.meta); q.Until < page.Since {
-			return &RangeError{page.Since}
+			return page, &RangeError{page.Since}
+		}
+		// After a failover, the next page can come from a member with a shorter history.
+		if page.firstSince = cmp.Or(q.firstSince, page.Since); t.Since > page.firstSince {
+			page.Gaps = overlapping([]Period{{From: page.firstSince, To: t.Since}}, q.Since, q.Until)
 		}
 		q.Since = max(q.Since, page.Since)
-		s := search{Query: q, txn: t, prefix: []byte(q.Prefix), behind: t.InGap || t.Revision < revision || t.Identity != h.cfg.Identity}
-		if q.Name != "" {
-			s.prefix = appendKey(nil, q.Name)
-		}
+		s := search{Query: q, txn: t, prefix: q.keyPrefix(), behind: t.InGap || t.Revision < revision || t.Identity != h.cfg.Identity}
 		if s.behind {
 			t.Gaps = append(t.Gaps, Period{From: max(t.Stamp, page.Since), To: forever})
 		}
-		page.Gaps, page.Counted = overlapping(t.Gaps, q.Since, q.Until), overlapping(t.Counted, q.Since, q.Until)
+		page.Gaps, page.Counted = append(page.Gaps, overlapping(t.Gaps, q.Since, q.Until)...), overlapping(t.Counted, q.Since, q.Until)
 		page.Entries, err = s.run(ctx)
-		return err
+		if page.More = len(page.Entries) > q.Limit; page.More {
+			page.Entries = page.Entries[:q.Limit]
+		}
+		return page, err
 	})
-	if page.More = len(page.Entries) > q.Limit; page.More {
-		page.Entries = page.Entries[:q.Limit]
-	}
-	return page, err
-}
-
-// read runs a read transaction once it is the caller's turn.
-func (h *History) read(ctx context.Context, fn func(*txn) error) error {
-	select {
-	case h.readers <- struct{}{}:
-		defer func() { <-h.readers }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	err := h.file.view(fn)
-	if errors.Is(err, errDamaged) {
-		return fmt.Errorf("%w (%w); stop the server and delete the file", ErrUnreadable, err)
-	}
-	return err
 }
 
 // search finds the first Limit+1 entries of a query, in all segments and among the open entries.
@@ -95,29 +109,21 @@ type search struct {
 	bound []byte // no later position is needed; nil until enough entries are found
 }
 
-// match is either a decoded open entry, or the value of an ended one.
+// match is either a decoded open entry, or the key and value of an ended one.
 type match struct {
-	position, value []byte
-	entry           *Entry
+	position, key, value []byte
+	entry                *Entry
 }
 
 func (s *search) run(ctx context.Context) (entries []*Entry, err error) {
 	segments, err := s.txn.allSegments()
+	for i := 0; i < len(segments) && err == nil; i++ {
+		err = errors.Join(s.scanSegment(segments[i]), ctx.Err())
+	}
+	if err == nil {
+		err = s.scanOpen(ctx)
+	}
 	if err != nil {
-		return nil, err
-	}
-	for _, segment := range segments {
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
-		if segment.Last < s.Since {
-			continue
-		}
-		if s.scanEnded(segment, startedBefore); segment.First <= s.Until {
-			s.scanEnded(segment, startedWithin)
-		}
-	}
-	if err := s.scanOpen(ctx); err != nil {
 		return nil, err
 	}
 	s.prune()
@@ -127,7 +133,7 @@ func (s *search) run(ctx context.Context) (entries []*Entry, err error) {
 			m.entry = new(Entry)
 			m.entry.Name = string(splitKey(m.position, &start, &m.entry.order))
 			m.entry.Start = int64(start)
-			if err := decode(m.position, m.value, m.entry.code); err != nil {
+			if err := decode(m.key, m.value, m.entry.code); err != nil {
 				return nil, err
 			}
 		}
@@ -136,31 +142,42 @@ func (s *search) run(ctx context.Context) (entries []*Entry, err error) {
 	return entries, nil
 }
 
-func (s *search) scanEnded(segment *segment, kind byte) {
-	c, prefix := segment.bucket.Cursor(), append([]byte{kind}, s.prefix...)
-	from := slices.MaxFunc([][]byte{prefix, append([]byte{kind}, s.After...)}, bytes.Compare)
-	for key, value := c.Seek(from); bytes.HasPrefix(key, prefix) && !s.isBeyond(key[1:]); key, value = c.Next() {
+func (s *search) scanSegment(segment *segment) error {
+	if segment.Last < s.Since {
+		return nil
+	}
+	if err := s.scanEnded(segment, startedBefore); err != nil || segment.First > s.Until {
+		return err
+	}
+	return s.scanEnded(segment, startedWithin)
+}
+
+func (s *search) scanEnded(segment *segment, kind byte) error {
+	prefix := append([]byte{kind}, s.prefix...)
+	from := slices.MaxFunc([][]byte{prefix, append([]byte{kind}, s.after...)}, bytes.Compare)
+	return scan(segment.bucket, from, func(key, value []byte) (more bool, _ error) {
+		if !bytes.HasPrefix(key, prefix) || s.isBeyond(key[1:]) {
+			return false, nil
+		}
 		var start uint64
 		name := splitKey(key[1:], &start, new(uint64))
-		if s.Name == string(name) && int64(start) > s.Until {
-			return
-		}
 		duration, _ := binary.Uvarint(value) // see coder.offset
 		if s.overlaps(int64(start), int64(start+duration-1)) {
-			s.add(string(name), match{position: key[1:], value: value})
+			s.add(string(name), match{position: key[1:], key: key, value: value})
 		}
-	}
+		return s.Name != string(name) || int64(start) <= s.Until, nil
+	})
 }
 
 func (s *search) scanOpen(ctx context.Context) error {
-	c, from := s.txn.open.Cursor(), s.prefix
-	if name, _, ok := bytes.Cut(s.After, []byte{0}); ok && bytes.Compare(name, from) > 0 {
+	from := s.prefix
+	if name, _, ok := bytes.Cut(s.after, []byte{0}); ok && bytes.Compare(name, from) > 0 {
 		from = name
 	}
-	for key, value := c.Seek(from); key != nil && bytes.HasPrefix(key, s.prefix); key, value = c.Next() {
+	return scan(s.txn.open, from, func(key, value []byte) (more bool, _ error) {
 		e, _, err := decodeOpen(key, value)
-		if err = errors.Join(err, ctx.Err()); err != nil || s.isBeyond([]byte(e.Name)) {
-			return err
+		if err != nil || !bytes.HasPrefix(key, s.prefix) || s.isBeyond([]byte(e.Name)) {
+			return false, err
 		}
 		end := int64(forever)
 		if s.behind {
@@ -168,10 +185,10 @@ func (s *search) scanOpen(ctx context.Context) error {
 			end = e.End
 		}
 		if s.overlaps(e.Start, end) {
-			s.add(e.Name, match{position: e.Position(), entry: e})
+			s.add(e.Name, match{position: e.position(), entry: e})
 		}
-	}
-	return nil
+		return true, ctx.Err()
+	})
 }
 
 func (s *search) overlaps(start, end int64) bool {
@@ -183,7 +200,7 @@ func (s *search) isBeyond(position []byte) bool {
 }
 
 func (s *search) add(name string, m match) {
-	if s.Name != "" && s.Name != name || bytes.Compare(m.position, s.After) <= 0 || s.isBeyond(m.position) || !s.Readable(name) {
+	if s.Name != "" && s.Name != name || bytes.Compare(m.position, s.after) <= 0 || s.isBeyond(m.position) || !s.Readable(name) {
 		return
 	}
 	if s.found = append(s.found, m); len(s.found) == s.Limit+1 && s.bound == nil || len(s.found) > 2*s.Limit {

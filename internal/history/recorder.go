@@ -78,8 +78,12 @@ func (r *recorder) check(err error) {
 	r.publish(true)
 }
 
-// maintain restarts a stopped recorder, or enforces the age limit, when that is due.
+// maintain checks the file. It also restarts a stopped recorder, or enforces the age limit, when
+// that is due.
 func (r *recorder) maintain(ctx context.Context) {
+	if !r.stopped {
+		r.check(r.file.check())
+	}
 	switch now := r.cfg.Clock.Now(); {
 	case r.stopped && !now.Before(r.restartAt):
 		r.stopped = false
@@ -201,6 +205,6 @@ func (r *recorder) succeed() {
 }
 
 func (r *recorder) publish(failing bool) {
-	p := &progress{meta: r.file.meta, bytes: r.file.size, open: r.file.db != nil, failing: failing, replaced: make(chan struct{})}
+	p := &progress{meta: r.file.meta, bytes: r.file.size, open: r.file.handle.Load() != nil, failing: failing, replaced: make(chan struct{})}
 	close(r.progress.Swap(p).replaced)
 }

@@ -167,7 +167,7 @@ func (r *rig) query(q Query) Page {
 			page.Entries = entries
 			return page
 		}
-		q.After = entries[len(entries)-1].Position()
+		q.Continue(page.Token(len(page.Entries)))
 	}
 }
 
@@ -188,14 +188,14 @@ func (r *rig) revision() (n uint64) {
 func (r *rig) events(from uint64) (all []machine.Event, oldest uint64) {
 	r.Helper()
 	for before := r.revision() + 1; from < before; {
-		events, through, oldest, err := r.Events(r.Context(), from, before)
+		page, err := r.Events(r.Context(), from, before)
 		if err != nil {
 			r.Fatal(err)
 		}
-		if from < oldest {
-			return nil, oldest
+		if from < page.Oldest {
+			return nil, page.Oldest
 		}
-		all, from = append(all, events...), through+1
+		all, from = append(all, page.Events...), page.Through+1
 	}
 	return all, 0
 }

@@ -48,7 +48,7 @@ func (s *segment) code(c *coder) {
 
 func (t *txn) segment(key []byte) (*segment, error) {
 	s := &segment{bucket: t.segments.Bucket(key), key: key}
-	return s, decode(key, s.bucket.Get(headerKey), s.code)
+	return s, decode(headerKey, s.bucket.Get(headerKey), s.code)
 }
 
 // allSegments returns the segments, oldest first.
@@ -61,16 +61,15 @@ func (t *txn) allSegments() (all []*segment, err error) {
 	return all, err
 }
 
-// grow accounts for data that ends at a stamp, and returns the segment to which it belongs.
-func (t *txn) grow(bytes int, stamp int64) (s *segment, err error) {
+// segmentFor returns the segment for new data that ends at a stamp.
+func (t *txn) segmentFor(stamp int64) (s *segment, err error) {
 	if t.current == nil {
 		if t.current, err = t.newestSegment(); err != nil {
 			return nil, err
 		}
 	}
-	s = t.current
-	s.Bytes, s.Last = s.Bytes+int64(bytes), max(s.Last, stamp)
-	return s, nil
+	t.current.Last = max(t.current.Last, stamp)
+	return t.current, nil
 }
 
 // newestSegment returns the last segment, or adds one if that is full or old.
@@ -94,24 +93,24 @@ func (t *txn) newestSegment() (*segment, error) {
 
 func (t *txn) saveSegment() error {
 	if s := t.current; s != nil {
-		return s.bucket.Put(headerKey, encode(s.key, s.code))
+		return s.bucket.Put(headerKey, encode(headerKey, s.code))
 	}
 	return nil
 }
 
 // putEnded stores an entry that has ended.
 func (t *txn) putEnded(e *Entry) error {
-	position := e.Position()
-	value := encode(position, e.code)
-	s, err := t.grow(len(position)+len(value), e.End)
+	s, err := t.segmentFor(e.End)
 	if err != nil {
 		return err
 	}
-	kind := byte(startedWithin)
+	key := append([]byte{startedWithin}, e.position()...)
 	if e.Start < s.First {
-		kind = startedBefore
+		key[0] = startedBefore
 	}
-	return s.bucket.Put(append([]byte{kind}, position...), value)
+	value := encode(key, e.code)
+	s.Bytes += int64(len(key) + len(value))
+	return s.bucket.Put(key, value)
 }
 
 var errTooSmall = errors.New("the current holds and waits do not fit; raise --history-mib, or free disk space")
@@ -155,7 +154,7 @@ func (t *txn) drop(key []byte) error {
 func (f *file) trim() error {
 	cutoff := f.cfg.Clock.Now().UnixNano() - int64(f.cfg.MaxAge)
 	var expired [][]byte
-	err := f.view(func(t *txn) error {
+	err := f.view(f.handle.Load(), func(t *txn) error {
 		all, err := t.allSegments()
 		for _, s := range all {
 			if s.Last < cutoff {
@@ -182,9 +181,9 @@ func (f *file) trim() error {
 
 // used returns the size of the pages that hold data.
 func (f *file) used() (bytes int64) {
-	f.db.View(func(tx *bbolt.Tx) error {
-		stats := f.db.Stats()
-		bytes = tx.Size() - int64(stats.FreePageN+stats.PendingPageN)*int64(f.db.Info().PageSize)
+	f.view(f.handle.Load(), func(t *txn) error { // the next write reports any error
+		db := t.tx.DB()
+		bytes = t.tx.Size() - int64(db.Stats().FreePageN+db.Stats().PendingPageN)*int64(db.Info().PageSize)
 		return nil
 	})
 	return bytes
@@ -199,13 +198,14 @@ func (f *file) compact() error {
 	}
 	path := f.cfg.Path + compactingSuffix
 	defer os.Remove(path)
-	to, err := openDB(path, func(*os.File) {})
+	to, err := openHandle(path)
 	if err != nil {
 		return err
 	}
-	to.AllocSize = f.txnBytes()
-	err = guard(func() error { return bbolt.Compact(to, f.db, maxSegmentBytes) })
-	if err = errors.Join(err, to.Close()); err != nil {
+	from := f.handle.Load()
+	to.db.AllocSize = f.txnBytes()
+	err = from.guard(func() error { return bbolt.Compact(to.db, from.db, maxSegmentBytes) })
+	if err = errors.Join(err, to.db.Close()); err != nil {
 		return err
 	}
 	return os.Rename(path, f.cfg.Path)

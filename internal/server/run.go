@@ -47,6 +47,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	dirGone := errors.Is(err, replica.ErrDirectoryGone) && s.replica.Alone()
 	if dirGone { // do not exit: a supervisor would restart the server empty, and it would grant the same locks again
+		s.closeHistory(ctx) // another server may take over the path
 		<-ctx.Done()
 	}
 	stop()

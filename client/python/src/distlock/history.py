@@ -100,7 +100,7 @@ async def _read(core: Core, request: pb.HistoryRequest, limit: Optional[int], st
             page: pb.HistoryResponse = await core.call(request)
         except DistlockError as e:
             if e.reason == "UNIMPLEMENTED":
-                raise LevelTooLowError("the server is too old to keep a lock history; upgrade it", "LEVEL_TOO_LOW") from None
+                raise LevelTooLowError("the server or its leader is too old to keep a lock history; upgrade it", "LEVEL_TOO_LOW") from None
             raise
         entries.extend(map(_entry, page.entries))
         gaps = _merge([*gaps, *map(_gap, page.gaps)])
