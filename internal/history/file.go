@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
@@ -36,9 +37,11 @@ type file struct {
 	handle atomic.Pointer[handle] // nil while the file is closed
 
 	// These fields belong to the recorder.
-	meta    meta // as of the last transaction
-	size    int64
-	ceiling int64 // the size up to which the file may grow now
+	meta      meta // as of the last transaction
+	size      int64
+	ceiling   int64     // the size up to which the file may grow now
+	idleUntil time.Time // no commit starts earlier, unless closing is closed
+	closing   <-chan struct{}
 }
 
 // txn is a transaction with its buckets.
@@ -205,11 +208,22 @@ func (f *file) update(fn func(*txn) error) error {
 	return err
 }
 
+// idleFactor is how much longer the recorder leaves the disk idle than its last commit used it. The
+// log shares that disk, so falling behind is better than keeping it busy.
+const idleFactor = 3
+
 // commit runs a write transaction that fails if the file would grow beyond limit, unless that is 0.
 func (f *file) commit(limit int64, fn func(*txn) error) error {
+	if idle := f.cfg.Clock.Until(f.idleUntil); idle > 0 {
+		select {
+		case <-f.cfg.Clock.After(idle):
+		case <-f.closing:
+		}
+	}
 	h := f.handle.Load()
 	h.db.MaxSize, h.db.AllocSize = int(limit), min(f.txnBytes(), int(limit))
 	var t *txn
+	var writing time.Time
 	err := h.guard(func() error {
 		return h.db.Update(func(tx *bbolt.Tx) (err error) {
 			if t, err = f.begin(tx); err != nil {
@@ -218,14 +232,14 @@ func (f *file) commit(limit int64, fn func(*txn) error) error {
 			if err := fn(t); err != nil {
 				return err
 			}
-			if f.cfg.beforeCommit != nil {
+			if writing = f.cfg.Clock.Now(); f.cfg.beforeCommit != nil {
 				err = f.cfg.beforeCommit()
 			}
 			return errors.Join(err, t.saveSegment(), tx.Bucket(metaBucket).Put(metaKey, encode(metaKey, t.meta.code)))
 		})
 	})
 	if err == nil {
-		f.meta = t.meta
+		f.meta, f.idleUntil = t.meta, f.cfg.Clock.Now().Add(min(idleFactor*f.cfg.Clock.Since(writing), flushInterval))
 		f.measure()
 	}
 	return err

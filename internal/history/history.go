@@ -85,7 +85,7 @@ func New() *History {
 // cannot fail, because the server must work without its history.
 func (h *History) Start(cfg Config, resume func()) {
 	ctx, stop := context.WithCancel(context.Background())
-	h.cfg, h.file.cfg, h.stop = cfg, cfg, stop
+	h.cfg, h.file.cfg, h.file.closing, h.stop = cfg, cfg, ctx.Done(), stop
 	go func() {
 		defer close(h.done)
 		(&recorder{History: h, resume: resume}).run(ctx)

@@ -332,6 +332,42 @@ func TestContendedFloodIsFullyAccountedFor(t *testing.T) {
 	})
 }
 
+func TestManyConcurrentShortHoldsAreCounted(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.churn(int(burst/perHold)+1000, 0, numbered)
+		var held []machine.Command
+		for range 10 {
+			commands := held
+			held = nil
+			for i := range 2 * maxListed {
+				c := r.request("worker", fmt.Sprint("flood/", i))
+				commands, held = append(commands, c), append(held, &machine.Abandon{Caller: c.Caller, Request: c.Request})
+			}
+			r.apply(commands...)
+			r.pass(300 * time.Millisecond)
+		}
+		if page := r.query(Query{Prefix: "flood/"}); len(page.Entries) > 12*maxListed || len(page.Gaps) != 0 {
+			r.Errorf("%d entries, gaps %v", len(page.Entries), page.Gaps)
+		}
+	})
+}
+
+func TestRecorderLeavesTheDiskIdle(t *testing.T) {
+	const took = 10 * time.Millisecond
+	var starts []time.Time
+	slow := func() error {
+		starts = append(starts, time.Now())
+		time.Sleep(took)
+		return nil
+	}
+	withRig(t, func(c *Config) { c.beforeCommit = slow }, func(r *rig) {
+		r.churn(2*maxListed, 0, numbered)
+		if page := r.query(Query{}); len(page.Entries) != 2*maxListed || len(starts) < 4 || starts[3].Sub(starts[0]) != 3*(1+idleFactor)*took {
+			r.Errorf("%d entries in commits at %v", len(page.Entries), starts)
+		}
+	})
+}
+
 func TestAgeLimit(t *testing.T) {
 	withRig(t, func(c *Config) { c.MaxAge = time.Hour }, func(r *rig) {
 		r.acquire("forever", "held")

@@ -153,7 +153,7 @@ func (r *recorder) add(events []machine.Event) error {
 			r.revision = e.Revision
 			r.window.add(e, &r.rate)
 		}
-		if r.window.bytes >= r.file.txnBytes() {
+		if r.window.isFull(r.file.txnBytes()) {
 			if err := r.flush(); err != nil {
 				return err
 			}
@@ -185,9 +185,10 @@ func (r *recorder) continueFrom(ctx context.Context, view *machine.View) error {
 
 func (r *recorder) flush() error {
 	w := r.window
-	if r.window = (window{}); w.revision == 0 {
+	if w.revision == 0 {
 		return nil
 	}
+	r.window = window{inherited: len(w.pending)}
 	w.finish()
 	if err := r.file.update(func(t *txn) error { return t.write(&w) }); err != nil {
 		return err

@@ -16,6 +16,9 @@ const (
 	ShortHold = time.Second
 	// maxCountedLocks limits the locks that have their own count in one window.
 	maxCountedLocks = 256
+	// maxListed limits the events in one transaction. Each can change its own page, and a sync of
+	// the log waits for all of them.
+	maxListed = 1024
 )
 
 // rate is a token bucket that runs on the events' stamps, so that replaying a log quickly does not
@@ -42,6 +45,7 @@ type window struct {
 	unnamed Period            // counted holds of the locks that are not in counts
 	omitted uint64            // the last revision that is not listed; 0 for none
 
+	inherited   int    // the acquisitions that were pending at the end of the previous window
 	bytes       int    // estimated size of listed and pending
 	first, last int64  // stamps of the first and the last event
 	revision    uint64 // of the last event
@@ -89,6 +93,13 @@ func (w *window) add(e *machine.Event, r *rate) {
 		delete(w.pending, id)
 		w.end(a, e)
 	}
+}
+
+// isFull reports whether the window must be written. The events that every window lists at a high
+// rate do not count, because windows would otherwise get too short to count any hold.
+func (w *window) isFull(maxBytes int) bool {
+	const eventsPerHold = 3
+	return w.bytes >= maxBytes || len(w.listed) >= maxListed+eventsPerHold*(w.inherited+len(w.counts))
 }
 
 // end counts or lists a pending hold that has ended.
