@@ -87,7 +87,8 @@ func historyQuery(r *pb.HistoryRequest) (history.Query, error) {
 	return q, nil
 }
 
-// stamp converts t to nanoseconds since 1970, limited to the range of a positive int64.
+// stamp converts t to nanoseconds since 1970, clamped to [0, math.MaxInt64]. It returns absent if t
+// is nil.
 func stamp(field string, t *timestamppb.Timestamp, absent int64) (int64, error) {
 	if t == nil {
 		return absent, nil

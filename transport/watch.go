@@ -13,8 +13,8 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// Watch streams events as they occur. A slow reader delays only itself: gRPC's flow control
-// blocks Send, and the watcher stores only a position.
+// Watch streams events as they occur. A slow reader delays only itself, because gRPC's flow control
+// blocks Send and no further events are queued for it.
 func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServer) (err error) {
 	c := callerOf(stream.Context())
 	defer func() { c.auditDenial(err) }()
@@ -92,7 +92,7 @@ func (w *watcher) start(ctx context.Context) (err error) {
 	return err
 }
 
-// read is like lease.Watcher.Next, except that the events may be about other locks.
+// read is like lease.Watcher.Next, except that it may also return events outside the prefix.
 func (w *watcher) read(ctx context.Context) (events []lease.Event, through uint64, err error) {
 	if w.ring == nil {
 		w.ring, err = w.m.Watch(ctx, w.prefix, w.next)
@@ -108,8 +108,8 @@ func (w *watcher) read(ctx context.Context) (events []lease.Event, through uint6
 	return events, through, err
 }
 
-// readHistory reads the events that ringErr reports as discarded. It returns any other error
-// unchanged.
+// readHistory reads from the history if ringErr says that the ring has discarded the next events.
+// It returns any other error unchanged.
 func (w *watcher) readHistory(ctx context.Context, ringErr error) ([]lease.Event, uint64, error) {
 	outside, ok := errors.AsType[*lease.RangeError](ringErr)
 	if !ok || w.history == nil || outside.Asked >= outside.Oldest {

@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// coder either encodes or decodes a value, so that one function describes both directions. A value
-// ends with a checksum of its key and itself, because bbolt has none.
+// coder either encodes or decodes a value, so that one function defines the format for both. Each
+// value ends with a checksum of its key and contents, because bbolt does not checksum data.
 type coder struct {
 	buf      []byte
 	decoding bool
@@ -46,9 +46,9 @@ func verify(key, value []byte) error {
 	return nil
 }
 
-// scan calls fn for the pairs of a bucket, starting at a key, until fn returns false or an error.
-// It verifies each pair first, because a damaged key could otherwise end the scan early. It also
-// verifies the pair before the first, because a damaged page could misdirect the search.
+// scan calls fn for each key-value pair of a bucket, starting at from, until fn returns false or an
+// error. It verifies each pair first, because a damaged key could otherwise end the scan early. It
+// also verifies the pair before from, because a damaged page could make the seek skip entries.
 func scan(b *bbolt.Bucket, from []byte, fn func(key, value []byte) (more bool, err error)) error {
 	c := b.Cursor()
 	c.Seek(from)
@@ -70,8 +70,8 @@ type integer interface {
 	~int | ~int64 | ~uint8 | ~uint64
 }
 
-// number codes an integer as an unsigned varint. Like all functions here, it does not write to v
-// while encoding.
+// number encodes or decodes an integer as an unsigned varint. Like the other coding functions, it
+// does not write to v while encoding.
 func number[T integer](c *coder, v *T) {
 	if !c.decoding {
 		c.buf = binary.AppendUvarint(c.buf, uint64(*v))
@@ -81,7 +81,7 @@ func number[T integer](c *coder, v *T) {
 	*v, c.buf = T(n), c.buf[size:]
 }
 
-// delta codes an integer as its difference from a nearby one.
+// delta encodes or decodes an integer as its difference from base.
 func delta[T integer](c *coder, v *T, base T) {
 	if !c.decoding {
 		c.buf = binary.AppendVarint(c.buf, int64(*v-base))
@@ -91,7 +91,7 @@ func delta[T integer](c *coder, v *T, base T) {
 	*v, c.buf = base+T(n), c.buf[size:]
 }
 
-// offset codes a stamp that is either 0 or at least base.
+// offset encodes or decodes a stamp that is either 0 or at least base.
 func (c *coder) offset(v *int64, base int64) {
 	var n int64
 	if *v != 0 {
@@ -116,11 +116,11 @@ func (c *coder) flags(flags ...*bool) {
 	}
 }
 
-// maxRecent limits the strings that are remembered, so that a reference takes one byte.
+// maxRecent limits coder.recent, so that a back-reference fits in one byte.
 const maxRecent = 64
 
-// text codes each string as twice its length followed by its bytes or, if it is among the recent
-// ones, as twice its index plus one.
+// text encodes or decodes strings. A string in c.recent is stored as 2*index+1. Any other string is
+// stored as 2*length, followed by its bytes.
 func (c *coder) text(texts ...*string) {
 	for _, s := range texts {
 		n := 2 * len(*s)
@@ -152,7 +152,8 @@ func list[T any](c *coder, items *[]T, code func(*T, *coder)) {
 	}
 }
 
-// optional codes whether a pointer is set, and reports that.
+// optional encodes or decodes whether a pointer is set, and returns true if it is. When decoding,
+// it allocates the value.
 func optional[T any](c *coder, p **T) bool {
 	set := *p != nil
 	if c.flags(&set); c.decoding && set {

@@ -7,34 +7,34 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// Entry describes one acquisition on one lock: its wait, its hold, or both. Times are stamps of the
-// log, in nanoseconds since 1970.
+// Entry describes one acquisition on one lock: its wait, its hold, or both. Times are the log's
+// stamps, in nanoseconds since 1970.
 type Entry struct {
 	Name string
 	Holder
 	Lease machine.LeaseID
 	Mode  machine.Mode
 
-	Queued  bool  // Start is when it joined the queue
-	Start   int64 // when it joined the queue or was granted
-	Granted int64 // set if Token is
-	End     int64 // set if Cause or EndUnknown is
+	Queued  bool  // the request waited in the queue
+	Start   int64 // when it joined the queue if Queued, or else when it was granted
+	Granted int64 // set if Token is set
+	End     int64 // set if Cause or EndUnknown is set
 
-	// WaitedFor lists up to maxWaitedFor holders from when it joined the queue, and then the holder
-	// whose end allowed the grant.
+	// WaitedFor lists up to maxWaitedFor holders at the time the request joined the queue, followed
+	// by the holder whose hold ended just before the grant, unless it is already listed.
 	WaitedFor []Holder
 	HandedBy  fence.Token
 
 	Cause                   machine.EndCause // 0 unless its end was recorded
 	By, ByPrincipal, Reason string
-	// EndUnknown means that it was still open when a gap began, and End is that time.
+	// EndUnknown means that the entry was still open when a gap began. End is then the gap's start.
 	EndUnknown bool
 
 	// Counted is the number of short holds between Start and End that this entry replaces. Such an
 	// entry has no holder.
 	Counted uint64
 
-	order uint64 // breaks ties between equal starts: the first event's revision, or see foundInView
+	order uint64 // breaks ties between equal starts: the first event's revision; see also foundInView
 }
 
 // Holder identifies a hold. A waiter has no token.
@@ -70,7 +70,7 @@ func splitKey(key []byte, numbers ...*uint64) (name []byte) {
 	return key[:end-1]
 }
 
-// position returns the key by which entries are listed.
+// position returns the entry's sort key in query results.
 func (e *Entry) position() []byte { return appendKey(nil, e.Name, uint64(e.Start), e.order) }
 
 // openKey returns the key of an open entry. A lock's waiters sort before its holders.
@@ -83,7 +83,7 @@ func splitOpenKey(key []byte) (name string, id acquisitionID) {
 }
 
 // code encodes or decodes the fields that are not in the position. The duration comes first, so
-// that a scan can read it alone.
+// that a scan can read it without decoding the rest.
 func (e *Entry) code(c *coder) {
 	c.offset(&e.End, e.Start)
 	c.offset(&e.Granted, e.Start)

@@ -11,7 +11,7 @@ import (
 const (
 	// chunkEvents keeps a typical chunk well below one page.
 	chunkEvents = 32
-	// maxEventBytes is the size after which Events reads no further chunk: about 1,000 events.
+	// Events stops reading chunks once it has read maxEventBytes, which is about 1,000 events.
 	maxEventBytes = 32 << 10
 )
 
@@ -19,12 +19,12 @@ const (
 type EventPage struct {
 	Events  []machine.Event
 	Through uint64 // the revision up to which Events is complete
-	Oldest  uint64 // the revision from which the history lacks no event
+	Oldest  uint64 // the first revision from which the history is complete
 }
 
-// Events returns the next events about locks, from one revision up to but excluding another. If
-// the history lacks any of them, the page has only Oldest, which is above from. Errors:
-// ErrUnreadable, ctx's.
+// Events returns the first page of lock events with revisions in [from, before). If the history
+// lacks any event in that range, only the page's Oldest is set, and it is greater than from.
+// Errors: ErrUnreadable, ctx's.
 func (h *History) Events(ctx context.Context, from, before uint64) (EventPage, error) {
 	if !h.progress.Load().covers(before - 1) {
 		if _, err := h.catchUp(ctx); err != nil {
@@ -57,7 +57,8 @@ func (h *History) Events(ctx context.Context, from, before uint64) (EventPage, e
 
 func revisionKey(revision uint64) []byte { return binary.BigEndian.AppendUint64(nil, revision) }
 
-// putEvents stores events for watches, unless a later event was omitted.
+// putEvents stores events for watches. It skips those before EventsFrom, because a watch cannot be
+// served across an omitted event.
 func (t *txn) putEvents(events []*machine.Event) error {
 	t.events.FillPercent = 1 // chunks are only appended
 	for len(events) > 0 && events[0].Revision < t.EventsFrom {
@@ -84,7 +85,7 @@ func (t *txn) putEvents(events []*machine.Event) error {
 	return nil
 }
 
-// dropEvents deletes the events up to a revision at which a chunk ends.
+// dropEvents deletes the events up to and including a revision, which must be the last of a chunk.
 func (t *txn) dropEvents(through uint64) error {
 	t.EventsFrom = max(t.EventsFrom, through+1)
 	var keys [][]byte
@@ -100,7 +101,8 @@ func (t *txn) dropEvents(through uint64) error {
 	return nil
 }
 
-// codeChunk codes the fields that a watch reports, relative to the previous event.
+// codeChunk encodes or decodes the event fields that a watch reports. Revisions, stamps, leases and
+// tokens are stored as differences from the previous event.
 func codeChunk(chunk *[]machine.Event) func(*coder) {
 	prev := new(machine.Event)
 	code := func(e *machine.Event, c *coder) {

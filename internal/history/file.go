@@ -39,8 +39,8 @@ type file struct {
 	// These fields belong to the recorder.
 	meta      meta // as of the last transaction
 	size      int64
-	ceiling   int64     // the size up to which the file may grow now
-	idleUntil time.Time // no commit starts earlier, unless closing is closed
+	ceiling   int64     // the current size limit; see measure
+	idleUntil time.Time // the next commit waits until then, except during shutdown
 	closing   <-chan struct{}
 }
 
@@ -50,7 +50,7 @@ type txn struct {
 	file                   *file
 	tx                     *bbolt.Tx
 	open, segments, events *bbolt.Bucket
-	current                *segment // nil until something is added to it
+	current                *segment // the segment being written; nil until it is needed
 }
 
 // open opens or creates the file, after closing it if it was open. Errors: errDamaged, file system
@@ -155,9 +155,9 @@ func (f *file) view(h *handle, fn func(*txn) error) error {
 	})
 }
 
-// read runs a read transaction for a client, once it is its turn. The transaction has its own
-// goroutine, which the caller abandons if ctx is done, so that a hung disk cannot keep the server
-// from stopping. Errors: fn's, ErrUnreadable, ctx's.
+// read waits for a reader slot and runs a read transaction for a client. The transaction runs on
+// its own goroutine, which read abandons when ctx is done, so that a hung disk cannot block
+// shutdown. Errors: fn's, ErrUnreadable, ctx's.
 func read[T any](ctx context.Context, f *file, fn func(*txn) (T, error)) (none T, err error) {
 	h := f.handle.Load()
 	if h == nil {
@@ -208,11 +208,13 @@ func (f *file) update(fn func(*txn) error) error {
 	return err
 }
 
-// idleFactor is how much longer the recorder leaves the disk idle than its last commit used it. The
-// log shares that disk, so falling behind is better than keeping it busy.
+// After a commit, the recorder leaves the disk idle for idleFactor times the commit's duration, but
+// at most for flushInterval. The log shares the disk, so it is better for the history to fall
+// behind than to keep the disk busy.
 const idleFactor = 3
 
-// commit runs a write transaction that fails if the file would grow beyond limit, unless that is 0.
+// commit runs a write transaction, which fails if the file would grow beyond limit bytes. A limit
+// of 0 means no limit.
 func (f *file) commit(limit int64, fn func(*txn) error) error {
 	if idle := f.cfg.Clock.Until(f.idleUntil); idle > 0 {
 		select {
@@ -245,8 +247,8 @@ func (f *file) commit(limit int64, fn func(*txn) error) error {
 	return err
 }
 
-// measure updates the size and the ceiling. The log needs the disk more than the history does, so
-// the file grows to at most a quarter of the space that would be free without it.
+// measure updates the size and the ceiling. The log has priority on the disk, so the file grows to
+// at most a quarter of the space that would be free without it.
 func (f *file) measure() {
 	if info, err := f.handle.Load().os.Stat(); err == nil {
 		f.size = info.Size()
@@ -257,5 +259,5 @@ func (f *file) measure() {
 	}
 }
 
-// txnBytes returns roughly how much one transaction may add.
+// txnBytes returns roughly how many bytes one transaction may add.
 func (f *file) txnBytes() int { return int(min(f.ceiling/32, 2<<20)) }

@@ -7,12 +7,13 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// foundInView marks the order of an entry whose first event was missed. The other bits are its
-// queue position, which is never above that event's revision.
+// foundInView is set in Entry.order if the entry was created from a view, because its first event
+// was missed. The other bits are the entry's queue position, which never exceeds that event's
+// revision.
 const foundInView = 1 << 63
 
-// reconcile marks a gap up to the view's revision, and makes the open entries match the view. It
-// takes many transactions, and may be repeated with a later view if it is interrupted.
+// reconcile marks a gap up to the view's revision, and updates the open entries to match the view.
+// It uses several transactions. If it is interrupted, it can be repeated with a later view.
 func (f *file) reconcile(ctx context.Context, view *machine.View) error {
 	err := f.update(func(t *txn) error {
 		t.InGap, t.Revision, t.EventsFrom = true, view.Revision(), view.Revision()+1
@@ -98,7 +99,8 @@ func (f *file) endMissed(ctx context.Context, view *machine.View) error {
 	return nil
 }
 
-// endMissedFrom checks one transaction's worth of entries, and returns the next key or nil.
+// endMissedFrom does one transaction's share of endMissed, starting at the key from. It returns the
+// key to continue at, or nil when it is done.
 func (t *txn) endMissedFrom(from []byte, view *machine.View) (next []byte, err error) {
 	var ended [][]byte
 	c := t.open.Cursor()
@@ -127,8 +129,8 @@ func (t *txn) endMissedFrom(from []byte, view *machine.View) (next []byte, err e
 	return next, nil
 }
 
-// adoptIdentity prepares a file without open entries for another log, whose revisions may repeat
-// those of the old one.
+// adoptIdentity switches the file to another log. It discards the stored events, because the new
+// log may reuse their revisions. The file must have no open entries.
 func (t *txn) adoptIdentity() error {
 	t.Identity = t.file.cfg.Identity
 	all, err := t.allSegments()

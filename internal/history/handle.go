@@ -18,13 +18,13 @@ var errDamaged = errors.New("the history file is damaged")
 // maxReaders limits concurrent reads, to leave CPU time for grants.
 const maxReaders = 2
 
-// handle is an open bbolt database. bbolt reacts to a damaged file with a panic or a memory fault,
-// after which its locks may stay held. A damaged handle is therefore abandoned without closing it.
+// handle is an open bbolt database. A damaged file makes bbolt panic or fault, which can leave its
+// mutexes locked. A damaged handle is therefore abandoned: only its file descriptor is closed.
 type handle struct {
 	db      *bbolt.DB
 	os      *os.File
-	readers chan struct{}   // has one element per reader
-	damaged context.Context // canceled with the first damage as its cause
+	readers chan struct{}   // a semaphore with one element per active reader
+	damaged context.Context // canceled when damage is found; the cause is the first error
 	abandon context.CancelCauseFunc
 }
 
@@ -40,7 +40,8 @@ func openHandle(path string) (*handle, error) {
 				return h.os, err
 			},
 		})
-		// Not all errors about the contents are exported, so recognize the other ones.
+		// bbolt does not export all of its corruption errors, so treat any error as damage unless it is
+		// a system error or a lock timeout.
 		if err != nil && !errors.As(err, new(syscall.Errno)) && !errors.Is(err, bolterrors.ErrTimeout) {
 			return fmt.Errorf("%w: %w", errDamaged, err)
 		}
@@ -53,7 +54,8 @@ func openHandle(path string) (*handle, error) {
 	return h, nil
 }
 
-// guard calls fn unless the file is known to be damaged, and turns its panics into errDamaged.
+// guard calls fn unless the file is known to be damaged. It converts panics and memory faults to
+// errDamaged, and marks the handle as damaged after that error.
 func (h *handle) guard(fn func() error) (err error) {
 	if err := context.Cause(h.damaged); err != nil {
 		return err
@@ -70,8 +72,8 @@ func (h *handle) guard(fn func() error) (err error) {
 	return fn()
 }
 
-// enter waits for n of the readers' slots. leave frees them, and must be called even after an
-// error. Errors: errDamaged, ctx's.
+// enter acquires n reader slots. The caller must call leave to release them, even after an error.
+// Errors: errDamaged, ctx's.
 func (h *handle) enter(ctx context.Context, n int) (leave func(), err error) {
 	entered := 0
 	for entered < n && err == nil {
@@ -91,7 +93,8 @@ func (h *handle) enter(ctx context.Context, n int) (leave func(), err error) {
 	}, err
 }
 
-// excludeReaders waits until no reader is active, or until one finds damage.
+// excludeReaders waits for the active readers, and blocks new ones until admit is called. It stops
+// waiting if the file is found to be damaged.
 func (h *handle) excludeReaders() (admit func()) {
 	admit, _ = h.enter(context.Background(), maxReaders)
 	return admit

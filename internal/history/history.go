@@ -3,16 +3,19 @@
 //
 //	Store.Apply -> queue -> recorder -> window -> file <- Query, Events
 //
-// Applying a batch only appends to the queue. The recorder collects a second of events in a
-// window, which counts short holds at high rates, and writes the window in one transaction along
-// with its last revision. Events that the log replays after a restart are therefore skipped.
+// Applying a batch only appends its events to the queue. The recorder collects up to a second of
+// events in a window. At high rates, the window counts short holds instead of listing them. Each
+// window is written in one transaction together with its last revision, so the recorder can skip
+// the events that the log replays after a restart.
 //
-// Events can be missed: the queue overflows, a write fails, or a snapshot replaces the state. The
-// recorder then marks a gap, and reconciles its open entries with a view of the state.
+// The recorder misses events when the queue overflows, a write fails, or a snapshot replaces the
+// state. It then marks a gap and reconciles the open entries (the holds and waits that have not
+// ended) with a view, which is a read-only copy of the state.
 //
 // The history is not an audit log: anyone who can write to the data directory can change it.
-// Checksums cover keys and values, but not bbolt's page headers, whose damage can hide entries.
-// bbolt reads through a memory map, so a read that the disk stalls also delays garbage collection.
+// Checksums cover keys and values but not bbolt's page headers, so a damaged header can hide
+// entries. bbolt reads through a memory map, so a read from a stalled disk also delays garbage
+// collection.
 package history
 
 import (
@@ -30,8 +33,8 @@ import (
 // Config configures a History. All exported fields are required.
 type Config struct {
 	Path string
-	// Identity names the log that the events come from. Revisions of different logs are unrelated,
-	// so a new identity starts a gap.
+	// Identity identifies the log that the events come from. Revisions of different logs are
+	// unrelated, so a change of identity causes a gap.
 	Identity string
 	MaxAge   time.Duration
 	MaxBytes int64 // at least MinBytes
@@ -69,7 +72,7 @@ type progress struct {
 	replaced chan struct{} // closed when a newer value is published
 }
 
-// covers reports whether the file is up to date with a revision.
+// covers reports whether the file is up to date through the given revision.
 func (p *progress) covers(revision uint64) bool { return p.open && !p.InGap && p.Revision >= revision }
 
 // New returns a history that queues events until Start is called.
@@ -80,9 +83,9 @@ func New() *History {
 	return h
 }
 
-// Start starts recording. The caller must hold the data directory's lock. The recorder calls
+// Start starts the recorder. The caller must hold the data directory lock. The recorder calls
 // resume after it has missed events, and resume must call Restored with the current state. Start
-// cannot fail, because the server must work without its history.
+// returns no error, because the server must keep working without its history.
 func (h *History) Start(cfg Config, resume func()) {
 	ctx, stop := context.WithCancel(context.Background())
 	h.cfg, h.file.cfg, h.file.closing, h.stop = cfg, cfg, ctx.Done(), stop
@@ -110,7 +113,7 @@ func (h *History) Restored(view *machine.View) { h.queue.addView(view) }
 
 // Status summarizes a history.
 type Status struct {
-	Since     int64 // how far back it reaches; 0 if the file is not open
+	Since     int64 // the start of the history; 0 if the file is not open
 	Bytes     int64
 	Gaps      int
 	Recording bool
@@ -127,16 +130,18 @@ func (h *History) Status() Status {
 	return s
 }
 
-// reach returns the earliest time for which queries are answered.
+// reach returns the earliest time that can be queried.
 func (h *History) reach(m *meta) int64 {
 	return max(m.Since, h.cfg.Clock.Now().UnixNano()-int64(h.cfg.MaxAge))
 }
 
-// maxCatchUp is how long a read waits for the recorder. Clients give an attempt five seconds.
+// maxCatchUp is how long a read waits for the recorder. It is below the clients' five-second
+// timeout per attempt.
 const maxCatchUp = 4 * time.Second
 
-// catchUp waits briefly until the file has every event that was applied before the call, and
-// returns the revision of the last such event.
+// catchUp waits until the file has every event that was applied before the call, and returns the
+// revision of the last such event. It also returns, without an error, after maxCatchUp or if
+// recording has failed.
 func (h *History) catchUp(ctx context.Context) (revision uint64, err error) {
 	revision = h.queue.lastRevision()
 	timer := h.cfg.Clock.NewTimer(maxCatchUp)

@@ -5,13 +5,13 @@ import (
 	"slices"
 )
 
-// meta says how complete the file is. Every transaction updates it.
+// meta describes how complete the file is. Every write transaction stores it.
 type meta struct {
 	Identity string
-	Revision uint64 // the last one that was recorded or reconciled
+	Revision uint64 // the last revision that was recorded or reconciled
 	Stamp    int64  // of the last recorded event; 0 if there is none
 	Since    int64  // entries that ended earlier may be missing
-	// EventsFrom is the revision from which the events bucket is complete.
+	// EventsFrom is the first revision from which the events bucket is complete.
 	EventsFrom uint64
 	// InGap means that the open entries are not reconciled with Revision yet.
 	InGap bool
@@ -35,8 +35,8 @@ func (m *meta) code(c *coder) {
 
 // advance records that all events of a window were written.
 func (m *meta) advance(w *window) {
-	// Until now, the local clock had to stand in for the time at which recording started. The first
-	// event is earlier if it was replayed.
+	// The start of recording and the end of a gap are first estimated with the local clock. Correct
+	// them if the first event is earlier, as it is when the log was replayed.
 	m.Since = min(m.Since, w.first)
 	if n := len(m.Gaps); n > 0 && m.Resumed == m.Revision {
 		m.Gaps[n-1].To = max(m.Gaps[n-1].From, min(m.Gaps[n-1].To, w.first))
@@ -80,8 +80,8 @@ func (p Period) join(other Period) Period {
 // maxPeriods limits each list of periods.
 const maxPeriods = 64
 
-// addPeriod appends to a list. It then joins the two closest neighbors if they touch, or if the
-// list is too long. Counted periods touch if they are less than ShortHold apart.
+// addPeriod appends p to a list. It then merges the two closest neighbors if they overlap or if the
+// list is too long. Counted periods are also merged if they are less than ShortHold apart.
 func addPeriod(list []Period, p Period) []Period {
 	if list = append(list, p); len(list) == 1 {
 		return list

@@ -16,7 +16,8 @@ type Query struct {
 	Name         string // if empty, Prefix selects the locks
 	Prefix       string
 	Since, Until int64
-	// Instant omits the entries that ended exactly at Since, when their successors were granted.
+	// Instant omits the entries that ended exactly at Since, so that a holder and its successor are
+	// not both reported for the same instant.
 	Instant bool
 	// Readable reports whether the caller may see a lock.
 	Readable func(name string) bool
@@ -27,7 +28,7 @@ type Query struct {
 	firstSince int64  // the first page's Since
 }
 
-// keyPrefix returns the start of all selected positions.
+// keyPrefix returns the prefix that all selected positions share.
 func (q *Query) keyPrefix() []byte {
 	if q.Name != "" {
 		return appendKey(nil, q.Name)
@@ -40,7 +41,8 @@ func (p *Page) Token(n int) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(p.firstSince)), p.Entries[n-1].position()...)
 }
 
-// Continue moves the query to the page that a token selects. It reports whether the token fits.
+// Continue advances the query to the page that a token selects. It reports whether the token is
+// valid for the query's name or prefix.
 func (q *Query) Continue(token []byte) bool {
 	const sinceBytes, shortestPosition = 8, 18
 	if len(token) < sinceBytes+shortestPosition || !bytes.HasPrefix(token[sinceBytes:], q.keyPrefix()) {
@@ -54,7 +56,7 @@ func (q *Query) Continue(token []byte) bool {
 type Page struct {
 	Entries []*Entry // by name and then start
 	More    bool
-	Since   int64    // how far back the history reaches
+	Since   int64    // the start of the history
 	Gaps    []Period // the last one ends at math.MaxInt64 if events are being missed now
 	Counted []Period // may include holds of the selected locks
 
@@ -69,8 +71,8 @@ func (e *RangeError) Error() string {
 	return fmt.Sprintf("the lock history starts at %s; ask for a later time", since)
 }
 
-// Query returns a page of entries. It reflects every event that was applied before the call, or
-// reports a gap. Errors: *RangeError, ErrUnreadable, ctx's.
+// Query returns a page of entries. The page either reflects every event that was applied before the
+// call or reports a gap. Errors: *RangeError, ErrUnreadable, ctx's.
 func (h *History) Query(ctx context.Context, q Query) (Page, error) {
 	revision, err := h.catchUp(ctx)
 	if err != nil {
@@ -103,10 +105,10 @@ type search struct {
 	Query
 	txn    *txn
 	prefix []byte // of the keys
-	behind bool   // open entries may have ended
+	behind bool   // the file is out of date, so open entries may have ended
 
 	found []match
-	bound []byte // no later position is needed; nil until enough entries are found
+	bound []byte // the last position that the page can need; nil until enough entries are found
 }
 
 // match is either a decoded open entry, or the key and value of an ended one.

@@ -20,7 +20,7 @@ type queue struct {
 
 	mu       sync.Mutex
 	items    []item
-	events   int    // in items
+	events   int    // the number of events in items
 	revision uint64 // of the last event or view, even if it was dropped
 	dropping bool
 }

@@ -13,8 +13,8 @@ import (
 const (
 	flushInterval = time.Second
 	trimInterval  = time.Minute
-	// restFactor is how much longer the recorder rests after a failure than its last reconciliation
-	// took. It limits the CPU time that a recorder uses while it cannot keep up.
+	// After a failure, the recorder pauses for restFactor times the duration of its last
+	// reconciliation. This limits its CPU use while it cannot keep up.
 	restFactor = 4
 )
 
@@ -29,7 +29,7 @@ type recorder struct {
 	rate     rate
 	revision uint64 // of the last event in the window or the file
 
-	stopped   bool // recording has failed, and was not restarted yet
+	stopped   bool // recording has failed and has not been restarted yet
 	warned    bool
 	restartAt time.Time
 	rest      time.Duration
@@ -62,7 +62,7 @@ func (r *recorder) run(ctx context.Context) {
 	}
 }
 
-// check stops recording after an error, until maintain restarts it.
+// check stops recording if err is an error other than cancellation. maintain restarts it later.
 func (r *recorder) check(err error) {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return
@@ -78,8 +78,8 @@ func (r *recorder) check(err error) {
 	r.publish(true)
 }
 
-// maintain checks the file. It also restarts a stopped recorder, or enforces the age limit, when
-// that is due.
+// maintain runs on every tick. It checks the file, restarts a stopped recorder once its pause is
+// over, and trims the file every trimInterval.
 func (r *recorder) maintain(ctx context.Context) {
 	if !r.stopped {
 		r.check(r.file.check())
@@ -97,7 +97,8 @@ func (r *recorder) maintain(ctx context.Context) {
 	}
 }
 
-// open opens the file anew, because a failed write may or may not have taken effect.
+// open opens the file and reads the recorded revision from it. It also runs after a failure,
+// because a failed write may or may not have been committed.
 func (r *recorder) open(ctx context.Context) error {
 	if err := r.file.open(); err != nil {
 		return err
@@ -162,8 +163,9 @@ func (r *recorder) add(events []machine.Event) error {
 	return nil
 }
 
-// continueFrom marks a gap if the view is ahead of the recorded events. After a restart, the view
-// is usually behind them.
+// continueFrom reconciles the file with a view that is ahead of the recorded events, or that can
+// complete an unfinished reconciliation. After a restart, the view is usually behind the recorded
+// events, and no gap is needed.
 func (r *recorder) continueFrom(ctx context.Context, view *machine.View) error {
 	switch {
 	case view.Revision() < r.revision && r.file.meta.InGap:

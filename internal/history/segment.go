@@ -14,8 +14,8 @@ import (
 // segment is a bucket of the entries that ended during one period. Segments keep the pages that a
 // transaction changes close together, and let old entries be dropped without a scan.
 //
-// An entry's key is its position after one byte, which says whether it started before First. A
-// query for an earlier time reads only those entries, which are few.
+// An entry's key is one byte, which says whether the entry started before First, followed by the
+// entry's position. A query for a time before First reads only the few entries that did.
 type segment struct {
 	bucket *bbolt.Bucket
 	key    []byte
@@ -31,7 +31,8 @@ const (
 	startedBefore = 'b'
 	startedWithin = 'w'
 
-	// A segment takes at most this fraction of the age and size limits, so dropping one loses little.
+	// A new segment starts when the current one reaches 1/minSegments of the age or size limit, or
+	// maxSegmentBytes. Dropping a segment therefore loses little history.
 	minSegments     = 32
 	maxSegmentBytes = 8 << 20
 )
@@ -61,7 +62,7 @@ func (t *txn) allSegments() (all []*segment, err error) {
 	return all, err
 }
 
-// segmentFor returns the segment for new data that ends at a stamp.
+// segmentFor returns the segment to write to, and extends its Last to stamp.
 func (t *txn) segmentFor(stamp int64) (s *segment, err error) {
 	if t.current == nil {
 		if t.current, err = t.newestSegment(); err != nil {
@@ -115,8 +116,8 @@ func (t *txn) putEnded(e *Entry) error {
 
 var errTooSmall = errors.New("the current holds and waits do not fit; raise --history-mib, or free disk space")
 
-// makeRoom drops the oldest segment. If there is none, it drops the open entries, because even
-// ending them would need room, and returns errTooSmall.
+// makeRoom drops the oldest segment. If no segment is left, it deletes the open entries and returns
+// errTooSmall. It cannot end them instead, because ended entries need space too.
 func (f *file) makeRoom() error {
 	var tooSmall error
 	err := f.commit(0, func(t *txn) (err error) {
@@ -138,7 +139,7 @@ func (t *txn) recreate(name []byte) (*bbolt.Bucket, error) {
 	return t.tx.CreateBucket(name)
 }
 
-// drop deletes a segment, and the events up to its last one.
+// drop deletes a segment and the events up to the segment's Revision.
 func (t *txn) drop(key []byte) error {
 	s, err := t.segment(key)
 	if err != nil {

@@ -9,21 +9,23 @@ import (
 )
 
 const (
-	// Every hold is listed up to a rate of one per perHold, and in bursts of burst/perHold.
+	// Every hold is listed as long as the rate stays below one hold per perHold, with bursts of up to
+	// burst/perHold holds.
 	perHold = time.Millisecond
 	burst   = 20 * time.Second
-	// ShortHold is the duration, including the wait, below which a released hold may be counted.
+	// A released hold may be counted instead of listed if its wait and hold together took less than
+	// ShortHold.
 	ShortHold = time.Second
 	// maxCountedLocks limits the locks that have their own count in one window.
 	maxCountedLocks = 256
-	// maxListed limits the events in one transaction. Each can change its own page, and a sync of
-	// the log waits for all of them.
+	// maxListed limits the events in one transaction. Each event can dirty a separate page, and a
+	// sync of the log has to wait until all those pages are written.
 	maxListed = 1024
 )
 
-// rate is a token bucket that runs on the events' stamps, so that replaying a log quickly does not
-// look like a high rate. Counted holds use tokens too: a sample of a sustained flood would only
-// push older history out.
+// rate is a token bucket. It uses the events' stamps as its clock, so that a fast log replay does
+// not look like a high rate. Counted holds consume tokens too, because listing a sample of a
+// sustained flood would only evict older history.
 type rate struct {
 	debt  time.Duration
 	stamp int64
@@ -39,13 +41,14 @@ func (r *rate) isHigh() bool { return r.debt > burst }
 // window collects consecutive events for one transaction. The zero value is empty.
 type window struct {
 	listed []*machine.Event
-	// pending has the acquisitions that started at a high rate, and may yet be counted.
+	// pending holds the acquisitions that started while the rate was high. They may still be counted
+	// instead of listed.
 	pending map[acquisitionID]acquisition
 	counts  map[string]*Entry // by lock
 	unnamed Period            // counted holds of the locks that are not in counts
 	omitted uint64            // the last revision that is not listed; 0 for none
 
-	inherited   int    // the acquisitions that were pending at the end of the previous window
+	inherited   int    // how many acquisitions were pending at the end of the previous window
 	bytes       int    // estimated size of listed and pending
 	first, last int64  // stamps of the first and the last event
 	revision    uint64 // of the last event
@@ -56,7 +59,7 @@ type acquisitionID struct {
 	request machine.RequestID
 }
 
-// acquisition has the events of a request so far. One of them may be nil.
+// acquisition holds the events of a request so far. One of the two may be nil.
 type acquisition struct{ queued, granted *machine.Event }
 
 func (w *window) add(e *machine.Event, r *rate) {
@@ -95,8 +98,9 @@ func (w *window) add(e *machine.Event, r *rate) {
 	}
 }
 
-// isFull reports whether the window must be written. The events that every window lists at a high
-// rate do not count, because windows would otherwise get too short to count any hold.
+// isFull reports whether the window must be written. At a high rate, every window lists the holds
+// that it inherited and the first hold on each counted lock. Their events are exempt from
+// maxListed, because windows would otherwise become too short to count any hold.
 func (w *window) isFull(maxBytes int) bool {
 	const eventsPerHold = 3
 	return w.bytes >= maxBytes || len(w.listed) >= maxListed+eventsPerHold*(w.inherited+len(w.counts))
@@ -126,8 +130,9 @@ func (w *window) end(a acquisition, e *machine.Event) {
 	}
 }
 
-// isFirst reports whether a short hold is the first on one of its locks. That hold is listed, so
-// that a few busy locks do not hide the quiet ones.
+// isFirst reports whether a short hold is the window's first on any of its locks, and starts a
+// count for each such lock, up to maxCountedLocks. The first hold is listed, so that a few busy
+// locks do not hide the quiet ones.
 func (w *window) isFirst(e *machine.Event) (first bool) {
 	for _, k := range e.Locks {
 		if len(w.counts) < maxCountedLocks && w.counts[k.Name] == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// maxWaitedFor limits the holders that are noted when a request joins a queue.
+// maxWaitedFor limits how many current holders are recorded when a request joins a queue.
 const maxWaitedFor = 4
 
 // write stores a finished window.
@@ -51,7 +51,8 @@ func (t *txn) write(w *window) error {
 	return t.putEvents(w.listed)
 }
 
-// apply updates the entry of an event on one of its locks.
+// apply updates the entry that an event affects on one of its locks. lastEnd is the window's latest
+// event that ended a hold on that lock, or nil.
 func (t *txn) apply(name string, event, lastEnd *machine.Event) (err error) {
 	id := acquisitionID{event.Lease, event.Request}
 	e := &Entry{Name: name, Holder: holderOf(event), Lease: event.Lease, Mode: event.Mode, Start: event.Stamp, order: event.Revision}
@@ -89,7 +90,7 @@ func (t *txn) apply(name string, event, lastEnd *machine.Event) (err error) {
 
 func holderOf(e *machine.Event) Holder { return Holder{e.Token, e.Owner, e.Principal} }
 
-// holders returns a lock's first holders.
+// holders returns up to maxWaitedFor of a lock's recorded holders, in token order.
 func (t *txn) holders(name string) (list []Holder, err error) {
 	c, prefix := t.open.Cursor(), appendKey(nil, name)
 	for key, value := c.Seek(appendKey(nil, name, 1)); bytes.HasPrefix(key, prefix) && len(list) < maxWaitedFor; key, value = c.Next() {

@@ -7,12 +7,12 @@ import (
 	"github.com/distlock/distlock/internal/history"
 )
 
-// historyFile is the lock history's file in the data directory. A restore leaves it in place, so
-// that operators can still see what happened before.
+// historyFile is the name of the lock history file in the data directory. A restore leaves it in
+// place, so that operators can still see what happened before the restore.
 const historyFile = "history.db"
 
-// subscribeHistory makes the history queue the store's events, if it is enabled. The log may apply
-// entries as soon as it is open, so this must come first.
+// subscribeHistory subscribes the history, if it is enabled, to the store's events. It must be
+// called before the log is opened, because the log may apply entries immediately.
 func (s *Server) subscribeHistory() {
 	if s.cfg.HistoryAge > 0 && s.cfg.HistoryBytes > 0 {
 		s.history = history.New()
@@ -20,7 +20,8 @@ func (s *Server) subscribeHistory() {
 	}
 }
 
-// startHistory opens the history's file. The replica must hold the directory lock.
+// startHistory starts the recorder, which opens the history file. The replica must hold the
+// directory lock.
 func (s *Server) startHistory() {
 	if s.history == nil {
 		return
@@ -32,7 +33,8 @@ func (s *Server) startHistory() {
 	}, func() { s.store.Subscribe(s.history) })
 }
 
-// closeHistory must be called before the log is closed, which releases the directory lock.
+// closeHistory must be called before the log is closed, because closing the log releases the
+// directory lock.
 func (s *Server) closeHistory(ctx context.Context) {
 	if s.history != nil {
 		s.history.Close(ctx)
