@@ -42,7 +42,7 @@ func (s *lockService) History(ctx context.Context, r *pb.HistoryRequest) (*pb.Hi
 		return nil, err
 	}
 	rights := c.rights
-	q.Readable = func(name string) bool { return rights.May(auth.Read, name) }
+	q.NextReadable = func(from string) (string, bool) { return rights.Next(auth.Read, from) }
 	var page history.Page
 	s.work.yield(func() {
 		if !stale {

@@ -40,7 +40,7 @@ func BenchmarkQuery(b *testing.B) {
 		}
 		end := e
 		end.Revision, end.Kind, end.Cause, end.ByPrincipal, end.Stamp = e.Revision+1, machine.EventHoldEnded, machine.EndReleased, e.Principal, stamp+5e6
-		if events = append(events, e, end); len(events) == maxQueued/4 || i == *holds-1 {
+		if events = append(events, e, end); len(events) == 1<<16 || i == *holds-1 {
 			for h.Applied(events); !h.progress.Load().covers(end.Revision) && !b.Failed(); {
 				h.catchUp(b.Context())
 			}
@@ -59,7 +59,7 @@ func BenchmarkQuery(b *testing.B) {
 			entries := 0
 			for b.Loop() {
 				q := c.Query
-				q.Limit, q.Readable = 1000, func(string) bool { return true }
+				q.Limit = 1000
 				for entries = 0; ; {
 					page, err := h.Query(b.Context(), q)
 					if err != nil {

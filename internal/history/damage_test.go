@@ -37,7 +37,7 @@ func TestDamagedFileIsReplaced(t *testing.T) {
 }
 
 func (r *rig) queryError(name string) error {
-	_, err := r.Query(r.Context(), Query{Name: name, Until: forever, Limit: 100, Readable: func(string) bool { return true }})
+	_, err := r.Query(r.Context(), Query{Name: name, Until: forever, Limit: 100})
 	return err
 }
 
@@ -78,6 +78,20 @@ func TestFileIsTruncatedWhileOpen(t *testing.T) {
 			}
 		}
 		r.acquire("one", "a")
+		r.checkReplaced("damaged")
+	})
+}
+
+func TestQueryFindsDamageWhileRecordingIsStopped(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.commits.Store(0)
+		r.churn(100, flushInterval, numbered)
+		os.Truncate(r.cfg.Path, 0)
+		if err := r.queryError("a"); !errors.Is(err, ErrUnreadable) || r.Status().Recording {
+			r.Fatal(err)
+		}
+		r.commits.Store(1000)
+		r.pass(flushInterval)
 		r.checkReplaced("damaged")
 	})
 }

@@ -58,6 +58,9 @@ type txn struct {
 func (f *file) open() (err error) {
 	if old := f.handle.Load(); old != nil {
 		defer old.excludeReaders()()
+		if err := context.Cause(old.damaged); err != nil { // its memory map keeps the file locked
+			return err
+		}
 		old.close()
 	}
 	os.Remove(f.cfg.Path + compactingSuffix)
@@ -200,7 +203,7 @@ func (f *file) update(fn func(*txn) error) error {
 		return err
 	}
 	defer f.handle.Load().excludeReaders()() // a reader would keep the freed pages in use
-	for errors.Is(err, bolterrors.ErrMaxSizeReached) {
+	for err = f.commit(limit, fn); errors.Is(err, bolterrors.ErrMaxSizeReached); {
 		if err = f.makeRoom(); err == nil {
 			err = f.commit(limit, fn)
 		}

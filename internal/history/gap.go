@@ -132,7 +132,7 @@ func (t *txn) endMissedFrom(from []byte, view *machine.View) (next []byte, err e
 // adoptIdentity switches the file to another log. It discards the stored events, because the new
 // log may reuse their revisions. The file must have no open entries.
 func (t *txn) adoptIdentity() error {
-	t.Identity = t.file.cfg.Identity
+	t.Identity, t.EventsFrom = t.file.cfg.Identity, 1
 	all, err := t.allSegments()
 	for _, s := range all {
 		s.Revision = 0

@@ -63,7 +63,7 @@ func TestStalledDiskLeavesAGap(t *testing.T) {
 		r.pass(flushInterval)
 
 		// These would deadlock the bubble if they waited for the disk.
-		r.churn(maxQueued/4+200, 0, numbered)
+		r.churn(maxQueued/1500, 0, func(i int) string { return numbered(i) + strings.Repeat("x", 500) })
 		r.acquire("during", "a")
 		page := r.query(Query{Name: "a"})
 		if len(page.Gaps) != 1 || page.Gaps[0].To != forever || len(page.Entries) != 1 || !page.Entries[0].EndUnknown || r.Status().Recording {
@@ -72,8 +72,8 @@ func TestStalledDiskLeavesAGap(t *testing.T) {
 		if _, oldest := r.events(1); oldest != r.revision()+1 {
 			r.Errorf("events are served from %d during the stall", oldest)
 		}
-		if r.queue.events > maxQueued+400 {
-			r.Errorf("%d events are queued", r.queue.events)
+		if r.queue.bytes > maxQueued+1<<20 {
+			r.Errorf("%d bytes are queued", r.queue.bytes)
 		}
 
 		close(stall)
@@ -165,7 +165,7 @@ func TestGapEndsWithTheFirstReplayedEvent(t *testing.T) {
 func TestNextPageFromAShorterHistoryHasAGap(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		r.churn(300, time.Minute, func(int) string { return "a" })
-		q := Query{Name: "a", Until: forever, Limit: 10, Readable: func(string) bool { return true }}
+		q := Query{Name: "a", Until: forever, Limit: 10}
 		first, _ := r.Query(r.Context(), q)
 		if other := (Query{Name: "b"}); !q.Continue(first.Token(10)) || other.Continue(first.Token(10)) || other.Continue([]byte("b")) {
 			r.Fatal("a token must fit only its own lock")
@@ -181,15 +181,32 @@ func TestNextPageFromAShorterHistoryHasAGap(t *testing.T) {
 	})
 }
 
-func TestUnreadableLocksAreOmitted(t *testing.T) {
+func TestUnreadableLocksAreSkipped(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
-		r.apply(r.acquire("ended", "a", "b", "c"))
-		r.acquire("open", "a", "b", "c")
-		page, err := r.Query(r.Context(), Query{Until: forever, Limit: 2, Readable: func(name string) bool { return name == "b" }})
-		if err != nil || page.More || len(page.Entries) != 2 || page.Entries[0].Name != "b" || page.Entries[1].Name != "b" {
-			r.Errorf("%+v, %v", page, err)
+		r.churn(1000, 0, numbered)
+		r.apply(r.acquire("ended", "a", "p", "q"))
+		r.acquire("open", "a", "p", "q")
+		visited := 0
+		page := r.query(Query{NextReadable: func(from string) (string, bool) {
+			if visited++; from > "p" {
+				return "", false
+			}
+			return "p", true
+		}})
+		if len(page.Entries) != 2 || page.Entries[0].Name != "p" || page.Entries[1].Name != "p" || visited > 10 {
+			r.Errorf("%+v after visiting %d entries", page, visited)
 		}
 	})
+}
+
+func TestClockGoesBackPastDroppedEntries(t *testing.T) {
+	m := meta{Since: 100, Stamp: 150}
+	if m.advance(&window{first: 90, last: 90}, 160); m.Since != 100 {
+		t.Errorf("an earlier stamp moved the start to %d", m.Since)
+	}
+	if m.advance(&window{first: 50, last: 50}, 51); m.Since != 50 {
+		t.Errorf("the start stays in the future, at %d", m.Since)
+	}
 }
 
 // A replayed log puts more than a second into one window.

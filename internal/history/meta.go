@@ -34,10 +34,13 @@ func (m *meta) code(c *coder) {
 }
 
 // advance records that all events of a window were written.
-func (m *meta) advance(w *window) {
+func (m *meta) advance(w *window, now int64) {
 	// The start of recording and the end of a gap are first estimated with the local clock. Correct
-	// them if the first event is earlier, as it is when the log was replayed.
-	m.Since = min(m.Since, w.first)
+	// them if the first event is earlier, as it is when the log was replayed. A start in the future
+	// means that the clock was set back.
+	if m.Stamp == 0 || m.Since > now {
+		m.Since = min(m.Since, w.first)
+	}
 	if n := len(m.Gaps); n > 0 && m.Resumed == m.Revision {
 		m.Gaps[n-1].To = max(m.Gaps[n-1].From, min(m.Gaps[n-1].To, w.first))
 	}

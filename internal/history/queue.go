@@ -2,15 +2,16 @@ package history
 
 import (
 	"sync"
+	"unsafe"
 
 	"github.com/distlock/distlock/lease/machine"
 )
 
 const (
-	// maxQueued limits the queue to about 50 MiB, which is two seconds of events at the highest rates.
-	maxQueued = 1 << 18
-	// wakeAt is the number of queued events that wakes the recorder before its next write is due.
-	wakeAt = 1 << 12
+	// maxQueued limits the queue's estimated size, to about 250,000 typical events.
+	maxQueued = 64 << 20
+	// wakeAt is the size that wakes the recorder before its next write is due.
+	wakeAt = 1 << 20
 )
 
 // queue passes batches and views to the recorder, in order. After an overflow, it drops all events
@@ -20,7 +21,7 @@ type queue struct {
 
 	mu       sync.Mutex
 	items    []item
-	events   int    // the number of events in items
+	bytes    int    // estimated size of the events in items
 	revision uint64 // of the last event or view, even if it was dropped
 	dropping bool
 }
@@ -35,11 +36,14 @@ func (q *queue) addEvents(events []machine.Event) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.revision = events[len(events)-1].Revision
-	if q.dropping = q.dropping || q.events >= maxQueued; q.dropping {
+	if q.dropping = q.dropping || q.bytes >= maxQueued; q.dropping {
 		return
 	}
 	q.items = append(q.items, item{events: events})
-	if q.events += len(events); q.events >= wakeAt {
+	for i := range events {
+		q.bytes += int(unsafe.Sizeof(events[i])) + sizeOf(&events[i])
+	}
+	if q.bytes >= wakeAt {
 		signal(q.wake)
 	}
 }
@@ -58,7 +62,7 @@ func (q *queue) addView(view *machine.View) {
 func (q *queue) drain() (items []item, dropped bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	items, q.items, q.events = q.items, nil, 0
+	items, q.items, q.bytes = q.items, nil, 0
 	return items, q.dropping
 }
 
@@ -66,7 +70,7 @@ func (q *queue) drain() (items []item, dropped bool) {
 func (q *queue) drop() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.items, q.events, q.dropping = nil, 0, true
+	q.items, q.bytes, q.dropping = nil, 0, true
 }
 
 func (q *queue) isDropping() bool {

@@ -156,7 +156,6 @@ func (r *rig) query(q Query) Page {
 	if q.Limit == 0 {
 		q.Limit = 1000
 	}
-	q.Readable = func(string) bool { return true }
 	var entries []*Entry
 	for {
 		page, err := r.Query(r.Context(), q)

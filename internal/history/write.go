@@ -47,7 +47,7 @@ func (t *txn) write(w *window) error {
 			return err
 		}
 	}
-	t.advance(w)
+	t.advance(w, t.file.cfg.Clock.Now().UnixNano())
 	return t.putEvents(w.listed)
 }
 

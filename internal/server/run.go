@@ -119,13 +119,15 @@ func (s *Server) serve() error {
 }
 
 // closeLog closes the history and the log. If the disk hangs, it waits until the drain deadline,
-// but gives the log at least minCloseTime.
+// but gives each at least minCloseTime.
 func (s *Server) closeLog(drainCtx context.Context) error {
 	if s.replica == nil {
 		return s.log.Close()
 	}
-	s.closeHistory(drainCtx)
 	deadline, _ := drainCtx.Deadline()
+	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(deadline), minCloseTime))
+	defer cancel()
+	s.closeHistory(ctx)
 	return s.replica.CloseWithin(max(time.Until(deadline), minCloseTime))
 }
 

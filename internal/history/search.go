@@ -1,0 +1,152 @@
+package history
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"go.etcd.io/bbolt"
+)
+
+// search finds the first Limit+1 entries of a query, in all segments and among the open entries.
+type search struct {
+	Query
+	txn    *txn
+	prefix []byte // of the keys
+	behind bool   // the file is out of date, so open entries may have ended
+
+	found []match
+	bound []byte // the last position that the page can need; nil until enough entries are found
+}
+
+// match is either a decoded open entry, or the key and value of an ended one.
+type match struct {
+	position, key, value []byte
+	entry                *Entry
+}
+
+func (s *search) run(ctx context.Context) (entries []*Entry, err error) {
+	segments, err := s.txn.allSegments()
+	for i := 0; i < len(segments) && err == nil; i++ {
+		err = errors.Join(s.scanSegment(segments[i]), ctx.Err())
+	}
+	if err == nil {
+		err = s.scanOpen(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.prune()
+	for _, m := range s.found {
+		if m.entry == nil {
+			var start uint64
+			m.entry = new(Entry)
+			m.entry.Name = string(splitKey(m.position, &start, &m.entry.order))
+			m.entry.Start = int64(start)
+			if err := decode(m.key, m.value, m.entry.code); err != nil {
+				return nil, err
+			}
+		}
+		entries = append(entries, m.entry)
+	}
+	return entries, nil
+}
+
+func (s *search) scanSegment(segment *segment) error {
+	if segment.Last < s.Since {
+		return nil
+	}
+	if err := s.scanEnded(segment, startedBefore); err != nil || segment.First > s.Until {
+		return err
+	}
+	return s.scanEnded(segment, startedWithin)
+}
+
+// scanSelected is like scan, but visits only the selected locks that the caller may read, and seeks
+// past the others. Each key of b is kind followed by a key with the given count of numbers.
+func (s *search) scanSelected(b *bbolt.Bucket, kind, from []byte, numbers int, fn func(key, value []byte) (bool, error)) (err error) {
+	prefix := slices.Concat(kind, s.prefix)
+	for next := max(string(from), string(s.prefix)); err == nil; {
+		start := next
+		err = scan(b, slices.Concat(kind, []byte(start)), func(key, value []byte) (more bool, _ error) {
+			if !bytes.HasPrefix(key, prefix) {
+				return false, nil
+			}
+			name := string(key[len(kind) : len(key)-8*numbers-1])
+			if s.NextReadable != nil {
+				if readable, ok := s.NextReadable(name); readable != name {
+					if ok {
+						next = max(readable, name+"\x01")
+					}
+					return false, nil
+				}
+			}
+			if s.Name != "" && s.Name != name { // the earliest builds allowed zero bytes in names
+				return true, nil
+			}
+			return fn(key, value)
+		})
+		if next == start {
+			break
+		}
+	}
+	return err
+}
+
+func (s *search) scanEnded(segment *segment, kind byte) error {
+	return s.scanSelected(segment.bucket, []byte{kind}, s.after, 2, func(key, value []byte) (more bool, _ error) {
+		var start uint64
+		splitKey(key, &start, new(uint64))
+		duration, _ := binary.Uvarint(value) // see coder.offset
+		if s.overlaps(int64(start), int64(start+duration-1)) {
+			s.add(match{position: key[1:], key: key, value: value})
+		}
+		return !s.isBeyond(key[1:]) && (s.Name == "" || int64(start) <= s.Until), nil
+	})
+}
+
+func (s *search) scanOpen(ctx context.Context) error {
+	from, _, _ := bytes.Cut(s.after, []byte{0})
+	return s.scanSelected(s.txn.open, nil, from, 3, func(key, value []byte) (more bool, _ error) {
+		e, _, err := decodeOpen(key, value)
+		if err != nil || s.isBeyond([]byte(e.Name)) {
+			return false, err
+		}
+		end := int64(forever)
+		if s.behind {
+			e.endInGap(s.txn.Stamp)
+			end = e.End
+		}
+		if s.overlaps(e.Start, end) {
+			s.add(match{position: e.position(), entry: e})
+		}
+		return true, ctx.Err()
+	})
+}
+
+func (s *search) overlaps(start, end int64) bool {
+	return start <= s.Until && (end > s.Since || end == s.Since && (!s.Instant || end == forever))
+}
+
+func (s *search) isBeyond(position []byte) bool {
+	return s.bound != nil && bytes.Compare(position, s.bound) > 0
+}
+
+func (s *search) add(m match) {
+	if bytes.Compare(m.position, s.after) <= 0 || s.isBeyond(m.position) {
+		return
+	}
+	if s.found = append(s.found, m); len(s.found) == s.Limit+1 && s.bound == nil || len(s.found) > 2*s.Limit {
+		s.prune()
+	}
+}
+
+// prune sorts the matches, and discards those that the page does not need.
+func (s *search) prune() {
+	slices.SortFunc(s.found, func(a, b match) int { return bytes.Compare(a.position, b.position) })
+	if len(s.found) > s.Limit {
+		s.found, s.bound = s.found[:s.Limit+1], s.found[s.Limit].position
+	}
+}
