@@ -372,12 +372,13 @@ func TestManyConcurrentShortHoldsAreCounted(t *testing.T) {
 func TestRecorderLeavesTheDiskIdle(t *testing.T) {
 	const took = 10 * time.Millisecond
 	var starts []time.Time
-	slow := func() error {
-		starts = append(starts, time.Now())
-		time.Sleep(took)
-		return nil
-	}
-	withRig(t, func(c *Config) { c.beforeCommit = slow }, func(r *rig) {
+	withRig(t, nil, func(r *rig) {
+		r.cfg.beforeCommit = func() error {
+			starts = append(starts, time.Now())
+			time.Sleep(took)
+			return nil
+		}
+		r.restart()
 		r.churn(2*maxListed, 0, numbered)
 		if page := r.query(Query{}); len(page.Entries) != 2*maxListed || len(starts) < 4 || starts[3].Sub(starts[0]) != 3*(1+idleFactor)*took {
 			r.Errorf("%d entries in commits at %v", len(page.Entries), starts)
