@@ -179,11 +179,14 @@ func TestFollowerWithUnwritableVote(t *testing.T) {
 		})
 		l := c.leader()
 		acquire(t, l.Replica, 0)
-		f := c.nodes[c.others(l)[0]]
+		followers := c.others(l)
+		f := c.nodes[followers[0]]
 		disk := disks[f.nodeID]
 		disk.armed.Store(true)
-		forceCandidacy(c.nodes[c.others(l)[1]])
+		term := l.raft.CurrentTerm()
+		forceCandidacy(c.nodes[followers[1]])
 		<-f.done
+		eventually(t, "the old leader to step down", func() bool { return l.raft.CurrentTerm() > term })
 		if err := f.Err(); !errors.Is(err, syscall.EIO) {
 			t.Errorf("Err: %v", err)
 		}
