@@ -246,9 +246,10 @@ const moment = time => `${date(+new Date(time))} ${toSecond(+new Date(time))}`;
 function ticks(from, to) {
   const step = tickSteps.find(step => (to - from) / step <= Math.min(innerWidth, 1_120) / (step < minute ? 115 : 85)) ?? day;
   const offset = new Date(to).getTimezoneOffset() * minute;
+  const last = to - (to - from) / 20; // a later label would stick out of a phone's screen
   /** @type {[number, string][]} */
   const found = [];
-  for (let time = Math.ceil((from - offset) / step) * step + offset; time <= to; time += step) {
+  for (let time = Math.ceil((from - offset) / step) * step + offset; time <= last; time += step) {
     found.push([time, step < minute ? toSecond(time) : date(time) === date(time - 1) ? toMinute(time) : date(time)]);
   }
   return found;

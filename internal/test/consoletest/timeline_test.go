@@ -299,6 +299,17 @@ func TestAccessibilityOfTimeline(t *testing.T) {
 }
 
 // TestTimelineIsBounded checks that a lock with too many entries shows its latest, after few calls.
+func TestTimelineEndsAtATickOnPhone(t *testing.T) {
+	f := serveFakeHistory(t, serve(t).ready(), []fakeEntry{{owner: "alice", granted: 80 * time.Second, ended: time.Minute}})
+	p := openPage(t, f.node, "#/lock/job")
+	p.size(360, 800)
+	p.bars("^alice")
+	p.waitFor("document.querySelector('.axis time')")
+	if wide := get(p, chromedp.Evaluate[int64]("document.documentElement.scrollWidth")); wide > 360 {
+		t.Errorf("the page is %d wide", wide)
+	}
+}
+
 func TestTimelineIsBounded(t *testing.T) {
 	n := serve(t).ready()
 	for _, c := range []struct {
