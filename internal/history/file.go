@@ -213,15 +213,16 @@ func (f *file) update(fn func(*txn) error) error {
 
 // After a commit, the recorder leaves the disk idle for idleFactor times the commit's duration, but
 // at most for flushInterval. The log shares the disk, so it is better for the history to fall
-// behind than to keep the disk busy.
+// behind than to keep the disk busy. This uses the process's clock, because a fake clock that jumps
+// during a commit says nothing about the disk.
 const idleFactor = 3
 
 // commit runs a write transaction, which fails if the file would grow beyond limit bytes. A limit
 // of 0 means no limit.
 func (f *file) commit(limit int64, fn func(*txn) error) error {
-	if idle := f.cfg.Clock.Until(f.idleUntil); idle > 0 {
+	if idle := time.Until(f.idleUntil); idle > 0 {
 		select {
-		case <-f.cfg.Clock.After(idle):
+		case <-time.After(idle):
 		case <-f.closing:
 		}
 	}
@@ -237,14 +238,14 @@ func (f *file) commit(limit int64, fn func(*txn) error) error {
 			if err := fn(t); err != nil {
 				return err
 			}
-			if writing = f.cfg.Clock.Now(); f.cfg.beforeCommit != nil {
+			if writing = time.Now(); f.cfg.beforeCommit != nil {
 				err = f.cfg.beforeCommit()
 			}
 			return errors.Join(err, t.saveSegment(), tx.Bucket(metaBucket).Put(metaKey, encode(metaKey, t.meta.code)))
 		})
 	})
 	if err == nil {
-		f.meta, f.idleUntil = t.meta, f.cfg.Clock.Now().Add(min(idleFactor*f.cfg.Clock.Since(writing), flushInterval))
+		f.meta, f.idleUntil = t.meta, time.Now().Add(min(idleFactor*time.Since(writing), flushInterval))
 		f.measure()
 	}
 	return err
