@@ -135,15 +135,21 @@ func (h *historian) transfer() {
 }
 
 // installSnapshot keeps a member down until the others have discarded the entries that it needs.
+// It repeats until an entry is missing in a gap.
 func (h *historian) installSnapshot() {
 	m := pick(h.rng, h.members...)
-	h.t.Logf("%s falls behind", m.id)
-	h.keepDown(m, func() {
-		h.operate(30)
-		h.compactLogs(h.others(m))
-		h.operateBriefly()
-	})
-	h.excuses[m].pending = true
+	for before := h.missing; h.missing == before; h.verify() {
+		h.t.Logf("%s falls behind", m.id)
+		h.keepDown(m, func() {
+			h.operate(30)
+			h.compactLogs(h.others(m))
+			for _, other := range h.others(m) { // a running member can still read discarded entries
+				h.keepDown(other, func() {})
+			}
+			h.operateBriefly()
+		})
+		h.excuses[m].pending = true
+	}
 }
 
 // compactLogs writes to the log, without touching a lock, until the members have discarded all
