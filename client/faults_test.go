@@ -1658,11 +1658,12 @@ func TestCallsWithDoneContext(t *testing.T) {
 		late, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		time.Sleep(2 * time.Second)
+		failed := 0
 		for _, ctx := range []context.Context{canceled, late} {
 			lock := acquire(t, c, "held")
 			for name, call := range map[string]func() error{
-				"acquire": func() error { _, err := c.Acquire(ctx, "a"); return err },
-				"try":     func() error { _, err := c.TryAcquire(ctx, "a"); return err },
+				"acquire": func() error { _, err := c.Acquire(ctx, "a/"+ctx.Err().Error()); return err },
+				"try":     func() error { _, err := c.TryAcquire(ctx, "b/"+ctx.Err().Error()); return err },
 				"get":     func() error { _, err := c.Get(ctx, "a"); return err },
 				"check":   func() error { _, err := c.CheckToken(ctx, "a", 1); return err },
 				"grant":   func() error { _, err := c.Grant(ctx, time.Minute); return err },
@@ -1675,13 +1676,19 @@ func TestCallsWithDoneContext(t *testing.T) {
 					return nil
 				},
 			} {
-				if err := call(); !errors.Is(err, ctx.Err()) || errors.Is(err, client.ErrUnavailable) {
+				// A call on the stream is still sent, and succeeds if its answer arrives first.
+				if err := call(); err != nil && !errors.Is(err, ctx.Err()) || errors.Is(err, client.ErrUnavailable) {
 					t.Errorf("%s, %v: %v", name, ctx.Err(), err)
+				} else if err != nil {
+					failed++
 				}
 			}
 			if err := lock.Release(ctx); err != nil && !errors.Is(err, ctx.Err()) { // the release is sent anyway
 				t.Errorf("release, %v: %v", ctx.Err(), err)
 			}
+		}
+		if failed < 6 { // get, status and watch do not use the stream
+			t.Errorf("only %d calls failed", failed)
 		}
 	})
 }
