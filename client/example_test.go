@@ -5,42 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"testing"
 	"time"
 
 	"github.com/distlock/distlock/client"
-	"github.com/distlock/distlock/client/clienttest"
 )
 
-// endpoint starts a server for the examples. A real server listens on localhost:50051.
-func endpoint() (string, func()) {
-	t := &exampleT{}
-	s := clienttest.Start(t)
-	return s.Endpoint, t.end
-}
-
-// exampleT lets the examples use test helpers.
-type exampleT struct {
-	testing.TB
-	cleanups []func()
-}
-
-func (t *exampleT) Helper()           {}
-func (t *exampleT) Cleanup(fn func()) { t.cleanups = append(t.cleanups, fn) }
-func (t *exampleT) Fatal(args ...any) { log.Fatal(args...) }
-func (t *exampleT) Error(args ...any) { log.Print(args...) }
-func (t *exampleT) end() {
-	for _, fn := range t.cleanups {
-		fn()
-	}
-}
-
 func Example() {
-	address, stop := endpoint()
-	defer stop()
 	ctx := context.Background()
 
-	c, err := client.New([]string{address})
+	c, err := client.New([]string{"localhost:50051"})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -57,17 +30,12 @@ func Example() {
 	if err := lock.Release(ctx); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(lock.Err())
-	// Output:
-	// holding reports/nightly still: true
-	// released
+	fmt.Println(lock.Err()) // released
 }
 
 func ExampleClient_TryAcquire() {
-	address, stop := endpoint()
-	defer stop()
 	ctx := context.Background()
-	c, err := client.New([]string{address}, client.WithOwner("worker-1"))
+	c, err := client.New([]string{"localhost:50051"}, client.WithOwner("worker-1"))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -79,16 +47,13 @@ func ExampleClient_TryAcquire() {
 	_, err = c.TryAcquire(ctx, "orders/42")
 	var e *client.Error
 	if errors.Is(err, client.ErrNotAcquired) && errors.As(err, &e) {
-		fmt.Println("held by", e.Obstacles[0].Holders[0].Owner)
+		fmt.Println("held by", e.Obstacles[0].Holders[0].Owner) // held by worker-1
 	}
-	// Output: held by worker-1
 }
 
 func ExampleClient_AcquireAll() {
-	address, stop := endpoint()
-	defer stop()
 	ctx := context.Background()
-	c, err := client.New([]string{address})
+	c, err := client.New([]string{"localhost:50051"})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -99,15 +64,12 @@ func ExampleClient_AcquireAll() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(lock.Names())
-	// Output: [accounts/1 accounts/2]
+	fmt.Println(lock.Names()) // [accounts/1 accounts/2]
 }
 
 func ExampleLimit() {
-	address, stop := endpoint()
-	defer stop()
 	ctx := context.Background()
-	c, err := client.New([]string{address})
+	c, err := client.New([]string{"localhost:50051"})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -115,19 +77,13 @@ func ExampleLimit() {
 
 	for range 3 {
 		_, err := c.TryAcquire(ctx, "gpu", client.Limit(2))
-		fmt.Println(err == nil)
+		fmt.Println(err == nil) // true, true, false
 	}
-	// Output:
-	// true
-	// true
-	// false
 }
 
 func ExampleClient_Grant() {
-	address, stop := endpoint()
-	defer stop()
 	ctx := context.Background()
-	c, err := client.New([]string{address})
+	c, err := client.New([]string{"localhost:50051"})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -146,6 +102,85 @@ func ExampleClient_Grant() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(first.LeaseID() == second.LeaseID(), first.Token() < second.Token())
-	// Output: true true
+	fmt.Println(first.LeaseID() == second.LeaseID(), first.Token() < second.Token()) // true true
+}
+
+func ExampleClient_Elect() {
+	ctx, cancel := context.WithCancel(context.Background())
+	c, err := client.New([]string{"localhost:50051"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	// The value tells other clients where to find the leader.
+	err = c.Elect(ctx, "scheduler", "http://10.0.0.7:8080", func(ctx context.Context, l *client.Lock) error {
+		fmt.Println("leading", l.Name())
+		cancel()     // simulate a shutdown
+		<-ctx.Done() // also fires if the lock is lost or recalled
+		return nil
+	})
+	fmt.Println(err) // context canceled
+}
+
+func ExampleClient_Observe() {
+	ctx := context.Background()
+	c, err := client.New([]string{"localhost:50051"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	leader, err := c.Acquire(ctx, "scheduler", client.Value("http://10.0.0.7:8080"))
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	for h, err := range c.Observe(ctx, "scheduler") {
+		if err != nil {
+			log.Fatal(err)
+		}
+		if h.Token == 0 {
+			fmt.Println("there is no leader")
+			break
+		}
+		fmt.Println("the leader is at", h.Value())
+		leader.Release(ctx) // simulate the leader resigning
+	}
+}
+
+// An urgent job preempts a batch job, which saves its progress and hands the lock over.
+func ExampleReplace() {
+	ctx := context.Background()
+	c, err := client.New([]string{"localhost:50051"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	batch, err := c.Acquire(ctx, "gpu", client.Owner("batch"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	done := make(chan error)
+	go func() {
+		select {
+		case <-batch.Recalled():
+			recall, _ := batch.Recall()
+			fmt.Println("batch job yields to", recall.By)
+			done <- batch.GiveBack(ctx)
+		case <-batch.Done():
+			done <- batch.Err()
+		}
+	}()
+
+	urgent, err := c.Acquire(ctx, "gpu", client.Owner("alice"),
+		client.Replace(client.RecallRequest{Within: 20 * time.Second, By: "alice"}))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer urgent.Release(ctx)
+	if err := <-done; err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("urgent job has a higher token:", urgent.Token() > batch.Token())
 }

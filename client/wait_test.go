@@ -11,7 +11,7 @@ import (
 func newTestWait(ttl time.Duration) (c *Client, w *wait, now *time.Duration) {
 	now = new(time.Duration)
 	*now = time.Minute
-	c = newClient(WithTimeline(func() time.Duration { return *now }))
+	c = newClient(func(c *Client) { c.now = func() time.Duration { return *now } })
 	w = c.renewal.newWait(7, ttl, *now)
 	c.renewal.beginRequest(w)
 	return c, w, now

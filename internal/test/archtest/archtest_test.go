@@ -80,7 +80,7 @@ var allowedTestImports = map[string][]string{
 	"fence/filefence":    {"fence/fencetest", "internal/test/explore"},
 	"fence/httpfence":    {"fence/fencetest", "internal/test/explore", "internal/test/memnet"},
 	"fence/grpcfence":    {"fence/fencetest", "internal/test/explore"},
-	"client":             {"client/clienttest", "internal/gateway", "internal/server", "lease", "lease/machine", "proto/distlock", "transport"},
+	"client":             {"internal/gateway"},
 	"internal/bench":     {"internal/server"},
 	"internal/history":   {"lease"},
 	"internal/gateway":   {"internal/bound"},
@@ -189,6 +189,25 @@ func TestImportsAreAllowed(t *testing.T) {
 	}
 	for _, b := range importViolations(pkgs) {
 		t.Error(b)
+	}
+}
+
+// TestLibrariesDoNotReachServer checks that neither the client, nor a guard, nor the tests of a
+// package that they import depend on the server. go mod tidy follows those tests, and would add
+// the server's dependencies to the user's go.sum.
+func TestLibrariesDoNotReachServer(t *testing.T) {
+	list := func(args ...string) []string {
+		out, err := exec.Command("go", append([]string{"list", "-deps"}, args...)...).Output()
+		if err != nil {
+			t.Fatalf("go list: %v", err)
+		}
+		return strings.Fields(string(out))
+	}
+	imported := slices.DeleteFunc(list(module+"/client", module+"/fence/..."), func(path string) bool { return !strings.HasPrefix(path, module) })
+	for _, path := range list(append([]string{"-test"}, imported...)...) {
+		if path == module+"/lease" || strings.HasPrefix(path, "github.com/hashicorp/") {
+			t.Errorf("a library or its tests depend on %s; move the test to internal/test", path)
+		}
 	}
 }
 

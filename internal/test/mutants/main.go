@@ -31,7 +31,7 @@ var layers = map[string][]string{
 	"machine":     {"./lease/machine", "-args", "-rapid.nofailfile"},
 	"manager":     {"./lease", "-args", "-rapid.nofailfile"},
 	"simulation":  {"./internal/test/sim", "-run", "TestSeeds", "-args", "-explore", "30s"},
-	"client":      {"./client"},
+	"client":      {"./client", "./internal/test/goclient"},
 	"conformance": {"./client/conformance"},
 	"clients":     {"./internal/test/sim", "-run", "TestRealClients|TestHighLatencyClient"},
 	"replica":     {"./internal/replica", "-timeout", "4m"},

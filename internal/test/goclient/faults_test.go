@@ -1,4 +1,4 @@
-package client_test
+package goclient
 
 import (
 	"context"
@@ -1325,19 +1325,19 @@ func TestRejectedGrantNeedsNoCleanup(t *testing.T) {
 			failure(codes.Unavailable, "NOT_LEADER"), failure(codes.Unavailable, "STOPPING"), failure(codes.Unavailable, "LOG_FAILED"),
 			failure(codes.ResourceExhausted, "RESOURCE_EXHAUSTED"), // ends the call
 		}
-		asked := 0
+		var asked atomic.Int64
 		c := clienttest.StartInBubble(t).Client(t, (&tap{out: func(op *pb.Operation) *pb.Answer {
 			if op.GetGrant() == nil {
 				return nil
 			}
-			asked++
-			return refusals[min(asked, len(refusals))-1]
+			return refusals[min(int(asked.Add(1)), len(refusals))-1]
 		}}).option())
 		if _, err := c.Grant(t.Context(), time.Hour); !errors.Is(err, client.ErrExhausted) {
 			t.Error(err)
 		}
-		if n := client.Unsettled(c); n != 0 {
-			t.Errorf("%d cleanup tasks", n)
+		time.Sleep(time.Minute)
+		if n := asked.Load(); n != int64(len(refusals)) {
+			t.Errorf("the client sent Grant %d times, want %d", n, len(refusals))
 		}
 	})
 }
@@ -1422,11 +1422,12 @@ func TestCloseDoesNotWaitForUnreachedServer(t *testing.T) {
 			if _, err := c.Grant(t.Context(), time.Hour); !errors.Is(err, client.ErrUnavailable) {
 				t.Error(err)
 			}
-			if n := client.Unsettled(c); n != 0 {
-				t.Errorf("%s, unary %v: %d cleanup tasks, but no request was sent", endpoint, unary, n)
-			}
+			began := time.Now()
 			if err := c.Close(); err != nil {
 				t.Error(err)
+			}
+			if took := time.Since(began); took > 0 {
+				t.Errorf("%s, unary %v: Close spent %v on cleanup, but no request was sent", endpoint, unary, took)
 			}
 		}
 	})

@@ -1,4 +1,6 @@
-package client_test
+// Package goclient tests the Go client against real servers. The tests are not in package client,
+// because go mod tidy would follow them and add the server's dependencies to every user's go.sum.
+package goclient
 
 import (
 	"context"

@@ -1,10 +1,9 @@
-package client_test
+package goclient
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"log"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -297,59 +296,6 @@ func TestObserveNeverGoesBack(t *testing.T) {
 		}
 		group.Wait()
 	})
-}
-
-func ExampleClient_Elect() {
-	address, stop := endpoint()
-	defer stop()
-	ctx, cancel := context.WithCancel(context.Background())
-	c, err := client.New([]string{address})
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer c.Close()
-
-	// The value tells other clients where to find the leader.
-	err = c.Elect(ctx, "scheduler", "http://10.0.0.7:8080", func(ctx context.Context, l *client.Lock) error {
-		fmt.Println("leading", l.Name())
-		cancel()     // simulate a shutdown
-		<-ctx.Done() // also fires if the lock is lost or recalled
-		return nil
-	})
-	fmt.Println(err)
-	// Output:
-	// leading scheduler
-	// context canceled
-}
-
-func ExampleClient_Observe() {
-	address, stop := endpoint()
-	defer stop()
-	ctx := context.Background()
-	c, err := client.New([]string{address})
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer c.Close()
-	leader, err := c.Acquire(ctx, "scheduler", client.Value("http://10.0.0.7:8080"))
-	if err != nil {
-		log.Fatal(err)
-	}
-
-	for h, err := range c.Observe(ctx, "scheduler") {
-		if err != nil {
-			log.Fatal(err)
-		}
-		if h.Token == 0 {
-			fmt.Println("there is no leader")
-			break
-		}
-		fmt.Println("the leader is at", h.Value())
-		leader.Release(ctx) // simulate the leader resigning
-	}
-	// Output:
-	// the leader is at http://10.0.0.7:8080
-	// there is no leader
 }
 
 // TestReplacedOwnerDoesNotReplaceSuccessors checks that a replaced owner gets ErrReplaced and,

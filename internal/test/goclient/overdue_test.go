@@ -1,4 +1,4 @@
-package client_test
+package goclient
 
 import (
 	"context"
@@ -85,7 +85,7 @@ func newLimitScene(t *testing.T, address string, rate float64) *limitScene {
 		},
 	}
 	s.holder = clientOf(t, address, network.option(),
-		client.WithTimeline(func() time.Duration { return time.Duration(float64(time.Since(start)) * rate) }),
+		withTimeline(func() time.Duration { return time.Duration(float64(time.Since(start)) * rate) }),
 		client.WithOnWarning(func(w client.Warning) {
 			if errors.Is(w.Err, client.ErrNearlyOverdue) && w.Token != 0 && slices.Equal(w.Names, []string{"a"}) {
 				s.warnings <- time.Now()

@@ -1,4 +1,4 @@
-package client_test
+package goclient
 
 import (
 	"context"
@@ -24,7 +24,7 @@ func TestAcquireStopsWithLostLockContext(t *testing.T) {
 		// A busy loop would stop time in the bubble, so count the clock readings instead.
 		var readings atomic.Int64
 		start, spins := time.Now(), make(chan struct{})
-		c := clientOf(t, address, client.WithTimeline(func() time.Duration {
+		c := clientOf(t, address, withTimeline(func() time.Duration {
 			if readings.Add(1) == 10_000 {
 				close(spins)
 			}

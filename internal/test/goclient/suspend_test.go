@@ -1,4 +1,4 @@
-package client_test
+package goclient
 
 import (
 	"errors"
@@ -7,9 +7,24 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/jonboulle/clockwork"
+
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
 )
+
+// timeline is a real clock whose elapsed time, which a client uses for deadlines, comes from now.
+type timeline struct {
+	clockwork.Clock
+	now func() time.Duration
+}
+
+func (c timeline) Since(time.Time) time.Duration { return c.now() }
+
+// withTimeline replaces a client's lease clock, but not its timers.
+func withTimeline(now func() time.Duration) client.Option {
+	return client.WithClock(timeline{clockwork.NewRealClock(), now})
+}
 
 // sleeper is the clock of a machine that the test can suspend.
 type sleeper struct {
@@ -25,7 +40,7 @@ func TestSuspendedMachineLosesLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := clienttest.StartInBubble(t)
 		machine := &sleeper{start: time.Now()}
-		c, err := newClient([]string{server.Endpoint}, client.WithTimeline(machine.now))
+		c, err := newClient([]string{server.Endpoint}, withTimeline(machine.now))
 		if err != nil {
 			t.Fatal(err)
 		}
