@@ -100,7 +100,7 @@ race: ## run the race detector (needs gcc); skips one test that measures memory,
 	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m -gcflags=github.com/hashicorp/raft=-race=false -skip '^TestUnauthorizedRequestsAreCheap$$' $(RACE)
 
 .PHONY: promises
-promises: ## check that every release's data, programs and clients still work (needs the git history and python3-grpcio)
+promises: ## check that every release's data, programs and clients still work (needs the git history, python3-grpcio and Node.js 20 with npm)
 	$(GO) test -tags promises -count=1 ./internal/test/promises
 
 # SHORT=-short runs 200 rounds of random pauses instead of 1,000.

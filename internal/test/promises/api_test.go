@@ -70,6 +70,28 @@ func TestAPIOfReleases(t *testing.T) {
 	}
 }
 
+// TestTypeScriptAPIOfReleases checks that the tests of a release's TypeScript client, which use
+// only its public API, compile against the current source.
+func TestTypeScriptAPIOfReleases(t *testing.T) {
+	t.Parallel()
+	source, err := filepath.Abs("../../../client/typescript/src")
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := fmt.Sprintf(`{
+		"extends": "./test/tsconfig.json",
+		"compilerOptions": {"noEmit": true, "rootDir": "/", "lib": ["es2023", "esnext.disposable"], "paths": {"@distlock/client": [%q]}},
+		"include": ["test", %q]
+	}`, filepath.Join(source, "index.ts"), filepath.Join(source, "*.d.ts"))
+	for _, release := range releases[2:] { // the earlier ones have no TypeScript client
+		dir := buildTypeScript(t, release)
+		if err := os.WriteFile(filepath.Join(dir, "current.json"), []byte(config), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		run(t, dir, "node_modules/.bin/tsc", "-p", "current.json")
+	}
+}
+
 // programUsingAllNames returns a program that uses every exported name, field and method of the
 // packages, except those that changes lists as removed.
 func programUsingAllNames(public []*types.Package, changes string) string {

@@ -37,12 +37,13 @@ var (
 )
 
 // TestClientsOfReleases runs the client/conformance suite with each release's clients against a
-// server from this build.
+// server from this build. It uses the newest release's scenarios, because later ones test fixes
+// that no release has.
 func TestClientsOfReleases(t *testing.T) {
 	t.Parallel() // its clients wait most of the time
 	suite := filepath.Join(t.TempDir(), "suite")
 	run(t, ".", "go", "test", "-c", "-o", suite, "../../../client/conformance")
-	first, second := checkOut(t, releases[0]), checkOut(t, releases[1])
+	first, second, third := checkOut(t, releases[0]), checkOut(t, releases[1]), checkOut(t, releases[2])
 
 	// Compile the same source against the first release's client and against the current one.
 	source, err := os.ReadFile("testdata/program/main.go")
@@ -58,37 +59,46 @@ func TestClientsOfReleases(t *testing.T) {
 	run(t, first, "go", "build", "-o", "program", "./cmd/program")
 	today := filepath.Join(t.TempDir(), "program")
 	run(t, ".", "go", "build", "-o", today, "./testdata/program")
-	run(t, second, "go", "test", "-c", "-o", "program", "./client/conformance")
-	python := filepath.Join(second, "client", "python")
-	env := append(os.Environ(), "PYTHONPATH="+filepath.Join(python, "src"), "PYTHONDONTWRITEBYTECODE=1")
+	for _, tree := range []string{second, third} {
+		run(t, tree, "go", "test", "-c", "-o", "program", "./client/conformance")
+	}
 
 	for _, c := range []struct {
-		name, program, without string
-		cannot                 map[string]string
+		name, program, flags string
+		cannot               map[string]string
+		predatesHoldLimits   bool
 	}{
-		{"Go " + releases[0], filepath.Join(first, "program"), "fork", firstReleaseSkips},
-		{"Go " + releases[0] + " compiled today", today, "fork", recompiledSkips},
-		{"Go " + releases[1], filepath.Join(second, "program"), "fork", secondReleaseSkips},
-		{"Python " + releases[1], "/usr/bin/python3 " + filepath.Join(python, "tests", "program.py"), "cancel,fork", secondReleaseSkips},
+		{"Go " + releases[0], filepath.Join(first, "program"), "-without fork", firstReleaseSkips, true},
+		{"Go " + releases[0] + " compiled today", today, "-without fork", recompiledSkips, false},
+		{"Go " + releases[1], filepath.Join(second, "program"), "-without fork", secondReleaseSkips, true},
+		{"Python " + releases[1], pythonProgram(second), "-without cancel,fork", secondReleaseSkips, true},
+		{"Go " + releases[2], filepath.Join(third, "program"), "-without fork", nil, false},
+		{"Python " + releases[2], pythonProgram(third), "-without cancel,fork", nil, false},
+		{"TypeScript " + releases[2], "node " + filepath.Join(buildTypeScript(t, releases[2]), "program.mjs"), "-without fork -http", nil, false},
 	} {
-		if c.program != today { // the current client supports limits
+		if c.predatesHoldLimits {
 			t.Run("maximum hold time, "+c.name, func(t *testing.T) {
 				t.Parallel()
-				checkHoldLimit(t, c.program, env)
+				checkHoldLimit(t, c.program)
 			})
 		}
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			args := []string{"-test.parallel", "6", "-program", c.program, "-without", c.without}
+			args := append(strings.Fields(c.flags), "-test.run", "^TestConformance$", "-test.parallel", "6", "-program", c.program)
 			if len(c.cannot) > 0 {
 				args = append(args, "-test.skip", "^TestConformance$/^("+strings.Join(slices.Sorted(maps.Keys(c.cannot)), "|")+")$")
 			}
 			cmd := exec.Command(suite, args...)
-			cmd.Dir = "../../../client/conformance"
-			cmd.Env = env
+			cmd.Dir = filepath.Join(third, "client", "conformance")
 			if out, err := cmd.CombinedOutput(); err != nil {
 				t.Errorf("%v\n%s", err, out)
 			}
 		})
 	}
+}
+
+// pythonProgram returns the command line of a release's Python program.
+func pythonProgram(tree string) string {
+	dir := filepath.Join(tree, "client", "python")
+	return "env PYTHONPATH=" + filepath.Join(dir, "src") + " /usr/bin/python3 -B " + filepath.Join(dir, "tests", "program.py")
 }

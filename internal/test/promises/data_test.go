@@ -1,6 +1,6 @@
 // Package promises checks that this build is compatible with every release. It covers data
-// directories and backups (recorded in testdata by the release itself), the API of the Go
-// packages, and the clients.
+// directories and backups (recorded in testdata by the release itself), the Go and TypeScript
+// APIs, and the clients.
 package promises
 
 import (
@@ -31,7 +31,7 @@ import (
 )
 
 // releases are the commits of the releases, oldest first.
-var releases = []string{"6658922", "5dce556"}
+var releases = []string{"6658922", "5dce556", "1fb0b80"}
 
 // ttl is the TTL of the leases in the recorded data.
 const ttl = 10 * time.Minute
@@ -262,7 +262,7 @@ func differences(at string, want, got any) []string {
 	case map[string]any:
 		got, _ := got.(map[string]any)
 		for key, value := range want {
-			if slices.Contains([]string{"remaining", "delayRemaining"}, key) && got[key] != nil {
+			if slices.Contains([]string{"remaining", "delayRemaining", "holdRemaining"}, key) && got[key] != nil {
 				continue
 			}
 			found = append(found, differences(at+"."+key, value, got[key])...)

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,9 +23,9 @@ import (
 // checkHoldLimit checks that a client that predates maximum hold times never claims to have time
 // left beyond the moment at which the policy gives its lock to another client. program is a
 // program for the conformance suite. A stalled machine can hide a violation, but cannot cause one.
-func checkHoldLimit(t *testing.T, program string, env []string) {
+func checkHoldLimit(t *testing.T, program string) {
 	address := serveWithPolicy(t, "bindings: [{role: operator, principals: ['*']}]\nlocks: [{prefix: '', max-hold: 3s}]")
-	ask := startProgram(t, append(strings.Fields(program), address), env)
+	ask := startProgram(t, append(strings.Fields(program), address))
 	if a := ask(`"do":"acquire","name":"long","ttl":4`); !strings.Contains(a.Message, "the policy limits this hold") {
 		t.Errorf("with a TTL above the limit: %+v", a)
 	}
@@ -111,9 +110,9 @@ type programResponse struct {
 
 // startProgram starts a program for the conformance suite. ask sends it one command, given as
 // the members of a JSON object.
-func startProgram(t *testing.T, args, env []string) (ask func(command string) programResponse) {
+func startProgram(t *testing.T, args []string) (ask func(command string) programResponse) {
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
-	cmd.Env = slices.Concat(env, []string{"DISTLOCK_CONFORMANCE_GO=1"}) // makes a test binary of the suite act as its Go client
+	cmd.Env = append(os.Environ(), "DISTLOCK_CONFORMANCE_GO=1") // makes a test binary of the suite act as its Go client
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -54,6 +55,9 @@ func TestRecord(t *testing.T) {
 	r.fill(filepath.Join(made, "data", "snapshots"))
 	if !isFirst {
 		r.fillNewer()
+	}
+	if !slices.Contains(releases[:2], *record) {
+		r.fillHoldLimits()
 	}
 	state, err := json.Marshal(stateOf(t, r.conn))
 	if err == nil {
@@ -197,6 +201,21 @@ func (r *recorder) fillNewer() {
 	r.check(err)
 	_, err = r.locks.Release(r.ctx, &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Name: "handed", Token: h.GetToken(), ToLeaseId: k.GetLock().GetWaiters()[1].GetLeaseId()})
 	r.check(err)
+}
+
+// fillHoldLimits creates the state that needs feature level 10.
+func (r *recorder) fillHoldLimits() {
+	limited := func(owner string, req *pb.AcquireRequest) *pb.AcquireRequest {
+		req.HoldAtMost = durationpb.New(2 * ttl)
+		return r.newRequest(owner, req)
+	}
+	r.hold(limited("brief", names("limited")))
+	r.wait(limited("next", names("limited")))
+	first := r.hold(r.newRequest("s1", shared(4, 1, "slots")))
+	r.hold(r.newRequest("s2", shared(4, 1, "slots")))
+	_, err := r.locks.Release(r.ctx, &pb.ReleaseRequest{Name: "slots", Token: first.GetToken()})
+	r.check(err)
+	r.hold(limited("s3", shared(4, 2, "slots"))) // gets slots 0 and 2
 }
 
 func (r *recorder) backUp(path string) {
