@@ -49,6 +49,7 @@ func (r *AcquireRequest) task(m *Manager) (task, error) {
 	c := &alloc.call
 	c.cmd, c.op, c.weight = &alloc.cmd, OpAcquire, int64(len(names)+len(r.Metadata))
 	c.key, c.timeout, c.attempt, c.forwarded = waiter{lease: r.Lease, request: request}, r.Wait, attempt, r.Forwarded
+	c.noRoom = r.NoRoom
 	if r.Call != 0 {
 		c.editExtras().serial = r.Call
 	}

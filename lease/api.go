@@ -53,9 +53,13 @@ type AcquireRequest struct {
 	// Forwarded means that another member forwarded the request, and may have set Attempt
 	// itself.
 	Forwarded bool
-	Names     []string // any order; sorted by the manager; no duplicates
-	Mode      Mode
-	Limit     uint32
+	// NoRoom means that the server has no room for the call to wait. If the request would have to
+	// queue, the call fails with ErrNoRoom. If it is queued already, the call ends as if its
+	// connection was lost, with context.Canceled.
+	NoRoom bool
+	Names  []string // any order; sorted by the manager; no duplicates
+	Mode   Mode
+	Limit  uint32
 	// Permits is the number of permits to acquire on each lock; 0 means 1.
 	Permits uint32
 	// Wait limits the time in the queue: 0 for no wait, WaitForever for no timeout.

@@ -26,6 +26,7 @@ type call struct {
 	timeout    time.Duration // wait timeout, or WaitForever
 	attempt    uint32
 	forwarded  bool // see AcquireRequest.Forwarded
+	noRoom     bool // see AcquireRequest.NoRoom
 	onPort     bool // its port counts it as parked
 	left       bool // its caller has stopped waiting
 	undone     bool // the command that undoes it is pending or in flight
@@ -96,6 +97,8 @@ func (c *call) handle(l *loop) {
 		c.fail(l, ErrStopping)
 	case c.op == OpAbandon && serial != 0 && l.waiting.newest[c.key] != serial:
 		c.complete(l, &noResult, nil) // a later call has taken over the request
+	case c.noRoom && l.wouldQueue(c):
+		c.fail(l, ErrNoRoom)
 	case !l.confirmIfIdle(c):
 		c.admit(l)
 	}
@@ -196,5 +199,8 @@ func (c *call) committed(l *loop, r *machine.Result, serving bool) {
 	case !c.completed:
 		c.editExtras().leaseID = r.Lease
 		l.park(c)
+		if c.noRoom && !c.completed { // a retry, or another request was granted the lock first
+			(&leave{call: c, lost: true}).handle(l)
+		}
 	}
 }

@@ -26,6 +26,8 @@ var (
 	// ErrDetached is the cancellation cause for an Acquire whose client lost its connection.
 	// The queue position is kept for one TTL, so that the client can retry.
 	ErrDetached = errors.New("the client's connection was lost")
+	// ErrNoRoom means that nothing was done; see AcquireRequest.NoRoom.
+	ErrNoRoom = errors.New("the server has no room for another waiting call")
 )
 
 // NotLeaderError is ErrNotLeader with the leader's client address if known.

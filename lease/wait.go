@@ -82,6 +82,13 @@ func (l *loop) foreign(c *call) (foreign bool) {
 	return foreign
 }
 
+// wouldQueue reports whether an Acquire is a new request for a lock that is not free.
+func (l *loop) wouldQueue(c *call) (queues bool) {
+	cmd := c.cmd.(*machine.Acquire)
+	l.m.store.Read(func(s *machine.Machine) { queues = !s.IsFree(cmd) && !s.Repeats(cmd) })
+	return queues
+}
+
 // park makes a call wait for its grant; its leaseID must be set. A retry replaces the parked
 // call, but a delayed earlier attempt does not.
 func (l *loop) park(c *call) {

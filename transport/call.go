@@ -27,7 +27,7 @@ type call struct {
 	conn      *conn
 	headers   metadata.MD
 	limited   *limits.Call    // nil for a member's call
-	overLimit bool            // too many calls are in progress, so this one will be rejected
+	overLimit bool            // there are too many calls or connections, so it will be rejected
 	ctx       context.Context // gRPC's own context, which is not canceled when shutdown begins
 	caller    caller          // set by the interceptors, except for public methods
 }
@@ -48,8 +48,8 @@ func (c *call) header(key string) string {
 	return ""
 }
 
-// exemptFromCallLimit lists the methods that are served even when there are too many calls.
-// They renew or release, and never wait for a lock.
+// exemptFromCallLimit lists the methods that are served even when there are too many calls or
+// connections. They renew or release, and never wait for a lock.
 var exemptFromCallLimit = map[string]bool{
 	pb.LeaseService_KeepAlive_FullMethodName:   true,
 	pb.LeaseService_Revoke_FullMethodName:      true,
@@ -72,7 +72,7 @@ func startCall(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if limited := c.conn.limited; limited != nil {
 		var ok bool
 		c.limited, ok = limited.Admit(info.Header)
-		c.overLimit = !ok && !exemptFromCallLimit[info.FullMethodName]
+		c.overLimit = (!ok || c.conn.excess) && !exemptFromCallLimit[info.FullMethodName]
 	}
 	return context.WithValue(ctx, callKey{}, c), nil
 }
@@ -82,7 +82,7 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 	defer recoverCall(s.cfg.Logger, info.FullMethod, &err)
 	c := callOf(ctx)
 	if c.overLimit {
-		return nil, s.tooManyCalls()
+		return nil, s.rejectOverLimit(c)
 	}
 	if acquire, _ := req.(*pb.AcquireRequest); !c.conn.peer && acquire.GetWait() == nil && !acquire.GetWaitForever() {
 		began := time.Now()
@@ -160,7 +160,7 @@ func (s *Server) interceptStream(srv any, in grpc.ServerStream, info *grpc.Strea
 	defer recoverCall(s.cfg.Logger, info.FullMethod, &err)
 	c := callOf(in.Context())
 	if c.overLimit {
-		return s.tooManyCalls()
+		return s.rejectOverLimit(c)
 	}
 	if !isPublic(info.FullMethod) {
 		if err := s.admit(c); err != nil {
@@ -178,7 +178,10 @@ func (s *Server) interceptStream(srv any, in grpc.ServerStream, info *grpc.Strea
 	return asStatus(err)
 }
 
-func (s *Server) tooManyCalls() error {
+func (s *Server) rejectOverLimit(c *call) error {
+	if c.conn.excess {
+		return s.reject(&lease.ExhaustedError{What: "connections", Max: s.cfg.MaxConnections})
+	}
 	return s.reject(&lease.ExhaustedError{What: "concurrent calls", Max: s.cfg.MaxCalls})
 }
 

@@ -27,6 +27,7 @@ type conn struct {
 	limited  *limits.Conn // the same as Conn; nil for a member
 	peer     bool         // from another member
 	inMemory bool         // created by Dial
+	excess   bool         // beyond MaxConnections
 	closed   atomic.Bool  // gRPC closes a lost connection before it cancels the calls on it
 
 	leaf        *x509.Certificate // the client's verified certificate, or nil
@@ -42,8 +43,8 @@ type conn struct {
 const operationBytes = 512
 
 // handshake turns an accepted connection into a conn.
-func (s *Server) handshake(raw net.Conn) (net.Conn, error) {
-	c := &conn{server: s, remote: raw.RemoteAddr(), share: lease.NewShare(maxConnWaits, maxConnOperations)}
+func (s *Server) handshake(raw net.Conn, excess bool) (net.Conn, error) {
+	c := &conn{server: s, excess: excess, remote: raw.RemoteAddr(), share: lease.NewShare(maxConnWaits, maxConnOperations)}
 	secured := raw
 	var state *tls.ConnectionState
 	switch raw := raw.(type) {
@@ -58,7 +59,9 @@ func (s *Server) handshake(raw net.Conn) (net.Conn, error) {
 			s.HandshakeFailed(c.remote, err)
 			return nil, err
 		}
-		s.connections.Add(1)
+		if !excess {
+			s.connections.Add(1)
+		}
 	}
 	s.gate.identify(c, state)
 	held := func() int64 { return operationBytes * int64(c.share.UnderWay()) }
@@ -87,7 +90,7 @@ func connOf(ctx context.Context) *conn {
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
-	if !c.closed.Swap(true) && !c.peer && !c.inMemory {
+	if !c.closed.Swap(true) && !c.peer && !c.inMemory && !c.excess {
 		c.server.connections.Add(-1)
 	}
 	return c.Conn.Close()
@@ -138,24 +141,16 @@ func (s *Server) Dial(from net.Addr, state *tls.ConnectionState) net.Conn {
 	return client
 }
 
-// rejectTimeout is how long a connection beyond MaxConnections stays open.
-const rejectTimeout = time.Second
+// excessTimeout is how long a connection beyond MaxConnections stays open.
+const excessTimeout = time.Second
 
-// newRejecter returns a server for connections beyond MaxConnections. It rejects every call,
-// so that clients get a reason instead of a closed connection.
-func (s *Server) newRejecter() *grpc.Server {
-	security := s.cfg.Security
-	security.Began = nil
-	return grpc.NewServer(
-		grpc.Creds(handshaker(func(raw net.Conn) (net.Conn, error) {
-			secured, _, err := security.handshake(raw)
-			return secured, err
-		})),
-		grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
-			return s.reject(&lease.ExhaustedError{What: "connections", Max: s.cfg.MaxConnections})
-		}),
-		grpc.ConnectionTimeout(rejectTimeout), grpc.MaxConcurrentStreams(8), grpc.MaxHeaderListSize(maxHeaderBytes),
-		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10),
-		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: rejectTimeout, MaxConnectionAgeGrace: rejectTimeout}),
+// newExcessServer returns a server for connections beyond MaxConnections. It serves renewals and
+// releases, because a holder's connection may have been evicted while it was idle. It rejects other
+// calls, so that clients get a reason instead of a closed connection.
+func (s *Server) newExcessServer() *grpc.Server {
+	return s.newGRPC(
+		grpc.Creds(handshaker(func(raw net.Conn) (net.Conn, error) { return s.handshake(raw, true) })),
+		grpc.ConnectionTimeout(excessTimeout), grpc.MaxConcurrentStreams(8), grpc.NumStreamWorkers(0),
+		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: excessTimeout, MaxConnectionAgeGrace: excessTimeout}),
 	)
 }

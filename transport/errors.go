@@ -232,6 +232,7 @@ func describe(err error) (string, *pb.Problem) {
 		level     *lease.LevelError
 		unowned   *levelError
 		other     *otherClusterError
+		noRoom    *noRoomError
 	)
 	switch {
 	case errors.As(err, &held):
@@ -248,7 +249,9 @@ func describe(err error) (string, *pb.Problem) {
 		return string(refusal.Reason), problemOf(refusal)
 	case errors.As(err, &invalid):
 		return string(machine.ReasonInvalid), &pb.Problem{Field: invalid.Field}
-	case errors.As(err, &exhausted):
+	case errors.As(err, &noRoom) && noRoom.queued:
+		return ReasonOutcomeUnknown, nil
+	case errors.As(err, &exhausted), noRoom != nil:
 		return ReasonExhausted, nil
 	case errors.As(err, &outside), errors.As(err, new(*history.RangeError)):
 		return ReasonOutOfRange, nil

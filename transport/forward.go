@@ -415,6 +415,9 @@ func (f *forwarder) send(ctx, leaderCtx context.Context, conn grpc.ClientConnInt
 	if acquire.GetRequestId() != 0 && acquire.GetAttempt() == 0 {
 		number = strconv.FormatUint(rand.Uint64()|1<<63, 10)
 	}
+	if laneOf(req) == laneWait {
+		out = withNoRoom(out, callOf(ctx).noRoomToWait())
+	}
 	var reached peer.Peer // stays empty if no connection was established
 	err = conn.Invoke(withCallNumber(out, number), method, req, resp, grpc.ForceCodecV2(forwardCodec{wire.Proto}), grpc.Peer(&reached))
 	if err == nil {

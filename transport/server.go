@@ -122,7 +122,8 @@ type Config struct {
 	// MaxStreams limits the concurrent calls on one connection; 0 means 10,000.
 	MaxStreams uint32
 	// MaxConnections limits client connections, with a fair share for each address (see
-	// bound.Visits); 0 means no limit. Calls on excess connections fail with RESOURCE_EXHAUSTED.
+	// bound.Visits); 0 means no limit. Calls on excess connections fail with RESOURCE_EXHAUSTED,
+	// except for renewals and releases.
 	MaxConnections int
 	// MaxCalls limits the concurrent calls of all clients, including streams and waits; 0 means no
 	// limit. Excess calls fail with RESOURCE_EXHAUSTED, except for renewals and releases.
@@ -179,6 +180,7 @@ func NewServer(cfg Config) *Server {
 	if cfg.Observer == nil {
 		cfg.Observer = nopObserver{}
 	}
+	cfg.MaxStreams = cmp.Or(cfg.MaxStreams, defaultMaxStreams)
 	s := &Server{
 		cfg: cfg, health: health.NewServer(), gate: newGate(cfg.Access, cfg.Manager), cluster: &clusterID{node: cfg.Node},
 		work: newWorkers(cfg.Workers), inMemory: bound.NewHanded(&net.TCPAddr{}),
@@ -191,36 +193,43 @@ func NewServer(cfg Config) *Server {
 		Calls: int64(cmp.Or(cfg.MaxCalls, math.MaxInt32)), RequestBytes: requestBytes, TotalBytes: max(maxBufferedBytes, 2*requestBytes),
 		ReadTimeout: readTimeout, Closed: s.reportEviction,
 	})
-	s.grpc = grpc.NewServer(
-		grpc.Creds(handshaker(s.handshake)),
+	s.grpc = s.newGRPC()
+	s.SetServing(false)
+	return s
+}
+
+// newGRPC returns a gRPC server with all services. The options override the defaults.
+func (s *Server) newGRPC(overrides ...grpc.ServerOption) *grpc.Server {
+	cfg := &s.cfg
+	g := grpc.NewServer(append([]grpc.ServerOption{
+		grpc.Creds(handshaker(func(raw net.Conn) (net.Conn, error) { return s.handshake(raw, false) })),
 		grpc.ForceServerCodecV2(codec{wire.Proto, cfg.MaxMessageBytes}),
-		grpc.MaxRecvMsgSize(oversizeFactor*cfg.MaxMessageBytes),
+		grpc.MaxRecvMsgSize(oversizeFactor * cfg.MaxMessageBytes),
 		grpc.WaitForHandlers(true),
 		grpc.NumStreamWorkers(64), // their stacks are already grown
-		grpc.MaxConcurrentStreams(cmp.Or(cfg.MaxStreams, defaultMaxStreams)),
+		grpc.MaxConcurrentStreams(cfg.MaxStreams),
 		grpc.ReadBufferSize(0), // each conn has its own buffer
 		// With dynamic windows, gRPC sends a ping each way for every message, and lets a
 		// connection buffer up to 16 MiB.
 		grpc.StaticStreamWindowSize(streamWindow),
-		grpc.StaticConnWindowSize(512<<10),
+		grpc.StaticConnWindowSize(512 << 10),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
-		grpc.ConnectionTimeout(20*time.Second),
+		grpc.ConnectionTimeout(20 * time.Second),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
 		grpc.InTapHandle(startCall),
 		grpc.UnaryInterceptor(s.interceptUnary),
 		grpc.StreamInterceptor(s.interceptStream),
-	)
+	}, overrides...)...)
 	e := executor{cfg.Manager, s.work}
-	s.grpc.RegisterService(withEnvelopes(&pb.LockService_ServiceDesc), &lockService{executor: e, cfg: &s.cfg, watches: &s.watches})
-	s.grpc.RegisterService(withEnvelopes(&pb.LeaseService_ServiceDesc), &leaseService{executor: e, cluster: s.cluster})
-	s.grpc.RegisterService(withEnvelopes(&pb.ClusterService_ServiceDesc), &clusterService{cfg: &s.cfg, work: s.work})
-	s.grpc.RegisterService(withEnvelopes(&original.Distlock_ServiceDesc), &originalService{executor: e})
-	s.grpc.RegisterService(&pb.StreamService_ServiceDesc, &streamService{cfg: &s.cfg, work: newWorkers(cfg.Workers), cluster: s.cluster})
-	healthpb.RegisterHealthServer(s.grpc, s.health)
-	reflection.Register(s.grpc)
-	s.SetServing(false)
-	return s
+	g.RegisterService(withEnvelopes(&pb.LockService_ServiceDesc), &lockService{executor: e, cfg: cfg, watches: &s.watches})
+	g.RegisterService(withEnvelopes(&pb.LeaseService_ServiceDesc), &leaseService{executor: e, cluster: s.cluster})
+	g.RegisterService(withEnvelopes(&pb.ClusterService_ServiceDesc), &clusterService{cfg: cfg, work: s.work})
+	g.RegisterService(withEnvelopes(&original.Distlock_ServiceDesc), &originalService{executor: e})
+	g.RegisterService(&pb.StreamService_ServiceDesc, &streamService{cfg: cfg, work: newWorkers(cfg.Workers), cluster: s.cluster})
+	healthpb.RegisterHealthServer(g, s.health)
+	reflection.Register(g)
+	return g
 }
 
 func (s *Server) reportEviction(c *limits.Conn, why limits.Reason) {
@@ -259,9 +268,9 @@ func (s *Server) Serve(l net.Listener) error {
 	defer s.inMemory.Close()
 	background.Go(func() { s.grpc.Serve(s.inMemory) })
 	if s.cfg.MaxConnections > 0 {
-		overflow, refuser := bound.NewHanded(&net.TCPAddr{}), s.newRejecter()
-		defer refuser.Stop()
-		background.Go(func() { refuser.Serve(overflow) })
+		overflow, excess := bound.NewHanded(&net.TCPAddr{}), s.newExcessServer()
+		defer excess.Stop()
+		background.Go(func() { excess.Serve(overflow) })
 		l, _ = bound.ListenFairly(l, s.cfg.MaxConnections, overflow.Put)
 	}
 	return s.grpc.Serve(l)

@@ -73,6 +73,11 @@ func (s *lockService) Acquire(ctx context.Context, r *pb.AcquireRequest) (*pb.Ac
 	acquire.Call = callNumber(ctx)
 	conn := callOf(ctx).conn
 	acquire.Forwarded = conn.peer
+	var noRoom string
+	if acquire.Wait != 0 {
+		noRoom = callOf(ctx).noRoomToWait()
+		acquire.NoRoom = noRoom != ""
+	}
 	// For clients that do not number their attempts, a lost connection detaches the request,
 	// and a cancellation undoes it.
 	call := ctx
@@ -87,7 +92,7 @@ func (s *lockService) Acquire(ctx context.Context, r *pb.AcquireRequest) (*pb.Ac
 	})()
 	reply, err := s.execute(ctx, op)
 	if err != nil {
-		return nil, err
+		return nil, explainNoRoom(ctx, noRoom, err)
 	}
 	return &pb.AcquireResponse{Hold: holdProto(reply.Hold, reply.TTL)}, nil
 }

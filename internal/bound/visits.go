@@ -43,9 +43,11 @@ func NewVisits(limit int) *Visits {
 
 // Enter admits a connection. If that evicts another one, the caller must close out.Conn. When the
 // address with the most connections has no idle one, a busy one is evicted, provided that this
-// leaves it with at least as many as the new connection's address. Otherwise the new connection is
-// rejected, and in is nil.
-func (v *Visits) Enter(conn net.Conn) (in, out *Visit) {
+// leaves it with at least as many as the new connection's address. Otherwise any idle connection is
+// evicted. If there is none, the new connection is rejected, and in is nil.
+func (v *Visits) Enter(conn net.Conn) (in, out *Visit) { return v.enter(conn, false) }
+
+func (v *Visits) enter(conn net.Conn, busy bool) (in, out *Visit) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	from := PrefixOf(conn.RemoteAddr())
@@ -64,6 +66,12 @@ func (v *Visits) Enter(conn net.Conn) (in, out *Visit) {
 		if first == nil && busiest.count() > own.count()+1 {
 			first = busiest.busy.Front()
 		}
+		for _, s := range v.sources {
+			if first != nil {
+				break
+			}
+			first = s.firstIdle()
+		}
 		if first == nil {
 			return nil, nil
 		}
@@ -71,6 +79,9 @@ func (v *Visits) Enter(conn net.Conn) (in, out *Visit) {
 		out.leave()
 	}
 	in = &Visit{Conn: conn, all: v, source: own, list: &own.idle}
+	if busy {
+		in.list = &own.busy
+	}
 	in.elem = in.list.PushBack(in)
 	v.sources[from] = own
 	v.count++
@@ -137,82 +148,6 @@ func (v *Visits) CountBusy() (n int) {
 		n += s.busy.Len()
 	}
 	return n
-}
-
-// RefusedAtMost limits how many connections ListenFairly's refuse function handles concurrently.
-// Further connections are closed without a response.
-const RefusedAtMost = 16
-
-// ListenFairly limits a listener's open connections with a Visits, which it also returns. Accepted
-// connections have the Busy and Used methods of their Visit. The limit keeps clients from using up
-// the file descriptors that the log needs.
-//
-// A rejected connection is passed to refuse, which takes ownership and reports the reason to the
-// client. It is closed immediately if refuse is nil or already has RefusedAtMost connections.
-func ListenFairly(l net.Listener, limit int, refuse func(net.Conn)) (net.Listener, *Visits) {
-	v := NewVisits(limit)
-	return &fairListener{Listener: l, visits: v, refuse: refuse}, v
-}
-
-type fairListener struct {
-	net.Listener
-	visits  *Visits
-	refused Count
-	refuse  func(net.Conn)
-}
-
-// Accept implements net.Listener.
-func (l *fairListener) Accept() (net.Conn, error) {
-	for {
-		conn, err := l.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		in, out := l.visits.Enter(conn)
-		if out != nil {
-			out.Conn.Close()
-		}
-		switch {
-		case in != nil:
-			return &visitConn{conn, in}, nil
-		case l.refuse != nil && l.refused.Enter(RefusedAtMost):
-			l.refuse(&countedConn{Conn: conn, count: &l.refused})
-		default:
-			conn.Close()
-		}
-	}
-}
-
-// countedConn is a connection that is counted until it is closed.
-type countedConn struct {
-	net.Conn
-	count *Count
-	once  sync.Once
-}
-
-// Close implements net.Conn.
-func (c *countedConn) Close() error {
-	err := c.Conn.Close()
-	c.once.Do(c.count.Leave)
-	return err
-}
-
-type visitConn struct {
-	net.Conn
-	visit *Visit
-}
-
-// Busy marks the connection as busy or idle.
-func (c *visitConn) Busy(busy bool) { c.visit.Busy(busy) }
-
-// Used sets a function that reports whether the connection is in use.
-func (c *visitConn) Used(used func() bool) { c.visit.Used(used) }
-
-// Close implements net.Conn.
-func (c *visitConn) Close() error {
-	err := c.Conn.Close()
-	c.visit.Leave()
-	return err
 }
 
 // PrefixOf returns the prefix that counts as one address. For IPv6 that is the /64, the smallest

@@ -103,3 +103,38 @@ func TestPrefixOf(t *testing.T) {
 		t.Errorf("%v", got)
 	}
 }
+
+func TestIdleConnectionOfAnyAddressIsEvicted(t *testing.T) {
+	s := NewVisits(3)
+	for range 2 {
+		v, _ := s.Enter(connFrom{host: "10.0.0.1"})
+		v.Busy(true)
+	}
+	idle, _ := s.Enter(connFrom{host: "10.0.0.2"})
+	if in, out := s.Enter(connFrom{host: "10.0.0.1"}); in == nil || out != idle {
+		t.Errorf("%v evicted %v, want the idle connection", in, out)
+	}
+}
+
+// TestWaitsAreSharedFairly checks that a connection's waits count once, and that one address cannot
+// keep the others from waiting.
+func TestWaitsAreSharedFairly(t *testing.T) {
+	all, waiting := NewVisits(4), NewVisits(2)
+	accept := func(host string) *visitConn {
+		pipe, _ := net.Pipe()
+		conn := connFrom{pipe, host}
+		return &visitConn{Conn: conn, visit: all.admit(conn, true), waiting: waiting}
+	}
+	first := accept("10.0.0.9")
+	for i, try := range []struct {
+		conn     *visitConn
+		admitted bool
+	}{{first, true}, {accept("10.0.0.9"), true}, {first, true}, {accept("10.0.0.9"), false}, {accept("10.0.0.1"), true}} {
+		if end, _ := try.conn.BeginWait(); (end != nil) != try.admitted {
+			t.Errorf("wait %d admitted = %v, want %v", i, end != nil, try.admitted)
+		}
+	}
+	if first.visit.elem != nil {
+		t.Error("the busiest address's oldest connection is still open")
+	}
+}

@@ -90,3 +90,12 @@ func reject(w http.ResponseWriter, code int, field, format string, args ...any) 
 	}
 	write(w, code, append(Marshal(invalidFailure(&FieldError{field, fmt.Sprintf(format, args...)})), '\n'))
 }
+
+// rejectExhausted is like reject, for a request that exceeds a limit.
+func rejectExhausted(w http.ResponseWriter, message string) {
+	f := &pb.Failure{Code: int32(codes.ResourceExhausted), Message: message, Reason: "RESOURCE_EXHAUSTED"}
+	if a, ok := w.(*responseWriter); ok {
+		a.refused(f.Reason)
+	}
+	write(w, http.StatusTooManyRequests, append(Marshal(f), '\n'))
+}

@@ -138,6 +138,18 @@ func (a *api) call(w http.ResponseWriter, r *http.Request, m *method) error {
 		return err
 	}
 	ctx := outgoingContext(r)
+	if isLongLived(req) {
+		end, noRoom := beginWait(r)
+		defer end()
+		if noRoom != "" {
+			w.Header().Set("Connection", "close")
+			if m.IsStreamingServer() {
+				rejectExhausted(w, noRoom)
+				return nil
+			}
+			ctx = metadata.AppendToOutgoingContext(ctx, wire.NoRoomKey, noRoom) // the lock may be free
+		}
+	}
 	switch streamType(m) {
 	case "":
 	case eventStream:
@@ -170,6 +182,17 @@ func (a *api) call(w http.ResponseWriter, r *http.Request, m *method) error {
 	writeHeader(w, http.StatusOK, body)
 	a.responses.write(w, body)
 	return nil
+}
+
+// isLongLived reports whether a call can occupy its connection for as long as the client chooses.
+func isLongLived(req proto.Message) bool {
+	switch r := req.(type) {
+	case *pb.AcquireRequest:
+		return r.GetWaitForever() || r.GetWait().AsDuration() > 0
+	case *pb.WatchRequest:
+		return true
+	}
+	return false
 }
 
 // outgoingContext returns the context for a request's gRPC call. A header with unprintable

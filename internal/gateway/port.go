@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"log"
 	"net"
 	"net/http"
@@ -48,7 +49,7 @@ func NewPort(pages http.Handler, dial Dial, secure func() *tls.Config, failed fu
 		MaxHeaderBytes: 12 << 10, // to which net/http adds 4 KiB
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			p.open.Add(1)
-			k := &link{port: p, from: c.RemoteAddr()}
+			k := &link{port: p, from: c.RemoteAddr(), accepted: accepted(c)}
 			p.links.Store(c, k)
 			return context.WithValue(ctx, linkKey{}, k)
 		},
@@ -74,12 +75,32 @@ func NewPort(pages http.Handler, dial Dial, secure func() *tls.Config, failed fu
 // reportBusy tells the listener whether a connection is busy, if the listener tracks that. A
 // connection that was never used is idle.
 func reportBusy(c net.Conn, busy bool) {
-	if secured, ok := c.(*tls.Conn); ok {
-		c = secured.NetConn()
-	}
-	if c, ok := c.(interface{ Busy(bool) }); ok {
+	if c, ok := accepted(c).(interface{ Busy(bool) }); ok {
 		c.Busy(busy)
 	}
+}
+
+// accepted returns the listener's connection, below TLS.
+func accepted(c net.Conn) net.Conn {
+	if secured, ok := c.(*tls.Conn); ok {
+		return secured.NetConn()
+	}
+	return c
+}
+
+// beginWait asks the listener to admit a long-lived call on a request's connection, if the listener
+// limits those. If there is no room, noRoom explains the limit. Call end in either case.
+func beginWait(r *http.Request) (end func(), noRoom string) {
+	limited, ok := r.Context().Value(linkKey{}).(*link).accepted.(interface{ BeginWait() (func(), int) })
+	if !ok {
+		return func() {}, ""
+	}
+	end, limit := limited.BeginWait()
+	if end != nil {
+		return end, ""
+	}
+	return func() {}, fmt.Sprintf("the server has reached its limit of %d HTTP connections for waits and watches; "+
+		"wait for fewer locks at once, or raise the server's open file limit (ulimit -n) and --max-connections", limit)
 }
 
 // Serve accepts connections until Stop.
@@ -113,8 +134,9 @@ func (p *Port) Stop(ctx context.Context) {
 
 // link pairs a client's HTTP connection with the gRPC connection for its calls.
 type link struct {
-	port *Port
-	from net.Addr
+	port     *Port
+	from     net.Addr
+	accepted net.Conn
 
 	mu     sync.Mutex
 	conn   *grpc.ClientConn // nil before the first call

@@ -55,14 +55,10 @@ func (m *Machine) acquire(c *Acquire) Result {
 		if c.Declared && (k == nil || !k.declared) {
 			return m.refuseAcquire(c, l, Refusal{Reason: ReasonLockNotDeclared, Name: name})
 		}
-		if k == nil {
-			free = free && m.graceOf(name) == 0
-			continue
-		}
-		if c.Mode == Shared && k.shared > 0 && k.limit != c.Limit {
+		if k != nil && c.Mode == Shared && k.shared > 0 && k.limit != c.Limit {
 			return m.refuseAcquire(c, l, Refusal{Reason: ReasonLimitDisagrees, Name: name, Limit: k.limit, Asked: c.Limit})
 		}
-		free = free && k.waiters == 0 && k.admits(c.Mode, c.Limit, c.Permits) && m.graceOf(name) == 0
+		free = free && m.isFreeFor(c, name, k)
 	}
 	if free && m.minted >= maxTokens {
 		return m.refuseAcquire(c, l, Refusal{Reason: ReasonTokensExhausted, Name: c.Names[0]})
@@ -113,6 +109,19 @@ func (m *Machine) acquire(c *Acquire) Result {
 	hold := allocOne(&m.holdArray, allocChunk)
 	*hold = a.hold(m.grant(l, a))
 	return Result{Lease: l.id, Hold: hold}
+}
+
+// IsFree reports whether c can be granted all its locks without waiting.
+func (m *Machine) IsFree(c *Acquire) bool {
+	return !slices.ContainsFunc(c.Names, func(name string) bool { return !m.isFreeFor(c, name, m.lock(name)) })
+}
+
+// isFreeFor reports whether c can be granted the named lock now. k is its record, or nil.
+func (m *Machine) isFreeFor(c *Acquire, name string, k *lock) bool {
+	if k != nil && (k.waiters > 0 || !k.admits(c.Mode, c.Limit, c.Permits)) {
+		return false
+	}
+	return m.graceOf(name) == 0
 }
 
 // invalidField returns the name of the first invalid field, or "". Requests are validated

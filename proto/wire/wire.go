@@ -20,6 +20,10 @@ import (
 // for, and a server returns the cluster that served it.
 const ClusterKey = "distlock-cluster"
 
+// NoRoomKey is the metadata key with which the HTTP gateway or a forwarding member marks an Acquire
+// for which it has no room to wait. The value explains the limit. It is ignored if a client sets it.
+const NoRoomKey = "distlock-no-room"
+
 // Proto is gRPC's standard protobuf codec.
 var Proto = encoding.GetCodecV2("proto")
 
