@@ -15,22 +15,34 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
+// goClientEnv makes the test binary act as the Go client's program. Its value is the transport.
 const goClientEnv = "DISTLOCK_CONFORMANCE_GO"
+
+func transportOptions(transport string) []client.Option {
+	if transport == "unary" {
+		return []client.Option{client.WithUnary()}
+	}
+	return nil
+}
+
+// errUnknown is the error of a command for a lock or lease that the program does not have.
+var errUnknown = errors.New("the program has no such lock or lease")
 
 // command is one line of input to the program under test. Times are in seconds.
 type command struct {
-	ID      int      `json:"id"`
-	Do      string   `json:"do"`
-	Name    string   `json:"name"`
-	TTL     float64  `json:"ttl"`
-	Wait    *float64 `json:"wait"`    // the longest wait; unlimited if absent
-	Timeout *float64 `json:"timeout"` // the call's timeout
-	Under   string   `json:"under"`   // the lease's name
-	To      uint64   `json:"to"`      // the lease of the handover's receiver
-	Value   string   `json:"value"`
-	AtMost  float64  `json:"at_most"`
-	Limit   uint32   `json:"limit"`
-	Permits uint32   `json:"permits"`
+	ID        int      `json:"id"`
+	Do        string   `json:"do"`
+	Name      string   `json:"name"`
+	TTL       float64  `json:"ttl"`
+	Wait      *float64 `json:"wait"`    // the longest wait; unlimited if absent
+	Timeout   *float64 `json:"timeout"` // the call's timeout
+	Under     string   `json:"under"`   // the lease's name
+	To        uint64   `json:"to"`      // the lease of the handover's receiver
+	Value     string   `json:"value"`
+	AtMost    float64  `json:"at_most"`
+	LockDelay float64  `json:"lock_delay"`
+	Limit     uint32   `json:"limit"`
+	Permits   uint32   `json:"permits"`
 }
 
 func seconds(n float64) time.Duration { return time.Duration(n * float64(time.Second)) }
@@ -49,6 +61,9 @@ func (c command) options() (implicit []client.AcquireOption, explicit []client.L
 	if c.AtMost != 0 {
 		add(client.AtMost(seconds(c.AtMost)))
 	}
+	if c.LockDelay != 0 {
+		add(client.LockDelay(seconds(c.LockDelay)))
+	}
 	if c.Limit != 0 {
 		add(client.Limit(c.Limit))
 		add(client.Permits(c.Permits))
@@ -58,7 +73,7 @@ func (c command) options() (implicit []client.AcquireOption, explicit []client.L
 
 // state returns the response that describes a held lock.
 func state(lock *client.Lock) answer {
-	return answer{"remaining": lock.Remaining().Seconds(), "slots": slotList(lock.Slots())}
+	return answer{"token": lock.Token(), "remaining": lock.Remaining().Seconds(), "slots": slotList(lock.Slots())}
 }
 
 // goProgram is the program under test for the Go client.
@@ -140,6 +155,9 @@ func (p *goProgram) do(ctx context.Context, c command) (answer, error) {
 	case "ready":
 		return nil, nil
 	case "acquire":
+		if c.Under != "" && lease == nil {
+			return nil, errUnknown
+		}
 		var err error
 		if implicit, explicit := c.options(); lease != nil {
 			lock, err = lease.Acquire(ctx, c.Name, explicit...)
@@ -153,26 +171,8 @@ func (p *goProgram) do(ctx context.Context, c command) (answer, error) {
 		defer p.mu.Unlock()
 		p.locks[c.Name] = lock
 		return state(lock), nil
-	case "check":
-		return state(lock), lock.Err()
-	case "lost": // waits until the client reports the loss
-		<-lock.Done()
-		return nil, context.Cause(lock.Context())
 	case "warned":
 		return answer{"warned": warned}, nil
-	case "recalled":
-		select {
-		case <-lock.Recalled():
-			return answer{"recalled": true}, nil
-		default:
-			return answer{"recalled": false}, nil
-		}
-	case "release":
-		return nil, lock.Release(ctx)
-	case "set":
-		return nil, lock.SetValue(ctx, c.Value)
-	case "hand-over":
-		return nil, lock.HandOver(ctx, c.To)
 	case "elect":
 		return nil, p.client.Elect(ctx, c.Name, "", func(ctx context.Context, _ *client.Lock) error {
 			<-ctx.Done()
@@ -187,11 +187,41 @@ func (p *goProgram) do(ctx context.Context, c command) (answer, error) {
 		defer p.mu.Unlock()
 		p.leases[c.Name] = lease
 		return nil, err
+	case "revoke":
+		return nil, lease.Revoke(ctx)
 	case "close":
 		return nil, p.client.Close()
 	case "block": // keeps the program busy
 		time.Sleep(seconds(c.TTL))
 		return nil, nil
+	}
+	if lock == nil {
+		return nil, errUnknown
+	}
+	return useLock(ctx, lock, c)
+}
+
+// useLock executes a command for a lock that the program has acquired.
+func useLock(ctx context.Context, lock *client.Lock, c command) (answer, error) {
+	switch c.Do {
+	case "check":
+		return state(lock), lock.Err()
+	case "lost": // waits until the client reports the loss
+		<-lock.Done()
+		return nil, context.Cause(lock.Context())
+	case "recalled":
+		select {
+		case <-lock.Recalled():
+			return answer{"recalled": true}, nil
+		default:
+			return answer{"recalled": false}, nil
+		}
+	case "release":
+		return nil, lock.Release(ctx)
+	case "set":
+		return nil, lock.SetValue(ctx, c.Value)
+	case "hand-over":
+		return nil, lock.HandOver(ctx, c.To)
 	}
 	return nil, errors.New("no such command")
 }
@@ -205,6 +235,7 @@ func errorName(err error) string {
 	for w, is := range map[string]error{
 		"not-acquired": client.ErrNotAcquired, "not-held": client.ErrNotHeld, "closed": client.ErrClosed,
 		"not-waiting": client.ErrNotWaiting, "released": client.ErrReleased, "lease-gone": client.ErrLeaseGone, "invalid": client.ErrInvalid,
+		"unknown": errUnknown,
 	} {
 		if errors.Is(err, is) {
 			return w

@@ -3,9 +3,11 @@
 package conformance
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"net/http"
 	"net/http/httputil"
 	"path"
@@ -30,8 +32,13 @@ func (h *faultyServer) proxyHTTP(transport http.RoundTripper, w http.ResponseWri
 	case electing:
 		writeFailure(w, http.StatusServiceUnavailable, codes.Unavailable, "NOT_LEADER")
 		return
-	case h.faultOf(kind).refused:
+	case !h.admit(kind):
 		writeFailure(w, http.StatusServiceUnavailable, codes.Unavailable, "STOPPING")
+		return
+	}
+	described, err := httpRequest(kind, r)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadGateway)
 		return
 	}
 	ctx, cancel := context.WithCancel(r.Context())
@@ -44,7 +51,15 @@ func (h *faultyServer) proxyHTTP(transport http.RoundTripper, w http.ResponseWri
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme, r.Out.URL.Host = "http", h.httpAddress.Load().(string)
 		},
-		ModifyResponse: func(*http.Response) error { return h.applyFaults(ctx, []string{kind}, true) },
+		ModifyResponse: func(resp *http.Response) error {
+			if resp.StatusCode == http.StatusOK {
+				if late := h.late.take(described); late != nil {
+					late.wait(ctx)
+					return nil
+				}
+			}
+			return h.applyFaults(ctx, []string{kind}, true)
+		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			switch {
 			case status.Code(err) == codes.DeadlineExceeded:
@@ -57,6 +72,18 @@ func (h *faultyServer) proxyHTTP(transport http.RoundTripper, w http.ResponseWri
 		},
 	}
 	proxy.ServeHTTP(w, r.WithContext(ctx))
+}
+
+// httpRequest describes a request, and leaves its body readable.
+func httpRequest(kind string, r *http.Request) (request, error) {
+	body, err := io.ReadAll(r.Body)
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	described := request{kind: kind, encoded: append([]byte(r.URL.Query().Get("name")), body...)}
+	var renewal struct{ LeaseIDs []any }
+	if kind == "keep_alive" && json.Unmarshal(body, &renewal) == nil {
+		described.waitsOnly = len(renewal.LeaseIDs) == 0
+	}
+	return described, err
 }
 
 // writeFailure writes an error in the format of the HTTP API.

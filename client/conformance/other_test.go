@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -60,13 +61,16 @@ func (o *otherClient) do(do string, args answer) (answer, error) {
 		_, err := o.locks.Acquire(o.ctx, req)
 		return answer{}, err
 	}
+	if do == "revoke" && name == "" {
+		return answer{}, o.revokeAll()
+	}
 	resp, err := o.locks.Get(o.ctx, &pb.GetRequest{Name: name})
 	if err != nil {
 		return nil, err
 	}
 	lock := resp.GetLock()
 	if do == "get" {
-		a := answer{"holders": float64(lock.GetHolderCount()), "waiters": float64(lock.GetWaiterCount())}
+		a := answer{"holders": float64(lock.GetHolderCount()), "waiters": float64(lock.GetWaiterCount()), "delay": lock.GetDelayRemaining().AsDuration().Seconds()}
 		for _, h := range lock.GetHolders() {
 			a["owner"], a["value"] = h.GetOwner(), h.GetMetadata()["value"]
 			a["slots_"+h.GetOwner()] = slotList(h.GetSlots())
@@ -77,21 +81,53 @@ func (o *otherClient) do(do string, args answer) (answer, error) {
 		return nil, fmt.Errorf("%s is not held", name)
 	}
 	holder := lock.GetHolders()[0]
+	to, _ := args["to"].(uint64)
 	switch do {
 	case "release":
-		_, err = o.locks.Release(o.ctx, &pb.ReleaseRequest{Name: name, Token: holder.GetToken()})
+		_, err = o.locks.Release(o.ctx, &pb.ReleaseRequest{Name: name, Token: holder.GetToken(), ToLeaseId: to})
 	case "force-release":
 		_, err = o.locks.ForceRelease(o.ctx, &pb.ForceReleaseRequest{Name: name, By: by})
 	case "recall":
 		within, _ := args["within"].(float64)
-		to, _ := args["to"].(uint64)
 		_, err = o.locks.Recall(o.ctx, &pb.RecallRequest{Name: name, By: by, Within: durationpb.New(seconds(within)), ToLeaseId: to})
 	case "revoke": // revokes the holder's lease
 		_, err = o.leases.Revoke(o.ctx, &pb.RevokeRequest{LeaseId: holder.GetLeaseId(), By: by})
+	case "overflow":
+		err = o.overflow(holder.GetLeaseId())
 	default:
 		err = fmt.Errorf("other %s: no such command", do)
 	}
 	return answer{}, err
+}
+
+// listedLosses is how many losses a renewal lists.
+const listedLosses = 64
+
+// overflow makes a lease lose more holds than a renewal lists, all in one step.
+func (o *otherClient) overflow(lease uint64) error {
+	for range listedLosses + 1 {
+		if _, err := o.locks.Acquire(o.ctx, &pb.AcquireRequest{Names: []string{"overflow"}, LeaseId: lease, Mode: pb.Mode_MODE_SHARED}); err != nil {
+			return err
+		}
+	}
+	_, err := o.locks.ForceRelease(o.ctx, &pb.ForceReleaseRequest{Name: "overflow"})
+	return err
+}
+
+// clientLeases returns the leases of the client under test.
+func (o *otherClient) clientLeases() ([]*pb.Lease, error) {
+	resp, err := o.leases.List(o.ctx, &pb.ListLeasesRequest{})
+	return slices.DeleteFunc(resp.GetLeases(), func(l *pb.Lease) bool { return l.GetOwner() != "client" }), err
+}
+
+// revokeAll revokes the leases of the client under test.
+func (o *otherClient) revokeAll() error {
+	leases, err := o.clientLeases()
+	for _, l := range leases {
+		_, failed := o.leases.Revoke(o.ctx, &pb.RevokeRequest{LeaseId: l.GetLeaseId()})
+		err = cmp.Or(err, failed)
+	}
+	return err
 }
 
 // slotList formats slots as in a response, such as 0,2.

@@ -46,7 +46,10 @@ type faultyServer struct {
 
 	httpAddress atomic.Value // the server's HTTP address; only with -http
 
+	late lateResponses
+
 	mu     sync.Mutex
+	calls  map[string]int   // how many requests the client has sent, by operation name
 	faults map[string]fault // by operation name in the stream protocol
 	mended chan struct{}    // closed by mend
 	ends   time.Duration    // each call is reset after this long; 0 for never
@@ -66,7 +69,7 @@ type fault struct {
 
 // start runs a server on a network until the test ends.
 func start(t testing.TB, on nettest.Network) *faultyServer {
-	h := &faultyServer{t: t, on: on, stop: func() {}, faults: make(map[string]fault), mended: make(chan struct{})}
+	h := &faultyServer{t: t, on: on, stop: func() {}, calls: make(map[string]int), faults: make(map[string]fault), mended: make(chan struct{})}
 	err := h.restart()
 	if err != nil {
 		t.Fatal(err)
@@ -159,6 +162,13 @@ func (h *faultyServer) do(harm string, args ...string) (err error) {
 		return h.restart()
 	case "restart":
 		return h.restart()
+	case "late":
+		h.late.add(args[0], strings.Join(args[1:], " "))
+		return nil
+	case "await":
+		return h.late.await()
+	case "deliver":
+		return h.late.deliver()
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -234,11 +244,11 @@ func (h *faultyServer) proxy(member int, in grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
-	c := &call{faultyServer: h, in: in, out: out, kinds: make(map[uint64]string)}
+	c := &call{faultyServer: h, in: in, out: out, requests: make(map[uint64]request)}
 	if !strings.HasSuffix(method, "/Multiplex") {
 		c.kind = snake(path.Base(method))
 	}
-	if h.faultOf(c.kind).refused {
+	if !h.admit(c.kind) {
 		return refusal(codes.Unavailable, "STOPPING", "")
 	}
 	ended := make(chan error, 3)
@@ -267,8 +277,8 @@ type call struct {
 	out  grpc.ClientStream
 	kind string // the operation name of a unary call; "" for a stream
 
-	mu    sync.Mutex        // held while sending to the client
-	kinds map[uint64]string // operation names on a stream, by ID
+	mu       sync.Mutex         // held while sending to the client
+	requests map[uint64]request // unanswered operations by ID; that of a unary call is 0
 }
 
 // forwardRequests forwards the client's messages. An Empty can carry any message, as unknown
@@ -281,6 +291,9 @@ func (c *call) forwardRequests() error {
 				c.out.CloseSend()
 				return errRequestsDone
 			}
+			c.mu.Lock()
+			c.requests[0] = grpcRequest(c.kind, m)
+			c.mu.Unlock()
 			c.out.SendMsg(m)
 			continue
 		}
@@ -292,14 +305,15 @@ func (c *call) forwardRequests() error {
 		c.mu.Lock()
 		for _, op := range m.GetOperations() {
 			r := op.ProtoReflect()
-			kind := string(r.WhichOneof(r.Descriptor().Oneofs().ByName("call")).Name())
-			if c.faultOf(kind).refused {
+			field := r.WhichOneof(r.Descriptor().Oneofs().ByName("call"))
+			kind := string(field.Name())
+			if !c.admit(kind) {
 				refused.Answers = append(refused.Answers, &pb.Answer{Id: op.GetId(), Result: &pb.Answer_Failure{
 					Failure: &pb.Failure{Code: int32(codes.Unavailable), Reason: "STOPPING", Message: "refused by the scenario"},
 				}})
 				continue
 			}
-			c.kinds[op.GetId()] = kind
+			c.requests[op.GetId()] = grpcRequest(kind, r.Get(field).Message().Interface())
 			on.Operations = append(on.Operations, op)
 		}
 		if len(refused.Answers) > 0 {
@@ -312,15 +326,15 @@ func (c *call) forwardRequests() error {
 
 // forwardResponses forwards the server's messages until the call ends.
 func (c *call) forwardResponses() error {
-	for {
+	for responded := false; ; responded = true {
 		var m proto.Message = new(emptypb.Empty)
 		kinds := []string{c.kind}
 		if c.kind == "" {
 			m = new(pb.MultiplexResponse)
 		}
 		if err := c.out.RecvMsg(m); err != nil {
-			if c.kind != "" {
-				if lost := c.applyFaults(c.in.Context(), kinds, c.kind != ""); lost != nil {
+			if c.kind != "" && !responded { // the error is the response
+				if lost := c.applyFaults(c.in.Context(), kinds, true); lost != nil {
 					return lost
 				}
 			}
@@ -332,33 +346,73 @@ func (c *call) forwardResponses() error {
 			}
 			return err
 		}
-		if answers, ok := m.(*pb.MultiplexResponse); ok {
-			kinds = nil
-			c.mu.Lock()
-			for _, a := range answers.GetAnswers() {
-				kind := c.kinds[a.GetId()]
-				if c.faultOf(kind).doubted {
-					a.Result = &pb.Answer_Failure{Failure: &pb.Failure{Code: int32(codes.DeadlineExceeded), Reason: "DEADLINE_EXCEEDED"}}
-				}
-				kinds = append(kinds, kind)
-				delete(c.kinds, a.GetId())
-			}
-			c.mu.Unlock()
-			go func() { // a delayed response must not block the others
-				if c.applyFaults(c.in.Context(), kinds, c.kind != "") != nil {
-					return // the response is lost with the connection
-				}
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				c.in.SendMsg(m)
-			}()
+		if batch, ok := m.(*pb.MultiplexResponse); ok {
+			c.forwardBatch(batch)
 			continue
 		}
-		if err := c.applyFaults(c.in.Context(), kinds, c.kind != ""); err != nil {
+		c.mu.Lock()
+		r := c.requests[0]
+		c.mu.Unlock()
+		if late := c.late.take(r); late != nil {
+			late.wait(c.in.Context())
+		} else if err := c.applyFaults(c.in.Context(), kinds, true); err != nil {
 			return err
 		}
 		c.in.SendMsg(m)
 	}
+}
+
+// forwardBatch forwards a message of a stream. A late answer is taken out and sent on its own.
+// Messages without a fault keep their order.
+func (c *call) forwardBatch(batch *pb.MultiplexResponse) {
+	var faulty []string
+	answers := batch.GetAnswers()
+	batch.Answers = nil
+	for _, a := range answers {
+		c.mu.Lock()
+		r := c.requests[a.GetId()]
+		delete(c.requests, a.GetId())
+		c.mu.Unlock()
+		if a.GetFailure() == nil && c.withhold(r, a) {
+			continue
+		}
+		f := c.faultOf(r.kind)
+		if f.doubted {
+			a.Result = &pb.Answer_Failure{Failure: &pb.Failure{Code: int32(codes.DeadlineExceeded), Reason: "DEADLINE_EXCEEDED"}}
+		}
+		if f != (fault{}) {
+			faulty = append(faulty, r.kind)
+		}
+		batch.Answers = append(batch.Answers, a)
+	}
+	if len(faulty) == 0 {
+		c.send(batch)
+		return
+	}
+	go func() { // a delayed response must not block the others
+		if c.applyFaults(c.in.Context(), faulty, false) == nil {
+			c.send(batch)
+		}
+	}()
+}
+
+// withhold reports whether an answer is a late response, and if so sends it when it is due.
+func (c *call) withhold(r request, a *pb.Answer) bool {
+	late := c.late.take(r)
+	if late == nil {
+		return false
+	}
+	go func() {
+		late.wait(c.in.Context())
+		c.send(&pb.MultiplexResponse{Answers: []*pb.Answer{a}})
+	}()
+	return true
+}
+
+func (c *call) send(batch *pb.MultiplexResponse) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.in.SendMsg(batch)
 }
 
 // applyFaults applies the faults of the given operations to a response. An error ends the call.
@@ -381,12 +435,36 @@ func (h *faultyServer) applyFaults(ctx context.Context, kinds []string, unary bo
 			case <-ctx.Done():
 			}
 		}
-		time.Sleep(f.delay)
+		select {
+		case <-time.After(f.delay):
+		case <-ctx.Done():
+		}
 		if f.doubted && unary {
 			return refusal(codes.DeadlineExceeded, "DEADLINE_EXCEEDED", "")
 		}
 	}
 	return nil
+}
+
+// admit counts a request, and reports whether the server may execute it.
+func (h *faultyServer) admit(kind string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.calls[kind]++
+	return !h.faults[kind].refused
+}
+
+// callCounts returns how many requests of each operation the client has sent.
+func (h *faultyServer) callCounts() answer {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	counts := answer{}
+	operations := new(pb.Operation).ProtoReflect().Descriptor().Oneofs().ByName("call").Fields()
+	for i := range operations.Len() {
+		kind := string(operations.Get(i).Name())
+		counts[kind] = float64(h.calls[kind])
+	}
+	return counts
 }
 
 func (h *faultyServer) faultOf(kind string) fault {

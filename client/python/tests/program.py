@@ -26,7 +26,7 @@ ERROR_NAMES = {
 
 
 class Program:
-    """Executes the suite's commands."""
+    """Executes the suite's commands for one client."""
 
     def __init__(self, endpoint: str) -> None:
         self.client = distlock.Client(endpoint, owner="client", timeout=5, on_warning=self.warn)
@@ -41,8 +41,10 @@ class Program:
     def do(self, command: Answer) -> Answer:
         name = command.get("name", "")
         what = command["do"]
-        if what == "ready":
+        if what in ("connect", "ready"):
             return {}
+        if "under" in command and command["under"] not in self.leases:
+            return {"error": "unknown"}
         if what == "acquire":
             lost = self.lost[name] = threading.Event()
             taken = self.leases.get(command.get("under", ""), self.client).lock(
@@ -55,12 +57,17 @@ class Program:
         if what == "grant":
             self.leases[name] = self.client.lease(command["ttl"])
             return {}
+        if what == "revoke":
+            self.leases[name].revoke()
+            return {}
         if what == "elect":
             self.client.elect(name, "", self.lead, ttl=command["ttl"])
             return {}
         if what == "close":
             self.client.close()
             return {}
+        if name not in self.locks:
+            return {"error": "unknown"}
         lock = self.locks[name]
         if what == "recalled":
             return {"recalled": "true" if lock.recall else "false"}
@@ -106,12 +113,12 @@ class Program:
 
 def options(command: Answer) -> Answer:
     """Returns the arguments of an acquire command that lock accepts under the same names."""
-    return {key: command[key] for key in ("ttl", "at_most", "limit", "permits") if key in command}
+    return {key: command[key] for key in ("ttl", "at_most", "lock_delay", "limit", "permits") if key in command}
 
 
 def state(lock: distlock.Hold) -> Answer:
     """Returns the response that describes a held lock."""
-    return {"remaining": lock.remaining, "slots": ",".join(map(str, lock.slots))}
+    return {"token": lock.token, "remaining": lock.remaining, "slots": ",".join(map(str, lock.slots))}
 
 
 def failure(e: distlock.DistlockError) -> Answer:
@@ -136,11 +143,13 @@ def answer(program: Program, command: Answer) -> None:
 
 
 if __name__ == "__main__":
-    program = Program(sys.argv[-1])
+    programs = {"": Program(sys.argv[-1])}
     for line in sys.stdin:
         command = json.loads(line)
+        if command["do"] == "connect":
+            programs[command["client"]] = Program(command["endpoint"])
         if command["do"] == "block":  # no input is read in the meantime
             time.sleep(command["ttl"])
             respond(command, {})
             continue
-        threading.Thread(target=answer, args=(program, command), daemon=True).start()
+        threading.Thread(target=answer, args=(programs[command.get("client", "")], command), daemon=True).start()

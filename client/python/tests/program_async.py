@@ -11,7 +11,7 @@ from program import Answer, failure, options, respond, state
 
 
 class Program:
-    """Executes the suite's commands."""
+    """Executes the suite's commands for one client."""
 
     def __init__(self, endpoint: str) -> None:
         self.client = distlock.AsyncClient(endpoint, owner="client", timeout=5, on_warning=self.warn)
@@ -36,8 +36,10 @@ class Program:
     async def do(self, command: Answer) -> Answer:
         name = command.get("name", "")
         what = command["do"]
-        if what == "ready":
+        if what in ("connect", "ready"):
             return {}
+        if "under" in command and command["under"] not in self.leases:
+            return {"error": "unknown"}
         if what == "acquire":
             task = self.acquiring[name] = asyncio.ensure_future(self.acquire(command))
             await asyncio.wait({task}, timeout=command.get("timeout"))
@@ -59,12 +61,17 @@ class Program:
         if what == "grant":
             self.leases[name] = await self.client.lease(command["ttl"])
             return {}
+        if what == "revoke":
+            await self.leases[name].revoke()
+            return {}
         if what == "elect":
             await self.client.elect(name, "", lambda _: asyncio.sleep(3600), ttl=command["ttl"])
             return {}
         if what == "close":
             await self.client.close()
             return {}
+        if name not in self.locks:
+            return {"error": "unknown"}
         lock = self.locks[name]
         if what == "recalled":
             return {"recalled": "true" if lock.recall else "false"}
@@ -90,13 +97,16 @@ class Program:
 
 
 async def main() -> None:
-    program = Program(sys.argv[-1])
+    programs = {"": Program(sys.argv[-1])}
     tasks = []
     while True:
         line = await asyncio.get_running_loop().run_in_executor(None, sys.stdin.readline)
         if not line:
             return
-        tasks.append(asyncio.ensure_future(program.answer(json.loads(line))))
+        command = json.loads(line)
+        if command["do"] == "connect":
+            programs[command["client"]] = Program(command["endpoint"])
+        tasks.append(asyncio.ensure_future(programs[command.get("client", "")].answer(command)))
 
 
 if __name__ == "__main__":

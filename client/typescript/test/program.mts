@@ -7,12 +7,15 @@ import { Distlock, DistlockError, type Lease, type Lock, LostError } from "@dist
 interface Command {
   id: number;
   do: string;
+  client?: string;
+  endpoint?: string;
   name: string;
   ttl?: number;
   under?: string;
   wait?: number;
   timeout?: number;
   at_most?: number;
+  lock_delay?: number;
   limit?: number;
   permits?: number;
   to: number;
@@ -31,11 +34,20 @@ const ERRORS: Record<string, string> = {
   LostError: "lost",
 };
 
-const locks = new Map<string, Lock>();
-const leases = new Map<string, Lease>();
-const cancels = new Map<string, AbortController>();
-const warned = new Set<string>();
-const client = new Distlock(process.argv.at(-1), { owner: "client", timeout: "5s", onWarning: ({ names }) => names.forEach((name) => warned.add(name)) });
+/** One client, and what it has acquired. */
+class Program {
+  readonly locks = new Map<string, Lock>();
+  readonly leases = new Map<string, Lease>();
+  readonly cancels = new Map<string, AbortController>();
+  readonly warned = new Set<string>();
+  readonly client: Distlock;
+
+  constructor(endpoint?: string) {
+    this.client = new Distlock(endpoint, { owner: "client", timeout: "5s", onWarning: ({ names }) => names.forEach((name) => this.warned.add(name)) });
+  }
+}
+
+const programs = new Map([["", new Program(process.argv.at(-1))]]);
 
 function milliseconds(seconds?: number): number | undefined {
   return seconds === undefined ? undefined : Math.round(seconds * 1000);
@@ -43,14 +55,16 @@ function milliseconds(seconds?: number): number | undefined {
 
 function state(lock: Lock): object {
   lock.check();
-  return { remaining: lock.remaining / 1000, slots: lock.slots().join() };
+  return { token: lock.token, remaining: lock.remaining / 1000, slots: lock.slots().join() };
 }
 
-async function acquire({ name, ttl, under, wait, timeout, at_most, limit, permits }: Command): Promise<object> {
+async function acquire({ client, locks, leases, cancels }: Program, command: Command): Promise<object> {
+  const { name, ttl, under, wait, timeout, at_most, lock_delay, limit, permits } = command;
+  if (under && !leases.has(under)) return { error: "unknown" };
   const cancel = new AbortController();
   cancels.set(name, cancel);
   const signal = timeout === undefined ? cancel.signal : AbortSignal.timeout(timeout * 1000);
-  const options = { wait: milliseconds(wait), atMost: milliseconds(at_most), limit, permits, signal };
+  const options = { wait: milliseconds(wait), atMost: milliseconds(at_most), lockDelay: milliseconds(lock_delay), limit, permits, signal };
   const lock = await (under ? leases.get(under)!.acquire(name, options) : client.acquire(name, { ...options, ttl: milliseconds(ttl) }));
   locks.set(name, lock);
   return state(lock);
@@ -61,23 +75,43 @@ async function aborted(signal: AbortSignal): Promise<void> {
 }
 
 async function execute(command: Command): Promise<object | void> {
+  if (command.do === "connect") return void programs.set(command.client!, new Program(command.endpoint));
+  const program = programs.get(command.client ?? "")!;
+  const { client, locks, leases, cancels, warned } = program;
   const { name } = command;
-  const [ttl, timeout] = [milliseconds(command.ttl), milliseconds(command.timeout)];
-  const lock = locks.get(name)!;
+  const ttl = milliseconds(command.ttl);
   switch (command.do) {
     case "ready": // starts the worker thread, which takes a while on a busy machine
       return void (await client.get("ready"));
     case "acquire":
-      return acquire(command);
+      return acquire(program, command);
     case "cancel":
       return cancels.get(name)!.abort();
+    case "warned":
+      return { warned: warned.has(name) };
+    case "elect":
+      return client.elect(name, { ttl }, aborted);
+    case "grant":
+      return void leases.set(name, await client.lease({ ttl }));
+    case "revoke":
+      return leases.get(name)!.release();
+    case "close":
+      return client.close();
+    case "block":
+      return void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ttl);
+    default:
+      return locks.has(name) ? useLock(locks.get(name)!, command) : { error: "unknown" };
+  }
+}
+
+async function useLock(lock: Lock, command: Command): Promise<object | void> {
+  const timeout = milliseconds(command.timeout);
+  switch (command.do) {
     case "check":
       return state(lock);
     case "lost":
       await aborted(lock.signal);
       throw lock.signal.reason;
-    case "warned":
-      return { warned: warned.has(name) };
     case "recalled":
       return { recalled: lock.recalled.aborted };
     case "release":
@@ -86,14 +120,6 @@ async function execute(command: Command): Promise<object | void> {
       return lock.handOver(command.to, { timeout });
     case "set":
       return lock.setValue(command.value);
-    case "elect":
-      return client.elect(name, { ttl }, aborted);
-    case "grant":
-      return void leases.set(name, await client.lease({ ttl }));
-    case "close":
-      return client.close();
-    case "block":
-      return void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ttl);
     default:
       throw new Error(`unknown command ${command.do}`);
   }

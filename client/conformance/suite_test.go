@@ -1,0 +1,221 @@
+//go:build unix
+
+package conformance
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/nettest"
+)
+
+var (
+	program  = flag.String("program", "", "command line of the client under test (default: the Go client)")
+	without  = flag.String("without", "fork", "comma-separated features that the client under test lacks (cancel, fork); scenarios that need them are skipped")
+	overHTTP = flag.Bool("http", false, "the program uses the HTTP API, and gets a URL as its endpoint")
+)
+
+// maxSharing is how many cases run in one program at a time.
+const maxSharing = 64
+
+func TestMain(m *testing.M) {
+	if transport := os.Getenv(goClientEnv); transport != "" {
+		if err := goClient(context.Background(), os.Args[1], os.Stdin, os.Stdout, transportOptions(transport)...); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+	flag.Parse()
+	chosen := false
+	flag.Visit(func(f *flag.Flag) { chosen = chosen || f.Name == "test.parallel" })
+	if !chosen {
+		flag.Set("test.parallel", "12") // the scenarios mostly sleep
+	}
+	os.Exit(m.Run())
+}
+
+// TestConformance runs every scenario against the client under test. The Go client runs them on
+// both of its transports, and in virtual time unless they send signals.
+func TestConformance(t *testing.T) {
+	if *overHTTP && *program == "" {
+		t.Fatal("-http requires -program, because the Go client uses gRPC")
+	}
+	cases := readCases(t)
+	if *program != "" {
+		runProgram(t, cases)
+		return
+	}
+	for _, transport := range []string{"stream", "unary"} {
+		for _, c := range cases {
+			c.transport, c.virtual = transport, !c.signals
+			t.Run(transport+"/"+c.name, func(t *testing.T) {
+				if c.virtual {
+					synctest.Test(t, func(t *testing.T) { c.run(t, c.startInProcess) })
+					return
+				}
+				t.Parallel()
+				c.run(t, c.startProcess)
+			})
+		}
+	}
+}
+
+// runProgram runs the cases against -program. Those of a matrix share one process, because
+// starting a process for each would take longer than running them.
+func runProgram(t *testing.T, cases []testCase) {
+	var sharing []testCase
+	for _, c := range cases {
+		if len(c.chosen) > 0 && !c.signals {
+			sharing = append(sharing, c)
+		}
+	}
+	// Start the largest matrix last, because its cases are the shortest.
+	slices.SortStableFunc(sharing, func(a, b testCase) int { return len(a.chosen) - len(b.chosen) })
+	t.Run("shared", func(t *testing.T) {
+		t.Parallel()
+		shared := &sharedProcess{t: t}
+		slots := make(chan struct{}, maxSharing)
+		var group sync.WaitGroup
+		for _, c := range sharing {
+			slots <- struct{}{}
+			group.Go(func() {
+				defer func() { <-slots }()
+				t.Run(c.name, func(t *testing.T) { c.run(t, shared.connect) })
+			})
+		}
+		group.Wait()
+	})
+	for _, c := range cases {
+		if len(c.chosen) == 0 || c.signals {
+			t.Run(c.name, func(t *testing.T) {
+				t.Parallel()
+				c.run(t, c.startProcess)
+			})
+		}
+	}
+}
+
+// testCase is one run of a scenario.
+type testCase struct {
+	name    string
+	file    string
+	signals bool     // the scenario sends signals to the client under test
+	words   []string // all words of the scenario's #cases lines
+	chosen  []string // one word of each line
+
+	transport string // the Go client's transport; "" for another client
+	virtual   bool   // time advances only while all goroutines are blocked
+}
+
+var (
+	signalCommand = regexp.MustCompile(`(?m)^client (stop|kill)$`)
+	casesLine     = regexp.MustCompile(`(?m)^#cases (.*)$`)
+	exceptLine    = regexp.MustCompile(`(?m)^#except (.*)$`)
+)
+
+func readCases(t *testing.T) (cases []testCase) {
+	files, err := filepath.Glob("scenarios/*.txt")
+	if err != nil || len(files) == 0 {
+		t.Fatal("no scenarios", err)
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		cases = append(cases, expand(file, string(text))...)
+	}
+	return cases
+}
+
+// expand returns a scenario's cases: every combination of the words on its #cases lines that
+// matches no #except line.
+func expand(file, text string) []testCase {
+	cases := []testCase{{name: strings.TrimSuffix(filepath.Base(file), ".txt"), file: file, signals: signalCommand.MatchString(text)}}
+	for _, line := range casesLine.FindAllStringSubmatch(text, -1) {
+		words := strings.Fields(line[1])
+		var product []testCase
+		for _, c := range cases {
+			for _, word := range words {
+				next := c
+				next.name += "/" + word
+				next.words, next.chosen = slices.Concat(c.words, words), append(slices.Clone(c.chosen), word)
+				product = append(product, next)
+			}
+		}
+		cases = product
+	}
+	for _, line := range exceptLine.FindAllStringSubmatch(text, -1) {
+		cases = slices.DeleteFunc(cases, func(c testCase) bool {
+			return !slices.ContainsFunc(strings.Fields(line[1]), func(words string) bool { return !c.isAny(words) })
+		})
+	}
+	return cases
+}
+
+// isAny reports whether the case has one of the given words, as in break|recall.
+func (c testCase) isAny(words string) bool {
+	return slices.ContainsFunc(strings.Split(words, "|"), func(word string) bool { return slices.Contains(c.chosen, word) })
+}
+
+// condition evaluates the text in brackets at the start of a line.
+func (c testCase) condition(text string) (bool, error) {
+	switch text {
+	case "virtual":
+		return c.virtual, nil
+	case "stream":
+		return c.transport == "stream", nil
+	case "cancel", "fork":
+		return !slices.Contains(strings.Split(*without, ","), text), nil
+	}
+	for word := range strings.SplitSeq(text, "|") {
+		if !slices.Contains(c.words, word) {
+			return false, fmt.Errorf("%q is on no #cases line", word)
+		}
+	}
+	return c.isAny(text), nil
+}
+
+func (c testCase) network() nettest.Network {
+	if c.virtual {
+		return nettest.Network{Listen: memnet.Listen, Dial: memnet.DialContext}
+	}
+	return nettest.TCP
+}
+
+// run plays the case with its own server, and the client that startClient connects to it.
+func (c testCase) run(t *testing.T, startClient func(t testing.TB, endpoint string) (player, error)) {
+	setUp := func(env *testscript.Env) (err error) {
+		s := &scene{server: start(t, c.network()), open: make(map[string]<-chan answer)}
+		s.other = newOtherClient(t, s.server.direct)
+		env.Values[sceneKey{}] = s
+		s.client, err = startClient(t, s.server.endpoint(0))
+		return err
+	}
+	testscript.RunT(inline{t}, testscript.Params{Files: []string{c.file}, Setup: setUp, Condition: c.condition, Cmds: commands})
+}
+
+// inline runs a script without a subtest, which a test in virtual time cannot have.
+type inline struct{ *testing.T }
+
+// Run implements testscript.T.
+func (i inline) Run(_ string, fn func(testscript.T)) { fn(i) }
+
+// Parallel implements testscript.T.
+func (inline) Parallel() {}
+
+// Verbose implements testscript.T.
+func (inline) Verbose() bool { return testing.Verbose() }
