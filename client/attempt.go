@@ -32,6 +32,7 @@ type acquisition struct {
 	earlierMaybeReceived bool               // the server may have received an attempt before the current one
 	wait                 *wait              // nil unless the queued request's lease needs renewing
 
+	leaseBefore   leaseSnapshot // only under a Lease
 	untilDeadline time.Duration // the wait derived from the context's deadline; 0 if that does not apply
 
 	// first holds the first attempt's messages inline to avoid allocations.
@@ -290,7 +291,7 @@ func (a *acquisition) run(ctx context.Context, names []string) (*Lock, error) {
 	defer a.closeRequest()
 	total, perAttempt := a.configureWait(ctx)
 	if a.cluster = c.conns.cluster.Load(); lease != nil {
-		a.cluster = lease.session.cluster
+		a.cluster, a.leaseBefore = lease.session.cluster, c.renewal.snapshot(lease.session)
 	} else if o.leaseID == 0 && (a.o.wait == nil || *a.o.wait > 0) {
 		a.wait = c.renewal.newWait(a.req.GetRequestId(), o.ttl, a.began)
 	}
@@ -341,11 +342,11 @@ func (a *acquisition) run(ctx context.Context, names []string) (*Lock, error) {
 	}
 	if err == nil {
 		var l *Lock
-		if l, err = c.acceptGrant(ctx, grant, a); err == nil {
+		if l, err = a.acceptGrant(ctx, grant); err == nil {
 			return l, nil
 		}
 	}
-	if !a.isFinal(err) {
+	if grant != nil || !a.isFinal(err) {
 		a.abandon()
 	}
 	if e := withReason(err, "WAIT_TIMEOUT"); e != nil { // the server knows only the last attempt's wait
@@ -360,6 +361,8 @@ func (a *acquisition) run(ctx context.Context, names []string) (*Lock, error) {
 		return nil, &notAcquiredError{c.conns.asUnavailable(err), callerCtx.Err()}
 	case ctx.Err() != nil && !errors.Is(err, ErrUnavailable):
 		return nil, c.conns.asUnavailable(ctx.Err())
+	case grant != nil: // its verification may have timed out
+		return nil, c.conns.asUnavailable(err)
 	}
 	return nil, err
 }

@@ -36,6 +36,7 @@ type task struct {
 	request  uint64        // request ID of an acquisition with an implicit lease; Close abandons these in bulk
 	cluster  *cluster      // the cluster that op's lease IDs and tokens belong to; nil for the current one
 	session  *session      // the lease that op is under; nil if this client has no session for it
+	optional bool          // the lease is about to expire anyway, so Close does not wait for the task
 	added    time.Duration
 	expires  time.Duration // if session is nil, when the lease has certainly expired; 0 for never
 
@@ -187,6 +188,7 @@ func (q *cleanup) flush(ctx context.Context, sessions []*session) {
 	}
 	for _, t := range q.takeAll() {
 		switch {
+		case t.optional:
 		case t.fallback != nil: // an Abandon would not hand the lock over
 			jobs = append(jobs, func() { q.send(ctx, &task{op: t.op, fallback: t.fallback, cluster: t.cluster}) })
 		case t.request != 0:

@@ -21,7 +21,7 @@
 //
 // A Client delegates to three components, each with its own state, mutex and
 // goroutines. A component calls only those listed above it, except through
-// serverEvents:
+// serverEvents and renewal.addCleanup:
 //
 //	connections  endpoints, streams, retries, liveness checks, the cluster ID
 //	renewal      sessions (leases), their locks and deadlines, queued requests
@@ -228,7 +228,7 @@ func newClient(opts ...Option) *Client {
 			c.renewal.handleClusterChange(publish)
 		},
 	})
-	c.renewal.init(&c.env, &c.conns)
+	c.renewal.init(&c.env, &c.conns, c.cleanup.add)
 	c.cleanup = cleanup{env: &c.env, conns: &c.conns, renewal: &c.renewal}
 	for _, opt := range opts {
 		opt(c)

@@ -30,12 +30,27 @@ type Lease struct {
 func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...GrantOption) (l *Lease, err error) {
 	err = c.grant(ctx, ttl, opts, func(id uint64, in *cluster, sent time.Duration) error {
 		l = &Lease{client: c, session: &session{id: id, cluster: in, ttl: ttl}, open: make(map[uint64]bool), lowest: 1}
-		return c.renewal.add(ctx, l.session, sent, nil)
+		return l.start(ctx, sent)
 	})
 	if err != nil {
 		return nil, err
 	}
 	return l, nil
+}
+
+// start starts renewing a new lease whose request was sent at time sent.
+func (l *Lease) start(ctx context.Context, sent time.Duration) error {
+	c, s := l.client, l.session
+	if !isLate(c.now()-sent, s.ttl) {
+		return c.renewal.add(ctx, s, report{start: sent}, nil)
+	}
+	verifyCtx, cancel := context.WithTimeout(ctx, c.conns.callTimeout)
+	defer cancel()
+	first, err := c.renewal.renewNow(verifyCtx, s)
+	if err != nil {
+		return err
+	}
+	return c.renewal.add(ctx, s, first, nil)
 }
 
 // grant creates a lease and passes it to accept, along with the time at which its TTL
@@ -108,7 +123,12 @@ func (l *Lease) Remaining() time.Duration {
 	}
 	l.client.renewal.mu.Lock()
 	defer l.client.renewal.mu.Unlock()
-	return max(l.session.deadline()-l.client.now(), 0)
+	now := l.client.now()
+	l.client.renewal.expireSession(l.session, now)
+	if l.session.ended {
+		return 0
+	}
+	return l.session.deadline() - now
 }
 
 // Deadline returns the current time plus Remaining. Use it only for display.
@@ -124,8 +144,8 @@ func (l *Lease) Done() <-chan struct{} { return l.session.ctx.Done() }
 // Err returns nil while the lease is alive, a *LostError after it is lost, and
 // ErrReleased after Revoke or Close.
 func (l *Lease) Err() error {
-	if l.session.ctx.Err() == nil && l.Remaining() == 0 && l.session.ctx.Err() == nil {
-		return &LostError{Cause: CauseUnreachable, LeaseID: l.session.id}
+	if l.Remaining() > 0 {
+		return nil
 	}
 	return context.Cause(l.session.ctx)
 }

@@ -13,26 +13,32 @@ import (
 
 // Lock is a hold on one or more locks. All methods are safe for concurrent use.
 type Lock struct {
-	client  *Client
-	session *session
-	names   []string
-	floors  []fence.Token // parallel to names
-	slots   [][]int       // parallel to names; nil if the hold has none
-	limit   *holdLimit    // nil without a maximum hold time
-	token   fence.Token
-	leaseID uint64
-	ttl     time.Duration
-	request uint64 // ID of the request that was granted
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
+	client    *Client
+	session   *session
+	names     []string
+	floors    []fence.Token // parallel to names
+	slots     [][]int       // parallel to names; nil if the hold has none
+	limit     *holdLimit    // nil without a maximum hold time
+	token     fence.Token
+	leaseID   uint64
+	ttl       time.Duration
+	lockDelay time.Duration
+	request   uint64 // ID of the request that was granted
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
 
 	onRecall func(Recall) // may be nil
 
 	original *Lock // the first handle if this one came from Share, else nil; it holds the state below, except released
 
 	// renewal.mu guards these.
-	released       bool              // this handle has been released
-	sharedHandles  int               // number of unreleased handles created by Share
+	released       bool          // this handle has been released
+	sharedHandles  int           // number of unreleased handles created by Share
+	knownSince     uint64        // renewal.lastBatch when the lock joined its Lease
+	vouchedUntil   time.Duration // caps the deadline until a later batch is acknowledged; otherwise unlimited
+	verification   *verification // not nil while the grant is doubtful, and hidden from the caller
+	alarmAt        time.Duration
+	alarmPosition  int               // 1 + its index in renewal.alarms; 0 if it has no alarm
 	recall         *Recall           // the latest recall; nil if there is none
 	trustedUntil   time.Duration     // once recalled, how long the lock is considered held without a renewal
 	recallDeadline time.Duration     // when the recall's deadline passes
@@ -74,65 +80,6 @@ func (c *Client) AcquireAll(ctx context.Context, names []string, opts ...Acquire
 	return c.acquire(ctx, names, a)
 }
 
-// acceptGrant turns a grant into a Lock. If it fails, the client does not consider the
-// lock held.
-func (c *Client) acceptGrant(ctx context.Context, g *pb.Hold, a *acquisition) (*Lock, error) {
-	if a.lease != nil {
-		l := newLock(c, g, a, &lockMemory{})
-		s := a.lease.session
-		if l.limitNeedsConfirming(a) {
-			_, _, err := c.renewal.confirmLimit(ctx, l, s)
-			if c.renewal.noteRenewal(s); err != nil {
-				return nil, l.confirmError(ctx, err)
-			}
-		}
-		return l, c.renewal.join(l, s)
-	}
-	made := &struct { // one allocation
-		lockMemory
-		session session
-		held    [1]*Lock
-	}{}
-	l := newLock(c, g, a, &made.lockMemory)
-	o, s := &a.o, &made.session
-	granted := l.ttl
-	if l.limit != nil && o.leaseID == 0 {
-		l.ttl = o.ttl // the grant reports only the part of the TTL that the limit leaves
-	}
-	s.id, s.ttl, s.implicit, s.request, s.onRenew = l.leaseID, l.ttl, true, l.request, o.onRenew
-	s.passive, s.followed, s.cluster = o.noRenew || o.leaseID != 0, o.leaseID != 0, a.cluster
-	made.held[0] = l
-	l.session, s.locks = s, made.held[:] // the lock and its session share one context
-	var start time.Duration
-	var err error
-	switch {
-	case s.followed:
-		if start, err = c.renewal.queryLeaseStart(ctx, s); err == nil && l.limitNeedsConfirming(a) {
-			c.renewal.confirmFollowedLimit(ctx, l)
-		}
-	case l.limitNeedsConfirming(a), granted < min(l.ttl, l.AtMost()): // a retry can find less time left
-		start, s.recalls, err = c.renewal.confirmLimit(ctx, l, s)
-	default:
-		start, err = c.renewal.confirmLeaseStart(ctx, s, a.sent)
-	}
-	if err != nil {
-		return nil, l.confirmError(ctx, err)
-	}
-	if err := c.renewal.add(ctx, s, start, a.wait); err != nil {
-		return nil, l.lossError(err)
-	}
-	a.wait = nil // add ended the wait
-	return l, nil
-}
-
-// confirmError returns the error for a grant that the client failed to confirm.
-func (l *Lock) confirmError(ctx context.Context, err error) error {
-	if errors.Is(err, context.Cause(ctx)) { // the cause may be the loss of a different lock
-		return err
-	}
-	return l.lossError(err)
-}
-
 // lockMemory lets a single-name Lock and its slices share one allocation.
 type lockMemory struct {
 	lock  Lock
@@ -144,7 +91,7 @@ func newLock(c *Client, g *pb.Hold, a *acquisition, m *lockMemory) *Lock {
 	l := &m.lock
 	l.client, l.token, l.leaseID, l.ttl = c, fence.Token(g.GetToken()), g.GetLeaseId(), g.GetTtl().AsDuration()
 	l.names, l.floors, l.request = m.name[:0], m.floor[:0], a.req.GetRequestId()
-	l.metadata, l.onRecall = a.req.GetMetadata(), a.o.onRecall
+	l.metadata, l.onRecall, l.lockDelay, l.vouchedUntil = a.req.GetMetadata(), a.o.onRecall, a.o.lockDelay, unlimited
 	for _, k := range g.GetLocks() {
 		l.names, l.floors = append(l.names, k.GetName()), append(l.floors, fence.Token(k.GetFloor()))
 	}
@@ -227,10 +174,11 @@ func (l *Lock) Remaining() time.Duration {
 	}
 	l.client.renewal.mu.Lock()
 	defer l.client.renewal.mu.Unlock()
-	if l.released {
+	now := l.client.now()
+	if l.errAt(now) != nil {
 		return 0
 	}
-	return max(l.primary().deadline()-l.client.now(), 0)
+	return l.primary().deadline() - now
 }
 
 // Deadline returns the time at which the lock will be lost if no renewal succeeds. Use it
@@ -245,8 +193,9 @@ func (l *Lock) Context() context.Context { return l.ctx }
 func (l *Lock) Done() <-chan struct{} { return l.ctx.Done() }
 
 // Err returns nil while the lock is held, a *LostError after it is lost, and ErrReleased
-// after it is released. Err reads the clock itself, so it reports a missed deadline even
-// before the lock's context is canceled.
+// after it is released. Err reads the clock itself, so it notices a missed deadline even if
+// the machine was suspended. A loss is final: once Err or Remaining has reported it, the
+// lock's context is canceled.
 func (l *Lock) Err() error {
 	if l.ctx.Err() != nil {
 		return context.Cause(l.ctx)
@@ -257,17 +206,14 @@ func (l *Lock) Err() error {
 }
 
 // err implements Err. The caller must hold renewal.mu.
-func (l *Lock) err() error {
-	switch h := l.primary(); {
-	case l.ctx.Err() != nil:
-		return context.Cause(l.ctx)
-	case l.released:
+func (l *Lock) err() error { return l.errAt(l.client.now()) }
+
+func (l *Lock) errAt(now time.Duration) error {
+	l.client.renewal.expireLock(l.primary(), now)
+	if l.ctx.Err() == nil && l.released {
 		return ErrReleased
-	case l.client.now() < h.deadline():
-		return nil
-	default:
-		return h.lossError(h.expiryError())
 	}
+	return context.Cause(l.ctx)
 }
 
 // Release releases the lock. It cancels the lock's context immediately, regardless of the
@@ -313,7 +259,7 @@ func (l *Lock) release(ctx context.Context, to uint64, all bool) (err, refused e
 	if !last || state.otherCluster || state.closed && !s.passive { // Close already released the sessions that it renewed
 		return lost, nil
 	}
-	t := task{op: l.releaseOperation(0), session: s, cluster: s.cluster}
+	t := l.releaseTask()
 	if to != 0 {
 		t.op, t.fallback = l.releaseOperation(to), t.op
 	}
@@ -322,15 +268,21 @@ func (l *Lock) release(ctx context.Context, to uint64, all bool) (err, refused e
 		return cmp.Or(lost, l.lossError(&LostError{Cause: CauseExpired})), nil
 	}
 	if err != nil && (t.receiverAway(err) || !hasFinalResponse(err)) {
-		switch {
-		case s.passive: // another client may renew the lease, so the task never expires
-			t.session = nil
-		case s.implicit:
+		if s.implicit && !s.passive {
 			t.request, t.session, t.expires = s.request, nil, c.renewal.latestExpiry(s)
 		}
 		c.cleanup.add(t)
 	}
 	return cmp.Or(lost, err), refused
+}
+
+// releaseTask returns the cleanup task that releases the lock.
+func (l *Lock) releaseTask() task {
+	t := task{op: l.releaseOperation(0), cluster: l.session.cluster}
+	if !l.session.passive { // otherwise another client may renew the lease, so the task never expires
+		t.session = l.session
+	}
+	return t
 }
 
 func (l *Lock) releaseOperation(to uint64) *pb.Operation {

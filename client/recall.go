@@ -221,83 +221,24 @@ func (l *Lock) Recall() (Recall, bool) {
 	return r, true
 }
 
-// deadline is when the client stops trusting the lock, on the lease clock. The caller
-// must hold renewal.mu.
-func (l *Lock) deadline() time.Duration {
-	switch {
-	case l.recall != nil: // a recall's remaining time covers the maximum hold time
-		return l.trustedUntil
-	case l.ending():
-		return l.limit.until
-	}
-	return l.session.deadline()
-}
-
-// expiryError returns the error for a lock whose deadline has passed. The caller must hold
-// renewal.mu.
-func (l *Lock) expiryError() *LostError {
-	switch {
-	case l.ending(): // a recall cannot end a hold in its last TTL any sooner
-		return &LostError{Cause: CauseOverdue, LeaseID: l.leaseID}
-	case l.recall != nil:
-		return &LostError{Cause: CauseRecalled, By: l.recall.By, ByPrincipal: l.recall.ByPrincipal, Reason: l.recall.Reason, LeaseID: l.leaseID}
-	}
-	return &LostError{Cause: CauseUnreachable, LeaseID: l.leaseID}
-}
-
-// applyRecalls applies s.recalls, including those that report a maximum hold time. They came
-// in the response to a request sent at time sent. None moves a lock's deadline earlier than
-// promised, the previous deadline (0 for a new lock). The caller must hold r.mu.
-func (r *renewal) applyRecalls(s *session, sent, promised time.Duration) {
-	if len(s.recalls) == 0 && len(s.limited) == 0 { // nearly always
-		return
-	}
-	byToken := make(map[fence.Token]*Recall, len(s.recalls))
-	for _, recall := range s.recalls {
-		byToken[recall.Token] = recall
-	}
-	now := r.now()
-	for _, l := range s.locks {
-		recall, was := byToken[l.token], l.recall
-		if l.limit != nil && was == nil {
-			l.limit.applyRenewal(recall, sent, promised, now)
-		}
-		if recall == nil || recall.HoldLimit {
-			continue
-		}
-		if was == nil {
-			if l.trustedUntil = promised; l.limit != nil {
-				l.trustedUntil = min(promised, l.limit.until)
-			}
-			s.recalled = append(s.recalled, l)
-			if l.recallCh != nil {
-				close(l.recallCh)
-			}
-		}
-		l.recall = recall
-		// Each renewal reports the remaining time again, so the margin need cover only one TTL.
-		l.recallDeadline = max(l.trustedUntil, sent+recall.Remaining-margin(min(recall.Remaining, s.ttl)))
-		l.trustedUntil = max(l.trustedUntil, min(s.deadline(), l.recallDeadline))
-		if l.onRecall != nil && (was == nil || was.Revision != recall.Revision) {
-			r.callbacks.add(func() { l.onRecall(*recall) })
+// applyRecall applies a recall from the response to a request sent at time sent. It does not move
+// the lock's deadline earlier than promised, the previous one. The caller must hold r.mu.
+func (r *renewal) applyRecall(l *Lock, recall *Recall, sent, promised time.Duration) {
+	s, was := l.session, l.recall
+	if was == nil {
+		l.trustedUntil = promised
+		if l.recallCh != nil {
+			close(l.recallCh)
 		}
 	}
-}
-
-// enforceRecalls ends the recalled locks that were not released in time. It returns the
-// next recall deadline or at, whichever is earlier. The caller must hold r.mu.
-func (r *renewal) enforceRecalls(s *session, now, at time.Duration) time.Duration {
-	for _, l := range s.recalled {
-		switch {
-		case l.ctx.Err() != nil:
-		case now < l.trustedUntil:
-			at = min(at, l.trustedUntil)
-		default:
-			r.expire(l)
-		}
+	l.recall = recall
+	// Each renewal reports the remaining time again, so the margin need cover only one TTL.
+	l.recallDeadline = max(l.trustedUntil, sent+recall.Remaining-margin(min(recall.Remaining, s.ttl)))
+	l.trustedUntil = max(l.trustedUntil, min(s.deadline(), l.recallDeadline))
+	isNew := was == nil || was.Revision != recall.Revision
+	if l.onRecall != nil && isNew {
+		r.callbacks.add(func() { l.onRecall(*recall) })
 	}
-	s.recalled = slices.DeleteFunc(s.recalled, func(l *Lock) bool { return l.ctx.Err() != nil })
-	return at
 }
 
 // handleRecall handles a recall that the server pushed. It schedules an immediate renewal,

@@ -21,10 +21,11 @@ import (
 // report losses and recalls.
 type renewal struct {
 	*env
-	conns     *connections
-	wake      chan struct{}  // signals run to check the sessions again
-	freeWaits sync.Pool      // waits that have ended, for reuse
-	group     sync.WaitGroup // run and the goroutines that it starts
+	conns      *connections
+	addCleanup func(task)
+	wake       chan struct{}  // signals run to check the sessions again
+	freeWaits  sync.Pool      // waits that have ended, for reuse
+	group      sync.WaitGroup // run and the goroutines that it starts
 
 	// Close waits for these calls. Adding one requires mu and !closed.
 	requests sync.WaitGroup // acquisitions and grants
@@ -32,16 +33,19 @@ type renewal struct {
 
 	// mu guards what follows, and the mutable fields of every session, wait and Lock.
 	// Their contexts are canceled only while it is held.
-	mu       sync.Mutex
-	sessions map[uint64]*session   // sessions that this client renews, by lease ID
-	passive  map[*session]struct{} // sessions that it does not renew; several may share a lease
-	waits    wait                  // head of the circular list of waits
-	wakeAt   time.Duration         // when run next checks the sessions
-	closed   bool
+	mu        sync.Mutex
+	sessions  map[uint64]*session   // sessions that this client renews, by lease ID
+	passive   map[*session]struct{} // sessions that it does not renew; several may share a lease
+	waits     wait                  // head of the circular list of waits
+	alarms    alarms                // locks that need attention at a time of their own
+	owed      []owedTask            // tasks that run has yet to pass to addCleanup
+	lastBatch uint64                // the number of renewal messages sent so far
+	wakeAt    time.Duration         // when run next checks the sessions
+	closed    bool
 }
 
-func (r *renewal) init(e *env, conns *connections) {
-	r.env, r.conns, r.wake = e, conns, make(chan struct{}, 1)
+func (r *renewal) init(e *env, conns *connections, addCleanup func(task)) {
+	r.env, r.conns, r.addCleanup, r.wake = e, conns, addCleanup, make(chan struct{}, 1)
 	r.sessions, r.passive = make(map[uint64]*session), make(map[*session]struct{})
 	r.waits.prevWait, r.waits.nextWait = &r.waits, &r.waits
 }
@@ -53,6 +57,7 @@ type session struct {
 	ttl      time.Duration
 	implicit bool   // the lease belongs to one acquisition and ends with its lock
 	passive  bool   // this client does not renew it
+	noRenew  bool   // the caller has left the lease to other clients
 	followed bool   // another client renews it, so this client polls the remaining time
 	request  uint64 // the acquisition's request ID, if implicit
 	ctx      context.Context
@@ -60,25 +65,29 @@ type session struct {
 	onRenew  func(time.Time)
 
 	// renewal.mu guards the rest.
-	locks    []*Lock
-	sent     time.Duration // when the last acknowledged renewal was sent
-	tried    time.Duration // when the last renewal was sent
-	next     time.Duration // when to renew
-	inFlight bool          // follow is running
-	warned   bool
-	ended    bool // released or lost
-	gone     bool // the server has confirmed that the lease has ended
-	lastErr  error
+	locks     []*Lock             // in no order; includes expired locks that await their release
+	positions map[fence.Token]int // indexes into locks; nil if the lease is implicit
+	sent      time.Duration       // when the last acknowledged renewal was sent
+	tried     time.Duration       // when the last renewal was sent
+	next      time.Duration       // when to renew
+	inFlight  bool                // follow is running
+	warned    bool
+	ended     bool // released or lost
+	gone      bool // the server has confirmed that the lease has ended
+	lastErr   error
 
 	tasks        []time.Duration // when each of its cleanup tasks was added, oldest first
 	stopped      bool            // a task is older than the TTL: let the lease expire, which ends the unwanted request
-	knownLosses  uint64          // number of lost holds that the server has reported for the lease
 	locksAtClose []*Lock
 
-	recalls    []*Recall     // from the last renewal response
-	recalled   []*Lock       // its locks that have been recalled
-	limited    []*Lock       // its locks that have a maximum hold time
-	recalledAt time.Duration // when the server last pushed a recall, which lacks the remaining time
+	lossCount   uint64 // the number of lost holds that renewals have reported
+	lossesSeen  uint64 // how many of them are accounted for
+	strayLosses uint64 // the number of pushed losses whose token was unknown
+	checking    bool   // checkHolds is running
+	verifying   bool   // a renewal has been requested for doubtful grants
+
+	recalls    map[fence.Token]*Recall // from the last renewal response
+	recalledAt time.Duration           // when the server last pushed a recall, which lacks the remaining time
 }
 
 // margin allows for clocks that are slewed in opposite directions by up to 8.3% each, as
@@ -125,10 +134,16 @@ func (r *renewal) wakeBy(t time.Duration) {
 	}
 }
 
-// add starts a session whose TTL counts from sent, with the locks that were granted
-// with it. If it succeeds, it ends the wait w, which may be nil.
-func (r *renewal) add(parent context.Context, s *session, sent time.Duration, w *wait) error {
-	s.sent, s.tried, s.next = sent, sent, sent+renewAfter(s.ttl)
+// renewBy makes run renew a session no later than t. The caller must hold r.mu.
+func (r *renewal) renewBy(s *session, t time.Duration) {
+	s.next = min(s.next, t)
+	r.wakeBy(t)
+}
+
+// add starts a session, with the lock that was granted with it, if any. It fails if the session is
+// already past its deadline. If it succeeds, it ends the wait w, which may be nil.
+func (r *renewal) add(parent context.Context, s *session, first report, w *wait) error {
+	s.sent, s.tried, s.next = first.start, first.start, first.start+renewAfter(s.ttl)
 	s.ctx, s.cancel = context.WithCancelCause(context.WithoutCancel(parent))
 	for _, l := range s.locks {
 		l.ctx, l.cancel = s.ctx, s.cancel
@@ -141,11 +156,13 @@ func (r *renewal) add(parent context.Context, s *session, sent time.Duration, w 
 	if s.cluster != r.conns.cluster.Load() {
 		return &LostError{Cause: CauseExpired, LeaseID: s.id}
 	}
-	if len(s.recalls) > 0 { // otherwise sent may not belong to a renewal, and says nothing about a limit
-		r.applyRecalls(s, s.sent, 0)
+	if first.batch != 0 {
+		if err := r.applyFirstReport(s, &first); err != nil {
+			return err
+		}
 	}
 	for _, l := range s.locks {
-		r.addLimit(l)
+		r.watchDeadline(l)
 	}
 	if s.passive {
 		r.passive[s] = struct{}{}
@@ -162,22 +179,20 @@ func (r *renewal) add(parent context.Context, s *session, sent time.Duration, w 
 	return nil
 }
 
-// join puts a lock under the session of a Lease.
-func (r *renewal) join(l *Lock, s *session) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.closed {
-		return ErrClosed
+// applyFirstReport applies the report that verified a new session, and fails if that came too late.
+// A followed lease may simply be near its end. The caller must hold r.mu.
+func (r *renewal) applyFirstReport(s *session, p *report) error {
+	now := r.now()
+	for _, l := range s.locks {
+		r.applyToLock(l, p, 0)
+		if now >= l.deadline() && !s.followed {
+			r.clearAlarm(l)
+			return l.expiryError()
+		}
 	}
-	l.session = s
-	l.ctx, l.cancel = context.WithCancelCause(s.ctx)
-	if s.ended {
-		l.cancel(l.lossError(context.Cause(s.ctx)))
-		return context.Cause(l.ctx)
+	if now >= s.deadline() && !s.followed {
+		return &LostError{Cause: CauseUnreachable, LeaseID: s.id}
 	}
-	s.locks = append(s.locks, l)
-	r.applyRecalls(s, s.sent, 0)
-	r.addLimit(l)
 	return nil
 }
 
@@ -194,8 +209,9 @@ func (r *renewal) end(s *session, cause error) {
 	}
 	for _, l := range s.locks {
 		l.cancel(l.lossError(cause))
+		r.clearAlarm(l)
 	}
-	s.locks = nil
+	s.locks, s.positions = nil, nil
 	s.cancel(cause)
 }
 
@@ -237,11 +253,9 @@ func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, los
 	if l.isReplaced() {
 		cause = ErrReplaced
 	}
-	l.cancel(cause)
-	if s := l.session; s.implicit {
-		r.end(s, cause)
-	} else {
-		s.locks = slices.DeleteFunc(s.locks, func(k *Lock) bool { return k == l })
+	r.endLock(l, cause)
+	if l.session.implicit {
+		r.end(l.session, cause)
 	}
 	return true, r.beginRelease(l.session), lost
 }
@@ -285,44 +299,59 @@ func (r *renewal) handleClusterChange(publish func()) {
 }
 
 // handleLoss applies a loss reported by a server in the cluster from.
-func (r *renewal) handleLoss(from *cluster, l *pb.Loss) {
+func (r *renewal) handleLoss(from *cluster, loss *pb.Loss) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s := r.sessions[l.GetLeaseId()]; s != nil && s.cluster == from {
-		r.lose(s, l)
+	s := r.sessions[loss.GetLeaseId()]
+	if s == nil || s.cluster != from {
+		return
 	}
-}
-
-// lose ends one lock of a session, or the session if the loss has no token. The caller
-// must hold r.mu.
-func (r *renewal) lose(s *session, l *pb.Loss) {
-	lost := lossOf(l, s.id)
-	if l.GetToken() == 0 {
+	switch l := s.lock(fence.Token(loss.GetToken())); {
+	case loss.GetToken() == 0:
 		s.gone = true
-		r.end(s, lost)
-	} else {
-		s.endLock(fence.Token(l.GetToken()), lost)
+		r.end(s, lossOf(loss, s.id))
+	case l != nil:
+		r.endLock(l, lossOf(loss, s.id))
+	default: // the loss may have overtaken its grant
+		s.strayLosses++
 	}
 }
 
-// expire ends a lock whose own deadline has passed, along with an implicit lease. The caller must
-// hold r.mu.
-func (r *renewal) expire(l *Lock) {
-	if s := l.session; s.implicit {
-		r.end(s, l.expiryError())
-	} else {
-		s.endLock(l.token, l.expiryError())
-	}
+// endLock ends one lock with a cause, but not its session. The caller must hold r.mu.
+func (r *renewal) endLock(l *Lock, cause error) {
+	l.cancel(l.lossError(cause))
+	r.clearAlarm(l)
+	l.session.removeLock(l)
 }
 
-// endLock ends the lock with the given token. The caller must hold renewal.mu.
-func (s *session) endLock(token fence.Token, lost *LostError) {
-	s.locks = slices.DeleteFunc(s.locks, func(l *Lock) bool {
-		if l.token == token {
-			l.cancel(l.lossError(lost))
-		}
-		return l.token == token
-	})
+// lock returns the session's lock with the given token, or nil. Callers of lock, addLock and
+// removeLock must hold renewal.mu. All three take constant time.
+func (s *session) lock(token fence.Token) *Lock {
+	if i := s.positions[token]; i < len(s.locks) && s.locks[i].token == token {
+		return s.locks[i]
+	}
+	return nil
+}
+
+func (s *session) addLock(l *Lock) {
+	if s.positions == nil {
+		s.positions = make(map[fence.Token]int)
+	}
+	s.positions[l.token] = len(s.locks)
+	s.locks = append(s.locks, l)
+}
+
+func (s *session) removeLock(l *Lock) {
+	if s.lock(l.token) != l {
+		return
+	}
+	i, last := s.positions[l.token], len(s.locks)-1
+	if i != last {
+		s.locks[i] = s.locks[last]
+		s.positions[s.locks[i].token] = i
+	}
+	s.locks[last], s.locks = nil, s.locks[:last]
+	delete(s.positions, l.token)
 }
 
 // addTask records a cleanup task under a session. It reports false if the lease is
@@ -344,13 +373,6 @@ func (r *renewal) removeTask(s *session, added time.Duration) {
 	copy(s.tasks, older) // usually there are none
 }
 
-// noteRenewal records a renewal that the renewer did not send.
-func (r *renewal) noteRenewal(s *session) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	s.tried = r.now()
-}
-
 // mayBeAlive reports whether the server may still have the lease.
 func (r *renewal) mayBeAlive(s *session) bool {
 	r.mu.Lock()
@@ -363,10 +385,4 @@ func (r *renewal) latestExpiry(s *session) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return s.tried + maxLifetime(s.ttl)
-}
-
-func (r *renewal) locksOf(s *session) []*Lock {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Clone(s.locks)
 }

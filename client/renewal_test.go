@@ -100,9 +100,9 @@ func TestRenewalBetweenTwoLosses(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := &session{id: 1, cluster: c.conns.cluster.Load(), ttl: time.Minute, implicit: true, onRenew: func(time.Time) {}}
-		l := &Lock{client: c, session: s, token: 7, names: []string{"a"}}
+		l := &Lock{client: c, session: s, token: 7, vouchedUntil: unlimited, names: []string{"a"}}
 		s.locks = []*Lock{l}
-		if err := c.renewal.add(t.Context(), s, c.now(), nil); err != nil {
+		if err := c.renewal.add(t.Context(), s, report{start: c.now()}, nil); err != nil {
 			t.Fatal(err)
 		}
 		const forced = pb.EndCause_END_CAUSE_FORCE_RELEASED
@@ -131,8 +131,11 @@ func TestReleaseRacesWithClusterChange(t *testing.T) {
 		for range 300 {
 			c.conns.observeCluster(c.conns.cluster.Load(), "a")
 			s := &session{id: 1, cluster: c.conns.cluster.Load(), ttl: time.Minute}
-			l := &Lock{client: c, token: 1, names: []string{"a"}}
-			if err := errors.Join(c.renewal.add(t.Context(), s, c.now(), nil), c.renewal.join(l, s)); err != nil {
+			l := &Lock{client: c, token: 1, vouchedUntil: unlimited, names: []string{"a"}}
+			if err := c.renewal.add(t.Context(), s, report{start: c.now()}, nil); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := c.renewal.join(l, s, c.renewal.snapshot(s), false); err != nil {
 				t.Fatal(err)
 			}
 			var group sync.WaitGroup
@@ -167,7 +170,7 @@ func TestLossFromReplacedClusterIsIgnored(t *testing.T) {
 	c.conns.observeCluster(old, "a")
 	c.conns.observeCluster(old, "b")
 	s := &session{id: 1, cluster: c.conns.cluster.Load(), ttl: time.Minute}
-	if err := c.renewal.add(t.Context(), s, c.now(), nil); err != nil {
+	if err := c.renewal.add(t.Context(), s, report{start: c.now()}, nil); err != nil {
 		t.Fatal(err)
 	}
 	if c.renewal.handleLoss(old, &pb.Loss{LeaseId: 1}); s.ended {

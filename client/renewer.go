@@ -47,8 +47,8 @@ func (r *renewal) run() {
 		for _, b := range batches {
 			r.group.Go(func() { r.renew(b) })
 		}
-		for _, s := range follow {
-			r.group.Go(func() { r.follow(s) })
+		for _, l := range follow {
+			r.group.Go(func() { r.follow(l) })
 		}
 		timer.Reset(pause)
 		select {
@@ -62,40 +62,37 @@ func (r *renewal) run() {
 
 // batch is one message of leases and waits to renew.
 type batch struct {
+	number   uint64 // see renewal.lastBatch
 	sessions []*session
 	waits    []*wait
 	requests []uint64 // the waits' request IDs when the batch was built
 	timeout  time.Duration
 }
 
-// due ends the leases that are past their deadline and warns about those at risk. It returns
-// the batches to renew now, the followed leases to query, and how long to sleep afterward.
-func (r *renewal) due() (batches []*batch, follow []*session, pause time.Duration) {
-	var warnings []Warning
+// due ends the leases and locks that are past their deadline and warns about those at risk. It
+// returns the batches to renew now, the locks under followed leases to query, and how long to sleep.
+func (r *renewal) due() (batches []*batch, follow []*Lock, pause time.Duration) {
 	var sessions []*session
 	var waits []*wait
 	r.mu.Lock()
 	now := r.now()
+	warnings := r.handleAlarms(now)
 	wakeAt := now + time.Hour
 	for s := range r.passive {
-		wakeAt = r.enforceLimits(s, now, wakeAt, &warnings)
-		wakeAt = r.enforceRecalls(s, now, min(wakeAt, now+longestSleep, s.deadline()))
+		wakeAt = min(wakeAt, now+longestSleep, s.deadline())
+		r.expireSession(s, now)
 		switch {
-		case s.ended:
-		case now >= s.deadline():
-			r.end(s, &LostError{Cause: CauseUnreachable, LeaseID: s.id})
-		case !s.followed, s.inFlight:
+		case s.ended, !s.followed, s.inFlight, len(s.locks) == 0:
 		case now >= s.next:
 			s.inFlight = true
-			follow = append(follow, s)
+			follow = append(follow, s.locks[0])
 		default:
 			wakeAt = min(wakeAt, s.next)
 		}
 	}
 	for _, s := range r.sessions {
-		wakeAt = r.enforceLimits(s, now, min(wakeAt, now+longestSleep), &warnings)
-		if s.ended || now >= s.deadline() {
-			r.end(s, &LostError{Cause: CauseUnreachable, LeaseID: s.id})
+		r.expireSession(s, now)
+		if s.ended {
 			continue
 		}
 		if s.pastHalfTTL(now) && !s.warned {
@@ -104,8 +101,8 @@ func (r *renewal) due() (batches []*batch, follow []*session, pause time.Duratio
 		} else if !s.warned {
 			wakeAt = min(wakeAt, s.sent+s.ttl/2)
 		}
-		wakeAt = r.enforceRecalls(s, now, min(wakeAt, s.deadline()))
-		if s.ended || s.stopped && len(s.tasks) > 0 {
+		wakeAt = min(wakeAt, now+longestSleep, s.deadline())
+		if s.stopped && len(s.tasks) > 0 {
 			continue
 		}
 		if nearlyDue(now, s.next, s.tried) {
@@ -124,9 +121,17 @@ func (r *renewal) due() (batches []*batch, follow []*session, pause time.Duratio
 			wakeAt = min(wakeAt, w.next)
 		}
 	}
+	tasks, nextTask := r.takeOwed(now)
+	wakeAt = min(wakeAt, nextTask)
+	if len(r.alarms) > 0 {
+		wakeAt = min(wakeAt, r.alarms[0].alarmAt)
+	}
 	batches = makeBatches(now, sessions, waits)
 	r.wakeAt = wakeAt
 	r.mu.Unlock()
+	for _, t := range tasks {
+		r.addCleanup(t)
+	}
 	for _, w := range warnings {
 		r.warn(w.text, w)
 	}
@@ -184,7 +189,9 @@ func compareBool(a, b bool) int {
 func (s *session) names() []string {
 	var names []string
 	for _, l := range s.locks {
-		names = append(names, l.names...)
+		if l.ctx.Err() == nil {
+			names = append(names, l.names...)
+		}
 	}
 	return names
 }
@@ -196,6 +203,8 @@ func (e *env) wallTime(t time.Duration) time.Time { return e.clock.Now().Add(t -
 func (r *renewal) renew(b *batch) {
 	req, opts := &pb.KeepAliveRequest{RequestIds: b.requests, Recalls: true}, attemptOptions{timeout: b.timeout}
 	r.mu.Lock()
+	r.lastBatch++
+	b.number = r.lastBatch
 	for _, s := range b.sessions {
 		req.LeaseIds, opts.cluster = append(req.LeaseIds, s.id), s.cluster // all sessions in a batch belong to one cluster
 		s.tried = r.now()
@@ -225,7 +234,7 @@ func (r *renewal) keepAlive(ctx context.Context, req *pb.KeepAliveRequest, opts 
 }
 
 // applyRenewal applies a batch's response or error. It returns the sessions that have lost
-// more locks than the response lists.
+// more locks than the response lists, for checkHolds.
 func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveResponse, err error) (doubtful []*session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -237,26 +246,17 @@ func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveR
 			s.lastErr = err
 			s.next = min(s.next, now+retryAfter(s.ttl))
 		case resp.Results[i].GetProblem() != nil:
-			lost := lostError(resp.Results[i].GetProblem(), s.id)
-			lost.Cause = cmp.Or(lost.Cause, CauseExpired) // the lease ended so long ago that the server does not know how
 			s.gone = true
-			r.end(s, lost)
+			r.end(s, leaseLost(resp.Results[i].GetProblem(), s.id))
 		default:
-			before := s.deadline()
-			s.sent, s.next = sent, sent+renewAfter(s.ttl)
-			if s.recalledAt > sent { // the response may predate that recall
-				s.next = now
-			}
-			s.warned, s.lastErr = false, nil
-			s.recalls = mapSlice(resp.Results[i].GetRecalls(), recall)
-			r.applyRecalls(s, sent, before)
-			s.stopped = len(s.tasks) > 0 && s.tasks[0] < sent-s.ttl
-			if r.applyLosses(s, resp.Results[i]) {
+			p := renewalReport(resp.Results[i], sent, b.number)
+			r.applyReport(s, &p, now)
+			r.handleRenewed(s, sent, now)
+			if !p.omitsLosses(s.lossesSeen) {
+				s.lossesSeen = max(s.lossesSeen, p.lossCount)
+			} else if !s.checking {
+				s.checking = true
 				doubtful = append(doubtful, s)
-			}
-			if s.onRenew != nil && len(s.locks) > 0 { // the lock's loss may arrive before the lease's
-				deadline := r.wallTime(s.locks[0].deadline())
-				r.callbacks.add(func() { s.onRenew(deadline) })
 			}
 		}
 	}
@@ -270,117 +270,15 @@ func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveR
 	return doubtful
 }
 
-// applyLosses ends the locks that a renewal reports as lost under a live lease. It reports
-// whether more locks were lost than the response lists. The caller must hold r.mu.
-func (r *renewal) applyLosses(s *session, result *pb.KeepAliveResponse_Result) bool {
-	for _, l := range result.GetLost() {
-		if l.GetToken() != 0 {
-			r.lose(s, l)
-		}
+// handleRenewed updates a session whose renewal has been applied. The caller must hold r.mu.
+func (r *renewal) handleRenewed(s *session, sent, now time.Duration) {
+	if s.recalledAt > sent { // the response may predate that recall
+		s.next = now
 	}
-	before := s.knownLosses
-	s.knownLosses = max(before, result.GetLostCount())
-	return s.knownLosses-before > uint64(len(result.GetLost()))
-}
-
-// checkHolds checks with the server whether each of a session's locks is still held.
-func (r *renewal) checkHolds(s *session) {
-	for _, l := range r.locksOf(s) {
-		check, err := r.conns.checkToken(r.ctx, l.names[0], l.token)
-		r.mu.Lock()
-		if err != nil {
-			s.knownLosses = 0 // the next renewal reports them again
-		} else if !check.Live {
-			s.endLock(l.token, &LostError{Cause: CauseForceReleased})
-		}
-		r.mu.Unlock()
-		if err != nil {
-			return
-		}
-	}
-}
-
-// follow polls a lock whose lease another client renews. It queries the lease's remaining
-// time, and whether the lock is still held or has been recalled.
-func (r *renewal) follow(s *session) {
-	locks := r.locksOf(s)
-	sent, err := r.queryLeaseStart(r.ctx, s)
-	check, asked := TokenCheck{Live: true}, r.now()
-	if err == nil && len(locks) > 0 { // the session has at most one lock
-		check, err = r.conns.checkToken(r.ctx, locks[0].names[0], locks[0].token)
-	}
-	defer signal(r.wake)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	s.inFlight = false
-	switch e, ok := errors.AsType[*Error](err); {
-	case ok && errors.Is(err, ErrLeaseGone):
-		r.end(s, &LostError{Cause: cmp.Or(e.Cause, CauseExpired), By: e.By, ByPrincipal: e.ByPrincipal, Reason: e.ReasonGiven, LeaseID: s.id})
-	case err != nil:
-		s.next = r.now() + retryAfter(s.ttl)
-	case !check.Live:
-		r.end(s, &LostError{Cause: CauseForceReleased, LeaseID: s.id})
-	default:
-		before := s.deadline()
-		s.sent, s.recalls = max(s.sent, sent), nil
-		if check.Recall != nil {
-			s.recalls = []*Recall{check.Recall}
-		}
-		r.applyRecalls(s, asked, before)
-		now := r.now()
-		s.next = now + min(renewAfter(s.ttl), max((s.deadline()-now)/2, s.ttl/20))
-	}
-}
-
-// queryLeaseStart queries a followed lease's remaining time, and returns the start of a
-// full TTL that would expire at the same moment.
-func (r *renewal) queryLeaseStart(ctx context.Context, s *session) (start time.Duration, err error) {
-	err = r.conns.call(ctx, func(ctx context.Context, conn *connection) error {
-		sent := r.now()
-		resp, err := conn.leases().Get(forCluster(ctx, s.cluster), &pb.GetLeaseRequest{LeaseId: s.id})
-		start = sent + resp.GetLease().GetRemaining().AsDuration() - s.ttl
-		return err
-	})
-	return start, err
-}
-
-// confirmLeaseStart returns the start of a new session's TTL, given when its request was
-// sent. If the request was queued for a while, the client cannot know when the TTL started,
-// so it renews the lease and counts from that renewal.
-func (r *renewal) confirmLeaseStart(ctx context.Context, s *session, sent time.Duration) (time.Duration, error) {
-	if r.now()-sent > s.ttl/4 {
-		at, result, err := r.renewNow(ctx, s, sent)
-		s.recalls = mapSlice(result.GetRecalls(), recall)
-		return at, err
-	}
-	return sent, nil
-}
-
-// renewNow renews a lease for a pending acquisition, and returns when the successful renewal was
-// sent. From one TTL after sent, it retries only while no server responds.
-func (r *renewal) renewNow(ctx context.Context, s *session, sent time.Duration) (time.Duration, *pb.KeepAliveResponse_Result, error) {
-	for {
-		req := &pb.KeepAliveRequest{LeaseIds: []uint64{s.id}, Recalls: true}
-		at, resp, err := r.keepAlive(ctx, req, attemptOptions{timeout: r.conns.attemptTimeout(), closing: r.accepting, cluster: s.cluster})
-		switch {
-		case err == nil && resp.Results[0].GetProblem() != nil:
-			return 0, nil, lostError(resp.Results[0].GetProblem(), s.id)
-		case err == nil:
-			return at, resp.Results[0], nil
-		case ctx.Err() != nil:
-			return 0, nil, context.Cause(ctx)
-		case errors.Is(err, ErrClosed):
-			return 0, nil, err
-		case errors.Is(err, ErrLeaseGone): // the cluster has changed
-			return 0, nil, &LostError{Cause: CauseExpired}
-		case r.now()-sent > s.ttl && !errors.Is(err, ErrUnavailable) && !isDeadline(err):
-			return 0, nil, err
-		}
-		select {
-		case <-ctx.Done():
-		case <-r.accepting.Done():
-			return 0, nil, ErrClosed
-		case <-time.After(pollInterval):
-		}
+	s.warned, s.lastErr = false, nil
+	s.stopped = len(s.tasks) > 0 && s.tasks[0] < sent-s.ttl
+	if s.onRenew != nil && len(s.locks) > 0 { // the lock's loss may arrive before the lease's
+		deadline := r.wallTime(s.locks[0].deadline())
+		r.callbacks.add(func() { s.onRenew(deadline) })
 	}
 }
