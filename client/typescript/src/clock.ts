@@ -35,6 +35,12 @@ export function now(): number {
   return time + Number(Atomics.load(offset, 0));
 }
 
+/** Returns a number that grows with each suspend. */
+export function clockOffset(): bigint {
+  now();
+  return Atomics.load(offset, 0);
+}
+
 function monotonic(): number {
   return Number(hrtime() / 1000n) / 1000;
 }
@@ -43,9 +49,4 @@ function raiseOffset(measured: bigint): void {
   for (let known = Atomics.load(offset, 0); known < measured; known = Atomics.load(offset, 0)) {
     Atomics.compareExchange(offset, 0, known, measured);
   }
-}
-
-/** Calls fn at the given time, or after a second if that is sooner, because timers ignore suspend. */
-export function wakeBy(time: number, fn: () => void): NodeJS.Timeout {
-  return setTimeout(fn, Math.min(Math.max(Math.ceil(time - now()), 1), 1000));
 }

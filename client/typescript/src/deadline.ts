@@ -10,7 +10,7 @@ export type DeadlineCause = (typeof CAUSES)[number];
  *
  * One integer holds the time and, in its low two bits, the cause. The first thread to see that the
  * time has passed inverts the integer, so a late renewal cannot revive a lock that either thread
- * has reported as lost.
+ * has reported as lost. A lock under an explicit lease ends at the earlier of its own and the lease's.
  */
 export class Deadline {
   constructor(readonly cell: BigInt64Array = new BigInt64Array(new SharedArrayBuffer(8)).fill(2n ** 62n)) {}
@@ -30,7 +30,7 @@ export class Deadline {
   move(time: number, cause: DeadlineCause): boolean {
     const value = Atomics.load(this.cell, 0);
     if (this.remaining() === 0) return false;
-    Atomics.compareExchange(this.cell, 0, value, (BigInt(Math.floor(time)) << 2n) | BigInt(CAUSES.indexOf(cause)));
+    Atomics.compareExchange(this.cell, 0, value, (BigInt(Math.floor(Math.min(time, Number.MAX_SAFE_INTEGER))) << 2n) | BigInt(CAUSES.indexOf(cause)));
     return this.remaining() > 0;
   }
 

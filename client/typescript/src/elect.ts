@@ -1,5 +1,5 @@
 import { inspect } from "node:util";
-import { describeLock, ReleasedError } from "./errors.js";
+import { describeLock, LostError, ReleasedError } from "./errors.js";
 import type { Warning } from "./info.js";
 import type { Lock, Work } from "./lock.js";
 import { causedBy, refreshingController } from "./signal.js";
@@ -7,7 +7,10 @@ import { causedBy, refreshingController } from "./signal.js";
 /** Runs terms of leadership until one ends without a loss or recall, and returns its result. */
 export async function elect<T>(campaign: () => Promise<Lock>, lead: Work<T>, warn: (warning: Warning) => void, cancel?: AbortSignal): Promise<T> {
   for (;;) {
-    const lock = await campaign();
+    const lock = await campaign().catch((error: unknown) => {
+      if (!(error instanceof LostError)) throw error;
+    });
+    if (!lock) continue; // lost before the term began
     const sources = [lock.signal, lock.recalled, ...(cancel ? [cancel] : [])];
     const refresh = (): void => {
       const aborted = sources.find((source) => source.aborted);

@@ -33,7 +33,7 @@ export interface AcquireArgs {
   ttl: number;
   wait: number;
   /** The request's fields that are the same in every attempt. */
-  fields: { names: string[]; metadata: Record<string, string>; holdAtMost?: string; [field: string]: unknown };
+  fields: { names: string[]; metadata: Record<string, string>; holdAtMost?: string; lockDelay?: string; [field: string]: unknown };
 }
 
 /** A hold, as the server encodes it. */

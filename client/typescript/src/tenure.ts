@@ -1,4 +1,5 @@
-import { now, wakeBy } from "./clock.js";
+import { Alarm } from "./alarm.js";
+import { now } from "./clock.js";
 import { Deadline } from "./deadline.js";
 import { closed, ClosedError, type DistlockError, LostError, RecalledError, ReleasedError, withLock } from "./errors.js";
 import type { Recall } from "./info.js";
@@ -24,8 +25,8 @@ export class Tenure implements Subscriber {
   readonly #deadline = new Deadline();
   /** A lease's locks, including those that are still being acquired. */
   readonly #locks = new Set<Tenure>();
+  readonly #alarm = new Alarm(() => this.#enforceDeadline());
   #renewalError = "";
-  #timer?: NodeJS.Timeout;
   #released = false;
 
   constructor(
@@ -47,7 +48,7 @@ export class Tenure implements Subscriber {
     try {
       const result = await request;
       this.#enforceDeadline();
-      if (this.ended && !(this.ended instanceof LostError)) throw this.ended; // the grant raced with a release or close
+      if (this.ended) throw this.ended; // the grant raced with a loss, release or close
       return result;
     } catch (error) {
       this.#unsubscribe();
@@ -58,12 +59,14 @@ export class Tenure implements Subscriber {
 
   /** Brings the state up to date without the event loop, and returns the milliseconds left. */
   refresh(): number {
-    if (!this.ended) this.thread.flush(this.handle.id);
+    if (this.ended) return 0;
+    const leaseRemaining = this.lease?.refresh() ?? Infinity; // read first, because the worker writes it last
+    this.thread.flush(this.handle.id);
     if (this.ended) return 0;
     const remaining = this.#deadline.remaining();
     if (remaining > 0) {
       const ended = this.lease?.ended;
-      if (!ended) return remaining;
+      if (!ended) return Math.min(remaining, leaseRemaining);
       this.#end(ended instanceof LostError ? new LostError(this.subject, ended.cause, ended.by, ended.why) : fromPlain(toPlain(ended)));
       return 0;
     }
@@ -127,13 +130,13 @@ export class Tenure implements Subscriber {
 
   #enforceDeadline(): void {
     const remaining = this.refresh();
-    if (remaining > 0) this.#timer = wakeBy(now() + remaining, () => this.#enforceDeadline()).unref();
+    if (remaining > 0) this.#alarm.set(now() + remaining);
   }
 
   #end(error: DistlockError): void {
     if (this.ended) return;
     this.ended = withLock(error, this.name);
-    clearTimeout(this.#timer);
+    this.#alarm.clear();
     this.#unsubscribe();
     this.ending.abort(error);
     for (const lock of this.#locks) lock.refresh();

@@ -37,8 +37,8 @@ export class Thread {
   readonly #done = new Int32Array(new SharedArrayBuffer(4));
   readonly #warn: (warning: Warning) => void;
   readonly #pending = new Map<number, (reply: Reply) => void>();
-  /** Messages that flush has taken from the port but not yet dispatched. */
-  #backlog: Message[] = [];
+  /** Messages that flush has taken from the port but not yet dispatched, by their ID. */
+  readonly #backlog = new Map<number, Message[]>();
   #lastId = 0;
   #references = 0;
   #closing?: Promise<void>;
@@ -104,12 +104,12 @@ export class Thread {
   /** Delivers the notices for one subscriber synchronously, without waiting for the event loop. */
   flush(id: number): void {
     for (let next = receiveMessageOnPort(this.#port); next; next = receiveMessageOnPort(this.#port)) {
-      if (this.#backlog.push(next.message as Message) === 1) queueMicrotask(() => this.#dispatchBacklog());
+      const message = next.message as Message;
+      if (this.#backlog.size === 0) void Promise.resolve().then(() => this.#backlog.forEach((_, id) => this.#dispatchBacklog(id)));
+      if (!this.#backlog.has(message.id)) this.#backlog.set(message.id, []);
+      this.#backlog.get(message.id)?.push(message);
     }
-    if (this.#backlog.length === 0) return;
-    const own = this.#backlog.filter((message) => message.id === id);
-    this.#backlog = this.#backlog.filter((message) => message.id !== id);
-    for (const message of own) this.#dispatch(message);
+    this.#dispatchBacklog(id);
   }
 
   /** Ends all locks and leases, then releases them, and ends the worker. An abort listener may call it again. */
@@ -127,8 +127,10 @@ export class Thread {
     this.#port.postMessage(request);
   }
 
-  #dispatchBacklog(): void {
-    for (let message = this.#backlog.shift(); message; message = this.#backlog.shift()) this.#dispatch(message);
+  #dispatchBacklog(id: number): void {
+    const messages = this.#backlog.get(id) ?? [];
+    this.#backlog.delete(id);
+    for (const message of messages) this.#dispatch(message);
   }
 
   #dispatch(message: Message): void {

@@ -5,7 +5,7 @@ import type { AcquireArgs, Grant } from "../messages.js";
 import { type Context, randomRequestId } from "./context.js";
 import { isDefinite, lostFrom } from "./failure.js";
 import { Hold } from "./hold.js";
-import { LeaseState } from "./lease.js";
+import { type LeaseReport, LeaseState } from "./lease.js";
 import { HoldLimit } from "./limit.js";
 import type { Reply } from "./servers.js";
 
@@ -25,8 +25,11 @@ export class Acquisition {
 
   /** The current request's identifying fields. A request that has ended is replaced by a new one. */
   #ids: { requestId: string; leaseId?: number; lowestOpenRequestId?: string } = { requestId: "" };
+  /** When the request's first attempt was sent, and what was known about its explicit lease then. */
   #requested = 0;
+  #before?: LeaseReport;
   #progress = { delivered: false };
+  #granted = false;
   #attempt = 0;
   #attemptSent = 0;
   /** Interrupts the current attempt, so that another is sent. */
@@ -58,56 +61,48 @@ export class Acquisition {
       }
     } catch (error) {
       // A retry can be rejected, for example for its token, while an earlier attempt is still queued.
-      const refused = error instanceof NotAcquiredError || (isDefinite(error) && this.#attempt === 1 && !(error instanceof LevelTooLowError));
+      const refused = error instanceof NotAcquiredError || (isDefinite(error) && this.#attempt === 1 && !this.#granted);
       if (!refused) this.#abandon();
       if (lease && error instanceof NotHeldError) lease.end(lostFrom(`lease ${lease.id}`, error.problem));
       throw lease?.ended ?? error;
     } finally {
       clearInterval(timer);
       lease?.acquiring.delete(this.#call);
-      lease?.openRequests.delete(Number(this.#ids.requestId));
+      lease?.requests.close(this.#ids.requestId);
     }
   }
 
   #newRequest(): void {
     const lease = this.#lease;
-    this.#requested = now();
     this.#progress = { delivered: false };
     this.#attempt = this.#detached = 0;
-    if (!lease) {
-      this.#ids = { requestId: randomRequestId() };
-      return;
-    }
-    lease.openRequests.delete(Number(this.#ids.requestId));
-    const [lowest] = lease.openRequests.add(++lease.lastRequest);
-    this.#ids = { requestId: String(lease.lastRequest), leaseId: lease.id, lowestOpenRequestId: String(lowest) };
+    this.#granted = false;
+    lease?.requests.close(this.#ids.requestId);
+    this.#ids = lease ? { ...lease.requests.open(), leaseId: lease.id } : { requestId: randomRequestId() };
   }
 
   /** Runs the current request. It returns undefined if that ended without an answer, so that a new one must queue. */
   async #request(): Promise<{ hold: Hold; grant: Grant } | undefined> {
-    let lease: LeaseState;
-    let grant: Grant;
-    let limit: HoldLimit | undefined;
+    let hold: Hold | undefined;
     try {
       const reply = await this.#sendAttempts();
-      const granted = now();
-      grant = reply.body.hold;
-      const atMost = parseDuration(grant.holdAtMost);
-      // An older leader ignores the field, even if the member that forwards the request knows it.
-      if (this.#args.fields.holdAtMost && !atMost) throw new LevelTooLowError("maximum hold times need a server at level 10; upgrade it", "LEVEL_TOO_LOW");
-      // The limit counts from the request until a renewal reports it, so a wait would use it up.
-      lease = await this.#secureLease(reply, atMost > 0 && granted - this.#requested > atMost / 20);
-      if (atMost) limit = new HoldLimit(atMost, lease.ttl, this.#requested, granted);
+      const grant = reply.body.hold;
+      this.#granted = true;
+      hold = this.#join(reply);
+      if (!hold.ended && this.#isDoubtful(reply)) await this.#verify(hold);
+      this.#call.signal.throwIfAborted();
+      if (this.#lease) this.#lease.check();
+      else hold.lease.start();
+      hold.publish();
+      return { hold, grant };
     } catch (error) {
+      hold?.discard();
       // The response to an earlier attempt was lost, or this process was stopped for longer than the TTL.
-      if (error instanceof DistlockError && error.reason === "REQUEST_ENDED" && this.#attempt > 1) return undefined;
+      if (isRequestEnded(error) && this.#attempt > 1) return undefined;
       if (this.#lease || !(error instanceof NotHeldError || error instanceof LostError)) throw error;
       this.#abandon();
       return undefined;
     }
-    const hold = new Hold(this.#context, this.#args, lease, grant.token, this.#ids.requestId, limit);
-    if (hold.ended) throw hold.ended;
-    return { hold, grant };
   }
 
   async #sendAttempts(): Promise<Reply<{ hold: Grant }>> {
@@ -127,25 +122,49 @@ export class Acquisition {
   #nextAttempt(): object {
     const { fields, wait } = this.#args;
     this.#attemptSent = now();
+    if (this.#attempt === 0) [this.#requested, this.#before] = [this.#attemptSent, this.#lease?.report];
     const waiting = wait === Infinity ? { waitForever: true } : wait > 0 && { wait: formatDuration(Math.max(this.#waitEnd - now(), 1)) };
     return { ...fields, ...this.#ids, ...waiting, attempt: ++this.#attempt, holdLimits: true };
   }
 
-  /** Returns the grant's lease with a trustworthy deadline, and starts renewing it if it is implicit. */
-  async #secureLease({ body, sent, cluster }: Reply<{ hold: Grant }>, renew: boolean): Promise<LeaseState> {
+  /** Adds a grant to its lease, without publishing it. */
+  #join({ body: { hold: grant }, sent, cluster }: Reply<{ hold: Grant }>): Hold {
+    const { requestId } = this.#ids;
+    const atMost = parseDuration(grant.holdAtMost);
+    // An older leader ignores the field, even if the member that forwards the request knows it.
+    if (this.#args.fields.holdAtMost && !atMost) throw new LevelTooLowError("maximum hold times need a server at level 10; upgrade it", "LEVEL_TOO_LOW");
+    const lease = this.#lease ?? new LeaseState(this.#context, cluster, grant.leaseId, this.#args.ttl, sent, requestId);
+    const limit = atMost ? new HoldLimit(atMost, lease.ttl, this.#requested, now()) : undefined;
+    return new Hold(this.#context, this.#args, lease, grant.token, requestId, this.#before?.expiry ?? Infinity, limit);
+  }
+
+  /** Reports whether a grant may have ended already, or has too little time left without a renewal. */
+  #isDoubtful({ body: { hold: grant }, sent }: Reply<{ hold: Grant }>): boolean {
+    const [lease, before, time] = [this.#lease, this.#before, now()];
+    if (grant.holdAtMost && time - this.#requested > parseDuration(grant.holdAtMost) / 16) return true;
+    // A retry's response does not report a recall that has shortened the implicit lease.
+    if (!lease || !before) return this.#attempt > 1 || time - sent > this.#args.ttl / 4;
+    const { report } = lease;
+    const overtaken = report !== before && before.expiry - time < lease.ttl / 2;
+    const recalled = report.recalls.get(grant.token)?.holdLimit === false;
+    return overtaken || recalled || report.lostCount > before.lostCount;
+  }
+
+  /** Waits until a renewal has vouched for the hold or ended it. */
+  async #verify(hold: Hold): Promise<void> {
+    const { lease } = hold;
     const { signal } = this.#call;
-    signal.throwIfAborted();
-    if (this.#lease) {
-      if (renew) await this.#lease.renewNow(this.#deadline, signal);
-      this.#lease.check();
-      return this.#lease;
+    let since = this.#before;
+    await lease.verify(this.#deadline, signal);
+    while (since && !hold.ended && lease.hasUnlistedLoss(since)) {
+      since = lease.report;
+      try {
+        const repeat = (): object => ({ ...this.#args.fields, ...this.#ids, attempt: ++this.#attempt, holdLimits: true });
+        await this.#context.servers.call("locks/acquire", repeat, { deadline: this.#deadline, signal, cluster: lease.cluster, progress: this.#progress });
+      } catch (error) {
+        throw isRequestEnded(error) ? await hold.findLoss(signal) : error;
+      }
     }
-    const lease = new LeaseState(this.#context, cluster, body.hold.leaseId, this.#args.ttl, sent);
-    lease.requestId = this.#ids.requestId;
-    // After a retry or a wait, only a renewal shows when the server's TTL started.
-    if (renew || this.#attempt > 1 || now() - sent > lease.ttl / 4) await lease.renewNow(this.#deadline, signal);
-    lease.start();
-    return lease;
   }
 
   /** Keeps the queue position while the request waits, and replaces an attempt whose response may be lost. */
@@ -166,4 +185,8 @@ export class Acquisition {
     const expiry = now() + this.#args.ttl + 1000;
     void this.#context.cleanup.abandon({ requestId, leaseId }, this.#lease?.mayExist() ?? (() => now() < expiry), this.#lease?.cluster);
   }
+}
+
+function isRequestEnded(error: unknown): boolean {
+  return error instanceof DistlockError && error.reason === "REQUEST_ENDED";
 }

@@ -9,7 +9,7 @@ const HANDOVER_GRACE = 2000;
 /** The longest delay that a timer supports. */
 const MAX_TIMER = 2 ** 31 - 1;
 
-/** Delivers releases and abandons in the background, whether or not their callers still wait. */
+/** Delivers releases, abandons and revocations in the background, whether or not their callers still wait. */
 export class Cleanup {
   readonly #servers: Servers;
   readonly #pending = new Set<Promise<unknown>>();
@@ -21,6 +21,11 @@ export class Cleanup {
   /** Retries an abandon until it is acknowledged, or until `needed` reports that expiry has done the job. */
   abandon(fields: object, needed: () => boolean, cluster?: Cluster): Promise<void> {
     return this.#track(this.#deliver("locks/abandon", fields, needed, cluster));
+  }
+
+  /** Retries a revocation in the same way. Unlike an abandon, it preserves lock-delays. */
+  revoke(leaseId: number, needed: () => boolean, cluster: Cluster): Promise<void> {
+    return this.#track(this.#deliver("leases/revoke", { leaseId }, needed, cluster));
   }
 
   /** Retries a release in the same way. If a handover is rejected, it releases normally and throws the rejection. */

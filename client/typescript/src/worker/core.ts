@@ -53,8 +53,13 @@ export class Core {
       const { body, cluster } = await servers.call<{ leaseId: number }>("leases/grant", () => fields, { deadline, signal });
       if (cluster !== servers.cluster) continue; // either cluster may have granted it; a retry returns the same lease
       const lease = new LeaseState(this.#context, cluster, body.leaseId, ttl, requested);
-      if (now() - requested > ttl / 4) await lease.renewNow(deadline, signal);
-      lease.start(handle);
+      try {
+        if (now() - requested > ttl / 4) await lease.verify(deadline, signal);
+        lease.start(handle);
+      } catch (error) {
+        lease.release().catch(() => undefined);
+        throw error;
+      }
       this.#handles.set(handle.id, lease);
       return lease.id;
     }

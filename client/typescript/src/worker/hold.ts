@@ -1,4 +1,5 @@
-import { now, wakeBy } from "../clock.js";
+import { Alarm } from "../alarm.js";
+import { now } from "../clock.js";
 import { Deadline, type DeadlineCause, localDeadline } from "../deadline.js";
 import { parseDuration } from "../duration.js";
 import { describeLock, DistlockError, LostError, NotHeldError, ReleasedError } from "../errors.js";
@@ -9,7 +10,10 @@ import type { LeaseState } from "./lease.js";
 import type { HoldLimit } from "./limit.js";
 import type { RecallEntry } from "./renewer.js";
 
-/** A granted acquisition. It publishes the earliest of its lease's, recall's and limit's deadlines. */
+/**
+ * A granted acquisition. It joins its lease at once, so that every later renewal applies to it.
+ * Until publish, the caller knows nothing of it, and its deadline is not enforced.
+ */
 export class Hold {
   readonly handleId: number;
   readonly names: string[];
@@ -18,11 +22,16 @@ export class Hold {
 
   readonly #context: Context;
   readonly #deadline: Deadline;
+  readonly #alarm = new Alarm(() => (this.ended ? this.#releaseLost() : this.#enforce()));
   /** The fields that identify the hold in a request. */
   readonly #identity: { leaseId: number; name: string; token: number };
+  readonly #lockDelay: number;
+  readonly #joined = now();
+  #published = false;
+  /** When the hold is released after its own deadline has passed. */
+  #releaseTime = Infinity;
   #recall?: RecallEntry;
   #recallDeadline = Infinity;
-  #timer?: NodeJS.Timeout;
   /** The metadata and its revision, as the server last acknowledged them. */
   #metadata: Record<string, string>;
   #revision = 0;
@@ -31,50 +40,90 @@ export class Hold {
   constructor(
     context: Context,
     args: AcquireArgs,
-    private readonly lease: LeaseState,
+    readonly lease: LeaseState,
     private readonly token: number,
     private readonly requestId: string,
+    /** An explicit lease's deadline before the request. It applies until a renewal vouches for the hold. */
+    private cap: number,
     private readonly limit?: HoldLimit,
   ) {
     const name = args.fields.names[0] ?? "";
     this.#context = context;
     this.#deadline = new Deadline(args.handle.cell);
     this.#identity = { leaseId: lease.id, name, token };
+    this.#lockDelay = parseDuration(args.fields.lockDelay);
     this.#metadata = args.fields.metadata;
     this.handleId = args.handle.id;
     this.names = args.fields.names;
     this.subject = describeLock(name);
     lease.holds.set(token, this);
-    this.update(); // a renewal may have overtaken the grant
+    lease.unvouched.add(this);
+    if (lease.ended) this.leaseEnded(lease.ended);
+    else this.update(); // a renewal may have overtaken the grant
+  }
+
+  /** Whether the caller relies on the hold. */
+  get inUse(): boolean {
+    return this.#published && !this.ended;
+  }
+
+  /** Shares the hold with the caller, or throws if it has ended or its deadline has passed. */
+  publish(): void {
+    const { time, cause } = this.#ownDeadline();
+    if (now() >= time) this.#end(this.#lostAt(cause));
+    if (this.ended) throw this.ended;
+    this.#published = true;
+    this.#postRecall();
+    this.#moveDeadline();
+  }
+
+  /** Forgets a hold that was not published. Its acquisition abandons the request. */
+  discard(): void {
+    this.#end(new ReleasedError(`${this.subject} has been released`, "RELEASED"));
   }
 
   /** Applies the lease's last renewal. */
   update(): void {
-    const { lease } = this;
-    const loss = lease.lost.find(({ token }) => token === this.token);
-    if (loss) return this.#end(new LostError(this.subject, loss.cause || "expired", loss.by, loss.reason));
-    const entry = lease.recalls.get(this.token);
-    if (entry && !entry.holdLimit) {
-      const { by, reason, toLeaseId, revision } = entry;
-      if (revision !== this.#recall?.revision) this.#context.post({ type: "recalled", id: this.handleId, recall: { by, reason, toLeaseId } });
-      this.#recall = entry;
-      this.#recallDeadline = localDeadline(lease.sent, parseDuration(entry.remaining));
+    if (this.inUse && this.#deadline.remaining() === 0) this.#expire();
+    const { sent, lost, recalls } = this.lease.report;
+    const loss = lost.get(this.token);
+    if (loss) this.#end(new LostError(this.subject, loss.cause || "expired", loss.by, loss.reason));
+    if (this.ended) return;
+    if (sent > this.#joined) {
+      this.cap = Infinity;
+      this.lease.unvouched.delete(this);
     }
-    this.limit?.update(lease.sent, entry);
-    this.#deadline.move(Math.min(lease.expiry, this.#recallDeadline, this.limit?.deadline ?? Infinity), this.#cause());
-    this.#enforce();
+    const entry = recalls.get(this.token);
+    if (entry && !entry.holdLimit) {
+      const isNew = entry.revision !== this.#recall?.revision;
+      this.#recall = entry;
+      this.#recallDeadline = localDeadline(sent, parseDuration(entry.remaining));
+      if (isNew && this.#published) this.#postRecall();
+    }
+    this.limit?.update(sent, entry);
+    if (this.#published) this.#moveDeadline();
   }
 
   leaseEnded(error: DistlockError): void {
-    if (!(error instanceof LostError)) this.#end(error);
-    else this.#end(error.cause === "unreachable" ? this.#deadlineError() : new LostError(this.subject, error.cause, error.by, error.why));
+    if (!(error instanceof LostError)) return this.#end(error);
+    if (error.cause !== "unreachable") return this.#end(new LostError(this.subject, error.cause, error.by, error.why));
+    const { time, cause } = this.#ownDeadline();
+    this.#end(this.#lostAt(time <= this.lease.report.expiry ? cause : "unreachable"));
   }
 
-  /** Asks the server whether the hold is live, and ends it if not. */
-  async verify(): Promise<void> {
+  /** Asks the server whether a hold in use is live, and ends it if not. */
+  async checkToken(): Promise<void> {
+    if (!this.inUse) return;
     const { name, token } = this.#identity;
     const { body } = await this.#call<{ live: boolean }>("locks/check-token", { name, token });
     if (!body.live) this.#end(new LostError(this.subject, "force-released"));
+  }
+
+  /** Returns why the server has ended the hold, which only a release reveals. */
+  async findLoss(signal: AbortSignal): Promise<LostError> {
+    const error = await this.#call("locks/release", this.#identity, signal).catch((error: unknown) => error);
+    signal.throwIfAborted();
+    return lostFrom(this.subject, error instanceof NotHeldError ? error.problem : undefined);
   }
 
   /** Updates run one at a time, because the retry of an earlier one could otherwise undo a later one. */
@@ -113,26 +162,40 @@ export class Hold {
     throw this.ended;
   }
 
-  #call<T>(path: string, fields: object): Promise<{ body: T }> {
-    return this.#context.servers.call<T>(path, () => fields, { deadline: now() + this.#context.timeout, cluster: this.lease.cluster });
+  #call<T>(path: string, fields: object, signal?: AbortSignal): Promise<{ body: T }> {
+    return this.#context.servers.call<T>(path, () => fields, { deadline: now() + this.#context.timeout, cluster: this.lease.cluster, signal });
   }
 
-  /** A recall or limit can shorten the TTL that a renewal returns, so this compares with a full TTL. */
-  #cause(): DeadlineCause {
-    const renewedUntil = localDeadline(this.lease.sent, this.lease.ttl);
-    if (this.limit && this.limit.deadline <= Math.min(this.#recallDeadline, renewedUntil)) return "overdue";
-    return this.#recallDeadline <= renewedUntil ? "recalled" : "unreachable";
+  #postRecall(): void {
+    if (!this.#recall) return;
+    const { by, reason, toLeaseId } = this.#recall;
+    this.#context.post({ type: "recalled", id: this.handleId, recall: { by, reason, toLeaseId } });
   }
 
-  #deadlineError(): LostError {
-    const { cause } = this.#deadline;
+  /** Returns the earliest of the hold's deadlines. An explicit lease publishes its deadline separately. */
+  #ownDeadline(): { time: number; cause: DeadlineCause } {
+    const { requestId, report, ttl } = this.lease;
+    const overdue = this.limit?.deadline ?? Infinity;
+    const time = Math.min(requestId ? report.expiry : this.cap, this.#recallDeadline, overdue);
+    // A recall or limit shortens an implicit lease's TTL, so the cause comes from a comparison with a full TTL.
+    const unreachable = requestId ? localDeadline(report.sent, ttl) : this.cap;
+    if (this.limit && overdue <= Math.min(this.#recallDeadline, unreachable)) return { time, cause: "overdue" };
+    return { time, cause: this.#recall && this.#recallDeadline <= unreachable ? "recalled" : "unreachable" };
+  }
+
+  #lostAt(cause: DeadlineCause): LostError {
     if (cause === "recalled") return new LostError(this.subject, cause, this.#recall?.by, this.#recall?.reason);
     return new LostError(this.subject, cause, "", cause === "unreachable" ? this.lease.renewalError : "");
   }
 
-  /** Warns of the maximum hold time, and ends the hold at a recall's or limit's deadline. */
+  #moveDeadline(): void {
+    const { time, cause } = this.#ownDeadline();
+    this.#deadline.move(time, cause);
+    this.#enforce();
+  }
+
+  /** Warns of the maximum hold time, and ends the hold at its own deadline. */
   #enforce(): void {
-    clearTimeout(this.#timer);
     const { limit } = this;
     const remaining = this.#deadline.remaining();
     if (limit && !limit.warned && now() >= limit.deadline - limit.notice) {
@@ -140,20 +203,41 @@ export class Hold {
       const message = `${this.subject} will be lost in ${Math.round(remaining)} ms, at its maximum hold time`;
       this.#context.post({ type: "warning", id: 0, warning: { kind: "nearly-overdue", message, names: this.names } });
     }
-    if (remaining === 0) return this.#deadline.cause === "unreachable" ? this.lease.expire() : this.#end(this.#deadlineError());
-    const next = Math.min(this.#recallDeadline, limit ? limit.deadline - (limit.warned ? 0 : limit.notice) : Infinity);
-    if (next < Infinity) this.#timer = wakeBy(next, () => this.#enforce());
+    if (remaining === 0) return this.#expire();
+    this.#alarm.set(Math.min(this.cap, this.#recallDeadline, limit ? limit.deadline - (limit.warned ? 0 : limit.notice) : Infinity));
+  }
+
+  /** Gives up a hold whose deadline has passed. */
+  #expire(): void {
+    const { lease } = this;
+    const { cause } = this.#deadline;
+    if (lease.requestId && cause === "unreachable") lease.expire();
+    else if (!lease.requestId) lease.enforceDeadline();
+    this.#end(this.#lostAt(cause));
+    if (lease.ended) return;
+    // The lease's renewals would keep the hold forever. It stays with the lease until its release, in case the server ends it first.
+    lease.holds.set(this.token, this);
+    this.#releaseTime = now() + lease.ttl / 3 + this.#lockDelay;
+    this.#alarm.set(this.#releaseTime);
+  }
+
+  #releaseLost(): void {
+    if (now() < this.#releaseTime) this.#alarm.set(this.#releaseTime);
+    else this.release().catch(() => undefined);
   }
 
   #end(error: DistlockError): void {
+    const { lease } = this;
+    this.#alarm.clear();
+    lease.holds.delete(this.token);
+    lease.unvouched.delete(this);
     if (this.ended) return;
     this.ended = error;
-    clearTimeout(this.#timer);
-    this.lease.holds.delete(this.token);
+    if (lease.requestId) lease.end(error);
+    if (!this.#published) return;
     this.#context.post({ type: "ended", id: this.handleId, error: toPlain(error) });
-    if (this.lease.requestId) this.lease.end(error);
-    // The work may still be running, so a lost hold is not released until the caller asks for that.
-    if (error instanceof LostError) setTimeout(() => this.#context.forget(this.handleId), this.lease.ttl);
+    // Once the work has stopped, the caller may still release a lost hold.
+    if (error instanceof LostError) setTimeout(() => this.#context.forget(this.handleId), lease.ttl);
     else this.#context.forget(this.handleId);
   }
 }

@@ -1,46 +1,72 @@
-import { now, wakeBy } from "../clock.js";
+import { Alarm } from "../alarm.js";
+import { now } from "../clock.js";
 import { Deadline, localDeadline } from "../deadline.js";
 import { parseDuration } from "../duration.js";
 import { type DistlockError, LostError, NotHeldError, ReleasedError } from "../errors.js";
 import { type Handle, toPlain } from "../messages.js";
 import type { Context } from "./context.js";
-import { lostFrom } from "./failure.js";
+import { isDefinite, lostFrom } from "./failure.js";
 import type { Hold } from "./hold.js";
-import type { LeaseResult, RecallEntry, Renewal } from "./renewer.js";
+import type { LeaseResult, Loss, RecallEntry, Renewal } from "./renewer.js";
+import { RequestSequence } from "./sequence.js";
 import type { Cluster } from "./servers.js";
 
 /** The longest time between renewals, because only a renewal reports a recall or a loss. */
 const MAX_RENEW_INTERVAL = 30_000;
+/** How many tokens a lease checks at a time. */
+const CONCURRENT_CHECKS = 8;
 
-/** A lease that the worker renews, and the holds under it. */
+/** What the client knows about a lease from one acknowledged renewal. */
+export interface LeaseReport {
+  /** When the renewal was sent. */
+  readonly sent: number;
+  readonly expiry: number;
+  readonly lostCount: number;
+  /** The latest losses and all recalls, by token. */
+  readonly lost: ReadonlyMap<number, Loss>;
+  readonly recalls: ReadonlyMap<number, RecallEntry>;
+}
+
+const NONE = new Map<number, never>();
+
+/** A caller that waits for a renewal sent after `since`. */
+interface Verification {
+  since: number;
+  settle(error?: Error): void;
+}
+
+/**
+ * A lease that the worker renews, and the holds under it. It follows the rules under "Renewals" in
+ * docs/api.md. Until start, nothing relies on the lease, so its deadline is not enforced.
+ */
 export class LeaseState {
-  /** The live holds, by token. */
+  /** The holds that the server may still have, by token. */
   readonly holds = new Map<number, Hold>();
+  /** The holds that no renewal has vouched for yet. */
+  readonly unvouched = new Set<Hold>();
   /** The acquisitions under this lease, which end with it. */
   readonly acquiring = new Set<AbortController>();
-  /** The sequence numbers of requests that have no response yet, in ascending order. */
-  readonly openRequests = new Set<number>();
-  lastRequest = 0;
-  /** The request that created an implicit lease; "" for an explicit one. */
-  requestId = "";
+  readonly requests = new RequestSequence();
   ended?: DistlockError;
-
-  /** When the last acknowledged renewal was sent. The next three fields come from its response. */
-  sent: number;
-  expiry: number;
-  recalls = new Map<number, RecallEntry>();
-  lost: LeaseResult["lost"] = [];
+  report: LeaseReport;
   /** Why the last renewal failed, or "". */
   renewalError = "";
 
   readonly #context: Context;
+  readonly #alarm = new Alarm(() => this.#tick());
+  readonly #verifications = new Set<Verification>();
+  /** The holds that an unlisted loss may have ended. */
+  readonly #unchecked = new Set<Hold>();
   /** Both are set only for an explicit lease, which the caller can see. */
   #handleId?: number;
   #deadline?: Deadline;
-  #lostCount = 0;
-  #nextRenewal = 0;
+  #started = false;
+  /** The last renewal returned less than the TTL, because the lease's only hold is ending. */
+  #shortened = false;
+  /** A renewal has been requested since the last response. */
+  #renewing = false;
+  #nextRenewal: number;
   #warned = false;
-  #timer?: NodeJS.Timeout;
 
   constructor(
     context: Context,
@@ -48,49 +74,74 @@ export class LeaseState {
     readonly id: number,
     readonly ttl: number,
     sent: number,
+    /** The request that created an implicit lease; "" for an explicit one. */
+    readonly requestId = "",
   ) {
     this.#context = context;
-    this.sent = sent;
-    this.expiry = localDeadline(sent, ttl);
+    this.report = { sent, expiry: localDeadline(sent, ttl), lostCount: 0, lost: NONE, recalls: NONE };
+    this.#nextRenewal = this.#regularRenewal();
+    if (cluster === context.servers.cluster) context.leases.add(this);
+    else this.ended = lostFrom(`lease ${id}`);
   }
 
-  /** Retries a renewal until the deadline, and applies it. Before start, it can revive the lease, which nothing relies on yet. */
-  async renewNow(deadline: number, signal: AbortSignal): Promise<void> {
-    const fields = { leaseIds: [this.id], recalls: true };
-    const { body, sent } = await this.#context.servers.call<{ results: [LeaseResult] }>("leases/keep-alive", () => fields, { deadline, signal, cluster: this.cluster });
-    this.#apply({ sent, result: body.results[0] });
+  /** Waits for a renewal that is sent after this call. Concurrent calls share it. */
+  async verify(deadline: number, signal: AbortSignal): Promise<void> {
+    signal.throwIfAborted();
+    if (this.ended) throw this.ended;
+    const error = await new Promise<Error | undefined>((resolve) => {
+      const settle = (error?: Error): void => {
+        this.#verifications.delete(verification);
+        signal.removeEventListener("abort", abort);
+        timeout.clear();
+        resolve(error);
+      };
+      const verification = { since: now(), settle };
+      const abort = (): void => settle(signal.reason as Error);
+      const timeout: Alarm = new Alarm(() => (now() < deadline ? timeout.set(deadline) : settle(this.#context.servers.unavailable())));
+      timeout.set(deadline);
+      signal.addEventListener("abort", abort);
+      this.#verifications.add(verification);
+      if (!this.#renewing) this.#renew();
+      this.#schedule();
+    });
+    if (error) throw error;
   }
 
-  /** Starts renewing, or throws if the lease has already ended. An explicit lease has a handle. */
+  /** Starts enforcing the deadline, or throws if the lease has already ended. An explicit lease has a handle. */
   start(handle?: Handle): void {
-    if (this.cluster !== this.#context.servers.cluster) this.end(lostFrom(`lease ${this.id}`));
+    this.#started = true;
     this.check();
     this.#handleId = handle?.id;
     this.#deadline = handle && new Deadline(handle.cell);
-    this.#deadline?.move(this.expiry, "unreachable");
-    this.#context.leases.add(this);
-    this.#nextRenewal = this.#regularRenewal();
+    this.#deadline?.move(this.report.expiry, "unreachable");
     this.#schedule();
   }
 
   /** Throws the error that ended the lease, if any. */
   check(): void {
-    if (now() >= this.expiry) this.expire();
+    this.enforceDeadline();
     if (this.ended) throw this.ended;
   }
 
-  /** Ends the lease because its deadline has passed. */
+  enforceDeadline(): void {
+    if (this.#started && now() >= this.report.expiry) this.expire();
+  }
+
+  /** Ends the lease because its deadline has passed, and revokes it, because an unacknowledged renewal may have extended it. */
   expire(): void {
+    if (this.ended) return;
     this.end(new LostError(`lease ${this.id}`, "unreachable", "", this.renewalError));
+    if (!this.#shortened) this.#context.cleanup.revoke(this.id, this.mayExist(), this.cluster).catch(() => undefined);
   }
 
   /** Stops renewing, and ends all holds and acquisitions. It sends nothing to the server. */
   end(error: DistlockError): void {
     if (this.ended) return;
     this.ended = error;
-    clearTimeout(this.#timer);
+    this.#alarm.clear();
     this.#context.leases.delete(this);
     for (const call of this.acquiring) call.abort(error);
+    for (const verification of this.#verifications) verification.settle(error);
     for (const hold of this.holds.values()) hold.leaseEnded(error);
     const id = this.#handleId;
     if (id === undefined) return;
@@ -102,6 +153,11 @@ export class LeaseState {
   mayExist(): () => boolean {
     const deadline = now() + this.ttl + 1000;
     return () => !this.ended || now() < deadline;
+  }
+
+  /** Reports whether a hold was lost since an earlier report, and the latest report does not list it. */
+  hasUnlistedLoss(since: LeaseReport): boolean {
+    return this.report.lostCount - since.lostCount > this.report.lost.size;
   }
 
   /** Closes an explicit lease, which releases its holds. */
@@ -117,74 +173,106 @@ export class LeaseState {
   }
 
   #regularRenewal(): number {
-    return this.sent + Math.min(this.ttl / 3, MAX_RENEW_INTERVAL);
+    return this.report.sent + Math.min(this.ttl / (this.unvouched.size > 0 ? 12 : 3), MAX_RENEW_INTERVAL);
+  }
+
+  #warningTime(): number {
+    return this.#started && !this.#warned ? this.report.sent + this.ttl / 2 : Infinity;
   }
 
   #schedule(): void {
-    clearTimeout(this.#timer);
-    if (this.ended) return;
-    this.#timer = wakeBy(Math.min(this.expiry, this.#nextRenewal, this.#warned ? Infinity : this.sent + this.ttl / 2), () => this.#tick());
+    if (!this.ended) this.#alarm.set(Math.min(this.#started ? this.report.expiry : Infinity, this.#nextRenewal, this.#warningTime()));
   }
 
   #tick(): void {
-    const time = now();
-    if (time >= this.expiry) return this.expire();
-    if (time >= this.sent + this.ttl / 2 && !this.#warned) this.#warn();
-    if (time >= this.#nextRenewal) {
-      // A pending attempt does not delay the next one, and still counts if it succeeds later.
-      this.#nextRenewal = time + Math.min(this.ttl / 12, 2000);
-      this.#context.renewer.renewLease(this.id, this.cluster, this.ttl).then(
-        (renewal) => this.#apply(renewal),
-        (error: Error) => this.#renewalFailed(error),
-      );
-    }
+    this.enforceDeadline();
+    if (this.ended) return;
+    if (now() >= this.#warningTime()) this.#warn();
+    if (now() >= this.#nextRenewal) this.#renew();
     this.#schedule();
+  }
+
+  /** A pending attempt does not delay the next one, and still counts if it succeeds later. */
+  #renew(): void {
+    this.#renewing = true;
+    this.#nextRenewal = now() + Math.min(this.ttl / 12, 2000);
+    this.#context.renewer.renewLease(this.id, this.cluster, this.ttl, this.#verifications.size > 0).then(
+      (renewal) => this.#apply(renewal),
+      (error: Error) => this.#renewalFailed(error),
+    );
   }
 
   #warn(): void {
     this.#warned = true;
     const why = this.renewalError || "no response";
-    const holds = [...this.holds.values()];
+    const holds = [...this.holds.values()].filter((hold) => hold.inUse);
     const names = holds.flatMap((hold) => hold.names);
     for (const id of [this.#handleId, ...holds.map((hold) => hold.handleId)]) {
       if (id !== undefined) this.#context.post({ type: "failing", id, why });
     }
     const subject = holds.length === 1 ? holds[0]?.subject : `lease ${this.id}`;
-    const message = `${subject} will be lost in ${Math.round(this.expiry - now())} ms unless a renewal succeeds (${why})`;
+    const message = `${subject} will be lost in ${Math.round(this.report.expiry - now())} ms unless a renewal succeeds (${why})`;
     this.#context.post({ type: "warning", id: 0, warning: { kind: "late-renewal", message, names } });
   }
 
   #renewalFailed(error: Error): void {
+    if (isDefinite(error)) for (const verification of this.#verifications) verification.settle(error);
+    if (!this.#renewing) return; // an old attempt failed after a newer one succeeded
     this.renewalError = error.message;
-    // An old attempt can fail after a newer one has succeeded.
-    this.#nextRenewal = Math.max(Math.min(this.#nextRenewal, now() + Math.min(this.ttl / 20, 500)), this.#regularRenewal());
+    this.#nextRenewal = Math.min(this.#nextRenewal, now() + Math.min(this.ttl / 20, 500));
     this.#schedule();
   }
 
   #apply({ sent, result }: Renewal<LeaseResult>): void {
-    const started = this.#context.leases.has(this);
-    if (started && now() >= this.expiry) this.expire();
-    if (this.ended || sent < this.sent) return;
+    this.enforceDeadline();
+    const previous = this.report;
+    if (this.ended || sent < previous.sent) return;
     if (result.problem) return this.end(lostFrom(`lease ${this.id}`, result.problem));
-    this.sent = sent;
-    this.expiry = localDeadline(sent, parseDuration(result.ttl));
-    this.recalls = new Map(result.recalls.map((entry) => [entry.token, entry]));
-    this.lost = result.lost;
+    const ttl = parseDuration(result.ttl);
+    this.report = { sent, expiry: localDeadline(sent, ttl), lostCount: result.lostCount, lost: byToken(result.lost), recalls: byToken(result.recalls) };
+    this.#shortened = ttl < this.ttl;
+    this.#renewing = this.#warned = false;
     this.renewalError = "";
-    this.#warned = false;
-    if (!started) return;
-    if (this.#deadline?.move(this.expiry, "unreachable") === false) return this.expire();
-    for (const hold of this.holds.values()) hold.update();
-    // The server lists only the latest losses.
-    if (result.lostCount - this.#lostCount > result.lost.length) void this.#checkHolds(result.lostCount);
-    else this.#lostCount = result.lostCount;
-    this.#nextRenewal = this.#regularRenewal();
+    // The holds go first, so that the caller never sees the new deadline without the recalls that limit it.
+    for (const hold of this.#affectedHolds(previous)) hold.update();
+    if (this.#deadline?.move(this.report.expiry, "unreachable") === false) this.expire();
+    if (this.ended) return;
+    this.#checkTokens(previous);
+    const usable = now() < this.report.expiry;
+    for (const verification of this.#verifications) if (usable && sent > verification.since) verification.settle();
+    if (this.#verifications.size > 0) this.#renew();
+    else this.#nextRenewal = this.#regularRenewal();
     this.#schedule();
   }
 
-  /** Checks the token of every hold. If that fails, the next renewal starts it again. */
-  async #checkHolds(lostCount: number): Promise<void> {
-    const checks = await Promise.allSettled([...this.holds.values()].map((hold) => hold.verify()));
-    if (checks.every((check) => check.status === "fulfilled")) this.#lostCount = Math.max(this.#lostCount, lostCount);
+  /** Returns the holds whose own deadline the latest report can change. An implicit lease shares its hold's. */
+  #affectedHolds(previous: LeaseReport): Iterable<Hold> {
+    if (this.requestId) return this.holds.values();
+    const affected = new Set(this.unvouched);
+    for (const token of [...this.report.lost.keys(), ...this.report.recalls.keys(), ...previous.recalls.keys()]) {
+      const hold = this.holds.get(token);
+      if (hold) affected.add(hold);
+    }
+    return affected;
   }
+
+  /** Checks the token of every hold after an unlisted loss. Each renewal takes over the checks that have no response yet. */
+  #checkTokens(previous: LeaseReport): void {
+    if (this.hasUnlistedLoss(previous)) for (const hold of this.holds.values()) this.#unchecked.add(hold);
+    if (this.#unchecked.size === 0) return;
+    const { report } = this;
+    const holds = this.#unchecked.values();
+    const checkSome = async (): Promise<void> => {
+      for (const hold of holds) {
+        const answered = await hold.checkToken().then(() => true, () => false);
+        if (answered && !this.hasUnlistedLoss(report)) this.#unchecked.delete(hold);
+        if (this.report !== report) return;
+      }
+    };
+    for (let i = 0; i < CONCURRENT_CHECKS; i++) void checkSome();
+  }
+}
+
+function byToken<T extends { token: number }>(entries: T[]): ReadonlyMap<number, T> {
+  return entries.length > 0 ? new Map(entries.map((entry) => [entry.token, entry])) : NONE;
 }

@@ -15,10 +15,17 @@ export interface RecallEntry extends Recall {
   holdLimit: boolean;
 }
 
+export interface Loss {
+  token: number;
+  cause: Cause | "";
+  by: string;
+  reason: string;
+}
+
 export interface LeaseResult {
   ttl?: string;
   problem?: Problem;
-  lost: { token: number; cause: Cause | ""; by: string; reason: string }[];
+  lost: Loss[];
   lostCount: number;
   recalls: RecallEntry[];
 }
@@ -47,6 +54,7 @@ export class Renewer {
   /** Where each key's unanswered renewal went. */
   readonly #unanswered = new Map<Entry["key"], Endpoint>();
   #queue: Entry[] = [];
+  #inFlight = 0;
   #flushAt = Infinity;
   #timer?: NodeJS.Timeout;
 
@@ -54,17 +62,19 @@ export class Renewer {
     this.#servers = servers;
   }
 
-  renewLease(id: number, cluster: Cluster, ttl: number): Promise<Renewal<LeaseResult>> {
-    return this.#enqueue(id, ttl, cluster) as Promise<Renewal<LeaseResult>>;
+  /** An urgent renewal has a caller waiting for it. */
+  renewLease(id: number, cluster: Cluster, ttl: number, urgent: boolean): Promise<Renewal<LeaseResult>> {
+    return this.#enqueue(id, ttl, urgent, cluster) as Promise<Renewal<LeaseResult>>;
   }
 
   /** Renews the implicit lease of a request that has no grant yet. */
   renewRequest(requestId: string, ttl: number): Promise<Renewal<RequestResult>> {
-    return this.#enqueue(requestId, ttl) as Promise<Renewal<RequestResult>>;
+    return this.#enqueue(requestId, ttl, false) as Promise<Renewal<RequestResult>>;
   }
 
-  #enqueue(key: Entry["key"], ttl: number, cluster?: Cluster): Promise<Renewal<unknown>> {
-    const delay = Math.min(ttl / 200, 100);
+  #enqueue(key: Entry["key"], ttl: number, urgent: boolean, cluster?: Cluster): Promise<Renewal<unknown>> {
+    // Batches grow while the server is slow, because each occupies a connection.
+    const delay = (urgent ? 0 : Math.min(ttl / 200, 100)) + Math.min(4 * this.#inFlight ** 2, ttl / 24);
     if (now() + delay < this.#flushAt) {
       this.#flushAt = now() + delay;
       clearTimeout(this.#timer);
@@ -93,6 +103,7 @@ export class Renewer {
     const requests = batch.filter(({ key }) => typeof key === "string");
     const fields = { leaseIds: leases.map(({ key }) => key), requestIds: requests.map(({ key }) => key), recalls: true };
     for (const { key } of batch) this.#unanswered.set(key, this.#servers.current);
+    this.#inFlight++;
     try {
       const { body, sent } = await this.#servers.attempt<{ results: unknown[]; requests: unknown[] }>("leases/keep-alive", fields, ATTEMPT_TIMEOUT, { lane: "renewal" });
       if (body.results?.length !== leases.length || body.requests?.length !== requests.length) throw new Transient("the response to a renewal is incomplete");
@@ -101,6 +112,7 @@ export class Renewer {
     } catch (error) {
       for (const entry of batch) entry.reject(error);
     }
+    this.#inFlight--;
     for (const { key } of batch) this.#unanswered.delete(key);
   }
 }

@@ -1,0 +1,56 @@
+import { clearInterval, clearTimeout, setInterval, setTimeout } from "node:timers";
+import { clockOffset, now } from "./clock.js";
+
+/** The longest delay that a timer supports. */
+const MAX_DELAY = 2 ** 31 - 1;
+const SUSPEND_CHECK_INTERVAL = 1000;
+
+/** A timer on the lease clock, which counts suspend. It may fire early, and does not keep its thread alive. */
+export class Alarm {
+  static readonly #armed = new Set<Alarm>();
+  static #suspendCheck?: NodeJS.Timeout;
+
+  readonly #callback: () => void;
+  #timer?: NodeJS.Timeout;
+  #time = Infinity;
+
+  constructor(callback: () => void) {
+    this.#callback = callback;
+  }
+
+  /** Replaces the alarm's time. Infinity clears it. */
+  set(time: number): void {
+    if (time === this.#time) return;
+    this.clear();
+    if (time === Infinity) return;
+    this.#time = time;
+    this.#timer = setTimeout(() => this.#fire(), Math.min(Math.max(Math.ceil(time - now()), 1), MAX_DELAY)).unref();
+    Alarm.#armed.add(this);
+    Alarm.#suspendCheck ??= Alarm.#watchForSuspend();
+  }
+
+  clear(): void {
+    clearTimeout(this.#timer);
+    this.#time = Infinity;
+    Alarm.#armed.delete(this);
+  }
+
+  #fire(): void {
+    this.clear();
+    this.#callback();
+  }
+
+  /** Timers ignore suspend, so all alarms fire after one. */
+  static #watchForSuspend(): NodeJS.Timeout {
+    let known = clockOffset();
+    return setInterval(() => {
+      const previous = known;
+      known = clockOffset();
+      const stale = known === previous ? [] : [...Alarm.#armed];
+      for (const alarm of stale) if (Alarm.#armed.has(alarm)) alarm.#fire();
+      if (Alarm.#armed.size > 0) return;
+      clearInterval(Alarm.#suspendCheck);
+      Alarm.#suspendCheck = undefined;
+    }, SUSPEND_CHECK_INTERVAL).unref();
+  }
+}
