@@ -11,6 +11,7 @@ import (
 	"github.com/jonboulle/clockwork"
 
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/test/elapsed"
 )
 
 // TestBatchesArePipelined checks that several batches can be in flight concurrently, and that
@@ -288,9 +289,11 @@ func TestBacklogIsLimited(t *testing.T) {
 			synctest.Wait()
 		}
 		var exhausted *ExhaustedError
-		if _, err := r.acquireImplicit("one more", time.Hour, 0, 0); !errors.As(err, &exhausted) || exhausted.Max != 10 {
-			t.Errorf("one more: %v", err)
-		}
+		elapsed.AtMost(t, 0, "rejecting an acquisition", func() {
+			if _, err := r.acquireImplicit("one more", time.Hour, 0, 0); !errors.As(err, &exhausted) || exhausted.Max != 10 {
+				t.Errorf("one more: %v", err)
+			}
+		})
 		p := r.NewPort(100, NewShare(100, 1000))
 		submit(t, p, func(b *Batch) { b.Acquire(1, implicitRequest(1, 0, "x")) })
 		if got, _ := replies(t, p); !errors.As(got[1].Err, &exhausted) {

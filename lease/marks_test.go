@@ -33,12 +33,18 @@ func TestLeadershipRegainedDuringTransfer(t *testing.T) {
 		r, l := startScript(t)
 		defer r.stop()
 		ready := make(chan struct{}, 1)
-		for term := uint64(2); term < 4; term++ {
+		leadAndLeave := func(term uint64) {
 			l.lead(term)
 			l.leadership <- Leadership{Leader: true, Term: term, Leaving: ready}
 			synctest.Wait()
 		}
+		leadAndLeave(2)
+		leadAndLeave(3) // finds the channel full
 		<-ready
+		leadAndLeave(4)
+		if len(ready) == 0 {
+			t.Error("the transfer was not signaled in the last term")
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"io"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/distlock/distlock/internal/bound"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -77,16 +79,11 @@ func TestConnectionLimit(t *testing.T) {
 			defer c.Close()
 			rest = append(rest, c)
 		}
-		last := rest[len(rest)-1]
-		last.SetReadDeadline(time.Now().Add(20 * time.Second))
-		for buf := make([]byte, 100); ; {
-			if _, err := last.Read(buf); err != nil {
-				if ne, ok := err.(net.Error); ok && ne.Timeout() {
-					t.Error("the last one is left open")
-				}
-				break
-			}
-		}
+		elapsed.AtMost(t, 0, "closing the last connection", func() {
+			last := rest[len(rest)-1]
+			last.SetReadDeadline(time.Now().Add(time.Minute))
+			io.Copy(io.Discard, last)
+		})
 		busy.Close()
 		conn := dial(t, r.address)
 		defer conn.Close()

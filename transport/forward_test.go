@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -263,9 +264,11 @@ func TestForwardedWaitLimit(t *testing.T) {
 		}
 		eventually(t, "all wait", func() bool { return leader.waiting.Load() == maxForwarded })
 		var exhausted *lease.ExhaustedError
-		if err := wait(callContext(t), maxForwarded+1); !errors.As(err, &exhausted) {
-			t.Errorf("one more: %v", err)
-		}
+		elapsed.AtMost(t, 0, "rejecting a wait", func() {
+			if err := wait(callContext(t), maxForwarded+1); !errors.As(err, &exhausted) {
+				t.Errorf("one more: %v", err)
+			}
+		})
 		if err := ask(callContext(t), pb.LeaseService_KeepAlive_FullMethodName, &pb.KeepAliveRequest{LeaseIds: []uint64{1}}); err != nil {
 			t.Error(err)
 		}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/distlock/distlock/internal/history"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/http2test"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -101,8 +102,10 @@ func TestUnreadHistoryIsLimited(t *testing.T) {
 		if n := m.reads.Load(); n == 0 || n > 4<<20/maxPageBytes {
 			t.Errorf("%d pages were built although none was read", n)
 		}
-		if page, err := r.locks().History(callContext(t), req); err != nil || proto.Size(page) < maxPageBytes {
-			t.Errorf("another client got %d bytes: %v", proto.Size(page), err)
-		}
+		elapsed.AtMost(t, 0, "another client's call", func() {
+			if page, err := r.locks().History(callContext(t), req); err != nil || proto.Size(page) < maxPageBytes {
+				t.Errorf("another client got %d bytes: %v", proto.Size(page), err)
+			}
+		})
 	})
 }

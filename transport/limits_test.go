@@ -16,6 +16,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/http2test"
 	"github.com/distlock/distlock/internal/test/memnet"
 	"github.com/distlock/distlock/lease"
@@ -73,9 +74,11 @@ func TestCallLimit(t *testing.T) {
 			_, err := r.locks().Get(callContext(t), &pb.GetRequest{Name: "a"})
 			return err
 		}
-		if err := get(); status.Code(err) != codes.ResourceExhausted || reasonOf(err) != ReasonExhausted {
-			t.Errorf("one more: %v", err)
-		}
+		elapsed.AtMost(t, 0, "rejecting a call", func() {
+			if err := get(); status.Code(err) != codes.ResourceExhausted || reasonOf(err) != ReasonExhausted {
+				t.Errorf("one more: %v", err)
+			}
+		})
 		if _, err := r.leases().KeepAlive(callContext(t), &pb.KeepAliveRequest{LeaseIds: []uint64{1}}); err != nil {
 			t.Errorf("a renewal: %v", err)
 		}

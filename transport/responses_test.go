@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/http2test"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
@@ -58,11 +59,13 @@ func TestUnreadListsAreLimited(t *testing.T) {
 		}
 		const most = 4 << 20 / maxPageBytes
 		synctest.Wait()
-		for range 20 {
-			if _, err := r.locks().List(callContext(t), &pb.ListRequest{}); err != nil {
-				t.Fatalf("another client: %v", err)
+		elapsed.AtMost(t, 0, "another client's calls", func() {
+			for range 20 {
+				if _, err := r.locks().List(callContext(t), &pb.ListRequest{}); err != nil {
+					t.Fatalf("another client: %v", err)
+				}
 			}
-		}
+		})
 		if n := asked.Load() - 20; n > most {
 			t.Errorf("%d lists were built although none was read", n)
 		}
@@ -72,9 +75,11 @@ func TestUnreadListsAreLimited(t *testing.T) {
 		}
 		id := l.Call(pb.LeaseService_KeepAlive_FullMethodName, many)
 		l.Open(id, 1<<20)
-		if n := l.Ended(id); n < 1000 {
-			t.Errorf("a renewal was answered with %d bytes", n)
-		}
+		elapsed.AtMost(t, 0, "a renewal", func() {
+			if n := l.Ended(id); n < 1000 {
+				t.Errorf("a renewal was answered with %d bytes", n)
+			}
+		})
 		l.Open(0, 1<<30)
 		for _, id := range ids {
 			l.Open(id, 4<<20)
@@ -118,12 +123,14 @@ func TestUnreadRenewalsAreLimited(t *testing.T) {
 		}
 		small := l.Call(pb.LeaseService_KeepAlive_FullMethodName, &pb.KeepAliveRequest{LeaseIds: make([]uint64, smallRenewal)})
 		l.Open(small, 1<<20)
-		l.Ended(small)
-		for range 3 {
-			if _, err := r.leases().KeepAlive(callContext(t), largest); err != nil {
-				t.Errorf("another client: %v", err)
+		elapsed.AtMost(t, 0, "a small renewal", func() { l.Ended(small) })
+		elapsed.AtMost(t, 0, "another client's renewals", func() {
+			for range 3 {
+				if _, err := r.leases().KeepAlive(callContext(t), largest); err != nil {
+					t.Errorf("another client: %v", err)
+				}
 			}
-		}
+		})
 		l.Close()
 		r.checkIdle(t)
 	})

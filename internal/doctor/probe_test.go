@@ -94,14 +94,19 @@ func testProbeClassifiesEndpoints(t *testing.T) {
 		for address := range all {
 			endpoints = append(endpoints, address)
 		}
+		const within = 2 * time.Second
+		began := time.Now()
 		r, err := Examine(context.Background(), Config{
-			Endpoints: endpoints, TLS: files, Within: 2 * time.Second, Dial: memnet.DialContext,
+			Endpoints: endpoints, TLS: files, Within: within, Dial: memnet.DialContext,
 			Client: func(address string, opts ...client.Option) (*client.Client, error) {
 				return client.New([]string{address}, opts...)
 			},
 		})
 		if err != nil {
 			t.Fatal(err)
+		}
+		if took := time.Since(began); took > within {
+			t.Errorf("the examination took %v, want at most %v", took, within)
 		}
 		for _, s := range r.Servers {
 			if s.Trouble != all[s.Address] {

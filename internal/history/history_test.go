@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -96,7 +97,8 @@ func TestCloseDoesNotWaitForAStalledDisk(t *testing.T) {
 		r.acquire("one", "a")
 		ctx, cancel := context.WithTimeout(r.Context(), time.Second)
 		defer cancel()
-		if r.Close(ctx); ctx.Err() == nil {
+		elapsed.AtMost(r, time.Second, "Close", func() { r.Close(ctx) })
+		if ctx.Err() == nil {
 			r.Error("Close did not try to write")
 		}
 	})

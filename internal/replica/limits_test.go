@@ -15,6 +15,7 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/memnet"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
@@ -24,9 +25,10 @@ import (
 // waiting for an election timeout.
 func TestFirstElectionSkipsTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, func(cfg *Config) { cfg.ElectionTimeout = 5 * time.Minute })
-		l := c.leader()
-		acquire(t, l.Replica, 0)
+		elapsed.AtMost(t, time.Second, "the first grant", func() {
+			c := newCluster(t, 3, func(cfg *Config) { cfg.ElectionTimeout = 5 * time.Minute })
+			acquire(t, c.leader().Replica, 0)
+		})
 	})
 }
 
@@ -54,14 +56,32 @@ func TestAppendEntriesSizeLimit(t *testing.T) {
 	})
 }
 
-// TestFollowerCatchesUpOnLargeEntries checks that a follower catches up on large entries that
-// were written while it was down.
+// sizeCheckingLog fails the test if a follower receives more than maxAppendBytes in one message.
+type sizeCheckingLog struct {
+	raft.LogStore
+	t *testing.T
+}
+
+func (l sizeCheckingLog) StoreLogs(logs []*raft.Log) error {
+	size := 0
+	for _, entry := range logs {
+		size += len(entry.Data)
+	}
+	if size > maxAppendBytes {
+		l.t.Errorf("received %d bytes in one message, want at most %d", size, maxAppendBytes)
+	}
+	return l.LogStore.StoreLogs(logs)
+}
+
+// TestFollowerCatchesUpOnLargeEntries checks that a follower catches up, in small messages, on
+// large entries that were written while it was down.
 func TestFollowerCatchesUpOnLargeEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
 		cfg := c.stop(c.nodes[c.others(l)[0]])
 		writeLargeEntries(t, l.Replica, 40)
+		cfg.WrapLog = func(l raft.LogStore) raft.LogStore { return sizeCheckingLog{l, t} }
 		c.start(cfg)
 		c.waitConverged(c.leader())
 	})
@@ -190,10 +210,11 @@ func TestCloseWithHungDisk(t *testing.T) {
 		r.Propose(machine.Batch{Commands: []machine.Command{
 			&machine.GrantLease{TTL: 1, Owner: "hang"},
 		}}, func(_ machine.Outcome, err error) { answered <- err })
-		err := r.Close()
-		if err == nil || !strings.Contains(err.Error(), "disk is not responding") {
-			t.Errorf("%v", err)
-		}
+		elapsed.AtMost(t, 2*r.stallTimeout(), "Close", func() {
+			if err := r.Close(); err == nil || !strings.Contains(err.Error(), "disk is not responding") {
+				t.Errorf("Close returned %v", err)
+			}
+		})
 		close(until)
 		<-answered
 		waitUntilReopenable(t, Config{Dir: dir, NodeID: "n1", PeerAddress: r.cfg.PeerAddress})
@@ -225,14 +246,12 @@ func TestHungDiskOnFirstChangeAfterRestore(t *testing.T) {
 		hung := make(chan struct{})
 		r.dir.save = func(file string, text []byte) error { <-hung; return datadir.WriteFile(file, text) }
 		r.dir.saving.Unlock()
-		proposed, answered := make(chan struct{}), make(chan error, 2)
-		go func() {
-			defer close(proposed)
+		answered := make(chan error, 2)
+		elapsed.AtMost(t, 0, "Propose", func() {
 			for range 2 {
 				r.Propose(machine.Batch{Commands: []machine.Command{&machine.Declare{Name: "d"}}}, func(_ machine.Outcome, err error) { answered <- err })
 			}
-		}()
-		<-proposed // the manager does not wait for the disk
+		})
 		eventually(t, "the disk counts as hanging", r.Hangs)
 		if err := r.CloseWithin(time.Millisecond); err == nil || !strings.Contains(err.Error(), "disk is not responding") {
 			t.Errorf("CloseWithin returned %v", err)

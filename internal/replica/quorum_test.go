@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
@@ -13,6 +14,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/distlock/distlock/internal/replica/peer"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/memnet"
 	"github.com/distlock/distlock/lease"
 )
@@ -84,8 +86,8 @@ func TestConcurrentMembershipChangeIsRejected(t *testing.T) {
 	})
 }
 
-// TestTransferToUnreachableMember checks that every transfer to an unreachable member is
-// rejected immediately and delays no grant.
+// TestTransferToUnreachableMember checks that every transfer to an unreachable member is rejected
+// after a brief probe, and delays no grant.
 func TestTransferToUnreachableMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -95,11 +97,19 @@ func TestTransferToUnreachableMember(t *testing.T) {
 		c.net.set(true, bothDirections(silent, l.nodeID, live)...)
 		eventually(t, silent+" is silent", func() bool { return l.transport.isUnreachable(c.nodes[silent].self) })
 		for i := range 3 {
-			var refusal *lease.MemberError
-			if _, err := l.TransferLeadership(silent); !errors.As(err, &refusal) || refusal.ID != silent {
-				t.Fatalf("transfer %d: %v", i, err)
-			}
-			acquire(t, l.Replica, i)
+			rejected := make(chan error, 1)
+			go func() {
+				_, err := l.TransferLeadership(silent)
+				rejected <- err
+			}()
+			synctest.Wait()
+			elapsed.AtMost(t, 0, "a grant during the transfer", func() { acquire(t, l.Replica, i) })
+			elapsed.AtMost(t, 3*time.Second, "rejecting the transfer", func() {
+				var refusal *lease.MemberError
+				if err := <-rejected; !errors.As(err, &refusal) || refusal.ID != silent {
+					t.Fatalf("transfer %d: %v", i, err)
+				}
+			})
 		}
 		if got, err := l.TransferLeadership(""); err != nil || got != live {
 			t.Fatalf("%q leads, %v", got, err)

@@ -25,6 +25,7 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/memnet"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
@@ -117,8 +118,8 @@ func countLocks(t testing.TB, s *lease.Store) int {
 func TestLoneVoterSkipsElectionTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "data")
-		for range 2 { // the first start, and another
-			open(t, Config{Dir: dir, loneTimeout: time.Hour}).Close()
+		for _, start := range []string{"the first start", "a restart"} {
+			elapsed.AtMost(t, 0, start, func() { open(t, Config{Dir: dir, loneTimeout: time.Hour}).Close() })
 		}
 	})
 }

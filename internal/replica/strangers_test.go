@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/distlock/distlock/internal/replica/peer"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
@@ -38,9 +39,11 @@ func TestIdleConnectionsDoNotBlockMembers(t *testing.T) {
 			}
 		}
 		flood(l.cfg.PeerAddress)
-		if _, err := c.nodes[c.others(l)[0]].peers.Introduce(l.cfg.PeerAddress, peer.Hello{}); err != nil {
-			t.Errorf("a member's handshake failed: %v", err)
-		}
+		elapsed.AtMost(t, 0, "a member's handshake", func() {
+			if _, err := c.nodes[c.others(l)[0]].peers.Introduce(l.cfg.PeerAddress, peer.Hello{}); err != nil {
+				t.Errorf("a member's handshake failed: %v", err)
+			}
+		})
 		follower = c.start(cfg)
 		flood(follower.cfg.PeerAddress)
 		acquire(t, l.Replica, 0)

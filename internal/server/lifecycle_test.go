@@ -23,6 +23,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -52,13 +53,11 @@ func TestStopKeepsEverything(t *testing.T) {
 			t.Fatal(resp, err)
 		}
 
-		began := time.Now()
-		if err := r.stop(); err != nil {
-			t.Fatal(err)
-		}
-		if took := time.Since(began); took > r.cfg.DrainTimeout {
-			t.Errorf("with waiters and watchers the stop took %v", took)
-		}
+		elapsed.AtMost(t, 0, "stopping with waiters and watchers", func() {
+			if err := r.stop(); err != nil {
+				t.Fatal(err)
+			}
+		})
 		for _, done := range waiting {
 			checkError(t, (<-done).err, codes.Unavailable, "STOPPING")
 		}
@@ -280,6 +279,17 @@ func TestBadConnectionsDoNotAffectClients(t *testing.T) {
 				conn.Write([]byte{0, 0x40, 0})
 			}
 		}
+		useLock := func() {
+			elapsed.AtMost(t, 0, "a client's calls", func() {
+				for range 50 {
+					g := r.acquire("a", time.Minute)
+					if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{Name: "a", Token: g.GetToken()}); err != nil {
+						t.Fatal(err)
+					}
+				}
+			})
+		}
+		useLock() // before the stalled connections time out
 		for _, garbage := range []string{
 			"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
 			http2.ClientPreface + strings.Repeat("\xff", 4096),
@@ -303,12 +313,7 @@ func TestBadConnectionsDoNotAffectClients(t *testing.T) {
 			}
 			conn.Close()
 		}
-		for range 50 {
-			g := r.acquire("a", time.Minute)
-			if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{Name: "a", Token: g.GetToken()}); err != nil {
-				t.Fatal(err)
-			}
-		}
+		useLock()
 	})
 }
 

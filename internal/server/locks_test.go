@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/distlock/distlock/internal/test/elapsed"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -728,11 +729,13 @@ func TestSlowWatcherBlocksNoOtherClient(t *testing.T) {
 		for n := range 64 {
 			long = append(long, fmt.Sprintf("%s-%02d", strings.Repeat("n", 480), n))
 		}
-		for range 20 {
-			if err := cycle(long); err != nil {
-				t.Fatal(err)
+		elapsed.AtMost(t, 0, "another client's calls", func() {
+			for range 20 {
+				if err := cycle(long); err != nil {
+					t.Fatal(err)
+				}
 			}
-		}
+		})
 		// Now produce more events than the ring keeps. It drops whole batches, so it can exceed its
 		// limit by one batch. This must be quick, because the server disconnects a client that
 		// reads nothing for 30 seconds.

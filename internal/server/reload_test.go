@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/distlock/distlock/internal/pki"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/memnet"
 )
 
@@ -41,8 +42,8 @@ func countLogs(logs *observer.ObservedLogs, text string) (n int) {
 	return n
 }
 
-// TestHungReadBlocksNothingElse checks that a hung read delays neither other files nor shutdown. It
-// is logged once, and again for each explicit Reload.
+// TestHungReadBlocksNothingElse checks that a hung read does not delay other files, and delays
+// shutdown only briefly. It is logged once, and again for each explicit Reload.
 func TestHungReadBlocksNothingElse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zapcore.InfoLevel)
@@ -81,9 +82,11 @@ func TestHungReadBlocksNothingElse(t *testing.T) {
 			t.Errorf("logged %d more times", n-before)
 		}
 		cancel()
-		if err := <-ended; err != nil {
-			t.Error(err)
-		}
+		elapsed.AtMost(t, minCloseTime, "shutdown", func() {
+			if err := <-ended; err != nil {
+				t.Error(err)
+			}
+		})
 		close(hangs)
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/distlock/distlock/internal/test/elapsed"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -287,9 +288,11 @@ func TestBackpressureOnClientThatDoesNotRead(t *testing.T) {
 		other := multiplex(t, soon(t), r.conn)
 		for i := range uint64(20) {
 			other.send(acquireOp(i+1, fmt.Sprint(i), false))
-			if a := other.receive(1)[i+1]; a.GetAcquire() == nil {
-				t.Fatalf("another client: %v", a)
-			}
+			elapsed.AtMost(t, 0, "another client's call", func() {
+				if a := other.receive(1)[i+1]; a.GetAcquire() == nil {
+					t.Fatalf("another client: %v", a)
+				}
+			})
 			time.Sleep(10 * time.Millisecond)
 		}
 		cancel()

@@ -11,6 +11,8 @@ import (
 
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/mem"
+
+	"github.com/distlock/distlock/internal/test/elapsed"
 )
 
 // scriptedConn is a connection whose client has sent fixed bytes and reads everything.
@@ -151,8 +153,12 @@ func TestTurnsKeepComing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turns := newTurns()
 		go turns.run(t.Context().Done())
-		for range 1000 {
-			<-turns.next
-		}
+		elapsed.AtMost(t, 0, "granting turns", func() {
+			for i := range 1000 {
+				if _, running := <-turns.next; !running {
+					t.Fatalf("turns ended after %d, want 1000", i)
+				}
+			}
+		})
 	})
 }

@@ -106,10 +106,10 @@ func soakOnce(ctx context.Context, t *testing.T, address string, n, i int, r *ra
 		bounded, cancel := context.WithTimeout(ctx, time.Duration(20+r.IntN(200))*time.Millisecond)
 		lock, err := c.Acquire(bounded, name, client.TTL(time.Duration(200+r.IntN(1000))*time.Millisecond))
 		cancel()
-		done.Add(1)
 		if err != nil {
 			continue // timed out
 		}
+		done.Add(1)
 		switch r.IntN(8) {
 		case 0:
 			c.Admin().Grant(ctx, 300*time.Millisecond) // left to expire

@@ -390,7 +390,10 @@ func TestTerminalCommandIgnoresSuspend(t *testing.T) {
 	x.press(ctrlZ)
 	x.press("words\n")
 	x.await(`got:words:`)
-	x.await(`ready\$ `)
+	x.command("echo status:$?")
+	if status := x.await(`status:(\d+)\r`); status != "0" {
+		t.Errorf("the shell reports status %s, want 0 from a run that was never stopped", status)
+	}
 }
 
 // TestTerminalComesBack checks that the enclosing script regains the terminal after run kills an
