@@ -1,7 +1,9 @@
 package explore
 
 import (
+	"flag"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -41,5 +43,16 @@ func TestSeedCanBeReplayed(t *testing.T) {
 	set(t, only, 42)
 	if got := slices.Collect(Seeds(t, 3)); !slices.Equal(got, []uint64{42}) {
 		t.Errorf("seeds %d", got)
+	}
+}
+
+func TestReplayRepeatsTheTestsFlags(t *testing.T) {
+	set(t, &flag.CommandLine, flag.NewFlagSet("", flag.PanicOnError))
+	for _, name := range []string{"explore", "program", "test.v", "unset"} {
+		flag.String(name, "", "")
+	}
+	flag.CommandLine.Parse([]string{"-explore=1m", "-program=node a.mjs", "-test.v=true"})
+	if got, want := Command(t, 42), "-args -seed 42 -program='node a.mjs'"; !strings.HasSuffix(got, want) {
+		t.Errorf("command = %q, want the suffix %q", got, want)
 	}
 }
