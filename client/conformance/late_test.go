@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -37,6 +38,8 @@ func grpcRequest(kind string, m proto.Message) request {
 type lateResponses struct {
 	mu      sync.Mutex
 	pending []*lateResponse // not delivered yet, oldest first
+
+	delay func(request) time.Duration // if set, it selects the responses instead of a script
 }
 
 // lateResponse is the next successful response to a matching request.
@@ -70,10 +73,22 @@ func (ls *lateResponses) add(kinds, name string) {
 	})
 }
 
+// delayEach withholds every response for the time that delay returns, which may be 0.
+func (ls *lateResponses) delayEach(delay func(request) time.Duration) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	ls.delay = delay
+}
+
 // take is called for every successful response. It returns nil unless that one is to be withheld.
 func (ls *lateResponses) take(r request) *lateResponse {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
+	if ls.delay != nil {
+		l := &lateResponse{delivered: make(chan struct{})}
+		time.AfterFunc(ls.delay(r), func() { close(l.delivered) })
+		return l
+	}
 	for _, l := range ls.pending {
 		if !l.taken && l.matches(r) {
 			l.taken = true

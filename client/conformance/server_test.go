@@ -366,6 +366,10 @@ func (c *call) forwardResponses() error {
 // Messages without a fault keep their order.
 func (c *call) forwardBatch(batch *pb.MultiplexResponse) {
 	var faulty []string
+	pushed := &pb.MultiplexResponse{Losses: batch.GetLosses(), Recalls: batch.GetRecalls()}
+	if proto.Size(pushed) > 0 && c.withhold(request{kind: "push"}, pushed) {
+		batch.Losses, batch.Recalls = nil, nil
+	}
 	answers := batch.GetAnswers()
 	batch.Answers = nil
 	for _, a := range answers {
@@ -373,7 +377,7 @@ func (c *call) forwardBatch(batch *pb.MultiplexResponse) {
 		r := c.requests[a.GetId()]
 		delete(c.requests, a.GetId())
 		c.mu.Unlock()
-		if a.GetFailure() == nil && c.withhold(r, a) {
+		if a.GetFailure() == nil && c.withhold(r, &pb.MultiplexResponse{Answers: []*pb.Answer{a}}) {
 			continue
 		}
 		f := c.faultOf(r.kind)
@@ -396,15 +400,15 @@ func (c *call) forwardBatch(batch *pb.MultiplexResponse) {
 	}()
 }
 
-// withhold reports whether an answer is a late response, and if so sends it when it is due.
-func (c *call) withhold(r request, a *pb.Answer) bool {
+// withhold reports whether a response is late, and if so sends it when it is due.
+func (c *call) withhold(r request, response *pb.MultiplexResponse) bool {
 	late := c.late.take(r)
 	if late == nil {
 		return false
 	}
 	go func() {
 		late.wait(c.in.Context())
-		c.send(&pb.MultiplexResponse{Answers: []*pb.Answer{a}})
+		c.send(response)
 	}()
 	return true
 }
