@@ -1263,7 +1263,7 @@ def relay(endpoint: str) -> Iterator[Tuple[str, Callable[[int], None]]]:
 def test_idle_holder_fails_over(kind: str, how: int, distlock_server: str) -> None:
     """An idle holder makes no other call that would switch endpoints."""
 
-    def renew(lock: core.Hold, send_signal: Callable[[int], None]) -> None:
+    def renew(lock: distlock.Hold, send_signal: Callable[[int], None]) -> None:
         send_signal(how)
         before = lock._lease.sent
         for _ in range(10):  # on a busy machine the next server may also time out

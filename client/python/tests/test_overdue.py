@@ -10,7 +10,7 @@ import pytest
 from test_levels import Stub
 
 import distlock
-from distlock import core, thread
+from distlock import core, leases, thread
 from distlock.clock import now
 from distlock.proto import v1_pb2 as pb
 
@@ -90,7 +90,8 @@ class Scene(Stub):
 @pytest.fixture
 def scene(monkeypatch: pytest.MonkeyPatch) -> Iterator[Scene]:
     scene, start = Scene(), int(now()) + 10_000  # ahead of the real clock, so that no call times out
-    monkeypatch.setattr(core, "now", lambda: start + scene.time)
+    for module in core, leases:
+        monkeypatch.setattr(module, "now", lambda: start + scene.time)
     monkeypatch.setattr(thread, "FAST_PATH_TIMEOUT", 60)
     with scene.serve() as endpoint, distlock.Client(endpoint, on_warning=scene.warnings.append) as scene.client:
         scene.client.recall("a")  # fetches the server's level, so that an acquisition needs only one attempt

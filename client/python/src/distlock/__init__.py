@@ -2,7 +2,6 @@
 
 from .aio import AsyncClient, AsyncHeldLock, AsyncLease, AsyncLockRequest
 from .client import Client, HeldLock, Lease, LockRequest
-from .core import Hold, LateRenewal, NearlyOverdue, Recall, Replace
 from .errors import (
     ClosedError,
     DeadlockError,
@@ -27,6 +26,7 @@ from .errors import (
 from .exceptions import AlreadyAcquiredError, AlreadyExistsError, NotFoundError, UnreleasableError
 from .history import History, HistoryEntry, HistoryGap, HistoryHolder
 from .httppass import RequestPass, refusal
+from .leases import Hold, LateRenewal, NearlyOverdue, Recall, Replace
 from .models import Lock
 from .original import Distlock, DistlockAsync
 from .redisguard import RedisGuard

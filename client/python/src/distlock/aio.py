@@ -5,9 +5,10 @@ from types import TracebackType
 from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, Optional, Tuple, Type, TypeVar
 
 from .blocks import Blocks
-from .core import Acquisition, Core, Hold, LeaseState, Wanted, log_deposed
+from .core import Acquisition, Core, log_deposed
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
+from .leases import Hold, LeaseState, Wanted
 from .locks import BaseClient, BaseLease
 from .proto import v1_pb2 as pb
 from .thread import loop

@@ -7,9 +7,10 @@ from types import TracebackType
 from typing import Any, AsyncIterator, Callable, Dict, Iterator, Optional, Type, TypeVar
 
 from .blocks import Blocks
-from .core import Acquisition, Core, Hold, LeaseState, Wanted, log_deposed
+from .core import Acquisition, Core, log_deposed
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
+from .leases import Hold, LeaseState, Wanted
 from .locks import BaseClient, BaseLease
 from .original import Distlock as Distlock, DistlockAsync as DistlockAsync  # the original Python tool's import path
 from .proto import v1_pb2 as pb

@@ -3,7 +3,8 @@
 from typing import Callable, Dict, Generic, Optional, TypeVar
 
 from . import validate
-from .core import VALUE, Core, Hold, LeaseState, LateRenewal, Replace, Wanted
+from .core import VALUE, Core
+from .leases import Hold, LateRenewal, LeaseState, Replace, Wanted
 from .proto import v1_pb2 as pb
 from .servers import TLS
 
