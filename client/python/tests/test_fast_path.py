@@ -5,7 +5,6 @@ import contextlib
 import pathlib
 import signal
 import threading
-import time
 from typing import Any, Callable, Dict, Iterator, List
 
 import grpc

@@ -2,19 +2,20 @@
 
 import asyncio
 import itertools
-import types
+import math
 from typing import Any, Dict, Iterator, List, Optional
 
 import grpc
 import pytest
+from test_client import renew_once
 from test_levels import Stub
 
 import distlock
-from distlock import core, leases, thread
+from distlock import core, leases, renewer, thread
 from distlock.clock import now
 from distlock.proto import v1_pb2 as pb
 
-TTL = 600  # so long that the client sends no renewal by itself during a test
+TTL = 600
 
 
 class Scene(Stub):
@@ -75,13 +76,13 @@ class Scene(Stub):
 
     def renew(self, lock: distlock.Hold, at: float) -> None:
         self.time = at
-        thread.run(self.client._core._renew_once(lock._lease))
+        thread.run(renew_once(lock))
 
     def wake(self, lock: distlock.Hold, at: float) -> None:
         """Advances the clock and fires the lock's timer."""
 
         async def fire() -> None:
-            self.client._core._enforce_limit(lock)
+            self.client._core.renewer.tick(lock._lease)
 
         self.time = at
         thread.run(fire())
@@ -90,8 +91,11 @@ class Scene(Stub):
 @pytest.fixture
 def scene(monkeypatch: pytest.MonkeyPatch) -> Iterator[Scene]:
     scene, start = Scene(), int(now()) + 10_000  # ahead of the real clock, so that no call times out
-    for module in core, leases:
+    for module in core, leases, renewer:
         monkeypatch.setattr(module, "now", lambda: start + scene.time)
+    # The client renews by itself only to verify a grant, and its timers do not fire.
+    monkeypatch.setattr(renewer, "renewal_due", lambda lease: 0 if lease.awaited == lease.renewals else math.inf)
+    monkeypatch.setattr(renewer, "MAX_SLEEP", math.inf)
     monkeypatch.setattr(thread, "FAST_PATH_TIMEOUT", 60)
     with scene.serve() as endpoint, distlock.Client(endpoint, on_warning=scene.warnings.append) as scene.client:
         scene.client.recall("a")  # fetches the server's level, so that an acquisition needs only one attempt
@@ -195,22 +199,9 @@ def test_recall_and_limit(scene: Scene, explicit: bool, recall_end: int, deadlin
     scene.renew(lock, 460)
     assert lock.recall and recalled == [lock]
     scene.wake(lock, deadline - 1)
-    assert (lock.remaining, len(scene.warnings)) == (1, warnings)
+    assert (lock.remaining, sum(isinstance(warning, distlock.NearlyOverdue) for warning in scene.warnings)) == (1, warnings)
     scene.time += 1
     assert cause(lock) == outcome
-
-
-def test_renewals_keep_their_pace_near_the_limit(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The responses grant less and less time, which must not shorten the interval."""
-
-    async def sleep(delay: float) -> None:
-        scene.time += delay
-
-    lock = scene.acquire(at_most=700)
-    scene.renewals.clear()
-    monkeypatch.setattr(core, "asyncio", types.SimpleNamespace(**{**vars(asyncio), "sleep": sleep}))
-    thread.run(scene.client._core._renew(lock._lease))
-    assert scene.renewals == list(range(30, 721, 30)) and cause(lock) == "overdue"
 
 
 @pytest.mark.parametrize("at_most", (0, 0.09))

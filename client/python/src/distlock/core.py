@@ -1,7 +1,7 @@
-"""The client logic that the threaded and asyncio APIs share: acquire, renew, detect loss, release.
+"""The client logic that the threaded and asyncio APIs share: acquire, watch, release.
 
 Everything here runs in the background thread (see thread.py), as coroutines that never wait for
-each other's locks. Other threads only read state, through Hold. The two main exceptions are
+each other's locks. Other threads only look at leases and holds (see leases.py). The exceptions are
 Acquisition.try_fast and Core.release_fast, which other threads call: most locks are uncontended,
 and these acquire and release them without a coroutine.
 """
@@ -39,13 +39,13 @@ from .errors import (
     from_rpc_error,
     is_definite,
 )
-from .leases import Hold, HoldLimit, LateRenewal, LeaseState, NearlyOverdue, Recall, Replace, Wanted, local_deadline, loss_error, lost, seconds
+from .leases import Hold, HoldLimit, LateRenewal, LeaseState, Replace, Wanted, lost, seconds
 from .proto import v1_pb2 as pb
+from .renewer import Renewer
 from .servers import FOREVER, MAX_ATTEMPT, TLS, Cluster, Sent, Servers, rng
 from .thread import prepare_grpc, call_fast, started, loop, run
 
 DEFAULT_TTL = 30.0
-MAX_RENEW_INTERVAL = 30.0  # seconds, for any TTL, because only a renewal reports a recall or a loss
 CLOSE_TIMEOUT = 2.0  # seconds that close waits for a server
 HANDOVER_GRACE = 2.0  # seconds that a handover waits for a disconnected waiter
 MAX_ABANDON = 4096  # request IDs per message
@@ -89,9 +89,8 @@ class Core:
         self.servers = Servers(endpoints, tls, token_file)
         self.owner = owner or f"{socket.gethostname()}:{os.getpid()}"
         self.timeout = validate.seconds("timeout", timeout, positive=True)
-        self._on_warning = on_warning
+        self.renewer = Renewer(self, on_warning)
         self.servers.replaced = self._on_cluster_change
-        self._leases: Set[LeaseState] = set()  # includes leases requested on the fast path
         self._acquiring: Set["asyncio.Task[Any]"] = set()
         self._work: Set["asyncio.Task[Any]"] = set()  # background tasks
         self._cleanups: Set["asyncio.Task[Any]"] = set()  # cleanup requests that are still being retried
@@ -123,9 +122,9 @@ class Core:
 
         return end
 
-    def spawn(self, work: Coroutine[Any, Any, Any]) -> None:
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
         """Starts background work without waiting for it."""
-        self._spawn(self._work, work)
+        return self._spawn(self._work, work)
 
     def own(self) -> None:
         """Raises ClosedError if the client is closed, or if this process is a forked child."""
@@ -204,7 +203,7 @@ class Core:
     async def _listen(self, prefix: str, from_revision: int) -> AsyncIterator[pb.WatchResponse]:
         """Yields the responses of one Watch call until the server closes the stream."""
         self.own()
-        self._start_probe()
+        self.start_probe()
         cluster = self.servers.cluster
         call = self.servers.method(pb.WatchRequest)(pb.WatchRequest(prefix=prefix, from_revision=from_revision), metadata=self.servers.headers(pb.WatchRequest))
         channel = self.servers.channel
@@ -287,46 +286,25 @@ class Core:
         try:
             if lease:
                 lease.check()
-            self._start_probe(ttl)
+            self.start_probe(ttl)
             if wanted.replace:
                 await self._record_replaced(request, attempts.deadline)
             if not lease and wanted.wait != 0:
                 stop_renewing = self._spawn_after(ttl / 3, lambda: self._renew_waiter(attempts, ttl))
             while True:
                 try:
-                    response = await attempts.run()
-                    granted = now()
-                    # A maximum hold time counts from the request until a renewal reports it, so a wait would use it up.
-                    renew = 0 < seconds(response.hold_at_most) < 20 * (granted - attempts.started)
-                    under = lease or await self._adopt_lease(response, attempts, ttl, renew)
-                    if lease and renew:
-                        self._apply_renewal(lease, *await self._renew_now(lease, attempts.deadline))
-                    under.check()
-                    break
+                    return await self._accept(await attempts.run(), attempts, wanted, make)
                 except (LeaseGoneError, LostError):  # for example, this process was stopped for longer than the TTL
                     if lease:
                         raise
+                    if attempts.granted:
+                        self.clean_up(pb.AbandonRequest(request_id=request.request_id), None, now() + ttl)
                     attempts.assign_id()
-            hold = make(self, under, wanted, response)
-            if hold.at_most:
-                hold._limit = HoldLimit(hold.at_most, under.ttl, attempts.started, granted)
-                hold._limit.update(under, under.recalls.get(hold.token))
-                if lease:  # the hold may have ended while its grant was in flight
-                    for loss in lease.lost:
-                        if loss.token == hold.token:
-                            raise loss_error(hold, loss)
-                    hold.check()
-            under.holds.append(hold)
-            self._apply_recall(hold)
-            self._enforce_limit(hold)
-            return hold
         except BaseException as e:
-            # A retry can be rejected for its credentials or arguments while the first attempt is still queued.
-            may_be_queued = request.attempt > 1 and isinstance(e, (DeniedError, InvalidError, UnauthenticatedError))
-            if is_definite(e) and not may_be_queued:
+            if attempts.may_remain(e):
+                self.clean_up(pb.AbandonRequest(request_id=request.request_id, lease_id=request.lease_id), lease, now() + ttl)
+            if is_definite(e):
                 raise
-            if not getattr(e, "_unsent", False):
-                self._clean_up(pb.AbandonRequest(request_id=request.request_id, lease_id=request.lease_id), lease, now() + ttl)
             if self.closed:
                 raise ClosedError("the client is closed") from None
             if lease:
@@ -342,35 +320,52 @@ class Core:
                 last.cancel()
             if replaces:
                 replaces.cancel()
-            if lease and request.request_id in lease.open:
-                lease.open.remove(request.request_id)
+            if lease:
+                lease.open.discard(request.request_id)
 
-    async def _adopt_lease(self, response: pb.Hold, attempts: "Attempts", ttl: float, renew: bool) -> LeaseState:
-        """Starts renewing the implicit lease that came with a grant. renew forces an immediate renewal."""
-        lease = LeaseState(attempts.cluster, response.lease_id, ttl, attempts.sent, attempts.request.request_id)
-        if renew or attempts.request.attempt > 1 or now() - attempts.sent > ttl / 4:
-            # After a retry or a wait, only a renewal establishes when the server's TTL started.
-            sent, result = await self._renew_now(lease, attempts.deadline)
-            if result.HasField("problem"):
-                raise lost(f'lock "{response.locks[0].name}"', result.problem)
-            lease.renewed(sent, seconds(result.ttl), result.recalls)
-        if lease.cluster is not self.servers.cluster:  # the cluster changed after the response arrived
-            self._clean_up(pb.AbandonRequest(request_id=lease.request_id), None, now() + ttl)
-            raise LostError(f"lease {lease.id}", "expired")
-        self.keep_alive(lease)
-        return lease
+    async def _accept(self, response: pb.Hold, attempts: "Attempts", wanted: Wanted, make: Callable[..., Hold]) -> Hold:
+        """Turns a grant into a hold, and verifies it first if it is doubtful.
 
-    async def _renew_now(self, lease: LeaseState, deadline: float) -> Tuple[float, Any]:
-        """Retries a renewal until the deadline. Returns when its last attempt was sent, and its result."""
-        sent = 0.0
+        If this fails, the client has forgotten the hold, and the caller must abandon the request.
+        """
+        doubtful, lease = attempts.is_doubtful(response), attempts.lease
+        if not lease:
+            if attempts.cluster is not self.servers.cluster:  # the cluster changed after the response arrived
+                raise LostError(f"lease {response.lease_id}", "expired")
+            lease = LeaseState(self, attempts.cluster, response.lease_id, attempts.ttl, attempts.sent, attempts.request.request_id, doubtful)
+            self.renewer.keep_alive(lease)
+        hold = make(self, lease, wanted, response)
+        if hold.at_most:
+            hold._limit = HoldLimit(hold.at_most, lease.ttl, attempts.started, now())
+        self.renewer.join(hold, attempts.lease_deadline)
+        try:
+            if doubtful:
+                await self._verify(hold, attempts)
+            self.renewer.reveal(hold)
+        except BaseException:
+            self.renewer.end_hold(hold, ReleasedError("the acquisition was abandoned"))
+            raise
+        return hold
 
-        def request() -> pb.KeepAliveRequest:
-            nonlocal sent
-            sent = lease.last_attempt = now()
-            return pb.KeepAliveRequest(lease_ids=[lease.id], recalls=True)
+    async def _verify(self, hold: Hold, attempts: "Attempts") -> None:
+        """Waits until any end of a hidden hold, up to a time after its grant arrived, is known."""
+        lease, known = hold._lease, attempts.lease_losses
+        try:
+            await self.renewer.confirm(lease, attempts.deadline)
+        except DistlockError as e:
+            raise hold._ended or e from None
+        while not hold._ended and lease.has_unlisted_losses(known):
+            known = lease.losses
+            if not await attempts.repeat():
+                raise await self._find_cause(hold, attempts.deadline)
 
-        response = await self.servers.call(request, deadline, cluster=lease.cluster)
-        return sent, response.results[0]
+    async def _find_cause(self, hold: Hold, deadline: float) -> LostError:
+        """Returns why a hold has ended. Unlike a read, a release needs no further permission."""
+        try:
+            await self.servers.call(hold._release_request, deadline, cluster=hold._lease.cluster)
+        except (NotHeldError, LeaseGoneError) as e:
+            return lost(f'lock "{hold.name}"', e.problem)
+        return LostError(f'lock "{hold.name}"', "released")
 
     async def _renew_waiter(self, attempts: "Attempts", ttl: float) -> None:
         """Renews a queued request's lease, so that its queue position survives a lost connection."""
@@ -413,7 +408,6 @@ class Core:
                     return
             except DistlockError as e:
                 if is_definite(e) and not isinstance(e, LeaseGoneError):  # after LeaseGoneError the request queues again
-                    self._clean_up(pb.AbandonRequest(request_id=attempts.request.request_id), None, now() + attempts.ttl)
                     attempts.fail(e)
                     return
             await asyncio.sleep(0.02)
@@ -462,66 +456,24 @@ class Core:
             id = (await self.call(request)).lease_id
             if cluster is self.servers.cluster:
                 break  # otherwise either cluster may have granted it; a retry returns the same lease
-        lease = LeaseState(cluster, id, ttl, sent)
-        self.keep_alive(lease)
+        self.own()
+        doubtful = now() - sent > ttl / 4
+        lease = LeaseState(self, cluster, id, ttl, sent, doubtful=doubtful)
+        self.renewer.keep_alive(lease)
+        try:
+            if doubtful:
+                await self.renewer.confirm(lease, now() + self.timeout)
+        except BaseException:
+            self.renewer.end(lease, ReleasedError("the lease was abandoned"))  # it has no holds, so it can just expire
+            raise
         return lease
 
-    def keep_alive(self, lease: LeaseState) -> None:
-        """Renews a lease until it ends, and reports its loss by the deadline."""
-        self._leases.add(lease)
-        self._start_probe(lease.ttl)
-        lease.stop_renewing = self._spawn_after(0 if lease.recalls else min(lease.ttl / 12, MAX_RENEW_INTERVAL), lambda: self._maintain(lease))
-
-    def _start_probe(self, ttl: float = FOREVER) -> None:
+    def start_probe(self, ttl: float = FOREVER) -> None:
         """Starts the liveness probe. Call it before there is a lock to lose or an event to miss."""
         if not self._probing:
             self._probing = True
             self._spawn(self._work, self.servers.probe())
         self.servers.shortest_ttl = min(self.servers.shortest_ttl, ttl)
-
-    async def _maintain(self, lease: LeaseState) -> None:
-        await asyncio.gather(self._renew(lease), self._enforce_deadlines(lease))
-
-    async def _renew(self, lease: LeaseState) -> None:
-        """Renews a lease every third of its TTL, at least every 30 seconds, and faster after a
-        failure.
-
-        A pending attempt does not delay the next one, and still counts if it succeeds later. Two
-        attempts in a row can be lost and the third is still sent at half of the TTL.
-        """
-        while not lease.ended:
-            await asyncio.sleep(max(lease.sent + min(lease.ttl / 3, MAX_RENEW_INTERVAL) - now(), 0))
-            if not lease.ended:
-                attempt = self._spawn(self._work, self._renew_once(lease))
-                await asyncio.wait({attempt}, timeout=lease.ttl / 12)
-            if lease.error:
-                await asyncio.sleep(min(lease.ttl / 20, 0.5))
-
-    async def _renew_once(self, lease: LeaseState) -> None:
-        sent = lease.last_attempt = now()
-        try:
-            response = await self.servers.call_once(pb.KeepAliveRequest(lease_ids=[lease.id], recalls=True), min(MAX_ATTEMPT, lease.ttl), lease.cluster)
-        except DistlockError as e:
-            lease.error = e
-            return
-        self.servers.observe_cluster(lease.cluster, response.cluster_id)
-        self._apply_renewal(lease, sent, response.results[0])
-
-    def _apply_renewal(self, lease: LeaseState, sent: float, result: Any) -> None:
-        if lease.ended or sent < lease.sent:
-            return
-        if result.HasField("problem"):
-            self.end(lease, lost(f"lease {lease.id}", result.problem))
-            return
-        lease.error = None
-        lease.renewed(sent, seconds(result.ttl), result.recalls, result.lost)
-        for hold in lease.holds:
-            self._apply_recall(hold)
-            if hold._limit and now() < hold._limit.deadline:  # a late response must not revive the hold
-                hold._limit.update(lease, lease.recalls.get(hold.token))
-        self._apply_losses(lease, result)
-        for hold in list(lease.holds):
-            self._enforce_limit(hold)
 
     def _on_cluster_change(self) -> None:
         """Ends all leases when a different cluster responds.
@@ -529,101 +481,8 @@ class Core:
         In that cluster the same IDs belong to other clients' leases, which must not be renewed or
         revoked.
         """
-        for lease in list(self._leases):
-            self.end(lease, LostError(f"lease {lease.id}", "expired"))
-
-    async def _enforce_deadlines(self, lease: LeaseState) -> None:
-        """Warns when half of the TTL has passed, and ends leases and holds at their deadlines."""
-        warned = 0.0
-        while not lease.ended:
-            at = now()
-            half = lease.sent + lease.ttl / 2
-            if at >= lease.deadline:
-                self.end(lease, lease.unreachable(f"lease {lease.id}"))
-                return
-            if at >= half and warned != lease.sent:
-                warned = lease.sent
-                notify(self._on_warning, LateRenewal([n for h in lease.holds for n in h.names], lease.deadline - at, lease.error))
-            for hold in [h for h in lease.holds if h._recall_deadline <= at]:
-                self._end_hold(hold, hold._deadline_error())
-            times = [lease.deadline, *(h._recall_deadline for h in lease.holds)] + ([half] if at < half else [])
-            # Wake up often, because timers do not advance while the machine is suspended.
-            await asyncio.sleep(min(max(min(times) - at, 0.001), 1))
-
-    def _enforce_limit(self, hold: Hold) -> None:
-        """Warns of a hold's maximum hold time, and ends the hold at its deadline. It reschedules itself."""
-        limit = hold._limit
-        if limit and limit.timer:
-            limit.timer.cancel()
-        if not limit or hold._ended or limit.deadline == FOREVER:
-            return
-        left = limit.deadline - now()
-        if left <= limit.notice and not limit.warned:
-            limit.warned = True
-            notify(self._on_warning, NearlyOverdue(list(hold.names), hold.remaining, None))
-        if left <= 0:
-            self._end_hold(hold, hold._deadline_error())
-            return
-        wake = limit.deadline - (0 if limit.warned else limit.notice)
-        limit.timer = asyncio.get_running_loop().call_later(min(wake - now(), 1), self._enforce_limit, hold)  # often, as in _enforce_deadlines
-
-    def _apply_recall(self, hold: Hold) -> None:
-        recall = hold._lease.recalls.get(hold.token)
-        if recall is None or recall.hold_limit:
-            return
-        known, hold._recall_revision = hold._recall_revision, recall.revision
-        hold.recall = Recall(recall.by, recall.reason, recall.to_lease_id)
-        hold._recall_deadline = local_deadline(hold._lease.sent, seconds(recall.remaining))
-        if known != recall.revision:
-            notify(hold._on_recall, hold)
-        if not known and hold._stop_on_recall:
-            notify(hold._stop, hold)
-
-    def _apply_losses(self, lease: LeaseState, result: Any) -> None:
-        """Ends the holds that were lost while their lease stayed alive."""
-        by_token = {hold.token: hold for hold in lease.holds}
-        for loss in result.lost:
-            if loss.token in by_token:
-                self._end_hold(by_token[loss.token], loss_error(by_token[loss.token], loss))
-        if result.lost_count - lease.losses > len(result.lost):
-            self._spawn(self._work, self._check_holds(lease))
-        lease.losses = result.lost_count
-
-    async def _check_holds(self, lease: LeaseState) -> None:
-        """Checks the token of every hold. It is needed when more were lost than the server listed."""
-        for hold in list(lease.holds):
-            try:
-                live = await self.check_token(hold.name, hold.token)
-            except DistlockError:
-                lease.losses = 0  # the next renewal reports them again
-                return
-            if not live:
-                self._end_hold(hold, LostError(f'lock "{hold.name}"', "force-released"))
-
-    def end(self, lease: LeaseState, error: DistlockError) -> None:
-        """Ends a lease and all locks under it."""
-        if lease.ended:
-            return
-        lease.ended = error
-        lease.stop_renewing()
-        self._leases.discard(lease)
-        for task in lease.acquiring:
-            task.cancel()
-        for hold in list(lease.holds):
-            own = error
-            if isinstance(error, LostError):
-                own = hold._deadline_error() if error.cause == "unreachable" else LostError(f'lock "{hold.name}"', error.cause, error.by, error.why)
-            self._end_hold(hold, own)
-
-    def _end_hold(self, hold: Hold, error: DistlockError) -> None:
-        if hold._ended:
-            return
-        hold._ended = error
-        hold._lease.holds.remove(hold)
-        if isinstance(error, LostError):
-            notify(hold._on_lost, hold)
-        if isinstance(error, LostError) or self.closed:
-            notify(hold._stop, hold)
+        for lease in list(self.renewer.leases):
+            self.renewer.end(lease, LostError(f"lease {lease.id}", "expired"))
 
     # Metadata.
 
@@ -651,7 +510,7 @@ class Core:
                 revision = (await self.call(request, cluster=hold._lease.cluster)).revision
             except (NotHeldError, LeaseGoneError) as e:
                 gone = lost(f'lock "{hold.name}"', e.problem)
-                self._end_hold(hold, gone)
+                self.renewer.end_hold(hold, gone)
                 raise gone from None
             except DistlockError as e:
                 if e.reason != "REVISION_DISAGREES" or e.problem.revision == replaces:
@@ -659,6 +518,8 @@ class Core:
                 hold._revision = e.problem.revision  # an abandoned call was applied first
                 continue
             hold._revision, hold._metadata = revision, metadata
+            if hold.lost:  # while the response was in flight
+                raise hold.lost
             return
 
     # Releasing.
@@ -669,12 +530,11 @@ class Core:
         def send() -> Any:
             if hold._ended or hold.lost:
                 return None
-            request = pb.ReleaseRequest(lease_id=hold.lease_id, name=hold.name, token=hold.token)
             try:
-                hold._releasing = self.servers.send(request, min(MAX_ATTEMPT, max(deadline - now(), 0.001)), hold._lease.cluster)
+                hold._releasing = self.servers.send(hold._release_request(), min(MAX_ATTEMPT, max(deadline - now(), 0.001)), hold._lease.cluster)
             except DistlockError:  # such as a briefly missing token file; release retries
                 return None
-            self.end(hold._lease, ReleasedError("the lock has been released"))
+            self.renewer.end(hold._lease, ReleasedError("the lock has been released"))
             return hold._releasing.call
 
         try:
@@ -715,21 +575,17 @@ class Core:
         hold.own()
         self._delay_close()
         deadline = now() + self._seconds(timeout)
-        request = pb.ReleaseRequest(lease_id=hold.lease_id, name=hold.name, token=hold.token, to_lease_id=to_lease_id)
+        request = hold._release_request(to_lease_id)
         before, lease, own = hold.lost, hold._lease, not hold._request.lease_id
         sent, hold._releasing = hold._releasing, None
         if isinstance(hold._ended, ReleasedError) and not sent:  # possibly by close
             if to_lease_id:
                 raise hold._ended
             return
-        self._end_hold(hold, ReleasedError("the lock has been released"))
-        if own:
-            self.end(lease, ReleasedError("the lock has been released"))
-        else:
-            request.request_id = hold._request.request_id
+        self.renewer.end_hold(hold, ReleasedError("the lock has been released"))
         if before:  # already lost, so do not wait for a server that may be down
             if not self.closed:
-                self._clean_up(request, None if own else lease, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
+                self.clean_up(request, None if own else lease, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
             raise before
         try:
             if sent or not self.closed:
@@ -738,13 +594,13 @@ class Core:
             raise lost(f'lock "{hold.name}"', e.problem) from None
         except (DistlockError, asyncio.CancelledError) as e:
             if not is_definite(e):
-                self._clean_up(request, None if own else lease, lease.last_attempt + lease.ttl, lease.cluster)
+                self.clean_up(request, None if own else lease, lease.last_attempt + lease.ttl, lease.cluster)
             raise
 
     def abandon(self, lease: LeaseState) -> None:
         """Abandons a request with an implicit lease, and releases the lock if it was granted."""
-        self.end(lease, ReleasedError("the acquisition was abandoned"))
-        self._clean_up(pb.AbandonRequest(request_id=lease.request_id), None, now() + lease.ttl)
+        self.renewer.end(lease, ReleasedError("the acquisition was abandoned"))
+        self.clean_up(pb.AbandonRequest(request_id=lease.request_id), None, now() + lease.ttl)
 
     async def give_back(self, hold: Hold) -> None:
         """Hands a lock over if a recall named a successor, and otherwise releases it.
@@ -781,7 +637,7 @@ class Core:
         if rejection:
             raise rejection
 
-    def _clean_up(self, request: Any, lease: Optional[LeaseState], deadline: float, cluster: Optional[Cluster] = None) -> None:
+    def clean_up(self, request: Any, lease: Optional[LeaseState], deadline: float, cluster: Optional[Cluster] = None) -> "asyncio.Task[None]":
         """Retries a cleanup request in the background until the server responds or the lease has
         expired.
         """
@@ -797,17 +653,17 @@ class Core:
                         return
                 await asyncio.sleep(0.1)
 
-        self._spawn(self._cleanups, retry_until_done())
+        return self._spawn(self._cleanups, retry_until_done())
 
     async def revoke(self, lease: LeaseState) -> None:
         """Revokes a lease and releases every lock held under it."""
         self._delay_close()
-        gone = isinstance(lease.ended, LostError) or now() >= lease.deadline
-        self.end(lease, ReleasedError("the lease has been revoked"))
+        gone = isinstance(lease.settle(now()), LostError)
+        self.renewer.end(lease, ReleasedError("the lease has been revoked"))
         self.own()
         request = pb.AbandonRequest(lease_id=lease.id, end_lease=True)
         if gone:  # as in release
-            self._clean_up(request, None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
+            self.clean_up(request, None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
             return
         try:
             await self.call(request, cluster=lease.cluster)
@@ -815,7 +671,7 @@ class Core:
             pass
         except (DistlockError, asyncio.CancelledError) as e:
             if not is_definite(e):
-                self._clean_up(request, None, lease.last_attempt + lease.ttl, lease.cluster)
+                self.clean_up(request, None, lease.last_attempt + lease.ttl, lease.cluster)
             raise
 
     async def close(self) -> None:
@@ -834,14 +690,14 @@ class Core:
         self.closed = True
         for task in list(self._acquiring):
             task.cancel()
-        leases = list(self._leases)
+        leases = list(self.renewer.leases)
         for lease in leases:
-            self.end(lease, ReleasedError("the client was closed"))
+            self.renewer.end(lease, ReleasedError("the client was closed"))
             if not lease.request_id:
-                self._clean_up(pb.AbandonRequest(lease_id=lease.id, end_lease=True), None, now(), lease.cluster)
+                self.clean_up(pb.AbandonRequest(lease_id=lease.id, end_lease=True), None, now(), lease.cluster)
         own = [lease.request_id for lease in leases if lease.request_id]
         for i in range(0, len(own), MAX_ABANDON):
-            self._clean_up(pb.AbandonRequest(request_ids=own[i : i + MAX_ABANDON]), None, now())
+            self.clean_up(pb.AbandonRequest(request_ids=own[i : i + MAX_ABANDON]), None, now())
 
     async def _close(self) -> None:
         if self._acquiring:
@@ -863,7 +719,7 @@ class Attempts:
         self.cluster = core.servers.cluster  # the cluster that it was sent to
         self._servers = core.servers
         self._wait = wanted.wait
-        self._lease = lease
+        self.lease = lease
         self.deadline = FOREVER if wanted.wait is None else self.sent + (wanted.wait or core.timeout)
         self.early = min((wanted.wait or 0) / 10, 0.2)  # seconds by which the server times out first, so that it can report the holder
         self._attempt_timeout = MAX_ATTEMPT if wanted.wait == 0 else FOREVER
@@ -881,15 +737,47 @@ class Attempts:
         """Assigns a new request ID: the lease's next sequence number, or a random one without a lease."""
         self.request.attempt = 0
         self.started = now()  # no attempt with this ID was sent earlier
-        lease = self._lease
+        self.granted = False
+        lease = self.lease
+        # Later renewals say nothing about a grant that has not arrived.
+        self.lease_deadline, self.lease_losses = (lease.deadline, lease.losses) if lease else (FOREVER, 0)
         if lease is None:
             self.request.request_id = rng.randrange(1, 1 << 63)
             return
-        if self.request.request_id in lease.open:
-            lease.open.remove(self.request.request_id)
-        lease.last += 1
-        lease.open.append(lease.last)
-        self.request.lease_id, self.request.request_id, self.request.lowest_open_request_id = lease.id, lease.last, min(lease.open)
+        lease.open.discard(self.request.request_id)
+        self.request.lease_id = lease.id
+        self.request.request_id, self.request.lowest_open_request_id = lease.open_request()
+
+    def is_doubtful(self, grant: pb.Hold) -> bool:
+        """Reports whether a grant may have ended, or may end too soon to be used without a renewal."""
+        lease, at = self.lease, now()
+        if 0 < seconds(grant.hold_at_most) < 16 * (at - self.started):
+            return True  # the limit counts from the request until a renewal reports it
+        if lease is None:  # after a retry or a wait, only a renewal establishes when the server's TTL started
+            return self.request.attempt > 1 or at - self.sent > self.ttl / 4
+        outdated = self.lease_deadline - at < lease.ttl / 2
+        recalled = grant.token in lease.recalls and not lease.recalls[grant.token].hold_limit
+        return outdated or recalled or lease.losses != self.lease_losses
+
+    def may_remain(self, error: BaseException) -> bool:
+        """Reports whether the request may be queued or granted, although it failed with error."""
+        if self.granted or error is self._error:
+            return True
+        if is_definite(error):
+            # A retry can be rejected for its credentials or arguments while the first attempt is still queued.
+            return self.request.attempt > 1 and isinstance(error, (DeniedError, InvalidError, UnauthenticatedError))
+        return not getattr(error, "_unsent", False)
+
+    async def repeat(self) -> bool:
+        """Sends a granted request under an explicit lease again, and reports whether its hold is live."""
+        assert self.lease is not None
+        try:
+            await self._servers.call(self._next, self.deadline, known=True, cluster=self.lease.cluster)
+        except DistlockError as e:
+            if e.reason != "REQUEST_ENDED":
+                raise
+            return False
+        return True
 
     def _next(self) -> pb.AcquireRequest:
         self.sent, self.cluster = now(), self._servers.cluster
@@ -921,7 +809,7 @@ class Attempts:
         known = False
         while not self._error:
             first, self._first = self._first, None
-            call = self._servers.call(self._next, self.deadline, self._attempt_timeout, first, known=known, cluster=self._lease.cluster if self._lease else None)
+            call = self._servers.call(self._next, self.deadline, self._attempt_timeout, first, known=known, cluster=self.lease.cluster if self.lease else None)
             in_flight = self._in_flight = asyncio.get_running_loop().create_task(call)
             try:
                 await asyncio.wait({in_flight})
@@ -933,6 +821,7 @@ class Attempts:
                 continue
             try:
                 hold: pb.Hold = in_flight.result().hold
+                self.granted = True
                 return hold
             except DistlockError as e:
                 if e.reason != "REQUEST_ENDED" or self.request.attempt == 1:
@@ -972,8 +861,8 @@ class Acquisition:
             return None
         lease.id = response.hold.lease_id
         hold = self._make(self._core, lease, self._wanted, response.hold)
-        lease.holds.append(hold)
-        if lease.ended:  # close has just ended it; a later close would find the hold
+        lease.holds[hold.token] = hold
+        if lease.settle(now()):  # close has just ended it, or this thread stalled; a later close would find the hold
             return None
         self._hold = hold
         return hold
@@ -981,12 +870,12 @@ class Acquisition:
     def _send(self) -> Any:
         self._core.own()
         first = self._first = Attempts(self._core, self._wanted, None)
-        self._pending_lease = LeaseState(first.cluster, 0, first.ttl, first.sent, first.request.request_id)
+        self._pending_lease = LeaseState(self._core, first.cluster, 0, first.ttl, first.sent, first.request.request_id)
         try:
             call = first.begin()
         except TransientError:
             return None
-        self._core.keep_alive(self._pending_lease)  # the first renewal is due after the response; until then close can release it
+        self._core.renewer.keep_alive(self._pending_lease)  # the first renewal is due after the response; until then close can release it
         return call
 
     async def acquire(self) -> Hold:
@@ -994,8 +883,12 @@ class Acquisition:
         if self._abandoned:
             raise asyncio.CancelledError
         self._task = asyncio.current_task()
-        if self._pending_lease:
-            self._core.end(self._pending_lease, ReleasedError("the lock was not granted immediately"))
+        self._core.own()
+        if self._pending_lease and self._pending_lease.id:  # granted but lost, and perhaps being revoked
+            self._core.abandon(self._pending_lease)
+            self._first = None
+        elif self._pending_lease:
+            self._core.renewer.end(self._pending_lease, ReleasedError("the lock was not granted immediately"))
         self._hold = await self._core.acquire(self._wanted, self._lease, self._make, self._first)
         return self._hold
 
@@ -1028,14 +921,3 @@ def add_replaced(metadata: MutableMapping[str, str], owners: str) -> None:
     size = sum(len(text.encode()) for entry in ((REPLACED, owners), *metadata.items()) for text in entry)
     if owners and REPLACED not in metadata and size <= MAX_METADATA:
         metadata[REPLACED] = owners
-
-
-def notify(callback: Optional[Callable[[Any], object]], what: Any) -> None:
-    """Runs a user callback and logs any exception, even SystemExit, which would stop the background
-    thread.
-    """
-    try:
-        if callback:
-            callback(what)
-    except BaseException:
-        logging.getLogger("distlock").exception("a callback failed")

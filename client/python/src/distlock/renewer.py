@@ -1,0 +1,280 @@
+"""Renews leases, applies the responses and enforces deadlines, by the rules in docs/api.md.
+
+A grant joins its lease as soon as it arrives, so that every later response applies to it. It stays
+hidden, without callbacks, until the acquisition reveals it:
+
+    join -> confirm (only if the grant is doubtful) -> reveal -> end_hold, or a deadline
+
+Everything here runs in the background thread. Each lease has one timer, and no step visits all of
+a lease's holds, except to end them, to warn about them or to look for unlisted losses.
+"""
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Any, Callable, Optional, Set
+
+from .clock import now
+from .errors import DistlockError, LostError, TransientError, UnavailableError
+from .leases import Hold, LateRenewal, LeaseState, NearlyOverdue, is_unreachable, local_deadline, loss_error, lost, seconds
+from .proto import v1_pb2 as pb
+from .servers import FOREVER, MAX_ATTEMPT
+
+if TYPE_CHECKING:
+    from .core import Core
+
+MAX_RENEW_INTERVAL = 30.0  # seconds, for any TTL, because only a renewal reports a recall or a loss
+MAX_SHARING_DELAY = 0.25  # seconds that doubtful grants wait for a pending renewal, to share the next
+MAX_SLEEP = 1.0  # seconds, because timers do not advance while the machine is suspended
+
+
+class Renewer:
+    """Keeps the leases of one client alive, and reports the loss of their holds."""
+
+    def __init__(self, core: "Core", on_warning: Optional[Callable[[LateRenewal], None]]) -> None:
+        self._core = core
+        self._on_warning = on_warning
+        self.leases: Set[LeaseState] = set()  # includes leases requested on the fast path
+
+    def keep_alive(self, lease: LeaseState) -> None:
+        """Renews a lease until it ends, and reports its loss by the deadline."""
+        self.leases.add(lease)
+        self._core.start_probe(lease.ttl)
+        self._wake_at(lease, lease.sent + min(lease.ttl / 3, MAX_RENEW_INTERVAL))
+
+    # Grants.
+
+    def join(self, hold: Hold, cap: float) -> None:
+        """Adds a hidden hold to its lease. cap limits its deadline until a later renewal vouches for it."""
+        lease = hold._lease
+        hold._hidden, hold._cap, hold._joined = True, cap, lease.renewals
+        lease.holds[hold.token] = lease.unconfirmed[hold.token] = hold
+
+    async def confirm(self, lease: LeaseState, deadline: float) -> None:
+        """Requests a renewal, and waits until one that is sent from now on has been applied."""
+        lease.check()
+        done: "asyncio.Future[None]" = asyncio.get_running_loop().create_future()
+        lease.waiters[done] = lease.awaited = lease.renewals
+        self._wake_at(lease, renewal_due(lease))
+        try:
+            await asyncio.wait({done}, timeout=None if deadline == FOREVER else deadline - now())
+        finally:
+            del lease.waiters[done]
+        lease.check()
+        if not done.done():
+            raise UnavailableError(f"no server confirmed the grant in time: {lease.error or 'no response'}", "UNAVAILABLE")
+
+    def reveal(self, hold: Hold) -> None:
+        """Makes a hidden hold visible to the caller, or raises the error with which it was lost."""
+        lease = hold._lease
+        error = hold._settle(now(), revealing=True)
+        if error:
+            raise error
+        hold._hidden = False
+        self.review(hold)
+        if hold._cap < lease.deadline:
+            lease.lagging = True
+            self._wake_at(lease, renewal_due(lease))
+
+    # The timer.
+
+    def _wake_at(self, lease: LeaseState, at: float) -> None:
+        """Makes tick run no later than the given time."""
+        if at >= lease.wakes_at or lease not in self.leases:
+            return
+        if lease.timer:
+            lease.timer.cancel()
+        lease.wakes_at = at
+        lease.timer = asyncio.get_running_loop().call_later(min(at - now(), MAX_SLEEP), self.tick, lease)
+
+    def tick(self, lease: LeaseState) -> None:
+        """Does whatever is due for a lease, and sets its timer."""
+        at, lease.wakes_at = now(), FOREVER
+        error = lease.settle(at)
+        if error:
+            self.end(lease, error)
+            return
+        for hold in lease.pop_alarms(at):
+            self.review(hold)
+        if at >= lease.warn_at:
+            lease.warn_at = FOREVER
+            names = [name for hold in list(lease.holds.values()) if not hold._hidden for name in hold.names]
+            notify(self._on_warning, LateRenewal(names, lease.deadline - at, lease.error))
+        if at >= renewal_due(lease) and not lease.ended:
+            self.renew(lease)
+        self._wake_at(lease, min(renewal_due(lease), lease.warn_at, lease.deadline, lease.next_alarm()))
+
+    def review(self, hold: Hold) -> None:
+        """Reports a hold's loss, recall or approaching limit to the caller, and sets its alarm."""
+        lease, limit, at = hold._lease, hold._limit, now()
+        if hold._hidden:
+            return
+        if limit and not hold._ended and at >= limit.warn_at:
+            limit.warned = True
+            notify(self._on_warning, NearlyOverdue(list(hold.names), hold.remaining, None))
+        if hold._settle(at):
+            self._give_up(hold)
+            return
+        reported, hold._reported_recall = hold._reported_recall, hold._recall_revision
+        if reported != hold._recall_revision:
+            notify(hold._on_recall, hold)
+            if not reported and hold._stop_on_recall:
+                notify(hold._stop, hold)
+        lease.set_alarm(hold, min(hold._deadline, limit.warn_at if limit else FOREVER))
+        self._wake_at(lease, hold._alarm)
+
+    # Renewals.
+
+    def renew(self, lease: LeaseState) -> "asyncio.Task[None]":
+        """Starts one renewal."""
+        lease.renewals += 1
+        lease.last_attempt, lease.retry_at = now(), None
+        return self._core.spawn(self._send(lease, lease.renewals, lease.last_attempt))
+
+    async def _send(self, lease: LeaseState, number: int, sent: float) -> None:
+        servers, pause = self._core.servers, 0.0
+        try:
+            response = await servers.call_once(pb.KeepAliveRequest(lease_ids=[lease.id], recalls=True), min(MAX_ATTEMPT, lease.ttl), lease.cluster)
+        except DistlockError as e:
+            lease.error, pause = e, min(lease.ttl / 20, 0.5)
+            if lease.deadline == FOREVER and not isinstance(e, TransientError):  # no deadline would end the retries
+                self.end(lease, e)
+        else:
+            servers.observe_cluster(lease.cluster, response.cluster_id)
+            self._apply(lease, number, sent, response.results[0])
+        if number == lease.renewals:
+            lease.retry_at = now() + pause
+        self.tick(lease)
+
+    def _apply(self, lease: LeaseState, number: int, sent: float, result: Any) -> None:
+        """Applies a renewal's result. It extends the lease last, because other threads read the deadlines."""
+        if result.HasField("problem"):
+            self.end(lease, lost(f"lease {lease.id}", result.problem))
+        if lease.settle(now()) or number < lease.acknowledged:
+            return
+        self._apply_losses(lease, result)
+        entries = {entry.token: entry for entry in result.recalls}
+        affected = [lease.holds[token] for token in {**lease.unconfirmed, **lease.recalls, **entries} if token in lease.holds]
+        for hold in affected:
+            if not hold._settle(now()):
+                hold._renewed(sent, entries.get(hold.token), vouches=number > hold._joined)
+        lease.unconfirmed = {token: hold for token, hold in lease.unconfirmed.items() if number <= hold._joined}
+        lease.acknowledged, lease.recalls, lease.lagging, lease.error = number, entries, bool(lease.unconfirmed), None
+        lease.sent, lease.deadline, lease.warn_at = sent, local_deadline(sent, seconds(result.ttl)), sent + lease.ttl / 2
+        for hold in affected:
+            self.review(hold)
+        lease.wake_waiters(number)
+
+    def _apply_losses(self, lease: LeaseState, result: Any) -> None:
+        """Ends the holds that were lost while their lease stayed alive."""
+        for loss in result.lost:
+            lease.given_up.discard(loss.token)
+            if loss.token in lease.holds:
+                self.end_hold(lease.holds[loss.token], loss_error(lease.holds[loss.token], loss))
+        known = lease.losses
+        lease.losses, lease.listed = max(result.lost_count, known), len(result.lost)
+        lease.unchecked = lease.unchecked or lease.has_unlisted_losses(known)
+        if lease.unchecked and not lease.checking:
+            lease.checking = True
+            self._core.spawn(self._check_holds(lease))
+
+    async def _check_holds(self, lease: LeaseState) -> None:
+        """Checks the token of every visible hold. An acquisition verifies its hidden hold itself."""
+        try:
+            while lease.unchecked:
+                lease.unchecked = False
+                for hold in [hold for hold in lease.holds.values() if not hold._hidden]:
+                    if not hold._ended and not await self._core.check_token(hold.name, hold.token):
+                        self.end_hold(hold, LostError(f'lock "{hold.name}"', "force-released"))
+        except DistlockError:
+            lease.unchecked = True  # the next renewal starts again
+        finally:
+            lease.checking = False
+
+    # Ending leases and holds. The first outcome is final, and a passed deadline comes first.
+
+    def end(self, lease: LeaseState, error: DistlockError) -> None:
+        """Ends a lease and all locks under it."""
+        error = lease.settle(now(), error) or error
+        if lease not in self.leases:
+            return
+        self.leases.remove(lease)
+        if lease.timer:
+            lease.timer.cancel()
+        for task in lease.acquiring:
+            task.cancel()
+        lease.wake_waiters(FOREVER)
+        holds = list(lease.holds.values())
+        for hold in holds:
+            hold._settle(now())
+            self._remove(hold)
+        # A recall or a maximum hold time also shortens an implicit lease. The server ends such a hold itself.
+        in_use = not lease.request_id or any(is_unreachable(hold._ended) and not hold._hidden for hold in holds)
+        if is_unreachable(error) and in_use:
+            self._core.spawn(self._revoke_later(lease))
+
+    def end_hold(self, hold: Hold, error: DistlockError) -> None:
+        """Ends a hold that the server has ended, or that the client is about to release."""
+        lease = hold._lease
+        hold._settle(now(), error)
+        lease.given_up.discard(hold.token)
+        if lease.request_id:
+            self.end(lease, error)
+        self._remove(hold)
+
+    def _give_up(self, hold: Hold) -> None:
+        """Ends a hold whose deadline has passed, and frees what the server may still hold."""
+        lease = hold._lease
+        error = lease.ended or hold._ended
+        if error and (lease.ended or lease.request_id):
+            self.end(lease, error)
+        elif hold.token in lease.holds:
+            self._remove(hold)
+            lease.given_up.add(hold.token)
+            self._core.spawn(self._release_later(hold))
+
+    async def _revoke_later(self, lease: LeaseState) -> None:
+        """Revokes a lost lease, once the caller has had time to stop."""
+        await asyncio.sleep(lease.ttl / 3)
+        self._core.clean_up(pb.RevokeRequest(lease_id=lease.id, by=self._core.owner), None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
+
+    async def _release_later(self, hold: Hold) -> None:
+        """Releases a lost hold in the same way. A release starts no lock-delay, so this also waits for that."""
+        lease = hold._lease
+        await asyncio.sleep(lease.ttl / 3 + seconds(hold._request.lock_delay))
+        lease.releasing = lease.releasing or asyncio.Lock()
+        async with lease.releasing:  # many holds can end together, and must not crowd out renewals
+            if hold.token in lease.given_up and not lease.ended:
+                lease.given_up.remove(hold.token)
+                await asyncio.wait({self._core.clean_up(hold._release_request(), lease, now())})
+
+    def _remove(self, hold: Hold) -> None:
+        """Removes an ended hold from its lease, and runs its callbacks once."""
+        if not hold._lease.remove(hold) or hold._hidden:
+            return
+        if isinstance(hold._ended, LostError):
+            notify(hold._on_lost, hold)
+        if isinstance(hold._ended, LostError) or self._core.closed:
+            notify(hold._stop, hold)
+
+
+def renewal_due(lease: LeaseState) -> float:
+    """Returns when to send the next renewal.
+
+    A pending attempt delays the next one only briefly, and still counts if it succeeds later. Two
+    attempts in a row can be lost and the third is still sent at half of the TTL.
+    """
+    interval = min(lease.ttl / (12 if lease.lagging else 3), MAX_RENEW_INTERVAL)
+    needed = 0 if lease.awaited >= lease.acknowledged else lease.sent + interval
+    patience = min(lease.ttl / 12, MAX_SHARING_DELAY if lease.awaited == lease.renewals else FOREVER)
+    return max(needed, lease.last_attempt + patience if lease.retry_at is None else lease.retry_at)
+
+
+def notify(callback: Optional[Callable[[Any], object]], what: Any) -> None:
+    """Runs a user callback and logs any exception, even SystemExit, which would stop the background
+    thread.
+    """
+    try:
+        if callback:
+            callback(what)
+    except BaseException:
+        logging.getLogger("distlock").exception("a callback failed")
