@@ -706,7 +706,7 @@ class Core:
             await asyncio.wait(self._cleanups | self._releases, timeout=CLOSE_TIMEOUT)
         for task in [*self._work, *self._cleanups]:
             task.cancel()
-        self.servers.close()
+        self.servers.shut_down()
 
 
 class Attempts:

@@ -33,6 +33,7 @@ DEFAULT_ENDPOINT = "localhost:50051"
 
 MAX_ATTEMPT = 5.0  # seconds allowed for one attempt of a call that does not block
 MAX_ENDPOINTS = 32  # including discovered leaders
+MAX_SEEK_PAUSE = 10.0  # seconds between attempts to reach the leader
 LEVEL_TIMEOUT = 10.0  # seconds that a call waits for its server's level to rise
 FOREVER = float("inf")
 
@@ -168,6 +169,8 @@ class Servers:
         self._idle_since = 0.0
         self._level: Optional[int] = None  # the connected server's level; None until it is known
         self._level_task: Optional["asyncio.Task[None]"] = None  # the pending request for that level
+        self._seeking: Optional[Tuple[str, "asyncio.Task[None]"]] = None  # a leader's address, and the task that tries it
+        self._shut_down = False
         self.cluster = Cluster()  # the cluster that responded last
         self.replaced: Callable[[], None] = lambda: None  # called when a different cluster responds
         self.waiting = 0  # pending calls and watches
@@ -238,10 +241,7 @@ class Servers:
     def method(self, kind: type) -> Any:
         """Returns the gRPC method for a request type, on the current connection."""
         if self._channel is None:
-            if self._tls:
-                with contextlib.suppress(InvalidError):  # keep the previous credentials if the files are unusable
-                    self._credentials = self._tls.credentials()
-            self._channel = connect(self._endpoints[self._current], OPTIONS, self._credentials)
+            self._channel = self._connect(self._endpoints[self._current])
             self._start_idle_call()
         elif not self._idle.is_active() and now() > self._idle_since + 1:  # at most once a second, because a server may reject it
             self._start_idle_call()
@@ -250,6 +250,12 @@ class Servers:
             make = self._channel.unary_stream if kind is pb.WatchRequest else self._channel.unary_unary
             self._methods[kind] = make(path, request_serializer=kind.SerializeToString, response_deserializer=response.FromString)  # type: ignore[attr-defined]
         return self._methods[kind]
+
+    def _connect(self, endpoint: str) -> grpc.Channel:
+        if self._tls:
+            with contextlib.suppress(InvalidError):  # keep the previous credentials if the files are unusable
+                self._credentials = self._tls.credentials()
+        return connect(endpoint, OPTIONS, self._credentials)
 
     def _start_idle_call(self) -> None:
         """Starts a call that lasts as long as the connection.
@@ -315,6 +321,34 @@ class Servers:
             self._current = (self._current + 1) % len(self._endpoints)
         self.close()
 
+    def _follow(self, leader: str) -> None:
+        """Switches to the leader as soon as it is reachable. Until then, other members forward calls."""
+        if self._seeking and self._seeking[0] == leader and not self._seeking[1].done():
+            return
+        if self._seeking:
+            self._seeking[1].cancel()
+        if not self._shut_down:
+            self._seeking = leader, asyncio.ensure_future(self._seek(leader))
+
+    async def _seek(self, leader: str) -> None:
+        pause = 0.1
+        while leader != self._endpoints[self._current]:
+            if await self._is_reachable(leader) and leader != self._endpoints[self._current]:
+                self.switch_endpoint(self._channel, leader)
+                return
+            await asyncio.sleep(pause)
+            pause = min(2 * pause, MAX_SEEK_PAUSE)
+
+    async def _is_reachable(self, endpoint: str) -> bool:
+        channel = self._connect(endpoint)
+        try:
+            check: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
+            call = check.future(b"", timeout=MAX_ATTEMPT)
+            await wait_done(call)
+            return call.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
+        finally:
+            disconnect(channel)
+
     def failed(self, channel: Optional[grpc.Channel], error: DistlockError) -> None:
         """Switches to the next endpoint, if there is one, after a server failed a request."""
         stays = error.reason == "OTHER_CLUSTER" or error.reason == "LEVEL_TOO_LOW" and not (isinstance(error, TransientError) and error.permanent)
@@ -327,6 +361,13 @@ class Servers:
         self._methods = {}
         if channel is not None:
             disconnect(channel)
+
+    def shut_down(self) -> None:
+        """Closes the connection, and stops looking for the leader."""
+        self._shut_down = True
+        if self._seeking:
+            self._seeking[1].cancel()
+        self.close()
 
     def send(self, request: Any, timeout: float = MAX_ATTEMPT, cluster: Optional[Cluster] = None, learned: bool = False) -> Sent:
         """Starts one attempt of a call. It raises only DistlockError, which background tasks rely
@@ -373,9 +414,11 @@ class Servers:
             error = from_rpc_error(e)
             if isinstance(error, TransientError):
                 self.observe_cluster(sent.cluster, error.cluster)
-            # A connection keeps the credentials that it was opened with. A new one reloads them.
-            if isinstance(error, TransientError) and (error.leader or error.permanent or error.reason == "CERTIFICATE_EXPIRED"):
-                self.switch_endpoint(sent.channel, error.leader)
+                if error.leader:
+                    self._follow(error.leader)
+                # A connection keeps the credentials that it was opened with. A new one reloads them.
+                if error.permanent or error.reason == "CERTIFICATE_EXPIRED":
+                    self.switch_endpoint(sent.channel)
             raise error from None
         finally:
             self.waiting -= 1
