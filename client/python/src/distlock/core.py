@@ -874,6 +874,7 @@ class Acquisition:
         try:
             call = first.begin()
         except TransientError:
+            first.request.attempt = 0  # nothing was sent, and a retry's grant would be doubtful
             return None
         self._core.renewer.keep_alive(self._pending_lease)  # the first renewal is due after the response; until then close can release it
         return call
