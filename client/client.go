@@ -29,8 +29,9 @@
 //
 // Acquire creates an acquisition and registers it with renewal, which keeps its
 // queue position alive. connections.retry sends the attempts, normally on the
-// current connection's stream. A grant becomes a Lock in a session. renewal renews
-// the session, and ends it if its deadline passes. Release ends the session before
+// current connection's stream. A grant becomes a Lock in a session, after a
+// verification if it is doubtful (grant.go). renewal renews the session (report.go),
+// and ends it or its locks when a deadline passes (deadline.go). Release ends the session before
 // it sends anything. If the outcome of an Acquire or Release is unknown, a cleanup
 // task resolves it in the background.
 //
