@@ -205,8 +205,8 @@ func (p *process) begin(do string, args answer) <-chan answer {
 		}
 		done <- answer{}
 		return done
-	case do == "jump":
-		p.clock.jumped.Add(int64(seconds(args["by"].(float64))))
+	case do == "jump" && p.clock != nil:
+		p.clock.jumped.Add(int64(seconds(args["ttl"].(float64))))
 		done <- answer{}
 		return done
 	case do == "end":

@@ -78,7 +78,7 @@ func TestConformance(t *testing.T) {
 func runProgram(t *testing.T, cases []testCase) {
 	var sharing []testCase
 	for _, c := range cases {
-		if len(c.chosen) > 0 && !c.signals {
+		if c.mayShare {
 			sharing = append(sharing, c)
 		}
 	}
@@ -99,7 +99,7 @@ func runProgram(t *testing.T, cases []testCase) {
 		group.Wait()
 	})
 	for _, c := range cases {
-		if len(c.chosen) == 0 || c.signals {
+		if !c.mayShare {
 			t.Run(c.name, func(t *testing.T) {
 				t.Parallel()
 				c.run(t, c.startProcess)
@@ -110,20 +110,22 @@ func runProgram(t *testing.T, cases []testCase) {
 
 // testCase is one run of a scenario.
 type testCase struct {
-	name    string
-	file    string
-	signals bool     // the scenario sends signals to the client under test
-	words   []string // all words of the scenario's #cases lines
-	chosen  []string // one word of each line
+	name     string
+	file     string
+	signals  bool     // the scenario sends signals to the client under test
+	mayShare bool     // the scenario is a matrix, and none of its commands affects a whole process
+	words    []string // all words of the scenario's #cases lines
+	chosen   []string // one word of each line
 
 	transport string // the Go client's transport; "" for another client
 	virtual   bool   // time advances only while all goroutines are blocked
 }
 
 var (
-	signalCommand = regexp.MustCompile(`(?m)^client (stop|kill)$`)
-	casesLine     = regexp.MustCompile(`(?m)^#cases (.*)$`)
-	exceptLine    = regexp.MustCompile(`(?m)^#except (.*)$`)
+	signalCommand  = regexp.MustCompile(`(?m)^client (stop|kill)$`)
+	processCommand = regexp.MustCompile(`(?m)^client (stop|kill|jump|block|fork|end)\b`)
+	casesLine      = regexp.MustCompile(`(?m)^#cases (.*)$`)
+	exceptLine     = regexp.MustCompile(`(?m)^#except (.*)$`)
 )
 
 func readCases(t *testing.T) (cases []testCase) {
@@ -144,7 +146,10 @@ func readCases(t *testing.T) (cases []testCase) {
 // expand returns a scenario's cases: every combination of the words on its #cases lines that
 // matches no #except line.
 func expand(file, text string) []testCase {
-	cases := []testCase{{name: strings.TrimSuffix(filepath.Base(file), ".txt"), file: file, signals: signalCommand.MatchString(text)}}
+	cases := []testCase{{
+		name: strings.TrimSuffix(filepath.Base(file), ".txt"), file: file,
+		signals: signalCommand.MatchString(text), mayShare: casesLine.MatchString(text) && !processCommand.MatchString(text),
+	}}
 	for _, line := range casesLine.FindAllStringSubmatch(text, -1) {
 		words := strings.Fields(line[1])
 		var product []testCase
@@ -199,7 +204,7 @@ func (c testCase) network() nettest.Network {
 // run plays the case with its own server, and the client that startClient connects to it.
 func (c testCase) run(t *testing.T, startClient func(t testing.TB, endpoint string) (player, error)) {
 	setUp := func(env *testscript.Env) (err error) {
-		s := &scene{server: start(t, c.network()), open: make(map[string]<-chan answer)}
+		s := &scene{t: t, server: start(t, c.network()), open: make(map[string]<-chan answer)}
 		s.other = newOtherClient(t, s.server.direct)
 		env.Values[sceneKey{}] = s
 		s.client, err = startClient(t, s.server.endpoint(0))

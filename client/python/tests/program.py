@@ -52,6 +52,8 @@ class Program:
             )
             self.locks[name] = taken.acquire()
             return state(self.locks[name])
+        if what == "jump":
+            return jump(command["ttl"])
         if what == "warned":
             return {"warned": "true" if name in self.warned else "false"}
         if what == "grant":
@@ -109,6 +111,13 @@ class Program:
             time.sleep(60)
             os._exit(0)
         return {"held": os.read(read, 10).decode()}
+
+
+def jump(seconds: float) -> Answer:
+    """Advances the clock that measures leases but not the timers, as a suspension does."""
+    read = time.clock_gettime
+    time.clock_gettime = lambda clock: read(clock) + seconds
+    return {}
 
 
 def options(command: Answer) -> Answer:

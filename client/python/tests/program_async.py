@@ -7,7 +7,7 @@ import time
 from typing import Dict, Set
 
 import distlock
-from program import Answer, failure, options, respond, state
+from program import Answer, failure, jump, options, respond, state
 
 
 class Program:
@@ -56,6 +56,8 @@ class Program:
         if what == "block":
             time.sleep(command["ttl"])  # blocks the whole event loop
             return {}
+        if what == "jump":
+            return jump(command["ttl"])
         if what == "warned":
             return {"warned": "true" if name in self.warned else "false"}
         if what == "grant":

@@ -97,6 +97,8 @@ async function execute(command: Command): Promise<object | void> {
       return leases.get(name)!.release();
     case "close":
       return client.close();
+    case "jump": // the worker thread's clock is out of reach
+      return { error: "unsupported" };
     case "block":
       return void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ttl);
     default:
