@@ -212,8 +212,8 @@ explored: ## fail unless the explorations have passed for this tree
 	$(GO) run ./internal/test/explorer -check
 
 .PHONY: believe
-believe: ## check for BUDGET that clients and servers agree on held locks under faults
-	$(GO) run ./internal/test/explorer -budget $(BUDGET) -run '^believe$$'
+believe: ## check for BUDGET that clients and servers agree on held locks under faults and delayed responses (needs python3-grpcio and Node.js 20 with npm)
+	$(GO) run ./internal/test/explorer -budget $(BUDGET) -run '^believe'
 
 .PHONY: hostile
 hostile: ## test servers against a single hostile peer for BUDGET

@@ -17,12 +17,21 @@ func test(name string, share int, minTime time.Duration, pkg, pattern string) la
 	return layer{name, share, minTime, "go test ./" + pkg + " -run '^(" + pattern + ")$' -count=1 -timeout 0 -v -args -explore $TIME"}
 }
 
+// delayedResponses returns the layer that delays single responses to a client in another language.
+// The flags select its program for the conformance suite, and build prepares it.
+func delayedResponses(language, build, flags string) layer {
+	l := test("believe "+language, 4, time.Minute, "client/conformance", "TestDelayedResponses")
+	l.command = build + l.command + " " + flags
+	return l
+}
+
 // layers lists every exploration.
 var layers = append([]layer{
 	// In virtual time: seeds replay exactly.
 	test("simulation", 20, time.Minute, "internal/test/sim", "TestSeeds"),
 	test("shipped", 10, time.Minute, "internal/test/sim", "TestShippedClients"),
 	test("clients", 4, time.Minute, "internal/test/sim", "TestRealClients"),
+	test("believe go", 4, time.Minute, "client/conformance", "TestDelayedResponses"),
 	test("oracle", 5, 10*time.Second, "lease/machine", "TestOracle"),
 	test("manager", 4, 10*time.Second, "lease", "TestChaos|TestDeadHolderExpiresInBoundedTime|TestWheelMatchesList"),
 	test("recorder", 2, 10*time.Second, "internal/history", "TestHistoryMatchesOracle"),
@@ -32,6 +41,10 @@ var layers = append([]layer{
 	test("power cuts", 4, time.Minute, "internal/replica/logstore", "TestPowerCut"),
 	// With real processes.
 	test("believe", 25, time.Minute, "internal/test/e2e", "TestFaults|TestRestores|TestMixedBuilds"),
+	delayedResponses("python", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program.py'"),
+	delayedResponses("asyncio", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program_async.py'"),
+	delayedResponses("typescript", "(cd client/typescript && node build.mjs && node_modules/.bin/esbuild test/program.mts --outfile=build/program.mjs) && ",
+		"-http -program 'node ../typescript/build/program.mjs'"),
 	test("crashes", 12, time.Minute, "internal/test/e2e", "TestCrashes"),
 	test("mistakes", 10, time.Minute, "internal/test/e2e", "TestMistakes"),
 	test("history", 6, time.Minute, "internal/test/e2e", "TestHistoryMatchesOracle"),

@@ -74,7 +74,7 @@ func run(budget time.Duration, match string) error {
 			failed++
 			state = fmt.Sprintf("FAILED (%v), see %s", err, log)
 		}
-		fmt.Fprintf(out, "%-16s %8v  %s\n", l.name, time.Since(began).Round(time.Second), state)
+		fmt.Fprintf(out, "%-18s %8v  %s\n", l.name, time.Since(began).Round(time.Second), state)
 	}
 	switch {
 	case failed > 0:

@@ -1,0 +1,123 @@
+//go:build unix
+
+package conformance
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+)
+
+// belief is what a client reported about one hold of an exclusive lock.
+type belief struct {
+	client int
+	name   string
+	token  uint64
+
+	until    time.Duration // the latest deadline that a check claimed, or when the release was sent
+	lost     string        // the first error that a check reported
+	revived  bool          // a later check succeeded
+	silenced bool          // the loss was never signaled to the caller
+}
+
+// holdEnd is the first event that shows that the server has ended a hold.
+type holdEnd struct {
+	seen  time.Duration
+	event *pb.Event
+}
+
+// holdHistory compares the clients' beliefs with the server's events. A claim counts from before
+// the check was sent, and an end from after its event arrived. A stalled machine can therefore
+// hide a violation, but cannot cause one.
+type holdHistory struct {
+	beliefs []*belief
+	ends    map[uint64]holdEnd // by token
+	latest  map[string]uint64  // the latest token, by lock
+}
+
+func newHoldHistory() *holdHistory {
+	return &holdHistory{ends: make(map[uint64]holdEnd), latest: make(map[string]uint64)}
+}
+
+// observe records an event. A grant ends the previous hold, even if the server did not say so.
+func (h *holdHistory) observe(seen time.Duration, event *pb.Event) {
+	ended := event.GetToken()
+	switch event.GetKind() {
+	case pb.Event_KIND_GRANTED:
+		ended, h.latest[event.GetName()] = h.latest[event.GetName()], event.GetToken()
+	case pb.Event_KIND_ENDED:
+	default:
+		return
+	}
+	if _, known := h.ends[ended]; !known {
+		h.ends[ended] = holdEnd{seen, event}
+	}
+}
+
+// violations lists the losses that were not final, and the holds that a client relied on when
+// another could have had the lock. After an operator's force-release or revocation, the holder
+// may rely on the last renewal that it had sent, but on no later one.
+func (h *holdHistory) violations() (found []string) {
+	for _, b := range h.beliefs {
+		report := func(format string, args ...any) {
+			found = append(found, fmt.Sprintf("%s, token %d: client %d ", b.name, b.token, b.client)+fmt.Sprintf(format, args...))
+		}
+		if b.revived {
+			report("held the lock again after it reported %q", b.lost)
+		}
+		if b.silenced {
+			report("reported %q, but did not signal the loss", b.lost)
+		}
+		end, ended := h.ends[b.token]
+		limit, cause := end.seen, end.event.GetCause()
+		forced := cause == pb.EndCause_END_CAUSE_FORCE_RELEASED || cause == pb.EndCause_END_CAUSE_REVOKED
+		if forced && end.event.GetBy() == operator {
+			limit += roundTTL * 5 / 6
+		}
+		if ended && b.until > limit {
+			report("relied on the lock until %v, but the hold had ended by %v (%v, %v)", b.until, end.seen, end.event.GetKind(), cause)
+		}
+	}
+	return found
+}
+
+func TestViolationsAreFound(t *testing.T) {
+	const end, lastRenewal = time.Minute, time.Minute + roundTTL*5/6
+	ended := func(cause pb.EndCause, by string) *pb.Event {
+		return &pb.Event{Kind: pb.Event_KIND_ENDED, Name: "a", Token: 1, Cause: cause, By: by}
+	}
+	granted := func(name string, token uint64) *pb.Event {
+		return &pb.Event{Kind: pb.Event_KIND_GRANTED, Name: name, Token: token}
+	}
+	for name, c := range map[string]struct {
+		belief belief
+		event  *pb.Event
+		want   string
+	}{
+		"until the end":          {belief{until: end}, ended(pb.EndCause_END_CAUSE_EXPIRED, ""), ""},
+		"after the end":          {belief{until: end + 1}, ended(pb.EndCause_END_CAUSE_EXPIRED, ""), "relied"},
+		"two holders":            {belief{until: end + 1}, granted("a", 2), "relied"},
+		"two locks":              {belief{until: end + 1}, granted("b", 2), ""},
+		"after a recall":         {belief{until: end + 1}, ended(pb.EndCause_END_CAUSE_RECALLED, operator), "relied"},
+		"soon after a break":     {belief{until: lastRenewal}, ended(pb.EndCause_END_CAUSE_FORCE_RELEASED, operator), ""},
+		"renewed after a break":  {belief{until: lastRenewal + 1}, ended(pb.EndCause_END_CAUSE_FORCE_RELEASED, operator), "relied"},
+		"revoked by an operator": {belief{until: lastRenewal}, ended(pb.EndCause_END_CAUSE_REVOKED, operator), ""},
+		"revoked by the client":  {belief{until: end + 1}, ended(pb.EndCause_END_CAUSE_REVOKED, "client"), "relied"},
+		"loss undone":            {belief{lost: "lost", revived: true}, granted("b", 2), "held the lock again"},
+		"loss without a signal":  {belief{lost: "lost", silenced: true}, granted("b", 2), "did not signal"},
+	} {
+		h := newHoldHistory()
+		c.belief.name, c.belief.token = "a", 1
+		h.beliefs = append(h.beliefs, &c.belief)
+		h.observe(0, granted("a", 1))
+		h.observe(end, c.event)
+		h.observe(time.Hour, granted("a", 3))
+		got := strings.Join(h.violations(), "; ")
+		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: violations = %q, want %q", name, got, c.want)
+		}
+	}
+}
