@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"bufio"
 	"context"
 	"time"
 
@@ -18,6 +17,7 @@ type clusterService struct {
 	pb.UnimplementedClusterServiceServer
 	cfg     *Config
 	work    workers
+	forward *forwarder
 	backups bound.Count // in progress
 }
 
@@ -140,56 +140,4 @@ func (s *clusterService) TransferLeadership(ctx context.Context, r *pb.TransferL
 		out.Leader, err = c.TransferLeadership(r.GetId())
 		return err
 	})
-}
-
-const (
-	// backupChunk is the approximate size of one backup message.
-	backupChunk = 256 << 10
-	// maxBackups limits concurrent backups, because each keeps a snapshot of the state in
-	// memory until its client has read everything.
-	maxBackups = 2
-	backupNote = "backup"
-)
-
-func (s *clusterService) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupServer) (err error) {
-	c := callerOf(stream.Context())
-	if err := c.auditDenial(c.mayAdminister()); err != nil {
-		return err
-	}
-	defer func() { c.auditAdmin(backupNote, "", err) }()
-	if s.cfg.Cluster == nil {
-		return &lease.MemberError{Msg: "an in-memory server has nothing to back up"}
-	}
-	if !s.backups.Enter(maxBackups) {
-		return &lease.ExhaustedError{What: "concurrent backups", Max: maxBackups}
-	}
-	defer s.backups.Leave()
-	ctx, stop := c.monitor(stream.Context(), (*caller).mayAdminister)
-	defer stop()
-	w := bufio.NewWriterSize(chunkWriter{ctx, stream}, backupChunk)
-	if err := s.cfg.Cluster.Backup(w); err != nil {
-		return accessLost(ctx, err)
-	}
-	if err := w.Flush(); err != nil {
-		return accessLost(ctx, err)
-	}
-	s.cfg.Observer.BackedUp()
-	return nil
-}
-
-// chunkWriter sends each write as a backup message, and fails once the caller loses access.
-type chunkWriter struct {
-	ctx    context.Context
-	stream pb.ClusterService_BackupServer
-}
-
-// Write implements io.Writer. The message has been encoded when it returns.
-func (c chunkWriter) Write(p []byte) (int, error) {
-	if err := accessLost(c.ctx, nil); err != nil {
-		return 0, err
-	}
-	if err := c.stream.Send(&pb.BackupResponse{Chunk: p}); err != nil {
-		return 0, err
-	}
-	return len(p), nil
 }

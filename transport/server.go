@@ -224,7 +224,7 @@ func (s *Server) newGRPC(overrides ...grpc.ServerOption) *grpc.Server {
 	e := executor{cfg.Manager, s.work}
 	g.RegisterService(withEnvelopes(&pb.LockService_ServiceDesc), &lockService{executor: e, cfg: cfg, watches: &s.watches})
 	g.RegisterService(withEnvelopes(&pb.LeaseService_ServiceDesc), &leaseService{executor: e, cluster: s.cluster})
-	g.RegisterService(withEnvelopes(&pb.ClusterService_ServiceDesc), &clusterService{cfg: cfg, work: s.work})
+	g.RegisterService(withEnvelopes(&pb.ClusterService_ServiceDesc), &clusterService{cfg: cfg, work: s.work, forward: s.forward})
 	g.RegisterService(withEnvelopes(&original.Distlock_ServiceDesc), &originalService{executor: e})
 	g.RegisterService(&pb.StreamService_ServiceDesc, &streamService{cfg: cfg, work: newWorkers(cfg.Workers), cluster: s.cluster})
 	healthpb.RegisterHealthServer(g, s.health)
