@@ -124,8 +124,12 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 		return nil, err
 	}
 	defer c.Close()
-	if _, err := c.Admin().Status(ctx); err != nil { // check that the server responds before starting the load
+	status, err := c.Admin().Status(ctx) // check that the server responds before starting the load
+	if err != nil {
 		return nil, err
+	}
+	if status.Leader != "" && status.Leader != status.NodeID {
+		fmt.Fprintf(cfg.Progress, "%s is a follower, so the results may be those of forwarded unary calls\n", status.NodeID)
 	}
 	var list []contender
 	if len(cfg.Echo) > 0 {
@@ -195,7 +199,9 @@ type bench struct {
 	abort context.CancelFunc // cancels the run's context, and with it all calls and streams
 }
 
-func (b *bench) name(worker int) string { return fmt.Sprintf("bench/%s/%d", b.run, worker) }
+func (b *bench) prefix() string { return "bench/" + b.run + "/" }
+
+func (b *bench) name(worker int) string { return b.prefix() + strconv.Itoa(worker) }
 
 // lock returns the name of the lock that a worker acquires.
 func (b *bench) lock(worker int) string {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -116,4 +117,34 @@ func modes(t *testing.T) {
 	if _, err := Run(ctx, Config{Endpoint: base.Endpoint, Options: base.Options, Mode: Handoff, Connections: 1, Echo: []string{"/nonexistent"}}); err == nil || !strings.Contains(err.Error(), "nonexistent") {
 		t.Errorf("an echo that cannot be started: %v", err)
 	}
+}
+
+// TestStreamModesThroughFollower runs the modes that normally use raw streams, which only the leader serves.
+func TestStreamModesThroughFollower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		var servers sync.WaitGroup
+		defer servers.Wait()
+		defer stop()
+		leader, follower := memnet.Address(), memnet.Address()
+		for address, cfg := range map[string]server.Config{leader: {NodeID: "n1"}, follower: {NodeID: "n2", Join: leader, Learner: true}} {
+			cfg.Listener, _ = memnet.Listen("tcp", address)
+			cfg.DataDir, cfg.PeerAddress, cfg.Listen, cfg.Dial = t.TempDir(), memnet.Address(), memnet.Listen, memnet.DialContext
+			s, err := server.New(cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			servers.Go(func() { s.Run(ctx) })
+		}
+		time.Sleep(5 * time.Second)
+		for mode, pipeline := range map[string]int{Uncontended: 8, KeepAlive: 0, Expiry: 0} {
+			results, err := Run(ctx, Config{
+				Endpoint: follower, Mode: mode, Pipeline: pipeline, Connections: 2, Duration: 50 * time.Millisecond, Leases: 10, TTL: time.Minute, Every: time.Second,
+				Dial: dialSlow, Options: []client.Option{client.WithDialOptions(grpc.WithContextDialer(dialSlow))},
+			})
+			if err != nil || results[0].Operations == 0 || results[0].Early != 0 {
+				t.Errorf("%s: results = %+v, %v", mode, results, err)
+			}
+		}
+	})
 }

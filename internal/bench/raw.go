@@ -16,7 +16,10 @@ import (
 	"github.com/distlock/distlock/proto/wire"
 )
 
-type multiplexClient = grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]
+type multiplexClient interface {
+	Send(*pb.MultiplexRequest) error
+	Recv() (*pb.MultiplexResponse, error)
+}
 
 // streams opens one raw stream per connection. They close when ctx is done.
 func (b *bench) streams(ctx context.Context) ([]multiplexClient, error) {
@@ -26,12 +29,28 @@ func (b *bench) streams(ctx context.Context) ([]multiplexClient, error) {
 	}
 	streams := make([]multiplexClient, len(conns))
 	for i, conn := range conns {
-		streams[i], err = pb.NewStreamServiceClient(conn).Multiplex(ctx, grpc.ForceCodecV2(wire.Codec{CodecV2: wire.Proto})) // like the client
+		streams[i], err = b.stream(ctx, conn)
 		if err != nil {
 			return nil, err
 		}
 	}
 	return streams, nil
+}
+
+// stream opens a stream on the leader, or its imitation on a follower.
+func (b *bench) stream(ctx context.Context, conn *grpc.ClientConn) (multiplexClient, error) {
+	status, err := pb.NewClusterServiceClient(conn).Status(ctx, &pb.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	if status.GetLeader() == status.GetNodeId() {
+		return pb.NewStreamServiceClient(conn).Multiplex(ctx, grpc.ForceCodecV2(wire.Codec{CodecV2: wire.Proto})) // like the client
+	}
+	s := newForwardedStream(ctx, conn)
+	if b.Mode == Expiry {
+		go s.watchLosses(b.prefix())
+	}
+	return s, nil
 }
 
 // share divides n evenly among the connections and returns one connection's part.
