@@ -151,6 +151,8 @@ const noResponseFormat = "connections to %s are accepted but get no response"
 
 const startingOrHungAdvice = "check its log: it may be starting and waiting for other members; otherwise the process or machine is hung, so restart it"
 
+const bypassedAdvice = "its disk and state are not checked, and calls are slower while it is the leader; check for a firewall, or correct its --advertise-address"
+
 const noProxyAdvice = "give each member its own address, with no proxy in between"
 
 func (r *Report) checkServer(s *Server, now time.Time) {
@@ -168,6 +170,8 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 	if p := r.peerOf(about); p != nil && p.Trouble == s.Trouble {
 		addresses, restartAdvice = addresses+" and "+p.Address, "restart it with its data directory. If the directory is lost, "+r.removalAdvice(about)
 	}
+	// The member is fine, and clients on this machine use it through the endpoints.
+	bypassed := !s.Endpoint && r.member(about).Healthy && r.Leader != ""
 	switch s.Trouble {
 	case "":
 		r.add(Fine, about, check, "", "%s responded in %s", s.Address, s.Took)
@@ -179,12 +183,18 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 		switch m := r.member(about); {
 		case responded: // this member responded at another address
 			r.add(Hint, about, check, "clients are redirected there when it is the leader; start it with an --advertise-address that they can reach", "%s", says)
+		case bypassed:
+			r.add(Hint, about, check, bypassedAdvice, "%s", says)
 		case m.Healthy:
 			fail("the other members can reach it; check for a firewall, or correct its --advertise-address", "%s", says)
 		default:
 			fail(do, "%s", says)
 		}
 	case Silent:
+		if bypassed {
+			r.add(Hint, about, check, bypassedAdvice, noResponseFormat, addresses)
+			break
+		}
 		fail(startingOrHungAdvice, noResponseFormat, addresses)
 	case HTTP1:
 		fail("distlock requires HTTP/2; "+noProxyAdvice, "%s responded with HTTP/1.1 (%s), so it is a web server or a proxy", s.Address, s.Why)

@@ -70,6 +70,16 @@ func TestDiagnose(t *testing.T) {
 			r.Peers[1] = &Peer{Node: "n2", Address: "n2.example:50052", Trouble: Unreachable, Why: "timed out"}
 		},
 			[]string{"hint n2 peers cannot reach n2.example:50052 from this machine"}},
+		"only one member is reachable": {func(r *Report) {
+			r.Servers[0] = &Server{Address: "n1.example:50051", Trouble: Unreachable, Why: "timed out"}
+			r.Servers[1] = &Server{Address: "n2.example:50051", Trouble: Silent}
+		}, []string{"hint n1 clients cannot reach n1.example:50051", "hint n2 clients get no response"}},
+		"an unrelated server at an advertised address": {func(r *Report) {
+			s := r.Servers[0]
+			s.Endpoint, s.Status = false, &client.Status{NodeID: "n1", ClusterID: "x", Term: 99}
+			s.disownUnlessIn(r.ClusterID)
+			r.updateMembers()
+		}, []string{"hint n1 clients another cluster responds there"}},
 		"another policy":  {func(r *Report) { r.Members[2].Policy = "" }, []string{"wrong cluster policy n1 abc, n2 abc, n3 none"}},
 		"another version": {func(r *Report) { r.Members[2].Version = "v1.1.0" }, []string{"hint cluster version n3 v1.1.0"}},
 		"no leader": {func(r *Report) {

@@ -70,6 +70,19 @@ func (s *Server) node() string {
 	return s.Status.NodeID
 }
 
+// disownUnlessIn discards the responses of a server that is not in the given cluster. A member's
+// advertised address may lead to an unrelated server from this machine.
+func (s *Server) disownUnlessIn(cluster string) {
+	if s.Status == nil || cluster == "" {
+		return
+	}
+	joining := s.Status.ClusterID == "" && !s.Status.InMemory
+	if s.Status.ClusterID != cluster && !joining {
+		s.Trouble, s.Why = Unreachable, "a server of another cluster responds there"
+		s.Status, s.Health, s.Nodes = nil, nil, []string{}
+	}
+}
+
 // diskFailed reports whether the server says that it cannot write to its disk.
 func (s *Server) diskFailed() bool { return s.Health != nil && s.Health.DiskTrouble != "" }
 
@@ -150,6 +163,9 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 	}
 	peered := slices.DeleteFunc(slices.Clone(r.Members), func(m client.Member) bool { return m.PeerAddress == "" })
 	servers, peers := x.probe(ctx, roundTimeout, others, peered)
+	for _, s := range servers {
+		s.disownUnlessIn(r.ClusterID)
+	}
 	r.Servers, r.Peers = append(r.Servers, servers...), peers
 	r.updateMembers()
 	x.recheck(ctx, r)
