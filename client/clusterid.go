@@ -64,7 +64,8 @@ func isClusterBound(op *pb.Operation) bool {
 type clusterKey struct{}
 
 // forCluster returns a context that restricts calls to one cluster. Calls without such a
-// context go to whichever cluster responds.
+// context go to whichever cluster responds. So do calls for a nil cluster, but their
+// responses never change the current cluster.
 func forCluster(ctx context.Context, only *cluster) context.Context {
 	return context.WithValue(ctx, clusterKey{}, only)
 }
@@ -75,8 +76,12 @@ func (cs *connections) addClusterID(ctx context.Context, method string) (_ conte
 	if !strings.HasPrefix(method, "/distlock.v1.") || strings.HasPrefix(method, "/"+pb.ClusterService_ServiceDesc.ServiceName) {
 		return ctx, nil, false, nil
 	}
+	only, restricted := ctx.Value(clusterKey{}).(*cluster)
+	if restricted && only == nil {
+		return ctx, nil, false, nil
+	}
 	target, id := cs.currentCluster()
-	if only, ok := ctx.Value(clusterKey{}).(*cluster); ok && only != target {
+	if restricted && only != target {
 		return nil, nil, false, errOtherCluster
 	}
 	if id == "" {

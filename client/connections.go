@@ -22,8 +22,8 @@ import (
 // connections manages the endpoints, the connection and stream to each of them, and the
 // identity of the current cluster.
 //
-// Calls run on their callers' goroutines. One goroutine runs watchLiveness, and
-// each stream has two.
+// Calls run on their callers' goroutines. One goroutine runs watchLiveness, each
+// stream has two, and a detour has some while it searches for the leader.
 type connections struct {
 	*env
 	events serverEvents
@@ -50,6 +50,7 @@ type connections struct {
 	conns     []*connection // by endpoint; nil until first use
 	current   int           // the endpoint in use
 	lastAlive time.Time     // when a liveness check last succeeded
+	redials   redialLimit
 }
 
 // serverEvents receives the notifications that servers push.
@@ -72,6 +73,7 @@ type connection struct {
 	level    serverLevel
 	stream   atomic.Pointer[stream] // nil until first use; set under pool.mu
 	noStream atomic.Bool            // the server, or a proxy in front of it, supports only unary calls
+	detour   atomic.Pointer[detour] // nil unless the server is a follower; set under pool.mu
 }
 
 func (c *connection) locks() pb.LockServiceClient    { return pb.NewLockServiceClient(c) }
@@ -155,7 +157,17 @@ func (cs *connections) connect(i int) (*connection, error) {
 	if cs.conns[i] != nil {
 		return cs.conns[i], nil
 	}
-	c := &connection{pool: cs, index: i, endpoint: cs.endpoints[i], level: serverLevel{sem: make(chan struct{}, 1)}}
+	c, err := cs.newConnection(cs.endpoints[i])
+	if err != nil {
+		return nil, err
+	}
+	c.index, cs.conns[i] = i, c
+	return c, nil
+}
+
+// newConnection returns a connection that is not in the pool yet. It connects on first use.
+func (cs *connections) newConnection(endpoint string) (*connection, error) {
+	c := &connection{pool: cs, endpoint: endpoint, level: serverLevel{sem: make(chan struct{}, 1)}}
 	opts := append([]grpc.DialOption{
 		grpc.WithTransportCredentials(countingCredentials{cs.transportCredentials(), &c.level.connects, &cs.reached}),
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -181,7 +193,6 @@ func (cs *connections) connect(i int) (*connection, error) {
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %q: %w", c.endpoint, err)
 	}
-	cs.conns[i] = c
 	return c, nil
 }
 
@@ -198,7 +209,7 @@ func (cs *connections) drop(c *connection) {
 // maxEndpoints limits the number of endpoints, including those learned from redirects.
 const maxEndpoints = 32
 
-// failOver switches to the leader if it is known, otherwise to the next endpoint.
+// failOver switches to the leader if it is a known endpoint, otherwise to the next one.
 // It does nothing if another call has already switched away from the failed one.
 func (cs *connections) failOver(failed *connection, leader string) {
 	cs.mu.Lock()
@@ -207,9 +218,9 @@ func (cs *connections) failOver(failed *connection, leader string) {
 	case cs.current != failed.index:
 	case i >= 0:
 		cs.current = i
-	case leader != "" && len(cs.endpoints) < maxEndpoints: // a member that the user did not list
-		cs.current = len(cs.endpoints)
-		cs.endpoints, cs.conns = append(cs.endpoints, leader), append(cs.conns, nil)
+	case leader != "": // a member that the user did not list, and that may be unreachable
+		cs.beginDetour(failed, leader)
+		fallthrough
 	default:
 		cs.current = (cs.current + 1) % len(cs.endpoints)
 	}

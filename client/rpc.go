@@ -56,6 +56,9 @@ func (c *connection) send(ctx context.Context, op *pb.Operation, opts attemptOpt
 	if c.pool.unary || sizeOf(op) > maxOnStream || c.noStream.Load() {
 		return c.sendUnary(ctx, op, opts)
 	}
+	if d := c.detour.Load(); d != nil {
+		return d.send(ctx, op, opts)
+	}
 	s, err := c.openStream()
 	if err != nil {
 		return nil, unsentError{err}
@@ -64,11 +67,21 @@ func (c *connection) send(ctx context.Context, op *pb.Operation, opts attemptOpt
 		return nil, unsentError{errOtherCluster}
 	}
 	answer, err := s.do(ctx, op, opts)
-	if status.Code(err) == codes.Unimplemented {
+	switch code := status.Code(err); {
+	case err == nil:
+		return answer, nil
+	case code == codes.Unimplemented:
 		c.noStream.Store(true)
 		return c.sendUnary(ctx, op, opts)
+	case code == codes.ResourceExhausted && renewsOrReleases(op): // the server has no room for a stream
+		return c.sendUnary(ctx, op, opts)
 	}
-	return answer, err
+	return nil, c.handleRedirect(err)
+}
+
+// renewsOrReleases reports whether a server accepts an operation as a unary call even at its limits.
+func renewsOrReleases(op *pb.Operation) bool {
+	return op.GetKeepAlive() != nil || op.GetRelease() != nil || op.GetAbandon() != nil || op.GetRevoke() != nil
 }
 
 // sendUnary sends an operation as a unary call.
