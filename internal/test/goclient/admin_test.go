@@ -18,6 +18,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -78,9 +79,11 @@ func checkStatusIsFromN3(t *testing.T, servers []statusStub) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if s, err := c.Admin().Status(t.Context()); err != nil || s.NodeID != "n3" {
-		t.Errorf("%+v, %v", s, err)
-	}
+	elapsed.AtMost(t, time.Second, "Status", func() {
+		if s, err := c.Admin().Status(t.Context()); err != nil || s.NodeID != "n3" {
+			t.Errorf("%+v, %v", s, err)
+		}
+	})
 }
 
 // TestTokenlessBreakIsNotRetried checks that the client does not retry a force-release or

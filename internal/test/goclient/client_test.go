@@ -24,6 +24,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -681,11 +682,7 @@ func TestBlockedCallbackDoesNotDelayLoss(t *testing.T) {
 		s.Cut()
 		defer s.Restore()
 		s.Advance(4 * time.Second)
-		select {
-		case <-l.Done():
-		case <-time.After(waitTimeout):
-			t.Fatal("the lock's context was not canceled")
-		}
+		elapsed.AtMost(t, 0, "canceling the lock's context", func() { waitForLoss(t, l) })
 	})
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
+	"github.com/distlock/distlock/internal/test/elapsed"
 	"github.com/distlock/distlock/internal/test/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -891,9 +892,11 @@ func TestReleaseByAnotherClientIsReported(t *testing.T) {
 			if err := other.Admin().Release(t.Context(), l.Name(), l.Token()); err != nil {
 				t.Fatal(err)
 			}
-			if lost := waitForLoss(t, l); lost.Cause != client.CauseReleased {
-				t.Errorf("%s: %+v", l.Name(), lost)
-			}
+			elapsed.AtMost(t, 0, "reporting the release", func() {
+				if lost := waitForLoss(t, l); lost.Cause != client.CauseReleased {
+					t.Errorf("%s: %+v", l.Name(), lost)
+				}
+			})
 		}
 		if err := lease.Err(); err != nil {
 			t.Error(err)
@@ -912,7 +915,9 @@ func TestTimedWaitWithoutServer(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = c.Acquire(t.Context(), "a", client.Wait(50*time.Millisecond))
+			elapsed.AtMost(t, 550*time.Millisecond, "Acquire", func() {
+				_, err = c.Acquire(t.Context(), "a", client.Wait(50*time.Millisecond))
+			})
 			if !errors.Is(err, client.ErrUnavailable) {
 				t.Errorf("%v", err)
 			}
@@ -1535,15 +1540,17 @@ func TestBusyServerRejectsRetry(t *testing.T) {
 			}
 			return busy
 		}}).option())
-		if _, err := c.Acquire(t.Context(), "b"); !errors.Is(err, client.ErrExhausted) {
-			t.Error(err)
-		}
-		if _, err := c.TryAcquire(t.Context(), "c"); !errors.Is(err, client.ErrExhausted) {
-			t.Error(err)
-		}
-		if _, err := c.Acquire(t.Context(), "d"); !errors.Is(err, client.ErrExhausted) {
-			t.Error(err)
-		}
+		elapsed.AtMost(t, time.Second, "rejecting three requests", func() {
+			if _, err := c.Acquire(t.Context(), "b"); !errors.Is(err, client.ErrExhausted) {
+				t.Error(err)
+			}
+			if _, err := c.TryAcquire(t.Context(), "c"); !errors.Is(err, client.ErrExhausted) {
+				t.Error(err)
+			}
+			if _, err := c.Acquire(t.Context(), "d"); !errors.Is(err, client.ErrExhausted) {
+				t.Error(err)
+			}
+		})
 		ended := make(chan *client.Lock, 1)
 		go func() {
 			l, err := c.Acquire(t.Context(), "a", client.TTL(time.Hour))
