@@ -531,17 +531,6 @@ def test_handover(distlock_server: str) -> None:
             later.result().release()
 
 
-@pytest.mark.parametrize("fail", [lambda _: 1 / 0, lambda _: sys.exit("lost")])
-def test_failing_callback_does_not_hide_other_losses(fail: Callable[[object], object], distlock_server: str) -> None:
-    with distlock.Client(distlock_server) as client, client.lease(ttl=1) as lease:
-        locks = [lease.lock(name, on_lost=fail).acquire() for name in ("first", "second")]
-        for lock in locks:
-            client.force_release(lock.name)
-        while not all(lock.lost for lock in locks):
-            time.sleep(0.01)
-        lease.check()
-
-
 def test_client_recovers_from_missing_token_file(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The liveness probe resumes, and the failed release is retried."""
     with distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:

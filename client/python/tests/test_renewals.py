@@ -275,16 +275,16 @@ async def test_loss_at_the_deadline_is_final(world: World, accessor: str) -> Non
     """The machine is suspended while a renewal's response is in flight."""
     lost: List[float] = []
     lock = await (await world.late(0, on_lost=lambda _: lost.append(world.clock.time)))
-    world.delays[pb.KeepAliveRequest] = [0.5]
-    await world.until(4.25)
+    world.delays[pb.KeepAliveRequest] = [0, 0.5]
+    await world.until(8.25)
     world.clock.suspended = 6
     if accessor in ("check", "lease"):
         pytest.raises(distlock.LostError, lock.check if accessor == "check" else world.lease.check)
     elif accessor != "none":
         assert bool(getattr(lock, accessor)) == (accessor == "lost")
     await world.until(60)
-    ended = 4.5 if accessor == "none" else 4.25
-    assert (lost, world.times(pb.RevokeRequest), world.times(pb.KeepAliveRequest), lock.remaining) == ([ended], [ended + 4], [4], 0)
+    ended = 8.5 if accessor == "none" else 8.25
+    assert (lost, world.times(pb.RevokeRequest), world.times(pb.KeepAliveRequest), lock.remaining) == ([ended], [ended + 4], [4, 8], 0)
     pytest.raises(distlock.LostError, world.lease.check)
 
 
@@ -353,6 +353,21 @@ async def test_failed_token_check_is_repeated(world: World) -> None:
     world.failures.clear()
     await world.until(20)
     assert lock.lost and world.times(pb.CheckTokenRequest) == [4, 8]
+
+
+@pytest.mark.parametrize("error", (ZeroDivisionError, SystemExit))
+@virtual
+async def test_failing_callback_does_not_hide_other_losses(world: World, error: type) -> None:
+    lease, called = await world.client.lease(TTL), []
+
+    def fail(lock: distlock.Hold) -> None:
+        called.append(lock.name)
+        raise error
+
+    for name in "ab":
+        world.lost[(await lease.lock(name, on_lost=fail).acquire()).token] = pb.END_CAUSE_FORCE_RELEASED
+    await world.until(4.5)
+    assert called == ["a", "b"]
 
 
 @virtual
