@@ -105,13 +105,16 @@ const listedLosses = 64
 
 // overflow makes a lease lose more holds than a renewal lists, all in one step.
 func (o *otherClient) overflow(lease uint64) error {
-	for range listedLosses + 1 {
-		if _, err := o.locks.Acquire(o.ctx, &pb.AcquireRequest{Names: []string{"overflow"}, LeaseId: lease, Mode: pb.Mode_MODE_SHARED}); err != nil {
-			return err
-		}
+	errs := make([]error, listedLosses+1)
+	var group sync.WaitGroup
+	for i := range errs {
+		group.Go(func() {
+			_, errs[i] = o.locks.Acquire(o.ctx, &pb.AcquireRequest{Names: []string{"overflow"}, LeaseId: lease, Mode: pb.Mode_MODE_SHARED})
+		})
 	}
+	group.Wait()
 	_, err := o.locks.ForceRelease(o.ctx, &pb.ForceReleaseRequest{Name: "overflow"})
-	return err
+	return cmp.Or(append(errs, err)...)
 }
 
 // clientLeases returns the leases of the client under test.

@@ -81,7 +81,20 @@ func (s *sharedProcess) connect(t testing.TB, endpoint string) (_ player, err er
 		return nil, err
 	}
 	t.Cleanup(func() { receive(c.begin("close", answer{})) })
-	return c, mustSucceed(c, "ready", answer{})
+	return c, awaitResponsive(c)
+}
+
+// awaitResponsive gives an overloaded program up to a second to catch up. A slow machine then runs
+// fewer cases at a time, instead of letting their leases expire.
+func awaitResponsive(p player) error {
+	const prompt = 30 * time.Millisecond
+	for began := time.Now(); ; {
+		asked := time.Now()
+		err := mustSucceed(p, "ready", answer{})
+		if err != nil || time.Since(asked) < prompt || time.Since(began) > time.Second {
+			return err
+		}
+	}
 }
 
 // namedClient is one client of a sharedProcess.

@@ -37,6 +37,7 @@ class Program:
         name = command.get("name", "")
         what = command["do"]
         if what in ("connect", "ready"):
+            await self.client.get("ready")
             return {}
         if "under" in command and command["under"] not in self.leases:
             return {"error": "unknown"}
