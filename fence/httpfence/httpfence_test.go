@@ -503,6 +503,7 @@ func TestPausedUploader(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer alice.Close()
+				began := time.Now()
 				fmt.Fprintf(alice, "PUT /?name=r HTTP/1.1\r\nHost: x\r\nDistlock-Resource: r\r\nDistlock-Token: 7\r\nDistlock-Floor: 7\r\nContent-Length: 10\r\n\r\nalice")
 				if c.timeout != 0 { // http.TimeoutHandler's own response waits for the client
 					from := bufio.NewReader(alice)
@@ -525,6 +526,9 @@ func TestPausedUploader(t *testing.T) {
 				w := httptest.NewRecorder()
 				if patient.ServeHTTP(w, r); w.Code != 201 || store.byName["r"] != "text" {
 					t.Errorf("bob: %d; the text is %q", w.Code, store.byName["r"])
+				}
+				if took := time.Since(began); took > timeout {
+					t.Errorf("bob wrote after %v, want at most %v", took, timeout)
 				}
 			})
 		})
