@@ -5,7 +5,7 @@ import { clockOffset, now } from "./clock.js";
 const MAX_DELAY = 2 ** 31 - 1;
 const SUSPEND_CHECK_INTERVAL = 1000;
 
-/** A timer on the lease clock, which counts suspend. It may fire early, and does not keep its thread alive. */
+/** A timer on the lease clock, which counts suspend. It does not keep its thread alive. */
 export class Alarm {
   static readonly #armed = new Set<Alarm>();
   static #suspendCheck?: NodeJS.Timeout;
@@ -36,18 +36,20 @@ export class Alarm {
   }
 
   #fire(): void {
+    const time = this.#time;
     this.clear();
-    this.#callback();
+    if (now() < time) this.set(time);
+    else this.#callback();
   }
 
-  /** Timers ignore suspend, so all alarms fire after one. */
+  /** Timers ignore suspend, so all alarms are reset after one. */
   static #watchForSuspend(): NodeJS.Timeout {
     let known = clockOffset();
     return setInterval(() => {
       const previous = known;
       known = clockOffset();
       const stale = known === previous ? [] : [...Alarm.#armed];
-      for (const alarm of stale) if (Alarm.#armed.has(alarm)) alarm.#fire();
+      for (const alarm of stale) alarm.#fire();
       if (Alarm.#armed.size > 0) return;
       clearInterval(Alarm.#suspendCheck);
       Alarm.#suspendCheck = undefined;

@@ -1,3 +1,5 @@
+import { once } from "node:events";
+import { Alarm } from "../alarm.js";
 import { now } from "../clock.js";
 import { formatDuration, parseDuration } from "../duration.js";
 import { DistlockError, LevelTooLowError, LostError, NotAcquiredError, NotHeldError } from "../errors.js";
@@ -7,21 +9,27 @@ import { isDefinite, lostFrom } from "./failure.js";
 import { Hold } from "./hold.js";
 import { type LeaseReport, LeaseState } from "./lease.js";
 import { HoldLimit } from "./limit.js";
-import type { Reply } from "./servers.js";
+import { type Position, readPosition, renewPosition } from "./position.js";
+import { ATTEMPT_TIMEOUT, type Reply } from "./servers.js";
+import type { Waiter } from "./waiters.js";
 
 /** How long after the end of a wait the client still tries to get the server's answer. */
 const ANSWER_GRACE = 2000;
 /** How long one attempt stays parked. A new one recovers a response that was lost on a silently dropped connection. */
 const MAX_PARKED = 20_000;
+const INTERRUPTED = new Error("the attempt was interrupted");
 
 /** One call to acquire. It sends numbered attempts until the server answers, and abandons the request if it fails. */
-export class Acquisition {
+export class Acquisition implements Waiter {
+  readonly name: string;
   readonly #context: Context;
   readonly #args: AcquireArgs;
   readonly #lease?: LeaseState;
   readonly #call: AbortController;
   readonly #waitEnd: number;
-  readonly #deadline: number;
+  /** How often a waiting request is maintained. */
+  readonly #interval: number;
+  #deadline: number;
 
   /** The current request's identifying fields. A request that has ended is replaced by a new one. */
   #ids: { requestId: string; leaseId?: number; lowestOpenRequestId?: string } = { requestId: "" };
@@ -36,8 +44,14 @@ export class Acquisition {
   #interrupt?: AbortController;
   /** The attempt that a renewal last found without a waiting call. */
   #detached = 0;
+  /** When the renewal in flight was requested. */
+  #renewing = -Infinity;
+  /** The next attempt does not wait, because the lock may be free or the request is known to be granted. */
+  #immediate = false;
 
   constructor(context: Context, args: AcquireArgs, lease: LeaseState | undefined, call: AbortController) {
+    this.name = args.fields.names[0] ?? "";
+    this.#interval = Math.min(args.ttl / 4, 5000);
     this.#context = context;
     this.#args = args;
     this.#lease = lease;
@@ -50,13 +64,15 @@ export class Acquisition {
     const lease = this.#lease;
     lease?.check();
     lease?.acquiring.add(this.#call);
-    this.#call.signal.addEventListener("abort", () => this.#interrupt?.abort());
-    const timer = this.#args.wait > 0 ? setInterval(() => void this.#maintain(), Math.min(this.#args.ttl / 4, 5000)) : undefined;
+    this.#call.signal.addEventListener("abort", () => this.interrupt());
+    const timer = this.#args.wait > 0 ? setInterval(() => void this.#maintain(), this.#interval) : undefined;
+    this.#immediate = this.#args.wait === 0 || this.#context.waiters.isCrowdedOut(this.name);
     try {
       for (;;) {
         this.#newRequest();
         const result = await this.#request();
         if (result) return result;
+        this.#immediate = this.#args.wait === 0;
         if (now() >= this.#deadline) throw new NotAcquiredError("the request expired before it could be used, and the wait is over", "WAIT_TIMEOUT");
       }
     } catch (error) {
@@ -67,8 +83,39 @@ export class Acquisition {
       throw lease?.ended ?? error;
     } finally {
       clearInterval(timer);
+      this.#context.waiters.remove(this, this.#call.signal.aborted);
       lease?.acquiring.delete(this.#call);
       lease?.requests.close(this.#ids.requestId);
+    }
+  }
+
+  interrupt(): void {
+    this.#interrupt?.abort(INTERRUPTED);
+  }
+
+  /** The server answers a lower attempt with SUPERSEDED as soon as it has parked a higher one. */
+  async confirm(): Promise<void> {
+    if (this.#attempt < 2) return;
+    this.#progress = { delivered: true };
+    const options = { lane: "wait", signal: this.#interrupt?.signal, cluster: this.#lease?.cluster } as const;
+    await this.#context.servers.attempt("locks/acquire", this.#fields(true, 1), ATTEMPT_TIMEOUT, options).catch(() => undefined);
+  }
+
+  async poll(): Promise<void> {
+    const { waiters } = this.#context;
+    const [ids, attempt] = [this.#ids, this.#attempt];
+    const position = await this.#position();
+    const outdated = ids !== this.#ids || attempt !== this.#attempt || this.#immediate || this.#granted;
+    if (outdated || !position || position === "attached") return;
+    if (waiters.hasConnection(this)) {
+      // The first time, the attempt or its response may merely be in flight.
+      if (this.#detached === attempt) this.interrupt();
+      this.#detached = attempt;
+    } else if (position === "granted") {
+      this.#immediate = true;
+      this.interrupt();
+    } else if (position === "unknown") {
+      waiters.revisit(this);
     }
   }
 
@@ -88,6 +135,7 @@ export class Acquisition {
       const reply = await this.#sendAttempts();
       const grant = reply.body.hold;
       this.#granted = true;
+      this.#context.waiters.remove(this);
       hold = this.#join(reply);
       if (!hold.ended && this.#isDoubtful(reply)) await this.#verify(hold);
       this.#call.signal.throwIfAborted();
@@ -97,6 +145,10 @@ export class Acquisition {
       return { hold, grant };
     } catch (error) {
       hold?.discard();
+      if (error instanceof NotAcquiredError && error.reason === "LOCK_HELD" && this.#args.wait > 0) {
+        if (now() < this.#waitEnd) return undefined;
+        throw new NotAcquiredError(error.message, "WAIT_TIMEOUT", error.problem);
+      }
       // The response to an earlier attempt was lost, or this process was stopped for longer than the TTL.
       if (isRequestEnded(error) && this.#attempt > 1) return undefined;
       if (this.#lease || !(error instanceof NotHeldError || error instanceof LostError)) throw error;
@@ -106,25 +158,51 @@ export class Acquisition {
   }
 
   async #sendAttempts(): Promise<Reply<{ hold: Grant }>> {
-    const lane = this.#args.wait > 0 ? "wait" : "call";
+    const { waiters } = this.#context;
+    if (!this.#immediate) waiters.add(this);
     for (;;) {
       this.#call.signal.throwIfAborted();
       const { signal } = (this.#interrupt = new AbortController());
       try {
-        const options = { deadline: this.#deadline, signal, lane, cluster: this.#lease?.cluster, progress: this.#progress } as const;
-        return await this.#context.servers.call<{ hold: Grant }>("locks/acquire", () => this.#nextAttempt(), options);
+        if (this.#immediate) return await this.#send(false, this.#call.signal);
+        if (waiters.hasConnection(this)) return await this.#send(true, signal);
+        await this.#idle(signal);
       } catch (error) {
-        if (!signal.aborted) throw error;
+        if (error !== signal.reason) throw error;
       }
     }
   }
 
-  #nextAttempt(): object {
-    const { fields, wait } = this.#args;
+  /** Waits without a connection until an interruption or the end of the wait. */
+  async #idle(interruption: AbortSignal): Promise<void> {
+    const waitEnd = new Alarm(() => {
+      this.#immediate = true; // ends the request, or returns its grant
+      this.#deadline = now() + this.#context.timeout; // many waits may end at once
+      this.interrupt();
+    });
+    waitEnd.set(this.#waitEnd);
+    await once(interruption, "abort");
+    waitEnd.clear();
+  }
+
+  #send(wait: boolean, signal: AbortSignal): Promise<Reply<{ hold: Grant }>> {
+    const { servers, waiters } = this.#context;
+    const onSent = wait ? () => waiters.sent(this) : undefined;
+    const options = { deadline: this.#deadline, signal, lane: wait ? "wait" : "call", onSent, cluster: this.#lease?.cluster, progress: this.#progress } as const;
+    return servers.call("locks/acquire", () => this.#nextAttempt(wait), options);
+  }
+
+  #nextAttempt(wait: boolean): object {
     this.#attemptSent = now();
     if (this.#attempt === 0) [this.#requested, this.#before] = [this.#attemptSent, this.#lease?.report];
-    const waiting = wait === Infinity ? { waitForever: true } : wait > 0 && { wait: formatDuration(Math.max(this.#waitEnd - now(), 1)) };
-    return { ...fields, ...this.#ids, ...waiting, attempt: ++this.#attempt, holdLimits: true };
+    this.#attempt += this.#context.waiters.isVisiting(this) ? 2 : 1; // leaves a lower number for confirm
+    return this.#fields(wait, this.#attempt);
+  }
+
+  #fields(wait: boolean, attempt: number): object {
+    const left = wait ? this.#waitEnd - now() : 0;
+    const waiting = left === Infinity ? { waitForever: true } : left > 0 && { wait: formatDuration(left) };
+    return { ...this.#args.fields, ...this.#ids, ...waiting, attempt, holdLimits: true };
   }
 
   /** Adds a grant to its lease, without publishing it. */
@@ -145,9 +223,9 @@ export class Acquisition {
     // A retry's response does not report a recall that has shortened the implicit lease.
     if (!lease || !before) return this.#attempt > 1 || time - sent > this.#args.ttl / 4;
     const { report } = lease;
-    const overtaken = report !== before && before.expiry - time < lease.ttl / 2;
+    const nearDeadline = before.expiry - time < lease.ttl / 2;
     const recalled = report.recalls.get(grant.token)?.holdLimit === false;
-    return overtaken || recalled || report.lostCount > before.lostCount;
+    return nearDeadline || recalled || report.lostCount > before.lostCount;
   }
 
   /** Waits until a renewal has vouched for the hold or ended it. */
@@ -159,8 +237,7 @@ export class Acquisition {
     while (since && !hold.ended && lease.hasUnlistedLoss(since)) {
       since = lease.report;
       try {
-        const repeat = (): object => ({ ...this.#args.fields, ...this.#ids, attempt: ++this.#attempt, holdLimits: true });
-        await this.#context.servers.call("locks/acquire", repeat, { deadline: this.#deadline, signal, cluster: lease.cluster, progress: this.#progress });
+        await this.#send(false, signal);
       } catch (error) {
         throw isRequestEnded(error) ? await hold.findLoss(signal) : error;
       }
@@ -169,14 +246,20 @@ export class Acquisition {
 
   /** Keeps the queue position while the request waits, and replaces an attempt whose response may be lost. */
   async #maintain(): Promise<void> {
-    if (now() - this.#attemptSent > MAX_PARKED) this.#interrupt?.abort();
-    if (this.#lease) return;
-    const [ids, attempt] = [this.#ids, this.#attempt];
-    const renewal = await this.#context.renewer.renewRequest(ids.requestId, this.#args.ttl).catch(() => undefined);
-    if (!renewal || (renewal.result.waiting && renewal.result.attached) || ids !== this.#ids || attempt !== this.#attempt) return;
-    // The first time, the attempt or its response may merely be in flight.
-    if (this.#detached === attempt) this.#interrupt?.abort();
-    this.#detached = attempt;
+    if (this.#attempt === 0 || this.#granted) return;
+    if (now() - this.#attemptSent > MAX_PARKED) this.interrupt();
+    if (!this.#lease) await this.poll();
+  }
+
+  async #position(): Promise<Position | undefined> {
+    const { requestId } = this.#ids;
+    if (this.#lease) return readPosition(this.#context, this.#lease, requestId);
+    // A second renewal in flight makes the renewer give up on the endpoint.
+    if (now() - this.#renewing < this.#interval / 2) return undefined;
+    this.#renewing = now();
+    const position = await renewPosition(this.#context, requestId, this.#args.ttl);
+    this.#renewing = -Infinity;
+    return position;
   }
 
   #abandon(): void {

@@ -71,7 +71,7 @@ export class Cleanup {
   async #deliver(path: string, fields: object, needed: () => boolean, cluster?: Cluster): Promise<void> {
     for (;;) {
       try {
-        await this.#servers.call(path, () => fields, { deadline: now() + ATTEMPT_TIMEOUT, cluster });
+        await this.#servers.call(path, () => fields, { deadline: now() + ATTEMPT_TIMEOUT, cluster, lane: "cleanup" });
         return;
       } catch (error) {
         if (isDefinite(error) || !needed()) throw error;

@@ -4,12 +4,14 @@ import type { Cleanup } from "./cleanup.js";
 import type { LeaseState } from "./lease.js";
 import type { Renewer } from "./renewer.js";
 import type { Servers } from "./servers.js";
+import type { Waiters } from "./waiters.js";
 
 /** The state that the worker shares between its modules. */
 export interface Context {
   servers: Servers;
   renewer: Renewer;
   cleanup: Cleanup;
+  waiters: Waiters;
   /** The leases that are being renewed. */
   leases: Set<LeaseState>;
   /** The client's timeout for calls that do not wait, in milliseconds. */

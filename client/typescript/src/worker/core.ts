@@ -10,6 +10,7 @@ import { Hold } from "./hold.js";
 import { LeaseState } from "./lease.js";
 import { Renewer } from "./renewer.js";
 import { Servers } from "./servers.js";
+import { Waiters } from "./waiters.js";
 import { observe, watch } from "./watch.js";
 
 /** How long close waits for a server. */
@@ -34,7 +35,8 @@ export class Core {
   constructor(config: Config, post: (message: Message) => void) {
     const servers = new Servers(config, (previous) => this.#clusterChanged(previous));
     const forget = (id: number): void => void this.#handles.delete(id);
-    this.#context = { servers, renewer: new Renewer(servers), cleanup: new Cleanup(servers), leases: new Set(), timeout: config.timeout, post, forget };
+    const [renewer, cleanup] = [new Renewer(servers), new Cleanup(servers)];
+    this.#context = { servers, renewer, cleanup, waiters: new Waiters(), leases: new Set(), timeout: config.timeout, post, forget };
   }
 
   readonly acquire: Handlers["acquire"] = async (args, call) => {

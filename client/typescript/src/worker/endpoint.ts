@@ -5,18 +5,19 @@ import { setTimeout as sleep } from "node:timers/promises";
 import tls from "node:tls";
 import { now } from "../clock.js";
 import type { Credentials } from "../credentials.js";
-import { fromNetwork, fromResponse, noResponse, parseObject, Transient } from "./failure.js";
+import { ExhaustedError } from "../errors.js";
+import { fromNetwork, fromResponse, noResponse, NoRoomError, parseObject, Transient } from "./failure.js";
 
-const READS = ["locks/get", "locks/list", "locks/check-token", "locks/watch", "cluster/status"];
+const READS = ["locks/get", "locks/list", "locks/check-token", "locks/watch", "leases/get", "cluster/status"];
 const PROBE_INTERVAL = 1000;
 /** The server sends a comment on an event stream every 15 seconds. */
 const STREAM_SILENCE = 40_000;
 
 /**
- * How a request uses connections. Short calls share a bounded pool. Waits and streams occupy a
- * connection each, and renewals must never queue, so these use an unbounded pool.
+ * How a request gets a connection. Each lane has its own limit, so that none can block another:
+ * a Pool for calls and one for cleanup, Waiters for waits, and batching for renewals.
  */
-export type Lane = "call" | "wait" | "stream" | "renewal";
+export type Lane = "call" | "cleanup" | "wait" | "stream" | "renewal";
 
 export interface Outgoing {
   /** The path below /v1/. */
@@ -27,13 +28,16 @@ export interface Outgoing {
   /** Milliseconds for the whole exchange; Infinity for a stream. */
   timeout: number;
   signal?: AbortSignal;
+  /** Called once the request has been written to a connection. */
+  onSent?: () => void;
 }
 
 /** The HTTP connections to one server. */
 export class Endpoint {
   readonly #credentials: Credentials;
-  readonly #bounded: http.Agent;
-  readonly #unbounded: http.Agent;
+  readonly #agent: http.Agent;
+  /** Waits must not take the open connections that renewals need. */
+  readonly #renewalAgent: http.Agent;
   /** The functions that fail the requests in flight, except renewals, which count even if they are slow. */
   readonly #inFlight = new Set<(error: Error) => void>();
   #probing = false;
@@ -44,8 +48,8 @@ export class Endpoint {
     credentials: Credentials,
   ) {
     this.#credentials = credentials;
-    this.#bounded = this.#newAgent(16);
-    this.#unbounded = this.#newAgent(Infinity);
+    this.#agent = this.#newAgent(24);
+    this.#renewalAgent = this.#newAgent(4);
   }
 
   /** Makes one request. It throws a Transient, a DistlockError or the signal's reason. */
@@ -54,7 +58,7 @@ export class Endpoint {
     const response = await this.#open(request);
     for await (const chunk of this.#read(response, request.signal)) content += chunk;
     const body = response.statusCode === 200 ? parseObject(content) : undefined;
-    if (!body) throw fromResponse(response.statusCode ?? 0, content);
+    if (!body) throw toError(response, content);
     return { body: body as T, clusterId: String(response.headers["distlock-cluster"] ?? "") };
   }
 
@@ -62,20 +66,20 @@ export class Endpoint {
   async *stream(request: Outgoing): AsyncGenerator<string, void> {
     const response = await this.#open(request);
     if (!response.headers["content-type"]?.startsWith("text/event-stream")) {
-      throw fromResponse(response.statusCode ?? 0, await text(response).catch(() => ""));
+      throw toError(response, await text(response).catch(() => ""));
     }
     yield* this.#read(response, request.signal);
   }
 
   /** Closes the pooled connections, so that the next request opens a new one. */
   closeIdle(): void {
-    for (const agent of [this.#bounded, this.#unbounded]) {
+    for (const agent of [this.#agent, this.#renewalAgent]) {
       for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
     }
   }
 
-  #newAgent(maxSockets: number): http.Agent {
-    const options = { keepAlive: true, maxSockets, maxFreeSockets: 16, timeout: 50_000 }; // closes idle connections before most proxies do
+  #newAgent(maxFreeSockets: number): http.Agent {
+    const options = { keepAlive: true, maxFreeSockets, timeout: 50_000 }; // closes idle connections before most proxies do
     if (this.url.startsWith("http:")) return new http.Agent(options);
     const createConnection = (target: tls.ConnectionOptions) => tls.connect({ ...target, secureContext: this.#credentials.context() }).setNoDelay();
     return Object.assign(new https.Agent(options), { createConnection });
@@ -90,7 +94,7 @@ export class Endpoint {
     }
   }
 
-  #open({ path, fields, clusterId, lane, timeout, signal }: Outgoing, url = `${this.url}/v1/${path}`): Promise<http.IncomingMessage> {
+  #open({ path, fields, clusterId, lane, timeout, signal, onSent }: Outgoing, url = `${this.url}/v1/${path}`): Promise<http.IncomingMessage> {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       const read = !path || READS.includes(path);
@@ -98,7 +102,7 @@ export class Endpoint {
       const token = this.#credentials.token();
       const request = (url.startsWith("https:") ? https : http).request(query ? `${url}?${query}` : url, {
         method: read ? "GET" : "POST",
-        agent: lane === "call" ? this.#bounded : this.#unbounded,
+        agent: lane === "renewal" ? this.#renewalAgent : this.#agent,
         headers: {
           ...(!read && { "Content-Type": "application/json" }),
           ...(token && { Authorization: `Bearer ${token}` }),
@@ -125,7 +129,7 @@ export class Endpoint {
         this.#lastResponse = now();
         resolve((response = incoming.on("error", () => undefined))); // the reader gets the error
       });
-      request.end(read ? undefined : JSON.stringify(fields));
+      request.end(read ? undefined : JSON.stringify(fields), onSent);
       if (lane !== "renewal") {
         this.#inFlight.add(fail);
         void this.#probe();
@@ -155,4 +159,11 @@ export class Endpoint {
     }
     this.#probing = false;
   }
+}
+
+/** The server closes the connection of a wait or watch that it has no room for. */
+function toError({ statusCode = 0, headers }: http.IncomingMessage, body: string): Error {
+  const error = fromResponse(statusCode, body);
+  const noRoom = error instanceof ExhaustedError && !error.problem && headers.connection === "close";
+  return noRoom ? new NoRoomError(error.message, error.reason) : error;
 }

@@ -22,6 +22,9 @@ export class Transient extends Error {
   }
 }
 
+/** The server has no connection to spare for a wait or watch. Nothing has changed. */
+export class NoRoomError extends errors.ExhaustedError {}
+
 export function noResponse(): Transient {
   return new Transient("no response", { silent: true });
 }

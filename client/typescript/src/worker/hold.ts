@@ -22,14 +22,13 @@ export class Hold {
 
   readonly #context: Context;
   readonly #deadline: Deadline;
-  readonly #alarm = new Alarm(() => (this.ended ? this.#releaseLost() : this.#enforce()));
+  /** Enforces the deadline and, once that has passed, releases the hold. */
+  readonly #alarm = new Alarm(() => (this.ended ? void this.release().catch(() => undefined) : this.#enforce()));
   /** The fields that identify the hold in a request. */
   readonly #identity: { leaseId: number; name: string; token: number };
   readonly #lockDelay: number;
   readonly #joined = now();
   #published = false;
-  /** When the hold is released after its own deadline has passed. */
-  #releaseTime = Infinity;
   #recall?: RecallEntry;
   #recallDeadline = Infinity;
   /** The metadata and its revision, as the server last acknowledged them. */
@@ -217,13 +216,7 @@ export class Hold {
     if (lease.ended) return;
     // The lease's renewals would keep the hold forever. It stays with the lease until its release, in case the server ends it first.
     lease.holds.set(this.token, this);
-    this.#releaseTime = now() + lease.ttl / 3 + this.#lockDelay;
-    this.#alarm.set(this.#releaseTime);
-  }
-
-  #releaseLost(): void {
-    if (now() < this.#releaseTime) this.#alarm.set(this.#releaseTime);
-    else this.release().catch(() => undefined);
+    this.#alarm.set(now() + lease.ttl / 3 + this.#lockDelay);
   }
 
   #end(error: DistlockError): void {

@@ -61,8 +61,6 @@ export class LeaseState {
   #handleId?: number;
   #deadline?: Deadline;
   #started = false;
-  /** The last renewal returned less than the TTL, because the lease's only hold is ending. */
-  #shortened = false;
   /** A renewal has been requested since the last response. */
   #renewing = false;
   #nextRenewal: number;
@@ -97,7 +95,7 @@ export class LeaseState {
       };
       const verification = { since: now(), settle };
       const abort = (): void => settle(signal.reason as Error);
-      const timeout: Alarm = new Alarm(() => (now() < deadline ? timeout.set(deadline) : settle(this.#context.servers.unavailable())));
+      const timeout = new Alarm(() => settle(this.#context.servers.unavailable()));
       timeout.set(deadline);
       signal.addEventListener("abort", abort);
       this.#verifications.add(verification);
@@ -127,11 +125,12 @@ export class LeaseState {
     if (this.#started && now() >= this.report.expiry) this.expire();
   }
 
-  /** Ends the lease because its deadline has passed, and revokes it, because an unacknowledged renewal may have extended it. */
+  /** Ends the lease at its deadline. An unacknowledged renewal may have extended it, so it is revoked once the work has had time to stop. */
   expire(): void {
     if (this.ended) return;
     this.end(new LostError(`lease ${this.id}`, "unreachable", "", this.renewalError));
-    if (!this.#shortened) this.#context.cleanup.revoke(this.id, this.mayExist(), this.cluster).catch(() => undefined);
+    const revoke = (): void => void this.#context.cleanup.revoke(this.id, this.mayExist(), this.cluster).catch(() => undefined);
+    new Alarm(revoke).set(now() + this.ttl / 3);
   }
 
   /** Stops renewing, and ends all holds and acquisitions. It sends nothing to the server. */
@@ -230,7 +229,6 @@ export class LeaseState {
     if (result.problem) return this.end(lostFrom(`lease ${this.id}`, result.problem));
     const ttl = parseDuration(result.ttl);
     this.report = { sent, expiry: localDeadline(sent, ttl), lostCount: result.lostCount, lost: byToken(result.lost), recalls: byToken(result.recalls) };
-    this.#shortened = ttl < this.ttl;
     this.#renewing = this.#warned = false;
     this.renewalError = "";
     // The holds go first, so that the caller never sees the new deadline without the recalls that limit it.

@@ -33,6 +33,7 @@ export interface LeaseResult {
 export interface RequestResult {
   waiting: boolean;
   attached: boolean;
+  problem?: Problem;
 }
 
 export interface Renewal<T> {

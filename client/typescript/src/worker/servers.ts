@@ -4,7 +4,8 @@ import { Credentials } from "../credentials.js";
 import { ExhaustedError, LevelTooLowError, NotHeldError, UnavailableError } from "../errors.js";
 import type { Config } from "../messages.js";
 import { Endpoint, type Lane } from "./endpoint.js";
-import { Transient } from "./failure.js";
+import { NoRoomError, Transient } from "./failure.js";
+import { Pool } from "./pool.js";
 
 /** Milliseconds for one attempt of a call that does not block. */
 export const ATTEMPT_TIMEOUT = 5000;
@@ -12,6 +13,8 @@ export const ATTEMPT_TIMEOUT = 5000;
 const WAIT_ATTEMPT_TIMEOUT = 60_000;
 /** How long a call waits for the cluster's level to rise. */
 const LEVEL_TIMEOUT = 10_000;
+/** The connections for calls that do not wait, and again for cleanup. */
+const POOL_SIZE = 16;
 
 /** A cluster's identity. Lease IDs and tokens mean something else in any other cluster. */
 export interface Cluster {
@@ -30,6 +33,7 @@ export interface Reply<T> {
 export interface AttemptOptions {
   signal?: AbortSignal;
   lane?: Lane;
+  onSent?: () => void;
   /** The cluster that issued the request's lease IDs and tokens, which are never sent to another. */
   cluster?: Cluster;
 }
@@ -49,6 +53,7 @@ export class Servers {
   readonly #onClusterChange: (previous: string) => void;
   /** Why each endpoint failed, until it responds again. */
   readonly #failures = new Map<Endpoint, string>();
+  readonly #pools: Partial<Record<Lane, Pool>> = { call: new Pool(POOL_SIZE), cleanup: new Pool(POOL_SIZE) };
   #index = 0;
 
   constructor(config: Config, onClusterChange: (previous: string) => void) {
@@ -63,6 +68,7 @@ export class Servers {
 
   /** Moves on from an endpoint that failed. Every member forwards to the leader, so any other will do. */
   failed(endpoint: Endpoint, failure: Transient): void {
+    if (failure.reason === "SUPERSEDED") return; // the endpoint has a newer attempt
     this.#failures.set(endpoint, failure.message);
     // A connection keeps the certificate that it was opened with.
     if (failure.silent || failure.reason === "CERTIFICATE_EXPIRED") endpoint.closeIdle();
@@ -81,8 +87,9 @@ export class Servers {
     if (options.cluster && options.cluster !== cluster) throw new NotHeldError("a different cluster responded, in which this lease or token means nothing", "OTHER_CLUSTER");
     const sent = now();
     const clusterId = path === "cluster/status" ? "" : cluster.id; // any cluster may report its status
+    const { lane = "call", signal, onSent } = options;
     try {
-      const response = await current.send<T>({ path, fields, clusterId, timeout, lane: options.lane ?? "call", signal: options.signal });
+      const response = await current.send<T>({ path, fields, clusterId, timeout, lane, signal, onSent });
       this.#failures.delete(current);
       this.#observe(cluster, response.clusterId);
       return { body: response.body, sent, cluster };
@@ -95,13 +102,16 @@ export class Servers {
     }
   }
 
-  /** Retries a call until a server answers it. `fields` returns the request for each attempt. */
+  /** Retries a call until a server answers it. `fields` returns the request just before each attempt. */
   async call<T>(path: string, fields: () => object, options: RetryOptions): Promise<Reply<T>> {
     const { deadline, signal, progress = { delivered: false } } = options;
+    const pool = this.#pools[options.lane ?? "call"];
     const unusable = new Set<Endpoint>();
     let levelDeadline = Infinity;
     for (let pause = 10; ; pause = Math.min(2 * pause, 500)) {
       signal?.throwIfAborted();
+      const admitted = await (pool?.take(deadline, signal) ?? true);
+      if (!admitted) throw signal?.aborted ? signal.reason : this.unavailable();
       const [endpoint, started, delivered] = [this.current, now(), progress.delivered];
       const timeout = Math.min(Math.max(deadline - started, 1), options.lane === "wait" ? WAIT_ATTEMPT_TIMEOUT : ATTEMPT_TIMEOUT);
       progress.delivered = true;
@@ -117,9 +127,13 @@ export class Servers {
           if (error.permanent) unusable.add(endpoint);
           else unusable.delete(endpoint);
           if (error.reason === "LEVEL_TOO_LOW") tooLow = error;
+        } else if (error instanceof NoRoomError && options.lane === "wait") {
+          progress.delivered = delivered;
         } else if (!overloaded) {
           throw error;
         }
+      } finally {
+        pool?.give();
       }
       if (options.once && progress.delivered) {
         throw new UnavailableError("the outcome is unknown, and a retry could affect the next holder; inspect the lock, then retry with its token", "OUTCOME_UNKNOWN");

@@ -5,7 +5,7 @@ import { now } from "../clock.js";
 import { OutOfRangeError, UnauthenticatedError } from "../errors.js";
 import type { Holder, LockEvent, LockInfo } from "../info.js";
 import type { Context } from "./context.js";
-import { fromResponse, parseObject, Transient } from "./failure.js";
+import { fromResponse, NoRoomError, parseObject, Transient } from "./failure.js";
 
 interface Batch {
   events: LockEvent[];
@@ -37,7 +37,9 @@ export async function* watch(context: Context, prefix: string, fromRevision: num
         if (error.permanent) throw servers.unavailable("cannot watch");
       }
       // A rejected token may have been rotated since, which the next call will show.
-      if (!(error instanceof Transient || error instanceof UnauthenticatedError)) throw error;
+      const retriable = error instanceof Transient || error instanceof UnauthenticatedError;
+      const awaitsRoom = error instanceof NoRoomError && deadline === Infinity; // only a new watch fails early
+      if (!retriable && !awaitsRoom) throw error;
     }
     await sleep(pause);
   }
