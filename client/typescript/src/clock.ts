@@ -1,48 +1,65 @@
 // The clock that measures leases. Both threads read the same time, which includes system suspend.
 //
-// process.hrtime is common to all threads, and counts suspend on macOS and Windows. On Linux it
-// does not, but the uptime does, so the clock adds the difference between the two.
+// It avoids the global `performance` and process.hrtime, which fake timers replace. On some runtimes,
+// each thread's monotonic clock has its own origin, so the worker adopts the caller's from the
+// timestamps on its requests. It then lags by the shortest delivery time, which only shortens locks.
+//
+// On Linux, the monotonic clock stops during suspend but the uptime does not, so the clock adds the
+// difference between the two.
 
 import { uptime } from "node:os";
+import { performance } from "node:perf_hooks";
 
-const hrtime = process.hrtime.bigint.bind(process.hrtime);
+const elapsed = performance.now.bind(performance);
+const linux = process.platform === "linux";
 
 /** The largest difference that either thread has measured, in milliseconds. */
-let offset: BigInt64Array = new BigInt64Array(new SharedArrayBuffer(8)).fill(process.platform === "linux" ? -(2n ** 62n) : 0n);
+let offset: BigInt64Array = new BigInt64Array(new SharedArrayBuffer(8)).fill(linux ? -(2n ** 62n) : 0n);
 
-/** The wall clock's lead over hrtime when this thread last measured the difference. */
+/** How far the caller's monotonic clock is known to be ahead of this thread's. */
+let callerLead = 0;
+
+/** The wall clock's lead over this thread's monotonic clock when it last measured the difference. */
 let wallLead = -Infinity;
 
 /** Returns the state that a worker thread must pass to joinClock. */
 export function shareClock(): BigInt64Array {
+  now(); // takes the first measurement
   return offset;
 }
 
-/** Makes this thread's clock agree with that of the thread that called shareClock. */
+/** Makes this thread follow the clock of the thread that called shareClock. Call syncClock before reading it. */
 export function joinClock(shared: BigInt64Array): void {
   offset = shared;
-  wallLead = -Infinity;
+  callerLead = -Infinity;
+  wallLead = Date.now() - elapsed();
+}
+
+/** Advances this thread's clock to a timestamp from the caller's thread, if it is behind. */
+export function syncClock(callerTimestamp: number): void {
+  callerLead = Math.max(callerLead, callerTimestamp - elapsed());
+}
+
+/** Returns monotonic milliseconds without suspend. */
+export function timestamp(): number {
+  return elapsed() + callerLead;
 }
 
 /** Returns monotonic milliseconds. */
 export function now(): number {
-  const time = monotonic();
+  const time = elapsed();
   // Reading the uptime is slow. A suspend also makes the wall clock jump, which is cheap to detect.
-  if (process.platform === "linux" && Math.abs(Date.now() - time - wallLead) > 5) {
+  if (linux && Math.abs(Date.now() - time - wallLead) > 5) {
     wallLead = Date.now() - time;
-    raiseOffset(BigInt(Math.floor(uptime() * 1000 - monotonic())));
+    raiseOffset(BigInt(Math.floor(uptime() * 1000 - timestamp())));
   }
-  return time + Number(Atomics.load(offset, 0));
+  return time + callerLead + Number(Atomics.load(offset, 0));
 }
 
 /** Returns a number that grows with each suspend. */
 export function clockOffset(): bigint {
   now();
   return Atomics.load(offset, 0);
-}
-
-function monotonic(): number {
-  return Number(hrtime() / 1000n) / 1000;
 }
 
 function raiseOffset(measured: bigint): void {

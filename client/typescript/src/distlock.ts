@@ -15,6 +15,9 @@ import { Tenure } from "./tenure.js";
 import { Thread } from "./thread.js";
 import * as validate from "./validate.js";
 
+/** Ends the thread of a client that was dropped without close. */
+const dropped = new FinalizationRegistry((thread: Thread) => void thread.closeWhenIdle());
+
 /** A client of one distlock server or cluster. Each client runs a thread, so create one and share it. */
 export class Distlock implements AsyncDisposable {
   readonly #config: Config;
@@ -31,8 +34,7 @@ export class Distlock implements AsyncDisposable {
     if (tls !== undefined) validate.options(tls, ["ca", "cert", "key"], "tls");
     validate.callback("onWarning", onWarning);
     this.#owner = validate.text("owner", owner, 256);
-    // The callback runs in its own microtask, so that an exception cannot disrupt the client.
-    this.#onWarning = (warning) => queueMicrotask(() => onWarning(warning));
+    this.#onWarning = deferred(onWarning);
     this.#config = {
       endpoints: urls,
       timeout: validate.duration("timeout", timeout, 1),
@@ -142,7 +144,9 @@ export class Distlock implements AsyncDisposable {
   /** Returns the thread, and starts it on first use or after a crash. */
   #start(): Thread {
     if (this.#closed) throw closed();
-    if (!this.#thread || this.#thread.stopped) this.#thread = new Thread(this.#config, this.#onWarning);
+    if (this.#thread && !this.#thread.stopped) return this.#thread;
+    this.#thread = new Thread(this.#config, this.#onWarning);
+    dropped.register(this, this.#thread);
     return this.#thread;
   }
 
@@ -165,6 +169,11 @@ export class Distlock implements AsyncDisposable {
       thread.discard(id);
     }
   }
+}
+
+/** Runs a callback in its own microtask, so that an exception cannot disrupt the client. Fake timers replace queueMicrotask. */
+function deferred(callback: (warning: Warning) => void): (warning: Warning) => void {
+  return (warning) => void Promise.resolve(warning).then(callback);
 }
 
 function emitWarning(warning: Warning): void {

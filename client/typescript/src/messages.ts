@@ -61,7 +61,10 @@ export interface Operations {
   close(args: null): void;
 }
 
-export type Request = { id: number; operation: keyof Operations; args: unknown } | { id: number; operation: "cancel" };
+export type Request = { id: number; operation: keyof Operations; args: unknown } | { id: number; operation: "cancel" | "sync" };
+
+/** A request as the worker receives it. */
+export type StampedRequest = Request & { timestamp: number };
 
 /** News about the lock or lease with the handle ID. */
 export type Notice =
@@ -72,6 +75,7 @@ export type Notice =
 export type Message =
   | Notice
   | { type: "reply"; id: number; value?: unknown; error?: PlainError }
+  | { type: "started"; id: 0 }
   | { type: "warning"; id: 0; warning: Warning };
 
 /** An error as plain data, because postMessage drops an error's class and fields. */

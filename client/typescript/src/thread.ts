@@ -1,11 +1,13 @@
+import { setTimeout as sleep } from "node:timers/promises";
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker } from "node:worker_threads";
-import { shareClock } from "./clock.js";
+import { now, shareClock, timestamp } from "./clock.js";
 import { closed, ClosedError, type DistlockError, UnavailableError, withLock } from "./errors.js";
 import type { Warning } from "./info.js";
 import { type Config, fromPlain, type Message, type Notice, type Operations, type Request, toPlain, type WorkerData } from "./messages.js";
 
 /** How long an exiting process waits for its workers, which give the servers two seconds. */
 const EXIT_TIMEOUT = 3000;
+const IDLE_CHECK_INTERVAL = 250;
 
 /** A lock or lease that depends on the worker. */
 export interface Subscriber {
@@ -24,8 +26,8 @@ export class Thread {
   static readonly #onExit = (): void => {
     const threads = [...Thread.#running];
     for (const thread of threads) void thread.close();
-    const deadline = performance.now() + EXIT_TIMEOUT;
-    for (const thread of threads) Atomics.wait(thread.#done, 0, 0, deadline - performance.now());
+    const deadline = now() + EXIT_TIMEOUT;
+    for (const thread of threads) Atomics.wait(thread.#done, 0, 0, deadline - now());
   };
 
   readonly subscribers = new Map<number, Subscriber>();
@@ -46,8 +48,9 @@ export class Thread {
   constructor(config: Config, warn: (warning: Warning) => void) {
     const { port1, port2 } = new MessageChannel();
     const workerData: WorkerData = { config, port: port2, clock: shareClock(), done: this.#done };
-    // Without execArgv, the worker would inherit the program's loaders and --input-type.
-    this.#worker = new Worker(WORKER_SOURCE, { eval: true, execArgv: [], workerData, transferList: [port2] });
+    // The worker must not inherit the program's preloads, loaders and --input-type.
+    const env = { ...process.env, NODE_OPTIONS: "" };
+    this.#worker = new Worker(WORKER_SOURCE, { eval: true, execArgv: [], env, workerData, transferList: [port2] });
     this.#warn = warn;
     this.#port = port1.on("message", (message: Message) => this.#dispatch(message));
     let failure = "it was terminated";
@@ -123,8 +126,14 @@ export class Thread {
     return this.#closing;
   }
 
+  /** Closes the thread of a client that is unreachable, once its locks, leases and calls have ended. */
+  async closeWhenIdle(): Promise<void> {
+    while (this.subscribers.size > 0 || this.#references > 0) await sleep(IDLE_CHECK_INTERVAL, undefined, { ref: false });
+    await this.close();
+  }
+
   #post(request: Request): void {
-    this.#port.postMessage(request);
+    this.#port.postMessage({ ...request, timestamp: timestamp() });
   }
 
   #dispatchBacklog(id: number): void {
@@ -136,6 +145,7 @@ export class Thread {
   #dispatch(message: Message): void {
     if (message.type === "reply") this.#pending.get(message.id)?.(message);
     else if (message.type === "warning") this.#warn(message.warning);
+    else if (message.type === "started") this.#post({ id: 0, operation: "sync" });
     else this.subscribers.get(message.id)?.notify(message);
   }
 

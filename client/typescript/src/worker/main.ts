@@ -1,10 +1,16 @@
 // The worker thread's entry point. It runs the caller's requests and replies to them.
 
 import { workerData } from "node:worker_threads";
-import { joinClock } from "../clock.js";
+import { joinClock, syncClock } from "../clock.js";
 import { closed } from "../errors.js";
-import { type Message, type Request, toPlain, type WorkerData } from "../messages.js";
+import { type Message, type Request, type StampedRequest, toPlain, type WorkerData } from "../messages.js";
 import { Core } from "./core.js";
+import { Queue } from "./queue.js";
+
+/** A burst of requests is spread over turns of the event loop, so that it cannot delay renewals. */
+const REQUESTS_PER_TURN = 32;
+/** The caller never sees this error, because it throws its own signal's reason. */
+const CANCELED = new Error("the call was canceled");
 
 const { config, port, clock, done } = workerData as WorkerData;
 joinClock(clock);
@@ -13,10 +19,32 @@ const post = (message: Message): void => port.postMessage(message);
 const core = new Core(config, post);
 const running = new Map<number, AbortController>();
 
-port.on("message", (request: Request) => {
-  if (request.operation === "cancel") running.get(request.id)?.abort();
-  else void run(request);
+const inbox = new Queue<Request>();
+/** Requests wait until the clock is synchronized, because their timestamps are as old as the thread's startup. */
+let synchronized = false;
+let handledThisTurn = 0;
+
+port.on("message", (request: StampedRequest) => {
+  syncClock(request.timestamp);
+  synchronized ||= request.operation === "sync" || request.operation === "close";
+  inbox.add(request);
+  if (synchronized) handleInbox();
 });
+post({ type: "started", id: 0 });
+
+function handleInbox(): void {
+  while (inbox.size > 0 && handledThisTurn < REQUESTS_PER_TURN) {
+    if (handledThisTurn++ === 0) setImmediate(nextTurn);
+    const request = inbox.shift() as Request;
+    if ("args" in request) void run(request);
+    else if (request.operation === "cancel") running.get(request.id)?.abort(CANCELED);
+  }
+}
+
+function nextTurn(): void {
+  handledThisTurn = 0;
+  handleInbox();
+}
 
 async function run({ id, operation, args }: Extract<Request, { args: unknown }>): Promise<void> {
   if (operation === "close") for (const call of running.values()) call.abort(closed());
