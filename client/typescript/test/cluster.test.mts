@@ -11,7 +11,7 @@ test("a lock, a waiter and a watch survive a frozen leader", async (t) => {
   const port = await listen(t, net.createServer());
   const peers = [2, 3, 4].map((host) => `127.0.0.${host}:${port}`);
   const initial = peers.map((peer, i) => `n${i}=${peer}`).join();
-  const members = await Promise.all(peers.map((peer, i) => serve(t, "--data-dir", tempDir(t), "--node-id", `n${i}`, "--peer-address", peer, "--initial-cluster", initial)));
+  const members = await Promise.all(peers.map((peer, i) => serve(t, "--data-dir", tempDir(), "--node-id", `n${i}`, "--peer-address", peer, "--initial-cluster", initial)));
   await connect(t, members[0].url, { timeout: "1h" }).get("job");
   const status = (await (await fetch(`${members[0].url}/v1/cluster/status`)).json()) as { leader: string };
   const leader = members[Number(status.leader.slice(1))];
@@ -44,7 +44,7 @@ test("a watch resumes without gaps or repeats, or fails with OutOfRangeError", a
 });
 
 test("a different cluster loses the locks, and its own holds are left alone", async (t) => {
-  const [old, fresh] = await Promise.all([serve(t, "--data-dir", tempDir(t)), serve(t, "--data-dir", tempDir(t))]);
+  const [old, fresh] = await Promise.all([serve(t, "--data-dir", tempDir()), serve(t, "--data-dir", tempDir())]);
   const route = await proxy(t, old);
   const warnings: Warning[] = [];
   const client = connect(t, route.url, { onWarning: (warning) => warnings.push(warning) });

@@ -60,9 +60,10 @@ export function connect(scope: Scope, endpoints: string | string[], options: Cli
   return client;
 }
 
-export function tempDir(scope: Scope): string {
+/** Returns a directory that outlasts the servers that write to it. */
+export function tempDir(): string {
   const dir = mkdtempSync(join(tmpdir(), "distlock-"));
-  scope.after(() => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }));
+  process.once("exit", () => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }));
   return dir;
 }
 

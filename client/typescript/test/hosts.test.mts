@@ -18,8 +18,8 @@ async function output(script: string, { setup = "", flags = [] as string[], env 
 /** Prints true if a lock's remaining time is plausible for its TTL of an hour. */
 const useLock = `await connect().using("host", { ttl: "1h" }, (_, lock) => console.log(lock.remaining > 2_700_000 && lock.remaining <= 3_000_000));`;
 
-test("the worker does not run the preloads in NODE_OPTIONS", async (t) => {
-  const preload = join(tempDir(t), "preload.cjs");
+test("the worker does not run the preloads in NODE_OPTIONS", async () => {
+  const preload = join(tempDir(), "preload.cjs");
   writeFileSync(preload, `require("node:fs").writeSync(1, "preloaded\\n")`);
   assert.equal(await output(useLock, { env: { NODE_OPTIONS: `--require ${preload}` } }), "preloaded\ntrue\n");
 });

@@ -5,15 +5,15 @@ import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:f
 import http from "node:http";
 import { join } from "node:path";
 import * as file from "node:test";
-import { test, type TestContext } from "node:test";
+import { test } from "node:test";
 import { buildSync } from "esbuild";
 import { connect, listen, packageDir, run, serve, tempDir } from "./helpers.mjs";
 
 const server = await serve(file);
 const takeLock = `new Distlock("${server.url}").using("installed", { wait: 0 }, (signal, lock) => console.log(lock.held));`;
 
-async function install(t: TestContext, ...args: string[]): Promise<string> {
-  const project = tempDir(t);
+async function install(...args: string[]): Promise<string> {
+  const project = tempDir();
   writeFileSync(join(project, "package.json"), "{}");
   writeFileSync(join(project, "main.mjs"), `import { Distlock } from "@distlock/client"; ${takeLock}`);
   writeFileSync(join(project, "main.cjs"), `const { Distlock } = require("@distlock/client"); ${takeLock}`);
@@ -28,7 +28,7 @@ async function assertTakesLock(project: string, script: string): Promise<void> {
 
 test("the tarball works with import, require, a bundler and the manual's first example", async (t) => {
   const tarball = readdirSync(join(packageDir, "build")).find((name) => name.endsWith(".tgz"))!;
-  const project = await install(t, join(packageDir, "build", tarball));
+  const project = await install(join(packageDir, "build", tarball));
   await assertTakesLock(project, "main.mjs");
   await assertTakesLock(project, "main.cjs");
 
@@ -51,11 +51,11 @@ test("the tarball works with import, require, a bundler and the manual's first e
   for (const bundle of Object.keys(bundles)) await assertTakesLock(project, bundle);
 });
 
-test("a fresh checkout installs", async (t) => {
-  const [root, checkout] = [join(packageDir, "../.."), tempDir(t)];
+test("a fresh checkout installs", async () => {
+  const [root, checkout] = [join(packageDir, "../.."), tempDir()];
   const { stdout } = await run("git", ["ls-files", "--cached", "--others", "--exclude-standard", "client/typescript", "fence"], { cwd: root });
   for (const path of stdout.trim().split("\n")) cpSync(join(root, path), join(checkout, path));
-  const project = await install(t, "--install-links", join(checkout, "client/typescript"));
+  const project = await install("--install-links", join(checkout, "client/typescript"));
   rmSync(checkout, { recursive: true });
   await assertTakesLock(project, "main.mjs");
 });

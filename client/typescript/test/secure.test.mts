@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { Distlock } from "@distlock/client";
 import { binary, connect, proxy, run, serve, tempDir } from "./helpers.mjs";
 
-const dir = tempDir(file);
+const dir = tempDir();
 const at = (name: string): string => join(dir, name);
 const cli = async (...args: string[]): Promise<string> => (await run(binary, args, { cwd: dir })).stdout;
 for (const args of [["init"], ["server", "--host", "127.0.0.1"], ["client", "billing"], ["client", "ops"]]) await cli("cert", ...args, "--dir", ".");
