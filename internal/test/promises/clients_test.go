@@ -70,9 +70,9 @@ func TestClientsOfReleases(t *testing.T) {
 	}{
 		{"Go " + releases[0], filepath.Join(first, "program"), "-without fork", firstReleaseSkips, true},
 		{"Go " + releases[0] + " compiled today", today, "-without fork", recompiledSkips, false},
-		{"Go " + releases[1], filepath.Join(second, "program"), "-without fork", secondReleaseSkips, true},
+		{"Go " + releases[1], goProgram(second), "-without fork", secondReleaseSkips, true},
 		{"Python " + releases[1], pythonProgram(second), "-without cancel,fork", secondReleaseSkips, true},
-		{"Go " + releases[2], filepath.Join(third, "program"), "-without fork", nil, false},
+		{"Go " + releases[2], goProgram(third), "-without fork", nil, false},
 		{"Python " + releases[2], pythonProgram(third), "-without cancel,fork", nil, false},
 		{"TypeScript " + releases[2], "node " + filepath.Join(buildTypeScript(t, releases[2]), "program.mjs"), "-without fork -http", nil, false},
 	} {
@@ -95,6 +95,12 @@ func TestClientsOfReleases(t *testing.T) {
 			}
 		})
 	}
+}
+
+// goProgram returns the command line of a release's Go program, which is the test binary of its
+// suite. Without the variable, that binary would run the suite itself.
+func goProgram(tree string) string {
+	return "env DISTLOCK_CONFORMANCE_GO=1 " + filepath.Join(tree, "program")
 }
 
 // pythonProgram returns the command line of a release's Python program.

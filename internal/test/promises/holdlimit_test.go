@@ -112,7 +112,6 @@ type programResponse struct {
 // the members of a JSON object.
 func startProgram(t *testing.T, args []string) (ask func(command string) programResponse) {
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
-	cmd.Env = append(os.Environ(), "DISTLOCK_CONFORMANCE_GO=1") // makes a test binary of the suite act as its Go client
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
