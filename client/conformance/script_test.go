@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"testing"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -32,7 +31,6 @@ type player interface {
 
 // scene holds a running scenario's state.
 type scene struct {
-	t      testing.TB
 	server *faultyServer
 	client player
 	other  *otherClient
@@ -60,16 +58,9 @@ func sleep(ts *testscript.TestScript, _ bool, args []string) {
 	time.Sleep(d)
 }
 
-// errUnsupported skips a scenario.
-var errUnsupported = errors.New("the program cannot make its client's clock jump")
-
 func step(who string) func(*testscript.TestScript, bool, []string) {
 	return func(ts *testscript.TestScript, neg bool, args []string) {
-		err := sceneOf(ts).step(neg, append([]string{who}, args...))
-		if errors.Is(err, errUnsupported) {
-			sceneOf(ts).t.Skip(err)
-		}
-		ts.Check(err)
+		ts.Check(sceneOf(ts).step(neg, append([]string{who}, args...)))
 	}
 }
 
@@ -130,9 +121,6 @@ func (s *scene) step(neg bool, args []string) error {
 	a, err := s.play(command)
 	if err != nil || a == nil {
 		return err
-	}
-	if a["error"] == "unsupported" && command[1] == "jump" {
-		return errUnsupported
 	}
 	if err := a.check(expected, neg); err != nil {
 		return fmt.Errorf("%s: %w: %v", strings.Join(args, " "), err, a)

@@ -23,7 +23,7 @@ import (
 
 var (
 	program  = flag.String("program", "", "command line of the client under test (default: the Go client)")
-	without  = flag.String("without", "fork", "comma-separated features that the client under test lacks (cancel, fork); scenarios that need them are skipped")
+	without  = flag.String("without", "fork", "comma-separated features that the client under test lacks (cancel, fork, jump); scenarios that need them are skipped")
 	overHTTP = flag.Bool("http", false, "the program uses the HTTP API, and gets a URL as its endpoint")
 )
 
@@ -183,7 +183,7 @@ func (c testCase) condition(text string) (bool, error) {
 		return c.virtual, nil
 	case "stream":
 		return c.transport == "stream", nil
-	case "cancel", "fork":
+	case "cancel", "fork", "jump":
 		return !slices.Contains(strings.Split(*without, ","), text), nil
 	}
 	for word := range strings.SplitSeq(text, "|") {
@@ -204,7 +204,7 @@ func (c testCase) network() nettest.Network {
 // run plays the case with its own server, and the client that startClient connects to it.
 func (c testCase) run(t *testing.T, startClient func(t testing.TB, endpoint string) (player, error)) {
 	setUp := func(env *testscript.Env) (err error) {
-		s := &scene{t: t, server: start(t, c.network()), open: make(map[string]<-chan answer)}
+		s := &scene{server: start(t, c.network()), open: make(map[string]<-chan answer)}
 		s.other = newOtherClient(t, s.server.direct)
 		env.Values[sceneKey{}] = s
 		s.client, err = startClient(t, s.server.endpoint(0))

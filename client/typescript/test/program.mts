@@ -1,6 +1,8 @@
 // The conformance program (see client/conformance): node program.mjs URL.
 
 import { once } from "node:events";
+import { syncBuiltinESMExports } from "node:module";
+import os from "node:os";
 import { createInterface } from "node:readline";
 import { Distlock, DistlockError, type Lease, type Lock, LostError } from "@distlock/client";
 
@@ -74,6 +76,15 @@ async function aborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, "abort");
 }
 
+/** Advances the clocks that a suspension advances. */
+async function jump(client: Distlock, by: number): Promise<void> {
+  const [wall, uptime] = [Date.now, os.uptime];
+  Date.now = () => wall() + by;
+  os.uptime = () => uptime() + by / 1000;
+  syncBuiltinESMExports();
+  await client.lease({ ttl: "1m" }); // reads the clock on this thread, which shares the jump with the worker
+}
+
 async function execute(command: Command): Promise<object | void> {
   if (command.do === "connect") return void programs.set(command.client!, new Program(command.endpoint));
   const program = programs.get(command.client ?? "")!;
@@ -97,8 +108,8 @@ async function execute(command: Command): Promise<object | void> {
       return leases.get(name)!.release();
     case "close":
       return client.close();
-    case "jump": // the worker thread's clock is out of reach
-      return { error: "unsupported" };
+    case "jump":
+      return jump(client, ttl!);
     case "block":
       return void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ttl);
     default:
