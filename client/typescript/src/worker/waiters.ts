@@ -106,8 +106,9 @@ export class Waiters {
   }
 
   #assignConnections(): void {
+    if (this.#allParked()) return;
     if (this.#parked.size === MAX_PARKED && this.#unserved.size > 0) this.#unparkOne();
-    while (this.#parked.size < MAX_PARKED) {
+    while (this.#parked.size < MAX_PARKED && !this.#allParked()) {
       const line = this.#unserved.shift() ?? this.#servedLines().find(({ waiters, parked }) => waiters.size > parked);
       if (!line) break;
       this.#parkNext(line);
@@ -120,6 +121,10 @@ export class Waiters {
       this.#visits.set(waiter, { duration });
       waiter.interrupt();
     }
+  }
+
+  #allParked(): boolean {
+    return this.#firstVisits.size + this.#visits.size + this.#detached.size === 0;
   }
 
   /** Returns the lines with parked waiters, starting with the one that has the fewest. */
