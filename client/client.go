@@ -31,9 +31,9 @@
 // queue position alive. connections.retry sends the attempts, normally on the
 // current connection's stream. A grant becomes a Lock in a session, after a
 // verification if it is doubtful (grant.go). renewal renews the session (report.go),
-// and ends it or its locks when a deadline passes (deadline.go). Release ends the session before
-// it sends anything. If the outcome of an Acquire or Release is unknown, a cleanup
-// task resolves it in the background.
+// and ends it or its locks when a deadline passes (deadline.go). Release ends the
+// session before it sends anything. If the outcome of an Acquire or Release is
+// unknown, a cleanup task resolves it in the background.
 //
 // The lock order for mutexes is connections, cleanup, renewal. No mutex is held
 // during a network call or a user callback.
