@@ -89,6 +89,12 @@ func (c *core) leadsIn(term uint64) bool {
 	return c.raft.State() == raft.Leader && c.raft.CurrentTerm() == term
 }
 
+// needsFollowers reports whether this node leads and cannot commit an entry without a follower's
+// acknowledgment. Only raft's goroutine gets a stable result.
+func (c *core) needsFollowers() bool {
+	return isClosed(c.life.started) && c.raft.State() == raft.Leader && c.voterCount() > 1
+}
+
 // wait sends raft a request and waits for the response. After a disk failure, raft's goroutine
 // may exit without responding, so wait also returns in that case. This costs one goroutine per
 // call.

@@ -107,6 +107,7 @@ func (r *Replica) openStorage() error {
 		SnapshotBytes: cfg.SnapshotBytes, SnapshotEntries: cfg.SnapshotEntries, TrailingEntries: cfg.TrailingEntries,
 		End: id.requiredLogEnd(), SaveEnd: func(end logstore.End) error { return r.dir.update(func(id *identity) { id.LogEnd = end }) },
 		Held: r.dir.check, Synced: cfg.Synced, SnapshotFailed: r.compactor.onFailure, WrapLog: cfg.WrapLog, WrapStable: cfg.wrapStable,
+		WriteInBackground: r.needsFollowers,
 	}, r.life.fail)
 	if err != nil || !id.Unserved {
 		return err

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -16,7 +15,8 @@ import (
 	"github.com/distlock/distlock/internal/replica/peer"
 )
 
-// transport is raft's transport. It sends followers nothing while this node's disk stalls.
+// transport is raft's transport. It withholds a follower's acknowledgment until this node has synced
+// the same entries, and sends followers nothing while this node's disk stalls or after it has failed.
 //
 // Messages to an unreachable follower wait here until a heartbeat gets through. Raft itself
 // would back off from 10 ms up to 10 s, and would not notice for that long that the follower is
@@ -54,8 +54,8 @@ var (
 
 // AppendEntries implements raft.Transport.
 func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if t.node.stalled.Load() {
-		return errStalled
+	if err := t.checkDisk(); err != nil {
+		return err
 	}
 	if !isHeartbeat(args) {
 		if err := t.waitUntilReachable(id, args.Term); err != nil {
@@ -70,7 +70,27 @@ func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 		t.mu.Unlock()
 	}
 	t.recordResult(id, err)
-	return err
+	if err != nil {
+		return err
+	}
+	return t.waitForOwnCopy(args, resp)
+}
+
+// checkDisk fails if this node's disk does not allow it to act as the leader.
+func (t *transport) checkDisk() error {
+	if t.node.stalled.Load() {
+		return errStalled
+	}
+	return t.node.disk.BackgroundError()
+}
+
+// waitForOwnCopy returns nil once raft may see a follower's response. Raft counts this node's copy of
+// an entry as soon as its write begins, so an earlier acknowledgment could commit it without a majority.
+func (t *transport) waitForOwnCopy(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if !resp.Success || len(args.Entries) == 0 {
+		return nil
+	}
+	return t.node.disk.WaitDurable(args.Entries[len(args.Entries)-1].Index, t.node.life.stopping)
 }
 
 // maxAppendBytes limits the entries of one message. Over a slow link, a larger message would
@@ -158,21 +178,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, address raft.ServerA
 	if err != nil {
 		return nil, err
 	}
-	return &pipeline{p, &t.node.stalled}, nil
-}
-
-type pipeline struct {
-	raft.AppendPipeline
-	stalled *atomic.Bool
-}
-
-// AppendEntries implements raft.AppendPipeline.
-func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if p.stalled.Load() {
-		return nil, errStalled
-	}
-	limitEntries(args)
-	return p.AppendPipeline.AppendEntries(args, resp)
+	return newPipeline(t, p), nil
 }
 
 // reachableAgain returns a channel that is closed when an unreachable follower responds; nil if

@@ -4,8 +4,9 @@
 //	GetLog    <- unseal                      <- raft-wal
 //
 // Open compares the files with the End that was last recorded, and rejects a log that lacks
-// entries. StoreLogs returns once its entries are on the disk, and the first failed write stops
-// the server. The package does not defend against a disk that acknowledges a sync and loses the data.
+// entries. StoreLogs returns once its entries are on the disk, except on a leader with other voters
+// (see backgroundWrite). The first failed write stops the server. The package does not defend against
+// a disk that acknowledges a sync and loses the data.
 package logstore
 
 import (
@@ -59,6 +60,10 @@ type Config struct {
 	Synced         func(time.Duration) // called with the duration of each write; may be nil
 	SnapshotFailed func(error)         // may be nil
 
+	// WriteInBackground, if set, reports whether StoreLogs may return before commands are on disk.
+	// The caller must then keep raft from committing them until WaitDurable has returned.
+	WriteInBackground func() bool
+
 	// WrapLog and WrapStable let tests intercept the underlying stores.
 	WrapLog    func(raft.LogStore) raft.LogStore
 	WrapStable func(raft.StableStore) raft.StableStore
@@ -84,6 +89,9 @@ type Store struct {
 	lastWriteEnd     atomic.Int64 // when the last successful write of either kind finished
 	sizes            entrySizes
 	ends             endTracker
+
+	writeInBackground func() bool
+	background        atomic.Pointer[backgroundWrite] // nil if every stored entry is on disk
 }
 
 // Writing returns how long the current write has taken so far, or 0 if there is none.
@@ -133,7 +141,7 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Store{fail: fail, synced: cfg.Synced, opened: time.Now()}
+	d := &Store{fail: fail, synced: cfg.Synced, writeInBackground: cfg.WriteInBackground, opened: time.Now()}
 	d.sizes.limit = int(cfg.TrailingEntries)
 	d.ends.save, d.ends.end, d.ends.snapshot = cfg.SaveEnd, cfg.End, snapshot
 	logger := newDebugLogger(cfg.Logger.Named("wal"), &d.lastError)
@@ -312,14 +320,15 @@ func (d *Store) Snapshotted(bytes int64) { d.written.Add(-bytes) }
 // least one.
 func (d *Store) Within(bytes int64) int { return d.sizes.countWithin(bytes) }
 
-// Close closes the files.
+// Close waits for the background write, and closes the files.
 func (d *Store) Close() error {
+	d.flush() // the write has reported its own failure
 	d.ends.raise(0)
 	return d.wal.Close()
 }
 
-// StoreLogs implements raft.LogStore. It returns once the entries are on disk.
-func (d *Store) StoreLogs(logs []*raft.Log) error {
+// write returns once the entries are on disk.
+func (d *Store) write(logs []*raft.Log) error {
 	sealed := make([]*raft.Log, len(logs))
 	for i, l := range logs {
 		sealed[i] = seal(l, uint64(i))
@@ -351,6 +360,10 @@ func (d *Store) StoreLog(l *raft.Log) error { return d.StoreLogs([]*raft.Log{l})
 
 // GetLog implements raft.LogStore.
 func (d *Store) GetLog(index uint64, l *raft.Log) error {
+	if entry := d.unwritten(index); entry != nil {
+		*l = *entry
+		return nil
+	}
 	if err := d.LogStore.GetLog(index, l); err != nil {
 		return err
 	}
@@ -368,6 +381,9 @@ func (d *Store) GetLog(index uint64, l *raft.Log) error {
 // DeleteRange implements raft.LogStore. It deletes either a prefix that a snapshot covers, or a
 // suffix that another leader's entries replace.
 func (d *Store) DeleteRange(first, last uint64) error {
+	if err := d.WaitDurable(last, nil); err != nil {
+		return err
+	}
 	begin, err := d.LogStore.FirstIndex()
 	var end uint64
 	if err == nil {
@@ -404,8 +420,10 @@ func (d *Store) Set(key, value []byte) error {
 	return nil
 }
 
-// SetUint64 implements raft.StableStore.
+// SetUint64 implements raft.StableStore. It first waits for the background write, because in a later
+// term raft votes and acknowledges entries on the assumption that its whole log is on disk.
 func (d *Store) SetUint64(key []byte, value uint64) error {
+	d.flush() // if the write has failed, the node is stopping and stores no further entry
 	if err := d.StableStore.SetUint64(key, value); err != nil {
 		d.failAndExit("write the term", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -92,6 +93,40 @@ func TestCrashes(t *testing.T) {
 		writes.finish()
 		snapshots.finish()
 		crashFirstStart(t, injectSpec(rng, startupCalls, "signal=KILL"))
+	})
+}
+
+// TestLeaderCrashesBeforeWrite kills a leader that has sent entries which it has not written. Every
+// write starts 10 ms late, so under load a kill nearly always loses one. Killing a follower too lets
+// the others elect a member that may lack the entry. The responses must still be linearizable.
+func TestLeaderCrashesBeforeWrite(t *testing.T) {
+	needStrace(t)
+	runExploration(t, func(t *testing.T, x *exploration) {
+		g := newGroup(t, nil, "--run-async", "--history-mib", "0", "--election-timeout", "300ms")
+		for _, m := range g.members {
+			m.wrap = []string{"strace", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=pwrite64", "-e", "inject=pwrite64:delay_enter=10000"}
+		}
+		g.start()
+		x.add(startLinear(t, g.endpoints(), x.seed))
+		var faults []fault
+		for followers := range 3 {
+			faults = append(faults, fault{fmt.Sprintf("leader and %d followers killed", followers), func(r *rand.Rand, hold func()) {
+				leader := g.leader()
+				killed := append(g.others(leader)[:followers], leader)
+				for _, m := range slices.Backward(killed) {
+					m.kill()
+				}
+				for _, i := range r.Perm(len(killed)) {
+					hold()
+					killed[i].start()
+				}
+			}})
+		}
+		if explore.Long() {
+			x.injectAtRandom(faults)
+		} else {
+			x.inject(faults[1])
+		}
 	})
 }
 

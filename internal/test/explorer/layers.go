@@ -45,7 +45,7 @@ var layers = append([]layer{
 	delayedResponses("asyncio", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program_async.py'"),
 	delayedResponses("typescript", "(cd client/typescript && node build.mjs && node_modules/.bin/esbuild test/program.mts --outfile=build/program.mjs) && ",
 		"-http -program 'node ../typescript/build/program.mjs'"),
-	test("crashes", 12, time.Minute, "internal/test/e2e", "TestCrashes"),
+	test("crashes", 12, time.Minute, "internal/test/e2e", "TestCrashes|TestLeaderCrashesBeforeWrite"),
 	test("mistakes", 10, time.Minute, "internal/test/e2e", "TestMistakes"),
 	test("history", 6, time.Minute, "internal/test/e2e", "TestHistoryMatchesOracle"),
 	test("soak", 8, 3*time.Minute, "internal/test/e2e", "TestSoak"),
