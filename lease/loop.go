@@ -36,6 +36,7 @@ type loop struct {
 	marks   marks
 	grace   grace
 	batches batches
+	handoff handoff
 	waiting waitingCalls
 	rounds  confirmations
 
@@ -61,6 +62,7 @@ func (l *loop) reset() {
 	l.marks = marks{pause: timer{kind: timerPause}, inFlight: l.marks.inFlight}
 	l.waiting = newWaitingCalls(l.waiting.serial)
 	l.grace = grace{}
+	l.handoff = handoff{pause: timer{kind: timerPause}}
 	l.m.deadlines.reset()
 }
 

@@ -81,6 +81,9 @@ func (c *call) countPending(n int) {
 // batches are in flight, or while leases are due to be expired or marked, because a command in
 // flight may renew one of them, for example when a waiter reconnects.
 func (l *loop) propose() {
+	if l.awaitsRelease() {
+		return
+	}
 	for (len(l.batches.inFlight) == 0 || l.mayOverlap()) && l.proposeBatch() {
 	}
 }
@@ -213,6 +216,7 @@ func (f *flight) handle(l *loop) {
 		// The log may commit a batch of an earlier term in this one, after the store was read.
 		if e := &f.out.Events[i]; e.Revision > l.readAt {
 			l.handleEvent(e, now)
+			l.noteHandoff(e, now, now-f.proposed)
 		}
 	}
 	for i, c := range f.calls { // new leases have timers only after their events
