@@ -231,15 +231,20 @@ bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare the
 	git worktree remove --force .bench/base
 	$(GO) run $(BENCHSTAT) .bench/before.txt .bench/after.txt
 
-# The duration of each measurement in make compare.
-EACH ?= 10s
+# More flags for make compare, such as "-only cluster" or "-duration 1s". See internal/test/compare.
+COMPARE ?=
 
 .PHONY: compare
-compare: build ## benchmark against Redis and etcd (EACH per measurement) and regenerate the plot and table in docs/performance.md (needs redis-server, etcd-server)
+compare: build ## benchmark against etcd, ZooKeeper and Redis, and regenerate the plots and tables in docs/performance.md (needs etcd 3.7, libzookeeper-java, redis-server, strace)
 	mkdir -p .bench
-	cd internal/test/storetest && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/storetest && TMPDIR=$(CURDIR)/.bench $(GO) run ./compare -distlock $(CURDIR)/distlock -docs $(CURDIR)/docs \
-	  -results $(CURDIR)/.bench/comparison.json -duration $(EACH)
+	cd internal/test/compare && $(GO) mod tidy # pick up the main module's requirements
+	$(GO) build -C internal/test/compare -o $(TOOLS)/compare .
+	TMPDIR=$(CURDIR)/.bench $(TOOLS)/compare -distlock ./distlock -docs docs -results .bench $(COMPARE)
+
+.PHONY: compare-test
+compare-test: ## vet and test the harness of make compare, without measuring
+	cd internal/test/compare && $(GO) mod tidy # pick up the main module's requirements
+	cd internal/test/compare && $(GO) vet . && $(GO) test -vet=off -count=1 .
 
 .PHONY: memory
 memory: build ## measure the memory used by LEASES idle leases with one lock each, on an in-memory and a durable server

@@ -1,4 +1,4 @@
-// Package servers starts PostgreSQL, MariaDB, Redis, etcd and distlock for tests. Each server is a child
+// Package servers starts PostgreSQL, MariaDB, Redis and etcd for tests. Each server is a child
 // of the test process, listens on a free loopback port and keeps its data in a temporary directory.
 package servers
 
@@ -181,21 +181,6 @@ func Etcd() (*Server, error) {
 		at := "http://127.0.0.1:" + port
 		return []string{etcd, "--data-dir", filepath.Join(dir, "data"), "--listen-client-urls", at, "--advertise-client-urls", at,
 			"--listen-peer-urls", peerURL, "--initial-advertise-peer-urls", peerURL, "--initial-cluster", "default=" + peerURL}, "127.0.0.1:" + port
-	}, connects)
-}
-
-// Distlock starts the given distlock binary.
-func Distlock(binary string, durable Durable) (*Server, error) {
-	dir, err := tempDir(nil)
-	if err != nil {
-		return nil, err
-	}
-	return start(nil, dir, func(port string) ([]string, string) {
-		args := []string{binary, "--run-async", "--address", "127.0.0.1", "--port", port, "--http-address", "none"}
-		if durable {
-			return append(args, "--data-dir", filepath.Join(dir, "data")), "127.0.0.1:" + port
-		}
-		return append(args, "--in-memory"), "127.0.0.1:" + port
 	}, connects)
 }
 

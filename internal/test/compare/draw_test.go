@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"encoding/xml"
 	"errors"
 	"io"
@@ -16,11 +15,11 @@ import (
 // TestPublish checks that docs/performance.md has markers for the table, that publishing is idempotent,
 // and that the plot is well-formed XML.
 func TestPublish(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/performance.md")
+	page, err := os.ReadFile("../../../docs/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := comparison{About: "a test", Runs: []run{
+	c := singleReport{About: "a test", Runs: []run{
 		{Workers: 64, Durable: true, Results: []bench.Result{
 			{What: "pair of bare echoes, unary", PerSecond: 1000},
 			{What: "acquire+release, stream", PerSecond: 12345, OfEcho: 1.5, P50Micros: 263, P99Micros: 1234},
@@ -29,14 +28,13 @@ func TestPublish(t *testing.T) {
 		{Workers: 64, Results: []bench.Result{{What: "Redis, no fsync", Peer: "redis://a:2", PerSecond: 54321, OfEcho: 54, OfDistlock: 4.4}}},
 	}}
 	dir := t.TempDir()
-	results, shown := filepath.Join(dir, "results"), filepath.Join(dir, "performance.md")
-	text, err := json.Marshal(c)
-	if err := errors.Join(err, os.WriteFile(results, text, 0o600), os.WriteFile(shown, page, 0o600)); err != nil {
+	shown := filepath.Join(dir, "performance.md")
+	if err := os.WriteFile(shown, page, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	var first string
 	for range 2 {
-		if err := publish(results, dir); err != nil {
+		if err := publish(c, dir); err != nil {
 			t.Fatal(err)
 		}
 		text, err := os.ReadFile(shown)

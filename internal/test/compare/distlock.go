@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+
+	"google.golang.org/grpc"
+
+	"github.com/distlock/distlock/client"
+)
+
+// distlock is one build of the server, driven by this commit's client.
+type distlock struct {
+	build
+	unary bool
+}
+
+// quiet drops the client's warnings about members that are starting or were killed.
+var quiet = client.WithOnWarning(func(client.Warning) {})
+
+func (d distlock) check() (string, string, error) {
+	return d.name, "", require(d.path, "run make build")
+}
+
+func (d distlock) command(self member, all []member) ([]string, error) {
+	args := []string{d.path, "serve", "--address", "127.0.0.1", "--port", fmt.Sprint(self.clientPort), "--http-address", "none", "--data-dir", self.dir}
+	if len(all) > 1 {
+		var peers []string
+		for _, m := range all {
+			peers = append(peers, fmt.Sprintf("n%d=%s", m.id, loopback(m.peerPort)))
+		}
+		args = append(args, "--node-id", fmt.Sprint("n", self.id), "--peer-address", loopback(self.peerPort), "--initial-cluster", strings.Join(peers, ","))
+	}
+	return append(args, d.flags...), nil
+}
+
+func (distlock) isLeader(ctx context.Context, address string) (bool, error) {
+	c, err := client.New([]string{address}, quiet)
+	if err != nil {
+		return false, err
+	}
+	defer c.Close()
+	status, err := c.Admin().Status(ctx)
+	if err != nil {
+		return false, err
+	}
+	if status.Leader == "" {
+		return false, errors.New("no leader")
+	}
+	leads := status.Leader == status.NodeID
+	for _, m := range status.Members {
+		if leads && !m.Healthy {
+			return false, fmt.Errorf("member %s has not caught up", m.ID)
+		}
+	}
+	return leads, nil
+}
+
+func (d distlock) connect(ctx context.Context, addresses []string) (session, error) {
+	opts := []client.Option{quiet}
+	if d.unary {
+		opts = append(opts, client.WithUnary())
+	}
+	if len(addresses) == 1 { // stay with this member, even if it names another as the leader
+		opts = append(opts, client.WithDialOptions(grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", addresses[0])
+		})))
+	}
+	c, err := client.New(addresses, opts...)
+	if err != nil {
+		return nil, err
+	}
+	lease, err := c.Grant(ctx, sessionTTL)
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	return distlockSession{c, lease}, nil
+}
+
+type distlockSession struct {
+	client *client.Client
+	lease  *client.Lease
+}
+
+func (s distlockSession) acquire(ctx context.Context, name string) (func() error, error) {
+	lock, err := s.lease.Acquire(ctx, name)
+	return func() error { return lock.Release(ctx) }, err
+}
+
+func (s distlockSession) close(ctx context.Context) {
+	s.lease.Revoke(ctx)
+	s.client.Close()
+}

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// sample is the result of one measurement. A failover has only P50, which is its duration.
+type sample struct {
+	PerSecond float64       `json:"per_second"`
+	P50       time.Duration `json:"p50_ns"` // of acquiring
+	P99       time.Duration `json:"p99_ns"`
+}
+
+// workload is a number of workers that acquire locks as fast as they can.
+type workload struct {
+	workers, connections int
+	sameName             bool // acquire and release one name, instead of keeping fresh ones
+}
+
+var lastName atomic.Int64
+
+// freshName returns a lock name that was never used.
+func freshName() string { return fmt.Sprint("lock-", lastName.Add(1)) }
+
+// measure connects to the leader or a follower, and runs the workload for about d.
+func (w workload) measure(ctx context.Context, c *cluster, follower bool, d time.Duration) (sample, error) {
+	ctx, cancel := context.WithTimeout(ctx, d+2*time.Minute)
+	defer cancel()
+	entry, err := c.leader(ctx)
+	if err != nil {
+		return sample{}, err
+	}
+	if follower {
+		entry = (entry + 1) % len(c.members)
+	}
+	var sessions []session
+	for range min(w.workers, w.connections) {
+		s, err := c.connect(ctx, []string{c.addresses()[entry]})
+		if err != nil {
+			return sample{}, err
+		}
+		defer s.close(ctx)
+		sessions = append(sessions, s)
+	}
+	return w.run(ctx, sessions, d)
+}
+
+// run starts operations for d, and waits for all of them. Any error fails the measurement.
+func (w workload) run(ctx context.Context, sessions []session, d time.Duration) (sample, error) {
+	latencies := make([][]time.Duration, w.workers)
+	sharedName := freshName()
+	group, ctx := errgroup.WithContext(ctx)
+	start := time.Now()
+	for i := range w.workers {
+		group.Go(func() error {
+			for len(latencies[i]) == 0 || time.Since(start) < d {
+				latency, err := w.operate(ctx, sessions[i%len(sessions)], sharedName)
+				if err != nil {
+					return err
+				}
+				latencies[i] = append(latencies[i], latency)
+			}
+			return nil
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return sample{}, err
+	}
+	elapsed := time.Since(start)
+	all := slices.Concat(latencies...)
+	slices.Sort(all)
+	return sample{float64(len(all)) / elapsed.Seconds(), all[len(all)/2], all[len(all)*99/100]}, nil
+}
+
+// operate performs one operation, and returns how long acquiring took.
+func (w workload) operate(ctx context.Context, s session, name string) (time.Duration, error) {
+	if !w.sameName {
+		name = freshName()
+	}
+	start := time.Now()
+	release, err := s.acquire(ctx, name)
+	latency := time.Since(start)
+	if err != nil || !w.sameName {
+		return latency, err
+	}
+	return latency, release()
+}
+
+// measureFailover kills the leader, measures the time until the next grant, and restarts the member.
+func measureFailover(ctx context.Context, c *cluster) (sample, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	s, err := c.connect(ctx, c.addresses())
+	if err != nil {
+		return sample{}, err
+	}
+	defer s.close(ctx)
+	if _, err := s.acquire(ctx, freshName()); err != nil {
+		return sample{}, err
+	}
+	leader, err := c.leader(ctx)
+	if err != nil {
+		return sample{}, err
+	}
+	start := time.Now()
+	c.processes[leader].kill()
+	granted, err := nextGrant(ctx, s)
+	if err != nil {
+		return sample{}, err
+	}
+	return sample{P50: granted.Sub(start)}, c.restart(ctx, leader)
+}
+
+// nextGrant returns the time of the first grant. Attempts overlap, because a follower may have forwarded one
+// to the dead leader, and waiting for it would measure a request timeout.
+func nextGrant(ctx context.Context, s session) (time.Time, error) {
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	granted := make(chan time.Time, 1)
+	for {
+		attempts.Go(func() {
+			if _, err := s.acquire(ctx, freshName()); err != nil {
+				return
+			}
+			select {
+			case granted <- time.Now():
+			default:
+			}
+		})
+		select {
+		case at := <-granted:
+			return at, nil
+		case <-ctx.Done():
+			return time.Time{}, fmt.Errorf("no grant after the leader was killed: %w", ctx.Err())
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+}

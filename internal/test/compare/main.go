@@ -1,0 +1,226 @@
+// Command compare benchmarks distlock against other lock services, and regenerates the plots and tables in
+// docs/performance.md. It starts its own servers on loopback, keeps their data in $TMPDIR, and needs Linux.
+//
+//	make compare
+//	compare -only cluster -systems distlock -distlock old=./old -distlock 'new=./new --history-mib 0'
+//
+// The single-server comparison runs `distlock bench` beside Redis and etcd.
+//
+// The cluster comparison runs three members each of distlock, etcd and ZooKeeper with their default durable
+// settings. strace delays every fsync and fdatasync, as network storage would. Each system is warmed up, and
+// then the systems take turns in every round. Clients connect to the leader, and create their sessions (leases)
+// before the clock starts. The operations are:
+//
+//	           Acquire                                     Release
+//	distlock   Lease.Acquire: one write                    Lock.Release: one write
+//	etcd       concurrency.Mutex.Lock: one transaction;    Unlock: one delete
+//	           a waiter also watches and reads
+//	ZooKeeper  zk.Lock.Lock: one create and one listing;   Unlock: one delete
+//	           a waiter also watches and lists again
+//
+// For a name that was never used, ZooKeeper's recipe takes two more writes: a create that fails, and the
+// creation of the lock's parent node. The measurements are:
+//
+//   - grants: each worker acquires names that were never used, and keeps them.
+//   - pairs: one worker acquires and releases the same name, so ZooKeeper needs no extra writes.
+//   - handoffs: eight workers, each with its own connection, acquire and release the same name.
+//   - failover: the time from kill -9 of the leader to the next grant. One client knows all members and starts an
+//     attempt every 10 ms. The result includes each system's default election timeout (distlock 200 ms, etcd 1 s)
+//     and its client's delay before reconnecting (up to 1 s for ZooKeeper).
+//
+// All members and clients share the machine's CPUs and disk, and the network adds no delay.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// options holds the command line.
+type options struct {
+	only, docs, results string
+	drawOnly            bool
+	duration            time.Duration
+	builds              []build
+
+	// For the cluster comparison.
+	systems, measurements        []string
+	workers                      []int
+	members, rounds, connections int
+	syncDelay                    time.Duration
+	follower                     bool
+	zooKeeperClassPath           string
+}
+
+// build is a distlock binary and the extra flags for its servers.
+type build struct {
+	name, path string
+	flags      []string
+}
+
+func main() {
+	o := parseFlags()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	err := compare(ctx, o)
+	if ctx.Err() != nil {
+		err = errors.New("interrupted")
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "compare:", err)
+		os.Exit(1)
+	}
+}
+
+func parseFlags() *options {
+	o := &options{
+		systems:      []string{"distlock", "etcd", "zookeeper"},
+		measurements: []string{"grants", "pairs", "handoffs", "failover"},
+		workers:      []int{1, 8, 64},
+	}
+	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster or single")
+	flag.StringVar(&o.docs, "docs", "", "docs `directory` to update; without it, the tables are only printed")
+	flag.StringVar(&o.results, "results", "", "`directory` in which to store the results")
+	flag.BoolVar(&o.drawOnly, "draw", false, "use the stored -results without measuring")
+	flag.DurationVar(&o.duration, "duration", 0, "duration of each measurement (default 3s per round for cluster, 6s for single)")
+	flag.Func("distlock", "distlock binary as `'[NAME=]PATH [SERVER FLAGS]'`; repeat it to compare binaries in clusters", o.addBuild)
+	subsetFlag("systems", &o.systems)
+	subsetFlag("measure", &o.measurements)
+	flag.Func("workers", "`list` of worker counts for grants (default 1,8,64)", o.setWorkers)
+	flag.IntVar(&o.members, "members", 3, "members per cluster: 1 or 3")
+	flag.IntVar(&o.rounds, "rounds", 5, "number of rounds")
+	flag.IntVar(&o.connections, "connections", 8, "maximum client connections that the workers share for grants")
+	flag.DurationVar(&o.syncDelay, "sync-delay", 2*time.Millisecond, "delay added to every sync; 0 runs without strace")
+	flag.BoolVar(&o.follower, "follower", false, "connect to a follower instead of the leader; distlock then uses unary calls")
+	flag.StringVar(&o.zooKeeperClassPath, "zookeeper", "/usr/share/java/zookeeper.jar", "Java class `path` of ZooKeeper")
+	flag.Parse()
+	return o
+}
+
+// subsetFlag defines a flag that selects some of the values in list.
+func subsetFlag(name string, list *[]string) {
+	all := *list
+	flag.Func(name, "comma-separated `subset` of "+strings.Join(all, ","), func(text string) error {
+		*list = strings.Split(text, ",")
+		for _, value := range *list {
+			if !slices.Contains(all, value) {
+				return fmt.Errorf("unknown value %q", value)
+			}
+		}
+		return nil
+	})
+}
+
+func (o *options) addBuild(text string) error {
+	words := strings.Fields(text)
+	if len(words) == 0 {
+		return errors.New("missing path")
+	}
+	name, path, named := strings.Cut(words[0], "=")
+	if !named {
+		name, path = "distlock", words[0]
+	}
+	o.builds = append(o.builds, build{name, path, words[1:]})
+	return nil
+}
+
+func (o *options) setWorkers(text string) error {
+	o.workers = nil
+	for word := range strings.SplitSeq(text, ",") {
+		n, err := strconv.Atoi(word)
+		if err != nil || n < 1 {
+			return fmt.Errorf("%q is not a positive number", word)
+		}
+		o.workers = append(o.workers, n)
+	}
+	return nil
+}
+
+func (o *options) validate() error {
+	switch {
+	case flag.NArg() > 0:
+		return fmt.Errorf("unexpected argument %q; quote server flags together with the path", flag.Arg(0))
+	case !slices.Contains([]string{"", "cluster", "single"}, o.only):
+		return errors.New("-only must be cluster or single")
+	case o.drawOnly && o.results == "":
+		return errors.New("-draw needs -results")
+	case !o.drawOnly && len(o.builds) == 0:
+		return errors.New("no binary to measure; pass -distlock PATH")
+	case o.members != 1 && o.members != 3:
+		return errors.New("-members must be 1 or 3")
+	case o.follower && o.members == 1:
+		return errors.New("-follower needs -members 3")
+	case o.rounds < 1 || o.connections < 1:
+		return errors.New("-rounds and -connections must be at least 1")
+	case o.duration < 0 || o.syncDelay < 0:
+		return errors.New("-duration and -sync-delay must not be negative")
+	}
+	return nil
+}
+
+func compare(ctx context.Context, o *options) error {
+	if err := o.validate(); err != nil {
+		return err
+	}
+	if o.only != "single" {
+		if err := produce(ctx, o, "cluster", measureClusters); err != nil {
+			return err
+		}
+	}
+	if o.only != "cluster" {
+		return produce(ctx, o, "single", measureSingle)
+	}
+	return nil
+}
+
+// produce measures one comparison or loads its results, prints its table, and updates the docs.
+func produce[R report](ctx context.Context, o *options, name string, measure func(context.Context, *options) (R, error)) error {
+	var r R
+	var err error
+	stored := filepath.Join(o.results, name+".json")
+	if o.drawOnly {
+		err = load(stored, &r)
+	} else {
+		r, err = measure(ctx, o)
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Println(r.table())
+	if o.results != "" {
+		if err := store(stored, r); err != nil {
+			return err
+		}
+	}
+	if o.docs == "" {
+		return nil
+	}
+	return publish(r, o.docs)
+}
+
+func load(file string, into any) error {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(text, into)
+}
+
+func store(file string, r report) error {
+	text, err := json.MarshalIndent(r, "", " ")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, text, 0o644)
+}

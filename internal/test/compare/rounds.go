@@ -1,0 +1,132 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+)
+
+// measureClusters runs the cluster comparison.
+func measureClusters(ctx context.Context, o *options) (clusterReport, error) {
+	r := clusterReport{About: aboutMachine() + ", " + o.aboutClusters()}
+	var clusters []*cluster
+	for _, s := range o.selectedSystems() {
+		name, version, err := s.check()
+		if err != nil {
+			return r, err
+		}
+		if version != "" {
+			r.About += ", " + name + " " + version
+		}
+		r.Systems = append(r.Systems, name)
+		clusters = append(clusters, &cluster{system: s, name: name, syncDelay: o.syncDelay})
+	}
+	if o.syncDelay > 0 {
+		if err := cmp.Or(require("strace", "install it, or pass -sync-delay 0"), require("setpriv", "install util-linux")); err != nil {
+			return r, err
+		}
+	}
+	rows := o.rows()
+	if len(rows) == 0 {
+		return r, errors.New("failover needs -members 3")
+	}
+	dir, err := dataDir()
+	if err != nil {
+		return r, err
+	}
+	defer os.RemoveAll(dir)
+	for i, c := range clusters {
+		fmt.Fprintln(os.Stderr, "starting and warming up", c.name)
+		defer c.stop()
+		if err := c.start(ctx, filepath.Join(dir, fmt.Sprint(i)), o.members); err != nil {
+			return r, fmt.Errorf("starting %s: %w", c.name, err)
+		}
+		if err := o.warmUp(ctx, c); err != nil {
+			return r, fmt.Errorf("warming up %s: %w", c.name, err)
+		}
+	}
+	for _, row := range rows {
+		if row.Samples, err = o.alternate(ctx, row, clusters); err != nil {
+			return r, err
+		}
+		r.Rows = append(r.Rows, row)
+	}
+	return r, nil
+}
+
+func (o *options) roundDuration() time.Duration { return cmp.Or(o.duration, 3*time.Second) }
+
+func (o *options) aboutClusters() string {
+	about := fmt.Sprintf("%s, %v added to each sync, medians of %s of %v",
+		counted(o.members, "member"), o.syncDelay, counted(o.rounds, "round"), o.roundDuration())
+	if o.follower {
+		about += ", through a follower"
+	}
+	return about
+}
+
+func (o *options) selectedSystems() (list []system) {
+	for _, name := range o.systems {
+		switch name {
+		case "distlock":
+			for _, b := range o.builds {
+				list = append(list, distlock{b, o.follower})
+			}
+		}
+	}
+	return list
+}
+
+// rows returns the selected measurements. Failover is last, because a restarted JVM is cold.
+func (o *options) rows() (list []row) {
+	for _, n := range o.workers {
+		list = append(list, row{kind: "grants", Title: "Fresh locks, " + counted(n, "worker"), workload: workload{n, o.connections, false}})
+	}
+	list = append(list,
+		row{kind: "pairs", Title: "Acquire and release, 1 worker", workload: workload{1, 1, true}},
+		row{kind: "handoffs", Title: "Handoffs of one lock, 8 workers", workload: workload{8, 8, true}})
+	if o.members > 1 {
+		list = append(list, row{kind: "failover", Title: failoverTitle})
+	}
+	return slices.DeleteFunc(list, func(r row) bool { return !slices.Contains(o.measurements, r.kind) })
+}
+
+// warmUp runs both kinds of workload without recording them.
+func (o *options) warmUp(ctx context.Context, c *cluster) error {
+	d := o.roundDuration() / 2
+	for _, w := range []workload{{64, 8, false}, {8, 8, true}} {
+		if _, err := w.measure(ctx, c, o.follower, d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// alternate measures one row on every cluster in turn. Each round starts with a different cluster.
+func (o *options) alternate(ctx context.Context, r row, clusters []*cluster) ([][]sample, error) {
+	samples := make([][]sample, len(clusters))
+	for round := range o.rounds {
+		for turn := range clusters {
+			i := (round + turn) % len(clusters)
+			s, err := o.measureOnce(ctx, r, clusters[i])
+			if err != nil {
+				return nil, fmt.Errorf("%s: %s: %w", clusters[i].name, r.Title, err)
+			}
+			fmt.Fprintf(os.Stderr, "%s, round %d: %s %s\n", r.Title, round+1, clusters[i].name, r.format(s))
+			samples[i] = append(samples[i], s)
+		}
+	}
+	return samples, nil
+}
+
+func (o *options) measureOnce(ctx context.Context, r row, c *cluster) (sample, error) {
+	if r.isFailover() {
+		return measureFailover(ctx, c)
+	}
+	return r.workload.measure(ctx, c, o.follower, o.roundDuration())
+}
