@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 )
 
@@ -40,7 +41,7 @@ type member struct {
 type cluster struct {
 	system
 	name      string
-	syncDelay time.Duration
+	prefix    []string // of each command line
 	members   []member
 	processes []*process // by member
 }
@@ -70,7 +71,7 @@ func (c *cluster) startMember(m member) (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	return startProcess(args, c.syncDelay)
+	return startProcess(slices.Concat(c.prefix, args))
 }
 
 // restart starts a member that was killed, and waits until it is ready.

@@ -8,12 +8,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/distlock/distlock/internal/bench"
 )
 
-// TestPublish checks that docs/performance.md has markers for the table, that publishing is idempotent,
-// and that the plot is well-formed XML.
+// TestPublish checks that docs/performance.md has markers for the tables, that publishing is idempotent,
+// and that the plots are well-formed XML.
 func TestPublish(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/performance.md")
 	if err != nil {
@@ -27,6 +28,14 @@ func TestPublish(t *testing.T) {
 		}},
 		{Workers: 64, Results: []bench.Result{{What: "Redis, no fsync", Peer: "redis://a:2", PerSecond: 54321, OfEcho: 54, OfDistlock: 4.4}}},
 	}}
+	const ms = time.Millisecond
+	clusters := clusterReport{About: "a test", Systems: []string{"distlock", "ZooKeeper"}, Rows: []row{
+		{Title: "Fresh locks", Samples: [][]sample{
+			{{3000, 1 * ms, 9 * ms}, {1000, 2 * ms, 7 * ms}, {1500, 6 * ms, 4 * ms}},
+			{{4000, 1 * ms, 2 * ms}, {2000, 2 * ms, 4 * ms}},
+		}},
+		{Title: failoverTitle, Samples: [][]sample{{{P50: 300 * ms}}, {{P50: 1250 * ms}}}},
+	}}
 	dir := t.TempDir()
 	shown := filepath.Join(dir, "performance.md")
 	if err := os.WriteFile(shown, page, 0o600); err != nil {
@@ -34,7 +43,7 @@ func TestPublish(t *testing.T) {
 	}
 	var first string
 	for range 2 {
-		if err := publish(c, dir); err != nil {
+		if err := errors.Join(publish(c, dir), publish(clusters, dir)); err != nil {
 			t.Fatal(err)
 		}
 		text, err := os.ReadFile(shown)
@@ -52,12 +61,26 @@ func TestPublish(t *testing.T) {
 		"| 64 | distlock | 12,345 |  | 1.50x | 0.26 ms | 1.23 ms |\n",
 		"| 64 | Redis, fsync always | 20,000 | 1.62x |",
 		"| 64 | Redis, in memory | 54,321 | 4.40x |",
+		"| Fresh locks | distlock | 1,500 |  | 2.00 ms | 7.00 ms |\n|  | ZooKeeper | 3,000 | 2.00x | 1.50 ms | 3.00 ms |\n",
+		"|  | ZooKeeper | | | 1.25 s | |\n",
 	} {
 		if strings.Count(first, row) != 1 {
 			t.Errorf("the page does not contain %q exactly once", row)
 		}
 	}
-	drawn, err := os.Open(filepath.Join(dir, "comparison.svg"))
+	said := plotText(t, filepath.Join(dir, "comparison.svg"))
+	if !strings.Contains(said, "Redis, in memory") || !strings.Contains(said, "54,321/s") || strings.Contains(said, "bare") {
+		t.Errorf("unexpected text in the single-server plot: %s", said)
+	}
+	said = plotText(t, filepath.Join(dir, "cluster.svg"))
+	if !strings.Contains(said, "1,500/s") || !strings.Contains(said, "1.25 s") {
+		t.Errorf("unexpected text in the cluster plot: %s", said)
+	}
+}
+
+// plotText returns the text in an SVG file.
+func plotText(t *testing.T, file string) string {
+	drawn, err := os.Open(file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +97,5 @@ func TestPublish(t *testing.T) {
 			said += string(chars)
 		}
 	}
-	if !strings.Contains(said, "Redis, in memory") || !strings.Contains(said, "54,321/s") || strings.Contains(said, "bare") {
-		t.Errorf("unexpected text in the plot: %s", said)
-	}
+	return said
 }

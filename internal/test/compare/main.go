@@ -9,7 +9,7 @@
 // The cluster comparison runs three members each of distlock, etcd and ZooKeeper with their default durable
 // settings. strace delays every fsync and fdatasync, as network storage would. Each system is warmed up, and
 // then the systems take turns in every round. Clients connect to the leader, and create their sessions (leases)
-// before the clock starts. The operations are:
+// before the clock starts. The workers share up to eight clients. The operations are:
 //
 //	           Acquire                                     Release
 //	distlock   Lease.Acquire: one write                    Lock.Release: one write
@@ -60,7 +60,7 @@ type options struct {
 	members, rounds, connections int
 	syncDelay                    time.Duration
 	follower                     bool
-	zooKeeperClassPath           string
+	trace, zooKeeperClassPath    string
 }
 
 // build is a distlock binary and the extra flags for its servers.
@@ -102,6 +102,7 @@ func parseFlags() *options {
 	flag.IntVar(&o.rounds, "rounds", 5, "number of rounds")
 	flag.IntVar(&o.connections, "connections", 8, "maximum client connections that the workers share for grants")
 	flag.DurationVar(&o.syncDelay, "sync-delay", 2*time.Millisecond, "delay added to every sync; 0 runs without strace")
+	flag.StringVar(&o.trace, "trace", defaultTrace, "system `calls` that strace intercepts; must include fsync and fdatasync")
 	flag.BoolVar(&o.follower, "follower", false, "connect to a follower instead of the leader; distlock then uses unary calls")
 	flag.StringVar(&o.zooKeeperClassPath, "zookeeper", "/usr/share/java/zookeeper.jar", "Java class `path` of ZooKeeper")
 	flag.Parse()
@@ -172,6 +173,11 @@ func (o *options) validate() error {
 func compare(ctx context.Context, o *options) error {
 	if err := o.validate(); err != nil {
 		return err
+	}
+	if o.only != "cluster" && !o.drawOnly { // fail before the cluster comparison, which takes minutes
+		if err := checkSingle(o); err != nil {
+			return err
+		}
 	}
 	if o.only != "single" {
 		if err := produce(ctx, o, "cluster", measureClusters); err != nil {

@@ -23,15 +23,25 @@ type process struct {
 	exited chan struct{}
 }
 
-// startProcess starts a server. The kernel kills it if this program dies.
-func startProcess(args []string, syncDelay time.Duration) (*process, error) {
-	if syncDelay > 0 {
-		args = append([]string{
-			"strace", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=fsync,fdatasync",
-			"-e", fmt.Sprint("inject=fsync,fdatasync:delay_exit=", syncDelay.Microseconds()),
-			"setpriv", "--pdeathsig", "KILL", // otherwise the server would outlive strace
-		}, args...)
+// defaultTrace lists the system calls that strace intercepts. Even with --seccomp-bpf, strace stops a thread at
+// every system call until the thread makes a listed one, which would slow all JVM threads that never sync. Each Go
+// thread calls gettid when it starts, and each glibc thread calls set_robust_list.
+const defaultTrace = "fsync,fdatasync,gettid,set_robust_list"
+
+// delaySyncs returns a command prefix that adds a delay to every sync.
+func delaySyncs(delay time.Duration, trace string) []string {
+	if delay == 0 {
+		return nil
 	}
+	return []string{
+		"strace", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=" + trace,
+		"-e", fmt.Sprint("inject=fsync,fdatasync:delay_exit=", delay.Microseconds()),
+		"setpriv", "--pdeathsig", "KILL", // otherwise the server would outlive strace
+	}
+}
+
+// startProcess starts a server. The kernel kills it if this program dies.
+func startProcess(args []string) (*process, error) {
 	p := &process{cmd: exec.Command(args[0], args[1:]...), exited: make(chan struct{})}
 	p.cmd.Stdout, p.cmd.Stderr = &p.output, &p.output
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}

@@ -24,7 +24,7 @@ func measureClusters(ctx context.Context, o *options) (clusterReport, error) {
 			r.About += ", " + name + " " + version
 		}
 		r.Systems = append(r.Systems, name)
-		clusters = append(clusters, &cluster{system: s, name: name, syncDelay: o.syncDelay})
+		clusters = append(clusters, &cluster{system: s, name: name, prefix: delaySyncs(o.syncDelay, o.trace)})
 	}
 	if o.syncDelay > 0 {
 		if err := cmp.Or(require("strace", "install it, or pass -sync-delay 0"), require("setpriv", "install util-linux")); err != nil {
@@ -77,6 +77,10 @@ func (o *options) selectedSystems() (list []system) {
 			for _, b := range o.builds {
 				list = append(list, distlock{b, o.follower})
 			}
+		case "etcd":
+			list = append(list, etcd{})
+		case "zookeeper":
+			list = append(list, zooKeeper{o.zooKeeperClassPath})
 		}
 	}
 	return list
@@ -99,6 +103,9 @@ func (o *options) rows() (list []row) {
 // warmUp runs both kinds of workload without recording them.
 func (o *options) warmUp(ctx context.Context, c *cluster) error {
 	d := o.roundDuration() / 2
+	if _, usesJVM := c.system.(zooKeeper); usesJVM {
+		d *= 15 // for the just-in-time compiler
+	}
 	for _, w := range []workload{{64, 8, false}, {8, 8, true}} {
 		if _, err := w.measure(ctx, c, o.follower, d); err != nil {
 			return err

@@ -28,13 +28,18 @@ type run struct {
 	Results []bench.Result `json:"results"`
 }
 
+// checkSingle returns an error if a program that measureSingle needs is missing.
+func checkSingle(o *options) error {
+	return cmp.Or(
+		require(o.builds[0].path, "run make build"),
+		require("etcd", "put it on your PATH"),
+		require("redis-server", "put it on your PATH, or pass -only cluster"))
+}
+
 // measureSingle runs the single-server comparison with the first distlock binary.
 func measureSingle(ctx context.Context, o *options) (singleReport, error) {
 	var c singleReport
 	binary := o.builds[0].path
-	if err := cmp.Or(require(binary, "run make build"), require("etcd", installEtcd), require("redis-server", "install Redis, or pass -only cluster")); err != nil {
-		return c, err
-	}
 	c.About = fmt.Sprintf("%s, etcd %s, Redis %s", aboutMachine(), version("etcd", "--version"), version("redis-server", "--version"))
 	dir, err := dataDir()
 	if err != nil {
@@ -55,7 +60,7 @@ func measureSingle(ctx context.Context, o *options) (singleReport, error) {
 		slices.Concat(redis, []string{"--port", fmt.Sprint(ports[3]), "--appendonly", "yes", "--appendfsync", "always"}),
 		slices.Concat(redis, []string{"--port", fmt.Sprint(ports[4])}),
 	} {
-		p, err := startProcess(args, 0)
+		p, err := startProcess(args)
 		if err != nil {
 			return c, err
 		}

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/go-zookeeper/zk"
+)
+
+// zooKeeper is the ZooKeeper on a Java class path, driven by zk.Lock.
+type zooKeeper struct{ classPath string }
+
+func (z zooKeeper) check() (string, string, error) {
+	if err := require("java", "install a Java runtime for ZooKeeper"); err != nil {
+		return "", "", err
+	}
+	found := version("java", "-cp", z.classPath, "org.apache.zookeeper.version.VersionInfoMain")
+	if found == "" {
+		return "", "", fmt.Errorf("no ZooKeeper in %s; install libzookeeper-java, or pass -zookeeper 'DIR/lib/*'", z.classPath)
+	}
+	return "ZooKeeper", found, nil
+}
+
+// command uses the timing of zoo_sample.cfg and the heap size of zkServer.sh. It lifts the limit of 60
+// connections per host, because all clients are on one.
+func (z zooKeeper) command(self member, all []member) ([]string, error) {
+	config := fmt.Sprintf("tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n"+
+		"dataDir=%s\nclientPortAddress=127.0.0.1\nclientPort=%d\n", self.dir, self.clientPort)
+	if len(all) > 1 {
+		for _, m := range all {
+			config += fmt.Sprintf("server.%d=%s:%d\n", m.id, loopback(m.peerPort), m.electionPort)
+		}
+	}
+	file := filepath.Join(self.dir, "zoo.cfg")
+	err := errors.Join(
+		os.MkdirAll(self.dir, 0o755),
+		os.WriteFile(filepath.Join(self.dir, "myid"), fmt.Append(nil, self.id), 0o644),
+		os.WriteFile(file, []byte(config), 0o644))
+	return []string{"java", "-Xmx1000m", "-cp", z.classPath, "org.apache.zookeeper.server.quorum.QuorumPeerMain", file}, err
+}
+
+// isLeader uses the srvr command, which reports a mode only once the member has caught up.
+func (zooKeeper) isLeader(ctx context.Context, address string) (bool, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return false, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	if _, err := io.WriteString(conn, "srvr"); err != nil {
+		return false, err
+	}
+	response, err := io.ReadAll(conn)
+	if err != nil {
+		return false, err
+	}
+	_, mode, serving := strings.Cut(string(response), "Mode: ")
+	if !serving {
+		return false, fmt.Errorf("not serving: %q", response)
+	}
+	return strings.HasPrefix(mode, "leader") || strings.HasPrefix(mode, "standalone"), nil
+}
+
+func (zooKeeper) connect(ctx context.Context, addresses []string) (session, error) {
+	conn, _, err := zk.Connect(addresses, sessionTTL, zk.WithLogger(log.New(io.Discard, "", 0)))
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, conn.Close) // its calls take no context
+	// The first call waits for the session.
+	if _, _, err := conn.Exists("/"); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return zooKeeperSession{conn}, nil
+}
+
+type zooKeeperSession struct{ conn *zk.Conn }
+
+func (s zooKeeperSession) acquire(_ context.Context, name string) (func() error, error) {
+	lock := zk.NewLock(s.conn, "/"+name, zk.WorldACL(zk.PermAll))
+	return lock.Unlock, lock.Lock()
+}
+
+func (s zooKeeperSession) close(context.Context) { s.conn.Close() }
