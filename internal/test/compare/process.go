@@ -3,7 +3,9 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -98,16 +100,24 @@ func waitUntil(ctx context.Context, ready func(context.Context) error, processes
 	}
 }
 
-// freePorts returns n different loopback ports that are unused at the moment.
+// nextPort starts below Linux's ephemeral range, where an outgoing connection could take a member's port while the
+// member is starting or down. It is random, so that two runs rarely collide.
+var nextPort = 20000 + rand.N(10000)
+
+// freePorts returns n loopback ports that are unused at the moment.
 func freePorts(n int) ([]int, error) {
 	var ports []int
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+	for len(ports) < n {
+		nextPort++
+		l, err := net.Listen("tcp", loopback(nextPort))
+		if errors.Is(err, syscall.EADDRINUSE) {
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}
-		defer l.Close()
-		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
+		l.Close()
+		ports = append(ports, nextPort)
 	}
 	return ports, nil
 }
