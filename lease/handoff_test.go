@@ -11,20 +11,21 @@ import (
 // granted to a waiter, with commits that take 3 ms.
 func TestRequestAfterHandoff(t *testing.T) {
 	const commit = 3 * time.Millisecond
+	release := func(r *rig, h Hold) { r.Release(r.t.Context(), ReleaseRequest{Lease: h.Lease, Token: h.Token}) }
+	read := func(r *rig, _ Hold) { r.Lock(r.t.Context(), "a") }
 	for name, test := range map[string]struct {
 		lock    string
 		wait    time.Duration
-		then    func(r *rig, holder Hold)
+		then    func(r *rig, holder Hold) // may be nil
+		sleep   time.Duration
 		batches []int // their sizes
 	}{
-		"waits for the release": {"a", WaitForever, func(*rig, Hold) { time.Sleep(commit - 1) }, nil},
-		"shares its batch": {"a", WaitForever, func(r *rig, holder Hold) {
-			go r.Release(r.t.Context(), ReleaseRequest{Lease: holder.Lease, Token: holder.Token})
-		}, []int{2}},
-		"waits for at most two ticks": {"a", WaitForever, func(*rig, Hold) { time.Sleep(2 * tick) }, []int{1}},
-		"does not wait with a read":   {"a", WaitForever, func(r *rig, _ Hold) { r.Lock(r.t.Context(), "a") }, []int{1}},
-		"does not wait to be refused": {"a", 0, func(*rig, Hold) {}, []int{1}},
-		"does not wait for others":    {"b", WaitForever, func(*rig, Hold) {}, []int{1}},
+		"waits for the release":       {"a", WaitForever, nil, commit - 1, nil},
+		"shares its batch":            {"a", WaitForever, release, 0, []int{2}},
+		"waits for at most two ticks": {"a", WaitForever, nil, 2 * tick, []int{1}},
+		"does not wait with a read":   {"a", WaitForever, read, 0, []int{1}},
+		"does not wait to be refused": {"a", 0, nil, 0, []int{1}},
+		"does not wait for others":    {"b", WaitForever, nil, 0, []int{1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -36,7 +37,7 @@ func TestRequestAfterHandoff(t *testing.T) {
 				}
 				second := background(func() (Hold, error) { return r.acquireImplicit("a", time.Hour, WaitForever, 0) })
 				l.holding(true, false)
-				go r.Release(t.Context(), ReleaseRequest{Lease: first.Lease, Token: first.Token})
+				go release(r, first)
 				time.Sleep(commit)
 				l.commit()
 				holder := (<-second).value
@@ -46,7 +47,10 @@ func TestRequestAfterHandoff(t *testing.T) {
 				l.mu.Unlock()
 
 				background(func() (Hold, error) { return r.acquireImplicit(test.lock, time.Hour, test.wait, 0) })
-				test.then(r, holder)
+				if test.then != nil {
+					test.then(r, holder)
+				}
+				time.Sleep(test.sleep)
 				synctest.Wait()
 				l.mu.Lock()
 				defer l.mu.Unlock()
