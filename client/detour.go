@@ -132,10 +132,12 @@ func (d *detour) search(advertised string) string {
 	cs := d.follower.pool
 	ctx, cancel := context.WithTimeout(cs.ctx, searchTimeout)
 	defer cancel()
-	own := sync.OnceValue(func() serverRole { return d.follower.probeRole(ctx) })
+	var own serverRole
+	ownKnown := make(chan struct{}) // not a sync.Once, whose waiters would stop time in a synctest bubble
 	try := func(c *connection) (adopted bool) {
 		role := c.probeRole(ctx)
-		if !role.leads || !role.sameCluster(own()) || !d.switchTo(c) {
+		<-ownKnown
+		if !role.leads || !role.sameCluster(own) || !d.switchTo(c) {
 			return false
 		}
 		cancel()
@@ -156,11 +158,14 @@ func (d *detour) search(advertised string) string {
 			}
 		})
 	}
-	if role := own(); role.leads || role.follows && role.leader == "" {
+	own = d.follower.probeRole(ctx)
+	close(ownKnown)
+	hasNoLeader := own.follows && own.leader == ""
+	if own.leads || hasNoLeader {
 		d.follower.detour.CompareAndSwap(d, nil) // its stream serves operations, or fails them at once
 		cancel()
 	}
-	return own().leader
+	return own.leader
 }
 
 // switchTo ends the detour and makes leader the current connection. It returns false if it is too

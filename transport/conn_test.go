@@ -20,7 +20,7 @@ import (
 )
 
 // TestConnectionLimit checks that a call on an excess connection gets an error with the reason,
-// that further connections are closed immediately once too many are being rejected, and that
+// that the oldest excess connection is closed immediately once there are too many, and that
 // an idle connection is evicted for a new one.
 func TestConnectionLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -79,10 +79,9 @@ func TestConnectionLimit(t *testing.T) {
 			defer c.Close()
 			rest = append(rest, c)
 		}
-		elapsed.AtMost(t, 0, "closing the last connection", func() {
-			last := rest[len(rest)-1]
-			last.SetReadDeadline(time.Now().Add(time.Minute))
-			io.Copy(io.Discard, last)
+		elapsed.AtMost(t, 0, "evicting the oldest excess connection", func() {
+			rest[0].SetReadDeadline(time.Now().Add(time.Minute))
+			io.Copy(io.Discard, rest[0])
 		})
 		busy.Close()
 		conn := dial(t, r.address)
