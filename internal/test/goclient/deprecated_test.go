@@ -1,3 +1,5 @@
+//lint:file-ignore SA1019 These tests check that the deprecated names keep working.
+
 package goclient
 
 import (
