@@ -451,6 +451,29 @@ func TestBallotRequiresBothMajorities(t *testing.T) {
 	})
 }
 
+// TestTransfersWaitForEachOther checks that time passes while one transfer waits for another.
+func TestTransfersWaitForEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		l := c.leader()
+		target := c.others(l)[0]
+		c.stop(c.nodes[target])
+		c.waitUnreachable(l, target)
+		failures := make(chan error)
+		for range 2 {
+			go func() {
+				_, err := l.TransferLeadership(target)
+				failures <- err
+			}()
+		}
+		for range 2 {
+			if err := <-failures; !errors.As(err, new(*lease.MemberError)) {
+				t.Errorf("transfer to a stopped member = %v, want a MemberError", err)
+			}
+		}
+	})
+}
+
 func TestNoConfirmDuringTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -27,7 +26,7 @@ const incarnationsLevel machine.Level = 3
 // levelRaiser raises the cluster to the highest level that every member supports.
 type levelRaiser struct {
 	*core
-	membershipLock *sync.Mutex
+	membershipLock changeLock
 }
 
 // run tries once a second, until the term ends or the cluster is at this build's highest level.

@@ -7,7 +7,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -94,8 +93,15 @@ type membership struct {
 	*core
 	leadership *leadership
 	confirmer  *confirmer
-	changing   sync.Mutex // held for the duration of a change or leadership transfer
+	changing   changeLock
 }
+
+// changeLock is held for the duration of a membership change or leadership transfer. Its holder
+// waits for timers, so it is not a sync.Mutex, whose waiters would stop time in a synctest bubble.
+type changeLock chan struct{}
+
+func (l changeLock) Lock()   { l <- struct{}{} }
+func (l changeLock) Unlock() { <-l }
 
 // changeTimeout limits how long a membership change waits to begin.
 const changeTimeout = 5 * time.Second

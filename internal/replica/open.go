@@ -76,8 +76,8 @@ func newReplica(cfg Config) *Replica {
 	r.diskProbe = diskProbe{core: c}
 	r.fastElection = fastElection{core: c}
 	r.leadership = leadership{core: c, levels: &r.levels, relocation: &r.relocation, changes: make(chan lease.Leadership)}
-	r.levels = levelRaiser{core: c, membershipLock: &r.membership.changing}
-	r.membership = membership{core: c, leadership: &r.leadership, confirmer: &r.confirmer}
+	r.membership = membership{core: c, leadership: &r.leadership, confirmer: &r.confirmer, changing: make(changeLock, 1)}
+	r.levels = levelRaiser{core: c, membershipLock: r.membership.changing}
 	r.proposer = proposer{core: c, queue: make(chan proposal, 64)}
 	r.relocation = relocation{core: c, membership: &r.membership, watchdog: &r.watchdog}
 	r.supersession = supersession{core: c, reported: make(map[peer.Endpoint]bool)}
