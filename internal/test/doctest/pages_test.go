@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -113,17 +114,32 @@ func TestStatusFieldsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestLevelsAreDocumented checks that the table of feature levels in docs/cluster.md ends with
+// TestLevelsAreDocumented checks that the table of feature levels in docs/backup.md ends with
 // the newest level.
 func TestLevelsAreDocumented(t *testing.T) {
 	newest := regexp.MustCompile(`NewestLevel Level = (\d+)`).FindStringSubmatch(read(t, "lease", "machine", "level.go"))
 	if newest == nil {
 		t.Fatal("the newest level was not found")
 	}
-	_, table, _ := strings.Cut(read(t, "docs", "cluster.md"), "\n| Level | What it added |\n")
+	_, table, _ := strings.Cut(read(t, "docs", "backup.md"), "\n| Level | What it added |\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	if rows := strings.Split(table, "\n"); !strings.HasPrefix(rows[len(rows)-1], "| "+newest[1]+" | ") {
-		t.Errorf("the table in docs/cluster.md does not end with level %s: %q", newest[1], rows[len(rows)-1])
+		t.Errorf("the table in docs/backup.md does not end with level %s: %q", newest[1], rows[len(rows)-1])
+	}
+}
+
+// TestRecoveryExampleIsConsistent checks that the token granted after the recovery in
+// docs/backup.md is above the bound that the recovery printed. TestDocs masks both numbers, so
+// -rewrite could combine the output of two runs.
+func TestRecoveryExampleIsConsistent(t *testing.T) {
+	shown := regexp.MustCompile(`(?s)\nrecovered [^\n]* tokens above (\d+),.*?\nacquired \S+ token (\d+),`).FindStringSubmatch(read(t, "docs", "backup.md"))
+	if shown == nil {
+		t.Fatal("docs/backup.md shows no grant after a recovery")
+	}
+	bound, _ := strconv.ParseUint(shown[1], 10, 64)
+	token, _ := strconv.ParseUint(shown[2], 10, 64)
+	if token <= bound {
+		t.Errorf("docs/backup.md shows token %d after promising tokens above %d", token, bound)
 	}
 }
 

@@ -17,6 +17,12 @@ var relaxTimings = strings.NewReplacer(
 var postconditions = map[string]string{
 	"./distlock --data-dir demo 2>server.log &": "grep -q leading server.log",
 	"lead 10.0.0.8:8080 &":                      "distlock lock get scheduler | grep -q ^waits",
-	"distlock cluster transfer n2":              "distlock lock ls --consistency stale --endpoints 127.0.0.1:6441 | grep -q orders/42",
+
 	"curl -sN 'localhost:50080/v1/locks/watch?prefix=orders/&fromRevision=1' >events &": "grep -q 'id: 0' events",
+
+	// cluster.md, backup.md and operations.md
+	"distlock lock acquire orders/42 --ttl 1h >/dev/null":                                                                                                      "distlock lock get orders/42 --consistency stale | grep -q ^holds",
+	"export DISTLOCK_ENDPOINTS=127.0.0.1:6441,127.0.0.1:6442,127.0.0.1:6443":                                                                                   "distlock cluster status >/dev/null",
+	"distlock serve --node-id n4 --data-dir d4 --port 6444 --http-address 127.0.0.1:6484 \\\n  --peer-address 127.0.0.1:6454 --join 127.0.0.1:6441 2>n4.log &": "distlock cluster members | grep -q '^n4 *voter.*yes'",
+	"distlock run orders/42 --owner bob -- true 2>/dev/null &":                                                                                                 "distlock lock get orders/42 | grep -q ^waits",
 }
