@@ -11,7 +11,9 @@
 // how many large bodies are buffered concurrently.
 //
 // Paths come from the annotations in the .proto files and message formats from the
-// descriptors, so a new unary method needs no code here.
+// descriptors, so a new unary method needs no code here. grpc-gateway would provide
+// only that routing, and its header forwarding and method overrides would have to be
+// disabled.
 package gateway
 
 import (

@@ -2,6 +2,10 @@
 // releases and their responses. For these, protobuf's reflection and allocations would dominate
 // the cost of an operation. Other messages and unusual encodings fall back to protobuf, and the
 // results are identical either way.
+//
+// The codec adds about 15% throughput under heavy load, and can be removed when generated code is
+// as fast. A custom framing instead of gRPC would be faster still, but would be a second protocol
+// to secure and maintain.
 package wire
 
 import (

@@ -12,7 +12,10 @@
 //	Conn.Write     ends the Call with its last frame
 //
 // A Limiter adds up the calls and bytes of all its connections. When a total is too
-// high, it closes the connections that use the most.
+// high, it closes the connections that use the most. A connection that sends too many
+// control frames is slowed instead, because reconnecting would reset its allowance.
+// Renewals have priority, because dropping them under load would expire every lease
+// and multiply the load.
 //
 // The limits are per connection. They do not defend against a client that opens
 // thousands of connections, or against a flood of valid requests that saturates the log.
