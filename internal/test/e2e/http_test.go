@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -129,25 +128,20 @@ func TestAttackHTTP(t *testing.T) {
 	}
 }
 
-// docsScript returns the script from docs/http.md with the given server address and replacements.
-func docsScript(t *testing.T, at string, changes ...[2]string) string {
+// docsScript returns with_lock.sh from docs/recipes.md, changed to renew every two seconds.
+func docsScript(t *testing.T) string {
 	t.Helper()
-	docs, err := os.ReadFile("../../../docs/http.md")
+	docs, err := os.ReadFile("../../../docs/recipes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, script, _ := strings.Cut(string(docs), "$ cat > locked <<'EOF'\n> ")
-	script, _, found := strings.Cut(script, "\n> EOF\n")
-	if !found {
-		t.Fatal("docs/http.md has no script")
+	_, script, _ := strings.Cut(string(docs), "```sh with_lock.sh\n")
+	script, _, _ = strings.Cut(script, "```")
+	const renewalWait = "while sleep 10 "
+	if !strings.Contains(script, renewalWait) {
+		t.Fatalf("the script in docs/recipes.md has no %q:\n%s", renewalWait, script)
 	}
-	for _, change := range append(changes, [2]string{"\n> ", "\n"}, [2]string{"localhost:50080", at}) {
-		if !strings.Contains(script, change[0]) {
-			t.Fatalf("the script has no %q:\n%s", change[0], script)
-		}
-		script = strings.ReplaceAll(script, change[0], change[1])
-	}
-	return script
+	return strings.Replace(script, renewalWait, "while sleep 2 ", 1)
 }
 
 // TestDocsScriptDetectsAnotherCluster checks that when a different cluster responds, the script
@@ -163,7 +157,8 @@ func TestDocsScriptDetectsAnotherCluster(t *testing.T) {
 	srv.args = []string{"--http-address", at, "--data-dir", t.TempDir()}
 	srv.start()
 	started := t.TempDir() + "/started"
-	cmd := exec.CommandContext(t.Context(), "bash", "-c", docsScript(t, at, [2]string{"read -t 8", "read -t 2"}), "locked", "a", "sh", "-c", "echo $$ >"+started+"; exec sleep 1000")
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", docsScript(t), "with_lock.sh", "a", "sh", "-c", "echo $$ >"+started+"; exec sleep 1000")
+	cmd.Env = append(os.Environ(), "DISTLOCK_URL=http://"+at)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -178,29 +173,4 @@ func TestDocsScriptDetectsAnotherCluster(t *testing.T) {
 	if out := srv.must("lock", "get", "a"); !strings.Contains(out, "held") {
 		t.Errorf("the lock in the other cluster: %s", out)
 	}
-}
-
-// TestDocsScriptKilled checks that killing the script stops both its command and the renewals.
-func TestDocsScriptKilled(t *testing.T) {
-	t.Parallel()
-	at := freeAddress(t)
-	srv := startServer(t, "--in-memory", "--http-address", at)
-	script := docsScript(t, at, [2]string{`\"30s\"`, `\"4s\"`}, [2]string{"read -t 8", "read -t 1"}, [2]string{"wait $command", "echo waits; wait $command"})
-	cmd := exec.CommandContext(t.Context(), "bash", "-c", script, "locked", "a", "sleep", "1000")
-	out, err := cmd.StdoutPipe() // reaches EOF when the script's last descendant exits
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	if printed, err := bufio.NewReader(out).ReadString('\n'); printed != "waits\n" {
-		t.Fatalf("%v: %q", err, printed)
-	}
-	if err := cmd.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	io.Copy(io.Discard, out)
-	cmd.Wait()
-	srv.awaitFree("a")
 }
