@@ -81,6 +81,7 @@ func rootCommand() *cobra.Command {
 Without a command, it runs the server. This is the same as 'distlock serve' and
 takes the same flags; see 'distlock serve --help'.`
 	root.Example = `  distlock                                run the server on [::]:50051
+  distlock demo                           see fencing and failover in action
   distlock run nightly -- ./backup.sh     run a command while holding a lock
   distlock lock ls                        list locks, holders and waiters`
 	root.SilenceErrors, root.SilenceUsage = true, true
@@ -119,7 +120,7 @@ transfers leadership, and waits for calls to finish.`
 		}
 		help(cmd, args)
 	})
-	root.AddCommand(serve, runCommand(), lockCommand(), leaseCommand(), clusterCommand(), doctorCommand(), certCommand(), policyCommand(), tokenCommand(), configCommand(), benchCommand(),
+	root.AddCommand(serve, demoCommand(), runCommand(), lockCommand(), leaseCommand(), clusterCommand(), doctorCommand(), certCommand(), policyCommand(), tokenCommand(), configCommand(), benchCommand(),
 		mcpCommand(), versionCommand(), completionCommand())
 	return root
 }

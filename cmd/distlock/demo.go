@@ -1,0 +1,47 @@
+package main
+
+import (
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distlock/distlock/internal/demo"
+)
+
+func demoCommand() *cobra.Command {
+	var once bool
+	cmd := &cobra.Command{
+		Use: "demo", Short: "Show fencing and failover on a temporary cluster", Args: noArgs,
+		Long: `Start three members in a temporary directory, on free loopback ports. A guard
+rejects the write of a stalled worker, and a lock survives the leader's crash.
+
+The cluster then keeps running with a small workload, for you to explore.
+Ctrl-C stops it and deletes its data.`,
+		Example: `  distlock demo
+  distlock demo --once`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			// Delete the data even if the terminal or the output's reader goes away.
+			ctx, _ := cancelOnSignal(cmd.Context(), syscall.SIGHUP)
+			catchSIGPIPE()
+			return demo.Run(ctx, demo.Config{
+				Out: cmd.OutOrStdout(), Once: once, Command: ownCommand(), Version: versionString(),
+				Listen: net.Listen, Dial: (&net.Dialer{}).DialContext,
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&once, "once", false, "exit after the story; the exit code is 1 if a step failed")
+	return cmd
+}
+
+// ownCommand returns what the user types to run this program.
+func ownCommand() string {
+	builtByGoRun := strings.Contains(os.Args[0], string(filepath.Separator)+"go-build")
+	if builtByGoRun {
+		return "go run ./cmd/distlock"
+	}
+	return os.Args[0]
+}

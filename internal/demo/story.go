@@ -1,0 +1,166 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/fence/filefence"
+)
+
+const (
+	storyLock = "reports/daily"
+	storyFile = "daily.txt"
+	stallTTL  = 3 * time.Second
+	// storyTimeout ends a story that is stuck, for example on a disk that hangs.
+	storyTimeout = 2 * time.Minute
+)
+
+// story is the state that its steps share.
+type story struct {
+	cluster      *cluster
+	began        time.Time
+	guard        *filefence.Guard
+	a, b         *client.Client
+	lockA, lockB *client.Lock
+	crashed      *member
+}
+
+// playStory prints a line for each step, and returns the member that it has crashed.
+func playStory(ctx context.Context, c *cluster) (crashed *member, err error) {
+	ctx, cancel := context.WithTimeout(ctx, storyTimeout)
+	defer cancel()
+	s := &story{cluster: c, began: time.Now()}
+	if s.guard, err = filefence.New(c.dir); err != nil {
+		return nil, err
+	}
+	if s.a, err = c.connect("worker-a"); err != nil {
+		return nil, err
+	}
+	if s.b, err = c.connect("worker-b"); err != nil {
+		return nil, err
+	}
+	for _, step := range []func(context.Context) error{s.elect, s.firstWrite, s.takeOver, s.staleWrite, s.failOver} {
+		if err := step(ctx); err != nil {
+			return nil, fmt.Errorf("the demo failed: %w", err)
+		}
+	}
+	return s.crashed, nil
+}
+
+// say prints one line of the story. The command reports a failed write when it exits.
+func (s *story) say(actor, format string, args ...any) {
+	fmt.Fprintf(s.cluster.cfg.Out, "%4.1fs  %-8s  %s\n", time.Since(s.began).Seconds(), actor, fmt.Sprintf(format, args...))
+}
+
+func (s *story) write(ctx context.Context, lock *client.Lock, text string) error {
+	return s.guard.Write(ctx, storyFile, lock.Pass(), filefence.Bytes([]byte(text), 0o644))
+}
+
+// leader waits until the cluster has a leader other than the member that has crashed.
+func (s *story) leader(ctx context.Context) (*member, error) {
+	for {
+		status, err := s.b.Admin().Status(ctx)
+		if m := s.cluster.members[status.Leader]; err == nil && m != nil && m != s.crashed {
+			return m, nil
+		}
+		if !sleep(ctx, 20*time.Millisecond) {
+			return nil, fmt.Errorf("no leader was elected: %w", ctx.Err())
+		}
+	}
+}
+
+func (s *story) elect(ctx context.Context) error {
+	leader, err := s.leader(ctx)
+	if err != nil {
+		return err
+	}
+	s.say("cluster", "%d members are running, and %s is the leader", len(s.cluster.members), leader.cfg.NodeID)
+	return nil
+}
+
+func (s *story) firstWrite(ctx context.Context) (err error) {
+	if s.lockA, err = s.a.Acquire(ctx, storyLock, client.TTL(stallTTL), client.NoRenew()); err != nil {
+		return fmt.Errorf("worker A did not get the lock: %w", err)
+	}
+	if err := s.write(ctx, s.lockA, "A's draft"); err != nil {
+		return fmt.Errorf("worker A could not write: %w", err)
+	}
+	s.say("worker A", "acquires %s with token %d, and writes %s through a guard", storyLock, s.lockA.Token(), storyFile)
+	return nil
+}
+
+func (s *story) takeOver(ctx context.Context) (err error) {
+	s.say("worker A", "stalls, and does not renew its lease of %v", stallTTL)
+	queued := time.Now()
+	if s.lockB, err = s.b.Acquire(ctx, storyLock); err != nil {
+		return fmt.Errorf("worker B did not get the lock: %w", err)
+	}
+	waited := time.Since(queued)
+	if err := s.write(ctx, s.lockB, "B's report"); err != nil {
+		return fmt.Errorf("worker B could not write: %w", err)
+	}
+	s.say("worker B", "gets the lock with token %d after waiting %.1fs, and writes", s.lockB.Token(), waited.Seconds())
+	return nil
+}
+
+func (s *story) staleWrite(ctx context.Context) error {
+	err := s.write(ctx, s.lockA, "A's stale report")
+	if err == nil {
+		return errors.New("the guard accepted worker A's stale write")
+	}
+	if _, stale := errors.AsType[*fence.StaleError](err); !stale {
+		return fmt.Errorf("worker A could not try to write: %w", err)
+	}
+	s.say("worker A", "resumes, and writes with token %d", s.lockA.Token())
+	s.say("guard", "rejects the write: %v", err)
+	text, err := os.ReadFile(s.guard.Path(storyFile))
+	if err != nil {
+		return err
+	}
+	s.say("guard", "%s still contains %q", storyFile, text)
+	return nil
+}
+
+func (s *story) failOver(ctx context.Context) (err error) {
+	if s.crashed, err = s.leader(ctx); err != nil {
+		return err
+	}
+	s.say("cluster", "the leader %s crashes", s.crashed.cfg.NodeID)
+	crashedAt := time.Now()
+	s.crashed.crash()
+	next, err := s.a.Acquire(ctx, "reports/weekly")
+	if err != nil {
+		return fmt.Errorf("no lock was granted after the crash: %w", err)
+	}
+	took := time.Since(crashedAt)
+	leader, err := s.leader(ctx)
+	if err != nil {
+		return err
+	}
+	s.say("cluster", "%s takes over, and the next grant (token %d) arrives %v after the crash", leader.cfg.NodeID, next.Token(), took.Round(time.Millisecond))
+
+	check, err := s.b.CheckToken(ctx, storyLock, s.lockB.Token())
+	if err != nil {
+		return fmt.Errorf("worker B could not check its token: %w", err)
+	}
+	if !check.Live || s.lockB.Err() != nil {
+		return errors.New("worker B lost its lock in the failover")
+	}
+	s.say("worker B", "still holds %s with token %d", storyLock, s.lockB.Token())
+	return errors.Join(next.Release(ctx), s.lockB.Release(ctx))
+}
+
+// sleep returns false if ctx is canceled before d has passed.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
