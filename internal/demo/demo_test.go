@@ -42,6 +42,7 @@ func newConfig(t *testing.T, out lineFunc) Config {
 	return Config{Out: out, Command: "distlock", Listen: memnet.Listen, Dial: memnet.DialContext}
 }
 
+// TestStory compares the output with the README's picture, which shows a real run.
 func TestStory(t *testing.T) {
 	var out string
 	cfg := newConfig(t, func(text string) { out += text })
@@ -55,10 +56,18 @@ func TestStory(t *testing.T) {
 			t.Errorf("the story took %v, want at most 15s", took)
 		}
 	})
-	want := regexp.MustCompile(`(?s)with token 1, and writes.*with token 2 after waiting 3\.\ds.*rejects the write: .*stale.*` +
-		`contains "B's report".*leader (n\d) crashes.*(n\d) takes over, and the next grant \(token 3\).*still holds reports/daily with token 2\n$`)
-	if m := want.FindStringSubmatch(out); m == nil || m[1] == m[2] {
-		t.Errorf("output does not tell the story:\n%s", out)
+	picture, err := os.ReadFile("../../docs/demo.svg")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, shown, _ := strings.Cut(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(string(picture), ""), "$ distlock demo\n")
+	varying := regexp.MustCompile(`([\d.]+m?s|n\d)\b`)
+	mask := func(text string) string { return fmt.Sprint(strings.Fields(varying.ReplaceAllString(text, "_"))) }
+	if mask(out) != mask(shown) {
+		t.Errorf("the demo printed\n%s\nbut docs/demo.svg shows\n%s", out, shown)
+	}
+	if m := regexp.MustCompile(`(?s)(n\d) crashes.*(n\d) takes over`).FindStringSubmatch(out); m == nil || m[1] == m[2] {
+		t.Errorf("no other member took over:\n%s", out)
 	}
 }
 

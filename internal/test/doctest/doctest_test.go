@@ -6,8 +6,8 @@
 //
 // Each section (a level-two heading) runs as a session with its own directory and loopback
 // address, so that sections can run in parallel. A session starts with a server already running,
-// except in the README and Getting started, which start their own. A block may name its terminal,
-// and blocks with the same terminal share a shell:
+// except for the README followed by Getting started, which are one session and start their own.
+// A block may name its terminal, and blocks with the same terminal share a shell:
 //
 //	```console terminal-2
 //	$ distlock lock get demo
@@ -18,7 +18,7 @@
 // later block for that terminal can begin with the rest of the command's output.
 //
 // A named Go block, such as ```go lead, is built as a command with that name. The page's
-// "go install ./lead" only checks that the command exists.
+// "go install ./lead" only checks that the command exists, and "go run ./lead" runs it.
 //
 // Output must match exactly, except for values that vary between runs, such as times, durations,
 // addresses and versions. The shell's job messages, such as "[1] 4242", are ignored, and a line
@@ -92,7 +92,7 @@ func load() ([]*document, error) {
 		return nil, err
 	}
 	var all []*document
-	for _, file := range append([]string{filepath.Join(repository, "README.md")}, files...) { // the README is slowest, so start it first
+	for _, file := range append([]string{filepath.Join(repository, "README.md")}, files...) {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return nil, err
@@ -123,7 +123,7 @@ func build() error {
 				name = fmt.Sprintf("%s-%d", d.name, b.line)
 			}
 			source := filepath.Join(sources, name+".go")
-			text := fmt.Sprintf("//line %s:%d\n%s\n", d.file, b.line+1, relaxTimings.Replace(strings.Join(b.text, "\n")))
+			text := fmt.Sprintf("//line %s:%d\n%s\n", d.file, b.line+1, useSessionServer(relaxTimings.Replace(strings.Join(b.text, "\n"))))
 			if err := os.WriteFile(source, []byte(text), 0o600); err != nil {
 				return err
 			}
@@ -155,21 +155,43 @@ func build() error {
 	return nil
 }
 
+// useSessionServer makes a program connect to its session's server instead of the default one.
+func useSessionServer(program string) string {
+	const endpoint = `[]string{"localhost:50051"}`
+	if !strings.Contains(program, endpoint) {
+		return program
+	}
+	program = strings.Replace(program, "package main\n", `package main; import session "os"`+"\n", 1)
+	return strings.ReplaceAll(program, endpoint, `[]string{session.Getenv("DISTLOCK_ENDPOINTS")}`)
+}
+
+// firstSteps are the pages that a new user follows in this order, in one directory.
+var firstSteps = []string{"README", "getting-started"}
+
+func TestFirstSteps(t *testing.T) {
+	t.Parallel()
+	s := newSession(t)
+	for _, name := range firstSteps {
+		d := documents[slices.IndexFunc(documents, func(d *document) bool { return d.name == name })]
+		if *rewrite {
+			t.Cleanup(func() { d.save(t) })
+		}
+		for _, section := range d.sections {
+			if !s.run(t, d, section.consoleBlocks()) {
+				return
+			}
+		}
+		s.terminal("").step(step{command: "kill -TERM $!; wait $!"}) // the reader stops the server
+	}
+}
+
 func TestDocs(t *testing.T) {
+	t.Parallel()
 	commands, unused := 0, maps.Clone(postconditions)
 	for _, d := range documents {
-		t.Run(d.name, func(t *testing.T) {
-			t.Parallel()
-			if *rewrite {
-				t.Cleanup(func() { d.save(t) })
-			}
-			for _, s := range d.sections {
-				console := slices.DeleteFunc(slices.Clone(s.blocks), func(b block) bool { return b.language != "console" })
-				if len(console) > 0 {
-					t.Run(s.title, func(t *testing.T) { t.Parallel(); d.session(t, console) })
-				}
-			}
-		})
+		if !slices.Contains(firstSteps, d.name) {
+			t.Run(d.name, d.testSections)
+		}
 		for _, s := range d.sections {
 			for _, b := range s.blocks {
 				commands += len(b.steps)
@@ -181,6 +203,24 @@ func TestDocs(t *testing.T) {
 	}
 	if commands < 20 || len(unused) > 0 {
 		t.Errorf("found %d commands in the docs, want at least 20; unused postconditions: %q", commands, slices.Collect(maps.Keys(unused)))
+	}
+}
+
+// testSections runs each section in its own session.
+func (d *document) testSections(t *testing.T) {
+	t.Parallel()
+	if *rewrite {
+		t.Cleanup(func() { d.save(t) })
+	}
+	for _, section := range d.sections {
+		if blocks := section.consoleBlocks(); len(blocks) > 0 {
+			t.Run(section.title, func(t *testing.T) {
+				t.Parallel()
+				s := newSession(t)
+				s.startServer()
+				s.run(t, d, blocks)
+			})
+		}
 	}
 }
 

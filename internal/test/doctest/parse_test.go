@@ -79,6 +79,10 @@ type section struct {
 	blocks []block
 }
 
+func (s section) consoleBlocks() []block {
+	return slices.DeleteFunc(slices.Clone(s.blocks), func(b block) bool { return b.language != "console" })
+}
+
 // parse splits a document into sections and blocks.
 func parse(lines []string) (sections []section, err error) {
 	sections = []section{{title: "top"}}

@@ -20,47 +20,58 @@ import (
 	"time"
 )
 
-// session runs the blocks of a section.
-func (d *document) session(t *testing.T, blocks []block) {
-	dir := sessionDir(t)
-	if err := os.Symlink(filepath.Join(binaries, "distlock"), filepath.Join(dir, "distlock")); err != nil {
+// session is a directory, a loopback address and the terminals that use them.
+type session struct {
+	t            *testing.T
+	dir, address string
+	env          []string
+	terminals    map[string]*terminal
+}
+
+func newSession(t *testing.T) *session {
+	s := &session{t: t, dir: sessionDir(t), address: reserveAddress(t), terminals: make(map[string]*terminal)}
+	if err := os.Symlink(filepath.Join(binaries, "distlock"), filepath.Join(s.dir, "distlock")); err != nil {
 		t.Fatal(err)
 	}
-	address := reserveAddress(t)
-	httpAddress := address + ":50080" // for servers that the page starts
-	startsServer := d.name == "README" || d.name == "getting-started"
-	if !startsServer {
-		httpAddress = address + ":0"
-	}
-	env := append(os.Environ(),
-		"PATH="+binaries+":"+os.Getenv("PATH"), "HOME="+dir,
-		"DISTLOCK_ADDRESS="+address, "DISTLOCK_ENDPOINTS="+address+":50051", "DISTLOCK_HTTP_ADDRESS="+httpAddress,
+	s.env = append(os.Environ(),
+		"PATH="+binaries+":"+os.Getenv("PATH"), "HOME="+s.dir,
+		"DISTLOCK_ADDRESS="+s.address, "DISTLOCK_ENDPOINTS="+s.address+":50051", "DISTLOCK_HTTP_ADDRESS="+s.address+":50080",
 		"DISTLOCK_TIMEOUT=10m", // the default may be too short on a busy machine
 	)
 	if time.Now().Hour() == 23 { // `lock history` starts another table at midnight
-		env = append(env, "TZ=Etc/GMT-12")
+		s.env = append(s.env, "TZ=Etc/GMT-12")
 	}
-	terminals := make(map[string]*terminal)
-	open := func(name string) *terminal {
-		if terminals[name] == nil {
-			terminals[name] = openTerminal(t, dir, address, env)
-			terminals[name].rewriting = *rewrite
-		}
-		return terminals[name]
+	return s
+}
+
+// terminal returns the terminal with the given name, and opens it on first use.
+func (s *session) terminal(name string) *terminal {
+	if s.terminals[name] == nil {
+		s.terminals[name] = openTerminal(s.t, s.dir, s.address, s.env)
+		s.terminals[name].rewriting = *rewrite
 	}
-	if !startsServer {
-		server := open("background server")
-		server.enter("echo $$ >.server.pid; exec distlock --http-address "+address+":50080 --data-dir data", "")
-		server.waitFor(func(lines []string) bool { return strings.Contains(strings.Join(lines, "\n"), "leading") }, nil)
-	}
+	return s.terminals[name]
+}
+
+// startServer starts a server on the default ports. Servers that the page starts get a free HTTP port.
+func (s *session) startServer() {
+	server := s.terminal("background server")
+	server.enter("echo $$ >.server.pid; exec distlock --data-dir data", "")
+	server.waitFor(func(lines []string) bool { return strings.Contains(strings.Join(lines, "\n"), "leading") }, nil)
+	s.env = append(s.env, "DISTLOCK_HTTP_ADDRESS="+s.address+":0")
+}
+
+// run runs blocks of a document, and returns false at the first step that fails.
+func (s *session) run(t *testing.T, d *document, blocks []block) bool {
 	for _, b := range blocks {
-		term := open(b.terminal)
-		for _, s := range b.steps {
-			if !t.Run(fmt.Sprintf("line %d", s.line), func(t *testing.T) { d.step(t, term, s) }) {
-				return
+		term := s.terminal(b.terminal)
+		for _, step := range b.steps {
+			if !t.Run(fmt.Sprintf("line %d", step.line), func(t *testing.T) { d.step(t, term, step) }) {
+				return false
 			}
 		}
 	}
+	return true
 }
 
 // step runs a command and compares its output with the document. With -rewrite, it records an
@@ -281,10 +292,17 @@ func (x *terminal) matches(s step, printed []string) bool {
 // commands run in the repository, but must not write to it.
 func (x *terminal) translate(documented string) (command string, runs bool) {
 	in := "(cd " + repository + " && "
+	const goRun = "go run ./cmd/distlock "
 	switch {
+	case strings.HasPrefix(documented, goRun+"demo "):
+		return "distlock demo --once >demo.log || cat demo.log", true
+	case strings.HasPrefix(documented, goRun+"serve "): // the reader leaves it running in another terminal
+		return "distlock serve 2>serve.log & until grep -qs leading serve.log; do sleep 0.1; done", true
+	case strings.HasPrefix(documented, "go run ./"):
+		return strings.TrimPrefix(strings.TrimPrefix(documented, "go run ./"), "cmd/"), true
 	case documented == "CGO_ENABLED=0 go build ./cmd/distlock":
 		return in + "go build -o " + binaries + " ./cmd/distlock)", true
-	case documented == "go test ./..." || strings.HasPrefix(documented, "make "):
+	case strings.HasPrefix(documented, "go test ./...") || strings.HasPrefix(documented, "make "):
 		return "", false // these would run this test recursively
 	case strings.HasPrefix(documented, "go install ./"):
 		return "type " + strings.ReplaceAll(strings.TrimPrefix(documented, "go install "), "./", "") + " >/dev/null", true // build has compiled them

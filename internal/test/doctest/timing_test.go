@@ -14,7 +14,7 @@ var relaxTimings = strings.NewReplacer(
 // postconditions maps commands that take effect asynchronously to a shell condition. The session
 // waits for that condition, because the next command in the docs depends on it.
 var postconditions = map[string]string{
-	"./distlock --data-dir demo 2>server.log &": "grep -q leading server.log",
+	"./distlock --data-dir tour 2>server.log &": "grep -q leading server.log",
 	"lead 10.0.0.8:8080 &":                      "distlock lock get scheduler | grep -q ^waits",
 
 	"curl -sN 'localhost:50080/v1/locks/watch?prefix=orders/&fromRevision=1' >events &": "grep -q 'id: 0' events",
