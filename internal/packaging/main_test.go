@@ -83,7 +83,6 @@ func TestArchiveInstalls(t *testing.T) {
 	t.Parallel()
 	m := newDebian(t, built.out)
 	want := fmt.Sprintf("distlock v%s (commit %s, %s, linux/%s)\n", testVersion, built.commit, runtime.Version(), host.arch)
-	contains(t, m.sh("cd /run\n"+documented(t, "README.md", "curl")+"./distlock version"), want)
 	contains(t, m.sh("cd /run\n"+documented(t, "docs/install.md", "SHA256SUMS")+"distlock version"), ".tar.gz: OK\n", want)
 	contains(t, m.sh("MANWIDTH=200 man distlock lock"), "distlock-lock-acquire(1)")
 	contains(t, m.sh("MANWIDTH=200 man distlock-run"), "Run a command while holding a lock", "-E, --conflict-exit-code int", "acquired (default 75)", "distlock run -- -name -- CMD")

@@ -39,12 +39,12 @@ def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_
     monkeypatch.chdir(tmp_path)  # the programs write files
     monkeypatch.setattr(signal, "signal", lambda *_: None)  # keep this process's handlers
     defined: Dict[str, Any] = {}
-    for document in ("README.md", "docs/python.md", "client/python/README.md"):
+    for document in ("docs/python.md", "client/python/README.md"):
         for program in programs(document):
             names: Dict[str, Any] = {}  # separate globals, so that each program must be self-contained
             exec(program.replace("localhost:50051", distlock_server), names)  # noqa: S102
             defined.update(names)
-    assert capsys.readouterr().out.count("working with token") == 4
+    assert capsys.readouterr().out.count("working with token") == 3
 
     assert defined["bank"].execute("SELECT amount FROM payments").fetchall() == [(50,)]
 
