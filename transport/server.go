@@ -14,6 +14,10 @@
 // The Go client sends the same operations in batches on one stream; multiplex.go
 // replaces forward.go and services.go for it.
 //
+// Only the member that holds the connection sees the credentials, so it authenticates the
+// caller and forwards the principal. The member that executes the call authorizes it, so
+// that the cluster enforces a single policy while the policy file is being changed.
+//
 // The server trusts other members completely: it neither limits their connections
 // nor checks the principals that they forward.
 //

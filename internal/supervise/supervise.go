@@ -22,7 +22,17 @@
 // "descendants" means the members of that group. A process that leaves the group escapes. There is
 // no witness, because no signal reaches both groups. The build tag "portable" selects this mode on
 // Linux, for tests. Each mode defines the type control, and the methods of Process and guard that
-// the shared files lack.
+// the shared files lack. Users of distlock run see these differences:
+//
+//   - The command of a nested run leaves the group, and its own guard kills it a moment later.
+//   - Once the command has the terminal, the rest of the job cannot use it. A script does not get
+//     it back if the run is killed with SIGKILL, or if an escaped process has it.
+//   - If SIGSTOP stops the command, the run keeps the lock and stays in the foreground until Ctrl-Z.
+//   - SIGSTOP and SIGKILL to the run's process group do not reach the command directly. The guard
+//     still kills it in time.
+//   - DISTLOCK_DEADLINE_FILE is in $TMPDIR, which by default only the run's user can read.
+//   - If a signal other than HUP, INT, TERM or KILL kills the command, the run exits with 128 plus
+//     the signal's number.
 //
 // On other systems, the package provides only Die.
 //
