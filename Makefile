@@ -152,6 +152,19 @@ python: build ## build the Python client and test it with Debian's gRPC and the 
 typescript: build ## build, lint and test the TypeScript client (needs Node.js 20 with npm, postgresql, redis-server)
 	client/typescript/check.sh $(TOOLS)/typescript $(CURDIR)/distlock
 
+WORKERS := docs/examples/workers
+
+# The linters run last, because they need the packages that the workers install. make lint covers docs/examples/job.
+.PHONY: examples
+examples: ## run and lint docs/examples and the guarded writes in the manual (needs curl, postgresql, python3-venv and Node.js 20 with npm)
+	cd docs/examples/service && $(GO) mod tidy -diff && $(GO) vet . # tidy it after changing the main module's requirements
+	cd internal/test/storetest && $(GO) mod tidy # pick up the main module's requirements
+	cd internal/test/storetest && $(GO) vet -tags examples ./examples && $(GO) test -tags examples -vet=off -count=1 -parallel 4 ./examples
+	test -x $(TOOLS)/examples/bin/ruff || { python3 -m venv $(TOOLS)/examples && $(TOOLS)/examples/bin/pip install -q --no-compile mypy ruff; }
+	$(TOOLS)/examples/bin/ruff check --no-cache $(WORKERS)/worker.py
+	$(TOOLS)/examples/bin/mypy --strict --cache-dir $(TOOLS)/examples/cache --python-executable $(WORKERS)/.venv/bin/python $(WORKERS)/worker.py
+	cd client/typescript && node_modules/.bin/eslint --stdin --stdin-filename test/worker.mts <../../$(WORKERS)/worker.mts
+
 .PHONY: conformance
 conformance: ## run the client conformance suite against PROGRAM; WITHOUT lists the features that it lacks, and HTTP=1 selects the HTTP API (see client/conformance/README.md)
 	$(GO) test -count=1 -v ./client/conformance $(if $(PROGRAM),-args -program "$(PROGRAM)" -without "$(WITHOUT)" $(if $(HTTP),-http))

@@ -70,6 +70,7 @@ var allowedImports = map[string][]string{
 	"internal/mcpserver":        {"client", "internal/escape"},
 	"internal/supervise":        {},
 	"client/conformance":        {},
+	"docs/examples/job":         {"client", "fence/filefence"},
 	"internal/bound":            {},
 	"internal/flock":            {},
 }

@@ -1,0 +1,172 @@
+// Command service stores catalogs in SQL. PUT /catalogs/NAME replaces a catalog with the lines of
+// the request body, and GET lists it. Any number of instances can share one database.
+//
+// An upload spans many transactions, so a lock keeps uploads of one catalog apart. An upload that
+// stalls loses its lock. The guard then keeps its late lines out of the next upload's catalog.
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/fence/sqlfence"
+	_ "github.com/jackc/pgx/v5/stdlib" // driver "pgx"
+	_ "modernc.org/sqlite"             // driver "sqlite"
+)
+
+// maxHold is how long one upload can block the others. It is short, so that you can watch it end.
+const maxHold = 5 * time.Second
+
+func main() {
+	address := flag.String("listen", "localhost:8080", "the HTTP address")
+	database := flag.String("database", "catalogs.db", "an SQLite file or a postgres:// URL")
+	flag.Parse()
+	if err := run(context.Background(), *address, *database); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context, address, database string) error {
+	db, dialect, err := open(database)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	_, err = db.ExecContext(ctx, "CREATE TABLE IF NOT EXISTS items (catalog TEXT NOT NULL, item TEXT NOT NULL)")
+	if err != nil {
+		return err
+	}
+
+	guard, err := sqlfence.New(db, dialect, sqlfence.DefaultTable)
+	if err != nil {
+		return err
+	}
+	if err := guard.CreateTable(ctx); err != nil {
+		return err
+	}
+	if err := guard.Check(ctx); err != nil { // reports database settings that could lose a commit
+		return err
+	}
+
+	endpoints := cmp.Or(os.Getenv("DISTLOCK_ENDPOINTS"), client.DefaultEndpoint)
+	locks, err := client.New(strings.Split(endpoints, ","))
+	if err != nil {
+		return err
+	}
+	defer locks.Close()
+
+	s := &service{db: db, guard: guard, locks: locks}
+	http.HandleFunc("PUT /catalogs/{name}", s.put)
+	http.HandleFunc("GET /catalogs/{name}", s.get)
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	log.Printf("listening on http://%s", listener.Addr())
+	return http.Serve(listener, nil)
+}
+
+func open(database string) (*sql.DB, sqlfence.Dialect, error) {
+	if strings.HasPrefix(database, "postgres://") || strings.HasPrefix(database, "postgresql://") {
+		db, err := sql.Open("pgx", database)
+		return db, sqlfence.PostgreSQL, err
+	}
+	// The busy timeout makes writers wait for each other. WAL makes commits survive a power failure.
+	db, err := sql.Open("sqlite", database+"?_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL)")
+	return db, sqlfence.SQLite, err
+}
+
+type service struct {
+	db    *sql.DB
+	guard *sqlfence.Guard
+	locks *client.Client
+}
+
+// replace replaces a catalog's items with the lines of upload, and commits each as it arrives.
+func (s *service) replace(ctx context.Context, catalog string, upload io.Reader) error {
+	name := "catalogs/" + catalog // names both the lock and the guarded resource
+	lock, err := s.locks.Acquire(ctx, name, client.Wait(time.Minute), client.AtMost(maxHold))
+	if err != nil {
+		return err
+	}
+	defer lock.Release(ctx)
+	log.Printf("replacing %s with token %d", name, lock.Token())
+
+	// write does not ask whether the lock is still held, because the answer could be outdated by the
+	// time of the commit. The guard compares tokens inside the transaction.
+	write := func(query string, args ...any) error {
+		return s.guard.Write(ctx, name, lock.Pass(), func(tx *sql.Tx) error {
+			_, err := tx.ExecContext(ctx, query, args...)
+			return err
+		})
+	}
+	if err := write("DELETE FROM items WHERE catalog = $1", catalog); err != nil {
+		return err
+	}
+	lines := bufio.NewScanner(upload)
+	for lines.Scan() {
+		if err := write("INSERT INTO items VALUES ($1, $2)", catalog, lines.Text()); err != nil {
+			return err
+		}
+	}
+	return lines.Err()
+}
+
+func (s *service) put(w http.ResponseWriter, r *http.Request) {
+	err := s.replace(r.Context(), r.PathValue("name"), r.Body)
+	var stale *fence.StaleError
+	switch {
+	case errors.As(err, &stale): // final: a newer upload has replaced this one
+		http.Error(w, "rejected: "+err.Error(), http.StatusConflict)
+	case errors.Is(err, client.ErrNotAcquired), errors.Is(err, client.ErrUnavailable):
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+	default:
+		fmt.Fprintln(w, "stored")
+	}
+}
+
+// get takes no lock, so it can show an upload in progress.
+func (s *service) get(w http.ResponseWriter, r *http.Request) {
+	items, err := s.items(r.Context(), r.PathValue("name"))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	for _, item := range items {
+		fmt.Fprintln(w, item)
+	}
+}
+
+func (s *service) items(ctx context.Context, catalog string) ([]string, error) {
+	rows, err := s.db.QueryContext(ctx, "SELECT item FROM items WHERE catalog = $1 ORDER BY item", catalog)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	var items []string
+	for rows.Next() {
+		var item string
+		if err := rows.Scan(&item); err != nil {
+			return nil, err
+		}
+		items = append(items, item)
+	}
+	return items, rows.Err()
+}

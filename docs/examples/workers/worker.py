@@ -1,0 +1,52 @@
+"""Increments a PostgreSQL row 20 times, in competition with worker.mts.
+
+The read and the write are separate transactions, as they are when slow work lies between them.
+The lock prevents lost updates, and the guard rejects a worker that has lost the lock.
+"""
+
+import os
+import sys
+import time
+from typing import Any
+
+import distlock
+import psycopg
+
+NAME = "counters/1"  # names both the lock and the guarded resource
+SCHEMA = """
+    CREATE TABLE IF NOT EXISTS counters (id BIGINT PRIMARY KEY, value INTEGER NOT NULL);
+    INSERT INTO counters VALUES (1, 0) ON CONFLICT DO NOTHING
+"""
+guard = distlock.PostgresGuard()
+
+
+def increment(client: distlock.Client, database: psycopg.Connection[Any]) -> None:
+    with client.lock(NAME, wait=60) as lock:
+        # Raise before reading: from here on, the previous holder cannot change the row.
+        guard.raise_floor(database, lock, NAME)
+        [(value,)] = database.execute("SELECT value FROM counters WHERE id = 1").fetchall()
+        database.commit()
+        time.sleep(0.05)  # stands in for real work
+        with guard.write(database, lock, NAME) as cursor:
+            cursor.execute("UPDATE counters SET value = %s WHERE id = 1", [value + 1])
+        print(f"python wrote {value + 1} with token {lock.token}", flush=True)
+
+
+def main() -> None:
+    endpoints = os.environ.get("DISTLOCK_ENDPOINTS", "localhost:50051")
+    with distlock.Client(endpoints) as client, psycopg.connect(os.environ["DATABASE_URL"]) as database:
+        print("python is waiting for the lock", flush=True)
+        with client.lock(NAME, wait=60):  # concurrent CREATE TABLE statements can fail
+            database.execute(guard.schema)
+            database.execute(SCHEMA)
+            database.commit()
+        guard.check(database)  # reports database settings that could lose a commit
+        for _ in range(20):
+            increment(client, database)
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except (distlock.StaleError, distlock.LostError) as error:
+        sys.exit(f"python stopped: {error}")
