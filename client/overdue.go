@@ -21,6 +21,9 @@ var ErrNearlyOverdue = errors.New("the maximum hold time is almost over")
 // The client stops first. It considers the lock lost with CauseOverdue up to a sixth of the TTL
 // or of d earlier, whichever is shorter, and warns a third of that time before (see
 // WithOnWarning). Other locks under the same Lease are not affected.
+//
+// The limit is not a recall, so Recalled and OnRecall stay silent. A lock that was recalled
+// before its last TTL ends with CauseRecalled, even if the limit comes first.
 func AtMost(d time.Duration) HoldOption { return func(o *acquireOptions) { o.atMost = &d } }
 
 func checkAtMost(d *time.Duration) error {
