@@ -1,0 +1,24 @@
+package duration
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+func TestParse(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"0": 0, "0d": 0, "500ms": 500 * time.Millisecond, "1h30m": 90 * time.Minute, ".5s": 500 * time.Millisecond,
+		"7d": 168 * time.Hour, "1d12h": 36 * time.Hour, "1.5d": 36 * time.Hour, "12h1d": 36 * time.Hour, "1d1d": 48 * time.Hour,
+		"-1d1s": -(24*time.Hour + time.Second), "106751d": 106751 * 24 * time.Hour,
+	} {
+		if got, err := Parse(text); got != want || err != nil {
+			t.Errorf("Parse(%q) = %v, %v; want %v", text, got, err, want)
+		}
+	}
+	for _, text := range []string{"", "7", "d", "1dd", "1 d", "7days", "1d12", "1w", "1D", "1d-1h", "106752d", "106751d24h", "9999999999d"} {
+		if got, err := Parse(text); !errors.Is(err, ErrSyntax) {
+			t.Errorf("Parse(%q) = %v, %v; want ErrSyntax", text, got, err)
+		}
+	}
+}
