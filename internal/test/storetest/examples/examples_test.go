@@ -139,11 +139,16 @@ func TestWorkersLoseNoUpdate(t *testing.T) {
 	workers.exits(0)
 	checkCounter()
 
-	// Both workers honor a floor that the Go guard has raised.
-	guard, err := sqlfence.New(db, sqlfence.PostgreSQL, "")
+	// Simulate a newer holder between a worker's read and its write: reading the counter now raises
+	// the floor. It does so only if the worker has stored a floor before reading, as it must.
+	_, err = db.Exec(`
+		CREATE FUNCTION overtake() RETURNS boolean LANGUAGE sql AS 'UPDATE distlock_fence SET floor = floor + 1000; SELECT true';
+		ALTER TABLE counters RENAME TO stored;
+		CREATE VIEW counters AS SELECT * FROM stored WHERE overtake()`)
 	check(t, err)
-	check(t, guard.Raise(t.Context(), "counters/1", newest))
 	for _, worker := range []string{".venv/bin/python worker.py", "node build/worker.mjs"} {
+		_, err := db.Exec("DELETE FROM distlock_fence")
+		check(t, err)
 		stale := srv.start(fmt.Sprintf("cd docs/examples/workers; DATABASE_URL='%s' %s", url, worker))
 		stale.await("stopped: .* is stale")
 		stale.exits(1)
