@@ -53,6 +53,17 @@ type HistoryEntry struct {
 	// Counted is 0 unless the entry stands for that many short holds between GrantedAt and
 	// EndedAt. Such an entry has no token and no holder.
 	Counted uint64
+
+	Slots  []int          // on this lock; see Lock.Slots
+	Recall *HistoryRecall // the hold's latest recall, however the hold ended; nil for none
+}
+
+// HistoryRecall describes a request to release a hold.
+type HistoryRecall struct {
+	At          time.Time // zero if the hold was recalled in a gap
+	By          string    // the self-reported name of the caller
+	ByPrincipal string
+	Reason      string
 }
 
 // HistoryHolder identifies a hold that a waiter waited for.
@@ -68,13 +79,16 @@ type HistoryGap struct {
 	// Counted is 0 unless only short holds are missing: that many, on all locks together, were
 	// counted without their lock's name.
 	Counted uint64
+	// ClockStep means that a wall clock was stepped across the period. Entries that belong in it
+	// may have other times, and those in it may belong elsewhere.
+	ClockStep bool
 }
 
 // HistoryStatus summarizes a server's lock history.
 type HistoryStatus struct {
 	Since     time.Time // how far back it reaches; zero if its file is not open
 	Bytes     uint64    // the size of its file
-	Gaps      int       // the number of periods in which the server missed events
+	Gaps      int       // the number of periods in which the server missed events or a clock was stepped
 	Recording bool      // false while the server is missing events
 }
 
@@ -160,7 +174,8 @@ func (h *History) addCoverage(page *pb.HistoryResponse) {
 
 // isVersionOf reports whether g is the same gap as other, possibly with one end moved.
 func (g HistoryGap) isVersionOf(other HistoryGap) bool {
-	return (g.Counted > 0) == (other.Counted > 0) && (g.Since.Equal(other.Since) || g.Until.Equal(other.Until))
+	sameKind := (g.Counted > 0) == (other.Counted > 0) && g.ClockStep == other.ClockStep
+	return sameKind && (g.Since.Equal(other.Since) || g.Until.Equal(other.Until))
 }
 
 // widen extends g to cover another version of the same gap.
@@ -183,12 +198,19 @@ func historyEntry(e *pb.HistoryEntry) HistoryEntry {
 			return HistoryHolder{Token: fence.Token(h.GetToken()), Owner: h.GetOwner(), Principal: h.GetPrincipal()}
 		}),
 		Cause: causes[e.GetCause()], By: e.GetBy(), ByPrincipal: e.GetByPrincipal(), Reason: e.GetReason(), EndUnknown: e.GetEndUnknown(),
-		Counted: e.GetCounted(),
+		Counted: e.GetCounted(), Slots: slotList(e.GetSlots()), Recall: historyRecall(e.GetRecall()),
 	}
 }
 
+func historyRecall(r *pb.HistoryRecall) *HistoryRecall {
+	if r == nil {
+		return nil
+	}
+	return &HistoryRecall{At: timeOf(r.GetAt()), By: r.GetBy(), ByPrincipal: r.GetByPrincipal(), Reason: r.GetReason()}
+}
+
 func historyGap(g *pb.HistoryGap) HistoryGap {
-	return HistoryGap{Since: timeOf(g.GetSince()), Until: timeOf(g.GetUntil()), Counted: g.GetCounted()}
+	return HistoryGap{Since: timeOf(g.GetSince()), Until: timeOf(g.GetUntil()), Counted: g.GetCounted(), ClockStep: g.GetClockStep()}
 }
 
 func historyStatus(s *pb.HistoryStatus) *HistoryStatus {

@@ -246,8 +246,13 @@ func (e HistoryEntry) MarshalJSON() ([]byte, error) {
 		modeField(e.Shared), timeField("queuedAt", e.QueuedAt), timeField("grantedAt", e.GrantedAt), timeField("endedAt", e.EndedAt),
 		durationField("waited", e.Waited), listField("waitedFor", e.WaitedFor), field{"cause", e.Cause}, field{"by", e.By},
 		field{"byPrincipal", e.ByPrincipal}, field{"reason", e.Reason}, field{"endUnknown", e.EndUnknown},
-		field{"handedOverBy", uint64(e.HandedOverBy)}, field{"counted", e.Counted},
+		field{"handedOverBy", uint64(e.HandedOverBy)}, field{"counted", e.Counted}, listField("slots", e.Slots), pointerField("recall", e.Recall),
 	)
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (r HistoryRecall) MarshalJSON() ([]byte, error) {
+	return object(timeField("at", r.At), field{"by", r.By}, field{"byPrincipal", r.ByPrincipal}, field{"reason", r.Reason})
 }
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format.
@@ -257,7 +262,7 @@ func (h HistoryHolder) MarshalJSON() ([]byte, error) {
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (g HistoryGap) MarshalJSON() ([]byte, error) {
-	return object(timeField("since", g.Since), timeField("until", g.Until), field{"counted", g.Counted})
+	return object(timeField("since", g.Since), timeField("until", g.Until), field{"counted", g.Counted}, field{"clockStep", g.ClockStep})
 }
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format.

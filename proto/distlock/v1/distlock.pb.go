@@ -2729,7 +2729,11 @@ type HistoryEntry struct {
 	HandedOverBy uint64 `protobuf:"varint,17,opt,name=handed_over_by,json=handedOverBy,proto3" json:"handed_over_by,omitempty"`
 	// If not 0, this entry stands for that many holds between granted_at and ended_at, and
 	// has no holder. Each was released within a second of its request.
-	Counted       uint64 `protobuf:"varint,18,opt,name=counted,proto3" json:"counted,omitempty"`
+	Counted uint64 `protobuf:"varint,18,opt,name=counted,proto3" json:"counted,omitempty"`
+	// The hold's slots on this lock; see HeldLock.
+	Slots []uint32 `protobuf:"varint,19,rep,packed,name=slots,proto3" json:"slots,omitempty"`
+	// The hold's latest recall, however the hold ended. Absent if it was not recalled.
+	Recall        *HistoryRecall `protobuf:"bytes,20,opt,name=recall,proto3" json:"recall,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2890,6 +2894,91 @@ func (x *HistoryEntry) GetCounted() uint64 {
 	return 0
 }
 
+func (x *HistoryEntry) GetSlots() []uint32 {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
+}
+
+func (x *HistoryEntry) GetRecall() *HistoryRecall {
+	if x != nil {
+		return x.Recall
+	}
+	return nil
+}
+
+// HistoryRecall describes a request to release a hold.
+type HistoryRecall struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Absent if the hold was recalled in a gap.
+	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	// The name given by the client that recalled it.
+	By            string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	ByPrincipal   string `protobuf:"bytes,3,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryRecall) Reset() {
+	*x = HistoryRecall{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryRecall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryRecall) ProtoMessage() {}
+
+func (x *HistoryRecall) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryRecall.ProtoReflect.Descriptor instead.
+func (*HistoryRecall) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *HistoryRecall) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *HistoryRecall) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *HistoryRecall) GetByPrincipal() string {
+	if x != nil {
+		return x.ByPrincipal
+	}
+	return ""
+}
+
+func (x *HistoryRecall) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 type HistoryHolder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Token         uint64                 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -2901,7 +2990,7 @@ type HistoryHolder struct {
 
 func (x *HistoryHolder) Reset() {
 	*x = HistoryHolder{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2913,7 +3002,7 @@ func (x *HistoryHolder) String() string {
 func (*HistoryHolder) ProtoMessage() {}
 
 func (x *HistoryHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2926,7 +3015,7 @@ func (x *HistoryHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryHolder.ProtoReflect.Descriptor instead.
 func (*HistoryHolder) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *HistoryHolder) GetToken() uint64 {
@@ -2958,14 +3047,17 @@ type HistoryGap struct {
 	Until *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
 	// If not 0, only short holds are missing: this many, on all locks together, were
 	// counted without their lock's name.
-	Counted       uint64 `protobuf:"varint,3,opt,name=counted,proto3" json:"counted,omitempty"`
+	Counted uint64 `protobuf:"varint,3,opt,name=counted,proto3" json:"counted,omitempty"`
+	// A wall clock was stepped across this period, or a new leader's clock was behind.
+	// Entries that belong in it may have other times, and those in it may belong elsewhere.
+	ClockStep     bool `protobuf:"varint,4,opt,name=clock_step,json=clockStep,proto3" json:"clock_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HistoryGap) Reset() {
 	*x = HistoryGap{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2977,7 +3069,7 @@ func (x *HistoryGap) String() string {
 func (*HistoryGap) ProtoMessage() {}
 
 func (x *HistoryGap) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2990,7 +3082,7 @@ func (x *HistoryGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryGap.ProtoReflect.Descriptor instead.
 func (*HistoryGap) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{31}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *HistoryGap) GetSince() *timestamppb.Timestamp {
@@ -3014,6 +3106,13 @@ func (x *HistoryGap) GetCounted() uint64 {
 	return 0
 }
 
+func (x *HistoryGap) GetClockStep() bool {
+	if x != nil {
+		return x.ClockStep
+	}
+	return false
+}
+
 type GrantRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Ttl      *durationpb.Duration   `protobuf:"bytes,1,opt,name=ttl,proto3" json:"ttl,omitempty"`
@@ -3027,7 +3126,7 @@ type GrantRequest struct {
 
 func (x *GrantRequest) Reset() {
 	*x = GrantRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3039,7 +3138,7 @@ func (x *GrantRequest) String() string {
 func (*GrantRequest) ProtoMessage() {}
 
 func (x *GrantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3052,7 +3151,7 @@ func (x *GrantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRequest.ProtoReflect.Descriptor instead.
 func (*GrantRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{32}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GrantRequest) GetTtl() *durationpb.Duration {
@@ -3093,7 +3192,7 @@ type GrantResponse struct {
 
 func (x *GrantResponse) Reset() {
 	*x = GrantResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3105,7 +3204,7 @@ func (x *GrantResponse) String() string {
 func (*GrantResponse) ProtoMessage() {}
 
 func (x *GrantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3118,7 +3217,7 @@ func (x *GrantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantResponse.ProtoReflect.Descriptor instead.
 func (*GrantResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{33}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GrantResponse) GetLeaseId() uint64 {
@@ -3154,7 +3253,7 @@ type KeepAliveRequest struct {
 
 func (x *KeepAliveRequest) Reset() {
 	*x = KeepAliveRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3166,7 +3265,7 @@ func (x *KeepAliveRequest) String() string {
 func (*KeepAliveRequest) ProtoMessage() {}
 
 func (x *KeepAliveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3179,7 +3278,7 @@ func (x *KeepAliveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveRequest.ProtoReflect.Descriptor instead.
 func (*KeepAliveRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{34}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *KeepAliveRequest) GetLeaseIds() []uint64 {
@@ -3218,7 +3317,7 @@ type KeepAliveResponse struct {
 
 func (x *KeepAliveResponse) Reset() {
 	*x = KeepAliveResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3230,7 +3329,7 @@ func (x *KeepAliveResponse) String() string {
 func (*KeepAliveResponse) ProtoMessage() {}
 
 func (x *KeepAliveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3243,7 +3342,7 @@ func (x *KeepAliveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *KeepAliveResponse) GetResults() []*KeepAliveResponse_Result {
@@ -3286,7 +3385,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3298,7 +3397,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3311,7 +3410,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Loss) GetLeaseId() uint64 {
@@ -3367,7 +3466,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3379,7 +3478,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3392,7 +3491,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{37}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RevokeRequest) GetLeaseId() uint64 {
@@ -3417,7 +3516,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3429,7 +3528,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3442,7 +3541,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{38}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{39}
 }
 
 type GetLeaseRequest struct {
@@ -3455,7 +3554,7 @@ type GetLeaseRequest struct {
 
 func (x *GetLeaseRequest) Reset() {
 	*x = GetLeaseRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3467,7 +3566,7 @@ func (x *GetLeaseRequest) String() string {
 func (*GetLeaseRequest) ProtoMessage() {}
 
 func (x *GetLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3480,7 +3579,7 @@ func (x *GetLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseRequest.ProtoReflect.Descriptor instead.
 func (*GetLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{39}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GetLeaseRequest) GetLeaseId() uint64 {
@@ -3506,7 +3605,7 @@ type GetLeaseResponse struct {
 
 func (x *GetLeaseResponse) Reset() {
 	*x = GetLeaseResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3518,7 +3617,7 @@ func (x *GetLeaseResponse) String() string {
 func (*GetLeaseResponse) ProtoMessage() {}
 
 func (x *GetLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3531,7 +3630,7 @@ func (x *GetLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseResponse.ProtoReflect.Descriptor instead.
 func (*GetLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *GetLeaseResponse) GetLease() *Lease {
@@ -3552,7 +3651,7 @@ type ListLeasesRequest struct {
 
 func (x *ListLeasesRequest) Reset() {
 	*x = ListLeasesRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3564,7 +3663,7 @@ func (x *ListLeasesRequest) String() string {
 func (*ListLeasesRequest) ProtoMessage() {}
 
 func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3577,7 +3676,7 @@ func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesRequest.ProtoReflect.Descriptor instead.
 func (*ListLeasesRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListLeasesRequest) GetPageSize() int32 {
@@ -3611,7 +3710,7 @@ type ListLeasesResponse struct {
 
 func (x *ListLeasesResponse) Reset() {
 	*x = ListLeasesResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3623,7 +3722,7 @@ func (x *ListLeasesResponse) String() string {
 func (*ListLeasesResponse) ProtoMessage() {}
 
 func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3636,7 +3735,7 @@ func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesResponse.ProtoReflect.Descriptor instead.
 func (*ListLeasesResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{42}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListLeasesResponse) GetLeases() []*Lease {
@@ -3676,7 +3775,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3688,7 +3787,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3701,7 +3800,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Lease) GetLeaseId() uint64 {
@@ -3823,7 +3922,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3835,7 +3934,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3848,7 +3947,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{44}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Problem) GetReason() string {
@@ -3997,7 +4096,7 @@ type Obstacle struct {
 
 func (x *Obstacle) Reset() {
 	*x = Obstacle{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4009,7 +4108,7 @@ func (x *Obstacle) String() string {
 func (*Obstacle) ProtoMessage() {}
 
 func (x *Obstacle) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4022,7 +4121,7 @@ func (x *Obstacle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Obstacle.ProtoReflect.Descriptor instead.
 func (*Obstacle) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{45}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Obstacle) GetName() string {
@@ -4092,7 +4191,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4104,7 +4203,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4117,7 +4216,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{46}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Link) GetActor() string {
@@ -4149,7 +4248,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4260,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4273,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{47}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{48}
 }
 
 type StatusResponse struct {
@@ -4207,7 +4306,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4219,7 +4318,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4232,7 +4331,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{48}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *StatusResponse) GetVersion() string {
@@ -4361,7 +4460,7 @@ type HistoryStatus struct {
 	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
 	// The size of its file.
 	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// The number of periods in which the node missed events.
+	// The number of periods in which the node missed events or a clock was stepped.
 	Gaps uint32 `protobuf:"varint,3,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	// False while the node is missing events.
 	Recording     bool `protobuf:"varint,4,opt,name=recording,proto3" json:"recording,omitempty"`
@@ -4371,7 +4470,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4383,7 +4482,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4396,7 +4495,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{49}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *HistoryStatus) GetSince() *timestamppb.Timestamp {
@@ -4441,7 +4540,7 @@ type Term struct {
 
 func (x *Term) Reset() {
 	*x = Term{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4453,7 +4552,7 @@ func (x *Term) String() string {
 func (*Term) ProtoMessage() {}
 
 func (x *Term) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4466,7 +4565,7 @@ func (x *Term) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Term.ProtoReflect.Descriptor instead.
 func (*Term) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{50}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Term) GetTerm() uint64 {
@@ -4509,7 +4608,7 @@ type Restored struct {
 
 func (x *Restored) Reset() {
 	*x = Restored{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4521,7 +4620,7 @@ func (x *Restored) String() string {
 func (*Restored) ProtoMessage() {}
 
 func (x *Restored) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4534,7 +4633,7 @@ func (x *Restored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restored.ProtoReflect.Descriptor instead.
 func (*Restored) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{51}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Restored) GetAt() *timestamppb.Timestamp {
@@ -4595,7 +4694,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4607,7 +4706,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4620,7 +4719,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{52}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Member) GetId() string {
@@ -4703,7 +4802,7 @@ type HealthRequest struct {
 
 func (x *HealthRequest) Reset() {
 	*x = HealthRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4715,7 +4814,7 @@ func (x *HealthRequest) String() string {
 func (*HealthRequest) ProtoMessage() {}
 
 func (x *HealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4728,7 +4827,7 @@ func (x *HealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthRequest.ProtoReflect.Descriptor instead.
 func (*HealthRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{53}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HealthRequest) GetDigestIndex() uint64 {
@@ -4761,7 +4860,7 @@ type HealthResponse struct {
 
 func (x *HealthResponse) Reset() {
 	*x = HealthResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4773,7 +4872,7 @@ func (x *HealthResponse) String() string {
 func (*HealthResponse) ProtoMessage() {}
 
 func (x *HealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4786,7 +4885,7 @@ func (x *HealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthResponse.ProtoReflect.Descriptor instead.
 func (*HealthResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{54}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HealthResponse) GetNodeId() string {
@@ -4866,7 +4965,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4878,7 +4977,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4891,7 +4990,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Usage) GetOf() string {
@@ -4931,7 +5030,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4943,7 +5042,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4956,7 +5055,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -5006,7 +5105,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5018,7 +5117,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5031,7 +5130,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Certificate) GetTo() string {
@@ -5056,7 +5155,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5068,7 +5167,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5081,7 +5180,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
 }
 
 type WhoAmIResponse struct {
@@ -5096,7 +5195,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5108,7 +5207,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5121,7 +5220,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -5152,7 +5251,7 @@ type Allowed struct {
 
 func (x *Allowed) Reset() {
 	*x = Allowed{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5164,7 +5263,7 @@ func (x *Allowed) String() string {
 func (*Allowed) ProtoMessage() {}
 
 func (x *Allowed) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5177,7 +5276,7 @@ func (x *Allowed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allowed.ProtoReflect.Descriptor instead.
 func (*Allowed) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Allowed) GetVerb() string {
@@ -5215,7 +5314,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5227,7 +5326,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5240,7 +5339,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AddMemberRequest) GetId() string {
@@ -5273,7 +5372,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5285,7 +5384,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5298,7 +5397,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AddMemberResponse) GetClusterId() string {
@@ -5317,7 +5416,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5329,7 +5428,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5342,7 +5441,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PromoteMemberRequest) GetId() string {
@@ -5360,7 +5459,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5372,7 +5471,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5385,7 +5484,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
 }
 
 type RemoveMemberRequest struct {
@@ -5397,7 +5496,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5409,7 +5508,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5422,7 +5521,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -5440,7 +5539,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5452,7 +5551,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5465,7 +5564,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
 }
 
 type TransferLeadershipRequest struct {
@@ -5478,7 +5577,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5490,7 +5589,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5503,7 +5602,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -5522,7 +5621,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5534,7 +5633,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5547,7 +5646,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -5565,7 +5664,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5577,7 +5676,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5590,7 +5689,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
 }
 
 type BackupResponse struct {
@@ -5603,7 +5702,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5615,7 +5714,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5628,7 +5727,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *BackupResponse) GetChunk() []byte {
@@ -5659,7 +5758,7 @@ type KeepAliveResponse_Result struct {
 
 func (x *KeepAliveResponse_Result) Reset() {
 	*x = KeepAliveResponse_Result{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5671,7 +5770,7 @@ func (x *KeepAliveResponse_Result) String() string {
 func (*KeepAliveResponse_Result) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5684,7 +5783,7 @@ func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse_Result.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse_Result) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35, 0}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36, 0}
 }
 
 func (x *KeepAliveResponse_Result) GetLeaseId() uint64 {
@@ -5750,7 +5849,7 @@ type KeepAliveResponse_Request struct {
 
 func (x *KeepAliveResponse_Request) Reset() {
 	*x = KeepAliveResponse_Request{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5762,7 +5861,7 @@ func (x *KeepAliveResponse_Request) String() string {
 func (*KeepAliveResponse_Request) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5775,7 +5874,7 @@ func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse_Request.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse_Request) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35, 1}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36, 1}
 }
 
 func (x *KeepAliveResponse_Request) GetRequestId() uint64 {
@@ -6056,7 +6155,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12+\n" +
 	"\x04gaps\x18\x04 \x03(\v2\x17.distlock.v1.HistoryGapR\x04gaps\x12\x17\n" +
-	"\anode_id\x18\x05 \x01(\tR\x06nodeId\"\xa0\x05\n" +
+	"\anode_id\x18\x05 \x01(\tR\x06nodeId\"\xea\x05\n" +
 	"\fHistoryEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x19\n" +
@@ -6079,16 +6178,25 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\vend_unknown\x18\x10 \x01(\bR\n" +
 	"endUnknown\x12$\n" +
 	"\x0ehanded_over_by\x18\x11 \x01(\x04R\fhandedOverBy\x12\x18\n" +
-	"\acounted\x18\x12 \x01(\x04R\acounted\"Y\n" +
+	"\acounted\x18\x12 \x01(\x04R\acounted\x12\x14\n" +
+	"\x05slots\x18\x13 \x03(\rR\x05slots\x122\n" +
+	"\x06recall\x18\x14 \x01(\v2\x1a.distlock.v1.HistoryRecallR\x06recall\"\x86\x01\n" +
+	"\rHistoryRecall\x12*\n" +
+	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x0e\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12!\n" +
+	"\fby_principal\x18\x03 \x01(\tR\vbyPrincipal\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"Y\n" +
 	"\rHistoryHolder\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1c\n" +
-	"\tprincipal\x18\x03 \x01(\tR\tprincipal\"\x8a\x01\n" +
+	"\tprincipal\x18\x03 \x01(\tR\tprincipal\"\xa9\x01\n" +
 	"\n" +
 	"HistoryGap\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
 	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x18\n" +
-	"\acounted\x18\x03 \x01(\x04R\acounted\"\xf2\x01\n" +
+	"\acounted\x18\x03 \x01(\x04R\acounted\x12\x1d\n" +
+	"\n" +
+	"clock_step\x18\x04 \x01(\bR\tclockStep\"\xf2\x01\n" +
 	"\fGrantRequest\x12+\n" +
 	"\x03ttl\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12C\n" +
@@ -6373,7 +6481,7 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 }
 
 var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
+var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
@@ -6409,214 +6517,217 @@ var file_distlock_v1_distlock_proto_goTypes = []any{
 	(*HistoryRequest)(nil),             // 31: distlock.v1.HistoryRequest
 	(*HistoryResponse)(nil),            // 32: distlock.v1.HistoryResponse
 	(*HistoryEntry)(nil),               // 33: distlock.v1.HistoryEntry
-	(*HistoryHolder)(nil),              // 34: distlock.v1.HistoryHolder
-	(*HistoryGap)(nil),                 // 35: distlock.v1.HistoryGap
-	(*GrantRequest)(nil),               // 36: distlock.v1.GrantRequest
-	(*GrantResponse)(nil),              // 37: distlock.v1.GrantResponse
-	(*KeepAliveRequest)(nil),           // 38: distlock.v1.KeepAliveRequest
-	(*KeepAliveResponse)(nil),          // 39: distlock.v1.KeepAliveResponse
-	(*Loss)(nil),                       // 40: distlock.v1.Loss
-	(*RevokeRequest)(nil),              // 41: distlock.v1.RevokeRequest
-	(*RevokeResponse)(nil),             // 42: distlock.v1.RevokeResponse
-	(*GetLeaseRequest)(nil),            // 43: distlock.v1.GetLeaseRequest
-	(*GetLeaseResponse)(nil),           // 44: distlock.v1.GetLeaseResponse
-	(*ListLeasesRequest)(nil),          // 45: distlock.v1.ListLeasesRequest
-	(*ListLeasesResponse)(nil),         // 46: distlock.v1.ListLeasesResponse
-	(*Lease)(nil),                      // 47: distlock.v1.Lease
-	(*Problem)(nil),                    // 48: distlock.v1.Problem
-	(*Obstacle)(nil),                   // 49: distlock.v1.Obstacle
-	(*Link)(nil),                       // 50: distlock.v1.Link
-	(*StatusRequest)(nil),              // 51: distlock.v1.StatusRequest
-	(*StatusResponse)(nil),             // 52: distlock.v1.StatusResponse
-	(*HistoryStatus)(nil),              // 53: distlock.v1.HistoryStatus
-	(*Term)(nil),                       // 54: distlock.v1.Term
-	(*Restored)(nil),                   // 55: distlock.v1.Restored
-	(*Member)(nil),                     // 56: distlock.v1.Member
-	(*HealthRequest)(nil),              // 57: distlock.v1.HealthRequest
-	(*HealthResponse)(nil),             // 58: distlock.v1.HealthResponse
-	(*Usage)(nil),                      // 59: distlock.v1.Usage
-	(*Disk)(nil),                       // 60: distlock.v1.Disk
-	(*Certificate)(nil),                // 61: distlock.v1.Certificate
-	(*WhoAmIRequest)(nil),              // 62: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 63: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 64: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 65: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 66: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 67: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 68: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 69: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 70: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 71: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 72: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 73: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 74: distlock.v1.BackupResponse
-	nil,                                // 75: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 76: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 77: distlock.v1.Holder.MetadataEntry
-	nil,                                // 78: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 79: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 80: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 81: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 82: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 83: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 84: google.protobuf.Timestamp
+	(*HistoryRecall)(nil),              // 34: distlock.v1.HistoryRecall
+	(*HistoryHolder)(nil),              // 35: distlock.v1.HistoryHolder
+	(*HistoryGap)(nil),                 // 36: distlock.v1.HistoryGap
+	(*GrantRequest)(nil),               // 37: distlock.v1.GrantRequest
+	(*GrantResponse)(nil),              // 38: distlock.v1.GrantResponse
+	(*KeepAliveRequest)(nil),           // 39: distlock.v1.KeepAliveRequest
+	(*KeepAliveResponse)(nil),          // 40: distlock.v1.KeepAliveResponse
+	(*Loss)(nil),                       // 41: distlock.v1.Loss
+	(*RevokeRequest)(nil),              // 42: distlock.v1.RevokeRequest
+	(*RevokeResponse)(nil),             // 43: distlock.v1.RevokeResponse
+	(*GetLeaseRequest)(nil),            // 44: distlock.v1.GetLeaseRequest
+	(*GetLeaseResponse)(nil),           // 45: distlock.v1.GetLeaseResponse
+	(*ListLeasesRequest)(nil),          // 46: distlock.v1.ListLeasesRequest
+	(*ListLeasesResponse)(nil),         // 47: distlock.v1.ListLeasesResponse
+	(*Lease)(nil),                      // 48: distlock.v1.Lease
+	(*Problem)(nil),                    // 49: distlock.v1.Problem
+	(*Obstacle)(nil),                   // 50: distlock.v1.Obstacle
+	(*Link)(nil),                       // 51: distlock.v1.Link
+	(*StatusRequest)(nil),              // 52: distlock.v1.StatusRequest
+	(*StatusResponse)(nil),             // 53: distlock.v1.StatusResponse
+	(*HistoryStatus)(nil),              // 54: distlock.v1.HistoryStatus
+	(*Term)(nil),                       // 55: distlock.v1.Term
+	(*Restored)(nil),                   // 56: distlock.v1.Restored
+	(*Member)(nil),                     // 57: distlock.v1.Member
+	(*HealthRequest)(nil),              // 58: distlock.v1.HealthRequest
+	(*HealthResponse)(nil),             // 59: distlock.v1.HealthResponse
+	(*Usage)(nil),                      // 60: distlock.v1.Usage
+	(*Disk)(nil),                       // 61: distlock.v1.Disk
+	(*Certificate)(nil),                // 62: distlock.v1.Certificate
+	(*WhoAmIRequest)(nil),              // 63: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 64: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 65: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 66: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 67: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 68: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 69: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 70: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 71: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 72: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 73: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 74: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 75: distlock.v1.BackupResponse
+	nil,                                // 76: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 77: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 78: distlock.v1.Holder.MetadataEntry
+	nil,                                // 79: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 80: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 81: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 82: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 83: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 84: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 85: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	83,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	83,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	83,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	75,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	83,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	84,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	84,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	84,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	76,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	84,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
 	6,   // 6: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	83,  // 7: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	84,  // 7: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 8: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
 	7,   // 9: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	84,  // 10: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	83,  // 11: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
-	76,  // 12: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	83,  // 13: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	83,  // 14: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	85,  // 10: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	84,  // 11: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	77,  // 12: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	84,  // 13: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	84,  // 14: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
 	0,   // 15: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
 	21,  // 16: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
 	0,   // 17: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
 	21,  // 18: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
 	22,  // 19: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
 	23,  // 20: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	83,  // 21: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	84,  // 21: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
 	1,   // 22: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	84,  // 23: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	77,  // 24: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	83,  // 25: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	85,  // 23: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	78,  // 24: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	84,  // 25: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
 	14,  // 26: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	83,  // 27: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	83,  // 28: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	84,  // 27: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	84,  // 28: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 29: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	84,  // 30: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	78,  // 31: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	85,  // 30: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	79,  // 31: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
 	14,  // 32: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
 	30,  // 33: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
 	3,   // 34: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
 	1,   // 35: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
 	2,   // 36: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	84,  // 37: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	83,  // 38: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	83,  // 39: distlock.v1.Event.within:type_name -> google.protobuf.Duration
-	84,  // 40: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
-	84,  // 41: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
-	84,  // 42: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	85,  // 37: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	84,  // 38: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	84,  // 39: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	85,  // 40: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	85,  // 41: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	85,  // 42: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
 	0,   // 43: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
 	33,  // 44: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
-	84,  // 45: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
-	35,  // 46: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
+	85,  // 45: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	36,  // 46: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
 	1,   // 47: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
-	84,  // 48: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
-	84,  // 49: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
-	84,  // 50: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
-	83,  // 51: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
-	34,  // 52: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
+	85,  // 48: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	85,  // 49: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	85,  // 50: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	84,  // 51: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	35,  // 52: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
 	2,   // 53: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
-	84,  // 54: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
-	84,  // 55: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	83,  // 56: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	79,  // 57: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	83,  // 58: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	80,  // 59: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	81,  // 60: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
-	2,   // 61: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
-	0,   // 62: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
-	47,  // 63: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
-	0,   // 64: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
-	47,  // 65: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	83,  // 66: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	83,  // 67: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	82,  // 68: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	84,  // 69: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
-	6,   // 70: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
-	2,   // 71: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	84,  // 72: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
-	49,  // 73: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
-	50,  // 74: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
-	22,  // 75: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
-	23,  // 76: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	83,  // 77: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	56,  // 78: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	84,  // 79: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
-	55,  // 80: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
-	54,  // 81: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
-	53,  // 82: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
-	84,  // 83: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
-	84,  // 84: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	84,  // 85: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	84,  // 86: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	83,  // 87: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	84,  // 88: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	59,  // 89: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	60,  // 90: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	61,  // 91: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	83,  // 92: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	83,  // 93: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	84,  // 94: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	64,  // 95: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	83,  // 96: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	48,  // 97: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	40,  // 98: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	14,  // 99: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	83,  // 100: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	48,  // 101: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	4,   // 102: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	8,   // 103: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	15,  // 104: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	17,  // 105: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	19,  // 106: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	24,  // 107: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	26,  // 108: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	10,  // 109: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	12,  // 110: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	28,  // 111: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	31,  // 112: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	36,  // 113: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	38,  // 114: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	41,  // 115: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	43,  // 116: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	45,  // 117: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	51,  // 118: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	57,  // 119: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	62,  // 120: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	65,  // 121: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	67,  // 122: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	69,  // 123: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	71,  // 124: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	73,  // 125: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	5,   // 126: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	9,   // 127: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	16,  // 128: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	18,  // 129: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	20,  // 130: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	25,  // 131: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	27,  // 132: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	11,  // 133: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	13,  // 134: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	29,  // 135: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	32,  // 136: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	37,  // 137: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	39,  // 138: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	42,  // 139: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	44,  // 140: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	46,  // 141: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	52,  // 142: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	58,  // 143: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	63,  // 144: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	66,  // 145: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	68,  // 146: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	70,  // 147: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	72,  // 148: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	74,  // 149: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	126, // [126:150] is the sub-list for method output_type
-	102, // [102:126] is the sub-list for method input_type
-	102, // [102:102] is the sub-list for extension type_name
-	102, // [102:102] is the sub-list for extension extendee
-	0,   // [0:102] is the sub-list for field type_name
+	34,  // 54: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
+	85,  // 55: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
+	85,  // 56: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	85,  // 57: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	84,  // 58: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	80,  // 59: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	84,  // 60: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	81,  // 61: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	82,  // 62: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	2,   // 63: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
+	0,   // 64: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
+	48,  // 65: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
+	0,   // 66: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
+	48,  // 67: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
+	84,  // 68: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	84,  // 69: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	83,  // 70: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	85,  // 71: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	6,   // 72: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
+	2,   // 73: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
+	85,  // 74: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	50,  // 75: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
+	51,  // 76: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
+	22,  // 77: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
+	23,  // 78: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
+	84,  // 79: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	57,  // 80: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
+	85,  // 81: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	56,  // 82: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
+	55,  // 83: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
+	54,  // 84: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
+	85,  // 85: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	85,  // 86: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	85,  // 87: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	85,  // 88: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	84,  // 89: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	85,  // 90: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	60,  // 91: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	61,  // 92: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	62,  // 93: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	84,  // 94: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	84,  // 95: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	85,  // 96: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	65,  // 97: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	84,  // 98: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	49,  // 99: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	41,  // 100: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	14,  // 101: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	84,  // 102: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	49,  // 103: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	4,   // 104: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	8,   // 105: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	15,  // 106: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	17,  // 107: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	19,  // 108: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	24,  // 109: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	26,  // 110: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	10,  // 111: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	12,  // 112: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	28,  // 113: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	31,  // 114: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	37,  // 115: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	39,  // 116: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	42,  // 117: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	44,  // 118: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	46,  // 119: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	52,  // 120: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	58,  // 121: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	63,  // 122: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	66,  // 123: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	68,  // 124: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	70,  // 125: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	72,  // 126: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	74,  // 127: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	5,   // 128: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	9,   // 129: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	16,  // 130: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	18,  // 131: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	20,  // 132: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	25,  // 133: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	27,  // 134: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	11,  // 135: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	13,  // 136: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	29,  // 137: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	32,  // 138: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	38,  // 139: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	40,  // 140: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	43,  // 141: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	45,  // 142: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	47,  // 143: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	53,  // 144: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	59,  // 145: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	64,  // 146: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	67,  // 147: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	69,  // 148: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	71,  // 149: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	73,  // 150: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	75,  // 151: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	128, // [128:152] is the sub-list for method output_type
+	104, // [104:128] is the sub-list for method input_type
+	104, // [104:104] is the sub-list for extension type_name
+	104, // [104:104] is the sub-list for extension extendee
+	0,   // [0:104] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -6630,7 +6741,7 @@ func file_distlock_v1_distlock_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   79,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -330,7 +330,7 @@ class HeldLock(_message.Message):
     def __init__(self, name: _Optional[str] = ..., floor: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class HistoryEntry(_message.Message):
-    __slots__ = ["by", "by_principal", "cause", "counted", "end_unknown", "ended_at", "granted_at", "handed_over_by", "lease_id", "mode", "name", "owner", "principal", "queued_at", "reason", "token", "waited", "waited_for"]
+    __slots__ = ["by", "by_principal", "cause", "counted", "end_unknown", "ended_at", "granted_at", "handed_over_by", "lease_id", "mode", "name", "owner", "principal", "queued_at", "reason", "recall", "slots", "token", "waited", "waited_for"]
     BY_FIELD_NUMBER: _ClassVar[int]
     BY_PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
@@ -346,6 +346,8 @@ class HistoryEntry(_message.Message):
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     QUEUED_AT_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    RECALL_FIELD_NUMBER: _ClassVar[int]
+    SLOTS_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     WAITED_FIELD_NUMBER: _ClassVar[int]
     WAITED_FOR_FIELD_NUMBER: _ClassVar[int]
@@ -364,20 +366,24 @@ class HistoryEntry(_message.Message):
     principal: str
     queued_at: _timestamp_pb2.Timestamp
     reason: str
+    recall: HistoryRecall
+    slots: _containers.RepeatedScalarFieldContainer[int]
     token: int
     waited: _duration_pb2.Duration
     waited_for: _containers.RepeatedCompositeFieldContainer[HistoryHolder]
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., queued_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., waited: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waited_for: _Optional[_Iterable[_Union[HistoryHolder, _Mapping]]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., end_unknown: bool = ..., handed_over_by: _Optional[int] = ..., counted: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., queued_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., waited: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waited_for: _Optional[_Iterable[_Union[HistoryHolder, _Mapping]]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., end_unknown: bool = ..., handed_over_by: _Optional[int] = ..., counted: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ..., recall: _Optional[_Union[HistoryRecall, _Mapping]] = ...) -> None: ...
 
 class HistoryGap(_message.Message):
-    __slots__ = ["counted", "since", "until"]
+    __slots__ = ["clock_step", "counted", "since", "until"]
+    CLOCK_STEP_FIELD_NUMBER: _ClassVar[int]
     COUNTED_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     UNTIL_FIELD_NUMBER: _ClassVar[int]
+    clock_step: bool
     counted: int
     since: _timestamp_pb2.Timestamp
     until: _timestamp_pb2.Timestamp
-    def __init__(self, since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., counted: _Optional[int] = ...) -> None: ...
+    def __init__(self, since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., counted: _Optional[int] = ..., clock_step: bool = ...) -> None: ...
 
 class HistoryHolder(_message.Message):
     __slots__ = ["owner", "principal", "token"]
@@ -388,6 +394,18 @@ class HistoryHolder(_message.Message):
     principal: str
     token: int
     def __init__(self, token: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ...) -> None: ...
+
+class HistoryRecall(_message.Message):
+    __slots__ = ["at", "by", "by_principal", "reason"]
+    AT_FIELD_NUMBER: _ClassVar[int]
+    BY_FIELD_NUMBER: _ClassVar[int]
+    BY_PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    at: _timestamp_pb2.Timestamp
+    by: str
+    by_principal: str
+    reason: str
+    def __init__(self, at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ["at", "consistency", "name", "page_size", "page_token", "prefix", "since", "until"]
