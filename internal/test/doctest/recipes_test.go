@@ -53,7 +53,9 @@ func TestRecipes(t *testing.T) {
 	for _, s := range checks.sections[1:] {
 		t.Run(s.title, func(t *testing.T) {
 			t.Parallel()
-			checks.session(t, append([]block{setup}, s.blocks...))
+			session := newSession(t)
+			session.startServer()
+			session.run(t, checks, append([]block{setup}, s.blocks...))
 		})
 	}
 }
@@ -65,7 +67,7 @@ func recipes(t *testing.T) (commands []string, files []block) {
 		for _, b := range s.blocks {
 			switch {
 			case b.terminal != "":
-				if b.language != "go" { // build has compiled the Go programs
+				if b.language != "go" { // internal/test/kubetest tests the Go program
 					files = append(files, b)
 				}
 			case b.language == "sh":
