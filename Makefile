@@ -57,12 +57,13 @@ image: ## build the container image for ARCH into dist/
 installs: $(NFPM_INSTALLED) ## install and run the archive, packages and image in namespaces (needs root, curl, lintian, rpm, systemd)
 	cd internal/packaging && $(GO) vet . && PATH="$(TOOLS):$$PATH" $(GO) test -vet=off -count=1 .
 
-# Compile the Kubernetes libraries without optimization, to save build time.
-KUBE_FLAGS := -gcflags='k8s.io/...=-N -l -dwarf=false'
+# Compile the Kubernetes libraries without optimization, to save build time. The flags are passed in
+# GOFLAGS, because a test builds the controller of docs/recipes.md.
+KUBE_FLAGS := '-gcflags=k8s.io/...=-N -l -dwarf=false' '-gcflags=sigs.k8s.io/controller-runtime/...=-N -l -dwarf=false'
 
 .PHONY: kubernetes
-kubernetes: ## render the Helm chart and replay a StatefulSet's life cycle (needs root and iproute2)
-	cd internal/test/kubetest && $(GO) test -vet=off -count=1 $(KUBE_FLAGS) .
+kubernetes: ## render the Helm chart, replay a StatefulSet's life cycle and test the controller recipe (needs root and iproute2)
+	cd internal/test/kubetest && GOFLAGS="$$GOFLAGS $(KUBE_FLAGS)" $(GO) test -vet=off -count=1 .
 
 .PHONY: dependency
 dependency: ## install the Go and Python clients as another project would, and acquire a lock with each (needs python3-venv)

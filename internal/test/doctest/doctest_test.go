@@ -118,6 +118,9 @@ func build() error {
 	replace, args := make(map[string]string), []string{"./cmd/distlock"}
 	for _, d := range documents {
 		for b := range d.programs() {
+			if strings.Contains(strings.Join(b.text, "\n"), `"k8s.io/`) {
+				continue // internal/test/kubetest builds it, in a module that has those libraries
+			}
 			name := b.terminal
 			if name == "" {
 				name = fmt.Sprintf("%s-%d", d.name, b.line)

@@ -26,7 +26,7 @@ func checkWaiting(t *testing.T, p *pod) {
 // TestOrderedStart starts each pod while the names of the later ones do not resolve.
 func TestOrderedStart(t *testing.T) {
 	n := newNode(t, "")
-	n.shell(docBlock(t, "sh peers"))
+	n.shell(docBlock(t, "kubernetes.md", "sh peers"))
 	checkWaiting(t, n.createPod(0))
 	checkWaiting(t, n.createPod(1))
 	n.startPods()
@@ -183,10 +183,10 @@ func TestRestoreAfterLosingEveryVolume(t *testing.T) {
 
 // TestTLSAndPolicy follows the page's section on securing the client ports.
 func TestTLSAndPolicy(t *testing.T) {
-	values := docBlock(t, "yaml values")
+	values := docBlock(t, "kubernetes.md", "yaml values")
 	n := newNode(t, values+"members: 1")
 	must(t, os.WriteFile(n.path("policy.yaml"), []byte(`bindings: [{role: operator, principals: ["cert:ops"]}]`), 0o644))
-	n.shell(docBlock(t, "sh peers") + docBlock(t, "sh files") + "distlock cert client ops")
+	n.shell(docBlock(t, "kubernetes.md", "sh peers") + docBlock(t, "kubernetes.md", "sh files") + "distlock cert client ops")
 	n.credentials = []string{"DISTLOCK_TLS_CA=pki/ca.crt", "DISTLOCK_TLS_CERT=pki/ops.crt", "DISTLOCK_TLS_KEY=pki/ops.key"}
 	n.startPods()
 	verify := n.hold()

@@ -1,7 +1,8 @@
 //go:build linux
 
-// Package kubetest tests the Helm chart and the manifests that are rendered from it. It is a
-// separate module, to keep Helm and Kubernetes out of the core go.mod.
+// Package kubetest tests the Helm chart and the manifests that are rendered from it, and the
+// controller in docs/recipes.md. It is a separate module, to keep Helm and Kubernetes out of the
+// core go.mod.
 //
 // The life cycle tests run the real binary as the decoded manifests describe it. Each pod has its
 // own network and mount namespaces, and no namespace has a route to the machine's network:

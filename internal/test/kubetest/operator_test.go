@@ -21,14 +21,14 @@ func poll(condition func() bool) {
 	}
 }
 
-// docBlock returns the code block of docs/kubernetes.md that opens with this info string.
-func docBlock(t *testing.T, info string) string {
+// docBlock returns the code block of a page in docs/ that opens with this info string.
+func docBlock(t *testing.T, name, info string) string {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join(repository, "docs/kubernetes.md"))
+	page, err := os.ReadFile(filepath.Join(repository, "docs", name))
 	must(t, err)
 	_, block, found := strings.Cut(string(page), "```"+info+"\n")
 	if !found {
-		t.Fatalf("docs/kubernetes.md has no block %q", info)
+		t.Fatalf("docs/%s has no block %q", name, info)
 	}
 	block, _, _ = strings.Cut(block, "```")
 	return block
@@ -48,7 +48,7 @@ func (n *node) shell(script string) {
 // install creates the documented peer Secret, starts all pods and waits until they are voters.
 func install(t *testing.T, values string) *node {
 	n := newNode(t, values)
-	n.shell(docBlock(t, "sh peers"))
+	n.shell(docBlock(t, "kubernetes.md", "sh peers"))
 	n.startPods()
 	return n
 }

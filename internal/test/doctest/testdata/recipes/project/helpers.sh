@@ -12,12 +12,13 @@ start() {
 	pids[$1]=$!
 }
 
-# start_expiring is start with a TTL that is short enough to wait for.
-start_expiring() { start "$1" "${2/ -- / --ttl 15s -- }"; }
+# start_expiring JOB COMMAND [TTL] is start with a TTL that is short enough to wait for.
+start_expiring() { start "$1" "${2/ -- / --ttl ${3:-15s} -- }"; }
 
-# start_ci is start for a CI job: a strict POSIX shell in its own process group.
+# start_ci is start for a CI job: a strict POSIX shell in its own process group. It restores
+# SIGINT, which bash ignores in background commands.
 start_ci() {
-	setsid setpriv --pdeathsig TERM sh -euc "$2" >"$1.out" 2>&1 &
+	setsid setpriv --pdeathsig TERM env --default-signal=INT sh -euc "$2" >"$1.out" 2>&1 &
 	pids[$1]=$!
 }
 
@@ -31,7 +32,9 @@ await() {
 
 logged() { test "$(wc -l <log)" -ge "$1"; }
 queued() { distlock lock get "$1" | grep -q '^waits'; }
-reconciling() { grep -qs reconciling "$1.out"; }
+
+# recall LOCK WITHIN recalls a lock.
+recall() { distlock lock release "$1" --ask --within "$2" >/dev/null; }
 
 # await_killed TOKEN waits until the work that was started with a token is dead.
 await_killed() { while grep -qs '^State:.[^Z]' "/proc/$(cat "pid.$1")/status"; do sleep 0.1; done; }
@@ -41,30 +44,45 @@ ended() { for job; do wait "${pids[$job]}" 2>/dev/null; echo "$job: $?"; done; }
 
 kill_server() { builtin kill -9 "$(cat .server.pid)"; }
 
-# crash COMMAND kills a run in the middle of its work.
-crash() {
-	start_expiring crashed "$1"
-	await crashed logged 1
-	kill -9 "${pids[crashed]}"
-	await_killed 1
+# begin JOB COMMAND is start_expiring, and waits until the work has started with the next token.
+begin() {
+	token=$(($(wc -l <log) + 1))
+	start_expiring "$1" "$2"
+	await "$1" logged $token
 }
 
-# compete LOCK COMMAND follows crash. It starts two runs, and lets the work finish once one run is
-# doing it and the other is waiting.
+# terminate COMMAND sends SIGTERM to a run in the middle of its work.
+terminate() {
+	begin terminated "$1"
+	kill -TERM "${pids[terminated]}"
+	ended terminated >/dev/null
+	await_killed $token
+}
+
+# crash COMMAND kills a run in the middle of its work.
+crash() {
+	begin crashed "$1"
+	kill -9 "${pids[crashed]}"
+	await_killed $token
+}
+
+# compete LOCK COMMAND follows crash. It starts two runs, and waits until one is doing the work and
+# the other is waiting. It then recalls the lock, and lets the work finish.
 compete() {
 	start a "$2"
 	start b "$2"
-	await a logged 2
+	await a logged $((token + 1))
 	await b queued "$1"
+	recall "$1" 1h
+	await a grep -q 'being recalled' a.out b.out
 	touch finish
 	ended a b
 	cat log
 }
 
-# fail_over LOCK COMMAND starts a run and a standby, and then kills the run.
+# fail_over LOCK COMMAND starts a run and two standbys. It kills the run, and recalls its successor.
 fail_over() {
-	start_expiring a "$2"
-	await a logged 1
+	begin a "$2"
 	start b "$2"
 	await b queued "$1"
 	cat log
@@ -72,7 +90,22 @@ fail_over() {
 	kill -9 "${pids[a]}"
 	await b logged 2
 	await_killed 1
+	start c "$2"
+	await c queued "$1"
 	tail -n +2 log
+	echo recalling the second run
+	recall "$1" 1h
+	await c logged 3
+	await_killed 2
+	tail -n +3 log
+}
+
+# resources prints the status of each resource in OpenTofu's state.
+resources() {
+	test ! -s terraform.tfstate || python -c 'import json
+for r in json.load(open("terraform.tfstate"))["resources"]:
+    for i in r["instances"]:
+        print(r["name"] + ":", i.get("status", "ok"))'
 }
 
 sql() { python -c 'import sqlite3, sys; print(*sqlite3.connect("shop.db").execute(sys.argv[1]).fetchone())' "$1"; }
