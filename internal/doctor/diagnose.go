@@ -457,6 +457,12 @@ func (r *Report) reportUnseen(servers map[string]*Server) {
 }
 
 func (r *Report) checkMembers(servers map[string]*Server) {
+	for _, node := range slices.Sorted(maps.Keys(servers)) {
+		if servers[node].awaitsMembership() {
+			r.add(Wrong, node, "member", "if it was started with --join, run distlock cluster add "+node+" PEER-ADDRESS, as its log shows; with --initial-cluster, start the other members",
+				"it is running, but is not a member of a cluster yet")
+		}
+	}
 	furthest, voters := uint64(0), r.voters()
 	stuckVoter := "" // the only voter, if its disk prevents it from leading
 	for _, m := range r.Members {
@@ -494,6 +500,9 @@ func (r *Report) checkMembers(servers map[string]*Server) {
 		r.add(Hint, Cluster, "voters", "add a voter, or remove one with distlock cluster remove ID", "%d voters tolerate no more failures than %d", voters, voters-1)
 	}
 }
+
+// awaitsMembership reports whether a server that responded has yet to join or form a cluster.
+func (s *Server) awaitsMembership() bool { return len(s.Status.Members) == 0 }
 
 // byMember has one value for each member that reports one.
 type byMember map[string]string
@@ -558,7 +567,7 @@ func (r *Report) checkConsistency(servers map[string]*Server) {
 	leaders, digests := byMember{}, byMember{}
 	byStart := make(map[[2]uint64]bool)
 	for node, s := range servers {
-		if !s.diskFailed() { // otherwise its status is out of date
+		if !s.diskFailed() && !s.awaitsMembership() { // otherwise it cannot know the leader
 			leaders[node] = s.Status.Leader
 		}
 		if h := s.Health; h != nil && h.Digest != "" {

@@ -60,6 +60,10 @@ func TestDiagnose(t *testing.T) {
 			}
 			r.updateMembers()
 		}, []string{"wrong n3 clients cannot reach n3.example:50051 and n3.example:50052: connection refused"}},
+		"a node that waits to be added": {func(r *Report) {
+			r.Servers = append(r.Servers, &Server{Address: "n4.example:50051", Endpoint: true, Nodes: []string{"n4"}, Status: &client.Status{NodeID: "n4"}})
+			r.updateMembers()
+		}, []string{"wrong n4 member not a member of a cluster yet"}},
 		"a member that is behind": {func(r *Report) { r.Members[1].Healthy, r.Members[1].AppliedIndex = false, 10 },
 			[]string{"wrong n2 member 90 log entries behind"}},
 		"a member that the others do not trust": {func(r *Report) {
