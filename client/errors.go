@@ -202,7 +202,12 @@ func (u *unavailableError) Error() string {
 }
 
 // Unwrap returns one of the endpoint errors and the context's error.
-func (u *unavailableError) Unwrap() []error { return []error{u.err, u.ctx} }
+func (u *unavailableError) Unwrap() []error {
+	if u.ctx == nil {
+		return []error{u.err}
+	}
+	return []error{u.err, u.ctx}
+}
 
 // LostError describes how a lock or lease was lost. It is the cause of the lock's or
 // lease's context.

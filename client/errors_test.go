@@ -1,6 +1,7 @@
 package client
 
 import (
+	"slices"
 	"testing"
 
 	"google.golang.org/grpc/codes"
@@ -30,5 +31,13 @@ func TestSimplifyStatus(t *testing.T) {
 	}
 	if got, _ := simplifyStatus(status.New(codes.DeadlineExceeded, "context deadline exceeded")); got != noResponse {
 		t.Errorf("a deadline becomes %q", got)
+	}
+}
+
+// TestUnwrapHasNoNilElement checks a rule of package errors.
+func TestUnwrapHasNoNilElement(t *testing.T) {
+	err := &unavailableError{err: &Error{Message: "connection refused"}}
+	if wrapped := err.Unwrap(); len(wrapped) != 1 || slices.Contains(wrapped, nil) {
+		t.Errorf("Unwrap = %v, want only the endpoint's error", wrapped)
 	}
 }
