@@ -8,6 +8,9 @@ import (
 	"os"
 )
 
+// Supported reports whether Try works on this system.
+const Supported = false
+
 func try(*os.File) (bool, error) { return false, errors.ErrUnsupported }
 
 func stat(fs.FileInfo) fileIDs { return fileIDs{} }

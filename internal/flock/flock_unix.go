@@ -9,6 +9,9 @@ import (
 	"syscall"
 )
 
+// Supported reports whether Try works on this system.
+const Supported = true
+
 func try(f *os.File) (bool, error) {
 	for {
 		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)

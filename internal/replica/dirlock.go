@@ -23,6 +23,9 @@ func InUse(dir string) (bool, error) { return datadir.InUse(dir) }
 // Check returns the error that Open would return for a data directory and node name, as far as
 // that can be determined without locking the directory. It changes nothing.
 func Check(dir, nodeID string) error {
+	if !datadir.Supported {
+		return fmt.Errorf("%w: start the server with --in-memory", datadir.ErrUnsupported)
+	}
 	info, err := os.Stat(dir)
 	if err == nil && !info.IsDir() {
 		err = syscall.ENOTDIR

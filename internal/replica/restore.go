@@ -39,6 +39,9 @@ type RestoreConfig struct {
 
 // check returns a usageError for settings that no server could start with.
 func (c *RestoreConfig) check() error {
+	if !datadir.Supported {
+		return datadir.ErrUnsupported
+	}
 	if c.PeerAddress != "" && !isPeerAddress(c.PeerAddress) {
 		return usageError(fmt.Sprintf("peer address must be HOST:PORT, got %q", c.PeerAddress))
 	}

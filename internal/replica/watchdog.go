@@ -48,7 +48,7 @@ func (w *watchdog) checkDisk() {
 		return
 	}
 	if stalled {
-		w.logger.Error("disk write stalled; stepping down as leader", zap.Duration("after", w.stallTimeout()))
+		w.logger.Error("disk write stalled; this member cannot be the leader until it completes", zap.Duration("after", w.stallTimeout()))
 	} else {
 		w.logger.Info("disk writes have resumed")
 	}

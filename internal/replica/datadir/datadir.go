@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 
 	"github.com/distlock/distlock/internal/flock"
 )
@@ -109,6 +110,12 @@ func Lock(dir string) (*os.File, error) {
 	}
 	return f, nil
 }
+
+// Supported reports whether this system can lock a data directory. Windows cannot. Tests change it.
+var Supported = flock.Supported
+
+// ErrUnsupported is the error for any use of a data directory unless Supported is true.
+var ErrUnsupported = fmt.Errorf("data directories are not supported on %s", runtime.GOOS)
 
 // InUse reports whether a server uses the directory.
 func InUse(dir string) (bool, error) {
