@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/userfile"
 )
 
 func clusterBackupCommand() *cobra.Command {
@@ -88,34 +88,19 @@ func backup(cmd *cobra.Command, file string, from func(io.Writer) error) (info s
 	return info, summaryOut, err
 }
 
-// backupFile writes, verifies and syncs a temporary file, then atomically renames it to file.
+// backupFile replaces file with a backup, once it has read the backup back and verified it.
 func backupFile(file string, from func(io.Writer) error) (info server.BackupInfo, err error) {
-	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".part-")
-	if err != nil { // the cause omits the temporary file's name
-		return info, fmt.Errorf("cannot create %s: %w", file, cmp.Or(errors.Unwrap(err), err))
-	}
-	defer os.Remove(f.Name())
-	defer f.Close()
-	if err := from(f); err != nil {
-		return info, err
-	}
-	if err := f.Sync(); err != nil {
-		return info, err
-	}
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return info, err
-	}
-	if info, err = server.CheckBackup(f); err != nil {
-		return info, err
-	}
-	if err := os.Rename(f.Name(), file); err != nil {
-		return info, err
-	}
-	dir, err := os.Open(filepath.Dir(file))
-	if err != nil {
-		return info, err
-	}
-	return info, errors.Join(dir.Sync(), dir.Close())
+	err = userfile.Replace(file, func(f *os.File) error {
+		if err := from(f); err != nil {
+			return err
+		}
+		if _, err := f.Seek(0, io.SeekStart); err != nil {
+			return err
+		}
+		info, err = server.CheckBackup(f)
+		return err
+	})
+	return info, err
 }
 
 // streamBackup verifies a backup while streaming it.
@@ -155,7 +140,8 @@ period with --holders-stopped.
 Restore on one machine only: each restored directory is a standalone server, and
 two of them would grant the same locks. To add members, start the restored
 server with --node-id and --peer-address, then start the others with empty data
-directories and --join.`,
+directories and --join. With a policy or required client certificates, also run
+'distlock cluster add' for each.`,
 		Example: "  distlock cluster restore /backup/distlock-2026-11-23 --data-dir distlock-data",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if dir, set := os.LookupEnv("DISTLOCK_DATA_DIR"); set && dir == "" && !cmd.Flags().Changed("data-dir") { // the server rejects this too
@@ -182,6 +168,7 @@ directories and --join.`,
 			}
 			showRestored(cmd.OutOrStdout(), cfg.Dir, res, fmt.Sprintf("restored %s into %s: cluster %s, tokens above %d", args[0], cfg.Dir, res.NewClusterID, res.TokensAbove))
 			fmt.Fprintln(cmd.OutOrStdout(), "this is a standalone server: to add members, start it with --node-id and --peer-address, then start the others with empty data directories and --join; do not restore this backup on them")
+			fmt.Fprintln(cmd.OutOrStdout(), admitAdvice)
 			return nil
 		},
 	}
@@ -218,12 +205,15 @@ this grace period with --holders-stopped.`,
 				return fmt.Errorf("failed to recover %s: %w", cfg.Dir, err)
 			}
 			showRestored(cmd.OutOrStdout(), cfg.Dir, res, fmt.Sprintf("recovered %s as node %s, the only member of cluster %s: tokens above %d", cfg.Dir, res.NodeID, res.NewClusterID, res.TokensAbove))
+			fmt.Fprintln(cmd.OutOrStdout(), admitAdvice)
 			return nil
 		},
 	}
 	cmd.Flags().StringVar(&cfg.Dir, "data-dir", "", "data directory of the surviving member")
 	return addRestoreFlags(cmd, &cfg)
 }
+
+const admitAdvice = "with a policy or required client certificates, each new member waits until you run: distlock cluster add NODE PEER-ADDRESS"
 
 // addRestoreFlags adds the flags that restore and recover share.
 func addRestoreFlags(cmd *cobra.Command, cfg *server.RestoreConfig) *cobra.Command {

@@ -90,7 +90,7 @@ var scriptPatches = map[string][]struct{ old, new string }{
 		{"set -l results (eval $requestComp 2> /dev/null)", `set -l results (env DISTLOCK_ACTIVE_HELP=0 $args[1] __complete $args[2..-1] "$lastArg" 2> /dev/null)`},
 	},
 	"powershell": {
-		{`    Invoke-Expression -OutVariable out "$RequestComp"`, `    # which evaluates it: nothing that is more than words and quotes. => # Because the line is evaluated, allow only words and quotes.
+		{`    Invoke-Expression -OutVariable out "$RequestComp"`, `    # Because the line is evaluated, allow only words and quotes.
     if ($RequestComp -match '[$();|&<>{}@]') { return }
     Invoke-Expression -OutVariable out "$RequestComp"`},
 	},

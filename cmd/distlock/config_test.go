@@ -18,6 +18,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/distlock/distlock/internal/duration"
 	"github.com/distlock/distlock/internal/server"
 )
 
@@ -41,7 +42,7 @@ func TestSchemaIsUpToDate(t *testing.T) {
 		case "int", "int64":
 			p["type"], p["minimum"] = "integer", 0
 		case "duration":
-			p["type"], p["pattern"] = []string{"string", "number"}, `^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$`
+			p["type"], p["pattern"] = []string{"string", "number"}, duration.Pattern
 		case "stringSlice":
 			p["type"], p["minItems"], p["items"] = "array", 1, map[string]any{"type": "string", "minLength": 1}
 		case "string":

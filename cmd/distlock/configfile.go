@@ -94,6 +94,7 @@ func (c *configFile) read(flags *pflag.FlagSet) (errs errorList) {
 		lines[flag.Name] = pair.Key.Line
 	}
 	if errs != nil {
+		errs[0] = yamlfile.ExplainInvisible(c.text, errs[0])
 		return errs
 	}
 	c.keyCount = len(lines)
@@ -192,7 +193,15 @@ func parseSetting(flags *pflag.FlagSet, flag *pflag.Flag, n *yaml.Node) (text st
 		case "!!float":
 			fits = kind == "duration"
 		}
-		if text = n.Value; !fits || flags.Set(flag.Name, text) != nil {
+		text = n.Value
+		var setErr error
+		if fits {
+			setErr = flags.Set(flag.Name, text)
+		}
+		if errors.Is(setErr, errAmbiguous) {
+			return "", yamlfile.Wrong(n, "%s %v", flag.Name, errors.Unwrap(setErr))
+		}
+		if !fits || setErr != nil {
 			unquote := ""
 			if n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle) != 0 {
 				unquote = " in quotes"
@@ -206,7 +215,7 @@ func parseSetting(flags *pflag.FlagSet, flag *pflag.Flag, n *yaml.Node) (text st
 // typeDescriptions describes the flag types other than strings and lists, for error messages.
 var typeDescriptions = map[string]string{
 	"bool": "true or false", "int": "a whole number such as 5000", "int64": "a whole number such as 5000",
-	"duration": "a duration such as 500ms, 30s or 1h",
+	"duration": "a duration such as 500ms, 30s, 1h or 7d",
 }
 
 // joinCSV formats a list the way a list flag parses it.

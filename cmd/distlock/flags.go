@@ -8,10 +8,12 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/distlock/distlock/internal/duration"
 	"github.com/distlock/distlock/internal/pki"
 )
 
@@ -34,14 +36,36 @@ func (d *durationFlag) String() string {
 }
 
 func (d *durationFlag) Set(text string) error {
-	if !strings.ContainsAny(text, "hmsuµn") {
+	if isBareNumber(text) {
 		text += "s"
 	}
-	value, err := time.ParseDuration(text)
+	value, err := duration.Parse(text)
 	if err != nil {
-		return errors.New("must be a duration such as 30s (units: ms, s, m, h), or a number of seconds")
+		return fmt.Errorf("%w, or a number of seconds", err)
 	}
 	*d = durationFlag(value)
+	return nil
+}
+
+func isBareNumber(text string) bool { return !strings.ContainsFunc(text, unicode.IsLetter) }
+
+// retentionFlag is a duration after which data is deleted. It rejects a bare number that was
+// probably meant as days or hours.
+type retentionFlag struct{ *durationFlag }
+
+// errAmbiguous is wrapped by the error for such a number.
+var errAmbiguous = errors.New("needs a unit")
+
+// Set implements pflag.Value.
+func (r retentionFlag) Set(text string) error {
+	if err := r.durationFlag.Set(text); err != nil {
+		return err
+	}
+	age := time.Duration(*r.durationFlag)
+	plausibleSeconds := age <= 0 || age%time.Hour == 0 || age >= duration.Day
+	if isBareNumber(text) && !plausibleSeconds {
+		return fmt.Errorf("%w, because older data is deleted: write %sd for days, %[2]sh for hours or %[2]ss for seconds", errAmbiguous, text)
+	}
 	return nil
 }
 
@@ -138,24 +162,24 @@ func fromEnvironment(cmd *cobra.Command) error {
 	})
 }
 
-// lifetimeFlag is a duration that also accepts days and years, such as 90d or 1y.
+// lifetimeFlag is a duration that requires a unit, and also accepts whole years, such as 1y.
 type lifetimeFlag time.Duration
 
-const day = 24 * time.Hour
+const day = duration.Day
 
 // Set implements pflag.Value.
 func (l *lifetimeFlag) Set(text string) error {
-	for unit, of := range map[string]time.Duration{"d": day, "y": 365 * day} {
-		if n, err := strconv.ParseUint(strings.TrimSuffix(text, unit), 10, 32); err == nil && strings.HasSuffix(text, unit) {
-			if n > uint64(pki.MaxTTL/of) {
-				return fmt.Errorf("must be at most %dd", pki.MaxTTL/day)
-			}
-			*l = lifetimeFlag(time.Duration(n) * of)
-			return nil
+	if number, isYears := strings.CutSuffix(text, "y"); isYears {
+		if years, err := strconv.ParseUint(number, 10, 32); err == nil {
+			text = fmt.Sprintf("%dd", 365*years)
 		}
 	}
-	d, err := time.ParseDuration(text)
-	if err != nil {
+	d, err := duration.Parse(text)
+	tooLong := d > pki.MaxTTL || (err != nil && duration.IsDocumented(text))
+	switch {
+	case tooLong:
+		return fmt.Errorf("must be at most %dd", pki.MaxTTL/day)
+	case err != nil:
 		return errors.New("must be a number with a unit, such as 90d, 1y or 12h")
 	}
 	*l = lifetimeFlag(d)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,7 +140,7 @@ func leaseGetCommand() *cobra.Command {
 				return err
 			}
 			return r.print(cmd.OutOrStdout(), l, func(w io.Writer) {
-				owner := orDash(l.Owner)
+				owner := cmp.Or(l.Owner, "unnamed")
 				if p := visiblePrincipal(l.Principal); p != "" {
 					owner += ", " + p
 				}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -231,9 +232,16 @@ func watchCommand() *cobra.Command {
 	return r.addOutput(cmd, basicFormats)
 }
 
+const unnamedClient = "an unnamed client"
+
+// holderName names a holder in a sentence. An owner is optional.
+func holderName(h client.Holder) string {
+	return printable(cmp.Or(h.Owner, visiblePrincipal(h.Principal), unnamedClient))
+}
+
 // describeRecaller formats who recalled a lock and why.
 func describeRecaller(r client.Recall) string {
-	text := printable(orDash(r.By))
+	text := printable(cmp.Or(r.By, unnamedClient))
 	if r.Reason != "" {
 		text += fmt.Sprintf(" (%s)", printable(r.Reason))
 	}
@@ -258,7 +266,7 @@ The command keeps running across reconnects and cluster leader changes.`,
 func showHolder(w io.Writer, h client.Holder) {
 	what := "free"
 	if h.Token != 0 {
-		what = fmt.Sprintf("held by %s, token %d", printable(orDash(h.Owner)), h.Token)
+		what = fmt.Sprintf("held by %s, token %d", holderName(h), h.Token)
 	}
 	if v := h.Value(); v != "" {
 		what += ": " + printable(v)

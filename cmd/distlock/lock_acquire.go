@@ -252,7 +252,7 @@ func describeObstacle(o client.Obstacle) string {
 	switch {
 	case len(o.Holders) > 0:
 		h := o.Holders[0]
-		text = fmt.Sprintf("held by %s with token %d for %s", printable(orDash(h.Owner)), h.Token, ago(h.Since))
+		text = fmt.Sprintf("held by %s with token %d for %s", holderName(h), h.Token, ago(h.Since))
 		if h.Permits > 1 && o.Limit > 0 { // the server omits the limit for an exclusive request
 			text += fmt.Sprintf(", %d of its %d permits", h.Permits, o.Limit)
 		} else if h.Permits > 1 {

@@ -163,7 +163,7 @@ func planBreak(ctx context.Context, c *client.Client, name string, token fence.T
 		case at < 0:
 			plan.partial = plan.partial || l.HoldCount != len(l.Holds)
 		case len(l.Holds[at].Locks) > 1:
-			plan.owners = append(plan.owners, printable(orDash(h.Owner)))
+			plan.owners = append(plan.owners, holderName(h))
 			for _, other := range l.Holds[at].Names() {
 				if !slices.Contains(plan.names, other) {
 					plan.names = append(plan.names, other)

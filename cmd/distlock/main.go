@@ -16,6 +16,7 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -73,6 +74,9 @@ func run(args []string) (int, syscall.Signal) {
 	return exitCode(err), 0
 }
 
+// originalFlags are the flags of the original Python tool, which `distlock --help` lists.
+var originalFlags = []string{"address", "port", "max-workers", "run-async", "version", "no-version", "help"}
+
 func rootCommand() *cobra.Command {
 	root := serveCommand("distlock")
 	root.Short = "A lock service with leases and fencing tokens"
@@ -115,7 +119,7 @@ transfers leadership, and waits for calls to finish.`
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		if cmd == root {
 			serve.Flags().VisitAll(func(f *pflag.Flag) {
-				root.Flags().Lookup(f.Name).Hidden = f.Name != "help" && !strings.HasSuffix(f.Name, "version")
+				root.Flags().Lookup(f.Name).Hidden = !slices.Contains(originalFlags, f.Name)
 			})
 		}
 		help(cmd, args)

@@ -16,7 +16,8 @@ func policyCommand() *cobra.Command {
 func policyCheckCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "check FILE", Short: "Validate a policy file", Args: exactArgs("FILE"),
-		Long: `Validate a policy file, as the server does before loading it.
+		Long: `Validate a policy file, as the server does before loading it. A name that was
+probably meant as a prefix is an error here, while the server only warns.
 
 This command changes nothing and does not contact a server. It prints the same
 hash that a server with this policy reports.`,
@@ -25,6 +26,9 @@ hash that a server with this policy reports.`,
 			p, err := auth.Load(args[0])
 			if err != nil {
 				return err
+			}
+			if mistakes := p.Mistakes(); len(mistakes) > 0 {
+				return errorList(mistakes)
 			}
 			contents := pluralize(p.Roles(), "role") + ", " + pluralize(p.Bindings(), "binding")
 			if n := p.HoldLimits(); n > 0 {

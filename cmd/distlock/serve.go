@@ -75,7 +75,8 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.runAsync, "run-async", false, "ignore --max-workers and set no limit")
 	flags.StringVar(&f.DataDir, "data-dir", d.DataDir, "data directory (default distlock-data[-PORT])")
 	flags.Int64Var(&f.snapshotMiB, "snapshot-mib", d.SnapshotBytes>>20, "MiB of log between snapshots")
-	durationVar(flags, &f.HistoryAge, "history-age", "", 7*24*time.Hour, "how long to keep the lock history; 0 disables it")
+	f.HistoryAge = 7 * day
+	flags.Var(retentionFlag{(*durationFlag)(&f.HistoryAge)}, "history-age", "how long to keep the lock history; 0 disables it")
 	flags.Int64Var(&f.historyMiB, "history-mib", 1024, "MiB of lock history to keep; 0 disables it")
 	flags.BoolVar(&f.InMemory, "in-memory", false, "store nothing on disk")
 	flags.StringVar(&f.NodeID, "node-id", "", "name of this member (default n1)")

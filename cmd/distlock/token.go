@@ -3,11 +3,15 @@ package main
 import (
 	"encoding/hex"
 	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/userfile"
 )
 
 func tokenCommand() *cobra.Command {
@@ -29,18 +33,19 @@ func tokensFlag(cmd *cobra.Command, to *string) {
 }
 
 func tokenNewCommand() *cobra.Command {
-	var path string
+	var path, out string
 	var ttl lifetimeFlag
 	var rotate bool
 	cmd := &cobra.Command{
 		Use: "new NAME", Short: "Create a token and print it once", Args: exactArgs("NAME"),
-		Long: `Create a token for the principal token:NAME and print it.
+		Long: `Create a token for the principal token:NAME and print it. With --out, write it
+to a file that only you can read, as clients require.
 
 The token file stores only a hash, so the token cannot be shown again. The file
 is created if it does not exist. With --rotate, NAME gets a second token, and
 both work until you run 'distlock token revoke NAME --old'.`,
-		Example: `  distlock token new ci --tokens tokens > ci.token
-  distlock token new ci --tokens tokens --rotate --ttl 30d`,
+		Example: `  distlock token new ci --tokens tokens --out ci.token
+  distlock token new ci --tokens tokens --out ci.token --rotate --ttl 30d`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var expires time.Time
 			switch {
@@ -48,12 +53,20 @@ both work until you run 'distlock token revoke NAME --old'.`,
 				return usage("NAME must be at most 128 letters, digits, '-', '_' or '.', got %.200q", args[0])
 			case cmd.Flags().Changed("ttl") && ttl < lifetimeFlag(time.Second):
 				return usage("--ttl must be at least 1s, got %v; omit it for a token that never expires", time.Duration(ttl))
+			case out != "" && !isReplaceable(out, path):
+				return usage("--out must name a new or regular file other than the token file, got %q", out)
 			case ttl > 0:
 				expires = time.Now().Add(time.Duration(ttl))
 			}
 			catchSIGPIPE() // a broken pipe must not leave a token that was never shown
 			text, entry := auth.NewToken(args[0], expires)
 			return auth.AddToken(path, entry, rotate, func() error {
+				if out != "" {
+					return writeToken(out, text)
+				}
+				if isPublicFile(os.Stdout) {
+					queueStderr("distlock: clients will refuse this file, because all users can access it: run chmod 600 on it, or use --out\n")
+				}
 				_, err := fmt.Fprintln(cmd.OutOrStdout(), text)
 				return err
 			})
@@ -61,9 +74,39 @@ both work until you run 'distlock token revoke NAME --old'.`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	tokensFlag(cmd, &path)
+	cmd.Flags().StringVar(&out, "out", "", "write the token to `FILE`, with mode 0600, instead of printing it")
 	cmd.Flags().Var(&ttl, "ttl", "time until the token expires (default never)")
 	cmd.Flags().BoolVar(&rotate, "rotate", false, "add a second token for a name that already has one")
 	return cmd
+}
+
+// isReplaceable reports whether a token may be written to out. A device must not be replaced, and
+// neither must the server's token file.
+func isReplaceable(out, tokens string) bool {
+	outInfo, err := os.Stat(out)
+	if err != nil {
+		outPath, _ := filepath.Abs(out)
+		tokensPath, _ := filepath.Abs(tokens)
+		return outPath != tokensPath
+	}
+	tokensInfo, _ := os.Stat(tokens)
+	return outInfo.Mode().IsRegular() && !os.SameFile(outInfo, tokensInfo)
+}
+
+func writeToken(file, token string) error {
+	if target, err := filepath.EvalSymlinks(file); err == nil { // keep a symlink
+		file = target
+	}
+	return userfile.Replace(file, func(f *os.File) error {
+		_, err := fmt.Fprintln(f, token)
+		return err
+	})
+}
+
+// isPublicFile reports whether f is a regular file that is not fit for a secret.
+func isPublicFile(f *os.File) bool {
+	info, err := f.Stat()
+	return err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o007 != 0 && runtime.GOOS != "windows"
 }
 
 // tokenView is the JSON form of an entry in a token file.

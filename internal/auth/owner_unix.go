@@ -23,13 +23,3 @@ func keepOwner(file *os.File, replaced fs.FileInfo) error {
 	}
 	return file.Chown(int(old.Uid), int(old.Gid))
 }
-
-// syncDir makes a rename in the directory durable.
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return d.Sync()
-}

@@ -3,7 +3,6 @@ package auth
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/distlock/distlock/internal/duration"
 	"github.com/distlock/distlock/internal/yamlfile"
 )
 
@@ -26,7 +26,7 @@ func Parse(text []byte) (*Policy, error) {
 	}
 	r := policyParser{p: &Policy{hash: hashOf(text), rights: make(map[string]*Rights), grants: make(map[string]*grants)}}
 	if err := r.policy(content); err != nil {
-		return nil, err
+		return nil, yamlfile.ExplainInvisible(text, err)
 	}
 	return r.p, nil
 }
@@ -82,7 +82,7 @@ func (r policyParser) role(key, n *yaml.Node) error {
 	into := &role{name: name}
 	r.p.roles = append(r.p.roles, into)
 	return eachItem(rules, "rules", func(n *yaml.Node) error {
-		pattern, allow, err := parseRule(n)
+		pattern, allow, err := r.rule(n)
 		if err != nil {
 			return err
 		}
@@ -92,12 +92,12 @@ func (r policyParser) role(key, n *yaml.Node) error {
 	})
 }
 
-func parseRule(n *yaml.Node) (pattern Pattern, allow []string, err error) {
+func (r policyParser) rule(n *yaml.Node) (pattern Pattern, allow []string, err error) {
 	f, err := fields(n, "a rule", "name", "prefix", "allow")
 	if err != nil {
 		return pattern, nil, err
 	}
-	if pattern, err = parsePattern(n, f, "a rule"); err != nil {
+	if pattern, err = r.pattern(n, f, "a rule"); err != nil {
 		return pattern, nil, err
 	}
 	if isEmpty(f["allow"]) {
@@ -123,8 +123,8 @@ func parseRule(n *yaml.Node) (pattern Pattern, allow []string, err error) {
 	return pattern, allow, err
 }
 
-// parsePattern parses the name or prefix among the fields f of the mapping n.
-func parsePattern(n *yaml.Node, f map[string]*yaml.Node, what string) (pattern Pattern, err error) {
+// pattern parses the name or prefix among the fields f of the mapping n.
+func (r policyParser) pattern(n *yaml.Node, f map[string]*yaml.Node, what string) (pattern Pattern, err error) {
 	name, prefix := f["name"], f["prefix"]
 	switch {
 	case (name == nil) == (prefix == nil):
@@ -141,7 +141,22 @@ func parsePattern(n *yaml.Node, f map[string]*yaml.Node, what string) (pattern P
 			err = errorAt(name, `name must not be empty: to match all names, write prefix: ""`)
 		}
 	}
+	if mistake := likelyMistake(pattern); err == nil && mistake != "" {
+		r.p.mistakes = append(r.p.mistakes, errorAt(cmp.Or(name, prefix), "%s", mistake))
+	}
 	return pattern, err
+}
+
+// likelyMistake explains why a pattern will not match what its author meant, or returns "".
+func likelyMistake(p Pattern) string {
+	before, _, hasWildcard := strings.Cut(p.Name, "*")
+	switch {
+	case hasWildcard:
+		return fmt.Sprintf("%q matches only a literal *, because names have no wildcards: write prefix: %q", p.Name, before)
+	case !p.Prefix && strings.HasSuffix(p.Name, "/"):
+		return fmt.Sprintf("name %q matches only a lock with exactly that name: write prefix: %[1]q", p.Name)
+	}
+	return ""
 }
 
 func (r policyParser) binding(n *yaml.Node) error {
@@ -221,7 +236,7 @@ func (r policyParser) locksEntry(n *yaml.Node) error {
 		return err
 	}
 	limit := HoldLimit{Line: n.Line}
-	if limit.Pattern, err = parsePattern(n, f, "a locks entry"); err != nil {
+	if limit.Pattern, err = r.pattern(n, f, "a locks entry"); err != nil {
 		return err
 	}
 	switch err := parseDuration(f, "max-hold", &limit.Max); {
@@ -236,17 +251,14 @@ func (r policyParser) locksEntry(n *yaml.Node) error {
 	return nil
 }
 
-// durationPattern is the accepted duration syntax, a subset of Go's.
-var durationPattern = regexp.MustCompile(`^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$`)
-
 func parseDuration(f map[string]*yaml.Node, name string, to *time.Duration) error {
 	n := f[name]
 	if n == nil {
 		return nil
 	}
-	d, err := time.ParseDuration(n.Value)
-	if n.Kind != yaml.ScalarNode || n.Tag != "!!str" || !durationPattern.MatchString(n.Value) || err != nil || d <= 0 {
-		return errorAt(n, "%s must be a positive duration such as 500ms, 30s or 1h, got %s", name, describeNode(n))
+	d, err := duration.Parse(n.Value)
+	if n.Kind != yaml.ScalarNode || n.Tag != "!!str" || !duration.IsDocumented(n.Value) || err != nil || d <= 0 {
+		return errorAt(n, "%s must be a positive duration such as 500ms, 30s, 1h or 7d, got %s", name, describeNode(n))
 	}
 	*to = d
 	return nil
@@ -261,7 +273,11 @@ func parseCount(f map[string]*yaml.Node, name string, to *int) error {
 		return nil
 	}
 	i, err := strconv.Atoi(n.Value)
-	if n.Kind != yaml.ScalarNode || n.Tag != "!!int" || err != nil || i < 1 || i > maxCount {
+	inRange := n.Kind == yaml.ScalarNode && err == nil && i >= 1 && i <= maxCount
+	if inRange && n.Tag == "!!str" {
+		return errorAt(n, "%s must be a number, got a string: remove the quotes around %d", name, i)
+	}
+	if !inRange || n.Tag != "!!int" {
 		return errorAt(n, "%s must be a number from 1 to %d, got %s: omit it for no cap", name, maxCount, describeNode(n))
 	}
 	*to = i

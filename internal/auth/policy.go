@@ -115,6 +115,7 @@ type Policy struct {
 	bindings []binding
 	caps     []capsEntry
 	limits   []HoldLimit
+	mistakes []error
 	hash     string
 
 	mu     sync.RWMutex
@@ -133,8 +134,18 @@ func Load(path string) (*Policy, error) {
 		return nil, fmt.Errorf("policy: %w", err)
 	}
 	p, err := Parse(text)
-	return p, withPath(path, err)
+	if err != nil {
+		return nil, withPath(path, err)
+	}
+	for _, mistake := range p.mistakes {
+		withPath(path, mistake)
+	}
+	return p, nil
 }
+
+// Mistakes returns a *FileError for each valid pattern that probably does not match what its author
+// meant. They do not fail Parse, so that a server can start with any policy that it once accepted.
+func (p *Policy) Mistakes() []error { return p.mistakes }
 
 // withPath adds the path to a *FileError.
 func withPath(path string, err error) error {

@@ -61,6 +61,9 @@ func ParseTokens(text []byte) ([]TokenEntry, error) {
 	n := 0
 	for line := range strings.Lines(string(userfile.Unmarked(text))) {
 		n++
+		if strings.Contains(strings.TrimRight(line, "\r\n"), "\r") { // in a comment, it would hide the lines that follow
+			return nil, &FileError{Line: n, Message: "lines end in a carriage return without a line feed: save the file with LF or CRLF line ends"}
+		}
 		words := strings.Fields(line)
 		if len(words) == 0 || strings.HasPrefix(words[0], "#") {
 			continue
@@ -310,6 +313,6 @@ func editTokenFile(path string, create bool, ready func() error, change func([]T
 		return err
 	}
 	// The file is already replaced, so a failed sync is not reported as a failed edit.
-	_ = syncDir(filepath.Dir(path))
+	_ = userfile.SyncDir(filepath.Dir(path))
 	return nil
 }

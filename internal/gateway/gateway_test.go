@@ -23,6 +23,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/jonboulle/clockwork"
 	"go.uber.org/goleak"
@@ -120,7 +121,7 @@ func TestUnmarshalIsStrict(t *testing.T) {
 		`{"leaseId":9007199254740992}`:           "lease_id: must be a whole number of at most 53 bits",
 		`{"leaseId":-1}`:                         "lease_id: must be a whole number",
 		`{"limit":4294967296}`:                   "limit: must be a whole number",
-		`{"mode":"MODE_SHARED"}`:                 "mode: must be exclusive or shared",
+		`{"mode":"MODE_JOINT"}`:                  "mode: must be exclusive or shared",
 		`{"mode":1}`:                             "mode: must be a string",
 		`{"waitForever":"true"}`:                 "wait_forever: must be true or false",
 		"{\"owner\":\"\xff\"}":                   "request: must be valid UTF-8",
@@ -209,6 +210,14 @@ func TestUnmarshalStopsOnDisconnect(t *testing.T) {
 	New(1<<20, clockwork.NewFakeClock(), nil).ServeHTTP(w, r)
 	if w.Code != 499 {
 		t.Errorf("%d %s", w.Code, w.Body)
+	}
+}
+
+func TestDaysAndProtobufEnumNames(t *testing.T) {
+	r := &pb.AcquireRequest{}
+	err := Unmarshal(t.Context(), []byte(`{"mode":"MODE_SHARED","holdAtMost":"1d12h"}`), r)
+	if err != nil || r.GetMode() != pb.Mode_MODE_SHARED || r.GetHoldAtMost().AsDuration() != 36*time.Hour {
+		t.Errorf("request = %v, %v; want a shared hold of at most 36h", r, err)
 	}
 }
 

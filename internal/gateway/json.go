@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/distlock/distlock/internal/duration"
 	"github.com/distlock/distlock/internal/escape"
 )
 
@@ -379,15 +379,12 @@ func kindOf(f protoreflect.FieldDescriptor) string {
 // milliseconds, and would hold a lock for hours.
 const maxSeconds = 3600
 
-// durationText is the accepted duration syntax. Go would also accept "+1h", ".5h" and "0".
-var durationText = regexp.MustCompile(`^([0-9]+(\.[0-9]+)?(ns|µs|ms|s|m|h))+$`)
-
 // parse parses the text of a scalar value.
 func parse(field string, f protoreflect.FieldDescriptor, text string) (none protoreflect.Value, err error) {
 	switch {
 	case isDuration(f):
-		d, err := time.ParseDuration(text)
-		if err != nil || !durationText.MatchString(text) {
+		d, err := duration.Parse(text)
+		if err != nil || !duration.IsDocumented(text) {
 			return none, fieldErrorf(field, "must be a duration like 1m30s, got %.40q", text)
 		}
 		return protoreflect.ValueOfMessage(durationpb.New(d).ProtoReflect()), nil
@@ -399,6 +396,9 @@ func parse(field string, f protoreflect.FieldDescriptor, text string) (none prot
 		return protoreflect.ValueOfMessage(timestamppb.New(at).ProtoReflect()), nil
 	case f.Enum() != nil:
 		words := enumNames(f.Enum())
+		if value := f.Enum().Values().ByName(protoreflect.Name(text)); value != nil { // protobuf's spelling
+			return protoreflect.ValueOfEnum(value.Number()), nil
+		}
 		if i := slices.Index(words, text); i >= 0 {
 			return protoreflect.ValueOfEnum(f.Enum().Values().Get(i + 1).Number()), nil
 		}

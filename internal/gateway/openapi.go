@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+
+	"github.com/distlock/distlock/internal/duration"
 )
 
 // object is a JSON object.
@@ -138,7 +140,7 @@ func (s schemas) value(f protoreflect.FieldDescriptor, isRequest bool) object {
 		}
 		return object{"type": "string", "enum": words}
 	case isDuration(f):
-		return object{"type": "string", "pattern": durationText.String(), "example": "1m30s"}
+		return object{"type": "string", "pattern": duration.Pattern, "example": "1m30s"}
 	case isTime(f):
 		return object{"type": "string", "format": "date-time"}
 	case f.Message() != nil:

@@ -5,5 +5,3 @@ package pki
 import "os"
 
 func flock(*os.File) error { return nil }
-
-func syncDir(string) error { return nil }

@@ -21,12 +21,3 @@ func flock(f *os.File) error {
 		}
 	}
 }
-
-// syncDir flushes a directory's entries to disk.
-func syncDir(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}

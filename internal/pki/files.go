@@ -107,7 +107,7 @@ func (d directory) rename(from, to string) error {
 	if err := d.do("rename", to, func() error { return os.Rename(d.path(from), d.path(to)) }); err != nil {
 		return err
 	}
-	return d.do("sync", to, func() error { return syncDir(d.name) })
+	return d.do("sync", to, func() error { return userfile.SyncDir(d.name) })
 }
 
 // discard removes any staged certificate and key for base.
@@ -160,7 +160,7 @@ func (d directory) renamePair(base string) error {
 		return err
 	}
 	// The new key is installed, so the old certificate must not be restored.
-	err := d.do("sync", key, func() error { return syncDir(d.name) })
+	err := d.do("sync", key, func() error { return userfile.SyncDir(d.name) })
 	if err == nil {
 		err = d.rename(stagedName(cert), cert)
 	}

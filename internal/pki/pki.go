@@ -33,6 +33,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/distlock/distlock/internal/userfile"
 )
 
 const (
@@ -517,7 +519,7 @@ func makeDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("cannot create %s: %w", dir, cause(err))
 	}
-	return syncDir(filepath.Dir(filepath.Clean(dir)))
+	return userfile.SyncDir(filepath.Dir(filepath.Clean(dir)))
 }
 
 // cause strips the path from a file system error, for messages that already name it.

@@ -3,6 +3,8 @@ package server
 import (
 	"sync/atomic"
 
+	"go.uber.org/zap"
+
 	"github.com/distlock/distlock/internal/auth"
 )
 
@@ -20,6 +22,9 @@ func (a *access) open(cfg *Config) (list []*reloadable, errs []error) {
 			p, err := auth.Load(cfg.Policy)
 			if err != nil {
 				return err // keep the current policy, because nil would allow everything
+			}
+			for _, mistake := range p.Mistakes() {
+				cfg.Logger.Warn("a policy entry probably matches no lock", zap.Error(mistake))
 			}
 			a.policy.Store(p)
 			return nil

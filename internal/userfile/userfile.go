@@ -1,5 +1,5 @@
 // Package userfile reads the files that users provide to distlock: policies, tokens, certificates
-// and keys. It rejects files with unsafe permissions.
+// and keys. It rejects files with unsafe permissions. It also writes the files that users ask for.
 package userfile
 
 import (
