@@ -3,6 +3,6 @@
 package main
 
 const supervisionHelp = `The command runs without a shell, attached to the terminal if there is one.
-Signals sent only to distlock are forwarded to it. When the command exits,
-distlock kills all of its descendants, in any process group or session, and only
-then releases the lock.`
+Signals sent only to distlock are forwarded to it. When the command exits, its
+descendants, in any process group or session, get 5 seconds to finish. distlock
+kills the rest, and only then releases the lock.`

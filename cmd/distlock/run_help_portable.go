@@ -3,8 +3,8 @@
 package main
 
 const supervisionHelp = `The command runs without a shell, in its own process group, and distlock
-forwards signals to that group. When the command exits, distlock kills the rest
-of the group, and only then releases the lock.
+forwards signals to that group. When the command exits, the group gets 5 seconds
+to finish. distlock kills the rest of it, and only then releases the lock.
 
 This build uses the portable mode, which has these limits:
   - A descendant that leaves the group escapes, and can outlive the lock.

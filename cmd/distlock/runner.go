@@ -7,9 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +21,10 @@ import (
 	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/supervise"
 )
+
+// linger is how long descendants get to finish after the command has exited. A shell does not wait
+// for a process substitution such as >(gzip), which may still be writing its output.
+const linger = 5 * time.Second
 
 // runner is the state of one `distlock run`.
 type runner struct {
@@ -71,7 +73,7 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	if err != nil {
 		return r.notStarted(lock, exitFailed, err)
 	}
-	process, err := s.Start(supervise.Command{Path: path, Args: r.argv, Env: env, TTL: effectiveTTL(lock), Left: lock.Remaining})
+	process, err := s.Start(supervise.Command{Path: path, Args: r.argv, Env: env, TTL: effectiveTTL(lock), Left: lock.Remaining, Linger: linger})
 	if err != nil {
 		return r.notStarted(lock, startExitCode(err), err)
 	}
@@ -79,7 +81,13 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	process.Renewed() // the lease may have been renewed during Start
 	result, err := r.superviseCommand(lock, process)
 	if err != nil {
-		return r.notStarted(lock, startExitCode(err), err)
+		return r.notStarted(lock, startExitCode(err), explainStart(path, errors.Unwrap(err)))
+	}
+	if result.Leftovers != "" {
+		notify("killed processes that the command left running: %s; make the command wait for them", printable(result.Leftovers))
+	}
+	if hint := scriptHint(path, result.Code); hint != "" {
+		notify("%s: %s", printable(path), hint)
 	}
 	err = r.finish(lock, result, granted)
 	if recall, _ := lock.Recall(); r.replace > 0 && recall.ToLeaseID != 0 {
@@ -324,32 +332,6 @@ func lockNoun(lock *client.Lock) string {
 		return "the locks " + quoteNames(names)
 	}
 	return fmt.Sprintf("lock %q", lock.Name())
-}
-
-// Exit codes for a command that cannot be run, following the shell convention.
-const (
-	exitCannotRun = 126
-	exitNoCommand = 127
-)
-
-// startExitCode returns a shell's exit code for a command that cannot be started.
-func startExitCode(err error) int {
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, exec.ErrNotFound) {
-		return exitNoCommand
-	}
-	return exitCannotRun
-}
-
-// findProgram resolves the program's path, so that a typo fails before waiting for the lock.
-func findProgram(name string) (string, error) {
-	path, err := exec.LookPath(name)
-	if err == nil {
-		return path, nil
-	}
-	for errors.Unwrap(err) != nil { // the wrappers repeat the name
-		err = errors.Unwrap(err)
-	}
-	return "", &exitError{code: startExitCode(err), err: &supervise.StartError{Path: name, Err: err}}
 }
 
 // commandEnv returns the command's environment. It fails if --slots cannot name the hold's slots.

@@ -41,6 +41,10 @@ func (g *guard) terminate() {
 
 func (*guard) commandContinued() {}
 
+func (g *guard) hasDescendants() bool { return syscall.Kill(-g.group, 0) == nil }
+
+func (g *guard) descendants() []process { return groupMembers(g.group) }
+
 func (g *guard) sweep() (done bool, left []string, slow string, pause time.Duration) {
 	err := syscall.Kill(-g.group, syscall.SIGKILL)
 	if err == syscall.ESRCH && !g.exited { // the command has joined another group

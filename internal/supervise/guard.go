@@ -20,13 +20,14 @@ import (
 // guard is the state of the guard process. Only one goroutine uses it.
 //
 // The guard and the supervisor exchange lines over two pipes. The supervisor sends "deadline NS"
-// (see bootNow), "begin 0", "signal N" and "kill 0". The guard sends "stopped SIGNAL",
-// "slow PROCESS", "left PROCESS" and finally "exit CODE SIGNAL ASKED KILLED". The command's
-// process sends "born PID" once it has joined its group, and then waits for "begin". It sends
-// "error ERRNO" if the command cannot run.
+// (see bootNow), "begin LINGER", "signal N" and "kill 0". The guard sends "stopped SIGNAL",
+// "leftovers QUOTED", "slow PROCESS", "left PROCESS" and finally "exit CODE SIGNAL ASKED KILLED".
+// The command's process sends "born PID" once it has joined its group, and then waits for "begin".
+// It sends "error ERRNO" if the command cannot run.
 type guard struct {
 	ttl            time.Duration
 	deadline       time.Duration // see bootNow
+	linger         time.Duration // see Command.Linger
 	from           pipe
 	partial        []byte // an incomplete line from the supervisor
 	supervisorGone bool   // the supervisor is gone
@@ -37,8 +38,9 @@ type guard struct {
 	begin     int // a socket: writing starts the command, and EOF shows that it has started
 	status    syscall.WaitStatus
 	exited    bool
-	childless bool // the guard has no children left
-	sentTerm  bool // the guard has sent SIGTERM
+	exitedAt  time.Duration // see bootNow
+	childless bool          // the guard has no children left
+	sentTerm  bool          // the guard has sent SIGTERM
 	killed    bool
 	sweeper   *sweeper // non-nil once all descendants must be killed
 }
@@ -124,11 +126,24 @@ func beginMain(args []string) int {
 	}
 	path, argv := args[3], args[4:]
 	err := syscall.Exec(path, argv, os.Environ())
-	if err == syscall.ENOEXEC { // like execvp(3), run a script without a #! line in the shell
+	if err == syscall.ENOEXEC && !isBinary(path) { // like execvp(3), run a script without a #! line in the shell
 		err = syscall.Exec("/bin/sh", append([]string{"/bin/sh", path}, argv[1:]...), os.Environ())
 	}
 	unix.Write(out, fmt.Appendf(nil, "error %d\n", errno(err)))
 	return 1
+}
+
+// isBinary reports whether a file has a NUL byte in its first line, so that it cannot be a script.
+func isBinary(path string) bool {
+	file, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	head := make([]byte, 256)
+	n, _ := file.Read(head)
+	line, _, _ := strings.Cut(string(head[:n]), "\n")
+	return strings.Contains(line, "\x00")
 }
 
 func errno(err error) int {
@@ -197,7 +212,9 @@ func (g *guard) watch(exits <-chan os.Signal) {
 	for readable := g.from.ready(); ; {
 		// Poll the clock frequently, because timers do not count time in system suspend.
 		next := min(untilKill(g.remaining(), g.ttl), 250*time.Millisecond)
-		if !g.sentTerm {
+		if g.exited {
+			next = min(next, leftoverPoll)
+		} else if !g.sentTerm {
 			next = min(next, untilTerm(g.remaining(), g.ttl))
 		}
 		if g.sweeper != nil {
@@ -235,7 +252,7 @@ func (g *guard) watch(exits <-chan os.Signal) {
 		switch {
 		case g.sweeper != nil:
 		case g.exited:
-			g.sweeper = &sweeper{} // no descendant may outlive the lease
+			g.checkLeftovers(left)
 		case untilKill(left, g.ttl) <= 0:
 			g.kill()
 		case untilTerm(left, g.ttl) <= 0 && !g.sentTerm:
@@ -245,16 +262,50 @@ func (g *guard) watch(exits <-chan os.Signal) {
 	}
 }
 
+// leftoverPoll is how often the guard checks for leftovers. In the portable mode they are not its
+// children, so no signal reports their exit.
+const leftoverPoll = 10 * time.Millisecond
+
+// checkLeftovers starts the sweep once the descendants of a command that has exited are gone or
+// out of time. The sweep starts early enough that the lock can still be released.
+func (g *guard) checkLeftovers(left time.Duration) {
+	hasTime := bootNow()-g.exitedAt < g.linger && left > g.ttl/8
+	if hasTime && g.hasDescendants() {
+		return
+	}
+	if names := g.describeDescendants(); names != "" {
+		g.send("leftovers %q\n", names)
+	}
+	g.sweeper = &sweeper{}
+}
+
+// describeDescendants names the first few living descendants. It returns "" if there are none.
+func (g *guard) describeDescendants() string {
+	if !g.hasDescendants() {
+		return ""
+	}
+	const maxNamed = 10
+	all := g.descendants()
+	var names []string
+	for _, p := range all[:min(len(all), maxNamed)] {
+		names = append(names, fmt.Sprintf("%d (%s)", p.pid, p.name))
+	}
+	if len(all) > maxNamed {
+		names = append(names, fmt.Sprintf("and %d more", len(all)-maxNamed))
+	}
+	return strings.Join(names, ", ")
+}
+
 func (g *guard) reap() {
 	var ended []childStatus
 	ended, g.childless = reap()
 	for _, e := range ended {
 		switch {
-		case e.pid != g.pid:
+		case e.pid != g.pid || g.exited: // a leftover may reuse the PID
 		case e.stopSignal() != 0:
 			g.send("stopped %d\n", e.stopSignal())
 		case e.exited():
-			g.status, g.exited = e.status, true
+			g.status, g.exited, g.exitedAt = e.status, true, bootNow()
 		default:
 			g.commandContinued()
 		}
@@ -276,6 +327,7 @@ func (g *guard) execute(line string) {
 	case "deadline":
 		g.deadline = max(g.deadline, time.Duration(n))
 	case "begin":
+		g.linger = time.Duration(n)
 		if untilKill(g.remaining(), g.ttl) > 0 {
 			unix.Write(g.begin, []byte{1})
 		}

@@ -51,3 +51,15 @@ func TestPausedGuardHonorsPendingRenewals(t *testing.T) {
 		t.Errorf("the guard sent %q, want %q", got, want)
 	}
 }
+
+// TestLeftoversDieBeforeTheDeadline checks that leftovers are killed while the lock can still be
+// released, however much of their time is left.
+func TestLeftoversDieBeforeTheDeadline(t *testing.T) {
+	for left, wantSweep := range map[time.Duration]bool{time.Hour / 7: false, time.Hour / 9: true} {
+		g := &guard{ttl: time.Hour, linger: time.Hour, exited: true, exitedAt: bootNow()}
+		g.checkLeftovers(left)
+		if sweeps := g.sweeper != nil; sweeps != wantSweep {
+			t.Errorf("%v left: sweeping = %t, want %t", left, sweeps, wantSweep)
+		}
+	}
+}

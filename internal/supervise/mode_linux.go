@@ -181,6 +181,10 @@ func (g *guard) commandContinued() {
 	}
 }
 
+func (g *guard) hasDescendants() bool { return !g.childless }
+
+func (*guard) descendants() []process { return descendants() }
+
 func (g *guard) sweep() (done bool, left []string, slow string, pause time.Duration) {
 	return g.sweeper.pass(g.childless, g.remaining() <= 0)
 }

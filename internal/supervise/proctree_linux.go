@@ -10,43 +10,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
-
-// process holds the relevant fields of /proc/PID/stat.
-type process struct {
-	pid, parent     int
-	group, session  int
-	name            string
-	zombie, stopped bool // zombie means that all threads have exited
-}
-
-// readProcess reads a process from /proc. ok is false if the process does not exist or is hidden
-// from this user.
-func readProcess(pid int) (p process, ok bool) {
-	p = process{pid: pid, name: "hidden from this user"}
-	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	from, to := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
-	if err != nil || from < 0 || to < from {
-		return p, false
-	}
-	fields := strings.Fields(string(text[to+1:]))
-	if len(fields) < 18 {
-		return p, false
-	}
-	p.name = string(text[from+1 : to])
-	p.parent, _ = strconv.Atoi(fields[1])
-	p.group, _ = strconv.Atoi(fields[2])
-	p.session, _ = strconv.Atoi(fields[3])
-	state := fields[0] // state of the main thread
-	threads, _ := strconv.Atoi(fields[17])
-	p.zombie, p.stopped = state == "X" || state == "Z" && threads < 2, state == "T"
-	return p, true
-}
 
 // children returns the PIDs of a process's children.
 func children(pid int) []int {
@@ -69,12 +37,9 @@ func children(pid int) []int {
 // childrenByScan is the fallback for kernels without CONFIG_PROC_CHILDREN.
 func childrenByScan(pid int) []int {
 	var found []int
-	names, _ := os.ReadDir("/proc")
-	for _, name := range names {
-		if child, err := strconv.Atoi(name.Name()); err == nil {
-			if p, ok := readProcess(child); ok && p.parent == pid {
-				found = append(found, child)
-			}
+	for _, p := range allProcesses() {
+		if p.parent == pid {
+			found = append(found, p.pid)
 		}
 	}
 	return found

@@ -58,6 +58,9 @@ type Command struct {
 	TTL  time.Duration // TTL of the lease
 	// Left returns how much longer the lease may be considered alive.
 	Left func() time.Duration
+	// Linger is how long descendants may keep running after the command has exited. They are killed
+	// sooner if only an eighth of the TTL is left.
+	Linger time.Duration
 }
 
 // Event reports something that happened while the command was running.
@@ -76,6 +79,7 @@ type Result struct {
 	Asked     bool           // the guard sent SIGTERM because the lease was about to expire
 	Killed    bool           // the guard sent SIGKILL because the lease was lost or nearly lost
 	GuardDied bool           // the guard was killed, which also killed the command
+	Leftovers string         // names the descendants that were killed because they outlasted Command.Linger
 	Left      []string       // descendants that could not be killed
 }
 

@@ -84,7 +84,9 @@ func TestNothingOutlivesTheCommand(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s, p, family := startProcessTree(t)
 			x.end(s, p)
-			if got, err := p.Wait(); err != nil || !reflect.DeepEqual(got, x.want) {
+			got, err := p.Wait()
+			got.Leftovers = "" // see TestRunWithLeftovers
+			if err != nil || !reflect.DeepEqual(got, x.want) {
 				t.Errorf("%+v (%v), want %+v", got, err, x.want)
 			}
 			for i, pid := range family {

@@ -184,11 +184,13 @@ func (p *Process) listen() {
 			p.pid, _ = strconv.Atoi(rest)
 			p.commandBorn()
 			p.Renewed()
-			p.send("begin %d\n", 0)
+			p.send("begin %d\n", int64(p.command.Linger))
 			close(p.begun)
 		case "stopped":
 			n, _ := strconv.Atoi(rest)
 			p.commandStopped(syscall.Signal(n))
+		case "leftovers":
+			p.result.Leftovers, _ = strconv.Unquote(rest)
 		case "slow":
 			p.emit(Event{Slow: rest})
 		case "left":

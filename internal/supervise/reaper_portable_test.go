@@ -1,0 +1,7 @@
+//go:build linux && portable
+
+package supervise
+
+import "github.com/distlock/distlock/internal/test/proctest"
+
+func init() { proctest.ReapOrphans() }
