@@ -83,27 +83,35 @@ func hasLongOperation(data []byte) bool {
 }
 
 // checkNames rejects the creation of a lock whose name contains a control character, because
-// such names make listings ambiguous. Locks created by older versions may have them, so retries
-// of queued or granted requests are allowed, and all other operations accept any name.
+// such names make listings ambiguous. Locks created by older versions may have them, and work as
+// long as they exist. All other operations accept any name.
 func (c *caller) checkNames(op lease.Operation) error {
 	switch op := op.(type) {
 	case *lease.AcquireRequest:
 		for _, name := range op.Names {
-			if err := checkName(name); err != nil {
-				return c.unlessRepeated(op, err)
+			if err := c.checkName(name); err != nil {
+				return err
 			}
 		}
 	case *lease.DeclareRequest:
-		return checkName(op.Name)
+		return c.checkName(op.Name)
 	}
 	return nil
 }
 
-func checkName(name string) error {
+func (c *caller) checkName(name string) error {
 	i := strings.IndexFunc(name, unicode.IsControl)
 	if i < 0 {
 		return nil
 	}
-	c, _ := utf8.DecodeRuneInString(name[i:])
-	return &lease.InvalidError{Field: "name", Msg: fmt.Sprintf("must not contain control characters: remove %U at byte %d", c, i)}
+	if s := c.gate.m.Status(); !s.Leader { // a follower may not know the lock yet
+		return &lease.NotLeaderError{Hint: s.Hint}
+	}
+	k, _, err := c.gate.m.StaleLock(name)
+	exists := k.Declared || k.HolderCount > 0 || k.WaiterCount > 0 || len(k.Delays) > 0
+	if err != nil || exists {
+		return err
+	}
+	control, _ := utf8.DecodeRuneInString(name[i:])
+	return &lease.InvalidError{Field: "name", Msg: fmt.Sprintf("must not contain control characters: remove %U at byte %d", control, i)}
 }

@@ -100,3 +100,42 @@ func TestControlCharactersInNames(t *testing.T) {
 		}
 	})
 }
+
+// TestExistingNamesCanBeAcquired checks that both protocols acquire a lock whose name has a control
+// character for as long as the lock exists.
+func TestExistingNamesCanBeAcquired(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t).awaitNewestLevel()
+		const declared, held, delayed = "jobs\tnightly", "held\n", "delayed\x7f"
+		for _, op := range []lease.Operation{
+			&lease.DeclareRequest{Name: declared},
+			&lease.AcquireRequest{Names: []string{held}, TTL: time.Minute},
+			&lease.AcquireRequest{Names: []string{delayed}, TTL: time.Minute, LockDelay: time.Minute},
+			&lease.ForceReleaseRequest{Name: delayed},
+		} {
+			if _, err := r.manager.Do(soon(t), op); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := r.original().CreateLock(soon(t), &original.Lock{Key: declared}); status.Code(err) != codes.AlreadyExists {
+			t.Errorf("CreateLock = %v, want AlreadyExists", err)
+		}
+		lock, err := r.original().AcquireLock(soon(t), &original.AcquireLockRequest{Key: declared})
+		if err != nil || !lock.GetAcquired() {
+			t.Fatalf("AcquireLock = %v, %v, want it acquired", lock, err)
+		}
+		if _, err := r.original().ReleaseLock(soon(t), lock); err != nil {
+			t.Fatal(err)
+		}
+		for name, want := range map[string]codes.Code{declared: codes.OK, held: codes.Aborted, delayed: codes.Aborted} {
+			_, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{name}, Ttl: span(time.Minute)})
+			if status.Code(err) != want {
+				t.Errorf("Acquire(%q) = %v, want %v", name, err, want)
+			}
+		}
+		_, err = r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{declared, "new\t"}, Ttl: span(time.Minute)})
+		if status.Code(err) != codes.InvalidArgument {
+			t.Errorf("Acquire with a new name = %v, want InvalidArgument", err)
+		}
+	})
+}

@@ -64,7 +64,7 @@ export function text(field: string, value: unknown, maxBytes = 512): string {
 
 export function name(value: unknown): string {
   const valid = text("name", value);
-  if (valid === "" || /\p{Control}/u.test(valid)) throw invalid("name", `must not be empty or contain control characters; ${got(value)}`);
+  if (valid === "") throw invalid("name", `must not be empty; ${got(value)}`);
   return valid;
 }
 

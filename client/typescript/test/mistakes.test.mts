@@ -22,7 +22,6 @@ test("an invalid argument is rejected by name, before any request", async (t) =>
     ["tokenFile", () => new Distlock("http://locks.invalid", { tokenFile: "ci.token" })],
     ["tokenFile", () => new Distlock(url, { tokenFile: "dlk_secret" })],
     ["name", () => client.acquire("")],
-    ["name", () => client.acquire("a\n")],
     ["name", () => client.acquire("\ud800")],
     ["name", () => client.acquire("é".repeat(257))],
     ["names", () => client.acquire(["a", "a"])],
@@ -66,4 +65,10 @@ test("a call that could hit the next holder is not repeated", async (t) => {
   const port = await listen(t, http.createServer((request) => (requests++, request.socket.destroy())));
   await assert.rejects(connect(t, `http://127.0.0.1:${port}`).forceRelease("a"), { reason: "OUTCOME_UNKNOWN" });
   assert.equal(requests, 1);
+});
+
+test("the server judges control characters, because existing locks may have them", async (t) => {
+  const client = connect(t, url);
+  assert.equal((await client.get("jobs\tnightly")).holderCount, 0);
+  await assert.rejects(client.acquire("jobs\tnightly"), { name: "InvalidError", message: /remove U\+0009/ });
 });
