@@ -217,8 +217,9 @@ func (a *acquisition) configureWait(ctx context.Context) (total, perAttempt time
 //
 //   - The implicit lease expired before the caller got the lock, for example because the
 //     process was stopped for longer than the TTL.
-//   - The lock is shared under a different limit, so the server will not queue the request.
-//     If the caller is willing to wait, acquire retries once those holders may have left.
+//   - The lock is shared under a different limit or slot list, so the server will not queue
+//     the request. If the caller is willing to wait, acquire retries once those holders may
+//     have left.
 func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*Lock, error) {
 	o, lease := a.o, a.lease // copy the options, because run may shorten the wait
 	if o.replace != nil && o.leaseID != 0 {
@@ -241,7 +242,8 @@ func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*
 		case disagrees && last:
 			return nil, &Error{Reason: "WAIT_TIMEOUT", Code: codes.DeadlineExceeded, Name: e.Name, Message: fmt.Sprintf("not acquired within %v: %s", o.waited.Round(time.Millisecond), e.Message)}
 		case disagrees:
-			if holder, over = c.waitForHolderChange(ctx, e.Name, holder, o.wait); ctx.Err() != nil {
+			holder, over = c.waitForHolderChange(ctx, e, holder, o.wait)
+			if ctx.Err() != nil {
 				return nil, &notAcquiredError{err, ctx.Err()}
 			}
 		case last, lease != nil, o.leaseID != 0, !lost && !errors.Is(err, ErrLeaseGone):
@@ -262,17 +264,24 @@ func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*
 	}
 }
 
-// waitForHolderChange waits until the lock's first holder differs from seen, and returns
+// slotListRetry limits the wait after a different slot list. The first holder may have no
+// list, so the conflict can end while it stays.
+const slotListRetry = 3 * time.Second
+
+// waitForHolderChange waits until the refused lock's first holder differs from seen, and returns
 // the new holder's token. timedOut reports that within, if it is set, passed first.
-func (c *Client) waitForHolderChange(ctx context.Context, name string, seen fence.Token, within *time.Duration) (holder fence.Token, timedOut bool) {
+func (c *Client) waitForHolderChange(ctx context.Context, refusal *Error, seen fence.Token, within *time.Duration) (holder fence.Token, timedOut bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	if refusal.Field == "metadata" {
+		defer time.AfterFunc(slotListRetry, cancel).Stop()
+	}
 	defer context.AfterFunc(c.accepting, cancel)()
 	if within != nil {
 		timer := time.AfterFunc(*within, cancel)
 		defer func() { timedOut = !timer.Stop() }()
 	}
-	for h, err := range c.Observe(ctx, name) {
+	for h, err := range c.Observe(ctx, refusal.Name) {
 		if err != nil { // the client may not be allowed to read the lock
 			sleep(ctx, time.Second)
 			break

@@ -69,6 +69,7 @@ func Shared() HoldOption { return func(o *acquireOptions) { o.shared = true } }
 // makes the lock a semaphore. All requests for the lock must use the same limit. If the
 // lock is in use with a different limit, a blocking call waits outside the lock's queue
 // until those requests are gone. Each holder gets its own numbers; see Lock.Slots.
+// Requests whose "distlock.slots" metadata entries differ are treated like different limits.
 func Limit(n uint32) HoldOption {
 	return func(o *acquireOptions) { o.shared, o.limit = true, n }
 }

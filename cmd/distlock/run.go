@@ -154,7 +154,11 @@ func (o *runOptions) applySlots(cmd *cobra.Command) (err error) {
 	case flags.Changed("replace"):
 		return usage("--replace cannot be combined with --slots: it takes the lock from all holders")
 	}
+	if mistake := likelySlotMistake(o.slotNames); mistake != "" && !cmd.Flags().Changed("limit") {
+		notify("warning: %s, or add --limit %d if the list is right", mistake, n)
+	}
 	o.request.limit = uint32(n)
+	o.request.metadata = append(o.request.metadata, slotListKey+"="+slotList(o.slotNames))
 	return nil
 }
 

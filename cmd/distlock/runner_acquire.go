@@ -140,6 +140,9 @@ func (r *runner) describeBlocker(ctx context.Context, c *client.Client, onlyReca
 		if r.request.isShared() && len(k.Holders) > 0 && k.Holders[0].Shared && k.Limit != r.request.limit { // this request is not queued
 			return fmt.Sprintf("the holders of lock %q, which share it with limit %s instead of %s", name, limitName(k.Limit), limitName(r.request.limit)), nil
 		}
+		if other := otherSlotList(k.Holders, r.slotNames); other != "" { // nor is this one
+			return fmt.Sprintf("the holders of lock %q, which share it with the slots %q instead of %q", name, other, slotList(r.slotNames)), nil
+		}
 		// If the lock has no waiters, this run is not waiting either. It may already be the holder,
 		// if the response was lost.
 		if k.WaiterCount == 0 || len(k.Holders) == 0 && k.DelayRemaining == 0 && !k.Grace && k.WaiterCount < 2 {

@@ -58,6 +58,9 @@ func (m *Machine) acquire(c *Acquire) Result {
 		if k != nil && c.Mode == Shared && k.shared > 0 && k.limit != c.Limit {
 			return m.refuseAcquire(c, l, Refusal{Reason: ReasonLimitDisagrees, Name: name, Limit: k.limit, Asked: c.Limit})
 		}
+		if m.slotListDisagrees(c, name) {
+			return m.refuseAcquire(c, l, Refusal{Reason: ReasonLimitDisagrees, Name: name, Limit: c.Limit, Asked: c.Limit, Field: "metadata"})
+		}
 		free = free && m.isFreeFor(c, name, k)
 	}
 	if free && m.minted >= maxTokens {

@@ -28,8 +28,9 @@ const (
 	levelGrace      Level = 8  // Grace; the longest TTL is recorded
 	levelFairMemory Level = 9  // a busy principal does not evict other principals' tombstones
 	LevelHoldLimits Level = 10 // Acquire.AtMost, ExpireHold; slots
+	levelSlotLists  Level = 11 // SlotListKey
 
-	NewestLevel Level = 10
+	NewestLevel Level = 11
 )
 
 // Level returns the machine's level.
@@ -401,3 +402,7 @@ func (l Level) decodeHoldMark(d *decoder, n *note) {
 		n.left = Duration(d.int())
 	}
 }
+
+// Level 11. Below it SlotListKey is ordinary metadata.
+
+func (l Level) comparesSlotLists() bool { return l >= levelSlotLists }

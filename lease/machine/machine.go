@@ -42,6 +42,8 @@ type Machine struct {
 	terms     handleCache[leaseTerms]
 	parties   handleCache[parties]
 
+	slotLists *btree.BTreeG[indexEntry] // acquisitions with a slot list, by lock and position; not part of a View
+
 	// Backing arrays for events and results, to save allocations.
 	lockArray []HeldLock
 	holdArray []Hold
@@ -281,7 +283,7 @@ func (l *lock) mode() Mode {
 }
 
 // indexEntry is an acquisition's entry in the holders table, where n is its token, or in the
-// queues or actors table, where n is its position.
+// queues, actors or slotLists table, where n is its position.
 type indexEntry struct {
 	key string
 	n   uint64
@@ -377,11 +379,12 @@ func NewAt(base uint64, level Level) *Machine {
 			memory:  newMemory(),
 			grace:   grace{freed: &btree.Map[string, struct{}]{}},
 		},
-		tokens:   make(map[fence.Token]*acquisition),
-		implicit: make(tokenSet),
-		requests: make(map[RequestID]LeaseID),
-		usage:    make(map[string]*usage),
-		by:       &noCaller,
+		tokens:    make(map[fence.Token]*acquisition),
+		implicit:  make(tokenSet),
+		requests:  make(map[RequestID]LeaseID),
+		usage:     make(map[string]*usage),
+		slotLists: table(lessIndexEntry),
+		by:        &noCaller,
 	}
 }
 
@@ -561,6 +564,7 @@ func (m *state) acquisition(id LeaseID, req RequestID) *acquisition {
 // insert adds an acquisition to the tables, by lease and request and by actor. An implicit
 // lease embeds its acquisition, so in that case it stores the lease.
 func (m *Machine) insert(l *lease, a *acquisition) {
+	m.indexSlotList(a)
 	if a.actor != "" {
 		m.actors.Set(indexEntry{actorKey(l.principal(), a.actor), a.position, a})
 	}
@@ -573,6 +577,7 @@ func (m *Machine) insert(l *lease, a *acquisition) {
 
 // remove is the reverse of insert. The caller must also drop an implicit lease.
 func (m *Machine) remove(l *lease, a *acquisition) {
+	m.unindexSlotList(a)
 	if a.actor != "" {
 		m.actors.Delete(indexEntry{key: actorKey(l.principal(), a.actor), n: a.position})
 	}

@@ -574,6 +574,9 @@ func (o *oracle) acquire(c *Acquire, nextLease LeaseID) expectation {
 				return no(ReasonLimitDisagrees)
 			}
 		}
+		if o.level >= 11 && o.slotListDiffers(c, name) {
+			return no(ReasonLimitDisagrees)
+		}
 	}
 	blocked := o.blocked(c, nil)
 	if blocked && !c.Wait {
@@ -996,6 +999,13 @@ func (a *oAcq) slotsOn(name string) []Slot {
 		return a.slots[i]
 	}
 	return nil
+}
+
+// slotListDiffers compares c with the oldest request for the lock that has a slot list.
+func (o *oracle) slotListDiffers(c *Acquire, name string) bool {
+	hasList := func(c *Acquire) bool { return c.Limit > 0 && len(c.Metadata) > 0 && c.Metadata[0].Key == SlotListKey }
+	i := slices.IndexFunc(o.acqs, func(a *oAcq) bool { return hasList(a.c) && slices.Contains(a.c.Names, name) })
+	return hasList(c) && i >= 0 && o.acqs[i].c.Metadata[0] != c.Metadata[0]
 }
 
 // options returns what every grant and retry must report for a hold.
@@ -1470,6 +1480,7 @@ func drawSemaphore(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token
 	c := &Acquire{Request: RequestID(10 + m.revision), Names: names, Mode: Shared, Limit: 4, Wait: true, TTL: 5}
 	c.Permits = rapid.SampledFrom([]uint32{0, 2, 3}).Draw(t, "permits")
 	c.LockDelay = rapid.SampledFrom([]Duration{0, 0, 7}).Draw(t, "delay")
+	c.Metadata = rapid.SampledFrom([][]Meta{nil, {{SlotListKey, "a,b,c,d"}}, {{SlotListKey, "b,c,d,e"}}}).Draw(t, "slot list")
 	if m.level >= 10 {
 		c.AtMost = rapid.SampledFrom([]Duration{0, 9}).Draw(t, "at most")
 	}
@@ -1481,10 +1492,10 @@ func drawSemaphore(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token
 // the same bytes. An exploration run tries more sequences.
 func TestOracle(t *testing.T) {
 	explore.Check(t, 2, func(t *rapid.T) {
-		level := rapid.SampledFrom([]Level{1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 9, 10, 10, 10}).Draw(t, "level")
+		level := rapid.SampledFrom([]Level{1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 9, 10, 10, 11, 11}).Draw(t, "level")
 		next := drawWithCaller
 		if rapid.IntRange(0, 3).Draw(t, "semaphores") == 3 {
-			level, next = max(level, 9+level%2), drawSemaphore
+			level, next = max(level, 9+level%3), drawSemaphore
 		}
 		rises := level >= 4 && level < NewestLevel && rapid.Bool().Draw(t, "rises") // raise the level midway
 		m, twin, o := NewAt(0, level), NewAt(0, level), newOracle(level)

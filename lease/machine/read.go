@@ -339,6 +339,9 @@ func (r *Refusal) Error() string {
 		}
 		return fmt.Sprintf("lock %q is not free: %s", r.Name, describeObstacles(r.Explain))
 	case ReasonLimitDisagrees:
+		if r.Field != "" {
+			return fmt.Sprintf("lock %q is shared with a different slot list; use the same names in the same order, or wait until its holders have finished", r.Name)
+		}
 		return fmt.Sprintf("lock %q is shared with limit %s, but the request has limit %s", r.Name, formatLimit(r.Limit), formatLimit(r.Asked))
 	case ReasonDeadlock:
 		if r.Name == "" {

@@ -80,7 +80,7 @@ const (
 	ReasonRequestNotFound   Reason = "REQUEST_NOT_FOUND"  // never arrived, or forgotten
 	ReasonRequestMismatch   Reason = "REQUEST_MISMATCH"   // the ID was used for a different request
 	ReasonLockHeld          Reason = "LOCK_HELD"          // not free, and the caller would not wait; Refusal.Explain
-	ReasonLimitDisagrees    Reason = "LIMIT_DISAGREES"    // Refusal.Limit is the lock's, Refusal.Asked the request's
+	ReasonLimitDisagrees    Reason = "LIMIT_DISAGREES"    // Refusal.Limit is the lock's, Refusal.Asked the request's; with Refusal.Field, see SlotListKey
 	ReasonDeadlock          Reason = "DEADLOCK"           // Refusal.Circle
 	ReasonDeadlockUnknown   Reason = "DEADLOCK_UNKNOWN"   // the wait-for graph is too large to search
 	ReasonNotHeld           Reason = "NOT_HELD"           // Refusal.Ended says why when remembered

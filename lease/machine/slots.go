@@ -106,3 +106,52 @@ func (m *Machine) restoreSlots() error {
 	}
 	return nil
 }
+
+// SlotListKey is the metadata key under which a request with a limit says what the slots stand for.
+// Like the limit, the value must be the same for all holders and waiters that have one. It is
+// metadata so that builds without this rule store it too.
+const SlotListKey = "distlock.slots"
+
+// slotList returns the slot list of a request, or "" if it has none.
+func slotList(limit uint32, metadata []Meta) string {
+	if limit == 0 {
+		return ""
+	}
+	for _, entry := range metadata {
+		if entry.Key == SlotListKey {
+			return entry.Value
+		}
+	}
+	return ""
+}
+
+// slotListDisagrees reports whether c has a different slot list than the oldest holder or waiter
+// of the lock that has one.
+func (m *Machine) slotListDisagrees(c *Acquire, name string) bool {
+	list := slotList(c.Limit, c.Metadata)
+	if list == "" || !m.level.comparesSlotLists() {
+		return false
+	}
+	oldest := firstFrom(m.slotLists, name, 0)
+	return oldest != nil && slotList(oldest.limit, oldest.metadata) != list
+}
+
+// indexSlotList adds an acquisition that has a slot list to the slotLists table.
+func (m *Machine) indexSlotList(a *acquisition) {
+	if slotList(a.limit, a.metadata) == "" {
+		return
+	}
+	for _, name := range a.names() {
+		m.slotLists.Set(indexEntry{name, a.position, a})
+	}
+}
+
+// unindexSlotList is the reverse of indexSlotList.
+func (m *Machine) unindexSlotList(a *acquisition) {
+	if slotList(a.limit, a.metadata) == "" {
+		return
+	}
+	for _, name := range a.names() {
+		m.slotLists.Delete(indexEntry{key: name, n: a.position})
+	}
+}

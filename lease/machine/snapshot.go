@@ -15,7 +15,7 @@ const chunkSize = 64 << 10
 
 // A snapshot is a header (version and counters) followed by the tables. Each table is a record
 // count followed by length-prefixed records. Derived tables (holders, queues, actors, requests,
-// used slots and the tombstone indexes) are rebuilt instead of written.
+// used slots, slot lists and the tombstone indexes) are rebuilt instead of written.
 
 // Snapshot writes the state in a versioned encoding. Each chunk is valid only during the call
 // to emit. Equal states produce equal bytes. It fails only if emit does.
@@ -117,6 +117,7 @@ func (m *Machine) readLocks(r *reader) {
 		if !l.implicit() {
 			m.acqs.Set(entry)
 		}
+		m.indexSlotList(a)
 		if a.actor != "" {
 			m.actors.Set(indexEntry{actorKey(l.principal(), a.actor), a.position, a})
 		}
