@@ -22,7 +22,7 @@ import grpc
 import pytest
 
 import distlock
-from distlock import clock as clock_module, core, renewer, thread
+from distlock import clock as clock_module, core, release, renewer, thread, watch
 from distlock.errors import TransientError
 from distlock.proto import v1_pb2 as pb
 from distlock.testing import serve
@@ -209,8 +209,8 @@ def test_on_recall_is_called(distlock_server: str) -> None:
             for why in "deploy", "hurry":
                 client.recall("told", within=60, why=why)
                 assert recalls.get(timeout=60).why == why
-            renewed = lock._lease.sent
-            while lock._lease.sent == renewed:
+            renewed = lock._state.lease.sent
+            while lock._state.lease.sent == renewed:
                 time.sleep(0.01)
             assert recalls.empty()
 
@@ -422,15 +422,15 @@ def test_close_completes_interrupted_releases(interrupted: str, distlock_server:
         raise KeyboardInterrupt
 
     with distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:
-        lock, deliver = client.lock("interrupted").acquire(), client._core._deliver
+        lock, deliver = client.lock("interrupted").acquire(), client._core.cleanup.deliver
 
         async def deliver_late(*what: Any) -> None:
             await asyncio.sleep(0.1)
             await deliver(*what)
 
-        monkeypatch.setattr(client._core, "_deliver", deliver_late)
+        monkeypatch.setattr(client._core.cleanup, "deliver", deliver_late)
         if interrupted == "release":
-            monkeypatch.setattr(core, "call_fast", interrupt)
+            monkeypatch.setattr(release, "call_fast", interrupt)
             with pytest.raises(KeyboardInterrupt):
                 lock.release()
         else:
@@ -586,14 +586,14 @@ def test_last_token_is_used_while_file_is_missing(tmp_path: Path) -> None:
 def test_watch_survives_token_rotation(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """A server closes a watch when its token is no longer valid."""
     with distlock.Client(distlock_server) as client:
-        listen, revision = client._core._listen, next_revision(client)
+        listen, revision = watch._listen, next_revision(client)
 
         async def refuse(*_: Any) -> AsyncIterator[Any]:
-            monkeypatch.setattr(client._core, "_listen", listen)
+            monkeypatch.setattr(watch, "_listen", listen)
             raise distlock.UnauthenticatedError("the server does not know this token")
             yield
 
-        monkeypatch.setattr(client._core, "_listen", refuse)
+        monkeypatch.setattr(watch, "_listen", refuse)
         client.lock("watched-on").acquire().release()
         assert next(iter(client.watch("watched-on", revision))).name == "watched-on"
 
@@ -667,8 +667,8 @@ def test_a_leader_is_replaced(distlock_server: str) -> None:
                 time.sleep(0.01)
             shown = old.get("throne").holders[0]
             assert (shown.handed_over_by, dict(shown.metadata)) == (first.token, {"job": "7", "value": "here"})
-            renewed = second._lease.sent
-            while second._lease.sent == renewed:
+            renewed = second._state.lease.sent
+            while second._state.lease.sent == renewed:
                 time.sleep(0.01)
             assert not second.recall
         finally:
@@ -711,7 +711,7 @@ def test_deposed_leader_campaigns_again_after_an_exception(distlock_server: str)
     def lead(lock: distlock.Hold) -> int:
         turns.append(lock.token)
         if len(turns) == 1:
-            run(lock._core.force_release("deposed", 0, "ops"))
+            run(lock._state.core.force_release("deposed", 0, "ops"))
             while not lock.lost:
                 time.sleep(0.01)
             raise distlock.StaleError("a newer holder has written")
@@ -812,7 +812,7 @@ def test_release_during_close_frees_the_lock(distlock_server: str) -> None:
     lock = client.lock("closing", ttl=3600).acquire()
 
     async def both() -> None:
-        await asyncio.gather(client._core.close(), client._core.release(lock))
+        await asyncio.gather(client._core.close(), release.release(lock._state))
 
     run(both())
     with distlock.Client(distlock_server) as other:
@@ -933,7 +933,7 @@ def test_a_value_is_replaced(distlock_server: str) -> None:
 
         lock.set_value("50 %")
         assert shown() == {"job": "7", "value": "50 %"}
-        lock._revision = 0  # as if the response had been lost
+        lock._state.revision = 0  # as if the response had been lost
         lock.set_value("60 %")
         assert shown() == {"job": "7", "value": "60 %"}
         with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -1124,7 +1124,7 @@ def test_call_without_token_is_not_retried(distlock_server: str, operation: str)
 
 
 async def renew_once(lock: distlock.Hold) -> None:
-    await lock._core.renewer.renew(lock._lease)
+    await lock._state.core.renewer.renew(lock._state.lease)
 
 
 def durable(directory: Path, *flags: str) -> Any:
@@ -1154,7 +1154,7 @@ def test_release_does_not_affect_a_new_cluster(tmp_path: Path) -> None:
                 first.release()
             with pytest.raises(distlock.LostError):
                 late.release()
-            while client._core._cleanups:  # background cleanup
+            while client._core.cleanup._retries:  # background cleanup
                 time.sleep(0.01)
             assert [len(client.get(name).holders) for name in ("late", "first")] == [1, 1]
             new = client.lock("new", ttl=3600).acquire()
@@ -1250,12 +1250,12 @@ def test_idle_holder_fails_over(kind: str, how: int, distlock_server: str) -> No
 
     def renew(lock: distlock.Hold, send_signal: Callable[[int], None]) -> None:
         send_signal(how)
-        before = lock._lease.sent
+        before = lock._state.lease.sent
         for _ in range(10):  # on a busy machine the next server may also time out
             run(renew_once(lock))
-            if lock._lease.sent > before:
+            if lock._state.lease.sent > before:
                 return
-        pytest.fail(str(lock._lease.error))
+        pytest.fail(str(lock._state.lease.error))
 
     async def program() -> None:
         async with distlock.AsyncClient(endpoint, distlock_server) as client, client.lock(f"idle {how}", ttl=3600) as lock:

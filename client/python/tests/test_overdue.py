@@ -11,7 +11,7 @@ from test_client import renew_once
 from test_levels import Stub
 
 import distlock
-from distlock import core, leases, renewer, thread
+from distlock import acquisition, attempts, cleanup, core, holds, leases, release, renewer, thread
 from distlock.clock import now
 from distlock.proto import v1_pb2 as pb
 
@@ -82,7 +82,7 @@ class Scene(Stub):
         """Advances the clock and fires the lock's timer."""
 
         async def fire() -> None:
-            self.client._core.renewer.tick(lock._lease)
+            self.client._core.renewer.tick(lock._state.lease)
 
         self.time = at
         thread.run(fire())
@@ -91,7 +91,7 @@ class Scene(Stub):
 @pytest.fixture
 def scene(monkeypatch: pytest.MonkeyPatch) -> Iterator[Scene]:
     scene, start = Scene(), int(now()) + 10_000  # ahead of the real clock, so that no call times out
-    for module in core, leases, renewer:
+    for module in acquisition, attempts, cleanup, core, holds, leases, release, renewer:
         monkeypatch.setattr(module, "now", lambda: start + scene.time)
     # The client renews by itself only to verify a grant, and its timers do not fire.
     monkeypatch.setattr(renewer, "renewal_due", lambda lease: 0 if lease.awaited == lease.renewals else math.inf)

@@ -39,6 +39,31 @@ def test_python_tool_import_paths_exist() -> None:
     assert re.match(r"\d+\.\d+\.\d+", distlock.__version__)
 
 
+def test_released_names_in_core_exist() -> None:
+    """Programs import these names, and pickles refer to them."""
+    from distlock import core
+
+    for name in ("Hold", "LateRenewal", "NearlyOverdue", "Recall", "Replace"):
+        assert pickle.loads(f"cdistlock.core\n{name}\n.".encode()) is getattr(distlock, name)
+    others = """Acquisition Attempts CLOSE_TIMEOUT Core DEFAULT_TTL HANDOVER_GRACE HoldLimit LeaseState MAX_ABANDON MAX_METADATA MAX_RENEW_INTERVAL
+        MAX_REPLACED PAGE REPLACED VALUE Wanted add_replaced local_deadline log_deposed loss_error lost notify replaced seconds"""
+    assert [name for name in [*others.split(), "unknown"] if not hasattr(core, name)] == ["unknown"]
+
+
+def test_private_fields_stay_private() -> None:
+    """A method uses only its own object's private fields, and a function only those of its module's classes."""
+    found = []
+    for file in HERE.glob("src/distlock/*.py"):
+        module = ast.parse(file.read_text())
+        defined = {node.attr for node in ast.walk(module) if isinstance(node, ast.Attribute) and ast.unparse(node.value) == "self"}
+        defined |= {node.id for node in ast.walk(module) if isinstance(node, ast.Name)}  # includes class attributes
+        for definition in module.body:
+            allowed = {"_replace"} if isinstance(definition, ast.ClassDef) else {"_replace", *defined}  # NamedTuple's _replace is public
+            uses = [node for node in ast.walk(definition) if isinstance(node, ast.Attribute) and re.match("_[a-z]", node.attr) and node.attr not in allowed]
+            found += [f"{file.name}:{node.lineno}: {ast.unparse(node)}" for node in uses if ast.unparse(node.value) not in ("self", "cls", "super()")]
+    assert not found
+
+
 def test_each_error_survives_pickling() -> None:
     """A multiprocessing pool hangs if a worker raises an error that cannot be unpickled."""
     modules = [importlib.import_module(found.name) for found in pkgutil.walk_packages(distlock.__path__, "distlock.") if not found.name.endswith("__main__")]

@@ -87,7 +87,7 @@ def test_tls_mismatch_fails_immediately(members: Tuple[Path, Tuple[str, str]], d
             with distlock.Client(at, tls=tls) as client:
                 with pytest.raises(distlock.UnavailableError, match=f"no connection is possible: {at}: .*{why}"):
                     client.lock("orders/1").acquire()
-                assert not client._core._cleanups  # close would wait for it
+                assert not client._core.cleanup._retries  # close would wait for it
     with distlock.Client(distlock_server, endpoint, tls=distlock.TLS(ca), token_file=str(here / "ci.token")) as client:
         assert not client.get("orders/1").holders  # the other member responds
 

@@ -25,8 +25,9 @@ from .errors import (
 )
 from .exceptions import AlreadyAcquiredError, AlreadyExistsError, NotFoundError, UnreleasableError
 from .history import History, HistoryEntry, HistoryGap, HistoryHolder
+from .holds import Hold, Recall, Replace
 from .httppass import RequestPass, refusal
-from .leases import Hold, LateRenewal, NearlyOverdue, Recall, Replace
+from .leases import LateRenewal, NearlyOverdue
 from .models import Lock
 from .original import Distlock, DistlockAsync
 from .redisguard import RedisGuard

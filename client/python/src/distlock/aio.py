@@ -4,14 +4,19 @@ import asyncio
 from types import TracebackType
 from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, Optional, Tuple, Type, TypeVar
 
+from .acquisition import Acquisition
 from .blocks import Blocks
-from .core import Acquisition, Core, log_deposed
+from .core import Core
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
-from .leases import Hold, LeaseState, Wanted
-from .locks import BaseClient, BaseLease
+from .holds import Hold, Wanted, state_of
+from .leases import LeaseState
+from .locks import BaseClient, BaseLease, log_deposed
+from .metadata import set_metadata, set_value
 from .proto import v1_pb2 as pb
+from .release import give_back, release, revoke
 from .thread import loop
+from .watch import observe, watch
 
 T = TypeVar("T")
 
@@ -35,29 +40,44 @@ async def _iterate(items: AsyncIterator[T]) -> AsyncIterator[T]:
 class AsyncHeldLock(Hold):
     """One or more locks, held until release is called or the async with block exits."""
 
-    _task: Optional["asyncio.Task[Any]"] = None  # canceled when the lock is lost
-    _cancelled = False
-    _cancelling = 0  # the task's cancellation count when the block was entered
-
-    def _cancel(self) -> None:
-        if self._task and not self._cancelled:
-            self._cancelled = self._task.cancel()
-
     async def release(self, timeout: Optional[float] = None) -> None:
         """See HeldLock.release."""
-        await _run(self._core.release(self, timeout))
+        await _run(release(self._state, timeout))
 
     async def hand_over(self, lease_id: int, timeout: Optional[float] = None) -> None:
         """See HeldLock.hand_over."""
-        await _run(self._core.release(self, timeout, lease_id))
+        await _run(release(self._state, timeout, lease_id))
 
     async def set_value(self, value: str) -> None:
         """See HeldLock.set_value."""
-        await _run(self._core.set_value(self, value))
+        await _run(set_value(self._state, value))
 
     async def set_metadata(self, metadata: Dict[str, str]) -> None:
         """See HeldLock.set_metadata."""
-        await _run(self._core.set_metadata(self, metadata))
+        await _run(set_metadata(self._state, metadata))
+
+
+class _Block:
+    """An async with block, its lock, and the task that entered it."""
+
+    def __init__(self, held: AsyncHeldLock) -> None:
+        self.held = held
+        self.cancelled = False  # by cancel
+        self._task: Any = asyncio.current_task()  # None once the block has exited
+        self._cancelling = getattr(self._task, "cancelling", lambda: 0)()  # the task's count at entry
+
+    def cancel(self) -> None:
+        """Cancels the task once, unless the block has exited."""
+        if self._task and not self.cancelled:
+            self.cancelled = self._task.cancel()
+
+    def exit(self) -> bool:
+        """Withdraws the block's cancellation, and reports whether that was the task's only one."""
+        task, self._task = self._task, None
+        if not self.cancelled:
+            return False
+        # Since Python 3.11, a task knows whether other code has also canceled it.
+        return not hasattr(task, "uncancel") or task.uncancel() <= self._cancelling
 
 
 class AsyncLockRequest:
@@ -68,7 +88,7 @@ class AsyncLockRequest:
         self._wanted = wanted
         self._lease = lease
         self._cancels = False
-        self._blocks: Blocks[AsyncHeldLock] = Blocks()
+        self._blocks: Blocks[_Block] = Blocks()
 
     async def acquire(self) -> AsyncHeldLock:
         """Waits for the locks and acquires them. If the task is canceled, nothing stays acquired."""
@@ -80,9 +100,7 @@ class AsyncLockRequest:
             future.add_done_callback(lambda done: done.cancelled() or done.exception())  # avoids asyncio's "never retrieved" warning
             acquiring.give_up()
             raise
-        held = future.result()
-        assert isinstance(held, AsyncHeldLock)
-        return held
+        return future.result()
 
     def cancelling(self) -> "AsyncLockRequest":
         """Cancels the async with block if the lock is lost or the client is closed.
@@ -95,23 +113,24 @@ class AsyncLockRequest:
 
     async def __aenter__(self) -> AsyncHeldLock:
         held = await self.acquire()
+        block = _Block(held)
         if self._cancels:
             event_loop = asyncio.get_running_loop()
-            held._stop = lambda _: event_loop.call_soon_threadsafe(held._cancel)
-        held.check()  # it may have been lost before _stop was set
-        held._task = asyncio.current_task()
-        held._cancelling = held._task.cancelling() if hasattr(held._task, "cancelling") else 0  # type: ignore[union-attr]
-        return self._blocks.begin(held)
+            state_of(held).stop = lambda: event_loop.call_soon_threadsafe(block.cancel)
+        try:
+            held.check()  # it may have been lost before stop was set
+        except DistlockError:
+            block.exit()
+            raise
+        self._blocks.begin(block)
+        return held
 
     async def __aexit__(self, kind: Optional[Type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]) -> None:
-        held = self._blocks.end()
-        task, held._task = held._task, None
-        lost = held.lost or (held._ended if held._cancelled else None)
-        if held._cancelled:
-            # Since Python 3.11, a task knows whether other code has also canceled it.
-            others = hasattr(task, "uncancel") and task.uncancel() > held._cancelling  # type: ignore[union-attr]
-            if kind is asyncio.CancelledError and not others:
-                kind = None
+        block = self._blocks.end()
+        held, only_cancellation = block.held, block.exit()
+        lost = held.lost or (state_of(held).ended if block.cancelled else None)
+        if kind is asyncio.CancelledError and only_cancellation:
+            kind = None
         try:
             await held.release()
         except DistlockError:
@@ -129,7 +148,7 @@ class AsyncLease(BaseLease[AsyncLockRequest]):
 
     async def revoke(self) -> None:
         """Revokes the lease and releases every lock held under it."""
-        await _run(self._core.revoke(self._state))
+        await _run(revoke(self._core, self._state))
 
     async def __aenter__(self) -> "AsyncLease":
         return self
@@ -182,11 +201,11 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
 
     def observe(self, name: str) -> AsyncIterator[Optional[pb.Holder]]:
         """See Client.observe."""
-        return _iterate(self._core.observe(name))
+        return _iterate(observe(self._core, name))
 
     def watch(self, prefix: str = "", from_revision: int = 0) -> AsyncIterator[pb.Event]:
         """See Client.watch."""
-        return _iterate(self._core.watch(prefix, from_revision))
+        return _iterate(watch(self._core, prefix, from_revision))
 
     async def elect(self, name: str, value: str, lead: Callable[[AsyncHeldLock], Awaitable[T]], **options: Any) -> T:
         """See Client.elect. When the lock is lost or recalled, lead is canceled."""
@@ -206,12 +225,9 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
 
         event_loop, leading = asyncio.get_running_loop(), asyncio.ensure_future(call())
         cancelled: Optional[asyncio.CancelledError] = None
-
-        def stop(_: Hold) -> None:
-            event_loop.call_soon_threadsafe(leading.cancel)
-
-        lock._stop, lock._stop_on_recall = stop, True
-        if lock.deposed:  # before _stop was set
+        state = state_of(lock)
+        state.stop, state.stop_on_recall = lambda: event_loop.call_soon_threadsafe(leading.cancel), True
+        if lock.deposed:  # before stop was set
             leading.cancel()
         while not leading.done():
             try:
@@ -220,7 +236,7 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
                 cancelled = e
                 leading.cancel()
         deposed = lock.deposed
-        await _run(self._core.give_back(lock))
+        await _run(give_back(state))
         if cancelled:
             raise cancelled
         return deposed, leading

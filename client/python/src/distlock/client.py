@@ -6,15 +6,20 @@ import sys
 from types import TracebackType
 from typing import Any, AsyncIterator, Callable, Dict, Iterator, Optional, Type, TypeVar
 
+from .acquisition import Acquisition
 from .blocks import Blocks
-from .core import Acquisition, Core, log_deposed
+from .core import Core
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
-from .leases import Hold, LeaseState, Wanted
-from .locks import BaseClient, BaseLease
+from .holds import Hold, Wanted, state_of
+from .leases import LeaseState
+from .locks import BaseClient, BaseLease, log_deposed
+from .metadata import set_metadata, set_value
 from .original import Distlock as Distlock, DistlockAsync as DistlockAsync  # the original Python tool's import path
 from .proto import v1_pb2 as pb
+from .release import give_back, give_back_later, release, release_fast, revoke
 from .thread import loop, run
+from .watch import observe, watch
 
 T = TypeVar("T")
 
@@ -28,7 +33,7 @@ class HeldLock(Hold):
         Raises LostError if the lock was already lost. Raises UnavailableError if no server responds
         within timeout seconds; the release then continues in the background.
         """
-        self._core.release_fast(self, timeout)
+        release_fast(self._state, timeout)
 
     def hand_over(self, lease_id: int, timeout: Optional[float] = None) -> None:
         """Hands the lock over to the waiter under lease_id. The lock is never free in between.
@@ -36,7 +41,7 @@ class HeldLock(Hold):
         If the server rejects the handover, for example with NotWaitingError, the lock goes to the
         next waiter.
         """
-        run(self._core.release(self, timeout, lease_id))
+        run(release(self._state, timeout, lease_id))
 
     def set_value(self, value: str) -> None:
         """Replaces the value that readers of the lock see, such as a leader's address or a job's
@@ -44,14 +49,14 @@ class HeldLock(Hold):
 
         The value is one entry in the metadata. Raises the same errors as check.
         """
-        run(self._core.set_value(self, value))
+        run(set_value(self._state, value))
 
     def set_metadata(self, metadata: Dict[str, str]) -> None:
         """Replaces the lock's metadata, including its value.
 
         The limit is 4 KiB. Raises the same errors as check.
         """
-        run(self._core.set_metadata(self, metadata))
+        run(set_metadata(self._state, metadata))
 
 
 def _iterate(items: AsyncIterator[T]) -> Iterator[T]:
@@ -84,7 +89,6 @@ class LockRequest:
         acquiring, held = Acquisition(self._core, self._wanted, self._lease, HeldLock), None
         try:
             held = acquiring.try_fast() or run(acquiring.acquire())
-            assert isinstance(held, HeldLock)
             return keep(held)
         except DistlockError:
             raise
@@ -107,7 +111,7 @@ class LockRequest:
                 raise  # the block must not appear to succeed if its lock was lost
         except BaseException:  # a signal, which may have arrived before release started
             held = held or self._blocks.latest()
-            self._core.give_back_later(held)
+            give_back_later(state_of(held))
             self._blocks.forget(held)
             raise
 
@@ -121,11 +125,11 @@ class Lease(BaseLease[LockRequest]):
     def revoke(self) -> None:
         """Revokes the lease and releases every lock held under it."""
         try:
-            run(self._core.revoke(self._state))
+            run(revoke(self._core, self._state))
         except DistlockError:
             raise
         except BaseException:  # a signal, which may have arrived before revoke started
-            asyncio.run_coroutine_threadsafe(self._core.revoke(self._state), loop())
+            asyncio.run_coroutine_threadsafe(revoke(self._core, self._state), loop())
             raise
 
     def __enter__(self) -> "Lease":
@@ -213,7 +217,7 @@ class Client(BaseClient[LockRequest]):
         The holder's value is in its metadata. States that pass while the caller is busy are
         skipped. The iteration survives reconnects and continues until the caller stops it.
         """
-        return _iterate(self._core.observe(name))
+        return _iterate(observe(self._core, name))
 
     def watch(self, prefix: str = "", from_revision: int = 0) -> Iterator[pb.Event]:
         """Yields events, such as KIND_GRANTED, for the locks whose names start with prefix.
@@ -225,7 +229,7 @@ class Client(BaseClient[LockRequest]):
         the locks again. UnavailableError means that no server responded within the client's
         timeout; resume at the revision after the last event.
         """
-        return _iterate(self._core.watch(prefix, from_revision))
+        return _iterate(watch(self._core, prefix, from_revision))
 
     def elect(self, name: str, value: str, lead: Callable[[HeldLock], T], **options: Any) -> T:
         """Campaigns for a lock, publishes value, and calls lead with the held lock.
@@ -248,9 +252,9 @@ class Client(BaseClient[LockRequest]):
                         raise
                     log_deposed(lock, e)
                 deposed = lock.deposed
-                run(self._core.give_back(lock))
+                run(give_back(state_of(lock)))
             except BaseException:  # from lead, or from a signal at any point
-                run(self._core.give_back(lock))
+                run(give_back(state_of(lock)))
                 raise
             if not deposed:
                 return result

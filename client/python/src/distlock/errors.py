@@ -277,3 +277,8 @@ def unavailable(reasons: Dict[str, DistlockError], permanent: bool, unsent: bool
     error = UnavailableError(f"no {'connection is possible' if permanent else 'server responded in time'}: {why}", "UNAVAILABLE")
     error._unsent = unsent
     return error
+
+
+def is_unsent(error: BaseException) -> bool:
+    """Reports whether the failed request certainly reached no server."""
+    return isinstance(error, UnavailableError) and error._unsent

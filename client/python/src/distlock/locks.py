@@ -1,10 +1,13 @@
 """Base classes that the threaded and asyncio APIs share, including the lock method."""
 
+import logging
 from typing import Callable, Dict, Generic, Optional, TypeVar
 
 from . import validate
-from .core import VALUE, Core
-from .leases import Hold, LateRenewal, LeaseState, Replace, Wanted
+from .core import Core
+from .holds import Hold, Replace, Wanted
+from .leases import LateRenewal, LeaseState
+from .metadata import VALUE
 from .proto import v1_pb2 as pb
 from .servers import TLS
 
@@ -105,3 +108,8 @@ class BaseClient(LockSource[RequestT]):
         on_warning: Optional[Callable[[LateRenewal], None]] = None,
     ) -> None:
         self._core = Core(endpoints, owner, tls, token_file, timeout, on_warning)
+
+
+def log_deposed(hold: Hold, error: Optional[BaseException]) -> None:
+    """Logs how a deposed leader's function ended."""
+    logging.getLogger("distlock").log(logging.WARNING if error else logging.INFO, "no longer leading %s%s", hold.name, f": {error!r}" if error else "")

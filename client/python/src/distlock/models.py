@@ -119,6 +119,13 @@ class Lock:
         run_blocking(self.__aexit__())
 
 
+def bound_lock(message: pb.Lock, server: Server) -> Lock:
+    """Converts a protobuf message to a Lock whose with blocks call server."""
+    lock = Lock.from_pb(message)
+    lock._from = server
+    return lock
+
+
 def run_blocking(step: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that blocks instead of suspending, and returns its result."""
     try:

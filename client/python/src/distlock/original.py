@@ -16,7 +16,7 @@ import grpc
 from . import validate
 from .clock import now
 from .exceptions import AlreadyExistsError, NotFoundError, UnreleasableError
-from .models import Lock, run_blocking
+from .models import Lock, bound_lock, run_blocking
 from .servers import OPTIONS, wait_done
 from .stubs import distlock_pb2 as pb
 from .stubs.distlock_pb2_grpc import DistlockStub
@@ -75,9 +75,7 @@ class DistlockAsync:
         await asyncio.sleep(seconds)
 
     def _lock(self, message: pb.Lock) -> Lock:
-        lock = Lock.from_pb(message)
-        lock._from = self
-        return lock
+        return bound_lock(message, self)
 
     async def create_lock(self, key: str) -> None:
         """Creates a free lock."""

@@ -14,8 +14,9 @@ import logging
 from typing import TYPE_CHECKING, Any, Callable, Optional, Set
 
 from .clock import now
-from .errors import DistlockError, LostError, TransientError, UnavailableError
-from .leases import Hold, LateRenewal, LeaseState, NearlyOverdue, is_unreachable, local_deadline, loss_error, lost, seconds
+from .errors import DistlockError, LostError, TransientError, UnavailableError, cause_name
+from .holds import HoldState
+from .leases import LateRenewal, LeaseState, NearlyOverdue, is_unreachable, local_deadline, lost, seconds
 from .proto import v1_pb2 as pb
 from .servers import FOREVER, MAX_ATTEMPT
 
@@ -43,10 +44,10 @@ class Renewer:
 
     # Grants.
 
-    def join(self, hold: Hold, cap: float) -> None:
+    def join(self, hold: HoldState, cap: float) -> None:
         """Adds a hidden hold to its lease. cap limits its deadline until a later renewal vouches for it."""
-        lease = hold._lease
-        hold._hidden, hold._cap, hold._joined = True, cap, lease.renewals
+        lease = hold.lease
+        hold.hidden, hold.cap, hold.joined = True, cap, lease.renewals
         lease.holds[hold.token] = lease.unconfirmed[hold.token] = hold
 
     async def confirm(self, lease: LeaseState, deadline: float) -> None:
@@ -63,15 +64,15 @@ class Renewer:
         if not done.done():
             raise UnavailableError(f"no server confirmed the grant in time: {lease.error or 'no response'}", "UNAVAILABLE")
 
-    def reveal(self, hold: Hold) -> None:
+    def reveal(self, hold: HoldState) -> None:
         """Makes a hidden hold visible to the caller, or raises the error with which it was lost."""
-        lease = hold._lease
-        error = hold._settle(now(), revealing=True)
+        lease = hold.lease
+        error = hold.settle(now(), revealing=True)
         if error:
             raise error
-        hold._hidden = False
+        hold.hidden = False
         self.review(hold)
-        if hold._cap < lease.deadline:
+        if hold.cap < lease.deadline:
             lease.lagging = True
             self._wake_at(lease, renewal_due(lease))
 
@@ -97,30 +98,30 @@ class Renewer:
             self.review(hold)
         if at >= lease.warn_at:
             lease.warn_at = FOREVER
-            names = [name for hold in list(lease.holds.values()) if not hold._hidden for name in hold.names]
+            names = [name for hold in list(lease.holds.values()) if not hold.hidden for name in hold.names]
             notify(self._on_warning, LateRenewal(names, lease.deadline - at, lease.error))
         if at >= renewal_due(lease) and not lease.ended:
             self.renew(lease)
         self._wake_at(lease, min(renewal_due(lease), lease.warn_at, lease.deadline, lease.next_alarm()))
 
-    def review(self, hold: Hold) -> None:
+    def review(self, hold: HoldState) -> None:
         """Reports a hold's loss, recall or approaching limit to the caller, and sets its alarm."""
-        lease, limit, at = hold._lease, hold._limit, now()
-        if hold._hidden:
+        lease, limit, at = hold.lease, hold.limit, now()
+        if hold.hidden:
             return
-        if limit and not hold._ended and at >= limit.warn_at:
+        if limit and not hold.ended and at >= limit.warn_at:
             limit.warned = True
             notify(self._on_warning, NearlyOverdue(list(hold.names), hold.remaining, None))
-        if hold._settle(at):
+        if hold.settle(at):
             self._give_up(hold)
             return
-        reported, hold._reported_recall = hold._reported_recall, hold._recall_revision
-        if reported != hold._recall_revision:
-            notify(hold._on_recall, hold)
-            if not reported and hold._stop_on_recall:
-                notify(hold._stop, hold)
-        lease.set_alarm(hold, min(hold._deadline, limit.warn_at if limit else FOREVER))
-        self._wake_at(lease, hold._alarm)
+        reported, hold.reported_recall = hold.reported_recall, hold.recall_revision
+        if reported != hold.recall_revision:
+            notify(hold.on_recall)
+            if not reported and hold.stop_on_recall:
+                notify(hold.stop)
+        lease.set_alarm(hold, min(hold.deadline, limit.warn_at if limit else FOREVER))
+        self._wake_at(lease, hold.alarm)
 
     # Renewals.
 
@@ -155,9 +156,9 @@ class Renewer:
         entries = {entry.token: entry for entry in result.recalls}
         affected = [lease.holds[token] for token in {**lease.unconfirmed, **lease.recalls, **entries} if token in lease.holds]
         for hold in affected:
-            if not hold._settle(now()):
-                hold._renewed(sent, entries.get(hold.token), vouches=number > hold._joined)
-        lease.unconfirmed = {token: hold for token, hold in lease.unconfirmed.items() if number <= hold._joined}
+            if not hold.settle(now()):
+                hold.renewed(sent, entries.get(hold.token), vouches=number > hold.joined)
+        lease.unconfirmed = {token: hold for token, hold in lease.unconfirmed.items() if number <= hold.joined}
         lease.acknowledged, lease.recalls, lease.lagging, lease.error = number, entries, bool(lease.unconfirmed), None
         lease.sent, lease.deadline, lease.warn_at = sent, local_deadline(sent, seconds(result.ttl)), sent + lease.ttl / 2
         for hold in affected:
@@ -182,8 +183,8 @@ class Renewer:
         try:
             while lease.unchecked:
                 lease.unchecked = False
-                for hold in [hold for hold in lease.holds.values() if not hold._hidden]:
-                    if not hold._ended and not await self._core.check_token(hold.name, hold.token):
+                for hold in [hold for hold in lease.holds.values() if not hold.hidden]:
+                    if not hold.ended and not await self._core.check_token(hold.name, hold.token):
                         self.end_hold(hold, LostError(f'lock "{hold.name}"', "force-released"))
         except DistlockError:
             lease.unchecked = True  # the next renewal starts again
@@ -205,26 +206,26 @@ class Renewer:
         lease.wake_waiters(FOREVER)
         holds = list(lease.holds.values())
         for hold in holds:
-            hold._settle(now())
+            hold.settle(now())
             self._remove(hold)
         # A recall or a maximum hold time also shortens an implicit lease. The server ends such a hold itself.
-        in_use = not lease.request_id or any(is_unreachable(hold._ended) and not hold._hidden for hold in holds)
+        in_use = not lease.request_id or any(is_unreachable(hold.ended) and not hold.hidden for hold in holds)
         if is_unreachable(error) and in_use:
             self._core.spawn(self._revoke_later(lease))
 
-    def end_hold(self, hold: Hold, error: DistlockError) -> None:
+    def end_hold(self, hold: HoldState, error: DistlockError) -> None:
         """Ends a hold that the server has ended, or that the client is about to release."""
-        lease = hold._lease
-        hold._settle(now(), error)
+        lease = hold.lease
+        hold.settle(now(), error)
         lease.given_up.discard(hold.token)
         if lease.request_id:
             self.end(lease, error)
         self._remove(hold)
 
-    def _give_up(self, hold: Hold) -> None:
+    def _give_up(self, hold: HoldState) -> None:
         """Ends a hold whose deadline has passed, and frees what the server may still hold."""
-        lease = hold._lease
-        error = lease.ended or hold._ended
+        lease = hold.lease
+        error = lease.ended or hold.ended
         if error and (lease.ended or lease.request_id):
             self.end(lease, error)
         elif hold.token in lease.holds:
@@ -235,26 +236,26 @@ class Renewer:
     async def _revoke_later(self, lease: LeaseState) -> None:
         """Revokes a lost lease, once the caller has had time to stop."""
         await asyncio.sleep(lease.ttl / 3)
-        self._core.clean_up(pb.RevokeRequest(lease_id=lease.id, by=self._core.owner), None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
+        self._core.cleanup.start(pb.RevokeRequest(lease_id=lease.id, by=self._core.owner), None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
 
-    async def _release_later(self, hold: Hold) -> None:
+    async def _release_later(self, hold: HoldState) -> None:
         """Releases a lost hold in the same way. A release starts no lock-delay, so this also waits for that."""
-        lease = hold._lease
-        await asyncio.sleep(lease.ttl / 3 + seconds(hold._request.lock_delay))
+        lease = hold.lease
+        await asyncio.sleep(lease.ttl / 3 + seconds(hold.request.lock_delay))
         lease.releasing = lease.releasing or asyncio.Lock()
         async with lease.releasing:  # many holds can end together, and must not crowd out renewals
             if hold.token in lease.given_up and not lease.ended:
                 lease.given_up.remove(hold.token)
-                await asyncio.wait({self._core.clean_up(hold._release_request(), lease, now())})
+                await asyncio.wait({self._core.cleanup.start(hold.release_request(), lease, now())})
 
-    def _remove(self, hold: Hold) -> None:
+    def _remove(self, hold: HoldState) -> None:
         """Removes an ended hold from its lease, and runs its callbacks once."""
-        if not hold._lease.remove(hold) or hold._hidden:
+        if not hold.lease.remove(hold) or hold.hidden:
             return
-        if isinstance(hold._ended, LostError):
-            notify(hold._on_lost, hold)
-        if isinstance(hold._ended, LostError) or self._core.closed:
-            notify(hold._stop, hold)
+        if isinstance(hold.ended, LostError):
+            notify(hold.on_lost)
+        if isinstance(hold.ended, LostError) or self._core.closed:
+            notify(hold.stop)
 
 
 def renewal_due(lease: LeaseState) -> float:
@@ -269,12 +270,17 @@ def renewal_due(lease: LeaseState) -> float:
     return max(needed, lease.last_attempt + patience if lease.retry_at is None else lease.retry_at)
 
 
-def notify(callback: Optional[Callable[[Any], object]], what: Any) -> None:
+def loss_error(hold: HoldState, loss: Any) -> LostError:
+    """Converts a loss that a renewal reported to a LostError."""
+    return LostError(f'lock "{hold.name}"', cause_name(loss.cause), loss.by, loss.reason)
+
+
+def notify(callback: Optional[Callable[..., object]], *args: Any) -> None:
     """Runs a user callback and logs any exception, even SystemExit, which would stop the background
     thread.
     """
     try:
         if callback:
-            callback(what)
+            callback(*args)
     except BaseException:
         logging.getLogger("distlock").exception("a callback failed")

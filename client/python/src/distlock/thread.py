@@ -5,7 +5,7 @@ import os
 import sys
 import threading
 import weakref
-from typing import Any, Callable, Coroutine, List, Optional, TypeVar
+from typing import Any, Callable, Coroutine, List, Optional, Set, TypeVar
 
 import grpc
 import grpc.experimental.gevent
@@ -72,6 +72,14 @@ def loop() -> asyncio.AbstractEventLoop:
 def started() -> bool:
     """Reports whether the thread has started. If it has not, no locks are held."""
     return _loop is not None
+
+
+def spawn(tasks: Set["asyncio.Task[Any]"], work: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
+    """Starts a task from the background thread, and keeps it in tasks until it is done."""
+    task = asyncio.get_running_loop().create_task(work)
+    tasks.add(task)  # the event loop keeps only a weak reference
+    task.add_done_callback(tasks.discard)
+    return task
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:

@@ -1,0 +1,156 @@
+"""Sends an acquire request in numbered attempts, in the background thread."""
+
+import asyncio
+from typing import Any, Optional
+
+from . import validate
+from .clock import now
+from .core import Core
+from .errors import DeniedError, DistlockError, InvalidError, UnauthenticatedError, is_definite, is_unsent
+from .holds import Wanted
+from .leases import LeaseState, seconds
+from .proto import v1_pb2 as pb
+from .servers import FOREVER, MAX_ATTEMPT, Sent, rng
+
+DEFAULT_TTL = 30.0
+
+
+class Attempts:
+    """One acquire request, which is sent in numbered attempts until the server responds."""
+
+    def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState]) -> None:
+        self.request = wanted.request
+        self.ttl = DEFAULT_TTL if wanted.ttl is None else wanted.ttl
+        self.sent = now()  # when the last attempt was sent
+        self.cluster = core.servers.cluster  # the cluster that it was sent to
+        self._servers = core.servers
+        self._wait = wanted.wait
+        self.lease = lease
+        self.deadline = FOREVER if wanted.wait is None else self.sent + (wanted.wait or core.timeout)
+        self.early = min((wanted.wait or 0) / 10, 0.2)  # seconds by which the server times out first, so that it can report the holder
+        self._attempt_timeout = MAX_ATTEMPT if wanted.wait == 0 else FOREVER
+        self._first: Optional[Sent] = None
+        self._in_flight: Optional["asyncio.Task[Any]"] = None
+        self._error: Optional[DistlockError] = None
+        if wanted.replace and (lease or wanted.wait == 0):
+            raise validate.invalid("replace", "cannot be combined with an explicit lease or with wait=0")
+        if lease is None:
+            self.request.owner = self.request.owner or core.owner
+            self.request.ttl.FromMicroseconds(int(self.ttl * 1e6))
+        self.assign_id()
+
+    def assign_id(self) -> None:
+        """Assigns a new request ID: the lease's next sequence number, or a random one without a lease."""
+        self.request.attempt = 0
+        self.started = now()  # no attempt with this ID was sent earlier
+        self.granted = False
+        lease = self.lease
+        # Later renewals say nothing about a grant that has not arrived.
+        self.lease_deadline, self.lease_losses = (lease.deadline, lease.losses) if lease else (FOREVER, 0)
+        if lease is None:
+            self.request.request_id = rng.randrange(1, 1 << 63)
+            return
+        lease.open.discard(self.request.request_id)
+        self.request.lease_id = lease.id
+        self.request.request_id, self.request.lowest_open_request_id = lease.open_request()
+
+    def is_doubtful(self, grant: pb.Hold) -> bool:
+        """Reports whether a grant may have ended, or may end too soon to be used without a renewal."""
+        lease, at = self.lease, now()
+        if 0 < seconds(grant.hold_at_most) < 16 * (at - self.started):
+            return True  # the limit counts from the request until a renewal reports it
+        if lease is None:  # after a retry or a wait, only a renewal establishes when the server's TTL started
+            return self.request.attempt > 1 or at - self.sent > self.ttl / 4
+        outdated = self.lease_deadline - at < lease.ttl / 2
+        recalled = grant.token in lease.recalls and not lease.recalls[grant.token].hold_limit
+        return outdated or recalled or lease.losses != self.lease_losses
+
+    def may_remain(self, error: BaseException) -> bool:
+        """Reports whether the request may be queued or granted, although it failed with error."""
+        if self.granted or error is self._error:
+            return True
+        if is_definite(error):
+            # A retry can be rejected for its credentials or arguments while the first attempt is still queued.
+            return self.request.attempt > 1 and isinstance(error, (DeniedError, InvalidError, UnauthenticatedError))
+        return not is_unsent(error)
+
+    async def repeat(self) -> bool:
+        """Sends a granted request under an explicit lease again, and reports whether its hold is live."""
+        assert self.lease is not None
+        try:
+            await self._servers.call(self._next, self.deadline, known=True, cluster=self.lease.cluster)
+        except DistlockError as e:
+            if e.reason != "REQUEST_ENDED":
+                raise
+            return False
+        return True
+
+    def _next(self) -> pb.AcquireRequest:
+        self.sent, self.cluster = now(), self._servers.cluster
+        self.request.attempt += 1
+        if self._wait is None:
+            self.request.wait_forever = True
+        elif self._wait:
+            left = self.deadline - self.early - self.sent
+            self.request.wait.FromMicroseconds(max(int(left * 1e6), 1000))
+        return self.request
+
+    def retry(self) -> None:
+        """Cancels the current attempt, whose response is overdue, so that another is sent."""
+        if self._in_flight:
+            self._in_flight.cancel()
+
+    def fail(self, error: DistlockError) -> None:
+        """Stops all attempts and makes run raise error."""
+        self._error = error
+        self.retry()
+
+    def begin(self) -> Any:
+        """Sends the first attempt and returns its gRPC call. run continues from there."""
+        self._first = self._servers.send(self._next(), min(self._attempt_timeout, self.deadline - self.sent))
+        return self._first.call
+
+    async def run(self) -> pb.Hold:
+        """Sends attempts until the server responds."""
+        known = False
+        while not self._error:
+            first, self._first = self._first, None
+            call = self._servers.call(self._next, self.deadline, self._attempt_timeout, first, known=known, cluster=self.lease.cluster if self.lease else None)
+            in_flight = self._in_flight = asyncio.get_running_loop().create_task(call)
+            try:
+                await asyncio.wait({in_flight})
+            except asyncio.CancelledError:
+                in_flight.cancel()
+                raise
+            if self._error or in_flight.cancelled():  # canceled by retry
+                known = True
+                continue
+            try:
+                hold: pb.Hold = in_flight.result().hold
+                self.granted = True
+                return hold
+            except DistlockError as e:
+                if e.reason != "REQUEST_ENDED" or self.request.attempt == 1:
+                    raise
+                self.assign_id()  # an earlier attempt was refused, and that response was lost
+                known = False
+        raise self._error
+
+    async def keep_position(self) -> None:
+        """Renews a queued request's lease, so that its queue position survives a lost connection."""
+        misses = 0
+        while True:
+            last_sent = self.sent
+            try:
+                response = await self._servers.call_once(pb.KeepAliveRequest(request_ids=[self.request.request_id]), max(self.ttl / 3, 0.02))
+            except DistlockError:
+                pass
+            else:
+                state = response.requests[0]
+                # If the request is granted, unknown or has no waiting call attached, the response is either in
+                # flight or lost. If that persists, another attempt fetches it.
+                misses = misses + 1 if not (state.waiting and state.attached) and last_sent == self.sent else 0
+                if misses > 1:
+                    self.retry()
+                    misses = 0
+            await asyncio.sleep(self.ttl / 3)

@@ -1,0 +1,79 @@
+"""Delivers the requests that free locks and leases, also after their callers have left."""
+
+import asyncio
+from typing import Any, Optional, Set
+
+from .clock import now
+from .errors import DistlockError, LeaseGoneError, NotHeldError, UnavailableError, is_definite
+from .leases import LeaseState
+from .servers import MAX_ATTEMPT, Cluster, Sent, Servers
+from .thread import spawn
+
+HANDOVER_GRACE = 2.0  # seconds that a handover waits for a disconnected waiter
+
+
+class Cleanup:
+    """The releases that one client still owes the servers. Only the background thread uses it."""
+
+    def __init__(self, servers: Servers) -> None:
+        self._servers = servers
+        self._retries: Set["asyncio.Task[Any]"] = set()  # requests that are still being retried
+        self._releases: Set["asyncio.Task[Any]"] = set()  # releases whose callers may have left
+
+    async def deliver(self, request: Any, deadline: float, cluster: Cluster, sent: Optional[Sent] = None) -> None:
+        """Retries a request until the server responds.
+
+        If a handover is rejected, this releases the lock and raises the rejection.
+        """
+        rejection: Optional[DistlockError] = None
+        grace_deadline = now() + HANDOVER_GRACE
+        while True:
+            try:
+                await self._servers.call(lambda: request, deadline, sent=sent, cluster=cluster)
+                break
+            except DistlockError as e:
+                if not is_definite(e) or isinstance(e, (NotHeldError, LeaseGoneError)) or not getattr(request, "to_lease_id", 0):
+                    raise
+                if e.reason != "WAITER_AWAY" or now() >= grace_deadline:
+                    rejection = e
+                    request.to_lease_id = 0
+                elif now() >= deadline:
+                    raise UnavailableError(str(e), e.reason) from None
+                else:
+                    await asyncio.sleep(0.02)  # the waiter may be about to reconnect
+        if rejection:
+            raise rejection
+
+    def start(self, request: Any, lease: Optional[LeaseState], deadline: float, cluster: Optional[Cluster] = None) -> "asyncio.Task[None]":
+        """Retries a cleanup request in the background until the server responds or the lease has
+        expired.
+        """
+        target = cluster or (lease.cluster if lease else self._servers.cluster)
+
+        async def retry_until_done() -> None:
+            while lease and not lease.ended or now() < deadline + 1:
+                try:
+                    await self.deliver(request, now() + MAX_ATTEMPT, target)
+                    return
+                except DistlockError as e:
+                    if is_definite(e):
+                        return
+                await asyncio.sleep(0.1)
+
+        return spawn(self._retries, retry_until_done())
+
+    def delay_close(self) -> None:
+        """Makes close wait for the current task, which is releasing something and may outlive its
+        caller.
+        """
+        task = asyncio.current_task()
+        assert task is not None
+        self._releases.add(task)
+        task.add_done_callback(self._releases.discard)
+
+    async def drain(self, timeout: float) -> None:
+        """Waits up to timeout seconds for the pending requests, and then stops retrying."""
+        if self._retries or self._releases:
+            await asyncio.wait(self._retries | self._releases, timeout=timeout)
+        for task in self._retries:
+            task.cancel()

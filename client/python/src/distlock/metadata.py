@@ -1,0 +1,60 @@
+"""Updates the metadata of holds, in the background thread."""
+
+import asyncio
+from typing import Callable, Dict, MutableMapping
+
+from .errors import DistlockError, LeaseGoneError, NotHeldError
+from .holds import HoldState
+from .leases import lost
+from .proto import v1_pb2 as pb
+
+VALUE = "value"  # metadata key for a lock's value
+REPLACED = "replaced"  # metadata key for the owners displaced by Replace, most recent first
+MAX_METADATA = 4096  # bytes that a server accepts
+
+
+async def set_value(hold: HoldState, value: str) -> None:
+    """Replaces the value entry in a hold's metadata."""
+    await _update(hold, lambda: {**hold.metadata, VALUE: value})
+
+
+async def set_metadata(hold: HoldState, metadata: Dict[str, str]) -> None:
+    """Replaces a hold's metadata. Concurrent calls take effect in the order in which they started."""
+    metadata = dict(metadata)
+    add_replaced(metadata, hold.metadata.get(REPLACED, ""))
+    await _update(hold, lambda: metadata)
+
+
+async def _update(hold: HoldState, build_metadata: Callable[[], Dict[str, str]]) -> None:
+    hold.metadata_lock = hold.metadata_lock or asyncio.Lock()
+    async with hold.metadata_lock:  # otherwise the retry of an earlier call could undo this one
+        await _send(hold, build_metadata())
+
+
+async def _send(hold: HoldState, metadata: Dict[str, str]) -> None:
+    while True:
+        hold.check()
+        replaces = hold.revision
+        request = pb.SetMetadataRequest(lease_id=hold.lease.id, name=hold.name, token=hold.token, metadata=metadata, replaces=replaces)
+        try:
+            revision = (await hold.core.call(request, cluster=hold.lease.cluster)).revision
+        except (NotHeldError, LeaseGoneError) as e:
+            gone = lost(f'lock "{hold.name}"', e.problem)
+            hold.core.renewer.end_hold(hold, gone)
+            raise gone from None
+        except DistlockError as e:
+            if e.reason != "REVISION_DISAGREES" or e.problem.revision == replaces:
+                raise
+            hold.revision = e.problem.revision  # an abandoned call was applied first
+            continue
+        hold.revision, hold.metadata = revision, metadata
+        if hold.lost:  # while the response was in flight
+            raise hold.lost
+        return
+
+
+def add_replaced(metadata: MutableMapping[str, str], owners: str) -> None:
+    """Adds the replaced owners to metadata, unless it already lists some or would become too large."""
+    size = sum(len(text.encode()) for entry in ((REPLACED, owners), *metadata.items()) for text in entry)
+    if owners and REPLACED not in metadata and size <= MAX_METADATA:
+        metadata[REPLACED] = owners

@@ -1,0 +1,120 @@
+"""Releases locks and revokes leases.
+
+The coroutines run in the background thread. Other threads call release_fast, which usually needs no
+coroutine.
+"""
+
+import asyncio
+from typing import Any, Optional
+
+from . import validate
+from .clock import now
+from .core import CLOSE_TIMEOUT, Core
+from .errors import DistlockError, LeaseGoneError, LostError, NotHeldError, ReleasedError, is_definite
+from .holds import HoldState
+from .leases import LeaseState, lost
+from .proto import v1_pb2 as pb
+from .servers import MAX_ATTEMPT
+from .thread import call_fast, loop, run
+
+
+def release_fast(hold: HoldState, timeout: Optional[float]) -> None:
+    """Releases a lock from another thread. It tries the fast path, then falls back to release."""
+    core = hold.core
+
+    def send() -> Any:
+        if hold.ended or hold.lost:
+            return None
+        try:
+            hold.releasing = core.servers.send(hold.release_request(), min(MAX_ATTEMPT, max(deadline - now(), 0.001)), hold.lease.cluster)
+        except DistlockError:  # such as a briefly missing token file; release retries
+            return None
+        core.renewer.end(hold.lease, ReleasedError("the lock has been released"))
+        return hold.releasing.call
+
+    try:
+        hold.own()
+        deadline = now() + _seconds(core, timeout)
+        if not hold.request.lease_id and call_fast(send):
+            hold.releasing = None
+            return
+        run(release(hold, max(deadline - now(), 0)))
+    except DistlockError:
+        raise
+    except BaseException:  # raised by a signal handler, as for Ctrl-C
+        give_back_later(hold)
+        raise
+
+
+async def release(hold: HoldState, timeout: Optional[float] = None, to_lease_id: int = 0) -> None:
+    """Releases a lock. The client stops considering it held, whatever the server responds.
+
+    With to_lease_id, the lock is handed over to the waiter under that lease. If the server
+    rejects the handover, the lock goes to the next waiter and the error gives the reason.
+    """
+    core = hold.core
+    hold.own()
+    core.cleanup.delay_close()
+    deadline = now() + _seconds(core, timeout)
+    request = hold.release_request(to_lease_id)
+    before, lease, own = hold.lost, hold.lease, not hold.request.lease_id
+    sent, hold.releasing = hold.releasing, None
+    if isinstance(hold.ended, ReleasedError) and not sent:  # possibly by close
+        if to_lease_id:
+            raise hold.ended
+        return
+    core.renewer.end_hold(hold, ReleasedError("the lock has been released"))
+    if before:  # already lost, so do not wait for a server that may be down
+        if not core.closed:
+            core.cleanup.start(request, None if own else lease, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
+        raise before
+    try:
+        if sent or not core.closed:
+            await core.cleanup.deliver(request, deadline, lease.cluster, sent)
+    except (NotHeldError, LeaseGoneError) as e:
+        raise lost(f'lock "{hold.name}"', e.problem) from None
+    except (DistlockError, asyncio.CancelledError) as e:
+        if not is_definite(e):
+            core.cleanup.start(request, None if own else lease, lease.last_attempt + lease.ttl, lease.cluster)
+        raise
+
+
+async def give_back(hold: HoldState) -> None:
+    """Hands a lock over if a recall named a successor, and otherwise releases it.
+
+    Errors are ignored, including a lost lock. If no server responds, the release continues in
+    the background.
+    """
+    try:
+        await release(hold, CLOSE_TIMEOUT, hold.recall.to_lease_id if hold.recall else 0)
+    except DistlockError:
+        pass
+
+
+def give_back_later(hold: HoldState) -> None:
+    """Schedules give_back from another thread. It has no effect if the lock is already released."""
+    asyncio.run_coroutine_threadsafe(give_back(hold), loop())
+
+
+async def revoke(core: Core, lease: LeaseState) -> None:
+    """Revokes a lease and releases every lock held under it."""
+    core.cleanup.delay_close()
+    gone = isinstance(lease.settle(now()), LostError)
+    core.renewer.end(lease, ReleasedError("the lease has been revoked"))
+    core.own()
+    request = pb.AbandonRequest(lease_id=lease.id, end_lease=True)
+    if gone:  # as in release
+        core.cleanup.start(request, None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
+        return
+    try:
+        await core.call(request, cluster=lease.cluster)
+    except LeaseGoneError:
+        pass
+    except (DistlockError, asyncio.CancelledError) as e:
+        if not is_definite(e):
+            core.cleanup.start(request, None, lease.last_attempt + lease.ttl, lease.cluster)
+        raise
+
+
+def _seconds(core: Core, timeout: Optional[float]) -> float:
+    return core.timeout if timeout is None else validate.seconds("timeout", timeout)

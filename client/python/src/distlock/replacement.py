@@ -1,0 +1,80 @@
+"""Replaces a lock's holders for a waiting request (see Replace), in the background thread."""
+
+import asyncio
+import contextlib
+from typing import List, Tuple
+
+from .attempts import Attempts
+from .clock import now
+from .core import Core
+from .errors import DeniedError, DistlockError, LeaseGoneError, LevelTooLowError, NotHeldError, is_definite
+from .holds import Replace
+from .metadata import REPLACED, add_replaced
+from .proto import v1_pb2 as pb
+
+MAX_REPLACED = 8  # owners in the metadata's list
+
+
+async def record_replaced(core: Core, request: pb.AcquireRequest, deadline: float) -> None:
+    """Records in the request's metadata the owners that it will replace, and those they
+    replaced.
+
+    Without this list, two instances that a supervisor restarts would replace each other
+    forever.
+    """
+    request.metadata.pop(REPLACED, "")  # left over from an earlier acquisition
+    owners: List[str] = []
+    for name in request.names:
+        try:
+            holders = (await core.call(pb.GetRequest(name=name), deadline - now())).lock.holders
+        except DeniedError:
+            continue
+        for holder in holders:
+            owners += [owner for owner in (holder.owner, *replaced(holder)) if owner not in ("", request.owner, *owners) and ", " not in owner]
+    add_replaced(request.metadata, ", ".join(owners[:MAX_REPLACED]))
+
+
+async def recall_holders(core: Core, attempts: Attempts, replace: Replace) -> None:
+    """Recalls the locks that a request is waiting for.
+
+    The request must be queued first, or the holder could not hand the locks over to it.
+    """
+    while True:
+        try:
+            states = (await core.call(pb.KeepAliveRequest(request_ids=[attempts.request.request_id]))).requests
+            if not states:  # the first build ignores request_ids
+                raise LevelTooLowError("recalls need a newer server; upgrade it", "LEVEL_TOO_LOW")
+            state = states[0]
+            if state.waiting and state.attached:
+                others = {name: await _other_holders(core, name, state.lease_id) for name in attempts.request.names}
+                if any(attempts.request.owner in replaced(holder) for _, holders in others.values() for holder in holders):
+                    return  # the holder replaced this owner, which must wait its turn
+                for name, (tokens, _) in others.items():
+                    for token in tokens:
+                        with contextlib.suppress(NotHeldError):
+                            await core.recall(name, token, replace.within, replace.why, state.lease_id)
+                return
+        except DistlockError as e:
+            if is_definite(e) and not isinstance(e, LeaseGoneError):  # after LeaseGoneError the request queues again
+                attempts.fail(e)
+                return
+        await asyncio.sleep(0.02)
+
+
+async def _other_holders(core: Core, name: str, lease_id: int) -> Tuple[List[int], List[pb.Holder]]:
+    """Returns the tokens to recall and the lock's holders, excluding lease_id, which may hold
+    it by now.
+
+    If the caller cannot see every holder, the only token is 0, which stands for all of them.
+    """
+    try:
+        lock = await core.get(name)
+    except DeniedError:
+        return [0], []
+    others = [holder for holder in lock.holders if holder.lease_id != lease_id]
+    return [0] if lock.holder_count > len(lock.holders) else [holder.token for holder in others], others
+
+
+def replaced(holder: pb.Holder) -> List[str]:
+    """Returns the owners that a holder has replaced."""
+    return str(holder.metadata[REPLACED]).split(", ") if REPLACED in holder.metadata else []

@@ -1,0 +1,103 @@
+"""Watches and observers, which survive reconnects. They run in the background thread."""
+
+import asyncio
+import threading
+from typing import Any, AsyncIterator, Optional, Tuple
+
+import grpc
+
+from .core import Core
+from .errors import DistlockError, OutOfRangeError, TransientError, UnauthenticatedError, from_rpc_error
+from .proto import v1_pb2 as pb
+
+
+async def watch(core: Core, prefix: str, from_revision: int) -> AsyncIterator[pb.Event]:
+    """Yields events for the locks that have a prefix, starting at from_revision (0 means now).
+
+    The watch survives reconnects without missing events. It fails if a different cluster
+    responds, because each cluster numbers its revisions from 1.
+    """
+    cluster = core.servers.cluster.id if from_revision else ""
+    first, start_revision = "", 0  # the first cluster that responded, and the start revision there
+    while True:
+        # This call finds a responsive server and returns the current revision.
+        status = await core.call(pb.StatusRequest())
+        responding = status.cluster_id or cluster
+        if not start_revision or responding != first:
+            first, start_revision = responding, status.revision + 1
+        responses = _listen(core, prefix, from_revision or start_revision)
+        try:
+            async for batch in responses:  # the first arrives immediately; leftover members of an old cluster reject the call
+                if cluster and responding != cluster:
+                    raise OutOfRangeError("the watch reached a different cluster; list the locks again and start a new watch", "OUT_OF_RANGE")
+                cluster = responding
+                for event in batch.events:
+                    yield event
+                from_revision = batch.revision + 1
+        except (TransientError, UnauthenticatedError):  # the token may have been rotated; the next call will show
+            pass
+        finally:
+            await responses.aclose()  # type: ignore[attr-defined]
+        await asyncio.sleep(0.05)
+
+
+async def observe(core: Core, name: str) -> AsyncIterator[Optional[pb.Holder]]:
+    """Yields the lock's holder, or None if it is free, now and after each change.
+
+    Each state comes from a separate read, so it is never older than the previous one, whichever
+    server responds. The iteration survives reconnects.
+    """
+    previous: Optional[Tuple[int, int]] = None
+    while True:
+        response = await core.call(pb.GetRequest(name=name))
+        holder = response.lock.holders[0] if response.lock.holders else None
+        state = (holder.token, holder.metadata_revision) if holder else (0, 0)
+        if state != previous:
+            previous = state
+            yield holder
+            continue  # it may have changed while the caller was busy
+        events = _listen(core, name, response.revision + 1)
+        try:
+            async for batch in events:
+                if any(event.name == name for event in batch.events):
+                    break
+        except (TransientError, OutOfRangeError, UnauthenticatedError):  # as in watch
+            await asyncio.sleep(0.05)
+        finally:
+            await events.aclose()  # type: ignore[attr-defined]
+
+
+async def _listen(core: Core, prefix: str, from_revision: int) -> AsyncIterator[pb.WatchResponse]:
+    """Yields the responses of one Watch call until the server closes the stream."""
+    core.own()
+    core.start_probe()
+    cluster = core.servers.cluster
+    call = core.servers.method(pb.WatchRequest)(pb.WatchRequest(prefix=prefix, from_revision=from_revision), metadata=core.servers.headers(pb.WatchRequest))
+    channel = core.servers.channel
+    event_loop = asyncio.get_running_loop()
+    received: "asyncio.Queue[Any]" = asyncio.Queue()
+
+    def receive() -> None:
+        try:
+            for response in call:
+                event_loop.call_soon_threadsafe(received.put_nowait, response)
+            event_loop.call_soon_threadsafe(received.put_nowait, None)
+        except grpc.RpcError as e:
+            event_loop.call_soon_threadsafe(received.put_nowait, from_rpc_error(e))
+
+    threading.Thread(target=receive, name="distlock watch", daemon=True).start()
+    core.servers.waiting += 1
+    try:
+        while True:
+            response = await received.get()
+            if response is None:
+                return
+            if isinstance(response, DistlockError):
+                if isinstance(response, TransientError):
+                    core.servers.observe_cluster(cluster, response.cluster)
+                    core.servers.failed(channel, response)
+                raise response
+            yield response
+    finally:
+        core.servers.waiting -= 1
+        call.cancel()
