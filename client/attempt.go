@@ -14,6 +14,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // acquisition is one request for locks, sent in numbered attempts until the server
@@ -134,14 +135,14 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 	}
 	e := toError(err)
 	// A deposed leader also returns NOT_LEADER for a queued request, which keeps its position.
-	redirected := e.Reason == "NOT_LEADER" && a.o.wait != nil && *a.o.wait == 0
+	redirected := e.Reason == reason.NotLeader && a.o.wait != nil && *a.o.wait == 0
 	a.maybeReceived = a.maybeReceived || !isUnsent(err) && !redirected
 	switch {
-	case a.earlierMaybeReceived && e.Reason == "RESOURCE_EXHAUSTED" && e.Field == "":
+	case a.earlierMaybeReceived && e.Reason == reason.ResourceExhausted && e.Field == "":
 		// The server is overloaded and rejected the retry without looking up the request, which
 		// may still be queued. If the error names a field, a quota rejected it after the lookup.
 		return nil, &Error{Code: codes.Unavailable, Reason: e.Reason, Message: e.Message}
-	case repeat && e.Reason == "REQUEST_ENDED":
+	case repeat && e.Reason == reason.RequestEnded:
 		// An earlier attempt was refused and its response was lost. The refusal ended the
 		// request, so it will never be granted. Retry with a new ID.
 		a.closeRequest()
@@ -149,7 +150,7 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 		a.assignRequestID()
 		a.req.Attempt, a.maybeReceived = 0, false
 		return nil, errRetryAttempt
-	case a.o.leaseID != 0 && a.req.GetRequestId() != 0 && e.Reason == "INVALID_ARGUMENT" && e.Field == "request_id":
+	case a.o.leaseID != 0 && a.req.GetRequestId() != 0 && e.Reason == reason.InvalidArgument && e.Field == "request_id":
 		// An older server accepts only sequence numbers. Without an ID, it generates one itself
 		// and undoes the request when the call ends.
 		a.req = proto.CloneOf(a.req)
@@ -160,12 +161,12 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 	return nil, err
 }
 
-// isFinal reports whether err means that the request has ended on the server. That is not
+// hasEnded reports whether err means that the request has ended on the server. That is not
 // the case if a retry was rejected for its credentials or content, because the request
 // from an earlier attempt may still be queued.
-func (a *acquisition) isFinal(err error) bool {
-	if !hasFinalResponse(err) || !a.earlierMaybeReceived {
-		return hasFinalResponse(err)
+func (a *acquisition) hasEnded(err error) bool {
+	if !isFinal(err) || !a.earlierMaybeReceived {
+		return isFinal(err)
 	}
 	code := toError(err).Code
 	return code == codes.Aborted || code == codes.FailedPrecondition || code == codes.NotFound
@@ -236,11 +237,11 @@ func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*
 			return l, nil
 		}
 		_, lost := errors.AsType[*LostError](err)
-		e := withReason(err, "LIMIT_DISAGREES")
+		e := withReason(err, reason.LimitDisagrees)
 		over := false // the wait has timed out
 		switch disagrees := e != nil && (last || o.wait == nil || *o.wait > 0); {
 		case disagrees && last:
-			return nil, &Error{Reason: "WAIT_TIMEOUT", Code: codes.DeadlineExceeded, Name: e.Name, Message: fmt.Sprintf("not acquired within %v: %s", o.waited.Round(time.Millisecond), e.Message)}
+			return nil, &Error{Reason: reason.WaitTimeout, Code: codes.DeadlineExceeded, Name: e.Name, Message: fmt.Sprintf("not acquired within %v: %s", o.waited.Round(time.Millisecond), e.Message)}
 		case disagrees:
 			holder, over = c.waitForHolderChange(ctx, e, holder, o.wait)
 			if ctx.Err() != nil {
@@ -355,17 +356,17 @@ func (a *acquisition) run(ctx context.Context, names []string) (*Lock, error) {
 			return l, nil
 		}
 	}
-	if grant != nil || !a.isFinal(err) {
+	if grant != nil || !a.hasEnded(err) {
 		a.abandon()
 	}
-	if e := withReason(err, "WAIT_TIMEOUT"); e != nil { // the server knows only the last attempt's wait
+	if e := withReason(err, reason.WaitTimeout); e != nil { // the server knows only the last attempt's wait
 		e.Message = fmt.Sprintf("not acquired within %v", (a.o.waited + *a.o.wait).Round(time.Millisecond))
 		if a.untilDeadline > 0 {
 			return nil, &notAcquiredError{err, context.DeadlineExceeded}
 		}
 	}
 	switch _, lost := errors.AsType[*LostError](err); {
-	case hasFinalResponse(err), lost, errors.Is(err, ErrClosed):
+	case isFinal(err), lost, errors.Is(err, ErrClosed):
 	case callerCtx.Err() != nil: // a server that had queued the request would have responded by now
 		return nil, &notAcquiredError{c.conns.asUnavailable(err), callerCtx.Err()}
 	case ctx.Err() != nil && !errors.Is(err, ErrUnavailable):

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // cleanup delivers the operations that the client still owes the server: requests to
@@ -51,7 +53,7 @@ const handoverGrace = 2 * time.Second
 // receiverAway reports whether a handover failed because its receiver is disconnected
 // and may still reconnect.
 func (t *task) receiverAway(err error) bool {
-	if withReason(err, "WAITER_AWAY") == nil {
+	if withReason(err, reason.WaiterAway) == nil {
 		return false
 	}
 	if t.awaySince.IsZero() {
@@ -62,7 +64,7 @@ func (t *task) receiverAway(err error) bool {
 
 // needsFallback reports whether a handover failed permanently and the lock is still held.
 func (t *task) needsFallback(err error) bool {
-	return t.fallback != nil && hasFinalResponse(err) && !t.receiverAway(err) && !errors.Is(err, ErrNotHeld) && !errors.Is(err, ErrLeaseGone)
+	return t.fallback != nil && isFinal(err) && !t.receiverAway(err) && !errors.Is(err, ErrNotHeld) && !errors.Is(err, ErrLeaseGone)
 }
 
 // send delivers a task on the caller's goroutine, retrying until the server responds or ctx
@@ -146,14 +148,14 @@ func (q *cleanup) run() {
 // attempt sends a task once, and reports whether it is done.
 func (q *cleanup) attempt(t *task) bool {
 	in := cmp.Or(t.cluster, q.conns.cluster.Load())
-	answer, err := q.conns.tryOnce(q.ctx, copyOperation(t.op), attemptOptions{timeout: q.conns.attemptTimeout(), cluster: in}, isDefinitive)
+	answer, err := q.conns.tryOnce(q.ctx, copyOperation(t.op), attemptOptions{timeout: q.conns.attemptTimeout(), cluster: in}, isFinal)
 	switch id := answer.GetGrant().GetLeaseId(); {
 	case id != 0:
 		return q.attempt(&task{cluster: in, op: abandonOperation(&pb.AbandonRequest{LeaseId: id, EndLease: true})})
 	case t.needsFallback(err):
 		return q.attempt(&task{cluster: in, op: t.fallback})
 	}
-	return err == nil || hasFinalResponse(err) && !t.receiverAway(err)
+	return err == nil || isFinal(err) && !t.receiverAway(err)
 }
 
 // stop ends the background rounds. Tasks can still be added, for flush.

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 	"github.com/distlock/distlock/proto/wire"
 )
 
@@ -23,12 +24,10 @@ type cluster struct {
 	id string // "" until a response reports it; guarded by connections.mu
 }
 
-const otherCluster = "OTHER_CLUSTER"
-
 // errOtherCluster is returned for an operation on a lease or token from a cluster that has
 // been replaced.
 var errOtherCluster = &Error{
-	Reason: otherCluster, Code: codes.FailedPrecondition,
+	Reason: reason.OtherCluster, Code: codes.FailedPrecondition,
 	Message: "the cluster has changed since this lease or lock was granted; retry only if it belongs to the new cluster",
 }
 
@@ -137,14 +136,14 @@ func (s interceptedStream) RecvMsg(m any) error { return s.handle(s.ClientStream
 func (c *connection) handleRejection(target *cluster, token string, err error) error {
 	switch status.Code(err) {
 	case codes.FailedPrecondition:
-		if e := toError(err); target != nil && e.Reason == otherCluster {
+		if e := toError(err); target != nil && e.Reason == reason.OtherCluster {
 			c.pool.observeCluster(target, e.cluster)
 		}
 	case codes.Unauthenticated:
 		// If the certificate has expired or the token was replaced, retry the call on a new
 		// connection or stream, which presents the files' current contents.
 		e := toError(err)
-		if e.Reason == "CERTIFICATE_EXPIRED" {
+		if e.Reason == reason.CertificateExpired {
 			c.pool.drop(c)
 		} else if !c.pool.token.replaced(token) {
 			return err
@@ -158,7 +157,7 @@ func (c *connection) handleRejection(target *cluster, token string, err error) e
 // cluster. A member that is not the leader may be left over from an old cluster.
 func isAuthoritative(msg *pb.MultiplexResponse) bool {
 	return len(msg.GetLosses())+len(msg.GetRecalls()) > 0 || slices.ContainsFunc(msg.GetAnswers(), func(a *pb.Answer) bool {
-		return a.GetFailure() == nil || isDefinitive(failureError(a.GetFailure()))
+		return a.GetFailure() == nil || isFinal(failureError(a.GetFailure()))
 	})
 }
 

@@ -12,10 +12,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+
+	"github.com/distlock/distlock/proto/reason"
 )
 
 const (
-	notLeader = "NOT_LEADER"
 	// leaderGrace is how long operations wait for the first search. The leader's stream is worth
 	// a short wait, because only a stream pushes losses and recalls.
 	leaderGrace   = 100 * time.Millisecond
@@ -50,7 +51,7 @@ type detour struct {
 // It returns the error for the attempt.
 func (c *connection) handleRedirect(err error) error {
 	e, cs := *toError(err), c.pool
-	if e.Reason != notLeader {
+	if e.Reason != reason.NotLeader {
 		return err
 	}
 	if e.Leader == "" {
@@ -101,7 +102,7 @@ func (d *detour) send(ctx context.Context, op *pb.Operation, opts attemptOptions
 	}
 	answer, err := d.follower.sendUnary(call, op, opts)
 	if err != nil && ctx.Err() == nil {
-		if e := toError(err); e.Reason == notLeader || e.Code == codes.DeadlineExceeded {
+		if e := toError(err); e.Reason == reason.NotLeader || e.Code == codes.DeadlineExceeded {
 			cs.redial(d.follower)
 		}
 	}
@@ -223,7 +224,7 @@ func (c *connection) probeRole(ctx context.Context) serverRole {
 		}
 		err = failureError(a.GetFailure())
 	}
-	if err == nil || toError(err).Reason != notLeader {
+	if err == nil || toError(err).Reason != reason.NotLeader {
 		return serverRole{}
 	}
 	return serverRole{follows: true, leader: toError(err).Leader, cluster: msg.GetClusterId()}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // Sentinel errors. Test for them with errors.Is.
@@ -136,23 +137,23 @@ type Error struct {
 func (e *Error) Error() string { return e.Message }
 
 var sentinels = map[string]error{
-	"LOCK_HELD":          ErrNotAcquired,
-	"WAIT_TIMEOUT":       ErrNotAcquired,
-	"NOT_HELD":           ErrNotHeld,
-	"NOT_WAITING":        ErrNotWaiting,
-	"WAITER_AWAY":        ErrNotWaiting,
-	"LEASE_NOT_FOUND":    ErrLeaseGone,
-	"LEASE_ENDED":        ErrLeaseGone,
-	"DEADLOCK":           ErrDeadlock,
-	"INVALID_ARGUMENT":   ErrInvalid,
-	"LIMIT_DISAGREES":    ErrInvalid,
-	"DEADLOCK_UNKNOWN":   ErrExhausted,
-	"RESOURCE_EXHAUSTED": ErrExhausted,
-	"OUTCOME_UNKNOWN":    ErrUnavailable,
-	"OUT_OF_RANGE":       ErrOutOfRange,
-	"NO_HISTORY":         ErrNoHistory,
-	"MEMBERSHIP":         ErrMembership,
-	levelTooLow:          ErrLevelTooLow,
+	reason.LockHeld:          ErrNotAcquired,
+	reason.WaitTimeout:       ErrNotAcquired,
+	reason.NotHeld:           ErrNotHeld,
+	reason.NotWaiting:        ErrNotWaiting,
+	reason.WaiterAway:        ErrNotWaiting,
+	reason.LeaseNotFound:     ErrLeaseGone,
+	reason.LeaseEnded:        ErrLeaseGone,
+	reason.Deadlock:          ErrDeadlock,
+	reason.InvalidArgument:   ErrInvalid,
+	reason.LimitDisagrees:    ErrInvalid,
+	reason.DeadlockUnknown:   ErrExhausted,
+	reason.ResourceExhausted: ErrExhausted,
+	reason.OutcomeUnknown:    ErrUnavailable,
+	reason.OutOfRange:        ErrOutOfRange,
+	reason.NoHistory:         ErrNoHistory,
+	reason.Membership:        ErrMembership,
+	reason.LevelTooLow:       ErrLevelTooLow,
 }
 
 // Is reports whether e matches one of the package's sentinel errors.
@@ -172,7 +173,7 @@ func (e *Error) Is(target error) bool {
 	case ErrUnauthenticated:
 		return e.Code == codes.Unauthenticated
 	case ErrNotHeld, ErrLeaseGone, errOtherCluster:
-		return e.Reason == otherCluster
+		return e.Reason == reason.OtherCluster
 	}
 	return false
 }
@@ -269,41 +270,31 @@ func lossOf(l *pb.Loss, leaseID uint64) *LostError {
 
 // invalid returns the error for a request or option that the client itself rejects.
 func invalid(field, message string) *Error {
-	return &Error{Reason: "INVALID_ARGUMENT", Code: codes.InvalidArgument, Field: field, Message: message}
+	return &Error{Reason: reason.InvalidArgument, Code: codes.InvalidArgument, Field: field, Message: message}
 }
 
 // withReason returns the *Error in err if it has the given reason, and nil otherwise.
-func withReason(err error, reason string) *Error {
-	if e, ok := errors.AsType[*Error](err); ok && e.Reason == reason {
+func withReason(err error, want string) *Error {
+	if e, ok := errors.AsType[*Error](err); ok && e.Reason == want {
 		return e
 	}
 	return nil
 }
 
-// isDefinitive reports whether e is the server's final response to the request.
-func isDefinitive(e *Error) bool {
-	switch e.Reason {
-	case "", "OUTCOME_UNKNOWN", "NOT_LEADER", "STOPPING", "LOG_FAILED", "SUPERSEDED", "CANCELED", "DEADLINE_EXCEEDED", "INTERNAL", "RESOURCE_EXHAUSTED":
-		return false
+// outcomeOf reports what the error of an attempt or a call says about its request.
+func outcomeOf(err error) reason.Outcome {
+	if e, ok := errors.AsType[*Error](err); ok && e.Reason != "" {
+		return reason.OutcomeOf(e.Reason)
 	}
-	return true
+	return reason.Unknown
 }
 
-// hasFinalResponse reports whether a call failed with a final response from the server. If
-// not, the server may have executed the request or may still execute it.
-func hasFinalResponse(err error) bool {
-	e, ok := errors.AsType[*Error](err)
-	return ok && isDefinitive(e)
-}
+// isFinal reports whether the server has rejected a request. After any other error, some attempt
+// may have taken effect or may still do so.
+func isFinal(err error) bool { return outcomeOf(err) == reason.Final }
 
-// notExecuted reports whether e guarantees that the server did not execute the request.
-func notExecuted(e *Error) bool {
-	switch e.Reason {
-	case "NOT_LEADER", "STOPPING", "LOG_FAILED", "RESOURCE_EXHAUSTED", otherCluster, levelTooLow:
-		return true
-	}
-	return false
-}
+// mayHaveRun reports whether the server may have executed a failed attempt.
+func mayHaveRun(err error) bool { return !isUnsent(err) && outcomeOf(toError(err)) == reason.Unknown }
 
 // isTransport reports whether e came from a proxy or a lost connection rather than from
 // the server.

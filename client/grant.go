@@ -10,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // This file turns a grant into a Lock. The response to an Acquire can be late, and the hold may
@@ -131,7 +132,7 @@ func (a *acquisition) checkStillGranted(ctx context.Context, l *Lock) error {
 	req := proto.CloneOf(a.req)
 	req.Attempt++
 	answer, err := a.c.conns.doIn(ctx, a.cluster, acquireOperation(req))
-	if err != nil && withReason(err, "REQUEST_ENDED") == nil {
+	if err != nil && withReason(err, reason.RequestEnded) == nil {
 		return err
 	}
 	if fence.Token(answer.GetAcquire().GetHold().GetToken()) == l.token {

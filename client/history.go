@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // History is a selection of past and present holds and waits. Check Since and Gaps before you
@@ -137,7 +138,7 @@ func (c *Client) readHistory(ctx context.Context, req *pb.HistoryRequest, maxEnt
 		return mapSlice(resp.GetEntries(), historyEntry), resp.GetNextPageToken(), err
 	}) {
 		if err != nil && toError(err).Code == codes.Unimplemented {
-			err = &Error{Reason: "NO_HISTORY", Code: codes.Unimplemented, Message: "the server or its leader is too old to keep a lock history; upgrade it"}
+			err = &Error{Reason: reason.NoHistory, Code: codes.Unimplemented, Message: "the server or its leader is too old to keep a lock history; upgrade it"}
 		}
 		if err != nil {
 			return History{}, err

@@ -75,7 +75,7 @@ func (c *Client) grant(ctx context.Context, ttl time.Duration, opts []GrantOptio
 	err := c.conns.retry(ctx, c.conns.callTimeout, func(ctx context.Context, conn *connection) (err error) {
 		in = c.conns.cluster.Load()
 		answer, err = conn.send(ctx, copyOperation(op), attemptOptions{timeout: c.conns.attemptTimeout(), closing: c.accepting})
-		known = known || err == nil || !isUnsent(err) && !notExecuted(toError(err))
+		known = known || err == nil || mayHaveRun(err)
 		if err == nil && in != c.conns.cluster.Load() {
 			return errRetryAttempt // the lease could be in either cluster
 		}
@@ -84,7 +84,7 @@ func (c *Client) grant(ctx context.Context, ttl time.Duration, opts []GrantOptio
 	if err == nil {
 		err = accept(answer.GetGrant().GetLeaseId(), in, sent)
 	}
-	if err != nil && known && !hasFinalResponse(err) {
+	if err != nil && known && !isFinal(err) {
 		c.cleanup.add(task{op: op, expires: c.now() + maxLifetime(ttl)})
 	}
 	return c.conns.asUnavailable(err)
@@ -219,7 +219,7 @@ func (l *Lease) Revoke(ctx context.Context) error {
 	if errors.Is(err, errOtherCluster) {
 		return &LostError{Cause: CauseExpired, LeaseID: s.id}
 	}
-	if err != nil && !hasFinalResponse(err) {
+	if err != nil && !isFinal(err) {
 		c.cleanup.add(task{op: op, session: s, cluster: s.cluster})
 	}
 	return err

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // levelRequirement is the feature level that a server must report before the client sends
@@ -98,8 +100,6 @@ func gatedFeatureOf(op *pb.Operation) string {
 	return ""
 }
 
-const levelTooLow = "LEVEL_TOO_LOW"
-
 // serverLevel caches the level that the server on a connection reports. A grpc.ClientConn
 // reconnects automatically, possibly to a different build.
 type serverLevel struct {
@@ -160,7 +160,7 @@ func (c *connection) checkLevel(ctx context.Context, feature string) error {
 		return nil
 	}
 	return &Error{
-		Reason: levelTooLow, Code: codes.Unavailable, permanent: s.level == 0,
+		Reason: reason.LevelTooLow, Code: codes.Unavailable, permanent: s.level == 0,
 		Message: fmt.Sprintf("%s require feature level %d, but the server is at level %d; upgrade the server", need.what, need.level, s.level),
 	}
 }

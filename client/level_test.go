@@ -21,6 +21,7 @@ import (
 
 	"github.com/distlock/distlock/internal/test/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // firstBuild lists the first build's requests, each with its highest field number.
@@ -120,7 +121,7 @@ func (s *stub) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, e
 
 func (s *stub) Acquire(_ context.Context, r *pb.AcquireRequest) (*pb.AcquireResponse, error) {
 	if s.low != nil && r.GetPermits() > 1 && s.low() {
-		refusal, _ := status.New(codes.Unavailable, "permits need level 6").WithDetails(&errdetails.ErrorInfo{Reason: levelTooLow})
+		refusal, _ := status.New(codes.Unavailable, "permits need level 6").WithDetails(&errdetails.ErrorInfo{Reason: reason.LevelTooLow})
 		return nil, refusal.Err()
 	}
 	return &pb.AcquireResponse{Hold: &pb.Hold{

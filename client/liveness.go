@@ -7,6 +7,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/distlock/distlock/proto/reason"
 )
 
 const (
@@ -72,7 +74,7 @@ func (cs *connections) markAlive() {
 // wasQueued reports whether an attempt that just failed with e spent its time queued for a
 // lock on a live server, as opposed to waiting for a server.
 func (cs *connections) wasQueued(began time.Time, e *Error) bool {
-	if e.Reason == "NOT_LEADER" { // a member may look for a leader for several seconds before it returns this
+	if e.Reason == reason.NotLeader { // a member may look for a leader for several seconds before it returns this
 		return time.Since(began) > 10*warnAfter
 	}
 	cs.mu.Lock()

@@ -267,7 +267,7 @@ func (l *Lock) release(ctx context.Context, to uint64, all bool) (err, refused e
 	if errors.Is(err, errOtherCluster) {
 		return cmp.Or(lost, l.lossError(&LostError{Cause: CauseExpired})), nil
 	}
-	if err != nil && (t.receiverAway(err) || !hasFinalResponse(err)) {
+	if err != nil && (t.receiverAway(err) || !isFinal(err)) {
 		if s.implicit && !s.passive {
 			t.request, t.session, t.expires = s.request, nil, c.renewal.latestExpiry(s)
 		}

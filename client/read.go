@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // Get returns the state of the named lock. It succeeds even if the lock is undeclared and
@@ -121,7 +122,7 @@ type watchPosition struct {
 
 // errWatchClusterChanged ends a watch when a different cluster responds.
 var errWatchClusterChanged = &Error{
-	Reason: "OUT_OF_RANGE", Code: codes.OutOfRange,
+	Reason: reason.OutOfRange, Code: codes.OutOfRange,
 	Message: "the watched cluster has been replaced by a different one; list the locks again and start a new watch",
 }
 

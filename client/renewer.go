@@ -8,6 +8,8 @@ import (
 	"time"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+
+	"github.com/distlock/distlock/proto/reason"
 )
 
 const (
@@ -221,7 +223,7 @@ func (r *renewal) renew(b *batch) {
 func (r *renewal) keepAlive(ctx context.Context, req *pb.KeepAliveRequest, opts attemptOptions) (sent time.Duration, resp *pb.KeepAliveResponse, err error) {
 	sent = r.now()
 	target := cmp.Or(opts.cluster, r.conns.cluster.Load())
-	answer, err := r.conns.tryOnce(ctx, keepAliveOperation(req), opts, func(e *Error) bool { return e.Reason == otherCluster })
+	answer, err := r.conns.tryOnce(ctx, keepAliveOperation(req), opts, func(err error) bool { return withReason(err, reason.OtherCluster) != nil })
 	if err != nil {
 		return sent, nil, err
 	}

@@ -7,6 +7,8 @@ import (
 	"maps"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // valueKey is the metadata key that holds a lock's value.
@@ -72,7 +74,7 @@ func (l *Lock) updateMetadata(ctx context.Context, update func(map[string]string
 		if errors.Is(err, errOtherCluster) {
 			return cmp.Or(handle.Err(), err)
 		}
-		e := withReason(err, "REVISION_DISAGREES")
+		e := withReason(err, reason.RevisionDisagrees)
 		switch {
 		case err == nil:
 			c.renewal.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // auditDenial records err if it denies access, and returns it.
@@ -105,9 +106,8 @@ func recordBreak(a *auth.Audit, e auth.Event, r *lease.Reply) {
 }
 
 // markUnknown reports whether err leaves the outcome unknown, and if so marks e accordingly.
-// ErrStopping alone does not, because a stopping server rejects new work without trying it.
 func markUnknown(e *auth.Event, err error) bool {
-	if err == nil || isDefinite(err) || errors.Is(err, lease.ErrStopping) && !errors.Is(err, lease.ErrOutcomeUnknown) {
+	if err == nil || outcomeOf(err) != reason.Unknown {
 		return false
 	}
 	e.Outcome, e.Reason = auth.Allowed, ReasonOutcomeUnknown

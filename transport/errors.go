@@ -20,76 +20,32 @@ import (
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // Domain is the ErrorInfo domain of every error.
 const Domain = "distlock"
 
-// Reasons that do not come from the state machine.
+// Reasons that do not come from the state machine. Package reason has the complete list.
 const (
-	ReasonWaitTimeout    = "WAIT_TIMEOUT"
-	ReasonExhausted      = string(machine.ReasonExhausted) // also used for the server's own limits
-	ReasonNotLeader      = "NOT_LEADER"
-	ReasonStopping       = "STOPPING"
-	ReasonOutcomeUnknown = "OUTCOME_UNKNOWN"
-	ReasonLogFailed      = "LOG_FAILED"
-	ReasonSuperseded     = "SUPERSEDED"
-	ReasonOutOfRange     = "OUT_OF_RANGE"
-	ReasonNoHistory      = "NO_HISTORY"
-	ReasonCanceled       = "CANCELED"
-	ReasonDeadline       = "DEADLINE_EXCEEDED"
-	ReasonMembership     = "MEMBERSHIP"
-	ReasonInternal       = "INTERNAL"
-	ReasonOtherCluster   = "OTHER_CLUSTER"
-	ReasonDenied         = "PERMISSION_DENIED" // denied by the policy
-	ReasonLevel          = "LEVEL_TOO_LOW"
-	ReasonUnimplemented  = "UNIMPLEMENTED" // the leader does not support the call
+	ReasonWaitTimeout    = reason.WaitTimeout
+	ReasonExhausted      = reason.ResourceExhausted
+	ReasonNotLeader      = reason.NotLeader
+	ReasonStopping       = reason.Stopping
+	ReasonOutcomeUnknown = reason.OutcomeUnknown
+	ReasonLogFailed      = reason.LogFailed
+	ReasonSuperseded     = reason.Superseded
+	ReasonOutOfRange     = reason.OutOfRange
+	ReasonNoHistory      = reason.NoHistory
+	ReasonCanceled       = reason.Canceled
+	ReasonDeadline       = reason.DeadlineExceeded
+	ReasonMembership     = reason.Membership
+	ReasonInternal       = reason.Internal
+	ReasonOtherCluster   = reason.OtherCluster
+	ReasonDenied         = reason.PermissionDenied // denied by the policy
+	ReasonLevel          = reason.LevelTooLow
+	ReasonUnimplemented  = reason.Unimplemented // the leader does not support the call
 )
-
-// codeOf maps reasons to gRPC codes. Every error that the server returns has an entry.
-var codeOf = map[string]codes.Code{
-	string(machine.ReasonLeaseNotFound):     codes.NotFound,
-	string(machine.ReasonLeaseEnded):        codes.FailedPrecondition,
-	string(machine.ReasonRequestEnded):      codes.FailedPrecondition,
-	string(machine.ReasonRequestMismatch):   codes.InvalidArgument,
-	string(machine.ReasonRequestNotFound):   codes.NotFound,
-	string(machine.ReasonLockHeld):          codes.Aborted,
-	string(machine.ReasonLimitDisagrees):    codes.FailedPrecondition,
-	string(machine.ReasonDeadlock):          codes.Aborted,
-	string(machine.ReasonDeadlockUnknown):   codes.ResourceExhausted,
-	string(machine.ReasonNotHeld):           codes.FailedPrecondition,
-	string(machine.ReasonLockNotDeclared):   codes.NotFound,
-	string(machine.ReasonLockDeclared):      codes.AlreadyExists,
-	string(machine.ReasonClockDisagrees):    codes.Aborted,
-	string(machine.ReasonRevisionDisagrees): codes.Aborted,
-	string(machine.ReasonNotWaiting):        codes.FailedPrecondition,
-	string(machine.ReasonWaiterAway):        codes.FailedPrecondition,
-	string(machine.ReasonTokensExhausted):   codes.ResourceExhausted,
-	string(machine.ReasonNotOwner):          codes.PermissionDenied,
-	string(machine.ReasonInvalid):           codes.InvalidArgument,
-	string(machine.ReasonHoldLimit):         codes.FailedPrecondition,
-	ReasonWaitTimeout:                       codes.Aborted,
-	ReasonExhausted:                         codes.ResourceExhausted,
-	ReasonNotLeader:                         codes.Unavailable,
-	ReasonStopping:                          codes.Unavailable,
-	ReasonOutcomeUnknown:                    codes.Unavailable,
-	ReasonLogFailed:                         codes.Unavailable,
-	ReasonSuperseded:                        codes.Aborted,
-	ReasonOutOfRange:                        codes.OutOfRange,
-	ReasonNoHistory:                         codes.FailedPrecondition,
-	ReasonCanceled:                          codes.Canceled,
-	ReasonDeadline:                          codes.DeadlineExceeded,
-	ReasonMembership:                        codes.FailedPrecondition,
-	ReasonInternal:                          codes.Internal,
-	ReasonOtherCluster:                      codes.FailedPrecondition,
-	ReasonDenied:                            codes.PermissionDenied,
-	ReasonLevel:                             codes.Unavailable,
-	ReasonUnimplemented:                     codes.Unimplemented,
-	auth.TokenUnknown:                       codes.Unauthenticated,
-	auth.TokenExpired:                       codes.Unauthenticated,
-	auth.CertificateExpired:                 codes.Unauthenticated,
-	auth.CertificateUnnamed:                 codes.Unauthenticated,
-}
 
 // Status converts a manager error to the status that the API returns for it.
 func Status(err error) error { return toStatus(err) }
@@ -113,8 +69,8 @@ func toStatus(err error) error {
 	if problem != nil {
 		list = append(list, protoadapt.MessageV1Of(problem))
 	}
-	s, err2 := status.New(codeOf[info.GetReason()], truncateMessage(err.Error())).WithDetails(list...)
-	if err2 != nil { // only for codes.OK, which is not in the table
+	s, err2 := status.New(reason.Code(info.GetReason()), truncateMessage(err.Error())).WithDetails(list...)
+	if err2 != nil { // only for codes.OK, which no reason has
 		return status.Error(codes.Internal, truncateMessage(err.Error()))
 	}
 	return s.Err()
@@ -122,8 +78,8 @@ func toStatus(err error) error {
 
 // details returns an error's details, truncated to fit in a header. The Problem may be nil.
 func details(err error) (*errdetails.ErrorInfo, *pb.Problem) {
-	reason, problem := describe(err)
-	info := &errdetails.ErrorInfo{Reason: reason, Domain: Domain}
+	why, problem := describe(err)
+	info := &errdetails.ErrorInfo{Reason: why, Domain: Domain}
 	var notLeader *lease.NotLeaderError
 	var outside *lease.RangeError
 	var other *otherClusterError
@@ -139,7 +95,7 @@ func details(err error) (*errdetails.ErrorInfo, *pb.Problem) {
 		info.Metadata = map[string]string{"cluster": other.id}
 	}
 	if problem != nil {
-		problem.Reason = reason
+		problem.Reason = why
 		shrinkProblem(problem)
 	}
 	return info, problem
@@ -217,7 +173,7 @@ func truncateStrings(m protoreflect.Message) {
 	})
 }
 
-// describe returns an error's reason, which is a key of codeOf, and its problem.
+// describe returns an error's reason and its problem.
 func describe(err error) (string, *pb.Problem) {
 	var (
 		held      *lease.HeldError

@@ -8,7 +8,6 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"maps"
 	"os"
 	"slices"
 	"strconv"
@@ -27,6 +26,7 @@ import (
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // errorTable maps every manager error to its status. The client's tests, which go through a
@@ -88,7 +88,7 @@ var errorTable = []struct {
 }
 
 func TestEveryErrorHasItsCodeAndReason(t *testing.T) {
-	unseen := maps.Clone(codeOf)
+	unseen := allReasons()
 	for _, row := range errorTable {
 		for _, err := range []error{row.err, fmt.Errorf("wrapped: %w", row.err)} {
 			s, ok := status.FromError(toStatus(err))
@@ -144,7 +144,7 @@ func TestEveryMachineReasonHasACode(t *testing.T) {
 			t.Fatal(err)
 		}
 		found++
-		if _, ok := codeOf[reason]; !ok {
+		if _, ok := allReasons()[reason]; !ok {
 			t.Errorf("reason %s has no code", reason)
 		}
 		return true
@@ -154,40 +154,48 @@ func TestEveryMachineReasonHasACode(t *testing.T) {
 	}
 }
 
-// TestDocumentedReasonsMatchCode checks that the table of reasons and codes in the docs matches
-// codeOf, in both directions.
+// allReasons returns the reasons with their codes.
+func allReasons() map[string]codes.Code {
+	all := make(map[string]codes.Code)
+	for name := range reason.All() {
+		all[name] = reason.Code(name)
+	}
+	return all
+}
+
+// TestDocumentedReasonsMatchCode compares the tables in docs/api.md with package reason, in both directions.
 func TestDocumentedReasonsMatchCode(t *testing.T) {
 	text, err := os.ReadFile("../docs/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(text), "| reason | code | meaning |")
-	section, _, _ = strings.Cut(section, "\n\n")
-	unseen := maps.Clone(codeOf)
+	_, section, _ := strings.Cut(string(text), "\n## Errors\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	unseen, outcome := allReasons(), ""
 	for line := range strings.Lines(section) {
-		columns := strings.Split(line, "|")
-		if len(columns) < 4 || strings.HasPrefix(columns[1], "---") {
+		if bold := strings.Split(line, "**"); len(bold) == 3 {
+			outcome = bold[1]
+		}
+		if !strings.HasPrefix(line, "| `") {
 			continue
 		}
-		for reason := range strings.SplitSeq(columns[1], ",") {
-			reason = strings.Trim(reason, " `")
-			code, ok := codeOf[reason]
+		columns := strings.Split(line, "|")
+		for name := range strings.SplitSeq(columns[1], ",") {
+			name = strings.Trim(name, " `")
+			code, ok := unseen[name]
 			if !ok {
-				t.Errorf("there is no reason %s", reason)
+				t.Errorf("%s is not a reason, or is listed twice", name)
 				continue
 			}
-			delete(unseen, reason)
-			documented := strings.TrimSpace(columns[2])
-			if documented == "the same" {
-				documented = reason
-			}
-			if documented != canonical(code) {
-				t.Errorf("%s is documented as %s and is %s", reason, documented, canonical(code))
+			delete(unseen, name)
+			documented := strings.Replace(strings.TrimSpace(columns[2]), "the same", name, 1)
+			if documented != canonical(code) || outcome != reason.OutcomeOf(name).String() {
+				t.Errorf("%s is documented as %s and %s, but is %s and %s", name, documented, outcome, canonical(code), reason.OutcomeOf(name))
 			}
 		}
 	}
-	for reason := range unseen {
-		t.Errorf("%s is not documented", reason)
+	for name := range unseen {
+		t.Errorf("%s is not documented", name)
 	}
 }
 

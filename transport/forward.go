@@ -3,15 +3,12 @@ package transport
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
@@ -98,109 +95,6 @@ func laneOf(req any) int {
 // retryInterval is how long a call waits before it retries.
 const retryInterval = 15 * time.Millisecond
 
-// unary tries the call locally first, which is all it takes if this node is the leader. While
-// the result is NOT_LEADER, it retries at the current leader.
-func (f *forwarder) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (_ any, err error) {
-	c := callerOf(ctx)
-	if f.cluster == nil || c.call.conn.peer {
-		return handler(ctx, req)
-	}
-	work, principal := f.work.forRequest(req), c.principal
-	retried := false // a leader's response was lost, so the request is being retried
-	waited := false
-	acquire := f.assignRequestID(req)
-	if acquire != nil {
-		defer func() {
-			if err != nil && (retried || !isDefinite(err) || waited && isNotLeader(err)) {
-				f.waits.abandonLater(acquire, principal)
-			}
-		}()
-		defer f.waits.keepAlive(acquire, principal)()
-	}
-	defer func() {
-		if retried && rejectedUnchecked(err) {
-			err = lease.ErrOutcomeUnknown
-		}
-	}()
-	unanswered := false // an attempt reached a leader but got no response
-	defer func() {
-		if unanswered && !auditedByLeader(req, err) {
-			auditUnanswered(ctx, info.FullMethod, req)
-		}
-	}()
-	began := time.Now()
-	resp, err := handler(ctx, req)
-	waited = time.Since(began) > retryInterval // the request may have been queued
-	until := time.Now().Add(f.leaderTimeout)
-	lane := laneOf(req)
-	if isNotLeader(err) {
-		if leave, ok := f.enter(c.call.conn, lane); ok {
-			defer leave()
-		} else {
-			return nil, &lease.ExhaustedError{What: "calls forwarded to the leader", Max: maxForwarded}
-		}
-	}
-	for isNotLeader(err) && time.Now().Before(until) {
-		var conn grpc.ClientConnInterface
-		var leaderErr error
-		if what, level := ignoredByOlderBuilds(req); what != "" && !f.gate.reached(level) { // the leader may run one
-			err = f.gate.levelTooLow(what, level)
-			break
-		}
-		work.yield(func() {
-			wait, cancel := context.WithDeadline(ctx, until)
-			defer cancel()
-			defer context.AfterFunc(f.stopping, cancel)()
-			var leaderCtx context.Context
-			if conn, leaderCtx, leaderErr = f.cluster.Leader(wait, lane); leaderErr != nil || conn == nil {
-				return
-			}
-			began := time.Now()
-			var noResponse bool
-			resp, noResponse, err = f.send(ctx, leaderCtx, conn, principal, info.FullMethod, req)
-			unanswered = unanswered || noResponse
-			if errors.Is(err, errResponseLost) {
-				retried = true
-				if acquire != nil {
-					acquire.Attempt++
-				}
-			}
-			if time.Since(began) > retryInterval { // not rejected immediately
-				waited, until = true, time.Now().Add(f.leaderTimeout)
-			}
-		})
-		switch {
-		case ctx.Err() != nil:
-			return nil, ctx.Err()
-		case f.stopping.Err() != nil && isNotLeader(err):
-			return nil, lease.ErrStopping
-		case leaderErr != nil:
-			return nil, err // there is no leader
-		case conn == nil: // this node has become leader; credentials may have expired meanwhile
-			fresh, expired := f.gate.authenticate(c.call)
-			if expired != nil {
-				return nil, c.auditDenial(expired)
-			}
-			*c = fresh
-			resp, err = handler(ctx, req)
-		}
-		if isNotLeader(err) {
-			work.yield(func() {
-				select {
-				case <-time.After(retryInterval):
-				case <-ctx.Done():
-				}
-			})
-		}
-	}
-	if retried && err != nil && isRequestEnded(err) {
-		// Either the lost response was a refusal, or the hold that it granted has ended. The client
-		// knows of only one attempt, so from its point of view the outcome is unknown until it retries.
-		return nil, lease.ErrOutcomeUnknown
-	}
-	return resp, err
-}
-
 // assignRequestID gives an ID to a request that has none, so that it can be retried. If that
 // request is an Acquire, it is returned, and this node must renew and abandon it as a client
 // with its own request IDs would. A standalone node assigns no IDs, because it never forwards.
@@ -261,19 +155,6 @@ func ignoredByOlderBuilds(req any) (what string, level machine.Level) {
 // IDs instead of sequence numbers.
 const randomLevel = 2
 
-// isDefinite reports whether err guarantees that the request did not and will not take effect.
-func isDefinite(err error) bool {
-	reason, _ := describe(err)
-	if _, ok := status.FromError(err); ok {
-		reason = reasonOf(err)
-	}
-	switch reason {
-	case "", ReasonOutcomeUnknown, ReasonStopping, ReasonLogFailed, ReasonSuperseded, ReasonCanceled, ReasonDeadline, ReasonInternal:
-		return false
-	}
-	return true
-}
-
 // atLeader makes one attempt at an operation that this node originates. It executes here if
 // this node is the leader, and otherwise calls there with a connection to the leader.
 func (f *forwarder) atLeader(ctx context.Context, here lease.Operation, there func(grpc.ClientConnInterface) error) error {
@@ -309,65 +190,6 @@ func (f *forwarder) abandonWithRetry(leaseID, request uint64, principal string) 
 			return false
 		}
 	}
-}
-
-// errResponseLost wraps ErrNotLeader. It means that the call reached a leader, which may have
-// executed it, but the response was lost.
-var errResponseLost = fmt.Errorf("%w: the response was lost", lease.ErrNotLeader)
-
-// isRequestEnded reports whether a request was rejected because it has already ended.
-func isRequestEnded(err error) bool {
-	var r *lease.Refusal
-	return errors.As(err, &r) && r.Reason == machine.ReasonRequestEnded || reasonOf(err) == string(machine.ReasonRequestEnded)
-}
-
-// isNotLeader reports whether a call was rejected, without effect, because the node is not
-// the leader.
-func isNotLeader(err error) bool {
-	if err == nil {
-		return false
-	}
-	if errors.Is(err, lease.ErrNotLeader) {
-		return true
-	}
-	return reasonOf(err) == ReasonNotLeader
-}
-
-// rejectedUnchecked reports whether a node rejected a request without checking if an earlier
-// attempt took effect. A policy cap, which is identified by its field, applies after that check.
-func rejectedUnchecked(err error) bool {
-	if err == nil {
-		return false
-	}
-	s := status.Convert(asStatus(err))
-	switch reasonOf(s.Err()) {
-	case ReasonNotLeader, ReasonStopping, ReasonLogFailed:
-		return true
-	case ReasonExhausted:
-		return !slices.ContainsFunc(s.Details(), func(d any) bool {
-			p, ok := d.(*pb.Problem)
-			return ok && p.GetField() != ""
-		})
-	}
-	return false
-}
-
-// isResponseLost reports whether a forwarded call ended without a response from the leader.
-func isResponseLost(err error) bool {
-	return status.Code(err) == codes.Unavailable && reasonOf(err) == ""
-}
-
-func reasonOf(err error) string {
-	s, ok := status.FromError(err)
-	if !ok {
-		return ""
-	}
-	for _, d := range s.Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			return info.GetReason()
-		}
-	}
-	return ""
 }
 
 // repeatable reports whether a request is idempotent, and so can be retried after its response

@@ -13,6 +13,7 @@ import (
 	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/lease"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 	"github.com/distlock/distlock/proto/wire"
 	"github.com/distlock/distlock/transport/limits"
 )
@@ -374,7 +375,7 @@ func answer(r *lease.Reply) *pb.Answer {
 func failure(err error) *pb.Failure {
 	info, problem := details(err)
 	return &pb.Failure{
-		Code: int32(codeOf[info.GetReason()]), Message: truncateMessage(err.Error()), Reason: info.GetReason(),
+		Code: int32(reason.Code(info.GetReason())), Message: truncateMessage(err.Error()), Reason: info.GetReason(),
 		Metadata: info.GetMetadata(), Problem: problem,
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/escape"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // Exit codes. `distlock run` also passes on the exit code of its command.
@@ -64,7 +65,7 @@ func exitCode(err error) int {
 		return exit.code
 	case errors.As(err, &usageErr):
 		return exitUsage
-	case errors.As(err, &e) && e.Reason == "LIMIT_DISAGREES": // depends on other clients' requests
+	case errors.As(err, &e) && e.Reason == reason.LimitDisagrees: // depends on other clients' requests
 	case errors.Is(err, client.ErrUnavailable): // even for an acquisition, because the lock may be free
 	case errors.Is(err, client.ErrNotAcquired):
 		return exitNotAcquired

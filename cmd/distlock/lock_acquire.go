@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // acquireFlags are shared by `lock acquire` and `run`.
@@ -238,7 +239,7 @@ func explainRefusal(err error) error {
 	}
 	o := e.Obstacles[0]
 	text := fmt.Sprintf("lock %q not acquired: %s", o.Name, describeObstacle(o))
-	if e.Reason == "WAIT_TIMEOUT" {
+	if e.Reason == reason.WaitTimeout {
 		text = e.Message + ": " + fmt.Sprintf("lock %q is %s", o.Name, describeObstacle(o))
 	}
 	return &exitError{code: exitNotAcquired, err: errors.New(text)}

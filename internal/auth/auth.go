@@ -19,6 +19,7 @@ import (
 	"github.com/jonboulle/clockwork"
 
 	"github.com/distlock/distlock/internal/userfile"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // Anonymous is the principal of a caller that presents neither a token nor a certificate.
@@ -54,10 +55,10 @@ type Authenticator interface {
 
 // The reasons of an AuthError.
 const (
-	TokenUnknown       = "TOKEN_UNKNOWN"
-	TokenExpired       = "TOKEN_EXPIRED"
-	CertificateExpired = "CERTIFICATE_EXPIRED"
-	CertificateUnnamed = "CERTIFICATE_UNNAMED" // names no principal, or more than one
+	TokenUnknown       = reason.TokenUnknown
+	TokenExpired       = reason.TokenExpired
+	CertificateExpired = reason.CertificateExpired
+	CertificateUnnamed = reason.CertificateUnnamed // names no principal, or more than one
 )
 
 // AuthError reports rejected credentials. The caller is UNAUTHENTICATED, not anonymous.

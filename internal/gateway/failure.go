@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // statuses maps gRPC codes to HTTP statuses, as specified by google.rpc.Code.
@@ -50,19 +52,17 @@ func failureOf(err error) *pb.Failure {
 	switch {
 	case f.Reason != "":
 	case s.Code() == codes.Unavailable: // the connection to the gRPC server was lost
-		f.Reason = "OUTCOME_UNKNOWN"
+		f.Reason = reason.OutcomeUnknown
 	case s.Code() == codes.Canceled:
-		f.Reason = "CANCELED"
+		f.Reason = reason.Canceled
 	default:
-		f.Reason = "INTERNAL"
+		f.Reason = reason.Internal
 	}
 	return f
 }
 
-const reasonInvalid = "INVALID_ARGUMENT"
-
 func invalidFailure(e *FieldError) *pb.Failure {
-	return &pb.Failure{Code: int32(codes.InvalidArgument), Message: e.Error(), Reason: reasonInvalid, Problem: &pb.Problem{Reason: reasonInvalid, Field: e.Field}}
+	return &pb.Failure{Code: int32(codes.InvalidArgument), Message: e.Error(), Reason: reason.InvalidArgument, Problem: &pb.Problem{Reason: reason.InvalidArgument, Field: e.Field}}
 }
 
 // Fail writes an error response for a gRPC status or a *FieldError.
@@ -86,14 +86,14 @@ func Fail(w http.ResponseWriter, err error) {
 // reject writes an error response for a request that never reaches the gRPC server.
 func reject(w http.ResponseWriter, code int, field, format string, args ...any) {
 	if a, ok := w.(*responseWriter); ok {
-		a.refused(reasonInvalid)
+		a.refused(reason.InvalidArgument)
 	}
 	write(w, code, append(Marshal(invalidFailure(&FieldError{field, fmt.Sprintf(format, args...)})), '\n'))
 }
 
 // rejectExhausted is like reject, for a request that exceeds a limit.
 func rejectExhausted(w http.ResponseWriter, message string) {
-	f := &pb.Failure{Code: int32(codes.ResourceExhausted), Message: message, Reason: "RESOURCE_EXHAUSTED"}
+	f := &pb.Failure{Code: int32(codes.ResourceExhausted), Message: message, Reason: reason.ResourceExhausted}
 	if a, ok := w.(*responseWriter); ok {
 		a.refused(f.Reason)
 	}

@@ -16,6 +16,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // heartbeat is how often an event stream sends a comment, so that proxies do not close it as idle
@@ -155,7 +157,7 @@ func leaderless(err error) bool {
 		return false
 	}
 	f := failureOf(err)
-	return f.GetReason() == "NOT_LEADER" && f.GetMetadata()["leader"] == ""
+	return f.GetReason() == reason.NotLeader && f.GetMetadata()["leader"] == ""
 }
 
 // send writes and flushes part of a stream. It then clears the deadline, because a stream may be

@@ -1,0 +1,69 @@
+package transport
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/distlock/distlock/lease"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
+)
+
+// errResponseLost wraps ErrNotLeader. It means that the call reached a leader, which may have
+// executed it, but the response was lost.
+var errResponseLost = fmt.Errorf("%w: the response was lost", lease.ErrNotLeader)
+
+// reasonOf returns the reason in a status, or "" if it has none or err is not a status.
+func reasonOf(err error) string {
+	s, ok := status.FromError(err)
+	if !ok {
+		return ""
+	}
+	for _, d := range s.Details() {
+		if info, ok := d.(*errdetails.ErrorInfo); ok {
+			return info.GetReason()
+		}
+	}
+	return ""
+}
+
+// reasonForClient returns the reason that a client would get for an error of this node or the leader.
+func reasonForClient(err error) string {
+	if _, isStatus := status.FromError(err); isStatus {
+		return reasonOf(err)
+	}
+	why, _ := describe(err)
+	return why
+}
+
+// outcomeOf reports what an error of this node or the leader says about its request.
+func outcomeOf(err error) reason.Outcome { return reason.OutcomeOf(reasonForClient(err)) }
+
+// isNotLeader reports whether a call must go to another node.
+func isNotLeader(err error) bool {
+	return err != nil && (errors.Is(err, lease.ErrNotLeader) || reasonOf(err) == reason.NotLeader)
+}
+
+// isResponseLost reports whether a forwarded call ended without a response from the leader.
+func isResponseLost(err error) bool {
+	return status.Code(err) == codes.Unavailable && reasonOf(err) == ""
+}
+
+// hidesEarlierAttempt reports whether the error of a retry leaves it open what the first attempt did.
+func hidesEarlierAttempt(err error) bool {
+	switch reasonForClient(err) {
+	case reason.RequestEnded: // the lost response was a refusal, or a grant that has ended since
+		return true
+	case reason.ResourceExhausted: // a policy cap names its field, and applies after the request is looked up
+		return !slices.ContainsFunc(status.Convert(asStatus(err)).Details(), func(d any) bool {
+			p, ok := d.(*pb.Problem)
+			return ok && p.GetField() != ""
+		})
+	}
+	return outcomeOf(err) == reason.NotExecuted
+}
