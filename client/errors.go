@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
-	"strconv"
 	"strings"
 	"time"
 
@@ -14,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/connerr"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 	"github.com/distlock/distlock/proto/reason"
 )
@@ -324,13 +323,12 @@ func toError(err error) *Error {
 	}
 	s, _ := status.FromError(err)
 	e := &Error{Code: s.Code(), Message: s.Message()}
-	if len(s.Details()) == 0 {
-		e.Message, e.permanent = simplifyStatus(s)
-		e.noListener = e.Message == "connection refused" || e.Message == "no such host"
-	}
-	if e.Code == codes.Internal && strings.Contains(e.Message, "error while marshaling") {
-		// The request was never sent, because protobuf accepts only UTF-8 strings.
-		return invalid("", errInvalidUTF8.Message)
+	if len(s.Details()) == 0 { // gRPC itself generated it
+		failure := connerr.Parse(s)
+		if failure.Kind == connerr.InvalidUTF8 {
+			return invalid("", errInvalidUTF8.Message)
+		}
+		e.Message, e.permanent, e.noListener = failure.Advised(), failure.Kind.Permanent(), failure.Kind == connerr.NoListener
 	}
 	for _, d := range s.Details() {
 		switch d := d.(type) {
@@ -343,71 +341,7 @@ func toError(err error) *Error {
 	return e
 }
 
-// simplifyStatus reduces a status that gRPC generated to a short message, and reports
-// whether a retry would fail in the same way. gRPC nests its errors, as in `connection
-// error: desc = "transport: Error while dialing: dial tcp 10.0.0.1:50051: connect:
-// connection refused"`.
-func simplifyStatus(s *status.Status) (message string, permanent bool) {
-	text := s.Message()
-	for {
-		_, inner, ok := strings.Cut(text, "desc = ")
-		if !ok {
-			break
-		}
-		if quoted, err := strconv.QuotedPrefix(inner); err == nil {
-			inner, _ = strconv.Unquote(quoted)
-		}
-		text = inner
-	}
-	text = strings.TrimPrefix(text, "transport: ")
-	text = strings.TrimPrefix(text, "Error while dialing: ")
-	text = strings.TrimPrefix(dialPrefix.ReplaceAllString(text, ""), "connect: ")
-	text = lookupPrefix.ReplaceAllString(text, "")
-	if _, alert, ok := strings.Cut(text, "remote error: tls: "); ok {
-		switch {
-		case alert == "certificate required":
-			return "TLS: the server requires a client certificate; set --tls-cert and --tls-key", true
-		case strings.Contains(alert, "certificate"):
-			return "TLS: the server rejected the client certificate (" + alert + "); use an unexpired client certificate signed by the server's --tls-client-ca", true
-		}
-		return "TLS: the server rejected this client: " + alert, false
-	}
-	if _, why, ok := strings.Cut(text, "tls: failed to verify certificate: x509: "); ok {
-		if strings.Contains(why, "unknown authority") {
-			why += "; specify the server's CA with --tls-ca"
-		}
-		return "TLS: failed to verify the server's certificate: " + why, true
-	}
-	switch {
-	case strings.Contains(text, "first record does not look like a TLS handshake"):
-		return "the server does not use TLS; remove --tls, --tls-ca, --tls-cert and their environment variables", true
-	case strings.Contains(text, "http2.GoAwayFrame"): // sent to plaintext clients by transport.explainFailure
-		return "the server requires TLS; specify its CA with --tls-ca", true
-	case strings.Contains(text, "looked like an HTTP/1.1 header"):
-		return "the server speaks HTTP/1.1, not gRPC; use its gRPC port (--port), not its HTTP address", false
-	case strings.HasPrefix(text, "unexpected HTTP status code"): // the response's details follow the semicolon
-		text, _, _ = strings.Cut(text, ";")
-		return "not a gRPC server: " + text, false
-	case strings.Contains(text, "client connection is closing"), strings.Contains(text, "use of closed network connection"):
-		return noResponse, false // this client or gRPC closed the connection
-	case strings.HasPrefix(text, "error reading server preface: "):
-		return "the server closed the connection before the gRPC handshake; it may be starting or may require TLS", false
-	case strings.HasPrefix(text, "authentication handshake failed: "):
-		return "TLS: " + strings.TrimPrefix(strings.TrimPrefix(text, "authentication handshake failed: "), "tls: "), false
-	case strings.HasPrefix(text, "error reading from server: "), text == "EOF":
-		return "the connection was lost", false
-	case s.Code() == codes.DeadlineExceeded:
-		return noResponse, false
-	}
-	return text, false
-}
-
-const noResponse = "no response"
-
-var (
-	dialPrefix   = regexp.MustCompile(`^dial \w+( [^ ]+)?: `)
-	lookupPrefix = regexp.MustCompile(`^lookup [^ ]+( on [^ ]+)?: `)
-)
+const noResponse = connerr.NoResponse
 
 func (e *Error) setProblem(p *pb.Problem) {
 	e.Name, e.LeaseID, e.Token = p.GetName(), p.GetLeaseId(), fence.Token(p.GetToken())

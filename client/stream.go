@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/connerr"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 	"github.com/distlock/distlock/proto/wire"
 )
@@ -182,8 +183,7 @@ func (s *stream) end(err error) {
 		err = ErrClosed
 	case err == io.EOF, code == codes.Canceled, code == codes.Internal, code == codes.Unknown:
 		// Whatever broke the stream, its operations can be retried.
-		why, _ := simplifyStatus(status.Convert(err))
-		err = status.Error(codes.Unavailable, "the stream ended: "+why)
+		err = status.Error(codes.Unavailable, "the stream ended: "+connerr.Parse(status.Convert(err)).Advised())
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/connerr"
 	"github.com/distlock/distlock/internal/escape"
 	"github.com/distlock/distlock/proto/reason"
 )
@@ -88,7 +89,7 @@ var lineBreaks = regexp.MustCompile(`\s*\n\s*`)
 
 // errorLine formats an error as one escaped line.
 func errorLine(err error) string {
-	text := escape.Text(lineBreaks.ReplaceAllString(strings.TrimSpace(err.Error()), " "))
+	text := escape.Text(lineBreaks.ReplaceAllString(strings.TrimSpace(connerr.NameFlags(err.Error())), " "))
 	if errors.Is(err, context.DeadlineExceeded) && text == context.DeadlineExceeded.Error() {
 		return "no server answered in time"
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/distlock/distlock/internal/connerr"
 	"github.com/distlock/distlock/lease"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 	"github.com/distlock/distlock/transport"
@@ -64,8 +64,9 @@ func (s *Server) join(ctx context.Context) error {
 				return nil
 			}
 			if added = err == nil; !added {
-				text := status.Convert(err).Message()
-				if isConnectionClosed(text) { // the original text varies between attempts and includes the local port
+				failure := connerr.Parse(status.Convert(err))
+				text := failure.Message
+				if failure.Kind == connerr.Closed { // which is how a peer port treats non-members
 					text = "the server closed the connection: either it is still starting, or this is its --peer-address; --join requires the client address (its --port)"
 				}
 				switch code := status.Code(err); {
@@ -78,7 +79,7 @@ func (s *Server) join(ctx context.Context) error {
 					return fmt.Errorf("cannot join the cluster at %s: %s", s.cfg.Join, text)
 				default:
 					if isNew(text) {
-						s.cfg.Logger.Warn("cannot join the cluster yet; retrying", zap.String("join", s.cfg.Join), zap.String("error", text), s.joinAdvice(text))
+						s.cfg.Logger.Warn("cannot join the cluster yet; retrying", zap.String("join", s.cfg.Join), zap.String("error", text), s.joinAdvice(failure.Kind))
 					}
 				}
 			}
@@ -97,16 +98,16 @@ func (s *Server) join(ctx context.Context) error {
 }
 
 // joinAdvice returns a log field that says how to fix a TLS failure, and no field for other errors.
-func (s *Server) joinAdvice(text string) zap.Field {
+func (s *Server) joinAdvice(kind connerr.Kind) zap.Field {
 	var advice string
-	switch {
-	case strings.Contains(text, "http2.GoAwayFrame"): // see transport.explainFailure
+	switch kind {
+	case connerr.ServerRequiresTLS:
 		advice = "the --join server requires TLS: restart this node with --tls-cert, --tls-key and --tls-client-ca, which also verifies that server; or "
-	case strings.Contains(text, "unknown authority"):
+	case connerr.UnknownAuthority:
 		advice = "restart this node with a --tls-client-ca that includes the CA of the --join server; or "
-	case strings.Contains(text, "certificate required"):
+	case connerr.CertificateRequired:
 		advice = "the --join server requires a client certificate, which a joining node does not send: "
-	case strings.Contains(text, "does not look like a TLS handshake"):
+	case connerr.ServerLacksTLS:
 		advice = "the --join server does not use TLS: restart this node without --tls-cert; or "
 	default:
 		return zap.Skip()
@@ -127,15 +128,9 @@ func isPermanent(err error) bool {
 	case codes.FailedPrecondition, codes.InvalidArgument:
 		return true
 	case codes.Unimplemented:
-		return !strings.Contains(s.Message(), "unexpected HTTP status code")
+		return connerr.Parse(s).Kind != connerr.NotGRPC
 	}
 	return false
-}
-
-// isConnectionClosed reports whether a call failed because the server accepted the connection and
-// then closed it, which is how a peer port treats non-members.
-func isConnectionClosed(text string) bool {
-	return strings.HasSuffix(strings.TrimRight(text, `"`), "EOF") || strings.Contains(text, "broken pipe") || strings.Contains(text, "connection reset by peer")
 }
 
 // requestJoin asks the member at cfg.Join to add this node.
