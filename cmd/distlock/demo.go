@@ -25,12 +25,16 @@ Ctrl-C stops it and deletes its data.`,
   distlock demo --once`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			// Delete the data even if the terminal or the output's reader goes away.
-			ctx, _ := cancelOnSignal(cmd.Context(), syscall.SIGHUP)
+			ctx, hungUp := cancelOnSignal(cmd.Context(), syscall.SIGHUP)
 			catchSIGPIPE()
-			return demo.Run(ctx, demo.Config{
+			err := demo.Run(ctx, demo.Config{
 				Out: cmd.OutOrStdout(), Once: once, Command: ownCommand(), Version: versionString(),
 				Listen: net.Listen, Dial: (&net.Dialer{}).DialContext,
 			})
+			if err != nil {
+				return exitBySignal(hungUp(), &exitError{code: exitFailed, err: err})
+			}
+			return nil
 		},
 	}
 	cmd.Flags().BoolVar(&once, "once", false, "exit after the story; the exit code is 1 if a step failed")

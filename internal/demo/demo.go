@@ -65,7 +65,7 @@ Open the console at http://%[2]s, or try these in another terminal:
   %[4]s lock history %[5]s
   %[4]s run %[6]s -- printenv DISTLOCK_TOKEN
 
-Press Ctrl-C to stop the cluster and delete its data.
+Press Ctrl-C to stop the cluster and delete its data. Then unset DISTLOCK_ENDPOINTS.
 `, crashed.cfg.NodeID, crashed.cfg.HTTPAddress, strings.Join(c.endpoints, ","), cfg.Command, storyLock, queueLock)
 	if err != nil {
 		return err

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/connerr"
 	"github.com/distlock/distlock/internal/pki"
 	"github.com/distlock/distlock/internal/tlsfiles"
 )
@@ -343,5 +344,5 @@ func rootCause(err error) string {
 	case errors.As(err, &op):
 		return op.Err.Error()
 	}
-	return err.Error()
+	return connerr.NameFlags(err.Error())
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/connerr"
 	"github.com/distlock/distlock/internal/escape"
 )
 
@@ -110,7 +111,7 @@ func describeLoss(l *client.Lock, err error) string {
 
 // explain turns a client error into what is wrong and what the agent should do.
 func explain(err error) string {
-	text := truncate(err.Error(), maxError)
+	text := truncate(connerr.NameFlags(err.Error()), maxError)
 	switch {
 	case errors.Is(err, client.ErrUnavailable):
 		return "the lock server is unreachable (" + escape.Text(text) + "). Retry, and if that fails, ask the user to run 'distlock doctor' and to check --endpoints."

@@ -31,7 +31,7 @@ var masks = []struct {
 	{regexp.MustCompile(`(?m)(HOST:N +)[0-9a-f]{8}$`), "HOST:N DISK"},
 	{regexp.MustCompile(`\b(distlock (?:peer-)?ca) [0-9a-f]{8}\b`), "$1 ID"},
 	{regexp.MustCompile(`\b[0-9a-f]{64}\b`), "FINGERPRINT"},
-	{regexp.MustCompile(`^(recalled scheduler): (already released|must be released within DURATION)`), "$1"}, // its holder may react first
+	{regexp.MustCompile(`^(recalled scheduler): (already released|must be released within DURATION)`), "$1"}, // a slow command sees it released
 	{regexp.MustCompile(` +`), " "},
 }
 

@@ -28,6 +28,9 @@ type session struct {
 	terminals    map[string]*terminal
 }
 
+// sessionPort replaces the default port, on which the README has the reader start a server for all addresses.
+const sessionPort = "16051"
+
 func newSession(t *testing.T) *session {
 	s := &session{t: t, dir: sessionDir(t), address: reserveAddress(t), terminals: make(map[string]*terminal)}
 	if err := os.Symlink(filepath.Join(binaries, "distlock"), filepath.Join(s.dir, "distlock")); err != nil {
@@ -35,7 +38,8 @@ func newSession(t *testing.T) *session {
 	}
 	s.env = append(os.Environ(),
 		"PATH="+binaries+":"+os.Getenv("PATH"), "HOME="+s.dir,
-		"DISTLOCK_ADDRESS="+s.address, "DISTLOCK_ENDPOINTS="+s.address+":50051", "DISTLOCK_HTTP_ADDRESS="+s.address+":50080",
+		"DISTLOCK_ADDRESS="+s.address, "DISTLOCK_PORT="+sessionPort, "DISTLOCK_ENDPOINTS="+s.address+":"+sessionPort,
+		"DISTLOCK_HTTP_ADDRESS="+s.address+":50080",
 		"DISTLOCK_TIMEOUT=10m", // the default may be too short on a busy machine
 	)
 	if time.Now().Hour() == 23 { // `lock history` starts another table at midnight
@@ -53,11 +57,14 @@ func (s *session) terminal(name string) *terminal {
 	return s.terminals[name]
 }
 
-// startServer starts a server on the default ports. Servers that the page starts get a free HTTP port.
+// startServer starts the server that the page assumes. Servers that the page starts get a free HTTP port.
 func (s *session) startServer() {
 	server := s.terminal("background server")
 	server.enter("echo $$ >.server.pid; exec distlock --data-dir data", "")
-	server.waitFor(func(lines []string) bool { return strings.Contains(strings.Join(lines, "\n"), "leading") }, nil)
+	leading := func(lines []string) bool { return strings.Contains(strings.Join(lines, "\n"), "leading") }
+	if log, started := server.waitFor(leading, nil); !started {
+		s.t.Fatalf("the session's server did not start: %q", log)
+	}
 	s.env = append(s.env, "DISTLOCK_HTTP_ADDRESS="+s.address+":0")
 }
 
@@ -298,8 +305,10 @@ func (x *terminal) translate(documented string) (command string, runs bool) {
 		return "distlock demo --once >demo.log || cat demo.log", true
 	case strings.HasPrefix(documented, goRun+"serve "): // the reader leaves it running in another terminal
 		return "distlock serve 2>serve.log & until grep -qs leading serve.log; do sleep 0.1; done", true
-	case strings.HasPrefix(documented, "go run ./"):
-		return strings.TrimPrefix(strings.TrimPrefix(documented, "go run ./"), "cmd/"), true
+	case strings.HasPrefix(documented, goRun):
+		return "distlock " + strings.TrimPrefix(documented, goRun), true
+	case strings.HasPrefix(documented, "go run ./"): // the reader has created the program's directory
+		return fmt.Sprintf("mkdir %s && %[1]s", strings.TrimPrefix(documented, "go run ./")), true
 	case documented == "CGO_ENABLED=0 go build ./cmd/distlock":
 		return in + "go build -o " + binaries + " ./cmd/distlock)", true
 	case strings.HasPrefix(documented, "go test ./...") || strings.HasPrefix(documented, "make "):

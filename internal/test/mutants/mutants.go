@@ -265,7 +265,7 @@ var mutants = []mutant{
 		"p[i-1].Matches(name)",
 		"p[i-1].Prefix && strings.HasPrefix(name, strings.TrimRight(p[i-1].Name, \"/\"))", "auth"},
 	{"an invalid policy parses as one that allows everything",
-		"\tif err := r.policy(content); err != nil {\n\t\treturn nil, err\n",
+		"\tif err := r.policy(content); err != nil {\n\t\treturn nil, yamlfile.ExplainInvisible(text, err)\n",
 		"\tif err := r.policy(content); err != nil {\n\t\treturn nil, nil\n", "auth"},
 	{"the last matching caps apply instead of the first",
 		"\t\t\tr.caps = c.caps\n\t\t\tbreak\n",
