@@ -68,7 +68,7 @@ test("a call that could hit the next holder is not repeated", async (t) => {
 });
 
 test("the server judges control characters, because existing locks may have them", async (t) => {
-  const client = connect(t, url);
+  const client = connect(t, (await serve(t)).url);
   assert.equal((await client.get("jobs\tnightly")).holderCount, 0);
   await assert.rejects(client.acquire("jobs\tnightly"), { name: "InvalidError", message: /remove U\+0009/ });
 });
