@@ -78,12 +78,6 @@ type AcquireRequest struct {
 	Unaware bool
 }
 
-// Hold is a granted acquisition.
-type Hold struct {
-	machine.Hold
-	TTL time.Duration // the lease's TTL
-}
-
 // ReleaseRequest releases a hold.
 type ReleaseRequest struct {
 	Caller Caller

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"time"
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/lease/machine"
@@ -123,3 +124,9 @@ func (b *Batch) CheckToken(tag uint64, lock string, token fence.Token) {
 
 // superuser may use force on every lock, like any caller when there is no policy.
 var superuser = Caller{Force: []machine.Pattern{{Prefix: true}}}
+
+// Hold is a hold with its lease's TTL.
+type Hold struct {
+	machine.Hold
+	TTL time.Duration
+}

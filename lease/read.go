@@ -163,13 +163,6 @@ func (m *Manager) Watch(ctx context.Context, prefix string, from uint64) (*Watch
 	return w, err
 }
 
-// Foreign denies a caller access to anonymous clients' leases; see machine.Foreign. It reads
-// this node's state, which may be stale.
-func (m *Manager) Foreign(by *Caller, which machine.Release) (r *Refusal) {
-	m.store.Read(func(x *machine.Machine) { r = x.Foreign(by, &which) })
-	return r
-}
-
 func (r *CheckTokenRequest) task(*Manager) (task, error) {
 	if err := checkName("name", r.Name); err != nil {
 		return nil, err

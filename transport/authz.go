@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"errors"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -113,9 +112,6 @@ func (c *caller) authorize(op lease.Operation) error {
 		op.CannotAcquire = !c.rights.Any(auth.Acquire, "")
 	default:
 		err = c.checkPermission(p)
-	}
-	if err == nil && c.principal != auth.Anonymous && !c.gate.reached(levelApart) {
-		err = c.checkAnonymousOwner(op, p.by)
 	}
 	if err == nil && p.releases && c.rights.Caps().RequestsPerSecond > 0 && c.gate.m.Idle(op) {
 		err = c.countRequest()
@@ -300,78 +296,19 @@ func (c *caller) countRequest() error {
 	return nil
 }
 
-// The rest of this file supports clusters in which some members run older builds.
-const (
-	levelPrincipals = 5 // leases belong to principals
-	levelApart      = 7 // the state machine also protects the leases of anonymous clients
-)
-
-// levelError reports that a policy is set, but the feature level is too low for leases to
-// have principals.
+// levelError reports that a policy is set, but the feature level is too low to protect
+// every principal's leases.
 type levelError struct{ level machine.Level }
 
 func (e *levelError) Error() string {
-	return "a policy is set, but not all members support lease ownership yet (level " + strconv.Itoa(int(e.level)) + ", need " + strconv.Itoa(levelPrincipals) + "); retry, or remove the policy until all members run this version"
+	return "a policy is set, but not all members support lease ownership yet (level " + strconv.Itoa(int(e.level)) + ", need " + strconv.Itoa(int(machine.LevelApart)) + "); retry, or remove the policy until all members run this version"
 }
 
-// checkLevel rejects operations under a policy until leases can have principals. That is
-// briefly the case in a new cluster, and for as long as a member runs an older build.
+// checkLevel rejects operations under a policy until every lease is protected. The level is
+// too low briefly in a new cluster, and for as long as a member runs the first release.
 func (g *gate) checkLevel() error {
-	if g.Policy() == nil || g.reached(levelPrincipals) {
+	if g.Policy() == nil || g.reached(machine.LevelApart) {
 		return nil
 	}
 	return &levelError{machine.Level(g.level.Load())}
-}
-
-// checkAnonymousOwner rejects an operation on an anonymous client's lease or hold, as the state
-// machine does starting at levelApart. Unlike the state machine, it misses concurrent grants.
-func (c *caller) checkAnonymousOwner(op lease.Operation, by *lease.Caller) error {
-	check := func(which machine.Release) error {
-		if which.Lease == 0 && which.Name == "" {
-			return nil
-		}
-		if r := c.gate.m.Foreign(by, which); r != nil {
-			return r
-		}
-		return nil
-	}
-	needsForce := func(err error) error {
-		if r, ok := errors.AsType[*lease.Refusal](err); ok {
-			r.Field = "force"
-		}
-		return err
-	}
-	switch op := op.(type) {
-	case *lease.AcquireRequest:
-		return check(machine.Release{Lease: op.Lease})
-	case *lease.RevokeLeaseRequest:
-		return check(machine.Release{Lease: op.Lease})
-	case *lease.ReleaseRequest:
-		return check(machine.Release{Lease: op.Lease, Name: op.Name, Token: op.Token, Request: op.Request})
-	case *lease.SetMetadataRequest:
-		return check(machine.Release{Lease: op.Lease, Name: op.Name, Token: op.Token})
-	case *lease.RecallRequest:
-		return needsForce(check(machine.Release{Name: op.Name, Token: op.Token}))
-	case *lease.ForceReleaseRequest:
-		return needsForce(check(machine.Release{Name: op.Name, Token: op.Token}))
-	case *lease.AbandonRequest:
-		if err := check(machine.Release{Lease: op.Lease}); err == nil || op.EndLease {
-			return err
-		}
-		for _, id := range op.Requests {
-			if err := check(machine.Release{Lease: op.Lease, Request: id}); err != nil {
-				return err
-			}
-		}
-	// The state machine rejects an undeclared lock or a mismatched clock regardless of the holder.
-	case *lease.ReleaseClockRequest:
-		if lock, _, err := c.gate.m.StaleLock(op.Name); err == nil && lock.Declared && lock.Clock == op.Clock {
-			return check(machine.Release{Name: op.Name})
-		}
-	case *lease.UndeclareRequest:
-		if lock, _, err := c.gate.m.StaleLock(op.Name); err == nil && lock.Declared {
-			return needsForce(check(machine.Release{Name: op.Name}))
-		}
-	}
-	return nil
 }

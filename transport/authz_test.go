@@ -16,37 +16,18 @@ import (
 	"github.com/distlock/distlock/transport/limits"
 )
 
-// authzManager is a leader or follower on which an anonymous client holds a/x and r/1
-// together, with lease 1, token 1 and request 1.
+// authzManager is a manager with a chosen role and feature level.
 type authzManager struct {
 	manager
 	leads bool
-	below int // how far its feature level is below levelPrincipals
+	below int // how far its feature level is below machine.LevelApart
 }
 
 func (j *authzManager) Status() lease.Status {
-	return lease.Status{Leader: j.leads, Hint: "leader:1", Level: levelPrincipals - machine.Level(j.below)}
-}
-
-func (j *authzManager) Foreign(by *lease.Caller, which machine.Release) *lease.Refusal {
-	return anonymousHold().Foreign(by, &which)
+	return lease.Status{Leader: j.leads, Hint: "leader:1", Level: machine.LevelApart - machine.Level(j.below)}
 }
 
 func (j *authzManager) Repeats(*lease.AcquireRequest) bool { return false }
-
-func (j *authzManager) StaleLock(name string) (lease.LockInfo, uint64, error) {
-	k, _ := anonymousHold().Lock(name)
-	return lease.LockInfo{Lock: k}, 0, nil
-}
-
-func anonymousHold() *machine.Machine {
-	m, by := machine.New(0), machine.Caller{Principal: auth.Anonymous}
-	m.Apply(machine.Batch{Commands: []machine.Command{
-		&machine.Declare{Caller: by, Name: "r/1"},
-		&machine.Acquire{Caller: by, Request: 1, Names: []string{"a/x", "r/1"}, Mode: machine.Exclusive, TTL: 9},
-	}})
-	return m
-}
 
 func gateOf(t *testing.T, leads bool, policy string) *gate {
 	t.Helper()
@@ -124,51 +105,14 @@ func TestLeaderAuthorizes(t *testing.T) {
 	}
 }
 
-// TestAnonymousLeaseIsProtected checks that anonymous clients count as one principal. Another
-// principal may never use their lease, and may end it only if it may break all of its locks.
+// TestAnonymousLeaseIsProtected checks that a policy makes the state machine treat anonymous clients
+// as one principal.
 func TestAnonymousLeaseIsProtected(t *testing.T) {
-	g := gateOf(t, true, `
-roles:
-  all: {rules: [{prefix: "", allow: [acquire, declare]}]}
-  one: {rules: [{prefix: "r/", allow: [acquire, declare, force]}]}
-  both: {rules: [{prefix: "", allow: [acquire, declare]}, {prefix: "r/", allow: [force]}, {prefix: "a/", allow: [force]}]}
-bindings:
-  - {role: all, principals: ["anonymous", "token:all"]}
-  - {role: one, principals: ["token:one"]}
-  - {role: both, principals: ["token:both"]}
-`)
-	for _, row := range []struct {
-		op   func() lease.Operation
-		ends bool // the operation ends the hold, as opposed to using the lease
-	}{
-		{func() lease.Operation { return &lease.AcquireRequest{Names: []string{"r/2"}, Lease: 1} }, false},
-		{func() lease.Operation { return &lease.SetMetadataRequest{Name: "r/1", Lease: 1, Token: 1} }, false},
-		{func() lease.Operation { return &lease.SetMetadataRequest{Name: "r/1", Token: 1} }, false},
-		{func() lease.Operation { return &lease.ReleaseRequest{Lease: 1, Token: 1} }, true},
-		{func() lease.Operation { return &lease.ReleaseRequest{Name: "r/1", Token: 1} }, true},
-		{func() lease.Operation { return &lease.ReleaseClockRequest{Name: "r/1", Clock: 1} }, true},
-		{func() lease.Operation { return &lease.UndeclareRequest{Name: "r/1"} }, true},
-		{func() lease.Operation { return &lease.RecallRequest{Name: "r/1", Token: 1} }, true},
-		{func() lease.Operation { return &lease.RecallRequest{Name: "r/1"} }, true},
-		{func() lease.Operation { return &lease.RevokeLeaseRequest{Lease: 1} }, true},
-		{func() lease.Operation { return &lease.AbandonRequest{Lease: 1, Requests: []lease.RequestID{1}} }, true},
-		{func() lease.Operation { return &lease.AbandonRequest{Lease: 1, EndLease: true} }, true},
-	} {
-		for who, ok := range map[string]bool{auth.Anonymous: true, "token:all": false, "token:one": false, "token:both": row.ends} {
-			err := g.submit(callOn(&conn{peer: true}, who), row.op())
-			var refusal *lease.Refusal
-			if (err == nil) != ok || err != nil && (!errors.As(err, &refusal) || refusal.Reason != machine.ReasonNotOwner) {
-				t.Errorf("%+v by %s: %v", row.op(), who, err)
-			}
+	for want, g := range map[bool]*gate{true: gateOf(t, true, annsPolicy), false: newGate(Access{}, &authzManager{leads: true})} {
+		op := &lease.RevokeLeaseRequest{Lease: 1}
+		if err := g.submit(callOn(&conn{peer: true}, "token:ann"), op); err != nil || op.Caller.Apart != want {
+			t.Errorf("caller = %+v, %v; want Apart %v", op.Caller, err, want)
 		}
-	}
-	// A caller with a mismatched clock gets a clock error, not an ownership error.
-	if err := g.submit(callOn(&conn{peer: true}, "token:all"), &lease.ReleaseClockRequest{Name: "r/1", Clock: 7}); err != nil {
-		t.Errorf("with another clock: %v", err)
-	}
-	free := newGate(Access{}, &authzManager{leads: true})
-	if err := free.submit(callOn(&conn{peer: true}, "cert:ann"), &lease.RevokeLeaseRequest{Lease: 1}); err != nil {
-		t.Errorf("without a policy: %v", err)
 	}
 }
 

@@ -109,7 +109,7 @@ func (f *forwarder) assignRequestID(req any) *pb.AcquireRequest {
 			return nil
 		case r.GetLeaseId() == 0:
 			r.RequestId = rand.Uint64N(1<<63-1) + 1
-		case f.m.Status().Level < randomLevel:
+		case f.m.Status().Level < machine.LevelBounds:
 			return nil
 		default:
 			r.RequestId = uint64(machine.RandomRequest) + rand.Uint64N(uint64(machine.AnonymousRequest-machine.RandomRequest))
@@ -124,9 +124,6 @@ func (f *forwarder) assignRequestID(req any) *pb.AcquireRequest {
 	return nil
 }
 
-// secondLevel is the lowest feature level at which no member runs the first build.
-const secondLevel = machine.FirstLevel + 1
-
 // ignoredByOlderBuilds returns the feature in req that an older build would silently ignore while
 // reporting success, or "", and the level that rules out such a build. Every build rejects unknown
 // methods by itself.
@@ -137,23 +134,19 @@ func ignoredByOlderBuilds(req any) (what string, level machine.Level) {
 			return "maximum hold times", machine.LevelHoldLimits
 		}
 		if r.GetPermits() > 1 {
-			return "permits", secondLevel
+			return "permits", machine.LevelBounds
 		}
 	case *pb.ReleaseRequest:
 		if r.GetToLeaseId() != 0 {
-			return "handovers", secondLevel
+			return "handovers", machine.LevelBounds
 		}
 	case *pb.ListRequest:
 		if r.GetOwner() != "" || r.GetPrincipal() != "" {
-			return "lists by owner or principal", secondLevel
+			return "lists by owner or principal", machine.LevelBounds
 		}
 	}
 	return "", 0
 }
-
-// randomLevel is the feature level at which requests under an explicit lease may have random
-// IDs instead of sequence numbers.
-const randomLevel = 2
 
 // atLeader makes one attempt at an operation that this node originates. It executes here if
 // this node is the leader, and otherwise calls there with a connection to the leader.

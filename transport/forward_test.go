@@ -199,13 +199,13 @@ func TestNewFieldsAreNotForwardedToFirstBuild(t *testing.T) {
 			pb.LockService_Release_FullMethodName: &pb.ReleaseRequest{LeaseId: 1, Token: 1, ToLeaseId: 2},
 			pb.LockService_List_FullMethodName:    &pb.ListRequest{Owner: "ann"},
 		} {
-			for _, below := range []int{levelPrincipals - 1, 0} {
+			for _, below := range []int{int(machine.LevelApart) - 1, 0} {
 				f := newForwarder(olderLeader{}, nil, newGate(Access{}, &authzManager{below: below}), context.Background(), nil, time.Second)
 				here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
 				_, err := f.anonymous(context.Background(), req, &grpc.UnaryServerInfo{FullMethod: method}, here)
 				var low *lease.LevelError
 				if sent := !errors.As(err, &low); sent != (below == 0) {
-					t.Errorf("%s at level %d: %v", method, levelPrincipals-below, err)
+					t.Errorf("%s at level %d: %v", method, int(machine.LevelApart)-below, err)
 				}
 			}
 		}

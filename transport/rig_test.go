@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // manager is a Manager with the methods that a test sets; the others panic.
 type manager struct {
 	Manager
-	acquire func(context.Context, lease.AcquireRequest) (lease.Hold, error)
+	acquire func(context.Context, lease.AcquireRequest) (machine.Hold, error)
 	release func(context.Context, lease.ReleaseRequest) error
 	grant   func(context.Context, lease.GrantLeaseRequest) (lease.LeaseInfo, error)
 	lease   func(lease.ID) (lease.LeaseInfo, error)
@@ -36,9 +36,9 @@ type manager struct {
 func (m *manager) Do(ctx context.Context, op lease.Operation) (r lease.Reply, err error) {
 	switch op := op.(type) {
 	case *lease.AcquireRequest:
-		var g lease.Hold
-		g, err = m.acquire(ctx, *op)
-		r.Hold, r.TTL = &g.Hold, g.TTL
+		var hold machine.Hold
+		hold, err = m.acquire(ctx, *op)
+		r.Hold = &hold
 	case *lease.ReleaseRequest:
 		err = m.release(ctx, *op)
 	case *lease.GrantLeaseRequest:

@@ -45,7 +45,6 @@ import (
 	"github.com/distlock/distlock/internal/bound"
 	"github.com/distlock/distlock/internal/history"
 	"github.com/distlock/distlock/lease"
-	"github.com/distlock/distlock/lease/machine"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 	"github.com/distlock/distlock/proto/wire"
@@ -66,7 +65,6 @@ type Manager interface {
 	Watch(ctx context.Context, prefix string, from uint64) (*lease.Watcher, error)
 	Repeats(*lease.AcquireRequest) bool
 	Idle(lease.Operation) bool
-	Foreign(by *lease.Caller, which machine.Release) *lease.Refusal
 	Status() lease.Status
 }
 

@@ -88,10 +88,10 @@ func TestWaitingOccupiesNoWorker(t *testing.T) {
 		const parked = 50
 		entered, granted := make(chan struct{}, 2*parked), make(chan struct{})
 		r := serve(t, Config{Workers: 1, Manager: &manager{
-			acquire: func(ctx context.Context, _ lease.AcquireRequest) (lease.Hold, error) {
+			acquire: func(ctx context.Context, _ lease.AcquireRequest) (machine.Hold, error) {
 				entered <- struct{}{}
 				<-granted
-				return lease.Hold{Hold: machine.Hold{Token: 1}}, nil
+				return machine.Hold{Token: 1}, nil
 			},
 			grant: func(context.Context, lease.GrantLeaseRequest) (lease.LeaseInfo, error) {
 				entered <- struct{}{}
@@ -137,7 +137,7 @@ func TestPanicEndsOnlyItsCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logged := observer.New(zapcore.ErrorLevel)
 		r := serve(t, Config{Workers: 1, Logger: zap.New(core), Manager: &manager{
-			acquire: func(context.Context, lease.AcquireRequest) (lease.Hold, error) { panic("acquire") },
+			acquire: func(context.Context, lease.AcquireRequest) (machine.Hold, error) { panic("acquire") },
 			locks:   func(context.Context, string, int) ([]lease.LockInfo, bool, error) { panic("locks") },
 			release: func(context.Context, lease.ReleaseRequest) error { return nil },
 		}})
@@ -262,14 +262,14 @@ func TestPerConnectionStreamLimit(t *testing.T) {
 		var now, most atomic.Int64
 		entered, proceed := make(chan struct{}, asked), make(chan struct{})
 		r := serve(t, Config{MaxStreams: bound, Manager: &manager{
-			acquire: func(context.Context, lease.AcquireRequest) (lease.Hold, error) {
+			acquire: func(context.Context, lease.AcquireRequest) (machine.Hold, error) {
 				n := now.Add(1)
 				defer now.Add(-1)
 				for m := most.Load(); n > m && !most.CompareAndSwap(m, n); m = most.Load() {
 				}
 				entered <- struct{}{}
 				<-proceed
-				return lease.Hold{}, nil
+				return machine.Hold{}, nil
 			},
 			release: func(context.Context, lease.ReleaseRequest) error { return nil },
 		}})
@@ -592,11 +592,11 @@ func TestStopHonorsDeadline(t *testing.T) {
 		var left atomic.Bool
 		entered := make(chan struct{})
 		r := serve(t, Config{Manager: &manager{
-			acquire: func(ctx context.Context, _ lease.AcquireRequest) (lease.Hold, error) {
+			acquire: func(ctx context.Context, _ lease.AcquireRequest) (machine.Hold, error) {
 				close(entered)
 				<-ctx.Done()
 				left.Store(true)
-				return lease.Hold{}, context.Cause(ctx)
+				return machine.Hold{}, context.Cause(ctx)
 			},
 		}})
 		watching, err := healthpb.NewHealthClient(r.conn).Watch(callContext(t), &healthpb.HealthCheckRequest{})
@@ -635,15 +635,15 @@ func TestOnlyALostConnectionDetaches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		entered, causes := make(chan struct{}), make(chan error, 1)
 		r := serve(t, Config{Manager: &manager{
-			acquire: func(ctx context.Context, _ lease.AcquireRequest) (lease.Hold, error) {
+			acquire: func(ctx context.Context, _ lease.AcquireRequest) (machine.Hold, error) {
 				select {
 				case entered <- struct{}{}:
 				case <-ctx.Done(): // the client has already given up
-					return lease.Hold{}, ctx.Err()
+					return machine.Hold{}, ctx.Err()
 				}
 				<-ctx.Done()
 				causes <- context.Cause(ctx)
-				return lease.Hold{}, context.Cause(ctx)
+				return machine.Hold{}, context.Cause(ctx)
 			},
 		}})
 		ask := func(conn *grpc.ClientConn, ctx context.Context) chan error {

@@ -36,9 +36,6 @@ type chain struct {
 	Sum   uint64 `json:"sum"`
 }
 
-// digestLevel is the level from which digests are kept.
-const digestLevel machine.Level = 3
-
 // add mixes numbers into the digest.
 func (c *chain) add(list ...uint64) {
 	for _, n := range list {

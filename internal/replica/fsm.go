@@ -71,7 +71,7 @@ func (f *fsm) Apply(l *raft.Log) any {
 		}
 		if n.Level > f.store.Level() {
 			f.store.Raise(n.Level)
-			if f.chain.Begun == 0 && n.Level >= digestLevel {
+			if f.chain.Begun == 0 && n.Level >= machine.LevelMarks {
 				f.chain = chain{Begun: l.Index}
 			}
 			f.levelRaised.Store(true)

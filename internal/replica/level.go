@@ -20,9 +20,6 @@ func (e *LevelError) Error() string {
 	return fmt.Sprintf("the cluster is at level %d, but this build only supports up to level %d: run a build that is at least as new as the one that raised it", e.Level, e.Newest)
 }
 
-// incarnationsLevel is the level from which handshakes without incarnations are rejected.
-const incarnationsLevel machine.Level = 3
-
 // levelRaiser raises the cluster to the highest level that every member supports.
 type levelRaiser struct {
 	*core

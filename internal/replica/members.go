@@ -202,7 +202,7 @@ func (m *membership) addOrMove(node peer.Endpoint) error {
 func (m *membership) queryID(name, address string) (raft.ServerID, error) {
 	reply, err := m.peers.Introduce(address, peer.Hello{})
 	switch {
-	case errors.Is(err, peer.ErrLegacy) && m.cfg.Store.Level() < incarnationsLevel:
+	case errors.Is(err, peer.ErrLegacy) && m.cfg.Store.Level() < machine.LevelMarks:
 		return raft.ServerID(name), nil
 	case err != nil:
 		return "", err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/logstore"
 	"github.com/distlock/distlock/internal/replica/peer"
+	"github.com/distlock/distlock/lease/machine"
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
@@ -24,7 +25,7 @@ type peerHandler struct{ *Replica }
 
 func (p peerHandler) Configuration() raft.Configuration { return p.configuration().Servers }
 func (p peerHandler) InitialCluster() map[string]string { return p.bootstrap.list }
-func (p peerHandler) AllowsLegacy() bool                { return p.cfg.Store.Level() < incarnationsLevel }
+func (p peerHandler) AllowsLegacy() bool                { return p.cfg.Store.Level() < machine.LevelMarks }
 func (p peerHandler) OnRemoved()                        { p.watchdog.suspectRemoval() }
 
 func (p peerHandler) OnRaftClosed(from raft.ServerID) {

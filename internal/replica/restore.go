@@ -229,7 +229,7 @@ func writeHistory(dir, nodeID, peerAddress string, s snapshot) error {
 		return err
 	}
 	const term, index = 1, 1
-	if s.view.Level() >= digestLevel { // no entry will begin the chain
+	if s.view.Level() >= machine.LevelMarks { // no entry will begin the chain
 		s.note.Chain = &chain{Begun: index, Index: index}
 	}
 	address, transport := raft.NewInmemTransport(raft.ServerAddress(cmp.Or(peerAddress, nodeID)))

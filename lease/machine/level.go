@@ -19,12 +19,12 @@ type Level uint32
 // The levels, and what each one added.
 const (
 	FirstLevel      Level = 1
-	levelBounds     Level = 2  // AbandonAll, EndWait, Release.Request, random request IDs; limits on spans and searches
-	levelMarks      Level = 3  // Mark and Clear
+	LevelBounds     Level = 2  // AbandonAll, EndWait, Release.Request, random request IDs; limits on spans and searches
+	LevelMarks      Level = 3  // Mark and Clear; replicas keep digests, and check data directory IDs
 	levelCreated    Level = 4  // Lock.Created; clock 0 releases nothing
 	levelPrincipals Level = 5  // a lease belongs to the principal that created it
 	LevelRecalls    Level = 6  // Recall, EndRecall, HandOver, SetMetadata, permits; a limit on remembered names
-	levelApart      Level = 7  // Caller.Apart
+	LevelApart      Level = 7  // Caller.Apart
 	levelGrace      Level = 8  // Grace; the longest TTL is recorded
 	levelFairMemory Level = 9  // a busy principal does not evict other principals' tombstones
 	LevelHoldLimits Level = 10 // Acquire.AtMost, ExpireHold; slots
@@ -46,13 +46,13 @@ func (l Level) Supports(c Command) bool {
 	case *Acquire:
 		return (c.Permits <= 1 || l >= LevelRecalls) && (c.AtMost == 0 && !c.Unaware || l >= LevelHoldLimits)
 	case *Release:
-		return c.Request == 0 || l >= levelBounds
+		return c.Request == 0 || l >= LevelBounds
 	case *AbandonAll, *EndWait:
-		return l >= levelBounds
+		return l >= LevelBounds
 	case *Mark:
-		return l >= levelMarks && (len(c.Holds) == 0 || l >= LevelHoldLimits)
+		return l >= LevelMarks && (len(c.Holds) == 0 || l >= LevelHoldLimits)
 	case *Clear:
-		return l >= levelMarks
+		return l >= LevelMarks
 	case *Recall, *EndRecall, *HandOver, *SetMetadata:
 		return l >= LevelRecalls
 	case *Grace:
@@ -77,7 +77,7 @@ func unsupported(c Command) Result {
 // supportsTerms reports whether a snapshot at this level may contain an
 // acquisition with these terms.
 func (l Level) supportsTerms(t *terms) bool {
-	return (!t.declared || l >= levelBounds) && (t.permits == 0 || l >= LevelRecalls)
+	return (!t.declared || l >= LevelBounds) && (t.permits == 0 || l >= LevelRecalls)
 }
 
 // laterTables returns the tables that follow those of level 1 in a snapshot.
@@ -86,8 +86,8 @@ func (l Level) laterTables() (list []snapshotTable) {
 		since Level
 		snapshotTable
 	}{
-		{levelBounds, snapshotTable{(*state).writeSpans, (*Machine).readSpans}},
-		{levelMarks, snapshotTable{(*state).writeMarks, (*Machine).readMarks}},
+		{LevelBounds, snapshotTable{(*state).writeSpans, (*Machine).readSpans}},
+		{LevelMarks, snapshotTable{(*state).writeMarks, (*Machine).readMarks}},
 		{LevelRecalls, snapshotTable{(*state).writeNotes, (*Machine).readNotes}},
 		{levelGrace, snapshotTable{(*state).writeGrace, (*Machine).readGrace}},
 	} {
@@ -108,29 +108,29 @@ const maxOutstanding = 1 << 16
 // IsRandom reports whether a request under a lease has a random ID instead of a sequence
 // number.
 func (l Level) IsRandom(req RequestID) bool {
-	return req >= RandomRequest && req < AnonymousRequest && l >= levelBounds
+	return req >= RandomRequest && req < AnonymousRequest && l >= LevelBounds
 }
 
 func (l Level) outsideWindow(s *session, req RequestID) bool {
-	return l < levelBounds && req > s.lowest+maxOutstanding
+	return l < LevelBounds && req > s.lowest+maxOutstanding
 }
 
-func (l Level) spansFull(s *session) bool { return s.spans >= maxSpans && l >= levelBounds }
+func (l Level) spansFull(s *session) bool { return s.spans >= maxSpans && l >= LevelBounds }
 
 func (l Level) searchExhausted(steps int) bool {
-	return steps >= maxSteps && l >= levelBounds || steps > 1<<56
+	return steps >= maxSteps && l >= LevelBounds || steps > 1<<56
 }
 
 // declared returns the value of Acquire.Declared that is stored and compared.
-func (l Level) declared(c *Acquire) bool { return c.Declared && l >= levelBounds }
+func (l Level) declared(c *Acquire) bool { return c.Declared && l >= LevelBounds }
 
 // releaseByTokenIsLoss reports whether the client of a lease is notified when
 // its hold is released by token alone.
-func (l Level) releaseByTokenIsLoss(of *lease) bool { return of.implicit() || l >= levelBounds }
+func (l Level) releaseByTokenIsLoss(of *lease) bool { return of.implicit() || l >= LevelBounds }
 
 // countDropped counts a loss that no longer fits into the session's list.
 func (l Level) countDropped(s *session, token fence.Token) {
-	if l >= levelBounds {
+	if l >= LevelBounds {
 		s.dropped++
 		s.droppedTo = max(s.droppedTo, token)
 	}
@@ -146,7 +146,7 @@ const (
 var ErrLevel = fmt.Errorf("this build supports levels only up to %d: %w", NewestLevel, ErrUnknownCommand)
 
 func (l Level) encodeVersion(e *encoder) {
-	if l < levelBounds {
+	if l < LevelBounds {
 		e.byte(snapshotFirst)
 		return
 	}
@@ -167,7 +167,7 @@ func readVersion(r *reader) (Level, error) {
 	case r.err != nil:
 	case level > uint64(NewestLevel):
 		return 0, fmt.Errorf("snapshot at level %d: %w", level, ErrLevel)
-	case level < uint64(levelBounds):
+	case level < uint64(LevelBounds):
 		return 0, fmt.Errorf("snapshot at level %d: %w", level, ErrCorrupt)
 	}
 	return Level(level), nil
@@ -175,10 +175,10 @@ func readVersion(r *reader) (Level, error) {
 
 // hasInlineSpans reports whether a lease's record lists its ended requests individually. Later
 // levels use a table of spans.
-func (l Level) hasInlineSpans(s *session) bool { return l < levelBounds && s.spans > 0 }
+func (l Level) hasInlineSpans(s *session) bool { return l < LevelBounds && s.spans > 0 }
 
 func (m *state) encodeInlineSpans(e *encoder, id LeaseID) {
-	if m.level >= levelBounds {
+	if m.level >= LevelBounds {
 		return
 	}
 	var ended []RequestID
@@ -191,7 +191,7 @@ func (m *state) encodeInlineSpans(e *encoder, id LeaseID) {
 }
 
 func (m *Machine) decodeInlineSpans(d *decoder, id LeaseID, s *session) {
-	if m.level >= levelBounds {
+	if m.level >= LevelBounds {
 		return
 	}
 	var last span
@@ -211,14 +211,14 @@ func (m *Machine) decodeInlineSpans(d *decoder, id LeaseID, s *session) {
 }
 
 func (l Level) encodeDropped(e *encoder, s *session) {
-	if l >= levelBounds {
+	if l >= LevelBounds {
 		e.uint(s.dropped)
 		e.uint(uint64(s.droppedTo))
 	}
 }
 
 func (l Level) decodeDropped(d *decoder, s *session) {
-	if l >= levelBounds {
+	if l >= LevelBounds {
 		s.dropped, s.droppedTo = d.uint(), fence.Token(d.uint())
 	}
 }
@@ -226,13 +226,13 @@ func (l Level) decodeDropped(d *decoder, s *session) {
 // Level 3. Below it lock-delays have no marks.
 
 func (l Level) encodeDelayMark(e *encoder, delay *Delay) {
-	if l >= levelMarks {
+	if l >= LevelMarks {
 		e.int(int64(delay.Left))
 	}
 }
 
 func (l Level) decodeDelayMark(d *decoder, delay *Delay) {
-	if l >= levelMarks {
+	if l >= LevelMarks {
 		delay.Left = Duration(d.int())
 	}
 }
@@ -273,7 +273,7 @@ func (l Level) CallerOf(c Command) *Caller {
 	switch {
 	case by == nil || l < levelPrincipals:
 		return &noCaller
-	case by.Apart && l < levelApart:
+	case by.Apart && l < LevelApart:
 		return &Caller{Principal: by.Principal, Force: by.Force, Caps: by.Caps}
 	}
 	return by
@@ -317,7 +317,7 @@ func (l Level) readNameBytes(r *reader) uint64 {
 // Level 7. Below it commands ignore Caller.Apart (see CallerOf), so the machine
 // cannot tell that a command would change nothing.
 
-func (l Level) detectsIdle() bool { return l >= levelApart }
+func (l Level) detectsIdle() bool { return l >= LevelApart }
 
 // Level 8. Below it the TTLs of ended leases are not recorded.
 

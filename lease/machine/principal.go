@@ -17,8 +17,8 @@ type Caller struct {
 	// Caps are the principal's limits.
 	Caps Caps
 	// Apart protects anonymous clients' leases like those of any other principal. It is set
-	// when a policy is in force; without it, any caller may use them. (Level 7. At lower
-	// levels commands ignore it, and the server calls Foreign first.)
+	// when a policy is in force; without it, any caller may use them. Commands ignore it
+	// below LevelApart.
 	Apart bool
 }
 
@@ -68,45 +68,6 @@ func (c *Caller) mayForce(names []string) bool {
 func (m *state) Owns(by *Caller, id LeaseID) bool {
 	l := m.lease(id)
 	return l == nil || l.usableBy(by)
-}
-
-// Foreign denies an authenticated caller access to anonymous clients' leases, unless it may
-// use force on every lock involved. Commands already apply that rule to other principals'
-// leases, but below level 7 they let any caller use unclaimed ones. The server therefore calls
-// Foreign first when a policy is in force.
-//
-// The check covers the hold or request that which names, or else everything under its lease.
-// Without a lease, it covers the hold with the token on the named lock, or all holds on that
-// lock if the token is 0.
-func (m *Machine) Foreign(by *Caller, which *Release) *Refusal {
-	refused := func(id LeaseID, names []string) *Refusal {
-		if l := m.lease(id); l == nil || !unclaimed(l.principal()) || by.mayForce(names) {
-			return nil
-		}
-		return &Refusal{Reason: ReasonNotOwner, Lease: id, Name: which.Name, Token: which.Token}
-	}
-	if which.Lease == 0 {
-		for _, a := range m.matchingHolds(which.Name, which.Token) {
-			if r := refused(a.lease, a.names()); r != nil {
-				return r
-			}
-		}
-		return nil
-	}
-	l := m.lease(which.Lease)
-	if l == nil || !unclaimed(l.principal()) {
-		return nil
-	}
-	var names []string
-	switch {
-	case which.Token != 0:
-		names = which.affectedLocks(m.findHold(which))
-	case which.Request != 0:
-		names = which.affectedLocks(m.acquisition(l.id, which.Request))
-	default:
-		names = m.namesOf(l)
-	}
-	return refused(l.id, names)
 }
 
 // namesOf returns the locks that a lease holds or waits for.

@@ -436,29 +436,28 @@ func TestHoldWithoutPrincipalCannotBeStolen(t *testing.T) {
 	}
 }
 
-// TestForeign checks that anonymous and principal-less leases are denied to other callers in
+// TestApart checks that anonymous and principal-less leases are denied to other callers in
 // exactly the cases in which commands deny them alice's.
-func TestForeign(t *testing.T) {
+func TestApart(t *testing.T) {
 	anonymous := Caller{Principal: Anonymous}
 	for _, c := range []struct {
-		which   Release
 		command func(Caller) Command
 		locks   []string // the locks involved
 	}{
-		{Release{Lease: 1}, func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 1} }, []string{"a", "b", "c", "d"}},
-		{Release{Lease: 2}, func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 2} }, []string{"d"}},
-		{Release{Lease: 3}, func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 3} }, nil},
-		{Release{Lease: 99}, func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 99} }, nil},
-		{Release{Lease: 1, Request: 1}, func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 1} }, []string{"a", "b"}},
-		{Release{Lease: 1, Request: 3}, func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 3} }, []string{"d"}},
-		{Release{Lease: 1, Request: 7}, func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 7} }, nil},
-		{Release{Lease: 1, Token: 1}, func(by Caller) Command { return &Release{Caller: by, Lease: 1, Token: 1} }, []string{"a", "b"}},
-		{Release{Lease: 1, Token: 99}, func(by Caller) Command { return &Release{Caller: by, Lease: 1, Token: 99} }, nil},
-		{Release{Name: "b", Token: 1}, func(by Caller) Command { return &Release{Caller: by, Name: "b", Token: 1} }, []string{"a", "b"}},
-		{Release{Name: "b", Token: 99}, func(by Caller) Command { return &Release{Caller: by, Name: "b", Token: 99} }, nil},
-		{Release{Name: "a"}, func(by Caller) Command { return &ForceRelease{Caller: by, Name: "a"} }, []string{"a", "b"}},
-		{Release{Name: "k"}, func(by Caller) Command { return &Undeclare{Caller: by, Name: "k"} }, []string{"k"}},
-		{Release{Name: "none"}, func(by Caller) Command { return &ForceRelease{Caller: by, Name: "none"} }, nil},
+		{func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 1} }, []string{"a", "b", "c", "d"}},
+		{func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 2} }, []string{"d"}},
+		{func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 3} }, nil},
+		{func(by Caller) Command { return &RevokeLease{Caller: by, Lease: 99} }, nil},
+		{func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 1} }, []string{"a", "b"}},
+		{func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 3} }, []string{"d"}},
+		{func(by Caller) Command { return &Abandon{Caller: by, Lease: 1, Request: 7} }, nil},
+		{func(by Caller) Command { return &Release{Caller: by, Lease: 1, Token: 1} }, []string{"a", "b"}},
+		{func(by Caller) Command { return &Release{Caller: by, Lease: 1, Token: 99} }, nil},
+		{func(by Caller) Command { return &Release{Caller: by, Name: "b", Token: 1} }, []string{"a", "b"}},
+		{func(by Caller) Command { return &Release{Caller: by, Name: "b", Token: 99} }, nil},
+		{func(by Caller) Command { return &ForceRelease{Caller: by, Name: "a"} }, []string{"a", "b"}},
+		{func(by Caller) Command { return &Undeclare{Caller: by, Name: "k"} }, []string{"k"}},
+		{func(by Caller) Command { return &ForceRelease{Caller: by, Name: "none"} }, nil},
 	} {
 		callers := []Caller{bob, withForce(bob, allLocks...), withForce(bob, Pattern{"a", false})}
 		var all []Pattern
@@ -468,17 +467,11 @@ func TestForeign(t *testing.T) {
 		for _, by := range append(callers, withForce(bob, all...)) {
 			want := reasonOf(doAll(ownedBy(t, alice), c.command(by))[0]) == ReasonNotOwner
 			for _, maker := range []Caller{anonymous, nobody} {
-				if r := ownedBy(t, maker).Foreign(&by, &c.which); (r != nil) != want || want && (r.Reason != ReasonNotOwner || r.Lease == 0) {
-					t.Errorf("%+v by %+v: %v; refused for alice's: %v", c.which, by, r, want)
-				}
 				apart := by
 				apart.Apart = true
 				if got := reasonOf(doAll(ownedBy(t, maker), c.command(apart))[0]) == ReasonNotOwner; got != want {
-					t.Errorf("%+v by %+v, apart: refused: %v; for alice's: %v", c.which, by, got, want)
+					t.Errorf("%+v by %+v, apart: refused: %v; for alice's: %v", c.command(by), by, got, want)
 				}
-			}
-			if r := ownedBy(t, alice).Foreign(&by, &c.which); r != nil {
-				t.Errorf("%+v: alice's, which commands refuse: %v", c.which, r)
 			}
 		}
 	}

@@ -235,7 +235,7 @@ func (c *client) probe() {
 		}
 		if err == nil {
 			c.record(check.Event{Kind: check.Progressed, Sent: sent})
-			c.release(0, name, uint64(v.(lease.Hold).Token))
+			c.release(0, name, uint64(v.(grantedHold).Token))
 		}
 		if !c.sleep(100 * time.Millisecond) {
 			return
@@ -262,7 +262,7 @@ type acquisition struct {
 }
 
 // hold returns the client's view of the request's grant.
-func (w *acquisition) hold(g lease.Hold) *hold {
+func (w *acquisition) hold(g grantedHold) *hold {
 	h := &hold{grant: g, limit: w.limit}
 	if atMost := time.Duration(g.Options.HoldLimit()); atMost > 0 && !w.unaware {
 		h.until = w.first + minusMargin(atMost)
@@ -421,7 +421,7 @@ func (c *client) useExplicitLease() {
 }
 
 // acquire retries a request until it gets a definite response or gives up.
-func (c *client) acquire(w *acquisition) (g lease.Hold, sent time.Duration, ok bool) {
+func (c *client) acquire(w *acquisition) (g grantedHold, sent time.Duration, ok bool) {
 	who := c.who
 	began := c.w.time()
 	c.record(check.Event{Kind: check.Asked, Request: w.request, Sent: began, Forever: w.wait == lease.WaitForever})
@@ -453,7 +453,7 @@ func (c *client) acquire(w *acquisition) (g lease.Hold, sent time.Duration, ok b
 			if err != nil {
 				return
 			}
-			g := v.(lease.Hold)
+			g := v.(grantedHold)
 			e := check.Event{Kind: check.Acquired, Who: who, Request: w.request, Lease: uint64(g.Lease), Token: uint64(g.Token), Locks: w.names, Sent: began, TTL: g.TTL}
 			c.w.record(e)
 			if w.limit > 0 {
@@ -468,7 +468,7 @@ func (c *client) acquire(w *acquisition) (g lease.Hold, sent time.Duration, ok b
 		})
 		switch {
 		case err == nil:
-			return v.(lease.Hold), sent, true
+			return v.(grantedHold), sent, true
 		case err == errKilled:
 			return g, 0, false
 		case !retryable(err):
@@ -499,7 +499,7 @@ func (c *client) acquire(w *acquisition) (g lease.Hold, sent time.Duration, ok b
 
 // serveAcquire is the server side of an acquire call. The call may renew the lease whatever
 // its outcome.
-func (c *client) serveAcquire(ctx context.Context, m *lease.Manager, w *acquisition, wait time.Duration) (lease.Hold, error) {
+func (c *client) serveAcquire(ctx context.Context, m *lease.Manager, w *acquisition, wait time.Duration) (grantedHold, error) {
 	g, err := managerAPI{m}.Acquire(ctx, lease.AcquireRequest{
 		Lease: w.lease, Request: w.id, LowestOpen: w.lowest, Names: w.names, Mode: w.mode, Limit: w.limit, Permits: w.permits,
 		Wait: wait, LockDelay: w.delay, TTL: w.ttl, AtMost: w.atMost, Unaware: w.unaware,
@@ -607,7 +607,7 @@ type recall struct {
 }
 
 type hold struct {
-	grant     lease.Hold
+	grant     grantedHold
 	limit     uint32
 	until     time.Duration // on the client's clock: the limit from the first attempt; 0 once renewed
 	revision  uint64        // of the hold's value

@@ -12,12 +12,12 @@ import (
 // managerAPI exposes the manager operations that the simulated clients use as typed methods.
 type managerAPI struct{ *lease.Manager }
 
-func (w managerAPI) Acquire(ctx context.Context, r lease.AcquireRequest) (lease.Hold, error) {
+func (w managerAPI) Acquire(ctx context.Context, r lease.AcquireRequest) (grantedHold, error) {
 	reply, err := w.Do(ctx, &r)
 	if err != nil {
-		return lease.Hold{}, err
+		return grantedHold{}, err
 	}
-	return lease.Hold{Hold: *reply.Hold, TTL: reply.TTL}, nil
+	return grantedHold{Hold: *reply.Hold, TTL: reply.TTL}, nil
 }
 
 func (w managerAPI) Release(ctx context.Context, r lease.ReleaseRequest) error {
@@ -70,4 +70,10 @@ func (w managerAPI) Lock(ctx context.Context, name string) (lease.LockInfo, uint
 		return lease.LockInfo{}, 0, err
 	}
 	return *reply.Lock, reply.Revision, nil
+}
+
+// grantedHold is a hold with its lease's TTL.
+type grantedHold struct {
+	machine.Hold
+	TTL time.Duration
 }
