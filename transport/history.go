@@ -101,15 +101,17 @@ func stamp(field string, t *timestamppb.Timestamp, absent int64) (int64, error) 
 
 func historyResponse(page history.Page, node string) *pb.HistoryResponse {
 	out := &pb.HistoryResponse{Since: timestamp(page.Since), NodeId: node}
-	periods := slices.Concat(page.Gaps, page.Counted)
-	slices.SortStableFunc(periods, func(a, b history.Period) int { return cmp.Compare(a.From, b.From) })
-	for _, p := range periods {
+	for _, p := range slices.Concat(page.Gaps, page.Counted) {
 		gap := &pb.HistoryGap{Since: timestamp(p.From), Counted: p.Holds}
 		if p.To != math.MaxInt64 {
 			gap.Until = timestamp(p.To)
 		}
 		out.Gaps = append(out.Gaps, gap)
 	}
+	for _, p := range page.Steps {
+		out.Gaps = append(out.Gaps, &pb.HistoryGap{Since: timestamp(p.From), Until: timestamp(p.To), ClockStep: true})
+	}
+	slices.SortStableFunc(out.Gaps, func(a, b *pb.HistoryGap) int { return a.GetSince().AsTime().Compare(b.GetSince().AsTime()) })
 	for i, bytes := 0, 0; i < len(page.Entries) && bytes <= maxPageBytes; i++ {
 		entry := historyEntry(page.Entries[i])
 		out.Entries, bytes = append(out.Entries, entry), bytes+proto.Size(entry)
@@ -138,6 +140,15 @@ func historyEntry(e *history.Entry) *pb.HistoryEntry {
 		out.QueuedAt = timestamp(e.Start)
 		if e.Token != 0 || e.Cause != 0 {
 			out.Waited = durationpb.New(time.Duration(cmp.Or(e.Granted, e.End) - e.Start))
+		}
+	}
+	for _, slot := range e.Slots {
+		out.Slots = append(out.Slots, uint32(slot))
+	}
+	if r := e.Recall; r != nil {
+		out.Recall = &pb.HistoryRecall{By: r.By, ByPrincipal: r.ByPrincipal, Reason: r.Reason}
+		if r.At != 0 {
+			out.Recall.At = timestamp(r.At)
 		}
 	}
 	for _, h := range e.WaitedFor {

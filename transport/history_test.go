@@ -43,6 +43,7 @@ func startHistory(t testing.TB) *history.History {
 func TestHistoryResponse(t *testing.T) {
 	got := historyResponse(history.Page{
 		Since: 1, Gaps: []history.Period{{From: 2, To: 3}, {From: 8, To: math.MaxInt64}}, Counted: []history.Period{{From: 4, To: 5, Holds: 70}},
+		Steps: []history.Period{{From: 6, To: 7}},
 		Entries: []*history.Entry{
 			{Name: "counted", Start: 4, End: 5, Counted: 9, Cause: machine.EndReleased},
 			{Name: "gave up", Queued: true, Start: 4, End: 7, Cause: machine.EndReleased},
@@ -53,7 +54,10 @@ func TestHistoryResponse(t *testing.T) {
 	const released = pb.EndCause_END_CAUSE_RELEASED
 	want := &pb.HistoryResponse{
 		NodeId: "n2", Since: timestamp(1),
-		Gaps: []*pb.HistoryGap{{Since: timestamp(2), Until: timestamp(3)}, {Since: timestamp(4), Until: timestamp(5), Counted: 70}, {Since: timestamp(8)}},
+		Gaps: []*pb.HistoryGap{
+			{Since: timestamp(2), Until: timestamp(3)}, {Since: timestamp(4), Until: timestamp(5), Counted: 70},
+			{Since: timestamp(6), Until: timestamp(7), ClockStep: true}, {Since: timestamp(8)},
+		},
 		Entries: []*pb.HistoryEntry{
 			{Name: "counted", GrantedAt: timestamp(4), EndedAt: timestamp(5), Counted: 9, Cause: released},
 			{Name: "gave up", QueuedAt: timestamp(4), EndedAt: timestamp(7), Waited: protoDuration(3), Cause: released},

@@ -35,7 +35,7 @@ func decode(key, value []byte, code func(*coder)) error {
 	if err := verify(key, value); err != nil {
 		return err
 	}
-	code(&coder{buf: value, decoding: true, recent: make([]string, 0, 4)})
+	code(&coder{buf: value[:len(value)-crc32.Size], decoding: true, recent: make([]string, 0, 4)})
 	return nil
 }
 
@@ -66,8 +66,12 @@ func scan(b *bbolt.Bucket, from []byte, fn func(key, value []byte) (more bool, e
 	return nil
 }
 
+// hasMore reports whether the fields that follow are present. Values that earlier releases wrote
+// lack the last fields, and those releases ignore them.
+func (c *coder) hasMore() bool { return !c.decoding || len(c.buf) > 0 }
+
 type integer interface {
-	~int | ~int64 | ~uint8 | ~uint64
+	~int | ~int64 | ~uint8 | ~uint16 | ~uint64
 }
 
 // number encodes or decodes an integer as an unsigned varint. Like the other coding functions, it

@@ -24,6 +24,8 @@ type Entry struct {
 	// by the holder whose hold ended just before the grant, unless it is already listed.
 	WaitedFor []Holder
 	HandedBy  fence.Token
+	Slots     []machine.Slot
+	Recall    *Recall // the latest one, however the hold ended; nil for none
 
 	Cause                   machine.EndCause // 0 unless its end was recorded
 	By, ByPrincipal, Reason string
@@ -41,6 +43,12 @@ type Entry struct {
 type Holder struct {
 	Token            fence.Token
 	Owner, Principal string
+}
+
+// Recall describes a request to release a hold.
+type Recall struct {
+	At                      int64 // 0 if its event was missed
+	By, ByPrincipal, Reason string
 }
 
 // IsOpen reports whether the hold or wait has not ended.
@@ -96,6 +104,14 @@ func (e *Entry) code(c *coder) {
 	c.flags(&e.Queued, &e.EndUnknown)
 	c.text(&e.By, &e.ByPrincipal, &e.Reason)
 	list(c, &e.WaitedFor, (*Holder).code)
+	if !c.hasMore() {
+		return
+	}
+	list(c, &e.Slots, func(s *machine.Slot, c *coder) { number(c, s) })
+	if optional(c, &e.Recall) {
+		number(c, &e.Recall.At)
+		c.text(&e.Recall.By, &e.Recall.ByPrincipal, &e.Recall.Reason)
+	}
 }
 
 func (h *Holder) code(c *coder) {

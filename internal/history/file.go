@@ -12,15 +12,17 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// The file has four buckets:
+// The file has five buckets:
 //
 //	meta      the format and the meta value
 //	open      holds and waits that have not ended, by openKey
+//	index     the same entries, by position; see indexKey
 //	segments  one bucket of ended entries per period of writing; see segment
 //	events    chunks of events for watches, by their last revision
 var (
 	metaBucket     = []byte("meta")
 	openBucket     = []byte("open")
+	indexBucket    = []byte("index")
 	segmentsBucket = []byte("segments")
 	eventsBucket   = []byte("events")
 
@@ -50,7 +52,8 @@ type txn struct {
 	file                   *file
 	tx                     *bbolt.Tx
 	open, segments, events *bbolt.Bucket
-	current                *segment // the segment being written; nil until it is needed
+	index                  *bbolt.Bucket // nil in a file from a release without an index
+	current                *segment      // the segment being written; nil until it is needed
 }
 
 // open opens or creates the file, after closing it if it was open. Errors: errDamaged, file system
@@ -96,12 +99,12 @@ func (f *file) load(db *bbolt.DB) error {
 }
 
 func (f *file) create(tx *bbolt.Tx) error {
-	for _, name := range [][]byte{metaBucket, openBucket, segmentsBucket, eventsBucket} {
+	for _, name := range [][]byte{metaBucket, openBucket, indexBucket, segmentsBucket, eventsBucket} {
 		if _, err := tx.CreateBucket(name); err != nil {
 			return err
 		}
 	}
-	f.meta = meta{Identity: f.cfg.Identity, Since: f.cfg.Clock.Now().UnixNano(), EventsFrom: 1}
+	f.meta = meta{Identity: f.cfg.Identity, Since: f.cfg.Clock.Now().UnixNano(), EventsFrom: 1, Indexed: true}
 	b := tx.Bucket(metaBucket)
 	return errors.Join(b.Put(formatKey, []byte(format)), b.Put(metaKey, encode(metaKey, f.meta.code)))
 }
@@ -137,7 +140,10 @@ func (f *file) check() error {
 }
 
 func (f *file) begin(tx *bbolt.Tx) (*txn, error) {
-	t := &txn{file: f, tx: tx, open: tx.Bucket(openBucket), segments: tx.Bucket(segmentsBucket), events: tx.Bucket(eventsBucket)}
+	t := &txn{
+		file: f, tx: tx,
+		open: tx.Bucket(openBucket), index: tx.Bucket(indexBucket), segments: tx.Bucket(segmentsBucket), events: tx.Bucket(eventsBucket),
+	}
 	b := tx.Bucket(metaBucket)
 	if found := string(b.Get(formatKey)); found != format {
 		return t, fmt.Errorf("%w: %s has format %q; upgrade distlock, or delete the file", errors.ErrUnsupported, f.cfg.Path, found)

@@ -3,7 +3,9 @@ package history
 import (
 	"context"
 	"errors"
+	"slices"
 
+	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -39,19 +41,24 @@ func (f *file) openMissed(ctx context.Context, view *machine.View) error {
 	type lockParty struct {
 		name string
 		machine.Party
+		holder machine.Holder
 	}
 	var chunk []lockParty
 	write := func(t *txn) error {
 		for _, p := range chunk {
-			if err := t.openParty(p.name, p.Party); err != nil {
+			if err := t.openParty(p.name, p.Party, p.holder); err != nil {
 				return err
 			}
 		}
 		return ctx.Err()
 	}
+	var lock machine.Lock
 	bytes := 0
 	for name, p := range view.AllParties {
-		chunk, bytes = append(chunk, lockParty{name, p}), bytes+entryBytes+len(name)+len(p.Owner)+len(p.Principal)
+		if lock.Name != name {
+			lock, _ = view.Lock(name)
+		}
+		chunk, bytes = append(chunk, lockParty{name, p, listedHolder(lock, p.Token)}), bytes+entryBytes+len(name)+len(p.Owner)+len(p.Principal)
 		if bytes < f.txnBytes() {
 			continue
 		}
@@ -63,22 +70,37 @@ func (f *file) openMissed(ctx context.Context, view *machine.View) error {
 	return f.update(write)
 }
 
-func (t *txn) openParty(name string, p machine.Party) (err error) {
-	id := acquisitionID{p.Lease, p.Request}
-	if t.open.Get(openKey(name, p.Token, id)) != nil {
-		return nil
+// listedHolder returns the holder with a token, or the zero value if the lock does not list it.
+func listedHolder(lock machine.Lock, token fence.Token) machine.Holder {
+	if i := slices.IndexFunc(lock.Holders, func(h machine.Holder) bool { return h.Token == token }); i >= 0 {
+		return lock.Holders[i]
 	}
+	return machine.Holder{}
+}
+
+// openParty adds or updates the entry of a holder or waiter. h supplies its slots and recall.
+func (t *txn) openParty(name string, p machine.Party, h machine.Holder) (err error) {
+	id := acquisitionID{p.Lease, p.Request}
 	e := &Entry{
 		Name: name, Holder: Holder{Owner: p.Owner, Principal: p.Principal}, Lease: p.Lease, Mode: p.Mode,
 		Queued: p.Token == 0, Start: p.Since, order: foundInView | p.Position,
 	}
+	switch isRecorded := t.open.Get(openKey(name, p.Token, id)) != nil; {
+	case isRecorded && h.Recall == nil:
+		return nil
+	case isRecorded:
+		e, err = t.removeOpen(name, p.Token, id)
+	case t.open.Get(openKey(name, 0, id)) != nil: // it was granted during the gap
+		e, err = t.removeOpen(name, 0, id)
+	}
+	if err != nil {
+		return err
+	}
 	if p.Token != 0 {
-		if t.open.Get(openKey(name, 0, id)) != nil { // it was granted during the gap
-			if e, err = t.removeOpen(name, 0, id); err != nil {
-				return err
-			}
-		}
-		e.Token, e.Granted, e.HandedBy = p.Token, max(p.Since, e.Start), p.HandedBy
+		e.Token, e.Granted, e.HandedBy, e.Slots = p.Token, max(p.Since, e.Start), p.HandedBy, h.Slots
+	}
+	if h.Recall != nil && (e.Recall == nil || *e.Recall != *recallOf(h.Recall, e.Recall.At)) {
+		e.Recall = recallOf(h.Recall, 0)
 	}
 	return t.putOpen(e, id)
 }
@@ -115,7 +137,7 @@ func (t *txn) endMissedFrom(from []byte, view *machine.View) (next []byte, err e
 			continue
 		}
 		e.endInGap(t.Stamp)
-		if err := t.putEnded(e); err != nil {
+		if err := errors.Join(t.putEnded(e), t.index.Delete(indexKey(e, id))); err != nil {
 			return nil, err
 		}
 		ended = append(ended, key)

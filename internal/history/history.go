@@ -17,6 +17,9 @@
 // state. It then marks a gap and reconciles the open entries (the holds and waits that have not
 // ended) with a view, which is a read-only copy of the state.
 //
+// Times come from wall clocks, which can be stepped. The history keeps them as they are, and reports
+// the periods that a step affects; see stepDetector.
+//
 // The history is not an audit log: anyone who can write to the data directory can change it.
 // Checksums cover keys and values but not bbolt's page headers, so a damaged header can hide
 // entries. bbolt reads through a memory map, so a read from a stalled disk also delays garbage
@@ -62,6 +65,7 @@ type History struct {
 	cfg      Config
 	queue    queue
 	file     file
+	steps    stepDetector
 	progress atomic.Pointer[progress]
 	hurry    chan struct{} // asks the recorder to write its window now
 	stop     func()
@@ -94,6 +98,7 @@ func New() *History {
 func (h *History) Start(cfg Config, resume func()) {
 	ctx, stop := context.WithCancel(context.Background())
 	h.cfg, h.file.cfg, h.file.closing, h.stop = cfg, cfg, ctx.Done(), stop
+	h.steps.start(cfg.Clock)
 	go func() {
 		defer close(h.done)
 		(&recorder{History: h, resume: resume}).run(ctx)
@@ -111,7 +116,10 @@ func (h *History) Close(ctx context.Context) {
 }
 
 // Applied queues the events of a batch, which must not be empty. It never waits for the disk.
-func (h *History) Applied(events []machine.Event) { h.queue.addEvents(events) }
+func (h *History) Applied(events []machine.Event) {
+	h.steps.checkStamp(events[0].Stamp)
+	h.queue.addEvents(events)
+}
 
 // Restored queues the state from which the following events continue.
 func (h *History) Restored(view *machine.View) { h.queue.addView(view) }
@@ -120,7 +128,7 @@ func (h *History) Restored(view *machine.View) { h.queue.addView(view) }
 type Status struct {
 	Since     int64 // the start of the history; 0 if the file is not open
 	Bytes     int64
-	Gaps      int
+	Gaps      int // including clock steps
 	Recording bool
 }
 
@@ -130,7 +138,7 @@ func (h *History) Status() Status {
 	s := Status{Bytes: p.bytes, Recording: !p.failing && !p.InGap && !h.queue.isDropping()}
 	if p.open {
 		s.Since = h.reach(&p.meta)
-		s.Gaps = len(overlapping(p.Gaps, s.Since, forever))
+		s.Gaps = len(overlapping(p.Gaps, s.Since, forever)) + len(overlapping(h.steps.allSteps(&p.meta), s.Since, forever))
 	}
 	return s
 }

@@ -19,6 +19,10 @@ type meta struct {
 	Resumed uint64
 	Gaps    []Period
 	Counted []Period // short holds that were counted without their lock's name
+	Steps   []Period // see stepDetector
+	// Indexed means that the index matches the open entries. A release without an index clears it,
+	// because it does not write this field.
+	Indexed bool
 }
 
 func (m *meta) code(c *coder) {
@@ -31,14 +35,23 @@ func (m *meta) code(c *coder) {
 	number(c, &m.Resumed)
 	list(c, &m.Gaps, (*Period).code)
 	list(c, &m.Counted, (*Period).code)
+	if c.hasMore() {
+		list(c, &m.Steps, (*Period).code)
+		c.flags(&m.Indexed)
+	}
 }
 
 // advance records that all events of a window were written.
 func (m *meta) advance(w *window, now int64) {
 	// The start of recording and the end of a gap are first estimated with the local clock. Correct
 	// them if the first event is earlier, as it is when the log was replayed. A start in the future
-	// means that the clock was set back.
-	if m.Stamp == 0 || m.Since > now {
+	// means that the clock was set back: new entries must be visible, but the times up to the old
+	// start were never recorded, or were dropped.
+	setBack := m.Since > now
+	if setBack && w.first < m.Since {
+		m.Steps = unionOf(m.Steps, []Period{{From: w.first, To: m.Since}})
+	}
+	if m.Stamp == 0 || setBack {
 		m.Since = min(m.Since, w.first)
 	}
 	if n := len(m.Gaps); n > 0 && m.Resumed == m.Revision {

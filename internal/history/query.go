@@ -58,6 +58,7 @@ type Page struct {
 	Since   int64    // the start of the history
 	Gaps    []Period // the last one ends at math.MaxInt64 if events are being missed now
 	Counted []Period // may include holds of the selected locks
+	Steps   []Period // a clock was stepped across each of them
 
 	firstSince int64
 }
@@ -77,7 +78,12 @@ func (h *History) Query(ctx context.Context, q Query) (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
+	h.steps.checkClock()
 	return read(ctx, &h.file, func(t *txn) (page Page, err error) {
+		if !t.Indexed {
+			return page, fmt.Errorf("%w until its file has been upgraded; retry", ErrUnreadable)
+		}
+		page.Steps = overlapping(h.steps.allSteps(&t.meta), q.Since, q.Until)
 		if page.Since = h.reach(&t.meta); q.Until < page.Since {
 			return page, &RangeError{page.Since}
 		}

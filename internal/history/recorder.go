@@ -1,8 +1,10 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -28,6 +30,7 @@ type recorder struct {
 	window   window
 	rate     rate
 	revision uint64 // of the last event in the window or the file
+	stamp    int64  // of that event; 0 if it is unknown
 
 	stopped   bool // recording has failed and has not been restarted yet
 	warned    bool
@@ -81,6 +84,7 @@ func (r *recorder) check(err error) {
 // maintain runs on every tick. It checks the file, restarts a stopped recorder once its pause is
 // over, and trims the file every trimInterval.
 func (r *recorder) maintain(ctx context.Context) {
+	r.steps.checkClock()
 	if !r.stopped {
 		r.check(r.file.check())
 	}
@@ -103,6 +107,14 @@ func (r *recorder) open(ctx context.Context) error {
 	if err := r.file.open(); err != nil {
 		return err
 	}
+	if !r.file.meta.Indexed {
+		if err := r.file.rebuildIndex(ctx); err != nil {
+			return err
+		}
+	}
+	// The clock may have been set back while the server was down.
+	r.stamp = cmp.Or(r.file.meta.Stamp, r.stamp)
+	r.steps.checkOrder(max(r.stamp, r.file.meta.Since), r.cfg.Clock.Now().UnixNano())
 	if r.file.meta.Identity != r.cfg.Identity {
 		if err := r.file.reconcile(ctx, machine.New(0).Copy()); err != nil {
 			return err
@@ -151,7 +163,8 @@ func (r *recorder) add(events []machine.Event) error {
 		case e.Revision > r.revision+1:
 			return errors.Join(errBehind, r.flush())
 		default:
-			r.revision = e.Revision
+			r.steps.checkOrder(r.stamp, e.Stamp)
+			r.revision, r.stamp = e.Revision, e.Stamp
 			r.window.add(e, &r.rate)
 		}
 		if r.window.isFull(r.file.txnBytes()) {
@@ -188,15 +201,31 @@ func (r *recorder) continueFrom(ctx context.Context, view *machine.View) error {
 func (r *recorder) flush() error {
 	w := r.window
 	if w.revision == 0 {
-		return nil
+		return r.flushSteps()
 	}
 	r.window = window{inherited: len(w.pending)}
 	w.finish()
-	if err := r.file.update(func(t *txn) error { return t.write(&w) }); err != nil {
+	err := r.file.update(func(t *txn) error {
+		err := t.write(&w)
+		t.Steps = r.steps.allSteps(&t.meta)
 		return err
+	})
+	if err == nil {
+		r.succeed()
 	}
-	r.succeed()
-	return nil
+	return err
+}
+
+// flushSteps writes new clock steps while there are no events.
+func (r *recorder) flushSteps() error {
+	steps := r.steps.allSteps(&r.file.meta)
+	if slices.Equal(steps, r.file.meta.Steps) {
+		return nil
+	}
+	return r.file.update(func(t *txn) error {
+		t.Steps = steps
+		return nil
+	})
 }
 
 func (r *recorder) succeed() {

@@ -29,11 +29,11 @@ type match struct {
 
 func (s *search) run(ctx context.Context) (entries []*Entry, err error) {
 	segments, err := s.txn.allSegments()
+	if err == nil {
+		err = s.scanOpen(ctx) // first, so that a long queue bounds the scans of the segments
+	}
 	for i := 0; i < len(segments) && err == nil; i++ {
 		err = errors.Join(s.scanSegment(segments[i]), ctx.Err())
-	}
-	if err == nil {
-		err = s.scanOpen(ctx)
 	}
 	if err != nil {
 		return nil, err
@@ -108,10 +108,16 @@ func (s *search) scanEnded(segment *segment, kind byte) error {
 }
 
 func (s *search) scanOpen(ctx context.Context) error {
-	from, _, _ := bytes.Cut(s.after, []byte{0})
-	return s.scanSelected(s.txn.open, nil, from, 3, func(key, value []byte) (more bool, _ error) {
-		e, _, err := decodeOpen(key, value)
-		if err != nil || s.isBeyond([]byte(e.Name)) {
+	return s.scanSelected(s.txn.index, nil, s.after, indexNumbers, func(key, _ []byte) (more bool, _ error) {
+		position, start, open := splitIndexKey(key)
+		switch {
+		case s.isBeyond(position):
+			return false, nil
+		case start > s.Until:
+			return s.Name == "", ctx.Err()
+		}
+		e, _, err := decodeOpen(open, s.txn.open.Get(open))
+		if err != nil {
 			return false, err
 		}
 		end := int64(forever)
@@ -120,7 +126,7 @@ func (s *search) scanOpen(ctx context.Context) error {
 			end = e.End
 		}
 		if s.overlaps(e.Start, end) {
-			s.add(match{position: e.position(), entry: e})
+			s.add(match{position: position, entry: e})
 		}
 		return true, ctx.Err()
 	})

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 	"go.uber.org/zap"
 )
 
@@ -125,15 +126,19 @@ func (f *file) makeRoom() error {
 			return t.drop(key)
 		}
 		tooSmall, t.InGap, t.Stamp, t.Gaps = errTooSmall, true, 0, nil
-		t.open, err = t.recreate(openBucket)
+		if t.open, err = t.recreate(openBucket); err != nil {
+			return err
+		}
+		t.index, err = t.recreate(indexBucket)
 		return err
 	})
 	return errors.Join(err, tooSmall)
 }
 
-// recreate replaces a bucket with an empty one.
+// recreate replaces a bucket with an empty one, or creates it.
 func (t *txn) recreate(name []byte) (*bbolt.Bucket, error) {
-	if err := t.tx.DeleteBucket(name); err != nil {
+	err := t.tx.DeleteBucket(name)
+	if err != nil && !errors.Is(err, bolterrors.ErrBucketNotFound) {
 		return nil, err
 	}
 	return t.tx.CreateBucket(name)

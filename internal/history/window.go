@@ -78,6 +78,10 @@ func (w *window) add(e *machine.Event, r *rate) {
 			w.list(e)
 			return
 		}
+	case e.Kind == machine.EventRecalled: // a recalled hold is never counted
+		w.list(w.pending[id].queued, w.pending[id].granted, e)
+		delete(w.pending, id)
+		return
 	case e.Kind == machine.EventGranted || e.Kind == machine.EventHoldEnded:
 		if a = w.pending[id]; a != (acquisition{}) {
 			break

@@ -2,6 +2,7 @@ package history
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,11 +19,12 @@ func (t *txn) write(w *window) error {
 	type change struct {
 		name  string
 		event *machine.Event
+		slots []machine.Slot
 	}
 	changes := make([]change, 0, len(w.listed))
 	for _, e := range w.listed {
-		for _, k := range e.Locks {
-			changes = append(changes, change{k.Name, e})
+		for i, k := range e.Locks {
+			changes = append(changes, change{k.Name, e, e.Options.SlotsOf(i)})
 		}
 	}
 	// bbolt splits pages only when it commits, so inserting in random order takes quadratic time.
@@ -32,7 +34,7 @@ func (t *txn) write(w *window) error {
 		if i > 0 && c.name != changes[i-1].name {
 			lastEnd = nil
 		}
-		if err := t.apply(c.name, c.event, lastEnd); err != nil {
+		if err := t.apply(c.name, c.slots, c.event, lastEnd); err != nil {
 			return err
 		}
 		if c.event.Kind == machine.EventHoldEnded {
@@ -53,7 +55,7 @@ func (t *txn) write(w *window) error {
 
 // apply updates the entry that an event affects on one of its locks. lastEnd is the window's latest
 // event that ended a hold on that lock, or nil.
-func (t *txn) apply(name string, event, lastEnd *machine.Event) (err error) {
+func (t *txn) apply(name string, slots []machine.Slot, event, lastEnd *machine.Event) (err error) {
 	id := acquisitionID{event.Lease, event.Request}
 	e := &Entry{Name: name, Holder: holderOf(event), Lease: event.Lease, Mode: event.Mode, Start: event.Stamp, order: event.Revision}
 	switch event.Kind {
@@ -72,7 +74,13 @@ func (t *txn) apply(name string, event, lastEnd *machine.Event) (err error) {
 				e.WaitedFor = append(e.WaitedFor, holderOf(lastEnd))
 			}
 		}
-		e.Token, e.Granted, e.HandedBy = event.Token, max(event.Stamp, e.Start), event.HandedBy
+		e.Token, e.Granted, e.HandedBy, e.Slots = event.Token, max(event.Stamp, e.Start), event.HandedBy, slots
+		return t.putOpen(e, id)
+	case machine.EventRecalled:
+		if e, err = t.removeOpen(name, event.Token, id); err != nil {
+			return err
+		}
+		e.Recall = recallOf(event.Recall, event.Stamp)
 		return t.putOpen(e, id)
 	case machine.EventHoldEnded, machine.EventAbandoned:
 		if e, err = t.removeOpen(name, event.Token, id); err != nil {
@@ -89,6 +97,10 @@ func (t *txn) apply(name string, event, lastEnd *machine.Event) (err error) {
 }
 
 func holderOf(e *machine.Event) Holder { return Holder{e.Token, e.Owner, e.Principal} }
+
+func recallOf(r *machine.Recalled, at int64) *Recall {
+	return &Recall{at, r.By, r.ByPrincipal, r.Reason}
+}
 
 // holders returns up to maxWaitedFor of a lock's recorded holders, in token order.
 func (t *txn) holders(name string) (list []Holder, err error) {
@@ -107,7 +119,7 @@ func (t *txn) holders(name string) (list []Holder, err error) {
 
 func (t *txn) putOpen(e *Entry, id acquisitionID) error {
 	key := openKey(e.Name, e.Token, id)
-	return t.open.Put(key, encode(key, e.codeOpen))
+	return errors.Join(t.open.Put(key, encode(key, e.codeOpen)), t.putIndex(e, id))
 }
 
 func (t *txn) removeOpen(name string, token fence.Token, id acquisitionID) (*Entry, error) {
@@ -120,7 +132,7 @@ func (t *txn) removeOpen(name string, token fence.Token, id acquisitionID) (*Ent
 	if err != nil {
 		return nil, err
 	}
-	return e, c.Delete()
+	return e, errors.Join(c.Delete(), t.index.Delete(indexKey(e, id)))
 }
 
 func decodeOpen(key, value []byte) (*Entry, acquisitionID, error) {

@@ -37,7 +37,8 @@ type Status struct {
 	LostAudit int64
 	Members   []Member // the leader's view; nil on other nodes
 	Limits    []Limit
-	Data      *Data // nil for an in-memory server, and until the first measurement
+	Data      *Data    // nil for an in-memory server, and until the first measurement
+	History   *History // nil if the node keeps none
 	// Writing is how long the disk write in progress has taken, or 0 if there is none.
 	Writing time.Duration
 }
@@ -61,6 +62,14 @@ type Data struct {
 	SnapshotAt     time.Time // when the newest snapshot was written; zero if there is none
 	Behind         uint64    // log entries since that snapshot
 	Free, Size     uint64    // file system bytes; 0 if unknown
+}
+
+// History describes the lock history.
+type History struct {
+	Since     int64 // its start, in nanoseconds since 1970; 0 if its file is not open
+	Bytes     int64
+	Gaps      int
+	Recording bool
 }
 
 // Metrics holds one server's metrics. It implements lease.Observer and transport.Observer. Its
@@ -182,6 +191,14 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 	for _, l := range s.Limits {
 		if l.Most > 0 {
 			gauge(desc("limit_used_ratio", "Fraction of a limit that is in use, from 0 to 1.", "limit"), float64(l.Used)/float64(l.Most), l.Of)
+		}
+	}
+	if h := s.History; h != nil {
+		gauge(desc("history_bytes", "Size of the lock history file."), float64(h.Bytes))
+		gauge(desc("history_gaps", "Gaps in the lock history, including clock steps."), float64(h.Gaps))
+		gauge(desc("history_recording", "1 if the lock history is being recorded; 0 while it is missing events."), boolToFloat(h.Recording))
+		if h.Since != 0 {
+			gauge(desc("history_start_timestamp_seconds", "Earliest time that the lock history covers."), float64(h.Since)/1e9)
 		}
 	}
 	d := s.Data

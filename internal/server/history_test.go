@@ -65,6 +65,24 @@ func (r *rig) status() *pb.StatusResponse {
 	return s
 }
 
+func TestHistoryMetrics(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t, durable(t.TempDir()), withHistory, withMetrics)
+		r.cycle("a")
+		historyPages(soon(t), &pb.HistoryRequest{}, r)
+		status := r.status().GetHistory()
+		text, _ := r.scrape("/metrics")
+		for _, want := range []string{
+			fmt.Sprint("bytes ", status.GetBytes()), "gaps 0", "recording 1",
+			fmt.Sprint("start_timestamp_seconds ", float64(status.GetSince().AsTime().UnixNano())/1e9),
+		} {
+			if !strings.Contains(text, "\ndistlock_history_"+want+"\n") {
+				t.Errorf("the metrics lack distlock_history_%s", want)
+			}
+		}
+	})
+}
+
 func TestHistoryRejectsInvalidRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t, durable(t.TempDir()), withHistory)

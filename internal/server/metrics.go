@@ -26,6 +26,9 @@ func (s *Server) status() metrics.Status {
 		OldestWait: s.manager.LongestWait(), Watches: load.Watches, Behind: max(load.Watches-s.manager.CaughtUp(), 0),
 		LostAudit: s.access.audit.Failures(), Data: s.data.Load(), Limits: s.usage(),
 	}
+	if s.history != nil {
+		out.History = new(metrics.History(s.history.Status()))
+	}
 	if s.replica == nil {
 		return out
 	}
