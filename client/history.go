@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"iter"
 	"slices"
 	"time"
 
@@ -24,6 +25,8 @@ type History struct {
 	// NextSince is zero unless MaxEntries cut the list. Pass it to Since to read the rest. That
 	// call repeats the entries that had not ended before NextSince.
 	NextSince time.Time
+	// NextName replaces NextSince under AsPrefix. It is the first lock with entries that were cut.
+	NextName string
 }
 
 // HistoryEntry describes one acquisition on one lock: its wait, its hold, or both. Times are by
@@ -94,28 +97,42 @@ type HistoryStatus struct {
 }
 
 // History returns the holds and waits on the named lock, oldest first. By default, it returns all
-// that the server has, which can be millions; see Since, Until and MaxEntries.
+// that the server has, which can be millions; see Since, Until, MaxEntries and HistoryPages.
 //
 // Errors include ErrNoHistory, and ErrOutOfRange if Until is before the start of the history.
 func (c *Client) History(ctx context.Context, name string, opts ...HistoryOption) (History, error) {
+	return joinPages(c.HistoryPages(ctx, name, opts...))
+}
+
+// HistoryPages is like History, but yields the result in parts, so that it need not fit in memory.
+// Each part has the next entries, and its other fields describe all parts so far. It yields at
+// least one part or an error.
+func (c *Client) HistoryPages(ctx context.Context, name string, opts ...HistoryOption) iter.Seq2[History, error] {
 	var o historyOptions
 	for _, opt := range opts {
 		opt.history(&o)
 	}
+	var err error
 	switch {
-	case name == "": // the server would select all locks
-		return History{}, invalid("name", "the lock name is empty; pass the name of a lock")
+	case name == "" && !o.isPrefix: // the server would select all locks
+		err = invalid("name", "the lock name is empty; pass the name of a lock")
 	case o.maxEntries < 0:
-		return History{}, invalid("max_entries", "MaxEntries is negative; pass 0 for no limit")
+		err = invalid("max_entries", "MaxEntries is negative; pass 0 for no limit")
+	}
+	if err != nil {
+		return func(yield func(History, error) bool) { yield(History{}, err) }
 	}
 	req := &pb.HistoryRequest{Name: name, Consistency: o.consistency()}
+	if o.isPrefix {
+		req.Name, req.Prefix = "", name
+	}
 	if !o.since.IsZero() {
 		req.Since = timestamppb.New(o.since)
 	}
 	if !o.until.IsZero() {
 		req.Until = timestamppb.New(o.until)
 	}
-	return c.readHistory(ctx, req, o.maxEntries)
+	return c.historyPages(ctx, req, o.maxEntries)
 }
 
 // HistoryAt returns the holds and waits at one instant, on the locks whose names begin with
@@ -124,33 +141,60 @@ func (c *Client) History(ctx context.Context, name string, opts ...HistoryOption
 //
 // Errors include ErrNoHistory, and ErrOutOfRange if at is before the start of the history.
 func (c *Client) HistoryAt(ctx context.Context, at time.Time, prefix string, opts ...ReadOption) (History, error) {
-	return c.readHistory(ctx, &pb.HistoryRequest{Prefix: prefix, At: timestamppb.New(at), Consistency: consistency(opts)}, 0)
+	return joinPages(c.historyPages(ctx, &pb.HistoryRequest{Prefix: prefix, At: timestamppb.New(at), Consistency: consistency(opts)}, 0))
 }
 
-// readHistory fetches pages until it has maxEntries entries, or all of them if maxEntries is 0.
-func (c *Client) readHistory(ctx context.Context, req *pb.HistoryRequest, maxEntries int) (History, error) {
-	var h History
-	req.PageSize = pageSize
-	for e, err := range pages(func(token string) ([]HistoryEntry, string, error) {
-		req.PageToken = token
-		resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.History, req)
-		h.addCoverage(resp)
-		return mapSlice(resp.GetEntries(), historyEntry), resp.GetNextPageToken(), err
-	}) {
-		if err != nil && toError(err).Code == codes.Unimplemented {
-			err = &Error{Reason: reason.NoHistory, Code: codes.Unimplemented, Message: "the server or its leader is too old to keep a lock history; upgrade it"}
-		}
+func joinPages(parts iter.Seq2[History, error]) (all History, _ error) {
+	for part, err := range parts {
 		if err != nil {
 			return History{}, err
 		}
-		// A cut at or before the requested time would make the next call return the same entries.
-		if start := cmp.Or(e.QueuedAt, e.GrantedAt); maxEntries > 0 && len(h.Entries) >= maxEntries && start.After(timeOf(req.GetSince())) {
-			h.NextSince = start
-			break
-		}
-		h.Entries = append(h.Entries, e)
+		part.Entries = append(all.Entries, part.Entries...)
+		all = part
 	}
-	return h, nil
+	return all, nil
+}
+
+// historyPages fetches pages until it has maxEntries entries, or all of them if maxEntries is 0.
+func (c *Client) historyPages(ctx context.Context, req *pb.HistoryRequest, maxEntries int) iter.Seq2[History, error] {
+	return func(yield func(History, error) bool) {
+		var h History
+		req.PageSize, req.PageToken = pageSize, ""
+		for count := 0; ; count += len(h.Entries) {
+			resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.History, req)
+			if err != nil && toError(err).Code == codes.Unimplemented {
+				err = &Error{Reason: reason.NoHistory, Code: codes.Unimplemented, Message: "the server or its leader is too old to keep a lock history; upgrade it"}
+			}
+			if err != nil {
+				yield(History{}, err)
+				return
+			}
+			h.Entries, h.Gaps = mapSlice(resp.GetEntries(), historyEntry), slices.Clone(h.Gaps)
+			h.addCoverage(resp)
+			isCut := maxEntries > 0 && h.cut(max(maxEntries-count, 0), req)
+			req.PageToken = resp.GetNextPageToken()
+			if !yield(h, nil) || isCut || req.GetPageToken() == "" {
+				return
+			}
+		}
+	}
+}
+
+// cut drops the entries after the first n, and reports whether there were any.
+func (h *History) cut(n int, req *pb.HistoryRequest) bool {
+	for i := n; i < len(h.Entries); i++ {
+		switch start := cmp.Or(h.Entries[i].QueuedAt, h.Entries[i].GrantedAt); {
+		case req.GetName() == "":
+			h.NextName = h.Entries[i].Name
+		case start.After(timeOf(req.GetSince())):
+			h.NextSince = start
+		default: // a cut at or before the requested time would make the next call return the same entries
+			continue
+		}
+		h.Entries = h.Entries[:i]
+		return true
+	}
+	return false
 }
 
 // addCoverage merges a page's start and gaps into h. They can differ between pages, because time

@@ -231,10 +231,14 @@ func (c ShownCertificate) MarshalJSON() ([]byte, error) {
 }
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format. A History spans pages, so it
-// has nextSince instead of nextPageToken.
+// has nextSince or nextName instead of nextPageToken.
 func (h History) MarshalJSON() ([]byte, error) {
+	nextName := field{name: "nextName"}
+	if h.NextName != "" {
+		nextName.value = h.NextName
+	}
 	return object(
-		listField("entries", h.Entries), timeField("nextSince", h.NextSince), timeField("since", h.Since), listField("gaps", h.Gaps),
+		listField("entries", h.Entries), timeField("nextSince", h.NextSince), nextName, timeField("since", h.Since), listField("gaps", h.Gaps),
 		field{"nodeId", h.NodeID},
 	)
 }

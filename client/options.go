@@ -211,6 +211,7 @@ type historyOptions struct {
 	readOptions
 	since, until time.Time
 	maxEntries   int
+	isPrefix     bool
 }
 
 type historyOption func(*historyOptions)
@@ -222,6 +223,10 @@ func Since(t time.Time) HistoryOption { return historyOption(func(o *historyOpti
 
 // Until omits the holds and waits that began after t. The zero time omits none.
 func Until(t time.Time) HistoryOption { return historyOption(func(o *historyOptions) { o.until = t }) }
+
+// AsPrefix selects all locks whose names begin with the given name, which may then be empty.
+// MaxEntries then cuts the result after exactly n entries, and History.NextName reports the cut.
+func AsPrefix() HistoryOption { return historyOption(func(o *historyOptions) { o.isPrefix = true }) }
 
 // MaxEntries cuts the result after its oldest n entries; 0 means no limit. History.NextSince
 // reports the cut. So that a caller can always continue, the result includes every entry that was

@@ -75,6 +75,19 @@ def test_waiters_and_forced_release(client: distlock.Client, endpoint: str) -> N
     assert tokens(client.history_at(granted.granted_at, "forced")) == [second.token]
 
 
+def test_slots_and_recall(client: distlock.Client) -> None:
+    with client.lock("pool", limit=2):
+        client.recall("pool", within=600, why="upgrade")
+    (entry,) = client.history("pool").entries
+    assert entry.recall and entry.recall.at
+    assert (entry.slots, entry.cause, entry.recall.reason) == ((0,), "released", "upgrade")
+
+
+def test_clock_step_is_not_merged_with_a_gap() -> None:
+    gaps = [history._gap(pb.HistoryGap(clock_step=is_step)) for is_step in (True, False, True)]
+    assert [gap.clock_step for gap in history._merge(gaps)] == [False, True]
+
+
 def test_returned_times_select_their_entry(client: distlock.Client) -> None:
     with client.lock("unrelated"):
         held = hold(client, "at/a", 5)

@@ -169,8 +169,9 @@ export async function pastEvents(name) {
  * @typedef {{token: number, owner: string, principal: string}} Party
  * @typedef {Party & {leaseId: number, mode: string, queuedAt?: string, grantedAt?: string, endedAt?: string, waited?: string,
  *   waitedFor: Party[], cause: string, by: string, byPrincipal: string, reason: string, endUnknown: boolean,
- *   handedOverBy: number, counted: number}} Entry
- * @typedef {{since: string, until?: string, counted: number}} Gap
+ *   handedOverBy: number, counted: number, slots?: number[],
+ *   recall?: {at?: string, by: string, byPrincipal: string, reason: string}}} Entry
+ * @typedef {{since: string, until?: string, counted: number, clockStep?: boolean}} Gap
  * @typedef {{entries: Entry[], gaps: Gap[], since: string, nextPageToken: string, from: number}} History from is the requested start
  */
 

@@ -20,7 +20,7 @@ const maxOwners = 12; // rows, including the one that groups the rest
 const maxLanes = 6; // per row, for bars that overlap
 const laneHeight = 18, rowPadding = 5; // px
 const tickSteps = [second, minute].flatMap(unit => [1, 2, 5, 10, 15, 30].map(n => n * unit)).concat([1, 2, 3, 6, 12].map(n => n * hour));
-const recordedKinds = ['queued', 'granted', 'ended', 'abandoned'];
+const recordedKinds = ['queued', 'granted', 'recalled', 'ended', 'abandoned'];
 
 export class Timeline {
   #app;
@@ -266,31 +266,43 @@ function period(from, to) {
 
 /** @type {(entry: Entry) => Content} */
 function describeEntry(e) {
-  const { queuedAt, grantedAt = '', endedAt } = e;
+  const { queuedAt, grantedAt = '', endedAt, slots = [], recall } = e;
   if (e.counted) return `${plural(e.counted, 'short hold')} ${period(grantedAt, endedAt)}. The server was too busy to list them, so it only counted them. Each was released within a second of its request.`;
   const held = endedAt && Date.parse(endedAt) - Date.parse(grantedAt);
   return [
-    h('b', {}, e.owner ? bdi(e.owner) : 'No owner'), e.principal && [', principal ', bdi(e.principal)], e.token > 0 && `, token ${e.token}`, `, ${e.mode}.`,
+    h('b', {}, e.owner ? bdi(e.owner) : 'No owner'), e.principal && [', principal ', bdi(e.principal)], e.token > 0 && `, token ${e.token}`, `, ${e.mode}`,
+    slots.length > 0 && `, ${slots.length > 1 ? 'slots' : 'slot'} ${slots.join(', ')}`, '.',
     queuedAt && [
       grantedAt || endedAt ? ' Waited ' : ' Waiting ', e.waited && `${short(milliseconds(e.waited))} `, period(queuedAt, grantedAt || endedAt),
       e.waitedFor.map((holder, i) => [i ? ', ' : ' for ', who(holder), ` (token ${holder.token})`]), '.',
     ],
     grantedAt && [' Held ', endedAt && `${held ? short(held) : 'under 1ms'} `, period(grantedAt, endedAt), e.handedOverBy > 0 && `, handed over by token ${e.handedOverBy}`, '.'],
+    recall && [' Recalled', recall.at && ` at ${moment(recall.at)}`, describeCaller(recall), '.'],
     endedAt && [' ', describeEnd(e), '.'],
   ];
 }
 
 /** @type {(entry: Entry) => Content} */
-function describeEnd({ token, cause, by, byPrincipal, reason, endUnknown }) {
+function describeEnd(entry) {
+  const { token, cause, recall, endUnknown } = entry;
   if (endUnknown) return 'A gap began then, so its end is unknown';
   if (cause === 'released') return token ? 'Released' : 'Gave up';
+  if (cause === 'recalled' && recall) return 'Lost: not released in time';
+  return [token ? 'Lost: ' : 'Stopped waiting: ', cause, describeCaller(entry)];
+}
+
+/** @type {(caller: {by: string, byPrincipal: string, reason: string}) => Content} */
+function describeCaller({ by, byPrincipal, reason }) {
   return [
-    token ? 'Lost: ' : 'Stopped waiting: ', cause, (by || byPrincipal) && [' by ', bdi(by || byPrincipal)],
+    (by || byPrincipal) && [' by ', bdi(by || byPrincipal)],
     by && byPrincipal && by !== byPrincipal && [' (principal ', bdi(byPrincipal), ')'], reason && [', reason: ', bdi(reason)],
   ];
 }
 
 /** @type {(gap: Gap) => string} */
-const describeGap = ({ since, until, counted }) => `Gap ${period(since, until)}: ${counted
-  ? `the server counted ${plural(counted, 'short hold')} without recording their locks, so some may have been on this one`
-  : 'the server missed events, so holds and waits may be missing'}.`;
+function describeGap({ since, until, counted, clockStep }) {
+  const gap = `Gap ${period(since, until)}`;
+  if (clockStep) return `${gap}: a clock was stepped, so holds and waits may be missing or have wrong times.`;
+  if (counted) return `${gap}: the server counted ${plural(counted, 'short hold')} without recording their locks, so some may have been on this one.`;
+  return `${gap}: the server missed events, so holds and waits may be missing.`;
+}

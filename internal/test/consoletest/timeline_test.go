@@ -139,6 +139,15 @@ func TestTimeline(t *testing.T) {
 	p.waitForText("the server missed events, so holds and waits may be missing")
 }
 
+func TestTimelineShowsSlotsAndRecalls(t *testing.T) {
+	n := serve(t, "--data-dir", filepath.Join(t.TempDir(), "data")).ready()
+	n.call("locks/acquire", object{"names": []string{"pool"}, "ttl": "1h", "owner": "ann", "mode": "shared", "limit": 2}, "")
+	p := openPage(t, n, "#/lock/pool")
+	p.bars(`^ann, .*, shared, slot 0\. Held since `)
+	n.call("locks/recall", object{"name": "pool", "by": "ops", "reason": "upgrade", "within": "1h"}, "")
+	p.bars(`Recalled at .* by ops \(principal anonymous\), reason: upgrade\.$`)
+}
+
 // TestTimelineEscapesUserText checks the rows, labels and details of awkward owners.
 func TestTimelineEscapesUserText(t *testing.T) {
 	n := serve(t, "--data-dir", filepath.Join(t.TempDir(), "data")).ready()

@@ -73,6 +73,11 @@ func TestHistory(t *testing.T) {
 		want("zoe")(c.HistoryAt(ctx, held[1], "ot"))
 		cut := want("ann bob")(c.History(ctx, "a", client.MaxEntries(2)))
 		want("cy")(c.History(ctx, "a", client.MaxEntries(2), client.Since(cut.NextSince)))
+		want("zoe")(c.History(ctx, "ot", client.AsPrefix()))
+		cut = want("ann bob cy")(c.History(ctx, "", client.AsPrefix(), client.MaxEntries(3)))
+		if cut.NextName != "other" || !cut.NextSince.IsZero() {
+			t.Errorf("the cut is at %q and %v, want only the name other", cut.NextName, cut.NextSince)
+		}
 
 		if _, err := c.HistoryAt(ctx, h.Since.Add(-time.Second), ""); !errors.Is(err, client.ErrOutOfRange) {
 			t.Errorf("before the start: %v", err)

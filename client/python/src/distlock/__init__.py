@@ -24,7 +24,7 @@ from .errors import (
     UnavailableError,
 )
 from .exceptions import AlreadyAcquiredError, AlreadyExistsError, NotFoundError, UnreleasableError
-from .history import History, HistoryEntry, HistoryGap, HistoryHolder
+from .history import History, HistoryEntry, HistoryGap, HistoryHolder, HistoryRecall
 from .holds import Hold, Recall, Replace
 from .httppass import RequestPass, refusal
 from .leases import LateRenewal, NearlyOverdue
@@ -57,6 +57,7 @@ __all__ = [
     "HistoryEntry",
     "HistoryGap",
     "HistoryHolder",
+    "HistoryRecall",
     "Hold",
     "InvalidError",
     "LateRenewal",

@@ -24,6 +24,16 @@ class HistoryHolder:
 
 
 @dataclass(frozen=True)
+class HistoryRecall:
+    """A request to release a hold."""
+
+    at: Optional[datetime]  # None if the hold was recalled in a gap
+    by: str
+    by_principal: str
+    reason: str
+
+
+@dataclass(frozen=True)
 class HistoryEntry:
     """One acquisition on one lock: its wait, its hold, or both. Times are in UTC, by the leader's
     clock.
@@ -47,6 +57,8 @@ class HistoryEntry:
     end_unknown: bool  # it was still holding or waiting when a gap began at ended_at
     handed_over_by: int  # the token of the hold that handed the lock over, or 0
     counted: int  # if not 0, the entry stands for that many short holds, and has no holder
+    slots: Tuple[int, ...] = ()
+    recall: Optional[HistoryRecall] = None  # the hold's latest recall, however the hold ended
 
 
 @dataclass(frozen=True)
@@ -56,6 +68,7 @@ class HistoryGap:
     since: datetime
     until: Optional[datetime]  # None if the member was missing events during the call
     counted: int  # if not 0, only short holds are missing: this many, on all locks together
+    clock_step: bool = False  # a wall clock was stepped across the period, so times in it are unreliable
 
 
 @dataclass(frozen=True)
@@ -114,14 +127,18 @@ def _merge(gaps: Iterable[HistoryGap]) -> Tuple[HistoryGap, ...]:
     between pages.
     """
     merged: List[HistoryGap] = []
-    for gap in sorted(gaps, key=lambda gap: (gap.counted > 0, gap.since)):
+    for gap in sorted(gaps, key=lambda gap: (_kind(gap), gap.since)):
         last = merged[-1] if merged else None
-        if last and bool(last.counted) == bool(gap.counted) and (last.until is None or gap.since <= last.until):
+        if last and _kind(last) == _kind(gap) and (last.until is None or gap.since <= last.until):
             until = max(last.until, gap.until) if last.until and gap.until else None
-            merged[-1] = HistoryGap(last.since, until, max(last.counted, gap.counted))
+            merged[-1] = HistoryGap(last.since, until, max(last.counted, gap.counted), gap.clock_step)
         else:
             merged.append(gap)
     return tuple(sorted(merged, key=lambda gap: gap.since))
+
+
+def _kind(gap: HistoryGap) -> Tuple[bool, bool]:
+    return gap.counted > 0, gap.clock_step
 
 
 def _entry(entry: pb.HistoryEntry) -> HistoryEntry:
@@ -144,11 +161,17 @@ def _entry(entry: pb.HistoryEntry) -> HistoryEntry:
         end_unknown=entry.end_unknown,
         handed_over_by=entry.handed_over_by,
         counted=entry.counted,
+        slots=tuple(entry.slots),
+        recall=_recall(entry.recall) if entry.HasField("recall") else None,
     )
 
 
+def _recall(recall: pb.HistoryRecall) -> HistoryRecall:
+    return HistoryRecall(_optional_time(recall, "at"), recall.by, recall.by_principal, recall.reason)
+
+
 def _gap(gap: pb.HistoryGap) -> HistoryGap:
-    return HistoryGap(_time(gap.since), _optional_time(gap, "until"), gap.counted)
+    return HistoryGap(_time(gap.since), _optional_time(gap, "until"), gap.counted, gap.clock_step)
 
 
 def _optional_time(message: Any, field: str) -> Optional[datetime]:
