@@ -86,9 +86,9 @@ Exit codes:
 					if s.Restored.BackupAt.IsZero() {
 						format = "recovered %s from a member of cluster %s\n"
 					}
-					fmt.Fprintf(w, format, s.Restored.At.Local().Format(time.DateTime), s.Restored.ClusterID)
+					fmt.Fprintf(w, format, localTime(s.Restored.At), s.Restored.ClusterID)
 					if left := s.Restored.GraceRemaining; left > 0 {
-						fmt.Fprintf(w, "granting no locks for another %s, until %s: clients of the old cluster may still hold them\n", formatDuration(left), time.Now().Add(left).Format(time.DateTime))
+						fmt.Fprintf(w, "granting no locks for another %s, until %s: clients of the old cluster may still hold them\n", formatDuration(left), localTime(time.Now().Add(left)))
 					}
 				}
 				writeTable(w, memberColumns, rows)

@@ -1,9 +1,9 @@
 package main
 
 import (
-	"fmt"
-	"io"
+	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,30 +16,32 @@ type historyFlags struct {
 	remote
 	since, until, at timeFlag
 	limit            int
+	prefix           bool
 }
 
 func historyCommand() *cobra.Command {
 	f := &historyFlags{}
 	cmd := &cobra.Command{
-		Use: "history NAME | --at TIME [PREFIX]", Short: "Show who held and waited for a lock in the past", Args: f.check,
-		Long: `List the holds and waits on a lock, oldest first. With --at, show who held and
-who waited for each lock under PREFIX at that instant.
+		Use: "history NAME | PREFIX/ | --at TIME [PREFIX]", Short: "Show who held and waited for a lock in the past", Args: f.check,
+		Long: `List the holds and waits on a lock, oldest first. A name that ends in / selects
+all locks under it. With --at, show who held and who waited for each lock under
+PREFIX at that time.
 
 TIME is one of:
-  90m, 1h, 2d               that long ago
-  03:12, 03:12:05           the most recent such local time
-  '2026-12-26 03:12[:05]'   a local time
-  2026-12-26                the start of that local day
-  2026-12-26T03:12:05Z      RFC 3339`,
+  90m, 1d12h, now                that long ago
+  03:12, 03:12:05                the most recent such time
+  2026-12-26, today, yesterday   a day, optionally with a time: 'today 03:12'
+  2026-12-26T03:12:05Z           RFC 3339
+  @1798254725                    Unix time
+
+A TIME covers its whole second, minute or day. It is local, unless it ends in a
+zone such as UTC, +0100 or Europe/Berlin.`,
 		Example: `  distlock lock history orders/42 --since 1h
+  distlock lock history orders/ --since yesterday
   distlock lock history --at 03:12 orders/`,
-		RunE: f.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			if f.at.text != "" {
-				return f.printInstant(cmd, c, optionalArg(args))
-			}
-			return f.printPeriod(cmd, c, args[0])
-		}),
+		RunE: f.run(f.show),
 	}
+	cmd.Flags().BoolVar(&f.prefix, "prefix", false, "treat NAME as a prefix; implied by --at or a trailing /")
 	cmd.Flags().Var(&f.since, "since", "omit what ended before `TIME`")
 	cmd.Flags().Var(&f.until, "until", "omit what began after `TIME`")
 	cmd.Flags().Var(&f.at, "at", "show the holders and waiters at `TIME`")
@@ -54,63 +56,83 @@ TIME is one of:
 func (f *historyFlags) check(cmd *cobra.Command, args []string) error {
 	for _, t := range []timeFlag{f.at, f.since, f.until} {
 		if i := slices.IndexFunc(args, t.continuesIn); i >= 0 {
-			return usage("the date and the time are separate arguments: quote them, as in '%s %s'", t.text, args[i])
+			return usage("the time is split into several arguments: quote them, as in '%s %s'", t.text, args[i])
 		}
 	}
 	switch {
 	case f.limit < 0:
 		return usage("--limit must be 0 or more, got %d", f.limit)
-	case f.at.text == "" && len(args) == 0:
-		return usage("NAME is missing: name a lock, or use --at TIME to see all locks at one instant")
-	case f.at.text == "" && f.until.text != "" && f.since.time.After(f.until.time):
-		return usage("--since (%s) is after --until (%s): give --since the earlier time", localTime(f.since.time), localTime(f.until.time))
+	case f.at.text == "" && len(args) == 0 && !f.prefix:
+		return usage("NAME is missing: name a lock, or use --at TIME or --prefix to see all locks")
+	case f.at.text == "" && f.until.text != "" && f.since.first.After(f.until.last):
+		return usage("--since (%s) is after --until (%s): give --since the earlier time", localTime(f.since.first), localTime(f.until.last))
+	case f.at.text == "" && f.prefix:
 	case f.at.text == "":
 		return exactArgs("NAME")(cmd, args)
 	case f.since.text != "" || f.until.text != "" || cmd.Flags().Changed("limit"):
 		return usage("--at cannot be combined with --since, --until or --limit: ask for an instant or for a period")
-	case f.at.time.After(time.Now()):
-		return usage("--at is in the future (%s): pass an earlier time", localTime(f.at.time))
+	case f.at.first.After(time.Now()):
+		return usage("--at is in the future (%s): pass an earlier time", localTime(f.at.first))
 	}
 	return atMostOneArg("PREFIX")(cmd, args)
 }
 
-func (f *historyFlags) printPeriod(cmd *cobra.Command, c *client.Client, name string) error {
-	opts := []client.HistoryOption{client.Since(f.since.time), client.Until(f.until.time), client.MaxEntries(f.limit)}
+func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string) error {
+	name, isInstant := optionalArg(args), f.at.text != ""
+	if !cmd.Flags().Changed("prefix") {
+		f.prefix = isInstant || strings.HasSuffix(name, "/")
+	}
+	span, limit := timeSpan{f.since.first, f.until.last}, f.limit
+	if isInstant {
+		span, limit = f.at.timeSpan, 0
+	}
+	var out historyPrinter = &historyDocument{w: cmd.OutOrStdout(), isYAML: f.output == "yaml"}
+	switch {
+	case f.output != "table":
+	case isInstant:
+		out = &historyTable{w: cmd.OutOrStdout(), view: instantView{span}}
+	default:
+		out = &historyTable{w: cmd.OutOrStdout(), view: periodView{name, f.prefix, time.Now()}}
+	}
+
+	var last historyResult
+	for page, err := range c.HistoryPages(cmd.Context(), name, f.options(span, limit, f.prefix)...) {
+		if err != nil {
+			return err
+		}
+		if isInstant { // a holder and its successor must not both appear at the instant of the change
+			page.Entries = slices.DeleteFunc(page.Entries, func(e client.HistoryEntry) bool { return e.EndedAt.Equal(span.first) })
+		}
+		last = historyResult{page, !span.first.IsZero() && span.first.Before(page.Since), last.count + len(page.Entries)}
+		if err := out.add(last); err != nil {
+			return err
+		}
+	}
+	last.Entries = nil
+	if err := out.finish(last); err != nil {
+		return err
+	}
+	if last.count == 0 && !f.prefix && f.output == "table" {
+		f.suggestPrefix(cmd.Context(), c, name, span)
+	}
+	return nil
+}
+
+func (f *historyFlags) options(span timeSpan, limit int, isPrefix bool) []client.HistoryOption {
+	opts := []client.HistoryOption{client.Since(span.first), client.Until(span.last), client.MaxEntries(limit)}
+	if isPrefix {
+		opts = append(opts, client.AsPrefix())
+	}
 	if f.stale() {
 		opts = append(opts, client.Stale())
 	}
-	h, err := c.History(cmd.Context(), name, opts...)
-	if err != nil {
-		return err
-	}
-	r := historyResult{h, f.since.text != "" && f.since.time.Before(h.Since)}
-	err = f.print(cmd.OutOrStdout(), r, func(w io.Writer) { r.showPeriod(w, name, time.Now()) })
-	if err == nil && !h.NextSince.IsZero() && f.output != "table" { // a script may read only the entries
-		notify("%s", r.cutWarning())
-	}
-	return err
+	return opts
 }
 
-func (f *historyFlags) printInstant(cmd *cobra.Command, c *client.Client, prefix string) error {
-	h, err := c.HistoryAt(cmd.Context(), f.at.time, prefix, f.readOptions()...)
-	if err != nil {
-		return err
+// suggestPrefix prints a hint if a name without entries would have some as a prefix.
+func (f *historyFlags) suggestPrefix(ctx context.Context, c *client.Client, name string, span timeSpan) {
+	h, err := c.History(ctx, name, f.options(span, 1, true)...)
+	if err == nil && len(h.Entries) > 0 {
+		notify("other locks begin with %q, such as %q; add --prefix to include them", name, h.Entries[0].Name)
 	}
-	r := historyResult{History: h}
-	return f.print(cmd.OutOrStdout(), r, func(w io.Writer) { r.showInstant(w, f.at.time) })
-}
-
-// historyResult is the output of `lock history`.
-type historyResult struct {
-	client.History
-	sinceTooEarly bool // --since is before the start of the history
-}
-
-// MarshalJSON adds sinceTooEarly to the history's JSON object.
-func (r historyResult) MarshalJSON() ([]byte, error) {
-	text, err := r.History.MarshalJSON()
-	if err != nil {
-		return nil, err
-	}
-	return fmt.Appendf(text[:len(text)-len("}")], `,"sinceTooEarly":%t}`, r.sinceTooEarly), nil
 }

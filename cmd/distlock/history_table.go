@@ -11,60 +11,201 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-var (
-	periodColumns  = []column{{"START", 0}, {"END", 0}, {"TOKEN", 0}, {"MODE", 0}, {"OWNER", 8}, {"PRINCIPAL", 9}, {"HELD", 0}, {"OUTCOME", 14}, {"WAITED", 8}}
-	instantColumns = []column{{"NAME", 12}, {"STATE", 0}, {"TOKEN", 0}, {"MODE", 0}, {"SINCE", 0}, {"OWNER", 8}, {"PRINCIPAL", 9}}
-)
+// historyBatch is how many entries a table sorts and prints at a time. It equals the default
+// --limit, so that only a longer list has several headers.
+const historyBatch = 10000
 
-// showPeriod prints one table per day, which leaves room for the other columns.
-func (r historyResult) showPeriod(w io.Writer, name string, now time.Time) {
-	start := func(e client.HistoryEntry) time.Time { return cmp.Or(e.GrantedAt, e.QueuedAt).Local() }
-	entries := slices.SortedStableFunc(slices.Values(r.Entries), func(a, b client.HistoryEntry) int { return start(a).Compare(start(b)) })
-	warnings := r.warnings()
-	if len(entries) == 0 {
-		fmt.Fprintf(w, "no holds or waits recorded for %s\n", printable(name))
-	}
-	var rows [][]string
-	for i, e := range entries {
-		rows = append(rows, []string{
-			start(e).Format(time.TimeOnly), endCell(e), tokenCell(e), modeCell(e), orDash(e.Owner), visiblePrincipal(e.Principal),
-			heldCell(e, now), outcomeCell(e), waitedCell(e, now),
-		})
-		if date := start(e).Format(time.DateOnly); i == len(entries)-1 || date != start(entries[i+1]).Format(time.DateOnly) {
-			writeSection(w, printable(name)+" on "+date, len(warnings) > 0, periodColumns, rows)
-			rows = nil
-		}
-	}
-	if !r.sinceTooEarly {
-		fmt.Fprintf(w, "the history of %s starts at %s\n", printable(r.NodeID), localTime(r.Since))
-	}
-	writeWarnings(w, warnings)
+// historyView is the layout of a table.
+type historyView interface {
+	compare(a, b client.HistoryEntry) int
+	columns() []column
+	// title returns the title of an entry's section.
+	title(e client.HistoryEntry) string
+	// row returns an entry's cells, or else a warning.
+	row(e client.HistoryEntry) (cells []string, warning string)
+	// footer returns the lines between the table and its warnings.
+	footer(summary historyResult, isEmpty bool) string
 }
 
-// showInstant prints each lock's holders and then its waiters. Counted entries become warnings,
-// because they do not say who held the lock.
-func (r historyResult) showInstant(w io.Writer, at time.Time) {
-	var rows [][]string
-	var warnings []string
-	for _, e := range r.Entries {
-		state, token, since := "waits", "-", e.QueuedAt
-		switch {
-		case e.Counted > 0:
-			warnings = append(warnings, fmt.Sprintf("%s may have had an unlisted holder (%s)", printable(e.Name), countedHolds(e.Counted)))
+// historyTable streams entries as a table. It holds a batch back, because the server's order
+// differs from the table's.
+type historyTable struct {
+	w        io.Writer
+	view     historyView
+	pending  []client.HistoryEntry
+	hasRows  bool
+	warnings []string // about entries without a row
+}
+
+func (t *historyTable) add(part historyResult) error {
+	t.pending = append(t.pending, part.Entries...)
+	if len(t.pending) < 2*historyBatch {
+		return nil
+	}
+	return t.print(historyBatch, part)
+}
+
+func (t *historyTable) finish(summary historyResult) error {
+	if err := t.print(len(t.pending), summary); err != nil {
+		return err
+	}
+	text := t.view.footer(summary, !t.hasRows)
+	for _, warning := range append(t.warnings, summary.warnings()...) {
+		text += "WARNING: " + warning + "\n"
+	}
+	_, err := io.WriteString(t.w, text)
+	return err
+}
+
+// print prints and removes the first n pending entries.
+func (t *historyTable) print(n int, latest historyResult) error {
+	slices.SortStableFunc(t.pending, t.view.compare)
+	type section struct {
+		title string
+		rows  [][]string
+	}
+	var sections []section
+	for _, e := range t.pending[:n] {
+		cells, warning := t.view.row(e)
+		if cells == nil {
+			t.warnings = append(t.warnings, warning)
 			continue
-		case e.Token != 0 && !e.GrantedAt.After(at):
-			state, token, since = "holds", e.Token.String(), e.GrantedAt
 		}
-		rows = append(rows, []string{e.Name, state, token, modeCell(e), localTime(since), orDash(e.Owner), visiblePrincipal(e.Principal)})
+		if title := t.view.title(e); len(sections) == 0 || title != sections[len(sections)-1].title {
+			sections = append(sections, section{title: title})
+		}
+		last := &sections[len(sections)-1]
+		last.rows, t.hasRows = append(last.rows, cells), true
 	}
-	slices.SortStableFunc(rows, func(a, b []string) int { return slices.Compare(a[:2], b[:2]) }) // by name and state
-	warnings = append(warnings, r.warnings()...)
-	if len(rows) == 0 {
-		fmt.Fprintf(w, "no holders or waiters recorded at %s\n", localTime(at))
-	} else {
-		writeSection(w, "locks at "+localTime(at), len(warnings) > 0, instantColumns, rows)
+	t.pending = slices.Delete(t.pending, 0, n)
+	text := &bufferedOutput{to: t.w}
+	for _, s := range sections {
+		writeSection(text, s.title, len(t.warnings)+len(latest.warnings()) > 0, t.view.columns(), s.rows)
 	}
-	writeWarnings(w, warnings)
+	_, err := t.w.Write(text.Bytes())
+	return err
+}
+
+// periodView has one section per day and zone, which leaves room for the other columns.
+type periodView struct {
+	name     string
+	isPrefix bool
+	now      time.Time
+}
+
+func startOf(e client.HistoryEntry) time.Time { return local(cmp.Or(e.GrantedAt, e.QueuedAt)) }
+
+func (periodView) compare(a, b client.HistoryEntry) int { return startOf(a).Compare(startOf(b)) }
+
+func (periodView) columns() []column {
+	return []column{
+		{"START", 0}, {"END", 0}, {"NAME", 12}, {"TOKEN", 0}, {"MODE", 0}, {"SLOTS", 5}, {"OWNER", 8}, {"PRINCIPAL", 9},
+		{"HELD", 0}, {"OUTCOME", 14}, {"WAITED", 8},
+	}
+}
+
+func (v periodView) subject() string {
+	switch {
+	case !v.isPrefix:
+		return printable(v.name)
+	case v.name == "":
+		return "all locks"
+	}
+	return "locks under " + printable(v.name)
+}
+
+func (v periodView) title(e client.HistoryEntry) string {
+	return v.subject() + " on " + startOf(e).Format(time.DateOnly+" MST")
+}
+
+func (v periodView) row(e client.HistoryEntry) (cells []string, warning string) {
+	name := ""
+	if v.isPrefix {
+		name = e.Name
+	}
+	return []string{
+		startOf(e).Format(time.TimeOnly), endCell(e), name, tokenCell(e), modeCell(e), formatSlots(e.Slots), orDash(e.Owner),
+		visiblePrincipal(e.Principal), heldCell(e, v.now), outcomeCell(e), waitedCell(e, v.now),
+	}, ""
+}
+
+func (v periodView) footer(summary historyResult, isEmpty bool) (text string) {
+	if isEmpty {
+		text = "no holds or waits recorded for " + v.subject() + "\n"
+	}
+	if !summary.sinceTooEarly {
+		text += fmt.Sprintf("the history of %s starts at %s\n", printable(summary.NodeID), localTime(summary.Since))
+	}
+	return text
+}
+
+// instantView lists each lock's holders and then its waiters during the time of --at. A request
+// that both waited and held in that time is a holder.
+type instantView struct{ timeSpan }
+
+func (v instantView) state(e client.HistoryEntry) string {
+	if e.Token != 0 && !e.GrantedAt.After(v.last) {
+		return "holds"
+	}
+	return "waits"
+}
+
+func (v instantView) compare(a, b client.HistoryEntry) int {
+	return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(v.state(a), v.state(b)))
+}
+
+func (instantView) columns() []column {
+	return []column{{"NAME", 12}, {"STATE", 0}, {"TOKEN", 0}, {"MODE", 0}, {"SLOTS", 5}, {"SINCE", 0}, {"UNTIL", 0}, {"OWNER", 8}, {"PRINCIPAL", 9}, {"RECALLED", 8}}
+}
+
+func (v instantView) when() string {
+	if first, last := localTime(v.first), localTime(v.last); first != last {
+		return "from " + first + " to " + last
+	}
+	return "at " + localTime(v.first)
+}
+
+func (v instantView) title(client.HistoryEntry) string { return "locks " + v.when() }
+
+// row turns counted entries into warnings, because they do not say who held the lock. UNTIL is set
+// only for an end within the span, where it explains why an exclusive lock has several holders.
+func (v instantView) row(e client.HistoryEntry) (cells []string, warning string) {
+	if e.Counted > 0 {
+		return nil, fmt.Sprintf("%s may have had an unlisted holder (%s)", printable(e.Name), countedHolds(e.Counted))
+	}
+	state, token, slots, since := v.state(e), "-", "", e.QueuedAt
+	if state == "holds" {
+		token, slots, since = e.Token.String(), formatSlots(e.Slots), e.GrantedAt
+	}
+	var until, recalled string
+	if !e.EndedAt.IsZero() && !e.EndedAt.After(v.last) {
+		until = formatBeside(e.EndedAt, time.TimeOnly, v.first)
+	}
+	if until != "" && e.EndUnknown {
+		until = "unknown"
+	}
+	if r := e.Recall; r != nil && state == "holds" && !r.At.After(v.last) {
+		recalled = cmp.Or(strings.TrimLeft(attribution(e, r.By, r.ByPrincipal, r.Reason), " :"), "yes")
+	}
+	return []string{
+		e.Name, state, token, modeCell(e), slots, formatBeside(since, time.DateTime, v.first), until, orDash(e.Owner),
+		visiblePrincipal(e.Principal), recalled,
+	}, ""
+}
+
+func (v instantView) footer(_ historyResult, isEmpty bool) string {
+	if isEmpty {
+		return "no holders or waiters recorded " + v.when() + "\n"
+	}
+	return ""
+}
+
+// formatBeside formats a local time, and names its zone if that differs from the title's.
+func formatBeside(t time.Time, layout string, title time.Time) string {
+	if local(t).Format("MST") != local(title).Format("MST") {
+		layout += " MST"
+	}
+	return local(t).Format(layout)
 }
 
 // writeSection writes a title and a table, without the columns that are empty in all rows.
@@ -73,7 +214,6 @@ func writeSection(w io.Writer, title string, incomplete bool, columns []column, 
 		title += " (INCOMPLETE: see the warnings below)"
 	}
 	fmt.Fprintln(w, title)
-	columns = slices.Clone(columns)
 	for i := range columns {
 		if !slices.ContainsFunc(rows, func(row []string) bool { return row[i] != "" }) {
 			columns[i].minWidth = optional
@@ -86,37 +226,40 @@ func writeSection(w io.Writer, title string, incomplete bool, columns []column, 
 	writeTable(w, columns, rows)
 }
 
-func writeWarnings(w io.Writer, warnings []string) {
-	for _, text := range warnings {
-		fmt.Fprintln(w, "WARNING:", text)
-	}
-}
-
 // warnings lists the reasons why entries may be missing.
 func (r historyResult) warnings() (list []string) {
 	node := printable(r.NodeID)
 	if r.sinceTooEarly {
-		list = append(list, fmt.Sprintf("the history of %s starts at %s, after --since; earlier holds are missing", node, localTime(r.Since)))
+		list = append(list, fmt.Sprintf("the history of %s starts at %s, after the requested time; earlier holds are missing", node, localTime(r.Since)))
 	}
 	for _, g := range r.Gaps {
 		period := fmt.Sprintf("from %s to %s", localTime(g.Since), localTime(g.Until))
 		switch {
 		case g.Counted > 0:
 			list = append(list, fmt.Sprintf("%s counted %s without their lock names %s", node, pluralize(int(g.Counted), "short hold"), period))
+		case g.ClockStep:
+			list = append(list, fmt.Sprintf("%s saw a clock step that affects the times %s; holds in that period may be missing or have wrong times", node, period))
 		case g.Until.IsZero():
 			list = append(list, fmt.Sprintf("%s has not been recording since %s; later holds are missing", node, localTime(g.Since)))
 		default:
 			list = append(list, fmt.Sprintf("%s has a gap %s; holds in it may be missing", node, period))
 		}
 	}
-	if !r.NextSince.IsZero() {
-		list = append(list, r.cutWarning())
+	if text := r.cutWarning(); text != "" {
+		list = append(list, text)
 	}
 	return list
 }
 
+// cutWarning returns "" unless --limit has cut the list.
 func (r historyResult) cutWarning() string {
-	return fmt.Sprintf("the list was cut after entry %d; to see the rest, raise --limit or use --since %s", len(r.Entries), r.NextSince.UTC().Format(time.RFC3339Nano))
+	switch {
+	case r.NextName != "":
+		return fmt.Sprintf("the list was cut at lock %s, and omits the names after it; to see the rest, raise --limit or narrow the prefix or the period", printable(r.NextName))
+	case !r.NextSince.IsZero():
+		return fmt.Sprintf("the list was cut after entry %d; to see the rest, raise --limit or use --since %s", r.count, r.NextSince.UTC().Format(time.RFC3339Nano))
+	}
+	return ""
 }
 
 func countedHolds(n uint64) string { return pluralize(int(n), "short hold") + ", counted" }
@@ -125,7 +268,7 @@ func endCell(e client.HistoryEntry) string {
 	if e.EndedAt.IsZero() || e.EndUnknown {
 		return "-"
 	}
-	return e.EndedAt.Local().Format(time.TimeOnly)
+	return formatBeside(e.EndedAt, time.TimeOnly, startOf(e))
 }
 
 func tokenCell(e client.HistoryEntry) string {
@@ -159,6 +302,13 @@ func heldCell(e client.HistoryEntry, now time.Time) string {
 }
 
 func outcomeCell(e client.HistoryEntry) string {
+	if r := e.Recall; r != nil && e.Cause != client.CauseRecalled {
+		return describeEnd(e) + "; recalled" + attribution(e, r.By, r.ByPrincipal, r.Reason)
+	}
+	return describeEnd(e)
+}
+
+func describeEnd(e client.HistoryEntry) string {
 	switch {
 	case e.Counted > 0:
 		return countedHolds(e.Counted)
@@ -171,18 +321,27 @@ func outcomeCell(e client.HistoryEntry) string {
 	case e.Token == 0 && e.Cause == client.CauseReleased:
 		return "gave up"
 	}
-	text := string(e.Cause)
-	switch principal := visiblePrincipal(e.ByPrincipal); {
-	case e.By != "" && principal != "":
-		text += " by " + e.By + " (" + principal + ")"
-	case e.By != "" || principal != "" && principal != e.Principal:
-		text += " by " + cmp.Or(e.By, principal)
-	}
-	if e.Reason != "" {
-		text += ": " + e.Reason
-	}
+	text := string(e.Cause) + attribution(e, e.By, e.ByPrincipal, e.Reason)
 	if e.Token == 0 {
 		text += " while waiting"
+	}
+	return text
+}
+
+// attribution says who ended or recalled an entry and why, as in " by ann: deploy". It omits what
+// is unknown.
+func attribution(e client.HistoryEntry, by, byPrincipal, reason string) (text string) {
+	principal := visiblePrincipal(byPrincipal)
+	switch {
+	case by != "" && principal != "":
+		text = " by " + by + " (" + principal + ")"
+	case by != "":
+		text = " by " + by
+	case principal != "" && principal != e.Principal:
+		text = " by " + principal
+	}
+	if reason != "" {
+		text += ": " + reason
 	}
 	return text
 }

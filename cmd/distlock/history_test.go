@@ -1,51 +1,46 @@
 package main
 
 import (
+	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/escape"
 	"github.com/distlock/distlock/internal/test/usertext"
 )
 
-func TestParseTime(t *testing.T) {
-	zone, err := time.LoadLocation("America/New_York")
-	if err != nil {
-		t.Fatal(err)
-	}
-	const noon = "2026-12-26T12:00:00-05:00"
-	for _, c := range []struct{ now, text, want string }{
-		{noon, "90m", "2026-12-26T10:30:00-05:00"},
-		{noon, "2d", "2026-12-24T12:00:00-05:00"},
-		{noon, "2026-12-26T03:12:05.5Z", "2026-12-25T22:12:05.5-05:00"},
-		{noon, "2026-12-20 03:12:05", "2026-12-20T03:12:05-05:00"},
-		{noon, "2026-07-20 03:12", "2026-07-20T03:12:00-04:00"},
-		{noon, "2026-12-20", "2026-12-20T00:00:00-05:00"},
-		{noon, "03:12", "2026-12-26T03:12:00-05:00"},
-		{noon, "12:00", noon},
-		{noon, "12:00:01", "2026-12-25T12:00:01-05:00"},
-		{"2027-01-01T00:10:00-05:00", "23:50", "2026-12-31T23:50:00-05:00"},
-		{"2026-11-01T12:00:00-05:00", "01:30", "2026-11-01T01:30:00-05:00"}, // 01:30 occurs twice that day
-		{"2026-11-01T01:10:00-05:00", "01:30", "2026-11-01T01:30:00-04:00"},
-		{"2026-03-08T12:00:00-04:00", "02:30", "2026-03-07T02:30:00-05:00"}, // 02:30 is skipped that day
-		{noon, "", ""}, {noon, "-1h", ""}, {noon, "5", ""}, {noon, "25:00", ""}, {noon, "2026-02-30", ""}, {noon, "yesterday", ""},
-	} {
-		now, _ := time.Parse(time.RFC3339, c.now)
-		got := ""
-		if parsed, err := parseTime(c.text, now.In(zone)); err == nil {
-			got = parsed.In(zone).Format(time.RFC3339Nano)
-		}
-		if got != c.want {
-			t.Errorf("%q at %s: got %q, want %q", c.text, c.now, got, c.want)
-		}
-	}
+// useZone sets the user's time zone for one test, which must not be parallel.
+func useZone(t *testing.T, tz string) {
+	zone, _ := loadZone(tz)
+	saved := localZone
+	localZone = func() *time.Location { return zone }
+	t.Cleanup(func() { localZone = saved })
 }
 
 // second returns a local time, counted from ten seconds before a midnight.
-func second(n int) time.Time { return time.Date(2026, 12, 25, 23, 59, 50+n, 0, time.Local) }
+func second(n int) time.Time { return time.Date(2026, 12, 25, 23, 59, 50+n, 0, localZone()) }
+
+// printParts prints a result in parts of up to 1,000 entries.
+func printParts(p historyPrinter, r historyResult) {
+	all := r.Entries
+	r.count = len(all)
+	for r.Entries = range slices.Chunk(all, 1000) {
+		p.add(r)
+	}
+	r.Entries = nil
+	p.finish(r)
+}
+
+func (r historyResult) showPeriod(w io.Writer, name string, now time.Time) {
+	printParts(&historyTable{w: w, view: periodView{name: name, now: now}}, r)
+}
+
+func (r historyResult) showInstant(w io.Writer, at time.Time) {
+	printParts(&historyTable{w: w, view: instantView{timeSpan{at, at}}}, r)
+}
 
 func checkText(t *testing.T, got, want string) {
 	t.Helper()
@@ -55,6 +50,7 @@ func checkText(t *testing.T, got, want string) {
 }
 
 func TestShowPeriod(t *testing.T) {
+	useZone(t, "Asia/Tokyo")
 	ann := []client.HistoryHolder{{Token: 1, Owner: "ann"}}
 	r := historyResult{sinceTooEarly: true, History: client.History{
 		NodeID: "n1", Since: second(-50), NextSince: time.Date(2026, 12, 27, 0, 0, 0, 5, time.UTC),
@@ -73,27 +69,28 @@ func TestShowPeriod(t *testing.T) {
 	var out strings.Builder
 	r.showPeriod(&out, "a", second(20))
 	checkText(t, out.String(), `
-a on 2026-12-25 (INCOMPLETE: see the warnings below)
+a on 2026-12-25 JST (INCOMPLETE: see the warnings below)
 START     END       TOKEN  OWNER  HELD  OUTCOME                          WAITED
 23:59:50  23:59:55  1      ann    5s    recalled by ops (cert:ops): fix  -
 23:59:52  23:59:53  -      cy     -     gave up                          1s for ann
 23:59:53  23:59:54  -      di     -     expired while waiting            1s
 23:59:55  23:59:56  2      bob    1s    released                         4s for ann (handed over)
-a on 2026-12-26 (INCOMPLETE: see the warnings below)
+a on 2026-12-26 JST (INCOMPLETE: see the warnings below)
 START     END       TOKEN  MODE    OWNER  PRINCIPAL  HELD  OUTCOME                   WAITED
 00:00:00  00:00:01  -      -       -      -          -     512 short holds, counted  -
 00:00:02  -         600    shared  ed     token:ci   >2s   end unknown (gap)         -
 00:00:08  -         700    -       -      -          2s    still holds               -
 00:00:09  -         -      -       flo    -          -     still waits               1s for token 700
-WARNING: the history of n1 starts at 2026-12-25 23:59:00, after --since; earlier holds are missing
-WARNING: n1 has a gap from 2026-12-26 00:00:04 to 2026-12-26 00:00:05; holds in it may be missing
-WARNING: n1 counted 70 short holds without their lock names from 2026-12-26 00:00:06 to 2026-12-26 00:00:07
-WARNING: n1 has not been recording since 2026-12-26 00:00:20; later holds are missing
+WARNING: the history of n1 starts at 2026-12-25 23:59:00 JST, after the requested time; earlier holds are missing
+WARNING: n1 has a gap from 2026-12-26 00:00:04 JST to 2026-12-26 00:00:05 JST; holds in it may be missing
+WARNING: n1 counted 70 short holds without their lock names from 2026-12-26 00:00:06 JST to 2026-12-26 00:00:07 JST
+WARNING: n1 has not been recording since 2026-12-26 00:00:20 JST; later holds are missing
 WARNING: the list was cut after entry 8; to see the rest, raise --limit or use --since 2026-12-27T00:00:00.000000005Z
 `)
 }
 
 func TestShowInstant(t *testing.T) {
+	useZone(t, "Asia/Tokyo")
 	r := historyResult{History: client.History{NodeID: "n1", Entries: []client.HistoryEntry{
 		{Name: "a", Token: 9, Owner: "later", QueuedAt: second(1), GrantedAt: second(6)},
 		{Name: "a", Token: 2, Owner: "just", QueuedAt: second(2), GrantedAt: second(5)},
@@ -105,14 +102,14 @@ func TestShowInstant(t *testing.T) {
 	r.Entries, r.Gaps = nil, []client.HistoryGap{{Since: second(4), Until: second(6)}}
 	r.showInstant(&out, second(5))
 	checkText(t, out.String(), `
-locks at 2026-12-25 23:59:55 (INCOMPLETE: see the warnings below)
+locks at 2026-12-25 23:59:55 JST (INCOMPLETE: see the warnings below)
 NAME  STATE  TOKEN  SINCE                OWNER
 a     holds  2      2026-12-25 23:59:55  just
 a     waits  -      2026-12-25 23:59:51  later
 a     waits  -      2026-12-25 23:59:53  never
 WARNING: b may have had an unlisted holder (512 short holds, counted)
-no holders or waiters recorded at 2026-12-25 23:59:55
-WARNING: n1 has a gap from 2026-12-25 23:59:54 to 2026-12-25 23:59:56; holds in it may be missing
+no holders or waiters recorded at 2026-12-25 23:59:55 JST
+WARNING: n1 has a gap from 2026-12-25 23:59:54 JST to 2026-12-25 23:59:56 JST; holds in it may be missing
 `)
 }
 
@@ -138,12 +135,71 @@ func TestHistoryEscapesUserText(t *testing.T) {
 }
 
 func TestDescribeHistory(t *testing.T) {
+	useZone(t, "Asia/Tokyo")
 	for want, h := range map[string]*client.HistoryStatus{
 		"n1 keeps no history": nil,
-		"history of n1: since 2026-12-25 23:59:50, 1.50 MiB, 0 gaps":               {Since: second(0), Bytes: 3 << 19, Recording: true},
-		"history of n1: since 2026-12-25 23:59:50, 0.00 MiB, 1 gap; NOT RECORDING": {Since: second(0), Gaps: 1},
-		"history of n1: its file is not open; NOT RECORDING":                       {},
+		"history of n1: since 2026-12-25 23:59:50 JST, 1.50 MiB, 0 gaps":               {Since: second(0), Bytes: 3 << 19, Recording: true},
+		"history of n1: since 2026-12-25 23:59:50 JST, 0.00 MiB, 1 gap; NOT RECORDING": {Since: second(0), Gaps: 1},
+		"history of n1: its file is not open; NOT RECORDING":                           {},
 	} {
 		checkText(t, describeHistory(client.Status{NodeID: "n1", History: h}), want)
+	}
+}
+
+func TestShowSlotsRecallsAndSteps(t *testing.T) {
+	useZone(t, "America/New_York")
+	at := func(minutes int) time.Time { return time.Date(2026, 11, 1, 5, minutes, 0, 0, time.UTC) } // 01:00 EDT is minute 0
+	recall := &client.HistoryRecall{At: at(40), By: "ops", Reason: "fix"}
+	r := historyResult{History: client.History{NodeID: "n1", Since: at(0), NextName: "p/c", Entries: []client.HistoryEntry{
+		{Name: "p/a", Token: 2, Slots: []int{1, 2}, GrantedAt: at(90)},
+		{Name: "p/b", Token: 1, Owner: "ann", Slots: []int{0}, GrantedAt: at(30), EndedAt: at(70), Cause: client.CauseReleased, Recall: recall},
+	}, Gaps: []client.HistoryGap{{Since: at(1), Until: at(2), ClockStep: true}}}}
+	var out strings.Builder
+	printParts(&historyTable{w: &out, view: periodView{"p/", true, at(91)}}, r)
+	r.NextName, r.Gaps = "", nil
+	printParts(&historyTable{w: &out, view: instantView{spanOf(at(60), time.Hour)}}, r)
+	checkText(t, out.String(), `
+locks under p/ on 2026-11-01 EDT (INCOMPLETE: see the warnings below)
+START     END           NAME  TOKEN  SLOTS  OWNER  HELD   OUTCOME
+01:30:00  01:10:00 EST  p/b   1      0      ann    40m0s  released; recalled by ops: fix
+locks under p/ on 2026-11-01 EST (INCOMPLETE: see the warnings below)
+START     END  NAME  TOKEN  SLOTS  OWNER  HELD  OUTCOME
+01:30:00  -    p/a   2      1-2    -      1m0s  still holds
+the history of n1 starts at 2026-11-01 01:00:00 EDT
+WARNING: n1 saw a clock step that affects the times from 2026-11-01 01:01:00 EDT to 2026-11-01 01:02:00 EDT; holds in that period may be missing or have wrong times
+WARNING: the list was cut at lock p/c, and omits the names after it; to see the rest, raise --limit or narrow the prefix or the period
+locks from 2026-11-01 01:00:00 EST to 2026-11-01 01:59:59 EST
+NAME  STATE  TOKEN  SLOTS  SINCE                    UNTIL     OWNER  RECALLED
+p/a   holds  2      1-2    2026-11-01 01:30:00      -         -      -
+p/b   holds  1      0      2026-11-01 01:30:00 EDT  01:10:00  ann    by ops: fix
+`)
+}
+
+func TestHistoryTableStreams(t *testing.T) {
+	var out strings.Builder
+	table := &historyTable{w: &out, view: periodView{name: "a"}}
+	part := historyResult{History: client.History{Entries: slices.Repeat([]client.HistoryEntry{{Token: 1, GrantedAt: second(0)}}, historyBatch)}}
+	for range 3 {
+		table.add(part)
+	}
+	early := strings.Count(out.String(), "still holds")
+	table.finish(historyResult{})
+	if all := strings.Count(out.String(), "still holds"); early != 2*historyBatch || all != 3*historyBatch {
+		t.Errorf("printed %d rows before the end and %d in all, want %d and %d", early, all, 2*historyBatch, 3*historyBatch)
+	}
+}
+
+func TestHistoryDocumentIsOneObject(t *testing.T) {
+	for _, entries := range []int{0, 1, 1001} {
+		r := historyResult{History: client.History{NodeID: "n1", Entries: slices.Repeat([]client.HistoryEntry{{Name: "a\n<"}}, entries)}}
+		for _, isYAML := range []bool{false, true} {
+			var got, want strings.Builder
+			d := &historyDocument{w: &got, isYAML: isYAML}
+			printParts(d, r)
+			d.write(&want, r)
+			if got.String() != want.String() {
+				t.Errorf("%d streamed entries = %.500s, want %.500s", entries, got.String(), want.String())
+			}
+		}
 	}
 }

@@ -271,7 +271,7 @@ func showHolder(w io.Writer, h client.Holder) {
 	if v := h.Value(); v != "" {
 		what += ": " + printable(v)
 	}
-	fmt.Fprintln(w, time.Now().Format("15:04:05.000"), what)
+	fmt.Fprintln(w, eventTime(time.Now()), what)
 }
 
 func showEvent(w io.Writer, e client.Event) {
@@ -285,7 +285,7 @@ func showEvent(w io.Writer, e client.Event) {
 	if e.Kind == client.EventRecalled {
 		what += " within " + formatDuration(e.Within)
 	}
-	fmt.Fprintf(w, "%s %s %s", e.Time.Local().Format("15:04:05.000"), printable(e.Name), what)
+	fmt.Fprintf(w, "%s %s %s", eventTime(e.Time), printable(e.Name), what)
 	if e.Token != 0 {
 		fmt.Fprintf(w, " token %d", e.Token)
 	}

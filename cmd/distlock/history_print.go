@@ -1,0 +1,86 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+
+	"github.com/distlock/distlock/client"
+)
+
+// historyResult is a part of the output of `lock history`; see client.HistoryPages.
+type historyResult struct {
+	client.History
+	sinceTooEarly bool // the requested time begins before the start of the history
+	count         int  // of the entries in all parts so far
+}
+
+// MarshalJSON adds sinceTooEarly to the history's JSON object.
+func (r historyResult) MarshalJSON() ([]byte, error) {
+	text, err := r.History.MarshalJSON()
+	if err != nil {
+		return nil, err
+	}
+	return fmt.Appendf(text[:len(text)-len("}")], `,"sinceTooEarly":%t}`, r.sinceTooEarly), nil
+}
+
+// historyPrinter streams a history.
+type historyPrinter interface {
+	// add prints or buffers a part's entries.
+	add(part historyResult) error
+	// finish prints the rest. It receives the last part, without its entries.
+	finish(summary historyResult) error
+}
+
+// historyDocument streams one JSON or YAML object, whose first key is entries.
+type historyDocument struct {
+	w       io.Writer
+	isYAML  bool
+	started bool
+}
+
+func (d *historyDocument) write(w io.Writer, v any) error {
+	if d.isYAML {
+		return writeYAML(w, v)
+	}
+	return writeJSON(w, v)
+}
+
+func (d *historyDocument) add(part historyResult) error {
+	if len(part.Entries) == 0 {
+		return nil
+	}
+	var list bytes.Buffer
+	if err := d.write(&list, part.Entries); err != nil {
+		return err
+	}
+	start, separator, items := "entries:\n", "", list.Bytes()
+	if !d.isYAML {
+		start, separator, items = `{"entries":[`, ",", items[len("["):len(items)-len("]\n")]
+	}
+	if !d.started {
+		separator, d.started = start, true
+	}
+	_, err := fmt.Fprintf(d.w, "%s%s", separator, items)
+	return err
+}
+
+func (d *historyDocument) finish(summary historyResult) error {
+	var object bytes.Buffer
+	if err := d.write(&object, summary); err != nil {
+		return err
+	}
+	switch {
+	case d.started && d.isYAML:
+		object.Next(len("entries: []\n"))
+	case d.started:
+		object.Next(len(`{"entries":[`))
+	}
+	if _, err := object.WriteTo(d.w); err != nil {
+		return err
+	}
+	if text := summary.cutWarning(); text != "" { // a script may read only the entries
+		notify("%s", text)
+	}
+	return nil
+}
