@@ -35,48 +35,27 @@ func (r *rig) holdShifted(shift int64) {
 
 func TestClockSteps(t *testing.T) {
 	const minute = int64(time.Minute)
+	type (
+		set     int64 // sets the local clock's shift
+		hold    int64 // holds a lock under a leader with that shift
+		wait    int64
+		restart int64 // restarts with that shift
+	)
 	// Each case starts ten minutes after a hold. want is relative to that start.
 	for name, c := range map[string]struct {
-		do   func(r *rig, shift *atomic.Int64)
-		want []Period
+		actions []any
+		want    []Period
 	}{
-		"none":                {func(r *rig, _ *atomic.Int64) { r.holdShifted(0) }, nil},
-		"forward while idle":  {func(_ *rig, shift *atomic.Int64) { shift.Store(hour) }, []Period{{0, hour, 0}}},
-		"backward while idle": {func(_ *rig, shift *atomic.Int64) { shift.Store(-minute) }, []Period{{-minute, 0, 0}}},
-		"backward and corrected much later": {func(r *rig, shift *atomic.Int64) {
-			shift.Store(-minute)
-			r.holdShifted(-minute)
-			r.pass(5 * time.Minute)
-			shift.Store(0)
-		}, []Period{{-minute, 5 * minute, 0}}},
-		"forward for one event": {func(r *rig, shift *atomic.Int64) {
-			shift.Store(hour)
-			r.holdShifted(hour)
-			shift.Store(0)
-		}, []Period{{0, hour, 0}}},
-		"backward while down": {func(r *rig, shift *atomic.Int64) {
-			r.Close(r.Context())
-			shift.Store(-30 * minute)
-			r.snapshot = len(r.log)
-			r.start()
-		}, []Period{{-30 * minute, -10 * minute, 0}}},
-		"corrected after startup": {func(r *rig, shift *atomic.Int64) {
-			r.Close(r.Context())
-			shift.Store(hour)
-			r.cfg.Clock.(*steppedClock).startShift = time.Hour
-			r.start()
-			r.pass(time.Minute)
-			shift.Store(0)
-		}, []Period{{0, hour + minute, 0}}},
-		"another leader is behind": {func(r *rig, _ *atomic.Int64) { r.holdShifted(-30 * minute) }, []Period{{-30 * minute, -10 * minute, 0}}},
-		"another leader is ahead":  {func(r *rig, _ *atomic.Int64) { r.holdShifted(hour) }, []Period{{0, hour, 0}}},
-		"another leader was ahead for a while": {func(r *rig, _ *atomic.Int64) {
-			r.holdShifted(minute)
-			r.pass(5 * time.Minute)
-			r.holdShifted(minute)
-			r.pass(5 * time.Minute)
-			r.holdShifted(0)
-		}, []Period{{0, 6 * minute, 0}}},
+		"none":                         {[]any{hold(0)}, nil},
+		"forward while idle":           {[]any{set(hour)}, []Period{{0, hour, 0}}},
+		"backward while idle":          {[]any{set(-minute)}, []Period{{-minute, 0, 0}}},
+		"backward and corrected later": {[]any{set(-minute), hold(-minute), wait(5 * minute), set(0)}, []Period{{-minute, 5 * minute, 0}}},
+		"forward for one event":        {[]any{set(hour), hold(hour), set(0)}, []Period{{0, hour, 0}}},
+		"backward while down":          {[]any{restart(-30 * minute)}, []Period{{-30 * minute, -10 * minute, 0}}},
+		"corrected after startup":      {[]any{restart(hour), wait(minute), set(0)}, []Period{{0, hour + minute, 0}}},
+		"another leader is behind":     {[]any{hold(-30 * minute)}, []Period{{-30 * minute, -10 * minute, 0}}},
+		"another leader is ahead":      {[]any{hold(hour)}, []Period{{0, hour, 0}}},
+		"another leader was ahead":     {[]any{hold(minute), wait(5 * minute), hold(minute), wait(5 * minute), hold(0)}, []Period{{0, 6 * minute, 0}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			clock := &steppedClock{Clock: clockwork.NewRealClock()}
@@ -88,7 +67,21 @@ func TestClockSteps(t *testing.T) {
 				for _, p := range c.want {
 					want = append(want, Period{From: now() + p.From, To: now() + p.To})
 				}
-				c.do(r, &clock.shift)
+				for _, action := range c.actions {
+					switch n := action.(type) {
+					case set:
+						clock.shift.Store(int64(n))
+					case hold:
+						r.holdShifted(int64(n))
+					case wait:
+						r.pass(time.Duration(n))
+					case restart:
+						r.Close(r.Context())
+						clock.shift.Store(int64(n))
+						clock.startShift, r.snapshot = time.Duration(n), len(r.log)
+						r.start()
+					}
+				}
 				if got := r.query(Query{}).Steps; !slices.Equal(got, want) || r.Status().Gaps != len(want) {
 					r.Errorf("steps = %v, want %v; status %+v", got, want, r.Status())
 				}

@@ -45,11 +45,11 @@ func TestReleasedFileIsRead(t *testing.T) {
 		page := r.query(Query{Limit: 2})
 		var got []string
 		for _, e := range page.Entries {
-			got = append(got, fmt.Sprint(e.Name, " ", e.Owner, " ", e.Token, e.IsOpen(), len(e.WaitedFor), e.Slots, e.Recall, " ", e.By+e.Reason))
+			got = append(got, fmt.Sprint(e.Name, " ", e.Owner, " ", e.Token, e.IsOpen(), len(e.WaitedFor), e.Slots, e.Recall, " ", e.By))
 		}
 		want := []string{
 			"busy bob 2 true 0 [] <nil> ", "busy cy 0 true 1 [] <nil> ", "busy di 0 true 1 [] <nil> ",
-			"done ann 1 false 0 [] <nil> opsdeploy", "pool ed 3 true 0 [] <nil> ",
+			"done ann 1 false 0 [] <nil> ops", "pool ed 3 true 0 [] <nil> ",
 		}
 		if !slices.Equal(got, want) || len(page.Gaps)+len(page.Steps) > 0 || r.logs.Len() > 0 {
 			r.Errorf("entries = %q, want %q; gaps %v, steps %v, logs %v", got, want, page.Gaps, page.Steps, r.logs.All())

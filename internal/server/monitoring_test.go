@@ -31,6 +31,7 @@ func scrapeAllMetrics(t *testing.T) string {
 			TLSCert: m.file("server.crt"), TLSKey: m.file("server.key"), TLSMode: tlsModeOptional,
 			PeerCert: m.file("n1.crt"), PeerKey: m.file("n1.key"), PeerCA: m.file("peer-ca.crt"), SnapshotBytes: 1,
 		}
+		withHistory(c)
 	}).awaitNewestLevel()
 	r.Reload()
 	held := r.acquire("a", time.Minute)
