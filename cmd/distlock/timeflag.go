@@ -43,7 +43,9 @@ func (f *timeFlag) Type() string { return "time" }
 // continuesIn reports whether arg is a part of the flag's time that the shell split off. Arguments
 // such as z and Europe/Berlin are more likely lock names than zones.
 func (f timeFlag) continuesIn(arg string) bool {
-	if f.text == "" || len(arg) < 2 || strings.Contains(arg, "/") {
+	m := calendarPattern.FindStringSubmatch(f.text)
+	hasZone := m != nil && m[6] != ""
+	if f.text == "" || hasZone || len(arg) < 2 || strings.Contains(arg, "/") {
 		return false
 	}
 	_, err := parseTime(f.text+" "+arg, local(time.Now()))

@@ -77,6 +77,20 @@ func TestParseTime(t *testing.T) {
 	}
 }
 
+func TestSplitTimeIsRecognized(t *testing.T) {
+	for _, c := range []struct {
+		text, arg string
+		want      bool
+	}{
+		{"2026-12-26", "03:12", true}, {"03:12", "UTC", true}, {"1h", "ago", true}, {"", "today", false},
+		{"03:12", "z", false}, {"03:12", "Europe/Berlin", false}, {"today", "job", false}, {"2026-12-26T03:12:05+0000", "JOB", false},
+	} {
+		if got := (timeFlag{text: c.text}).continuesIn(c.arg); got != c.want {
+			t.Errorf("%q continues in %q = %t, want %t", c.text, c.arg, got, c.want)
+		}
+	}
+}
+
 func TestLoadZone(t *testing.T) {
 	summer := time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 	for tz, want := range map[string]string{
