@@ -63,26 +63,26 @@ KUBE_FLAGS := '-gcflags=k8s.io/...=-N -l -dwarf=false' '-gcflags=sigs.k8s.io/con
 
 .PHONY: kubernetes
 kubernetes: ## render the Helm chart, replay a StatefulSet's life cycle and test the controller recipe (needs root and iproute2)
-	cd internal/test/kubetest && GOFLAGS="$$GOFLAGS $(KUBE_FLAGS)" $(GO) test -vet=off -count=1 .
+	cd internal/test/suite/kubernetes && GOFLAGS="$$GOFLAGS $(KUBE_FLAGS)" $(GO) test -vet=off -count=1 .
 
 .PHONY: dependency
 dependency: ## install the Go and Python clients as another project would, and acquire a lock with each (needs python3-venv)
-	$(GO) test -tags dependency -count=1 -v ./internal/test/dependency
+	$(GO) test -tags dependency -count=1 -v ./internal/test/suite/dependency
 
 .PHONY: recipes
 recipes: ## test docs/recipes.md with the real tools, installed in your cache directory (needs curl, default-jre-headless, maven, python3-venv and micromamba)
-	$(GO) test -tags recipes -vet=off -count=1 -run '^TestRecipes$$' ./internal/test/doctest
+	$(GO) test -tags recipes -vet=off -count=1 -run '^TestRecipes$$' ./internal/test/suite/manual
 
 MCP_SDK := mcp==2.4.1
 
 .PHONY: mcp
 mcp: ## drive distlock mcp with the official Python SDK (needs python3-venv)
 	test -x $(TOOLS)/mcp/bin/mcp || { python3 -m venv $(TOOLS)/mcp && $(TOOLS)/mcp/bin/pip install -q --no-compile $(MCP_SDK); }
-	PATH=$(TOOLS)/mcp/bin:$$PATH $(GO) test -tags mcp -vet=off -count=1 -run TestMCPPythonSDK ./internal/test/e2e
+	PATH=$(TOOLS)/mcp/bin:$$PATH $(GO) test -tags mcp -vet=off -count=1 -run TestMCPPythonSDK ./internal/test/suite/e2e
 
 .PHONY: portable
 portable: ## test the code that macOS uses, on Linux
-	$(GO) test -tags portable -vet=off -count=1 -run '^Test(Run|NestedRun|Terminal|Portable|Sweeper)|^TestScripts$$/^(run|recall|replace)$$' ./cmd/distlock ./internal/supervise ./internal/test/e2e
+	$(GO) test -tags portable -vet=off -count=1 -run '^Test(Run|NestedRun|Terminal|Portable|Sweeper)|^TestScripts$$/^(run|recall|replace)$$' ./cmd/distlock ./internal/supervise ./internal/test/suite/e2e
 
 .PHONY: test
 test: ## run every test, and each exploration at its smallest size
@@ -92,7 +92,7 @@ test: ## run every test, and each exploration at its smallest size
 check: lint test ## lint and test; run this before pushing
 
 # Packages whose goroutines share memory. hashicorp/raft is not instrumented, because it has its own races.
-RACE := ./client ./internal/test/goclient ./internal/bound ./internal/gateway ./internal/history ./internal/mcpserver ./internal/replica ./internal/replica/peer ./internal/server ./internal/supervise ./lease ./transport/...
+RACE := ./client ./internal/test/suite/goclient ./internal/bound ./internal/gateway ./internal/history ./internal/mcpserver ./internal/replica ./internal/replica/peer ./internal/server ./internal/supervise ./lease ./transport/...
 
 # -cpu 1 is needed because Go 1.26 gives all timers in a synctest bubble one race context, so two threads that fire
 # timers at the same time crash the detector. It detects missing synchronization, so it also works on one thread.
@@ -102,28 +102,28 @@ race: ## run the race detector (needs gcc); skips one test that measures memory,
 
 .PHONY: promises
 promises: ## check that every release's data, programs and clients still work (needs the git history, python3-grpcio and Node.js 20 with npm)
-	$(GO) test -tags promises -count=1 ./internal/test/promises
+	$(GO) test -tags promises -count=1 ./internal/test/suite/compatibility
 
 # SHORT=-short runs 200 rounds of random pauses instead of 1,000.
 SHORT ?=
 
 .PHONY: stores
 stores: ## test the guards against real PostgreSQL, MariaDB and Redis, and the benchmark comparison with Redis and etcd (needs postgresql, mariadb-server, redis-server, etcd-server, python3-grpcio, python3-psycopg2, python3-redis)
-	cd internal/test/storetest && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/storetest && $(GO) vet ./... && $(GO) test -vet=off -count=1 -timeout 15m $(SHORT) ./...
+	cd internal/test/suite/stores && $(GO) mod tidy # pick up the main module's requirements
+	cd internal/test/suite/stores && $(GO) vet ./... && $(GO) test -vet=off -count=1 -timeout 15m $(SHORT) ./...
 
 # The directory for the screenshots in docs/console.md. If it is empty, none are taken.
 SHOTS ?=
 
 .PHONY: console
 console: ## test the console in a real browser (needs Debian's chromium); SHOTS=docs/console regenerates the screenshots
-	cd internal/test/consoletest && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/consoletest && $(GO) vet ./... && \
+	cd internal/test/suite/console && $(GO) mod tidy # pick up the main module's requirements
+	cd internal/test/suite/console && $(GO) vet ./... && \
 	  bash -o pipefail -c "$(GO) test -vet=off -count=1 -timeout 20m -v ./... $(if $(SHOTS),-run TestAccessibility -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
 
 .PHONY: original
 original: $(BUF_INSTALLED) ## drive the server from Python and buf curl (needs python3-grpcio, python3-grpc-tools)
-	PATH=$(TOOLS):$$PATH $(GO) test -tags original -run "TestOriginalProtocol|TestPythonOverTLS|TestBufCurl" -v ./internal/test/e2e
+	PATH=$(TOOLS):$$PATH $(GO) test -tags original -run "TestOriginalProtocol|TestPythonOverTLS|TestBufCurl" -v ./internal/test/suite/e2e
 
 RULES := docs/deploy/prometheus
 
@@ -143,7 +143,7 @@ lint: ## run gofmt, go vet and staticcheck
 
 .PHONY: elsewhere
 elsewhere: ## type-check for macOS and Windows
-	$(GO) run ./internal/test/elsewhere darwin windows
+	$(GO) run ./internal/test/cmd/typecheck darwin windows
 
 .PHONY: python
 python: build ## build the Python client and test it with Debian's gRPC and the latest gRPC (needs python3-grpcio, python3-pytest, python3-redis, python3-venv, redis-server)
@@ -159,8 +159,8 @@ WORKERS := docs/examples/workers
 .PHONY: examples
 examples: ## run and lint docs/examples and the guarded writes in the manual (needs curl, postgresql, python3-venv and Node.js 20 with npm)
 	cd docs/examples/service && $(GO) mod tidy -diff && $(GO) vet . # tidy it after changing the main module's requirements
-	cd internal/test/storetest && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/storetest && $(GO) vet -tags examples ./examples && $(GO) test -tags examples -vet=off -count=1 -parallel 4 ./examples
+	cd internal/test/suite/stores && $(GO) mod tidy # pick up the main module's requirements
+	cd internal/test/suite/stores && $(GO) vet -tags examples ./examples && $(GO) test -tags examples -vet=off -count=1 -parallel 4 ./examples
 	test -x $(TOOLS)/examples/bin/ruff || { python3 -m venv $(TOOLS)/examples && $(TOOLS)/examples/bin/pip install -q --no-compile mypy ruff; }
 	$(TOOLS)/examples/bin/ruff check --no-cache $(WORKERS)/worker.py
 	$(TOOLS)/examples/bin/mypy --strict --cache-dir $(TOOLS)/examples/cache --python-executable $(WORKERS)/.venv/bin/python $(WORKERS)/worker.py
@@ -211,7 +211,7 @@ upgrade: ## run the build at OLD alongside this one and upgrade a cluster under 
 	rm -rf .bench/old && mkdir -p .bench/old
 	git archive $(OLD) | tar x -C .bench/old
 	cd .bench/old && CGO_ENABLED=0 $(GO) build -trimpath -o distlock-old ./cmd/distlock
-	$(GO) test -tags upgrade ./internal/test/e2e -v -timeout 20m -run '^TestUpgrade' -args -old $(CURDIR)/.bench/old/distlock-old
+	$(GO) test -tags upgrade ./internal/test/suite/e2e -v -timeout 20m -run '^TestUpgrade' -args -old $(CURDIR)/.bench/old/distlock-old
 
 # The total time for all explorations; a release needs two hours. ONLY selects explorations by name.
 BUDGET ?= 2h
@@ -219,23 +219,23 @@ ONLY   ?=
 
 .PHONY: explore
 explore: ## search random schedules for bugs for BUDGET
-	$(GO) run ./internal/test/explorer -budget $(BUDGET) -run '$(ONLY)'
+	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '$(ONLY)'
 
 .PHONY: explored
 explored: ## fail unless the explorations have passed for this tree
-	$(GO) run ./internal/test/explorer -check
+	$(GO) run ./internal/test/cmd/explorer -check
 
 .PHONY: believe
 believe: ## check for BUDGET that clients and servers agree on held locks under faults and delayed responses (needs python3-grpcio and Node.js 20 with npm)
-	$(GO) run ./internal/test/explorer -budget $(BUDGET) -run '^believe'
+	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '^believe'
 
 .PHONY: hostile
 hostile: ## test servers against a single hostile peer for BUDGET
-	$(GO) run ./internal/test/explorer -budget $(BUDGET) -run '^hostile'
+	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '^hostile'
 
 .PHONY: mutants
 mutants: ## plant each known bug and run the tests that must catch it; an interrupted run resumes
-	$(GO) run ./internal/test/mutants $(MUTANTS)
+	$(GO) run ./internal/test/cmd/mutants $(MUTANTS)
 
 .PHONY: bench
 bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare them
@@ -245,20 +245,20 @@ bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare the
 	git worktree remove --force .bench/base
 	$(GO) run $(BENCHSTAT) .bench/before.txt .bench/after.txt
 
-# More flags for make compare, such as "-only cluster" or "-duration 1s". See internal/test/compare.
+# More flags for make compare, such as "-only cluster" or "-duration 1s". See internal/test/cmd/compare.
 COMPARE ?=
 
 .PHONY: compare
 compare: build ## benchmark against etcd, ZooKeeper and Redis, and regenerate the plots and tables in docs/performance.md (needs etcd 3.7, libzookeeper-java, redis-server, strace)
 	mkdir -p .bench
-	cd internal/test/compare && $(GO) mod tidy # pick up the main module's requirements
-	$(GO) build -C internal/test/compare -o $(TOOLS)/compare .
+	cd internal/test/cmd/compare && $(GO) mod tidy # pick up the main module's requirements
+	$(GO) build -C internal/test/cmd/compare -o $(TOOLS)/compare .
 	TMPDIR=$(CURDIR)/.bench $(TOOLS)/compare -distlock ./distlock -docs docs -results .bench $(COMPARE)
 
 .PHONY: compare-test
 compare-test: ## vet and test the harness of make compare, without measuring
-	cd internal/test/compare && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/compare && $(GO) vet . && $(GO) test -vet=off -count=1 .
+	cd internal/test/cmd/compare && $(GO) mod tidy # pick up the main module's requirements
+	cd internal/test/cmd/compare && $(GO) vet . && $(GO) test -vet=off -count=1 .
 
 .PHONY: memory
 memory: build ## measure the memory used by LEASES idle leases with one lock each, on an in-memory and a durable server

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/distlock/distlock/internal/test/explore"
+	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/lease/machine"
 )
 

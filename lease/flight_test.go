@@ -11,7 +11,7 @@ import (
 	"github.com/jonboulle/clockwork"
 
 	"github.com/distlock/distlock/fence"
-	"github.com/distlock/distlock/internal/test/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
 )
 
 // TestBatchesArePipelined checks that several batches can be in flight concurrently, and that

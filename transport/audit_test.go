@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/internal/auth"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	original "github.com/distlock/distlock/proto/distlock"

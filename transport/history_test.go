@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/distlock/distlock/internal/history"
-	"github.com/distlock/distlock/internal/test/elapsed"
-	"github.com/distlock/distlock/internal/test/http2test"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/http2test"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )

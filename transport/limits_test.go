@@ -16,9 +16,9 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/distlock/distlock/internal/test/elapsed"
-	"github.com/distlock/distlock/internal/test/http2test"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/http2test"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/lease"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 	"github.com/distlock/distlock/transport/limits"

@@ -27,7 +27,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/distlock/distlock/internal/server"
-	"github.com/distlock/distlock/internal/test/nettest"
+	"github.com/distlock/distlock/internal/test/kit/nettest"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 

@@ -17,8 +17,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/distlock/distlock/internal/test/memnet"
-	"github.com/distlock/distlock/internal/test/nettest"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/nettest"
 )
 
 var (

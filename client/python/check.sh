@@ -11,7 +11,7 @@ test -x "$tools/build/bin/mypy" || {
 }
 rm -rf build dist "$tools/empty"
 # Build with the oldest setuptools that pyproject.toml allows, which must not report a deprecation.
-# internal/test/dependency builds with the current one.
+# internal/test/suite/dependency builds with the current one.
 "$tools/build/bin/pip" install -q --no-compile "$(sed -n 's/^requires = \["\(setuptools\)>=\(.*\)"\]$/\1==\2/p' pyproject.toml)"
 "$tools/build/bin/python" -m build --no-isolation --wheel . >"$tools/build.log" 2>&1 || { cat "$tools/build.log"; exit 1; }
 rm -rf build src/*.egg-info

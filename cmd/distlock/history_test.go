@@ -9,7 +9,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/escape"
-	"github.com/distlock/distlock/internal/test/usertext"
+	"github.com/distlock/distlock/internal/test/kit/usertext"
 )
 
 // useZone sets the user's time zone for one test, which must not be parallel.

@@ -2,6 +2,6 @@
 
 package main
 
-import "github.com/distlock/distlock/internal/test/proctest"
+import "github.com/distlock/distlock/internal/test/kit/proctest"
 
 func init() { proctest.ReapOrphans() }

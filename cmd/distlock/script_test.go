@@ -26,7 +26,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/server"
-	"github.com/distlock/distlock/internal/test/proctest"
+	"github.com/distlock/distlock/internal/test/kit/proctest"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )

@@ -10,7 +10,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/distlock/distlock/internal/test/ptytest"
+	"github.com/distlock/distlock/internal/test/kit/ptytest"
 )
 
 // onTerminal runs a command on an 80-column terminal, types keys, and returns the output.

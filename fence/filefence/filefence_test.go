@@ -22,7 +22,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/fence/fencetest"
-	"github.com/distlock/distlock/internal/test/explore"
+	"github.com/distlock/distlock/internal/test/kit/explore"
 )
 
 // dieEnv turns this test binary into a writer that kills itself at the named step.

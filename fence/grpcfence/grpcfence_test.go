@@ -22,7 +22,7 @@ import (
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/fence/fencetest"
 	"github.com/distlock/distlock/fence/grpcfence"
-	"github.com/distlock/distlock/internal/test/explore"
+	"github.com/distlock/distlock/internal/test/kit/explore"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

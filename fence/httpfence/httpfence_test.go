@@ -23,8 +23,8 @@ import (
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/fence/fencetest"
 	"github.com/distlock/distlock/fence/httpfence"
-	"github.com/distlock/distlock/internal/test/explore"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/explore"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

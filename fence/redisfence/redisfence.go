@@ -9,7 +9,7 @@
 //		redisfence.Do("SET", guard.Key("orders/42", "total"), 50),
 //	})
 //
-// A runnable example is in the repository, in internal/test/storetest/example_test.go.
+// A runnable example is in the repository, in internal/test/suite/stores/example_test.go.
 //
 // # Keys
 //

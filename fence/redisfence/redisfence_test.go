@@ -14,7 +14,7 @@ import (
 	"github.com/distlock/distlock/fence/redisfence"
 )
 
-// These tests check what the guard sends and how it interprets replies. internal/test/storetest runs
+// These tests check what the guard sends and how it interprets replies. internal/test/suite/stores runs
 // the script on real servers.
 
 // guardReturning returns a guard whose Evaler returns reply and err.

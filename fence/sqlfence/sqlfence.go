@@ -6,7 +6,7 @@
 // row inside the writing transaction, so it protects everything that the transaction touches.
 // [Column] keeps the floor in a column of the guarded row, so a single UPDATE compares, raises
 // and writes. Call the guard's Check method at startup. Runnable examples are in the
-// repository, in internal/test/storetest/example_test.go.
+// repository, in internal/test/suite/stores/example_test.go.
 //
 // # Isolation levels
 //

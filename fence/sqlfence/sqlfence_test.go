@@ -12,7 +12,7 @@ import (
 	"github.com/distlock/distlock/fence/sqlfence"
 )
 
-// These tests use fake drivers. internal/test/storetest runs the guards on real databases.
+// These tests use fake drivers. internal/test/suite/stores runs the guards on real databases.
 
 func TestNamesAreChecked(t *testing.T) {
 	for _, name := range []string{"a b", "a;drop", `"a`, `"a"b"`, `"a";drop`, "`a`", "a.b.c", `"a"."b"."c"`, "1a", "a.", ".a", "é", `""`, "\"\x00\"", "\"\xff\"", "a\n"} {

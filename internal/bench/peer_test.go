@@ -56,7 +56,7 @@ func cannedServer(t *testing.T, text string) string {
 }
 
 // TestUnusablePeerErrors checks that each problem with a peer yields a one-line, actionable
-// error. internal/test/storetest covers real Redis and etcd servers.
+// error. internal/test/suite/stores covers real Redis and etcd servers.
 func TestUnusablePeerErrors(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/client"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

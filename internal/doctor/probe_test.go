@@ -16,7 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/distlock/distlock/client"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -32,7 +32,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/distlock/distlock/internal/bound"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 	"github.com/distlock/distlock/proto/wire"
 )

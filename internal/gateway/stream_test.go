@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/distlock/distlock/internal/bound"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/fence"
-	"github.com/distlock/distlock/internal/test/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/lease/machine"
 )
 

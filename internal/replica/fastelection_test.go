@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/distlock/distlock/internal/test/explore"
+	"github.com/distlock/distlock/internal/test/kit/explore"
 )
 
 // TestFastElectionSparesLiveLeader checks that a member that cannot dial the leader, but still

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/distlock/distlock/internal/replica/peer"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 // TestMembersCannotExchangeAddresses checks that members that swap addresses fail to start. Raft

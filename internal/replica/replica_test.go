@@ -25,8 +25,8 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 	"github.com/distlock/distlock/internal/replica/logstore"
-	"github.com/distlock/distlock/internal/test/elapsed"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 
 	"github.com/distlock/distlock/internal/replica/peer"
-	"github.com/distlock/distlock/internal/test/elapsed"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 // TestIdleConnectionsDoNotBlockMembers checks that idle connections to the peer port do not

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/distlock/distlock/internal/replica/datadir"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 // recoveredMembers stops a three-member cluster and recovers each named member as a separate

@@ -24,7 +24,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/distlock/distlock/internal/auth"
-	"github.com/distlock/distlock/internal/test/explore"
+	"github.com/distlock/distlock/internal/test/kit/explore"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )

@@ -23,8 +23,8 @@ import (
 
 	"github.com/jonboulle/clockwork"
 
-	"github.com/distlock/distlock/internal/test/http2test"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/http2test"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )

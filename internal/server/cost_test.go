@@ -28,7 +28,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/distlock/distlock/internal/gateway"
-	"github.com/distlock/distlock/internal/test/explore"
+	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/lease"
 )
 

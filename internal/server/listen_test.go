@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 // TestLocalhostListensOnBothLoopbacks checks that every port is reachable over both IPv4 and IPv6.

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/distlock/distlock/internal/test/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 

@@ -19,8 +19,8 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/distlock/distlock/internal/pki"
-	"github.com/distlock/distlock/internal/test/elapsed"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 // countLogs counts the log entries whose message, error or "what" field contains text.

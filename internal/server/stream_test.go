@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/distlock/distlock/internal/test/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 

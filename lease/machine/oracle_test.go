@@ -14,7 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/distlock/distlock/fence"
-	"github.com/distlock/distlock/internal/test/explore"
+	"github.com/distlock/distlock/internal/test/kit/explore"
 )
 
 // oracle is a naive second implementation of the machine, with lists and linear scans, no

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/mem"
 
-	"github.com/distlock/distlock/internal/test/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
 )
 
 // scriptedConn is a connection whose client has sent fixed bytes and reads everything.

@@ -1,4 +1,4 @@
-"""A holder that writes without checking its lock, for the programs that internal/test/storetest runs."""
+"""A holder that writes without checking its lock, for the programs that internal/test/suite/stores runs."""
 
 import sys
 from typing import Callable, Dict

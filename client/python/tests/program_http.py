@@ -1,6 +1,6 @@
 """Holds a lock and PUTs each input line to a server that uses the Go package httpfence.
 
-internal/test/storetest runs it with the lock server's endpoint, the URL and the lock name.
+internal/test/suite/stores runs it with the lock server's endpoint, the URL and the lock name.
 """
 
 import json

@@ -1,6 +1,6 @@
 """An HTTP server that writes each PUT body to Redis. It prints its URL on startup.
 
-internal/test/storetest runs it with the Redis address and the resource name.
+internal/test/suite/stores runs it with the Redis address and the resource name.
 """
 
 import http.server

@@ -1,6 +1,6 @@
 """Holds a lock and writes to Redis for each input line.
 
-internal/test/storetest runs it alongside the Go guard, with the server and Redis addresses.
+internal/test/suite/stores runs it alongside the Go guard, with the server and Redis addresses.
 """
 
 import sys

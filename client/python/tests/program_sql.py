@@ -1,6 +1,6 @@
 """Tests the PostgreSQL guards, then holds a lock and writes for each input line.
 
-internal/test/storetest runs it alongside the Go guards, with the server address and the DSN.
+internal/test/suite/stores runs it alongside the Go guards, with the server address and the DSN.
 """
 
 import sys

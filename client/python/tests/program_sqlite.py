@@ -1,6 +1,6 @@
 """Holds a lock and writes to SQLite for each input line.
 
-internal/test/storetest runs it alongside the Go guards, with the server address and the file.
+internal/test/suite/stores runs it alongside the Go guards, with the server address and the file.
 """
 
 import sqlite3

@@ -1,4 +1,4 @@
-"""Tests for the SQLite guards. internal/test/storetest tests them together with the Go guards."""
+"""Tests for the SQLite guards. internal/test/suite/stores tests them together with the Go guards."""
 
 import sqlite3
 import sys

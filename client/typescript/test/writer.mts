@@ -1,5 +1,5 @@
 // Holds a lock, and makes one guarded write for each input line (a method and an amount).
-// internal/test/storetest runs it alongside the Go guards: node writer.mjs URL NAME STORE ADDRESS.
+// internal/test/suite/stores runs it alongside the Go guards: node writer.mjs URL NAME STORE ADDRESS.
 
 import assert from "node:assert/strict";
 import { createInterface } from "node:readline";

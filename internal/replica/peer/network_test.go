@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/replica/datadir"
-	"github.com/distlock/distlock/internal/test/memnet"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"strings"
+	"time"
+)
+
+// layer is one exploration.
+type layer struct {
+	name    string
+	share   int           // relative share of the budget
+	minTime time.Duration // a shorter run would find nothing
+	command string        // run by bash; $TIME is replaced with the duration
+}
+
+func test(name string, share int, minTime time.Duration, pkg, pattern string) layer {
+	return layer{name, share, minTime, "go test ./" + pkg + " -run '^(" + pattern + ")$' -count=1 -timeout 0 -v -args -explore $TIME"}
+}
+
+// delayedResponses returns the layer that delays single responses to a client in another language.
+// The flags select its program for the conformance suite, and build prepares it.
+func delayedResponses(language, build, flags string) layer {
+	l := test("believe "+language, 4, time.Minute, "client/conformance", "TestDelayedResponses")
+	l.command = build + l.command + " " + flags
+	return l
+}
+
+// layers lists every exploration.
+var layers = append([]layer{
+	// In virtual time: seeds replay exactly.
+	test("simulation", 20, time.Minute, "internal/test/suite/simulation", "TestSeeds"),
+	test("shipped", 10, time.Minute, "internal/test/suite/simulation", "TestShippedClients"),
+	test("clients", 4, time.Minute, "internal/test/suite/simulation", "TestRealClients"),
+	test("believe go", 4, time.Minute, "client/conformance", "TestDelayedResponses"),
+	test("oracle", 5, 10*time.Second, "lease/machine", "TestOracle"),
+	test("manager", 4, 10*time.Second, "lease", "TestChaos|TestDeadHolderExpiresInBoundedTime|TestWheelMatchesList"),
+	test("recorder", 2, 10*time.Second, "internal/history", "TestHistoryMatchesOracle"),
+	test("policies", 2, 10*time.Second, "internal/auth", "TestPolicyMatchesModel"),
+	test("refusals", 1, 10*time.Second, "internal/server", "TestUnauthorizedRequestsAreCheap"),
+	test("files", 4, time.Minute, "internal/replica", "TestEveryPrefixOfTheLog|TestFlippedBitsAreNeverServed"),
+	test("power cuts", 4, time.Minute, "internal/replica/logstore", "TestPowerCut"),
+	// With real processes.
+	test("believe", 25, time.Minute, "internal/test/suite/e2e", "TestFaults|TestRestores|TestMixedBuilds"),
+	delayedResponses("python", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program.py'"),
+	delayedResponses("asyncio", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program_async.py'"),
+	delayedResponses("typescript", "(cd client/typescript && node build.mjs && node_modules/.bin/esbuild test/program.mts --outfile=build/program.mjs) && ",
+		"-http -program 'node ../typescript/build/program.mjs'"),
+	test("crashes", 12, time.Minute, "internal/test/suite/e2e", "TestCrashes|TestLeaderCrashesBeforeWrite"),
+	test("mistakes", 10, time.Minute, "internal/test/suite/e2e", "TestMistakes"),
+	test("history", 6, time.Minute, "internal/test/suite/e2e", "TestHistoryMatchesOracle"),
+	test("soak", 8, 3*time.Minute, "internal/test/suite/e2e", "TestSoak"),
+	test("hostile", 8, 5*time.Minute, "internal/test/suite/e2e", "TestAttacks|TestAttackHTTP"),
+	{"upgrade", 3, 3 * time.Minute, "make upgrade"},
+	{"planted bugs", 20, 2 * time.Minute, "go run ./internal/test/cmd/mutants -within $TIME"},
+}, fuzzers()...)
+
+// fuzzers returns a layer for every fuzz test.
+func fuzzers() (list []layer) {
+	for _, f := range []string{
+		"internal/auth FuzzParse", "internal/auth FuzzParseTokens", "internal/gateway FuzzJSON",
+		"internal/replica FuzzEntry", "internal/replica FuzzSnapshot", "internal/replica/logstore FuzzUnseal",
+		"lease/machine FuzzDecodeBatch", "lease/machine FuzzRestore", "proto/wire FuzzRequest", "proto/wire FuzzResponse",
+		"transport FuzzAcquireRequest", "transport FuzzRequests",
+	} {
+		pkg, name, _ := strings.Cut(f, " ")
+		list = append(list, layer{"fuzz " + name, 1, 10 * time.Second, "go test ./" + pkg + " -run '^$' -fuzz '^" + name + "$' -fuzztime $TIME"})
+	}
+	return list
+}

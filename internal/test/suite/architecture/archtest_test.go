@@ -1,0 +1,537 @@
+// Package architecture checks the code against the architecture: which imports each package is
+// allowed, what the deterministic state machine may use, and what may be in the top-level
+// directory.
+package architecture
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const module = "github.com/distlock/distlock"
+
+// allowedImports lists, for each package in this module, the other packages of the module that
+// its non-test code may import. Every package needs an entry, so that adding one is a
+// deliberate decision. Packages under internal/test are exempt and may import anything.
+// docs/architecture.md has a diagram.
+var allowedImports = map[string][]string{
+	"fence":                     {},
+	"fence/fencetest":           {"fence"},
+	"fence/filefence":           {"internal/flock", "fence"},
+	"fence/httpfence":           {"fence", "fence/internal/carry"},
+	"fence/grpcfence":           {"fence", "fence/internal/carry"},
+	"fence/internal/carry":      {"fence"},
+	"fence/sqlfence":            {"fence"},
+	"fence/redisfence":          {"fence"},
+	"proto/distlock":            {},
+	"proto/distlock/v1":         {},
+	"proto/distlock/peer/v1":    {},
+	"lease/machine":             {"fence"},
+	"lease":                     {"lease/machine", "fence"},
+	"internal/replica":          {"internal/replica/datadir", "internal/replica/logstore", "internal/replica/peer", "lease", "lease/machine", "fence", "proto/distlock/peer/v1"},
+	"internal/replica/logstore": {"internal/replica/datadir", "lease/machine"},
+	"internal/replica/peer":     {"internal/replica/datadir", "internal/bound", "internal/pki", "lease/machine", "fence", "proto/distlock/peer/v1"},
+	"internal/replica/datadir":  {"internal/flock"},
+	"proto/reason":              {},
+	"proto/wire":                {"proto/distlock/v1"},
+	"transport/limits":          {},
+	"transport":                 {"proto/reason", "transport/limits", "internal/auth", "internal/history", "internal/bound", "proto/wire", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1"},
+	"internal/gateway":          {"proto/reason", "internal/duration", "internal/escape", "proto/wire", "proto/distlock/v1"},
+	"internal/history":          {"lease/machine", "fence"},
+	"internal/connerr":          {},
+	"internal/console":          {},
+	"internal/duration":         {},
+	"internal/escape":           {},
+	"internal/userfile":         {},
+	"internal/yamlfile":         {"internal/userfile"},
+	"internal/tlsfiles":         {"internal/pki", "internal/userfile"},
+	"internal/server":           {"internal/connerr", "internal/auth", "internal/pki", "internal/tlsfiles", "internal/userfile", "internal/bound", "internal/console", "internal/gateway", "internal/history", "internal/metrics", "internal/replica", "internal/replica/peer", "transport", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1"},
+	"client":                    {"internal/connerr", "proto/reason", "internal/userfile", "internal/tlsfiles", "proto/wire", "fence", "proto/distlock/v1"},
+	"client/clienttest":         {"client", "internal/server", "internal/test/kit/memnet", "fence", "proto/distlock/v1"},
+	"internal/auth":             {"proto/reason", "internal/duration", "internal/escape", "internal/userfile", "internal/yamlfile"},
+	"internal/metrics":          {},
+	"internal/pki":              {"internal/userfile"},
+	"internal/bench":            {"client", "proto/wire", "proto/distlock/v1"},
+	"cmd/distlock":              {"internal/connerr", "proto/reason", "internal/auth", "internal/bench", "internal/demo", "internal/doctor", "internal/duration", "internal/escape", "internal/mcpserver", "internal/pki", "internal/server", "internal/supervise", "internal/userfile", "internal/yamlfile", "client", "fence"},
+	"internal/demo":             {"client", "internal/server", "fence", "fence/filefence"},
+	"internal/doctor":           {"internal/connerr", "client", "internal/pki", "internal/tlsfiles"},
+	"internal/mcpserver":        {"internal/connerr", "client", "internal/escape"},
+	"internal/supervise":        {},
+	"client/conformance":        {},
+	"docs/examples/job":         {"client", "fence/filefence"},
+	"internal/bound":            {},
+	"internal/flock":            {},
+}
+
+// allowedTestImports lists the additional imports that only test files may use. A test may
+// always import its own package and those under internal/test.
+var allowedTestImports = map[string][]string{
+	"fence":              {"fence/fencetest"},
+	"fence/filefence":    {"fence/fencetest", "internal/test/kit/explore"},
+	"fence/httpfence":    {"fence/fencetest", "internal/test/kit/explore", "internal/test/kit/memnet"},
+	"fence/grpcfence":    {"fence/fencetest", "internal/test/kit/explore"},
+	"client":             {"internal/gateway"},
+	"internal/bench":     {"internal/server"},
+	"internal/history":   {"lease"},
+	"internal/gateway":   {"internal/bound"},
+	"internal/mcpserver": {"client/clienttest"},
+	"client/clienttest":  {},
+	"client/conformance": {"client", "internal/test/kit/nettest", "internal/server", "proto/distlock/v1"},
+	"transport":          {"internal/server", "internal/test/kit/http2test", "client"},
+	"internal/replica":   {"internal/test/kit/porttest", "fence"},
+	"internal/server":    {"client", "internal/test/kit/http2test"},
+	"cmd/distlock":       {"internal/test/kit/proctest", "internal/test/kit/ptytest", "client/clienttest", "proto/distlock", "proto/distlock/v1"},
+}
+
+// machineImports lists everything that the state machine may import from other modules. None
+// of it can make replicas diverge. The random seed of hash/maphash affects where an item is
+// stored in a table, but never the result of a lookup.
+var machineImports = []string{"cmp", "errors", "fmt", "slices", "sort", "strings", "unique", "encoding/binary", "hash/maphash", "math/bits", "github.com/tidwall/btree"}
+
+// guardImports lists what packages under fence may import besides the standard library. Every
+// program that uses a guard inherits these dependencies, and programs choose their own drivers.
+var guardImports = map[string][]string{
+	"fence/grpcfence": {"google.golang.org/grpc", "google.golang.org/genproto/googleapis/rpc", "google.golang.org/protobuf"},
+}
+
+// forbiddenInGuard reports whether dir is under fence and is not allowed to import path.
+func forbiddenInGuard(dir, path string) bool {
+	if dir != "fence" && !strings.HasPrefix(dir, "fence/") || !strings.Contains(path, ".") {
+		return false
+	}
+	return !slices.ContainsFunc(guardImports[dir], func(of string) bool { return path == of || strings.HasPrefix(path, of+"/") })
+}
+
+// topLevelEntries lists what may be in the top-level directory, apart from dotfiles.
+var topLevelEntries = []string{
+	"cmd", "client", "docs", "fence", "internal", "lease", "proto", "transport",
+	"go.mod", "go.sum", "README.md", "LICENSE", "CHANGELOG.md", "Makefile",
+}
+
+// pkg is the part of the `go list -json` output that these tests use.
+type pkg struct {
+	ImportPath                         string
+	Imports, TestImports, XTestImports []string
+}
+
+// listPackages runs `go list` on the module. It also lists the imports of packages that do not
+// build, and leaves those errors to the compiler.
+func listPackages(t *testing.T, flags ...string) []pkg {
+	t.Helper()
+	args := append([]string{"list", "-e", "-json=ImportPath,Imports,TestImports,XTestImports"}, flags...)
+	cmd := exec.Command("go", append(args, module+"/...")...)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("go list: %v\n%s", err, &stderr)
+	}
+	var pkgs []pkg
+	for d := json.NewDecoder(bytes.NewReader(out)); ; {
+		var p pkg
+		if err := d.Decode(&p); errors.Is(err, io.EOF) {
+			return pkgs
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		pkgs = append(pkgs, p)
+	}
+}
+
+// importViolations lists every import that is not allowed.
+func importViolations(pkgs []pkg) []string {
+	var found []string
+	for _, p := range pkgs {
+		dir := strings.TrimPrefix(p.ImportPath, module+"/")
+		if strings.HasPrefix(dir, "internal/test/") {
+			continue
+		}
+		code, ok := allowedImports[dir]
+		if !ok {
+			found = append(found, fmt.Sprintf("%s has no entry in allowedImports", dir))
+			continue
+		}
+		for _, path := range p.Imports {
+			to, inModule := strings.CutPrefix(path, module+"/")
+			switch {
+			case inModule && !slices.Contains(code, to):
+				found = append(found, fmt.Sprintf("%s imports %s", dir, to))
+			case !inModule && dir == "lease/machine" && !slices.Contains(machineImports, path):
+				found = append(found, fmt.Sprintf("%s imports %s, which is not in machineImports", dir, path))
+			case !inModule && forbiddenInGuard(dir, path):
+				found = append(found, fmt.Sprintf("%s imports %s, which every user of the guard would inherit", dir, path))
+			}
+		}
+		for _, path := range slices.Concat(p.TestImports, p.XTestImports) {
+			to, inModule := strings.CutPrefix(path, module+"/")
+			if inModule && to != dir && !strings.HasPrefix(to, "internal/test/") && !slices.Contains(code, to) && !slices.Contains(allowedTestImports[dir], to) {
+				found = append(found, fmt.Sprintf("a test of %s imports %s", dir, to))
+			}
+		}
+	}
+	return found
+}
+
+func TestImportsAreAllowed(t *testing.T) {
+	pkgs := listPackages(t)
+	if len(pkgs) < 10 {
+		t.Fatalf("go list found only %d packages", len(pkgs))
+	}
+	for _, b := range importViolations(pkgs) {
+		t.Error(b)
+	}
+}
+
+// TestLibrariesDoNotReachServer checks that neither the client, nor a guard, nor the tests of a
+// package that they import depend on the server. go mod tidy follows those tests, and would add
+// the server's dependencies to the user's go.sum.
+func TestLibrariesDoNotReachServer(t *testing.T) {
+	list := func(args ...string) []string {
+		out, err := exec.Command("go", append([]string{"list", "-deps"}, args...)...).Output()
+		if err != nil {
+			t.Fatalf("go list: %v", err)
+		}
+		return strings.Fields(string(out))
+	}
+	imported := slices.DeleteFunc(list(module+"/client", module+"/fence/..."), func(path string) bool { return !strings.HasPrefix(path, module) })
+	for _, path := range list(append([]string{"-test"}, imported...)...) {
+		if path == module+"/lease" || strings.HasPrefix(path, "github.com/hashicorp/") {
+			t.Errorf("a library or its tests depend on %s; move the test to internal/test", path)
+		}
+	}
+}
+
+// TestCoreRequiresNoDrivers checks that the main module does not pull in database or browser
+// drivers. Tests that need them are in separate modules.
+func TestCoreRequiresNoDrivers(t *testing.T) {
+	text, err := os.ReadFile(filepath.Join(root(t), "go.mod"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, driver := range []string{"jackc/", "lib/pq", "go-sql-driver/", "redis", "sqlite", "chromedp"} {
+		if strings.Contains(string(text), driver) {
+			t.Errorf("go.mod requires %s", driver)
+		}
+	}
+	for _, module := range []string{"stores", "console"} {
+		if _, err := os.Stat(filepath.Join(root(t), "internal", "test", "suite", module, "go.mod")); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// TestForbiddenImportsAreDetected adds files with forbidden imports through a `go list` overlay
+// and checks that each one is reported.
+func TestForbiddenImportsAreDetected(t *testing.T) {
+	dir, replace := t.TempDir(), make(map[string]string)
+	var want []string
+	for i, c := range []struct{ dir, imports, want string }{
+		{"lease/machine", "time", "lease/machine imports time, which is not in machineImports"},
+		{"lease/machine", "math/rand/v2", "lease/machine imports math/rand/v2, which is not in machineImports"},
+		{"lease/machine", module + "/lease", "lease/machine imports lease"},
+		{"lease", module + "/transport", "lease imports transport"},
+		{"lease", module + "/proto/distlock/v1", "lease imports proto/distlock/v1"},
+		{"client", module + "/internal/server", "client imports internal/server"},
+		{"client", module + "/lease", "client imports lease"},
+		{"proto/distlock/v1", module + "/lease", "proto/distlock/v1 imports lease"},
+		{"fence", module + "/lease/machine", "fence imports lease/machine"},
+		{"fence", "google.golang.org/grpc", "fence imports google.golang.org/grpc, which every user of the guard would inherit"},
+		{"fence/filefence", "google.golang.org/grpc", "fence/filefence imports google.golang.org/grpc, which every user of the guard would inherit"},
+		{"fence/filefence", module + "/client", "fence/filefence imports client"},
+		{"cmd/distlock", module + "/lease", "cmd/distlock imports lease"},
+		{"transport", module + "/cmd/distlock", "a test of transport imports cmd/distlock"},
+		{"internal/attic", "time", "internal/attic has no entry in allowedImports"},
+	} {
+		name := fmt.Sprintf("broken%d.go", i)
+		if strings.HasPrefix(c.want, "a test of ") {
+			name = fmt.Sprintf("broken%d_test.go", i)
+		}
+		source := filepath.Join(dir, name)
+		write(t, source, fmt.Sprintf("package %s\n\nimport _ %q\n", packageName(c.dir), c.imports))
+		replace[filepath.Join(root(t), c.dir, name)] = source
+		want = append(want, c.want)
+	}
+	overlay, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		t.Fatal(err)
+	}
+	write(t, filepath.Join(dir, "overlay.json"), string(overlay))
+	got := importViolations(listPackages(t, "-overlay", filepath.Join(dir, "overlay.json")))
+	slices.Sort(got)
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
+		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+// packageName returns the package clause of the files in a directory.
+func packageName(dir string) string {
+	switch dir {
+	case "cmd/distlock":
+		return "main"
+	case "proto/distlock/v1":
+		return "distlockv1"
+	default:
+		return filepath.Base(dir)
+	}
+}
+
+// impurities lists the problems that imports do not reveal: statements in the state machine
+// that could make replicas diverge or that introduce concurrency.
+func impurities(files []*ast.File, fset *token.FileSet) []string {
+	// Recognizing the machine's own maps does not need the types of other packages, so the
+	// errors about those missing types are ignored.
+	info := &types.Info{Types: make(map[ast.Expr]types.TypeAndValue)}
+	config := types.Config{Importer: emptyImporter{}, Error: func(error) {}}
+	config.Check("machine", fset, files, info)
+
+	var found []string
+	object := func(n ast.Node, what string) {
+		found = append(found, fmt.Sprintf("%s: %s", fset.Position(n.Pos()), what))
+	}
+	for _, file := range files {
+		ast.Inspect(file, func(n ast.Node) bool {
+			switch n := n.(type) {
+			case *ast.GoStmt:
+				object(n, "a goroutine")
+			case *ast.SelectStmt:
+				object(n, "a select")
+			case *ast.ChanType:
+				object(n, "a channel")
+			case *ast.RangeStmt:
+				if of := info.TypeOf(n.X); of == nil {
+					object(n, "a range over a value of unknown type")
+				} else if _, ok := of.Underlying().(*types.Map); ok {
+					object(n, "a range over a map, whose order is random")
+				}
+			}
+			return true
+		})
+	}
+	return found
+}
+
+// emptyImporter imports every package as an empty one.
+type emptyImporter struct{}
+
+func (emptyImporter) Import(path string) (*types.Package, error) {
+	p := types.NewPackage(path, filepath.Base(path))
+	p.MarkComplete()
+	return p, nil
+}
+
+func TestMachineIsPure(t *testing.T) {
+	fset := token.NewFileSet()
+	names, err := filepath.Glob(filepath.Join(root(t), "lease", "machine", "*.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var files []*ast.File
+	for _, name := range names {
+		if strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		file, err := parser.ParseFile(fset, name, nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, file)
+	}
+	if len(files) < 5 {
+		t.Fatalf("found only %d files in lease/machine", len(files))
+	}
+	for _, i := range impurities(files, fset) {
+		t.Error(i)
+	}
+}
+
+func TestImpurityIsDetected(t *testing.T) {
+	for body, pure := range map[string]bool{
+		"go g()": false, "select {}": false, "_ = make(chan int)": false,
+		"for range map[string]int{} {}":                             false,
+		"type m map[string]bool; var s struct{m}; for range s.m {}": false,
+		"m := make(map[int]int); m[1]++":                            true,
+		"for range []int{} {}":                                      true,
+	} {
+		fset := token.NewFileSet()
+		file, err := parser.ParseFile(fset, "x.go", "package machine\nfunc g() {\n"+body+"\n}\n", 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := impurities([]*ast.File{file}, fset); (len(got) == 0) != pure {
+			t.Errorf("%q: %q", body, got)
+		}
+	}
+}
+
+// topLevelViolations lists the unexpected and the missing entries of the top-level directory.
+func topLevelViolations(names, ignored []string) []string {
+	var found []string
+	for _, name := range names {
+		if !strings.HasPrefix(name, ".") && !slices.Contains(topLevelEntries, name) && !matches(ignored, name) {
+			found = append(found, name+" is not allowed in the top-level directory; move it into a subdirectory")
+		}
+	}
+	for _, name := range topLevelEntries {
+		if !slices.Contains(names, name) {
+			found = append(found, name+" is missing")
+		}
+	}
+	return found
+}
+
+func matches(patterns []string, name string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool {
+		ok, _ := filepath.Match(strings.Trim(p, "/"), name)
+		return ok
+	})
+}
+
+func TestTopLevel(t *testing.T) {
+	entries, err := fs.ReadDir(os.DirFS(root(t)), ".")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	ignore, err := os.ReadFile(filepath.Join(root(t), ".gitignore"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range topLevelViolations(names, strings.Fields(string(ignore))) {
+		t.Error(s)
+	}
+}
+
+func TestTopLevelViolationsAreDetected(t *testing.T) {
+	names := append(slices.Clone(topLevelEntries), ".git", "distlock-data", "x.test")
+	ignored := []string{"/distlock-data/", "*.test"}
+	if got := topLevelViolations(names, ignored); len(got) != 0 {
+		t.Errorf("with only the allowed entries: %q", got)
+	}
+	if got := topLevelViolations(append(names, "utils"), ignored); len(got) != 1 {
+		t.Errorf("with an extra entry: %q", got)
+	}
+	if got := topLevelViolations(names[1:], ignored); len(got) != 1 {
+		t.Errorf("without %s: %q", names[0], got)
+	}
+}
+
+// root returns the repository's top-level directory.
+func root(t *testing.T) string {
+	t.Helper()
+	dir, err := filepath.Abs(filepath.Join("..", "..", "..", ".."))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func write(t *testing.T, name, text string) {
+	t.Helper()
+	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestDesignDocsListEveryFile checks that a DESIGN.md with a file table lists every source file
+// in its directory.
+func TestDesignDocsListEveryFile(t *testing.T) {
+	designs, err := filepath.Glob(filepath.Join(root(t), "*", "DESIGN.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, pattern := range []string{"*/*/DESIGN.md", "*/*/*/DESIGN.md"} {
+		more, err := filepath.Glob(filepath.Join(root(t), pattern))
+		if err != nil {
+			t.Fatal(err)
+		}
+		designs = append(designs, more...)
+	}
+	tables := 0
+	for _, design := range designs {
+		text, err := os.ReadFile(design)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(string(text), "\n| file | contents |\n") {
+			continue
+		}
+		tables++
+		files, err := filepath.Glob(filepath.Join(filepath.Dir(design), "*.go"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, file := range files {
+			name := filepath.Base(file)
+			if strings.HasSuffix(name, "_test.go") || strings.Contains(name, "_linux.") || strings.Contains(name, "_other.") {
+				continue
+			}
+			if !strings.Contains(string(text), "`"+name+"`") {
+				t.Errorf("%s does not say what %s is for", design, name)
+			}
+		}
+	}
+	if tables == 0 {
+		t.Error("found no file table")
+	}
+}
+
+// TestCommentsNameErrorsThatExist checks that every ErrX mentioned in a comment exists.
+func TestCommentsNameErrorsThatExist(t *testing.T) {
+	named := regexp.MustCompile(`\bErr[A-Z]\w+`)
+	var inComments []string // "file: name"
+	there := make(map[string]bool)
+	err := filepath.WalkDir(root(t), func(path string, d fs.DirEntry, err error) error {
+		if os.IsNotExist(err) { // another check has deleted its build directory
+			return nil
+		}
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.Contains(path, "/.") {
+			return err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ParseComments)
+		if err != nil {
+			return err
+		}
+		for _, group := range file.Comments {
+			for _, name := range named.FindAllString(group.Text(), -1) {
+				inComments = append(inComments, path+": "+name)
+			}
+		}
+		ast.Inspect(file, func(n ast.Node) bool { // includes identifiers from other modules that this one uses
+			if id, ok := n.(*ast.Ident); ok {
+				there[id.Name] = true
+			}
+			return true
+		})
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range inComments {
+		if _, name, _ := strings.Cut(c, ": "); !there[name] {
+			t.Errorf("%s does not exist", c)
+		}
+	}
+	if len(inComments) < 20 {
+		t.Errorf("only %d names were found", len(inComments))
+	}
+}

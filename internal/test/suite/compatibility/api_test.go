@@ -1,0 +1,144 @@
+//go:build promises
+
+package compatibility
+
+import (
+	"fmt"
+	"go/types"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"golang.org/x/tools/go/packages"
+)
+
+const (
+	module = "github.com/distlock/distlock/"
+	differ = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
+)
+
+// TestAPIOfReleases checks that a program written for a release compiles and runs with this
+// build. The only exceptions are the apidiff findings listed in testdata/RELEASE.txt.
+func TestAPIOfReleases(t *testing.T) {
+	t.Parallel()
+	tools := t.TempDir()
+	run(t, ".", "env", "GOBIN="+tools, "go", "install", differ)
+	apidiff := filepath.Join(tools, "apidiff")
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			tree := checkOut(t, release)
+			loaded, err := packages.Load(&packages.Config{Dir: tree, Mode: packages.NeedName | packages.NeedTypes}, "./client", "./client/clienttest", "./fence/...")
+			if err != nil {
+				t.Fatal(err)
+			}
+			var changes strings.Builder
+			var public []*types.Package
+			for _, p := range loaded {
+				if len(p.Errors) > 0 {
+					t.Fatal(p.Errors)
+				}
+				if strings.Contains(p.PkgPath, "/internal/") {
+					continue
+				}
+				public = append(public, p.Types)
+				name := strings.TrimPrefix(p.PkgPath, module)
+				api := filepath.Join(tree, strings.ReplaceAll(name, "/", "-")+".api")
+				if _, err := os.Stat(api); err != nil {
+					run(t, tree, apidiff, "-w", api, p.PkgPath)
+				}
+				for line := range strings.Lines(run(t, ".", apidiff, "-incompatible", api, p.PkgPath)) {
+					fmt.Fprintf(&changes, "%s: %s", name, strings.TrimPrefix(line, "- "))
+				}
+			}
+			listed, err := os.ReadFile(filepath.Join("testdata", release+".txt"))
+			if err != nil && !os.IsNotExist(err) {
+				t.Fatal(err)
+			}
+			allowed := regexp.MustCompile(`(?m)^(#.*)?\n`).ReplaceAllString(string(listed), "")
+			if changes.String() != allowed {
+				t.Errorf("apidiff reports:\n%s\nand testdata/%s.txt has:\n%s", &changes, release, allowed)
+			}
+			main := filepath.Join(t.TempDir(), "main.go")
+			if err := os.WriteFile(main, []byte(programUsingAllNames(public, allowed)), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			t.Log(run(t, ".", "go", "run", main))
+		})
+	}
+}
+
+// TestTypeScriptAPIOfReleases checks that the tests of a release's TypeScript client, which use
+// only its public API, compile against the current source.
+func TestTypeScriptAPIOfReleases(t *testing.T) {
+	t.Parallel()
+	source, err := filepath.Abs("../../../../client/typescript/src")
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := fmt.Sprintf(`{
+		"extends": "./test/tsconfig.json",
+		"compilerOptions": {"noEmit": true, "rootDir": "/", "lib": ["es2023", "esnext.disposable"], "paths": {"@distlock/client": [%q]}},
+		"include": ["test", %q]
+	}`, filepath.Join(source, "index.ts"), filepath.Join(source, "*.d.ts"))
+	for _, release := range releases[2:] { // the earlier ones have no TypeScript client
+		dir := buildTypeScript(t, release)
+		if err := os.WriteFile(filepath.Join(dir, "current.json"), []byte(config), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		run(t, dir, "node_modules/.bin/tsc", "-p", "current.json")
+	}
+}
+
+// programUsingAllNames returns a program that uses every exported name, field and method of the
+// packages, except those that changes lists as removed.
+func programUsingAllNames(public []*types.Package, changes string) string {
+	var imports, uses strings.Builder
+	for i, p := range public {
+		fmt.Fprintf(&imports, "import p%d %q\n", i, p.Path())
+		removed := func(name string) bool {
+			return strings.Contains("\n"+changes, "\n"+strings.TrimPrefix(p.Path(), module)+": "+name+": removed\n")
+		}
+		use := func(name, expression string) {
+			if !removed(name) {
+				fmt.Fprintf(&uses, "\t\t%s,\n", fmt.Sprintf(expression, fmt.Sprintf("p%d", i)))
+			}
+		}
+		for _, name := range p.Scope().Names() {
+			o := p.Scope().Lookup(name)
+			if !o.Exported() || removed(name) {
+				continue
+			}
+			if _, isType := o.(*types.TypeName); !isType {
+				use(name, "%s."+name)
+				continue
+			}
+			typ := "%s." + name
+			if n, ok := o.Type().(*types.Named); ok && n.TypeParams() != nil {
+				typ += "[string]"
+			}
+			use(name, "new("+typ+")")
+			of, shown, receiver := o.Type(), "(*"+name+")", "(*"+typ+")"
+			if types.IsInterface(of) {
+				shown, receiver = name, typ
+			} else {
+				of = types.NewPointer(of)
+			}
+			for m := range types.NewMethodSet(of).Methods() {
+				if m.Obj().Exported() {
+					use(shown+"."+m.Obj().Name(), receiver+"."+m.Obj().Name())
+				}
+			}
+			if s, ok := o.Type().Underlying().(*types.Struct); ok {
+				for f := range s.Fields() {
+					if f.Exported() {
+						use(name+"."+f.Name(), "new("+typ+")."+f.Name())
+					}
+				}
+			}
+		}
+	}
+	return fmt.Sprintf("package main\n\nimport \"fmt\"\n%s\nfunc main() {\n\tfmt.Println(len([]any{\n%s\t}), \"names\")\n}\n", &imports, &uses)
+}

@@ -1,0 +1,284 @@
+// Package compatibility checks that this build is compatible with every release. It covers data
+// directories and backups (recorded in testdata by the release itself), the Go and TypeScript
+// APIs, and the clients.
+package compatibility
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+)
+
+// releases are the commits of the releases, oldest first.
+var releases = []string{"6658922", "5dce556", "1fb0b80"}
+
+// ttl is the TTL of the leases in the recorded data.
+const ttl = 10 * time.Minute
+
+// TestDirectoriesOfReleasesOpen checks that this build opens a release's data directory and
+// finds every holder, waiter, token, floor and counter that the release itself reported.
+func TestDirectoriesOfReleasesOpen(t *testing.T) {
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) {
+			inBubble(t, release, func(t *testing.T, dir string, want state) {
+				conn := serve(t, filepath.Join(dir, "data"))
+				got := stateOf(t, conn)
+				for _, d := range append(differences("locks", want.Locks, got.Locks), differences("leases", want.Leases, got.Leases)...) {
+					t.Error(d)
+				}
+				again := proto.CloneOf(firstRequest)
+				again.Attempt = 2
+				r, err := pb.NewLockServiceClient(conn).Acquire(t.Context(), again)
+				if err != nil || r.GetHold().GetToken() != 1 {
+					t.Errorf("retrying the first request returned %v, %v", r, err)
+				}
+				checkNextToken(t, conn)
+			})
+		})
+	}
+}
+
+// TestBackupsOfReleasesOpen checks that restoring a release's backup ends the leases and keeps
+// declared locks, lock-delays and tokens.
+func TestBackupsOfReleasesOpen(t *testing.T) {
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) {
+			inBubble(t, release, func(t *testing.T, dir string, want state) {
+				f, err := os.Open(filepath.Join(dir, "backup"))
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer f.Close()
+				restored := filepath.Join(dir, "restored")
+				info, err := server.Restore(server.RestoreConfig{Dir: restored, From: f, Now: time.Now()})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if info.Leases != len(want.Leases) || info.Locks != len(want.Locks) {
+					t.Errorf("got %+v, want %d leases and %d locks", info, len(want.Leases), len(want.Locks))
+				}
+				before := make(map[any]map[string]any)
+				for _, k := range want.Locks {
+					k := k.(map[string]any)
+					before[k["name"]] = k
+				}
+				conn := serve(t, restored)
+				var names []any
+				for _, k := range stateOf(t, conn).Locks {
+					k := k.(map[string]any)
+					names = append(names, k["name"])
+					if was := before[k["name"]]; k["lastToken"] != was["lastToken"] || k["declared"] != was["declared"] {
+						t.Errorf("restored lock is %v, but was %v", k, was)
+					}
+				}
+				if !slices.Equal(names, []any{"a", "declared/free", "declared/held", "delayed"}) {
+					t.Errorf("unexpected locks after the restore: %v", names)
+				}
+				checkNextToken(t, conn)
+			})
+		})
+	}
+}
+
+// inBubble runs test in a synctest bubble with a release's unpacked data and the state that the
+// release reported for it.
+func inBubble(t *testing.T, release string, test func(t *testing.T, dir string, want state)) {
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // after the release
+		dir := unpack(t, release)
+		text, err := os.ReadFile(filepath.Join(dir, "state.json"))
+		var want state
+		if err == nil {
+			err = json.Unmarshal(text, &want)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		test(t, dir, want)
+	})
+}
+
+// checkNextToken checks that a new grant gets a higher token than all earlier ones.
+func checkNextToken(t *testing.T, conn *grpc.ClientConn) {
+	t.Helper()
+	last, err := pb.NewClusterServiceClient(conn).Status(t.Context(), &pb.StatusRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := pb.NewLockServiceClient(conn).Acquire(t.Context(), &pb.AcquireRequest{Names: []string{"new"}, Ttl: durationpb.New(ttl), WaitForever: true})
+	if err != nil || r.GetHold().GetToken() <= last.GetLastToken() {
+		t.Errorf("a new lock: %v, %v after token %d", r, err, last.GetLastToken())
+	}
+}
+
+// firstRequest is the request that holds lock "a" in each release's data.
+var firstRequest = &pb.AcquireRequest{
+	Names: []string{"a"}, Ttl: durationpb.New(ttl), Owner: "ann", RequestId: 101, Attempt: 1, Actor: "thread 1",
+	LockDelay: durationpb.New(5 * time.Second), Metadata: map[string]string{"job": "7", "host": "é"},
+}
+
+// unpack extracts a release's data, backup and reported state, and returns the directory.
+func unpack(t *testing.T, release string) string {
+	t.Helper()
+	f, err := os.Open(filepath.Join("testdata", release+".tar.gz"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	plain, err := gzip.NewReader(f)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	for files := tar.NewReader(plain); ; {
+		h, err := files.Next()
+		if errors.Is(err, io.EOF) {
+			return dir
+		}
+		if err == nil {
+			err = write(filepath.Join(dir, h.Name), h, files)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func write(path string, h *tar.Header, from io.Reader) error {
+	if h.Typeflag == tar.TypeDir {
+		return os.MkdirAll(path, 0o700)
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	// Most of a log file is preallocated zeros, so write it as a sparse file.
+	part, zeros := make([]byte, 64<<10), make([]byte, 64<<10)
+	for at := int64(0); at < h.Size; {
+		n, err := io.ReadFull(from, part[:min(int64(len(part)), h.Size-at)])
+		if err == nil && !bytes.Equal(part[:n], zeros[:n]) {
+			_, err = f.WriteAt(part[:n], at)
+		}
+		if err != nil {
+			return err
+		}
+		at += int64(n)
+	}
+	return f.Truncate(h.Size)
+}
+
+// serve runs a server on a data directory and returns a connection to it.
+func serve(t *testing.T, dir string) *grpc.ClientConn {
+	t.Helper()
+	s, err := server.New(server.Config{Address: "127.0.0.1", DataDir: dir, Listen: memnet.Listen, Dial: memnet.DialContext})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	ended := make(chan error, 1)
+	go func() { ended <- s.Run(ctx) }()
+	conn := connect(t, s.Addr().String(), grpc.WithContextDialer(memnet.Dial))
+	t.Cleanup(func() {
+		conn.Close()
+		stop()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+	return conn
+}
+
+func connect(t *testing.T, address string, opts ...grpc.DialOption) *grpc.ClientConn {
+	t.Helper()
+	// Retry while the server is starting.
+	const retry = `{"methodConfig": [{"name": [{}], "waitForReady": true, "retryPolicy": {
+		"maxAttempts": 5, "initialBackoff": "1s", "maxBackoff": "5s", "backoffMultiplier": 2, "retryableStatusCodes": ["UNAVAILABLE"]}}]}`
+	conn, err := grpc.NewClient("passthrough:///"+address, append(opts,
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultServiceConfig(retry))...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return conn
+}
+
+// state is what a server reports, decoded from JSON.
+type state struct {
+	Locks  []any `json:"locks"`
+	Leases []any `json:"leases"`
+}
+
+func stateOf(t *testing.T, conn *grpc.ClientConn) (all state) {
+	t.Helper()
+	locks, err := pb.NewLockServiceClient(conn).List(t.Context(), &pb.ListRequest{PageSize: 1000})
+	if err != nil {
+		t.Fatal(err)
+	}
+	leases, err := pb.NewLeaseServiceClient(conn).List(t.Context(), &pb.ListLeasesRequest{PageSize: 1000})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if locks.GetNextPageToken() != "" || leases.GetNextPageToken() != "" {
+		t.Fatal("there is more than one page")
+	}
+	for _, message := range []proto.Message{&pb.ListResponse{Locks: locks.GetLocks()}, leases} {
+		text, err := protojson.Marshal(message)
+		if err == nil {
+			err = json.Unmarshal(text, &all)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return all
+}
+
+// differences lists the parts of want that are missing or different in got. It ignores changes
+// in remaining times, and extra fields that a newer build may report.
+func differences(at string, want, got any) []string {
+	var found []string
+	switch want := want.(type) {
+	case map[string]any:
+		got, _ := got.(map[string]any)
+		for key, value := range want {
+			if slices.Contains([]string{"remaining", "delayRemaining", "holdRemaining"}, key) && got[key] != nil {
+				continue
+			}
+			found = append(found, differences(at+"."+key, value, got[key])...)
+		}
+		return found
+	case []any:
+		if got, _ := got.([]any); len(got) == len(want) {
+			for i := range want {
+				found = append(found, differences(fmt.Sprintf("%s[%d]", at, i), want[i], got[i])...)
+			}
+			return found
+		}
+	case any:
+		if want == got {
+			return nil
+		}
+	}
+	return []string{fmt.Sprintf("%s is %v, but was %v", at, got, want)}
+}

@@ -1,0 +1,123 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"flag"
+	"image"
+	"image/color"
+	"image/png"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chromedp/chromedp"
+)
+
+var shots = flag.String("shots", "", "directory for the screenshots of docs/console.md; if empty, none are taken")
+
+// screenshot saves a screenshot of the page if -shots is set.
+func (p *page) screenshot(name string) {
+	p.t.Helper()
+	if *shots == "" || strings.ContainsAny(name, "# ") { // these views are not in the docs
+		return
+	}
+	small, err := reducePalette(get(p, chromedp.CaptureScreenshot()))
+	if err == nil {
+		err = os.WriteFile(*shots+"/"+name+".png", small, 0o644)
+	}
+	if err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// reducePalette shrinks a PNG to about a third of its size. It keeps the most frequent colors
+// and those that differ clearly from them, and maps the rest to the nearest kept color.
+func reducePalette(picture []byte) ([]byte, error) {
+	from, err := png.Decode(bytes.NewReader(picture))
+	if err != nil {
+		return nil, err
+	}
+	bounds, often := from.Bounds(), map[color.Color]int{}
+	for y := range bounds.Dy() {
+		for x := range bounds.Dx() {
+			often[from.At(x, y)]++
+		}
+	}
+	colors := slices.SortedFunc(maps.Keys(often), func(a, b color.Color) int { return often[b] - often[a] })
+	to, index := image.NewPaletted(bounds, nil), map[color.Color]uint8{}
+	for _, c := range colors {
+		if len(to.Palette) < 256 && (len(to.Palette) < 16 || !similarColors(c, to.Palette.Convert(c))) {
+			to.Palette = append(to.Palette, c)
+		}
+	}
+	for _, c := range colors {
+		index[c] = uint8(to.Palette.Index(c))
+	}
+	for y := range bounds.Dy() {
+		for x := range bounds.Dx() {
+			to.SetColorIndex(x, y, index[from.At(x, y)])
+		}
+	}
+	var out bytes.Buffer
+	err = (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&out, to)
+	return out.Bytes(), err
+}
+
+func similarColors(a, b color.Color) bool {
+	r, g, b1, _ := a.RGBA()
+	r2, g2, b2, _ := b.RGBA()
+	most := 0
+	for _, d := range []int{int(r) - int(r2), int(g) - int(g2), int(b1) - int(b2)} {
+		most = max(most, d, -d)
+	}
+	return most < 12<<8
+}
+
+// generateLoad keeps a server busy so that the plots have data.
+func (n *node) generateLoad(ctx context.Context) {
+	for ctx.Err() == nil {
+		if hold, ok := n.try("locks/acquire", map[string]any{"names": []string{"imports/asia"}, "ttl": "1m", "owner": "imports-1:6"})["hold"].(map[string]any); ok {
+			n.try("locks/release", map[string]any{"name": "imports/asia", "token": hold["token"]})
+		}
+		time.Sleep(time.Duration(rand.IntN(40)) * time.Millisecond)
+	}
+}
+
+// seedShop creates example locks for an online shop.
+func (n *node) seedShop() {
+	type m = map[string]any
+	take := func(owner string, metadata m, names ...string) {
+		n.call("locks/acquire", m{"names": names, "ttl": "10m", "owner": owner, "metadata": metadata}, "")
+	}
+	wait := func(owner string, lease any, names ...string) {
+		request := m{"names": names, "waitForever": true}
+		if lease == nil {
+			request["owner"], request["ttl"] = owner, "10m"
+		} else {
+			request["leaseId"] = lease
+		}
+		before := n.status().Waiters
+		go func() { // blocks until the server exits
+			n.try("locks/acquire", request)
+		}()
+		eventually(n.t, owner+" waits", func() bool { return n.status().Waiters > before })
+	}
+	alice := n.call("leases/grant", m{"ttl": "10m", "owner": "billing-1:4711"}, "")["leaseId"]
+	n.call("locks/acquire", m{"names": []string{"orders/42"}, "leaseId": alice, "metadata": m{"step": "invoice"}}, "")
+	take("payments-2:88", m{}, "customers/7")
+	take("nightly:19238", m{}, "reports")
+	take("web-1:80", m{"value": "10.0.0.7:80"}, "leader/web")
+	take("cron-2:81", m{"value": "10.0.0.9:81"}, "leader/cron")
+	for _, name := range []string{"orders/17", "orders/23", "orders/81", "imports/eu", "imports/us", "schema"} {
+		take("billing-2:4712", m{}, name)
+	}
+	wait("", alice, "customers/7")
+	wait("billing-3:902", nil, "orders/42")
+	wait("support:2210", nil, "orders/42")
+	wait("mailer-1:77", nil, "customers/7")
+	wait("web-2:80", nil, "leader/web")
+}

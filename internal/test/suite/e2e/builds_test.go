@@ -1,0 +1,58 @@
+//go:build linux
+
+package e2e
+
+import (
+	"syscall"
+	"testing"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/test/kit/explore"
+	"github.com/distlock/distlock/internal/test/kit/invariants"
+	"github.com/distlock/distlock/internal/test/suite/e2e/rival"
+)
+
+// TestMixedBuilds upgrades a single server, or upgrades and downgrades three members in random
+// order. Meanwhile clients of both builds compete for a lock, and new clients compete for permits,
+// which the first build does not support. A plain `go test` uses only the current build.
+func TestMixedBuilds(t *testing.T) {
+	runExploration(t, func(t *testing.T, x *exploration) {
+		old, tree := "", ""
+		if explore.Long() {
+			tree = buildCommit(t, []string{firstBuild, "5dce556"}[x.seed/2%2])
+			old = tree + "/distlock"
+		}
+		g := newSingle(t)
+		if x.seed%2 == 0 {
+			g = newGroup(t, newPartitions(t), "--election-timeout", "500ms")
+		}
+		servers, referee := g.useBinary(old).start().endpoints(), newReferee(t)
+		if tree != "" {
+			referee.competeAs(tree, servers, "rivals/0", x.rng.IntN(2) == 0)
+		}
+		referee.compete(servers, invariants.Event{}, &rival.Rival{Name: "rivals/0"})
+		const limit = 5
+		for n := range 4 {
+			permits := 1 + n%3
+			referee.compete(servers, invariants.Event{Shared: true, Limit: limit, Permits: permits}, &rival.Rival{
+				Name: "permits", Options: []client.AcquireOption{client.Limit(limit), client.Permits(uint32(permits))},
+			})
+		}
+		x.add(referee.grantsOf("rivals/0"), referee.grantsOf("permits"), workload{finish: referee.finish})
+
+		signal := anyOf(syscall.SIGKILL, syscall.SIGTERM)
+		if len(g.members) > 1 {
+			for range 6 { // one member stays old, so that the others can be downgraded
+				x.inject(restartAs(pick(x.rng, g.members[:2]...), pick(x.rng, old, ""), signal(x.rng)))
+			}
+		}
+		for _, m := range g.members {
+			x.inject(restartAs(m, "", signal(x.rng)))
+		}
+		c := untimedClient(t, servers...)
+		await(t, "a feature level that supports permits", func() bool {
+			lock, err := c.Acquire(t.Context(), "other permits", client.Limit(limit), client.Permits(limit))
+			return err == nil && lock.Release(t.Context()) == nil
+		})
+	})
+}

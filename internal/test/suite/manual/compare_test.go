@@ -1,0 +1,182 @@
+//go:build linux
+
+package manual
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// masks match the parts of the output that vary between runs.
+var masks = []struct {
+	pattern *regexp.Regexp
+	mask    string
+}{
+	{regexp.MustCompile(`\b\d{8}T\d{6}(\.\d+)?Z`), "TIME"},
+	{regexp.MustCompile(`\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)`), "TIME"},
+	{regexp.MustCompile(`\b\d{4}-\d\d-\d\d\b`), "DATE"},
+	{regexp.MustCompile(`\b\d\d:\d\d:\d\d(\.\d+)?\b`), "TIME"},
+	{regexp.MustCompile(`(DATE|DATE TIME) ([A-Z]{3}|[A-Z]{3}T|[+-]\d+)\b`), "$1 ZONE"},
+	{regexp.MustCompile(`(\[::\]|[A-Za-z0-9_.-]+):\d+\b`), "HOST:N"},
+	{regexp.MustCompile(`\b(\d+h)?(\d+m)?\d+(\.\d+)?(h|m|s|ms|µs)\b`), "DURATION"},
+	{regexp.MustCompile(`\b(dev\b|v\d+\.\d+\.\d+[-+.\w]*)`), "VERSION"},
+	{regexp.MustCompile(`"(clusterId|incarnation)": ?"[0-9a-f]+"`), `"$1": "ID"`},
+	{regexp.MustCompile(`"requestId":"\d{15,}"`), `"requestId":"RANDOM"`},
+	{regexp.MustCompile(`\b\d{14,15}\b`), "AFTER A RESTORE"},    // a token or lease ID
+	{regexp.MustCompile(`"history":\{[^}]*\}`), `"history":{}`}, // its file may not be open yet
+	{regexp.MustCompile(`"appliedIndex":\d+`), `"appliedIndex":N`},
+	{regexp.MustCompile(`\bcluster [0-9a-f]{16}\b`), "cluster ID"},
+	{regexp.MustCompile(`(?m)(HOST:N +)[0-9a-f]{8}$`), "HOST:N DISK"},
+	{regexp.MustCompile(`\b(distlock (?:peer-)?ca) [0-9a-f]{8}\b`), "$1 ID"},
+	{regexp.MustCompile(`\b[0-9a-f]{64}\b`), "FINGERPRINT"},
+	{regexp.MustCompile(`^(recalled scheduler): (already released|must be released within DURATION)`), "$1"}, // a slow command sees it released
+	{regexp.MustCompile(` +`), " "},
+}
+
+// jobMessage matches the job status messages of interactive and non-interactive shells.
+var jobMessage = regexp.MustCompile(`^(\[\d\]|bash: line \d+: +\d+ Killed)`)
+
+// waitingForServer starts the notice that a command prints after a second without reaching a
+// server. That can happen on a busy machine, so the comparison ignores it.
+const waitingForServer = "distlock: waiting for a server: "
+
+// waitingForLock starts the notice that a command prints after waiting half a second for a lock.
+const waitingForLock = "distlock: waiting for lock "
+
+// noTLSWarning is logged by servers that other machines can reach. Users see it by default, but
+// the servers in these tests listen on loopback addresses and never log it.
+const noTLSWarning = "WARN listening without TLS: anyone who can connect can acquire and break locks; see --tls-cert, or use --address 127.0.0.1"
+
+// masked replaces the parts of a line that vary between runs with placeholders.
+func masked(line string) string {
+	for _, m := range masks {
+		line = m.pattern.ReplaceAllString(line, m.mask)
+	}
+	return strings.TrimSpace(line)
+}
+
+// outputMatches reports whether the printed output matches want, the output in the docs.
+func outputMatches(want, printed []string) bool {
+	want, printed = significant(want), significant(printed)
+	for len(want) > 0 {
+		if want[0] == "..." {
+			for i := range len(printed) + 1 {
+				if outputMatches(want[1:], printed[i:]) {
+					return true
+				}
+			}
+			return false
+		}
+		if len(printed) == 0 || want[0] != printed[0] {
+			return false
+		}
+		want, printed = want[1:], printed[1:]
+	}
+	return len(printed) == 0
+}
+
+// mayStillMatch reports whether the output so far is consistent with the start of want.
+func mayStillMatch(want, printed []string) bool {
+	for i, line := range printed {
+		switch {
+		case i == len(want):
+			return false
+		case want[i] == "...":
+			return true
+		case want[i] != line:
+			return false
+		}
+	}
+	return true
+}
+
+// significant masks the lines, and drops those that the comparison ignores.
+func significant(lines []string) []string {
+	var out []string
+	for _, line := range lines {
+		if line = masked(line); line != "" && !jobMessage.MatchString(line) && !strings.Contains(line, noTLSWarning) && !strings.HasPrefix(line, waitingForServer) {
+			out = append(out, line)
+		}
+	}
+	return out
+}
+
+// userView converts output to what a user would see, replacing this machine's host name and the
+// test's addresses.
+func userView(lines []string) []string {
+	host, _ := os.Hostname()
+	var out []string
+	for _, line := range lines {
+		if host != "" {
+			line = strings.ReplaceAll(line, host+":", "myhost:")
+		}
+		if jobMessage.MatchString(line) || strings.HasPrefix(line, waitingForServer) {
+			continue
+		}
+		line = regexp.MustCompile(`"http": "127\.0\.0\.1:\d+"`).ReplaceAllString(line, `"http": "127.0.0.1:50080"`)
+		line = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllStringFunc(line, func(address string) string {
+			if strings.HasPrefix(address, "127.0.0.1:64") && len(address) == len("127.0.0.1:6441") || address == "127.0.0.1:50080" {
+				return address // set explicitly in the docs, or the default
+			}
+			if !strings.Contains(line, "INFO distlock serves ") {
+				return "myhost:50051"
+			}
+			return "[::]:50051"
+		})
+		out = append(out, line)
+		if at, _, ok := strings.Cut(line, "INFO distlock serves "); ok {
+			out = append(out, at+noTLSWarning)
+		}
+	}
+	for len(out) > 0 && strings.TrimSpace(out[len(out)-1]) == "" {
+		out = out[:len(out)-1]
+	}
+	return out
+}
+
+// TestNoTLSWarningMatchesServer compares noTLSWarning with the server's source, because no
+// server in these tests logs it.
+func TestNoTLSWarningMatchesServer(t *testing.T) {
+	if !strings.Contains(read(t, "internal", "server", "server.go"), strings.TrimPrefix(noTLSWarning, "WARN ")) {
+		t.Errorf("the server has no warning %q", noTLSWarning)
+	}
+}
+
+func TestOutputMatches(t *testing.T) {
+	for _, c := range []struct {
+		docs, printed string
+		want          bool
+	}{
+		{"token 1", "token 1", true},
+		{"token 1", "token 2", false},
+		{"token 1", "", false},
+		{"", "token 1", false},
+		{"a  1  3s  myhost:17", "a  1  12s  vm:4242", true},
+		{"expires in 30s", "expires in never", false},
+		{"since 2026-11-23T04:50:55Z", "since 2027-01-02T03:04:05.5+01:00", true},
+		{"distlock dev", "distlock v1.2.3", true},
+		{"[1] 4242\na", "a", true},
+		{"a\n...\nd", "a\nb\nc\nd", true},
+		{"a\n...\nd", "a\nb\nc", false},
+		{"a\n...", "a", true},
+	} {
+		if got := outputMatches(strings.Split(c.docs, "\n"), strings.Split(c.printed, "\n")); got != c.want {
+			t.Errorf("docs show %q, command printed %q: match = %v", c.docs, c.printed, got)
+		}
+	}
+}
+
+// TestUserView checks that -rewrite writes the output as a user would see it.
+func TestUserView(t *testing.T) {
+	got := userView([]string{`2026-12-20T09:18:00Z INFO distlock serves {"address": "127.0.0.1:41234", "http": "127.0.0.1:41235"}`, ""})
+	want := []string{
+		`2026-12-20T09:18:00Z INFO distlock serves {"address": "[::]:50051", "http": "127.0.0.1:50080"}`,
+		"2026-12-20T09:18:00Z " + noTLSWarning,
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("%q", got)
+	}
+}

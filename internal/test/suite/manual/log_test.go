@@ -1,0 +1,126 @@
+//go:build linux
+
+package manual
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// serverPackages lists the packages that write to a server's log.
+var serverPackages = []string{"cmd/distlock", "lease", "lease/machine", "transport", "internal/auth", "internal/bound", "internal/gateway", "internal/history", "internal/metrics", "internal/pki", "internal/replica", "internal/replica/datadir", "internal/replica/logstore", "internal/replica/peer", "internal/server", "internal/tlsfiles", "internal/userfile"}
+
+// TestWarningsAreDocumented checks that docs/monitoring.md says what to do about every warning
+// and error, and lists no message that is never logged. A table row may list several messages,
+// separated by <br>.
+func TestWarningsAreDocumented(t *testing.T) {
+	logged := make(map[string]string) // the level, by message
+	for _, pkg := range serverPackages {
+		files, err := filepath.Glob(filepath.Join(repository, pkg, "*.go"))
+		if err != nil || len(files) == 0 {
+			t.Fatalf("%s: %v", pkg, err)
+		}
+		for _, file := range files {
+			if !strings.HasSuffix(file, "_test.go") {
+				collectMessages(t, file, logged)
+			}
+		}
+	}
+	_, section, _ := strings.Cut(read(t, "docs", "monitoring.md"), "\n## Log messages\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	var listed []string
+	for _, row := range regexp.MustCompile("(?m)^\\| `([^|]+)` \\| .{20}").FindAllStringSubmatch(section, -1) {
+		listed = append(listed, strings.Split(row[1], "`<br>`")...)
+	}
+	for _, message := range listed {
+		if logged[message] == "" {
+			t.Errorf("docs/monitoring.md lists %q, which is never logged", message)
+		}
+	}
+	warnings := 0
+	for message, level := range logged {
+		if level == "Info" || level == "Debug" {
+			continue
+		}
+		warnings++
+		if !slices.Contains(listed, message) {
+			t.Errorf("docs/monitoring.md does not say what to do about %q", message)
+		}
+	}
+	if warnings < 20 {
+		t.Errorf("only %d warnings were found", warnings)
+	}
+}
+
+// collectMessages adds the messages that a file logs to logged. Warnings and errors must be
+// constants, so that operators can search for them.
+func collectMessages(t *testing.T, file string, logged map[string]string) {
+	t.Helper()
+	files := token.NewFileSet()
+	parsed, err := parser.ParseFile(files, file, nil, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ast.Inspect(parsed, func(n ast.Node) bool {
+		call, ok := n.(*ast.CallExpr)
+		if !ok {
+			return true
+		}
+		method, ok := call.Fun.(*ast.SelectorExpr)
+		if !ok || !isLoggerCall(method, call.Args) {
+			return true
+		}
+		switch level := method.Sel.Name; level {
+		case "Info", "Debug", "Warn", "Error", "DPanic", "Panic", "Fatal":
+			text, ok := call.Args[0].(*ast.BasicLit)
+			if !ok {
+				if level != "Info" && level != "Debug" {
+					t.Errorf("%s: the message must be a constant, with fields for the rest", files.Position(call.Pos()))
+				}
+				return true
+			}
+			message, err := strconv.Unquote(text.Value)
+			if err != nil {
+				t.Fatal(err)
+			}
+			logged[message] = level
+		case "Log", "Check", "Sugar":
+			t.Errorf("%s: use a level method such as Warn or Error", files.Position(call.Pos()))
+		}
+		return true
+	})
+}
+
+// isLoggerCall reports whether a call looks like logging: its receiver is named logger, its
+// method is Warn, or it has a zap field as an argument.
+func isLoggerCall(method *ast.SelectorExpr, args []ast.Expr) bool {
+	receiver := ""
+	switch x := method.X.(type) {
+	case *ast.Ident:
+		receiver = x.Name
+	case *ast.SelectorExpr:
+		receiver = x.Sel.Name
+	}
+	if name := method.Sel.Name; strings.EqualFold(receiver, "logger") || name == "Warn" && len(args) > 0 {
+		return true
+	}
+	return slices.ContainsFunc(args, func(arg ast.Expr) bool {
+		call, ok := arg.(*ast.CallExpr)
+		if !ok {
+			return false
+		}
+		field, ok := call.Fun.(*ast.SelectorExpr)
+		if !ok {
+			return false
+		}
+		from, ok := field.X.(*ast.Ident)
+		return ok && from.Name == "zap"
+	})
+}

@@ -1,0 +1,253 @@
+//go:build linux
+
+package manual
+
+import (
+	"go/format"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// TestProgramsAreFormatted checks that the Go programs in the docs are formatted with gofmt.
+// build has already checked that they compile.
+func TestProgramsAreFormatted(t *testing.T) {
+	for _, d := range documents {
+		for b := range d.programs() {
+			text := strings.Join(b.text, "\n") + "\n"
+			if formatted, err := format.Source([]byte(text)); err != nil || string(formatted) != text {
+				t.Errorf("%s:%d is not formatted: %v", d.file, b.line, err)
+			}
+		}
+	}
+}
+
+// TestFlagsAreDocumented checks that docs/configuration.md lists every server flag.
+func TestFlagsAreDocumented(t *testing.T) {
+	help, err := exec.Command(filepath.Join(binaries, "distlock"), "serve", "--help").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(filepath.Join(repository, "docs", "configuration.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	flags := regexp.MustCompile(`(?m)^\s+(?:-\w, )?--([a-z-]+)`).FindAllStringSubmatch(string(help), -1)
+	for _, f := range flags {
+		switch name := f[1]; name {
+		case "help", "version", "no-version", "install-completion", "show-completion":
+		default:
+			if !strings.Contains(string(text), "`--"+name+"`") {
+				t.Errorf("docs/configuration.md does not mention --%s", name)
+			}
+		}
+	}
+	if len(flags) < 10 {
+		t.Errorf("serve --help shows only %d flags:\n%s", len(flags), help)
+	}
+}
+
+// TestMetricsAreDocumented checks that docs/monitoring.md lists every metric.
+func TestMetricsAreDocumented(t *testing.T) {
+	code, text := read(t, "internal", "metrics", "metrics.go"), read(t, "docs", "monitoring.md")
+	names := regexp.MustCompile(`(?:counter|histogram|desc)\("(\w+)", "|Name: "distlock_(\w+)"`).FindAllStringSubmatch(code, -1)
+	for _, m := range names {
+		if name := "`distlock_" + m[1] + m[2]; !strings.Contains(text, name) {
+			t.Errorf("docs/monitoring.md does not mention %s`", name)
+		}
+	}
+	if len(names) < 15 {
+		t.Errorf("only %d metrics were found", len(names))
+	}
+}
+
+// TestMethodsAreDocumented checks that docs/api.md lists every RPC method.
+func TestMethodsAreDocumented(t *testing.T) {
+	text := read(t, "docs", "api.md")
+	methods := 0
+	for _, file := range []string{"distlock.proto", "stream.proto"} {
+		service := ""
+		for _, line := range strings.Split(read(t, "proto", "distlock", "v1", file), "\n") {
+			if m := regexp.MustCompile(`^service (\w+)`).FindStringSubmatch(line); m != nil {
+				service = m[1]
+			}
+			m := regexp.MustCompile(`^  rpc (\w+)\(`).FindStringSubmatch(line)
+			if m == nil {
+				continue
+			}
+			methods++
+			row := regexp.MustCompile("(?m)^\\| `" + service + "\\.[^|]*`(?:" + service + "\\.)?" + m[1] + "`|^\\| `" + service + "\\." + m[1] + "`")
+			if !row.MatchString(text) {
+				t.Errorf("docs/api.md does not mention %s.%s", service, m[1])
+			}
+		}
+	}
+	if methods < 15 {
+		t.Errorf("only %d methods were found", methods)
+	}
+}
+
+// TestStatusFieldsAreDocumented checks that docs/security.md lists every field that Status
+// exposes to any caller.
+func TestStatusFieldsAreDocumented(t *testing.T) {
+	_, section, found := strings.Cut(read(t, "docs", "security.md"), "\n### What anyone can see\n")
+	if !found {
+		t.Fatal("docs/security.md has no section \"What anyone can see\"")
+	}
+	section, _, _ = strings.Cut(section, "\n## ")
+	proto := read(t, "proto", "distlock", "v1", "distlock.proto")
+	for _, message := range []string{"StatusResponse", "Member", "Term", "Restored", "HistoryStatus"} {
+		body := regexp.MustCompile(`(?s)\nmessage ` + message + ` \{\n(.*?)\n\}`).FindStringSubmatch(proto)
+		if body == nil {
+			t.Fatalf("message %s was not found", message)
+		}
+		for _, field := range regexp.MustCompile(`(?m)^  [\w. ]+ (\w+) = \d+;`).FindAllStringSubmatch(body[1], -1) {
+			name := regexp.MustCompile(`_.`).ReplaceAllStringFunc(field[1], func(s string) string { return strings.ToUpper(s[1:]) })
+			if !strings.Contains(section, "`"+name+"`") {
+				t.Errorf("docs/security.md does not mention %s.%s", message, name)
+			}
+		}
+	}
+}
+
+// TestLevelsAreDocumented checks that the table of feature levels in docs/backup.md ends with
+// the newest level.
+func TestLevelsAreDocumented(t *testing.T) {
+	newest := regexp.MustCompile(`NewestLevel Level = (\d+)`).FindStringSubmatch(read(t, "lease", "machine", "level.go"))
+	if newest == nil {
+		t.Fatal("the newest level was not found")
+	}
+	_, table, _ := strings.Cut(read(t, "docs", "backup.md"), "\n| Level | What it added |\n")
+	table, _, _ = strings.Cut(table, "\n\n")
+	if rows := strings.Split(table, "\n"); !strings.HasPrefix(rows[len(rows)-1], "| "+newest[1]+" | ") {
+		t.Errorf("the table in docs/backup.md does not end with level %s: %q", newest[1], rows[len(rows)-1])
+	}
+}
+
+// TestRecoveryExampleIsConsistent checks that the token granted after the recovery in
+// docs/backup.md is above the bound that the recovery printed. TestDocs masks both numbers, so
+// -rewrite could combine the output of two runs.
+func TestRecoveryExampleIsConsistent(t *testing.T) {
+	shown := regexp.MustCompile(`(?s)\nrecovered [^\n]* tokens above (\d+),.*?\nacquired \S+ token (\d+),`).FindStringSubmatch(read(t, "docs", "backup.md"))
+	if shown == nil {
+		t.Fatal("docs/backup.md shows no grant after a recovery")
+	}
+	bound, _ := strconv.ParseUint(shown[1], 10, 64)
+	token, _ := strconv.ParseUint(shown[2], 10, 64)
+	if token <= bound {
+		t.Errorf("docs/backup.md shows token %d after promising tokens above %d", token, bound)
+	}
+}
+
+// TestContributingReferencesExist checks that every file, test and make target mentioned in
+// docs/contributing.md exists.
+func TestContributingReferencesExist(t *testing.T) {
+	text := read(t, "docs", "contributing.md")
+	names := regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(text, -1)
+	targets, tests := read(t, "Makefile"), 0
+	for _, m := range names {
+		switch name := m[1]; {
+		case strings.HasPrefix(name, "make "):
+			if target := strings.Fields(name)[1]; !strings.Contains(targets, "\n"+target+":") {
+				t.Errorf("make target %s does not exist", target)
+			}
+		case strings.HasPrefix(name, "Test"):
+			tests++
+			out, err := exec.Command("git", "-C", repository, "grep", "-l", "func "+name+"(").Output()
+			if err != nil || len(out) == 0 {
+				t.Errorf("test %s does not exist", name)
+			}
+		case strings.Contains(name, "/") && !strings.ContainsAny(name, " *<"):
+			if _, err := os.Stat(filepath.Join(repository, name)); err != nil {
+				t.Errorf("%s does not exist", name)
+			}
+		}
+	}
+	if len(names) < 40 || tests < 4 {
+		t.Errorf("only %d names were found, %d of them tests", len(names), tests)
+	}
+}
+
+// TestLinksResolve checks that every relative link points to an existing file and heading.
+func TestLinksResolve(t *testing.T) {
+	link := regexp.MustCompile(`\]\(([^)#:]+)(?:#([^)]+))?\)`)
+	heading := regexp.MustCompile(`(?m)^#+ (.+)$`)
+	seen := 0
+	for file, text := range pages(t) {
+		for _, to := range link.FindAllStringSubmatch(text, -1) {
+			seen++
+			target := filepath.Join(filepath.Dir(file), to[1])
+			if _, err := os.Stat(target); err != nil {
+				t.Errorf("%s links to %s, which does not exist", file, to[1])
+				continue
+			}
+			if to[2] == "" {
+				continue
+			}
+			page, err := os.ReadFile(target)
+			if err != nil {
+				t.Fatal(err)
+			}
+			found := false
+			for _, h := range heading.FindAllStringSubmatch(string(page), -1) {
+				found = found || strings.ReplaceAll(strings.ToLower(h[1]), " ", "-") == to[2]
+			}
+			if !found {
+				t.Errorf("%s links to %s#%s, but that heading does not exist", file, to[1], to[2])
+			}
+		}
+	}
+	if seen < 10 {
+		t.Errorf("only %d links were found", seen)
+	}
+}
+
+// pages returns the contents of the repository's Markdown documents, by path.
+func pages(t *testing.T) map[string]string {
+	t.Helper()
+	texts := make(map[string]string)
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/README.md", "*/DESIGN.md", "*/*/DESIGN.md"} {
+		files, err := filepath.Glob(filepath.Join(repository, pattern))
+		if err != nil || len(files) == 0 {
+			t.Fatalf("%s: %v", pattern, err)
+		}
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			texts[file] = string(text)
+		}
+	}
+	return texts
+}
+
+// TestTableRowsMatchHeader checks that each table row has as many cells as the header, because
+// Markdown renderers drop extra cells.
+func TestTableRowsMatchHeader(t *testing.T) {
+	escaped, rows := regexp.MustCompile(`\\\|`), 0
+	for file, text := range pages(t) {
+		header := 0
+		for i, line := range strings.Split(text, "\n") {
+			if !strings.HasPrefix(line, "|") {
+				header = 0
+				continue
+			}
+			rows++
+			cells := strings.Count(escaped.ReplaceAllString(line, ""), "|")
+			if header == 0 {
+				header = cells
+			}
+			if cells != header {
+				t.Errorf("%s:%d has %d cells, but the table header has %d", file, i+1, cells-1, header-1)
+			}
+		}
+	}
+	if rows < 100 {
+		t.Errorf("only %d rows were found", rows)
+	}
+}

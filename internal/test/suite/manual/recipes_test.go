@@ -1,0 +1,106 @@
+//go:build linux && recipes
+
+package manual
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// shortenRecipes shortens the waits in the recipes, so that the checks end sooner.
+var shortenRecipes = strings.NewReplacer(
+	"--lock-delay 1m", "--lock-delay 1s",
+	"while sleep 10 ", "while sleep 0.5 ",
+)
+
+// TestRecipes runs the scenarios in testdata/recipes/checks.md, which use the commands and files
+// of docs/recipes.md. It fails if the page has a command or file that no scenario uses.
+func TestRecipes(t *testing.T) {
+	testdata := filepath.Join(repository, "internal", "test", "suite", "manual", "testdata", "recipes")
+	install := exec.Command(filepath.Join(testdata, "tools", "install.sh"))
+	install.Stderr = os.Stderr
+	tools, err := install.Output()
+	if err != nil {
+		t.Fatalf("failed to install the tools: %v", err)
+	}
+
+	checks := &document{file: filepath.Join(testdata, "checks.md"), name: "checks"}
+	text, err := os.ReadFile(checks.file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	commands, files := recipes(t)
+	saved := t.TempDir()
+	for _, b := range files {
+		if !strings.Contains(string(text), b.terminal) {
+			t.Errorf("no check uses %s", b.terminal)
+		}
+		if err := os.WriteFile(filepath.Join(saved, b.terminal), []byte(shortenRecipes.Replace(strings.Join(b.text, "\n"))+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if checks.sections, err = parse(strings.Split(expand(t, string(text), commands), "\n")); err != nil {
+		t.Fatal(err)
+	}
+	setup := block{steps: []step{{command: fmt.Sprintf("cp -R %s/. %s/. . && tools=%s && . ./helpers.sh",
+		quote(filepath.Join(testdata, "project")), quote(saved), quote(strings.TrimSpace(string(tools))))}}}
+	for _, s := range checks.sections[1:] {
+		t.Run(s.title, func(t *testing.T) {
+			t.Parallel()
+			session := newSession(t)
+			session.startServer()
+			session.run(t, checks, append([]block{setup}, s.blocks...))
+		})
+	}
+}
+
+// recipes returns the page's named blocks, and the lines of its other blocks as commands.
+func recipes(t *testing.T) (commands []string, files []block) {
+	page := documents[slices.IndexFunc(documents, func(d *document) bool { return d.name == "recipes" })]
+	for _, s := range page.sections {
+		for _, b := range s.blocks {
+			switch {
+			case b.terminal != "":
+				if b.language != "go" { // internal/test/suite/kubernetes tests the Go program
+					files = append(files, b)
+				}
+			case b.language == "sh":
+				commands = append(commands, b.text...)
+			case b.language == "crontab":
+				for _, line := range b.text {
+					commands = append(commands, strings.SplitN(line, " ", 6)[5])
+				}
+			default:
+				t.Errorf("%s:%d: cannot test an unnamed %q block", page.file, b.line, b.language)
+			}
+		}
+	}
+	return commands, files
+}
+
+// expand replaces each {{TEXT}} with the only command that contains TEXT, quoted as one word.
+func expand(t *testing.T, checks string, commands []string) string {
+	unused := slices.Clone(commands)
+	checks = regexp.MustCompile(`\{\{[^}]+\}\}`).ReplaceAllStringFunc(checks, func(placeholder string) string {
+		text := strings.Trim(placeholder, "{}")
+		found := slices.DeleteFunc(slices.Clone(commands), func(c string) bool { return !strings.Contains(c, text) })
+		if len(found) != 1 {
+			t.Fatalf("%s matches %d commands, want 1: %q", placeholder, len(found), found)
+		}
+		unused = slices.DeleteFunc(unused, func(c string) bool { return c == found[0] })
+		return quote(shortenRecipes.Replace(found[0]))
+	})
+	if len(unused) > 0 {
+		t.Errorf("no check runs these commands: %q", unused)
+	}
+	return checks
+}
+
+// quote quotes a word for the shell.
+func quote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }

@@ -1,0 +1,205 @@
+//go:build examples
+
+// Package examples runs the programs in docs/examples with the commands in their README, and the
+// guarded writes in the manual, against real servers:
+//
+//	make examples
+package examples
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	_ "modernc.org/sqlite" // driver "sqlite"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/fence/filefence"
+	"github.com/distlock/distlock/fence/sqlfence"
+)
+
+// newest is a pass that makes every real grant stale.
+var newest = fence.Pass{Token: fence.MaxToken, Floor: fence.MaxToken}
+
+func TestServiceRejectsStalledUpload(t *testing.T) {
+	t.Parallel()
+	for name, database := range map[string]func(*testing.T) string{
+		"SQLite":     func(t *testing.T) string { return filepath.Join(t.TempDir(), "catalogs.db") },
+		"PostgreSQL": startPostgres,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			srv := startLockServer(t)
+			service := srv.start(fmt.Sprintf("%s -listen 127.0.0.1:0 -database '%s'", command(t, "examples/service"), database(t)))
+			address := service.await(`listening on http://(\S+)`)[1]
+
+			// Each of the README's sleeps becomes a read from a FIFO, which ends when the test writes to it.
+			dir := t.TempDir()
+			second, late := filepath.Join(dir, "second"), filepath.Join(dir, "late")
+			srv.start("mkfifo " + second + " " + late).exits(0)
+			script := strings.NewReplacer("localhost:8080", address, "sleep 10;", "cat "+late+";", "sleep 1;", "cat "+second+";")
+			uploads := srv.start(script.Replace(command(t, "curl")))
+			service.await("replacing catalogs/fruit")
+			check(t, os.WriteFile(second, nil, 0))
+			uploads.await("^stored$")
+			check(t, os.WriteFile(late, nil, 0))
+
+			want := regexp.MustCompile(`^stored\nrejected: .* is stale.*\nplums\n$`)
+			if got := uploads.exits(0); !want.MatchString(got) {
+				t.Errorf("the uploads printed %q, want %q", got, want)
+			}
+		})
+	}
+}
+
+func TestJobResumesFromCheckpoint(t *testing.T) {
+	t.Parallel()
+	srv, dir := startLockServer(t), t.TempDir()
+	job := func(batches int) *process {
+		return srv.start(fmt.Sprintf("%s -dir %s -batches %d", command(t, "examples/job"), dir, batches))
+	}
+	const endless = 1e9
+	guard, err := filefence.New(dir)
+	check(t, err)
+
+	// The first instance loses its lock and stops, and the second takes over.
+	first := job(endless)
+	first.await("saved batch 2")
+	second := job(endless)
+	second.await("waiting for the lock")
+	check(t, srv.locks.Admin().ForceRelease(t.Context(), "sum", 0, "operator"))
+	saved := lastBatch(t, first.exits(1))
+	if got := second.await(`starting after batch (\d+)`)[1]; got != strconv.Itoa(saved) {
+		t.Errorf("the second instance started after batch %s, want %d", got, saved)
+	}
+
+	// Without a successor, only the lost lock can stop the second instance.
+	second.await("saved batch")
+	check(t, srv.locks.Admin().ForceRelease(t.Context(), "sum", 0, "operator"))
+	second.await("stopped: .*operator")
+	n := lastBatch(t, second.exits(1)) + 1
+	third := job(n)
+	third.await(fmt.Sprintf("done: the sum is %d$", n*(n+1)/2))
+	third.exits(0)
+
+	// An instance raises the floor before it reads, even if it has nothing to write.
+	old, err := srv.locks.Acquire(t.Context(), "sum")
+	check(t, err)
+	check(t, old.Release(t.Context()))
+	job(n).exits(0)
+	if err := guard.Raise(t.Context(), "sum", old.Pass()); !errors.As(err, new(*fence.StaleError)) {
+		t.Errorf("an older pass got %v, want a stale error", err)
+	}
+
+	// The guard stops an instance that believes that it still holds the lock.
+	unaware := job(endless)
+	unaware.await("saved batch")
+	check(t, guard.Raise(t.Context(), "sum", newest))
+	unaware.await("stopped: .* is stale")
+	unaware.exits(1)
+}
+
+// lastBatch returns the last batch that a job reported as saved.
+func lastBatch(t *testing.T, output string) int {
+	saved := regexp.MustCompile(`saved batch (\d+)`).FindAllStringSubmatch(output, -1)
+	batch, err := strconv.Atoi(saved[len(saved)-1][1])
+	check(t, err)
+	return batch
+}
+
+func TestWorkersLoseNoUpdate(t *testing.T) {
+	t.Parallel()
+	srv, url := startLockServer(t), startPostgres(t)
+	db, err := sql.Open("pgx", url)
+	check(t, err)
+	defer db.Close()
+	checkCounter := func() {
+		t.Helper()
+		var value int
+		check(t, db.QueryRow("SELECT value FROM counters WHERE id = 1").Scan(&value))
+		if value != 40 {
+			t.Errorf("the counter is %d, want 20 increments from each worker", value)
+		}
+	}
+
+	// Hold the lock until both workers have started, so that they compete.
+	gate, err := srv.locks.Acquire(t.Context(), "counters/1")
+	check(t, err)
+	workers := srv.start(strings.Replace(command(t, "workers/run.sh"), "postgres://user@localhost/database", "'"+url+"'", 1))
+	workers.await("python is waiting")
+	workers.await("typescript is waiting")
+	check(t, gate.Release(t.Context()))
+	workers.exits(0)
+	checkCounter()
+
+	// Simulate a newer holder between a worker's read and its write: reading the counter now raises
+	// the floor. It does so only if the worker has stored a floor before reading, as it must.
+	_, err = db.Exec(`
+		CREATE FUNCTION overtake() RETURNS boolean LANGUAGE sql AS 'UPDATE distlock_fence SET floor = floor + 1000; SELECT true';
+		ALTER TABLE counters RENAME TO stored;
+		CREATE VIEW counters AS SELECT * FROM stored WHERE overtake()`)
+	check(t, err)
+	for _, worker := range []string{".venv/bin/python worker.py", "node build/worker.mjs"} {
+		_, err := db.Exec("DELETE FROM distlock_fence")
+		check(t, err)
+		stale := srv.start(fmt.Sprintf("cd docs/examples/workers; DATABASE_URL='%s' %s", url, worker))
+		stale.await("stopped: .* is stale")
+		stale.exits(1)
+	}
+	checkCounter()
+}
+
+// buildProgram builds a program from the manual with the service example's dependencies. It
+// returns the program's working directory, and a function that runs it.
+func buildProgram(t *testing.T, source string) (dir string, run func() *process) {
+	srv, dir := startLockServer(t), t.TempDir()
+	source = strings.Replace(source, client.DefaultEndpoint, srv.Addr().String(), 1)
+	check(t, os.WriteFile(filepath.Join(dir, "main.go"), []byte(source+"\n"), 0o600))
+	srv.start(fmt.Sprintf(`test -z "$(gofmt -l %[1]s)"; go build -C docs/examples/service -o %[1]s/program %[1]s/main.go`, dir)).exits(0)
+	return dir, func() *process { return srv.start("cd " + dir + "; ./program") }
+}
+
+// The page marks its program as "golang", so that the manual suite, which has no SQLite driver, does not compile it.
+func TestFencingPageGuardsItsWrite(t *testing.T) {
+	t.Parallel()
+	dir, run := buildProgram(t, documented(t, "docs/fencing.md", "golang", "package main"))
+	run().exits(0)
+
+	db, err := sql.Open("sqlite", filepath.Join(dir, "bank.db"))
+	check(t, err)
+	defer db.Close()
+	guard, err := sqlfence.New(db, sqlfence.SQLite, "")
+	check(t, err)
+	check(t, guard.Raise(t.Context(), "account/1", newest))
+	stale := run()
+	stale.await("rejected: .* is stale")
+	stale.exits(1)
+
+	var payments int
+	check(t, db.QueryRow("SELECT COUNT(*) FROM payments").Scan(&payments))
+	if payments != 1 {
+		t.Errorf("found %d payments, want only the first run's", payments)
+	}
+}
+
+func TestClientPageGuardsItsWrite(t *testing.T) {
+	t.Parallel()
+	dir, run := buildProgram(t, documented(t, "docs/client.md", "go", "package main"))
+	run().exits(0)
+
+	guard, err := filefence.New(dir)
+	check(t, err)
+	_, err = os.Stat(guard.Path("report.txt"))
+	check(t, err)
+	check(t, guard.Raise(t.Context(), "report.txt", newest))
+	stale := run()
+	stale.await("rejected: .* is stale")
+	stale.exits(1)
+}

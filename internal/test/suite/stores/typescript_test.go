@@ -1,0 +1,99 @@
+//go:build typescript
+
+// client/typescript/check.sh builds the program that these tests run.
+
+package stores
+
+import (
+	"context"
+	"database/sql"
+	"net/http"
+	"net/http/httptest"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/fence/httpfence"
+	"github.com/distlock/distlock/fence/redisfence"
+	"github.com/distlock/distlock/fence/sqlfence"
+	"github.com/distlock/distlock/internal/server"
+)
+
+// typescriptWriter starts a server. It returns its gRPC address, and a program that holds a lock there and writes to a store.
+func typescriptWriter(t *testing.T, name, store, target string) (address string, program *exec.Cmd) {
+	srv, err := server.New(server.Config{Address: "127.0.0.1", HTTPAddress: "127.0.0.1:0", InMemory: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- srv.Run(ctx) }()
+	t.Cleanup(func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+	return srv.Addr().String(), exec.Command("node", "../../../../client/typescript/build/out/test/writer.mjs", "http://"+srv.HTTPAddr().String(), name, store, target)
+}
+
+// TestTypeScriptRedisGuard checks that Go and TypeScript can share an account in Redis.
+func TestTypeScriptRedisGuard(t *testing.T) {
+	for _, account := range []string{"account/é", "account/{1}"} {
+		v := newValues(openRedis(t, redisServer))
+		key := v.guard.Key(account, "balance")
+		address, program := typescriptWriter(t, account, "redis", redisServer.get(t).DSN)
+		alternateHolders(t, address, account, program, map[string]func(fence.Pass) error{
+			"write": func(pass fence.Pass) error {
+				return v.guard.Write(t.Context(), account, pass, []redisfence.Command{redisfence.Do("INCRBY", key, 1)})
+			},
+			"admit": func(pass fence.Pass) error { return v.guard.Raise(t.Context(), account, pass) },
+		})
+		if got, err := v.redis.Get(t.Context(), key).Result(); err != nil || got != "11" {
+			t.Errorf("%s: the balance is %s, %v; want 10 from TypeScript and 1 from Go", account, got, err)
+		}
+	}
+}
+
+// TestTypeScriptPostgresGuard checks that Go and TypeScript can share an account in PostgreSQL.
+func TestTypeScriptPostgresGuard(t *testing.T) {
+	const account = `account/é \'`
+	ctx, dsn := t.Context(), dropBankTables(t, "pgx", postgresServer.get(t).DSN)
+	db := openDSN(t, "pgx", dsn)
+	guard, err := sqlfence.New(db, sqlfence.PostgreSQL, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, statement := range []string{"CREATE TABLE accounts (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL)", "INSERT INTO accounts VALUES (1, 100)"} {
+		if _, err := db.ExecContext(ctx, statement); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pay := func(pass fence.Pass) error {
+		return guard.Write(ctx, account, pass, func(tx *sql.Tx) error {
+			_, err := tx.ExecContext(ctx, "UPDATE accounts SET balance = balance + 1 WHERE id = 1")
+			return err
+		})
+	}
+	address, program := typescriptWriter(t, account, "postgres", dsn)
+	alternateHolders(t, address, account, program, map[string]func(fence.Pass) error{"write": pay, "admit": pay})
+	if got, err := readBalance(t, db); err != nil || got != "122" {
+		t.Errorf("the balance is %s, %v; want 100 + 2 × 10 from TypeScript + 2 × 1 from Go", got, err)
+	}
+}
+
+// TestTypeScriptOverHTTP checks that httpfence accepts passHeaders until the next holder has raised the floor.
+func TestTypeScriptOverHTTP(t *testing.T) {
+	name := strings.Repeat("é/?#%41 +\";,", 512/13)
+	guard, written := new(fence.Memory), new(document)
+	srv := httptest.NewServer(httpfence.Middleware{Guard: guard, Resource: func(*http.Request) string { return name }}.Wrap(written))
+	defer srv.Close()
+	address, program := typescriptWriter(t, name, "http", srv.URL)
+	alternateHolders(t, address, name, program, map[string]func(fence.Pass) error{
+		"put": func(pass fence.Pass) error { return guard.Raise(t.Context(), name, pass) },
+	})
+	if written.text != "10" {
+		t.Errorf("the document is %q, want 10", written.text)
+	}
+}
