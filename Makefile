@@ -208,10 +208,7 @@ OLD ?= 6658922
 
 .PHONY: upgrade
 upgrade: ## run the build at OLD alongside this one and upgrade a cluster under load in both orders
-	rm -rf .bench/old && mkdir -p .bench/old
-	git archive $(OLD) | tar x -C .bench/old
-	cd .bench/old && CGO_ENABLED=0 $(GO) build -trimpath -o distlock-old ./cmd/distlock
-	$(GO) test -tags upgrade ./internal/test/suite/e2e -v -timeout 20m -run '^TestUpgrade' -args -old $(CURDIR)/.bench/old/distlock-old
+	$(GO) test -tags upgrade ./internal/test/suite/e2e -v -timeout 20m -run '^TestUpgrade' -args -old $(OLD)
 
 # The total time for all explorations; a release needs two hours. ONLY selects explorations by name.
 BUDGET ?= 2h

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"golang.org/x/tools/go/packages"
+
+	"github.com/distlock/distlock/internal/test/kit/build"
 )
 
 const (
@@ -29,7 +31,7 @@ func TestAPIOfReleases(t *testing.T) {
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
-			tree := checkOut(t, release)
+			tree := build.CheckOut(t, release)
 			loaded, err := packages.Load(&packages.Config{Dir: tree, Mode: packages.NeedName | packages.NeedTypes}, "./client", "./client/clienttest", "./fence/...")
 			if err != nil {
 				t.Fatal(err)

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/build"
 )
 
 const (
@@ -43,7 +45,7 @@ func TestClientsOfReleases(t *testing.T) {
 	t.Parallel() // its clients wait most of the time
 	suite := filepath.Join(t.TempDir(), "suite")
 	run(t, ".", "go", "test", "-c", "-o", suite, "../../../../client/conformance")
-	first, second, third := checkOut(t, releases[0]), checkOut(t, releases[1]), checkOut(t, releases[2])
+	first, second, third := build.CheckOut(t, releases[0]), build.CheckOut(t, releases[1]), build.CheckOut(t, releases[2])
 
 	// Compile the same source against the first release's client and against the current one.
 	source, err := os.ReadFile("testdata/program/main.go")

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/distlock/distlock/internal/test/kit/build"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -32,8 +33,7 @@ func TestRecord(t *testing.T) {
 	if *record == "" {
 		return
 	}
-	tree := checkOut(t, *record)
-	run(t, tree, "go", "build", "-o", "distlock", "./cmd/distlock")
+	binary := build.Release(t, *record)
 	made := t.TempDir()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -46,7 +46,7 @@ func TestRecord(t *testing.T) {
 	if !isFirst {
 		args = append(args, "--http-address", "none")
 	}
-	server := exec.Command(filepath.Join(tree, "distlock"), args...)
+	server := exec.Command(binary, args...)
 	server.Stderr = os.Stderr
 	if err := server.Start(); err != nil {
 		t.Fatal(err)

@@ -8,33 +8,18 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/build"
 )
 
 // cache serializes the parallel tests' writes to .bench.
 var cache sync.Mutex
 
-// checkOut returns the absolute path of a release's source, which is cached in .bench.
-func checkOut(t *testing.T, release string) string {
-	t.Helper()
-	root, err := filepath.Abs("../../../..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	cache.Lock()
-	defer cache.Unlock()
-	tree := filepath.Join(root, ".bench", release)
-	run(t, root, "sh", "-c", `
-		test -d "$2" && exit
-		git cat-file -e "$1^{commit}" || git fetch -q --unshallow
-		rm -rf "$2.part" && mkdir -p "$2.part" && git archive "$1" | tar x -C "$2.part" && mv "$2.part" "$2"`, "sh", release, tree)
-	return tree
-}
-
 // buildTypeScript builds a release's TypeScript client and its conformance program, program.mjs.
 // It returns their directory.
 func buildTypeScript(t *testing.T, release string) string {
 	t.Helper()
-	dir := filepath.Join(checkOut(t, release), "client", "typescript")
+	dir := filepath.Join(build.CheckOut(t, release), "client", "typescript")
 	cache.Lock()
 	defer cache.Unlock()
 	run(t, dir, "sh", "-ec", `

@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -27,6 +26,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/test/kit/build"
 	"github.com/distlock/distlock/internal/test/kit/porttest"
 )
 
@@ -49,16 +49,14 @@ var (
 func TestMain(m *testing.M) { os.Exit(run(m)) }
 
 func run(m *testing.M) int {
-	dir, err := os.MkdirTemp("", "consoletest")
+	dir, err := os.MkdirTemp("", "distlock-console")
 	if err != nil {
 		fmt.Println(err)
 		return 1
 	}
 	defer os.RemoveAll(dir)
-	binary = filepath.Join(dir, "distlock")
-	build := exec.Command("go", "build", "-trimpath", "-o", binary, "./cmd/distlock") // same flags as make build, to reuse its cache
-	build.Dir, build.Stderr, build.Env = "../../../..", os.Stderr, append(os.Environ(), "CGO_ENABLED=0")
-	if err := build.Run(); err != nil {
+	binary, err = build.Distlock(dir)
+	if err != nil {
 		fmt.Println(err)
 		return 1
 	}

@@ -15,11 +15,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/build"
 )
 
 func TestInstalledClientsAcquireLocks(t *testing.T) {
 	repo := snapshot(t)
-	endpoint := serve(t, repo)
+	endpoint := serve(t)
 	t.Run("go", func(t *testing.T) {
 		t.Parallel()
 		testGo(t, repo, endpoint)
@@ -57,9 +59,11 @@ func snapshot(t *testing.T) repository {
 }
 
 // serve runs an in-memory server until the test ends, and returns its endpoint.
-func serve(t *testing.T, repo repository) string {
-	binary := filepath.Join(t.TempDir(), "distlock")
-	run(t, repo.checkout, nil, "go", "build", "-o", binary, "./cmd/distlock")
+func serve(t *testing.T) string {
+	binary, err := build.Distlock(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
 	cmd := exec.CommandContext(t.Context(), binary, "serve", "--in-memory", "--address", "127.0.0.1", "--port", "0", "--http-address", "none")
 	stderr, err := cmd.StderrPipe()
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/test/kit/build"
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 	"github.com/distlock/distlock/internal/test/suite/e2e/rival"
@@ -17,18 +18,18 @@ import (
 // which the first build does not support. A plain `go test` uses only the current build.
 func TestMixedBuilds(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {
-		old, tree := "", ""
+		old, oldRival := "", ""
 		if explore.Long() {
-			tree = buildCommit(t, []string{firstBuild, "5dce556"}[x.seed/2%2])
-			old = tree + "/distlock"
+			commit := []string{firstBuild, "5dce556"}[x.seed/2%2]
+			old, oldRival = build.Release(t, commit), buildRival(t, commit)
 		}
 		g := newSingle(t)
 		if x.seed%2 == 0 {
 			g = newGroup(t, newPartitions(t), "--election-timeout", "500ms")
 		}
 		servers, referee := g.useBinary(old).start().endpoints(), newReferee(t)
-		if tree != "" {
-			referee.competeAs(tree, servers, "rivals/0", x.rng.IntN(2) == 0)
+		if oldRival != "" {
+			referee.competeAs(oldRival, servers, "rivals/0", x.rng.IntN(2) == 0)
 		}
 		referee.compete(servers, invariants.Event{}, &rival.Rival{Name: "rivals/0"})
 		const limit = 5

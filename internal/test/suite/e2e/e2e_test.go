@@ -26,9 +26,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -36,6 +34,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/test/kit/build"
 	"github.com/distlock/distlock/internal/test/kit/porttest"
 	"github.com/distlock/distlock/internal/test/kit/proctest"
 )
@@ -72,15 +71,13 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	binary = filepath.Join(dir, "distlock")
-	os.Setenv("CGO_ENABLED", "0") // match `make build`, even if the tests use cgo for the race detector
-	build := exec.Command("go", "build", "-o", binary, "github.com/distlock/distlock/cmd/distlock")
+	var tags []string
 	if portable {
-		build.Args = slices.Insert(build.Args, 2, "-tags=portable")
+		tags = []string{"portable"}
 	}
-	build.Stdout, build.Stderr = os.Stderr, os.Stderr
-	if err := build.Run(); err != nil {
-		fmt.Fprintln(os.Stderr, "building distlock:", err)
+	binary, err = build.Distlock(dir, tags...)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 	flag.Parse()

@@ -15,32 +15,28 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/test/kit/build"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 	"github.com/distlock/distlock/internal/test/kit/nettest"
 	"github.com/distlock/distlock/internal/test/suite/e2e/rival"
 )
 
-// buildCommit checks out an earlier commit and builds its distlock binary and a rival that uses
-// its client. It returns the directory that contains both.
-func buildCommit(t *testing.T, commit string) string {
+// buildRival builds a rival that uses the client of an earlier commit, and returns its path.
+func buildRival(t *testing.T, commit string) string {
 	t.Helper()
+	tree := build.CheckOut(t, commit)
 	buildMu.Lock()
 	defer buildMu.Unlock()
-	make := exec.Command("sh", "-ec", `
-		cd ../../../..
-		tree=.bench/$0
-		if ! test -d $tree; then
-			git cat-file -e $0^{commit} || git fetch -q --unshallow
-			rm -rf $tree.part && mkdir -p $tree.part && git archive $0 | tar x -C $tree.part && mv $tree.part $tree
-		fi
-		mkdir -p $tree/internal/rival $tree/cmd/rival
-		cp internal/test/suite/e2e/rival/rival.go $tree/internal/rival
-		printf 'package main\n\nimport "github.com/distlock/distlock/internal/rival"\n\nfunc main() { rival.Main() }\n' > $tree/cmd/rival/main.go
-		cd $tree && go build -o . ./cmd/rival ./cmd/distlock`, commit)
-	if out, err := make.CombinedOutput(); err != nil {
-		t.Fatalf("building %s: %v\n%s", commit, err, out)
+	script := exec.Command("sh", "-ec", `
+		mkdir -p "$0/internal/rival" "$0/cmd/rival"
+		cp rival/rival.go "$0/internal/rival"
+		cd "$0"
+		printf 'package main\n\nimport "github.com/distlock/distlock/internal/rival"\n\nfunc main() { rival.Main() }\n' >cmd/rival/main.go
+		CGO_ENABLED=0 go build -o rival ./cmd/rival`, tree)
+	if out, err := script.CombinedOutput(); err != nil {
+		t.Fatalf("building the rival of %s: %v\n%s", commit, err, out)
 	}
-	return "../../../../.bench/" + commit
+	return tree + "/rival"
 }
 
 var buildMu sync.Mutex
@@ -89,13 +85,13 @@ func (j *referee) compete(endpoints []string, template invariants.Event, r *riva
 	return net
 }
 
-// competeAs starts a rival process from tree, a directory returned by buildCommit.
-func (j *referee) competeAs(tree string, endpoints []string, name string, unary bool) *nettest.Faulty {
+// competeAs starts a rival process from a program that buildRival returned.
+func (j *referee) competeAs(program string, endpoints []string, name string, unary bool) *nettest.Faulty {
 	j.t.Helper()
 	net := nettest.New(j.t, endpoints...)
 	reports := j.listen(invariants.Event{})
 	defer reports.Close()
-	cmd := exec.Command(tree+"/rival", net.Pairs(endpoints), name, strconv.FormatBool(unary))
+	cmd := exec.Command(program, net.Pairs(endpoints), name, strconv.FormatBool(unary))
 	cmd.Stdout = reports
 	process := startChild(j.t, cmd)
 	j.stops = append(j.stops, func() {
@@ -110,7 +106,7 @@ func (j *referee) competeAs(tree string, endpoints []string, name string, unary 
 func (j *referee) startRecalls(endpoints []string, unary bool) (workload, *nettest.Faulty) {
 	j.t.Helper()
 	const name = "rivals/first"
-	net := j.competeAs(buildCommit(j.t, firstBuild), endpoints, name, unary)
+	net := j.competeAs(buildRival(j.t, firstBuild), endpoints, name, unary)
 	j.compete(endpoints, invariants.Event{}, &rival.Rival{Name: name, Options: []client.AcquireOption{client.Replace(client.RecallRequest{})}})
 	w := j.grantsOf(name)
 	w.finish = func() {

@@ -12,21 +12,20 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/test/kit/agreement"
+	"github.com/distlock/distlock/internal/test/kit/build"
 	"github.com/distlock/distlock/lease/machine"
 )
 
-var oldBinary = flag.String("old", "", "path of a binary with the previous feature level")
+var oldCommit = flag.String("old", firstBuild, "a commit with an earlier feature level")
 
 // TestUpgrade performs a rolling upgrade of a cluster under load, with the leader last or first.
 // No held lock may be lost. The feature level must rise only after every member is upgraded; until
 // then a member can be downgraded.
 func TestUpgrade(t *testing.T) {
-	if *oldBinary == "" {
-		t.Fatal("-old must name a binary with the previous feature level; `make upgrade` builds one")
-	}
+	old := build.Release(t, *oldCommit)
 	for _, order := range []string{"leader last", "leader first"} {
 		t.Run(order, func(t *testing.T) {
-			g := newGroup(t, newPartitions(t), "--election-timeout", "500ms").useBinary(*oldBinary).start()
+			g := newGroup(t, newPartitions(t), "--election-timeout", "500ms").useBinary(old).start()
 			endpoints := g.endpoints()
 			c := newClient(t, endpoints)
 			lease, err := c.Grant(t.Context(), time.Minute)
@@ -71,7 +70,7 @@ func TestUpgrade(t *testing.T) {
 				members = append(members, leader)
 			}
 			replace(members[0], "")
-			replace(members[0], *oldBinary) // a downgrade is still possible
+			replace(members[0], old) // a downgrade is still possible
 			replace(members[0], "")
 			replace(members[1], "")
 			time.Sleep(3 * time.Second)           // the leader polls the members' levels every second
@@ -102,7 +101,7 @@ func TestUpgrade(t *testing.T) {
 			// A downgrade requires restoring a backup from here on: an old build must exit and say why.
 			m := g.leader()
 			m.stop(syscall.SIGTERM)
-			m.binary = *oldBinary
+			m.binary = old
 			m.spawn()
 			await(t, "the old build to exit on an unknown feature level", m.hasExited)
 			if log := m.logs(); !strings.Contains(log, "newer version") && !strings.Contains(log, "refusing to start") {
@@ -141,7 +140,7 @@ func checkCrowds(t *testing.T, look *client.Client, endpoints []string) {
 // TestUpgradeSingleNode checks that the new build reads the old build's data directory, even after
 // the old build was killed.
 func TestUpgradeSingleNode(t *testing.T) {
-	s := newSingle(t).useBinary(*oldBinary).start().members[0]
+	s := newSingle(t).useBinary(build.Release(t, *oldCommit)).start().members[0]
 	c := newClient(t, []string{s.address})
 	var kept []*client.Lock
 	for i := range 50 {

@@ -46,6 +46,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/build"
 )
 
 var rewrite = flag.Bool("rewrite", false, "replace the output shown in the docs with the actual output")
@@ -76,7 +78,7 @@ func run(m *testing.M) int {
 	defer os.RemoveAll(binaries)
 	os.Setenv("CGO_ENABLED", "0") // match `make build`, even when these tests use cgo for the race detector
 	if documents, err = load(); err == nil {
-		err = build()
+		err = buildPrograms()
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -106,16 +108,19 @@ func load() ([]*document, error) {
 	return all, nil
 }
 
-// build compiles distlock and the Go programs in the docs. An overlay places the programs inside
+// buildPrograms compiles distlock and the Go programs in the docs. An overlay places the programs inside
 // the module, so that they can import its packages without adding files to the working tree.
 // Compiler errors refer to the line in the document.
-func build() error {
+func buildPrograms() error {
+	if _, err := build.Distlock(binaries); err != nil {
+		return err
+	}
 	sources, err := os.MkdirTemp("", "distlock-programs")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(sources)
-	replace, args := make(map[string]string), []string{"./cmd/distlock"}
+	replace, args := make(map[string]string), []string{}
 	for _, d := range documents {
 		for b := range d.programs() {
 			if strings.Contains(strings.Join(b.text, "\n"), `"k8s.io/`) {

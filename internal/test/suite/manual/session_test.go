@@ -314,7 +314,7 @@ func (x *terminal) translate(documented string) (command string, runs bool) {
 	case strings.HasPrefix(documented, "go test ./...") || strings.HasPrefix(documented, "make "):
 		return "", false // these would run this test recursively
 	case strings.HasPrefix(documented, "go install ./"):
-		return "type " + strings.ReplaceAll(strings.TrimPrefix(documented, "go install "), "./", "") + " >/dev/null", true // build has compiled them
+		return "type " + strings.ReplaceAll(strings.TrimPrefix(documented, "go install "), "./", "") + " >/dev/null", true // buildPrograms has compiled them
 	case strings.HasPrefix(documented, "go "):
 		x.t.Fatalf("$ %s: unsupported go command; add it to terminal.translate", documented)
 	}
