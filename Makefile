@@ -55,7 +55,7 @@ image: ## build the container image for ARCH into dist/
 
 .PHONY: installs
 installs: $(NFPM_INSTALLED) ## install and run the archive, packages and image in namespaces (needs root, curl, lintian, rpm, systemd)
-	cd internal/packaging && $(GO) vet . && PATH="$(TOOLS):$$PATH" $(GO) test -vet=off -count=1 .
+	cd internal/packaging && PATH="$(TOOLS):$$PATH" $(GO) test -vet=off -count=1 .
 
 # Compile the Kubernetes libraries without optimization, to save build time. The flags are passed in
 # GOFLAGS, because a test builds the controller of docs/recipes.md.
@@ -63,7 +63,7 @@ KUBE_FLAGS := '-gcflags=k8s.io/...=-N -l -dwarf=false' '-gcflags=sigs.k8s.io/con
 
 .PHONY: kubernetes
 kubernetes: ## render the Helm chart, replay a StatefulSet's life cycle and test the controller recipe (needs root and iproute2)
-	cd internal/test/suite/kubernetes && GOFLAGS="$$GOFLAGS $(KUBE_FLAGS)" $(GO) test -vet=off -count=1 .
+	cd internal/test/suite/kubernetes && export GOFLAGS="$$GOFLAGS $(KUBE_FLAGS)" && $(GO) vet . && $(GO) test -vet=off -count=1 .
 
 .PHONY: dependency
 dependency: ## install the Go and Python clients as another project would, and acquire a lock with each (needs python3-venv)
@@ -90,6 +90,9 @@ test: ## run every test, and each exploration at its smallest size
 
 .PHONY: check
 check: lint test ## lint and test; run this before pushing
+
+.PHONY: integration
+integration: packages image installs kubernetes recipes ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
 
 # Packages whose goroutines share memory. hashicorp/raft is not instrumented, because it has its own races.
 RACE := ./client ./internal/test/suite/goclient ./internal/bound ./internal/gateway ./internal/history ./internal/mcpserver ./internal/replica ./internal/replica/peer ./internal/server ./internal/supervise ./lease ./transport/...
@@ -138,7 +141,8 @@ alerts: ## check the Prometheus rules and trigger each alert with its fault (nee
 lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l .)" || { echo "gofmt -w these:"; gofmt -l .; exit 1; }
 	$(GO) vet -tags alerts,dependency,mcp,original,promises,recipes,upgrade ./...
-	$(GO) vet -tags portable ./cmd/distlock ./internal/supervise
+	$(GO) vet -tags portable ./cmd/distlock ./internal/supervise ./internal/test/suite/e2e
+	$(GO) vet -C internal/packaging .
 	GOGC=300 $(GO) run $(STATICCHECK) ./...
 
 .PHONY: elsewhere

@@ -93,6 +93,7 @@ func (b *builder) release() error {
 		fmt.Printf("\nWarning: CHANGELOG.md has no section for %s. Before you publish, follow docs/contributing.md and build again.\n", b.version)
 	}
 	fmt.Printf(`
+Release only a commit that has passed .ci/run, make integration and make explored.
 These steps remain:
   git tag -s v%[1]s -m 'distlock %[1]s' %[2]s
   git push origin v%[1]s
