@@ -82,7 +82,7 @@ mcp: ## drive distlock mcp with the official Python SDK (needs python3-venv)
 
 .PHONY: portable
 portable: ## test the code that macOS uses, on Linux
-	$(GO) test -tags portable -vet=off -count=1 -run '^Test(Run|NestedRun|Terminal|Portable|Sweeper)|^TestScripts$$/^(run|recall|replace)$$' ./cmd/distlock ./internal/supervise ./internal/test/suite/e2e
+	$(GO) test -tags portable -vet=off -count=1 -run '^Test(Run|NestedRun|Terminal|Portable|Sweeper)|^TestScripts$$/^(run|recall|replace)$$' ./cmd/distlock ./internal/supervise ./internal/test/suite/run
 
 .PHONY: test
 test: ## run every test, and each exploration at its smallest size
@@ -141,7 +141,7 @@ alerts: ## check the Prometheus rules and trigger each alert with its fault (nee
 lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l .)" || { echo "gofmt -w these:"; gofmt -l .; exit 1; }
 	$(GO) vet -tags alerts,dependency,mcp,original,promises,recipes,upgrade ./...
-	$(GO) vet -tags portable ./cmd/distlock ./internal/supervise ./internal/test/suite/e2e
+	$(GO) vet -tags portable ./cmd/distlock ./internal/supervise ./internal/test/suite/run
 	$(GO) vet -C internal/packaging .
 	GOGC=300 $(GO) run $(STATICCHECK) ./...
 
@@ -212,7 +212,7 @@ OLD ?= 6658922
 
 .PHONY: upgrade
 upgrade: ## run the build at OLD alongside this one and upgrade a cluster under load in both orders
-	$(GO) test -tags upgrade ./internal/test/suite/e2e -v -timeout 20m -run '^TestUpgrade' -args -old $(OLD)
+	$(GO) test -tags upgrade ./internal/test/suite/faults -v -timeout 20m -run '^TestUpgrade' -args -old $(OLD)
 
 # The total time for all explorations; a release needs two hours. ONLY selects explorations by name.
 BUDGET ?= 2h

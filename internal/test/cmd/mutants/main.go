@@ -35,7 +35,7 @@ var layers = map[string][]string{
 	"conformance": {"./client/conformance"},
 	"clients":     {"./internal/test/suite/simulation", "-run", "TestRealClients|TestHighLatencyClient"},
 	"replica":     {"./internal/replica", "-timeout", "4m"},
-	"crashes":     {"./internal/test/suite/e2e", "-run", "TestEveryAcknowledgement"},
+	"crashes":     {"./internal/test/suite/faults", "-run", "TestEveryAcknowledgement"},
 	"transport":   {"./transport"},
 	"auth":        {"./internal/auth", "-args", "-rapid.nofailfile"},
 	"files":       {"./internal/userfile"},
@@ -43,7 +43,7 @@ var layers = map[string][]string{
 	"commands":    {"./cmd/distlock", "-run", "TestScripts/bad|TestScripts/environment|TestScripts/lock|TestScripts/output"},
 	"run":         {"./cmd/distlock", "-run", "TestRunExitCodeAndRelease|TestScripts/recall|TestScripts/run"},
 	"supervise":   {"./internal/supervise", "-timeout", "1m"},
-	"terminal":    {"./internal/test/suite/e2e", "-run", "TestTerminalSuspend|TestTerminalComesBack"},
+	"terminal":    {"./internal/test/suite/run", "-run", "TestTerminalSuspend|TestTerminalComesBack"},
 	"fence":       {"./fence", "./fence/fencetest"},
 }
 

@@ -13,8 +13,11 @@ import (
 // below the kernel's ephemeral ports, so that an outgoing connection cannot take a port first.
 // The Makefile uses port 7900.
 var (
-	E2E     = newRange(10_000, 22_000)
-	Console = newRange(32_000, 700)
+	Faults     = newRange(10_000, 10_000)
+	E2E        = newRange(20_000, 5_000)
+	Run        = newRange(25_000, 5_000)
+	Benchmarks = newRange(30_000, 2_000)
+	Console    = newRange(32_000, 700)
 )
 
 // Range is a range of ports. It is safe for concurrent use.

@@ -18,13 +18,15 @@ import (
 
 // realTimePackages lists the packages whose tests use real processes or sockets, and may
 // therefore use real time outside a synctest bubble.
-var realTimePackages = []string{"client/conformance", "internal/test/suite/e2e", "internal/replica", "internal/server", "transport"}
+var realTimePackages = []string{
+	"client/conformance", "internal/replica", "internal/server", "transport",
+	"internal/test/suite/e2e", "internal/test/suite/faults", "internal/test/suite/run",
+}
 
 // exemptions lists the functions that may break one of the rules below, with the reason.
 var exemptions = map[string]string{
 	"internal/test/suite/manual finish":                "the time limit applies only when -rewrite updates the docs",
 	"internal/test/suite/compatibility checkHoldLimit": "it samples real clients, and a stall cannot make it fail",
-	"internal/test/suite/e2e needsRoot":                "CI runs as root",
 }
 
 // realTimeFuncs lists the functions that tests must not call outside a bubble.

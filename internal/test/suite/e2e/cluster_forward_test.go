@@ -11,33 +11,22 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/distlock/distlock/internal/test/kit/process"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
-
-// dial opens a plain gRPC connection to a server, as grpcurl would.
-func (s *server) dial() *grpc.ClientConn {
-	s.t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+s.address, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { conn.Close() })
-	return conn
-}
 
 // TestClusterForwards checks that a follower serves every unary call, so that clients need not
 // know the leader.
 func TestClusterForwards(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, "--election-timeout", "1m") // keep the leader stable
-	leader := g.leader()
-	g.awaitVoters(leader, 3)
-	follower := g.others(leader)[0]
+	g := process.StartGroup(t, "--election-timeout", "1m") // keep the leader stable
+	leader := g.Leader()
+	g.AwaitVoters(leader, 3)
+	follower := g.Others(leader)[0]
 	ctx := t.Context()
 	ok := func(what string, err error) {
 		t.Helper()
@@ -45,7 +34,7 @@ func TestClusterForwards(t *testing.T) {
 			t.Fatalf("%s at a follower: %v", what, err)
 		}
 	}
-	conn := follower.dial()
+	conn := follower.Dial()
 	locks, leases, old := pb.NewLockServiceClient(conn), pb.NewLeaseServiceClient(conn), original.NewDistlockClient(conn)
 
 	a, err := locks.Acquire(ctx, &pb.AcquireRequest{Names: []string{"a"}, Ttl: durationpb.New(time.Hour), Owner: "plain"})
@@ -81,7 +70,7 @@ func TestClusterForwards(t *testing.T) {
 	// the client's next attempt.
 	waiting := func(n int) {
 		t.Helper()
-		waitFor(t, ctx, func() bool {
+		process.WaitFor(t, ctx, func() bool {
 			r, err := locks.Get(ctx, &pb.GetRequest{Name: "a"})
 			return err == nil && int(r.GetLock().GetWaiterCount()) == n
 		})
@@ -109,7 +98,7 @@ func TestClusterForwards(t *testing.T) {
 	}
 	waiting(0)
 
-	lost := follower.dial()
+	lost := follower.Dial()
 	done = wait(ctx, lost, 77)
 	waiting(1)
 	second := wait(ctx, conn, 78)
@@ -135,19 +124,19 @@ func TestClusterForwards(t *testing.T) {
 	ok("Abandon", err)
 
 	// The leader responds to a transfer even though it has stepped down by then.
-	waitFor(t, ctx, func() bool { // rejected while the follower appears to be down
-		resp, err := pb.NewClusterServiceClient(conn).TransferLeadership(ctx, &pb.TransferLeadershipRequest{Id: follower.id})
-		return err == nil && resp.GetLeader() == follower.id
+	process.WaitFor(t, ctx, func() bool { // rejected while the follower appears to be down
+		resp, err := pb.NewClusterServiceClient(conn).TransferLeadership(ctx, &pb.TransferLeadershipRequest{Id: follower.ID})
+		return err == nil && resp.GetLeader() == follower.ID
 	})
 	// Any member can serve a backup. A restored server issues tokens above those in the backup.
 	backup, dir := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "restored")
-	follower.must("cluster", "backup", backup)
-	follower.must("cluster", "restore", backup, "--data-dir", dir, "--holders-stopped")
-	restored := startServer(t, "--data-dir", dir)
-	if out := restored.must("cluster", "status"); !strings.Contains(out, "restored ") {
+	follower.Must("cluster", "backup", backup)
+	follower.Must("cluster", "restore", backup, "--data-dir", dir, "--holders-stopped")
+	restored := process.StartServer(t, "--data-dir", dir)
+	if out := restored.Must("cluster", "status"); !strings.Contains(out, "restored ") {
 		t.Errorf("the status of a restored server:\n%s", out)
 	}
-	lock, err := restored.client().Acquire(ctx, "a")
+	lock, err := restored.Client().Acquire(ctx, "a")
 	if err != nil || uint64(lock.Token()) <= next.hold.GetToken() {
 		t.Errorf("the first token after the restore: %v, %v", lock, err)
 	}

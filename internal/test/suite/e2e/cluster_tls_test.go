@@ -16,6 +16,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/distlock/distlock/internal/test/kit/process"
 )
 
 // newPeerCA writes a CA certificate to dir. It returns a function that issues a member certificate
@@ -67,13 +69,13 @@ func newPeerCA(t *testing.T, dir string) func(node string) []string {
 
 // startSecureGroup starts a three-member cluster with mutual TLS. It uses no proxies, because they
 // could not read the encrypted handshakes.
-func startSecureGroup(t *testing.T, args ...string) *group {
+func startSecureGroup(t *testing.T, args ...string) *process.Group {
 	t.Helper()
-	g := newGroup(t, nil, args...)
+	g := process.NewGroup(t, nil, args...)
 	certify := newPeerCA(t, t.TempDir())
-	for _, m := range g.members {
-		m.http = freeAddress(t)
-		m.args = slices.Concat(m.args, []string{"--http-address", m.http}, certify(m.id))
+	for _, m := range g.Members {
+		m.HTTP = process.FreeAddress(t)
+		m.Args = slices.Concat(m.Args, []string{"--http-address", m.HTTP}, certify(m.ID))
 	}
-	return g.start()
+	return g.Start()
 }

@@ -16,29 +16,31 @@ import (
 	"testing"
 
 	"github.com/modelcontextprotocol/go-sdk/mcp"
+
+	"github.com/distlock/distlock/internal/test/kit/process"
 )
 
 // agent is a `distlock mcp` process and the SDK's client. The client fails on any output that is
 // not protocol.
 type agent struct {
-	*child
+	*process.Child
 	session *mcp.ClientSession
 	stdout  *os.File
 }
 
-func (s *server) startAgent(dir string, args ...string) *agent {
-	s.t.Helper()
+func startAgent(s *process.Server, dir string, args ...string) *agent {
+	s.T.Helper()
 	stdout, w, err := os.Pipe()
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	defer w.Close()
-	cmd := s.untimedCommand(append([]string{"mcp", "--ttl", "1h"}, args...)...)
+	cmd := s.UntimedCommand(append([]string{"mcp", "--ttl", "1h"}, args...)...)
 	cmd.Dir, cmd.Stdout = dir, w
-	a := &agent{child: startChild(s.t, cmd), stdout: stdout}
-	transport := &mcp.IOTransport{Reader: stdout, Writer: keepOpen{a.in}}
-	if a.session, err = mcp.NewClient(&mcp.Implementation{Name: "test"}, nil).Connect(s.t.Context(), transport, nil); err != nil {
-		s.t.Fatal(err)
+	a := &agent{Child: process.StartChild(s.T, cmd), stdout: stdout}
+	transport := &mcp.IOTransport{Reader: stdout, Writer: keepOpen{a.In}}
+	if a.session, err = mcp.NewClient(&mcp.Implementation{Name: "test"}, nil).Connect(s.T.Context(), transport, nil); err != nil {
+		s.T.Fatal(err)
 	}
 	return a
 }
@@ -54,7 +56,7 @@ func (a *agent) acquire(file string, waitSeconds int) string {
 }
 
 func (a *agent) call(tool string, args map[string]any) string {
-	r, err := a.session.CallTool(a.t.Context(), &mcp.CallToolParams{Name: tool, Arguments: args})
+	r, err := a.session.CallTool(a.T.Context(), &mcp.CallToolParams{Name: tool, Arguments: args})
 	if err != nil {
 		return err.Error()
 	}
@@ -79,8 +81,8 @@ func wantPrefix(t *testing.T, got, prefix string) {
 
 func TestMCPKilledSessionFreesFile(t *testing.T) {
 	t.Parallel()
-	srv, dir := startServer(t, "--in-memory"), t.TempDir()
-	a, b := srv.startAgent(dir, "--session", "a", "--ttl", "1s"), srv.startAgent(filepath.Dir(dir), "--session", "b")
+	srv, dir := process.StartServer(t, "--in-memory"), t.TempDir()
+	a, b := startAgent(srv, dir, "--session", "a", "--ttl", "1s"), startAgent(srv, filepath.Dir(dir), "--session", "b")
 	file := filepath.Base(dir) + "/main.go"
 	for { // a stalled machine can cost a its lock
 		first, second := a.acquire("./main.go", 600), b.acquire(file, 1)
@@ -92,41 +94,41 @@ func TestMCPKilledSessionFreesFile(t *testing.T) {
 		}
 		b.call("release", map[string]any{"all": true})
 	}
-	a.kill()
+	a.Kill()
 	wantPrefix(t, b.acquire(file, 600), "HELD")
 }
 
 func TestMCPReleasesOnExit(t *testing.T) {
 	t.Parallel()
-	srv := startServer(t, "--in-memory")
-	srv.must("lock", "acquire", "file:shop/busy", "--ttl", "1h")
+	srv := process.StartServer(t, "--in-memory")
+	srv.Must("lock", "acquire", "file:shop/busy", "--ttl", "1h")
 	for _, c := range []struct {
 		end  func(*agent)
 		code int
 	}{
-		{func(a *agent) { a.in.Close() }, 0},
-		{func(a *agent) { a.cmd.Process.Signal(syscall.SIGHUP) }, 129},
-		{func(a *agent) { a.cmd.Process.Signal(syscall.SIGINT) }, 130},
-		{func(a *agent) { a.cmd.Process.Signal(syscall.SIGTERM) }, 143},
+		{func(a *agent) { a.In.Close() }, 0},
+		{func(a *agent) { a.Cmd.Process.Signal(syscall.SIGHUP) }, 129},
+		{func(a *agent) { a.Cmd.Process.Signal(syscall.SIGINT) }, 130},
+		{func(a *agent) { a.Cmd.Process.Signal(syscall.SIGTERM) }, 143},
 		{func(a *agent) {
 			a.stdout.Close()
 			for err := error(nil); err == nil; { // a process forked by another test can briefly keep the pipe open
-				_, err = fmt.Fprintln(a.in, `{"jsonrpc": "2.0", "id": "last", "method": "tools/list"}`)
+				_, err = fmt.Fprintln(a.In, `{"jsonrpc": "2.0", "id": "last", "method": "tools/list"}`)
 			}
 		}, 1},
 	} {
-		a := srv.startAgent(emptyRepository(t), "--project", "shop")
+		a := startAgent(srv, emptyRepository(t), "--project", "shop")
 		wantPrefix(t, a.acquire("a", 0), "HELD")
 		pending := make(chan string, 1)
 		go func() { pending <- a.acquire("busy", 600) }()
-		srv.awaitWaiter("file:shop/busy")
+		srv.AwaitWaiter("file:shop/busy")
 		c.end(a)
-		if code := exitCode(a.cmd.Wait()); code != c.code {
+		if code := process.ExitCode(a.Cmd.Wait()); code != c.code {
 			t.Errorf("exit code %d, want %d", code, c.code)
 		}
 		<-pending
-		waitFor(t, t.Context(), func() bool { // the TTL outlasts the test
-			return !strings.Contains(srv.must("lock", "get", "file:shop/busy"), "waits") && strings.Contains(srv.must("lock", "get", "file:shop/a"), "free")
+		process.WaitFor(t, t.Context(), func() bool { // the TTL outlasts the test
+			return !strings.Contains(srv.Must("lock", "get", "file:shop/busy"), "waits") && strings.Contains(srv.Must("lock", "get", "file:shop/a"), "free")
 		})
 	}
 }
@@ -138,7 +140,7 @@ func TestMCPReportsMaximumHoldTime(t *testing.T) {
 	if err := os.WriteFile(policy, []byte(`{bindings: [{role: operator, principals: [anonymous]}], locks: [{prefix: "file:", max-hold: 30m}]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	a := startServer(t, "--in-memory", "--policy", policy).startAgent(dir)
+	a := startAgent(process.StartServer(t, "--in-memory", "--policy", policy), dir)
 	if text := a.acquire("a", 0); !strings.Contains(text, "maximum hold time 30m0s") {
 		t.Fatal(text)
 	}
@@ -157,19 +159,19 @@ func TestMCPDocumentedHook(t *testing.T) {
 	if command == nil {
 		t.Fatal("docs/agents.md has no hook command")
 	}
-	srv, dir := startServer(t, "--in-memory"), t.TempDir()
+	srv, dir := process.StartServer(t, "--in-memory"), t.TempDir()
 	check := func(path, file string, code int, message string) {
 		t.Helper()
 		event, _ := json.Marshal(map[string]any{"tool_name": "Edit", "cwd": dir, "tool_input": map[string]any{"file_path": filepath.Join(dir, file)}})
 		cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", string(command[1]))
-		cmd.Env, cmd.Stdin = append(srv.untimedCommand().Env, "PATH="+path), bytes.NewReader(event)
-		if out, err := cmd.CombinedOutput(); exitCode(err) != code || !strings.Contains(string(out), message) {
+		cmd.Env, cmd.Stdin = append(srv.UntimedCommand().Env, "PATH="+path), bytes.NewReader(event)
+		if out, err := cmd.CombinedOutput(); process.ExitCode(err) != code || !strings.Contains(string(out), message) {
 			t.Errorf("%s: got %v and %q, want exit code %d and %q", file, err, out, code, message)
 		}
 	}
-	wantPrefix(t, srv.startAgent(dir).acquire("./mine", 0), "HELD")
-	wantPrefix(t, srv.startAgent(dir, "--session", "other").acquire("theirs", 0), "HELD")
-	path := filepath.Dir(binary)
+	wantPrefix(t, startAgent(srv, dir).acquire("./mine", 0), "HELD")
+	wantPrefix(t, startAgent(srv, dir, "--session", "other").acquire("theirs", 0), "HELD")
+	path := filepath.Dir(process.Binary)
 	check(path, "mine", 0, "")
 	check(path, "theirs", 2, `:other" since`)
 	check(path, "free", 2, "no holder")

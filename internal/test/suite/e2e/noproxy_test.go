@@ -7,13 +7,15 @@ import (
 	"net"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/process"
 )
 
 // TestClientIgnoresWebProxy checks that the client ignores HTTPS_PROXY. That variable is meant for
 // web traffic, and plaintext lock requests must not be sent to a proxy.
 func TestClientIgnoresWebProxy(t *testing.T) {
 	t.Parallel()
-	s := startServer(t, "--in-memory")
+	s := process.StartServer(t, "--in-memory")
 	proxy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -29,8 +31,8 @@ func TestClientIgnoresWebProxy(t *testing.T) {
 			stop()
 		}
 	}()
-	_, port, _ := strings.Cut(s.address, ":")
-	cmd := s.command(ctx, "lock", "ls", "--timeout", "1h", "--endpoints", "LOCALHOST:"+port) // uppercase, because Go never proxies "localhost" or loopback addresses
+	_, port, _ := strings.Cut(s.Address, ":")
+	cmd := s.Command(ctx, "lock", "ls", "--timeout", "1h", "--endpoints", "LOCALHOST:"+port) // uppercase, because Go never proxies "localhost" or loopback addresses
 	url := "http://" + proxy.Addr().String()
 	cmd.Env = append(cmd.Env, "HTTPS_PROXY="+url, "https_proxy="+url, "HTTP_PROXY="+url, "NO_PROXY=", "no_proxy=")
 	if out, err := cmd.CombinedOutput(); err != nil {

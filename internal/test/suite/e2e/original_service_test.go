@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/distlock/distlock/internal/test/kit/process"
 	original "github.com/distlock/distlock/proto/distlock"
 )
 
@@ -18,9 +19,9 @@ import (
 // Python tool, including after a restart.
 func TestOriginalService(t *testing.T) {
 	t.Parallel()
-	srv := startServer(t, "--data-dir", t.TempDir(), "--min-ttl", "2s", "--max-ttl", "1h")
+	srv := process.StartServer(t, "--data-dir", t.TempDir(), "--min-ttl", "2s", "--max-ttl", "1h")
 	ctx := t.Context()
-	c := original.NewDistlockClient(srv.dial())
+	c := original.NewDistlockClient(srv.Dial())
 	keys := []string{"zebra", "ant", "m", "b"}
 	for _, key := range keys {
 		if _, err := c.CreateLock(ctx, &original.Lock{Key: key}); err != nil {
@@ -63,7 +64,7 @@ func TestOriginalService(t *testing.T) {
 		}
 	}
 	// A client that held the lock before CreateLock keeps it, whatever clock a release passes.
-	srv.must("lock", "acquire", "ours", "--ttl", "1h")
+	srv.Must("lock", "acquire", "ours", "--ttl", "1h")
 	if _, err := c.CreateLock(ctx, &original.Lock{Key: "ours"}); err != nil {
 		t.Fatal(err)
 	}
@@ -118,9 +119,9 @@ func TestOriginalService(t *testing.T) {
 		t.Fatal(err)
 	}
 	list("zebra", "m", "b", "ant")
-	srv.stop(syscall.SIGTERM)
-	srv.start()
-	c = original.NewDistlockClient(srv.dial())
+	srv.Stop(syscall.SIGTERM)
+	srv.Start()
+	c = original.NewDistlockClient(srv.Dial())
 	list("zebra", "m", "b", "ant")
 	if k := acquire("m", 5); k.GetAcquired() {
 		t.Errorf("a hold for a century is gone after a restart: %v", k)
@@ -132,21 +133,21 @@ func TestOriginalService(t *testing.T) {
 func TestOriginalTwoServers(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	start := func(args ...string) *server {
-		s := &server{t: t, dir: dir, address: freeAddress(t), args: args}
-		return s.started()
+	start := func(args ...string) *process.Server {
+		s := &process.Server{T: t, Dir: dir, Address: process.FreeAddress(t), Args: args}
+		return s.Started()
 	}
 	first, second := start(), start("--run-async")
-	for name, s := range map[string]*server{"first": first, "second": second} {
-		s.must("lock", "acquire", name, "--ttl", "1h")
+	for name, s := range map[string]*process.Server{"first": first, "second": second} {
+		s.Must("lock", "acquire", name, "--ttl", "1h")
 	}
-	first.kill()
-	second.kill()
+	first.Kill()
+	second.Kill()
 	// Restart them in reverse order. Each must find its own data.
-	second.start()
-	first.start()
-	for name, s := range map[string]*server{"first": first, "second": second} {
-		if out := s.must("lock", "ls"); strings.Count(out, "\n") != 2 || !strings.Contains(out, name) {
+	second.Start()
+	first.Start()
+	for name, s := range map[string]*process.Server{"first": first, "second": second} {
+		if out := s.Must("lock", "ls"); strings.Count(out, "\n") != 2 || !strings.Contains(out, name) {
 			t.Errorf("locks on the %s server after the restart:\n%s", name, out)
 		}
 	}

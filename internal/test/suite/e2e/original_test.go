@@ -15,6 +15,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/test/kit/process"
 )
 
 // python is the system interpreter, which is the one that sees Debian's gRPC packages.
@@ -36,11 +37,11 @@ func originalProtocol(t *testing.T, mode []string) {
 	if out, err := generate.CombinedOutput(); err != nil {
 		t.Fatalf("failed to generate Python stubs: %v\n%s\nInstall them with: apt-get install python3-grpcio python3-grpc-tools", err, out)
 	}
-	srv := startServer(t, append([]string{"--data-dir", t.TempDir()}, mode...)...)
+	srv := process.StartServer(t, append([]string{"--data-dir", t.TempDir()}, mode...)...)
 	ctx := t.Context()
-	c := srv.client()
+	c := srv.Client()
 
-	cmd := exec.CommandContext(ctx, python, "testdata/original_client.py", srv.address)
+	cmd := exec.CommandContext(ctx, python, "testdata/original_client.py", srv.Address)
 	cmd.Env = append(os.Environ(), "PYTHONPATH="+stubs, "PYTHONDONTWRITEBYTECODE=1")
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
@@ -75,12 +76,12 @@ func originalProtocol(t *testing.T, mode []string) {
 }
 
 // handleClientRequest performs an action that the Python client requests from the test.
-func handleClientRequest(ctx context.Context, srv *server, c *client.Client, ask string) (string, error) {
+func handleClientRequest(ctx context.Context, srv *process.Server, c *client.Client, ask string) (string, error) {
 	words := strings.Fields(ask)
 	switch words[0] {
 	case "restart":
-		srv.kill()
-		srv.start()
+		srv.Kill()
+		srv.Start()
 		return "ok", nil
 	case "take":
 		lock, err := c.TryAcquire(ctx, words[1], client.TTL(time.Minute), client.NoRenew())
@@ -96,7 +97,7 @@ func handleClientRequest(ctx context.Context, srv *server, c *client.Client, ask
 		if lock, err := c.TryAcquire(ctx, words[1]); err == nil {
 			return "", fmt.Errorf("our client got token %d of a lock that an original client holds", lock.Token())
 		}
-		out, code := srv.try("lock", "ls")
+		out, code := srv.Try("lock", "ls")
 		if code != 0 || !strings.Contains(out, words[1]) {
 			return "", fmt.Errorf("lock ls does not show %s: exit %d", words[1], code)
 		}

@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/process"
 )
 
 // overTLS is a Python program that calls the original service over TLS. It takes the server's CA
@@ -35,9 +37,9 @@ func TestPythonOverTLS(t *testing.T) {
 	p := newPKI(t)
 	p.cert("server", "--host", "127.0.0.1")
 	p.cert("client", "alice")
-	srv := startServer(t, p.serverFlags()...)
+	srv := process.StartServer(t, p.serverFlags()...)
 	call := func(cert, key string) string {
-		cmd := exec.CommandContext(t.Context(), python, "-c", overTLS, srv.address, p.file("ca.crt"), cert, key)
+		cmd := exec.CommandContext(t.Context(), python, "-c", overTLS, srv.Address, p.file("ca.crt"), cert, key)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)
@@ -50,7 +52,7 @@ func TestPythonOverTLS(t *testing.T) {
 	if out := call("", ""); !strings.Contains(out, "CreateLock ALREADY_EXISTS A lock with key job already exists") || !strings.Contains(out, "GetLock ok") {
 		t.Errorf("without one:\n%s", out)
 	}
-	if out, code := srv.try(append([]string{"lock", "get", "job"}, p.clientFlags("alice")...)...); code != 0 || !strings.Contains(out, "cert:alice") {
+	if out, code := srv.Try(append([]string{"lock", "get", "job"}, p.clientFlags("alice")...)...); code != 0 || !strings.Contains(out, "cert:alice") {
 		t.Errorf("exit code %d:\n%s", code, out)
 	}
 }
@@ -62,9 +64,9 @@ func TestBufCurl(t *testing.T) {
 	p := newPKI(t)
 	p.cert("server", "--host", "127.0.0.1")
 	p.cert("client", "alice")
-	srv := startServer(t, p.serverFlags()...)
+	srv := process.StartServer(t, p.serverFlags()...)
 	call := func(path string, args ...string) string {
-		args = append([]string{"curl", "--protocol", "grpc", "--cacert", p.file("ca.crt"), "--cert", p.file("alice.crt"), "--key", p.file("alice.key"), "https://" + srv.address + path}, args...)
+		args = append([]string{"curl", "--protocol", "grpc", "--cacert", p.file("ca.crt"), "--cert", p.file("alice.crt"), "--key", p.file("alice.key"), "https://" + srv.Address + path}, args...)
 		out, err := exec.CommandContext(t.Context(), "buf", args...).CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)

@@ -7,6 +7,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/process"
 )
 
 // TestCallerWithoutReadPermission checks that a caller who may not read locks is told that the
@@ -20,7 +22,7 @@ bindings: [{role: blind, principals: ["*"]}]
 `), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := startServer(t, "--in-memory", "--policy", policy)
+	s := process.StartServer(t, "--in-memory", "--policy", policy)
 	for _, row := range []struct {
 		args string
 		code int
@@ -34,14 +36,14 @@ bindings: [{role: blind, principals: ["*"]}]
 		{"lock release orders/9 --force", 0, "released orders/9"},
 		{"lock acquire orders/9 --owner secret --ttl 1h", 0, "acquired orders/9"},
 	} {
-		out, code := s.try(strings.Fields(row.args)...)
+		out, code := s.Try(strings.Fields(row.args)...)
 		if code != row.code || !strings.Contains(out, row.want) || strings.Contains(out, "secret") {
 			t.Errorf("%s: exit code %d: %s", row.args, code, out)
 		}
 	}
 
 	// run prints what it is waiting for only after a delay, so let it wait indefinitely.
-	run := s.untimedCommand("run", "orders/9", "--", "true")
+	run := s.UntimedCommand("run", "orders/9", "--", "true")
 	stderr, err := run.StderrPipe()
 	if err == nil {
 		err = run.Start()
@@ -52,7 +54,7 @@ bindings: [{role: blind, principals: ["*"]}]
 	defer run.Wait()
 	defer run.Process.Kill()
 	lines := bufio.NewScanner(stderr)
-	for lines.Scan() && slowServer.MatchString(lines.Text()+"\n") {
+	for lines.Scan() && process.SlowServer.MatchString(lines.Text()+"\n") {
 	}
 	if got := lines.Text(); got != `distlock: waiting for "orders/9"; you are not authorized to see the holder` {
 		t.Errorf("a waiting run printed: %s", got)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/test/kit/process"
 )
 
 // pki is a directory of certificates created with `distlock cert`.
@@ -29,7 +30,7 @@ func newPKI(t *testing.T) *pki {
 
 func (p *pki) cert(args ...string) {
 	p.t.Helper()
-	if out, err := exec.Command(binary, append(append([]string{"cert"}, args...), "--dir", p.dir)...).CombinedOutput(); err != nil {
+	if out, err := exec.Command(process.Binary, append(append([]string{"cert"}, args...), "--dir", p.dir)...).CombinedOutput(); err != nil {
 		p.t.Fatalf("cert %v: %v: %s", args, err, out)
 	}
 }
@@ -100,9 +101,9 @@ func TestTLS(t *testing.T) {
 			{"TLS to a plaintext server", ours.clientFlags(""), 1, "the server does not use TLS; remove --tls"},
 		}},
 	} {
-		srv := startServer(t, c.server...)
+		srv := process.StartServer(t, c.server...)
 		for i, row := range c.rows {
-			out, code := srv.try(append([]string{"lock", "acquire", fmt.Sprint("a", i)}, row.client...)...)
+			out, code := srv.Try(append([]string{"lock", "acquire", fmt.Sprint("a", i)}, row.client...)...)
 			if code != row.code || !strings.Contains(out, row.want) {
 				t.Errorf("%s: exit code %d, want %d and %q:\n%s", row.name, code, row.code, row.want, out)
 			}
@@ -126,9 +127,9 @@ func TestTLSVersions(t *testing.T) {
 	p := newPKI(t)
 	p.cert("server", "--host", "127.0.0.1")
 	p.cert("client", "alice")
-	srv := startServer(t, p.serverFlags()...)
+	srv := process.StartServer(t, p.serverFlags()...)
 	call := func(args ...string) string {
-		cmd := exec.CommandContext(t.Context(), "openssl", append([]string{"s_client", "-connect", srv.address, "-CAfile", p.file("ca.crt"), "-verify_ip", "127.0.0.1", "-verify_return_error"}, args...)...)
+		cmd := exec.CommandContext(t.Context(), "openssl", append([]string{"s_client", "-connect", srv.Address, "-CAfile", p.file("ca.crt"), "-verify_ip", "127.0.0.1", "-verify_return_error"}, args...)...)
 		cmd.Stdin = strings.NewReader("")
 		out, _ := cmd.CombinedOutput()
 		return string(out)
@@ -158,9 +159,9 @@ func TestCertificateReload(t *testing.T) {
 	p := newPKI(t)
 	p.cert("server", "--host", "127.0.0.1")
 	p.cert("client", "alice")
-	srv := startServer(t, p.serverFlags("--tls-client-auth", "require")...)
+	srv := process.StartServer(t, p.serverFlags("--tls-client-auth", "require")...)
 	files := client.TLSFiles{CA: p.file("ca.crt"), Cert: p.file("alice.crt"), Key: p.file("alice.key")}
-	c := newClient(t, []string{srv.address}, client.WithTLSFiles(files), client.WithCallTimeout(time.Hour))
+	c := process.NewClient(t, []string{srv.Address}, client.WithTLSFiles(files), client.WithCallTimeout(time.Hour))
 	ctx := t.Context()
 	lock, err := c.Acquire(ctx, "a", client.TTL(time.Hour))
 	if err != nil {
@@ -175,20 +176,20 @@ func TestCertificateReload(t *testing.T) {
 		}
 	}
 	rename("", ".gone")
-	srv.kill()
-	srv.start()
+	srv.Kill()
+	srv.Start()
 	if lock, err = c.Acquire(ctx, "a", client.TTL(time.Hour)); err != nil { // the in-memory server lost the lock
 		t.Fatal(err)
 	}
 	rename(".gone", "")
 	hangUp := func(want string) {
 		t.Helper()
-		srv.signal(syscall.SIGHUP)
-		waitFor(t, ctx, func() bool { return strings.Contains(srv.logs(), want) })
+		srv.Signal(syscall.SIGHUP)
+		process.WaitFor(t, ctx, func() bool { return strings.Contains(srv.Logs(), want) })
 		if err := lock.SetValue(ctx, "kept"); err != nil {
 			t.Errorf("the lock was lost: %v", err)
 		}
-		srv.must(append([]string{"lock", "get", "a"}, p.clientFlags("alice")...)...)
+		srv.Must(append([]string{"lock", "get", "a"}, p.clientFlags("alice")...)...)
 	}
 	p.cert("init", "--rotate")
 	p.cert("server", "--renew")
@@ -199,9 +200,9 @@ func TestCertificateReload(t *testing.T) {
 	}
 	hangUp(`still using the previous files {"what": "certificates for clients"`)
 
-	without := startServer(t, "--in-memory")
-	without.signal(syscall.SIGHUP)
-	without.must("lock", "acquire", "a")
+	without := process.StartServer(t, "--in-memory")
+	without.Signal(syscall.SIGHUP)
+	without.Must("lock", "acquire", "a")
 }
 
 // TestOperatorAddsUnauthorizedNode checks that a node that may not join logs the command to add
@@ -217,25 +218,25 @@ func TestOperatorAddsUnauthorizedNode(t *testing.T) {
 		}
 		return path
 	}
-	out, err := exec.CommandContext(ctx, binary, "token", "new", "op", "--tokens", filepath.Join(dir, "tokens")).Output()
+	out, err := exec.CommandContext(ctx, process.Binary, "token", "new", "op", "--tokens", filepath.Join(dir, "tokens")).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
 	token := file("op.token", string(out))
 	audit := filepath.Join(dir, "audit")
-	s := startServer(t, "--data-dir", filepath.Join(dir, "1"), "--node-id", "n1", "--peer-address", freeAddress(t), "--tokens", filepath.Join(dir, "tokens"),
+	s := process.StartServer(t, "--data-dir", filepath.Join(dir, "1"), "--node-id", "n1", "--peer-address", process.FreeAddress(t), "--tokens", filepath.Join(dir, "tokens"),
 		"--policy", file("policy", "bindings: [{role: operator, principals: [\"token:op\"]}]\n"), "--audit-log", audit)
-	peer := freeAddress(t)
-	joins := newServer(t, "--data-dir", filepath.Join(dir, "2"), "--node-id", "n2", "--peer-address", peer, "--join", s.address)
+	peer := process.FreeAddress(t)
+	joins := process.NewServer(t, "--data-dir", filepath.Join(dir, "2"), "--node-id", "n2", "--peer-address", peer, "--join", s.Address)
 	began := time.Now()
-	joins.spawn()
-	waitFor(t, ctx, func() bool { return strings.Contains(joins.logs(), "distlock cluster add n2 "+peer) })
-	waitFor(t, ctx, func() bool {
-		out, code := s.try("cluster", "add", "n2", peer, "--token-file", token)
+	joins.Spawn()
+	process.WaitFor(t, ctx, func() bool { return strings.Contains(joins.Logs(), "distlock cluster add n2 "+peer) })
+	process.WaitFor(t, ctx, func() bool {
+		out, code := s.Try("cluster", "add", "n2", peer, "--token-file", token)
 		return code == 0 || strings.Contains(out, "n2 is")
 	})
-	waitFor(t, ctx, func() bool { return strings.Contains(joins.logs(), "joined as a voter") })
-	s.stop(syscall.SIGTERM)
+	process.WaitFor(t, ctx, func() bool { return strings.Contains(joins.Logs(), "joined as a voter") })
+	s.Stop(syscall.SIGTERM)
 	text, err := os.ReadFile(audit)
 	if err != nil {
 		t.Fatal(err)

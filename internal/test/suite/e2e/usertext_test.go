@@ -22,6 +22,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/escape"
+	"github.com/distlock/distlock/internal/test/kit/process"
 	"github.com/distlock/distlock/internal/test/kit/usertext"
 )
 
@@ -85,7 +86,7 @@ func checkExactJSON(t *testing.T, what, text string, values ...string) {
 // preserve the exact values. The console has its own test.
 func TestUserTextStaysText(t *testing.T) {
 	t.Parallel()
-	dir, at := t.TempDir(), freeAddress(t)
+	dir, at := t.TempDir(), process.FreeAddress(t)
 	file := func(name, text string) string {
 		t.Helper()
 		path := filepath.Join(dir, name)
@@ -94,7 +95,7 @@ func TestUserTextStaysText(t *testing.T) {
 		}
 		return path
 	}
-	out, err := exec.Command(binary, "token", "new", "ops", "--tokens", filepath.Join(dir, "tokens")).Output()
+	out, err := exec.Command(process.Binary, "token", "new", "ops", "--tokens", filepath.Join(dir, "tokens")).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,9 +106,9 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 `)
 	flags := []string{"--in-memory", "--http-address", at, "--policy", policy, "--tokens", filepath.Join(dir, "tokens")}
 	audit := filepath.Join(dir, "audit")
-	s := startServer(t, append(flags, "--audit-log", audit)...)
+	s := process.StartServer(t, append(flags, "--audit-log", audit)...)
 	ctx := t.Context()
-	operator := newClient(t, []string{s.address}, client.WithCallTimeout(time.Hour), client.WithTokenFile(ops))
+	operator := process.NewClient(t, []string{s.Address}, client.WithCallTimeout(time.Hour), client.WithTokenFile(ops))
 
 	status, err := operator.Admin().Status(ctx)
 	if err != nil {
@@ -119,11 +120,11 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 		name := text
 		var held *client.Lock
 		hold := func() (err error) {
-			held, err = s.client().Acquire(ctx, name, client.Owner(text), client.Metadata(map[string]string{text: text}), client.Value(text), client.TTL(time.Hour), client.NoRenew())
+			held, err = s.Client().Acquire(ctx, name, client.Owner(text), client.Metadata(map[string]string{text: text}), client.Value(text), client.TTL(time.Hour), client.NoRenew())
 			return err
 		}
 		if err := hold(); err != nil { // such names are invalid and occur only in old data
-			if out, code := s.try("lock", "acquire", "--", name); code != 2 {
+			if out, code := s.Try("lock", "acquire", "--", name); code != 2 {
 				t.Errorf("%+q: exit code %d: %s", name, code, out)
 			} else {
 				checkEscaped(t, "the invalid name error", out)
@@ -138,18 +139,18 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 		names = append(names, name)
 		quoted := escape.Text(strconv.Quote(name))
 
-		out, code := s.try("lock", "acquire", "--wait", "1ms", "--", name)
+		out, code := s.Try("lock", "acquire", "--wait", "1ms", "--", name)
 		checkEscaped(t, "the not-acquired error", out, text)
 		if code != 75 || !strings.Contains(out, quoted) {
 			t.Errorf("exit code %d without %s: %s", code, quoted, out)
 		}
-		out, code = s.try("lock", "release", "--force", "--yes", "--", name)
+		out, code = s.Try("lock", "release", "--force", "--yes", "--", name)
 		checkEscaped(t, "the permission error", out)
 		if code != 1 || !strings.Contains(out, quoted) {
 			t.Errorf("exit code %d without %s: %s", code, quoted, out)
 		}
-		checkEscaped(t, "lock get", s.must("lock", "get", "--", name), name, text)
-		checkExactJSON(t, "lock get", s.must("lock", "get", "-o", "json", "--", name), name, text)
+		checkEscaped(t, "lock get", s.Must("lock", "get", "--", name), name, text)
+		checkExactJSON(t, "lock get", s.Must("lock", "get", "-o", "json", "--", name), name, text)
 	}
 
 	get := func(path string) io.Reader {
@@ -164,10 +165,10 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 	}
 	checkExact(t, "the HTTP listing", json.NewDecoder(get("/v1/locks/list")).Decode, slices.Concat(names, texts)...)
 	for _, list := range []string{"lock", "lease"} {
-		checkEscaped(t, list+" ls", s.must(list, "ls"), slices.Concat(names, texts)...)
-		checkEscaped(t, list+" ls -o wide", s.must(list, "ls", "-o", "wide"), slices.Concat(names, texts)...)
+		checkEscaped(t, list+" ls", s.Must(list, "ls"), slices.Concat(names, texts)...)
+		checkEscaped(t, list+" ls -o wide", s.Must(list, "ls", "-o", "wide"), slices.Concat(names, texts)...)
 		for _, format := range []string{"json", "jsonl", "yaml"} {
-			out, what := s.must(list, "ls", "-o", format), list+" ls -o "+format
+			out, what := s.Must(list, "ls", "-o", format), list+" ls -o "+format
 			checkEscaped(t, what, out)
 			next := json.NewDecoder(strings.NewReader(out)).Decode
 			if format == "yaml" {
@@ -176,16 +177,16 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 			checkExact(t, what, next, slices.Concat(names, texts)...)
 		}
 	}
-	if got := strings.Split(strings.TrimSuffix(s.must("lock", "ls", "-o", "name", "-0"), "\x00"), "\x00"); !slices.Equal(got, slices.Sorted(slices.Values(names))) {
+	if got := strings.Split(strings.TrimSuffix(s.Must("lock", "ls", "-o", "name", "-0"), "\x00"), "\x00"); !slices.Equal(got, slices.Sorted(slices.Values(names))) {
 		t.Errorf("-o name -0 has %+q", got)
 	}
 
 	for _, name := range names {
-		checkEscaped(t, "lock release", s.must("lock", "release", "--force", "--yes", "--by", name, "--token-file", ops, "--", name), name)
+		checkEscaped(t, "lock release", s.Must("lock", "release", "--force", "--yes", "--by", name, "--token-file", ops, "--", name), name)
 	}
-	s.must("lock", "acquire", "last")
+	s.Must("lock", "acquire", "last")
 	watch := func(format string) string {
-		cmd := s.untimedCommand("lock", "watch", "--from", from, "-o", format)
+		cmd := s.UntimedCommand("lock", "watch", "--from", from, "-o", format)
 		out, err := cmd.StdoutPipe()
 		if err == nil {
 			err = cmd.Start()
@@ -221,7 +222,7 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 		}
 	}
 
-	s.stop(syscall.SIGTERM)
+	s.Stop(syscall.SIGTERM)
 	written, err := os.ReadFile(audit)
 	if err != nil {
 		t.Fatal(err)
@@ -231,14 +232,14 @@ bindings: [{role: user, principals: [anonymous]}, {role: operator, principals: [
 
 	names = names[:10]                                   // further denials in the same second are counted but not logged
 	for _, format := range []string{"json", "console"} { // without --audit-log, audit records go to the server log
-		s := startServer(t, append(flags, "--log-format", format)...)
+		s := process.StartServer(t, append(flags, "--log-format", format)...)
 		for _, name := range names {
-			s.try("lock", "release", "--force", "--yes", "--", name)
+			s.Try("lock", "release", "--force", "--yes", "--", name)
 		}
-		s.stop(syscall.SIGTERM)
-		checkEscaped(t, "the log", s.logs())
+		s.Stop(syscall.SIGTERM)
+		checkEscaped(t, "the log", s.Logs())
 		var fields strings.Builder
-		for line := range strings.Lines(s.logs()) {
+		for line := range strings.Lines(s.Logs()) {
 			if at := strings.Index(line, "{"); at >= 0 {
 				fields.WriteString(line[at:])
 			}

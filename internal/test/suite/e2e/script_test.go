@@ -1,0 +1,59 @@
+//go:build linux
+
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/process"
+)
+
+// docsScript returns with_lock.sh from docs/recipes.md, changed to renew every two seconds.
+func docsScript(t *testing.T) string {
+	t.Helper()
+	docs, err := os.ReadFile("../../../../docs/recipes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, script, _ := strings.Cut(string(docs), "```sh with_lock.sh\n")
+	script, _, _ = strings.Cut(script, "```")
+	const renewalWait = "while sleep 10 "
+	if !strings.Contains(script, renewalWait) {
+		t.Fatalf("the script in docs/recipes.md has no %q:\n%s", renewalWait, script)
+	}
+	return strings.Replace(script, renewalWait, "while sleep 2 ", 1)
+}
+
+// TestDocsScriptDetectsAnotherCluster checks that when a different cluster responds, the script
+// stops its command and does not renew that cluster's lease with the same ID.
+func TestDocsScriptDetectsAnotherCluster(t *testing.T) {
+	t.Parallel()
+	at, there := process.FreeAddress(t), t.TempDir()
+	srv := process.StartServer(t, "--http-address", at, "--data-dir", there)
+	if out := srv.Must("lock", "acquire", "a", "--ttl", "1h"); !strings.Contains(out, "token 1, lease 1") {
+		t.Fatal(out)
+	}
+	srv.Kill()
+	srv.Args = []string{"--http-address", at, "--data-dir", t.TempDir()}
+	srv.Start()
+	started := t.TempDir() + "/started"
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", docsScript(t), "with_lock.sh", "a", "sh", "-c", "echo $$ >"+started+"; exec sleep 1000")
+	cmd.Env = append(os.Environ(), "DISTLOCK_URL=http://"+at)
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	child := process.ReadPID(t, started)
+	srv.Kill()
+	srv.Args = []string{"--http-address", at, "--data-dir", there}
+	srv.Start()
+	cmd.Wait()
+	if process.Alive(child) {
+		t.Error("the script exited before its command")
+	}
+	if out := srv.Must("lock", "get", "a"); !strings.Contains(out, "held") {
+		t.Errorf("the lock in the other cluster: %s", out)
+	}
+}
