@@ -1,0 +1,280 @@
+package goclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/client/clienttest"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+)
+
+// TestLeaseWithManyLocks checks a lease with more locks than a response can list. Renewals keep
+// them all, and the client notices every loss when many are lost together.
+func TestLeaseWithManyLocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, unary := range []bool{false, true} {
+			s := clienttest.StartInBubble(t)
+			opts := withUnaryIf(unary)
+			c, ops := s.Client(t, opts...), s.Client(t)
+			lease, err := c.Grant(t.Context(), 3*time.Second)
+			if err != nil {
+				t.Fatal(err)
+			}
+			locks := make([]*client.Lock, 150)
+			for i := range locks {
+				if locks[i], err = lease.Acquire(t.Context(), fmt.Sprint("a", i)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			s.Advance(7 * time.Second)
+			for _, l := range locks {
+				if err := l.Err(); err != nil {
+					t.Fatalf("unary %v: %s: %v", unary, l.Name(), err)
+				}
+				if tokens, _ := lockState(t, ops, l.Name()); len(tokens) != 1 || tokens[0] != uint64(l.Token()) {
+					t.Fatalf("unary %v: %s: the client has token %d, the server has %v", unary, l.Name(), l.Token(), tokens)
+				}
+			}
+			for _, l := range locks[:120] {
+				if err := ops.Admin().ForceRelease(t.Context(), l.Name(), l.Token(), "ops"); err != nil {
+					t.Fatal(err)
+				}
+			}
+			s.Advance(2 * time.Second)
+			for _, l := range locks[:120] {
+				if lost := waitForLoss(t, l); lost.Cause != client.CauseForceReleased {
+					t.Fatalf("%+v", lost)
+				}
+			}
+			for _, l := range locks[120:] {
+				if err := l.Err(); err != nil {
+					t.Fatalf("unary %v: %s: %v", unary, l.Name(), err)
+				}
+			}
+		}
+	})
+}
+
+// TestUnrenewedLockExpires checks that such a lock and its context end at the deadline.
+func TestUnrenewedLockExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clienttest.StartInBubble(t)
+		c := s.Client(t)
+		lock := acquire(t, c, "a", client.NoRenew(), client.TTL(2*time.Second))
+		id, err := c.Admin().Grant(t.Context(), 2*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		under := acquire(t, c, "b", client.UnderLeaseID(id))
+		s.Advance(1600 * time.Millisecond)
+		if err := errors.Join(lock.Err(), under.Err()); err != nil {
+			t.Fatal(err)
+		}
+		s.Advance(200 * time.Millisecond)
+		for _, l := range []*client.Lock{lock, under} {
+			if lost := waitForLoss(t, l); lost.Cause != client.CauseUnreachable {
+				t.Errorf("%+v", lost)
+			}
+		}
+	})
+}
+
+// TestReleaseByAnotherClientIsReported checks that the holder is notified immediately, with
+// CauseReleased.
+func TestReleaseByAnotherClientIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clienttest.StartInBubble(t)
+		c, other := s.Client(t), s.Client(t)
+		lease, err := c.Grant(t.Context(), time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		under, err := lease.Acquire(t.Context(), "under")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, l := range []*client.Lock{under, acquire(t, c, "own", client.TTL(time.Hour))} {
+			if err := other.Admin().Release(t.Context(), l.Name(), l.Token()); err != nil {
+				t.Fatal(err)
+			}
+			elapsed.AtMost(t, 0, "reporting the release", func() {
+				if lost := waitForLoss(t, l); lost.Cause != client.CauseReleased {
+					t.Errorf("%s: %+v", l.Name(), lost)
+				}
+			})
+		}
+		if err := lease.Err(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestRenewalSpansSeveralMessages checks that all leases are renewed when there are more than
+// one message can hold.
+func TestRenewalSpansSeveralMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clienttest.StartInBubble(t)
+		c := s.Client(t)
+		const n = 10_100
+		locks := make([]*client.Lock, n)
+		var group sync.WaitGroup
+		var next atomic.Int64
+		for range 256 {
+			group.Go(func() {
+				for i := next.Add(1) - 1; i < n; i = next.Add(1) - 1 {
+					lock, err := c.TryAcquire(t.Context(), fmt.Sprint(i), client.TTL(time.Minute))
+					if err != nil {
+						t.Error(err)
+					}
+					locks[i] = lock
+				}
+			})
+		}
+		group.Wait()
+		for range 6 { // two TTLs, in steps that leave time to renew all leases
+			s.Clock.Advance(20 * time.Second)
+			eventually(t, "all are renewed", func() bool {
+				for _, l := range locks {
+					if l.Remaining() < 41*time.Second || l.Err() != nil {
+						return l.Err() != nil
+					}
+				}
+				return true
+			})
+		}
+		for _, l := range locks {
+			if err := l.Err(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}
+
+// TestTTLCountsFromFirstSend checks that a TTL counts from when the request was first sent,
+// regardless of slow responses and retries.
+func TestTTLCountsFromFirstSend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clienttest.StartInBubble(t)
+		first := true
+		c := s.Client(t, (&tap{in: func(a *pb.Answer) {
+			if a.GetAcquire() != nil {
+				s.Clock.Advance(2 * time.Second)
+			}
+		}}).option())
+		unary := s.Client(t, client.WithUnary(), onCalls(func(ctx context.Context, method string, call func(context.Context) error) error {
+			err := call(ctx)
+			if strings.HasSuffix(method, "/Grant") && first {
+				first = false
+				s.Clock.Advance(2 * time.Second)
+				return status.Error(codes.Unavailable, "the response was lost")
+			}
+			return err
+		}))
+		lock, err := c.TryAcquire(t.Context(), "a", client.TTL(12*time.Second))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if left := lock.Remaining(); left > 10*time.Second {
+			t.Errorf("a try answered after 2s: %v left of 12s", left)
+		}
+		lease, err := unary.Grant(t.Context(), 12*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if left := lease.Remaining(); left > 10*time.Second {
+			t.Errorf("a lease granted by the second attempt: %v left of 12s", left)
+		}
+	})
+}
+
+// TestRenewalCountsFromSend checks that a renewed TTL counts from when the renewal was sent,
+// because the server may have started counting then.
+func TestRenewalCountsFromSend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clienttest.StartInBubble(t)
+		const ttl, late = 12 * time.Second, 3 * time.Second
+		var first sync.Once
+		c := s.Client(t, client.WithClock(clockwork.NewRealClock()), (&tap{in: func(a *pb.Answer) {
+			if a.GetKeepAlive() != nil {
+				first.Do(func() { time.Sleep(late) })
+			}
+		}}).option())
+		left := make(chan time.Duration, 1)
+		acquire(t, c, "a", client.TTL(ttl), client.OnRenew(func(deadline time.Time) {
+			select {
+			case left <- time.Until(deadline):
+			default:
+			}
+		}))
+		if left := <-left; left > ttl-late {
+			t.Errorf("a renewal answered after %v: %v left of %v", late, left, ttl)
+		}
+	})
+}
+
+// TestWarningOmitsReleasedLock checks that a lease's warning does not list its released locks.
+func TestWarningOmitsReleasedLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clienttest.StartInBubble(t)
+		warned := make(chan client.Warning, 10)
+		c := s.Client(t, client.WithOnWarning(func(w client.Warning) { warned <- w }))
+		lease, err := c.Grant(t.Context(), 10*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{"kept", "released"} {
+			lock, err := lease.Acquire(t.Context(), name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if name == "released" {
+				lock.Release(t.Context())
+			}
+		}
+		s.PauseRenewals()
+		s.Advance(6 * time.Second)
+		select {
+		case w := <-warned:
+			if len(w.Names) != 1 || w.Names[0] != "kept" {
+				t.Errorf("warned of %v", w.Names)
+			}
+		case <-time.After(waitTimeout):
+			t.Fatal("not warned")
+		}
+	})
+}
+
+// TestRevokeCancelsContextsFirst checks that a lease is not revoked on the server while a caller
+// still considers its locks held.
+func TestRevokeCancelsContextsFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clienttest.StartInBubble(t)
+		var lease *client.Lease
+		c := s.Client(t, onCalls(func(ctx context.Context, method string, call func(context.Context) error) error {
+			if strings.HasSuffix(method, "/Revoke") && lease.Context().Err() == nil {
+				t.Error("the lease was revoked before its context was canceled")
+			}
+			return call(ctx)
+		}))
+		lease, err := c.Grant(t.Context(), time.Minute)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := lease.Revoke(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
