@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
+// noArgs is like cobra.NoArgs, but suggests a command.
 func noArgs(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -52,10 +54,15 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 		if len(args) == len(names) {
 			return nil
 		}
-		return usage("expected %s, got %s; see '%s --help'", strings.Join(names, " "), pluralize(len(args), "argument"), cmd.CommandPath())
+		got := fmt.Sprintf("%d arguments", len(args))
+		if len(args) == 1 {
+			got = "1 argument"
+		}
+		return usage("expected %s, got %s; see '%s --help'", strings.Join(names, " "), got, cmd.CommandPath())
 	}
 }
 
+// atMostOneArg allows one optional argument with the given name.
 func atMostOneArg(name string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) <= 1 {
@@ -80,6 +87,7 @@ func commandGroup(use, short string, commands ...*cobra.Command) *cobra.Command 
 // commandLineKey is the context key for the raw program arguments, which cobra does not expose.
 type commandLineKey struct{}
 
+// commandLine returns the raw program arguments.
 func commandLine(cmd *cobra.Command) []string {
 	args, _ := cmd.Context().Value(commandLineKey{}).([]string)
 	return args
@@ -139,3 +147,28 @@ func isFileFlag(flag *pflag.Flag) bool {
 func isPathFlag(flag *pflag.Flag) bool {
 	return isFileFlag(flag) || flag.Name == "data-dir" || flag.Name == "dir"
 }
+
+// splitRun splits the arguments at "--" into lock names and the command. An extra "--" may
+// precede names that begin with a dash.
+func splitRun(cmd *cobra.Command, args []string) (names, argv []string, err error) {
+	dash, skip := cmd.ArgsLenAtDash(), 0
+	if dash == 0 {
+		if dash = slices.Index(args, "--"); dash > 0 {
+			skip = 1
+		} else {
+			dash = 0
+		}
+	}
+	switch {
+	case dash < 0 || dash+skip == len(args):
+		return nil, nil, usage("run requires a command after --, as in: distlock run NAME -- CMD ARGS")
+	case dash == 0:
+		return nil, nil, usage("run requires a lock NAME before --")
+	case args[dash+skip] == "":
+		return nil, nil, usage("the command after -- is empty: name a program, as in: distlock run NAME -- CMD ARGS")
+	}
+	return args[:dash], args[dash+skip:], nil
+}
+
+// shellQuote quotes a word for a POSIX shell.
+func shellQuote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }

@@ -91,8 +91,6 @@ func quoteIfNeeded(word string) string {
 	return shellQuote(word)
 }
 
-func shellQuote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
-
 // withAdvice appends the remedy to a pki error.
 func (c *certFlags) withAdvice(err error) error {
 	again := "init"

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
+// completionCommand returns the command that prints a script.
 func completionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "completion SHELL", Short: "Print the completion script for a shell", Args: exactArgs("SHELL"),

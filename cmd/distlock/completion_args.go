@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,10 +14,6 @@ import (
 
 // maxCompletions limits how many names tab completion offers.
 const maxCompletions = 200
-
-// plainName matches names that every shell and completion script treats as plain text. Completion
-// offers only these, because any client can choose a lock name.
-var plainName = regexp.MustCompile(`^[\pL\pN_./@%+,=:-]+$`)
 
 // completeArgs completes the lock names, lease IDs or member IDs that cmd.Use calls for. It
 // offers nothing unless a server responds within a second.
@@ -65,8 +60,4 @@ func (r *remote) completeArgs(cmd *cobra.Command, args []string, prefix string) 
 		}
 	}
 	return found, noFiles
-}
-
-func completeFlag(cmd *cobra.Command, flag string, values ...string) {
-	cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 }

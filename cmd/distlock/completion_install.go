@@ -85,3 +85,20 @@ func installCompletion(cmd *cobra.Command, shell string) error {
 	fmt.Fprintf(out, "added to %s: %s\n", rc, rcLine)
 	return nil
 }
+
+// addCompletionFlags adds the original tool's --show-completion and --install-completion, which
+// replace the command's action.
+func addCompletionFlags(root *cobra.Command) {
+	install := root.Flags().Bool("install-completion", false, "install completion for the current shell")
+	show := root.Flags().Bool("show-completion", false, "print the current shell's completion script")
+	action := root.RunE
+	root.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case *show:
+			return writeCompletionScript(cmd.OutOrStdout(), root, runningShell())
+		case *install:
+			return installCompletion(cmd, runningShell())
+		}
+		return action(cmd, args)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -16,9 +17,9 @@ import (
 // originalCompletion serves the completion scripts that the original Python tool installed (see
 // Typer and Click). They run the program with _DISTLOCK_COMPLETE set to request. It returns the
 // exit code. An unknown request fails silently, because pressing Tab must never start a server.
-func originalCompletion(request string, out io.Writer) int {
+func originalCompletion(root *cobra.Command, request string, out io.Writer) int {
 	action, shell, _ := strings.Cut(request, "_")
-	if (action == "source" || action == "show") && writeCompletionScript(out, rootCommand(), shell) == nil {
+	if (action == "source" || action == "show") && writeCompletionScript(out, root, shell) == nil {
 		return 0
 	}
 	typed := typedWords(shell)
@@ -26,7 +27,7 @@ func originalCompletion(request string, out io.Writer) int {
 		return exitFailed
 	}
 	var offers strings.Builder
-	for _, c := range completions(typed[1:]) {
+	for _, c := range completions(root, typed[1:]) {
 		value, help, _ := strings.Cut(c, "\t")
 		if !plainName.MatchString(value) || !strings.HasPrefix(value, typed[len(typed)-1]) {
 			continue
@@ -77,9 +78,8 @@ func typedWords(shell string) []string {
 
 // completions returns cobra's candidates for the words after the program name. A tab separates
 // each candidate from its description.
-func completions(typed []string) []string {
+func completions(root *cobra.Command, typed []string) []string {
 	var b bytes.Buffer
-	root := rootCommand()
 	root.SetArgs(append([]string{cobra.ShellCompRequestCmd}, typed...))
 	root.SetOut(&b)
 	root.SetErr(io.Discard)
@@ -89,3 +89,7 @@ func completions(typed []string) []string {
 	lines := strings.Split(strings.TrimRight(b.String(), "\n"), "\n")
 	return lines[:len(lines)-1] // the last line is cobra's directive
 }
+
+// plainName matches names that every shell and completion script treats as plain text. Completion
+// offers only these, because any client can choose a lock name.
+var plainName = regexp.MustCompile(`^[\pL\pN_./@%+,=:-]+$`)

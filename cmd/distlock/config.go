@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
+// configCommand returns the commands that check and show the settings.
 func configCommand() *cobra.Command {
 	return commandGroup("config", "Check and show the server's settings", configCheckCommand(), configShowCommand())
 }

@@ -188,8 +188,8 @@ func TestShownSettingsHaveTheSameEffect(t *testing.T) {
 			continue
 		}
 		for _, how := range [][]string{{"-o", "yaml"}, {"-o", "json"}, {"-o", "yaml", "--all"}} {
-			root, out := rootCommand(), &bytes.Buffer{}
-			root.SetArgs(slices.Concat([]string{"config", "show"}, how, args))
+			root, out := configCommand(), &bytes.Buffer{}
+			root.SetArgs(slices.Concat([]string{"show"}, how, args))
 			root.SetOut(out)
 			file := filepath.Join(t.TempDir(), "distlock.yaml")
 			if err := errors.Join(root.Execute(), os.WriteFile(file, out.Bytes(), 0o600)); err != nil {

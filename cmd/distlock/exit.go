@@ -52,6 +52,7 @@ func (f errorList) Error() string { return errors.Join(f...).Error() }
 
 func (f errorList) Unwrap() []error { return f }
 
+// usage returns the error for a mistake on the command line.
 func usage(format string, args ...any) error {
 	return &exitError{code: exitUsage, err: fmt.Errorf(format, args...)}
 }

@@ -20,6 +20,7 @@ import (
 // durationFlag is a duration that also accepts a plain number of seconds, like flock(1).
 type durationFlag time.Duration
 
+// durationVar adds a duration flag.
 func durationVar(flags *pflag.FlagSet, to *time.Duration, name, shorthand string, value time.Duration, use string) {
 	*to = value
 	flags.VarP((*durationFlag)(to), name, shorthand, use)
@@ -95,6 +96,7 @@ func bindEnv(flags *pflag.FlagSet, names ...string) {
 	}
 }
 
+// envAnnotation holds the name of a flag's environment variable.
 const envAnnotation = "variable"
 
 // exclusiveFlags lists mutually exclusive flags. If one flag of a pair is set, the other is not
@@ -199,3 +201,8 @@ func (l *lifetimeFlag) String() string {
 
 // Type implements pflag.Value.
 func (l *lifetimeFlag) Type() string { return "duration" }
+
+// completeFlag makes tab completion offer fixed values for a flag.
+func completeFlag(cmd *cobra.Command, flag string, values ...string) {
+	cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
+}

@@ -297,3 +297,10 @@ func showEvent(w io.Writer, e client.Event) {
 	}
 	fmt.Fprintln(w)
 }
+
+func modeName(shared bool) string {
+	if shared {
+		return "shared"
+	}
+	return "exclusive"
+}

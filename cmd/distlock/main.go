@@ -28,7 +28,7 @@ import (
 
 func main() {
 	if how, ok := os.LookupEnv("_DISTLOCK_COMPLETE"); ok {
-		os.Exit(originalCompletion(how, os.Stdout))
+		os.Exit(originalCompletion(rootCommand(), how, os.Stdout))
 	}
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // commands print their own notices instead of the client's log
 	code, sig := run(os.Args[1:])
@@ -78,7 +78,7 @@ func run(args []string) (int, syscall.Signal) {
 var originalFlags = []string{"address", "port", "max-workers", "run-async", "version", "no-version", "help"}
 
 func rootCommand() *cobra.Command {
-	root := serveCommand("distlock")
+	root := serveCommand("distlock", versionString())
 	root.Short = "A lock service with leases and fencing tokens"
 	root.Long = `distlock grants locks that expire, with fencing tokens that always increase.
 
@@ -106,11 +106,10 @@ takes the same flags; see 'distlock serve --help'.`
 		}
 		return fromEnvironment(cmd)
 	}
-	root.Flags().Bool("install-completion", false, "install completion for the current shell")
-	root.Flags().Bool("show-completion", false, "print the current shell's completion script")
-	serve := serveCommand("serve")
-	serve.Short = "Run the server"
-	serve.Long = `Run the server in the foreground, and log to standard error.
+	addCompletionFlags(root)
+	serveCmd := serveCommand("serve", versionString())
+	serveCmd.Short = "Run the server"
+	serveCmd.Long = `Run the server in the foreground, and log to standard error.
 
 Each flag can also be set in the --config file, or as a variable such as
 DISTLOCK_DATA_DIR. SIGHUP reloads certificates, the policy and tokens. SIGTERM
@@ -118,13 +117,13 @@ transfers leadership, and waits for calls to finish.`
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		if cmd == root {
-			serve.Flags().VisitAll(func(f *pflag.Flag) {
+			serveCmd.Flags().VisitAll(func(f *pflag.Flag) {
 				root.Flags().Lookup(f.Name).Hidden = !slices.Contains(originalFlags, f.Name)
 			})
 		}
 		help(cmd, args)
 	})
-	root.AddCommand(serve, demoCommand(), runCommand(), lockCommand(), leaseCommand(), clusterCommand(), doctorCommand(), certCommand(), policyCommand(), tokenCommand(), configCommand(), benchCommand(),
+	root.AddCommand(serveCmd, demoCommand(), runCommand(), lockCommand(), leaseCommand(), clusterCommand(), doctorCommand(), certCommand(), policyCommand(), tokenCommand(), configCommand(), benchCommand(),
 		mcpCommand(), versionCommand(), completionCommand())
 	return root
 }

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"os"
 	"syscall"
 )
 
@@ -11,7 +10,3 @@ import (
 func restrictUmask() {}
 
 func signalByName(string) (syscall.Signal, bool) { return 0, false }
-
-func terminalWidth(*os.File) int { return 0 }
-
-func exitWhenReaderCloses(*os.File) {}

@@ -10,10 +10,8 @@ import (
 	"iter"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -83,6 +81,7 @@ type bufferedOutput struct {
 	to io.Writer
 }
 
+// writeJSON writes v as one line, with characters escaped that a terminal would interpret.
 func writeJSON(w io.Writer, v any) error {
 	var text bytes.Buffer
 	e := json.NewEncoder(&text)
@@ -92,48 +91,6 @@ func writeJSON(w io.Writer, v any) error {
 	}
 	_, err := w.Write(escape.JSON(text.Bytes()))
 	return err
-}
-
-// formatDuration rounds a duration for display.
-func formatDuration(d time.Duration) string {
-	switch {
-	case d <= 0:
-		return "0s"
-	case d < time.Second:
-		return d.Round(time.Millisecond).String()
-	case d < 10*time.Second:
-		return d.Round(100 * time.Millisecond).String()
-	case d < time.Hour:
-		return d.Round(time.Second).String()
-	}
-	h := d.Round(time.Minute)
-	return fmt.Sprintf("%dh%dm", int(h.Hours()), int(h.Minutes())%60)
-}
-
-func ago(t time.Time) string { return formatDuration(time.Since(t)) }
-
-func orDash(s string) string { return cmp.Or(s, "-") }
-
-func modeName(shared bool) string {
-	if shared {
-		return "shared"
-	}
-	return "exclusive"
-}
-
-// pluralize formats a count with its noun, as in "1 lease" or "2 leases".
-func pluralize(n int, what string) string {
-	if n != 1 {
-		what += "s"
-	}
-	return strconv.Itoa(n) + " " + what
-}
-
-// showMore prints how many items the server omitted from a list, if any.
-func showMore(w io.Writer, n int, what string) {
-	if n > 0 {
-		fmt.Fprintf(w, "and %d more %s\n", n, what)
-	}
 }
 
 // output wraps standard output. It remembers the first write error, which fails the command.
@@ -152,6 +109,7 @@ func (o *output) Write(p []byte) (int, error) {
 	return n, err
 }
 
+// err returns the first write error, or nil.
 func (o *output) err() error {
 	if err := o.failed.Load(); err != nil {
 		return *err
@@ -168,21 +126,6 @@ func widthOf(w io.Writer) int {
 		return widthOf(w.to)
 	}
 	return 0
-}
-
-// printable escapes a value so that different values look different.
-func printable(s string) string { return escape.Value(s) }
-
-// quoteNames quotes up to ten names for use in a message.
-func quoteNames(names []string) string {
-	var quoted []string
-	for _, name := range names[:min(len(names), 10)] {
-		quoted = append(quoted, strconv.Quote(name))
-	}
-	if more := len(names) - len(quoted); more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(quoted, ", "), more)
-	}
-	return strings.Join(quoted, ", ")
 }
 
 // printStream prints values as they arrive, until the command is interrupted or its reader exits.

@@ -180,28 +180,6 @@ func (o *runOptions) checkReplace(cmd *cobra.Command) error {
 	return nil
 }
 
-// splitRun splits the arguments at "--" into lock names and the command. An extra "--" may
-// precede names that begin with a dash.
-func splitRun(cmd *cobra.Command, args []string) (names, argv []string, err error) {
-	dash, skip := cmd.ArgsLenAtDash(), 0
-	if dash == 0 {
-		if dash = slices.Index(args, "--"); dash > 0 {
-			skip = 1
-		} else {
-			dash = 0
-		}
-	}
-	switch {
-	case dash < 0 || dash+skip == len(args):
-		return nil, nil, usage("run requires a command after --, as in: distlock run NAME -- CMD ARGS")
-	case dash == 0:
-		return nil, nil, usage("run requires a lock NAME before --")
-	case args[dash+skip] == "":
-		return nil, nil, usage("the command after -- is empty: name a program, as in: distlock run NAME -- CMD ARGS")
-	}
-	return args[:dash], args[dash+skip:], nil
-}
-
 // parseSignal parses a flag value such as USR1, SIGUSR1 or 10.
 func parseSignal(flag, name string) (syscall.Signal, error) {
 	if name == "" {

@@ -35,8 +35,10 @@ type serveFlags struct {
 	file                               configFile
 }
 
-func serveCommand(use string) *cobra.Command {
+// serveCommand returns the command that runs the server.
+func serveCommand(use, version string) *cobra.Command {
 	f := &serveFlags{}
+	f.Version = version
 	cmd := &cobra.Command{
 		Use: use, Args: noArgs,
 		Example: `  distlock serve --data-dir /var/lib/distlock
@@ -120,14 +122,8 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 }
 
 func (f *serveFlags) run(cmd *cobra.Command) error {
-	if show, _ := cmd.Flags().GetBool("show-completion"); show {
-		return writeCompletionScript(cmd.OutOrStdout(), cmd.Root(), runningShell())
-	}
-	if install, _ := cmd.Flags().GetBool("install-completion"); install {
-		return installCompletion(cmd, runningShell())
-	}
 	if f.showVersion {
-		fmt.Fprintln(cmd.OutOrStdout(), "distlock "+versionString())
+		fmt.Fprintln(cmd.OutOrStdout(), "distlock "+f.Version)
 		return nil
 	}
 	// SIGHUP must never terminate a server. Catch it before reading files that may change.
@@ -183,7 +179,6 @@ func (f *serveFlags) resolve(flags *pflag.FlagSet) errorList {
 	f.TLSTrustDomain, parseErrs[2] = parsePairs("tls-trust-domain", "NAME=FILE", f.trustDomain)
 	f.Logger, parseErrs[3] = newLogger(f.logFormat, f.logLevel)
 	errs = append(errs, slices.DeleteFunc(parseErrs[:], func(err error) bool { return err == nil })...)
-	f.Version = versionString()
 	return f.file.annotateAll(errs)
 }
 

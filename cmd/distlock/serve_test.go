@@ -13,7 +13,7 @@ func TestFieldsHaveFlags(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	flags := serveCommand("serve").Flags()
+	flags := serveCommand("serve", "dev").Flags()
 	none := []string{"MaxMessageBytes", "MaxPending", "MaxNamesPerCall", "MaxLockDelay", "SnapshotBytes"}
 	named := regexp.MustCompile(`\{([A-Z]\w+)\}|\{"([A-Z]\w+)", `).FindAllStringSubmatch(string(text), -1)
 	for _, m := range named {
