@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/userfile"
@@ -19,7 +21,7 @@ func clusterBackupCommand() *cobra.Command {
 	r := &remote{}
 	var dir string
 	cmd := r.add(&cobra.Command{
-		Use: "backup FILE", Short: "Write a consistent backup without stopping the server", Args: exactArgs("FILE"),
+		Use: "backup FILE", Short: "Write a consistent backup without stopping the server", Args: cmdline.ExactArgs("FILE"),
 		Long: `Write a consistent backup of a running server or, with --data-dir, of a stopped
 server's data directory.
 
@@ -31,7 +33,7 @@ streamed to it instead.`,
 			"  distlock cluster backup saved --data-dir distlock-data",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			from := func(to io.Writer) error {
-				restrictUmask()
+				cmdline.RestrictUmask()
 				_, err := server.BackupDirectory(dir, to, versionString(), time.Now())
 				return err
 			}
@@ -47,7 +49,7 @@ streamed to it instead.`,
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(summaryOut, "%s: cluster %s, %s, %s, last token %d\n", args[0], info.ClusterID, pluralize(int(info.Leases), "lease"), pluralize(int(info.Locks), "lock"), info.LastToken)
+			fmt.Fprintf(summaryOut, "%s: cluster %s, %s, %s, last token %d\n", args[0], info.ClusterID, output.Pluralize(int(info.Leases), "lease"), output.Pluralize(int(info.Locks), "lock"), info.LastToken)
 			return nil
 		},
 	})
@@ -73,7 +75,7 @@ func backup(cmd *cobra.Command, file string, from func(io.Writer) error) (info s
 	case err != nil:
 		return info, summaryOut, err
 	case stat.IsDir():
-		return info, summaryOut, usage("%s is a directory; FILE must be a file", file)
+		return info, summaryOut, cmdline.Usage("%s is a directory; FILE must be a file", file)
 	case !stat.Mode().IsRegular():
 		out, err := os.OpenFile(file, os.O_WRONLY, 0)
 		if err != nil {
@@ -124,7 +126,7 @@ func streamBackup(to io.Writer, from func(io.Writer) error) (info server.BackupI
 func clusterRestoreCommand() *cobra.Command {
 	var cfg server.RestoreConfig
 	cmd := &cobra.Command{
-		Use: "restore FILE", Short: "Create a new cluster's data directory from a backup", Args: exactArgs("FILE"),
+		Use: "restore FILE", Short: "Create a new cluster's data directory from a backup", Args: cmdline.ExactArgs("FILE"),
 		Long: `Create a data directory from a backup, ready for a server to start on. Use "-"
 as FILE to read standard input.
 
@@ -145,7 +147,7 @@ directories and --join. With a policy or required client certificates, also run
 		Example: "  distlock cluster restore /backup/distlock-2026-11-23 --data-dir distlock-data",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if dir, set := os.LookupEnv("DISTLOCK_DATA_DIR"); set && dir == "" && !cmd.Flags().Changed("data-dir") { // the server rejects this too
-				return usage("DISTLOCK_DATA_DIR is empty: use --data-dir to choose the directory to restore into")
+				return cmdline.Usage("DISTLOCK_DATA_DIR is empty: use --data-dir to choose the directory to restore into")
 			}
 			f := os.Stdin
 			if args[0] != "-" {
@@ -154,13 +156,13 @@ directories and --join. With a policy or required client certificates, also run
 					return err
 				}
 				defer f.Close()
-			} else if terminalWidth(f) > 0 {
-				return usage("standard input is a terminal: pipe in a backup, or name a FILE")
+			} else if output.TerminalWidth(f) > 0 {
+				return cmdline.Usage("standard input is a terminal: pipe in a backup, or name a FILE")
 			}
 			cfg.From, cfg.Now = f, time.Now()
-			restrictUmask()
+			cmdline.RestrictUmask()
 			if portDirs, _ := filepath.Glob("distlock-data-*"); len(portDirs) > 0 && !cmd.Flags().Changed("data-dir") {
-				return usage("found data directories for several ports: use --data-dir to choose one, such as distlock-data or %s", portDirs[0])
+				return cmdline.Usage("found data directories for several ports: use --data-dir to choose one, such as distlock-data or %s", portDirs[0])
 			}
 			res, err := server.Restore(cfg)
 			if err != nil {
@@ -182,7 +184,7 @@ directories and --join. With a policy or required client certificates, also run
 func clusterRecoverCommand() *cobra.Command {
 	var cfg server.RestoreConfig
 	cmd := &cobra.Command{
-		Use: "recover --data-dir DIR", Short: "Turn a surviving member into a new single-member cluster", Args: noArgs,
+		Use: "recover --data-dir DIR", Short: "Turn a surviving member into a new single-member cluster", Args: cmdline.NoArgs,
 		Long: `Turn a member's data directory into a new single-member cluster. Use this when a
 majority of the members is permanently lost. Stop the most up-to-date survivor
 and run the command on its data directory. Never restart the other members,
@@ -196,10 +198,10 @@ this grace period with --holders-stopped.`,
 		Example: "  distlock cluster recover --data-dir distlock-data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Dir == "" {
-				return usage("--data-dir is required: name the directory to recover")
+				return cmdline.Usage("--data-dir is required: name the directory to recover")
 			}
 			cfg.Now = time.Now()
-			restrictUmask()
+			cmdline.RestrictUmask()
 			res, err := server.Recover(cfg)
 			if err != nil {
 				return fmt.Errorf("failed to recover %s: %w", cfg.Dir, err)
@@ -223,7 +225,7 @@ func addRestoreFlags(cmd *cobra.Command, cfg *server.RestoreConfig) *cobra.Comma
 	flags.StringVar(&cfg.PeerAddress, "peer-address", "", "HOST:PORT at which other members will reach this node")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if cfg.Above > fence.MaxToken {
-			return usage("--above must be at most %d, got %d", fence.MaxToken, cfg.Above)
+			return cmdline.Usage("--above must be at most %d, got %d", fence.MaxToken, cfg.Above)
 		}
 		return nil
 	}
@@ -235,20 +237,20 @@ func showRestored(out io.Writer, dir string, res server.RestoreResult, summary s
 	if res.MovedTo != "" {
 		fmt.Fprintf(out, "moved the previous contents of %s to %s\n", dir, res.MovedTo)
 	}
-	fmt.Fprintf(out, "%s, %s ended\n", summary, pluralize(int(res.Leases), "lease"))
+	fmt.Fprintf(out, "%s, %s ended\n", summary, output.Pluralize(int(res.Leases), "lease"))
 	if res.Grace > 0 {
 		fmt.Fprintf(out, "the server will grant no locks for %s after its first start, because clients of the old cluster may still hold locks: "+
-			"distlock lock release NAME --force frees a lock sooner, and --holders-stopped skips the wait\n", formatDuration(res.Grace))
+			"distlock lock release NAME --force frees a lock sooner, and --holders-stopped skips the wait\n", output.Duration(res.Grace))
 	}
 	if res.Grace > server.Defaults().Bounds.MaxTTL {
 		cause := "a lock was recently held"
 		if res.LongestLock != "" {
-			cause = printable(res.LongestLock) + " was held"
+			cause = output.Printable(res.LongestLock) + " was held"
 		}
 		fmt.Fprintf(out, "the wait is this long because %s with that TTL: the original protocol allows up to 100 years, regardless of --max-ttl\n", cause)
 	}
 	if res.Grace > 0 && res.Unread != nil {
 		fmt.Fprintf(out, "the data that was moved aside is unreadable, so it may contain TTLs longer than %s: "+
-			"if clients used such TTLs, stop those clients or let their locks expire before you start the server\n", formatDuration(res.Grace))
+			"if clients used such TTLs, stop those clients or let their locks expire before you start the server\n", output.Duration(res.Grace))
 	}
 }

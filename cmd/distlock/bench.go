@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/internal/bench"
 )
 
@@ -19,7 +21,7 @@ func benchCommand() *cobra.Command {
 	stream, noEcho, beside := true, false, []string(nil)
 	cmd := &cobra.Command{
 		Use: "bench [MODE]", Short: "Benchmark a server",
-		Args: atMostOneArg("MODE"),
+		Args: cmdline.AtMostOneArg("MODE"),
 		Example: `  distlock bench --workers 64 --duration 10s
   distlock bench --pipeline 4096 --metrics http://localhost:50080/metrics
   distlock bench handoff --workers 32
@@ -31,32 +33,32 @@ func benchCommand() *cobra.Command {
 				f.Mode = args[0]
 			}
 			if !slices.ContainsFunc(bench.Modes, func(m [2]string) bool { return m[0] == f.Mode }) {
-				return usage("unknown mode %q; see 'distlock bench --help'", f.Mode)
+				return cmdline.Usage("unknown mode %q; see 'distlock bench --help'", f.Mode)
 			}
 			switch {
 			case f.Workers < 1 || f.Connections < 1 || f.Leases < 1:
-				return usage("--workers, --connections and --leases must be at least 1")
+				return cmdline.Usage("--workers, --connections and --leases must be at least 1")
 			case f.Duration <= 0 || f.TTL <= 0 || f.Every <= 0:
-				return usage("--duration, --ttl and --every must be greater than 0")
+				return cmdline.Usage("--duration, --ttl and --every must be greater than 0")
 			case f.Pipeline < 0 || f.Pipeline > 0 && (f.Mode != bench.Uncontended || f.Unary):
-				return usage("--pipeline must not be negative, and works only in uncontended mode without --unary")
+				return cmdline.Usage("--pipeline must not be negative, and works only in uncontended mode without --unary")
 			case len(beside) > 0 && (f.Pipeline > 0 || f.Mode != bench.Uncontended && f.Mode != bench.Handoff):
-				return usage("--beside works only in uncontended and handoff modes, without --pipeline")
+				return cmdline.Usage("--beside works only in uncontended and handoff modes, without --pipeline")
 			case len(r.endpoints) > 1:
-				return usage("--endpoints must name exactly one server to benchmark")
+				return cmdline.Usage("--endpoints must name exactly one server to benchmark")
 			case f.Unary && cmd.Flags().Changed("stream") && stream:
-				return usage("--unary and --stream cannot be combined")
+				return cmdline.Usage("--unary and --stream cannot be combined")
 			}
 			for _, text := range beside {
 				peer, err := bench.ParsePeer(text)
 				if err != nil {
-					return usage("--beside: %w", err)
+					return cmdline.Usage("--beside: %w", err)
 				}
 				f.Beside = append(f.Beside, peer)
 			}
 			f.Unary = f.Unary || !stream
 			if f.Options = r.access.options(); f.Pipeline > 0 && len(f.Options) > 0 {
-				return usage("--pipeline does not support TLS or tokens")
+				return cmdline.Usage("--pipeline does not support TLS or tokens")
 			}
 			f.Options = append(f.Options, client.WithCallTimeout(r.timeout))
 			c, err := r.dial() // only to validate the flags
@@ -72,7 +74,7 @@ func benchCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return r.print(cmd.OutOrStdout(), map[string]any{"results": results}, func(w io.Writer) { benchTable(w, results) })
+			return r.Print(cmd.OutOrStdout(), map[string]any{"results": results}, func(w io.Writer) { benchTable(w, results) })
 		},
 	}
 	var long strings.Builder
@@ -87,20 +89,20 @@ func benchCommand() *cobra.Command {
 	flags.IntVar(&f.Pipeline, "pipeline", 0, "keep this many operations in flight instead of using workers")
 	flags.BoolVar(&f.Unary, "unary", false, "send each operation as a separate call")
 	flags.BoolVar(&stream, "stream", true, "send operations over one stream per connection")
-	durationVar(flags, &f.Duration, "duration", "", 5*time.Second, "length of each measurement")
+	cmdline.DurationVar(flags, &f.Duration, "duration", "", 5*time.Second, "length of each measurement")
 	flags.IntVar(&f.Leases, "leases", 10_000, "number of leases in keepalive and expiry modes")
-	durationVar(flags, &f.TTL, "ttl", "", 30*time.Second, "lease TTL in keepalive mode")
-	durationVar(flags, &f.Every, "every", "", 20*time.Second, "interval between renewals of a lease")
+	cmdline.DurationVar(flags, &f.TTL, "ttl", "", 30*time.Second, "lease TTL in keepalive mode")
+	cmdline.DurationVar(flags, &f.Every, "every", "", 20*time.Second, "interval between renewals of a lease")
 	flags.BoolVar(&noEcho, "no-echo", false, "skip the echo baseline")
 	flags.StringSliceVar(&beside, "beside", nil, "also benchmark these services, in alternation: redis://HOST:PORT, etcd://HOST:PORT")
 	flags.StringVar(&f.Metrics, "metrics", "", "URL of the server's metrics, to report its CPU and memory use")
 	cmd.AddCommand(&cobra.Command{
-		Use: "echo-server", Hidden: true, Args: noArgs,
+		Use: "echo-server", Hidden: true, Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return bench.ServeEcho(cmd.Context(), cmd.InOrStdin(), cmd.OutOrStdout())
 		},
 	})
-	return r.addOutput(cmd, basicFormats)
+	return r.addOutput(cmd, output.BasicFormats)
 }
 
 func benchTable(w io.Writer, results []bench.Result) {
@@ -118,9 +120,9 @@ func benchTable(w io.Writer, results []bench.Result) {
 		return d.Round(unit).String()
 	}
 	peers := slices.ContainsFunc(results, func(b bench.Result) bool { return b.Peer != "" })
-	shown := []column{{"WHAT", 0}, {"PER SECOND", 0}, {"OF ECHO", 0}, {"P50", 0}, {"P99", 0}, {"MAX", 0}}
+	shown := []output.Column{{Name: "WHAT"}, {Name: "PER SECOND"}, {Name: "OF ECHO"}, {Name: "P50"}, {Name: "P99"}, {Name: "MAX"}}
 	if peers { // drop MAX so that rows fit in 80 columns
-		shown = slices.Insert(shown[:5], 3, column{"OF DISTLOCK", 0})
+		shown = slices.Insert(shown[:5], 3, output.Column{Name: "OF DISTLOCK"})
 	}
 	var rows [][]string
 	var notes []string
@@ -148,7 +150,7 @@ func benchTable(w io.Writer, results []bench.Result) {
 			notes = append(notes, fmt.Sprintf("%s: %d expired EARLY", b.What, b.Early))
 		}
 	}
-	writeTable(w, shown, rows)
+	output.WriteTable(w, shown, rows)
 	for _, n := range notes {
 		fmt.Fprintln(w, n)
 	}

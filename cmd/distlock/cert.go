@@ -13,11 +13,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/completion"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/internal/pki"
 )
 
 func certCommand() *cobra.Command {
-	cmd := commandGroup("cert", "Create and inspect TLS certificates",
+	cmd := cmdline.Group("cert", "Create and inspect TLS certificates",
 		certInitCommand(), certServerCommand(), certPeerCommand(), certClientCommand(), certShowCommand())
 	cmd.Example = `  distlock cert init
   distlock cert server --host db1.example.com --host 10.0.0.5
@@ -36,12 +39,12 @@ type certFlags struct {
 
 func (c *certFlags) add(cmd *cobra.Command, ttl time.Duration) *cobra.Command {
 	c.TTL = ttl
-	cmd.Flags().Var((*lifetimeFlag)(&c.TTL), "ttl", "validity period, such as 90d or 1y")
+	cmd.Flags().Var((*cmdline.LifetimeFlag)(&c.TTL), "ttl", "validity period, such as 90d or 1y")
 	c.addDir(cmd)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if c.TTL == 0 {
-			return usage("--ttl must be greater than 0")
+			return cmdline.Usage("--ttl must be greater than 0")
 		}
 		return nil
 	}
@@ -85,10 +88,10 @@ func (c *certFlags) suggest(words string) string {
 
 // quoteIfNeeded quotes a word if a shell would otherwise interpret it.
 func quoteIfNeeded(word string) string {
-	if plainName.MatchString(word) {
+	if completion.PlainName.MatchString(word) {
 		return word
 	}
-	return shellQuote(word)
+	return cmdline.ShellQuote(word)
 }
 
 // withAdvice appends the remedy to a pki error.
@@ -99,7 +102,7 @@ func (c *certFlags) withAdvice(err error) error {
 	}
 	switch {
 	case errors.Is(err, pki.ErrInvalid):
-		return usage("%w", err)
+		return cmdline.Usage("%w", err)
 	case errors.Is(err, pki.ErrExists) && !c.Renew:
 		return fmt.Errorf("%w; use --renew to replace it", err)
 	case errors.Is(err, pki.ErrMissing) && !c.Renew:
@@ -119,15 +122,15 @@ func (c *certFlags) printWritten(out io.Writer, w pki.Written, next string) {
 	if w.Key != "" {
 		files += " and " + w.Key
 	}
-	fmt.Fprintf(out, "wrote %s: valid until %s\n", printable(files), w.Until.Format(time.RFC3339))
+	fmt.Fprintf(out, "wrote %s: valid until %s\n", output.Printable(files), w.Until.Format(time.RFC3339))
 	if w.Cut {
 		fmt.Fprintln(out, "the certificate expires with its CA, earlier than --ttl requests")
 	}
 	for _, file := range w.Aside {
-		fmt.Fprintf(out, "moved the previous file to %s\n", printable(file))
+		fmt.Fprintf(out, "moved the previous file to %s\n", output.Printable(file))
 	}
 	if next != "" {
-		fmt.Fprintln(out, "next: "+printable(next))
+		fmt.Fprintln(out, "next: "+output.Printable(next))
 	}
 }
 
@@ -135,7 +138,7 @@ func certInitCommand() *cobra.Command {
 	c := &certFlags{}
 	var rotate, retire bool
 	cmd := &cobra.Command{
-		Use: "init", Short: "Create or rotate a certificate authority (CA)", Args: noArgs,
+		Use: "init", Short: "Create or rotate a certificate authority (CA)", Args: cmdline.NoArgs,
 		Long: `Create the CA that signs server and client certificates: ca.crt, which is
 public, and ca.key, the private signing key. With --peer, create the CA for
 cluster members instead: peer-ca.crt and peer-ca.key.
@@ -155,10 +158,10 @@ old CA are no longer trusted, and its files are renamed and kept.`,
 				}
 			}
 			if len(given) > 1 {
-				return usage("%s cannot be combined", strings.Join(given, " and "))
+				return cmdline.Usage("%s cannot be combined", strings.Join(given, " and "))
 			}
 			if retire && cmd.Flags().Changed("ttl") {
-				return usage("--retire and --ttl cannot be combined: --retire creates no certificate")
+				return cmdline.Usage("--retire and --ttl cannot be combined: --retire creates no certificate")
 			}
 			peer, next := "", "server --host HOST"
 			if c.Peers {
@@ -198,7 +201,7 @@ old CA are no longer trusted, and its files are renamed and kept.`,
 func certServerCommand() *cobra.Command {
 	c := &certFlags{}
 	return c.addLeaf(&cobra.Command{
-		Use: "server --host HOST", Short: "Create a server certificate", Args: noArgs,
+		Use: "server --host HOST", Short: "Create a server certificate", Args: cmdline.NoArgs,
 		Long: `Create server.crt and server.key, which identify a server to its clients. The
 certificate is valid only for the hosts given with --host, so list every name
 and address that clients use, including localhost. With --renew, the new
@@ -208,7 +211,7 @@ certificate keeps the hosts of the old one unless you pass --host.`,
   distlock cert server --renew`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(c.hosts) == 0 && !c.Renew {
-				return usage("--host is required: list the names and addresses that clients use to reach the server")
+				return cmdline.Usage("--host is required: list the names and addresses that clients use to reach the server")
 			}
 			w, err := c.issueLeaf(func(a *pki.Authority) (pki.Written, error) { return a.Server(c.hosts) })
 			if err != nil {
@@ -228,7 +231,7 @@ func certPeerCommand() *cobra.Command {
 	c := &certFlags{}
 	c.Peers = true
 	return c.addLeaf(&cobra.Command{
-		Use: "peer NODE", Short: "Create a certificate for a cluster member", Args: exactArgs("NODE"),
+		Use: "peer NODE", Short: "Create a certificate for a cluster member", Args: cmdline.ExactArgs("NODE"),
 		Long: `Create NODE.crt and NODE.key, which identify a member to the other members. The
 certificate contains the member's name, as distlock://peer/NODE. Members verify
 that name instead of the host, so --host is optional.
@@ -262,7 +265,7 @@ certificate cannot pass for a member's. That CA is created on first use.`,
 func certClientCommand() *cobra.Command {
 	c := &certFlags{}
 	return c.addLeaf(&cobra.Command{
-		Use: "client NAME", Short: "Create a client certificate", Args: exactArgs("NAME"),
+		Use: "client NAME", Short: "Create a client certificate", Args: cmdline.ExactArgs("NAME"),
 		Long: `Create NAME.crt and NAME.key, which identify a client to the server. NAME is a
 DNS name or a SPIFFE ID. For a SPIFFE ID, the files are named after its last
 path segment.`,
@@ -280,10 +283,10 @@ path segment.`,
 }
 
 func certShowCommand() *cobra.Command {
-	var p printer
+	var p output.Printer
 	c := &certFlags{}
 	cmd := &cobra.Command{
-		Use: "show [FILE]", Short: "Show certificates and their expiration dates", Args: atMostOneArg("FILE"),
+		Use: "show [FILE]", Short: "Show certificates and their expiration dates", Args: cmdline.AtMostOneArg("FILE"),
 		Long: `Show the certificates in a directory or file: their purpose, names and validity
 period, and whether the accompanying key matches.
 
@@ -295,7 +298,7 @@ Exit codes:
   distlock cert show pki/server.crt
   distlock cert show -o json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := p.checkFormat(); err != nil {
+			if err := p.CheckFormat(); err != nil {
 				return err
 			}
 			var infos []pki.Info
@@ -305,17 +308,17 @@ Exit codes:
 			case len(args) == 0:
 				infos, err = pki.ShowDir(c.dir, now)
 			case cmd.Flags().Changed("dir"):
-				return usage("FILE and --dir cannot be combined")
+				return cmdline.Usage("FILE and --dir cannot be combined")
 			default:
 				infos, err = pki.Show(args[0], now)
 			}
 			if err != nil {
 				return c.withAdvice(err)
 			}
-			if len(args) == 0 || p.output != "table" {
-				return cmp.Or(certListing.write(&p, cmd.OutOrStdout(), sliceSeq(infos)), unusableCertsError(infos))
+			if len(args) == 0 || p.Format != "table" {
+				return cmp.Or(certListing.Write(&p, cmd.OutOrStdout(), output.SliceSeq(infos)), unusableCertsError(infos))
 			}
-			return cmp.Or(p.print(cmd.OutOrStdout(), infos, func(w io.Writer) {
+			return cmp.Or(p.Print(cmd.OutOrStdout(), infos, func(w io.Writer) {
 				for _, i := range infos {
 					showCert(w, i)
 				}
@@ -329,7 +332,7 @@ Exit codes:
 		return []cobra.Completion{"crt", "pem"}, cobra.ShellCompDirectiveFilterFileExt
 	}
 	c.addDir(cmd)
-	return p.addFormat(cmd, wideFormats)
+	return p.AddFormat(cmd, output.WideFormats)
 }
 
 // unusableCertsError returns an error that lists the unusable certificates, or nil.
@@ -337,7 +340,7 @@ func unusableCertsError(infos []pki.Info) error {
 	var bad []string
 	for _, i := range infos {
 		if i.State != pki.StateValid && i.State != pki.StateNotYet {
-			bad = append(bad, fmt.Sprintf("%s: %s", printable(i.File), i.State))
+			bad = append(bad, fmt.Sprintf("%s: %s", output.Printable(i.File), i.State))
 		}
 	}
 	if len(bad) == 0 {
@@ -346,11 +349,11 @@ func unusableCertsError(infos []pki.Info) error {
 	return errors.New(strings.Join(bad, "; "))
 }
 
-var certListing = listing[pki.Info]{
-	key: "certificates", row: certRow,
-	columns: []column{{"FILE", 12}, {"KIND", 0}, {"NAMES", 12}, {"DAYS", 0}, {"STATE", 0}},
-	wide: []column{{"FILE", 12}, {"KIND", 0}, {"NAMES", 12}, {"DAYS", 0}, {"STATE", 0}, {"FROM", 0}, {"UNTIL", 0},
-		{"ISSUER", 8}, {"KEY", 8}, {"FINGERPRINT", 16}},
+var certListing = output.Listing[pki.Info]{
+	Key: "certificates", Row: certRow,
+	Columns: []output.Column{{Name: "FILE", MinWidth: 12}, {Name: "KIND"}, {Name: "NAMES", MinWidth: 12}, {Name: "DAYS"}, {Name: "STATE"}},
+	Wide: []output.Column{{Name: "FILE", MinWidth: 12}, {Name: "KIND"}, {Name: "NAMES", MinWidth: 12}, {Name: "DAYS"}, {Name: "STATE"}, {Name: "FROM"}, {Name: "UNTIL"},
+		{Name: "ISSUER", MinWidth: 8}, {Name: "KEY", MinWidth: 8}, {Name: "FINGERPRINT", MinWidth: 16}},
 }
 
 func certRow(i pki.Info, wide bool) []string {
@@ -358,24 +361,24 @@ func certRow(i pki.Info, wide bool) []string {
 	if !i.Until.IsZero() {
 		days, from, until = strconv.Itoa(i.DaysLeft), i.From.Format(time.RFC3339), i.Until.Format(time.RFC3339)
 	}
-	row := []string{i.File, string(i.Kind), orDash(strings.Join(i.Names, " ")), days, string(i.State)}
+	row := []string{i.File, string(i.Kind), output.OrDash(strings.Join(i.Names, " ")), days, string(i.State)}
 	if wide {
-		return append(row, from, until, orDash(i.Issuer), orDash(i.KeyFile), orDash(i.Fingerprint))
+		return append(row, from, until, output.OrDash(i.Issuer), output.OrDash(i.KeyFile), output.OrDash(i.Fingerprint))
 	}
 	return row
 }
 
 // showCert prints the details of one certificate.
 func showCert(w io.Writer, i pki.Info) {
-	fmt.Fprintf(w, "%s: %s, %s, %s left\n", printable(i.File), i.Kind, i.State, pluralize(max(i.DaysLeft, 0), "day"))
+	fmt.Fprintf(w, "%s: %s, %s, %s left\n", output.Printable(i.File), i.Kind, i.State, output.Pluralize(max(i.DaysLeft, 0), "day"))
 	for _, line := range [][2]string{
 		{"names", strings.Join(i.Names, " ")},
 		{"issuer", i.Issuer},
 		{"from", i.From.Format(time.RFC3339)},
 		{"until", i.Until.Format(time.RFC3339)},
 		{"sha256", i.Fingerprint},
-		{"key", orDash(i.KeyFile)},
+		{"key", output.OrDash(i.KeyFile)},
 	} {
-		fmt.Fprintf(w, "  %-7s %s\n", line[0], printable(line[1]))
+		fmt.Fprintf(w, "  %-7s %s\n", line[0], output.Printable(line[1]))
 	}
 }

@@ -15,10 +15,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
 func clusterCommand() *cobra.Command {
-	return commandGroup("cluster", "Inspect, change, back up and restore the cluster",
+	return cmdline.Group("cluster", "Inspect, change, back up and restore the cluster",
 		clusterStatusCommand(), clusterMembersCommand(), clusterAddCommand(), clusterPromoteCommand(), clusterRemoveCommand(),
 		clusterTransferCommand(), clusterBackupCommand(), clusterRestoreCommand(), clusterRecoverCommand())
 }
@@ -40,12 +42,12 @@ func memberRows(s client.Status) (rows [][]string) {
 		if m.AppliedIndex > 0 {
 			lag = strconv.FormatUint(furthest-m.AppliedIndex, 10)
 		}
-		rows = append(rows, []string{m.ID, role, healthy, lag, orDash(m.Version), orDash(m.ClientAddress), orDash(m.PeerAddress)})
+		rows = append(rows, []string{m.ID, role, healthy, lag, output.OrDash(m.Version), output.OrDash(m.ClientAddress), output.OrDash(m.PeerAddress)})
 	}
 	return rows
 }
 
-var memberColumns = []column{{"NODE", 8}, {"ROLE", 0}, {"UP", 0}, {"LAG", 0}, {"VERSION", 6}, {"CLIENTS", 10}, {"PEERS", 10}}
+var memberColumns = []output.Column{{Name: "NODE", MinWidth: 8}, {Name: "ROLE"}, {Name: "UP"}, {Name: "LAG"}, {Name: "VERSION", MinWidth: 6}, {Name: "CLIENTS", MinWidth: 10}, {Name: "PEERS", MinWidth: 10}}
 
 // exitDegraded is the exit code of `cluster status` when the cluster has a leader, but a member
 // is unhealthy or uses a different policy.
@@ -54,7 +56,7 @@ const exitDegraded = 3
 func clusterStatusCommand() *cobra.Command {
 	r := &remote{}
 	return r.addOutput(&cobra.Command{
-		Use: "status", Short: "Show the state of a server and its cluster", Args: noArgs,
+		Use: "status", Short: "Show the state of a server and its cluster", Args: cmdline.NoArgs,
 		Long: `Show the state of a server and its cluster, as reported by the best-informed
 endpoint. UP shows whether a member responds and has caught up. LAG is the
 number of log entries that it is behind.
@@ -69,7 +71,7 @@ Exit codes:
 				return err
 			}
 			rows := memberRows(s)
-			err = r.print(cmd.OutOrStdout(), s, func(w io.Writer) {
+			err = r.Print(cmd.OutOrStdout(), s, func(w io.Writer) {
 				durability := "durable"
 				if s.InMemory {
 					durability = "in memory"
@@ -78,20 +80,20 @@ Exit codes:
 				if s.Level > 0 {
 					level = fmt.Sprintf(", level %d", s.Level)
 				}
-				fmt.Fprintf(w, "distlock %s, up %s, %s%s; term %d, last token %d\n", s.Version, ago(s.StartedAt), durability, level, s.Term, s.LastToken)
-				fmt.Fprintf(w, "%s, %s, %d waiting\n", pluralize(int(s.Leases), "lease"), pluralize(int(s.Locks), "lock"), s.Waiters)
+				fmt.Fprintf(w, "distlock %s, up %s, %s%s; term %d, last token %d\n", s.Version, output.Ago(s.StartedAt), durability, level, s.Term, s.LastToken)
+				fmt.Fprintf(w, "%s, %s, %d waiting\n", output.Pluralize(int(s.Leases), "lease"), output.Pluralize(int(s.Locks), "lock"), s.Waiters)
 				fmt.Fprintln(w, describeHistory(s))
 				if s.Restored != nil {
 					format := "restored %s from a backup of cluster %s\n"
 					if s.Restored.BackupAt.IsZero() {
 						format = "recovered %s from a member of cluster %s\n"
 					}
-					fmt.Fprintf(w, format, localTime(s.Restored.At), s.Restored.ClusterID)
+					fmt.Fprintf(w, format, cmdline.LocalTime(s.Restored.At), s.Restored.ClusterID)
 					if left := s.Restored.GraceRemaining; left > 0 {
-						fmt.Fprintf(w, "granting no locks for another %s, until %s: clients of the old cluster may still hold them\n", formatDuration(left), localTime(time.Now().Add(left)))
+						fmt.Fprintf(w, "granting no locks for another %s, until %s: clients of the old cluster may still hold them\n", output.Duration(left), cmdline.LocalTime(time.Now().Add(left)))
 					}
 				}
-				writeTable(w, memberColumns, rows)
+				output.WriteTable(w, memberColumns, rows)
 			})
 			var down, policies []string
 			different := make(map[string]struct{})
@@ -109,19 +111,19 @@ Exit codes:
 			case s.Leader == "":
 				return errors.New("there is no leader")
 			case len(down) > 0:
-				return &exitError{code: exitDegraded, err: fmt.Errorf("members not up: %s", strings.Join(down, ", "))}
+				return &cmdline.ExitError{Code: exitDegraded, Err: fmt.Errorf("members not up: %s", strings.Join(down, ", "))}
 			case len(different) > 1:
-				return &exitError{code: exitDegraded, err: fmt.Errorf("members have different policies (%s): deploy the same policy file to all of them", strings.Join(policies, ", "))}
+				return &cmdline.ExitError{Code: exitDegraded, Err: fmt.Errorf("members have different policies (%s): deploy the same policy file to all of them", strings.Join(policies, ", "))}
 			}
 			return err
 		}),
-	}, basicFormats)
+	}, output.BasicFormats)
 }
 
 func clusterMembersCommand() *cobra.Command {
 	r := &remote{}
 	return r.addOutput(&cobra.Command{
-		Use: "members", Short: "List the cluster members", Args: noArgs,
+		Use: "members", Short: "List the cluster members", Args: cmdline.NoArgs,
 		Long: `List the cluster members. UP shows whether a member responds and has caught up.
 DISK identifies its data directory: a node with the same name but a different
 data directory counts as a different member.`,
@@ -132,13 +134,13 @@ data directory counts as a different member.`,
 			}
 			rows := memberRows(s)
 			for i, m := range s.Members {
-				rows[i] = append(rows[i], orDash(m.Incarnation[:min(8, len(m.Incarnation))]))
+				rows[i] = append(rows[i], output.OrDash(m.Incarnation[:min(8, len(m.Incarnation))]))
 			}
-			return r.print(cmd.OutOrStdout(), map[string]any{"members": s.Members}, func(w io.Writer) {
-				writeTable(w, append(slices.Clip(memberColumns), column{"DISK", 0}), rows)
+			return r.Print(cmd.OutOrStdout(), map[string]any{"members": s.Members}, func(w io.Writer) {
+				output.WriteTable(w, append(slices.Clip(memberColumns), output.Column{Name: "DISK"}), rows)
 			})
 		}),
-	}, basicFormats)
+	}, output.BasicFormats)
 }
 
 // memberCommand returns a command that makes one change to the cluster and prints the result.
@@ -158,24 +160,24 @@ func memberCommand(use, short, example string, args cobra.PositionalArgs, do fun
 
 func clusterAddCommand() *cobra.Command {
 	return memberCommand("add ID PEER-ADDRESS", "Add a waiting node as a learner, or update a member's address",
-		"  distlock cluster add n2 10.0.0.2:50052", exactArgs("ID", "PEER-ADDRESS"),
+		"  distlock cluster add n2 10.0.0.2:50052", cmdline.ExactArgs("ID", "PEER-ADDRESS"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			if _, _, err := net.SplitHostPort(args[1]); err != nil {
-				return "", usage("PEER-ADDRESS must be HOST:PORT, got %q", args[1])
+				return "", cmdline.Usage("PEER-ADDRESS must be HOST:PORT, got %q", args[1])
 			}
 			return fmt.Sprintf("%s at %s is now a member", args[0], args[1]), c.Admin().AddMember(ctx, args[0], args[1])
 		})
 }
 
 func clusterPromoteCommand() *cobra.Command {
-	return memberCommand("promote ID", "Promote a caught-up learner to voter", "  distlock cluster promote n2", exactArgs("ID"),
+	return memberCommand("promote ID", "Promote a caught-up learner to voter", "  distlock cluster promote n2", cmdline.ExactArgs("ID"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			return args[0] + " is now a voter", c.Admin().PromoteMember(ctx, args[0])
 		})
 }
 
 func clusterRemoveCommand() *cobra.Command {
-	return memberCommand("remove ID", "Remove a member, which then stops serving", "  distlock cluster remove n2", exactArgs("ID"),
+	return memberCommand("remove ID", "Remove a member, which then stops serving", "  distlock cluster remove n2", cmdline.ExactArgs("ID"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			s, err := c.Admin().Status(ctx)
 			if err != nil {
@@ -195,11 +197,11 @@ func clusterRemoveCommand() *cobra.Command {
 func clusterTransferCommand() *cobra.Command {
 	var ifLeader bool
 	var cmd *cobra.Command
-	cmd = memberCommand("transfer [ID]", "Transfer leadership to another voter", "  distlock cluster transfer n2\n  distlock cluster transfer --if-leader", atMostOneArg("ID"),
+	cmd = memberCommand("transfer [ID]", "Transfer leadership to another voter", "  distlock cluster transfer n2\n  distlock cluster transfer --if-leader", cmdline.AtMostOneArg("ID"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			if ifLeader {
 				if endpoints, _ := cmd.Flags().GetStringSlice("endpoints"); len(endpoints) > 1 {
-					return "", usage("--if-leader applies to one server, but there are %d endpoints: set --endpoints to that server", len(endpoints))
+					return "", cmdline.Usage("--if-leader applies to one server, but there are %d endpoints: set --endpoints to that server", len(endpoints))
 				}
 				switch s, err := c.Admin().Status(ctx); {
 				case err != nil:
@@ -210,7 +212,7 @@ func clusterTransferCommand() *cobra.Command {
 					return "nothing to do: " + s.NodeID + " is the only voter", nil
 				}
 			}
-			leader, err := c.Admin().TransferLeadership(ctx, optionalArg(args))
+			leader, err := c.Admin().TransferLeadership(ctx, cmdline.OptionalArg(args))
 			return leader + " is now the leader", err
 		})
 	cmd.Flags().BoolVar(&ifLeader, "if-leader", false, "do nothing unless the server at --endpoints is the leader and there is another voter")

@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/completion"
 )
 
 // maxCompletions limits how many names tab completion offers.
@@ -22,9 +24,9 @@ func (r *remote) completeArgs(cmd *cobra.Command, args []string, prefix string) 
 	param := append(strings.Fields(cmd.Use), "")[1]
 	kind := strings.Trim(param, "[].")
 	switch {
-	case kind == "FILE", kind == "MODE", cmd.Name() == "add", cmd.Name() == "run" && slices.Contains(commandLine(cmd), "--"):
+	case kind == "FILE", kind == "MODE", cmd.Name() == "add", cmd.Name() == "run" && slices.Contains(cmdline.RawArgs(cmd), "--"):
 		return nil, cobra.ShellCompDirectiveDefault // these do not come from a server
-	case kind == "", len(args) > 0 && !strings.HasSuffix(param, "..."), fromEnvironment(cmd) != nil:
+	case kind == "", len(args) > 0 && !strings.HasSuffix(param, "..."), cmdline.FromEnvironment(cmd) != nil:
 		return nil, noFiles
 	}
 	c, err := r.access.client(r.endpoints, client.WithCallTimeout(time.Second))
@@ -35,7 +37,7 @@ func (r *remote) completeArgs(cmd *cobra.Command, args []string, prefix string) 
 	ctx, cancel := context.WithTimeout(cmd.Context(), time.Second)
 	defer cancel()
 	offer := func(name string) (more bool) {
-		if strings.HasPrefix(name, prefix) && !strings.HasPrefix(name, "-") && plainName.MatchString(name) && !slices.Contains(args, name) {
+		if strings.HasPrefix(name, prefix) && !strings.HasPrefix(name, "-") && completion.PlainName.MatchString(name) && !slices.Contains(args, name) {
 			found = append(found, name)
 		}
 		return len(found) < maxCompletions

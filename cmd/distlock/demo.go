@@ -9,13 +9,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/internal/demo"
 )
 
 func demoCommand() *cobra.Command {
 	var once bool
 	cmd := &cobra.Command{
-		Use: "demo", Short: "Show fencing and failover on a temporary cluster", Args: noArgs,
+		Use: "demo", Short: "Show fencing and failover on a temporary cluster", Args: cmdline.NoArgs,
 		Long: `Start three members in a temporary directory, on free loopback ports. A guard
 rejects the write of a stalled worker, and a lock survives the leader's crash.
 
@@ -25,14 +26,14 @@ Ctrl-C stops it and deletes its data.`,
   distlock demo --once`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			// Delete the data even if the terminal or the output's reader goes away.
-			ctx, hungUp := cancelOnSignal(cmd.Context(), syscall.SIGHUP)
-			catchSIGPIPE()
+			ctx, hungUp := cmdline.CancelOnSignal(cmd.Context(), syscall.SIGHUP)
+			cmdline.CatchSIGPIPE()
 			err := demo.Run(ctx, demo.Config{
 				Out: cmd.OutOrStdout(), Once: once, Command: ownCommand(), Version: versionString(),
 				Listen: net.Listen, Dial: (&net.Dialer{}).DialContext,
 			})
 			if err != nil {
-				return exitBySignal(hungUp(), &exitError{code: exitFailed, err: err})
+				return cmdline.ExitBySignal(hungUp(), &cmdline.ExitError{Code: cmdline.ExitFailed, Err: err})
 			}
 			return nil
 		},

@@ -10,13 +10,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/internal/doctor"
 )
 
 func doctorCommand() *cobra.Command {
 	r := &remote{}
 	cmd := r.addOutput(&cobra.Command{
-		Use: "doctor", Short: "Diagnose cluster problems and suggest fixes", Args: noArgs,
+		Use: "doctor", Short: "Diagnose cluster problems and suggest fixes", Args: cmdline.NoArgs,
 		Long: `Diagnose cluster problems and suggest fixes. The command queries every endpoint
 and every known member from this machine. It changes nothing, and finishes
 within --timeout even if a server hangs. Use -o wide to also see passed checks.
@@ -51,17 +53,17 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			err = r.print(cmd.OutOrStdout(), report, func(w io.Writer) { showReport(w, report, r.output == "wide") })
+			err = r.Print(cmd.OutOrStdout(), report, func(w io.Writer) { showReport(w, report, r.Format == "wide") })
 			switch {
 			case err != nil:
 			case report.Leader == "":
-				return &exitError{code: exitFailed}
+				return &cmdline.ExitError{Code: cmdline.ExitFailed}
 			case report.Worst() == doctor.Wrong:
-				return &exitError{code: exitDegraded}
+				return &cmdline.ExitError{Code: exitDegraded}
 			}
 			return err
 		},
-	}, wideFormats)
+	}, output.WideFormats)
 	cmd.Flags().Lookup("timeout").Usage = "time limit for the whole diagnosis"
 	return cmd
 }
@@ -88,18 +90,18 @@ func showReport(w io.Writer, r *doctor.Report, all bool) {
 		}
 		if len(list) == 0 {
 			if about != doctor.Cluster {
-				fine = append(fine, printable(about))
+				fine = append(fine, output.Printable(about))
 			}
 			continue
 		}
-		fmt.Fprintln(w, printable(about))
+		fmt.Fprintln(w, output.Printable(about))
 		for _, f := range list {
 			if f.Check == "rights" {
 				f.Check = "permissions"
 			}
-			writeWrapped(w, fmt.Sprintf("  %-7s  ", resultLabels[f.Result]), printable(f.Check+": "+f.Says))
+			writeWrapped(w, fmt.Sprintf("  %-7s  ", resultLabels[f.Result]), output.Printable(f.Check+": "+f.Says))
 			if f.Do != "" {
-				writeWrapped(w, "           > ", printable(f.Do))
+				writeWrapped(w, "           > ", output.Printable(f.Do))
 			}
 		}
 	}
@@ -108,9 +110,9 @@ func showReport(w io.Writer, r *doctor.Report, all bool) {
 	}
 	leader := "no leader"
 	if r.Leader != "" {
-		leader = "leader " + printable(r.Leader)
+		leader = "leader " + output.Printable(r.Leader)
 	}
-	fmt.Fprintf(w, "%s, %s: %s, %s, %d skipped\n", pluralize(len(r.Members), "member"), leader, pluralize(counts[doctor.Wrong], "problem"), pluralize(counts[doctor.Hint], "hint"), counts[doctor.Unseen])
+	fmt.Fprintf(w, "%s, %s: %s, %s, %d skipped\n", output.Pluralize(len(r.Members), "member"), leader, output.Pluralize(counts[doctor.Wrong], "problem"), output.Pluralize(counts[doctor.Hint], "hint"), counts[doctor.Unseen])
 }
 
 // pageWidth is the maximum text width, even on a wider terminal.
@@ -119,7 +121,7 @@ const pageWidth = 80
 // writeWrapped prints begin followed by word-wrapped text with a hanging indent.
 func writeWrapped(w io.Writer, begin, text string) {
 	width := pageWidth
-	if screen := widthOf(w); screen > 0 {
+	if screen := output.WidthOf(w); screen > 0 {
 		width = min(width, screen)
 	}
 	line, empty := begin, true

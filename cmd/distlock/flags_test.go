@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 )
 
 // checkEveryFlag runs every command with the arguments that lines returns for each of its flags.
@@ -23,9 +25,9 @@ func checkEveryFlag(t *testing.T, least int, lines func(f *pflag.Flag) [][]strin
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			for _, line := range lines(f) {
 				args := append(strings.Fields(cmd.CommandPath())[1:], line...)
-				cmd.SetContext(context.WithValue(context.Background(), commandLineKey{}, args))
+				cmd.SetContext(context.WithValue(context.Background(), cmdline.RawArgsKey{}, args))
 				root.SetArgs(args)
-				if err := root.Execute(); err == nil || exitCode(err) != exitUsage || !strings.Contains(err.Error(), "--"+f.Name) {
+				if err := root.Execute(); err == nil || cmdline.ExitCode(err) != cmdline.ExitUsage || !strings.Contains(err.Error(), "--"+f.Name) {
 					t.Errorf("%q: %v", args, err)
 				}
 				count++
@@ -62,7 +64,7 @@ func TestEmptyFlags(t *testing.T) {
 // in a directory with that literal name, below the server's working directory.
 func TestUnexpandedPaths(t *testing.T) {
 	checkEveryFlag(t, 20, func(f *pflag.Flag) (lines [][]string) {
-		if isPathFlag(f) {
+		if cmdline.IsPathFlag(f) {
 			for _, path := range []string{"~/locks", "~root/locks", "$HOME/locks", "/srv/${NAME}/locks"} {
 				lines = append(lines, []string{"--" + f.Name, path})
 			}

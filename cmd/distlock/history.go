@@ -9,12 +9,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
 // historyFlags holds the flags of `lock history`.
 type historyFlags struct {
 	remote
-	since, until, at timeFlag
+	since, until, at cmdline.TimeFlag
 	limit            int
 	prefix           bool
 }
@@ -47,48 +49,48 @@ zone such as UTC, +0100 or Europe/Berlin.`,
 	cmd.Flags().Var(&f.at, "at", "show the holders and waiters at `TIME`")
 	cmd.Flags().IntVar(&f.limit, "limit", 10000, "stop after `N` entries; 0 for no limit")
 	for _, flag := range []string{"since", "until", "at", "limit"} {
-		completeFlag(cmd, flag)
+		cmdline.CompleteFlag(cmd, flag)
 	}
-	return f.addRead(cmd, basicFormats)
+	return f.addRead(cmd, output.BasicFormats)
 }
 
 // check validates the arguments together with the flags.
 func (f *historyFlags) check(cmd *cobra.Command, args []string) error {
-	for _, t := range []timeFlag{f.at, f.since, f.until} {
-		if i := slices.IndexFunc(args, t.continuesIn); i >= 0 {
-			return usage("the time is split into several arguments: quote them, as in '%s %s'", t.text, args[i])
+	for _, t := range []cmdline.TimeFlag{f.at, f.since, f.until} {
+		if i := slices.IndexFunc(args, t.ContinuesIn); i >= 0 {
+			return cmdline.Usage("the time is split into several arguments: quote them, as in '%s %s'", t.Text, args[i])
 		}
 	}
 	switch {
 	case f.limit < 0:
-		return usage("--limit must be 0 or more, got %d", f.limit)
-	case f.at.text == "" && len(args) == 0 && !f.prefix:
-		return usage("NAME is missing: name a lock, or use --at TIME or --prefix to see all locks")
-	case f.at.text == "" && f.until.text != "" && f.since.first.After(f.until.last):
-		return usage("--since (%s) is after --until (%s): give --since the earlier time", localTime(f.since.first), localTime(f.until.last))
-	case f.at.text == "" && f.prefix:
-	case f.at.text == "":
-		return exactArgs("NAME")(cmd, args)
-	case f.since.text != "" || f.until.text != "" || cmd.Flags().Changed("limit"):
-		return usage("--at cannot be combined with --since, --until or --limit: ask for an instant or for a period")
-	case f.at.first.After(time.Now()):
-		return usage("--at is in the future (%s): pass an earlier time", localTime(f.at.first))
+		return cmdline.Usage("--limit must be 0 or more, got %d", f.limit)
+	case f.at.Text == "" && len(args) == 0 && !f.prefix:
+		return cmdline.Usage("NAME is missing: name a lock, or use --at TIME or --prefix to see all locks")
+	case f.at.Text == "" && f.until.Text != "" && f.since.First.After(f.until.Last):
+		return cmdline.Usage("--since (%s) is after --until (%s): give --since the earlier time", cmdline.LocalTime(f.since.First), cmdline.LocalTime(f.until.Last))
+	case f.at.Text == "" && f.prefix:
+	case f.at.Text == "":
+		return cmdline.ExactArgs("NAME")(cmd, args)
+	case f.since.Text != "" || f.until.Text != "" || cmd.Flags().Changed("limit"):
+		return cmdline.Usage("--at cannot be combined with --since, --until or --limit: ask for an instant or for a period")
+	case f.at.First.After(time.Now()):
+		return cmdline.Usage("--at is in the future (%s): pass an earlier time", cmdline.LocalTime(f.at.First))
 	}
-	return atMostOneArg("PREFIX")(cmd, args)
+	return cmdline.AtMostOneArg("PREFIX")(cmd, args)
 }
 
 func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string) error {
-	name, isInstant := optionalArg(args), f.at.text != ""
+	name, isInstant := cmdline.OptionalArg(args), f.at.Text != ""
 	if !cmd.Flags().Changed("prefix") {
 		f.prefix = isInstant || strings.HasSuffix(name, "/")
 	}
-	span, limit := timeSpan{f.since.first, f.until.last}, f.limit
+	span, limit := cmdline.TimeSpan{First: f.since.First, Last: f.until.Last}, f.limit
 	if isInstant {
-		span, limit = f.at.timeSpan, 0
+		span, limit = f.at.TimeSpan, 0
 	}
-	var out historyPrinter = &historyDocument{w: cmd.OutOrStdout(), isYAML: f.output == "yaml"}
+	var out historyPrinter = &historyDocument{w: cmd.OutOrStdout(), isYAML: f.Format == "yaml"}
 	switch {
-	case f.output != "table":
+	case f.Format != "table":
 	case isInstant:
 		out = &historyTable{w: cmd.OutOrStdout(), view: instantView{span}}
 	default:
@@ -101,9 +103,9 @@ func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string)
 			return err
 		}
 		if isInstant { // a holder and its successor must not both appear at the instant of the change
-			page.Entries = slices.DeleteFunc(page.Entries, func(e client.HistoryEntry) bool { return e.EndedAt.Equal(span.first) })
+			page.Entries = slices.DeleteFunc(page.Entries, func(e client.HistoryEntry) bool { return e.EndedAt.Equal(span.First) })
 		}
-		last = historyResult{page, !span.first.IsZero() && span.first.Before(page.Since), last.count + len(page.Entries)}
+		last = historyResult{page, !span.First.IsZero() && span.First.Before(page.Since), last.count + len(page.Entries)}
 		if err := out.add(last); err != nil {
 			return err
 		}
@@ -112,14 +114,14 @@ func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string)
 	if err := out.finish(last); err != nil {
 		return err
 	}
-	if last.count == 0 && !f.prefix && f.output == "table" {
+	if last.count == 0 && !f.prefix && f.Format == "table" {
 		f.suggestPrefix(cmd.Context(), c, name, span)
 	}
 	return nil
 }
 
-func (f *historyFlags) options(span timeSpan, limit int, isPrefix bool) []client.HistoryOption {
-	opts := []client.HistoryOption{client.Since(span.first), client.Until(span.last), client.MaxEntries(limit)}
+func (f *historyFlags) options(span cmdline.TimeSpan, limit int, isPrefix bool) []client.HistoryOption {
+	opts := []client.HistoryOption{client.Since(span.First), client.Until(span.Last), client.MaxEntries(limit)}
 	if isPrefix {
 		opts = append(opts, client.AsPrefix())
 	}
@@ -130,9 +132,9 @@ func (f *historyFlags) options(span timeSpan, limit int, isPrefix bool) []client
 }
 
 // suggestPrefix prints a hint if a name without entries would have some as a prefix.
-func (f *historyFlags) suggestPrefix(ctx context.Context, c *client.Client, name string, span timeSpan) {
+func (f *historyFlags) suggestPrefix(ctx context.Context, c *client.Client, name string, span cmdline.TimeSpan) {
 	h, err := c.History(ctx, name, f.options(span, 1, true)...)
 	if err == nil && len(h.Entries) > 0 {
-		notify("other locks begin with %q, such as %q; add --prefix to include them", name, h.Entries[0].Name)
+		cmdline.Notify("other locks begin with %q, such as %q; add --prefix to include them", name, h.Entries[0].Name)
 	}
 }

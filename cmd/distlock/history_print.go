@@ -6,6 +6,8 @@ import (
 	"io"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
 // historyResult is a part of the output of `lock history`; see client.HistoryPages.
@@ -41,9 +43,9 @@ type historyDocument struct {
 
 func (d *historyDocument) write(w io.Writer, v any) error {
 	if d.isYAML {
-		return writeYAML(w, v)
+		return output.WriteYAML(w, v)
 	}
-	return writeJSON(w, v)
+	return output.WriteJSON(w, v)
 }
 
 func (d *historyDocument) add(part historyResult) error {
@@ -80,7 +82,7 @@ func (d *historyDocument) finish(summary historyResult) error {
 		return err
 	}
 	if text := summary.cutWarning(); text != "" { // a script may read only the entries
-		notify("%s", text)
+		cmdline.Notify("%s", text)
 	}
 	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
 // historyBatch is how many entries a table sorts and prints at a time. It equals the default
@@ -18,7 +20,7 @@ const historyBatch = 10000
 // historyView is the layout of a table.
 type historyView interface {
 	compare(a, b client.HistoryEntry) int
-	columns() []column
+	columns() []output.Column
 	// title returns the title of an entry's section.
 	title(e client.HistoryEntry) string
 	// row returns an entry's cells, or else a warning.
@@ -78,7 +80,7 @@ func (t *historyTable) print(n int, latest historyResult) error {
 		last.rows, t.hasRows = append(last.rows, cells), true
 	}
 	t.pending = slices.Delete(t.pending, 0, n)
-	text := &bufferedOutput{to: t.w}
+	text := &output.BufferedOutput{To: t.w}
 	for _, s := range sections {
 		writeSection(text, s.title, len(t.warnings)+len(latest.warnings()) > 0, t.view.columns(), s.rows)
 	}
@@ -93,25 +95,25 @@ type periodView struct {
 	now      time.Time
 }
 
-func startOf(e client.HistoryEntry) time.Time { return local(cmp.Or(e.GrantedAt, e.QueuedAt)) }
+func startOf(e client.HistoryEntry) time.Time { return cmdline.Local(cmp.Or(e.GrantedAt, e.QueuedAt)) }
 
 func (periodView) compare(a, b client.HistoryEntry) int { return startOf(a).Compare(startOf(b)) }
 
-func (periodView) columns() []column {
-	return []column{
-		{"START", 0}, {"END", 0}, {"NAME", 12}, {"TOKEN", 0}, {"MODE", 0}, {"SLOTS", 5}, {"OWNER", 8}, {"PRINCIPAL", 9},
-		{"HELD", 0}, {"OUTCOME", 14}, {"WAITED", 8},
+func (periodView) columns() []output.Column {
+	return []output.Column{
+		{Name: "START"}, {Name: "END"}, {Name: "NAME", MinWidth: 12}, {Name: "TOKEN"}, {Name: "MODE"}, {Name: "SLOTS", MinWidth: 5}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 9},
+		{Name: "HELD"}, {Name: "OUTCOME", MinWidth: 14}, {Name: "WAITED", MinWidth: 8},
 	}
 }
 
 func (v periodView) subject() string {
 	switch {
 	case !v.isPrefix:
-		return printable(v.name)
+		return output.Printable(v.name)
 	case v.name == "":
 		return "all locks"
 	}
-	return "locks under " + printable(v.name)
+	return "locks under " + output.Printable(v.name)
 }
 
 func (v periodView) title(e client.HistoryEntry) string {
@@ -124,7 +126,7 @@ func (v periodView) row(e client.HistoryEntry) (cells []string, warning string) 
 		name = e.Name
 	}
 	return []string{
-		startOf(e).Format(time.TimeOnly), endCell(e), name, tokenCell(e), modeCell(e), formatSlots(e.Slots), orDash(e.Owner),
+		startOf(e).Format(time.TimeOnly), endCell(e), name, tokenCell(e), modeCell(e), formatSlots(e.Slots), output.OrDash(e.Owner),
 		visiblePrincipal(e.Principal), heldCell(e, v.now), outcomeCell(e), waitedCell(e, v.now),
 	}, ""
 }
@@ -134,17 +136,17 @@ func (v periodView) footer(summary historyResult, isEmpty bool) (text string) {
 		text = "no holds or waits recorded for " + v.subject() + "\n"
 	}
 	if !summary.sinceTooEarly {
-		text += fmt.Sprintf("the history of %s starts at %s\n", printable(summary.NodeID), localTime(summary.Since))
+		text += fmt.Sprintf("the history of %s starts at %s\n", output.Printable(summary.NodeID), cmdline.LocalTime(summary.Since))
 	}
 	return text
 }
 
 // instantView lists each lock's holders and then its waiters during the time of --at. A request
 // that both waited and held in that time is a holder.
-type instantView struct{ timeSpan }
+type instantView struct{ cmdline.TimeSpan }
 
 func (v instantView) state(e client.HistoryEntry) string {
-	if e.Token != 0 && !e.GrantedAt.After(v.last) {
+	if e.Token != 0 && !e.GrantedAt.After(v.Last) {
 		return "holds"
 	}
 	return "waits"
@@ -154,15 +156,15 @@ func (v instantView) compare(a, b client.HistoryEntry) int {
 	return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(v.state(a), v.state(b)))
 }
 
-func (instantView) columns() []column {
-	return []column{{"NAME", 12}, {"STATE", 0}, {"TOKEN", 0}, {"MODE", 0}, {"SLOTS", 5}, {"SINCE", 0}, {"UNTIL", 0}, {"OWNER", 8}, {"PRINCIPAL", 9}, {"RECALLED", 8}}
+func (instantView) columns() []output.Column {
+	return []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "STATE"}, {Name: "TOKEN"}, {Name: "MODE"}, {Name: "SLOTS", MinWidth: 5}, {Name: "SINCE"}, {Name: "UNTIL"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 9}, {Name: "RECALLED", MinWidth: 8}}
 }
 
 func (v instantView) when() string {
-	if first, last := localTime(v.first), localTime(v.last); first != last {
+	if first, last := cmdline.LocalTime(v.First), cmdline.LocalTime(v.Last); first != last {
 		return "from " + first + " to " + last
 	}
-	return "at " + localTime(v.first)
+	return "at " + cmdline.LocalTime(v.First)
 }
 
 func (v instantView) title(client.HistoryEntry) string { return "locks " + v.when() }
@@ -171,24 +173,24 @@ func (v instantView) title(client.HistoryEntry) string { return "locks " + v.whe
 // only for an end within the span, where it explains why an exclusive lock has several holders.
 func (v instantView) row(e client.HistoryEntry) (cells []string, warning string) {
 	if e.Counted > 0 {
-		return nil, fmt.Sprintf("%s may have had an unlisted holder (%s)", printable(e.Name), countedHolds(e.Counted))
+		return nil, fmt.Sprintf("%s may have had an unlisted holder (%s)", output.Printable(e.Name), countedHolds(e.Counted))
 	}
 	state, token, slots, since := v.state(e), "-", "", e.QueuedAt
 	if state == "holds" {
 		token, slots, since = e.Token.String(), formatSlots(e.Slots), e.GrantedAt
 	}
 	var until, recalled string
-	if !e.EndedAt.IsZero() && !e.EndedAt.After(v.last) {
-		until = formatBeside(e.EndedAt, time.TimeOnly, v.first)
+	if !e.EndedAt.IsZero() && !e.EndedAt.After(v.Last) {
+		until = formatBeside(e.EndedAt, time.TimeOnly, v.First)
 	}
 	if until != "" && e.EndUnknown {
 		until = "unknown"
 	}
-	if r := e.Recall; r != nil && state == "holds" && !r.At.After(v.last) {
+	if r := e.Recall; r != nil && state == "holds" && !r.At.After(v.Last) {
 		recalled = cmp.Or(strings.TrimLeft(attribution(e, r.By, r.ByPrincipal, r.Reason), " :"), "yes")
 	}
 	return []string{
-		e.Name, state, token, modeCell(e), slots, formatBeside(since, time.DateTime, v.first), until, orDash(e.Owner),
+		e.Name, state, token, modeCell(e), slots, formatBeside(since, time.DateTime, v.First), until, output.OrDash(e.Owner),
 		visiblePrincipal(e.Principal), recalled,
 	}, ""
 }
@@ -202,45 +204,45 @@ func (v instantView) footer(_ historyResult, isEmpty bool) string {
 
 // formatBeside formats a local time, and names its zone if that differs from the title's.
 func formatBeside(t time.Time, layout string, title time.Time) string {
-	if local(t).Format("MST") != local(title).Format("MST") {
+	if cmdline.Local(t).Format("MST") != cmdline.Local(title).Format("MST") {
 		layout += " MST"
 	}
-	return local(t).Format(layout)
+	return cmdline.Local(t).Format(layout)
 }
 
 // writeSection writes a title and a table, without the columns that are empty in all rows.
-func writeSection(w io.Writer, title string, incomplete bool, columns []column, rows [][]string) {
+func writeSection(w io.Writer, title string, incomplete bool, columns []output.Column, rows [][]string) {
 	if incomplete {
 		title += " (INCOMPLETE: see the warnings below)"
 	}
 	fmt.Fprintln(w, title)
 	for i := range columns {
 		if !slices.ContainsFunc(rows, func(row []string) bool { return row[i] != "" }) {
-			columns[i].minWidth = optional
+			columns[i].MinWidth = output.Optional
 			continue
 		}
 		for _, row := range rows {
-			row[i] = orDash(row[i])
+			row[i] = output.OrDash(row[i])
 		}
 	}
-	writeTable(w, columns, rows)
+	output.WriteTable(w, columns, rows)
 }
 
 // warnings lists the reasons why entries may be missing.
 func (r historyResult) warnings() (list []string) {
-	node := printable(r.NodeID)
+	node := output.Printable(r.NodeID)
 	if r.sinceTooEarly {
-		list = append(list, fmt.Sprintf("the history of %s starts at %s, after the requested time; earlier holds are missing", node, localTime(r.Since)))
+		list = append(list, fmt.Sprintf("the history of %s starts at %s, after the requested time; earlier holds are missing", node, cmdline.LocalTime(r.Since)))
 	}
 	for _, g := range r.Gaps {
-		period := fmt.Sprintf("from %s to %s", localTime(g.Since), localTime(g.Until))
+		period := fmt.Sprintf("from %s to %s", cmdline.LocalTime(g.Since), cmdline.LocalTime(g.Until))
 		switch {
 		case g.Counted > 0:
-			list = append(list, fmt.Sprintf("%s counted %s without their lock names %s", node, pluralize(int(g.Counted), "short hold"), period))
+			list = append(list, fmt.Sprintf("%s counted %s without their lock names %s", node, output.Pluralize(int(g.Counted), "short hold"), period))
 		case g.ClockStep:
 			list = append(list, fmt.Sprintf("%s saw a clock step that affects the times %s; holds in that period may be missing or have wrong times", node, period))
 		case g.Until.IsZero():
-			list = append(list, fmt.Sprintf("%s has not been recording since %s; later holds are missing", node, localTime(g.Since)))
+			list = append(list, fmt.Sprintf("%s has not been recording since %s; later holds are missing", node, cmdline.LocalTime(g.Since)))
 		default:
 			list = append(list, fmt.Sprintf("%s has a gap %s; holds in it may be missing", node, period))
 		}
@@ -255,14 +257,14 @@ func (r historyResult) warnings() (list []string) {
 func (r historyResult) cutWarning() string {
 	switch {
 	case r.NextName != "":
-		return fmt.Sprintf("the list was cut at lock %s, and omits the names after it; to see the rest, raise --limit or narrow the prefix or the period", printable(r.NextName))
+		return fmt.Sprintf("the list was cut at lock %s, and omits the names after it; to see the rest, raise --limit or narrow the prefix or the period", output.Printable(r.NextName))
 	case !r.NextSince.IsZero():
 		return fmt.Sprintf("the list was cut after entry %d; to see the rest, raise --limit or use --since %s", r.count, r.NextSince.UTC().Format(time.RFC3339Nano))
 	}
 	return ""
 }
 
-func countedHolds(n uint64) string { return pluralize(int(n), "short hold") + ", counted" }
+func countedHolds(n uint64) string { return output.Pluralize(int(n), "short hold") + ", counted" }
 
 func endCell(e client.HistoryEntry) string {
 	if e.EndedAt.IsZero() || e.EndUnknown {
@@ -287,7 +289,7 @@ func modeCell(e client.HistoryEntry) string {
 
 // elapsed formats the time from start to the entry's end, or to now if it has not ended.
 func elapsed(e client.HistoryEntry, start, now time.Time) string {
-	text := formatDuration(cmp.Or(e.EndedAt, now).Sub(start))
+	text := output.Duration(cmp.Or(e.EndedAt, now).Sub(start))
 	if e.EndUnknown {
 		return ">" + text
 	}
@@ -350,7 +352,7 @@ func waitedCell(e client.HistoryEntry, now time.Time) string {
 	if e.QueuedAt.IsZero() {
 		return ""
 	}
-	text := formatDuration(e.Waited)
+	text := output.Duration(e.Waited)
 	if e.Token == 0 {
 		text = elapsed(e, e.QueuedAt, now)
 	}
@@ -369,11 +371,11 @@ func waitedCell(e client.HistoryEntry, now time.Time) string {
 
 // describeHistory summarizes the responding member's history for `cluster status`.
 func describeHistory(s client.Status) string {
-	h, node := s.History, printable(s.NodeID)
+	h, node := s.History, output.Printable(s.NodeID)
 	if h == nil {
 		return node + " keeps no history"
 	}
-	text := fmt.Sprintf("history of %s: since %s, %.2f MiB, %s", node, localTime(h.Since), float64(h.Bytes)/(1<<20), pluralize(h.Gaps, "gap"))
+	text := fmt.Sprintf("history of %s: since %s, %.2f MiB, %s", node, cmdline.LocalTime(h.Since), float64(h.Bytes)/(1<<20), output.Pluralize(h.Gaps, "gap"))
 	if h.Since.IsZero() {
 		text = fmt.Sprintf("history of %s: its file is not open", node)
 	}

@@ -8,20 +8,21 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/internal/escape"
 	"github.com/distlock/distlock/internal/test/kit/usertext"
 )
 
 // useZone sets the user's time zone for one test, which must not be parallel.
 func useZone(t *testing.T, tz string) {
-	zone, _ := loadZone(tz)
-	saved := localZone
-	localZone = func() *time.Location { return zone }
-	t.Cleanup(func() { localZone = saved })
+	zone, _ := cmdline.LoadZone(tz)
+	saved := cmdline.LocalZone
+	cmdline.LocalZone = func() *time.Location { return zone }
+	t.Cleanup(func() { cmdline.LocalZone = saved })
 }
 
 // second returns a local time, counted from ten seconds before a midnight.
-func second(n int) time.Time { return time.Date(2026, 12, 25, 23, 59, 50+n, 0, localZone()) }
+func second(n int) time.Time { return time.Date(2026, 12, 25, 23, 59, 50+n, 0, cmdline.LocalZone()) }
 
 // printParts prints a result in parts of up to 1,000 entries.
 func printParts(p historyPrinter, r historyResult) {
@@ -39,7 +40,7 @@ func (r historyResult) showPeriod(w io.Writer, name string, now time.Time) {
 }
 
 func (r historyResult) showInstant(w io.Writer, at time.Time) {
-	printParts(&historyTable{w: w, view: instantView{timeSpan{at, at}}}, r)
+	printParts(&historyTable{w: w, view: instantView{cmdline.TimeSpan{First: at, Last: at}}}, r)
 }
 
 func checkText(t *testing.T, got, want string) {
@@ -157,7 +158,7 @@ func TestShowSlotsRecallsAndSteps(t *testing.T) {
 	var out strings.Builder
 	printParts(&historyTable{w: &out, view: periodView{"p/", true, at(91)}}, r)
 	r.NextName, r.Gaps = "", nil
-	printParts(&historyTable{w: &out, view: instantView{spanOf(at(60), time.Hour)}}, r)
+	printParts(&historyTable{w: &out, view: instantView{cmdline.SpanOf(at(60), time.Hour)}}, r)
 	checkText(t, out.String(), `
 locks under p/ on 2026-11-01 EDT (INCOMPLETE: see the warnings below)
 START     END           NAME  TOKEN  SLOTS  OWNER  HELD   OUTCOME

@@ -14,10 +14,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
 func leaseCommand() *cobra.Command {
-	return commandGroup("lease", "Grant, renew, inspect and revoke leases",
+	return cmdline.Group("lease", "Grant, renew, inspect and revoke leases",
 		leaseGrantCommand(), leaseKeepaliveCommand(), leaseGetCommand(), leaseLsCommand(), leaseRevokeCommand())
 }
 
@@ -26,7 +28,7 @@ func (r *remote) runWithLease(do func(*cobra.Command, *client.Client, uint64) er
 	return r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil || id == 0 {
-			return usage("invalid lease ID %q; run 'distlock lease ls' to list leases", args[0])
+			return cmdline.Usage("invalid lease ID %q; run 'distlock lease ls' to list leases", args[0])
 		}
 		return do(cmd, c, id)
 	})
@@ -38,7 +40,7 @@ func leaseGrantCommand() *cobra.Command {
 	var owner string
 	var pairs []string
 	cmd := &cobra.Command{
-		Use: "grant", Short: "Create a lease that can hold locks", Args: noArgs,
+		Use: "grant", Short: "Create a lease that can hold locks", Args: cmdline.NoArgs,
 		Example: `  distlock lease grant --ttl 1m
   distlock lock acquire orders/42 --lease 7`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
@@ -50,8 +52,8 @@ func leaseGrantCommand() *cobra.Command {
 			if owner != "" {
 				opts = append(opts, client.Owner(owner))
 			}
-			catchSIGPIPE() // a broken pipe must not leave a lease whose ID is unknown
-			ctx, receivedSignal := cancelOnSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
+			cmdline.CatchSIGPIPE() // a broken pipe must not leave a lease whose ID is unknown
+			ctx, receivedSignal := cmdline.CancelOnSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
 			callCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 			defer cancel()
 			// After an interrupt, wait briefly for the ID so that the lease can be revoked.
@@ -62,20 +64,20 @@ func leaseGrantCommand() *cobra.Command {
 					fmt.Fprintf(w, "lease %d, expires in %s\n", id, ttl)
 				}, "lease", func(ctx context.Context) error { return c.Admin().Revoke(ctx, id, "") })
 			}
-			return exitBySignal(receivedSignal(), err)
+			return cmdline.ExitBySignal(receivedSignal(), err)
 		}),
 	}
-	durationVar(cmd.Flags(), &ttl, "ttl", "", client.DefaultTTL, "time to live")
+	cmdline.DurationVar(cmd.Flags(), &ttl, "ttl", "", client.DefaultTTL, "time to live")
 	cmd.Flags().StringVar(&owner, "owner", "", "owner of the lease (default host:pid)")
 	metadataFlag(cmd.Flags(), &pairs, "shown with the lease")
-	return r.addOutput(cmd, basicFormats)
+	return r.addOutput(cmd, output.BasicFormats)
 }
 
 func leaseKeepaliveCommand() *cobra.Command {
 	r := &remote{}
 	var once bool
 	cmd := &cobra.Command{
-		Use: "keepalive ID", Short: "Renew a lease until interrupted", Args: exactArgs("ID"),
+		Use: "keepalive ID", Short: "Renew a lease until interrupted", Args: cmdline.ExactArgs("ID"),
 		Example: `  distlock lease keepalive 7
   distlock lease keepalive 7 --once`,
 		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
@@ -133,39 +135,39 @@ func keepAlive(ctx context.Context, c *client.Client, id uint64, expiry time.Tim
 func leaseGetCommand() *cobra.Command {
 	r := &remote{}
 	return r.addRead(&cobra.Command{
-		Use: "get ID", Short: "Show a lease and its locks", Args: exactArgs("ID"),
+		Use: "get ID", Short: "Show a lease and its locks", Args: cmdline.ExactArgs("ID"),
 		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
 			l, err := c.Admin().Lease(cmd.Context(), id, r.readOptions()...)
 			if err != nil {
 				return err
 			}
-			return r.print(cmd.OutOrStdout(), l, func(w io.Writer) {
+			return r.Print(cmd.OutOrStdout(), l, func(w io.Writer) {
 				owner := cmp.Or(l.Owner, "unnamed")
 				if p := visiblePrincipal(l.Principal); p != "" {
 					owner += ", " + p
 				}
-				fmt.Fprintf(w, "lease %d, owner %s: %s of %s left\n", l.ID, printable(owner), r.formatRemaining(l.Remaining), l.TTL)
+				fmt.Fprintf(w, "lease %d, owner %s: %s of %s left\n", l.ID, output.Printable(owner), r.formatRemaining(l.Remaining), l.TTL)
 				if m := metadataText(l.Metadata); m != "" {
-					fmt.Fprintln(w, printable(m))
+					fmt.Fprintln(w, output.Printable(m))
 				}
 				var rows [][]string
 				for _, h := range l.Holds {
 					endsIn := r.queryHoldRemaining(cmd.Context(), c, h)
 					for _, k := range h.Locks {
-						rows = append(rows, []string{"holds", h.Token.String(), ago(h.GrantedAt), endsIn, formatSlots(k.Slots()), k.Name})
+						rows = append(rows, []string{"holds", h.Token.String(), output.Ago(h.GrantedAt), endsIn, formatSlots(k.Slots()), k.Name})
 					}
 				}
 				for _, name := range l.WaitingFor {
 					rows = append(rows, []string{"waits", "-", "-", "", "", name})
 				}
 				if len(rows) > 0 {
-					writeTable(w, []column{{}, {"TOKEN", 0}, {"FOR", 0}, {"ENDS IN", optional}, {"SLOTS", optional}, {"LOCK", 12}}, rows)
+					output.WriteTable(w, []output.Column{{}, {Name: "TOKEN"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional}, {Name: "LOCK", MinWidth: 12}}, rows)
 				}
-				showMore(w, l.HoldCount-len(l.Holds), "held")
-				showMore(w, l.WaitingCount-len(l.WaitingFor), "waited for")
+				output.ShowMore(w, l.HoldCount-len(l.Holds), "held")
+				output.ShowMore(w, l.WaitingCount-len(l.WaitingFor), "waited for")
 			})
 		}),
-	}, basicFormats)
+	}, output.BasicFormats)
 }
 
 // queryHoldRemaining formats what is left of a hold's maximum hold time, which only its lock
@@ -180,28 +182,28 @@ func (r *remote) queryHoldRemaining(ctx context.Context, c *client.Client, h cli
 			return holdRemaining(holder)
 		}
 	}
-	return "at most " + formatDuration(h.HoldAtMost) // the lock is unreadable, or lists only other holders
+	return "at most " + output.Duration(h.HoldAtMost) // the lock is unreadable, or lists only other holders
 }
 
 func leaseLsCommand() *cobra.Command {
 	r := &remote{}
 	var owner, principal string
 	cmd := &cobra.Command{
-		Use: "ls", Short: "List leases", Args: noArgs,
+		Use: "ls", Short: "List leases", Args: cmdline.NoArgs,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
-			return listing[client.LeaseInfo]{
-				key: "leases", row: r.leaseRow, name: func(l client.LeaseInfo) string { return strconv.FormatUint(l.ID, 10) },
-				columns: []column{{"ID", 0}, {"TTL", 0}, {"LEFT", 0}, {"OWNER", 8}, {"HOLDS", 12}},
-				wide:    []column{{"ID", 0}, {"TTL", 0}, {"LEFT", 0}, {"FOR", 0}, {"OWNER", 8}, {"PRINCIPAL", 8}, {"HOLDS", 12}, {"WAITS FOR", 12}, {"METADATA", 8}},
-				skip: func(l client.LeaseInfo) bool {
+			return output.Listing[client.LeaseInfo]{
+				Key: "leases", Row: r.leaseRow, Name: func(l client.LeaseInfo) string { return strconv.FormatUint(l.ID, 10) },
+				Columns: []output.Column{{Name: "ID"}, {Name: "TTL"}, {Name: "LEFT"}, {Name: "OWNER", MinWidth: 8}, {Name: "HOLDS", MinWidth: 12}},
+				Wide:    []output.Column{{Name: "ID"}, {Name: "TTL"}, {Name: "LEFT"}, {Name: "FOR"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8}, {Name: "HOLDS", MinWidth: 12}, {Name: "WAITS FOR", MinWidth: 12}, {Name: "METADATA", MinWidth: 8}},
+				Skip: func(l client.LeaseInfo) bool {
 					return owner != "" && l.Owner != owner || principal != "" && l.Principal != principal
 				},
-			}.write(&r.printer, cmd.OutOrStdout(), c.Admin().Leases(cmd.Context(), r.readOptions()...))
+			}.Write(&r.Printer, cmd.OutOrStdout(), c.Admin().Leases(cmd.Context(), r.readOptions()...))
 		}),
 	}
 	cmd.Flags().StringVar(&owner, "owner", "", "list only leases with this owner")
 	cmd.Flags().StringVar(&principal, "principal", "", "list only leases of this principal, such as cert:billing")
-	return r.addRead(cmd, listFormats)
+	return r.addRead(cmd, output.ListFormats)
 }
 
 func (r *remote) leaseRow(l client.LeaseInfo, wide bool) []string {
@@ -210,25 +212,25 @@ func (r *remote) leaseRow(l client.LeaseInfo, wide bool) []string {
 		names = append(names, h.Names()...)
 	}
 	someOf := func(names []string, more int) string {
-		text := orDash(strings.Join(names, " "))
+		text := output.OrDash(strings.Join(names, " "))
 		if more > 0 {
 			text += fmt.Sprintf(" and %d more", more)
 		}
 		return text
 	}
 	holds := someOf(names, l.HoldCount-len(l.Holds))
-	row := []string{strconv.FormatUint(l.ID, 10), formatDuration(l.TTL), r.formatRemaining(l.Remaining)}
+	row := []string{strconv.FormatUint(l.ID, 10), output.Duration(l.TTL), r.formatRemaining(l.Remaining)}
 	if wide {
-		return append(row, ago(l.GrantedAt), orDash(l.Owner), orDash(l.Principal), holds, someOf(l.WaitingFor, l.WaitingCount-len(l.WaitingFor)), metadataText(l.Metadata))
+		return append(row, output.Ago(l.GrantedAt), output.OrDash(l.Owner), output.OrDash(l.Principal), holds, someOf(l.WaitingFor, l.WaitingCount-len(l.WaitingFor)), metadataText(l.Metadata))
 	}
-	return append(row, orDash(l.Owner), holds)
+	return append(row, output.OrDash(l.Owner), holds)
 }
 
 func leaseRevokeCommand() *cobra.Command {
 	r := &remote{}
 	var by string
 	cmd := &cobra.Command{
-		Use: "revoke ID", Short: "Revoke a lease; its holder loses all of its locks", Args: exactArgs("ID"),
+		Use: "revoke ID", Short: "Revoke a lease; its holder loses all of its locks", Args: cmdline.ExactArgs("ID"),
 		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
 			if err := c.Admin().Revoke(cmd.Context(), id, by); err != nil {
 				return err

@@ -13,11 +13,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/fence"
 )
 
 func lockCommand() *cobra.Command {
-	return commandGroup("lock", "Acquire, release and inspect locks",
+	return cmdline.Group("lock", "Acquire, release and inspect locks",
 		acquireCommand(), releaseCommand(), getCommand(), lsCommand(), historyCommand(), checkCommand(), watchCommand(), observeCommand())
 }
 
@@ -33,16 +35,16 @@ func metadataText(m map[string]string) string {
 func getCommand() *cobra.Command {
 	r := &remote{}
 	return r.addRead(&cobra.Command{
-		Use: "get NAME", Short: "Show a lock with its holders and waiters", Args: exactArgs("NAME"),
+		Use: "get NAME", Short: "Show a lock with its holders and waiters", Args: cmdline.ExactArgs("NAME"),
 		Example: `  distlock lock get orders/42`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			k, err := c.Get(cmd.Context(), args[0], r.readOptions()...)
 			if err != nil {
 				return err
 			}
-			return r.print(cmd.OutOrStdout(), k, func(w io.Writer) { showLock(w, k) })
+			return r.Print(cmd.OutOrStdout(), k, func(w io.Writer) { showLock(w, k) })
 		}),
-	}, basicFormats)
+	}, output.BasicFormats)
 }
 
 func showLock(w io.Writer, k client.LockInfo) {
@@ -54,26 +56,26 @@ func showLock(w io.Writer, k client.LockInfo) {
 			state += fmt.Sprintf(", %d of at most %d", k.Permits, k.Limit)
 		}
 	case k.Grace:
-		state = fmt.Sprintf(graceText, formatDuration(k.DelayRemaining))
+		state = fmt.Sprintf(graceText, output.Duration(k.DelayRemaining))
 	case k.DelayRemaining > 0:
-		state = fmt.Sprintf("in lock-delay for another %s", formatDuration(k.DelayRemaining))
+		state = fmt.Sprintf("in lock-delay for another %s", output.Duration(k.DelayRemaining))
 	}
 	if k.Declared {
 		state += fmt.Sprintf("; declared, clock %d", k.Clock)
 	}
-	fmt.Fprintf(w, "%s: %s\n", printable(k.Name), state)
+	fmt.Fprintf(w, "%s: %s\n", output.Printable(k.Name), state)
 	var rows [][]string
 	for _, h := range k.Holders {
-		rows = append(rows, []string{"holds", h.Token.String(), strconv.FormatUint(h.LeaseID, 10), ago(h.Since),
-			holdRemaining(h), formatSlots(h.Slots), orDash(h.Owner), visiblePrincipal(h.Principal), metadataText(h.Metadata)})
+		rows = append(rows, []string{"holds", h.Token.String(), strconv.FormatUint(h.LeaseID, 10), output.Ago(h.Since),
+			holdRemaining(h), formatSlots(h.Slots), output.OrDash(h.Owner), visiblePrincipal(h.Principal), metadataText(h.Metadata)})
 	}
 	for i, x := range k.Waiters {
-		rows = append(rows, []string{fmt.Sprintf("waits %d", i+1), "-", strconv.FormatUint(x.LeaseID, 10), ago(x.Since),
-			"", "", orDash(x.Owner), visiblePrincipal(x.Principal), metadataText(x.Metadata)})
+		rows = append(rows, []string{fmt.Sprintf("waits %d", i+1), "-", strconv.FormatUint(x.LeaseID, 10), output.Ago(x.Since),
+			"", "", output.OrDash(x.Owner), visiblePrincipal(x.Principal), metadataText(x.Metadata)})
 	}
 	if len(rows) > 0 {
-		cols := []column{{}, {"TOKEN", 0}, {"LEASE", 0}, {"FOR", 0}, {"ENDS IN", optional}, {"SLOTS", optional}, {"OWNER", 8}, {"PRINCIPAL", 8}, {"METADATA", 8}}
-		for at := len(cols) - 1; cols[at].name == "METADATA" || cols[at].name == "PRINCIPAL"; at-- {
+		cols := []output.Column{{}, {Name: "TOKEN"}, {Name: "LEASE"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8}, {Name: "METADATA", MinWidth: 8}}
+		for at := len(cols) - 1; cols[at].Name == "METADATA" || cols[at].Name == "PRINCIPAL"; at-- {
 			if slices.ContainsFunc(rows, func(row []string) bool { return row[at] != "" }) {
 				continue
 			}
@@ -82,18 +84,18 @@ func showLock(w io.Writer, k client.LockInfo) {
 				rows[i] = slices.Delete(rows[i], at, at+1)
 			}
 		}
-		writeTable(w, cols, rows)
+		output.WriteTable(w, cols, rows)
 	}
 	for _, h := range k.Holders {
 		if h.Recall != nil {
-			fmt.Fprintf(w, "token %d was recalled by %s, %s left to release\n", h.Token, describeRecaller(*h.Recall), formatDuration(h.Recall.Remaining))
+			fmt.Fprintf(w, "token %d was recalled by %s, %s left to release\n", h.Token, describeRecaller(*h.Recall), output.Duration(h.Recall.Remaining))
 		}
 		if h.HandedOverBy != 0 {
 			fmt.Fprintf(w, "token %d was handed over by token %d\n", h.Token, h.HandedOverBy)
 		}
 	}
-	showMore(w, k.HolderCount-len(k.Holders), "holding")
-	showMore(w, k.WaiterCount-len(k.Waiters), "waiting")
+	output.ShowMore(w, k.HolderCount-len(k.Holders), "holding")
+	output.ShowMore(w, k.WaiterCount-len(k.Waiters), "waiting")
 }
 
 // holdRemaining formats the time until the first of the holders reaches its maximum hold time. It
@@ -108,7 +110,7 @@ func holdRemaining(holders ...client.Holder) string {
 	if len(left) == 0 {
 		return ""
 	}
-	return formatDuration(slices.Min(left))
+	return output.Duration(slices.Min(left))
 }
 
 // visiblePrincipal returns "" for the anonymous principal.
@@ -124,36 +126,36 @@ func lsCommand() *cobra.Command {
 	var owner, principal, mode string
 	var waiting bool
 	cmd := &cobra.Command{
-		Use: "ls [PREFIX]", Short: "List locks with their holders and waiter counts", Args: atMostOneArg("PREFIX"),
+		Use: "ls [PREFIX]", Short: "List locks with their holders and waiter counts", Args: cmdline.AtMostOneArg("PREFIX"),
 		Example: `  distlock lock ls
   distlock lock ls orders/ -o json
   distlock lock ls --owner host-7:4711 --waiting -o name`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			if mode != "" && mode != "exclusive" && mode != "shared" && mode != "free" {
-				return usage("--mode must be exclusive, shared or free, got %q", mode)
+				return cmdline.Usage("--mode must be exclusive, shared or free, got %q", mode)
 			}
 			opts := []client.ListOption{client.Owner(owner), client.Principal(principal)}
 			if r.stale() {
 				opts = append(opts, client.Stale())
 			}
 			list := lockListing
-			list.skip = func(k client.LockInfo) bool { return mode != "" && mode != modeOf(k) || waiting && k.WaiterCount == 0 }
-			return list.write(&r.printer, cmd.OutOrStdout(), c.List(cmd.Context(), optionalArg(args), opts...))
+			list.Skip = func(k client.LockInfo) bool { return mode != "" && mode != modeOf(k) || waiting && k.WaiterCount == 0 }
+			return list.Write(&r.Printer, cmd.OutOrStdout(), c.List(cmd.Context(), cmdline.OptionalArg(args), opts...))
 		}),
 	}
 	cmd.Flags().StringVar(&owner, "owner", "", "list only locks that this owner holds or waits for")
 	cmd.Flags().StringVar(&principal, "principal", "", "list only locks that this principal, such as cert:billing, holds or waits for")
 	cmd.Flags().StringVar(&mode, "mode", "", "list only locks in this mode: exclusive, shared or free")
 	cmd.Flags().BoolVar(&waiting, "waiting", false, "list only locks that have waiters")
-	completeFlag(cmd, "mode", "exclusive", "shared", "free")
-	return r.addRead(cmd, listFormats)
+	cmdline.CompleteFlag(cmd, "mode", "exclusive", "shared", "free")
+	return r.addRead(cmd, output.ListFormats)
 }
 
-var lockListing = listing[client.LockInfo]{
-	key: "locks", row: lockRow, name: func(k client.LockInfo) string { return k.Name },
-	columns: []column{{"NAME", 12}, {"TOKEN", 0}, {"FOR", 0}, {"ENDS IN", optional}, {"SLOTS", optional}, {"WAITING", 0}, {"OWNER", 8}},
-	wide: []column{{"NAME", 12}, {"MODE", 0}, {"TOKEN", 0}, {"LEASE", 0}, {"FOR", 0}, {"ENDS IN", optional}, {"SLOTS", optional},
-		{"HOLDERS", 0}, {"WAITING", 0}, {"OWNER", 8}, {"PRINCIPAL", 8}, {"METADATA", 8}},
+var lockListing = output.Listing[client.LockInfo]{
+	Key: "locks", Row: lockRow, Name: func(k client.LockInfo) string { return k.Name },
+	Columns: []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "TOKEN"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional}, {Name: "WAITING"}, {Name: "OWNER", MinWidth: 8}},
+	Wide: []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "MODE"}, {Name: "TOKEN"}, {Name: "LEASE"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional},
+		{Name: "HOLDERS"}, {Name: "WAITING"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8}, {Name: "METADATA", MinWidth: 8}},
 }
 
 func modeOf(k client.LockInfo) string {
@@ -167,7 +169,7 @@ func lockRow(k client.LockInfo, wide bool) []string {
 	token, since, owner, principal, lease, metadata := "-", "-", "-", "-", "-", ""
 	if n := len(k.Holders); n > 0 {
 		h := k.Holders[0]
-		token, since, owner, principal = h.Token.String(), ago(h.Since), orDash(h.Owner), orDash(h.Principal)
+		token, since, owner, principal = h.Token.String(), output.Ago(h.Since), output.OrDash(h.Owner), output.OrDash(h.Principal)
 		lease, metadata = strconv.FormatUint(h.LeaseID, 10), metadataText(h.Metadata)
 		if n = k.HolderCount; n > 1 && !wide {
 			token = fmt.Sprintf("%s (+%d)", token, n-1)
@@ -186,64 +188,64 @@ func checkCommand() *cobra.Command {
 	r := &remote{}
 	var token uint64
 	cmd := &cobra.Command{
-		Use: "check NAME --token N", Short: "Check whether a token currently holds a lock; exit 1 if not", Args: exactArgs("NAME"),
+		Use: "check NAME --token N", Short: "Check whether a token currently holds a lock; exit 1 if not", Args: cmdline.ExactArgs("NAME"),
 		Example: `  distlock lock check orders/42 --token 17`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			if token == 0 {
-				return usage("--token is required: pass the fencing token to check, which is never 0")
+				return cmdline.Usage("--token is required: pass the fencing token to check, which is never 0")
 			}
 			check, err := c.CheckToken(cmd.Context(), args[0], fence.Token(token))
 			if err != nil {
 				return err
 			}
-			err = r.print(cmd.OutOrStdout(), check, func(w io.Writer) {
+			err = r.Print(cmd.OutOrStdout(), check, func(w io.Writer) {
 				switch {
 				case check.Live && check.Recall != nil && check.Recall.HoldLimit:
-					fmt.Fprintf(w, "token %d holds %s; its maximum hold time ends in %s\n", token, printable(args[0]), formatDuration(check.Recall.Remaining))
+					fmt.Fprintf(w, "token %d holds %s; its maximum hold time ends in %s\n", token, output.Printable(args[0]), output.Duration(check.Recall.Remaining))
 				case check.Live:
-					fmt.Fprintf(w, "token %d holds %s\n", token, printable(args[0]))
+					fmt.Fprintf(w, "token %d holds %s\n", token, output.Printable(args[0]))
 				case check.CurrentToken != 0:
-					fmt.Fprintf(w, "token %d does not hold %s; token %d does\n", token, printable(args[0]), check.CurrentToken)
+					fmt.Fprintf(w, "token %d does not hold %s; token %d does\n", token, output.Printable(args[0]), check.CurrentToken)
 				default:
-					fmt.Fprintf(w, "token %d does not hold %s; the lock has no holder\n", token, printable(args[0]))
+					fmt.Fprintf(w, "token %d does not hold %s; the lock has no holder\n", token, output.Printable(args[0]))
 				}
 			})
 			if err == nil && !check.Live {
-				return &exitError{code: exitFailed}
+				return &cmdline.ExitError{Code: cmdline.ExitFailed}
 			}
 			return err
 		}),
 	}
 	cmd.Flags().Uint64Var(&token, "token", 0, "fencing token to check")
-	return r.addOutput(cmd, basicFormats)
+	return r.addOutput(cmd, output.BasicFormats)
 }
 
 func watchCommand() *cobra.Command {
 	r := &remote{}
 	var from uint64
 	cmd := &cobra.Command{
-		Use: "watch [PREFIX]", Short: "Print lock events as they happen", Args: atMostOneArg("PREFIX"),
+		Use: "watch [PREFIX]", Short: "Print lock events as they happen", Args: cmdline.AtMostOneArg("PREFIX"),
 		Example: `  distlock lock watch orders/`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			return printStream(cmd, &r.printer, c.Watch(cmd.Context(), optionalArg(args), from), showEvent)
+			return output.Stream(cmd, &r.Printer, c.Watch(cmd.Context(), cmdline.OptionalArg(args), from), showEvent)
 		}),
 	}
 	cmd.Flags().Uint64Var(&from, "from", 0, "start at this revision; 0 prints only new events")
-	return r.addOutput(cmd, basicFormats)
+	return r.addOutput(cmd, output.BasicFormats)
 }
 
 const unnamedClient = "an unnamed client"
 
 // holderName names a holder in a sentence. An owner is optional.
 func holderName(h client.Holder) string {
-	return printable(cmp.Or(h.Owner, visiblePrincipal(h.Principal), unnamedClient))
+	return output.Printable(cmp.Or(h.Owner, visiblePrincipal(h.Principal), unnamedClient))
 }
 
 // describeRecaller formats who recalled a lock and why.
 func describeRecaller(r client.Recall) string {
-	text := printable(cmp.Or(r.By, unnamedClient))
+	text := output.Printable(cmp.Or(r.By, unnamedClient))
 	if r.Reason != "" {
-		text += fmt.Sprintf(" (%s)", printable(r.Reason))
+		text += fmt.Sprintf(" (%s)", output.Printable(r.Reason))
 	}
 	return text
 }
@@ -251,16 +253,16 @@ func describeRecaller(r client.Recall) string {
 func observeCommand() *cobra.Command {
 	r := &remote{}
 	return r.addOutput(&cobra.Command{
-		Use: "observe NAME", Short: "Print a lock's holder and value whenever they change", Args: exactArgs("NAME"),
+		Use: "observe NAME", Short: "Print a lock's holder and value whenever they change", Args: cmdline.ExactArgs("NAME"),
 		Long: `Print a lock's current holder and value, and print them again on every change.
 
 Rapid changes may be skipped, but a line is never older than the one before it.
 The command keeps running across reconnects and cluster leader changes.`,
 		Example: `  distlock lock observe scheduler`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			return printStream(cmd, &r.printer, c.Observe(cmd.Context(), args[0]), showHolder)
+			return output.Stream(cmd, &r.Printer, c.Observe(cmd.Context(), args[0]), showHolder)
 		}),
-	}, basicFormats)
+	}, output.BasicFormats)
 }
 
 func showHolder(w io.Writer, h client.Holder) {
@@ -269,9 +271,9 @@ func showHolder(w io.Writer, h client.Holder) {
 		what = fmt.Sprintf("held by %s, token %d", holderName(h), h.Token)
 	}
 	if v := h.Value(); v != "" {
-		what += ": " + printable(v)
+		what += ": " + output.Printable(v)
 	}
-	fmt.Fprintln(w, eventTime(time.Now()), what)
+	fmt.Fprintln(w, cmdline.EventTime(time.Now()), what)
 }
 
 func showEvent(w io.Writer, e client.Event) {
@@ -283,14 +285,14 @@ func showEvent(w io.Writer, e client.Event) {
 		what += " by " + describeRecaller(client.Recall{By: e.By, Reason: e.Reason})
 	}
 	if e.Kind == client.EventRecalled {
-		what += " within " + formatDuration(e.Within)
+		what += " within " + output.Duration(e.Within)
 	}
-	fmt.Fprintf(w, "%s %s %s", eventTime(e.Time), printable(e.Name), what)
+	fmt.Fprintf(w, "%s %s %s", cmdline.EventTime(e.Time), output.Printable(e.Name), what)
 	if e.Token != 0 {
 		fmt.Fprintf(w, " token %d", e.Token)
 	}
 	if e.Owner != "" {
-		fmt.Fprintf(w, " %s", printable(e.Owner))
+		fmt.Fprintf(w, " %s", output.Printable(e.Owner))
 	}
 	if e.HandedOverBy != 0 {
 		fmt.Fprintf(w, ", handed over by token %d", e.HandedOverBy)

@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/proto/reason"
 )
 
@@ -31,13 +33,13 @@ type acquireFlags struct {
 }
 
 func (f *acquireFlags) add(flags *pflag.FlagSet, ttl time.Duration) {
-	durationVar(flags, &f.ttl, "ttl", "", ttl, "time to live of the lock's lease")
-	durationVar(flags, &f.wait, "wait", "w", 0, "how long to wait for the lock")
+	cmdline.DurationVar(flags, &f.ttl, "ttl", "", ttl, "time to live of the lock's lease")
+	cmdline.DurationVar(flags, &f.wait, "wait", "w", 0, "how long to wait for the lock")
 	flags.BoolVar(&f.shared, "shared", false, "acquire the lock in shared mode")
 	flags.Uint32Var(&f.limit, "limit", 0, "use the lock as a semaphore with this many permits")
 	flags.Uint32Var(&f.permits, "permits", 1, "number of permits to acquire, out of --limit")
-	durationVar(flags, &f.lockDelay, "lock-delay", "", 0, "if the lock is lost, do not grant it again for this long")
-	durationVar(flags, &f.holdAtMost, "hold-at-most", "", 0, "maximum hold time: lose the lock this long after the grant, despite renewals")
+	cmdline.DurationVar(flags, &f.lockDelay, "lock-delay", "", 0, "if the lock is lost, do not grant it again for this long")
+	cmdline.DurationVar(flags, &f.holdAtMost, "hold-at-most", "", 0, "maximum hold time: lose the lock this long after the grant, despite renewals")
 	flags.StringVar(&f.owner, "owner", "", "name of the holder (default host:pid)")
 	flags.StringVar(&f.actor, "actor", "", "name of the thread of work, for deadlock detection")
 	flags.StringVar(&f.value, "value", "", "value to publish with the lock, as shown by 'lock observe'")
@@ -46,19 +48,19 @@ func (f *acquireFlags) add(flags *pflag.FlagSet, ttl time.Duration) {
 
 func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, error) {
 	if cmd.Flags().Changed("limit") && f.limit == 0 {
-		return nil, usage("--limit must be at least 1")
+		return nil, cmdline.Usage("--limit must be at least 1")
 	}
 	if f.permits > 1 && f.limit == 0 {
-		return nil, usage("--permits requires --limit")
+		return nil, cmdline.Usage("--permits requires --limit")
 	}
 	if f.permits != 1 && (f.permits == 0 || f.permits > f.limit) {
-		return nil, usage("--permits must be from 1 to --limit, got %d", f.permits)
+		return nil, cmdline.Usage("--permits must be from 1 to --limit, got %d", f.permits)
 	}
 	if f.wait < 0 {
-		return nil, usage("--wait must not be negative, got %v", f.wait)
+		return nil, cmdline.Usage("--wait must not be negative, got %v", f.wait)
 	}
-	if cmd.Flags().Changed("hold-at-most") && (f.holdAtMost < 100*time.Millisecond || f.holdAtMost > 365*day) {
-		return nil, usage("--hold-at-most must be from 100ms to one year, got %v; omit it for no limit", f.holdAtMost)
+	if cmd.Flags().Changed("hold-at-most") && (f.holdAtMost < 100*time.Millisecond || f.holdAtMost > 365*cmdline.Day) {
+		return nil, cmdline.Usage("--hold-at-most must be from 100ms to one year, got %v; omit it for no limit", f.holdAtMost)
 	}
 	metadata, err := parseMetadata(f.metadata)
 	if err != nil {
@@ -67,11 +69,11 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 	opts := []client.AcquireOption{client.LockDelay(f.lockDelay), metadata, client.Actor(f.actor)}
 	if f.leaseID == 0 {
 		if cmd.Flags().Changed("lease") {
-			return nil, usage("--lease must be a lease ID, got 0; run 'distlock lease ls' to list leases")
+			return nil, cmdline.Usage("--lease must be a lease ID, got 0; run 'distlock lease ls' to list leases")
 		}
 		opts = append(opts, client.TTL(f.ttl))
 	} else if cmd.Flags().Changed("ttl") {
-		return nil, usage("--ttl and --lease cannot be combined: the lease already has a TTL")
+		return nil, cmdline.Usage("--ttl and --lease cannot be combined: the lease already has a TTL")
 	}
 	if f.owner != "" {
 		opts = append(opts, client.Owner(f.owner))
@@ -124,7 +126,7 @@ func parseMetadata(pairs []string) (client.MetadataOption, error) {
 	for _, pair := range pairs {
 		key, value, ok := strings.Cut(pair, "=")
 		if _, twice := m[key]; !ok || key == "" || twice {
-			return nil, usage("--metadata must be KEY=VALUE with unique keys, got %q", pair)
+			return nil, cmdline.Usage("--metadata must be KEY=VALUE with unique keys, got %q", pair)
 		}
 		m[key] = value
 	}
@@ -156,7 +158,7 @@ func effectiveTTL(lock *client.Lock) time.Duration {
 
 func showAcquired(w io.Writer, lock *client.Lock) {
 	for _, name := range lock.Names() {
-		fmt.Fprintf(w, "acquired %s: token %d, lease %d, expires in %s", printable(name), lock.Token(), lock.LeaseID(), effectiveTTL(lock))
+		fmt.Fprintf(w, "acquired %s: token %d, lease %d, expires in %s", output.Printable(name), lock.Token(), lock.LeaseID(), effectiveTTL(lock))
 		if lock.AtMost() > 0 {
 			fmt.Fprintf(w, ", maximum hold time %s", lock.AtMost())
 		}
@@ -194,13 +196,13 @@ With --limit, the output includes the hold's slots: the lowest free numbers from
 				opts = append(opts, client.UnderLeaseID(f.leaseID))
 			}
 			// A broken pipe or a closed terminal must not leave an orphaned lock or waiter.
-			catchSIGPIPE()
-			ctx, receivedSignal := cancelOnSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
+			cmdline.CatchSIGPIPE()
+			ctx, receivedSignal := cmdline.CancelOnSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
 			callCtx, cancel := context.WithTimeout(ctx, f.acquireTimeout(cmd.Flags(), r.timeout))
 			defer cancel()
 			lock, err := c.AcquireAll(callCtx, names, opts...)
 			if err != nil {
-				return exitBySignal(receivedSignal(), explainRefusal(err))
+				return cmdline.ExitBySignal(receivedSignal(), explainRefusal(err))
 			}
 			v := acquiredView{
 				Name: lock.Name(), Token: uint64(lock.Token()), Floor: uint64(lock.Pass().Floor),
@@ -216,17 +218,17 @@ With --limit, the output includes the hold's slots: the lowest free numbers from
 				}
 			}
 			err = r.printOrUndo(ctx, cmd.OutOrStdout(), v, func(w io.Writer) { showAcquired(w, lock) }, "lock", lock.Release)
-			return exitBySignal(receivedSignal(), err)
+			return cmdline.ExitBySignal(receivedSignal(), err)
 		}),
 	}
 	f.add(cmd.Flags(), client.DefaultTTL)
 	cmd.Flags().Uint64Var(&f.leaseID, "lease", 0, "hold the lock under this lease instead of an implicit lease")
-	return r.addOutput(cmd, basicFormats)
+	return r.addOutput(cmd, output.BasicFormats)
 }
 
 func requireNames(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
-		return usage("%s requires a lock NAME", cmd.CommandPath())
+		return cmdline.Usage("%s requires a lock NAME", cmd.CommandPath())
 	}
 	return nil
 }
@@ -242,7 +244,7 @@ func explainRefusal(err error) error {
 	if e.Reason == reason.WaitTimeout {
 		text = e.Message + ": " + fmt.Sprintf("lock %q is %s", o.Name, describeObstacle(o))
 	}
-	return &exitError{code: exitNotAcquired, err: errors.New(text)}
+	return &cmdline.ExitError{Code: cmdline.ExitNotAcquired, Err: errors.New(text)}
 }
 
 const graceText = "unavailable for another %s, because the cluster was restored and clients of the old cluster may still hold it"
@@ -253,14 +255,14 @@ func describeObstacle(o client.Obstacle) string {
 	switch {
 	case len(o.Holders) > 0:
 		h := o.Holders[0]
-		text = fmt.Sprintf("held by %s with token %d for %s", holderName(h), h.Token, ago(h.Since))
+		text = fmt.Sprintf("held by %s with token %d for %s", holderName(h), h.Token, output.Ago(h.Since))
 		if h.Permits > 1 && o.Limit > 0 { // the server omits the limit for an exclusive request
 			text += fmt.Sprintf(", %d of its %d permits", h.Permits, o.Limit)
 		} else if h.Permits > 1 {
 			text += fmt.Sprintf(", %d permits", h.Permits)
 		}
 		if m := metadataText(h.Metadata); m != "" {
-			text += " (" + printable(m) + ")"
+			text += " (" + output.Printable(m) + ")"
 		}
 		if h.HandedOverBy != 0 { // explains why earlier waiters are still waiting
 			text += fmt.Sprintf(", handed over by token %d", h.HandedOverBy)
@@ -274,9 +276,9 @@ func describeObstacle(o client.Obstacle) string {
 	case o.HolderCount > 0:
 		text = "held by a client that you may not see"
 	case o.Grace:
-		text = fmt.Sprintf(graceText, formatDuration(o.DelayRemaining))
+		text = fmt.Sprintf(graceText, output.Duration(o.DelayRemaining))
 	case o.DelayRemaining > 0:
-		text = fmt.Sprintf("in lock-delay for another %s, because its last holder lost it", formatDuration(o.DelayRemaining))
+		text = fmt.Sprintf("in lock-delay for another %s, because its last holder lost it", output.Duration(o.DelayRemaining))
 	}
 	if o.Position > 1 {
 		text += fmt.Sprintf(", %d ahead in the queue", o.Position-1)

@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/escape"
 )
@@ -28,25 +30,25 @@ func releaseCommand() *cobra.Command {
 		Example: `  distlock lock release orders/42 --token 17
   distlock lock release orders/42 --ask --within 1m --reason "new disks"
   distlock lock release orders/42 --force`,
-		Args: exactArgs("NAME"),
+		Args: cmdline.ExactArgs("NAME"),
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			switch {
 			case force && ask:
-				return usage("--ask and --force cannot be combined")
+				return cmdline.Usage("--ask and --force cannot be combined")
 			case !ask && (cmd.Flags().Changed("within") || reason != ""):
-				return usage("--within and --reason require --ask")
+				return cmdline.Usage("--within and --reason require --ask")
 			case !force && !ask && !cmd.Flags().Changed("token"):
-				return usage("--token is required: pass the token that 'distlock lock get' shows, or use --ask to recall the lock or --force to break it")
+				return cmdline.Usage("--token is required: pass the token that 'distlock lock get' shows, or use --ask to recall the lock or --force to break it")
 			case cmd.Flags().Changed("token") && token == 0:
-				return usage("--token must be a fencing token, which is never 0")
+				return cmdline.Usage("--token must be a fencing token, which is never 0")
 			case by != "" && !force && !ask:
-				return usage("--by requires --ask or --force")
+				return cmdline.Usage("--by requires --ask or --force")
 			}
 			ctx, out, name := cmd.Context(), cmd.OutOrStdout(), args[0]
 			if ask {
 				err := c.Recall(ctx, name, client.RecallRequest{Token: fence.Token(token), Within: within, Reason: reason, By: by})
 				if err == nil {
-					fmt.Fprintf(out, "recalled %s%s\n", printable(name), recallOutcome(ctx, c, name))
+					fmt.Fprintf(out, "recalled %s%s\n", output.Printable(name), recallOutcome(ctx, c, name))
 				}
 				return err
 			}
@@ -61,7 +63,7 @@ func releaseCommand() *cobra.Command {
 				return err
 			}
 			for _, name := range released {
-				fmt.Fprintf(out, "released %s\n", printable(name))
+				fmt.Fprintf(out, "released %s\n", output.Printable(name))
 			}
 			return nil
 		}),
@@ -69,7 +71,7 @@ func releaseCommand() *cobra.Command {
 	cmd.Flags().Uint64Var(&token, "token", 0, "fencing token of the hold; required unless you use --ask or --force")
 	cmd.Flags().BoolVar(&force, "force", false, "break the lock: the holder is notified and any lock-delay applies; without --token, break every hold and end the lock's grace period after a restore")
 	cmd.Flags().BoolVar(&ask, "ask", false, "recall the lock: ask the holder (without --token, every holder) to release it; a holder that takes too long loses it")
-	durationVar(cmd.Flags(), &within, "within", "", 30*time.Second, "with --ask, how long the holder has to release the lock")
+	cmdline.DurationVar(cmd.Flags(), &within, "within", "", 30*time.Second, "with --ask, how long the holder has to release the lock")
 	cmd.Flags().StringVar(&reason, "reason", "", "with --ask, the reason to show to the holder")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt on a terminal when --force also frees other locks")
 	cmd.Flags().StringVar(&by, "by", "", "with --ask or --force, your name as shown to the holder (default host:pid)")
@@ -95,7 +97,7 @@ func recallOutcome(ctx context.Context, c *client.Client, name string) string {
 	case left < 0:
 		return ": already released"
 	}
-	return fmt.Sprintf(": must be released within %s", formatDuration(left))
+	return fmt.Sprintf(": must be released within %s", output.Duration(left))
 }
 
 // forceRelease breaks the hold with the given token, or all holds on the lock if token is 0, and
@@ -108,7 +110,7 @@ func forceRelease(ctx context.Context, c *client.Client, name string, token fenc
 	case plan.partial:
 		err = confirm(ctx, "this breaks holds that may include other locks")
 	case len(plan.names) > 1:
-		err = confirm(ctx, fmt.Sprintf("this breaks the hold of %s on %s", strings.Join(plan.owners, ", "), quoteNames(plan.names)))
+		err = confirm(ctx, fmt.Sprintf("this breaks the hold of %s on %s", strings.Join(plan.owners, ", "), output.QuoteNames(plan.names)))
 	}
 	if err != nil {
 		return nil, err
@@ -181,7 +183,7 @@ func planBreak(ctx context.Context, c *client.Client, name string, token fence.T
 
 // confirm prompts for confirmation on a terminal. Without a terminal, --force is enough.
 func confirm(ctx context.Context, what string) error {
-	if terminalWidth(os.Stdin) == 0 || terminalWidth(os.Stderr) == 0 {
+	if output.TerminalWidth(os.Stdin) == 0 || output.TerminalWidth(os.Stderr) == 0 {
 		return nil
 	}
 	fmt.Fprintf(os.Stderr, "distlock: %s; continue? [y/N] ", escape.Text(what))

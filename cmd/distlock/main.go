@@ -1,10 +1,11 @@
 // Command distlock is the lock server and its command-line client.
 //
-// Cobra parses the arguments, checkEmpty rejects empty ones, and fromEnvironment fills in flags
-// from environment variables. The command then follows one of three paths:
+// This package has the commands, and the packages in its internal directory are their toolkit.
+// Cobra parses the arguments, and package cmdline checks them and fills in flags from environment
+// variables. The command then follows one of three paths:
 //
-//	serve:       serveFlags + configFile -> server.Config -> server.Server
-//	lock, lease: remote -> client.Client -> printer or listing -> standard output
+//	serve:       package serve -> server.Server
+//	lock, lease: remote -> client.Client -> package output -> standard output
 //	run:         runOptions -> runner -> client.Lock + supervise.Process
 //
 // A command returns an error, which run prints as one line and maps to an exit code. Notices
@@ -23,16 +24,20 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/completion"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/cmd/distlock/internal/serve"
 	"github.com/distlock/distlock/internal/supervise"
 )
 
 func main() {
 	if how, ok := os.LookupEnv("_DISTLOCK_COMPLETE"); ok {
-		os.Exit(originalCompletion(rootCommand(), how, os.Stdout))
+		os.Exit(completion.Original(rootCommand(), how, os.Stdout))
 	}
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // commands print their own notices instead of the client's log
 	code, sig := run(os.Args[1:])
-	flushStderr(exitFlushTimeout)
+	cmdline.FlushStderr(cmdline.ExitFlushTimeout)
 	if sig != 0 {
 		supervise.Die(sig)
 	}
@@ -41,13 +46,13 @@ func main() {
 
 // run executes a command line. It returns the exit code and the signal to terminate with, if any.
 func run(args []string) (int, syscall.Signal) {
-	ctx, interrupted := cancelOnSignal(context.Background(), os.Interrupt, syscall.SIGTERM)
-	root, out := rootCommand(), &output{file: os.Stdout}
+	ctx, interrupted := cmdline.CancelOnSignal(context.Background(), os.Interrupt, syscall.SIGTERM)
+	root, out := rootCommand(), &output.Stdout{File: os.Stdout}
 	root.SetArgs(args)
 	root.SetOut(out)
-	err := root.ExecuteContext(context.WithValue(ctx, commandLineKey{}, args))
+	err := root.ExecuteContext(context.WithValue(ctx, cmdline.RawArgsKey{}, args))
 	if err == nil {
-		err = out.err()
+		err = out.Err()
 	}
 	if err == nil {
 		return 0, 0
@@ -55,30 +60,30 @@ func run(args []string) (int, syscall.Signal) {
 	if sig := interrupted(); sig != 0 && errors.Is(err, context.Canceled) {
 		return 128 + int(sig), sig
 	}
-	all, ok := errors.AsType[errorList](err)
+	all, ok := errors.AsType[cmdline.ErrorList](err)
 	if !ok {
-		all = errorList{err}
+		all = cmdline.ErrorList{err}
 	}
 	var report strings.Builder
 	for _, err := range all {
-		if text := errorLine(err); text != "" {
+		if text := cmdline.ErrorLine(err); text != "" {
 			report.WriteString("distlock: " + text + "\n")
 		}
 	}
 	if report.Len() > 0 {
-		queueStderr(report.String())
+		cmdline.QueueStderr(report.String())
 	}
-	if exit, ok := errors.AsType[*exitError](err); ok {
-		return exit.code, exit.signal
+	if exit, ok := errors.AsType[*cmdline.ExitError](err); ok {
+		return exit.Code, exit.Signal
 	}
-	return exitCode(err), 0
+	return cmdline.ExitCode(err), 0
 }
 
 // originalFlags are the flags of the original Python tool, which `distlock --help` lists.
 var originalFlags = []string{"address", "port", "max-workers", "run-async", "version", "no-version", "help"}
 
 func rootCommand() *cobra.Command {
-	root := serveCommand("distlock", versionString())
+	root := serve.Command("distlock", versionString())
 	root.Short = "A lock service with leases and fencing tokens"
 	root.Long = `distlock grants locks that expire, with fencing tokens that always increase.
 
@@ -93,21 +98,21 @@ takes the same flags; see 'distlock serve --help'.`
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 81"))
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-			return usage("%s%s", strings.TrimSuffix(err.Error(), invalid.Unwrap().Error()), expectedValue(invalid))
+			return cmdline.Usage("%s%s", strings.TrimSuffix(err.Error(), invalid.Unwrap().Error()), cmdline.ExpectedValue(invalid))
 		}
 		if before := cmd.Flags().Args(); cmd.HasSubCommands() && len(before) > 0 { // the real mistake is an unknown subcommand
-			return noArgs(cmd, before)
+			return cmdline.NoArgs(cmd, before)
 		}
-		return usage("%w; see '%s --help'", err, cmd.CommandPath())
+		return cmdline.Usage("%w; see '%s --help'", err, cmd.CommandPath())
 	})
 	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
-		if err := checkEmpty(cmd, args); err != nil {
+		if err := cmdline.CheckEmpty(cmd, args); err != nil {
 			return err
 		}
-		return fromEnvironment(cmd)
+		return cmdline.FromEnvironment(cmd)
 	}
-	addCompletionFlags(root)
-	serveCmd := serveCommand("serve", versionString())
+	completion.AddFlags(root)
+	serveCmd := serve.Command("serve", versionString())
 	serveCmd.Short = "Run the server"
 	serveCmd.Long = `Run the server in the foreground, and log to standard error.
 
@@ -123,7 +128,7 @@ transfers leadership, and waits for calls to finish.`
 		}
 		help(cmd, args)
 	})
-	root.AddCommand(serveCmd, demoCommand(), runCommand(), lockCommand(), leaseCommand(), clusterCommand(), doctorCommand(), certCommand(), policyCommand(), tokenCommand(), configCommand(), benchCommand(),
-		mcpCommand(), versionCommand(), completionCommand())
+	root.AddCommand(serveCmd, demoCommand(), runCommand(), lockCommand(), leaseCommand(), clusterCommand(), doctorCommand(), certCommand(), policyCommand(), tokenCommand(), serve.ConfigCommand(), benchCommand(),
+		mcpCommand(), versionCommand(), completion.Command())
 	return root
 }

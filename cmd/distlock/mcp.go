@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/internal/mcpserver"
 )
 
@@ -33,7 +34,7 @@ func (f *agentFlags) add(cmd *cobra.Command) *cobra.Command {
 
 func (f *agentFlags) config() (mcpserver.Config, error) {
 	if strings.Contains(f.project, "/") {
-		return mcpserver.Config{}, usage("--project must not contain a slash, got %q; pass a name such as shop", f.project)
+		return mcpserver.Config{}, cmdline.Usage("--project must not contain a slash, got %q; pass a name such as shop", f.project)
 	}
 	dir, err := os.Getwd()
 	if err != nil {
@@ -50,7 +51,7 @@ func mcpCommand() *cobra.Command {
 	var f agentFlags
 	var ttl time.Duration
 	cmd := &cobra.Command{
-		Use: "mcp", Short: "Serve locks to an AI agent", Args: noArgs,
+		Use: "mcp", Short: "Serve locks to an AI agent", Args: cmdline.NoArgs,
 		Long: `Serve the Model Context Protocol on standard input and output, with the tools
 acquire, release, status and who. An agent's host starts one process per session.
 
@@ -62,15 +63,15 @@ or it receives SIGTERM, SIGINT or SIGHUP. After SIGKILL, they expire within --tt
 				return err
 			}
 			if cfg.TTL = ttl; ttl < time.Second {
-				return usage("--ttl must be at least 1s, got %v", ttl)
+				return cmdline.Usage("--ttl must be at least 1s, got %v", ttl)
 			}
-			catchSIGPIPE()
-			ctx, hungUp := cancelOnSignal(cmd.Context(), syscall.SIGHUP)
+			cmdline.CatchSIGPIPE()
+			ctx, hungUp := cmdline.CancelOnSignal(cmd.Context(), syscall.SIGHUP)
 			err = mcpserver.Serve(ctx, c, cfg, os.Stdin, os.Stdout)
-			return exitBySignal(hungUp(), err)
+			return cmdline.ExitBySignal(hungUp(), err)
 		}),
 	}
-	durationVar(cmd.Flags(), &ttl, "ttl", "", 15*time.Second, "how long the locks of a killed session stay held")
+	cmdline.DurationVar(cmd.Flags(), &ttl, "ttl", "", 15*time.Second, "how long the locks of a killed session stay held")
 	cmd.AddCommand(hookCommand())
 	return f.add(cmd)
 }
@@ -85,7 +86,7 @@ func hookCommand() *cobra.Command {
 		return mcpserver.CheckEdit(cmd.Context(), c, cfg, os.Stdin, os.Stdout)
 	})
 	return f.add(&cobra.Command{
-		Use: "hook", Short: "Block an agent's edit unless its session holds the file's lock", Args: noArgs,
+		Use: "hook", Short: "Block an agent's edit unless its session holds the file's lock", Args: cmdline.NoArgs,
 		Long: `Read a coding agent's pre-edit event as JSON from standard input. Exit with 0 if
 the session holds the lock of tool_input.file_path, and otherwise with 2.
 
@@ -93,7 +94,7 @@ Use the same --session, --project and connection flags as for 'distlock mcp'.`,
 		Example: `  distlock mcp hook --session $PPID || exit 2`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := check(cmd, args); err != nil {
-				return &exitError{code: exitBlockEdit, err: fmt.Errorf("edit blocked: %w", err)}
+				return &cmdline.ExitError{Code: exitBlockEdit, Err: fmt.Errorf("edit blocked: %w", err)}
 			}
 			return nil
 		},

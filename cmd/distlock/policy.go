@@ -5,17 +5,19 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/escape"
 )
 
 func policyCommand() *cobra.Command {
-	return commandGroup("policy", "Validate and test authorization policies", policyCheckCommand(), policyTestCommand())
+	return cmdline.Group("policy", "Validate and test authorization policies", policyCheckCommand(), policyTestCommand())
 }
 
 func policyCheckCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "check FILE", Short: "Validate a policy file", Args: exactArgs("FILE"),
+		Use: "check FILE", Short: "Validate a policy file", Args: cmdline.ExactArgs("FILE"),
 		Long: `Validate a policy file, as the server does before loading it. A name that was
 probably meant as a prefix is an error here, while the server only warns.
 
@@ -28,13 +30,13 @@ hash that a server with this policy reports.`,
 				return err
 			}
 			if mistakes := p.Mistakes(); len(mistakes) > 0 {
-				return errorList(mistakes)
+				return cmdline.ErrorList(mistakes)
 			}
-			contents := pluralize(p.Roles(), "role") + ", " + pluralize(p.Bindings(), "binding")
+			contents := output.Pluralize(p.Roles(), "role") + ", " + output.Pluralize(p.Bindings(), "binding")
 			if n := p.HoldLimits(); n > 0 {
-				contents += ", " + pluralize(n, "maximum hold time")
+				contents += ", " + output.Pluralize(n, "maximum hold time")
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: %s, hash %s\n", printable(args[0]), contents, p.Hash())
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: %s, hash %s\n", output.Printable(args[0]), contents, p.Hash())
 			return err
 		},
 	}
@@ -56,21 +58,21 @@ NAME. No server is contacted, and the principal does not have to exist.`,
 			if len(args) == 2 && args[1] == auth.Admin.String() {
 				return nil
 			}
-			return exactArgs("FILE", "VERB", "NAME")(cmd, args)
+			return cmdline.ExactArgs("FILE", "VERB", "NAME")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			verb, err := auth.ParseVerb(args[1])
 			name := append(args, "")[2]
 			switch {
 			case err != nil:
-				return usage("%w", err)
+				return cmdline.Usage("%w", err)
 			case as == "":
-				return usage("--as is required: name a principal, such as cert:alice, token:ci or anonymous")
+				return cmdline.Usage("--as is required: name a principal, such as cert:alice, token:ci or anonymous")
 			case verb == auth.Admin && name != "":
-				return usage("admin applies to the whole cluster: omit the name %q", name)
+				return cmdline.Usage("admin applies to the whole cluster: omit the name %q", name)
 			}
 			if err := auth.CheckPrincipal(as); err != nil {
-				return usage("--as: %w", err)
+				return cmdline.Usage("--as: %w", err)
 			}
 			p, err := auth.Load(args[0])
 			if err != nil {
@@ -84,7 +86,7 @@ NAME. No server is contacted, and the principal does not have to exist.`,
 				return err
 			}
 			if answer == "denied" {
-				return &exitError{code: exitFailed}
+				return &cmdline.ExitError{Code: cmdline.ExitFailed}
 			}
 			if limit := r.HoldLimit(name); verb == auth.Acquire && limit.Max > 0 {
 				_, err = fmt.Fprintf(cmd.OutOrStdout(), "maximum hold time: %v (line %d, %s)\n", limit.Max, limit.Line, escape.Text(limit.Pattern.String()))

@@ -13,11 +13,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
 // remote holds the flags of commands that talk to a server.
 type remote struct {
-	printer
+	output.Printer
 	endpoints   []string
 	access      access
 	timeout     time.Duration
@@ -30,8 +32,8 @@ func (r *remote) add(cmd *cobra.Command) *cobra.Command {
 	flags := cmd.Flags()
 	r.flags = flags
 	flags.StringSliceVar(&r.endpoints, "endpoints", []string{client.DefaultEndpoint}, "server addresses, as HOST:PORT,...")
-	durationVar(flags, &r.timeout, "timeout", "", 10*time.Second, "how long to wait for a server to respond")
-	bindEnv(flags, "endpoints", "timeout")
+	cmdline.DurationVar(flags, &r.timeout, "timeout", "", 10*time.Second, "how long to wait for a server to respond")
+	cmdline.BindEnv(flags, "endpoints", "timeout")
 	r.access.add(cmd)
 	cmd.ValidArgsFunction = r.completeArgs
 	return cmd
@@ -39,14 +41,14 @@ func (r *remote) add(cmd *cobra.Command) *cobra.Command {
 
 // addOutput adds the connection flags and --output.
 func (r *remote) addOutput(cmd *cobra.Command, formats []string) *cobra.Command {
-	return r.add(r.addFormat(cmd, formats))
+	return r.add(r.AddFormat(cmd, formats))
 }
 
 // addRead adds the connection flags, --output and --consistency.
 func (r *remote) addRead(cmd *cobra.Command, formats []string) *cobra.Command {
 	cmd.Flags().StringVar(&r.consistency, "consistency", "linearizable", "linearizable, or stale to read the contacted server's local state")
-	completeFlag(cmd, "consistency", "linearizable", "stale")
-	bindEnv(cmd.Flags(), "consistency")
+	cmdline.CompleteFlag(cmd, "consistency", "linearizable", "stale")
+	cmdline.BindEnv(cmd.Flags(), "consistency")
 	return r.addOutput(cmd, formats)
 }
 
@@ -65,17 +67,17 @@ func (r *remote) formatRemaining(d time.Duration) string {
 	if r.stale() {
 		return "-"
 	}
-	return formatDuration(d)
+	return output.Duration(d)
 }
 
 func (r *remote) dial(opts ...client.Option) (*client.Client, error) {
-	switch err := r.checkFormat(); {
+	switch err := r.CheckFormat(); {
 	case err != nil:
 		return nil, err
 	case r.consistency != "" && r.consistency != "linearizable" && r.consistency != "stale":
-		return nil, usage("--consistency must be linearizable or stale, got %q", r.consistency)
+		return nil, cmdline.Usage("--consistency must be linearizable or stale, got %q", r.consistency)
 	case r.timeout <= 0:
-		return nil, usage("--timeout must be greater than 0, got %v", r.timeout)
+		return nil, cmdline.Usage("--timeout must be greater than 0, got %v", r.timeout)
 	}
 	common := []client.Option{client.WithCallTimeout(r.timeout), client.WithOnWarning(notifyNoServer)}
 	if !r.waitsForServer() {
@@ -100,7 +102,7 @@ func (r *remote) waitsForServer() bool {
 func notifyNoServer(w client.Warning) {
 	now := time.Now()
 	if at := lastNoServerNotice.Load(); w.LeaseID == 0 && errors.Is(w.Err, client.ErrUnavailable) && now.Unix()-at >= 10 && lastNoServerNotice.CompareAndSwap(at, now.Unix()) {
-		notify("waiting for a server: %s", strings.TrimPrefix(strings.TrimPrefix(errorLine(w.Err), "no server answered in time: "), "no server at "))
+		cmdline.Notify("waiting for a server: %s", strings.TrimPrefix(strings.TrimPrefix(cmdline.ErrorLine(w.Err), "no server answered in time: "), "no server at "))
 	}
 }
 
@@ -124,7 +126,7 @@ func (r *remote) printOrUndo(ctx context.Context, w io.Writer, v any, table func
 	printed := make(chan error, 1)
 	err := ctx.Err()
 	if err == nil {
-		go func() { printed <- r.print(w, v, table) }()
+		go func() { printed <- r.Print(w, v, table) }()
 		select {
 		case err = <-printed:
 		case <-ctx.Done():
@@ -153,7 +155,7 @@ func (a *access) add(cmd *cobra.Command) {
 	flags.StringVar(&a.files.Cert, "tls-cert", "", "client certificate `FILE`")
 	flags.StringVar(&a.files.Key, "tls-key", "", "key `FILE` for --tls-cert")
 	flags.StringVar(&a.tokenFile, "token-file", "", "read the access token from `FILE`")
-	bindEnv(flags, "tls", "tls-ca", "tls-cert", "tls-key", "token-file")
+	cmdline.BindEnv(flags, "tls", "tls-ca", "tls-cert", "tls-key", "token-file")
 }
 
 // usesTLS reports whether the command connects with TLS.
@@ -172,15 +174,15 @@ func (a *access) options() (list []client.Option) {
 // client calls client.New and rewrites its errors to name the flags.
 func (a *access) client(endpoints []string, opts ...client.Option) (*client.Client, error) {
 	if (a.files.Cert == "") != (a.files.Key == "") {
-		return nil, usage("--tls-cert and --tls-key must be used together")
+		return nil, cmdline.Usage("--tls-cert and --tls-key must be used together")
 	}
 	c, err := client.New(endpoints, append(a.options(), opts...)...)
 	if e, ok := errors.AsType[*client.Error](err); ok {
 		switch e.Field {
 		case "tls", "tls_cert":
-			return nil, usage("--tls-ca, --tls-cert and --tls-key: %s", e.Message)
+			return nil, cmdline.Usage("--tls-ca, --tls-cert and --tls-key: %s", e.Message)
 		case "token_file":
-			return nil, usage("--token-file: %s", e.Message)
+			return nil, cmdline.Usage("--token-file: %s", e.Message)
 		}
 	}
 	return c, err

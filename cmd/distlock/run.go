@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
 // runOptions holds the flags and arguments of `distlock run`.
@@ -75,7 +77,7 @@ The exit code is the command's own, or one of these:
   distlock run gpu --slots gpu0,gpu1 -- ./train.sh            # one run per GPU
   distlock run api --replace -- ./serve    # take over from the current holder`,
 		Args: func(cmd *cobra.Command, args []string) (err error) {
-			o.names, o.argv, err = splitRun(cmd, args)
+			o.names, o.argv, err = cmdline.SplitWrapped(cmd, args)
 			return err
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
@@ -84,12 +86,12 @@ The exit code is the command's own, or one of these:
 	flags := cmd.Flags()
 	flags.Lookup("wait").Usage = "how long to wait for the lock (default forever)"
 	flags.BoolVarP(&o.nonblock, "nonblock", "n", false, "do not wait for the lock")
-	flags.IntVarP(&o.conflictCode, "conflict-exit-code", "E", exitNotAcquired, "exit code if the lock is not acquired")
-	durationVar(flags, &o.holdAtLeast, "hold-at-least", "", 0, "hold the lock for at least this long, even if the command exits sooner")
+	flags.IntVarP(&o.conflictCode, "conflict-exit-code", "E", cmdline.ExitNotAcquired, "exit code if the lock is not acquired")
+	cmdline.DurationVar(flags, &o.holdAtLeast, "hold-at-least", "", 0, "hold the lock for at least this long, even if the command exits sooner")
 	flags.StringVar(&o.warnName, "warn-signal", "", "signal to send to the command after half the TTL without a renewal or near the maximum hold time, such as USR1")
 	flags.StringArrayVar(&o.slotLists, "slots", nil, "use the lock as a semaphore with one permit for each of these comma-separated `NAMES`")
 	flags.StringVar(&o.recallName, "recall-signal", "TERM", "signal to send to the command when the lock is recalled")
-	durationVar(flags, &o.replace, "replace", "", 0, "take over the lock from its holder, whose command gets this long to exit")
+	cmdline.DurationVar(flags, &o.replace, "replace", "", 0, "take over the lock from its holder, whose command gets this long to exit")
 	flags.Lookup("replace").NoOptDefVal = "30s"
 	return o.add(cmd)
 }
@@ -98,7 +100,7 @@ The exit code is the command's own, or one of these:
 func (o *runOptions) parse(cmd *cobra.Command) (err error) {
 	flags := cmd.Flags()
 	if o.nonblock && flags.Changed("wait") {
-		return usage("--nonblock and --wait cannot be combined")
+		return cmdline.Usage("--nonblock and --wait cannot be combined")
 	}
 	if flags.Changed("slots") {
 		if err := o.applySlots(cmd); err != nil {
@@ -127,11 +129,11 @@ func (o *runOptions) parse(cmd *cobra.Command) (err error) {
 	case err != nil:
 		return err
 	case o.holdAtLeast < 0:
-		return usage("--hold-at-least must not be negative, got %v", o.holdAtLeast)
+		return cmdline.Usage("--hold-at-least must not be negative, got %v", o.holdAtLeast)
 	case o.request.holdAtMost > 0 && o.holdAtLeast > o.request.holdAtMost:
-		return usage("--hold-at-least %v is longer than --hold-at-most %v; change one of them", o.holdAtLeast, o.request.holdAtMost)
+		return cmdline.Usage("--hold-at-least %v is longer than --hold-at-most %v; change one of them", o.holdAtLeast, o.request.holdAtMost)
 	case o.conflictCode < 0 || o.conflictCode > 255:
-		return usage("--conflict-exit-code must be from 0 to 255, got %d", o.conflictCode)
+		return cmdline.Usage("--conflict-exit-code must be from 0 to 255, got %d", o.conflictCode)
 	}
 	return nil
 }
@@ -144,18 +146,18 @@ func (o *runOptions) applySlots(cmd *cobra.Command) (err error) {
 	n := len(o.slotNames)
 	switch flags := cmd.Flags(); {
 	case len(o.names) > 1:
-		return usage("--slots needs exactly one lock name, because each lock has its own slots; acquire the others in an enclosing run")
+		return cmdline.Usage("--slots needs exactly one lock name, because each lock has its own slots; acquire the others in an enclosing run")
 	case o.request.permits > maxSlots:
-		return usage("--permits must be at most %d with --slots, got %d", maxSlots, o.request.permits)
+		return cmdline.Usage("--permits must be at most %d with --slots, got %d", maxSlots, o.request.permits)
 	case flags.Changed("limit") && o.request.limit != uint32(n):
-		return usage("--limit is %d, but --slots has %s; omit --limit, because --slots sets it", o.request.limit, pluralize(n, "name"))
+		return cmdline.Usage("--limit is %d, but --slots has %s; omit --limit, because --slots sets it", o.request.limit, output.Pluralize(n, "name"))
 	case o.request.permits > uint32(n):
-		return usage("--permits is %d, but --slots has %s; request fewer permits", o.request.permits, pluralize(n, "name"))
+		return cmdline.Usage("--permits is %d, but --slots has %s; request fewer permits", o.request.permits, output.Pluralize(n, "name"))
 	case flags.Changed("replace"):
-		return usage("--replace cannot be combined with --slots: it takes the lock from all holders")
+		return cmdline.Usage("--replace cannot be combined with --slots: it takes the lock from all holders")
 	}
 	if mistake := likelySlotMistake(o.slotNames); mistake != "" && !cmd.Flags().Changed("limit") {
-		notify("warning: %s, or add --limit %d if the list is right", mistake, n)
+		cmdline.Notify("warning: %s, or add --limit %d if the list is right", mistake, n)
 	}
 	o.request.limit = uint32(n)
 	o.request.metadata = append(o.request.metadata, slotListKey+"="+slotList(o.slotNames))
@@ -163,19 +165,19 @@ func (o *runOptions) applySlots(cmd *cobra.Command) (err error) {
 }
 
 func (o *runOptions) checkReplace(cmd *cobra.Command) error {
-	words := commandLine(cmd)
+	words := cmdline.RawArgs(cmd)
 	words = words[:max(len(words)-len(o.argv), 0)]
 	switch next := slices.Index(words, "--replace") + 1; {
-	case next > 0 && next < len(words) && new(durationFlag).Set(words[next]) == nil: // pflag parsed it as a lock name
-		return usage("--replace takes its duration after '=': use --replace=%s; if that is a lock name, put it before --replace", words[next])
+	case next > 0 && next < len(words) && new(cmdline.DurationFlag).Set(words[next]) == nil: // pflag parsed it as a lock name
+		return cmdline.Usage("--replace takes its duration after '=': use --replace=%s; if that is a lock name, put it before --replace", words[next])
 	case o.nonblock:
-		return usage("--replace and --nonblock cannot be combined")
+		return cmdline.Usage("--replace and --nonblock cannot be combined")
 	case o.request.isShared():
-		return usage("--replace cannot be combined with --shared or --limit: it takes the lock from all holders")
+		return cmdline.Usage("--replace cannot be combined with --shared or --limit: it takes the lock from all holders")
 	case o.replace <= 0:
-		return usage("--replace must be greater than 0, got %v", o.replace)
+		return cmdline.Usage("--replace must be greater than 0, got %v", o.replace)
 	case cmd.Flags().Changed("wait") && o.request.wait <= o.replace: // the holder's command would be stopped for nothing
-		return usage("--wait must be longer than the %v that --replace gives the holder's command to exit", o.replace)
+		return cmdline.Usage("--wait must be longer than the %v that --replace gives the holder's command to exit", o.replace)
 	}
 	return nil
 }
@@ -188,8 +190,8 @@ func parseSignal(flag, name string) (syscall.Signal, error) {
 	if n, err := strconv.Atoi(name); err == nil && n > 0 && (n < 32 || n < 65 && runtime.GOOS == "linux") {
 		return syscall.Signal(n), nil
 	}
-	if sig, ok := signalByName("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG")); ok {
+	if sig, ok := cmdline.SignalByName("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG")); ok {
 		return sig, nil
 	}
-	return 0, usage("--%s must be a signal name such as USR1 or a number, got %q", flag, name)
+	return 0, cmdline.Usage("--%s must be a signal name such as USR1 or a number, got %q", flag, name)
 }

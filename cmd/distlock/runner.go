@@ -18,6 +18,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/supervise"
 )
@@ -39,7 +41,7 @@ type runner struct {
 // run acquires the lock, runs the command and releases the lock. cmd's context cancels only the wait
 // for the lock. It covers a signal that arrives before the supervisor takes over signal handling.
 func (o *runOptions) run(cmd *cobra.Command) error {
-	catchSIGPIPE()
+	cmdline.CatchSIGPIPE()
 	if err := o.parse(cmd); err != nil {
 		return err
 	}
@@ -53,7 +55,7 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 		return fmt.Errorf("distlock run: %w", err)
 	}
 	defer s.Close()
-	exitFlushTimeout = time.Second
+	cmdline.ExitFlushTimeout = time.Second
 	r.signals = s.Signals()
 	c, err := r.dial(client.WithOnWarning(r.onWarning))
 	if err != nil {
@@ -71,7 +73,7 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	granted := time.Now()
 	env, err := r.commandEnv(lock)
 	if err != nil {
-		return r.notStarted(lock, exitFailed, err)
+		return r.notStarted(lock, cmdline.ExitFailed, err)
 	}
 	process, err := s.Start(supervise.Command{Path: path, Args: r.argv, Env: env, TTL: effectiveTTL(lock), Left: lock.Remaining, Linger: linger})
 	if err != nil {
@@ -84,15 +86,15 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 		return r.notStarted(lock, startExitCode(err), explainStart(path, errors.Unwrap(err)))
 	}
 	if result.Leftovers != "" {
-		notify("killed processes that the command left running: %s; make the command wait for them", printable(result.Leftovers))
+		cmdline.Notify("killed processes that the command left running: %s; make the command wait for them", output.Printable(result.Leftovers))
 	}
 	if hint := scriptHint(path, result.Code); hint != "" {
-		notify("%s: %s", printable(path), hint)
+		cmdline.Notify("%s: %s", output.Printable(path), hint)
 	}
 	err = r.finish(lock, result, granted)
 	if recall, _ := lock.Recall(); r.replace > 0 && recall.ToLeaseID != 0 {
 		// A process manager must not restart this run, because it would replace its successor.
-		return &exitError{code: exitReplaced, err: err}
+		return &cmdline.ExitError{Code: cmdline.ExitReplaced, Err: err}
 	}
 	return err
 }
@@ -110,22 +112,22 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 			lost = nil
 		case <-recalled:
 			recall, _ := lock.Recall()
-			notify("%s being recalled by %s: the command has %s to exit", lockSubject(lock), describeRecaller(recall), formatDuration(recall.Remaining))
+			cmdline.Notify("%s being recalled by %s: the command has %s to exit", lockSubject(lock), describeRecaller(recall), output.Duration(recall.Remaining))
 			process.Signal(r.recall)
 			recalled = nil
 		case <-r.nearLimit:
-			notify("%s near the maximum hold time of %v; the command will be stopped soon", lockSubject(lock), lock.AtMost())
+			cmdline.Notify("%s near the maximum hold time of %v; the command will be stopped soon", lockSubject(lock), lock.AtMost())
 			if r.warn != 0 {
 				process.Signal(r.warn)
 			}
 		case e := <-process.Events():
 			switch {
 			case e.Stopped != 0:
-				notify("suspended; %s will be lost in %s unless you resume the command", lockNoun(lock), formatDuration(lock.Remaining()))
-				flushStderr(100 * time.Millisecond) // try to print before the shell's prompt
+				cmdline.Notify("suspended; %s will be lost in %s unless you resume the command", lockNoun(lock), output.Duration(lock.Remaining()))
+				cmdline.FlushStderr(100 * time.Millisecond) // try to print before the shell's prompt
 				process.Suspend(e.Stopped)
 			case e.Slow != "":
-				notify("waiting for killed %s to exit", e.Slow)
+				cmdline.Notify("waiting for killed %s to exit", e.Slow)
 			}
 		case <-process.Done():
 			return process.Wait()
@@ -137,7 +139,7 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 func (r *runner) finish(lock *client.Lock, result supervise.Result, granted time.Time) error {
 	if len(result.Left) > 0 {
 		r.settled = true
-		return &exitError{code: exitLost, err: fmt.Errorf("not permitted to kill %s: %s still held and will expire in %s",
+		return &cmdline.ExitError{Code: cmdline.ExitLost, Err: fmt.Errorf("not permitted to kill %s: %s still held and will expire in %s",
 			strings.Join(result.Left, ", "), lockSubject(lock), timeToExpiry(lock))}
 	}
 	cause := lock.Err()
@@ -170,7 +172,7 @@ func (r *runner) finish(lock *client.Lock, result supervise.Result, granted time
 	case endangered:
 		return r.lostExit(lock, impendingLoss(lock))
 	case err != nil && !isOverdue(err): // the limit may cut --hold-at-least short
-		notify("the command exited, but releasing the lock failed: %s", errorLine(err))
+		cmdline.Notify("the command exited, but releasing the lock failed: %s", cmdline.ErrorLine(err))
 	}
 	return r.exit(result)
 }
@@ -191,7 +193,7 @@ func (r *runner) lostExit(lock *client.Lock, cause error) error {
 		}
 		cause = fmt.Errorf("lock %q lost: %s: %s and try again", r.names[0], why, renew)
 	}
-	return &exitError{code: exitLost, err: fmt.Errorf("%w; the command was stopped", cause)}
+	return &cmdline.ExitError{Code: cmdline.ExitLost, Err: fmt.Errorf("%w; the command was stopped", cause)}
 }
 
 func isOverdue(err error) bool {
@@ -213,16 +215,16 @@ func impendingLoss(lock *client.Lock) *client.LostError {
 func (r *runner) exit(result supervise.Result) error {
 	switch {
 	case result.GuardDied:
-		return &exitError{code: exitLost, err: errors.New("the command was killed because its guard process was killed")}
+		return &cmdline.ExitError{Code: cmdline.ExitLost, Err: errors.New("the command was killed because its guard process was killed")}
 	case result.Code != 0:
-		return &exitError{code: result.Code, signal: result.Signal}
+		return &cmdline.ExitError{Code: result.Code, Signal: result.Signal}
 	}
 	return nil
 }
 
 // isInteractive reports whether standard error is a terminal. Otherwise a successful run prints
 // nothing, because cron would mail it.
-func isInteractive() bool { return terminalWidth(os.Stderr) > 0 }
+func isInteractive() bool { return output.TerminalWidth(os.Stderr) > 0 }
 
 // waitAtLeast waits out --hold-at-least, or the maximum hold time if that is shorter. It returns
 // false if the lock was lost, or a signal interrupted the wait and the lock is left to expire.
@@ -232,7 +234,7 @@ func (r *runner) waitAtLeast(lock *client.Lock, granted time.Time) bool {
 		return true
 	}
 	if isInteractive() {
-		notify("the command exited; %s held for another %s", lockSubject(lock), formatDuration(left))
+		cmdline.Notify("the command exited; %s held for another %s", lockSubject(lock), output.Duration(left))
 	}
 	timer := time.NewTimer(left)
 	defer timer.Stop()
@@ -244,7 +246,7 @@ func (r *runner) waitAtLeast(lock *client.Lock, granted time.Time) bool {
 			if isOverdue(lock.Err()) { // the client stops first, so a release still avoids the lock-delay
 				return true
 			}
-			notify("%s", errorLine(lock.Err()))
+			cmdline.Notify("%s", cmdline.ErrorLine(lock.Err()))
 			return false
 		case <-lock.Recalled():
 			return true
@@ -253,7 +255,7 @@ func (r *runner) waitAtLeast(lock *client.Lock, granted time.Time) bool {
 				continue
 			}
 			r.settled = true
-			notify("%s still held and will expire in %s", lockSubject(lock), timeToExpiry(lock))
+			cmdline.Notify("%s still held and will expire in %s", lockSubject(lock), timeToExpiry(lock))
 			return false
 		}
 	}
@@ -262,7 +264,7 @@ func (r *runner) waitAtLeast(lock *client.Lock, granted time.Time) bool {
 // timeToExpiry formats the time until the server frees a lock that is not renewed. That happens
 // a sixth of the TTL after the client stops relying on the lock.
 func timeToExpiry(lock *client.Lock) string {
-	return formatDuration(lock.Remaining() + effectiveTTL(lock)/6)
+	return output.Duration(lock.Remaining() + effectiveTTL(lock)/6)
 }
 
 // ignorable reports whether a wait should continue despite the signal.
@@ -287,7 +289,7 @@ func (r *runner) onWarning(w client.Warning) {
 	}
 	if w.LeaseID == 0 {
 		if other, ok := errors.AsType[*client.ClusterError](w.Err); ok {
-			notify("%s", other)
+			cmdline.Notify("%s", other)
 		} else {
 			notifyNoServer(w)
 		}
@@ -297,7 +299,7 @@ func (r *runner) onWarning(w client.Warning) {
 		r.authError.Store(authErr)
 	}
 	if process := r.process.Load(); process != nil {
-		notify("no renewal for half the TTL; the command will be stopped unless one succeeds soon")
+		cmdline.Notify("no renewal for half the TTL; the command will be stopped unless one succeeds soon")
 		if r.warn != 0 {
 			process.Signal(r.warn)
 		}
@@ -316,7 +318,7 @@ func (r *runner) notStarted(lock *client.Lock, code int, err error) error {
 	if releaseErr := r.release(lock, 3*time.Second); releaseErr != nil {
 		err = fmt.Errorf("%w; releasing the lock also failed: %w", err, releaseErr)
 	}
-	return &exitError{code: code, err: err}
+	return &cmdline.ExitError{Code: code, Err: err}
 }
 
 // lockSubject returns the start of a sentence about a hold, such as `lock "a" is`.
@@ -329,7 +331,7 @@ func lockSubject(lock *client.Lock) string {
 
 func lockNoun(lock *client.Lock) string {
 	if names := lock.Names(); len(names) > 1 {
-		return "the locks " + quoteNames(names)
+		return "the locks " + output.QuoteNames(names)
 	}
 	return fmt.Sprintf("lock %q", lock.Name())
 }

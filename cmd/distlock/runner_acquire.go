@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/fence"
 )
 
@@ -51,11 +53,11 @@ func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client
 		}
 		return nil, cause
 	}
-	if err = explainRefusal(err); exitCode(err) == exitNotAcquired {
+	if err = explainRefusal(err); cmdline.ExitCode(err) == cmdline.ExitNotAcquired {
 		if r.conflictCode == 0 && !isInteractive() {
 			err = nil
 		}
-		return nil, &exitError{code: r.conflictCode, err: err}
+		return nil, &cmdline.ExitError{Code: r.conflictCode, Err: err}
 	}
 	return lock, err
 }
@@ -66,7 +68,7 @@ func (r *runner) awaitSignal(ctx context.Context) error {
 		select {
 		case sig := <-r.signals:
 			if !ignorable(sig) {
-				return exitBySignal(sig.(syscall.Signal), context.Canceled)
+				return cmdline.ExitBySignal(sig.(syscall.Signal), context.Canceled)
 			}
 		case <-ctx.Done():
 			return nil
@@ -118,7 +120,7 @@ func (r *runner) reportWaiting(ctx context.Context, c *client.Client) {
 		case <-time.After(pause):
 		}
 		if text, err := r.describeBlocker(ctx, c, r.replace > 0 && pause == quietWait); err == nil && text != "" {
-			notify("waiting for %s", text)
+			cmdline.Notify("waiting for %s", text)
 			return
 		}
 	}
@@ -132,7 +134,7 @@ func (r *runner) describeBlocker(ctx context.Context, c *client.Client, onlyReca
 	for _, name := range r.names {
 		k, err := c.Get(ctx, name)
 		if errors.Is(err, client.ErrDenied) {
-			return quoteNames(r.names) + "; you are not authorized to see the holder", nil
+			return output.QuoteNames(r.names) + "; you are not authorized to see the holder", nil
 		}
 		if err != nil {
 			return "", err

@@ -18,6 +18,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/internal/supervise"
 )
 
@@ -44,7 +46,7 @@ func findProgram(name string) (string, error) {
 	for errors.Unwrap(err) != nil { // the wrappers repeat the name
 		err = errors.Unwrap(err)
 	}
-	return "", &exitError{code: startExitCode(err), err: explainStart(name, err)}
+	return "", &cmdline.ExitError{Code: startExitCode(err), Err: explainStart(name, err)}
 }
 
 // explainStart returns the error for a program that could not be started. The system's error alone
@@ -55,7 +57,7 @@ func explainStart(name string, err error) error {
 	case errors.Is(err, exec.ErrNotFound):
 		cause = lookupProblem(name)
 	case errors.Is(err, exec.ErrDot):
-		cause = "it is in a relative directory of $PATH, which is not searched; give its path, such as ./" + printable(name)
+		cause = "it is in a relative directory of $PATH, which is not searched; give its path, such as ./" + output.Printable(name)
 	case errors.Is(err, syscall.ETXTBSY):
 		cause = "a process has it open for writing; try again when the file is complete"
 	case errors.Is(err, syscall.ENOEXEC):
@@ -66,7 +68,7 @@ func explainStart(name string, err error) error {
 	if cause != "" {
 		err = errors.New(cause)
 	}
-	return &supervise.StartError{Path: printable(name), Err: err}
+	return &supervise.StartError{Path: output.Printable(name), Err: err}
 }
 
 // lookupProblem explains why a name was not found in $PATH, or returns "".
@@ -74,11 +76,11 @@ func lookupProblem(name string) string {
 	for _, dir := range filepath.SplitList(os.Getenv("PATH")) {
 		path := filepath.Join(dir, name)
 		if isFileOrLink(path) {
-			return fmt.Sprintf("found %s, but %s", printable(path), programProblem(path, 0))
+			return fmt.Sprintf("found %s, but %s", output.Printable(path), programProblem(path, 0))
 		}
 	}
 	if isFileOrLink(name) {
-		return "it is in the current directory, but not in $PATH; use ./" + printable(name)
+		return "it is in the current directory, but not in $PATH; use ./" + output.Printable(name)
 	}
 	return nameProblem(name)
 }
@@ -156,7 +158,7 @@ func interpreterProblem(path string, depth int) string {
 // scriptHint explains the exit code of a script whose #! line is damaged in a way that the kernel
 // accepts, or returns "". With "#!/usr/bin/env bash\r", for example, env starts and then fails.
 func scriptHint(path string, code int) string {
-	if code != exitNoCommand && code != exitUsage {
+	if code != exitNoCommand && code != cmdline.ExitUsage {
 		return ""
 	}
 	switch line := firstLine(path); {

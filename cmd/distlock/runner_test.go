@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/internal/supervise"
 )
 
@@ -28,12 +29,12 @@ func TestRunExitCodeAndRelease(t *testing.T) {
 	}{
 		"normal exit":                   {supervise.Result{Code: 3}, false, 3, 0, true},
 		"terminated by a signal":        {supervise.Result{Code: 143, Signal: syscall.SIGTERM}, false, 143, syscall.SIGTERM, true},
-		"SIGTERM after failed renewals": {supervise.Result{Code: 3, Asked: true}, false, exitLost, 0, true},
+		"SIGTERM after failed renewals": {supervise.Result{Code: 3, Asked: true}, false, cmdline.ExitLost, 0, true},
 		"SIGTERM after a recall":        {supervise.Result{Code: 3, Asked: true}, true, 3, 0, true},
-		"SIGKILL after failed renewals": {supervise.Result{Code: 137, Killed: true}, false, exitLost, 0, false},
-		"SIGKILL after a recall":        {supervise.Result{Code: 137, Killed: true}, true, exitLost, 0, false},
-		"guard killed":                  {supervise.Result{GuardDied: true}, false, exitLost, 0, true},
-		"unkillable descendant":         {supervise.Result{Code: 3, Left: []string{"process 7"}}, false, exitLost, 0, false},
+		"SIGKILL after failed renewals": {supervise.Result{Code: 137, Killed: true}, false, cmdline.ExitLost, 0, false},
+		"SIGKILL after a recall":        {supervise.Result{Code: 137, Killed: true}, true, cmdline.ExitLost, 0, false},
+		"guard killed":                  {supervise.Result{GuardDied: true}, false, cmdline.ExitLost, 0, true},
+		"unkillable descendant":         {supervise.Result{Code: 3, Left: []string{"process 7"}}, false, cmdline.ExitLost, 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -51,8 +52,8 @@ func TestRunExitCodeAndRelease(t *testing.T) {
 				}
 				r := &runner{runOptions: &runOptions{remote: remote{timeout: time.Second}}}
 				err = r.finish(lock, x.result, time.Now())
-				var exit *exitError
-				if !errors.As(err, &exit) || exit.code != x.code || exit.signal != x.signal {
+				var exit *cmdline.ExitError
+				if !errors.As(err, &exit) || exit.Code != x.code || exit.Signal != x.signal {
 					t.Errorf("%#v, want code %d and signal %d", exit, x.code, x.signal)
 				}
 				if !r.settled {
@@ -76,8 +77,8 @@ func TestRunAtMaximumHoldTime(t *testing.T) {
 		delayed bool
 	}{
 		"normal exit": {supervise.Result{Code: 3}, 3, false},
-		"SIGTERM":     {supervise.Result{Code: 3, Asked: true}, exitLost, false},
-		"SIGKILL":     {supervise.Result{Code: 137, Asked: true, Killed: true}, exitLost, true},
+		"SIGTERM":     {supervise.Result{Code: 3, Asked: true}, cmdline.ExitLost, false},
+		"SIGKILL":     {supervise.Result{Code: 137, Asked: true, Killed: true}, cmdline.ExitLost, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -93,8 +94,8 @@ func TestRunAtMaximumHoldTime(t *testing.T) {
 				synctest.Wait()
 				s.Advance(4 * time.Second)
 				err = <-finished
-				if exitCode(err) != x.code || strings.Contains(err.Error(), "maximum hold time of 3s") != (x.code == exitLost) {
-					t.Errorf("%v with code %d, want %d", err, exitCode(err), x.code)
+				if cmdline.ExitCode(err) != x.code || strings.Contains(err.Error(), "maximum hold time of 3s") != (x.code == cmdline.ExitLost) {
+					t.Errorf("%v with code %d, want %d", err, cmdline.ExitCode(err), x.code)
 				}
 				if k, err := c.Get(t.Context(), "job"); err != nil || k.HolderCount != 0 || (k.DelayRemaining > 0) != x.delayed {
 					t.Errorf("%+v (%v), want a lock-delay: %t", k, err, x.delayed)

@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 )
 
 // maxSlots is the most permits for which a server assigns slots.
@@ -23,11 +24,11 @@ func parseSlotNames(list string) ([]string, error) {
 		names[i] = strings.TrimSpace(names[i])
 		switch name := names[i]; {
 		case name == "":
-			return nil, usage("--slots has an empty name at position %d; separate names with commas, as in --slots gpu0,gpu1", i+1)
+			return nil, cmdline.Usage("--slots has an empty name at position %d; separate names with commas, as in --slots gpu0,gpu1", i+1)
 		case strings.ContainsFunc(name, unicode.IsControl):
-			return nil, usage("--slots name %q contains a control character; remove it", name)
+			return nil, cmdline.Usage("--slots name %q contains a control character; remove it", name)
 		case seen[name]:
-			return nil, usage("--slots lists %q twice; give each slot its own name", name)
+			return nil, cmdline.Usage("--slots lists %q twice; give each slot its own name", name)
 		}
 		seen[names[i]] = true
 	}

@@ -10,12 +10,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/userfile"
 )
 
 func tokenCommand() *cobra.Command {
-	return commandGroup("token", "Create, list and revoke client access tokens",
+	return cmdline.Group("token", "Create, list and revoke client access tokens",
 		tokenNewCommand(), tokenLsCommand(), tokenRevokeCommand())
 }
 
@@ -23,10 +25,10 @@ func tokenCommand() *cobra.Command {
 func tokensFlag(cmd *cobra.Command, to *string) {
 	cmd.Flags().StringVar(to, "tokens", "", "the server's token `FILE`")
 	cmd.MarkFlagFilename("tokens")
-	bindEnv(cmd.Flags(), "tokens")
+	cmdline.BindEnv(cmd.Flags(), "tokens")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if *to == "" {
-			return usage("--tokens is required: name the server's token file")
+			return cmdline.Usage("--tokens is required: name the server's token file")
 		}
 		return nil
 	}
@@ -34,10 +36,10 @@ func tokensFlag(cmd *cobra.Command, to *string) {
 
 func tokenNewCommand() *cobra.Command {
 	var path, out string
-	var ttl lifetimeFlag
+	var ttl cmdline.LifetimeFlag
 	var rotate bool
 	cmd := &cobra.Command{
-		Use: "new NAME", Short: "Create a token and print it once", Args: exactArgs("NAME"),
+		Use: "new NAME", Short: "Create a token and print it once", Args: cmdline.ExactArgs("NAME"),
 		Long: `Create a token for the principal token:NAME and print it. With --out, write it
 to a file that only you can read, as clients require.
 
@@ -50,22 +52,22 @@ both work until you run 'distlock token revoke NAME --old'.`,
 			var expires time.Time
 			switch {
 			case !auth.IsName(args[0]):
-				return usage("NAME must be at most 128 letters, digits, '-', '_' or '.', got %.200q", args[0])
-			case cmd.Flags().Changed("ttl") && ttl < lifetimeFlag(time.Second):
-				return usage("--ttl must be at least 1s, got %v; omit it for a token that never expires", time.Duration(ttl))
+				return cmdline.Usage("NAME must be at most 128 letters, digits, '-', '_' or '.', got %.200q", args[0])
+			case cmd.Flags().Changed("ttl") && ttl < cmdline.LifetimeFlag(time.Second):
+				return cmdline.Usage("--ttl must be at least 1s, got %v; omit it for a token that never expires", time.Duration(ttl))
 			case out != "" && !isReplaceable(out, path):
-				return usage("--out must name a new or regular file other than the token file, got %q", out)
+				return cmdline.Usage("--out must name a new or regular file other than the token file, got %q", out)
 			case ttl > 0:
 				expires = time.Now().Add(time.Duration(ttl))
 			}
-			catchSIGPIPE() // a broken pipe must not leave a token that was never shown
+			cmdline.CatchSIGPIPE() // a broken pipe must not leave a token that was never shown
 			text, entry := auth.NewToken(args[0], expires)
 			return auth.AddToken(path, entry, rotate, func() error {
 				if out != "" {
 					return writeToken(out, text)
 				}
 				if isPublicFile(os.Stdout) {
-					queueStderr("distlock: clients will refuse this file, because all users can access it: run chmod 600 on it, or use --out\n")
+					cmdline.QueueStderr("distlock: clients will refuse this file, because all users can access it: run chmod 600 on it, or use --out\n")
 				}
 				_, err := fmt.Fprintln(cmd.OutOrStdout(), text)
 				return err
@@ -117,21 +119,21 @@ type tokenView struct {
 	Expired bool      `json:"expired,omitempty"`
 }
 
-var tokenListing = listing[tokenView]{
-	key: "tokens", row: tokenRow, name: func(v tokenView) string { return v.Name },
-	columns: []column{{"NAME", 12}, {"SHA256", 0}, {"EXPIRES", 0}},
-	wide:    []column{{"NAME", 12}, {"SHA256", 0}, {"EXPIRES", 0}},
+var tokenListing = output.Listing[tokenView]{
+	Key: "tokens", Row: tokenRow, Name: func(v tokenView) string { return v.Name },
+	Columns: []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "SHA256"}, {Name: "EXPIRES"}},
+	Wide:    []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "SHA256"}, {Name: "EXPIRES"}},
 }
 
 func tokenLsCommand() *cobra.Command {
-	var p printer
+	var p output.Printer
 	var path string
 	cmd := &cobra.Command{
-		Use: "ls", Short: "List the tokens in a token file", Args: noArgs,
+		Use: "ls", Short: "List the tokens in a token file", Args: cmdline.NoArgs,
 		Long: `List the name, hash and expiration time of each token in a token file. The
 tokens themselves are not stored.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := p.checkFormat(); err != nil {
+			if err := p.CheckFormat(); err != nil {
 				return err
 			}
 			list, err := auth.ReadTokens(path)
@@ -142,11 +144,11 @@ tokens themselves are not stored.`,
 			for _, e := range list {
 				views = append(views, tokenView{e.Name, hex.EncodeToString(e.Hash[:]), e.Expires.UTC(), e.Expired(time.Now())})
 			}
-			return tokenListing.write(&p, cmd.OutOrStdout(), sliceSeq(views))
+			return tokenListing.Write(&p, cmd.OutOrStdout(), output.SliceSeq(views))
 		},
 	}
 	tokensFlag(cmd, &path)
-	return p.addFormat(cmd, listFormats)
+	return p.AddFormat(cmd, output.ListFormats)
 }
 
 func tokenRow(v tokenView, wide bool) []string {
@@ -167,7 +169,7 @@ func tokenRevokeCommand() *cobra.Command {
 	var path string
 	var old bool
 	cmd := &cobra.Command{
-		Use: "revoke NAME", Short: "Remove a name's tokens from a token file", Args: exactArgs("NAME"),
+		Use: "revoke NAME", Short: "Remove a name's tokens from a token file", Args: cmdline.ExactArgs("NAME"),
 		Long: `Remove a name's tokens from a token file. They keep working until the server
 reloads the file.`,
 		Example: `  distlock token revoke ci --tokens tokens
@@ -177,11 +179,11 @@ reloads the file.`,
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "revoked %s for %s\n", pluralize(n, "token"), printable(args[0]))
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "revoked %s for %s\n", output.Pluralize(n, "token"), output.Printable(args[0]))
 			return err
 		},
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
-			if len(args) == 0 && fromEnvironment(cmd) == nil {
+			if len(args) == 0 && cmdline.FromEnvironment(cmd) == nil {
 				list, _ := auth.ReadTokens(path)
 				for _, e := range list {
 					names = append(names, e.Name)

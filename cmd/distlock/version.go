@@ -7,6 +7,8 @@ import (
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
+
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 )
 
 // The linker sets these in release builds. Other builds use what the go command has recorded.
@@ -37,7 +39,7 @@ func commitString() string {
 
 func versionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Print the version, commit, Go version and platform", Args: noArgs,
+		Use: "version", Short: "Print the version, commit, Go version and platform", Args: cmdline.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) {
 			// Scripts read the version as the second word of the only line.
 			fmt.Fprintf(cmd.OutOrStdout(), "distlock %s (commit %s, %s, %s/%s)\n", versionString(), commitString(), runtime.Version(), runtime.GOOS, runtime.GOARCH)

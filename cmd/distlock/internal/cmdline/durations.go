@@ -1,0 +1,110 @@
+package cmdline
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/spf13/pflag"
+
+	"github.com/distlock/distlock/internal/duration"
+	"github.com/distlock/distlock/internal/pki"
+)
+
+// durationFlag is a duration that also accepts a plain number of seconds, like flock(1).
+type durationFlag time.Duration
+
+// DurationVar adds a duration flag.
+func DurationVar(flags *pflag.FlagSet, to *time.Duration, name, shorthand string, value time.Duration, use string) {
+	*to = value
+	flags.VarP((*durationFlag)(to), name, shorthand, use)
+}
+
+func (d *durationFlag) Type() string { return "duration" }
+
+// String returns "0" for zero, so that the help text omits the default.
+func (d *durationFlag) String() string {
+	if *d == 0 {
+		return "0"
+	}
+	return time.Duration(*d).String()
+}
+
+func (d *durationFlag) Set(text string) error {
+	if isBareNumber(text) {
+		text += "s"
+	}
+	value, err := duration.Parse(text)
+	if err != nil {
+		return fmt.Errorf("%w, or a number of seconds", err)
+	}
+	*d = durationFlag(value)
+	return nil
+}
+
+func isBareNumber(text string) bool { return !strings.ContainsFunc(text, unicode.IsLetter) }
+
+// retentionFlag is a duration after which data is deleted. It rejects a bare number that was
+// probably meant as days or hours.
+type retentionFlag struct{ *durationFlag }
+
+// RetentionVar adds a flag for the age at which data is deleted.
+func RetentionVar(flags *pflag.FlagSet, to *time.Duration, name string, value time.Duration, use string) {
+	*to = value
+	flags.Var(retentionFlag{(*durationFlag)(to)}, name, use)
+}
+
+// ErrAmbiguous is wrapped by the error for a bare number that a retention flag rejects.
+var ErrAmbiguous = errors.New("needs a unit")
+
+// Set implements pflag.Value.
+func (r retentionFlag) Set(text string) error {
+	if err := r.durationFlag.Set(text); err != nil {
+		return err
+	}
+	age := time.Duration(*r.durationFlag)
+	plausibleSeconds := age <= 0 || age%time.Hour == 0 || age >= duration.Day
+	if isBareNumber(text) && !plausibleSeconds {
+		return fmt.Errorf("%w, because older data is deleted: write %sd for days, %[2]sh for hours or %[2]ss for seconds", ErrAmbiguous, text)
+	}
+	return nil
+}
+
+// LifetimeFlag is a duration that requires a unit, and also accepts whole years, such as 1y.
+type LifetimeFlag time.Duration
+
+// Set implements pflag.Value.
+func (l *LifetimeFlag) Set(text string) error {
+	if number, isYears := strings.CutSuffix(text, "y"); isYears {
+		if years, err := strconv.ParseUint(number, 10, 32); err == nil {
+			text = fmt.Sprintf("%dd", 365*years)
+		}
+	}
+	d, err := duration.Parse(text)
+	tooLong := d > pki.MaxTTL || (err != nil && duration.IsDocumented(text))
+	switch {
+	case tooLong:
+		return fmt.Errorf("must be at most %dd", pki.MaxTTL/duration.Day)
+	case err != nil:
+		return errors.New("must be a number with a unit, such as 90d, 1y or 12h")
+	}
+	*l = LifetimeFlag(d)
+	return nil
+}
+
+// String returns "0" for zero, so that the help text omits the default.
+func (l *LifetimeFlag) String() string {
+	if *l == 0 {
+		return "0"
+	}
+	if d := time.Duration(*l); d%duration.Day != 0 {
+		return d.String()
+	}
+	return fmt.Sprintf("%dd", time.Duration(*l)/duration.Day)
+}
+
+// Type implements pflag.Value.
+func (l *LifetimeFlag) Type() string { return "duration" }

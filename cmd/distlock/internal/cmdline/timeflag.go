@@ -1,0 +1,188 @@
+package cmdline
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock/internal/duration"
+)
+
+// TimeSpan is what a typed time stands for: its whole day, minute, second or fraction of a second.
+// Both ends are included.
+type TimeSpan struct{ First, Last time.Time }
+
+// SpanOf returns the span of the given length that starts at first.
+func SpanOf(first time.Time, length time.Duration) TimeSpan {
+	return TimeSpan{first, first.Add(length - time.Nanosecond)}
+}
+
+// TimeFlag is a typed time; see parseTime.
+type TimeFlag struct {
+	Text string // "" if the flag is not set
+	TimeSpan
+}
+
+// Set implements pflag.Value.
+func (f *TimeFlag) Set(text string) (err error) {
+	f.Text = text
+	f.TimeSpan, err = parseTime(text, Local(time.Now()))
+	return err
+}
+
+// String implements pflag.Value.
+func (f *TimeFlag) String() string { return f.Text }
+
+// Type implements pflag.Value.
+func (f *TimeFlag) Type() string { return "time" }
+
+// ContinuesIn reports whether arg is a part of the flag's time that the shell split off. Arguments
+// such as z and Europe/Berlin are more likely lock names than zones.
+func (f TimeFlag) ContinuesIn(arg string) bool {
+	m := calendarPattern.FindStringSubmatch(f.Text)
+	hasZone := m != nil && m[6] != ""
+	if f.Text == "" || hasZone || len(arg) < 2 || strings.Contains(arg, "/") {
+		return false
+	}
+	_, err := parseTime(f.Text+" "+arg, Local(time.Now()))
+	return err == nil
+}
+
+var errTimeSyntax = errors.New("use a time such as 90m or 2d (ago), 03:12, yesterday, '2026-12-26 03:12' or 2026-12-26T03:12:05Z")
+
+var (
+	epochPattern = regexp.MustCompile(`^@(\d{1,11})(?:\.(\d{1,9}))?$`)
+	// The groups of calendarPattern are the date, hour, minute, second, fraction and zone.
+	calendarPattern = regexp.MustCompile(`(?i)^(\d{4}[-/]\d\d[-/]\d\d|today|yesterday)?(?:(?:^|T| +)(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)?( *[-+a-z].*)?$`)
+	// offsetPattern ignores an abbreviation after the offset, as in "+0100 CET".
+	offsetPattern = regexp.MustCompile(`^([-+])([01]\d|2[0-3])(?::?([0-5]\d))?(?: [-+\w]+)?$`)
+)
+
+// parseTime parses a duration before now, a Unix time, or a date and a time of day of which one may
+// be missing. Times without a zone are in now's location.
+func parseTime(text string, now time.Time) (TimeSpan, error) {
+	text = strings.TrimSpace(text)
+	if ago, ok := parseAgo(text); ok {
+		return SpanOf(now.Add(-ago), time.Nanosecond), nil
+	}
+	if m := epochPattern.FindStringSubmatch(text); m != nil {
+		seconds, _ := strconv.ParseInt(m[1], 10, 64)
+		fraction, unit := parseFraction(m[2])
+		return SpanOf(time.Unix(seconds, int64(fraction)), unit), nil
+	}
+	m := calendarPattern.FindStringSubmatch(toISO(text))
+	if m == nil || m[1]+m[2] == "" {
+		return TimeSpan{}, errTimeSyntax
+	}
+	date, hour, minute, second, zoneName := m[1], m[2], m[3], m[4], strings.TrimSpace(m[6])
+	zone, err := parseZone(zoneName, now)
+	if err != nil {
+		return TimeSpan{}, err
+	}
+	midnight, dateErr := parseDate(date, now.In(zone))
+	clock, clockErr := time.Parse(time.TimeOnly, cmp.Or(hour, "00")+":"+cmp.Or(minute, "00")+":"+cmp.Or(second, "00"))
+	if dateErr != nil || clockErr != nil {
+		return TimeSpan{}, errTimeSyntax
+	}
+	if hour == "" {
+		next := firstInstantOf(midnight.Add(duration.Day), zone)
+		return TimeSpan{firstInstantOf(midnight, zone), next.Add(-time.Nanosecond)}, nil
+	}
+	fraction, unit := parseFraction(m[5])
+	if second == "" {
+		unit = time.Minute
+	}
+	wall := midnight.Add(clock.Sub(clock.Truncate(duration.Day)) + fraction)
+	if date == "" && firstInstantOf(wall, zone).After(now) {
+		wall = wall.Add(-duration.Day)
+	}
+	instants := instantsOf(wall, zone)
+	if date == "" { // a time of day is never in the future
+		instants = slices.DeleteFunc(instants, now.Before)
+	}
+	switch len(instants) {
+	case 0:
+		return TimeSpan{}, fmt.Errorf("local clocks skipped %s; use an earlier or later time, or add an offset", wall.Format(time.DateTime))
+	case 2:
+		return TimeSpan{}, fmt.Errorf("local clocks show %s twice; add %s for the first time, or %s for the second",
+			wall.Format(time.DateTime), instants[0].Format("-07:00"), instants[1].Format("-07:00"))
+	}
+	return SpanOf(instants[0], unit), nil
+}
+
+// parseAgo parses a time that is relative to now.
+func parseAgo(text string) (time.Duration, bool) {
+	if strings.EqualFold(text, "now") {
+		return 0, true
+	}
+	var ago LifetimeFlag // duration.Parse, and years
+	err := ago.Set(strings.TrimSuffix(text, " ago"))
+	return time.Duration(ago), err == nil && ago >= 0
+}
+
+// parseFraction returns the value of the digits after a decimal point, and that of the last place.
+func parseFraction(digits string) (fraction, unit time.Duration) {
+	unit = time.Second
+	for _, digit := range digits[:min(len(digits), 9)] {
+		unit /= 10
+		fraction += time.Duration(digit-'0') * unit
+	}
+	return fraction, unit
+}
+
+// toISO rewrites the formats of date(1), HTTP, mail, git, access logs and file names. It returns
+// any other text unchanged.
+func toISO(text string) string {
+	for zone, layouts := range map[string][]string{
+		" MST":   {time.UnixDate, time.RFC1123, "Mon 2006-01-02 15:04:05 MST"},
+		" -0700": {time.RFC1123Z, "Mon Jan _2 15:04:05 2006 -0700", "02/Jan/2006:15:04:05 -0700", "20060102T150405Z0700"},
+	} {
+		for _, layout := range layouts {
+			if t, err := time.ParseInLocation(layout, text, time.UTC); err == nil {
+				return t.Format(time.DateTime + zone)
+			}
+		}
+	}
+	return text
+}
+
+// parseDate returns the wall time at which a day starts. An empty date means today.
+func parseDate(date string, now time.Time) (time.Time, error) {
+	today := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, time.UTC)
+	switch strings.ToLower(date) {
+	case "", "today":
+		return today, nil
+	case "yesterday":
+		return today.Add(-duration.Day), nil
+	}
+	return time.Parse(time.DateOnly, strings.ReplaceAll(date, "/", "-"))
+}
+
+// parseZone parses UTC, an offset or a zone's name. It accepts only the abbreviations of now's
+// location, because others, such as CST, have several meanings.
+func parseZone(name string, now time.Time) (*time.Location, error) {
+	switch strings.ToUpper(name) {
+	case "":
+		return now.Location(), nil
+	case "Z", "UTC", "GMT":
+		return time.UTC, nil
+	}
+	if m := offsetPattern.FindStringSubmatch(name); m != nil {
+		offset, _ := time.ParseDuration(m[1] + m[2] + "h" + cmp.Or(m[3], "0") + "m")
+		return time.FixedZone(name, int(offset.Seconds())), nil
+	}
+	for monthsAgo := range 12 {
+		if abbreviation, offset := now.AddDate(0, -monthsAgo, 0).Zone(); abbreviation == name {
+			return time.FixedZone(name, offset), nil
+		}
+	}
+	if zone, err := time.LoadLocation(name); err == nil && strings.Contains(name, "/") {
+		return zone, nil
+	}
+	return nil, fmt.Errorf("unknown time zone %q; use UTC, an offset such as +01:00, or a name such as Europe/Berlin", name)
+}
