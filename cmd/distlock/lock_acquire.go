@@ -16,6 +16,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/duration"
 	"github.com/distlock/distlock/proto/reason"
 )
 
@@ -59,7 +60,7 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 	if f.wait < 0 {
 		return nil, cmdline.Usage("--wait must not be negative, got %v", f.wait)
 	}
-	if cmd.Flags().Changed("hold-at-most") && (f.holdAtMost < 100*time.Millisecond || f.holdAtMost > 365*cmdline.Day) {
+	if cmd.Flags().Changed("hold-at-most") && (f.holdAtMost < 100*time.Millisecond || f.holdAtMost > 365*duration.Day) {
 		return nil, cmdline.Usage("--hold-at-most must be from 100ms to one year, got %v; omit it for no limit", f.holdAtMost)
 	}
 	metadata, err := parseMetadata(f.metadata)

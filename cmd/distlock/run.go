@@ -168,7 +168,7 @@ func (o *runOptions) checkReplace(cmd *cobra.Command) error {
 	words := cmdline.RawArgs(cmd)
 	words = words[:max(len(words)-len(o.argv), 0)]
 	switch next := slices.Index(words, "--replace") + 1; {
-	case next > 0 && next < len(words) && new(cmdline.DurationFlag).Set(words[next]) == nil: // pflag parsed it as a lock name
+	case next > 0 && next < len(words) && cmdline.IsDuration(words[next]): // pflag parsed it as a lock name
 		return cmdline.Usage("--replace takes its duration after '=': use --replace=%s; if that is a lock name, put it before --replace", words[next])
 	case o.nonblock:
 		return cmdline.Usage("--replace and --nonblock cannot be combined")

@@ -45,6 +45,9 @@ func (d *durationFlag) Set(text string) error {
 	return nil
 }
 
+// IsDuration reports whether a duration flag accepts text.
+func IsDuration(text string) bool { return new(durationFlag).Set(text) == nil }
+
 func isBareNumber(text string) bool { return !strings.ContainsFunc(text, unicode.IsLetter) }
 
 // retentionFlag is a duration after which data is deleted. It rejects a bare number that was
