@@ -1099,6 +1099,17 @@ def test_forked_child_cannot_use_parent_client(distlock_server: str) -> None:
         assert client.get("parents").holders
 
 
+def test_forked_child_cannot_close_parent_asyncio_client(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def program() -> None:
+        async with distlock.AsyncClient(distlock_server) as client, client.lock("parents-async"):
+            with monkeypatch.context() as child:
+                child.setattr(client._core, "pid", 0)  # as after a fork, which gRPC does not always survive here
+                await client.close()
+            assert (await client.get("parents-async")).holders
+
+    asyncio.run(program())
+
+
 @pytest.mark.parametrize("operation", ["force_release", "recall"])
 def test_call_without_token_is_not_retried(distlock_server: str, operation: str) -> None:
     """A call that targets the current holder is not retried once it may have been executed."""

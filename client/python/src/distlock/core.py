@@ -43,7 +43,7 @@ def _close_all() -> None:
     """
 
     async def close() -> None:
-        await asyncio.gather(*(core.close() for core in list(_open_clients) if core.pid == os.getpid()))  # includes clients whose close was interrupted
+        await asyncio.gather(*(core.close() for core in list(_open_clients)))  # includes clients whose close was interrupted
 
     if started():
         concurrent.futures.wait([asyncio.run_coroutine_threadsafe(close(), loop())], CLOSE_TIMEOUT + 1)
@@ -183,8 +183,10 @@ class Core:
 
     async def close(self) -> None:
         """Releases all locks and cancels all waits within two seconds, even if the caller is
-        interrupted.
+        interrupted. In a forked child it does nothing, because the locks are the parent's.
         """
+        if self.pid != os.getpid():
+            return
         if not self._closing:
             self._release_all()
             self._closing = asyncio.get_running_loop().create_task(self._close())
