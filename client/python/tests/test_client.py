@@ -621,6 +621,19 @@ def test_a_leader_is_observed(distlock_server: str) -> None:
         states.close()  # type: ignore[attr-defined]
 
 
+def test_observer_sees_another_clusters_holder_with_the_same_token(monkeypatch: pytest.MonkeyPatch) -> None:
+    with distlock.Client() as client:
+        servers, clusters = client._core.servers, ["old", "new"]
+
+        async def get(_: Any) -> pb.GetResponse:
+            servers.observe_cluster(servers.cluster, clusters.pop(0))
+            return pb.GetResponse(lock=pb.Lock(holders=[pb.Holder(token=1, owner=servers.cluster.id)]))
+
+        monkeypatch.setattr(client._core, "call", get)
+        monkeypatch.setattr(watch, "_listen", mock.Mock(side_effect=AssertionError("the observer saw no change")))
+        assert [holder and holder.owner for holder in itertools.islice(client.observe("leader"), 2)] == ["old", "new"]
+
+
 def test_asyncio_leader_is_canceled_on_loss(distlock_server: str) -> None:
     async def program() -> None:
         async with distlock.AsyncClient(distlock_server) as client:

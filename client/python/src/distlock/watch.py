@@ -47,11 +47,11 @@ async def observe(core: Core, name: str) -> AsyncIterator[Optional[pb.Holder]]:
     Each state comes from a separate read, so it is never older than the previous one, whichever
     server responds. The iteration survives reconnects.
     """
-    previous: Optional[Tuple[int, int]] = None
+    previous: Optional[Tuple[object, ...]] = None
     while True:
         response = await core.call(pb.GetRequest(name=name))
         holder = response.lock.holders[0] if response.lock.holders else None
-        state = (holder.token, holder.metadata_revision) if holder else (0, 0)
+        state = (core.servers.cluster, holder.token, holder.metadata_revision) if holder else ()  # clusters reuse each other's tokens
         if state != previous:
             previous = state
             yield holder
