@@ -15,7 +15,7 @@ import sys
 import threading
 import time
 from pathlib import Path
-from typing import Any, AsyncIterator, Callable, Dict, Iterator, List, Tuple, Union
+from typing import Any, AsyncIterator, Callable, Coroutine, Dict, Iterator, List, Tuple, Union
 from unittest import mock
 
 import grpc
@@ -1314,3 +1314,33 @@ def test_watch_leaves_a_partitioned_member(distlock_server: str) -> None:
             other.lock("cut off").acquire()
             assert event.result().name == "cut off"
         member.stop(None).wait()
+
+
+async def cancel_before_background_thread_runs(work: Coroutine[Any, Any, Any]) -> None:
+    """Starts and cancels work while the background thread is busy, and expects CancelledError."""
+    busy, resume = threading.Event(), threading.Event()
+
+    def block() -> None:
+        busy.set()
+        resume.wait()
+
+    loop().call_soon_threadsafe(block)
+    busy.wait()
+    task = asyncio.ensure_future(work)
+    await asyncio.sleep(0)
+    task.cancel()
+    await asyncio.sleep(0)
+    resume.set()
+    with pytest.raises(asyncio.CancelledError):
+        await task
+
+
+def test_asyncio_watch_is_canceled_while_background_thread_is_busy(distlock_server: str) -> None:
+    async def first_event(client: distlock.AsyncClient) -> None:
+        await client.watch("quiet").__anext__()
+
+    async def program() -> None:
+        async with distlock.AsyncClient(distlock_server) as client:
+            await cancel_before_background_thread_runs(first_event(client))
+
+    asyncio.run(program())

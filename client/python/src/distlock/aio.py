@@ -34,7 +34,8 @@ async def _iterate(items: AsyncIterator[T]) -> AsyncIterator[T]:
     except StopAsyncIteration:
         pass
     finally:
-        await _run(items.aclose())  # type: ignore[attr-defined]
+        # Do not wait: a canceled step may still be running. aclose then fails, and the step closes the iterator.
+        asyncio.run_coroutine_threadsafe(items.aclose(), loop())  # type: ignore[attr-defined]
 
 
 class AsyncHeldLock(Hold):
