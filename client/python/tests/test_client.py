@@ -1344,3 +1344,17 @@ def test_asyncio_watch_is_canceled_while_background_thread_is_busy(distlock_serv
             await cancel_before_background_thread_runs(first_event(client))
 
     asyncio.run(program())
+
+
+def test_asyncio_release_is_canceled_before_it_starts(distlock_server: str) -> None:
+    """Otherwise the client would renew the lock forever. Python 3.14 exposes this."""
+
+    async def program() -> None:
+        async with distlock.AsyncClient(distlock_server) as client:
+            lock = await client.lock("canceled-release", ttl=3600).acquire()
+            await cancel_before_background_thread_runs(lock.release())
+            await client.get("canceled-release")  # the background thread has caught up
+            assert not lock.remaining
+            await client.lock("canceled-release").acquire()
+
+    asyncio.run(program())

@@ -1,8 +1,9 @@
 """The asyncio client. It shares its logic and background thread with the threaded client."""
 
 import asyncio
+import contextlib
 from types import TracebackType
-from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, Optional, Tuple, Type, TypeVar
+from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, List, Optional, Tuple, Type, TypeVar
 
 from .acquisition import Acquisition
 from .blocks import Blocks
@@ -22,8 +23,33 @@ T = TypeVar("T")
 
 
 async def _run(work: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine in the background thread and awaits its result."""
-    return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop()))
+    """Runs a coroutine in the background thread and awaits its result.
+
+    If the caller is canceled, the coroutine still starts and is canceled at its first await, so that
+    a release takes effect. Python 3.14's run_coroutine_threadsafe can cancel it before it starts.
+    """
+    caller, done = asyncio.get_running_loop(), asyncio.Event()
+    tasks: List["asyncio.Task[T]"] = []
+
+    def begin() -> None:
+        tasks.append(loop().create_task(work))
+        tasks[0].add_done_callback(on_done)
+
+    def on_done(task: "asyncio.Task[T]") -> None:
+        task.cancelled() or task.exception()  # avoids asyncio's "never retrieved" warning
+        with contextlib.suppress(RuntimeError):  # the caller's loop is closed
+            caller.call_soon_threadsafe(done.set)
+
+    def cancel() -> None:
+        loop().call_soon(tasks[0].cancel)  # after its first step
+
+    loop().call_soon_threadsafe(begin)
+    try:
+        await done.wait()
+    except asyncio.CancelledError:
+        loop().call_soon_threadsafe(cancel)
+        raise
+    return tasks[0].result()
 
 
 async def _iterate(items: AsyncIterator[T]) -> AsyncIterator[T]:
