@@ -1,10 +1,18 @@
 import { randomBytes } from "node:crypto";
+import type { DistlockError } from "../errors.js";
 import type { Message } from "../messages.js";
 import type { Cleanup } from "./cleanup.js";
-import type { LeaseState } from "./lease.js";
 import type { Renewer } from "./renewer.js";
 import type { Servers } from "./servers.js";
 import type { Waiters } from "./waiters.js";
+
+/** What the worker needs of a lease to end it, when the client closes or the cluster changes. */
+export interface RenewedLease {
+  readonly id: number;
+  readonly requestId: string;
+  end(error: DistlockError): void;
+  release(): Promise<void>;
+}
 
 /** The state that the worker shares between its modules. */
 export interface Context {
@@ -13,7 +21,7 @@ export interface Context {
   cleanup: Cleanup;
   waiters: Waiters;
   /** The leases that are being renewed. */
-  leases: Set<LeaseState>;
+  leases: Set<RenewedLease>;
   /** The client's timeout for calls that do not wait, in milliseconds. */
   timeout: number;
   post(message: Message): void;

@@ -6,7 +6,7 @@ import { describeLock, DistlockError, LostError, NotHeldError, ReleasedError } f
 import { type AcquireArgs, toPlain } from "../messages.js";
 import type { Context } from "./context.js";
 import { lostFrom } from "./failure.js";
-import type { LeaseState } from "./lease.js";
+import type { LeasedHold, LeaseState } from "./lease.js";
 import type { HoldLimit } from "./limit.js";
 import type { RecallEntry } from "./renewer.js";
 
@@ -14,7 +14,7 @@ import type { RecallEntry } from "./renewer.js";
  * A granted acquisition. It joins its lease at once, so that every later renewal applies to it.
  * Until publish, the caller knows nothing of it, and its deadline is not enforced.
  */
-export class Hold {
+export class Hold implements LeasedHold {
   readonly handleId: number;
   readonly names: string[];
   readonly subject: string;

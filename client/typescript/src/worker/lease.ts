@@ -4,9 +4,8 @@ import { Deadline, localDeadline } from "../deadline.js";
 import { parseDuration } from "../duration.js";
 import { type DistlockError, LostError, NotHeldError, ReleasedError } from "../errors.js";
 import { type Handle, toPlain } from "../messages.js";
-import type { Context } from "./context.js";
+import type { Context, RenewedLease } from "./context.js";
 import { isDefinite, lostFrom } from "./failure.js";
-import type { Hold } from "./hold.js";
 import type { LeaseResult, Loss, RecallEntry, Renewal } from "./renewer.js";
 import { RequestSequence } from "./sequence.js";
 import type { Cluster } from "./servers.js";
@@ -27,6 +26,17 @@ export interface LeaseReport {
   readonly recalls: ReadonlyMap<number, RecallEntry>;
 }
 
+/** What a lease needs of the holds under it. */
+export interface LeasedHold {
+  readonly handleId: number;
+  readonly names: string[];
+  readonly subject: string;
+  readonly inUse: boolean;
+  update(): void;
+  leaseEnded(error: DistlockError): void;
+  checkToken(): Promise<void>;
+}
+
 const NONE = new Map<number, never>();
 
 /** A caller that waits for a renewal sent after `since`. */
@@ -39,11 +49,11 @@ interface Verification {
  * A lease that the worker renews, and the holds under it. It follows the rules under "Renewals" in
  * docs/api.md. Until start, nothing relies on the lease, so its deadline is not enforced.
  */
-export class LeaseState {
+export class LeaseState implements RenewedLease {
   /** The holds that the server may still have, by token. */
-  readonly holds = new Map<number, Hold>();
+  readonly holds = new Map<number, LeasedHold>();
   /** The holds that no renewal has vouched for yet. */
-  readonly unvouched = new Set<Hold>();
+  readonly unvouched = new Set<LeasedHold>();
   /** The acquisitions under this lease, which end with it. */
   readonly acquiring = new Set<AbortController>();
   readonly requests = new RequestSequence();
@@ -56,7 +66,7 @@ export class LeaseState {
   readonly #alarm = new Alarm(() => this.#tick());
   readonly #verifications = new Set<Verification>();
   /** The holds that an unlisted loss may have ended. */
-  readonly #unchecked = new Set<Hold>();
+  readonly #unchecked = new Set<LeasedHold>();
   /** Both are set only for an explicit lease, which the caller can see. */
   #handleId?: number;
   #deadline?: Deadline;
@@ -244,7 +254,7 @@ export class LeaseState {
   }
 
   /** Returns the holds whose own deadline the latest report can change. An implicit lease shares its hold's. */
-  #affectedHolds(previous: LeaseReport): Iterable<Hold> {
+  #affectedHolds(previous: LeaseReport): Iterable<LeasedHold> {
     if (this.requestId) return this.holds.values();
     const affected = new Set(this.unvouched);
     for (const token of [...this.report.lost.keys(), ...this.report.recalls.keys(), ...previous.recalls.keys()]) {
