@@ -1,0 +1,41 @@
+# Patterns cover new and moved modules. Tool versions in the Makefile are updated by hand.
+version: 2
+updates:
+  - package-ecosystem: gomod
+    directories: ["/", "/docs/examples/*", "/internal/**/*"]
+    schedule: {interval: weekly}
+    commit-message: {prefix: deps}
+    groups:
+      go: {patterns: ["*"]} # one pull request, because most modules build against the main one
+
+  - package-ecosystem: npm
+    directories: ["/client/typescript", "/docs/examples/*"]
+    schedule: {interval: monthly}
+    commit-message: {prefix: deps}
+    groups:
+      npm: {patterns: ["*"], update-types: [minor, patch]}
+    ignore:
+      - dependency-name: "@types/node" # follows the oldest supported Node.js
+        update-types: ["version-update:semver-major"]
+
+  - package-ecosystem: pip
+    directories: ["/client/python", "/internal/test/**/recipes/tools"]
+    schedule: {interval: monthly}
+    commit-message: {prefix: deps}
+    versioning-strategy: increase-if-necessary # the client keeps supporting old gRPC and protobuf releases
+    groups:
+      pip: {patterns: ["*"]}
+
+  - package-ecosystem: maven
+    directories: ["/internal/test/**/recipes/tools"]
+    schedule: {interval: monthly}
+    commit-message: {prefix: deps}
+    groups:
+      maven: {patterns: ["*"]}
+
+  - package-ecosystem: github-actions
+    directory: /
+    schedule: {interval: monthly}
+    commit-message: {prefix: ci}
+    groups:
+      actions: {patterns: ["*"]}
