@@ -265,3 +265,22 @@ def test_world_readable_token_file_is_explained(distlock_server: str, tmp_path: 
             with pytest.raises(distlock.InvalidError, match="chmod 600"):
                 call()
         client._core.servers._token_file = None
+
+
+@pytest.mark.parametrize("first_send_fails", (False, True))
+def test_lock_ends_before_its_release_is_sent(first_send_fails: bool, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another thread may check the lock at any time."""
+    with distlock.Client(distlock_server) as client:
+        lock, send = client.lock("ends-first").acquire(), client._core.servers.send
+        remaining: List[float] = []
+
+        def checked_send(request: Any, *args: Any, **options: Any) -> Any:
+            if isinstance(request, pb.ReleaseRequest):
+                remaining.append(lock.remaining)
+                if first_send_fails and len(remaining) == 1:
+                    raise distlock.InvalidError("the token file is missing")
+            return send(request, *args, **options)
+
+        monkeypatch.setattr(client._core.servers, "send", checked_send)
+        lock.release()
+        assert set(remaining) == {0} and not client.get("ends-first").holders

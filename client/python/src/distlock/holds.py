@@ -149,7 +149,8 @@ class HoldState:
         self.names = [lock.name for lock in grant.locks]
         self.token: int = grant.token
         self.hidden = False  # the acquisition has not returned it yet
-        self.releasing: Optional[Sent] = None  # a release that is in flight
+        self.releasing = False  # the fast path has ended the hold, but has no response
+        self.sent_release: Optional[Sent] = None  # its request, unless that could not be sent
 
         # Callbacks.
         self.on_lost: Optional[Callable[[], object]] = None

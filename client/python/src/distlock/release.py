@@ -25,18 +25,20 @@ def release_fast(hold: HoldState, timeout: Optional[float]) -> None:
     def send() -> Any:
         if hold.ended or hold.lost:
             return None
+        # End the hold first: other threads must not rely on it once the server may have released it.
+        core.renewer.end(hold.lease, ReleasedError("the lock has been released"))
+        hold.releasing = True
         try:
-            hold.releasing = core.servers.send(hold.release_request(), min(MAX_ATTEMPT, max(deadline - now(), 0.001)), hold.lease.cluster)
+            hold.sent_release = core.servers.send(hold.release_request(), min(MAX_ATTEMPT, max(deadline - now(), 0.001)), hold.lease.cluster)
         except DistlockError:  # such as a briefly missing token file; release retries
             return None
-        core.renewer.end(hold.lease, ReleasedError("the lock has been released"))
-        return hold.releasing.call
+        return hold.sent_release.call
 
     try:
         hold.own()
         deadline = now() + _seconds(core, timeout)
         if not hold.request.lease_id and call_fast(send):
-            hold.releasing = None
+            hold.releasing, hold.sent_release = False, None
             return
         run(release(hold, max(deadline - now(), 0)))
     except DistlockError:
@@ -58,8 +60,9 @@ async def release(hold: HoldState, timeout: Optional[float] = None, to_lease_id:
     deadline = now() + _seconds(core, timeout)
     request = hold.release_request(to_lease_id)
     before, lease, own = hold.lost, hold.lease, not hold.request.lease_id
-    sent, hold.releasing = hold.releasing, None
-    if isinstance(hold.ended, ReleasedError) and not sent:  # possibly by close
+    started, sent = hold.releasing, hold.sent_release
+    hold.releasing, hold.sent_release = False, None
+    if isinstance(hold.ended, ReleasedError) and not started:  # possibly by close
         if to_lease_id:
             raise hold.ended
         return
@@ -69,7 +72,7 @@ async def release(hold: HoldState, timeout: Optional[float] = None, to_lease_id:
             core.cleanup.start(request, None if own else lease, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
         raise before
     try:
-        if sent or not core.closed:
+        if started or not core.closed:
             await core.cleanup.deliver(request, deadline, lease.cluster, sent)
     except (NotHeldError, LeaseGoneError) as e:
         raise lost(f'lock "{hold.name}"', e.problem) from None
