@@ -1591,7 +1591,7 @@ func TestBackupIsReauthorized(t *testing.T) {
 			g.writePolicy(t, strings.ReplaceAll(twoRoles, "token:op", "token:other"))
 		}, codes.PermissionDenied},
 		"the token": {func(t *testing.T, g *authRig) {
-			if err := os.WriteFile(g.cfg.Tokens, nil, 0o600); err != nil {
+			if err := os.WriteFile(g.config.Tokens, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}, codes.Unauthenticated},

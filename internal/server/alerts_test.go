@@ -38,7 +38,7 @@ type scrape struct {
 func (r *rig) scrapeNow() scrape {
 	r.t.Helper()
 	text, _ := r.scrape("/metrics")
-	return scrape{text, r.cfg.Clock.Now()}
+	return scrape{text, r.config.Clock.Now()}
 }
 
 // scrapeUntil scrapes until a line matches the given regular expression.
@@ -157,7 +157,7 @@ func TestEveryAlertFires(t *testing.T) {
 			all := startThree(t)
 			l := all.leader()
 			bad := all[1]
-			bad.store.Apply(machine.Batch{Term: 1, Commands: []machine.Command{ // as a flipped bit would
+			bad.Store().Apply(machine.Batch{Term: 1, Commands: []machine.Command{ // as a flipped bit would
 				&machine.Acquire{Request: 99, Names: []string{"spoilt"}, Mode: machine.Exclusive, TTL: machine.Duration(time.Hour)},
 			}})
 			l.acquire("a", time.Hour)
@@ -170,7 +170,7 @@ func TestEveryAlertFires(t *testing.T) {
 		})
 		inject("DiskFull", func(t *testing.T, f *fault) {
 			r := startLeader(t, durable(t.TempDir()), func(c *Config) {
-				c.diskSpace = func(string) (free, size uint64) { return 500 << 20, 100 << 30 }
+				c.SetDiskSpace(func(string) (free, size uint64) { return 500 << 20, 100 << 30 })
 			})
 			f.after = r.scrapeUntil("distlock_disk_free_bytes .*")
 		})
@@ -350,7 +350,7 @@ func clusterFaults(t *testing.T) map[string]fault {
 	// Transfer leadership away and back, because two servers' counters cannot be compared.
 	first := rigs.leader()
 	for _, to := range []*rig{rigs[1], first} {
-		if _, err := rigs.leader().replica.TransferLeadership(to.cfg.NodeID); err != nil {
+		if _, err := rigs.leader().Replica().TransferLeadership(to.config.NodeID); err != nil {
 			t.Fatal(err)
 		}
 		to.scrapeUntil("distlock_leader 1")
@@ -371,7 +371,7 @@ func clusterFaults(t *testing.T) map[string]fault {
 	}
 	faults["a member is lost"] = fault{alerts: []string{"DistlockMemberDown", "DistlockMemberBehind"}, after: l.scrapeUntil(`distlock_member_up\{.*\} 0`)}
 
-	gone := slices.IndexFunc(rigs, func(r *rig) bool { return r != l && !r.draining.Load() })
+	gone := slices.IndexFunc(rigs, func(r *rig) bool { return r != l && !r.Draining().Load() })
 	if err := rigs[gone].stop(); err != nil {
 		t.Fatal(err)
 	}

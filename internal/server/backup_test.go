@@ -45,7 +45,7 @@ func TestForwardedBackupIsAuthorized(t *testing.T) {
 		if err := backup("anonymous"); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("an anonymous backup ended with %v, want a denial", err)
 		}
-		write(leader.cfg.Policy, strings.ReplaceAll(twoRoles, "token:op", "token:other"))
+		write(leader.config.Policy, strings.ReplaceAll(twoRoles, "token:op", "token:other"))
 		leader.Reload()
 		if err := backup("token:op"); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("a backup that the leader's policy forbids ended with %v, want a denial", err)

@@ -118,7 +118,7 @@ func findCostlyCalls(t *testing.T, list []unauthorizedCall) (problems []string) 
 	}
 	r := start(t, withHTTP, durable(filepath.Join(dir, "data")), func(c *Config) {
 		c.Policy, c.AuditLog, c.Pprof = policy, s.audit, true
-		c.wrapLog = func(l raft.LogStore) raft.LogStore { s.LogStore = l; return s }
+		c.SetWrapLog(func(l raft.LogStore) raft.LogStore { s.LogStore = l; return s })
 		c.Logger = zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), s, zap.DebugLevel))
 	}).awaitNewestLevel()
 	for i := range uint64(heldLeases) {
@@ -126,7 +126,7 @@ func findCostlyCalls(t *testing.T, list []unauthorizedCall) (problems []string) 
 		for n := range 64 {
 			op.Names = append(op.Names, fmt.Sprintf("%d/%d", i+1, n))
 		}
-		if reply, err := r.manager.Do(soon(t), op); err != nil || uint64(reply.Hold.Lease) != i+1 || uint64(reply.Hold.Token) != i+1 {
+		if reply, err := r.Manager().Do(soon(t), op); err != nil || uint64(reply.Hold.Lease) != i+1 || uint64(reply.Hold.Token) != i+1 {
 			t.Fatal(reply.Hold, err)
 		}
 	}

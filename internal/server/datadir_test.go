@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/distlock/distlock/internal/replica"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 func TestDataDirForPort(t *testing.T) {
@@ -50,8 +51,7 @@ func TestDataDirForPort(t *testing.T) {
 func TestDataDirInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		base := filepath.Join(t.TempDir(), "data")
-		cfg := inMemory()
-		cfg.InMemory, cfg.DataDir = false, base
+		cfg := Config{Address: "127.0.0.1", DataDir: base, Listen: memnet.Listen, Dial: memnet.DialContext}
 		s, err := New(cfg)
 		if err != nil {
 			t.Fatal(err)

@@ -21,12 +21,12 @@ func (r *rig) recovered(t *testing.T) *rig {
 	if err := r.stop(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Recover(RestoreConfig{Dir: r.cfg.DataDir, Now: time.Now()}); err != nil {
+	if _, err := Recover(RestoreConfig{Dir: r.config.DataDir, Now: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
 	return start(t, func(c *Config) {
-		c.InMemory, c.DataDir = false, r.cfg.DataDir
-		c.Policy, c.Tokens, c.AuditLog = r.cfg.Policy, r.cfg.Tokens, r.cfg.AuditLog
+		c.InMemory, c.DataDir = false, r.config.DataDir
+		c.Policy, c.Tokens, c.AuditLog = r.config.Policy, r.config.Tokens, r.config.AuditLog
 	}).awaitNewestLevel()
 }
 

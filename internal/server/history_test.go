@@ -188,7 +188,7 @@ func TestNoHistory(t *testing.T) {
 		"no age":    func(_ *testing.T, c *Config) { c.HistoryAge = 0 },
 		"no size":   func(_ *testing.T, c *Config) { c.HistoryBytes = 0 },
 		"unreadable": func(t *testing.T, c *Config) {
-			if err := os.Mkdir(filepath.Join(c.DataDir, historyFile), 0o700); err != nil {
+			if err := os.Mkdir(filepath.Join(c.DataDir, "history.db"), 0o700); err != nil {
 				t.Fatal(err)
 			}
 		},
@@ -256,7 +256,7 @@ func TestHistoryInCluster(t *testing.T) {
 				t.Errorf("{%v}: %s on %d pages", req, got, len(pages))
 			}
 			for i, page := range pages {
-				if want := answering[i%len(answering)].cfg.NodeID; page.GetNodeId() != want {
+				if want := answering[i%len(answering)].config.NodeID; page.GetNodeId() != want {
 					t.Errorf("{%v}: page %d is from %s, not %s", req, i, page.GetNodeId(), want)
 				}
 			}

@@ -51,7 +51,7 @@ func (a httpResult) reason() string {
 // client returns an HTTP client that opens a new connection for each request.
 func (r *rig) client() *http.Client {
 	return &http.Client{Transport: &http.Transport{
-		DialContext: r.cfg.Dial, DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+		DialContext: r.config.Dial, DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 	}}
 }
 
@@ -167,7 +167,7 @@ func TestHTTPAPI(t *testing.T) {
 func TestHTTPRejectsCrossOriginRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t, withHTTP, func(c *Config) { c.HTTPHost, c.Pprof = []string{"locks.example.com"}, true })
-		<-r.manager.Ready() // before that, /readyz would report not ready
+		r.awaitNewestLevel() // before that, /readyz would report not ready
 		header := func(name, value string) func(*http.Request) {
 			return func(r *http.Request) { r.Header.Set(name, value) }
 		}
@@ -222,7 +222,7 @@ func TestHTTPRejectsCrossOriginRequests(t *testing.T) {
 func TestHTTPConnectionLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t, withHTTP, func(c *Config) { c.MaxConnections = 64 })
-		if list := r.usage(); !slices.Contains(list, metrics.Limit{Of: "HTTP connections", Used: 0, Most: 8}) {
+		if list := r.Usage(); !slices.Contains(list, metrics.Limit{Of: "HTTP connections", Used: 0, Most: 8}) {
 			t.Errorf("%+v", list)
 		}
 	})
@@ -421,7 +421,7 @@ func TestHTTPOverTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, version := range []string{"HTTP/1.1", "HTTP/2.0"} {
-			transport := &http.Transport{DialContext: s.cfg.Dial, ForceAttemptHTTP2: version == "HTTP/2.0", TLSClientConfig: &tls.Config{RootCAs: shown.Roots, Certificates: []tls.Certificate{*shown.Pair}}}
+			transport := &http.Transport{DialContext: s.config.Dial, ForceAttemptHTTP2: version == "HTTP/2.0", TLSClientConfig: &tls.Config{RootCAs: shown.Roots, Certificates: []tls.Certificate{*shown.Pair}}}
 			client := http.Client{Transport: transport}
 			resp, err := client.Post("https://"+s.HTTPAddr().String()+"/v1/locks/acquire", "application/json", strings.NewReader(`{"names":["`+version+`"],"ttl":"1m"}`))
 			if err != nil {
@@ -462,14 +462,14 @@ func TestHTTPOverTLS(t *testing.T) {
 func TestReadiness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t, withHTTP, durable(t.TempDir()))
-		<-r.manager.Ready()
+		<-r.Manager().Ready()
 		if got := r.doHTTP(soon(t), "/readyz", ""); got.code != 200 || got.body != "ready\n" {
 			t.Errorf("%+v", got)
 		}
 		if got := r.doHTTP(soon(t), "/livez", ""); got.code != 200 {
 			t.Errorf("%+v", got)
 		}
-		r.draining.Store(true)
+		r.Draining().Store(true)
 		if got := r.doHTTP(soon(t), "/v1/locks/acquire", `{"names":["a"],"ttl":"1m"}`); got.code != 503 || got.reason() != "STOPPING" {
 			t.Errorf("a call while stopping: %+v", got)
 		}
@@ -504,8 +504,8 @@ func TestHTTPReportsShutdownUntilExit(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer events.Body.Close()
-		log := blockingCloseLog{r.log, make(chan struct{}), make(chan struct{})}
-		r.log = log
+		log := blockingCloseLog{r.Log(), make(chan struct{}), make(chan struct{})}
+		r.SetLog(log)
 		resume := sync.OnceFunc(func() { close(log.proceed) })
 		defer resume()
 		stopped := make(chan error, 1)
@@ -635,7 +635,7 @@ func TestUnusualHTTPRequests(t *testing.T) {
 			"a future event ID":         {"GET /v1/locks/watch HTTP/1.1\r\n" + local + "Last-Event-ID: 9007199254740991\r\n\r\n", []string{"400 Bad"}},
 			"headers that are too long": {"GET /livez HTTP/1.1\r\n" + local + "X: " + strings.Repeat("a", 20<<10) + "\r\n\r\n", []string{"431 Request"}},
 		} {
-			conn, err := r.cfg.Dial(t.Context(), "tcp", r.HTTPAddr().String())
+			conn, err := r.config.Dial(t.Context(), "tcp", r.HTTPAddr().String())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -265,7 +265,7 @@ func TestBadConnectionsDoNotAffectClients(t *testing.T) {
 			}
 		}()
 		for n := range 300 {
-			conn, err := r.cfg.Dial(t.Context(), "tcp", address)
+			conn, err := r.config.Dial(t.Context(), "tcp", address)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -296,7 +296,7 @@ func TestBadConnectionsDoNotAffectClients(t *testing.T) {
 			strings.Repeat("\x00", 1<<16),
 			"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", // TLS
 		} {
-			conn, err := r.cfg.Dial(t.Context(), "tcp", address)
+			conn, err := r.config.Dial(t.Context(), "tcp", address)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -352,7 +352,7 @@ func TestServerStaysUpAfterDataDirRemoval(t *testing.T) {
 				if _, err := watch.Recv(); !says(err) {
 					t.Errorf("the watch ended with %v", err)
 				}
-				if err := r.ready(soon(t)); !says(err) {
+				if err := r.Ready(soon(t)); !says(err) {
 					t.Errorf("ready returned %v", err)
 				}
 				if err := r.Ping(soon(t)); err != nil {
@@ -385,8 +385,8 @@ func TestRunFailsWhenLogCloses(t *testing.T) {
 		}
 		ended := make(chan error, 1)
 		go func() { ended <- s.Run(context.Background()) }()
-		<-s.manager.Ready()
-		if err := s.log.Close(); err != nil {
+		<-s.Manager().Ready()
+		if err := s.Log().Close(); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-ended; err == nil {

@@ -18,7 +18,7 @@ func withMetrics(c *Config) { c.MetricsAddress = "127.0.0.1:0" }
 func (r *rig) scrape(path string) (string, int) {
 	r.t.Helper()
 	scheme := "http://"
-	if r.tls.clients.source() != nil {
+	if r.config.TLSCert != "" {
 		scheme = "https://"
 	}
 	req, err := http.NewRequestWithContext(soon(r.t), http.MethodGet, scheme+r.MetricsAddr().String()+path, nil)

@@ -28,7 +28,7 @@ func scrapeAllMetrics(t *testing.T) string {
 		*c = Config{
 			Listen: c.Listen, Dial: c.Dial, Address: "127.0.0.1", DataDir: filepath.Join(t.TempDir(), "data"), MetricsAddress: "127.0.0.1:0", Clock: clock,
 			NodeID: "n1", PeerAddress: address, InitialCluster: map[string]string{"n1": address},
-			TLSCert: m.file("server.crt"), TLSKey: m.file("server.key"), TLSMode: tlsModeOptional,
+			TLSCert: m.file("server.crt"), TLSKey: m.file("server.key"), TLSMode: "optional",
 			PeerCert: m.file("n1.crt"), PeerKey: m.file("n1.key"), PeerCA: m.file("peer-ca.crt"), SnapshotBytes: 1,
 		}
 		withHistory(c)
@@ -46,7 +46,7 @@ func scrapeAllMetrics(t *testing.T) string {
 		t.Fatal(err)
 	}
 	for until := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		clock.Advance(pollInterval)
+		clock.Advance(PollInterval)
 		if text, _ := r.scrape("/metrics"); strings.Contains(text, "\ndistlock_snapshot_timestamp_seconds ") {
 			return text
 		}

@@ -56,13 +56,13 @@ func TestControlCharactersInNames(t *testing.T) {
 
 		const old = "orders/x\x00payments/main"
 		req := &lease.AcquireRequest{Caller: lease.Caller{Principal: "anonymous"}, Names: []string{old}, Request: 1, Attempt: 1, TTL: time.Minute}
-		held, err := r.manager.Do(soon(t), req)
+		held, err := r.Manager().Do(soon(t), req)
 		if err != nil {
 			t.Fatal(err)
 		}
 		waits := *req
 		waits.Request, waits.Wait = 2, lease.WaitForever
-		go r.manager.Do(soon(t), &waits)
+		go r.Manager().Do(soon(t), &waits)
 		synctest.Wait()
 		id, token := uint64(held.Hold.Lease), uint64(held.Hold.Token)
 		kept, err := r.leases().KeepAlive(soon(t), &pb.KeepAliveRequest{LeaseIds: []uint64{id}, RequestIds: []uint64{2}})
@@ -93,7 +93,7 @@ func TestControlCharactersInNames(t *testing.T) {
 			t.Errorf("retry of a waiting request: %v", a.err)
 		}
 		_, err = r.locks().ForceRelease(soon(t), &pb.ForceReleaseRequest{Name: old})
-		_, err2 := r.manager.Do(soon(t), &lease.DeclareRequest{Name: old})
+		_, err2 := r.Manager().Do(soon(t), &lease.DeclareRequest{Name: old})
 		_, err3 := r.original().DeleteLock(soon(t), &original.Lock{Key: old})
 		if err := errors.Join(err, err2, err3); err != nil {
 			t.Error(err)
@@ -113,7 +113,7 @@ func TestExistingNamesCanBeAcquired(t *testing.T) {
 			&lease.AcquireRequest{Names: []string{delayed}, TTL: time.Minute, LockDelay: time.Minute},
 			&lease.ForceReleaseRequest{Name: delayed},
 		} {
-			if _, err := r.manager.Do(soon(t), op); err != nil {
+			if _, err := r.Manager().Do(soon(t), op); err != nil {
 				t.Fatal(err)
 			}
 		}

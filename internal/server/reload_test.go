@@ -55,10 +55,8 @@ func TestHungReadBlocksNothingElse(t *testing.T) {
 			t.Fatal(err)
 		}
 		hangs, reads := make(chan struct{}), make(chan struct{}, 10)
-		s.reloadables = []*reloadable{
-			{name: "a", what: "the hanging", requests: make(chan reloadRequest), read: func() error { <-hangs; return nil }},
-			{name: "b", what: "the others", requests: make(chan reloadRequest), read: func() error { reads <- struct{}{}; return nil }},
-		}
+		s.AddReloadable("a", "the hanging", func() error { <-hangs; return nil })
+		s.AddReloadable("b", "the others", func() error { reads <- struct{}{}; return nil })
 		ctx, cancel := context.WithCancel(context.Background())
 		ended := make(chan error, 1)
 		go func() { ended <- s.Run(ctx) }()
@@ -67,7 +65,7 @@ func TestHungReadBlocksNothingElse(t *testing.T) {
 			go func() { s.Reload(); close(done) }()
 			<-reads
 			synctest.Wait()
-			clock.Advance(reloadTimeout)
+			clock.Advance(ReloadTimeout)
 			<-done
 		}
 		if n := countLogs(logs, "the previous files: the hanging: timed out reading the files"); n < 2 {
@@ -75,14 +73,14 @@ func TestHungReadBlocksNothingElse(t *testing.T) {
 		}
 		before := countLogs(logs, "the previous files: the hanging")
 		for range 10 { // periodic polls, not explicit reloads
-			clock.Advance(pollInterval)
+			clock.Advance(PollInterval)
 			synctest.Wait()
 		}
 		if n := countLogs(logs, "the previous files: the hanging"); n != before {
 			t.Errorf("logged %d more times", n-before)
 		}
 		cancel()
-		elapsed.AtMost(t, minCloseTime, "shutdown", func() {
+		elapsed.AtMost(t, MinCloseTime, "shutdown", func() {
 			if err := <-ended; err != nil {
 				t.Error(err)
 			}
@@ -102,16 +100,16 @@ func TestRecoveryFromHungReadIsReported(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.reloadables = []*reloadable{{name: "a", what: "the files", requests: make(chan reloadRequest), read: func() error { <-hangs; return nil }}}
+		s.AddReloadable("a", "the files", func() error { <-hangs; return nil })
 		ctx, cancel := context.WithCancel(context.Background())
 		ended := make(chan error, 1)
 		go func() { ended <- s.Run(ctx) }()
 		go s.Reload()
-		r := &rig{Server: s, t: t}
+		r := &rig{Server: s, t: t, config: cfg}
 		shows := func(value string) {
 			t.Helper()
 			synctest.Wait()
-			clock.Advance(pollInterval)
+			clock.Advance(PollInterval)
 			synctest.Wait()
 			text, _ := r.scrape("/metrics")
 			if !strings.Contains(text, `distlock_last_reload_successful{what="a"} `+value+"\n") {
@@ -170,7 +168,7 @@ func (m certDir) copy(from, to string) {
 
 // handshake connects to the server over TLS.
 func (r *rig) handshake(at net.Addr, cfg *tls.Config) (*tls.Conn, error) {
-	conn, err := r.cfg.Dial(r.t.Context(), "tcp", at.String())
+	conn, err := r.config.Dial(r.t.Context(), "tcp", at.String())
 	if err != nil {
 		return nil, err
 	}
@@ -306,10 +304,10 @@ func TestFailedReloadIsRetried(t *testing.T) {
 			t.Fatal(logs.All())
 		}
 		for range 5 {
-			r.reloadAll(t.Context(), false)
+			r.PollFiles(t.Context())
 		}
 		clock.Advance(time.Hour)
-		r.reloadAll(t.Context(), false)
+		r.PollFiles(t.Context())
 		if countLogs(logs, "files reloaded: certificates for clients") == 0 {
 			t.Error("the certificates were not loaded after they became valid")
 		}
@@ -330,8 +328,8 @@ func TestReloadDetectsChangeWithSameModTime(t *testing.T) {
 			if err := os.Chtimes(g.policy, then, then); err != nil {
 				t.Fatal(err)
 			}
-			g.reloadAll(t.Context(), false)
-			return g.access.policy.Load().Hash()
+			g.PollFiles(t.Context())
+			return g.PolicyHash()
 		}
 		if hash(twoRoles) == hash(strings.ReplaceAll(twoRoles, "token:ann", "token:eve")) {
 			t.Error("the server has the policy from before the change")
@@ -353,7 +351,7 @@ func TestReplacedCAAffectsOnlyNewConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 		client := func() *http.Client {
-			to := &http.Transport{DialContext: r.cfg.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }}}
+			to := &http.Transport{DialContext: r.config.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }}}
 			t.Cleanup(to.CloseIdleConnections)
 			return &http.Client{Transport: to}
 		}
@@ -371,7 +369,7 @@ func TestReplacedCAAffectsOnlyNewConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.copy(next.file("ca.crt"), "ca.crt")
-		r.reloadAll(t.Context(), false)
+		r.PollFiles(t.Context())
 		if err := ask(client()); err == nil {
 			t.Error("a new connection succeeded with a certificate from the old CA")
 		}
@@ -392,7 +390,7 @@ func TestRejectedCertificatesAreAudited(t *testing.T) {
 		r := start(t, func(c *Config) {
 			withHTTP(c)
 			c.Clock, c.AuditLog = clockwork.NewFakeClockAt(now), audit
-			c.TLSCert, c.TLSKey, c.TLSClientCA, c.TLSClientAuth = m.file("server.crt"), m.file("server.key"), m.file("ca.crt"), clientAuthRequire
+			c.TLSCert, c.TLSKey, c.TLSClientCA, c.TLSClientAuth = m.file("server.crt"), m.file("server.key"), m.file("ca.crt"), "require"
 		})
 		for _, at := range []net.Addr{r.Addr(), r.HTTPAddr()} {
 			for _, dir := range []string{other.dir, ""} {

@@ -31,10 +31,11 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // rig is a running server on a fake clock, and a connection to it.
 type rig struct {
 	*Server
-	t     *testing.T
-	clock *clockwork.FakeClock
-	conn  *grpc.ClientConn
-	stop  func() error // stops the server as SIGTERM does, and returns Run's result
+	t      *testing.T
+	config Config // as passed to New
+	clock  *clockwork.FakeClock
+	conn   *grpc.ClientConn
+	stop   func() error // stops the server as SIGTERM does, and returns Run's result
 }
 
 func (r *rig) locks() pb.LockServiceClient       { return pb.NewLockServiceClient(r.conn) }
@@ -48,7 +49,7 @@ func inMemory() Config {
 }
 
 // overTCP makes a server use the real network. The test must not run in a synctest bubble.
-func overTCP(c *Config) { c.Listen, c.Dial = nil, nil }
+func overTCP(c *Config) { c.Listen, c.Dial = Defaults().Listen, Defaults().Dial }
 
 // start runs a server, which is in memory unless the set functions change that.
 func start(t *testing.T, set ...func(*Config)) *rig {
@@ -59,6 +60,7 @@ func start(t *testing.T, set ...func(*Config)) *rig {
 	for _, s := range set {
 		s(&cfg)
 	}
+	r.config = cfg
 	var err error
 	if r.Server, err = New(cfg); err != nil {
 		t.Fatal(err)
@@ -131,7 +133,8 @@ func startThree(t *testing.T, set ...func(*Config)) (all trio) {
 func (all trio) leader() *rig {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		for i, r := range all {
-			if r.manager.Status().Leader {
+			s, err := r.cluster().Status(soon(r.t), &pb.StatusRequest{})
+			if err == nil && s.GetLeader() == r.config.NodeID {
 				all[0], all[i] = all[i], all[0]
 				return r
 			}
@@ -145,7 +148,7 @@ func (all trio) leader() *rig {
 func (r *rig) dial(opts ...grpc.DialOption) *grpc.ClientConn {
 	r.t.Helper()
 	overItsNetwork := grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-		return r.cfg.Dial(ctx, "tcp", address)
+		return r.config.Dial(ctx, "tcp", address)
 	})
 	conn, err := grpc.NewClient("passthrough:///"+r.Addr().String(),
 		append([]grpc.DialOption{overItsNetwork, grpc.WithTransportCredentials(insecure.NewCredentials())}, opts...)...)
@@ -160,7 +163,7 @@ func (r *rig) dial(opts ...grpc.DialOption) *grpc.ClientConn {
 func (r *rig) dialLossy() (conn *grpc.ClientConn, cut func()) {
 	conns := make(chan net.Conn, 8)
 	conn = r.dial(grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-		c, err := r.cfg.Dial(ctx, "tcp", address)
+		c, err := r.config.Dial(ctx, "tcp", address)
 		if err == nil {
 			conns <- c
 		}
@@ -315,7 +318,7 @@ type slowDisk struct {
 }
 
 func (d *slowDisk) config(c *Config) {
-	c.wrapLog = func(l raft.LogStore) raft.LogStore { d.LogStore = l; return d }
+	c.SetWrapLog(func(l raft.LogStore) raft.LogStore { d.LogStore = l; return d })
 }
 
 // StoreLogs implements raft.LogStore.

@@ -81,7 +81,7 @@ func (r *rig) cycles(n int) {
 	r.t.Helper()
 	p := multiplex(r.t, soon(r.t), r.conn)
 	const batchSize = 128
-	first := r.manager.Status().Revision + 1 // above the request IDs of earlier cycles
+	first := r.status().GetRevision() + 1 // above the request IDs of earlier cycles
 	for round := range uint64(n / batchSize) {
 		var acquires, releases []*pb.Operation
 		for id := range uint64(batchSize) {
@@ -310,7 +310,7 @@ func TestWatchCannotResumeAcrossInMemoryRestart(t *testing.T) {
 		for _, name := range []string{"a", "b"} {
 			first.acquire(name, time.Hour)
 		}
-		seen := first.manager.Status().Revision
+		seen := first.status().GetRevision()
 		if err := first.stop(); err != nil {
 			t.Fatal(err)
 		}
