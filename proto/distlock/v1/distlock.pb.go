@@ -2122,7 +2122,10 @@ type ForceReleaseRequest struct {
 	// 0 breaks every hold on the lock.
 	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	// The requester's name, shown to the holder.
-	By            string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
+	// The reason for the break, shown to the holder and kept in the history and the audit
+	// log. At most 512 bytes. Below feature level 11, the break takes effect without it.
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2174,6 +2177,13 @@ func (x *ForceReleaseRequest) GetToken() uint64 {
 func (x *ForceReleaseRequest) GetBy() string {
 	if x != nil {
 		return x.By
+	}
+	return ""
+}
+
+func (x *ForceReleaseRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
 	}
 	return ""
 }
@@ -2343,7 +2353,7 @@ type Event struct {
 	Principal string `protobuf:"bytes,13,opt,name=principal,proto3" json:"principal,omitempty"`
 	// The principal that ended or recalled the hold, or declared or undeclared the lock.
 	ByPrincipal string `protobuf:"bytes,14,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// The reason for a recall. Also set when a hold ends because of one.
+	// The reason for a recall. Also set when a hold ends because of a recall or a break.
 	Reason string `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
 	// How long a recalled holder has to release.
 	Within *durationpb.Duration `protobuf:"bytes,16,opt,name=within,proto3" json:"within,omitempty"`
@@ -2720,7 +2730,7 @@ type HistoryEntry struct {
 	By string `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
 	// The authenticated principal that ended it.
 	ByPrincipal string `protobuf:"bytes,14,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// The reason for the recall that ended it.
+	// The reason for the recall or break that ended it.
 	Reason string `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
 	// It was still holding or waiting when a gap began. ended_at is that time, and there
 	// is no cause.
@@ -3377,7 +3387,7 @@ type Loss struct {
 	By    string   `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
 	// The authenticated principal that ended it.
 	ByPrincipal string `protobuf:"bytes,5,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// The reason for the recall, if there was one.
+	// The reason for the recall or break, if there was one.
 	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3912,7 +3922,7 @@ type Problem struct {
 	Field      string      `protobuf:"bytes,15,opt,name=field,proto3" json:"field,omitempty"`
 	// The authenticated principal that ended it.
 	ByPrincipal string `protobuf:"bytes,16,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// The reason that the requester gave for the recall.
+	// The reason that the requester gave for the recall or break.
 	ReasonGiven string `protobuf:"bytes,17,opt,name=reason_given,json=reasonGiven,proto3" json:"reason_given,omitempty"`
 	// The hold's current metadata revision.
 	Revision      uint64 `protobuf:"varint,18,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -6095,11 +6105,12 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\n" +
 	"last_token\x18\x03 \x01(\x04R\tlastToken\x12\x14\n" +
 	"\x05floor\x18\x04 \x01(\x04R\x05floor\x12+\n" +
-	"\x06recall\x18\x05 \x01(\v2\x13.distlock.v1.RecallR\x06recall\"O\n" +
+	"\x06recall\x18\x05 \x01(\v2\x13.distlock.v1.RecallR\x06recall\"g\n" +
 	"\x13ForceReleaseRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x0e\n" +
-	"\x02by\x18\x03 \x01(\tR\x02by\"\x16\n" +
+	"\x02by\x18\x03 \x01(\tR\x02by\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x16\n" +
 	"\x14ForceReleaseResponse\"K\n" +
 	"\fWatchRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12#\n" +

@@ -221,14 +221,16 @@ class Event(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., kind: _Optional[_Union[Event.Kind, str]] = ..., name: _Optional[str] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., token: _Optional[int] = ..., floor: _Optional[int] = ..., mode: _Optional[_Union[Mode, str]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., within: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., handed_over_by: _Optional[int] = ...) -> None: ...
 
 class ForceReleaseRequest(_message.Message):
-    __slots__ = ["by", "name", "token"]
+    __slots__ = ["by", "name", "reason", "token"]
     BY_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     by: str
     name: str
+    reason: str
     token: int
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., by: _Optional[str] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., by: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class ForceReleaseResponse(_message.Message):
     __slots__ = []
