@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/jonboulle/clockwork"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/distlock/distlock/internal/test/kit/http2test"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
@@ -178,14 +179,14 @@ func TestEveryAlertFires(t *testing.T) {
 			d := &slowDisk{}
 			r := startLeader(t, durable(t.TempDir()), d.config)
 			d.delay.Store(int64(10 * time.Second))
-			var waits errgroup
-			waits.run(func() error {
+			var waits errgroup.Group
+			waits.Go(func() error {
 				_, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Hour)})
 				return err
 			})
 			f.after = r.scrapeUntil(`distlock_write_under_way_seconds ([6-9]|\d\d)\..*`)
 			d.delay.Store(0)
-			if err := waits.wait(); err != nil {
+			if err := waits.Wait(); err != nil {
 				t.Error(err)
 			}
 		})

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -155,9 +156,9 @@ func TestOriginalListsOnlyDeclaredLocks(t *testing.T) {
 		for n := count - 100; n < count; n++ { // creation order differs from name order
 			r.create(fmt.Sprintf("k%05d", n))
 		}
-		var group errgroup
+		var group errgroup.Group
 		for part := range 10 {
-			group.run(func() error {
+			group.Go(func() error {
 				for n := part; n < count-100; n += 10 {
 					if _, err := r.original().CreateLock(soon(t), &original.Lock{Key: fmt.Sprintf("k%05d", n)}); err != nil {
 						return err
@@ -166,7 +167,7 @@ func TestOriginalListsOnlyDeclaredLocks(t *testing.T) {
 				return nil
 			})
 		}
-		if err := group.wait(); err != nil {
+		if err := group.Wait(); err != nil {
 			t.Fatal(err)
 		}
 		r.acquire("k00000-ours", time.Hour)
@@ -262,9 +263,9 @@ func TestOriginalUnderContention(t *testing.T) {
 				r := start(t, func(c *Config) { c.MaxWorkers = workers })
 				r.create("hot")
 				var inside, last atomic.Int64
-				var group errgroup
+				var group errgroup.Group
 				for range 20 {
-					group.run(func() error {
+					group.Go(func() error {
 						for got := 0; got < 10; {
 							k, err := r.original().AcquireLock(soon(t), &original.AcquireLockRequest{Key: "hot"})
 							if err != nil {
@@ -289,7 +290,7 @@ func TestOriginalUnderContention(t *testing.T) {
 						return nil
 					})
 				}
-				if err := group.wait(); err != nil {
+				if err := group.Wait(); err != nil {
 					t.Fatal(err)
 				}
 				if last.Load() != 200 {

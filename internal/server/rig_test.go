@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -325,26 +324,4 @@ func (d *slowDisk) config(c *Config) {
 func (d *slowDisk) StoreLogs(logs []*raft.Log) error {
 	time.Sleep(time.Duration(d.delay.Load()))
 	return d.LogStore.StoreLogs(logs)
-}
-
-// errgroup waits for goroutines and keeps their first error.
-type errgroup struct {
-	group sync.WaitGroup
-	once  sync.Once
-	err   error
-}
-
-func (g *errgroup) run(fn func() error) {
-	g.group.Add(1)
-	go func() {
-		defer g.group.Done()
-		if err := fn(); err != nil {
-			g.once.Do(func() { g.err = err })
-		}
-	}()
-}
-
-func (g *errgroup) wait() error {
-	g.group.Wait()
-	return g.err
 }
