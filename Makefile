@@ -95,7 +95,7 @@ check: lint test ## lint and test; run this before pushing
 integration: packages image installs kubernetes recipes ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
 
 # Packages whose goroutines share memory. hashicorp/raft is not instrumented, because it has its own races.
-RACE := ./client ./internal/test/suite/goclient ./internal/bound ./internal/gateway ./internal/history ./internal/mcpserver ./internal/replica ./internal/replica/peer ./internal/server ./internal/supervise ./lease ./transport/...
+RACE := ./client ./internal/test/suite/api ./internal/test/suite/goclient ./internal/bound ./internal/gateway ./internal/history ./internal/mcpserver ./internal/replica ./internal/replica/peer ./internal/server ./internal/supervise ./lease ./transport/...
 
 # -cpu 1 is needed because Go 1.26 gives all timers in a synctest bubble one race context, so two threads that fire
 # timers at the same time crash the detector. It detects missing synchronization, so it also works on one thread.

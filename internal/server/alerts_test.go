@@ -1,6 +1,6 @@
 //go:build alerts
 
-package server
+package server_test
 
 import (
 	"context"
@@ -24,8 +24,10 @@ import (
 	"github.com/jonboulle/clockwork"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/http2test"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -36,22 +38,22 @@ type scrape struct {
 	at   time.Time
 }
 
-func (r *rig) scrapeNow() scrape {
-	r.t.Helper()
-	text, _ := r.scrape("/metrics")
-	return scrape{text, r.config.Clock.Now()}
+func scrapeNow(r *rig.Server) scrape {
+	r.T.Helper()
+	text, _ := r.Scrape("/metrics")
+	return scrape{text, r.Config.Clock.Now()}
 }
 
 // scrapeUntil scrapes until a line matches the given regular expression.
-func (r *rig) scrapeUntil(line string) scrape {
-	r.t.Helper()
+func scrapeUntil(r *rig.Server, line string) scrape {
+	r.T.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		s := r.scrapeNow()
+		s := scrapeNow(r)
 		if regexp.MustCompile("(?m)^" + line + "$").MatchString(s.text) {
 			return s
 		}
 		if time.Now().After(end) {
-			r.t.Fatalf("no %s is served:\n%s", line, s.text)
+			r.T.Fatalf("no %s is served:\n%s", line, s.text)
 		}
 	}
 }
@@ -117,10 +119,10 @@ func parseValues(text string) map[string]float64 {
 }
 
 // startLeader starts a server that exports metrics, and waits until it is the leader.
-func startLeader(t *testing.T, set ...func(*Config)) *rig {
+func startLeader(t *testing.T, set ...func(*server.Config)) *rig.Server {
 	t.Helper()
-	r := start(t, append(set, withMetrics)...)
-	r.scrapeUntil("distlock_leader 1")
+	r := rig.Start(t, append(set, rig.WithMetrics)...)
+	scrapeUntil(r, "distlock_leader 1")
 	return r
 }
 
@@ -155,36 +157,36 @@ func TestEveryAlertFires(t *testing.T) {
 		})
 		inject("MemberDiffers", func(t *testing.T, f *fault) {
 			f.alerts = append(f.alerts, "DistlockMemberDown") // it stops
-			all := startThree(t)
-			l := all.leader()
+			all := rig.StartThree(t)
+			l := all.Leader()
 			bad := all[1]
 			bad.Store().Apply(machine.Batch{Term: 1, Commands: []machine.Command{ // as a flipped bit would
 				&machine.Acquire{Request: 99, Names: []string{"spoilt"}, Mode: machine.Exclusive, TTL: machine.Duration(time.Hour)},
 			}})
-			l.acquire("a", time.Hour)
-			for f.after = l.scrapeUntil(`distlock_differing_members 1`); !down.MatchString(f.after.text); time.Sleep(10 * time.Millisecond) {
-				f.after = l.scrapeUntil(`distlock_differing_members 1`)
+			l.Acquire("a", time.Hour)
+			for f.after = scrapeUntil(l, `distlock_differing_members 1`); !down.MatchString(f.after.text); time.Sleep(10 * time.Millisecond) {
+				f.after = scrapeUntil(l, `distlock_differing_members 1`)
 			}
-			if err := bad.stop(); err == nil {
+			if err := bad.Stop(); err == nil {
 				t.Error("the member that differs has not stopped")
 			}
 		})
 		inject("DiskFull", func(t *testing.T, f *fault) {
-			r := startLeader(t, durable(t.TempDir()), func(c *Config) {
+			r := startLeader(t, rig.Durable(t.TempDir()), func(c *server.Config) {
 				c.SetDiskSpace(func(string) (free, size uint64) { return 500 << 20, 100 << 30 })
 			})
-			f.after = r.scrapeUntil("distlock_disk_free_bytes .*")
+			f.after = scrapeUntil(r, "distlock_disk_free_bytes .*")
 		})
 		inject("DiskHangs", func(t *testing.T, f *fault) {
 			d := &slowDisk{}
-			r := startLeader(t, durable(t.TempDir()), d.config)
+			r := startLeader(t, rig.Durable(t.TempDir()), d.config)
 			d.delay.Store(int64(10 * time.Second))
 			var waits errgroup.Group
 			waits.Go(func() error {
-				_, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Hour)})
+				_, err := r.Locks().Acquire(rig.Soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: rig.Span(time.Hour)})
 				return err
 			})
-			f.after = r.scrapeUntil(`distlock_write_under_way_seconds ([6-9]|\d\d)\..*`)
+			f.after = scrapeUntil(r, `distlock_write_under_way_seconds ([6-9]|\d\d)\..*`)
 			d.delay.Store(0)
 			if err := waits.Wait(); err != nil {
 				t.Error(err)
@@ -192,22 +194,22 @@ func TestEveryAlertFires(t *testing.T) {
 		})
 		inject("Snapshots", func(t *testing.T, f *fault) {
 			dir := t.TempDir()
-			r := startLeader(t, durable(dir), func(c *Config) { c.SnapshotBytes = 1 })
-			f.before, f.repeats = r.scrapeNow(), true
+			r := startLeader(t, rig.Durable(dir), func(c *server.Config) { c.SnapshotBytes = 1 })
+			f.before, f.repeats = scrapeNow(r), true
 			snapshots := filepath.Join(dir, "snapshots")
 			if err := errors.Join(os.RemoveAll(snapshots), os.WriteFile(snapshots, nil, 0o600)); err != nil {
 				t.Fatal(err)
 			}
-			r.acquire("a", time.Hour)
-			f.after = r.scrapeUntil("distlock_failed_snapshots_total [1-9]")
+			r.Acquire("a", time.Hour)
+			f.after = scrapeUntil(r, "distlock_failed_snapshots_total [1-9]")
 		})
 		slow := func(t *testing.T, f *fault, takes time.Duration) {
 			d := &slowDisk{}
-			r := startLeader(t, durable(t.TempDir()), d.config, func(c *Config) { c.Clock = clockwork.NewRealClock() }).awaitNewestLevel()
-			f.before, f.repeats = r.scrapeNow(), true
+			r := startLeader(t, rig.Durable(t.TempDir()), d.config, func(c *server.Config) { c.Clock = clockwork.NewRealClock() }).AwaitNewestLevel()
+			f.before, f.repeats = scrapeNow(r), true
 			d.delay.Store(int64(takes))
-			r.acquire("a", time.Hour)
-			f.after = r.scrapeNow()
+			r.Acquire("a", time.Hour)
+			f.after = scrapeNow(r)
 		}
 		inject("FsyncSlow", func(t *testing.T, f *fault) { slow(t, f, 150*time.Millisecond) })
 		inject("CommitSlow", func(t *testing.T, f *fault) {
@@ -215,34 +217,34 @@ func TestEveryAlertFires(t *testing.T) {
 			slow(t, f, 850*time.Millisecond)
 		})
 		inject("LimitNear", func(t *testing.T, f *fault) {
-			r := startLeader(t, func(c *Config) { c.Bounds.MaxLeases = 10 })
+			r := startLeader(t, func(c *server.Config) { c.Bounds.MaxLeases = 10 })
 			for i := range 9 {
-				r.acquire(fmt.Sprint(i), time.Hour)
+				r.Acquire(fmt.Sprint(i), time.Hour)
 			}
-			f.after = r.scrapeNow()
+			f.after = scrapeNow(r)
 		})
 		inject("LocksExpire", func(t *testing.T, f *fault) {
 			r := startLeader(t)
-			f.before, f.repeats = r.scrapeNow(), true
+			f.before, f.repeats = scrapeNow(r), true
 			for i := range 30 {
-				r.acquire(fmt.Sprint(i), time.Minute)
+				r.Acquire(fmt.Sprint(i), time.Minute)
 			}
-			r.clock.Advance(2 * time.Minute)
-			f.after = r.scrapeUntil(`distlock_lost_total\{cause="expired",what="hold"\} 30`)
+			r.Clock.Advance(2 * time.Minute)
+			f.after = scrapeUntil(r, `distlock_lost_total\{cause="expired",what="hold"\} 30`)
 		})
 		inject("OldestWaiter", func(t *testing.T, f *fault) {
 			r := startLeader(t)
-			r.acquire("a", 24*time.Hour)
-			ctx, cancel := context.WithCancel(soon(t))
-			waiting := r.queue(ctx, r.locks(), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute), WaitForever: true})
-			r.clock.Advance(2 * time.Hour)
-			f.after = r.scrapeUntil("distlock_oldest_waiter_seconds 7200")
+			r.Acquire("a", 24*time.Hour)
+			ctx, cancel := context.WithCancel(rig.Soon(t))
+			waiting := r.Queue(ctx, r.Locks(), &pb.AcquireRequest{Names: []string{"a"}, Ttl: rig.Span(time.Minute), WaitForever: true})
+			r.Clock.Advance(2 * time.Hour)
+			f.after = scrapeUntil(r, "distlock_oldest_waiter_seconds 7200")
 			cancel()
 			<-waiting
 		})
 		inject("ClientsCut", func(t *testing.T, f *fault) {
 			r := startLeader(t)
-			f.before, f.repeats = r.scrapeNow(), true
+			f.before, f.repeats = scrapeNow(r), true
 			c := http2test.DialOn(t, memnet.DialContext, r.Addr().String())
 			for err := error(nil); err == nil; { // requests that are never completed
 				var id uint32
@@ -250,47 +252,47 @@ func TestEveryAlertFires(t *testing.T) {
 					err = c.WriteData(id, false, append([]byte{0, 0, 64, 0, 0}, make([]byte, 16<<10-6)...))
 				}
 			}
-			f.after = r.scrapeUntil(`distlock_refused_total\{reason="SILENT_CALLS"\} 1`)
+			f.after = scrapeUntil(r, `distlock_refused_total\{reason="SILENT_CALLS"\} 1`)
 		})
 		inject("BackupOld", func(t *testing.T, f *fault) {
-			r := startLeader(t, durable(t.TempDir()), func(c *Config) { c.Clock = clockwork.NewRealClock() })
-			r.acquire("a", time.Minute)
-			backup, err := r.cluster().Backup(soon(t), &pb.BackupRequest{})
+			r := startLeader(t, rig.Durable(t.TempDir()), func(c *server.Config) { c.Clock = clockwork.NewRealClock() })
+			r.Acquire("a", time.Minute)
+			backup, err := r.Cluster().Backup(rig.Soon(t), &pb.BackupRequest{})
 			for err == nil {
 				_, err = backup.Recv()
 			}
 			if !errors.Is(err, io.EOF) {
 				t.Fatal(err)
 			}
-			f.after, f.later = r.scrapeNow(), 3*24*time.Hour
+			f.after, f.later = scrapeNow(r), 3*24*time.Hour
 		})
 		inject("CertificateEnds", func(t *testing.T, f *fault) {
 			m := makeCertificates(t, time.Now().Add(-355*24*time.Hour))
-			r := startLeader(t, func(c *Config) {
+			r := startLeader(t, func(c *server.Config) {
 				c.Clock, c.TLSCert, c.TLSKey = clockwork.NewRealClock(), m.file("server.crt"), m.file("server.key")
 			})
-			f.after = r.scrapeUntil("distlock_certificate_expiry_timestamp_seconds.*")
+			f.after = scrapeUntil(r, "distlock_certificate_expiry_timestamp_seconds.*")
 		})
 		inject("ReloadFailed", func(t *testing.T, f *fault) {
 			m := makeCertificates(t, time.Now())
-			r := startLeader(t, func(c *Config) {
+			r := startLeader(t, func(c *server.Config) {
 				c.Clock, c.TLSCert, c.TLSKey = clockwork.NewRealClock(), m.file("server.crt"), m.file("server.key")
 			})
-			r.scrapeUntil("distlock_last_reload_successful.* 1")
+			scrapeUntil(r, "distlock_last_reload_successful.* 1")
 			if err := os.WriteFile(m.file("server.crt"), nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
 			r.Reload()
-			f.after = r.scrapeNow()
+			f.after = scrapeNow(r)
 		})
 		inject("AuditFails", func(t *testing.T, f *fault) {
-			r := startLeader(t, func(c *Config) { c.AuditLog = "/dev/full" })
-			f.before, f.repeats = r.scrapeNow(), true
-			r.acquire("a", time.Minute)
-			if _, err := r.locks().ForceRelease(soon(t), &pb.ForceReleaseRequest{Name: "a"}); err != nil {
+			r := startLeader(t, func(c *server.Config) { c.AuditLog = "/dev/full" })
+			f.before, f.repeats = scrapeNow(r), true
+			r.Acquire("a", time.Minute)
+			if _, err := r.Locks().ForceRelease(rig.Soon(t), &pb.ForceReleaseRequest{Name: "a"}); err != nil {
 				t.Fatal(err)
 			}
-			f.after = r.scrapeUntil("distlock_audit_lost_total [1-9].*")
+			f.after = scrapeUntil(r, "distlock_audit_lost_total [1-9].*")
 		})
 	})
 	if t.Failed() {
@@ -335,11 +337,11 @@ var down = regexp.MustCompile(`(?m)^distlock_member_up\{.*\} 0$`)
 
 // clusterFaults injects successive faults into one cluster, until it has no leader.
 func clusterFaults(t *testing.T) map[string]fault {
-	rigs := startThree(t)
+	rigs := rig.StartThree(t)
 	// scrapeHealthy scrapes the leader once both other members have responded to it.
 	scrapeHealthy := func() scrape {
 		for ; ; time.Sleep(10 * time.Millisecond) { // the leader may change between iterations
-			s := rigs.leader().scrapeNow()
+			s := scrapeNow(rigs.Leader())
 			if strings.Contains(s.text, "\ndistlock_leader 1\n") && strings.Count(s.text, "\ndistlock_member_up{") == 3 && !down.MatchString(s.text) {
 				return s
 			}
@@ -349,33 +351,33 @@ func clusterFaults(t *testing.T) map[string]fault {
 	changes := fault{alerts: []string{"DistlockLeaderChanges"}, repeats: true}
 	changes.before = scrapeHealthy()
 	// Transfer leadership away and back, because two servers' counters cannot be compared.
-	first := rigs.leader()
-	for _, to := range []*rig{rigs[1], first} {
-		if _, err := rigs.leader().Replica().TransferLeadership(to.config.NodeID); err != nil {
+	first := rigs.Leader()
+	for _, to := range []*rig.Server{rigs[1], first} {
+		if _, err := rigs.Leader().Replica().TransferLeadership(to.Config.NodeID); err != nil {
 			t.Fatal(err)
 		}
-		to.scrapeUntil("distlock_leader 1")
+		scrapeUntil(to, "distlock_leader 1")
 		changes.after = scrapeHealthy()
 	}
 	faults["leader changes"] = changes
 
-	if err := rigs[1].stop(); err != nil {
+	if err := rigs[1].Stop(); err != nil {
 		t.Fatal(err)
 	}
 	lags := regexp.MustCompile(`(?m)^distlock_member_lag_entries\S* (5[0-9][1-9]|[6-9]..|\d{4,})$`)
-	l := rigs.leader()
-	for i := 0; !lags.MatchString(l.scrapeNow().text); i++ {
+	l := rigs.Leader()
+	for i := 0; !lags.MatchString(scrapeNow(l).text); i++ {
 		time.Sleep(10 * time.Millisecond)
 		for n := range 50 {
-			l.acquire(fmt.Sprint(i, n), time.Hour)
+			l.Acquire(fmt.Sprint(i, n), time.Hour)
 		}
 	}
-	faults["a member is lost"] = fault{alerts: []string{"DistlockMemberDown", "DistlockMemberBehind"}, after: l.scrapeUntil(`distlock_member_up\{.*\} 0`)}
+	faults["a member is lost"] = fault{alerts: []string{"DistlockMemberDown", "DistlockMemberBehind"}, after: scrapeUntil(l, `distlock_member_up\{.*\} 0`)}
 
-	gone := slices.IndexFunc(rigs, func(r *rig) bool { return r != l && !r.Draining().Load() })
-	if err := rigs[gone].stop(); err != nil {
+	gone := slices.IndexFunc(rigs, func(r *rig.Server) bool { return r != l && !r.Draining().Load() })
+	if err := rigs[gone].Stop(); err != nil {
 		t.Fatal(err)
 	}
-	faults["most members are lost"] = fault{alerts: []string{"DistlockNoLeader"}, after: l.scrapeUntil("distlock_leader 0")}
+	faults["most members are lost"] = fault{alerts: []string{"DistlockNoLeader"}, after: scrapeUntil(l, "distlock_leader 0")}
 	return faults
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -28,7 +28,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/distlock/distlock/internal/gateway"
+	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/explore"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	"github.com/distlock/distlock/lease"
 )
 
@@ -73,9 +75,9 @@ func TestUnauthorizedRequestsAreCheap(t *testing.T) {
 	flag.Set("rapid.checks", "4") // each makes about 120 requests
 	explore.Check(t, 1, func(rt *rapid.T) {
 		var list []unauthorizedCall
-		for _, m := range methods() {
+		for _, m := range rig.Methods() {
 			call := unauthorizedCall{what: string(m.FullName()), req: drawRequest(rt, t, m.Input())}
-			call.ask = func(ctx context.Context, r *rig) int { return responseSize(ctx, r, m, call.req) }
+			call.ask = func(ctx context.Context, r *rig.Server) int { return responseSize(ctx, r, m, call.req) }
 			list = append(list, call)
 			rule, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
 			if path := rule.GetGet() + rule.GetPost(); path != "" {
@@ -86,12 +88,12 @@ func TestUnauthorizedRequestsAreCheap(t *testing.T) {
 				} else {
 					path += "?" + query(call.req)
 				}
-				call.ask = func(ctx context.Context, r *rig) int { return len(r.doHTTPAs(ctx, path, body).body) }
+				call.ask = func(ctx context.Context, r *rig.Server) int { return len(r.DoHTTPAs(ctx, path, body).Body) }
 				list = append(list, call)
 			}
 		}
 		for _, path := range []string{"/", "/livez", "/metrics", "/debug/pprof/cmdline", "/openapi.json", "/v1/none"} {
-			list = append(list, unauthorizedCall{what: path, ask: func(ctx context.Context, r *rig) int { r.doHTTPAs(ctx, path, ""); return 0 }})
+			list = append(list, unauthorizedCall{what: path, ask: func(ctx context.Context, r *rig.Server) int { r.DoHTTPAs(ctx, path, ""); return 0 }})
 		}
 		var problems []string
 		synctest.Test(t, func(t *testing.T) { problems = findCostlyCalls(t, list) })
@@ -105,7 +107,7 @@ func TestUnauthorizedRequestsAreCheap(t *testing.T) {
 type unauthorizedCall struct {
 	what string
 	req  proto.Message
-	ask  func(ctx context.Context, r *rig) (answer int) // returns the response size
+	ask  func(ctx context.Context, r *rig.Server) (answer int) // returns the response size
 }
 
 // findCostlyCalls sends the requests to a server with many locks, and reports those that cost too much.
@@ -116,23 +118,23 @@ func findCostlyCalls(t *testing.T, list []unauthorizedCall) (problems []string) 
 	if err := os.WriteFile(policy, []byte("roles: {}\nbindings: []\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r := start(t, withHTTP, durable(filepath.Join(dir, "data")), func(c *Config) {
+	r := rig.Start(t, rig.WithHTTP, rig.Durable(filepath.Join(dir, "data")), func(c *server.Config) {
 		c.Policy, c.AuditLog, c.Pprof = policy, s.audit, true
 		c.SetWrapLog(func(l raft.LogStore) raft.LogStore { s.LogStore = l; return s })
 		c.Logger = zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), s, zap.DebugLevel))
-	}).awaitNewestLevel()
+	}).AwaitNewestLevel()
 	for i := range uint64(heldLeases) {
 		op := &lease.AcquireRequest{Caller: lease.Caller{Principal: "token:op"}, TTL: time.Hour, Owner: "op"}
 		for n := range 64 {
 			op.Names = append(op.Names, fmt.Sprintf("%d/%d", i+1, n))
 		}
-		if reply, err := r.Manager().Do(soon(t), op); err != nil || uint64(reply.Hold.Lease) != i+1 || uint64(reply.Hold.Token) != i+1 {
+		if reply, err := r.Manager().Do(rig.Soon(t), op); err != nil || uint64(reply.Hold.Lease) != i+1 || uint64(reply.Hold.Token) != i+1 {
 			t.Fatal(reply.Hold, err)
 		}
 	}
-	r.doHTTP(soon(t), "/openapi.json", "") // generated on first use
+	r.DoHTTP(rig.Soon(t), "/openapi.json", "") // generated on first use
 	for i, call := range slices.Concat(list, list) {
-		ctx := soon(t)
+		ctx := rig.Soon(t)
 		if i >= len(list) {
 			ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer dlk_unknown")
 		}
@@ -183,20 +185,20 @@ func sizeOf(req proto.Message) int64 {
 const heldLeases = 600
 
 // responseSize makes a call, and returns the size of its error or its first response.
-func responseSize(ctx context.Context, r *rig, m protoreflect.MethodDescriptor, req proto.Message) int {
-	resp, path := newMessage(r.t, m.Output()).Interface(), fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name())
+func responseSize(ctx context.Context, r *rig.Server, m protoreflect.MethodDescriptor, req proto.Message) int {
+	resp, path := rig.NewMessage(r.T, m.Output()).Interface(), fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name())
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var err error
 	if m.IsStreamingServer() {
 		var s grpc.ClientStream
-		if s, err = r.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, path); err == nil {
+		if s, err = r.Conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, path); err == nil {
 			s.SendMsg(req) // RecvMsg returns any error
 			s.CloseSend()
 			err = s.RecvMsg(resp)
 		}
 	} else {
-		err = r.conn.Invoke(ctx, path, req, resp)
+		err = r.Conn.Invoke(ctx, path, req, resp)
 	}
 	if err != nil {
 		return proto.Size(status.Convert(err).Proto())
@@ -213,7 +215,7 @@ func drawRequest(rt *rapid.T, t *testing.T, d protoreflect.MessageDescriptor) pr
 		return protoreflect.ValueOfString(strings.Repeat(with, n/len(with)))
 	}
 	limits := map[protoreflect.Name]int{"owner": 256, "actor": 256, "by": 256, "metadata": 4 << 10, "principal": 2053, "page_token": 1 << 10}
-	m := newMessage(t, d)
+	m := rig.NewMessage(t, d)
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		most, ok := limits[f.Name()]
@@ -238,7 +240,7 @@ func drawRequest(rt *rapid.T, t *testing.T, d protoreflect.MessageDescriptor) pr
 			}
 		case f.IsList(): // operations
 			for id := range rapid.SampledFrom([]int{1, 5}).Draw(rt, "operations") {
-				op, calls := newMessage(t, f.Message()), f.Message().Oneofs().ByName("call").Fields()
+				op, calls := rig.NewMessage(t, f.Message()), f.Message().Oneofs().ByName("call").Fields()
 				op.Set(f.Message().Fields().ByName("id"), protoreflect.ValueOfUint64(uint64(id+1)))
 				call := calls.Get(rapid.IntRange(0, calls.Len()-1).Draw(rt, "call"))
 				op.Set(call, protoreflect.ValueOfMessage(drawRequest(rt, t, call.Message()).ProtoReflect()))

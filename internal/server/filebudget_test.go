@@ -1,6 +1,8 @@
 package server
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestSplitFileLimit(t *testing.T) {
 	for limit, want := range map[int]fileBudget{

@@ -1,11 +1,12 @@
-package server
+package server_test
 
 import (
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -14,9 +15,9 @@ func TestHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &slowDisk{}
 		d.delay.Store(int64(time.Millisecond))
-		r := start(t, durable(t.TempDir()), d.config, func(c *Config) { c.Bounds.MaxLeases = 7 }).awaitNewestLevel()
-		r.acquire("a", time.Minute)
-		h, err := r.cluster().Health(soon(t), &pb.HealthRequest{})
+		r := rig.Start(t, rig.Durable(t.TempDir()), d.config, func(c *server.Config) { c.Bounds.MaxLeases = 7 }).AwaitNewestLevel()
+		r.Acquire("a", time.Minute)
+		h, err := r.Cluster().Health(rig.Soon(t), &pb.HealthRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -24,7 +25,7 @@ func TestHealth(t *testing.T) {
 			d.GetSyncP99().AsDuration() != time.Millisecond {
 			t.Errorf("disk %v", d)
 		}
-		if !h.GetTime().AsTime().Equal(r.clock.Now()) || h.GetNodeId() != "n1" || len(h.GetCertificates()) != 0 {
+		if !h.GetTime().AsTime().Equal(r.Clock.Now()) || h.GetNodeId() != "n1" || len(h.GetCertificates()) != 0 {
 			t.Errorf("%v", h)
 		}
 		used := map[string]uint64{}
@@ -39,33 +40,18 @@ func TestHealth(t *testing.T) {
 		if len(h.GetDigest()) != 16 || h.GetDigestBegun() == 0 {
 			t.Errorf("digest %q from %d", h.GetDigest(), h.GetDigestBegun())
 		}
-		r.acquire("b", time.Minute)
-		again, err := r.cluster().Health(soon(t), &pb.HealthRequest{DigestIndex: h.GetDigestIndex()})
+		r.Acquire("b", time.Minute)
+		again, err := r.Cluster().Health(rig.Soon(t), &pb.HealthRequest{DigestIndex: h.GetDigestIndex()})
 		if err != nil || again.GetDigest() != h.GetDigest() || again.GetDigestIndex() != h.GetDigestIndex() {
 			t.Errorf("%v, %v: the digest after an entry changes", again, err)
 		}
-		if last, err := r.cluster().Health(soon(t), &pb.HealthRequest{}); err != nil || last.GetDigest() == h.GetDigest() {
+		if last, err := r.Cluster().Health(rig.Soon(t), &pb.HealthRequest{}); err != nil || last.GetDigest() == h.GetDigest() {
 			t.Errorf("%v, %v: the digest did not change", last, err)
 		}
 
-		memory := start(t)
-		if h, err := memory.cluster().Health(soon(t), &pb.HealthRequest{}); err != nil || h.GetDisk() != nil || h.GetDigest() != "" || len(h.GetUsage()) < 4 {
+		memory := rig.Start(t)
+		if h, err := memory.Cluster().Health(rig.Soon(t), &pb.HealthRequest{}); err != nil || h.GetDisk() != nil || h.GetDigest() != "" || len(h.GetUsage()) < 4 {
 			t.Errorf("in memory: %v, %v", h, err)
 		}
 	})
-}
-
-// TestRecentDurations checks that only the most recent values are kept.
-func TestRecentDurations(t *testing.T) {
-	l := &recentDurations{}
-	if got := l.sorted(); len(got) != 0 {
-		t.Errorf("%v", got)
-	}
-	for i := range 1500 {
-		l.add(time.Duration(1500 - i))
-	}
-	got := l.sorted()
-	if len(got) != 1024 || got[0] != 1 || got[1023] != 1024 || !slices.IsSorted(got) {
-		t.Errorf("%d from %d to %d", len(got), got[0], got[len(got)-1])
-	}
 }

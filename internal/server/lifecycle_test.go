@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bufio"
@@ -23,8 +23,10 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -33,19 +35,19 @@ import (
 func TestStopKeepsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		r := start(t, durable(dir))
-		g := r.acquire("a", time.Minute)
-		first := &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute), Owner: "first", WaitForever: true, RequestId: 1}
-		second := &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute), Owner: "second", WaitForever: true, RequestId: 2}
-		waiting := []<-chan acquireResult{r.queue(soon(t), r.locks(), first), r.queue(soon(t), r.locks(), second)}
-		watching, err := r.locks().Watch(soon(t), &pb.WatchRequest{})
+		r := rig.Start(t, rig.Durable(dir))
+		g := r.Acquire("a", time.Minute)
+		first := &pb.AcquireRequest{Names: []string{"a"}, Ttl: rig.Span(time.Minute), Owner: "first", WaitForever: true, RequestId: 1}
+		second := &pb.AcquireRequest{Names: []string{"a"}, Ttl: rig.Span(time.Minute), Owner: "second", WaitForever: true, RequestId: 2}
+		waiting := []<-chan rig.AcquireResult{r.Queue(rig.Soon(t), r.Locks(), first), r.Queue(rig.Soon(t), r.Locks(), second)}
+		watching, err := r.Locks().Watch(rig.Soon(t), &pb.WatchRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if _, err := watching.Recv(); err != nil {
 			t.Fatal(err)
 		}
-		health, err := healthpb.NewHealthClient(r.conn).Watch(soon(t), &healthpb.HealthCheckRequest{})
+		health, err := healthpb.NewHealthClient(r.Conn).Watch(rig.Soon(t), &healthpb.HealthCheckRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -54,15 +56,15 @@ func TestStopKeepsEverything(t *testing.T) {
 		}
 
 		elapsed.AtMost(t, 0, "stopping with waiters and watchers", func() {
-			if err := r.stop(); err != nil {
+			if err := r.Stop(); err != nil {
 				t.Fatal(err)
 			}
 		})
 		for _, done := range waiting {
-			checkError(t, (<-done).err, codes.Unavailable, "STOPPING")
+			rig.CheckError(t, (<-done).Err, codes.Unavailable, "STOPPING")
 		}
 		_, err = watching.Recv()
-		checkError(t, err, codes.Unavailable, "STOPPING")
+		rig.CheckError(t, err, codes.Unavailable, "STOPPING")
 		for { // perhaps NOT_SERVING first
 			resp, err := health.Recv()
 			if status.Code(err) == codes.Unavailable {
@@ -73,29 +75,29 @@ func TestStopKeepsEverything(t *testing.T) {
 			}
 		}
 
-		r = start(t, durable(dir))
-		if !r.live("a", g.GetToken()) {
+		r = rig.Start(t, rig.Durable(dir))
+		if !r.Live("a", g.GetToken()) {
 			t.Fatal("the grant is gone")
 		}
 		// The waiters reconnect in reverse order, but are served in their original order.
-		again := map[string]<-chan acquireResult{}
+		again := map[string]<-chan rig.AcquireResult{}
 		for _, req := range []*pb.AcquireRequest{second, first} {
-			done := make(chan acquireResult, 1)
+			done := make(chan rig.AcquireResult, 1)
 			go func() {
-				resp, err := r.locks().Acquire(soon(t), req)
-				done <- acquireResult{resp.GetHold(), err}
+				resp, err := r.Locks().Acquire(rig.Soon(t), req)
+				done <- rig.AcquireResult{Grant: resp.GetHold(), Err: err}
 			}()
 			again[req.GetOwner()] = done
 		}
 		for _, owner := range []string{"first", "second"} {
-			if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{Name: "a", Token: g.GetToken()}); err != nil {
+			if _, err := r.Locks().Release(rig.Soon(t), &pb.ReleaseRequest{Name: "a", Token: g.GetToken()}); err != nil {
 				t.Fatal(err)
 			}
 			a := <-again[owner]
-			if a.err != nil || a.grant.GetToken() <= g.GetToken() {
+			if a.Err != nil || a.Grant.GetToken() <= g.GetToken() {
 				t.Fatalf("%s after the restart: %v", owner, a)
 			}
-			g = a.grant
+			g = a.Grant
 		}
 	})
 }
@@ -105,23 +107,23 @@ func TestStopKeepsEverything(t *testing.T) {
 func TestLeaseTTLAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		r := start(t, durable(dir)).awaitNewestLevel()
-		old := r.acquire("old", 10*time.Second)
-		r.clock.Advance(9 * time.Second)
-		fresh := r.acquire("fresh", 10*time.Second)
-		if err := r.stop(); err != nil {
+		r := rig.Start(t, rig.Durable(dir)).AwaitNewestLevel()
+		old := r.Acquire("old", 10*time.Second)
+		r.Clock.Advance(9 * time.Second)
+		fresh := r.Acquire("fresh", 10*time.Second)
+		if err := r.Stop(); err != nil {
 			t.Fatal(err)
 		}
-		r = start(t, durable(dir))
+		r = rig.Start(t, rig.Durable(dir))
 		ends := func(name string, token uint64, after time.Duration) {
 			t.Helper()
-			w := r.watch(name, 0)
-			r.clock.Advance(after - time.Millisecond)
-			if !r.live(name, token) {
+			w := r.Watch(name, 0)
+			r.Clock.Advance(after - time.Millisecond)
+			if !r.Live(name, token) {
 				t.Fatalf("%s ended early", name)
 			}
-			r.clock.Advance(11 * time.Millisecond)
-			if e := w.expect(pb.Event_KIND_ENDED); e.GetCause() != pb.EndCause_END_CAUSE_EXPIRED {
+			r.Clock.Advance(11 * time.Millisecond)
+			if e := w.Expect(pb.Event_KIND_ENDED); e.GetCause() != pb.EndCause_END_CAUSE_EXPIRED {
 				t.Errorf("%s ended as %v", name, e)
 			}
 		}
@@ -133,26 +135,26 @@ func TestLeaseTTLAfterRestart(t *testing.T) {
 // TestTokensIncreaseAcrossRestarts covers both durable and in-memory servers.
 func TestTokensIncreaseAcrossRestarts(t *testing.T) {
 	dir := t.TempDir()
-	for name, set := range map[string]func(*Config){
-		"durable":   durable(dir),
-		"in memory": func(c *Config) { c.Clock = clockwork.NewRealClock() },
+	for name, set := range map[string]func(*server.Config){
+		"durable":   rig.Durable(dir),
+		"in memory": func(c *server.Config) { c.Clock = clockwork.NewRealClock() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var last uint64
 				for range 3 {
-					r := start(t, set)
+					r := rig.Start(t, set)
 					for range 5 {
-						g := r.acquire("a", time.Minute)
+						g := r.Acquire("a", time.Minute)
 						if g.GetToken() <= last || g.GetToken() >= 1<<53 {
 							t.Fatalf("token %d after %d", g.GetToken(), last)
 						}
 						last = g.GetToken()
-						if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{Name: "a", Token: last}); err != nil {
+						if _, err := r.Locks().Release(rig.Soon(t), &pb.ReleaseRequest{Name: "a", Token: last}); err != nil {
 							t.Fatal(err)
 						}
 					}
-					if err := r.stop(); err != nil {
+					if err := r.Stop(); err != nil {
 						t.Fatal(err)
 					}
 					time.Sleep(time.Millisecond) // a real restart takes longer than this
@@ -166,9 +168,9 @@ func TestStatusAndStartLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logged := observer.New(zapcore.InfoLevel)
 		dir := t.TempDir()
-		r := start(t, durable(dir), func(c *Config) { c.Logger = zap.New(core) }).awaitNewestLevel() // after this it has a cluster ID
-		r.acquire("a", time.Minute)
-		s, err := r.cluster().Status(soon(t), &pb.StatusRequest{})
+		r := rig.Start(t, rig.Durable(dir), func(c *server.Config) { c.Logger = zap.New(core) }).AwaitNewestLevel() // after this it has a cluster ID
+		r.Acquire("a", time.Minute)
+		s, err := r.Cluster().Status(rig.Soon(t), &pb.StatusRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -193,7 +195,7 @@ func TestStatusAndStartLine(t *testing.T) {
 // bubble, because the address errors come from the kernel.
 func TestStartupErrors(t *testing.T) {
 	dir := t.TempDir()
-	r := start(t, overTCP, durable(dir))
+	r := rig.Start(t, rig.OverTCP, rig.Durable(dir))
 	_, taken, _ := net.SplitHostPort(r.Addr().String())
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
@@ -206,18 +208,18 @@ func TestStartupErrors(t *testing.T) {
 	port := r.Addr().(*net.TCPAddr).Port
 	for _, c := range []struct {
 		what string
-		cfg  Config
+		cfg  server.Config
 		says []string
 	}{
-		{"port in use", Config{Address: "127.0.0.1", Port: port, InMemory: true}, []string{"127.0.0.1:" + taken, "in use", "--port"}},
-		{"bad address", Config{Address: "256.0.0.1", InMemory: true}, []string{"cannot listen on 256.0.0.1:0"}},
-		{"directory in use", Config{Address: "127.0.0.1", DataDir: dir}, []string{dir, "another distlock server is using it"}},
-		{"directory is a file", Config{Address: "127.0.0.1", DataDir: file}, []string{file, "not a directory"}},
-		{"directory under a file", Config{Address: "127.0.0.1", DataDir: filepath.Join(file, "data")}, []string{file, "not a directory"}},
-		{"damaged directory", Config{Address: "127.0.0.1", DataDir: broken}, []string{"identity.json is damaged"}},
+		{"port in use", server.Config{Address: "127.0.0.1", Port: port, InMemory: true}, []string{"127.0.0.1:" + taken, "in use", "--port"}},
+		{"bad address", server.Config{Address: "256.0.0.1", InMemory: true}, []string{"cannot listen on 256.0.0.1:0"}},
+		{"directory in use", server.Config{Address: "127.0.0.1", DataDir: dir}, []string{dir, "another distlock server is using it"}},
+		{"directory is a file", server.Config{Address: "127.0.0.1", DataDir: file}, []string{file, "not a directory"}},
+		{"directory under a file", server.Config{Address: "127.0.0.1", DataDir: filepath.Join(file, "data")}, []string{file, "not a directory"}},
+		{"damaged directory", server.Config{Address: "127.0.0.1", DataDir: broken}, []string{"identity.json is damaged"}},
 	} {
 		t.Run(c.what, func(t *testing.T) {
-			s, err := New(c.cfg)
+			s, err := server.New(c.cfg)
 			if err == nil {
 				s.Close()
 				t.Fatal("no error")
@@ -232,7 +234,7 @@ func TestStartupErrors(t *testing.T) {
 			}
 		})
 	}
-	everywhere, err := New(Config{InMemory: true})
+	everywhere, err := server.New(server.Config{InMemory: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -243,7 +245,7 @@ func TestStartupErrors(t *testing.T) {
 		t.Error(err)
 	}
 	// A failed start leaves no port or directory in use.
-	again, err := New(Config{Address: "127.0.0.1", DataDir: t.TempDir()})
+	again, err := server.New(server.Config{Address: "127.0.0.1", DataDir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -256,7 +258,7 @@ func TestStartupErrors(t *testing.T) {
 // or stall partway.
 func TestBadConnectionsDoNotAffectClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t)
+		r := rig.Start(t)
 		address := r.Addr().String()
 		var idle []net.Conn
 		defer func() {
@@ -265,7 +267,7 @@ func TestBadConnectionsDoNotAffectClients(t *testing.T) {
 			}
 		}()
 		for n := range 300 {
-			conn, err := r.config.Dial(t.Context(), "tcp", address)
+			conn, err := r.Config.Dial(t.Context(), "tcp", address)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -282,8 +284,8 @@ func TestBadConnectionsDoNotAffectClients(t *testing.T) {
 		useLock := func() {
 			elapsed.AtMost(t, 0, "a client's calls", func() {
 				for range 50 {
-					g := r.acquire("a", time.Minute)
-					if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{Name: "a", Token: g.GetToken()}); err != nil {
+					g := r.Acquire("a", time.Minute)
+					if _, err := r.Locks().Release(rig.Soon(t), &pb.ReleaseRequest{Name: "a", Token: g.GetToken()}); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -296,7 +298,7 @@ func TestBadConnectionsDoNotAffectClients(t *testing.T) {
 			strings.Repeat("\x00", 1<<16),
 			"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", // TLS
 		} {
-			conn, err := r.config.Dial(t.Context(), "tcp", address)
+			conn, err := r.Config.Dial(t.Context(), "tcp", address)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -321,16 +323,16 @@ func TestBadConnectionsDoNotAffectClients(t *testing.T) {
 // removed rejects all lock calls but keeps running until it is stopped. If it were restarted, it
 // would be empty and would grant the same locks with the same tokens.
 func TestServerStaysUpAfterDataDirRemoval(t *testing.T) {
-	for name, set := range map[string]func(*Config){
-		"alone":                      func(*Config) {},
-		"alone, with a peer address": func(c *Config) { c.PeerAddress = memnet.Address() },
+	for name, set := range map[string]func(*server.Config){
+		"alone":                      func(*server.Config) {},
+		"alone, with a peer address": func(c *server.Config) { c.PeerAddress = memnet.Address() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dir := filepath.Join(t.TempDir(), "data")
-				r := start(t, durable(dir), set).awaitNewestLevel()
-				r.acquire("a", time.Minute)
-				watch, err := r.locks().Watch(soon(t), &pb.WatchRequest{})
+				r := rig.Start(t, rig.Durable(dir), set).AwaitNewestLevel()
+				r.Acquire("a", time.Minute)
+				watch, err := r.Locks().Watch(rig.Soon(t), &pb.WatchRequest{})
 				if err == nil {
 					_, err = watch.Recv()
 				}
@@ -341,7 +343,7 @@ func TestServerStaysUpAfterDataDirRemoval(t *testing.T) {
 					return err != nil && strings.Contains(err.Error(), "was removed, moved or replaced")
 				}
 				for until := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-					_, err := r.locks().Get(soon(t), &pb.GetRequest{Name: "a"})
+					_, err := r.Locks().Get(rig.Soon(t), &pb.GetRequest{Name: "a"})
 					if says(err) {
 						break
 					}
@@ -352,23 +354,23 @@ func TestServerStaysUpAfterDataDirRemoval(t *testing.T) {
 				if _, err := watch.Recv(); !says(err) {
 					t.Errorf("the watch ended with %v", err)
 				}
-				if err := r.Ready(soon(t)); !says(err) {
+				if err := r.Ready(rig.Soon(t)); !says(err) {
 					t.Errorf("ready returned %v", err)
 				}
-				if err := r.Ping(soon(t)); err != nil {
+				if err := r.Ping(rig.Soon(t)); err != nil {
 					t.Errorf("a watchdog would restart the server: %v", err)
 				}
-				if s, err := r.cluster().Status(soon(t), &pb.StatusRequest{}); err != nil || s.GetLeader() != "" {
+				if s, err := r.Cluster().Status(rig.Soon(t), &pb.StatusRequest{}); err != nil || s.GetLeader() != "" {
 					t.Errorf("%q leads, %v", s.GetLeader(), err)
 				}
-				saved, err := r.cluster().Backup(soon(t), &pb.BackupRequest{})
+				saved, err := r.Cluster().Backup(rig.Soon(t), &pb.BackupRequest{})
 				if err == nil {
 					_, err = saved.Recv()
 				}
 				if err != nil {
 					t.Errorf("failed to back up the only copy: %v", err)
 				}
-				if err := r.stop(); err != nil {
+				if err := r.Stop(); err != nil {
 					t.Errorf("Run returned %v", err)
 				}
 			})
@@ -379,7 +381,7 @@ func TestServerStaysUpAfterDataDirRemoval(t *testing.T) {
 // TestRunFailsWhenLogCloses checks that Run returns an error instead of hanging.
 func TestRunFailsWhenLogCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := New(inMemory())
+		s, err := server.New(rig.InMemory())
 		if err != nil {
 			t.Fatal(err)
 		}

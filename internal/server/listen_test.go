@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"net"
@@ -9,7 +9,9 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 )
 
 // TestLocalhostListensOnBothLoopbacks checks that every port is reachable over both IPv4 and IPv6.
@@ -34,7 +36,7 @@ func TestLocalhostListensOnBothLoopbacks(t *testing.T) {
 			"localhost, half free": {"localhost", taken, map[string]bool{v4: true}, 1},
 		} {
 			core, logs := observer.New(zap.WarnLevel)
-			r := start(t, func(c *Config) {
+			r := rig.Start(t, func(c *server.Config) {
 				c.Logger = zap.New(core)
 				c.Address, c.HTTPAddress, c.MetricsAddress = try.host, net.JoinHostPort(try.host, "0"), net.JoinHostPort(try.host, "0")
 				c.Port, _ = strconv.Atoi(try.port)
@@ -57,7 +59,7 @@ func TestLocalhostListensOnBothLoopbacks(t *testing.T) {
 			if n := logs.FilterMessageSnippet("another program").Len(); n != try.warnings {
 				t.Errorf("%s: %v", what, logs.All())
 			}
-			if err := r.stop(); err != nil {
+			if err := r.Stop(); err != nil {
 				t.Error(err)
 			}
 		}

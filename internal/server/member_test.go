@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -17,7 +17,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -43,12 +45,12 @@ func TestJoinAtPeerPortWarnsOnce(t *testing.T) {
 		}
 	}()
 	logs, seen := observer.New(zapcore.InfoLevel)
-	r := start(t, durable(filepath.Join(t.TempDir(), "data")), func(c *Config) {
+	r := rig.Start(t, rig.Durable(filepath.Join(t.TempDir(), "data")), func(c *server.Config) {
 		c.NodeID, c.PeerAddress, c.Join, c.Logger = "n2", memnet.Address(), port.Addr().String(), zap.New(logs)
 		c.Dial = nil
 	})
 	<-tried
-	if err := r.stop(); err != nil {
+	if err := r.Stop(); err != nil {
 		t.Fatal(err)
 	}
 	var reasons []string
@@ -87,7 +89,7 @@ func TestJoinRetriesUntilPermanentError(t *testing.T) {
 		}
 		address := memnet.Address()
 		logs, seen := observer.New(zapcore.WarnLevel)
-		r := start(t, durable(filepath.Join(t.TempDir(), "data")), func(c *Config) {
+		r := rig.Start(t, rig.Durable(filepath.Join(t.TempDir(), "data")), func(c *server.Config) {
 			c.NodeID, c.PeerAddress, c.Join, c.Logger = "n2", memnet.Address(), address, zap.New(logs)
 		})
 		time.Sleep(time.Minute) // nothing listens there yet
@@ -111,7 +113,7 @@ func TestJoinRetriesUntilPermanentError(t *testing.T) {
 		defer s.Stop()
 		<-fake.asked
 		synctest.Wait()
-		if err := r.stop(); err == nil || !strings.Contains(err.Error(), "cannot join the cluster at "+address+": it has another directory") {
+		if err := r.Stop(); err == nil || !strings.Contains(err.Error(), "cannot join the cluster at "+address+": it has another directory") {
 			t.Errorf("after a permanent rejection, Run returned %v", err)
 		}
 		if n := seen.FilterMessage("cannot join the cluster yet; retrying").Len(); n != 8 {

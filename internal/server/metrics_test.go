@@ -1,55 +1,30 @@
-package server
+package server_test
 
 import (
-	"io"
 	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// withMetrics enables a server's metrics port.
-func withMetrics(c *Config) { c.MetricsAddress = "127.0.0.1:0" }
-
-// scrape fetches a path from the metrics port, and returns the body and the status code.
-func (r *rig) scrape(path string) (string, int) {
-	r.t.Helper()
-	scheme := "http://"
-	if r.config.TLSCert != "" {
-		scheme = "https://"
-	}
-	req, err := http.NewRequestWithContext(soon(r.t), http.MethodGet, scheme+r.MetricsAddr().String()+path, nil)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	resp, err := r.client().Do(req)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	return string(text), resp.StatusCode
-}
-
 func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, durable(t.TempDir()), withMetrics)
-		held := r.acquire("a", time.Hour)
-		r.acquire("b", time.Minute)
-		if _, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute)}); err == nil {
+		r := rig.Start(t, rig.Durable(t.TempDir()), rig.WithMetrics)
+		held := r.Acquire("a", time.Hour)
+		r.Acquire("b", time.Minute)
+		if _, err := r.Locks().Acquire(rig.Soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: rig.Span(time.Minute)}); err == nil {
 			t.Fatal("granted twice")
 		}
-		p := multiplex(t, soon(t), r.conn)
-		p.send(acquireOp(1, "a", true), acquireOp(2, "a", false))
-		p.receive(1)
-		r.checkWaiters("a", 1)
-		text, _ := r.scrape("/metrics")
+		p := rig.Multiplex(t, rig.Soon(t), r.Conn)
+		p.SendAll(rig.AcquireOp(1, "a", true), rig.AcquireOp(2, "a", false))
+		p.Receive(1)
+		r.CheckWaiters("a", 1)
+		text, _ := r.Scrape("/metrics")
 		for _, line := range []string{
 			"distlock_grants_total 2", "distlock_leases 3", "distlock_locks 2", "distlock_holds 2", "distlock_waiters 1",
 			"distlock_leader 1", `distlock_refused_total{reason="LOCK_HELD"} 2`, `distlock_build_info{version="test"} 1`,
@@ -60,11 +35,11 @@ func TestMetrics(t *testing.T) {
 				t.Errorf("no line %q", line)
 			}
 		}
-		p.send(releaseOp(3, held))
-		p.receive(2)
-		r.clock.Advance(2 * time.Minute)
+		p.SendAll(rig.ReleaseOp(3, held))
+		p.Receive(2)
+		r.Clock.Advance(2 * time.Minute)
 		synctest.Wait()
-		text, _ = r.scrape("/metrics")
+		text, _ = r.Scrape("/metrics")
 		if !strings.Contains(text, "distlock_expiry_lag_seconds_count 2\n") || !strings.Contains(text, `distlock_lost_total{cause="expired",what="lease"} 2`+"\n") {
 			t.Error("want both expiries to be counted")
 		}
@@ -72,7 +47,7 @@ func TestMetrics(t *testing.T) {
 			strings.Contains(text, "distlock_commit_seconds_count 0\n") || strings.Contains(text, "distlock_batch_commands_count 0\n") {
 			t.Error("waits, syncs, commits or batches are not counted")
 		}
-		if _, code := r.scrape("/debug/pprof/"); code != http.StatusNotFound {
+		if _, code := r.Scrape("/debug/pprof/"); code != http.StatusNotFound {
 			t.Errorf("profiles without Pprof: %d", code)
 		}
 	})
@@ -80,13 +55,13 @@ func TestMetrics(t *testing.T) {
 
 // TestPprof runs outside a synctest bubble, because profiling the process takes real time.
 func TestPprof(t *testing.T) {
-	r := start(t, overTCP, withMetrics, func(c *Config) { c.Pprof = true })
+	r := rig.Start(t, rig.OverTCP, rig.WithMetrics, func(c *server.Config) { c.Pprof = true })
 	for _, profile := range []string{"goroutine?debug=1", "heap", "trace?seconds=0.05", "profile?seconds=1"} {
-		if text, code := r.scrape("/debug/pprof/" + profile); code != http.StatusOK || text == "" {
+		if text, code := r.Scrape("/debug/pprof/" + profile); code != http.StatusOK || text == "" {
 			t.Errorf("%s: status %d, %d bytes", profile, code, len(text))
 		}
 	}
-	if _, err := New(Config{Address: "127.0.0.1", InMemory: true, MetricsAddress: r.MetricsAddr().String()}); err == nil {
+	if _, err := server.New(server.Config{Address: "127.0.0.1", InMemory: true, MetricsAddress: r.MetricsAddr().String()}); err == nil {
 		t.Error("two servers on one metrics address")
 	}
 }

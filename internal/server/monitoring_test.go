@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"encoding/json"
@@ -16,7 +16,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -24,21 +26,21 @@ import (
 func scrapeAllMetrics(t *testing.T) string {
 	t.Helper()
 	m, address, clock := makeCertificates(t, time.Now()), memnet.Address(), clockwork.NewFakeClockAt(time.Now())
-	r := start(t, func(c *Config) {
-		*c = Config{
+	r := rig.Start(t, func(c *server.Config) {
+		*c = server.Config{
 			Listen: c.Listen, Dial: c.Dial, Address: "127.0.0.1", DataDir: filepath.Join(t.TempDir(), "data"), MetricsAddress: "127.0.0.1:0", Clock: clock,
 			NodeID: "n1", PeerAddress: address, InitialCluster: map[string]string{"n1": address},
 			TLSCert: m.file("server.crt"), TLSKey: m.file("server.key"), TLSMode: "optional",
 			PeerCert: m.file("n1.crt"), PeerKey: m.file("n1.key"), PeerCA: m.file("peer-ca.crt"), SnapshotBytes: 1,
 		}
-		withHistory(c)
-	}).awaitNewestLevel()
+		rig.WithHistory(c)
+	}).AwaitNewestLevel()
 	r.Reload()
-	held := r.acquire("a", time.Minute)
-	p := multiplex(t, soon(t), r.conn)
-	p.send(releaseOp(1, held))
-	p.receive(1)
-	backup, err := r.cluster().Backup(soon(t), &pb.BackupRequest{})
+	held := r.Acquire("a", time.Minute)
+	p := rig.Multiplex(t, rig.Soon(t), r.Conn)
+	p.SendAll(rig.ReleaseOp(1, held))
+	p.Receive(1)
+	backup, err := r.Cluster().Backup(rig.Soon(t), &pb.BackupRequest{})
 	for err == nil {
 		_, err = backup.Recv()
 	}
@@ -46,8 +48,8 @@ func scrapeAllMetrics(t *testing.T) string {
 		t.Fatal(err)
 	}
 	for until := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		clock.Advance(PollInterval)
-		if text, _ := r.scrape("/metrics"); strings.Contains(text, "\ndistlock_snapshot_timestamp_seconds ") {
+		clock.Advance(server.PollInterval)
+		if text, _ := r.Scrape("/metrics"); strings.Contains(text, "\ndistlock_snapshot_timestamp_seconds ") {
 			return text
 		}
 		if time.Now().After(until) {

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -19,8 +19,10 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/distlock/distlock/internal/pki"
+	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 )
 
 // countLogs counts the log entries whose message, error or "what" field contains text.
@@ -48,9 +50,9 @@ func TestHungReadBlocksNothingElse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zapcore.InfoLevel)
 		clock := clockwork.NewFakeClock()
-		cfg := inMemory()
+		cfg := rig.InMemory()
 		cfg.Clock, cfg.Logger = clock, zap.New(core)
-		s, err := New(cfg)
+		s, err := server.New(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -65,7 +67,7 @@ func TestHungReadBlocksNothingElse(t *testing.T) {
 			go func() { s.Reload(); close(done) }()
 			<-reads
 			synctest.Wait()
-			clock.Advance(ReloadTimeout)
+			clock.Advance(server.ReloadTimeout)
 			<-done
 		}
 		if n := countLogs(logs, "the previous files: the hanging: timed out reading the files"); n < 2 {
@@ -73,14 +75,14 @@ func TestHungReadBlocksNothingElse(t *testing.T) {
 		}
 		before := countLogs(logs, "the previous files: the hanging")
 		for range 10 { // periodic polls, not explicit reloads
-			clock.Advance(PollInterval)
+			clock.Advance(server.PollInterval)
 			synctest.Wait()
 		}
 		if n := countLogs(logs, "the previous files: the hanging"); n != before {
 			t.Errorf("logged %d more times", n-before)
 		}
 		cancel()
-		elapsed.AtMost(t, MinCloseTime, "shutdown", func() {
+		elapsed.AtMost(t, server.MinCloseTime, "shutdown", func() {
 			if err := <-ended; err != nil {
 				t.Error(err)
 			}
@@ -94,9 +96,9 @@ func TestHungReadBlocksNothingElse(t *testing.T) {
 func TestRecoveryFromHungReadIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock, hangs := clockwork.NewFakeClock(), make(chan struct{})
-		cfg := inMemory()
+		cfg := rig.InMemory()
 		cfg.Clock, cfg.MetricsAddress = clock, "127.0.0.1:0"
-		s, err := New(cfg)
+		s, err := server.New(cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,13 +107,13 @@ func TestRecoveryFromHungReadIsReported(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- s.Run(ctx) }()
 		go s.Reload()
-		r := &rig{Server: s, t: t, config: cfg}
+		r := &rig.Server{Server: s, T: t, Config: cfg}
 		shows := func(value string) {
 			t.Helper()
 			synctest.Wait()
-			clock.Advance(PollInterval)
+			clock.Advance(server.PollInterval)
 			synctest.Wait()
-			text, _ := r.scrape("/metrics")
+			text, _ := r.Scrape("/metrics")
 			if !strings.Contains(text, `distlock_last_reload_successful{what="a"} `+value+"\n") {
 				t.Fatalf("distlock_last_reload_successful is not %s", value)
 			}
@@ -167,13 +169,13 @@ func (m certDir) copy(from, to string) {
 }
 
 // handshake connects to the server over TLS.
-func (r *rig) handshake(at net.Addr, cfg *tls.Config) (*tls.Conn, error) {
-	conn, err := r.config.Dial(r.t.Context(), "tcp", at.String())
+func handshake(r *rig.Server, at net.Addr, cfg *tls.Config) (*tls.Conn, error) {
+	conn, err := r.Config.Dial(r.T.Context(), "tcp", at.String())
 	if err != nil {
 		return nil, err
 	}
 	c := tls.Client(conn, cfg)
-	if err := c.HandshakeContext(r.t.Context()); err != nil {
+	if err := c.HandshakeContext(r.T.Context()); err != nil {
 		conn.Close()
 		return nil, err
 	}
@@ -207,21 +209,21 @@ func TestInvalidCertificates(t *testing.T) {
 			}
 		}
 		place()
-		config := func() Config {
+		config := func() server.Config {
 			address := memnet.Address()
-			return Config{
+			return server.Config{
 				Listen: memnet.Listen, Dial: memnet.DialContext, Address: "127.0.0.1", DataDir: filepath.Join(t.TempDir(), "data"), NodeID: "n1", PeerAddress: address, InitialCluster: map[string]string{"n1": address},
 				TLSCert: m.file("cert.crt"), TLSKey: m.file("cert.key"), TLSClientCA: m.file("clients ca.crt"),
 				PeerCert: m.file("peer.crt"), PeerKey: m.file("peer.key"), PeerCA: m.file("peers ca.crt"),
 			}
 		}
 		core, logs := observer.New(zapcore.InfoLevel)
-		r := start(t, func(c *Config) {
+		r := rig.Start(t, func(c *server.Config) {
 			*c = config()
 			c.Logger, c.Clock = zap.New(core), clockwork.NewRealClock()
 		})
 		shown := func() string {
-			conn, err := r.handshake(r.Addr(), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
+			conn, err := handshake(r, r.Addr(), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -255,7 +257,7 @@ func TestInvalidCertificates(t *testing.T) {
 			cfg := config()
 			core, logs := observer.New(zapcore.InfoLevel)
 			cfg.Logger = zap.New(core)
-			s, err := New(cfg)
+			s, err := server.New(cfg)
 			if row.name == "one that has expired" {
 				if err != nil {
 					t.Fatalf("%s: %v", row.name, err)
@@ -292,7 +294,7 @@ func TestFailedReloadIsRetried(t *testing.T) {
 		clock := clockwork.NewFakeClockAt(time.Now())
 		m, later := makeCertificates(t, clock.Now()), makeCertificates(t, clock.Now().Add(time.Hour))
 		core, logs := observer.New(zapcore.InfoLevel)
-		r := start(t, func(c *Config) {
+		r := rig.Start(t, func(c *server.Config) {
 			c.Clock, c.Logger = clock, zap.New(core)
 			c.TLSCert, c.TLSKey = m.file("server.crt"), m.file("server.key")
 		})
@@ -320,18 +322,18 @@ func TestFailedReloadIsRetried(t *testing.T) {
 // TestReloadDetectsChangeWithSameModTime uses a change that also keeps the file's size.
 func TestReloadDetectsChangeWithSameModTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann")
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann")
 		then := time.Now().Add(-time.Hour)
 		hash := func(policy string) string {
 			t.Helper()
-			g.writePolicy(t, policy)
-			if err := os.Chtimes(g.policy, then, then); err != nil {
+			g.WritePolicy(t, policy)
+			if err := os.Chtimes(g.Policy, then, then); err != nil {
 				t.Fatal(err)
 			}
 			g.PollFiles(t.Context())
 			return g.PolicyHash()
 		}
-		if hash(twoRoles) == hash(strings.ReplaceAll(twoRoles, "token:ann", "token:eve")) {
+		if hash(rig.TwoRoles) == hash(strings.ReplaceAll(rig.TwoRoles, "token:ann", "token:eve")) {
 			t.Error("the server has the policy from before the change")
 		}
 	})
@@ -342,8 +344,8 @@ func TestReloadDetectsChangeWithSameModTime(t *testing.T) {
 func TestReplacedCAAffectsOnlyNewConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, next := makeCertificates(t, time.Now()), makeCertificates(t, time.Now())
-		r := start(t, func(c *Config) {
-			withHTTP(c)
+		r := rig.Start(t, func(c *server.Config) {
+			rig.WithHTTP(c)
 			c.TLSCert, c.TLSKey, c.TLSClientCA = m.file("server.crt"), m.file("server.key"), m.file("ca.crt")
 		})
 		pair, err := tls.LoadX509KeyPair(m.file("bob.crt"), m.file("bob.key"))
@@ -351,7 +353,7 @@ func TestReplacedCAAffectsOnlyNewConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 		client := func() *http.Client {
-			to := &http.Transport{DialContext: r.config.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }}}
+			to := &http.Transport{DialContext: r.Config.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }}}
 			t.Cleanup(to.CloseIdleConnections)
 			return &http.Client{Transport: to}
 		}
@@ -387,8 +389,8 @@ func TestRejectedCertificatesAreAudited(t *testing.T) {
 		now := time.Now()
 		m, other := makeCertificates(t, now), makeCertificates(t, now)
 		audit := filepath.Join(t.TempDir(), "audit")
-		r := start(t, func(c *Config) {
-			withHTTP(c)
+		r := rig.Start(t, func(c *server.Config) {
+			rig.WithHTTP(c)
 			c.Clock, c.AuditLog = clockwork.NewFakeClockAt(now), audit
 			c.TLSCert, c.TLSKey, c.TLSClientCA, c.TLSClientAuth = m.file("server.crt"), m.file("server.key"), m.file("ca.crt"), "require"
 		})
@@ -402,7 +404,7 @@ func TestRejectedCertificatesAreAudited(t *testing.T) {
 					}
 					cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 				}
-				conn, err := r.handshake(at, cfg)
+				conn, err := handshake(r, at, cfg)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -411,13 +413,13 @@ func TestRejectedCertificatesAreAudited(t *testing.T) {
 				}
 				conn.Close()
 			}
-			if conn, err := r.handshake(at, &tls.Config{ServerName: "127.0.0.1", NextProtos: []string{"h2"}}); err == nil {
+			if conn, err := handshake(r, at, &tls.Config{ServerName: "127.0.0.1", NextProtos: []string{"h2"}}); err == nil {
 				conn.Close()
 				t.Error("an unknown server was accepted")
 			}
 		}
 		synctest.Wait() // the audit log closes before HTTP stops
-		if err := r.stop(); err != nil {
+		if err := r.Stop(); err != nil {
 			t.Fatal(err)
 		}
 		text, err := os.ReadFile(audit)

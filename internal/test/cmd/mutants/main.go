@@ -39,7 +39,7 @@ var layers = map[string][]string{
 	"transport":   {"./transport"},
 	"auth":        {"./internal/auth", "-args", "-rapid.nofailfile"},
 	"files":       {"./internal/userfile"},
-	"server":      {"./transport", "./internal/bound", "./internal/gateway", "./internal/server"},
+	"server":      {"./transport", "./internal/bound", "./internal/gateway", "./internal/test/suite/api", "./internal/server"},
 	"commands":    {"./cmd/distlock", "-run", "TestScripts/bad|TestScripts/environment|TestScripts/lock|TestScripts/output"},
 	"run":         {"./cmd/distlock", "-run", "TestRunExitCodeAndRelease|TestScripts/recall|TestScripts/run"},
 	"supervise":   {"./internal/supervise", "-timeout", "1m"},

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"fmt"
@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -24,36 +26,36 @@ func checkMessage(t *testing.T, err error, code codes.Code, text string) {
 	}
 }
 
-func (r *rig) acquireOriginal(key string, seconds int64) *original.Lock {
-	r.t.Helper()
-	k, err := r.original().AcquireLock(soon(r.t), &original.AcquireLockRequest{Key: key, ExpiresInSeconds: seconds})
+func acquireOriginal(r *rig.Server, key string, seconds int64) *original.Lock {
+	r.T.Helper()
+	k, err := r.Original().AcquireLock(rig.Soon(r.T), &original.AcquireLockRequest{Key: key, ExpiresInSeconds: seconds})
 	if err != nil {
-		r.t.Fatalf("acquire %s: %v", key, err)
+		r.T.Fatalf("acquire %s: %v", key, err)
 	}
 	return k
 }
 
-func (r *rig) create(key string) {
-	r.t.Helper()
-	if _, err := r.original().CreateLock(soon(r.t), &original.Lock{Key: key}); err != nil {
-		r.t.Fatalf("create %s: %v", key, err)
+func createLock(r *rig.Server, key string) {
+	r.T.Helper()
+	if _, err := r.Original().CreateLock(rig.Soon(r.T), &original.Lock{Key: key}); err != nil {
+		r.T.Fatalf("create %s: %v", key, err)
 	}
 }
 
 // checkOriginalLock checks a lock as clients of the original protocol see it.
-func (r *rig) checkOriginalLock(key string, acquired bool, clock int64, expires time.Time) {
-	r.t.Helper()
-	got, err := r.original().GetLock(soon(r.t), &original.Lock{Key: key})
+func checkOriginalLock(r *rig.Server, key string, acquired bool, clock int64, expires time.Time) {
+	r.T.Helper()
+	got, err := r.Original().GetLock(rig.Soon(r.T), &original.Lock{Key: key})
 	if err != nil {
-		r.t.Fatalf("get %s: %v", key, err)
+		r.T.Fatalf("get %s: %v", key, err)
 	}
-	r.checkLockFields(got, key, acquired, clock, expires)
+	checkLockFields(r, got, key, acquired, clock, expires)
 }
 
-func (r *rig) checkLockFields(got *original.Lock, key string, acquired bool, clock int64, expires time.Time) {
-	r.t.Helper()
+func checkLockFields(r *rig.Server, got *original.Lock, key string, acquired bool, clock int64, expires time.Time) {
+	r.T.Helper()
 	if got.GetKey() != key || got.GetAcquired() != acquired || got.GetClock() != clock || got.GetExpiresAt() == nil || !got.GetExpiresAt().AsTime().Equal(expires) {
-		r.t.Errorf("%v, want %s acquired=%v clock=%d expires_at=%v", got, key, acquired, clock, expires.UTC())
+		r.T.Errorf("%v, want %s acquired=%v clock=%d expires_at=%v", got, key, acquired, clock, expires.UTC())
 	}
 }
 
@@ -61,8 +63,8 @@ var epoch = time.Unix(0, 0)
 
 func TestOriginalLockFromCreationToDeletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t)
-		o, ctx := r.original(), soon(t)
+		r := rig.Start(t)
+		o, ctx := r.Original(), rig.Soon(t)
 		missing := func(err error) { t.Helper(); checkMessage(t, err, codes.NotFound, "A lock with key k does not exist") }
 		_, err := o.GetLock(ctx, &original.Lock{Key: "k"})
 		missing(err)
@@ -73,24 +75,24 @@ func TestOriginalLockFromCreationToDeletion(t *testing.T) {
 		_, err = o.DeleteLock(ctx, &original.Lock{Key: "k"})
 		missing(err)
 
-		r.create("k")
+		createLock(r, "k")
 		_, err = o.CreateLock(ctx, &original.Lock{Key: "k"})
 		checkMessage(t, err, codes.AlreadyExists, "A lock with key k already exists")
-		r.checkOriginalLock("k", false, 0, epoch)
+		checkOriginalLock(r, "k", false, 0, epoch)
 
 		// A free lock gets the next clock value, and a default of 60 seconds.
-		minute := r.clock.Now().Add(time.Minute)
-		r.checkLockFields(r.acquireOriginal("k", 0), "k", true, 1, minute)
-		r.checkOriginalLock("k", true, 1, minute)
+		minute := r.Clock.Now().Add(time.Minute)
+		checkLockFields(r, acquireOriginal(r, "k", 0), "k", true, 1, minute)
+		checkOriginalLock(r, "k", true, 1, minute)
 		// Acquiring a held lock never blocks, and returns the holder's clock and expiry.
-		r.clock.Advance(time.Second)
-		r.checkLockFields(r.acquireOriginal("k", 5), "k", false, 1, minute)
+		r.Clock.Advance(time.Second)
+		checkLockFields(r, acquireOriginal(r, "k", 5), "k", false, 1, minute)
 
 		_, err = o.ReleaseLock(ctx, &original.Lock{Key: "k", Clock: 7})
 		checkMessage(t, err, codes.Aborted, "Could not release lock: Tried to release lock at clock 1, but given clock 7. Perhaps client is out of sync?")
 		_, err = o.ReleaseLock(ctx, &original.Lock{Key: "k", Clock: -1})
 		checkMessage(t, err, codes.Aborted, "Could not release lock: Tried to release lock at clock 1, but given clock -1. Perhaps client is out of sync?")
-		r.checkOriginalLock("k", true, 1, minute)
+		checkOriginalLock(r, "k", true, 1, minute)
 		for range 2 { // releasing twice succeeds
 			if _, err := o.ReleaseLock(ctx, &original.Lock{Key: "k", Clock: 1}); err != nil {
 				t.Fatal(err)
@@ -101,18 +103,18 @@ func TestOriginalLockFromCreationToDeletion(t *testing.T) {
 		}
 
 		// An expired lock is free for the next client, and the old holder's release still succeeds.
-		w := r.watch("k", 0)
-		soonOver := r.clock.Now().Add(5 * time.Second)
-		r.checkLockFields(r.acquireOriginal("k", 5), "k", true, 2, soonOver)
-		r.clock.Advance(5*time.Second + 10*time.Millisecond)
-		w.await(pb.Event_KIND_ENDED)
+		w := r.Watch("k", 0)
+		soonOver := r.Clock.Now().Add(5 * time.Second)
+		checkLockFields(r, acquireOriginal(r, "k", 5), "k", true, 2, soonOver)
+		r.Clock.Advance(5*time.Second + 10*time.Millisecond)
+		w.Await(pb.Event_KIND_ENDED)
 		if got, err := o.GetLock(ctx, &original.Lock{Key: "k"}); err != nil || got.GetAcquired() || got.GetClock() != 2 {
 			t.Errorf("after it expired: %v, %v", got, err)
 		}
 		if _, err := o.ReleaseLock(ctx, &original.Lock{Key: "k", Clock: 2}); err != nil {
 			t.Errorf("release after expiry: %v", err)
 		}
-		r.checkLockFields(r.acquireOriginal("k", 5), "k", true, 3, r.clock.Now().Add(5*time.Second))
+		checkLockFields(r, acquireOriginal(r, "k", 5), "k", true, 3, r.Clock.Now().Add(5*time.Second))
 		_, err = o.ReleaseLock(ctx, &original.Lock{Key: "k", Clock: 2})
 		checkMessage(t, err, codes.Aborted, "Could not release lock: Tried to release lock at clock 3, but given clock 2. Perhaps client is out of sync?")
 
@@ -122,28 +124,28 @@ func TestOriginalLockFromCreationToDeletion(t *testing.T) {
 		}
 		_, err = o.GetLock(ctx, &original.Lock{Key: "k"})
 		missing(err)
-		r.create("k")
-		r.checkOriginalLock("k", false, 0, epoch)
-		r.checkLockFields(r.acquireOriginal("k", 5), "k", true, 1, r.clock.Now().Add(5*time.Second))
+		createLock(r, "k")
+		checkOriginalLock(r, "k", false, 0, epoch)
+		checkLockFields(r, acquireOriginal(r, "k", 5), "k", true, 1, r.Clock.Now().Add(5*time.Second))
 	})
 }
 
 func TestOriginalRejectsInvalidArguments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t)
-		o, ctx := r.original(), soon(t)
-		r.create("k")
+		r := rig.Start(t)
+		o, ctx := r.Original(), rig.Soon(t)
+		createLock(r, "k")
 		_, err := o.CreateLock(ctx, &original.Lock{})
-		if p := checkError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT"); p.GetField() != "key" {
+		if p := rig.CheckError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT"); p.GetField() != "key" {
 			t.Errorf("field %q", p.GetField())
 		}
 		for _, seconds := range []int64{100*365*24*3600 + 1, math.MaxInt64, math.MinInt64} {
 			_, err = o.AcquireLock(ctx, &original.AcquireLockRequest{Key: "k", ExpiresInSeconds: seconds})
-			if p := checkError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT"); p.GetField() != "expires_in_seconds" {
+			if p := rig.CheckError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT"); p.GetField() != "expires_in_seconds" {
 				t.Errorf("%d seconds: field %q", seconds, p.GetField())
 			}
 		}
-		r.checkOriginalLock("k", false, 0, epoch)
+		checkOriginalLock(r, "k", false, 0, epoch)
 	})
 }
 
@@ -151,16 +153,16 @@ func TestOriginalRejectsInvalidArguments(t *testing.T) {
 // original protocol, in creation order, and none that only native clients use.
 func TestOriginalListsOnlyDeclaredLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t)
+		r := rig.Start(t)
 		const count = 2500                     // more than a page
 		for n := count - 100; n < count; n++ { // creation order differs from name order
-			r.create(fmt.Sprintf("k%05d", n))
+			createLock(r, fmt.Sprintf("k%05d", n))
 		}
 		var group errgroup.Group
 		for part := range 10 {
 			group.Go(func() error {
 				for n := part; n < count-100; n += 10 {
-					if _, err := r.original().CreateLock(soon(t), &original.Lock{Key: fmt.Sprintf("k%05d", n)}); err != nil {
+					if _, err := r.Original().CreateLock(rig.Soon(t), &original.Lock{Key: fmt.Sprintf("k%05d", n)}); err != nil {
 						return err
 					}
 				}
@@ -170,9 +172,9 @@ func TestOriginalListsOnlyDeclaredLocks(t *testing.T) {
 		if err := group.Wait(); err != nil {
 			t.Fatal(err)
 		}
-		r.acquire("k00000-ours", time.Hour)
-		r.acquireOriginal("k00007", 30)
-		list, err := r.original().ListLocks(soon(t), &original.EmptyRequest{})
+		r.Acquire("k00000-ours", time.Hour)
+		acquireOriginal(r, "k00007", 30)
+		list, err := r.Original().ListLocks(rig.Soon(t), &original.EmptyRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -192,39 +194,39 @@ func TestOriginalListsOnlyDeclaredLocks(t *testing.T) {
 // TestOriginalAndNativeClientsExcludeEachOther checks that both protocols share one state machine.
 func TestOriginalAndNativeClientsExcludeEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t)
-		ctx := soon(t)
-		r.create("k")
-		theirs := r.acquireOriginal("k", 30)
-		_, err := r.locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{"k"}, Ttl: span(time.Minute)})
-		checkError(t, err, codes.Aborted, "LOCK_HELD")
-		k := r.get("k")
+		r := rig.Start(t)
+		ctx := rig.Soon(t)
+		createLock(r, "k")
+		theirs := acquireOriginal(r, "k", 30)
+		_, err := r.Locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{"k"}, Ttl: rig.Span(time.Minute)})
+		rig.CheckError(t, err, codes.Aborted, "LOCK_HELD")
+		k := r.Get("k")
 		if !k.GetDeclared() || k.GetClock() != 1 || len(k.GetHolders()) != 1 || k.GetHolders()[0].GetToken() == 0 {
 			t.Errorf("native clients see %v", k)
 		}
-		ours := r.queue(ctx, r.locks(), &pb.AcquireRequest{Names: []string{"k"}, Ttl: span(time.Minute), WaitForever: true})
-		if _, err := r.original().ReleaseLock(ctx, &original.Lock{Key: "k", Clock: theirs.GetClock()}); err != nil {
+		ours := r.Queue(ctx, r.Locks(), &pb.AcquireRequest{Names: []string{"k"}, Ttl: rig.Span(time.Minute), WaitForever: true})
+		if _, err := r.Original().ReleaseLock(ctx, &original.Lock{Key: "k", Clock: theirs.GetClock()}); err != nil {
 			t.Fatal(err)
 		}
 		a := <-ours
-		if a.err != nil || a.grant.GetToken() <= k.GetHolders()[0].GetToken() {
+		if a.Err != nil || a.Grant.GetToken() <= k.GetHolders()[0].GetToken() {
 			t.Fatalf("the native waiter got %v", a)
 		}
 		// Every grant advances the clock, regardless of the protocol.
-		r.checkLockFields(r.acquireOriginal("k", 30), "k", false, 2, r.clock.Now().Add(time.Minute))
+		checkLockFields(r, acquireOriginal(r, "k", 30), "k", false, 2, r.Clock.Now().Add(time.Minute))
 		// DeleteLock ends the native hold, and is reported as the cause.
-		if _, err := r.original().DeleteLock(ctx, &original.Lock{Key: "k"}); err != nil {
+		if _, err := r.Original().DeleteLock(ctx, &original.Lock{Key: "k"}); err != nil {
 			t.Fatal(err)
 		}
-		_, err = r.locks().Release(ctx, &pb.ReleaseRequest{Name: "k", Token: a.grant.GetToken(), LeaseId: a.grant.GetLeaseId()})
-		if p := checkError(t, err, codes.FailedPrecondition, "NOT_HELD"); p.GetCause() != pb.EndCause_END_CAUSE_UNDECLARED {
+		_, err = r.Locks().Release(ctx, &pb.ReleaseRequest{Name: "k", Token: a.Grant.GetToken(), LeaseId: a.Grant.GetLeaseId()})
+		if p := rig.CheckError(t, err, codes.FailedPrecondition, "NOT_HELD"); p.GetCause() != pb.EndCause_END_CAUSE_UNDECLARED {
 			t.Errorf("problem: %v", p)
 		}
 		// A lock that only native clients use does not exist in the original protocol.
-		r.acquire("mine", time.Minute)
-		_, err = r.original().GetLock(ctx, &original.Lock{Key: "mine"})
+		r.Acquire("mine", time.Minute)
+		_, err = r.Original().GetLock(ctx, &original.Lock{Key: "mine"})
 		checkMessage(t, err, codes.NotFound, "A lock with key mine does not exist")
-		_, err = r.original().AcquireLock(ctx, &original.AcquireLockRequest{Key: "mine"})
+		_, err = r.Original().AcquireLock(ctx, &original.AcquireLockRequest{Key: "mine"})
 		checkMessage(t, err, codes.NotFound, "A lock with key mine does not exist")
 	})
 }
@@ -233,22 +235,22 @@ func TestOriginalAndNativeClientsExcludeEachOther(t *testing.T) {
 func TestOriginalSurvivesRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		r := start(t, durable(dir))
-		r.create("k")
-		r.acquireOriginal("k", 30)
-		if _, err := r.original().ReleaseLock(soon(t), &original.Lock{Key: "k", Clock: 1}); err != nil {
+		r := rig.Start(t, rig.Durable(dir))
+		createLock(r, "k")
+		acquireOriginal(r, "k", 30)
+		if _, err := r.Original().ReleaseLock(rig.Soon(t), &original.Lock{Key: "k", Clock: 1}); err != nil {
 			t.Fatal(err)
 		}
-		held := r.acquireOriginal("k", 30)
-		if err := r.stop(); err != nil {
+		held := acquireOriginal(r, "k", 30)
+		if err := r.Stop(); err != nil {
 			t.Fatal(err)
 		}
-		r = start(t, durable(dir))
-		r.checkOriginalLock("k", true, 2, held.GetExpiresAt().AsTime())
-		if _, err := r.original().ReleaseLock(soon(t), &original.Lock{Key: "k", Clock: 2}); err != nil {
+		r = rig.Start(t, rig.Durable(dir))
+		checkOriginalLock(r, "k", true, 2, held.GetExpiresAt().AsTime())
+		if _, err := r.Original().ReleaseLock(rig.Soon(t), &original.Lock{Key: "k", Clock: 2}); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.acquireOriginal("k", 30); !got.GetAcquired() || got.GetClock() != 3 {
+		if got := acquireOriginal(r, "k", 30); !got.GetAcquired() || got.GetClock() != 3 {
 			t.Errorf("after the restart: %v", got)
 		}
 	})
@@ -260,14 +262,14 @@ func TestOriginalUnderContention(t *testing.T) {
 	for _, workers := range []int{5, 0} {
 		t.Run(fmt.Sprint("workers ", workers), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := start(t, func(c *Config) { c.MaxWorkers = workers })
-				r.create("hot")
+				r := rig.Start(t, func(c *server.Config) { c.MaxWorkers = workers })
+				createLock(r, "hot")
 				var inside, last atomic.Int64
 				var group errgroup.Group
 				for range 20 {
 					group.Go(func() error {
 						for got := 0; got < 10; {
-							k, err := r.original().AcquireLock(soon(t), &original.AcquireLockRequest{Key: "hot"})
+							k, err := r.Original().AcquireLock(rig.Soon(t), &original.AcquireLockRequest{Key: "hot"})
 							if err != nil {
 								return err
 							}
@@ -283,7 +285,7 @@ func TestOriginalUnderContention(t *testing.T) {
 								return fmt.Errorf("clock %d after %d", k.GetClock(), before)
 							}
 							inside.Add(-1)
-							if _, err := r.original().ReleaseLock(soon(t), &original.Lock{Key: "hot", Clock: k.GetClock()}); err != nil {
+							if _, err := r.Original().ReleaseLock(rig.Soon(t), &original.Lock{Key: "hot", Clock: k.GetClock()}); err != nil {
 								return err
 							}
 						}

@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"cmp"
@@ -19,6 +19,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/distlock/distlock/internal/gateway"
+	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -29,24 +31,24 @@ const (
 )
 
 // withLimits gives a server limitedPolicy, HTTP and the bubble's clock.
-func withLimits(t *testing.T) func(*Config) {
+func withLimits(t *testing.T) func(*server.Config) {
 	path := filepath.Join(t.TempDir(), "policy.yaml")
 	if err := os.WriteFile(path, []byte(limitedPolicy), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return func(c *Config) {
-		withHTTP(c)
+	return func(c *server.Config) {
+		rig.WithHTTP(c)
 		c.Policy, c.Clock = path, clockwork.NewRealClock()
 	}
 }
 
-func (r *rig) acquireUnary(ctx context.Context, req *pb.AcquireRequest) (*pb.Hold, error) {
-	resp, err := r.locks().Acquire(ctx, req)
+func acquireUnary(r *rig.Server, ctx context.Context, req *pb.AcquireRequest) (*pb.Hold, error) {
+	resp, err := r.Locks().Acquire(ctx, req)
 	return resp.GetHold(), err
 }
 
-func (r *rig) acquireOnStream(ctx context.Context, req *pb.AcquireRequest) (*pb.Hold, error) {
-	s, err := pb.NewStreamServiceClient(r.conn).Multiplex(ctx)
+func acquireOnStream(r *rig.Server, ctx context.Context, req *pb.AcquireRequest) (*pb.Hold, error) {
+	s, err := pb.NewStreamServiceClient(r.Conn).Multiplex(ctx)
 	if err == nil {
 		err = s.Send(&pb.MultiplexRequest{Operations: []*pb.Operation{{Id: 1, Call: &pb.Operation_Acquire{Acquire: req}}}})
 	}
@@ -61,22 +63,25 @@ func (r *rig) acquireOnStream(ctx context.Context, req *pb.AcquireRequest) (*pb.
 	return resp.GetAnswers()[0].GetAcquire().GetHold(), status.Error(codes.Code(f.GetCode()), f.GetMessage())
 }
 
-func (r *rig) acquireByHTTP(ctx context.Context, req *pb.AcquireRequest) (*pb.Hold, error) {
-	got, resp := r.doHTTP(ctx, "/v1/locks/acquire", string(gateway.Marshal(req))), &pb.AcquireResponse{}
-	if err := got.err(); err != nil {
+func acquireByHTTP(r *rig.Server, ctx context.Context, req *pb.AcquireRequest) (*pb.Hold, error) {
+	got, resp := r.DoHTTP(ctx, "/v1/locks/acquire", string(gateway.Marshal(req))), &pb.AcquireResponse{}
+	if err := got.Err(); err != nil {
 		return nil, err
 	}
-	err := gateway.Unmarshal(ctx, []byte(got.body), resp)
+	err := gateway.Unmarshal(ctx, []byte(got.Body), resp)
 	return resp.GetHold(), err
 }
 
 func TestPolicyLimitsHoldsOnEveryPath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := startThree(t, withLimits(t))
-		leader, follower := all.leader(), all[1]
-		for path, acquire := range map[string]func(context.Context, *pb.AcquireRequest) (*pb.Hold, error){
-			"unary": leader.acquireUnary, "stream": leader.acquireOnStream, "HTTP": leader.acquireByHTTP,
-			"forwarded": follower.acquireUnary, "forwarded HTTP": follower.acquireByHTTP,
+		all := rig.StartThree(t, withLimits(t))
+		leader, follower := all.Leader(), all[1]
+		for path, via := range map[string]struct {
+			member  *rig.Server
+			acquire func(*rig.Server, context.Context, *pb.AcquireRequest) (*pb.Hold, error)
+		}{
+			"unary": {leader, acquireUnary}, "stream": {leader, acquireOnStream}, "HTTP": {leader, acquireByHTTP},
+			"forwarded": {follower, acquireUnary}, "forwarded HTTP": {follower, acquireByHTTP},
 		} {
 			for i, c := range []struct {
 				prefixes    string
@@ -94,14 +99,14 @@ func TestPolicyLimitsHoldsOnEveryPath(t *testing.T) {
 				{prefixes: "short/", code: codes.FailedPrecondition, message: "the policy limits this hold to 10s"},
 				{prefixes: "other/ deploy/", asked: time.Hour, code: codes.InvalidArgument, message: `hold_at_most: must be at most 1m0s for the prefix "deploy/"`},
 			} {
-				req := &pb.AcquireRequest{Ttl: span(30 * time.Second), Mode: pb.Mode_MODE_SHARED, Limit: 3, Permits: 2, HoldLimits: c.aware}
+				req := &pb.AcquireRequest{Ttl: rig.Span(30 * time.Second), Mode: pb.Mode_MODE_SHARED, Limit: 3, Permits: 2, HoldLimits: c.aware}
 				for _, prefix := range strings.Fields(c.prefixes) {
 					req.Names = append(req.Names, fmt.Sprint(prefix, path, i))
 				}
 				if c.asked > 0 {
-					req.HoldAtMost = span(c.asked)
+					req.HoldAtMost = rig.Span(c.asked)
 				}
-				hold, err := acquire(soon(t), req)
+				hold, err := via.acquire(via.member, rig.Soon(t), req)
 				if s := status.Convert(err); s.Code() != c.code || !strings.Contains(s.Message(), c.message) || hold.GetHoldAtMost().AsDuration() != c.want {
 					t.Errorf("%s, %+v: %v, %v", path, c, hold, err)
 				}
@@ -114,15 +119,15 @@ func TestPolicyLimitsHoldsOnEveryPath(t *testing.T) {
 		}
 
 		// A follower must not claim recall support for a client that lacks it.
-		hold := follower.acquire("deploy/renewed", 50*time.Second)
+		hold := follower.Acquire("deploy/renewed", 50*time.Second)
 		time.Sleep(20 * time.Second)
 		renewal := &pb.KeepAliveRequest{LeaseIds: []uint64{hold.GetLeaseId()}}
-		_, err := follower.leases().KeepAlive(soon(t), renewal)
-		if p := checkError(t, err, codes.FailedPrecondition, "LEASE_ENDED"); p.GetReasonGiven() != "maximum hold time" {
+		_, err := follower.Leases().KeepAlive(rig.Soon(t), renewal)
+		if p := rig.CheckError(t, err, codes.FailedPrecondition, "LEASE_ENDED"); p.GetReasonGiven() != "maximum hold time" {
 			t.Error(p)
 		}
 		renewal.Recalls = true
-		kept, err := follower.leases().KeepAlive(soon(t), renewal)
+		kept, err := follower.Leases().KeepAlive(rig.Soon(t), renewal)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -136,27 +141,27 @@ func TestPolicyLimitsHoldsOnEveryPath(t *testing.T) {
 // granted request nor changes its limit.
 func TestRetrySurvivesNewHoldLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, openPolicy)
+		g := rig.StartWithPolicy(t, openPolicy)
 		requests := []*pb.AcquireRequest{
-			{Names: []string{"short/long"}, Ttl: span(time.Minute), RequestId: 1, HoldAtMost: span(time.Hour)},
-			{Names: []string{"short/unaware"}, Ttl: span(time.Minute), RequestId: 2},
+			{Names: []string{"short/long"}, Ttl: rig.Span(time.Minute), RequestId: 1, HoldAtMost: rig.Span(time.Hour)},
+			{Names: []string{"short/unaware"}, Ttl: rig.Span(time.Minute), RequestId: 2},
 		}
 		var holds []*pb.Hold
 		for _, req := range requests {
-			hold, err := g.acquireUnary(soon(t), req)
+			hold, err := acquireUnary(g.Server, rig.Soon(t), req)
 			if err != nil {
 				t.Fatal(err)
 			}
 			holds = append(holds, hold)
 		}
-		g.writePolicy(t, limitedPolicy)
+		g.WritePolicy(t, limitedPolicy)
 		g.Reload()
 		for i, req := range requests {
-			if again, err := g.acquireUnary(soon(t), req); !proto.Equal(again, holds[i]) {
+			if again, err := acquireUnary(g.Server, rig.Soon(t), req); !proto.Equal(again, holds[i]) {
 				t.Errorf("the retry returned %v, %v, want %v", again, err, holds[i])
 			}
 			req.Names[0], req.RequestId = "short/new", req.GetRequestId()+10
-			if hold, err := g.acquireUnary(soon(t), req); err == nil {
+			if hold, err := acquireUnary(g.Server, rig.Soon(t), req); err == nil {
 				t.Errorf("a new request got %v", hold)
 			}
 		}
@@ -166,27 +171,27 @@ func TestRetrySurvivesNewHoldLimit(t *testing.T) {
 // TestOriginalObeysHoldLimit checks that a hold never ends before its expires_at.
 func TestOriginalObeysHoldLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, withLimits(t))
-		r.create("short/k")
+		r := rig.Start(t, withLimits(t))
+		createLock(r, "short/k")
 		for _, seconds := range []int64{11, 0} { // 0 means 60
-			_, err := r.original().AcquireLock(soon(t), &original.AcquireLockRequest{Key: "short/k", ExpiresInSeconds: seconds})
-			checkError(t, err, codes.FailedPrecondition, "HOLD_LIMIT")
+			_, err := r.Original().AcquireLock(rig.Soon(t), &original.AcquireLockRequest{Key: "short/k", ExpiresInSeconds: seconds})
+			rig.CheckError(t, err, codes.FailedPrecondition, "HOLD_LIMIT")
 		}
 		expires := time.Now().Add(10 * time.Second)
-		r.checkLockFields(r.acquireOriginal("short/k", 10), "short/k", true, 1, expires)
+		checkLockFields(r, acquireOriginal(r, "short/k", 10), "short/k", true, 1, expires)
 		time.Sleep(time.Until(expires) - time.Millisecond)
-		r.checkOriginalLock("short/k", true, 1, expires)
+		checkOriginalLock(r, "short/k", true, 1, expires)
 		time.Sleep(time.Second)
-		r.checkOriginalLock("short/k", false, 1, expires)
+		checkOriginalLock(r, "short/k", false, 1, expires)
 	})
 }
 
 func TestHoldLimitByHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, withLimits(t), withMetrics)
+		r := rig.Start(t, withLimits(t), rig.WithMetrics)
 		check := func(path, body string, want ...string) string {
 			t.Helper()
-			got := r.doHTTP(soon(t), path, body).body
+			got := r.DoHTTP(rig.Soon(t), path, body).Body
 			for _, part := range want {
 				if !strings.Contains(got, part) {
 					t.Errorf("%s %s: %s, want %s", path, body, got, part)
@@ -206,7 +211,7 @@ func TestHoldLimitByHTTP(t *testing.T) {
 		check("/v1/locks/get?name=gpu", "", `"slots":[0],"holdAtMost":"20s","holdRemaining":"15s"`)
 		time.Sleep(16 * time.Second)
 		check("/v1/locks/release", fmt.Sprintf(`{"name":"gpu","token":%d}`, resp.Hold.Token), `"reason":"NOT_HELD"`, `"cause":"overdue"`)
-		if text, _ := r.scrape("/metrics"); !strings.Contains(text, `distlock_lost_total{cause="overdue",what="hold"} 1`) {
+		if text, _ := r.Scrape("/metrics"); !strings.Contains(text, `distlock_lost_total{cause="overdue",what="hold"} 1`) {
 			t.Error("the overdue hold was not counted")
 		}
 	})
@@ -214,14 +219,14 @@ func TestHoldLimitByHTTP(t *testing.T) {
 
 func TestRedactedLeaseKeepsSlotsWithTheirLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, `
+		g := rig.StartWithPolicy(t, `
 roles: {b: {rules: [{name: b, allow: [read]}]}}
 bindings: [{role: b, principals: [anonymous]}, {role: operator, principals: ["token:op"]}]`, "op")
 		var hold *pb.Hold
 		for _, names := range [][]string{{"a"}, {"a", "b"}} {
 			var err error
-			req := &pb.AcquireRequest{Names: names, Ttl: span(time.Minute), Mode: pb.Mode_MODE_SHARED, Limit: 2, HoldAtMost: span(time.Hour)}
-			if hold, err = g.acquireUnary(g.as(t, "token:op"), req); err != nil {
+			req := &pb.AcquireRequest{Names: names, Ttl: rig.Span(time.Minute), Mode: pb.Mode_MODE_SHARED, Limit: 2, HoldAtMost: rig.Span(time.Hour)}
+			if hold, err = acquireUnary(g.Server, g.As(t, "token:op"), req); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -229,7 +234,7 @@ bindings: [{role: b, principals: [anonymous]}, {role: operator, principals: ["to
 			principal string
 			want      []*pb.HeldLock
 		}{{"anonymous", hold.GetLocks()[1:]}, {"token:op", hold.GetLocks()}} {
-			resp, err := g.leases().Get(g.as(t, c.principal), &pb.GetLeaseRequest{LeaseId: hold.GetLeaseId()})
+			resp, err := g.Leases().Get(g.As(t, c.principal), &pb.GetLeaseRequest{LeaseId: hold.GetLeaseId()})
 			if err != nil {
 				t.Fatal(err)
 			}

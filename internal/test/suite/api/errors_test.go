@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -12,41 +12,20 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 
-	original "github.com/distlock/distlock/proto/distlock"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// methods returns all methods of the native API and of the original protocol.
-func methods() (list []protoreflect.MethodDescriptor) {
-	for _, file := range []protoreflect.FileDescriptor{pb.File_distlock_v1_distlock_proto, original.File_distlock_distlock_proto} {
-		for i := range file.Services().Len() {
-			for j, of := 0, file.Services().Get(i).Methods(); j < of.Len(); j++ {
-				list = append(list, of.Get(j))
-			}
-		}
-	}
-	return list
-}
-
-func newMessage(t *testing.T, d protoreflect.MessageDescriptor) protoreflect.Message {
-	kind, err := protoregistry.GlobalTypes.FindMessageByName(d.FullName())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return kind.New()
-}
-
 func invoke(ctx context.Context, t *testing.T, conn *grpc.ClientConn, m protoreflect.MethodDescriptor, req protoreflect.Message) error {
-	return conn.Invoke(ctx, fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name()), req.Interface(), newMessage(t, m.Output()).Interface())
+	return conn.Invoke(ctx, fmt.Sprintf("/%s/%s", m.Parent().FullName(), m.Name()), req.Interface(), rig.NewMessage(t, m.Output()).Interface())
 }
 
 // TestErrorsNeverRevealUnreadableHolds checks that no call reveals a lock's lease, token or holder to
 // a caller without the read verb, whatever other verbs the caller has.
 func TestErrorsNeverRevealUnreadableHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, `
+		g := rig.StartWithPolicy(t, `
 roles:
   blind: {rules: [{prefix: "b/", allow: [acquire, watch, force, declare]}]}
   acquires: {rules: [{prefix: "b/", allow: [acquire]}]}
@@ -60,25 +39,25 @@ bindings:
   - {role: operator, principals: ["token:op"]}
 `, "blind", "acquires", "breaks", "nobody", "op")
 		for range 150 { // advance the counters, so that the hidden numbers are distinctive
-			if err := g.acquireAndRelease(g.as(t, "token:op"), "x"); err != nil {
+			if err := acquireAndRelease(g.Server, g.As(t, "token:op"), "x"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, err := g.leases().Grant(g.as(t, "token:op"), &pb.GrantRequest{Ttl: span(time.Hour)}); err != nil { // make lease IDs differ from tokens
+		if _, err := g.Leases().Grant(g.As(t, "token:op"), &pb.GrantRequest{Ttl: rig.Span(time.Hour)}); err != nil { // make lease IDs differ from tokens
 			t.Fatal(err)
 		}
-		g.lockedBy(t, "token:op", "b/op", "secret/1")
-		g.lockedBy(t, "anonymous", "b/anonymous", "secret/2")
+		lockedBy(g, t, "token:op", "b/op", "secret/1")
+		lockedBy(g, t, "anonymous", "b/anonymous", "secret/2")
 		failures := 0
 		for _, lock := range []string{"b/op", "b/anonymous"} {
-			held := g.holder(t, lock)
+			held := holderOf(g, t, lock)
 			for _, who := range []string{"token:blind", "token:acquires", "token:breaks", "token:nobody"} {
 				for _, token := range []uint64{0, 1, held.GetToken()} {
-					for _, m := range methods() {
+					for _, m := range rig.Methods() {
 						if m.IsStreamingServer() {
 							continue
 						}
-						req := newMessage(t, m.Input())
+						req := rig.NewMessage(t, m.Input())
 						for i, fields := 0, m.Input().Fields(); i < fields.Len(); i++ {
 							switch f := fields.Get(i); f.Name() {
 							case "names":
@@ -88,10 +67,10 @@ bindings:
 							case "token":
 								req.Set(f, protoreflect.ValueOfUint64(token))
 							case "ttl":
-								req.Set(f, protoreflect.ValueOfMessage(span(time.Minute).ProtoReflect()))
+								req.Set(f, protoreflect.ValueOfMessage(rig.Span(time.Minute).ProtoReflect()))
 							}
 						}
-						err := invoke(g.as(t, who), t, g.conn, m, req)
+						err := invoke(g.As(t, who), t, g.Conn, m, req)
 						if err == nil {
 							continue
 						}
@@ -107,7 +86,7 @@ bindings:
 					}
 				}
 			}
-			if now := g.holder(t, lock); now.GetToken() != held.GetToken() {
+			if now := holderOf(g, t, lock); now.GetToken() != held.GetToken() {
 				t.Errorf("%s was taken from its holder", lock)
 			}
 		}
@@ -118,21 +97,21 @@ bindings:
 }
 
 // lockedBy acquires locks under an explicit lease.
-func (g *authRig) lockedBy(t *testing.T, who string, names ...string) {
+func lockedBy(g *rig.AuthServer, t *testing.T, who string, names ...string) {
 	t.Helper()
-	lease, err := g.leases().Grant(g.as(t, who), &pb.GrantRequest{Ttl: span(time.Hour), Owner: "hidden"})
+	lease, err := g.Leases().Grant(g.As(t, who), &pb.GrantRequest{Ttl: rig.Span(time.Hour), Owner: "hidden"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := g.locks().Acquire(g.as(t, who), &pb.AcquireRequest{Names: names, LeaseId: lease.GetLeaseId(), RequestId: 1, Actor: "hidden", Metadata: map[string]string{"k": "hidden"}}); err != nil {
+	if _, err := g.Locks().Acquire(g.As(t, who), &pb.AcquireRequest{Names: names, LeaseId: lease.GetLeaseId(), RequestId: 1, Actor: "hidden", Metadata: map[string]string{"k": "hidden"}}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// holder returns the holder of a lock.
-func (g *authRig) holder(t *testing.T, name string) *pb.Holder {
+// holderOf returns the holder of a lock.
+func holderOf(g *rig.AuthServer, t *testing.T, name string) *pb.Holder {
 	t.Helper()
-	resp, err := g.locks().Get(g.as(t, "token:op"), &pb.GetRequest{Name: name})
+	resp, err := g.Locks().Get(g.As(t, "token:op"), &pb.GetRequest{Name: name})
 	if err != nil || len(resp.GetLock().GetHolders()) != 1 {
 		t.Fatal(resp, err)
 	}

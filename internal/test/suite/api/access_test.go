@@ -1,11 +1,10 @@
-package server
+package api
 
 import (
 	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
@@ -23,178 +22,121 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/explore"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
-
-// authRig is a server with a policy and tokens.
-type authRig struct {
-	*rig
-	policy string
-	tokens map[string]string // by name
-}
-
-func startWithPolicy(t *testing.T, policy string, names ...string) *authRig {
-	t.Helper()
-	dir := t.TempDir()
-	g := &authRig{policy: filepath.Join(dir, "policy.yaml"), tokens: make(map[string]string)}
-	var lines strings.Builder
-	for _, name := range names {
-		text, entry := auth.NewToken(name, time.Time{})
-		g.tokens[name] = text
-		fmt.Fprintln(&lines, entry)
-	}
-	file := filepath.Join(dir, "tokens")
-	if err := os.WriteFile(file, []byte(lines.String()), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	g.writePolicy(t, policy)
-	g.rig = start(t, withHistory, func(cfg *Config) {
-		cfg.InMemory, cfg.DataDir = false, filepath.Join(dir, "data")
-		cfg.Policy, cfg.Tokens, cfg.AuditLog = g.policy, file, filepath.Join(dir, "audit")
-		cfg.HTTPAddress, cfg.Pprof = "127.0.0.1:0", true
-	})
-	g.awaitNewestLevel() // at lower levels, leases have no principal
-	return g
-}
-
-// stopAndReadAudit stops the server and returns its audit log.
-func (g *authRig) stopAndReadAudit(t *testing.T) string {
-	t.Helper()
-	g.stop()
-	text, err := os.ReadFile(filepath.Join(filepath.Dir(g.policy), "audit"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
-
-func (g *authRig) writePolicy(t *testing.T, policy string) {
-	t.Helper()
-	if err := os.WriteFile(g.policy, []byte(policy), 0o600); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// as returns a context that authenticates as principal, which is token:NAME or anonymous.
-func (g *authRig) as(t *testing.T, principal string) context.Context {
-	ctx := soon(t)
-	if name, ok := strings.CutPrefix(principal, "token:"); ok {
-		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+g.tokens[name])
-	}
-	return ctx
-}
 
 // entryPoints lists the ways to make a request, each with the verb that it requires. None of them
 // leaves state behind that would affect another call.
 var entryPoints = []struct {
 	name string
 	verb string
-	ask  func(ctx context.Context, r *rig, name string) error
+	ask  func(ctx context.Context, r *rig.Server, name string) error
 }{
-	{"Acquire", "acquire", func(ctx context.Context, r *rig, name string) error {
-		return r.acquireAndRelease(ctx, name)
+	{"Acquire", "acquire", func(ctx context.Context, r *rig.Server, name string) error {
+		return acquireAndRelease(r, ctx, name)
 	}},
-	{"Acquire of two", "acquire", func(ctx context.Context, r *rig, name string) error {
-		return r.acquireAndRelease(ctx, name, name+"/also")
+	{"Acquire of two", "acquire", func(ctx context.Context, r *rig.Server, name string) error {
+		return acquireAndRelease(r, ctx, name, name+"/also")
 	}},
-	{"Acquire on a stream", "acquire", func(ctx context.Context, r *rig, name string) error {
-		return r.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{
+	{"Acquire on a stream", "acquire", func(ctx context.Context, r *rig.Server, name string) error {
+		return r.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{
 			Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), RequestId: rand.Uint64N(1 << 60),
 		}}}, true)
 	}},
-	{"SetMetadata", "acquire", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.locks().SetMetadata(ctx, &pb.SetMetadataRequest{Name: name, Token: 1 << 52})
+	{"SetMetadata", "acquire", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Locks().SetMetadata(ctx, &pb.SetMetadataRequest{Name: name, Token: 1 << 52})
 		return err
 	}},
-	{"SetMetadata on a stream", "acquire", func(ctx context.Context, r *rig, name string) error {
-		return r.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_SetMetadata{SetMetadata: &pb.SetMetadataRequest{Name: name, Token: 1 << 52}}}, false)
+	{"SetMetadata on a stream", "acquire", func(ctx context.Context, r *rig.Server, name string) error {
+		return r.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_SetMetadata{SetMetadata: &pb.SetMetadataRequest{Name: name, Token: 1 << 52}}}, false)
 	}},
-	{"Get", "read", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.locks().Get(ctx, &pb.GetRequest{Name: name})
+	{"Get", "read", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Locks().Get(ctx, &pb.GetRequest{Name: name})
 		return err
 	}},
-	{"Get, stale", "read", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.locks().Get(ctx, &pb.GetRequest{Name: name, Consistency: pb.Consistency_CONSISTENCY_STALE})
+	{"Get, stale", "read", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Locks().Get(ctx, &pb.GetRequest{Name: name, Consistency: pb.Consistency_CONSISTENCY_STALE})
 		return err
 	}},
-	{"History", "read", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.locks().History(ctx, &pb.HistoryRequest{Name: name})
+	{"History", "read", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Locks().History(ctx, &pb.HistoryRequest{Name: name})
 		return err
 	}},
-	{"History, stale", "read", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.locks().History(ctx, &pb.HistoryRequest{Name: name, Consistency: pb.Consistency_CONSISTENCY_STALE})
+	{"History, stale", "read", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Locks().History(ctx, &pb.HistoryRequest{Name: name, Consistency: pb.Consistency_CONSISTENCY_STALE})
 		return err
 	}},
-	{"CheckToken", "read", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.locks().CheckToken(ctx, &pb.CheckTokenRequest{Name: name, Token: 1})
+	{"CheckToken", "read", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Locks().CheckToken(ctx, &pb.CheckTokenRequest{Name: name, Token: 1})
 		return err
 	}},
-	{"CheckToken on a stream", "read", func(ctx context.Context, r *rig, name string) error {
-		return r.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: name, Token: 1}}}, false)
+	{"CheckToken on a stream", "read", func(ctx context.Context, r *rig.Server, name string) error {
+		return r.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: name, Token: 1}}}, false)
 	}},
-	{"ForceRelease", "force", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: name})
+	{"ForceRelease", "force", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: name})
 		return err
 	}},
-	{"ForceRelease on a stream", "force", func(ctx context.Context, r *rig, name string) error {
-		return r.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name}}}, false)
+	{"ForceRelease on a stream", "force", func(ctx context.Context, r *rig.Server, name string) error {
+		return r.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name}}}, false)
 	}},
-	{"the original's CreateLock", "declare", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.original().CreateLock(ctx, &original.Lock{Key: name})
+	{"the original's CreateLock", "declare", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Original().CreateLock(ctx, &original.Lock{Key: name})
 		return err
 	}},
-	{"the original's DeleteLock", "declare", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.original().DeleteLock(ctx, &original.Lock{Key: name + "/none"})
+	{"the original's DeleteLock", "declare", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Original().DeleteLock(ctx, &original.Lock{Key: name + "/none"})
 		return err
 	}},
-	{"the original's GetLock", "read", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.original().GetLock(ctx, &original.Lock{Key: name})
+	{"the original's GetLock", "read", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Original().GetLock(ctx, &original.Lock{Key: name})
 		return err
 	}},
-	{"the original's AcquireLock", "acquire", func(ctx context.Context, r *rig, name string) error {
-		_, err := r.original().AcquireLock(ctx, &original.AcquireLockRequest{Key: name})
+	{"the original's AcquireLock", "acquire", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Original().AcquireLock(ctx, &original.AcquireLockRequest{Key: name})
 		return err
 	}},
-	{"Acquire by HTTP", "acquire", func(ctx context.Context, r *rig, name string) error {
-		got := r.doHTTPAs(ctx, "/v1/locks/acquire", fmt.Sprintf(`{"names":[%q],"ttl":"1m","requestId":"%d"}`, name, rand.Uint64N(1<<60)+1))
-		if _, id, _ := strings.Cut(got.body, `"leaseId":`); got.code == http.StatusOK {
+	{"Acquire by HTTP", "acquire", func(ctx context.Context, r *rig.Server, name string) error {
+		got := r.DoHTTPAs(ctx, "/v1/locks/acquire", fmt.Sprintf(`{"names":[%q],"ttl":"1m","requestId":"%d"}`, name, rand.Uint64N(1<<60)+1))
+		if _, id, _ := strings.Cut(got.Body, `"leaseId":`); got.Code == http.StatusOK {
 			id, _, _ = strings.Cut(id, ",")
-			return r.doHTTPAs(ctx, "/v1/leases/revoke", `{"leaseId":`+id+`}`).err()
+			return r.DoHTTPAs(ctx, "/v1/leases/revoke", `{"leaseId":`+id+`}`).Err()
 		}
-		return got.err()
+		return got.Err()
 	}},
-	{"Get by HTTP", "read", func(ctx context.Context, r *rig, name string) error {
-		return r.doHTTPAs(ctx, "/v1/locks/get?name="+url.QueryEscape(name), "").err()
+	{"Get by HTTP", "read", func(ctx context.Context, r *rig.Server, name string) error {
+		return r.DoHTTPAs(ctx, "/v1/locks/get?name="+url.QueryEscape(name), "").Err()
 	}},
-	{"History by HTTP", "read", func(ctx context.Context, r *rig, name string) error {
-		return r.doHTTPAs(ctx, "/v1/locks/history?name="+url.QueryEscape(name), "").err()
+	{"History by HTTP", "read", func(ctx context.Context, r *rig.Server, name string) error {
+		return r.DoHTTPAs(ctx, "/v1/locks/history?name="+url.QueryEscape(name), "").Err()
 	}},
-	{"ForceRelease by HTTP", "force", func(ctx context.Context, r *rig, name string) error {
-		return r.doHTTPAs(ctx, "/v1/locks/force-release", fmt.Sprintf(`{"name":%q}`, name)).err()
+	{"ForceRelease by HTTP", "force", func(ctx context.Context, r *rig.Server, name string) error {
+		return r.DoHTTPAs(ctx, "/v1/locks/force-release", fmt.Sprintf(`{"name":%q}`, name)).Err()
 	}},
-	{"Backup by HTTP", "admin", func(ctx context.Context, r *rig, _ string) error {
-		return r.doHTTPAs(ctx, "/v1/cluster/backup", "").err()
+	{"Backup by HTTP", "admin", func(ctx context.Context, r *rig.Server, _ string) error {
+		return r.DoHTTPAs(ctx, "/v1/cluster/backup", "").Err()
 	}},
-	{"profiles", "admin", func(ctx context.Context, r *rig, _ string) error {
-		return r.doHTTPAs(ctx, "/debug/pprof/cmdline", "").err()
+	{"profiles", "admin", func(ctx context.Context, r *rig.Server, _ string) error {
+		return r.DoHTTPAs(ctx, "/debug/pprof/cmdline", "").Err()
 	}},
-	{"TransferLeadership", "admin", func(ctx context.Context, r *rig, _ string) error {
-		_, err := r.cluster().TransferLeadership(ctx, &pb.TransferLeadershipRequest{})
+	{"TransferLeadership", "admin", func(ctx context.Context, r *rig.Server, _ string) error {
+		_, err := r.Cluster().TransferLeadership(ctx, &pb.TransferLeadershipRequest{})
 		return err
 	}},
-	{"Health", "admin", func(ctx context.Context, r *rig, _ string) error {
-		_, err := r.cluster().Health(ctx, &pb.HealthRequest{})
+	{"Health", "admin", func(ctx context.Context, r *rig.Server, _ string) error {
+		_, err := r.Cluster().Health(ctx, &pb.HealthRequest{})
 		return err
 	}},
-	{"AddMember", "admin", func(ctx context.Context, r *rig, _ string) error {
-		_, err := r.cluster().AddMember(ctx, &pb.AddMemberRequest{Id: "n9", PeerAddress: "127.0.0.1:1"})
+	{"AddMember", "admin", func(ctx context.Context, r *rig.Server, _ string) error {
+		_, err := r.Cluster().AddMember(ctx, &pb.AddMemberRequest{Id: "n9", PeerAddress: "127.0.0.1:1"})
 		return err
 	}},
-	{"Backup", "admin", func(ctx context.Context, r *rig, _ string) error {
-		s, err := r.cluster().Backup(ctx, &pb.BackupRequest{})
+	{"Backup", "admin", func(ctx context.Context, r *rig.Server, _ string) error {
+		s, err := r.Cluster().Backup(ctx, &pb.BackupRequest{})
 		if err == nil {
 			_, err = s.Recv()
 		}
@@ -202,46 +144,12 @@ var entryPoints = []struct {
 	}},
 }
 
-func (r *rig) acquireAndRelease(ctx context.Context, names ...string) error {
-	resp, err := r.locks().Acquire(ctx, &pb.AcquireRequest{Names: names, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
+func acquireAndRelease(r *rig.Server, ctx context.Context, names ...string) error {
+	resp, err := r.Locks().Acquire(ctx, &pb.AcquireRequest{Names: names, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 	if err != nil {
 		return err
 	}
-	_, err = r.locks().Release(ctx, &pb.ReleaseRequest{LeaseId: resp.GetHold().GetLeaseId(), Token: resp.GetHold().GetToken()})
-	return err
-}
-
-// streamOne runs one operation on a new stream. If release is set, it releases any resulting hold.
-func (r *rig) streamOne(ctx context.Context, op *pb.Operation, release bool) error {
-	s, err := pb.NewStreamServiceClient(r.conn).Multiplex(ctx)
-	if err != nil {
-		return err
-	}
-	defer s.CloseSend()
-	send := func(op *pb.Operation) (*pb.Answer, error) {
-		if err := s.Send(&pb.MultiplexRequest{Operations: []*pb.Operation{op}}); err != nil && !errors.Is(err, io.EOF) {
-			return nil, err // after EOF, Recv returns the actual error
-		}
-		for {
-			resp, err := s.Recv()
-			if err != nil {
-				return nil, err
-			}
-			for _, a := range resp.GetAnswers() {
-				return a, nil
-			}
-		}
-	}
-	a, err := send(op)
-	if err != nil {
-		return err
-	}
-	if f := a.GetFailure(); f != nil {
-		return status.Error(codes.Code(f.GetCode()), f.GetMessage())
-	}
-	if hold := a.GetAcquire().GetHold(); release && hold != nil {
-		_, err = send(&pb.Operation{Id: 2, Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{LeaseId: hold.GetLeaseId(), Token: hold.GetToken()}}})
-	}
+	_, err = r.Locks().Release(ctx, &pb.ReleaseRequest{LeaseId: resp.GetHold().GetLeaseId(), Token: resp.GetHold().GetToken()})
 	return err
 }
 
@@ -256,7 +164,7 @@ func TestEveryEntryPointEnforcesPolicy(t *testing.T) {
 func checkEntryPoints(t *testing.T, random *rand.Rand) {
 	names := []string{"a", "a/", "a/b", "ab", "b"}
 	principals := []string{"token:ann", "token:bob", "anonymous"}
-	g := startWithPolicy(t, "roles: {}\nbindings: []\n", "ann", "bob")
+	g := rig.StartWithPolicy(t, "roles: {}\nbindings: []\n", "ann", "bob")
 	verbs := []string{"acquire", "read", "watch", "force", "declare", "admin"}
 	type rule struct {
 		name   string
@@ -295,7 +203,7 @@ func checkEntryPoints(t *testing.T, random *rand.Rand) {
 			fmt.Fprintf(&bindings, "  - {role: r%d, principals: [%q]}\n", r, who)
 		}
 		text := "roles:\n" + roles.String() + "bindings:\n" + bindings.String()
-		g.writePolicy(t, text)
+		g.WritePolicy(t, text)
 		g.Reload()
 		may := func(who, verb, name string) bool {
 			return slices.ContainsFunc(rules[who], func(r rule) bool {
@@ -322,7 +230,7 @@ func checkEntryPoints(t *testing.T, random *rand.Rand) {
 				for _, name := range asked {
 					want = want && may(who, way.verb, name)
 				}
-				err := way.ask(g.as(t, who), g.rig, name)
+				err := way.ask(g.As(t, who), g.Server, name)
 				if got := status.Code(err) != codes.PermissionDenied; got != want {
 					t.Fatalf("policy %d: %s calls %s on %q: %v; want allowed: %v\n%s", n, who, way.name, name, err, want, text)
 				}
@@ -332,9 +240,9 @@ func checkEntryPoints(t *testing.T, random *rand.Rand) {
 			}
 			// List returns only readable locks, and is denied only if nothing is readable.
 			for _, k := range names {
-				g.original().CreateLock(g.as(t, who), &original.Lock{Key: k})
+				g.Original().CreateLock(g.As(t, who), &original.Lock{Key: k})
 			}
-			resp, err := g.locks().List(g.as(t, who), &pb.ListRequest{})
+			resp, err := g.Locks().List(g.As(t, who), &pb.ListRequest{})
 			if status.Code(err) == codes.PermissionDenied && slices.ContainsFunc(names, func(k string) bool { return may(who, "read", k) }) {
 				t.Fatalf("policy %d: List was denied to %s: %v\n%s", n, who, err, text)
 			}
@@ -347,23 +255,13 @@ func checkEntryPoints(t *testing.T, random *rand.Rand) {
 	}
 }
 
-const twoRoles = `
-roles:
-  a: {rules: [{prefix: "a/", allow: [acquire, read, watch]}, {prefix: "b/", allow: [acquire]}]}
-  b: {rules: [{prefix: "b/", allow: [acquire, read, watch]}, {prefix: "a/", allow: [acquire]}]}
-bindings:
-  - {role: a, principals: ["token:ann"]}
-  - {role: b, principals: ["token:bob"]}
-  - {role: operator, principals: ["token:op"]}
-`
-
 // TestUnreadableLocksAreRedacted checks that errors and listings hide what the caller may not read.
 func TestUnreadableLocksAreRedacted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
-		ann, bob, op := g.as(t, "token:ann"), g.as(t, "token:bob"), g.as(t, "token:op")
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "bob", "op")
+		ann, bob, op := g.As(t, "token:ann"), g.As(t, "token:bob"), g.As(t, "token:op")
 		ttl := durationpb.New(time.Minute)
-		held, err := g.locks().Acquire(bob, &pb.AcquireRequest{Names: []string{"b/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: ttl, Owner: "bob's secret", Metadata: map[string]string{"k": "bob's secret"}})
+		held, err := g.Locks().Acquire(bob, &pb.AcquireRequest{Names: []string{"b/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: ttl, Owner: "bob's secret", Metadata: map[string]string{"k": "bob's secret"}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -377,21 +275,21 @@ func TestUnreadableLocksAreRedacted(t *testing.T) {
 				t.Errorf("%s reveals %s", what, text)
 			}
 		}
-		_, err = g.locks().Acquire(ann, &pb.AcquireRequest{Names: []string{"b/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: ttl})
+		_, err = g.Locks().Acquire(ann, &pb.AcquireRequest{Names: []string{"b/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: ttl})
 		checkRedacted("a refusal", err)
-		_, err = g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{"b/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: ttl})
+		_, err = g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{"b/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: ttl})
 		if text := fmt.Sprint(status.Convert(err).Details()); !strings.Contains(text, "secret") {
 			t.Errorf("the operator got %v", text)
 		}
 		id := held.GetHold().GetLeaseId()
-		if _, err := g.leases().Get(ann, &pb.GetLeaseRequest{LeaseId: id}); status.Code(err) != codes.NotFound {
+		if _, err := g.Leases().Get(ann, &pb.GetLeaseRequest{LeaseId: id}); status.Code(err) != codes.NotFound {
 			t.Errorf("another's lease: %v", err)
 		}
-		if _, err := g.leases().Get(ann, &pb.GetLeaseRequest{LeaseId: id, Consistency: pb.Consistency_CONSISTENCY_STALE}); status.Code(err) != codes.NotFound {
+		if _, err := g.Leases().Get(ann, &pb.GetLeaseRequest{LeaseId: id, Consistency: pb.Consistency_CONSISTENCY_STALE}); status.Code(err) != codes.NotFound {
 			t.Errorf("another's lease, stale: %v", err)
 		}
 		for who, want := range map[context.Context]int{ann: 0, bob: 1, op: 1} {
-			resp, err := g.leases().List(who, &pb.ListLeasesRequest{})
+			resp, err := g.Leases().List(who, &pb.ListLeasesRequest{})
 			if err != nil || len(resp.GetLeases()) != want {
 				t.Errorf("%d leases listed, want %d: %v", len(resp.GetLeases()), want, err)
 			}
@@ -403,10 +301,10 @@ func TestUnreadableLocksAreRedacted(t *testing.T) {
 // principal's hold, and that an operator with the force verb can end it.
 func TestOnlyOwnerOrOperatorEndsHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "bob", "op")
 		acquire := func(who string) *pb.Hold {
 			t.Helper()
-			resp, err := g.locks().Acquire(g.as(t, who), &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), RequestId: rand.Uint64N(1<<60) + 1})
+			resp, err := g.Locks().Acquire(g.As(t, who), &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), RequestId: rand.Uint64N(1<<60) + 1})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -417,47 +315,47 @@ func TestOnlyOwnerOrOperatorEndsHold(t *testing.T) {
 			ask  func(ctx context.Context, h *pb.Hold) error
 		}{
 			{"Release", func(ctx context.Context, h *pb.Hold) error {
-				_, err := g.locks().Release(ctx, &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken()})
+				_, err := g.Locks().Release(ctx, &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken()})
 				return err
 			}},
 			{"Release by token", func(ctx context.Context, h *pb.Hold) error {
-				_, err := g.locks().Release(ctx, &pb.ReleaseRequest{Name: "a/x", Token: h.GetToken()})
+				_, err := g.Locks().Release(ctx, &pb.ReleaseRequest{Name: "a/x", Token: h.GetToken()})
 				return err
 			}},
 			{"Revoke", func(ctx context.Context, h *pb.Hold) error {
-				_, err := g.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId()})
+				_, err := g.Leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId()})
 				return err
 			}},
 			{"ForceRelease", func(ctx context.Context, h *pb.Hold) error {
-				_, err := g.locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: "a/x", Token: h.GetToken()})
+				_, err := g.Locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: "a/x", Token: h.GetToken()})
 				return err
 			}},
 		} {
 			h := acquire("token:ann")
-			if err := row.ask(g.as(t, "token:bob"), h); status.Code(err) != codes.PermissionDenied {
+			if err := row.ask(g.As(t, "token:bob"), h); status.Code(err) != codes.PermissionDenied {
 				t.Errorf("bob: %s: %v", row.name, err)
 			}
 			want := codes.PermissionDenied
 			if row.name == "Release by token" { // a caller without read access must not learn that the lock is held
 				want = codes.FailedPrecondition
 			}
-			if err := row.ask(g.as(t, "anonymous"), h); status.Code(err) != want {
+			if err := row.ask(g.As(t, "anonymous"), h); status.Code(err) != want {
 				t.Errorf("anonymous: %s: %v", row.name, err)
 			}
-			kept, err := g.leases().KeepAlive(g.as(t, "token:bob"), &pb.KeepAliveRequest{LeaseIds: []uint64{h.GetLeaseId()}})
+			kept, err := g.Leases().KeepAlive(g.As(t, "token:bob"), &pb.KeepAliveRequest{LeaseIds: []uint64{h.GetLeaseId()}})
 			if err != nil || kept.GetResults()[0].GetProblem().GetReason() != "NOT_OWNER" {
 				t.Errorf("bob renews: %v, %v", kept, err)
 			}
-			kept, err = g.leases().KeepAlive(g.as(t, "token:ann"), &pb.KeepAliveRequest{LeaseIds: []uint64{h.GetLeaseId()}})
+			kept, err = g.Leases().KeepAlive(g.As(t, "token:ann"), &pb.KeepAliveRequest{LeaseIds: []uint64{h.GetLeaseId()}})
 			if err != nil || kept.GetResults()[0].GetProblem() != nil {
 				t.Errorf("ann renews: %v, %v", kept, err)
 			}
-			if err := row.ask(g.as(t, "token:op"), h); err != nil {
+			if err := row.ask(g.As(t, "token:op"), h); err != nil {
 				t.Errorf("an operator: %s: %v", row.name, err)
 			}
 		}
 		// Denials, and an operator's actions on other principals' holds, are audited.
-		text := g.stopAndReadAudit(t)
+		text := g.StopAndReadAudit(t)
 		for _, want := range []string{`"principal":"token:bob"`, `"reason":"NOT_OWNER"`, `"outcome":"denied"`, `"principal":"token:op","verb":"force","name":"a/x","names":["a/x"],"outcome":"done"`} {
 			if !strings.Contains(text, want) {
 				t.Errorf("the audit has no %s:\n%s", want, text)
@@ -469,25 +367,25 @@ func TestOnlyOwnerOrOperatorEndsHold(t *testing.T) {
 // TestInvalidPolicy checks that an invalid policy fails startup, and that a reload keeps the old one.
 func TestInvalidPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
-		g.writePolicy(t, "roles: nonsense\n")
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "bob", "op")
+		g.WritePolicy(t, "roles: nonsense\n")
 		g.Reload()
-		if err := g.acquireAndRelease(g.as(t, "token:ann"), "a/x"); err != nil {
+		if err := acquireAndRelease(g.Server, g.As(t, "token:ann"), "a/x"); err != nil {
 			t.Errorf("previously allowed request: %v", err)
 		}
-		if err := g.acquireAndRelease(g.as(t, "token:ann"), "c"); status.Code(err) != codes.PermissionDenied {
+		if err := acquireAndRelease(g.Server, g.As(t, "token:ann"), "c"); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("previously denied request: %v", err)
 		}
-		cfg := inMemory()
-		cfg.Policy = g.policy
-		if _, err := New(cfg); err == nil || !strings.Contains(err.Error(), g.policy) {
+		cfg := rig.InMemory()
+		cfg.Policy = g.Policy
+		if _, err := server.New(cfg); err == nil || !strings.Contains(err.Error(), g.Policy) {
 			t.Errorf("startup: %v", err)
 		}
-		if err := os.Remove(g.policy); err != nil {
+		if err := os.Remove(g.Policy); err != nil {
 			t.Fatal(err)
 		}
 		g.Reload()
-		if err := g.acquireAndRelease(g.as(t, "token:ann"), "c"); status.Code(err) != codes.PermissionDenied {
+		if err := acquireAndRelease(g.Server, g.As(t, "token:ann"), "c"); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("without the file: %v", err)
 		}
 	})
@@ -497,29 +395,29 @@ func TestInvalidPolicy(t *testing.T) {
 // that other authorization schemes are ignored.
 func TestInvalidTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles+"  - {role: a, principals: [anonymous]}\n", "ann")
-		if err := g.acquireAndRelease(g.as(t, "anonymous"), "a/x"); err != nil {
+		g := rig.StartWithPolicy(t, rig.TwoRoles+"  - {role: a, principals: [anonymous]}\n", "ann")
+		if err := acquireAndRelease(g.Server, g.As(t, "anonymous"), "a/x"); err != nil {
 			t.Fatal(err)
 		}
-		if err := g.acquireAndRelease(metadata.AppendToOutgoingContext(soon(t), "authorization", "Basic YTpi"), "a/x"); err != nil {
+		if err := acquireAndRelease(g.Server, metadata.AppendToOutgoingContext(rig.Soon(t), "authorization", "Basic YTpi"), "a/x"); err != nil {
 			t.Error(err)
 		}
 		for _, header := range []string{"Bearer dlk_unknown", "Bearer ", "x", ""} {
-			ctx := metadata.AppendToOutgoingContext(soon(t), "authorization", header)
-			err := g.acquireAndRelease(ctx, "a/x")
+			ctx := metadata.AppendToOutgoingContext(rig.Soon(t), "authorization", header)
+			err := acquireAndRelease(g.Server, ctx, "a/x")
 			if status.Code(err) != codes.Unauthenticated || strings.Contains(fmt.Sprint(err), "dlk_") {
 				t.Errorf("%q: %v", header, err)
 			}
-			if err := g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: "a/x", Token: 1}}}, false); status.Code(err) != codes.Unauthenticated {
+			if err := g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: "a/x", Token: 1}}}, false); status.Code(err) != codes.Unauthenticated {
 				t.Errorf("%q on a stream: %v", header, err)
 			}
 		}
-		if resp, err := healthpb.NewHealthClient(g.conn).Check(metadata.AppendToOutgoingContext(soon(t), "authorization", "Bearer x"), &healthpb.HealthCheckRequest{}); err != nil || resp.GetStatus() != healthpb.HealthCheckResponse_SERVING {
+		if resp, err := healthpb.NewHealthClient(g.Conn).Check(metadata.AppendToOutgoingContext(rig.Soon(t), "authorization", "Bearer x"), &healthpb.HealthCheckRequest{}); err != nil || resp.GetStatus() != healthpb.HealthCheckResponse_SERVING {
 			t.Errorf("health check with an invalid token: %v, %v", resp, err)
 		}
 		// A client cannot claim an identity with the metadata that members use among themselves.
-		ctx := metadata.AppendToOutgoingContext(soon(t), "distlock-principal", "token:op")
-		if err := g.acquireAndRelease(ctx, "c"); status.Code(err) != codes.PermissionDenied {
+		ctx := metadata.AppendToOutgoingContext(rig.Soon(t), "distlock-principal", "token:op")
+		if err := acquireAndRelease(g.Server, ctx, "c"); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("with a member's metadata: %v", err)
 		}
 	})
@@ -529,17 +427,17 @@ func TestInvalidTokens(t *testing.T) {
 // when the policy changes.
 func TestWatchIsReauthorized(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
-		w, err := g.locks().Watch(g.as(t, "token:ann"), &pb.WatchRequest{})
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "bob", "op")
+		w, err := g.Locks().Watch(g.As(t, "token:ann"), &pb.WatchRequest{})
 		if err == nil {
 			_, err = w.Recv()
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		op := g.as(t, "token:op")
+		op := g.As(t, "token:op")
 		for _, name := range []string{"b/x", "c", "a/x"} {
-			if err := g.acquireAndRelease(op, name); err != nil {
+			if err := acquireAndRelease(g.Server, op, name); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -555,9 +453,9 @@ func TestWatchIsReauthorized(t *testing.T) {
 				seen = true
 			}
 		}
-		g.writePolicy(t, strings.ReplaceAll(twoRoles, "token:ann", "token:other"))
+		g.WritePolicy(t, strings.ReplaceAll(rig.TwoRoles, "token:ann", "token:other"))
 		g.Reload()
-		resp, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
+		resp, err := g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -581,9 +479,9 @@ func TestWatchIsReauthorized(t *testing.T) {
 // TestCaps checks that a principal's requests are capped, except for renewals and releases.
 func TestCaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles+"caps:\n  - {principals: [\"token:ann\"], max-ttl: 10s, max-lock-delay: 1s, requests-per-second: 5}\n", "ann", "bob", "op")
+		g := rig.StartWithPolicy(t, rig.TwoRoles+"caps:\n  - {principals: [\"token:ann\"], max-ttl: 10s, max-lock-delay: 1s, requests-per-second: 5}\n", "ann", "bob", "op")
 		ask := func(who string, ttl, delay time.Duration) (*pb.Hold, error) {
-			resp, err := g.locks().Acquire(g.as(t, who), &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_SHARED, Ttl: durationpb.New(ttl), LockDelay: durationpb.New(delay)})
+			resp, err := g.Locks().Acquire(g.As(t, who), &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_SHARED, Ttl: durationpb.New(ttl), LockDelay: durationpb.New(delay)})
 			return resp.GetHold(), err
 		}
 		if _, err := ask("token:ann", 11*time.Second, 0); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "token:ann") {
@@ -608,10 +506,10 @@ func TestCaps(t *testing.T) {
 		if refused == 0 || held == nil {
 			t.Fatalf("%d of 50 were rejected", refused)
 		}
-		if _, err := g.leases().KeepAlive(g.as(t, "token:ann"), &pb.KeepAliveRequest{LeaseIds: []uint64{held.GetLeaseId()}}); err != nil {
+		if _, err := g.Leases().KeepAlive(g.As(t, "token:ann"), &pb.KeepAliveRequest{LeaseIds: []uint64{held.GetLeaseId()}}); err != nil {
 			t.Errorf("a renewal: %v", err)
 		}
-		if _, err := g.locks().Release(g.as(t, "token:ann"), &pb.ReleaseRequest{LeaseId: held.GetLeaseId(), Token: held.GetToken()}); err != nil {
+		if _, err := g.Locks().Release(g.As(t, "token:ann"), &pb.ReleaseRequest{LeaseId: held.GetLeaseId(), Token: held.GetToken()}); err != nil {
 			t.Errorf("a release: %v", err)
 		}
 		for range 20 {
@@ -626,9 +524,9 @@ func TestCaps(t *testing.T) {
 // concurrent requests, and that ended ones stop counting.
 func TestLeaseAndWaiterCaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles+"caps:\n  - {principals: [\"token:ann\"], max-leases: 3, max-waiters: 1}\n", "ann", "bob", "op")
+		g := rig.StartWithPolicy(t, rig.TwoRoles+"caps:\n  - {principals: [\"token:ann\"], max-leases: 3, max-waiters: 1}\n", "ann", "bob", "op")
 		ask := func(ctx context.Context, name string) (*pb.Hold, error) {
-			resp, err := g.locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), Wait: durationpb.New(time.Minute)})
+			resp, err := g.Locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), Wait: durationpb.New(time.Minute)})
 			return resp.GetHold(), err
 		}
 		type answer struct {
@@ -638,7 +536,7 @@ func TestLeaseAndWaiterCaps(t *testing.T) {
 		answers := make(chan answer)
 		for i := range 20 {
 			go func() {
-				h, err := ask(g.as(t, "token:ann"), fmt.Sprint("a/", i))
+				h, err := ask(g.As(t, "token:ann"), fmt.Sprint("a/", i))
 				answers <- answer{h, err}
 			}()
 		}
@@ -654,23 +552,23 @@ func TestLeaseAndWaiterCaps(t *testing.T) {
 		if len(held) != 3 {
 			t.Fatalf("%d leases, want 3", len(held))
 		}
-		if _, err := g.leases().Grant(g.as(t, "token:ann"), &pb.GrantRequest{Ttl: durationpb.New(time.Minute)}); status.Code(err) != codes.ResourceExhausted {
+		if _, err := g.Leases().Grant(g.As(t, "token:ann"), &pb.GrantRequest{Ttl: durationpb.New(time.Minute)}); status.Code(err) != codes.ResourceExhausted {
 			t.Errorf("a lease without a lock: %v", err)
 		}
-		if _, err := ask(g.as(t, "token:bob"), "a/of bob"); err != nil {
+		if _, err := ask(g.As(t, "token:bob"), "a/of bob"); err != nil {
 			t.Errorf("another principal: %v", err)
 		}
 		for _, h := range held[:2] {
-			if _, err := g.locks().Release(g.as(t, "token:ann"), &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken()}); err != nil {
+			if _, err := g.Locks().Release(g.As(t, "token:ann"), &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken()}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		// One request may wait and a second may not, but one that need not wait succeeds.
-		ctx, cancel := context.WithCancel(g.as(t, "token:ann"))
+		ctx, cancel := context.WithCancel(g.As(t, "token:ann"))
 		waits := make(chan error, 1)
 		go func() { _, err := ask(ctx, "a/of bob"); waits <- err }()
 		for {
-			lock, err := g.locks().Get(g.as(t, "token:op"), &pb.GetRequest{Name: "a/of bob"})
+			lock, err := g.Locks().Get(g.As(t, "token:op"), &pb.GetRequest{Name: "a/of bob"})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -678,10 +576,10 @@ func TestLeaseAndWaiterCaps(t *testing.T) {
 				break
 			}
 		}
-		if _, err := ask(g.as(t, "token:ann"), "a/of bob"); status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "policy limit on waiters (1)") {
+		if _, err := ask(g.As(t, "token:ann"), "a/of bob"); status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "policy limit on waiters (1)") {
 			t.Errorf("a second waiter: %v", err)
 		}
-		if _, err := ask(g.as(t, "token:ann"), "a/free"); err != nil {
+		if _, err := ask(g.As(t, "token:ann"), "a/free"); err != nil {
 			t.Errorf("a request that need not wait: %v", err)
 		}
 		cancel()
@@ -706,9 +604,9 @@ func TestRetryIsNotReauthorized(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := startWithPolicy(t, before, "ann", "bob")
+				g := rig.StartWithPolicy(t, before, "ann", "bob")
 				ask := func(who, name string, id uint64, attempt uint32) (*pb.Hold, error) {
-					resp, err := g.locks().Acquire(g.as(t, who), &pb.AcquireRequest{
+					resp, err := g.Locks().Acquire(g.As(t, who), &pb.AcquireRequest{
 						Names: []string{name}, Ttl: durationpb.New(time.Minute), RequestId: id, Attempt: attempt, WaitForever: true,
 					})
 					return resp.GetHold(), err
@@ -717,37 +615,37 @@ func TestRetryIsNotReauthorized(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if _, err := g.locks().Release(g.as(t, "token:ann"), &pb.ReleaseRequest{LeaseId: ended.GetLeaseId(), Token: ended.GetToken()}); err != nil {
+				if _, err := g.Locks().Release(g.As(t, "token:ann"), &pb.ReleaseRequest{LeaseId: ended.GetLeaseId(), Token: ended.GetToken()}); err != nil {
 					t.Fatal(err)
 				}
-				held := g.hold(t, "anonymous", "x")
-				first := g.queue(g.as(t, "token:ann"), g.locks(), &pb.AcquireRequest{
+				held := holdAs(g, t, "anonymous", "x")
+				first := g.Queue(g.As(t, "token:ann"), g.Locks(), &pb.AcquireRequest{
 					Names: []string{"x"}, Ttl: durationpb.New(time.Minute), RequestId: 7, Attempt: 1, WaitForever: true,
 				})
-				g.writePolicy(t, c.policy)
+				g.WritePolicy(t, c.policy)
 				g.Reload()
-				second := make(chan acquireResult, 1)
+				second := make(chan rig.AcquireResult, 1)
 				go func() {
 					h, err := ask("token:ann", "x", 7, 2)
-					second <- acquireResult{h, err}
+					second <- rig.AcquireResult{Grant: h, Err: err}
 				}()
 				select {
 				case a := <-first: // superseded: the retry takes over its queue position
-					if status.Code(a.err) != codes.Aborted {
-						t.Fatal(a.err)
+					if status.Code(a.Err) != codes.Aborted {
+						t.Fatal(a.Err)
 					}
 				case a := <-second:
-					t.Fatalf("retry of a waiting request: %v", a.err)
+					t.Fatalf("retry of a waiting request: %v", a.Err)
 				}
-				if _, err := g.locks().Release(g.as(t, "anonymous"), &pb.ReleaseRequest{LeaseId: held.GetLeaseId(), Token: held.GetToken()}); err != nil {
+				if _, err := g.Locks().Release(g.As(t, "anonymous"), &pb.ReleaseRequest{LeaseId: held.GetLeaseId(), Token: held.GetToken()}); err != nil {
 					t.Fatal(err)
 				}
 				granted := <-second
-				if granted.err != nil {
-					t.Fatal(granted.err)
+				if granted.Err != nil {
+					t.Fatal(granted.Err)
 				}
 				for i := range uint32(5) {
-					if h, err := ask("token:ann", "x", 7, 3+i); err != nil || h.GetToken() != granted.grant.GetToken() {
+					if h, err := ask("token:ann", "x", 7, 3+i); err != nil || h.GetToken() != granted.Grant.GetToken() {
 						t.Fatalf("retry of a granted request: %v, %v", h, err)
 					}
 				}
@@ -772,30 +670,30 @@ func TestRetryIsNotReauthorized(t *testing.T) {
 // breaks none of them.
 func TestForceRequiresAllLocksOfHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, "roles:\n  oncall: {rules: [{prefix: \"a/\", allow: [read, force, declare]}]}\n"+
+		g := rig.StartWithPolicy(t, "roles:\n  oncall: {rules: [{prefix: \"a/\", allow: [read, force, declare]}]}\n"+
 			"bindings:\n  - {role: oncall, principals: [\"token:oncall\"]}\n  - {role: operator, principals: [\"token:op\"]}\n", "oncall", "op")
-		oncall, op := g.as(t, "token:oncall"), g.as(t, "token:op")
-		if _, err := g.original().CreateLock(op, &original.Lock{Key: "a/x"}); err != nil {
+		oncall, op := g.As(t, "token:oncall"), g.As(t, "token:op")
+		if _, err := g.Original().CreateLock(op, &original.Lock{Key: "a/x"}); err != nil {
 			t.Fatal(err)
 		}
-		resp, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{"a/x", "secrets"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
+		resp, err := g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{"a/x", "secrets"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for what, ask := range map[string]func() error{
 			"ForceRelease": func() error {
-				_, err := g.locks().ForceRelease(oncall, &pb.ForceReleaseRequest{Name: "a/x"})
+				_, err := g.Locks().ForceRelease(oncall, &pb.ForceReleaseRequest{Name: "a/x"})
 				return err
 			},
 			"ForceRelease on a stream": func() error {
-				return g.streamOne(oncall, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: "a/x"}}}, false)
+				return g.StreamOne(oncall, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: "a/x"}}}, false)
 			},
 			"Revoke": func() error {
-				_, err := g.leases().Revoke(oncall, &pb.RevokeRequest{LeaseId: resp.GetHold().GetLeaseId()})
+				_, err := g.Leases().Revoke(oncall, &pb.RevokeRequest{LeaseId: resp.GetHold().GetLeaseId()})
 				return err
 			},
 			"the original's DeleteLock": func() error {
-				_, err := g.original().DeleteLock(oncall, &original.Lock{Key: "a/x"})
+				_, err := g.Original().DeleteLock(oncall, &original.Lock{Key: "a/x"})
 				return err
 			},
 		} {
@@ -803,7 +701,7 @@ func TestForceRequiresAllLocksOfHold(t *testing.T) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
-		check, err := g.locks().CheckToken(op, &pb.CheckTokenRequest{Name: "secrets", Token: resp.GetHold().GetToken()})
+		check, err := g.Locks().CheckToken(op, &pb.CheckTokenRequest{Name: "secrets", Token: resp.GetHold().GetToken()})
 		if err != nil || !check.GetLive() {
 			t.Errorf("the protected lock was released: %v, %v", check, err)
 		}
@@ -814,11 +712,11 @@ func TestForceRequiresAllLocksOfHold(t *testing.T) {
 // that its page tokens reveal no other names.
 func TestPageTokensHideUnreadableNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
-		op := g.as(t, "token:op")
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "bob", "op")
+		op := g.As(t, "token:op")
 		var want []string
 		for _, name := range []string{"a", "a/1", "a/2", "a/3", "aa-secret", "b/secret", "b/secret2", "secret", "zz-secret"} {
-			if _, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)}); err != nil {
+			if _, err := g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)}); err != nil {
 				t.Fatal(err)
 			}
 			if strings.HasPrefix(name, "a/") {
@@ -829,7 +727,7 @@ func TestPageTokensHideUnreadableNames(t *testing.T) {
 			for size := int32(1); size < 6; size++ {
 				var got []string
 				for token := ""; ; {
-					resp, err := g.locks().List(g.as(t, "token:ann"), &pb.ListRequest{PageSize: size, PageToken: token, Consistency: consistency})
+					resp, err := g.Locks().List(g.As(t, "token:ann"), &pb.ListRequest{PageSize: size, PageToken: token, Consistency: consistency})
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -855,22 +753,22 @@ func TestPageTokensHideUnreadableNames(t *testing.T) {
 // cannot find out whether it is held, with which token, or who ended a hold.
 func TestUnauthorizedCallerLearnsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "op")
-		op, nobody := g.as(t, "token:op"), g.as(t, "anonymous")
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+		op, nobody := g.As(t, "token:op"), g.As(t, "anonymous")
 		acquire := func(name string) *pb.Hold {
 			t.Helper()
-			resp, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
+			resp, err := g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 			if err != nil {
 				t.Fatal(err)
 			}
 			return resp.GetHold()
 		}
-		if _, err := g.original().CreateLock(op, &original.Lock{Key: "c/declared"}); err != nil {
+		if _, err := g.Original().CreateLock(op, &original.Lock{Key: "c/declared"}); err != nil {
 			t.Fatal(err)
 		}
 		acquire("c/held")
 		gone := acquire("c/gone")
-		if _, err := g.locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: "c/gone", By: "HR"}); err != nil {
+		if _, err := g.Locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: "c/gone", By: "HR"}); err != nil {
 			t.Fatal(err)
 		}
 		// errorText returns an error's text and details, without the values that the caller sent.
@@ -882,14 +780,14 @@ func TestUnauthorizedCallerLearnsNothing(t *testing.T) {
 			return text
 		}
 		release := func(name string, lease, token uint64) string {
-			_, err := g.locks().Release(nobody, &pb.ReleaseRequest{Name: name, LeaseId: lease, Token: token})
+			_, err := g.Locks().Release(nobody, &pb.ReleaseRequest{Name: name, LeaseId: lease, Token: token})
 			return errorText(err, name, fmt.Sprint("token ", token), fmt.Sprint("token:", token), fmt.Sprint("lease_id:", lease))
 		}
 		if a, b := release("c/held", 0, 1), release("c/none", 0, 99); a != b {
 			t.Errorf("Release distinguishes a held lock from a free one:\n%s\n%s", a, b)
 		}
 		clean := acquire("c/clean")
-		if _, err := g.locks().Release(op, &pb.ReleaseRequest{LeaseId: clean.GetLeaseId(), Token: clean.GetToken()}); err != nil {
+		if _, err := g.Locks().Release(op, &pb.ReleaseRequest{LeaseId: clean.GetLeaseId(), Token: clean.GetToken()}); err != nil {
 			t.Fatal(err)
 		}
 		if a, b := release("c/clean", 0, uint64(clean.GetToken())), release("c/none", 0, 99); a != b {
@@ -898,7 +796,7 @@ func TestUnauthorizedCallerLearnsNothing(t *testing.T) {
 		if text := release("x", gone.GetLeaseId(), gone.GetToken()); strings.Contains(text, "HR") || strings.Contains(text, "gone") {
 			t.Errorf("Release reveals %s", text)
 		}
-		kept, err := g.leases().KeepAlive(nobody, &pb.KeepAliveRequest{LeaseIds: []uint64{gone.GetLeaseId(), 12345}})
+		kept, err := g.Leases().KeepAlive(nobody, &pb.KeepAliveRequest{LeaseIds: []uint64{gone.GetLeaseId(), 12345}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -907,11 +805,11 @@ func TestUnauthorizedCallerLearnsNothing(t *testing.T) {
 		}
 		for _, ask := range []func(string) error{
 			func(name string) error {
-				_, err := g.original().DeleteLock(nobody, &original.Lock{Key: name})
+				_, err := g.Original().DeleteLock(nobody, &original.Lock{Key: name})
 				return err
 			},
 			func(name string) error {
-				_, err := g.original().ReleaseLock(nobody, &original.Lock{Key: name, Clock: 7})
+				_, err := g.Original().ReleaseLock(nobody, &original.Lock{Key: name, Clock: 7})
 				return err
 			},
 		} {
@@ -926,11 +824,11 @@ func TestUnauthorizedCallerLearnsNothing(t *testing.T) {
 // other calls add none. It includes streams, which the Go client and the CLI use.
 func TestEveryBreakIsAuditedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "op")
-		ann, op := g.as(t, "token:ann"), g.as(t, "token:op")
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+		ann, op := g.As(t, "token:ann"), g.As(t, "token:op")
 		acquire := func(name string) *pb.Hold {
 			t.Helper()
-			resp, err := g.locks().Acquire(ann, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), LockDelay: durationpb.New(time.Minute)})
+			resp, err := g.Locks().Acquire(ann, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute), LockDelay: durationpb.New(time.Minute)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -938,29 +836,29 @@ func TestEveryBreakIsAuditedOnce(t *testing.T) {
 		}
 		breaks := []func(ctx context.Context, h *pb.Hold, name string) error{
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				_, err := g.locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: name})
+				_, err := g.Locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: name})
 				return err
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				_, err := g.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId()})
+				_, err := g.Leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId()})
 				return err
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				_, err := g.locks().Release(ctx, &pb.ReleaseRequest{Name: name, Token: h.GetToken()})
+				_, err := g.Locks().Release(ctx, &pb.ReleaseRequest{Name: name, Token: h.GetToken()})
 				return err
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				_, err := g.locks().Abandon(ctx, &pb.AbandonRequest{LeaseId: h.GetLeaseId(), EndLease: true})
+				_, err := g.Locks().Abandon(ctx, &pb.AbandonRequest{LeaseId: h.GetLeaseId(), EndLease: true})
 				return err
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				return g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name, By: "ticket 1"}}}, false)
+				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name, By: "ticket 1"}}}, false)
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				return g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: h.GetLeaseId()}}}, false)
+				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: h.GetLeaseId()}}}, false)
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				return g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{Name: name, Token: h.GetToken()}}}, false)
+				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{Name: name, Token: h.GetToken()}}}, false)
 			},
 		}
 		for i, ask := range breaks {
@@ -970,7 +868,7 @@ func TestEveryBreakIsAuditedOnce(t *testing.T) {
 				t.Fatalf("%d: %v", i, err)
 			}
 			// A break counts as a loss, so the lock-delay starts.
-			if _, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)}); status.Code(err) != codes.Aborted {
+			if _, err := g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)}); status.Code(err) != codes.Aborted {
 				t.Errorf("%d: the lock has no delay: %v", i, err)
 			}
 			// Neither of these is a break: the hold has already ended, or belongs to the caller.
@@ -980,11 +878,11 @@ func TestEveryBreakIsAuditedOnce(t *testing.T) {
 		// A recall is audited too, because it eventually ends the hold.
 		acquire("a/recalled")
 		for _, who := range []context.Context{ann, op} {
-			if _, err := g.locks().Recall(who, &pb.RecallRequest{Name: "a/recalled", Within: durationpb.New(time.Minute)}); err != nil {
+			if _, err := g.Locks().Recall(who, &pb.RecallRequest{Name: "a/recalled", Within: durationpb.New(time.Minute)}); err != nil {
 				t.Errorf("a recall: %v", err)
 			}
 		}
-		text := g.stopAndReadAudit(t)
+		text := g.StopAndReadAudit(t)
 		if n := strings.Count(text, `"principal":"token:op","verb":"force"`); n != len(breaks)+1 || strings.Count(text, `"outcome":"done"`) != n || !strings.Contains(text, `"note":"ticket 1"`) {
 			t.Errorf("%d breaks, want %d:\n%s", n, len(breaks)+1, text)
 		}
@@ -995,7 +893,7 @@ func TestEveryBreakIsAuditedOnce(t *testing.T) {
 // waiter learns who ended it.
 func TestForcedAbandonIsAudited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, `
+		g := rig.StartWithPolicy(t, `
 roles:
   waits: {rules: [{prefix: "", allow: [acquire]}]}
   breaks: {rules: [{prefix: "", allow: [force]}]}
@@ -1004,31 +902,31 @@ bindings:
   - {role: waits, principals: ["token:ann"]}
   - {role: breaks, principals: ["token:oncall"]}
 `, "ann", "oncall")
-		ann := g.as(t, "token:ann")
-		g.hold(t, "anonymous", "x")
-		lease, err := g.leases().Grant(ann, &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
+		ann := g.As(t, "token:ann")
+		holdAs(g, t, "anonymous", "x")
+		lease, err := g.Leases().Grant(ann, &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		id := uint64(0)
 		for _, abandon := range []func(ctx context.Context, r *pb.AbandonRequest) error{
-			func(ctx context.Context, r *pb.AbandonRequest) error { _, err := g.locks().Abandon(ctx, r); return err },
+			func(ctx context.Context, r *pb.AbandonRequest) error { _, err := g.Locks().Abandon(ctx, r); return err },
 			func(ctx context.Context, r *pb.AbandonRequest) error {
-				return g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Abandon{Abandon: r}}, false)
+				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Abandon{Abandon: r}}, false)
 			},
 		} {
 			for who, want := range map[string]string{"token:oncall": "ended by token:oncall", "token:ann": "the request has ended"} {
 				id++
-				waits := g.queue(ann, g.locks(), &pb.AcquireRequest{Names: []string{"x"}, LeaseId: lease.GetLeaseId(), RequestId: id, Attempt: 1, WaitForever: true})
-				if err := abandon(g.as(t, who), &pb.AbandonRequest{LeaseId: lease.GetLeaseId(), RequestId: id}); err != nil {
+				waits := g.Queue(ann, g.Locks(), &pb.AcquireRequest{Names: []string{"x"}, LeaseId: lease.GetLeaseId(), RequestId: id, Attempt: 1, WaitForever: true})
+				if err := abandon(g.As(t, who), &pb.AbandonRequest{LeaseId: lease.GetLeaseId(), RequestId: id}); err != nil {
 					t.Fatal(err)
 				}
-				if a := <-waits; a.err == nil || !strings.Contains(a.err.Error(), want) {
-					t.Errorf("%s ends the wait: %v", who, a.err)
+				if a := <-waits; a.Err == nil || !strings.Contains(a.Err.Error(), want) {
+					t.Errorf("%s ends the wait: %v", who, a.Err)
 				}
 			}
 		}
-		text := g.stopAndReadAudit(t)
+		text := g.StopAndReadAudit(t)
 		if want := fmt.Sprintf(`"principal":"token:oncall","verb":"force","names":["x"],"lease":%d,"outcome":"done"`, lease.GetLeaseId()); strings.Count(text, want) != 2 || strings.Count(text, `"verb":"force"`) != 2 {
 			t.Errorf("want %s twice, and no other break, in\n%s", want, text)
 		}
@@ -1039,32 +937,32 @@ bindings:
 // whichever one the request named, because a hold ends as a whole.
 func TestAuditListsAllLocksOfBrokenHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "op")
-		ann, op := g.as(t, "token:ann"), g.as(t, "token:op")
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+		ann, op := g.As(t, "token:ann"), g.As(t, "token:op")
 		breaks := []func(h *pb.Hold, name string) error{
 			func(h *pb.Hold, name string) error {
-				_, err := g.locks().Recall(op, &pb.RecallRequest{Name: name, Within: durationpb.New(time.Minute)})
+				_, err := g.Locks().Recall(op, &pb.RecallRequest{Name: name, Within: durationpb.New(time.Minute)})
 				return err
 			},
 			func(h *pb.Hold, name string) error {
-				_, err := g.locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: name})
+				_, err := g.Locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: name})
 				return err
 			},
 			func(h *pb.Hold, name string) error {
-				return g.streamOne(op, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name}}}, false)
+				return g.StreamOne(op, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name}}}, false)
 			},
 			func(h *pb.Hold, name string) error {
-				_, err := g.leases().Revoke(op, &pb.RevokeRequest{LeaseId: h.GetLeaseId()})
+				_, err := g.Leases().Revoke(op, &pb.RevokeRequest{LeaseId: h.GetLeaseId()})
 				return err
 			},
 			func(h *pb.Hold, name string) error {
-				_, err := g.locks().Abandon(op, &pb.AbandonRequest{LeaseId: h.GetLeaseId(), EndLease: true})
+				_, err := g.Locks().Abandon(op, &pb.AbandonRequest{LeaseId: h.GetLeaseId(), EndLease: true})
 				return err
 			},
 		}
 		for i, ask := range breaks {
 			names := []string{fmt.Sprintf("a/%d/x", i), fmt.Sprintf("a/%d/y", i), fmt.Sprintf("a/%d/z", i)}
-			resp, err := g.locks().Acquire(ann, &pb.AcquireRequest{Names: names, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
+			resp, err := g.Locks().Acquire(ann, &pb.AcquireRequest{Names: names, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -1072,7 +970,7 @@ func TestAuditListsAllLocksOfBrokenHold(t *testing.T) {
 				t.Fatalf("%d: %v", i, err)
 			}
 		}
-		text := g.stopAndReadAudit(t)
+		text := g.StopAndReadAudit(t)
 		for i := range breaks {
 			if want := fmt.Sprintf(`"names":["a/%d/x","a/%d/y","a/%d/z"]`, i, i, i); strings.Count(text, want) != 1 {
 				t.Errorf("want %s once in\n%s", want, text)
@@ -1085,33 +983,33 @@ func TestAuditListsAllLocksOfBrokenHold(t *testing.T) {
 // locks, which the holder may not be allowed to read.
 func TestHandoverErrorsHideOtherLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, `
+		g := rig.StartWithPolicy(t, `
 roles:
   pub: {rules: [{prefix: "pub/", allow: [acquire, read]}]}
 bindings:
   - {role: operator, principals: [anonymous]}
   - {role: pub, principals: ["token:ann"]}
 `, "ann")
-		ann, op := g.as(t, "token:ann"), g.as(t, "anonymous")
+		ann, op := g.As(t, "token:ann"), g.As(t, "anonymous")
 		// enqueue queues a request and returns its lease.
 		enqueue := func(actor string, names ...string) uint64 {
-			lease, err := g.leases().Grant(op, &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
+			lease, err := g.Leases().Grant(op, &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
 			if err != nil {
 				t.Fatal(err)
 			}
-			g.queue(op, g.locks(), &pb.AcquireRequest{Names: names, Actor: actor, LeaseId: lease.GetLeaseId(), RequestId: 1, Attempt: 1, WaitForever: true})
+			g.Queue(op, g.Locks(), &pb.AcquireRequest{Names: names, Actor: actor, LeaseId: lease.GetLeaseId(), RequestId: 1, Attempt: 1, WaitForever: true})
 			return lease.GetLeaseId()
 		}
 		// handoverErrors returns the errors that ann gets when she hands over her hold.
 		handoverErrors := func(h *pb.Hold, to uint64) []string {
 			r := &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken(), ToLeaseId: to}
-			_, err := g.locks().Release(ann, r)
-			streamed := g.streamOne(ann, &pb.Operation{Id: 1, Call: &pb.Operation_Release{Release: r}}, false)
+			_, err := g.Locks().Release(ann, r)
+			streamed := g.StreamOne(ann, &pb.Operation{Id: 1, Call: &pb.Operation_Release{Release: r}}, false)
 			return []string{fmt.Sprint(err, status.Convert(err).Details()), fmt.Sprint(streamed)}
 		}
-		held, open := g.hold(t, "token:ann", "pub/held"), g.hold(t, "token:ann", "pub/open")
-		g.hold(t, "anonymous", "secret/x")
-		g.hold(t, "anonymous", "pub/x")
+		held, open := holdAs(g, t, "token:ann", "pub/held"), holdAs(g, t, "token:ann", "pub/open")
+		holdAs(g, t, "anonymous", "secret/x")
+		holdAs(g, t, "anonymous", "pub/x")
 		for _, text := range handoverErrors(held, enqueue("", "pub/held", "secret/x")) {
 			if strings.Contains(text, "secret") || !strings.Contains(text, "waits for a lock that is not free") {
 				t.Errorf("an unreadable lock is held: %s", text)
@@ -1123,8 +1021,8 @@ bindings:
 			}
 		}
 		// The bypassed waiter u would wait for v, which waits for the secret lock that u holds.
-		circle := g.hold(t, "token:ann", "pub/circle")
-		resp, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{"secret/u"}, Actor: "secret u", Ttl: durationpb.New(time.Minute)})
+		circle := holdAs(g, t, "token:ann", "pub/circle")
+		resp, err := g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{"secret/u"}, Actor: "secret u", Ttl: durationpb.New(time.Minute)})
 		if err != nil {
 			t.Fatal(resp, err)
 		}
@@ -1143,47 +1041,47 @@ bindings:
 // combining its token or lease ID, which are easy to guess, with a lock that the caller may access.
 func TestEndOfAnotherPrincipalsHoldIsHidden(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, `
+		g := rig.StartWithPolicy(t, `
 roles:
   a: {rules: [{prefix: "a/", allow: [acquire, read, force]}]}
 bindings:
   - {role: operator, principals: [anonymous, "token:op"]}
   - {role: a, principals: ["token:ann"]}
 `, "ann", "op")
-		op, ann := g.as(t, "token:op"), g.as(t, "token:ann")
-		lease, err := g.leases().Grant(op, &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
+		op, ann := g.As(t, "token:op"), g.As(t, "token:ann")
+		lease, err := g.Leases().Grant(op, &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		under, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{"secret/1"}, LeaseId: lease.GetLeaseId(), RequestId: 1})
+		under, err := g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{"secret/1"}, LeaseId: lease.GetLeaseId(), RequestId: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
-		alone := g.hold(t, "token:op", "secret/2")
+		alone := holdAs(g, t, "token:op", "secret/2")
 		for _, name := range []string{"secret/1", "secret/2"} {
-			if _, err := g.locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: name, By: "HR"}); err != nil {
+			if _, err := g.Locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: name, By: "HR"}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for what, ask := range map[string]func() error{
 			"ForceRelease": func() error {
-				_, err := g.locks().ForceRelease(ann, &pb.ForceReleaseRequest{Name: "a/x", Token: alone.GetToken()})
+				_, err := g.Locks().ForceRelease(ann, &pb.ForceReleaseRequest{Name: "a/x", Token: alone.GetToken()})
 				return err
 			},
 			"Recall": func() error {
-				_, err := g.locks().Recall(ann, &pb.RecallRequest{Name: "a/x", Token: alone.GetToken()})
+				_, err := g.Locks().Recall(ann, &pb.RecallRequest{Name: "a/x", Token: alone.GetToken()})
 				return err
 			},
 			"Release": func() error {
-				_, err := g.locks().Release(ann, &pb.ReleaseRequest{Name: "a/x", Token: under.GetHold().GetToken(), LeaseId: lease.GetLeaseId()})
+				_, err := g.Locks().Release(ann, &pb.ReleaseRequest{Name: "a/x", Token: under.GetHold().GetToken(), LeaseId: lease.GetLeaseId()})
 				return err
 			},
 			"a stale Get": func() error {
-				_, err := g.leases().Get(ann, &pb.GetLeaseRequest{LeaseId: alone.GetLeaseId(), Consistency: pb.Consistency_CONSISTENCY_STALE})
+				_, err := g.Leases().Get(ann, &pb.GetLeaseRequest{LeaseId: alone.GetLeaseId(), Consistency: pb.Consistency_CONSISTENCY_STALE})
 				return err
 			},
 			"Get": func() error {
-				_, err := g.leases().Get(ann, &pb.GetLeaseRequest{LeaseId: alone.GetLeaseId()})
+				_, err := g.Leases().Get(ann, &pb.GetLeaseRequest{LeaseId: alone.GetLeaseId()})
 				return err
 			},
 		} {
@@ -1192,7 +1090,7 @@ bindings:
 				t.Errorf("%s reveals %s", what, text)
 			}
 		}
-		if _, err := g.leases().Get(g.as(t, "anonymous"), &pb.GetLeaseRequest{LeaseId: alone.GetLeaseId()}); err == nil || !strings.Contains(err.Error(), "HR") {
+		if _, err := g.Leases().Get(g.As(t, "anonymous"), &pb.GetLeaseRequest{LeaseId: alone.GetLeaseId()}); err == nil || !strings.Contains(err.Error(), "HR") {
 			t.Errorf("a caller who may read everything got no details: %v", err)
 		}
 	})
@@ -1202,7 +1100,7 @@ bindings:
 // read everything or may end it.
 func TestVisibilityOfLeaseWithoutLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, `
+		g := rig.StartWithPolicy(t, `
 roles:
   reads: {rules: [{prefix: "", allow: [read]}]}
   breaks: {rules: [{prefix: "", allow: [force]}]}
@@ -1213,17 +1111,17 @@ bindings:
   - {role: some, principals: ["token:some", "token:ann", anonymous]}
   - {role: operator, principals: ["token:op"]}
 `, "reads", "breaks", "some", "ann", "op")
-		lease, err := g.leases().Grant(g.as(t, "token:ann"), &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
+		lease, err := g.Leases().Grant(g.As(t, "token:ann"), &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for who, want := range map[string]int{"token:ann": 1, "token:op": 1, "token:reads": 1, "token:breaks": 1, "token:some": 0, "anonymous": 0} {
 			for _, consistency := range []pb.Consistency{pb.Consistency_CONSISTENCY_LINEARIZABLE, pb.Consistency_CONSISTENCY_STALE} {
-				list, err := g.leases().List(g.as(t, who), &pb.ListLeasesRequest{Consistency: consistency})
+				list, err := g.Leases().List(g.As(t, who), &pb.ListLeasesRequest{Consistency: consistency})
 				if err != nil || len(list.GetLeases()) != want {
 					t.Errorf("%s lists %v, %v", who, list, err)
 				}
-				_, err = g.leases().Get(g.as(t, who), &pb.GetLeaseRequest{LeaseId: lease.GetLeaseId(), Consistency: consistency})
+				_, err = g.Leases().Get(g.As(t, who), &pb.GetLeaseRequest{LeaseId: lease.GetLeaseId(), Consistency: consistency})
 				if (err == nil) != (want == 1) {
 					t.Errorf("%s gets it: %v", who, err)
 				}
@@ -1235,25 +1133,25 @@ bindings:
 // TestEachDenialIsAuditedOnce covers unary calls, stream operations and renewals.
 func TestEachDenialIsAuditedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "bob", "op")
-		ann, bob := g.as(t, "token:ann"), g.as(t, "token:bob")
-		resp, err := g.locks().Acquire(ann, &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "bob", "op")
+		ann, bob := g.As(t, "token:ann"), g.As(t, "token:bob")
+		resp, err := g.Locks().Acquire(ann, &pb.AcquireRequest{Names: []string{"a/x"}, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		keep := &pb.KeepAliveRequest{LeaseIds: []uint64{resp.GetHold().GetLeaseId()}}
-		g.locks().Get(bob, &pb.GetRequest{Name: "a/x"})
-		g.streamOne(bob, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: "a/x", Token: 1}}}, false)
-		g.leases().KeepAlive(bob, keep)
-		g.streamOne(bob, &pb.Operation{Id: 1, Call: &pb.Operation_KeepAlive{KeepAlive: keep}}, false)
-		w, err := g.locks().Watch(bob, &pb.WatchRequest{Prefix: "c/"})
+		g.Locks().Get(bob, &pb.GetRequest{Name: "a/x"})
+		g.StreamOne(bob, &pb.Operation{Id: 1, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: "a/x", Token: 1}}}, false)
+		g.Leases().KeepAlive(bob, keep)
+		g.StreamOne(bob, &pb.Operation{Id: 1, Call: &pb.Operation_KeepAlive{KeepAlive: keep}}, false)
+		w, err := g.Locks().Watch(bob, &pb.WatchRequest{Prefix: "c/"})
 		if err == nil {
 			_, err = w.Recv()
 		}
 		if status.Code(err) != codes.PermissionDenied {
 			t.Error(err)
 		}
-		text := g.stopAndReadAudit(t)
+		text := g.StopAndReadAudit(t)
 		if n := strings.Count(text, `"outcome":"denied"`); n != 5 || strings.Count(text, "NOT_OWNER") != 2 {
 			t.Errorf("%d denials, want 5:\n%s", n, text)
 		}
@@ -1277,20 +1175,20 @@ bindings:
   - {role: operator, principals: ["token:op"]}
 `
 
-// hold acquires locks as the given principal.
-func (g *authRig) hold(t *testing.T, who string, names ...string) *pb.Hold {
+// holdAs acquires locks as the given principal.
+func holdAs(g *rig.AuthServer, t *testing.T, who string, names ...string) *pb.Hold {
 	t.Helper()
-	resp, err := g.locks().Acquire(g.as(t, who), &pb.AcquireRequest{Names: names, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
+	resp, err := g.Locks().Acquire(g.As(t, who), &pb.AcquireRequest{Names: names, Mode: pb.Mode_MODE_EXCLUSIVE, Ttl: durationpb.New(time.Minute)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return resp.GetHold()
 }
 
-// holds reports whether a hold is still live.
-func (g *authRig) holds(t *testing.T, name string, h *pb.Hold) bool {
+// stillHolds reports whether a hold is still live.
+func stillHolds(g *rig.AuthServer, t *testing.T, name string, h *pb.Hold) bool {
 	t.Helper()
-	check, err := g.locks().CheckToken(g.as(t, "token:op"), &pb.CheckTokenRequest{Name: name, Token: h.GetToken()})
+	check, err := g.Locks().CheckToken(g.As(t, "token:op"), &pb.CheckTokenRequest{Name: name, Token: h.GetToken()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -1301,42 +1199,42 @@ func (g *authRig) holds(t *testing.T, name string, h *pb.Hold) bool {
 // anonymous hold on several, just as for a named principal's hold.
 func TestEndingAnonymousHoldRequiresAllLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, anonymousClients, "declares", "acquires", "breaks", "op")
-		if _, err := g.original().CreateLock(g.as(t, "anonymous"), &original.Lock{Key: "pub/a"}); err != nil {
+		g := rig.StartWithPolicy(t, anonymousClients, "declares", "acquires", "breaks", "op")
+		if _, err := g.Original().CreateLock(g.As(t, "anonymous"), &original.Lock{Key: "pub/a"}); err != nil {
 			t.Fatal(err)
 		}
-		h := g.hold(t, "anonymous", "pub/a", "secrets/b")
+		h := holdAs(g, t, "anonymous", "pub/a", "secrets/b")
 		deleteLock := func(ctx context.Context) error {
-			_, err := g.original().DeleteLock(ctx, &original.Lock{Key: "pub/a"})
+			_, err := g.Original().DeleteLock(ctx, &original.Lock{Key: "pub/a"})
 			return err
 		}
 		releaseLock := func(ctx context.Context) error {
-			_, err := g.original().ReleaseLock(ctx, &original.Lock{Key: "pub/a", Clock: 1})
+			_, err := g.Original().ReleaseLock(ctx, &original.Lock{Key: "pub/a", Clock: 1})
 			return err
 		}
 		for who, ask := range map[string]func(context.Context) error{
 			"token:declares": deleteLock,
 			"token:acquires": releaseLock,
 			"token:breaks": func(ctx context.Context) error {
-				_, err := g.locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: "pub/a"})
+				_, err := g.Locks().ForceRelease(ctx, &pb.ForceReleaseRequest{Name: "pub/a"})
 				return err
 			},
 		} {
-			if err := ask(g.as(t, who)); status.Code(err) != codes.PermissionDenied {
+			if err := ask(g.As(t, who)); status.Code(err) != codes.PermissionDenied {
 				t.Errorf("%s: %v", who, err)
 			}
-			if !g.holds(t, "secrets/b", h) {
+			if !stillHolds(g, t, "secrets/b", h) {
 				t.Fatalf("%s has ended the hold", who)
 			}
 		}
-		if err := releaseLock(g.as(t, "anonymous")); err != nil || g.holds(t, "secrets/b", h) {
+		if err := releaseLock(g.As(t, "anonymous")); err != nil || stillHolds(g, t, "secrets/b", h) {
 			t.Errorf("anonymous clients: %v", err)
 		}
-		g.hold(t, "anonymous", "pub/a")
-		if err := deleteLock(g.as(t, "anonymous")); err != nil {
+		holdAs(g, t, "anonymous", "pub/a")
+		if err := deleteLock(g.As(t, "anonymous")); err != nil {
 			t.Errorf("anonymous clients: %v", err)
 		}
-		if n := strings.Count(g.stopAndReadAudit(t), `"outcome":"denied"`); n != 3 {
+		if n := strings.Count(g.StopAndReadAudit(t), `"outcome":"denied"`); n != 3 {
 			t.Errorf("%d denials in the audit log, want 3", n)
 		}
 	})
@@ -1345,23 +1243,23 @@ func TestEndingAnonymousHoldRequiresAllLocks(t *testing.T) {
 // TestUnauthorizedCallerCannotTouchLease uses an anonymous lease that holds no locks.
 func TestUnauthorizedCallerCannotTouchLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, anonymousClients, "nobody", "op")
-		ctx := g.as(t, "token:nobody")
-		lease, err := g.leases().Grant(g.as(t, "anonymous"), &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
+		g := rig.StartWithPolicy(t, anonymousClients, "nobody", "op")
+		ctx := g.As(t, "token:nobody")
+		lease, err := g.Leases().Grant(g.As(t, "anonymous"), &pb.GrantRequest{Ttl: durationpb.New(time.Minute)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		ids := []uint64{lease.GetLeaseId()}
-		if kept, err := g.leases().KeepAlive(ctx, &pb.KeepAliveRequest{LeaseIds: ids}); err != nil || kept.GetResults()[0].GetProblem().GetReason() != "NOT_OWNER" {
+		if kept, err := g.Leases().KeepAlive(ctx, &pb.KeepAliveRequest{LeaseIds: ids}); err != nil || kept.GetResults()[0].GetProblem().GetReason() != "NOT_OWNER" {
 			t.Errorf("renews it: %v, %v", kept, err)
 		}
-		if _, err := g.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: ids[0]}); status.Code(err) != codes.PermissionDenied {
+		if _, err := g.Leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: ids[0]}); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("revokes it: %v", err)
 		}
-		if _, err := g.locks().Abandon(ctx, &pb.AbandonRequest{LeaseId: ids[0], EndLease: true}); status.Code(err) != codes.PermissionDenied {
+		if _, err := g.Locks().Abandon(ctx, &pb.AbandonRequest{LeaseId: ids[0], EndLease: true}); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("abandons it: %v", err)
 		}
-		if kept, err := g.leases().KeepAlive(g.as(t, "anonymous"), &pb.KeepAliveRequest{LeaseIds: ids}); err != nil || kept.GetResults()[0].GetProblem() != nil {
+		if kept, err := g.Leases().KeepAlive(g.As(t, "anonymous"), &pb.KeepAliveRequest{LeaseIds: ids}); err != nil || kept.GetResults()[0].GetProblem() != nil {
 			t.Errorf("its client renews it: %v, %v", kept, err)
 		}
 	})
@@ -1371,14 +1269,14 @@ func TestUnauthorizedCallerCannotTouchLease(t *testing.T) {
 // anonymous client holds.
 func TestLeaseErrorsHideLockNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, anonymousClients, "acquires")
-		id := g.hold(t, "anonymous", "payroll").GetLeaseId()
-		ctx := g.as(t, "token:acquires")
+		g := rig.StartWithPolicy(t, anonymousClients, "acquires")
+		id := holdAs(g, t, "anonymous", "payroll").GetLeaseId()
+		ctx := g.As(t, "token:acquires")
 		for what, ask := range map[string]func() (any, error){
-			"a renewal":    func() (any, error) { return g.leases().KeepAlive(ctx, &pb.KeepAliveRequest{LeaseIds: []uint64{id}}) },
-			"a revocation": func() (any, error) { return g.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: id}) },
+			"a renewal":    func() (any, error) { return g.Leases().KeepAlive(ctx, &pb.KeepAliveRequest{LeaseIds: []uint64{id}}) },
+			"a revocation": func() (any, error) { return g.Leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: id}) },
 			"an acquisition": func() (any, error) {
-				return g.locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{"pub/a"}, Mode: pb.Mode_MODE_EXCLUSIVE, LeaseId: id, RequestId: 1})
+				return g.Locks().Acquire(ctx, &pb.AcquireRequest{Names: []string{"pub/a"}, Mode: pb.Mode_MODE_EXCLUSIVE, LeaseId: id, RequestId: 1})
 			},
 		} {
 			resp, err := ask()
@@ -1393,25 +1291,25 @@ func TestLeaseErrorsHideLockNames(t *testing.T) {
 // token and lease ID, which are easy to guess.
 func TestEndOfAnonymousHoldIsHidden(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, anonymousClients, "nobody", "op")
-		released, broken, revoked := g.hold(t, "anonymous", "secret/1"), g.hold(t, "anonymous", "secret/2"), g.hold(t, "anonymous", "secret/3")
-		own, op, ctx := g.as(t, "anonymous"), g.as(t, "token:op"), g.as(t, "token:nobody")
-		_, err := g.locks().Release(own, &pb.ReleaseRequest{LeaseId: released.GetLeaseId(), Token: released.GetToken()})
-		_, err2 := g.locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: "secret/2"})
-		_, err3 := g.leases().Revoke(op, &pb.RevokeRequest{LeaseId: revoked.GetLeaseId()})
+		g := rig.StartWithPolicy(t, anonymousClients, "nobody", "op")
+		released, broken, revoked := holdAs(g, t, "anonymous", "secret/1"), holdAs(g, t, "anonymous", "secret/2"), holdAs(g, t, "anonymous", "secret/3")
+		own, op, ctx := g.As(t, "anonymous"), g.As(t, "token:op"), g.As(t, "token:nobody")
+		_, err := g.Locks().Release(own, &pb.ReleaseRequest{LeaseId: released.GetLeaseId(), Token: released.GetToken()})
+		_, err2 := g.Locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: "secret/2"})
+		_, err3 := g.Leases().Revoke(op, &pb.RevokeRequest{LeaseId: revoked.GetLeaseId()})
 		if err := errors.Join(err, err2, err3); err != nil {
 			t.Fatal(err)
 		}
 		for _, h := range []*pb.Hold{released, broken, revoked} {
-			_, err := g.locks().Release(ctx, &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken()})
+			_, err := g.Locks().Release(ctx, &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken()})
 			if text := fmt.Sprint(err, status.Convert(err).Details()); !strings.Contains(text, "NOT_HELD") || strings.Contains(text, "secret") {
 				t.Errorf("a release of token %d reveals %s", h.GetToken(), text)
 			}
-			if _, err := g.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId()}); status.Code(err) != codes.NotFound {
+			if _, err := g.Leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId()}); status.Code(err) != codes.NotFound {
 				t.Errorf("a revocation of lease %d: %v", h.GetLeaseId(), err)
 			}
 		}
-		if _, err := g.locks().Release(own, &pb.ReleaseRequest{LeaseId: released.GetLeaseId(), Token: released.GetToken()}); err != nil {
+		if _, err := g.Locks().Release(own, &pb.ReleaseRequest{LeaseId: released.GetLeaseId(), Token: released.GetToken()}); err != nil {
 			t.Errorf("the owner's retry: %v", err)
 		}
 	})
@@ -1421,16 +1319,16 @@ func TestEndOfAnonymousHoldIsHidden(t *testing.T) {
 // request, and that a principal can keep a lock after losing permission to acquire it.
 func TestRenewalsAreAuthorizedPerLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, "bindings: [{role: operator, principals: [anonymous, \"token:ann\"]}]\n", "ann", "bob")
-		list := []uint64{g.hold(t, "anonymous", "keep").GetLeaseId(), g.hold(t, "anonymous", "old").GetLeaseId(), g.hold(t, "token:ann", "ann's").GetLeaseId()}
-		g.writePolicy(t, "roles:\n  a: {rules: [{prefix: keep, allow: [acquire]}]}\nbindings: [{role: a, principals: [anonymous]}]\n")
+		g := rig.StartWithPolicy(t, "bindings: [{role: operator, principals: [anonymous, \"token:ann\"]}]\n", "ann", "bob")
+		list := []uint64{holdAs(g, t, "anonymous", "keep").GetLeaseId(), holdAs(g, t, "anonymous", "old").GetLeaseId(), holdAs(g, t, "token:ann", "ann's").GetLeaseId()}
+		g.WritePolicy(t, "roles:\n  a: {rules: [{prefix: keep, allow: [acquire]}]}\nbindings: [{role: a, principals: [anonymous]}]\n")
 		g.Reload()
 		for who, want := range map[string][]string{
 			"anonymous": {"", "", "NOT_OWNER"},
 			"token:ann": {"NOT_OWNER", "NOT_OWNER", ""},
 			"token:bob": {"NOT_OWNER", "NOT_OWNER", "NOT_OWNER"},
 		} {
-			kept, err := g.leases().KeepAlive(g.as(t, who), &pb.KeepAliveRequest{LeaseIds: list})
+			kept, err := g.Leases().KeepAlive(g.As(t, who), &pb.KeepAliveRequest{LeaseIds: list})
 			if err != nil {
 				t.Errorf("%s: %v", who, err)
 				continue
@@ -1441,7 +1339,7 @@ func TestRenewalsAreAuthorizedPerLease(t *testing.T) {
 				}
 			}
 		}
-		leases, err := g.leases().List(g.as(t, "anonymous"), &pb.ListLeasesRequest{})
+		leases, err := g.Leases().List(g.As(t, "anonymous"), &pb.ListLeasesRequest{})
 		if err != nil || len(leases.GetLeases()) > 0 {
 			t.Errorf("anonymous clients see each other's: %v, %v", leases.GetLeases(), err)
 		}
@@ -1452,24 +1350,24 @@ func TestRenewalsAreAuthorizedPerLease(t *testing.T) {
 // breaks an anonymous one, and is audited.
 func TestForceEndsAnonymousHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, anonymousClients, "oncall", "op")
-		ctx := g.as(t, "token:oncall")
-		h := g.hold(t, "anonymous", "recalled")
-		if _, err := g.locks().Recall(ctx, &pb.RecallRequest{Name: "recalled", Within: durationpb.New(time.Minute)}); err != nil {
+		g := rig.StartWithPolicy(t, anonymousClients, "oncall", "op")
+		ctx := g.As(t, "token:oncall")
+		h := holdAs(g, t, "anonymous", "recalled")
+		if _, err := g.Locks().Recall(ctx, &pb.RecallRequest{Name: "recalled", Within: durationpb.New(time.Minute)}); err != nil {
 			t.Errorf("Recall: %v", err)
 		}
-		if _, err := g.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId()}); err != nil || g.holds(t, "recalled", h) {
+		if _, err := g.Leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId()}); err != nil || stillHolds(g, t, "recalled", h) {
 			t.Errorf("Revoke: %v", err)
 		}
-		h = g.hold(t, "anonymous", "released")
-		if _, err := g.locks().Release(ctx, &pb.ReleaseRequest{Name: "released", Token: h.GetToken()}); err != nil || g.holds(t, "released", h) {
+		h = holdAs(g, t, "anonymous", "released")
+		if _, err := g.Locks().Release(ctx, &pb.ReleaseRequest{Name: "released", Token: h.GetToken()}); err != nil || stillHolds(g, t, "released", h) {
 			t.Errorf("Release: %v", err)
 		}
-		h = g.hold(t, "anonymous", "kept")
-		if kept, err := g.leases().KeepAlive(ctx, &pb.KeepAliveRequest{LeaseIds: []uint64{h.GetLeaseId()}}); err != nil || kept.GetResults()[0].GetProblem().GetReason() != "NOT_OWNER" {
+		h = holdAs(g, t, "anonymous", "kept")
+		if kept, err := g.Leases().KeepAlive(ctx, &pb.KeepAliveRequest{LeaseIds: []uint64{h.GetLeaseId()}}); err != nil || kept.GetResults()[0].GetProblem().GetReason() != "NOT_OWNER" {
 			t.Errorf("force renews: %v, %v", kept, err)
 		}
-		if text := g.stopAndReadAudit(t); strings.Count(text, `"outcome":"done"`) != 3 {
+		if text := g.StopAndReadAudit(t); strings.Count(text, `"outcome":"done"`) != 3 {
 			t.Errorf("not every break is in the audit:\n%s", text)
 		}
 	})
@@ -1479,24 +1377,24 @@ func TestForceEndsAnonymousHolds(t *testing.T) {
 // explanatory error when its caller loses access.
 func TestIdleStreamEndsWhenAccessIsRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "op")
-		w, err := g.locks().Watch(g.as(t, "token:ann"), &pb.WatchRequest{Prefix: "a/"})
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+		w, err := g.Locks().Watch(g.As(t, "token:ann"), &pb.WatchRequest{Prefix: "a/"})
 		if err == nil {
 			_, err = w.Recv()
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		many, err := pb.NewStreamServiceClient(g.conn).Multiplex(g.as(t, "token:ann"))
+		many, err := pb.NewStreamServiceClient(g.Conn).Multiplex(g.As(t, "token:ann"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		g.writePolicy(t, strings.ReplaceAll(twoRoles, "token:ann", "token:other"))
+		g.WritePolicy(t, strings.ReplaceAll(rig.TwoRoles, "token:ann", "token:other"))
 		g.Reload()
 		if _, err := w.Recv(); status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), "token:ann may not watch") {
 			t.Errorf("the watch: %v", err)
 		}
-		if err := os.WriteFile(filepath.Join(filepath.Dir(g.policy), "tokens"), nil, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(filepath.Dir(g.Policy), "tokens"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		g.Reload()
@@ -1511,19 +1409,19 @@ func TestIdleStreamEndsWhenAccessIsRevoked(t *testing.T) {
 func TestNoOpReleasesAreCheap(t *testing.T) {
 	const caps = "caps:\n  - {principals: [\"token:slow\"], requests-per-second: 1}\n"
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles+caps, "ann", "none", "slow")
-		ann, none, slow := g.as(t, "token:ann"), g.as(t, "token:none"), g.as(t, "token:slow")
+		g := rig.StartWithPolicy(t, rig.TwoRoles+caps, "ann", "none", "slow")
+		ann, none, slow := g.As(t, "token:ann"), g.As(t, "token:none"), g.As(t, "token:slow")
 		late := &pb.AcquireRequest{Names: []string{"a/x"}, Ttl: durationpb.New(time.Minute), RequestId: 7, Attempt: 1}
-		held, err := g.locks().Acquire(ann, late)
+		held, err := g.Locks().Acquire(ann, late)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := g.locks().Abandon(ann, &pb.AbandonRequest{RequestId: 7}); err != nil {
+		if _, err := g.Locks().Abandon(ann, &pb.AbandonRequest{RequestId: 7}); err != nil {
 			t.Fatal(err)
 		}
-		live := g.hold(t, "token:ann", "a/live")
+		live := holdAs(g, t, "token:ann", "a/live")
 		written := func() uint64 {
-			s, err := g.cluster().Status(ann, &pb.StatusRequest{})
+			s, err := g.Cluster().Status(ann, &pb.StatusRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -1536,7 +1434,7 @@ func TestNoOpReleasesAreCheap(t *testing.T) {
 			for j := range many {
 				many[j] = uint64(1000 + i*len(many) + j)
 			}
-			if _, err := g.locks().Abandon(none, &pb.AbandonRequest{RequestIds: many}); err != nil {
+			if _, err := g.Locks().Abandon(none, &pb.AbandonRequest{RequestIds: many}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -1545,22 +1443,22 @@ func TestNoOpReleasesAreCheap(t *testing.T) {
 			code codes.Code
 		}{
 			"Abandon": {func(ctx context.Context) error {
-				_, err := g.locks().Abandon(ctx, &pb.AbandonRequest{RequestId: 8})
+				_, err := g.Locks().Abandon(ctx, &pb.AbandonRequest{RequestId: 8})
 				return err
 			}, codes.OK},
 			"Abandon on a stream": {func(ctx context.Context) error {
-				return g.streamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Abandon{Abandon: &pb.AbandonRequest{RequestId: 8}}}, false)
+				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Abandon{Abandon: &pb.AbandonRequest{RequestId: 8}}}, false)
 			}, codes.OK},
 			"Abandon of another's lease": {func(ctx context.Context) error {
-				_, err := g.locks().Abandon(ctx, &pb.AbandonRequest{LeaseId: live.GetLeaseId(), EndLease: true})
+				_, err := g.Locks().Abandon(ctx, &pb.AbandonRequest{LeaseId: live.GetLeaseId(), EndLease: true})
 				return err
 			}, codes.PermissionDenied},
 			"Release": {func(ctx context.Context) error {
-				_, err := g.locks().Release(ctx, &pb.ReleaseRequest{Name: "a/x", Token: held.GetHold().GetToken()})
+				_, err := g.Locks().Release(ctx, &pb.ReleaseRequest{Name: "a/x", Token: held.GetHold().GetToken()})
 				return err
 			}, codes.FailedPrecondition},
 			"Revoke": {func(ctx context.Context) error {
-				_, err := g.leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: live.GetLeaseId()})
+				_, err := g.Leases().Revoke(ctx, &pb.RevokeRequest{LeaseId: live.GetLeaseId()})
 				return err
 			}, codes.PermissionDenied},
 		} {
@@ -1575,7 +1473,7 @@ func TestNoOpReleasesAreCheap(t *testing.T) {
 		if after := written(); after != before {
 			t.Errorf("%d entries were written", after-before)
 		}
-		if _, err := g.locks().Acquire(ann, late); status.Code(err) != codes.FailedPrecondition {
+		if _, err := g.Locks().Acquire(ann, late); status.Code(err) != codes.FailedPrecondition {
 			t.Errorf("a late duplicate: %v", err)
 		}
 	})
@@ -1584,30 +1482,30 @@ func TestNoOpReleasesAreCheap(t *testing.T) {
 // TestBackupIsReauthorized checks that a backup stops when its caller's permission or token is revoked.
 func TestBackupIsReauthorized(t *testing.T) {
 	for what, c := range map[string]struct {
-		revoke func(t *testing.T, g *authRig)
+		revoke func(t *testing.T, g *rig.AuthServer)
 		code   codes.Code
 	}{
-		"the right": {func(t *testing.T, g *authRig) {
-			g.writePolicy(t, strings.ReplaceAll(twoRoles, "token:op", "token:other"))
+		"the right": {func(t *testing.T, g *rig.AuthServer) {
+			g.WritePolicy(t, strings.ReplaceAll(rig.TwoRoles, "token:op", "token:other"))
 		}, codes.PermissionDenied},
-		"the token": {func(t *testing.T, g *authRig) {
-			if err := os.WriteFile(g.config.Tokens, nil, 0o600); err != nil {
+		"the token": {func(t *testing.T, g *rig.AuthServer) {
+			if err := os.WriteFile(g.Config.Tokens, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}, codes.Unauthenticated},
 	} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := startWithPolicy(t, twoRoles, "ann", "op")
+				g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
 				for i := range 1000 { // more than flow control lets the server send ahead
-					_, err := g.locks().Acquire(g.as(t, "token:ann"), &pb.AcquireRequest{
+					_, err := g.Locks().Acquire(g.As(t, "token:ann"), &pb.AcquireRequest{
 						Names: []string{fmt.Sprint("a/", i)}, Ttl: durationpb.New(time.Hour), Metadata: map[string]string{"k": strings.Repeat("x", 4000)},
 					})
 					if err != nil {
 						t.Fatal(err)
 					}
 				}
-				backup, err := g.cluster().Backup(g.as(t, "token:op"), &pb.BackupRequest{})
+				backup, err := g.Cluster().Backup(g.As(t, "token:op"), &pb.BackupRequest{})
 				if err == nil {
 					_, err = backup.Recv()
 				}

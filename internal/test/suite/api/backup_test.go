@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"fmt"
@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -27,13 +29,13 @@ func TestForwardedBackupIsAuthorized(t *testing.T) {
 			return path
 		}
 		token, entry := auth.NewToken("op", time.Time{})
-		all := startThree(t, func(c *Config) {
-			c.Policy, c.Tokens = write(filepath.Join(t.TempDir(), "policy"), twoRoles), write(filepath.Join(t.TempDir(), "tokens"), fmt.Sprintln(entry))
+		all := rig.StartThree(t, func(c *server.Config) {
+			c.Policy, c.Tokens = write(filepath.Join(t.TempDir(), "policy"), rig.TwoRoles), write(filepath.Join(t.TempDir(), "tokens"), fmt.Sprintln(entry))
 		})
-		leader := all.leader()
-		follower := &authRig{rig: all[1], tokens: map[string]string{"op": token}}
+		leader := all.Leader()
+		follower := &rig.AuthServer{Server: all[1], Tokens: map[string]string{"op": token}}
 		backup := func(principal string) error {
-			stream, err := follower.cluster().Backup(follower.as(t, principal), &pb.BackupRequest{})
+			stream, err := follower.Cluster().Backup(follower.As(t, principal), &pb.BackupRequest{})
 			for err == nil {
 				_, err = stream.Recv()
 			}
@@ -45,7 +47,7 @@ func TestForwardedBackupIsAuthorized(t *testing.T) {
 		if err := backup("anonymous"); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("an anonymous backup ended with %v, want a denial", err)
 		}
-		write(leader.config.Policy, strings.ReplaceAll(twoRoles, "token:op", "token:other"))
+		write(leader.Config.Policy, strings.ReplaceAll(rig.TwoRoles, "token:op", "token:other"))
 		leader.Reload()
 		if err := backup("token:op"); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("a backup that the leader's policy forbids ended with %v, want a denial", err)

@@ -1,9 +1,10 @@
-package server
+package api
 
 import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,88 +14,44 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// muxStream is a Multiplex stream.
-type muxStream struct {
-	t *testing.T
-	grpc.BidiStreamingClient[pb.MultiplexRequest, pb.MultiplexResponse]
-	losses []*pb.Loss
-}
-
-func multiplex(t *testing.T, ctx context.Context, conn *grpc.ClientConn) *muxStream {
-	t.Helper()
-	s, err := pb.NewStreamServiceClient(conn).Multiplex(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &muxStream{t: t, BidiStreamingClient: s}
-}
-
-func (p *muxStream) send(ops ...*pb.Operation) {
-	p.t.Helper()
-	if err := p.Send(&pb.MultiplexRequest{Operations: ops}); err != nil {
-		p.t.Fatal(err)
-	}
-}
-
-// receive returns the next n responses, by operation ID.
-func (p *muxStream) receive(n int) map[uint64]*pb.Answer {
-	p.t.Helper()
-	got := make(map[uint64]*pb.Answer)
-	for len(got) < n {
-		msg, err := p.Recv()
-		if err != nil {
-			p.t.Fatalf("after %d of %d responses: %v", len(got), n, err)
+// dialLossy returns a connection to the server, and a function that cuts it like a network failure.
+func dialLossy(r *rig.Server) (conn *grpc.ClientConn, cut func()) {
+	conns := make(chan net.Conn, 8)
+	conn = r.Dial(grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		c, err := r.Config.Dial(ctx, "tcp", address)
+		if err == nil {
+			conns <- c
 		}
-		for _, a := range msg.GetAnswers() {
-			got[a.GetId()] = a
-		}
-		p.losses = append(p.losses, msg.GetLosses()...)
-	}
-	return got
-}
-
-// checkWaiters checks that a lock has n waiters once the server is idle.
-func (r *rig) checkWaiters(name string, n int32) {
-	r.t.Helper()
-	synctest.Wait()
-	if got := r.get(name).GetWaiterCount(); got != n {
-		r.t.Fatalf("%s has %d waiters, not %d", name, got, n)
-	}
-}
-
-func acquireOp(id uint64, name string, wait bool) *pb.Operation {
-	return &pb.Operation{Id: id, Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{
-		Names: []string{name}, Ttl: span(time.Minute), RequestId: id, WaitForever: wait, Owner: fmt.Sprint("o", id),
-	}}}
-}
-
-func releaseOp(id uint64, g *pb.Hold) *pb.Operation {
-	return &pb.Operation{Id: id, Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{LeaseId: g.GetLeaseId(), Token: g.GetToken()}}}
+		return c, err
+	}))
+	return conn, func() { (<-conns).Close() }
 }
 
 // cycles acquires and releases locks about n times in total. Each cycle produces four events.
-func (r *rig) cycles(n int) {
-	r.t.Helper()
-	p := multiplex(r.t, soon(r.t), r.conn)
+func cycles(r *rig.Server, n int) {
+	r.T.Helper()
+	p := rig.Multiplex(r.T, rig.Soon(r.T), r.Conn)
 	const batchSize = 128
-	first := r.status().GetRevision() + 1 // above the request IDs of earlier cycles
+	first := r.Status().GetRevision() + 1 // above the request IDs of earlier cycles
 	for round := range uint64(n / batchSize) {
 		var acquires, releases []*pb.Operation
 		for id := range uint64(batchSize) {
-			acquires = append(acquires, acquireOp(first+round*batchSize+id, fmt.Sprint("busy/", id), false))
+			acquires = append(acquires, rig.AcquireOp(first+round*batchSize+id, fmt.Sprint("busy/", id), false))
 		}
-		p.send(acquires...)
-		for id, a := range p.receive(batchSize) {
-			releases = append(releases, releaseOp(id, a.GetAcquire().GetHold()))
+		p.SendAll(acquires...)
+		for id, a := range p.Receive(batchSize) {
+			releases = append(releases, rig.ReleaseOp(id, a.GetAcquire().GetHold()))
 		}
-		p.send(releases...)
-		for _, a := range p.receive(batchSize) {
+		p.SendAll(releases...)
+		for _, a := range p.Receive(batchSize) {
 			if f := a.GetFailure(); f != nil {
-				r.t.Fatal(f)
+				r.T.Fatal(f)
 			}
 		}
 	}
@@ -102,24 +59,24 @@ func (r *rig) cycles(n int) {
 
 func TestMultiplexCarriesEveryOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t)
-		p := multiplex(t, soon(t), r.conn)
-		p.send(
-			acquireOp(1, "a", false), acquireOp(2, "a", false), acquireOp(3, "a", true), acquireOp(4, "", false),
-			&pb.Operation{Id: 5, Call: &pb.Operation_Grant{Grant: &pb.GrantRequest{Ttl: span(time.Hour), RequestId: 9}}},
-			&pb.Operation{Id: 6, Call: &pb.Operation_Grant{Grant: &pb.GrantRequest{Ttl: span(1 << 62)}}},
+		r := rig.Start(t)
+		p := rig.Multiplex(t, rig.Soon(t), r.Conn)
+		p.SendAll(
+			rig.AcquireOp(1, "a", false), rig.AcquireOp(2, "a", false), rig.AcquireOp(3, "a", true), rig.AcquireOp(4, "", false),
+			&pb.Operation{Id: 5, Call: &pb.Operation_Grant{Grant: &pb.GrantRequest{Ttl: rig.Span(time.Hour), RequestId: 9}}},
+			&pb.Operation{Id: 6, Call: &pb.Operation_Grant{Grant: &pb.GrantRequest{Ttl: rig.Span(1 << 62)}}},
 			&pb.Operation{Id: 7, Call: &pb.Operation_Abandon{Abandon: &pb.AbandonRequest{RequestId: 77}}},
 			&pb.Operation{Id: 8, Call: &pb.Operation_KeepAlive{KeepAlive: &pb.KeepAliveRequest{LeaseIds: make([]uint64, 10_001)}}},
 			&pb.Operation{Id: 9, Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{Names: []string{"b"}, Mode: 9}}},
 			&pb.Operation{Id: 10},
 		)
-		got := p.receive(9) // all but the wait
+		got := p.Receive(9) // all but the wait
 		g := got[1].GetAcquire().GetHold()
 		if g.GetToken() == 0 || g.GetLocks()[0].GetName() != "a" || g.GetTtl().AsDuration() != time.Minute || g.GetRequestId() != 1 {
 			t.Errorf("granted: %v", got[1])
 		}
 		// A failure is the same as that of the unary call.
-		_, err := r.locks().Acquire(soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: span(time.Minute)})
+		_, err := r.Locks().Acquire(rig.Soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: rig.Span(time.Minute)})
 		f := got[2].GetFailure()
 		if s := status.Convert(err); codes.Code(f.GetCode()) != s.Code() || f.GetReason() != "LOCK_HELD" ||
 			f.GetProblem().GetReason() != "LOCK_HELD" || f.GetProblem().GetObstacles()[0].GetHolders()[0].GetOwner() != "o1" || f.GetMessage() == "" {
@@ -134,42 +91,42 @@ func TestMultiplexCarriesEveryOperation(t *testing.T) {
 		if got[5].GetGrant().GetLeaseId() == 0 || got[5].GetGrant().GetTtl().AsDuration() != time.Hour || got[7].GetAbandon() == nil {
 			t.Errorf("%v %v", got[5], got[7])
 		}
-		p.send(
+		p.SendAll(
 			&pb.Operation{Id: 11, Call: &pb.Operation_CheckToken{CheckToken: &pb.CheckTokenRequest{Name: "a", Token: g.GetToken()}}},
 			&pb.Operation{Id: 12, Call: &pb.Operation_KeepAlive{KeepAlive: &pb.KeepAliveRequest{LeaseIds: []uint64{g.GetLeaseId(), 99}}}},
 		)
-		got = p.receive(2)
+		got = p.Receive(2)
 		if !got[11].GetCheckToken().GetLive() {
 			t.Errorf("%v", got[11])
 		}
 		if k := got[12].GetKeepAlive().GetResults(); len(k) != 2 || k[0].GetTtl().AsDuration() != time.Minute || k[1].GetProblem().GetReason() != "LEASE_NOT_FOUND" {
 			t.Errorf("%v", got[12])
 		}
-		p.send(&pb.Operation{Id: 13, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: "a", By: "ops"}}})
-		got = p.receive(2) // and the grant to the waiter
+		p.SendAll(&pb.Operation{Id: 13, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: "a", By: "ops"}}})
+		got = p.Receive(2) // and the grant to the waiter
 		next := got[3].GetAcquire().GetHold()
 		if got[13].GetForceRelease() == nil || next.GetToken() <= g.GetToken() {
 			t.Errorf("%v", got)
 		}
-		p.send(releaseOp(14, next), &pb.Operation{Id: 15, Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: 99}}})
-		got = p.receive(2)
+		p.SendAll(rig.ReleaseOp(14, next), &pb.Operation{Id: 15, Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: 99}}})
+		got = p.Receive(2)
 		if got[14].GetRelease() == nil || got[15].GetFailure().GetReason() != "LEASE_NOT_FOUND" {
 			t.Errorf("%v", got)
 		}
-		if len(p.losses) != 2 || p.losses[0].GetCause() != pb.EndCause_END_CAUSE_FORCE_RELEASED || p.losses[0].GetBy() != "ops" ||
-			p.losses[0].GetToken() != g.GetToken() || p.losses[1].GetLeaseId() != g.GetLeaseId() {
-			t.Errorf("losses: %v", p.losses)
+		if len(p.Losses) != 2 || p.Losses[0].GetCause() != pb.EndCause_END_CAUSE_FORCE_RELEASED || p.Losses[0].GetBy() != "ops" ||
+			p.Losses[0].GetToken() != g.GetToken() || p.Losses[1].GetLeaseId() != g.GetLeaseId() {
+			t.Errorf("losses: %v", p.Losses)
 		}
 		// Closing the sending side lets waits finish.
-		p.send(acquireOp(20, "c", false), acquireOp(21, "c", true))
-		g = p.receive(1)[20].GetAcquire().GetHold()
+		p.SendAll(rig.AcquireOp(20, "c", false), rig.AcquireOp(21, "c", true))
+		g = p.Receive(1)[20].GetAcquire().GetHold()
 		if err := p.CloseSend(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.locks().Release(soon(t), &pb.ReleaseRequest{LeaseId: g.GetLeaseId(), Token: g.GetToken()}); err != nil {
+		if _, err := r.Locks().Release(rig.Soon(t), &pb.ReleaseRequest{LeaseId: g.GetLeaseId(), Token: g.GetToken()}); err != nil {
 			t.Fatal(err)
 		}
-		if got := p.receive(1); got[21].GetAcquire() == nil {
+		if got := p.Receive(1); got[21].GetAcquire() == nil {
 			t.Errorf("%v", got)
 		}
 		if _, err := p.Recv(); err != io.EOF {
@@ -182,21 +139,21 @@ func TestMultiplexCarriesEveryOperation(t *testing.T) {
 // without an ID, too many operations, and an oversized message.
 func TestInvalidMessageEndsStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t)
+		r := rig.Start(t)
 		for name, msg := range map[string]*pb.MultiplexRequest{
-			"id":         {Operations: []*pb.Operation{acquireOp(0, "a", false)}},
+			"id":         {Operations: []*pb.Operation{rig.AcquireOp(0, "a", false)}},
 			"operations": {Operations: make([]*pb.Operation, 8193)},
-			"request":    {Operations: []*pb.Operation{acquireOp(1, string(make([]byte, 2<<20)), false)}},
+			"request":    {Operations: []*pb.Operation{rig.AcquireOp(1, string(make([]byte, 2<<20)), false)}},
 		} {
 			for i, op := range msg.Operations {
 				if op == nil {
 					msg.Operations[i] = &pb.Operation{Id: uint64(i + 1)}
 				}
 			}
-			p := multiplex(t, soon(t), r.conn)
-			p.send(msg.Operations...)
+			p := rig.Multiplex(t, rig.Soon(t), r.Conn)
+			p.SendAll(msg.Operations...)
 			_, err := p.Recv()
-			if field := checkError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT").GetField(); field != name {
+			if field := rig.CheckError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT").GetField(); field != name {
 				t.Errorf("%s: the field is %q", name, field)
 			}
 		}
@@ -207,28 +164,28 @@ func TestInvalidMessageEndsStream(t *testing.T) {
 // keep their queue positions when the connection is lost.
 func TestWaitsAfterStreamEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t)
-		r.acquire("a", time.Hour)
-		ctx, cancel := context.WithCancel(soon(t))
-		p := multiplex(t, ctx, r.conn)
-		p.send(acquireOp(1, "a", true))
-		r.checkWaiters("a", 1)
+		r := rig.Start(t)
+		r.Acquire("a", time.Hour)
+		ctx, cancel := context.WithCancel(rig.Soon(t))
+		p := rig.Multiplex(t, ctx, r.Conn)
+		p.SendAll(rig.AcquireOp(1, "a", true))
+		r.CheckWaiters("a", 1)
 		cancel()
-		r.checkWaiters("a", 0)
+		r.CheckWaiters("a", 0)
 
-		conn, cut := r.dialLossy()
-		p = multiplex(t, soon(t), conn)
-		p.send(acquireOp(2, "a", true))
-		r.checkWaiters("a", 1)
-		before := r.get("a").GetWaiters()[0].GetLeaseId()
+		conn, cut := dialLossy(r)
+		p = rig.Multiplex(t, rig.Soon(t), conn)
+		p.SendAll(rig.AcquireOp(2, "a", true))
+		r.CheckWaiters("a", 1)
+		before := r.Get("a").GetWaiters()[0].GetLeaseId()
 		cut()
 		if _, err := p.Recv(); status.Code(err) != codes.Unavailable {
 			t.Errorf("the client of a lost connection got %v", err)
 		}
-		p = multiplex(t, soon(t), r.conn)
-		p.send(acquireOp(2, "a", true), acquireOp(3, "b", false))
-		p.receive(1)
-		if w := r.get("a").GetWaiters(); len(w) != 1 || w[0].GetLeaseId() != before {
+		p = rig.Multiplex(t, rig.Soon(t), r.Conn)
+		p.SendAll(rig.AcquireOp(2, "a", true), rig.AcquireOp(3, "b", false))
+		p.Receive(1)
+		if w := r.Get("a").GetWaiters(); len(w) != 1 || w[0].GetLeaseId() != before {
 			t.Errorf("%v, the queue position belonged to lease %d", w, before)
 		}
 	})
@@ -239,14 +196,14 @@ func TestWaitsAfterStreamEnds(t *testing.T) {
 func TestStopEndsStreamWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		r := start(t, durable(dir))
-		r.acquire("a", time.Hour)
-		p := multiplex(t, soon(t), r.conn)
-		p.send(acquireOp(1, "a", true))
-		r.checkWaiters("a", 1)
+		r := rig.Start(t, rig.Durable(dir))
+		r.Acquire("a", time.Hour)
+		p := rig.Multiplex(t, rig.Soon(t), r.Conn)
+		p.SendAll(rig.AcquireOp(1, "a", true))
+		r.CheckWaiters("a", 1)
 		stopped := make(chan error, 1)
-		go func() { stopped <- r.stop() }()
-		if got := p.receive(1); got[1].GetFailure().GetReason() != "STOPPING" || codes.Code(got[1].GetFailure().GetCode()) != codes.Unavailable {
+		go func() { stopped <- r.Stop() }()
+		if got := p.Receive(1); got[1].GetFailure().GetReason() != "STOPPING" || codes.Code(got[1].GetFailure().GetCode()) != codes.Unavailable {
 			t.Errorf("%v", got)
 		}
 		if _, err := p.Recv(); status.Code(err) != codes.Unavailable {
@@ -255,8 +212,8 @@ func TestStopEndsStreamWaits(t *testing.T) {
 		if err := <-stopped; err != nil {
 			t.Error(err)
 		}
-		r = start(t, durable(dir))
-		if n := r.get("a").GetWaiterCount(); n != 1 {
+		r = rig.Start(t, rig.Durable(dir))
+		if n := r.Get("a").GetWaiterCount(); n != 1 {
 			t.Errorf("%d waiters", n)
 		}
 	})
@@ -266,10 +223,10 @@ func TestStopEndsStreamWaits(t *testing.T) {
 // and keeps serving others.
 func TestBackpressureOnClientThatDoesNotRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t)
-		ctx, cancel := context.WithCancel(soon(t))
+		r := rig.Start(t)
+		ctx, cancel := context.WithCancel(rig.Soon(t))
 		defer cancel()
-		p := multiplex(t, ctx, r.dial())
+		p := rig.Multiplex(t, ctx, r.Dial())
 		sent := make(chan int, 1)
 		go func() {
 			n := 0
@@ -285,11 +242,11 @@ func TestBackpressureOnClientThatDoesNotRead(t *testing.T) {
 			}
 		}()
 		// The sender blocks once all buffers in between are full.
-		other := multiplex(t, soon(t), r.conn)
+		other := rig.Multiplex(t, rig.Soon(t), r.Conn)
 		for i := range uint64(20) {
-			other.send(acquireOp(i+1, fmt.Sprint(i), false))
+			other.SendAll(rig.AcquireOp(i+1, fmt.Sprint(i), false))
 			elapsed.AtMost(t, 0, "another client's call", func() {
-				if a := other.receive(1)[i+1]; a.GetAcquire() == nil {
+				if a := other.Receive(1)[i+1]; a.GetAcquire() == nil {
 					t.Fatalf("another client: %v", a)
 				}
 			})
@@ -306,22 +263,22 @@ func TestBackpressureOnClientThatDoesNotRead(t *testing.T) {
 // the restart learns that it has missed events, whatever has happened since.
 func TestWatchCannotResumeAcrossInMemoryRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first := start(t)
+		first := rig.Start(t)
 		for _, name := range []string{"a", "b"} {
-			first.acquire(name, time.Hour)
+			first.Acquire(name, time.Hour)
 		}
-		seen := first.status().GetRevision()
-		if err := first.stop(); err != nil {
+		seen := first.Status().GetRevision()
+		if err := first.Stop(); err != nil {
 			t.Fatal(err)
 		}
-		second := start(t, func(c *Config) { c.Clock = clockwork.NewFakeClockAt(first.clock.Now().Add(time.Second)) })
+		second := rig.Start(t, func(c *server.Config) { c.Clock = clockwork.NewFakeClockAt(first.Clock.Now().Add(time.Second)) })
 		for _, name := range []string{"a", "b", "c", "d"} {
-			second.acquire(name, time.Hour)
+			second.Acquire(name, time.Hour)
 		}
-		stream, err := second.locks().Watch(soon(t), &pb.WatchRequest{FromRevision: seen + 1})
+		stream, err := second.Locks().Watch(rig.Soon(t), &pb.WatchRequest{FromRevision: seen + 1})
 		if err == nil {
 			_, err = stream.Recv()
 		}
-		checkError(t, err, codes.OutOfRange, "OUT_OF_RANGE")
+		rig.CheckError(t, err, codes.OutOfRange, "OUT_OF_RANGE")
 	})
 }

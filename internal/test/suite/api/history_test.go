@@ -1,4 +1,4 @@
-package server
+package api
 
 import (
 	"context"
@@ -16,6 +16,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -23,17 +25,14 @@ const stale = pb.Consistency_CONSISTENCY_STALE
 
 var consistencies = []pb.Consistency{pb.Consistency_CONSISTENCY_LINEARIZABLE, stale}
 
-// withHistory enables the lock history of a durable server.
-func withHistory(c *Config) { c.HistoryAge, c.HistoryBytes = 24*time.Hour, 64<<20 }
-
 // historyPages returns all pages of a query, and their entries. Each page comes from the next of
 // the servers in turn.
-func historyPages(ctx context.Context, req *pb.HistoryRequest, servers ...*rig) (pages []*pb.HistoryResponse, entries []*pb.HistoryEntry) {
-	servers[0].t.Helper()
+func historyPages(ctx context.Context, req *pb.HistoryRequest, servers ...*rig.Server) (pages []*pb.HistoryResponse, entries []*pb.HistoryEntry) {
+	servers[0].T.Helper()
 	for req = proto.CloneOf(req); len(pages) == 0 || req.PageToken != ""; {
-		page, err := servers[len(pages)%len(servers)].locks().History(ctx, req)
+		page, err := servers[len(pages)%len(servers)].Locks().History(ctx, req)
 		if err != nil {
-			servers[0].t.Fatalf("history {%v}: %v", req, err)
+			servers[0].T.Fatalf("history {%v}: %v", req, err)
 		}
 		pages, entries, req.PageToken = append(pages, page), append(entries, page.GetEntries()...), page.GetNextPageToken()
 	}
@@ -49,29 +48,20 @@ func summary(entries []*pb.HistoryEntry) string {
 	return strings.Join(list, " ")
 }
 
-func (r *rig) cycle(names ...string) {
-	r.t.Helper()
-	if err := r.acquireAndRelease(soon(r.t), names...); err != nil {
-		r.t.Fatal(err)
+func cycle(r *rig.Server, names ...string) {
+	r.T.Helper()
+	if err := acquireAndRelease(r, rig.Soon(r.T), names...); err != nil {
+		r.T.Fatal(err)
 	}
-}
-
-func (r *rig) status() *pb.StatusResponse {
-	r.t.Helper()
-	s, err := r.cluster().Status(soon(r.t), &pb.StatusRequest{})
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	return s
 }
 
 func TestHistoryMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, durable(t.TempDir()), withHistory, withMetrics)
-		r.cycle("a")
-		historyPages(soon(t), &pb.HistoryRequest{}, r)
-		status := r.status().GetHistory()
-		text, _ := r.scrape("/metrics")
+		r := rig.Start(t, rig.Durable(t.TempDir()), rig.WithHistory, rig.WithMetrics)
+		cycle(r, "a")
+		historyPages(rig.Soon(t), &pb.HistoryRequest{}, r)
+		status := r.Status().GetHistory()
+		text, _ := r.Scrape("/metrics")
 		for _, want := range []string{
 			fmt.Sprint("bytes ", status.GetBytes()), "gaps 0", "recording 1",
 			fmt.Sprint("start_timestamp_seconds ", float64(status.GetSince().AsTime().UnixNano())/1e9),
@@ -85,8 +75,8 @@ func TestHistoryMetrics(t *testing.T) {
 
 func TestHistoryRejectsInvalidRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, durable(t.TempDir()), withHistory)
-		now, later, invalid := timestamppb.New(r.clock.Now()), timestamppb.New(r.clock.Now().Add(1)), &timestamppb.Timestamp{Nanos: -1}
+		r := rig.Start(t, rig.Durable(t.TempDir()), rig.WithHistory)
+		now, later, invalid := timestamppb.New(r.Clock.Now()), timestamppb.New(r.Clock.Now().Add(1)), &timestamppb.Timestamp{Nanos: -1}
 		for req, field := range map[*pb.HistoryRequest]string{
 			{Name: "a", Prefix: "a"}:   "prefix",
 			{Since: later, Until: now}: "since",
@@ -100,8 +90,8 @@ func TestHistoryRejectsInvalidRequests(t *testing.T) {
 			{PageToken: "%"}:           "page_token",
 			{Consistency: 3}:           "consistency",
 		} {
-			_, err := r.locks().History(soon(t), req)
-			if got := checkError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT").GetField(); got != field {
+			_, err := r.Locks().History(rig.Soon(t), req)
+			if got := rig.CheckError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT").GetField(); got != field {
 				t.Errorf("{%v}: field %q, want %q", req, got, field)
 			}
 		}
@@ -112,29 +102,29 @@ func TestHistoryRejectsInvalidRequests(t *testing.T) {
 // gRPC and HTTP.
 func TestHistorySelectsEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, durable(t.TempDir()), withHistory, withHTTP).awaitNewestLevel()
-		began := r.clock.Now()
+		r := rig.Start(t, rig.Durable(t.TempDir()), rig.WithHistory, rig.WithHTTP).AwaitNewestLevel()
+		began := r.Clock.Now()
 		at := func(seconds time.Duration) *timestamppb.Timestamp {
 			return timestamppb.New(began.Add(seconds * time.Second))
 		}
-		first := r.acquire("a", time.Hour)
-		r.clock.Advance(time.Second)
-		waiter := r.queue(soon(t), r.locks(), &pb.AcquireRequest{Names: []string{"a"}, Mode: pb.Mode_MODE_SHARED, Ttl: span(time.Hour), Owner: "waiter", WaitForever: true})
-		r.clock.Advance(2 * time.Second)
-		if _, err := r.locks().ForceRelease(soon(t), &pb.ForceReleaseRequest{Name: "a", By: "ops"}); err != nil {
+		first := r.Acquire("a", time.Hour)
+		r.Clock.Advance(time.Second)
+		waiter := r.Queue(rig.Soon(t), r.Locks(), &pb.AcquireRequest{Names: []string{"a"}, Mode: pb.Mode_MODE_SHARED, Ttl: rig.Span(time.Hour), Owner: "waiter", WaitForever: true})
+		r.Clock.Advance(2 * time.Second)
+		if _, err := r.Locks().ForceRelease(rig.Soon(t), &pb.ForceReleaseRequest{Name: "a", By: "ops"}); err != nil {
 			t.Fatal(err)
 		}
-		second := (<-waiter).grant
-		r.clock.Advance(time.Second)
-		r.cycle("ab", "b")
+		second := (<-waiter).Grant
+		r.Clock.Advance(time.Second)
+		cycle(r, "ab", "b")
 
-		pages, _ := historyPages(soon(t), &pb.HistoryRequest{Name: "a"}, r)
+		pages, _ := historyPages(rig.Soon(t), &pb.HistoryRequest{Name: "a"}, r)
 		want := &pb.HistoryResponse{Since: at(0), NodeId: "n1", Entries: []*pb.HistoryEntry{{
 			Name: "a", Token: 1, LeaseId: first.GetLeaseId(), Owner: "holder", Principal: "anonymous", Mode: pb.Mode_MODE_EXCLUSIVE,
 			GrantedAt: at(0), EndedAt: at(3), Cause: pb.EndCause_END_CAUSE_FORCE_RELEASED, By: "ops", ByPrincipal: "anonymous",
 		}, {
 			Name: "a", Token: 2, LeaseId: second.GetLeaseId(), Owner: "waiter", Principal: "anonymous", Mode: pb.Mode_MODE_SHARED,
-			QueuedAt: at(1), GrantedAt: at(3), Waited: span(2 * time.Second), WaitedFor: []*pb.HistoryHolder{{Token: 1, Owner: "holder", Principal: "anonymous"}},
+			QueuedAt: at(1), GrantedAt: at(3), Waited: rig.Span(2 * time.Second), WaitedFor: []*pb.HistoryHolder{{Token: 1, Owner: "holder", Principal: "anonymous"}},
 		}}}
 		if !proto.Equal(pages[0], want) {
 			t.Errorf("got  %v\nwant %v", pages[0], want)
@@ -152,15 +142,15 @@ func TestHistorySelectsEntries(t *testing.T) {
 			{At: at(3)}:                       "a:2",
 			{At: lastYear}:                    "a:2",
 		} {
-			if _, entries := historyPages(soon(t), req, r); summary(entries) != want {
+			if _, entries := historyPages(rig.Soon(t), req, r); summary(entries) != want {
 				t.Errorf("{%v}: got %q, want %q", req, summary(entries), want)
 			}
 		}
 		for _, req := range []*pb.HistoryRequest{{At: at(-1)}, {Until: at(-1)}, {At: yearOne}} {
-			_, err := r.locks().History(soon(t), req)
-			checkError(t, err, codes.OutOfRange, "OUT_OF_RANGE")
+			_, err := r.Locks().History(rig.Soon(t), req)
+			rig.CheckError(t, err, codes.OutOfRange, "OUT_OF_RANGE")
 		}
-		if s := r.status().GetHistory(); !proto.Equal(s.GetSince(), at(0)) || s.GetBytes() == 0 || s.GetGaps() != 0 || !s.GetRecording() {
+		if s := r.Status().GetHistory(); !proto.Equal(s.GetSince(), at(0)) || s.GetBytes() == 0 || s.GetGaps() != 0 || !s.GetRecording() {
 			t.Errorf("status: %v", s)
 		}
 
@@ -175,19 +165,19 @@ func TestHistorySelectsEntries(t *testing.T) {
 			{"/v1/locks/history?since=yesterday", 400, "since: must be"},
 			{"/v1/cluster/status", 200, `"recording":true`},
 		} {
-			if got := r.doHTTP(soon(t), try.path, ""); got.code != try.code || !strings.Contains(got.body, try.has) {
-				t.Errorf("%s: %d %s, want %d with %s", try.path, got.code, got.body, try.code, try.has)
+			if got := r.DoHTTP(rig.Soon(t), try.path, ""); got.Code != try.code || !strings.Contains(got.Body, try.has) {
+				t.Errorf("%s: %d %s, want %d with %s", try.path, got.Code, got.Body, try.code, try.has)
 			}
 		}
 	})
 }
 
 func TestNoHistory(t *testing.T) {
-	for name, set := range map[string]func(*testing.T, *Config){
-		"in memory": func(_ *testing.T, c *Config) { c.InMemory, c.DataDir = true, "" },
-		"no age":    func(_ *testing.T, c *Config) { c.HistoryAge = 0 },
-		"no size":   func(_ *testing.T, c *Config) { c.HistoryBytes = 0 },
-		"unreadable": func(t *testing.T, c *Config) {
+	for name, set := range map[string]func(*testing.T, *server.Config){
+		"in memory": func(_ *testing.T, c *server.Config) { c.InMemory, c.DataDir = true, "" },
+		"no age":    func(_ *testing.T, c *server.Config) { c.HistoryAge = 0 },
+		"no size":   func(_ *testing.T, c *server.Config) { c.HistoryBytes = 0 },
+		"unreadable": func(t *testing.T, c *server.Config) {
 			if err := os.Mkdir(filepath.Join(c.DataDir, "history.db"), 0o700); err != nil {
 				t.Fatal(err)
 			}
@@ -195,16 +185,16 @@ func TestNoHistory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := start(t, durable(t.TempDir()), withHistory, withHTTP, func(c *Config) { set(t, c) })
-				r.cycle("a")
+				r := rig.Start(t, rig.Durable(t.TempDir()), rig.WithHistory, rig.WithHTTP, func(c *server.Config) { set(t, c) })
+				cycle(r, "a")
 				for _, consistency := range consistencies {
-					_, err := r.locks().History(soon(t), &pb.HistoryRequest{Consistency: consistency})
-					checkError(t, err, codes.FailedPrecondition, "NO_HISTORY")
+					_, err := r.Locks().History(rig.Soon(t), &pb.HistoryRequest{Consistency: consistency})
+					rig.CheckError(t, err, codes.FailedPrecondition, "NO_HISTORY")
 				}
-				if got := r.doHTTP(soon(t), "/v1/locks/history", ""); got.reason() != "NO_HISTORY" {
+				if got := r.DoHTTP(rig.Soon(t), "/v1/locks/history", ""); got.Reason() != "NO_HISTORY" {
 					t.Errorf("over HTTP: %+v", got)
 				}
-				if s := r.status().GetHistory(); (s != nil) != (name == "unreadable") || s.GetRecording() || s.GetSince() != nil {
+				if s := r.Status().GetHistory(); (s != nil) != (name == "unreadable") || s.GetRecording() || s.GetSince() != nil {
 					t.Errorf("status: %v", s)
 				}
 			})
@@ -216,16 +206,16 @@ func TestNoHistory(t *testing.T) {
 // one continues where it ends.
 func TestHistoryPagesAreLimitedInSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, durable(t.TempDir()), withHistory)
+		r := rig.Start(t, rig.Durable(t.TempDir()), rig.WithHistory)
 		var names []string
 		for n := range 64 {
 			names = append(names, fmt.Sprintf("%s%02d", strings.Repeat("n", 500), n))
 		}
 		const holds = 10
 		for range holds {
-			r.cycle(names...)
+			cycle(r, names...)
 		}
-		pages, entries := historyPages(soon(t), &pb.HistoryRequest{PageSize: 1000}, r)
+		pages, entries := historyPages(rig.Soon(t), &pb.HistoryRequest{PageSize: 1000}, r)
 		if len(pages) < 2 || len(entries) != holds*len(names) || proto.Size(pages[0]) > 140<<10 {
 			t.Fatalf("%d entries on %d pages, the first of %d bytes", len(entries), len(pages), proto.Size(pages[0]))
 		}
@@ -234,7 +224,7 @@ func TestHistoryPagesAreLimitedInSize(t *testing.T) {
 				t.Fatalf("entry %d is %v", i, e)
 			}
 		}
-		if pages, _ := historyPages(soon(t), &pb.HistoryRequest{}, r); len(pages[0].GetEntries()) != 100 {
+		if pages, _ := historyPages(rig.Soon(t), &pb.HistoryRequest{}, r); len(pages[0].GetEntries()) != 100 {
 			t.Errorf("a default page has %d entries", len(pages[0].GetEntries()))
 		}
 	})
@@ -243,33 +233,33 @@ func TestHistoryPagesAreLimitedInSize(t *testing.T) {
 // TestHistoryInCluster checks which member answers, and that a page token works on any member.
 func TestHistoryInCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := startThree(t, withHistory, func(c *Config) { c.Clock = nil })
-		leader, follower := all.leader(), all[1]
+		all := rig.StartThree(t, rig.WithHistory, func(c *server.Config) { c.Clock = nil })
+		leader, follower := all.Leader(), all[1]
 		for range 3 {
-			follower.cycle("a", "b")
+			cycle(follower, "a", "b")
 		}
-		follower.acquire("a", time.Hour)
-		check := func(req *pb.HistoryRequest, asked, answering []*rig) {
+		follower.Acquire("a", time.Hour)
+		check := func(req *pb.HistoryRequest, asked, answering []*rig.Server) {
 			t.Helper()
-			pages, entries := historyPages(soon(t), req, asked...)
+			pages, entries := historyPages(rig.Soon(t), req, asked...)
 			if got := summary(entries); got != "a:1 a:2 a:3 a:4 b:1 b:2 b:3" || len(pages) != 4 {
 				t.Errorf("{%v}: %s on %d pages", req, got, len(pages))
 			}
 			for i, page := range pages {
-				if want := answering[i%len(answering)].config.NodeID; page.GetNodeId() != want {
+				if want := answering[i%len(answering)].Config.NodeID; page.GetNodeId() != want {
 					t.Errorf("{%v}: page %d is from %s, not %s", req, i, page.GetNodeId(), want)
 				}
 			}
 		}
-		check(&pb.HistoryRequest{PageSize: 2}, all, trio{leader})
+		check(&pb.HistoryRequest{PageSize: 2}, all, rig.Cluster{leader})
 		time.Sleep(time.Second) // the followers apply the last entry
 		check(&pb.HistoryRequest{PageSize: 2, Consistency: stale}, all, all)
 
-		all[2].stop()
-		leader.stop()
-		_, err := follower.locks().History(soon(t), &pb.HistoryRequest{})
-		checkError(t, err, codes.Unavailable, "NOT_LEADER")
-		check(&pb.HistoryRequest{PageSize: 2, Consistency: stale}, trio{follower}, trio{follower})
+		all[2].Stop()
+		leader.Stop()
+		_, err := follower.Locks().History(rig.Soon(t), &pb.HistoryRequest{})
+		rig.CheckError(t, err, codes.Unavailable, "NOT_LEADER")
+		check(&pb.HistoryRequest{PageSize: 2, Consistency: stale}, rig.Cluster{follower}, rig.Cluster{follower})
 	})
 }
 
@@ -277,25 +267,25 @@ func TestHistoryInCluster(t *testing.T) {
 // the caller may not read, even if it shares a request with a readable one.
 func TestHistoryHidesUnreadableLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := startWithPolicy(t, twoRoles, "ann", "op")
-		ann, op := g.as(t, "token:ann"), g.as(t, "token:op")
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+		ann, op := g.As(t, "token:ann"), g.As(t, "token:op")
 		for _, name := range []string{"a-secret", "b/secret", "z-secret"} {
-			if _, err := g.locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Ttl: span(time.Hour), Owner: "secret holder"}); err != nil {
+			if _, err := g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Ttl: rig.Span(time.Hour), Owner: "secret holder"}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		go g.locks().Acquire(ann, &pb.AcquireRequest{Names: []string{"a/1", "b/secret"}, Ttl: span(time.Hour), WaitForever: true})
+		go g.Locks().Acquire(ann, &pb.AcquireRequest{Names: []string{"a/1", "b/secret"}, Ttl: rig.Span(time.Hour), WaitForever: true})
 		synctest.Wait()
-		if _, err := g.locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: "b/secret", By: "secret breaker"}); err != nil {
+		if _, err := g.Locks().ForceRelease(op, &pb.ForceReleaseRequest{Name: "b/secret", By: "secret breaker"}); err != nil {
 			t.Fatal(err)
 		}
-		g.hold(t, "token:op", "a/2", "a/3", "c/secret")
-		if _, entries := historyPages(op, &pb.HistoryRequest{Name: "b/secret"}, g.rig); len(entries) != 2 || len(entries[1].GetWaitedFor()) != 1 {
+		holdAs(g, t, "token:op", "a/2", "a/3", "c/secret")
+		if _, entries := historyPages(op, &pb.HistoryRequest{Name: "b/secret"}, g.Server); len(entries) != 2 || len(entries[1].GetWaitedFor()) != 1 {
 			t.Errorf("the operator got %v", entries)
 		}
 		for _, consistency := range consistencies {
 			for size := int32(1); size < 5; size++ {
-				pages, entries := historyPages(ann, &pb.HistoryRequest{PageSize: size, Consistency: consistency}, g.rig)
+				pages, entries := historyPages(ann, &pb.HistoryRequest{PageSize: size, Consistency: consistency}, g.Server)
 				if got := summary(entries); got != "a/1:4 a/2:5 a/3:5" || len(pages) != int(2/size+1) || len(entries[0].GetWaitedFor()) > 0 {
 					t.Errorf("pages of %d: %v", size, pages)
 				}
@@ -310,11 +300,11 @@ func TestHistoryHidesUnreadableLocks(t *testing.T) {
 		for _, consistency := range consistencies {
 			for _, req := range denied {
 				req.Consistency = consistency
-				_, err := g.locks().History(ann, req)
-				checkError(t, err, codes.PermissionDenied, "PERMISSION_DENIED")
+				_, err := g.Locks().History(ann, req)
+				rig.CheckError(t, err, codes.PermissionDenied, "PERMISSION_DENIED")
 			}
 		}
-		lines := slices.DeleteFunc(strings.Split(g.stopAndReadAudit(t), "\n"), func(line string) bool {
+		lines := slices.DeleteFunc(strings.Split(g.StopAndReadAudit(t), "\n"), func(line string) bool {
 			return !strings.Contains(line, `"outcome":"denied"`) || !strings.Contains(line, `"verb":"read"`) || !strings.Contains(line, "token:ann")
 		})
 		if len(lines) != len(denied)*len(consistencies) {
