@@ -149,6 +149,7 @@ func memberCommand(use, short, example string, args cobra.PositionalArgs, do fun
 	return r.add(&cobra.Command{
 		Use: use, Short: short, Example: example, Args: args,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			r.announceContext("changing the cluster")
 			summary, err := do(cmd.Context(), c, args)
 			if err == nil {
 				fmt.Fprintln(cmd.OutOrStdout(), summary)

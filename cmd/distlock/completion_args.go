@@ -26,7 +26,7 @@ func (r *remote) completeArgs(cmd *cobra.Command, args []string, prefix string) 
 	switch {
 	case kind == "FILE", kind == "MODE", cmd.Name() == "add", cmd.Name() == "run" && slices.Contains(cmdline.RawArgs(cmd), "--"):
 		return nil, cobra.ShellCompDirectiveDefault // these do not come from a server
-	case kind == "", len(args) > 0 && !strings.HasSuffix(param, "..."), cmdline.FromEnvironment(cmd) != nil:
+	case kind == "", len(args) > 0 && !strings.HasSuffix(param, "..."), fillSettings(cmd) != nil:
 		return nil, noFiles
 	}
 	c, err := r.access.client(r.endpoints, client.WithCallTimeout(time.Second))

@@ -232,6 +232,7 @@ func leaseRevokeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "revoke ID", Short: "Revoke a lease; its holder loses all of its locks", Args: cmdline.ExactArgs("ID"),
 		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
+			r.announceContext(fmt.Sprintf("revoking lease %d", id))
 			if err := c.Admin().Revoke(cmd.Context(), id, by); err != nil {
 				return err
 			}

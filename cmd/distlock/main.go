@@ -109,7 +109,7 @@ takes the same flags; see 'distlock serve --help'.`
 		if err := cmdline.CheckEmpty(cmd, args); err != nil {
 			return err
 		}
-		return cmdline.FromEnvironment(cmd)
+		return fillSettings(cmd)
 	}
 	completion.AddFlags(root)
 	serveCmd := serve.Command("serve", versionString())
@@ -129,6 +129,6 @@ transfers leadership, and waits for calls to finish.`
 		help(cmd, args)
 	})
 	root.AddCommand(serveCmd, demoCommand(), runCommand(), lockCommand(), leaseCommand(), clusterCommand(), doctorCommand(), certCommand(), policyCommand(), tokenCommand(), serve.ConfigCommand(), benchCommand(),
-		mcpCommand(), versionCommand(), completion.Command())
+		contextCommand(), whoamiCommand(), mcpCommand(), versionCommand(), completion.Command())
 	return root
 }

@@ -14,12 +14,14 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/contexts"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
 // remote holds the flags of commands that talk to a server.
 type remote struct {
 	output.Printer
+	context     string // the context in use, or ""
 	endpoints   []string
 	access      access
 	timeout     time.Duration
@@ -35,8 +37,18 @@ func (r *remote) add(cmd *cobra.Command) *cobra.Command {
 	cmdline.DurationVar(flags, &r.timeout, "timeout", "", 10*time.Second, "how long to wait for a server to respond")
 	cmdline.BindEnv(flags, "endpoints", "timeout")
 	r.access.add(cmd)
+	contexts.AddFlag(cmd, &r.context)
 	cmd.ValidArgsFunction = r.completeArgs
 	return cmd
+}
+
+// fillSettings fills in the flags that are not on the command line: first from the environment,
+// then from the context.
+func fillSettings(cmd *cobra.Command) error {
+	if err := cmdline.FromEnvironment(cmd); err != nil {
+		return err
+	}
+	return contexts.Apply(cmd.Flags())
 }
 
 // addOutput adds the connection flags and --output.

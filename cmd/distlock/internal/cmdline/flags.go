@@ -58,6 +58,20 @@ func isExcluded(flag string, given map[string]bool) bool {
 // SourceAnnotation records where a flag's value came from, unless that is the command line.
 const SourceAnnotation = "source"
 
+// FromFlag is the source of a value on the command line.
+const FromFlag = "flag"
+
+// SourceOf describes where a flag's value came from.
+func SourceOf(flag *pflag.Flag) string {
+	switch from := flag.Annotations[SourceAnnotation]; {
+	case from != nil:
+		return from[0]
+	case flag.Changed:
+		return FromFlag
+	}
+	return "default"
+}
+
 // FillFlags fills in the flags that are not set yet. value returns a flag's text and its source,
 // or an empty source to leave the flag unchanged.
 func FillFlags(flags *pflag.FlagSet, value func(*pflag.Flag) (text, from string)) error {
@@ -97,7 +111,9 @@ func FromEnvironment(cmd *cobra.Command) error {
 			return "", ""
 		}
 		value, set := os.LookupEnv(name[0])
-		if value == "" && !(set && (f.Name == "endpoints" || f.Name == "data-dir")) || f.Name == "port" && strings.Contains(value, "://") { // Kubernetes sets this for a Service named distlock
+		selectsLocks := f.Name == "endpoints" || f.Name == "context" || f.Name == "data-dir"
+		fromKubernetes := f.Name == "port" && strings.Contains(value, "://") // set for a Service named distlock
+		if !set || fromKubernetes || (value == "" && !selectsLocks) {
 			return "", ""
 		}
 		return value, name[0]

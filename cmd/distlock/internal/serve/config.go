@@ -78,7 +78,7 @@ With -o yaml, the output is an equivalent configuration file.`,
 					if text != "" || p.Format == "json" && !cmdline.IsFileFlag(flag) { // configuration files reject empty settings
 						values[flag.Name] = value
 					}
-					rows = append(rows, []string{flag.Name, output.OrDash(text), sourceOf(flag)})
+					rows = append(rows, []string{flag.Name, output.OrDash(text), cmdline.SourceOf(flag)})
 				}
 			})
 			return p.Print(cmd.OutOrStdout(), values, func(w io.Writer) {
@@ -111,18 +111,7 @@ func valueOf(flag *pflag.Flag) any {
 	return text
 }
 
-// sourceOf describes where a flag's value came from.
-func sourceOf(flag *pflag.Flag) string {
-	switch from := flag.Annotations[cmdline.SourceAnnotation]; {
-	case from != nil:
-		return from[0]
-	case flag.Changed:
-		return "flag"
-	}
-	return "default"
-}
-
 // allOnCommandLine reports whether all the named flags were set on the command line.
 func allOnCommandLine(flags *pflag.FlagSet, names ...string) bool {
-	return !slices.ContainsFunc(names, func(name string) bool { return sourceOf(flags.Lookup(name)) != "flag" })
+	return !slices.ContainsFunc(names, func(name string) bool { return cmdline.SourceOf(flags.Lookup(name)) != cmdline.FromFlag })
 }

@@ -68,12 +68,13 @@ var allowedImports = map[string][]string{
 	"internal/pki":              {"internal/userfile"},
 	"internal/bench":            {"client", "proto/wire", "proto/distlock/v1"},
 	"cmd/distlock": {
-		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/completion", "cmd/distlock/internal/output", "cmd/distlock/internal/serve",
+		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/completion", "cmd/distlock/internal/contexts", "cmd/distlock/internal/output", "cmd/distlock/internal/serve",
 		"internal/auth", "internal/bench", "internal/demo", "internal/doctor", "internal/duration", "internal/escape", "internal/mcpserver",
 		"internal/pki", "internal/server", "internal/supervise", "internal/userfile", "client", "fence", "proto/reason",
 	},
 	"cmd/distlock/internal/cmdline":    {"client", "internal/connerr", "internal/duration", "internal/escape", "internal/pki", "proto/reason"},
 	"cmd/distlock/internal/completion": {"cmd/distlock/internal/cmdline"},
+	"cmd/distlock/internal/contexts":   {"cmd/distlock/internal/cmdline", "internal/userfile"},
 	"cmd/distlock/internal/output":     {"cmd/distlock/internal/cmdline", "internal/escape", "internal/supervise"},
 	"cmd/distlock/internal/serve": {
 		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/output", "internal/duration", "internal/escape", "internal/server", "internal/userfile", "internal/yamlfile",

@@ -37,7 +37,7 @@ func newSession(t *testing.T) *session {
 		t.Fatal(err)
 	}
 	s.env = append(os.Environ(),
-		"PATH="+binaries+":"+os.Getenv("PATH"), "HOME="+s.dir,
+		"PATH="+binaries+":"+os.Getenv("PATH"), "HOME="+s.dir, "XDG_CONFIG_HOME=",
 		"DISTLOCK_ADDRESS="+s.address, "DISTLOCK_PORT="+sessionPort, "DISTLOCK_ENDPOINTS="+s.address+":"+sessionPort,
 		"DISTLOCK_HTTP_ADDRESS="+s.address+":50080",
 		"DISTLOCK_TIMEOUT=10m", // the default may be too short on a busy machine

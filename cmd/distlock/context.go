@@ -1,0 +1,176 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/contexts"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
+)
+
+func contextCommand() *cobra.Command {
+	return cmdline.Group("context", "Save and select the settings for reaching a cluster",
+		contextAddCommand(), contextUseCommand(), contextLsCommand(), contextRmCommand())
+}
+
+// announceContext names the context in use, if any, before a command breaks or removes something.
+func (r *remote) announceContext(action string) {
+	if r.context != "" {
+		cmdline.Notify("%s in context %q (%s)", action, r.context, strings.Join(r.endpoints, ","))
+	}
+}
+
+func contextAddCommand() *cobra.Command {
+	var endpoints []string
+	var a access
+	var replace bool
+	cmd := &cobra.Command{
+		Use: "add NAME --endpoints ADDRS", Short: "Save connection settings under a name", Args: cmdline.ExactArgs("NAME"),
+		Long: `Save the connection flags, or their environment variables, as a context. It
+stores the paths of the certificates and the token file, not their contents.`,
+		Example: `  distlock context add prod --endpoints a:50051,b:50051 --tls-ca ca.crt \
+    --token-file ops.token`,
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(endpoints) == 0 {
+				return cmdline.Usage("--endpoints is required: name the cluster's servers, as HOST:PORT,...")
+			}
+			if _, err := contexts.Load(args[0]); err == nil && !replace {
+				return cmdline.Usage("context %q already exists; use --replace to overwrite it", args[0])
+			}
+			check, err := a.client(endpoints) // reads the files, but does not connect
+			if err != nil {
+				return err
+			}
+			check.Close()
+			c := contexts.Context{Name: args[0], Endpoints: endpoints, TLS: a.tls, CA: a.files.CA, Cert: a.files.Cert, Key: a.files.Key, TokenFile: a.tokenFile}
+			for _, path := range c.Paths() {
+				if *path == "" {
+					continue
+				}
+				if *path, err = filepath.Abs(*path); err != nil {
+					return err
+				}
+			}
+			if err := contexts.Save(c); err != nil {
+				return err
+			}
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "saved context %s; select it with: distlock context use %[1]s\n", c.Name)
+			return err
+		},
+	}
+	cmd.Flags().StringSliceVar(&endpoints, "endpoints", nil, "server addresses, as HOST:PORT,...")
+	cmdline.BindEnv(cmd.Flags(), "endpoints")
+	a.add(cmd)
+	cmd.Flags().BoolVar(&replace, "replace", false, "overwrite a context with the same name")
+	return cmd
+}
+
+func contextUseCommand() *cobra.Command {
+	var none bool
+	cmd := &cobra.Command{
+		Use: "use NAME", Short: "Select the context that commands use by default", Args: cmdline.AtMostOneArg("NAME"),
+		Long: `Select the context that commands use by default, in all of your shells and cron
+jobs. To select one for a single shell, set DISTLOCK_CONTEXT instead.`,
+		ValidArgsFunction: contexts.Complete,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			name, result := cmdline.OptionalArg(args), "using no context"
+			if none == (name != "") {
+				return cmdline.Usage("expected either NAME or --none; see '%s --help'", cmd.CommandPath())
+			}
+			if !none {
+				c, err := contexts.Load(name)
+				if err != nil {
+					return err
+				}
+				result = fmt.Sprintf("using context %s (%s)", name, output.Printable(strings.Join(c.Endpoints, ",")))
+			}
+			if err := contexts.SetCurrent(name); err != nil {
+				return err
+			}
+			for _, variable := range []string{"DISTLOCK_CONTEXT", "DISTLOCK_ENDPOINTS"} {
+				if os.Getenv(variable) != "" {
+					cmdline.Notify("warning: %s is set, and overrides the current context in this shell", variable)
+				}
+			}
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), result)
+			return err
+		},
+	}
+	cmd.Flags().BoolVar(&none, "none", false, "use no context")
+	return cmd
+}
+
+// contextView is the JSON form of a context.
+type contextView struct {
+	contexts.Context
+	Current bool `json:"current"`
+}
+
+var contextColumns = []output.Column{{Name: "NAME"}, {Name: "CURRENT"}, {Name: "ENDPOINTS", MinWidth: 20}}
+
+var contextListing = output.Listing[contextView]{
+	Key: "contexts", Columns: contextColumns,
+	Wide: append(contextColumns, output.Column{Name: "CA"}, output.Column{Name: "CERTIFICATE"}, output.Column{Name: "TOKEN FILE"}),
+	Name: func(v contextView) string { return v.Name },
+	Row: func(v contextView, wide bool) []string {
+		row := []string{v.Name, "no", strings.Join(v.Endpoints, ",")}
+		if v.Current {
+			row[1] = "yes"
+		}
+		if wide {
+			row = append(row, output.OrDash(v.CA), output.OrDash(v.Cert), output.OrDash(v.TokenFile))
+		}
+		return row
+	},
+}
+
+func contextLsCommand() *cobra.Command {
+	var p output.Printer
+	return p.AddFormat(&cobra.Command{
+		Use: "ls", Aliases: []string{"list"}, Short: "List the contexts", Args: cmdline.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := p.CheckFormat(); err != nil {
+				return err
+			}
+			names, err := contexts.Names()
+			if err != nil {
+				return err
+			}
+			current, damage := contexts.Current()
+			var views []contextView
+			for _, name := range names {
+				c, err := contexts.Load(name)
+				if err != nil {
+					damage = errors.Join(damage, err)
+					continue
+				}
+				views = append(views, contextView{c, name == current})
+			}
+			return errors.Join(contextListing.Write(&p, cmd.OutOrStdout(), output.SliceSeq(views)), damage)
+		},
+	}, output.ListFormats)
+}
+
+func contextRmCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "rm NAME", Short: "Remove a context, but not the files that it names", Args: cmdline.ExactArgs("NAME"),
+		ValidArgsFunction: contexts.Complete,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := contexts.Remove(args[0]); err != nil {
+				return err
+			}
+			if current, _ := contexts.Current(); current == args[0] {
+				cmdline.Notify("that was the current context; commands fail until you run 'distlock context use NAME' or 'distlock context use --none'")
+			}
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), "removed context", args[0])
+			return err
+		},
+	}
+}

@@ -1,0 +1,87 @@
+package contexts
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+)
+
+// AddFlag adds --context to a command that has the connection flags. After Apply, the flag's value
+// is the name of the context in use, or "".
+func AddFlag(cmd *cobra.Command, name *string) {
+	cmd.Flags().StringVar(name, "context", "", "connect with the settings of the context `NAME`")
+	cmdline.BindEnv(cmd.Flags(), "context")
+	cmd.RegisterFlagCompletionFunc("context", Complete)
+}
+
+// Complete offers the names of the contexts to tab completion.
+func Complete(*cobra.Command, []string, string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	names, _ := Names()
+	return names, cobra.ShellCompDirectiveNoFileComp
+}
+
+// Apply fills in the connection flags that neither the command line nor the environment has set.
+//
+// If the endpoints name a server outside the context, it applies only a context that was given as a
+// flag. Otherwise a script for one server would send it the credentials for another.
+func Apply(flags *pflag.FlagSet) error {
+	selection := flags.Lookup("context")
+	offline := flags.Changed("data-dir") // cluster backup
+	if selection == nil || offline {
+		return nil
+	}
+	c, err := selected(selection.Value.String())
+	if err != nil || c.Name == "" {
+		return err
+	}
+	endpoints, _ := flags.GetStringSlice("endpoints")
+	isOutside := func(endpoint string) bool { return !slices.Contains(c.Endpoints, endpoint) }
+	if flags.Changed("endpoints") && slices.ContainsFunc(endpoints, isOutside) {
+		if cmdline.SourceOf(selection) != cmdline.FromFlag {
+			return selection.Value.Set("")
+		}
+		if from := cmdline.SourceOf(flags.Lookup("endpoints")); from != cmdline.FromFlag {
+			cmdline.Notify("warning: %s overrides the endpoints of context %q; unset it to reach that cluster", from, c.Name)
+		}
+	}
+	// A command under `run` must reach the same cluster, even if the user selects another meanwhile.
+	if err := errors.Join(selection.Value.Set(c.Name), os.Setenv("DISTLOCK_CONTEXT", c.Name)); err != nil {
+		return err
+	}
+	values := map[string]string{
+		"endpoints": strings.Join(c.Endpoints, ","), "tls-ca": c.CA, "tls-cert": c.Cert, "tls-key": c.Key, "token-file": c.TokenFile,
+	}
+	if c.TLS {
+		values["tls"] = "true"
+	}
+	return cmdline.FillFlags(flags, func(flag *pflag.Flag) (text, from string) {
+		if values[flag.Name] == "" {
+			return "", ""
+		}
+		return values[flag.Name], "context " + c.Name
+	})
+}
+
+// selected loads the named context or, if name is "", the current one. The result has no name if
+// there is none.
+func selected(name string) (Context, error) {
+	if name != "" {
+		return Load(name)
+	}
+	name, err := Current()
+	if err != nil || name == "" {
+		return Context{}, err
+	}
+	c, err := Load(name)
+	if errors.Is(err, ErrUnknown) {
+		err = fmt.Errorf("the current context %q was removed; run 'distlock context use NAME', or 'distlock context use --none'", name)
+	}
+	return c, err
+}

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
+)
+
+// identityView is the JSON form of whoami.
+type identityView struct {
+	Context       string        `json:"context"`
+	Endpoints     []string      `json:"endpoints"`
+	EndpointsFrom string        `json:"endpointsFrom"`
+	Principal     string        `json:"principal"`
+	Allowed       []allowedView `json:"allowed"`
+}
+
+type allowedView struct {
+	Verb   string `json:"verb"`
+	Name   string `json:"name"`
+	Prefix bool   `json:"prefix"`
+}
+
+func whoamiCommand() *cobra.Command {
+	r := &remote{}
+	return r.addOutput(&cobra.Command{
+		Use: "whoami", Short: "Show the endpoints, your principal and what it may do", Args: cmdline.NoArgs,
+		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
+			identity, err := c.Admin().WhoAmI(cmd.Context())
+			if err != nil {
+				return fmt.Errorf("%w (endpoints from: %s)", err, cmdline.SourceOf(r.flags.Lookup("endpoints")))
+			}
+			v := identityView{
+				Context: r.context, Endpoints: r.endpoints, EndpointsFrom: cmdline.SourceOf(r.flags.Lookup("endpoints")),
+				Principal: identity.Principal, Allowed: []allowedView{},
+			}
+			for _, a := range identity.Allowed {
+				v.Allowed = append(v.Allowed, allowedView(a))
+			}
+			return r.Print(cmd.OutOrStdout(), v, v.show)
+		}),
+	}, output.BasicFormats)
+}
+
+func (v identityView) show(w io.Writer) {
+	if v.Context != "" {
+		fmt.Fprintln(w, "context:  ", v.Context)
+	}
+	fmt.Fprintf(w, "endpoints: %s (%s)\n", output.Printable(strings.Join(v.Endpoints, ",")), v.EndpointsFrom)
+	fmt.Fprintln(w, "principal:", output.Printable(v.Principal))
+	var scopes []string
+	verbs := make(map[string][]string)
+	for _, a := range v.Allowed {
+		scope := a.scope()
+		if verbs[scope] == nil {
+			scopes = append(scopes, scope)
+		}
+		verbs[scope] = append(verbs[scope], a.Verb)
+	}
+	if len(scopes) == 0 {
+		fmt.Fprintln(w, "may:       nothing")
+	}
+	for _, scope := range scopes {
+		fmt.Fprintf(w, "may:       %s on %s\n", output.Printable(strings.Join(verbs[scope], ", ")), scope)
+	}
+}
+
+// scope describes what a permission applies to.
+func (a allowedView) scope() string {
+	switch {
+	case a.Verb == "admin":
+		return "the cluster"
+	case !a.Prefix:
+		return fmt.Sprintf("lock %q", a.Name)
+	case a.Name == "":
+		return "all locks"
+	}
+	return fmt.Sprintf("locks under %q", a.Name)
+}
