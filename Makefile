@@ -5,13 +5,15 @@ GO            ?= go
 export GOFLAGS     := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -ldflags=-w
 export CGO_ENABLED := 0
 STATICCHECK   := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-# Use the prebuilt Buf, because compiling it takes longer than compiling all of distlock.
+# Use the prebuilt Buf and golangci-lint, because compiling them takes longer than compiling all of distlock.
+GOLANGCI      := golangci-lint=2.12.2
 BUF           := buf-bin==1.75.0
 PROTOC_GEN_GO := google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12
 PROTOC_GRPC   := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
 NFPM          := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 TOOLS         := $(CURDIR)/.tools
 BUF_INSTALLED := $(TOOLS)/$(subst ==,-,$(BUF))
+GOLANGCI_DIR  := $(TOOLS)/$(subst =,-,$(GOLANGCI))
 NFPM_INSTALLED := $(TOOLS)/$(notdir $(NFPM))
 LEASES        ?= 100000
 
@@ -144,6 +146,15 @@ lint: ## run gofmt, go vet and staticcheck
 	$(GO) vet -tags portable ./cmd/distlock ./internal/supervise ./internal/test/suite/run
 	$(GO) vet -C internal/packaging .
 	GOGC=300 $(GO) run $(STATICCHECK) ./...
+
+$(GOLANGCI_DIR):
+	micromamba create -y -q -p $@ -c conda-forge $(GOLANGCI)
+
+.PHONY: lint-new
+lint-new: $(GOLANGCI_DIR) ## check the complexity and line length of new code in every module (needs micromamba and the git history)
+	for module in $$(git ls-files go.mod '*/go.mod' ':!client/typescript'); do \
+	  (cd $$(dirname $$module) && $(GOLANGCI_DIR)/bin/golangci-lint run) || exit; \
+	done
 
 .PHONY: elsewhere
 elsewhere: ## type-check for macOS and Windows

@@ -68,7 +68,8 @@ var allowedImports = map[string][]string{
 	"internal/pki":              {"internal/userfile"},
 	"internal/bench":            {"client", "proto/wire", "proto/distlock/v1"},
 	"cmd/distlock": {
-		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/completion", "cmd/distlock/internal/contexts", "cmd/distlock/internal/output", "cmd/distlock/internal/serve",
+		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/completion", "cmd/distlock/internal/contexts",
+		"cmd/distlock/internal/output", "cmd/distlock/internal/serve",
 		"internal/auth", "internal/bench", "internal/demo", "internal/doctor", "internal/duration", "internal/escape", "internal/mcpserver",
 		"internal/pki", "internal/server", "internal/supervise", "internal/userfile", "client", "fence", "proto/reason",
 	},
