@@ -243,7 +243,7 @@ func historyEntry(e *pb.HistoryEntry) HistoryEntry {
 			return HistoryHolder{Token: fence.Token(h.GetToken()), Owner: h.GetOwner(), Principal: h.GetPrincipal()}
 		}),
 		Cause: causes[e.GetCause()], By: e.GetBy(), ByPrincipal: e.GetByPrincipal(), Reason: e.GetReason(), EndUnknown: e.GetEndUnknown(),
-		Counted: e.GetCounted(), Slots: slotList(e.GetSlots()), Recall: historyRecall(e.GetRecall()),
+		Counted: e.GetCounted(), Slots: intList(e.GetSlots()), Recall: historyRecall(e.GetRecall()),
 	}
 }
 

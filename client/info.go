@@ -77,6 +77,8 @@ type Waiter struct {
 
 	Principal string // the waiter's authenticated principal
 	Permits   uint32 // permits requested
+
+	Reason WaitReason // why it is not granted the lock; set only in a LockInfo
 }
 
 // Obstacle describes what blocks an acquisition on one of its locks.
@@ -318,17 +320,17 @@ func holders(list []*pb.Holder) []Holder {
 			Owner: h.GetOwner(), Shared: h.GetMode() == pb.Mode_MODE_SHARED, Since: timeOf(h.GetSince()),
 			Actor: h.GetActor(), Metadata: h.GetMetadata(), LockDelay: h.GetLockDelay().AsDuration(), Principal: h.GetPrincipal(),
 			Permits: h.GetPermits(), MetadataRevision: h.GetMetadataRevision(), Recall: recall(h.GetRecall()), HandedOverBy: fence.Token(h.GetHandedOverBy()),
-			Slots: slotList(h.GetSlots()), HoldAtMost: h.GetHoldAtMost().AsDuration(), HoldRemaining: h.GetHoldRemaining().AsDuration(),
+			Slots: intList(h.GetSlots()), HoldAtMost: h.GetHoldAtMost().AsDuration(), HoldRemaining: h.GetHoldRemaining().AsDuration(),
 		})
 	}
 	return out
 }
 
-func slotList(list []uint32) (slots []int) {
-	for _, slot := range list {
-		slots = append(slots, int(slot))
+func intList(list []uint32) (ints []int) {
+	for _, n := range list {
+		ints = append(ints, int(n))
 	}
-	return slots
+	return ints
 }
 
 func heldLock(k *pb.HeldLock) HeldLock {
@@ -355,7 +357,7 @@ func waiters(list []*pb.Waiter) []Waiter {
 		out = append(out, Waiter{
 			LeaseID: w.GetLeaseId(), Owner: w.GetOwner(), Shared: w.GetMode() == pb.Mode_MODE_SHARED,
 			Since: timeOf(w.GetSince()), Actor: w.GetActor(), Metadata: w.GetMetadata(), Limit: w.GetLimit(), Principal: w.GetPrincipal(),
-			Permits: w.GetPermits(),
+			Permits: w.GetPermits(), Reason: waitReasons[w.GetReason()],
 		})
 	}
 	return out

@@ -118,7 +118,7 @@ func (r Recall) MarshalJSON() ([]byte, error) {
 func (w Waiter) MarshalJSON() ([]byte, error) {
 	return object(
 		field{"leaseId", w.LeaseID}, field{"owner", w.Owner}, modeField(w.Shared), timeField("since", w.Since), field{"actor", w.Actor},
-		mapField("metadata", w.Metadata), field{"limit", w.Limit}, field{"principal", w.Principal}, field{"permits", w.Permits},
+		mapField("metadata", w.Metadata), field{"limit", w.Limit}, field{"principal", w.Principal}, field{"permits", w.Permits}, field{"reason", w.Reason},
 	)
 }
 

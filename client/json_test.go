@@ -25,6 +25,7 @@ func TestJSONMatchesGateway(t *testing.T) {
 		convert func(proto.Message) any
 	}{
 		{&pb.Lock{}, func(m proto.Message) any { return lockInfo(m.(*pb.Lock)) }},
+		{&pb.ExplainResponse{}, func(m proto.Message) any { return explanation(m.(*pb.ExplainResponse)) }},
 		{&pb.Lease{}, func(m proto.Message) any { return leaseInfo(m.(*pb.Lease)) }},
 		{&pb.Event{}, func(m proto.Message) any { return event(m.(*pb.Event)) }},
 		{&pb.CheckTokenResponse{}, func(m proto.Message) any { return tokenCheck(m.(*pb.CheckTokenResponse)) }},

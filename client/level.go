@@ -50,6 +50,7 @@ var requiredLevels = map[string]levelRequirement{
 	"KeepAliveRequest.recalls":     {}, // the server has no recalls to report
 	"SetMetadataRequest":           {anyReportedLevel, "metadata changes"},
 	"RecallRequest":                {anyReportedLevel, "recalls"},
+	"ExplainRequest":               {}, // UNIMPLEMENTED
 	"HealthRequest":                {}, // UNIMPLEMENTED
 	"HistoryRequest":               {}, // UNIMPLEMENTED
 	"WhoAmIRequest":                {}, // UNIMPLEMENTED

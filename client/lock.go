@@ -96,7 +96,7 @@ func newLock(c *Client, g *pb.Hold, a *acquisition, m *lockMemory) *Lock {
 		l.names, l.floors = append(l.names, k.GetName()), append(l.floors, fence.Token(k.GetFloor()))
 	}
 	if slices.ContainsFunc(g.GetLocks(), func(k *pb.HeldLock) bool { return len(k.GetSlots()) > 0 }) {
-		l.slots = mapSlice(g.GetLocks(), func(k *pb.HeldLock) []int { return slotList(k.GetSlots()) })
+		l.slots = mapSlice(g.GetLocks(), func(k *pb.HeldLock) []int { return intList(k.GetSlots()) })
 	}
 	if atMost := g.GetHoldAtMost().AsDuration(); atMost > 0 {
 		l.limit = &holdLimit{atMost: atMost, received: c.now(), until: safeEnd(a.began, atMost)}

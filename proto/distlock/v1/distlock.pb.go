@@ -201,6 +201,126 @@ func (EndCause) EnumDescriptor() ([]byte, []int) {
 	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{2}
 }
 
+// WaitReason says why a waiter is not granted a lock. If several apply, the lowest is reported.
+type WaitReason int32
+
+const (
+	WaitReason_WAIT_REASON_UNSPECIFIED WaitReason = 0
+	// The lock is held in a conflicting mode. Every holder must release it.
+	WaitReason_WAIT_REASON_HELD WaitReason = 1
+	// The semaphore has too few free permits.
+	WaitReason_WAIT_REASON_PERMITS WaitReason = 2
+	// The grace period after a restore has not ended.
+	WaitReason_WAIT_REASON_GRACE WaitReason = 3
+	// The lock-delay of a lost hold has not ended.
+	WaitReason_WAIT_REASON_DELAY WaitReason = 4
+	// The lock would admit the waiter, but an earlier one is ahead in the queue.
+	WaitReason_WAIT_REASON_QUEUE WaitReason = 5
+	// The request includes another lock, which cannot be granted yet.
+	WaitReason_WAIT_REASON_OTHER_LOCK WaitReason = 6
+)
+
+// Enum value maps for WaitReason.
+var (
+	WaitReason_name = map[int32]string{
+		0: "WAIT_REASON_UNSPECIFIED",
+		1: "WAIT_REASON_HELD",
+		2: "WAIT_REASON_PERMITS",
+		3: "WAIT_REASON_GRACE",
+		4: "WAIT_REASON_DELAY",
+		5: "WAIT_REASON_QUEUE",
+		6: "WAIT_REASON_OTHER_LOCK",
+	}
+	WaitReason_value = map[string]int32{
+		"WAIT_REASON_UNSPECIFIED": 0,
+		"WAIT_REASON_HELD":        1,
+		"WAIT_REASON_PERMITS":     2,
+		"WAIT_REASON_GRACE":       3,
+		"WAIT_REASON_DELAY":       4,
+		"WAIT_REASON_QUEUE":       5,
+		"WAIT_REASON_OTHER_LOCK":  6,
+	}
+)
+
+func (x WaitReason) Enum() *WaitReason {
+	p := new(WaitReason)
+	*p = x
+	return p
+}
+
+func (x WaitReason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (WaitReason) Descriptor() protoreflect.EnumDescriptor {
+	return file_distlock_v1_distlock_proto_enumTypes[3].Descriptor()
+}
+
+func (WaitReason) Type() protoreflect.EnumType {
+	return &file_distlock_v1_distlock_proto_enumTypes[3]
+}
+
+func (x WaitReason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use WaitReason.Descriptor instead.
+func (WaitReason) EnumDescriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{3}
+}
+
+// Renewal says whether a client is renewing its lease.
+type Party_Renewal int32
+
+const (
+	// Unknown, because the read is stale or the party is younger than half its TTL.
+	Party_RENEWAL_UNSPECIFIED Party_Renewal = 0
+	Party_RENEWAL_ON_TIME     Party_Renewal = 1
+	// More than half the TTL has passed without a renewal.
+	Party_RENEWAL_LATE Party_Renewal = 2
+)
+
+// Enum value maps for Party_Renewal.
+var (
+	Party_Renewal_name = map[int32]string{
+		0: "RENEWAL_UNSPECIFIED",
+		1: "RENEWAL_ON_TIME",
+		2: "RENEWAL_LATE",
+	}
+	Party_Renewal_value = map[string]int32{
+		"RENEWAL_UNSPECIFIED": 0,
+		"RENEWAL_ON_TIME":     1,
+		"RENEWAL_LATE":        2,
+	}
+)
+
+func (x Party_Renewal) Enum() *Party_Renewal {
+	p := new(Party_Renewal)
+	*p = x
+	return p
+}
+
+func (x Party_Renewal) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Party_Renewal) Descriptor() protoreflect.EnumDescriptor {
+	return file_distlock_v1_distlock_proto_enumTypes[4].Descriptor()
+}
+
+func (Party_Renewal) Type() protoreflect.EnumType {
+	return &file_distlock_v1_distlock_proto_enumTypes[4]
+}
+
+func (x Party_Renewal) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Party_Renewal.Descriptor instead.
+func (Party_Renewal) EnumDescriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{22, 0}
+}
+
 type Event_Kind int32
 
 const (
@@ -262,11 +382,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_distlock_v1_distlock_proto_enumTypes[3].Descriptor()
+	return file_distlock_v1_distlock_proto_enumTypes[5].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_distlock_v1_distlock_proto_enumTypes[3]
+	return &file_distlock_v1_distlock_proto_enumTypes[5]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -275,7 +395,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{26, 0}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30, 0}
 }
 
 type AcquireRequest struct {
@@ -1885,7 +2005,9 @@ type Waiter struct {
 	Limit     uint32                 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
 	Principal string                 `protobuf:"bytes,8,opt,name=principal,proto3" json:"principal,omitempty"`
 	// The number of permits requested.
-	Permits       uint32 `protobuf:"varint,9,opt,name=permits,proto3" json:"permits,omitempty"`
+	Permits uint32 `protobuf:"varint,9,opt,name=permits,proto3" json:"permits,omitempty"`
+	// Why it is not granted this lock. Set only in a Lock.
+	Reason        WaitReason `protobuf:"varint,10,opt,name=reason,proto3,enum=distlock.v1.WaitReason" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1983,6 +2105,442 @@ func (x *Waiter) GetPermits() uint32 {
 	return 0
 }
 
+func (x *Waiter) GetReason() WaitReason {
+	if x != nil {
+		return x.Reason
+	}
+	return WaitReason_WAIT_REASON_UNSPECIFIED
+}
+
+type ExplainRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Consistency   Consistency            `protobuf:"varint,2,opt,name=consistency,proto3,enum=distlock.v1.Consistency" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExplainRequest) Reset() {
+	*x = ExplainRequest{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExplainRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExplainRequest) ProtoMessage() {}
+
+func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
+func (*ExplainRequest) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ExplainRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ExplainRequest) GetConsistency() Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return Consistency_CONSISTENCY_UNSPECIFIED
+}
+
+// ExplainResponse is a wait-for graph. Its nodes are `parties`, which all other fields refer
+// to by index. Edges lead from a waiter to the parties of its blockers, and from a holder to
+// its waits. The graph may have cycles.
+type ExplainResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The requested lock, with its counts but without its lists of holders and waiters.
+	Lock *Lock `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"`
+	// The lock's first 8 holders, in token order.
+	Holders []uint32 `protobuf:"varint,2,rep,packed,name=holders,proto3" json:"holders,omitempty"`
+	// The lock's first 8 waiters, in queue order.
+	Waiters []uint32 `protobuf:"varint,3,rep,packed,name=waiters,proto3" json:"waiters,omitempty"`
+	// At most 100.
+	Parties []*Party `protobuf:"bytes,4,rep,name=parties,proto3" json:"parties,omitempty"`
+	// The holders at which the chains end, because they wait for nothing that the caller may read.
+	Roots []uint32 `protobuf:"varint,5,rep,packed,name=roots,proto3" json:"roots,omitempty"`
+	// The first cycle found: each party waits for the next, and the last for the first. It is
+	// not a deadlock if a hold and a wait under one lease belong to independent threads, or if
+	// a holder outside the cycle can free enough permits.
+	Cycle         []uint32 `protobuf:"varint,6,rep,packed,name=cycle,proto3" json:"cycle,omitempty"`
+	Revision      uint64   `protobuf:"varint,7,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExplainResponse) Reset() {
+	*x = ExplainResponse{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExplainResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExplainResponse) ProtoMessage() {}
+
+func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
+func (*ExplainResponse) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ExplainResponse) GetLock() *Lock {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetHolders() []uint32 {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetWaiters() []uint32 {
+	if x != nil {
+		return x.Waiters
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetParties() []*Party {
+	if x != nil {
+		return x.Parties
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetRoots() []uint32 {
+	if x != nil {
+		return x.Roots
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetCycle() []uint32 {
+	if x != nil {
+		return x.Cycle
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+// Party is a hold or a waiting request in a wait-for graph.
+type Party struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The lock through which the search first reached it. It may hold or wait for others too.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// 0 for a waiter.
+	Token     uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	LeaseId   uint64 `protobuf:"varint,3,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	Owner     string `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	Principal string `protobuf:"bytes,5,opt,name=principal,proto3" json:"principal,omitempty"`
+	Mode      Mode   `protobuf:"varint,6,opt,name=mode,proto3,enum=distlock.v1.Mode" json:"mode,omitempty"`
+	Permits   uint32 `protobuf:"varint,7,opt,name=permits,proto3" json:"permits,omitempty"`
+	// When it was granted, or joined the queue.
+	Since   *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=since,proto3" json:"since,omitempty"`
+	Renewal Party_Renewal          `protobuf:"varint,9,opt,name=renewal,proto3,enum=distlock.v1.Party_Renewal" json:"renewal,omitempty"`
+	// The time until its lease expires, unless it is renewed. Absent in a stale read.
+	LeaseRemaining *durationpb.Duration `protobuf:"bytes,10,opt,name=lease_remaining,json=leaseRemaining,proto3" json:"lease_remaining,omitempty"`
+	// Set while the hold is being recalled.
+	Recall *Recall `protobuf:"bytes,11,opt,name=recall,proto3" json:"recall,omitempty"`
+	// What remains of the maximum hold time; absent if there is none.
+	HoldRemaining *durationpb.Duration `protobuf:"bytes,12,opt,name=hold_remaining,json=holdRemaining,proto3" json:"hold_remaining,omitempty"`
+	// For a waiter, up to 4 of its locks that cannot be granted to it.
+	Blockers []*Blocker `protobuf:"bytes,13,rep,name=blockers,proto3" json:"blockers,omitempty"`
+	// For a holder, up to 4 waiting requests of the same actor, or of the same lease unless
+	// they name different actors.
+	Waits []uint32 `protobuf:"varint,14,rep,packed,name=waits,proto3" json:"waits,omitempty"`
+	// A size limit was reached: it may have more blockers or waits, or a blocker lacks parties.
+	Truncated     bool `protobuf:"varint,15,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Party) Reset() {
+	*x = Party{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Party) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Party) ProtoMessage() {}
+
+func (x *Party) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Party.ProtoReflect.Descriptor instead.
+func (*Party) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Party) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Party) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *Party) GetLeaseId() uint64 {
+	if x != nil {
+		return x.LeaseId
+	}
+	return 0
+}
+
+func (x *Party) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *Party) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *Party) GetMode() Mode {
+	if x != nil {
+		return x.Mode
+	}
+	return Mode_MODE_UNSPECIFIED
+}
+
+func (x *Party) GetPermits() uint32 {
+	if x != nil {
+		return x.Permits
+	}
+	return 0
+}
+
+func (x *Party) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *Party) GetRenewal() Party_Renewal {
+	if x != nil {
+		return x.Renewal
+	}
+	return Party_RENEWAL_UNSPECIFIED
+}
+
+func (x *Party) GetLeaseRemaining() *durationpb.Duration {
+	if x != nil {
+		return x.LeaseRemaining
+	}
+	return nil
+}
+
+func (x *Party) GetRecall() *Recall {
+	if x != nil {
+		return x.Recall
+	}
+	return nil
+}
+
+func (x *Party) GetHoldRemaining() *durationpb.Duration {
+	if x != nil {
+		return x.HoldRemaining
+	}
+	return nil
+}
+
+func (x *Party) GetBlockers() []*Blocker {
+	if x != nil {
+		return x.Blockers
+	}
+	return nil
+}
+
+func (x *Party) GetWaits() []uint32 {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *Party) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+// Blocker is a lock that cannot be granted to a waiter.
+type Blocker struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty, with WAIT_REASON_OTHER_LOCK and no other field, if only locks that the caller may
+	// not read block the waiter.
+	Name   string     `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Reason WaitReason `protobuf:"varint,2,opt,name=reason,proto3,enum=distlock.v1.WaitReason" json:"reason,omitempty"`
+	// The waiter's queue position, where 1 is the head.
+	Position int32 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
+	// The first 8 holders for WAIT_REASON_HELD and WAIT_REASON_PERMITS, or the head of the
+	// queue for WAIT_REASON_QUEUE.
+	Parties []uint32 `protobuf:"varint,4,rep,packed,name=parties,proto3" json:"parties,omitempty"`
+	// The lock's number of holders, limit, permits held and remaining delay, as in Lock.
+	HolderCount    int32                `protobuf:"varint,5,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
+	Limit          uint32               `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`
+	Permits        uint32               `protobuf:"varint,7,opt,name=permits,proto3" json:"permits,omitempty"`
+	DelayRemaining *durationpb.Duration `protobuf:"bytes,8,opt,name=delay_remaining,json=delayRemaining,proto3" json:"delay_remaining,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Blocker) Reset() {
+	*x = Blocker{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Blocker) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Blocker) ProtoMessage() {}
+
+func (x *Blocker) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Blocker.ProtoReflect.Descriptor instead.
+func (*Blocker) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *Blocker) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Blocker) GetReason() WaitReason {
+	if x != nil {
+		return x.Reason
+	}
+	return WaitReason_WAIT_REASON_UNSPECIFIED
+}
+
+func (x *Blocker) GetPosition() int32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *Blocker) GetParties() []uint32 {
+	if x != nil {
+		return x.Parties
+	}
+	return nil
+}
+
+func (x *Blocker) GetHolderCount() int32 {
+	if x != nil {
+		return x.HolderCount
+	}
+	return 0
+}
+
+func (x *Blocker) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *Blocker) GetPermits() uint32 {
+	if x != nil {
+		return x.Permits
+	}
+	return 0
+}
+
+func (x *Blocker) GetDelayRemaining() *durationpb.Duration {
+	if x != nil {
+		return x.DelayRemaining
+	}
+	return nil
+}
+
 type CheckTokenRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1993,7 +2551,7 @@ type CheckTokenRequest struct {
 
 func (x *CheckTokenRequest) Reset() {
 	*x = CheckTokenRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[20]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2563,7 @@ func (x *CheckTokenRequest) String() string {
 func (*CheckTokenRequest) ProtoMessage() {}
 
 func (x *CheckTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[20]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2576,7 @@ func (x *CheckTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckTokenRequest.ProtoReflect.Descriptor instead.
 func (*CheckTokenRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{20}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CheckTokenRequest) GetName() string {
@@ -2053,7 +2611,7 @@ type CheckTokenResponse struct {
 
 func (x *CheckTokenResponse) Reset() {
 	*x = CheckTokenResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[21]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2065,7 +2623,7 @@ func (x *CheckTokenResponse) String() string {
 func (*CheckTokenResponse) ProtoMessage() {}
 
 func (x *CheckTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[21]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2078,7 +2636,7 @@ func (x *CheckTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckTokenResponse.ProtoReflect.Descriptor instead.
 func (*CheckTokenResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{21}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CheckTokenResponse) GetLive() bool {
@@ -2132,7 +2690,7 @@ type ForceReleaseRequest struct {
 
 func (x *ForceReleaseRequest) Reset() {
 	*x = ForceReleaseRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[22]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2702,7 @@ func (x *ForceReleaseRequest) String() string {
 func (*ForceReleaseRequest) ProtoMessage() {}
 
 func (x *ForceReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[22]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2715,7 @@ func (x *ForceReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ForceReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{22}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ForceReleaseRequest) GetName() string {
@@ -2196,7 +2754,7 @@ type ForceReleaseResponse struct {
 
 func (x *ForceReleaseResponse) Reset() {
 	*x = ForceReleaseResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[23]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2208,7 +2766,7 @@ func (x *ForceReleaseResponse) String() string {
 func (*ForceReleaseResponse) ProtoMessage() {}
 
 func (x *ForceReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[23]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2221,7 +2779,7 @@ func (x *ForceReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ForceReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{23}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{27}
 }
 
 type WatchRequest struct {
@@ -2238,7 +2796,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[24]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2250,7 +2808,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[24]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2821,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{24}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *WatchRequest) GetPrefix() string {
@@ -2293,7 +2851,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[25]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2305,7 +2863,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[25]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2318,7 +2876,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{25}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *WatchResponse) GetEvents() []*Event {
@@ -2366,7 +2924,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[26]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2378,7 +2936,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[26]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2391,7 +2949,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{26}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Event) GetRevision() uint64 {
@@ -2535,7 +3093,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +3105,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +3118,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{27}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *HistoryRequest) GetName() string {
@@ -2638,7 +3196,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2650,7 +3208,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2663,7 +3221,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{28}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *HistoryResponse) GetEntries() []*HistoryEntry {
@@ -2750,7 +3308,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2762,7 +3320,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2775,7 +3333,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{29}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HistoryEntry) GetName() string {
@@ -2933,7 +3491,7 @@ type HistoryRecall struct {
 
 func (x *HistoryRecall) Reset() {
 	*x = HistoryRecall{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2945,7 +3503,7 @@ func (x *HistoryRecall) String() string {
 func (*HistoryRecall) ProtoMessage() {}
 
 func (x *HistoryRecall) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2958,7 +3516,7 @@ func (x *HistoryRecall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRecall.ProtoReflect.Descriptor instead.
 func (*HistoryRecall) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *HistoryRecall) GetAt() *timestamppb.Timestamp {
@@ -3000,7 +3558,7 @@ type HistoryHolder struct {
 
 func (x *HistoryHolder) Reset() {
 	*x = HistoryHolder{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3012,7 +3570,7 @@ func (x *HistoryHolder) String() string {
 func (*HistoryHolder) ProtoMessage() {}
 
 func (x *HistoryHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3025,7 +3583,7 @@ func (x *HistoryHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryHolder.ProtoReflect.Descriptor instead.
 func (*HistoryHolder) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{31}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *HistoryHolder) GetToken() uint64 {
@@ -3067,7 +3625,7 @@ type HistoryGap struct {
 
 func (x *HistoryGap) Reset() {
 	*x = HistoryGap{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3079,7 +3637,7 @@ func (x *HistoryGap) String() string {
 func (*HistoryGap) ProtoMessage() {}
 
 func (x *HistoryGap) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3092,7 +3650,7 @@ func (x *HistoryGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryGap.ProtoReflect.Descriptor instead.
 func (*HistoryGap) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{32}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *HistoryGap) GetSince() *timestamppb.Timestamp {
@@ -3136,7 +3694,7 @@ type GrantRequest struct {
 
 func (x *GrantRequest) Reset() {
 	*x = GrantRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3148,7 +3706,7 @@ func (x *GrantRequest) String() string {
 func (*GrantRequest) ProtoMessage() {}
 
 func (x *GrantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3161,7 +3719,7 @@ func (x *GrantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRequest.ProtoReflect.Descriptor instead.
 func (*GrantRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{33}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GrantRequest) GetTtl() *durationpb.Duration {
@@ -3202,7 +3760,7 @@ type GrantResponse struct {
 
 func (x *GrantResponse) Reset() {
 	*x = GrantResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3214,7 +3772,7 @@ func (x *GrantResponse) String() string {
 func (*GrantResponse) ProtoMessage() {}
 
 func (x *GrantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3227,7 +3785,7 @@ func (x *GrantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantResponse.ProtoReflect.Descriptor instead.
 func (*GrantResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{34}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GrantResponse) GetLeaseId() uint64 {
@@ -3263,7 +3821,7 @@ type KeepAliveRequest struct {
 
 func (x *KeepAliveRequest) Reset() {
 	*x = KeepAliveRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3275,7 +3833,7 @@ func (x *KeepAliveRequest) String() string {
 func (*KeepAliveRequest) ProtoMessage() {}
 
 func (x *KeepAliveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3288,7 +3846,7 @@ func (x *KeepAliveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveRequest.ProtoReflect.Descriptor instead.
 func (*KeepAliveRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *KeepAliveRequest) GetLeaseIds() []uint64 {
@@ -3327,7 +3885,7 @@ type KeepAliveResponse struct {
 
 func (x *KeepAliveResponse) Reset() {
 	*x = KeepAliveResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3897,7 @@ func (x *KeepAliveResponse) String() string {
 func (*KeepAliveResponse) ProtoMessage() {}
 
 func (x *KeepAliveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3910,7 @@ func (x *KeepAliveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *KeepAliveResponse) GetResults() []*KeepAliveResponse_Result {
@@ -3395,7 +3953,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3965,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3420,7 +3978,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{37}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Loss) GetLeaseId() uint64 {
@@ -3476,7 +4034,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3488,7 +4046,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3501,7 +4059,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{38}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RevokeRequest) GetLeaseId() uint64 {
@@ -3526,7 +4084,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3538,7 +4096,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3551,7 +4109,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{39}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43}
 }
 
 type GetLeaseRequest struct {
@@ -3564,7 +4122,7 @@ type GetLeaseRequest struct {
 
 func (x *GetLeaseRequest) Reset() {
 	*x = GetLeaseRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +4134,7 @@ func (x *GetLeaseRequest) String() string {
 func (*GetLeaseRequest) ProtoMessage() {}
 
 func (x *GetLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +4147,7 @@ func (x *GetLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseRequest.ProtoReflect.Descriptor instead.
 func (*GetLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetLeaseRequest) GetLeaseId() uint64 {
@@ -3615,7 +4173,7 @@ type GetLeaseResponse struct {
 
 func (x *GetLeaseResponse) Reset() {
 	*x = GetLeaseResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3627,7 +4185,7 @@ func (x *GetLeaseResponse) String() string {
 func (*GetLeaseResponse) ProtoMessage() {}
 
 func (x *GetLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3640,7 +4198,7 @@ func (x *GetLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseResponse.ProtoReflect.Descriptor instead.
 func (*GetLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetLeaseResponse) GetLease() *Lease {
@@ -3661,7 +4219,7 @@ type ListLeasesRequest struct {
 
 func (x *ListLeasesRequest) Reset() {
 	*x = ListLeasesRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3673,7 +4231,7 @@ func (x *ListLeasesRequest) String() string {
 func (*ListLeasesRequest) ProtoMessage() {}
 
 func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3686,7 +4244,7 @@ func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesRequest.ProtoReflect.Descriptor instead.
 func (*ListLeasesRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{42}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListLeasesRequest) GetPageSize() int32 {
@@ -3720,7 +4278,7 @@ type ListLeasesResponse struct {
 
 func (x *ListLeasesResponse) Reset() {
 	*x = ListLeasesResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3732,7 +4290,7 @@ func (x *ListLeasesResponse) String() string {
 func (*ListLeasesResponse) ProtoMessage() {}
 
 func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3745,7 +4303,7 @@ func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesResponse.ProtoReflect.Descriptor instead.
 func (*ListLeasesResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListLeasesResponse) GetLeases() []*Lease {
@@ -3785,7 +4343,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3797,7 +4355,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3810,7 +4368,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{44}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Lease) GetLeaseId() uint64 {
@@ -3932,7 +4490,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3944,7 +4502,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3957,7 +4515,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{45}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Problem) GetReason() string {
@@ -4106,7 +4664,7 @@ type Obstacle struct {
 
 func (x *Obstacle) Reset() {
 	*x = Obstacle{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4118,7 +4676,7 @@ func (x *Obstacle) String() string {
 func (*Obstacle) ProtoMessage() {}
 
 func (x *Obstacle) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4131,7 +4689,7 @@ func (x *Obstacle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Obstacle.ProtoReflect.Descriptor instead.
 func (*Obstacle) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{46}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Obstacle) GetName() string {
@@ -4201,7 +4759,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4213,7 +4771,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4226,7 +4784,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{47}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Link) GetActor() string {
@@ -4258,7 +4816,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4270,7 +4828,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4283,7 +4841,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{48}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{52}
 }
 
 type StatusResponse struct {
@@ -4316,7 +4874,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4328,7 +4886,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4341,7 +4899,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{49}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *StatusResponse) GetVersion() string {
@@ -4480,7 +5038,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4492,7 +5050,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4505,7 +5063,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{50}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HistoryStatus) GetSince() *timestamppb.Timestamp {
@@ -4550,7 +5108,7 @@ type Term struct {
 
 func (x *Term) Reset() {
 	*x = Term{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4562,7 +5120,7 @@ func (x *Term) String() string {
 func (*Term) ProtoMessage() {}
 
 func (x *Term) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4575,7 +5133,7 @@ func (x *Term) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Term.ProtoReflect.Descriptor instead.
 func (*Term) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{51}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Term) GetTerm() uint64 {
@@ -4618,7 +5176,7 @@ type Restored struct {
 
 func (x *Restored) Reset() {
 	*x = Restored{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4630,7 +5188,7 @@ func (x *Restored) String() string {
 func (*Restored) ProtoMessage() {}
 
 func (x *Restored) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4643,7 +5201,7 @@ func (x *Restored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restored.ProtoReflect.Descriptor instead.
 func (*Restored) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{52}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Restored) GetAt() *timestamppb.Timestamp {
@@ -4704,7 +5262,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4716,7 +5274,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4729,7 +5287,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{53}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Member) GetId() string {
@@ -4812,7 +5370,7 @@ type HealthRequest struct {
 
 func (x *HealthRequest) Reset() {
 	*x = HealthRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4824,7 +5382,7 @@ func (x *HealthRequest) String() string {
 func (*HealthRequest) ProtoMessage() {}
 
 func (x *HealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4837,7 +5395,7 @@ func (x *HealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthRequest.ProtoReflect.Descriptor instead.
 func (*HealthRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{54}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *HealthRequest) GetDigestIndex() uint64 {
@@ -4870,7 +5428,7 @@ type HealthResponse struct {
 
 func (x *HealthResponse) Reset() {
 	*x = HealthResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4882,7 +5440,7 @@ func (x *HealthResponse) String() string {
 func (*HealthResponse) ProtoMessage() {}
 
 func (x *HealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4895,7 +5453,7 @@ func (x *HealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthResponse.ProtoReflect.Descriptor instead.
 func (*HealthResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *HealthResponse) GetNodeId() string {
@@ -4975,7 +5533,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4987,7 +5545,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5000,7 +5558,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Usage) GetOf() string {
@@ -5040,7 +5598,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5052,7 +5610,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5065,7 +5623,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -5115,7 +5673,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5127,7 +5685,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5140,7 +5698,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Certificate) GetTo() string {
@@ -5165,7 +5723,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5177,7 +5735,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5190,7 +5748,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
 }
 
 type WhoAmIResponse struct {
@@ -5205,7 +5763,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5217,7 +5775,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5230,7 +5788,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -5261,7 +5819,7 @@ type Allowed struct {
 
 func (x *Allowed) Reset() {
 	*x = Allowed{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5273,7 +5831,7 @@ func (x *Allowed) String() string {
 func (*Allowed) ProtoMessage() {}
 
 func (x *Allowed) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5286,7 +5844,7 @@ func (x *Allowed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allowed.ProtoReflect.Descriptor instead.
 func (*Allowed) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Allowed) GetVerb() string {
@@ -5324,7 +5882,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5336,7 +5894,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5349,7 +5907,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AddMemberRequest) GetId() string {
@@ -5382,7 +5940,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5394,7 +5952,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5407,7 +5965,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AddMemberResponse) GetClusterId() string {
@@ -5426,7 +5984,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5438,7 +5996,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5451,7 +6009,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PromoteMemberRequest) GetId() string {
@@ -5469,7 +6027,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5481,7 +6039,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5494,7 +6052,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
 }
 
 type RemoveMemberRequest struct {
@@ -5506,7 +6064,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5518,7 +6076,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5531,7 +6089,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -5549,7 +6107,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5561,7 +6119,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5574,7 +6132,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
 }
 
 type TransferLeadershipRequest struct {
@@ -5587,7 +6145,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +6157,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +6170,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -5631,7 +6189,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5643,7 +6201,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5656,7 +6214,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -5674,7 +6232,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5686,7 +6244,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5699,7 +6257,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
 }
 
 type BackupResponse struct {
@@ -5712,7 +6270,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5724,7 +6282,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5737,7 +6295,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *BackupResponse) GetChunk() []byte {
@@ -5768,7 +6326,7 @@ type KeepAliveResponse_Result struct {
 
 func (x *KeepAliveResponse_Result) Reset() {
 	*x = KeepAliveResponse_Result{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5780,7 +6338,7 @@ func (x *KeepAliveResponse_Result) String() string {
 func (*KeepAliveResponse_Result) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5793,7 +6351,7 @@ func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse_Result.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse_Result) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36, 0}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40, 0}
 }
 
 func (x *KeepAliveResponse_Result) GetLeaseId() uint64 {
@@ -5859,7 +6417,7 @@ type KeepAliveResponse_Request struct {
 
 func (x *KeepAliveResponse_Request) Reset() {
 	*x = KeepAliveResponse_Request{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5871,7 +6429,7 @@ func (x *KeepAliveResponse_Request) String() string {
 func (*KeepAliveResponse_Request) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5884,7 +6442,7 @@ func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse_Request.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse_Request) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36, 1}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40, 1}
 }
 
 func (x *KeepAliveResponse_Request) GetRequestId() uint64 {
@@ -6082,7 +6640,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x0ehold_remaining\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\rholdRemaining\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf2\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa3\x03\n" +
 	"\x06Waiter\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12%\n" +
@@ -6092,10 +6650,53 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\bmetadata\x18\x06 \x03(\v2!.distlock.v1.Waiter.MetadataEntryR\bmetadata\x12\x14\n" +
 	"\x05limit\x18\a \x01(\rR\x05limit\x12\x1c\n" +
 	"\tprincipal\x18\b \x01(\tR\tprincipal\x12\x18\n" +
-	"\apermits\x18\t \x01(\rR\apermits\x1a;\n" +
+	"\apermits\x18\t \x01(\rR\apermits\x12/\n" +
+	"\x06reason\x18\n" +
+	" \x01(\x0e2\x17.distlock.v1.WaitReasonR\x06reason\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"=\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"`\n" +
+	"\x0eExplainRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
+	"\vconsistency\x18\x02 \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\"\xe2\x01\n" +
+	"\x0fExplainResponse\x12%\n" +
+	"\x04lock\x18\x01 \x01(\v2\x11.distlock.v1.LockR\x04lock\x12\x18\n" +
+	"\aholders\x18\x02 \x03(\rR\aholders\x12\x18\n" +
+	"\awaiters\x18\x03 \x03(\rR\awaiters\x12,\n" +
+	"\aparties\x18\x04 \x03(\v2\x12.distlock.v1.PartyR\aparties\x12\x14\n" +
+	"\x05roots\x18\x05 \x03(\rR\x05roots\x12\x14\n" +
+	"\x05cycle\x18\x06 \x03(\rR\x05cycle\x12\x1a\n" +
+	"\brevision\x18\a \x01(\x04R\brevision\"\x8d\x05\n" +
+	"\x05Party\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x19\n" +
+	"\blease_id\x18\x03 \x01(\x04R\aleaseId\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x1c\n" +
+	"\tprincipal\x18\x05 \x01(\tR\tprincipal\x12%\n" +
+	"\x04mode\x18\x06 \x01(\x0e2\x11.distlock.v1.ModeR\x04mode\x12\x18\n" +
+	"\apermits\x18\a \x01(\rR\apermits\x120\n" +
+	"\x05since\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x124\n" +
+	"\arenewal\x18\t \x01(\x0e2\x1a.distlock.v1.Party.RenewalR\arenewal\x12B\n" +
+	"\x0flease_remaining\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\x0eleaseRemaining\x12+\n" +
+	"\x06recall\x18\v \x01(\v2\x13.distlock.v1.RecallR\x06recall\x12@\n" +
+	"\x0ehold_remaining\x18\f \x01(\v2\x19.google.protobuf.DurationR\rholdRemaining\x120\n" +
+	"\bblockers\x18\r \x03(\v2\x14.distlock.v1.BlockerR\bblockers\x12\x14\n" +
+	"\x05waits\x18\x0e \x03(\rR\x05waits\x12\x1c\n" +
+	"\ttruncated\x18\x0f \x01(\bR\ttruncated\"I\n" +
+	"\aRenewal\x12\x17\n" +
+	"\x13RENEWAL_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fRENEWAL_ON_TIME\x10\x01\x12\x10\n" +
+	"\fRENEWAL_LATE\x10\x02\"\x9b\x02\n" +
+	"\aBlocker\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12/\n" +
+	"\x06reason\x18\x02 \x01(\x0e2\x17.distlock.v1.WaitReasonR\x06reason\x12\x1a\n" +
+	"\bposition\x18\x03 \x01(\x05R\bposition\x12\x18\n" +
+	"\aparties\x18\x04 \x03(\rR\aparties\x12!\n" +
+	"\fholder_count\x18\x05 \x01(\x05R\vholderCount\x12\x14\n" +
+	"\x05limit\x18\x06 \x01(\rR\x05limit\x12\x18\n" +
+	"\apermits\x18\a \x01(\rR\apermits\x12B\n" +
+	"\x0fdelay_remaining\x18\b \x01(\v2\x19.google.protobuf.DurationR\x0edelayRemaining\"=\n" +
 	"\x11CheckTokenRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\"\xaf\x01\n" +
@@ -6449,12 +7050,22 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x18END_CAUSE_FORCE_RELEASED\x10\x04\x12\x18\n" +
 	"\x14END_CAUSE_UNDECLARED\x10\x05\x12\x16\n" +
 	"\x12END_CAUSE_RECALLED\x10\x06\x12\x15\n" +
-	"\x11END_CAUSE_OVERDUE\x10\a2\xd7\b\n" +
+	"\x11END_CAUSE_OVERDUE\x10\a*\xb9\x01\n" +
+	"\n" +
+	"WaitReason\x12\x1b\n" +
+	"\x17WAIT_REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10WAIT_REASON_HELD\x10\x01\x12\x17\n" +
+	"\x13WAIT_REASON_PERMITS\x10\x02\x12\x15\n" +
+	"\x11WAIT_REASON_GRACE\x10\x03\x12\x15\n" +
+	"\x11WAIT_REASON_DELAY\x10\x04\x12\x15\n" +
+	"\x11WAIT_REASON_QUEUE\x10\x05\x12\x1a\n" +
+	"\x16WAIT_REASON_OTHER_LOCK\x10\x062\xb8\t\n" +
 	"\vLockService\x12b\n" +
 	"\aAcquire\x12\x1b.distlock.v1.AcquireRequest\x1a\x1c.distlock.v1.AcquireResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/locks/acquire\x12b\n" +
 	"\aRelease\x12\x1b.distlock.v1.ReleaseRequest\x1a\x1c.distlock.v1.ReleaseResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/locks/release\x12b\n" +
 	"\aAbandon\x12\x1b.distlock.v1.AbandonRequest\x1a\x1c.distlock.v1.AbandonResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/locks/abandon\x12O\n" +
-	"\x03Get\x12\x17.distlock.v1.GetRequest\x1a\x18.distlock.v1.GetResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/locks/get\x12S\n" +
+	"\x03Get\x12\x17.distlock.v1.GetRequest\x1a\x18.distlock.v1.GetResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/locks/get\x12_\n" +
+	"\aExplain\x12\x1b.distlock.v1.ExplainRequest\x1a\x1c.distlock.v1.ExplainResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/locks/explain\x12S\n" +
 	"\x04List\x12\x18.distlock.v1.ListRequest\x1a\x19.distlock.v1.ListResponse\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/locks/list\x12l\n" +
 	"\n" +
 	"CheckToken\x12\x1e.distlock.v1.CheckTokenRequest\x1a\x1f.distlock.v1.CheckTokenResponse\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/locks/check-token\x12w\n" +
@@ -6491,254 +7102,275 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 	return file_distlock_v1_distlock_proto_rawDescData
 }
 
-var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
 	(EndCause)(0),                      // 2: distlock.v1.EndCause
-	(Event_Kind)(0),                    // 3: distlock.v1.Event.Kind
-	(*AcquireRequest)(nil),             // 4: distlock.v1.AcquireRequest
-	(*AcquireResponse)(nil),            // 5: distlock.v1.AcquireResponse
-	(*Hold)(nil),                       // 6: distlock.v1.Hold
-	(*HeldLock)(nil),                   // 7: distlock.v1.HeldLock
-	(*ReleaseRequest)(nil),             // 8: distlock.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),            // 9: distlock.v1.ReleaseResponse
-	(*SetMetadataRequest)(nil),         // 10: distlock.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),        // 11: distlock.v1.SetMetadataResponse
-	(*RecallRequest)(nil),              // 12: distlock.v1.RecallRequest
-	(*RecallResponse)(nil),             // 13: distlock.v1.RecallResponse
-	(*Recall)(nil),                     // 14: distlock.v1.Recall
-	(*AbandonRequest)(nil),             // 15: distlock.v1.AbandonRequest
-	(*AbandonResponse)(nil),            // 16: distlock.v1.AbandonResponse
-	(*GetRequest)(nil),                 // 17: distlock.v1.GetRequest
-	(*GetResponse)(nil),                // 18: distlock.v1.GetResponse
-	(*ListRequest)(nil),                // 19: distlock.v1.ListRequest
-	(*ListResponse)(nil),               // 20: distlock.v1.ListResponse
-	(*Lock)(nil),                       // 21: distlock.v1.Lock
-	(*Holder)(nil),                     // 22: distlock.v1.Holder
-	(*Waiter)(nil),                     // 23: distlock.v1.Waiter
-	(*CheckTokenRequest)(nil),          // 24: distlock.v1.CheckTokenRequest
-	(*CheckTokenResponse)(nil),         // 25: distlock.v1.CheckTokenResponse
-	(*ForceReleaseRequest)(nil),        // 26: distlock.v1.ForceReleaseRequest
-	(*ForceReleaseResponse)(nil),       // 27: distlock.v1.ForceReleaseResponse
-	(*WatchRequest)(nil),               // 28: distlock.v1.WatchRequest
-	(*WatchResponse)(nil),              // 29: distlock.v1.WatchResponse
-	(*Event)(nil),                      // 30: distlock.v1.Event
-	(*HistoryRequest)(nil),             // 31: distlock.v1.HistoryRequest
-	(*HistoryResponse)(nil),            // 32: distlock.v1.HistoryResponse
-	(*HistoryEntry)(nil),               // 33: distlock.v1.HistoryEntry
-	(*HistoryRecall)(nil),              // 34: distlock.v1.HistoryRecall
-	(*HistoryHolder)(nil),              // 35: distlock.v1.HistoryHolder
-	(*HistoryGap)(nil),                 // 36: distlock.v1.HistoryGap
-	(*GrantRequest)(nil),               // 37: distlock.v1.GrantRequest
-	(*GrantResponse)(nil),              // 38: distlock.v1.GrantResponse
-	(*KeepAliveRequest)(nil),           // 39: distlock.v1.KeepAliveRequest
-	(*KeepAliveResponse)(nil),          // 40: distlock.v1.KeepAliveResponse
-	(*Loss)(nil),                       // 41: distlock.v1.Loss
-	(*RevokeRequest)(nil),              // 42: distlock.v1.RevokeRequest
-	(*RevokeResponse)(nil),             // 43: distlock.v1.RevokeResponse
-	(*GetLeaseRequest)(nil),            // 44: distlock.v1.GetLeaseRequest
-	(*GetLeaseResponse)(nil),           // 45: distlock.v1.GetLeaseResponse
-	(*ListLeasesRequest)(nil),          // 46: distlock.v1.ListLeasesRequest
-	(*ListLeasesResponse)(nil),         // 47: distlock.v1.ListLeasesResponse
-	(*Lease)(nil),                      // 48: distlock.v1.Lease
-	(*Problem)(nil),                    // 49: distlock.v1.Problem
-	(*Obstacle)(nil),                   // 50: distlock.v1.Obstacle
-	(*Link)(nil),                       // 51: distlock.v1.Link
-	(*StatusRequest)(nil),              // 52: distlock.v1.StatusRequest
-	(*StatusResponse)(nil),             // 53: distlock.v1.StatusResponse
-	(*HistoryStatus)(nil),              // 54: distlock.v1.HistoryStatus
-	(*Term)(nil),                       // 55: distlock.v1.Term
-	(*Restored)(nil),                   // 56: distlock.v1.Restored
-	(*Member)(nil),                     // 57: distlock.v1.Member
-	(*HealthRequest)(nil),              // 58: distlock.v1.HealthRequest
-	(*HealthResponse)(nil),             // 59: distlock.v1.HealthResponse
-	(*Usage)(nil),                      // 60: distlock.v1.Usage
-	(*Disk)(nil),                       // 61: distlock.v1.Disk
-	(*Certificate)(nil),                // 62: distlock.v1.Certificate
-	(*WhoAmIRequest)(nil),              // 63: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 64: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 65: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 66: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 67: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 68: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 69: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 70: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 71: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 72: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 73: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 74: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 75: distlock.v1.BackupResponse
-	nil,                                // 76: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 77: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 78: distlock.v1.Holder.MetadataEntry
-	nil,                                // 79: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 80: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 81: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 82: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 83: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 84: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 85: google.protobuf.Timestamp
+	(WaitReason)(0),                    // 3: distlock.v1.WaitReason
+	(Party_Renewal)(0),                 // 4: distlock.v1.Party.Renewal
+	(Event_Kind)(0),                    // 5: distlock.v1.Event.Kind
+	(*AcquireRequest)(nil),             // 6: distlock.v1.AcquireRequest
+	(*AcquireResponse)(nil),            // 7: distlock.v1.AcquireResponse
+	(*Hold)(nil),                       // 8: distlock.v1.Hold
+	(*HeldLock)(nil),                   // 9: distlock.v1.HeldLock
+	(*ReleaseRequest)(nil),             // 10: distlock.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),            // 11: distlock.v1.ReleaseResponse
+	(*SetMetadataRequest)(nil),         // 12: distlock.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),        // 13: distlock.v1.SetMetadataResponse
+	(*RecallRequest)(nil),              // 14: distlock.v1.RecallRequest
+	(*RecallResponse)(nil),             // 15: distlock.v1.RecallResponse
+	(*Recall)(nil),                     // 16: distlock.v1.Recall
+	(*AbandonRequest)(nil),             // 17: distlock.v1.AbandonRequest
+	(*AbandonResponse)(nil),            // 18: distlock.v1.AbandonResponse
+	(*GetRequest)(nil),                 // 19: distlock.v1.GetRequest
+	(*GetResponse)(nil),                // 20: distlock.v1.GetResponse
+	(*ListRequest)(nil),                // 21: distlock.v1.ListRequest
+	(*ListResponse)(nil),               // 22: distlock.v1.ListResponse
+	(*Lock)(nil),                       // 23: distlock.v1.Lock
+	(*Holder)(nil),                     // 24: distlock.v1.Holder
+	(*Waiter)(nil),                     // 25: distlock.v1.Waiter
+	(*ExplainRequest)(nil),             // 26: distlock.v1.ExplainRequest
+	(*ExplainResponse)(nil),            // 27: distlock.v1.ExplainResponse
+	(*Party)(nil),                      // 28: distlock.v1.Party
+	(*Blocker)(nil),                    // 29: distlock.v1.Blocker
+	(*CheckTokenRequest)(nil),          // 30: distlock.v1.CheckTokenRequest
+	(*CheckTokenResponse)(nil),         // 31: distlock.v1.CheckTokenResponse
+	(*ForceReleaseRequest)(nil),        // 32: distlock.v1.ForceReleaseRequest
+	(*ForceReleaseResponse)(nil),       // 33: distlock.v1.ForceReleaseResponse
+	(*WatchRequest)(nil),               // 34: distlock.v1.WatchRequest
+	(*WatchResponse)(nil),              // 35: distlock.v1.WatchResponse
+	(*Event)(nil),                      // 36: distlock.v1.Event
+	(*HistoryRequest)(nil),             // 37: distlock.v1.HistoryRequest
+	(*HistoryResponse)(nil),            // 38: distlock.v1.HistoryResponse
+	(*HistoryEntry)(nil),               // 39: distlock.v1.HistoryEntry
+	(*HistoryRecall)(nil),              // 40: distlock.v1.HistoryRecall
+	(*HistoryHolder)(nil),              // 41: distlock.v1.HistoryHolder
+	(*HistoryGap)(nil),                 // 42: distlock.v1.HistoryGap
+	(*GrantRequest)(nil),               // 43: distlock.v1.GrantRequest
+	(*GrantResponse)(nil),              // 44: distlock.v1.GrantResponse
+	(*KeepAliveRequest)(nil),           // 45: distlock.v1.KeepAliveRequest
+	(*KeepAliveResponse)(nil),          // 46: distlock.v1.KeepAliveResponse
+	(*Loss)(nil),                       // 47: distlock.v1.Loss
+	(*RevokeRequest)(nil),              // 48: distlock.v1.RevokeRequest
+	(*RevokeResponse)(nil),             // 49: distlock.v1.RevokeResponse
+	(*GetLeaseRequest)(nil),            // 50: distlock.v1.GetLeaseRequest
+	(*GetLeaseResponse)(nil),           // 51: distlock.v1.GetLeaseResponse
+	(*ListLeasesRequest)(nil),          // 52: distlock.v1.ListLeasesRequest
+	(*ListLeasesResponse)(nil),         // 53: distlock.v1.ListLeasesResponse
+	(*Lease)(nil),                      // 54: distlock.v1.Lease
+	(*Problem)(nil),                    // 55: distlock.v1.Problem
+	(*Obstacle)(nil),                   // 56: distlock.v1.Obstacle
+	(*Link)(nil),                       // 57: distlock.v1.Link
+	(*StatusRequest)(nil),              // 58: distlock.v1.StatusRequest
+	(*StatusResponse)(nil),             // 59: distlock.v1.StatusResponse
+	(*HistoryStatus)(nil),              // 60: distlock.v1.HistoryStatus
+	(*Term)(nil),                       // 61: distlock.v1.Term
+	(*Restored)(nil),                   // 62: distlock.v1.Restored
+	(*Member)(nil),                     // 63: distlock.v1.Member
+	(*HealthRequest)(nil),              // 64: distlock.v1.HealthRequest
+	(*HealthResponse)(nil),             // 65: distlock.v1.HealthResponse
+	(*Usage)(nil),                      // 66: distlock.v1.Usage
+	(*Disk)(nil),                       // 67: distlock.v1.Disk
+	(*Certificate)(nil),                // 68: distlock.v1.Certificate
+	(*WhoAmIRequest)(nil),              // 69: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 70: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 71: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 72: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 73: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 74: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 75: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 76: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 77: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 78: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 79: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 80: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 81: distlock.v1.BackupResponse
+	nil,                                // 82: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 83: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 84: distlock.v1.Holder.MetadataEntry
+	nil,                                // 85: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 86: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 87: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 88: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 89: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 90: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 91: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	84,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	84,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	84,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	76,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	84,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
-	6,   // 6: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	84,  // 7: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	90,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	90,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	90,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	82,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	90,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	8,   // 6: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
+	90,  // 7: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 8: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
-	7,   // 9: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	85,  // 10: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	84,  // 11: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
-	77,  // 12: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	84,  // 13: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	84,  // 14: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	9,   // 9: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
+	91,  // 10: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	90,  // 11: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	83,  // 12: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	90,  // 13: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	90,  // 14: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
 	0,   // 15: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
-	21,  // 16: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
+	23,  // 16: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
 	0,   // 17: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
-	21,  // 18: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
-	22,  // 19: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
-	23,  // 20: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	84,  // 21: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	23,  // 18: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
+	24,  // 19: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
+	25,  // 20: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
+	90,  // 21: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
 	1,   // 22: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	85,  // 23: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	78,  // 24: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	84,  // 25: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
-	14,  // 26: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	84,  // 27: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	84,  // 28: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	91,  // 23: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	84,  // 24: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	90,  // 25: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	16,  // 26: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
+	90,  // 27: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	90,  // 28: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 29: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	85,  // 30: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	79,  // 31: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
-	14,  // 32: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
-	30,  // 33: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
-	3,   // 34: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
-	1,   // 35: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
-	2,   // 36: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	85,  // 37: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	84,  // 38: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	84,  // 39: distlock.v1.Event.within:type_name -> google.protobuf.Duration
-	85,  // 40: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
-	85,  // 41: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
-	85,  // 42: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
-	0,   // 43: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
-	33,  // 44: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
-	85,  // 45: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
-	36,  // 46: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
-	1,   // 47: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
-	85,  // 48: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
-	85,  // 49: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
-	85,  // 50: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
-	84,  // 51: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
-	35,  // 52: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
-	2,   // 53: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
-	34,  // 54: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
-	85,  // 55: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
-	85,  // 56: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
-	85,  // 57: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	84,  // 58: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	80,  // 59: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	84,  // 60: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	81,  // 61: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	82,  // 62: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
-	2,   // 63: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
-	0,   // 64: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
-	48,  // 65: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
-	0,   // 66: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
-	48,  // 67: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	84,  // 68: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	84,  // 69: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	83,  // 70: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	85,  // 71: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
-	6,   // 72: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
-	2,   // 73: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	85,  // 74: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
-	50,  // 75: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
-	51,  // 76: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
-	22,  // 77: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
-	23,  // 78: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	84,  // 79: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	57,  // 80: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	85,  // 81: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
-	56,  // 82: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
-	55,  // 83: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
-	54,  // 84: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
-	85,  // 85: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
-	85,  // 86: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	85,  // 87: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	85,  // 88: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	84,  // 89: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	85,  // 90: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	60,  // 91: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	61,  // 92: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	62,  // 93: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	84,  // 94: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	84,  // 95: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	85,  // 96: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	65,  // 97: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	84,  // 98: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	49,  // 99: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	41,  // 100: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	14,  // 101: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	84,  // 102: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	49,  // 103: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	4,   // 104: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	8,   // 105: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	15,  // 106: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	17,  // 107: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	19,  // 108: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	24,  // 109: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	26,  // 110: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	10,  // 111: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	12,  // 112: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	28,  // 113: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	31,  // 114: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	37,  // 115: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	39,  // 116: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	42,  // 117: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	44,  // 118: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	46,  // 119: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	52,  // 120: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	58,  // 121: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	63,  // 122: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	66,  // 123: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	68,  // 124: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	70,  // 125: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	72,  // 126: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	74,  // 127: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	5,   // 128: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	9,   // 129: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	16,  // 130: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	18,  // 131: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	20,  // 132: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	25,  // 133: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	27,  // 134: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	11,  // 135: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	13,  // 136: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	29,  // 137: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	32,  // 138: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	38,  // 139: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	40,  // 140: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	43,  // 141: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	45,  // 142: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	47,  // 143: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	53,  // 144: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	59,  // 145: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	64,  // 146: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	67,  // 147: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	69,  // 148: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	71,  // 149: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	73,  // 150: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	75,  // 151: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	128, // [128:152] is the sub-list for method output_type
-	104, // [104:128] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	91,  // 30: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	85,  // 31: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	3,   // 32: distlock.v1.Waiter.reason:type_name -> distlock.v1.WaitReason
+	0,   // 33: distlock.v1.ExplainRequest.consistency:type_name -> distlock.v1.Consistency
+	23,  // 34: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
+	28,  // 35: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
+	1,   // 36: distlock.v1.Party.mode:type_name -> distlock.v1.Mode
+	91,  // 37: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
+	4,   // 38: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
+	90,  // 39: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
+	16,  // 40: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
+	90,  // 41: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
+	29,  // 42: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
+	3,   // 43: distlock.v1.Blocker.reason:type_name -> distlock.v1.WaitReason
+	90,  // 44: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
+	16,  // 45: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
+	36,  // 46: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
+	5,   // 47: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
+	1,   // 48: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
+	2,   // 49: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
+	91,  // 50: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	90,  // 51: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	90,  // 52: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	91,  // 53: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	91,  // 54: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	91,  // 55: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	0,   // 56: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
+	39,  // 57: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
+	91,  // 58: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	42,  // 59: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
+	1,   // 60: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
+	91,  // 61: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	91,  // 62: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	91,  // 63: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	90,  // 64: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	41,  // 65: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
+	2,   // 66: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
+	40,  // 67: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
+	91,  // 68: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
+	91,  // 69: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	91,  // 70: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	90,  // 71: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	86,  // 72: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	90,  // 73: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	87,  // 74: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	88,  // 75: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	2,   // 76: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
+	0,   // 77: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
+	54,  // 78: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
+	0,   // 79: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
+	54,  // 80: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
+	90,  // 81: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	90,  // 82: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	89,  // 83: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	91,  // 84: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	8,   // 85: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
+	2,   // 86: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
+	91,  // 87: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	56,  // 88: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
+	57,  // 89: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
+	24,  // 90: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
+	25,  // 91: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
+	90,  // 92: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	63,  // 93: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
+	91,  // 94: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	62,  // 95: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
+	61,  // 96: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
+	60,  // 97: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
+	91,  // 98: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	91,  // 99: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	91,  // 100: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	91,  // 101: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	90,  // 102: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	91,  // 103: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	66,  // 104: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	67,  // 105: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	68,  // 106: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	90,  // 107: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	90,  // 108: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	91,  // 109: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	71,  // 110: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	90,  // 111: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	55,  // 112: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	47,  // 113: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	16,  // 114: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	90,  // 115: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	55,  // 116: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	6,   // 117: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	10,  // 118: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	17,  // 119: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	19,  // 120: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	26,  // 121: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
+	21,  // 122: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	30,  // 123: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	32,  // 124: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	12,  // 125: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	14,  // 126: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	34,  // 127: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	37,  // 128: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	43,  // 129: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	45,  // 130: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	48,  // 131: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	50,  // 132: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	52,  // 133: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	58,  // 134: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	64,  // 135: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	69,  // 136: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	72,  // 137: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	74,  // 138: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	76,  // 139: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	78,  // 140: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	80,  // 141: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	7,   // 142: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	11,  // 143: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	18,  // 144: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	20,  // 145: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	27,  // 146: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
+	22,  // 147: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	31,  // 148: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	33,  // 149: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	13,  // 150: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	15,  // 151: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	35,  // 152: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	38,  // 153: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	44,  // 154: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	46,  // 155: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	49,  // 156: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	51,  // 157: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	53,  // 158: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	59,  // 159: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	65,  // 160: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	70,  // 161: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	73,  // 162: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	75,  // 163: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	77,  // 164: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	79,  // 165: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	81,  // 166: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	142, // [142:167] is the sub-list for method output_type
+	117, // [117:142] is the sub-list for method input_type
+	117, // [117:117] is the sub-list for extension type_name
+	117, // [117:117] is the sub-list for extension extendee
+	0,   // [0:117] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -6751,8 +7383,8 @@ func file_distlock_v1_distlock_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   80,
+			NumEnums:      6,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

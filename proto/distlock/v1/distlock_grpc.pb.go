@@ -30,6 +30,7 @@ const (
 	LockService_Release_FullMethodName      = "/distlock.v1.LockService/Release"
 	LockService_Abandon_FullMethodName      = "/distlock.v1.LockService/Abandon"
 	LockService_Get_FullMethodName          = "/distlock.v1.LockService/Get"
+	LockService_Explain_FullMethodName      = "/distlock.v1.LockService/Explain"
 	LockService_List_FullMethodName         = "/distlock.v1.LockService/List"
 	LockService_CheckToken_FullMethodName   = "/distlock.v1.LockService/CheckToken"
 	LockService_ForceRelease_FullMethodName = "/distlock.v1.LockService/ForceRelease"
@@ -59,6 +60,9 @@ type LockServiceClient interface {
 	Abandon(ctx context.Context, in *AbandonRequest, opts ...grpc.CallOption) (*AbandonResponse, error)
 	// Get returns one lock with its holders and waiters.
 	Get(ctx context.Context, in *GetRequest, opts ...grpc.CallOption) (*GetResponse, error)
+	// Explain returns the chain of holders and waiters that a lock's waiters are waiting
+	// for, at one revision. It does not follow locks that the caller may not read.
+	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
 	// List returns a page of locks, sorted by name.
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*ListResponse, error)
 	// CheckToken reports whether a token currently has a live hold. A resource that
@@ -123,6 +127,16 @@ func (c *lockServiceClient) Get(ctx context.Context, in *GetRequest, opts ...grp
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetResponse)
 	err := c.cc.Invoke(ctx, LockService_Get_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *lockServiceClient) Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExplainResponse)
+	err := c.cc.Invoke(ctx, LockService_Explain_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -228,6 +242,9 @@ type LockServiceServer interface {
 	Abandon(context.Context, *AbandonRequest) (*AbandonResponse, error)
 	// Get returns one lock with its holders and waiters.
 	Get(context.Context, *GetRequest) (*GetResponse, error)
+	// Explain returns the chain of holders and waiters that a lock's waiters are waiting
+	// for, at one revision. It does not follow locks that the caller may not read.
+	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
 	// List returns a page of locks, sorted by name.
 	List(context.Context, *ListRequest) (*ListResponse, error)
 	// CheckToken reports whether a token currently has a live hold. A resource that
@@ -269,6 +286,9 @@ func (UnimplementedLockServiceServer) Abandon(context.Context, *AbandonRequest) 
 }
 func (UnimplementedLockServiceServer) Get(context.Context, *GetRequest) (*GetResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Get not implemented")
+}
+func (UnimplementedLockServiceServer) Explain(context.Context, *ExplainRequest) (*ExplainResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Explain not implemented")
 }
 func (UnimplementedLockServiceServer) List(context.Context, *ListRequest) (*ListResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method List not implemented")
@@ -380,6 +400,24 @@ func _LockService_Get_Handler(srv interface{}, ctx context.Context, dec func(int
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(LockServiceServer).Get(ctx, req.(*GetRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _LockService_Explain_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExplainRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LockServiceServer).Explain(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LockService_Explain_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LockServiceServer).Explain(ctx, req.(*ExplainRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -525,6 +563,10 @@ var LockService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Get",
 			Handler:    _LockService_Get_Handler,
+		},
+		{
+			MethodName: "Explain",
+			Handler:    _LockService_Explain_Handler,
 		},
 		{
 			MethodName: "List",

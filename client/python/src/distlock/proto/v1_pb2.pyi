@@ -21,6 +21,13 @@ END_CAUSE_UNSPECIFIED: EndCause
 MODE_EXCLUSIVE: Mode
 MODE_SHARED: Mode
 MODE_UNSPECIFIED: Mode
+WAIT_REASON_DELAY: WaitReason
+WAIT_REASON_GRACE: WaitReason
+WAIT_REASON_HELD: WaitReason
+WAIT_REASON_OTHER_LOCK: WaitReason
+WAIT_REASON_PERMITS: WaitReason
+WAIT_REASON_QUEUE: WaitReason
+WAIT_REASON_UNSPECIFIED: WaitReason
 
 class AbandonRequest(_message.Message):
     __slots__ = ["end_lease", "lease_id", "request_id", "request_ids"]
@@ -125,6 +132,26 @@ class BackupResponse(_message.Message):
     chunk: bytes
     def __init__(self, chunk: _Optional[bytes] = ...) -> None: ...
 
+class Blocker(_message.Message):
+    __slots__ = ["delay_remaining", "holder_count", "limit", "name", "parties", "permits", "position", "reason"]
+    DELAY_REMAINING_FIELD_NUMBER: _ClassVar[int]
+    HOLDER_COUNT_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PARTIES_FIELD_NUMBER: _ClassVar[int]
+    PERMITS_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    delay_remaining: _duration_pb2.Duration
+    holder_count: int
+    limit: int
+    name: str
+    parties: _containers.RepeatedScalarFieldContainer[int]
+    permits: int
+    position: int
+    reason: WaitReason
+    def __init__(self, name: _Optional[str] = ..., reason: _Optional[_Union[WaitReason, str]] = ..., position: _Optional[int] = ..., parties: _Optional[_Iterable[int]] = ..., holder_count: _Optional[int] = ..., limit: _Optional[int] = ..., permits: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
 class Certificate(_message.Message):
     __slots__ = ["ends", "to"]
     ENDS_FIELD_NUMBER: _ClassVar[int]
@@ -219,6 +246,32 @@ class Event(_message.Message):
     token: int
     within: _duration_pb2.Duration
     def __init__(self, revision: _Optional[int] = ..., kind: _Optional[_Union[Event.Kind, str]] = ..., name: _Optional[str] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., token: _Optional[int] = ..., floor: _Optional[int] = ..., mode: _Optional[_Union[Mode, str]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., within: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., handed_over_by: _Optional[int] = ...) -> None: ...
+
+class ExplainRequest(_message.Message):
+    __slots__ = ["consistency", "name"]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    consistency: Consistency
+    name: str
+    def __init__(self, name: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ...) -> None: ...
+
+class ExplainResponse(_message.Message):
+    __slots__ = ["cycle", "holders", "lock", "parties", "revision", "roots", "waiters"]
+    CYCLE_FIELD_NUMBER: _ClassVar[int]
+    HOLDERS_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
+    PARTIES_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    ROOTS_FIELD_NUMBER: _ClassVar[int]
+    WAITERS_FIELD_NUMBER: _ClassVar[int]
+    cycle: _containers.RepeatedScalarFieldContainer[int]
+    holders: _containers.RepeatedScalarFieldContainer[int]
+    lock: Lock
+    parties: _containers.RepeatedCompositeFieldContainer[Party]
+    revision: int
+    roots: _containers.RepeatedScalarFieldContainer[int]
+    waiters: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, lock: _Optional[_Union[Lock, _Mapping]] = ..., holders: _Optional[_Iterable[int]] = ..., waiters: _Optional[_Iterable[int]] = ..., parties: _Optional[_Iterable[_Union[Party, _Mapping]]] = ..., roots: _Optional[_Iterable[int]] = ..., cycle: _Optional[_Iterable[int]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class ForceReleaseRequest(_message.Message):
     __slots__ = ["by", "name", "reason", "token"]
@@ -749,6 +802,45 @@ class Obstacle(_message.Message):
     position: int
     def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., ahead: _Optional[_Iterable[_Union[Waiter, _Mapping]]] = ..., holder_count: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., limit: _Optional[int] = ..., grace: bool = ...) -> None: ...
 
+class Party(_message.Message):
+    __slots__ = ["blockers", "hold_remaining", "lease_id", "lease_remaining", "mode", "name", "owner", "permits", "principal", "recall", "renewal", "since", "token", "truncated", "waits"]
+    class Renewal(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = []
+    BLOCKERS_FIELD_NUMBER: _ClassVar[int]
+    HOLD_REMAINING_FIELD_NUMBER: _ClassVar[int]
+    LEASE_ID_FIELD_NUMBER: _ClassVar[int]
+    LEASE_REMAINING_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    PERMITS_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    RECALL_FIELD_NUMBER: _ClassVar[int]
+    RENEWAL_FIELD_NUMBER: _ClassVar[int]
+    RENEWAL_LATE: Party.Renewal
+    RENEWAL_ON_TIME: Party.Renewal
+    RENEWAL_UNSPECIFIED: Party.Renewal
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    TRUNCATED_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FIELD_NUMBER: _ClassVar[int]
+    blockers: _containers.RepeatedCompositeFieldContainer[Blocker]
+    hold_remaining: _duration_pb2.Duration
+    lease_id: int
+    lease_remaining: _duration_pb2.Duration
+    mode: Mode
+    name: str
+    owner: str
+    permits: int
+    principal: str
+    recall: Recall
+    renewal: Party.Renewal
+    since: _timestamp_pb2.Timestamp
+    token: int
+    truncated: bool
+    waits: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., permits: _Optional[int] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., renewal: _Optional[_Union[Party.Renewal, str]] = ..., lease_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., blockers: _Optional[_Iterable[_Union[Blocker, _Mapping]]] = ..., waits: _Optional[_Iterable[int]] = ..., truncated: bool = ...) -> None: ...
+
 class Problem(_message.Message):
     __slots__ = ["asked_limit", "by", "by_principal", "cause", "circle", "current_token", "ended_at", "field", "granted_since", "last_token", "lease_id", "limit", "name", "obstacles", "reason", "reason_given", "revision", "token"]
     ASKED_LIMIT_FIELD_NUMBER: _ClassVar[int]
@@ -997,7 +1089,7 @@ class Usage(_message.Message):
     def __init__(self, of: _Optional[str] = ..., used: _Optional[int] = ..., most: _Optional[int] = ...) -> None: ...
 
 class Waiter(_message.Message):
-    __slots__ = ["actor", "lease_id", "limit", "metadata", "mode", "owner", "permits", "principal", "since"]
+    __slots__ = ["actor", "lease_id", "limit", "metadata", "mode", "owner", "permits", "principal", "reason", "since"]
     class MetadataEntry(_message.Message):
         __slots__ = ["key", "value"]
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1013,6 +1105,7 @@ class Waiter(_message.Message):
     OWNER_FIELD_NUMBER: _ClassVar[int]
     PERMITS_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     actor: str
     lease_id: int
@@ -1022,8 +1115,9 @@ class Waiter(_message.Message):
     owner: str
     permits: int
     principal: str
+    reason: WaitReason
     since: _timestamp_pb2.Timestamp
-    def __init__(self, lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., limit: _Optional[int] = ..., principal: _Optional[str] = ..., permits: _Optional[int] = ...) -> None: ...
+    def __init__(self, lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., limit: _Optional[int] = ..., principal: _Optional[str] = ..., permits: _Optional[int] = ..., reason: _Optional[_Union[WaitReason, str]] = ...) -> None: ...
 
 class WatchRequest(_message.Message):
     __slots__ = ["from_revision", "prefix"]
@@ -1060,4 +1154,7 @@ class Mode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = []
 
 class EndCause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = []
+
+class WaitReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = []
