@@ -25,6 +25,9 @@ type View interface {
 	// only their ID, because a lease may have very many holds. Confirm adds the remaining
 	// times.
 	Leases(after ID, principal string, limit int) (list []LeaseInfo, more bool)
+	// Explain returns what a lock's holders and waiters are waiting for, among the readable
+	// locks. It includes Confirm. Errors: *InvalidError, and as for Confirm.
+	Explain(ctx context.Context, name string, readable func(name string) bool) (WaitGraph, error)
 	// Confirm finishes the read. It fills in the leases' remaining times and confirms that
 	// this node is still the leader, because only the leader knows them. Errors: as for
 	// Manager.Do.

@@ -119,8 +119,7 @@ func (s *lockService) Get(ctx context.Context, r *pb.GetRequest) (*pb.GetRespons
 	switch {
 	case err != nil:
 	case stale:
-		c := callerOf(ctx)
-		if err = c.auditDenial(c.checkPermission(permission{verbs: needsRead, name: r.GetName()})); err == nil {
+		if err = callerOf(ctx).mayRead(r.GetName(), stale); err == nil {
 			info, revision, err = s.m.StaleLock(r.GetName())
 		}
 	default:

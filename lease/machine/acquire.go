@@ -261,14 +261,16 @@ func (a *acquisition) clock(i int) uint64 {
 
 // admits reports whether the lock can accept another holder, ignoring its queue.
 func (k *lock) admits(mode Mode, limit, permits uint32) bool {
-	switch {
-	case k.delays > 0:
-		return false
-	case k.holders == 0:
-		return true
-	case mode == Exclusive || k.mode() == Exclusive:
-		return false
-	}
+	return k.delays == 0 && !k.conflictsWith(mode) && k.hasPermits(limit, permits)
+}
+
+// conflictsWith reports whether the lock's holders exclude a hold in the given mode.
+func (k *lock) conflictsWith(mode Mode) bool {
+	return k.holders > 0 && (mode == Exclusive || k.mode() == Exclusive)
+}
+
+// hasPermits reports whether the holders leave enough permits for a request.
+func (k *lock) hasPermits(limit, permits uint32) bool {
 	return limit == 0 || int64(k.holders)+int64(k.extra)+max(int64(permits), 1) <= int64(limit)
 }
 

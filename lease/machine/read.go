@@ -148,7 +148,7 @@ func (m *state) obstacles(names []string, mode Mode, limit, permits uint32, befo
 		}
 		ahead := int(k.waiters)
 		if before != ^uint64(0) {
-			ahead = m.rank(indexEntry{key: name, n: before}) - m.rank(indexEntry{key: name})
+			ahead = m.waitersAhead(name, before)
 		}
 		if ahead == 0 && k.admits(mode, limit, permits) && grace == 0 {
 			continue
@@ -163,6 +163,11 @@ func (m *state) obstacles(names []string, mode Mode, limit, permits uint32, befo
 	return list
 }
 
+// waitersAhead counts the waiters before a position in a lock's queue.
+func (m *state) waitersAhead(name string, position uint64) int {
+	return m.rank(indexEntry{key: name, n: position}) - m.rank(indexEntry{key: name})
+}
+
 // rank counts the entries before p in the queues table, in O(log² n).
 func (m *state) rank(p indexEntry) int {
 	return sort.Search(m.queues.Len(), func(i int) bool {
@@ -174,17 +179,21 @@ func (m *state) rank(p indexEntry) int {
 // describeHolders returns up to limit of a lock's first holders.
 func (m *state) describeHolders(name string, k *lock, limit int) (list []Holder) {
 	m.eachHolder(name, k, func(a *acquisition) bool {
-		l, n, i := m.lease(a.lease), m.note(a.token), slices.Index(a.names(), name)
-		list = append(list, Holder{
-			Lease: a.lease, Owner: l.owner(), Principal: l.principal(), Request: a.request,
-			Token: a.token, Floor: a.floor(i), Mode: a.mode, Since: a.since,
-			LockDelay: a.delay, Actor: a.actor, Metadata: n.metadataOf(a), MetadataRevision: n.revision,
-			Permits: max(a.permits, 1), HandedOverBy: n.handedBy, Recall: n.recall,
-			Slots: a.options.SlotsOf(i), AtMost: a.options.HoldLimit(), Left: n.left,
-		})
+		list = append(list, m.describeHolder(name, a))
 		return len(list) < limit
 	})
 	return list
+}
+
+func (m *state) describeHolder(name string, a *acquisition) Holder {
+	l, n, i := m.lease(a.lease), m.note(a.token), slices.Index(a.names(), name)
+	return Holder{
+		Lease: a.lease, Owner: l.owner(), Principal: l.principal(), Request: a.request,
+		Token: a.token, Floor: a.floor(i), Mode: a.mode, Since: a.since,
+		LockDelay: a.delay, Actor: a.actor, Metadata: n.metadataOf(a), MetadataRevision: n.revision,
+		Permits: max(a.permits, 1), HandedOverBy: n.handedBy, Recall: n.recall,
+		Slots: a.options.SlotsOf(i), AtMost: a.options.HoldLimit(), Left: n.left,
+	}
 }
 
 // describeWaiters returns up to limit of a lock's first waiters.
@@ -205,17 +214,27 @@ func (m *state) describeWaiters(name string, limit int) (list []Waiter) {
 // Lock returns the state of a lock, and whether the lock exists.
 func (m *state) Lock(name string) (Lock, bool) {
 	k := m.lock(name)
-	if k == nil {
-		return Lock{Name: name, Last: m.memory.last(name), Grace: m.graceOf(name)}, false
-	}
-	return m.describeLock(name, k), true
+	return m.describeLock(name, k), k != nil
 }
 
 func (m *state) describeLock(name string, k *lock) Lock {
+	out := m.summarizeLock(name, k)
+	out.Holders, out.Waiters = m.describeHolders(name, k, MaxListed), m.describeWaiters(name, MaxListed)
+	for i := range out.Waiters {
+		w := &out.Waiters[i]
+		w.Reason = k.waitReason(w.Mode, w.Limit, w.Permits, out.Grace, i == 0)
+	}
+	return out
+}
+
+// summarizeLock returns a lock without its holders and waiters. k is its record, or nil.
+func (m *state) summarizeLock(name string, k *lock) Lock {
+	if k == nil {
+		return Lock{Name: name, Last: m.memory.last(name), Grace: m.graceOf(name)}
+	}
 	out := Lock{
 		Name: name, Delays: m.delaysOf(name, k, MaxListed), Declared: k.declared, Created: k.created, Clock: k.clock, ExpiresAt: k.expires,
 		Last: k.last(), HolderCount: int(k.holders), WaiterCount: int(k.waiters), Grace: m.graceOf(name),
-		Holders: m.describeHolders(name, k, MaxListed), Waiters: m.describeWaiters(name, MaxListed),
 	}
 	if k.shared > 0 {
 		if out.Limit = k.limit; k.limit > 0 {

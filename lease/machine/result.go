@@ -218,6 +218,7 @@ type Waiter struct {
 	Since     int64  // stamp of when it joined the queue
 	Actor     string
 	Metadata  []Meta
+	Reason    WaitReason // set only in a Lock
 }
 
 // Delay is a lock-delay that has not ended.

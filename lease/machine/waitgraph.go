@@ -1,0 +1,236 @@
+package machine
+
+import "slices"
+
+// WaitReason says why a waiter is not granted a lock.
+type WaitReason uint8
+
+// The wait reasons. If several apply, the lowest is reported.
+const (
+	WaitHeld      WaitReason = 1 + iota // the lock is held in a conflicting mode
+	WaitPermits                         // the semaphore has too few free permits
+	WaitGrace                           // the grace period has not ended
+	WaitDelay                           // a lock-delay has not ended
+	WaitQueue                           // the lock would admit the waiter, but another is ahead
+	WaitOtherLock                       // only the request's other locks block it
+)
+
+// The limits of a WaitGraph, which make its cost independent of the number of waiters.
+const (
+	maxGraphNodes   = 100
+	maxGraphParties = 8       // holders or waiters listed for one lock
+	maxGraphEdges   = 4       // blockers of one waiter, or waits of one holder
+	maxGraphScan    = 100_000 // acquisitions examined to find the holders' waits
+)
+
+// WaitGraph is the part of the wait-for graph that is reachable from one lock. All ints are
+// indexes into Nodes.
+type WaitGraph struct {
+	Lock             Lock // without holders and waiters
+	Holders, Waiters []int
+	Nodes            []*WaitNode
+	Roots            []int // holders that wait for nothing
+	Cycle            []int // the first cycle found
+}
+
+// WaitNode is a hold or a waiter in a WaitGraph.
+type WaitNode struct {
+	// Holder describes the acquisition at the lock Name. A waiter has no token.
+	Holder
+	Name      string // the lock through which the search first reached it
+	TTL       Duration
+	Blockers  []Blocker // waiters only
+	Waits     []int     // holders only: the waiters of the same actor or lease
+	Truncated bool      // a limit was reached, so some of its edges may be missing
+}
+
+// Blocker is a lock that cannot be granted to a waiter. With WaitOtherLock, it stands for locks
+// that the caller may not read, and has no other field.
+type Blocker struct {
+	Lock     Lock // without holders and waiters
+	Reason   WaitReason
+	Position int   // the waiter's queue position, starting at 1
+	Nodes    []int // the lock's holders, or the head of its queue
+}
+
+// waitReason returns why a waiter is not granted the lock. isHead means that it heads the queue.
+func (k *lock) waitReason(mode Mode, limit, permits uint32, grace Duration, isHead bool) WaitReason {
+	switch {
+	case k.conflictsWith(mode):
+		return WaitHeld
+	case !k.hasPermits(limit, permits):
+		return WaitPermits
+	case grace > 0:
+		return WaitGrace
+	case k.delays > 0:
+		return WaitDelay
+	case !isHead:
+		return WaitQueue
+	}
+	return WaitOtherLock
+}
+
+// WaitGraph returns what the holders and waiters of a lock are waiting for. It ignores all other
+// locks that are not readable. It is a method of View, so that it cannot delay grants.
+//
+// Unlike deadlock detection, it follows only each waiter's immediate reason, and it also links a
+// hold to the waits of its lease, because most clients name no actor.
+func (v *View) WaitGraph(name string, readable func(name string) bool) WaitGraph {
+	s := &graphSearch{m: &v.state, readable: readable, byPosition: make(map[uint64]int), scansLeft: maxGraphScan}
+	s.Lock = v.summarizeLock(name, v.lock(name))
+	s.Holders, _ = s.addAll(name, v.firstHolders(name))
+	s.Waiters, _ = s.addAll(name, firstParties(entries(v.queues, name)))
+	s.visitAll(s.Waiters)
+	s.visitAll(s.Holders)
+	return s.WaitGraph
+}
+
+// graphSearch is a depth-first search, so that it reaches the end of a chain before it spends
+// its nodes on others.
+type graphSearch struct {
+	WaitGraph
+	m          *state
+	readable   func(name string) bool
+	byPosition map[uint64]int
+	unvisited  []*acquisition // by node; nil once visited
+	path       []int          // the nodes being visited
+	scansLeft  int
+}
+
+func firstParties(all func(yield func(*acquisition) bool)) (list []*acquisition) {
+	all(func(a *acquisition) bool {
+		list = append(list, a)
+		return len(list) < maxGraphParties
+	})
+	return list
+}
+
+func (m *state) firstHolders(name string) []*acquisition {
+	return firstParties(func(yield func(*acquisition) bool) { m.eachHolder(name, m.lock(name), yield) })
+}
+
+// add returns the node of an acquisition at one of its locks, or false if the graph is full.
+func (s *graphSearch) add(name string, a *acquisition) (int, bool) {
+	if i, ok := s.byPosition[a.position]; ok {
+		return i, true
+	}
+	i := len(s.Nodes)
+	if i == maxGraphNodes {
+		return 0, false
+	}
+	s.byPosition[a.position] = i
+	s.unvisited = append(s.unvisited, a)
+	s.Nodes = append(s.Nodes, &WaitNode{Holder: s.m.describeHolder(name, a), Name: name, TTL: s.m.lease(a.lease).ttl()})
+	return i, true
+}
+
+// addAll returns the nodes of a lock's acquisitions, and whether the graph had room for all.
+func (s *graphSearch) addAll(name string, list []*acquisition) (nodes []int, complete bool) {
+	for _, a := range list {
+		if i, ok := s.add(name, a); ok {
+			nodes = append(nodes, i)
+		}
+	}
+	return nodes, len(nodes) == len(list)
+}
+
+func (s *graphSearch) visitAll(nodes []int) {
+	for _, i := range nodes {
+		s.visit(i)
+	}
+}
+
+// visit adds a node's edges, and then visits the nodes that they lead to.
+func (s *graphSearch) visit(i int) {
+	n, a := s.Nodes[i], s.unvisited[i]
+	if a == nil {
+		if start := slices.Index(s.path, i); start >= 0 && s.Cycle == nil {
+			s.Cycle = slices.Clone(s.path[start:])
+		}
+		return
+	}
+	s.unvisited[i] = nil
+	if a.token == 0 {
+		s.addBlockers(n, a)
+	} else {
+		s.addWaits(n, a)
+	}
+	if a.token != 0 && len(n.Waits) == 0 && !n.Truncated {
+		s.Roots = append(s.Roots, i)
+	}
+	s.path = append(s.path, i)
+	for _, b := range n.Blockers {
+		s.visitAll(b.Nodes)
+	}
+	s.visitAll(n.Waits)
+	s.path = s.path[:len(s.path)-1]
+}
+
+// addBlockers adds the locks that block waiter a. It mentions unreadable locks only if no other
+// lock explains the wait, so that the result never depends on their state.
+func (s *graphSearch) addBlockers(n *WaitNode, a *acquisition) {
+	m := s.m
+	for _, name := range a.names() {
+		k, head := m.lock(name), firstFrom(m.queues, name, 0)
+		reason := k.waitReason(a.mode, a.limit, a.permits, m.graceOf(name), head.position == a.position)
+		if reason == WaitOtherLock || !s.readable(name) {
+			continue
+		}
+		if len(n.Blockers) == maxGraphEdges {
+			n.Truncated = true
+			return
+		}
+		var inFront []*acquisition
+		switch reason {
+		case WaitHeld, WaitPermits:
+			inFront = m.firstHolders(name)
+		case WaitQueue:
+			inFront = append(inFront, head)
+		}
+		nodes, complete := s.addAll(name, inFront)
+		n.Truncated = n.Truncated || !complete
+		n.Blockers = append(n.Blockers, Blocker{
+			Lock: m.summarizeLock(name, k), Reason: reason, Position: m.waitersAhead(name, a.position) + 1, Nodes: nodes,
+		})
+	}
+	if len(n.Blockers) == 0 {
+		n.Blockers = []Blocker{{Reason: WaitOtherLock}}
+	}
+}
+
+// addWaits adds the waiters that may belong to the same thread of work as hold a.
+func (s *graphSearch) addWaits(n *WaitNode, a *acquisition) {
+	examine := func(w *acquisition) bool {
+		s.scansLeft--
+		otherActor := a.actor != "" && w.actor != "" && a.actor != w.actor
+		if w.token == 0 && !otherActor {
+			s.addWait(n, w)
+		}
+		if w != a && s.scansLeft < 0 {
+			n.Truncated = true
+		}
+		return !n.Truncated
+	}
+	if a.actor != "" {
+		entries(s.m.actors, s.m.actorOf(a))(examine)
+	}
+	s.m.eachOfLease(s.m.lease(a.lease), examine)
+}
+
+// addWait links a holder's node to waiter w, unless none of w's locks is readable.
+func (s *graphSearch) addWait(n *WaitNode, w *acquisition) {
+	s.scansLeft -= len(w.names()) - 1
+	first := slices.IndexFunc(w.names(), s.readable)
+	known, seen := s.byPosition[w.position]
+	linked := seen && slices.Contains(n.Waits, known)
+	if first < 0 || linked {
+		return
+	}
+	if len(n.Waits) < maxGraphEdges {
+		if i, ok := s.add(w.names()[first], w); ok {
+			n.Waits = append(n.Waits, i)
+			return
+		}
+	}
+	n.Truncated = true
+}

@@ -1,0 +1,49 @@
+package lease
+
+import (
+	"context"
+	"time"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// WaitGraph is a wait-for graph with the remaining times that only the leader knows. Its slices
+// are indexed like Nodes.
+type WaitGraph struct {
+	machine.WaitGraph
+	Info  LockInfo // the requested lock
+	Times []WaitTimes
+}
+
+// WaitTimes are the remaining times of one node in a WaitGraph.
+type WaitTimes struct {
+	Lease  time.Duration   // 0 in a stale view
+	Recall time.Duration   // 0 unless the hold is recalled
+	Hold   time.Duration   // 0 without a maximum hold time
+	Delays []time.Duration // by blocker, as in LockInfo.DelayRemaining
+}
+
+func (v *view) Explain(ctx context.Context, name string, readable func(name string) bool) (WaitGraph, error) {
+	if err := checkName("name", name); err != nil {
+		return WaitGraph{}, err
+	}
+	g := WaitGraph{WaitGraph: v.WaitGraph(name, readable)}
+	g.Info = v.m.withTimes(g.Lock)
+	leases := make([]LeaseInfo, len(g.Nodes))
+	for i, n := range g.Nodes {
+		leases[i].ID = n.Lease
+		holder := []machine.Holder{n.Holder}
+		times := WaitTimes{Recall: v.m.recallsLeft(holder)[n.Token], Hold: v.m.holdsLeft(holder)[n.Token]}
+		for _, b := range n.Blockers {
+			times.Delays = append(times.Delays, v.m.blockedFor(b.Lock.Delays, &b.Lock.Grace))
+		}
+		g.Times = append(g.Times, times)
+	}
+	if err := v.Confirm(ctx, leases); err != nil {
+		return WaitGraph{}, err
+	}
+	for i := range leases {
+		g.Times[i].Lease = leases[i].Remaining
+	}
+	return g, nil
+}
