@@ -95,7 +95,8 @@ func (c *Client) Observe(ctx context.Context, name string) iter.Seq2[Holder, err
 		var shown Holder
 		begun, over := false, false
 		show := func(h Holder) bool {
-			if !begun || h.Token != shown.Token || h.MetadataRevision != shown.MetadataRevision {
+			sameHold := h.Token == shown.Token && h.Since.Equal(shown.Since) // a new cluster can reuse a token
+			if !begun || !sameHold || h.MetadataRevision != shown.MetadataRevision {
 				begun, shown = true, h
 				over = !yield(h, nil)
 			}
