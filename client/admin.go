@@ -46,8 +46,22 @@ func (a Admin) Release(ctx context.Context, name string, token fence.Token) erro
 // If token is 0 and a server may already have executed the request, ForceRelease returns
 // ErrUnavailable instead of retrying, because a retry could hit a later holder.
 func (a Admin) ForceRelease(ctx context.Context, name string, token fence.Token, by string) error {
+	return a.Break(ctx, name, BreakRequest{Token: token, By: by})
+}
+
+// BreakRequest is the argument of Admin.Break.
+type BreakRequest struct {
+	Token fence.Token // the hold to break; 0 for every hold
+	By    string      // the requester's name, shown to the holder; "" for the client's owner
+	// Reason is shown to the holder, and recorded in the history and the audit log. It has at
+	// most 512 bytes. A cluster below feature level 11 breaks the hold without it.
+	Reason string
+}
+
+// Break is ForceRelease with a reason.
+func (a Admin) Break(ctx context.Context, name string, r BreakRequest) error {
 	_, err := a.c.conns.do(ctx, &pb.Operation{Call: &pb.Operation_ForceRelease{
-		ForceRelease: &pb.ForceReleaseRequest{Name: name, Token: uint64(token), By: cmp.Or(by, a.c.owner)},
+		ForceRelease: &pb.ForceReleaseRequest{Name: name, Token: uint64(r.Token), By: cmp.Or(r.By, a.c.owner), Reason: r.Reason},
 	}})
 	return err
 }
@@ -88,7 +102,7 @@ func (a Admin) KeepAlive(ctx context.Context, ids ...uint64) ([]time.Duration, e
 func goneError(p *pb.Problem) error {
 	e := &Error{Reason: p.GetReason(), Code: codes.NotFound}
 	e.setProblem(p)
-	lost := &LostError{Cause: e.Cause, By: e.By, ByPrincipal: e.ByPrincipal, LeaseID: e.LeaseID}
+	lost := &LostError{Cause: e.Cause, By: e.By, ByPrincipal: e.ByPrincipal, Reason: e.ReasonGiven, LeaseID: e.LeaseID}
 	if e.Message = lost.Error(); e.Cause == "" {
 		e.Message = fmt.Sprintf("lease %d not found", e.LeaseID)
 	}

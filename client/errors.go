@@ -124,7 +124,7 @@ type Error struct {
 	GrantedSince bool        // the lock has been granted again since
 	Field        string      // the invalid field of the request
 	Obstacles    []Obstacle  // what blocks the acquisition
-	ReasonGiven  string      // the reason that was given for the recall
+	ReasonGiven  string      // the reason that was given for the recall or break
 	Revision     uint64      // the hold's current metadata revision
 
 	cluster    string // the server's cluster ID, if it rejected a request meant for another cluster

@@ -155,6 +155,7 @@ type ForceReleaseRequest struct {
 	Name   string
 	Token  fence.Token
 	By     string
+	Reason string // dropped below machine.LevelBreakReasons, because a break must not fail for it
 }
 
 // RevokeLeaseRequest ends a lease; its holds are lost.

@@ -114,7 +114,7 @@ func (l *loop) pushLoss(lease *timer, e *Event) {
 	if p == nil {
 		return
 	}
-	loss := Loss{Lease: e.Lease, Token: e.Token, Cause: e.Cause, By: e.By, ByPrincipal: e.ByPrincipal}
+	loss := Loss{Lease: e.Lease, Token: e.Token, Cause: e.Cause, By: e.By, ByPrincipal: e.ByPrincipal, Reason: e.Reason}
 	if e.Recall != nil {
 		loss.Cause, loss.Reason = machine.EndRecalled, e.Recall.Reason // also for an unaware client's overdue hold
 	}

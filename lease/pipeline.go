@@ -55,7 +55,7 @@ type Loss struct {
 	By    string
 	// ByPrincipal is the principal that caused it; "" when that is not known.
 	ByPrincipal string
-	Reason      string // the reason for a recall
+	Reason      string // the reason for a recall or a break
 }
 
 // maxLosses limits the losses buffered for a slow writer. The next renewal reports any that

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"cmp"
+	"errors"
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/lease/machine"
@@ -33,9 +34,18 @@ func (r *ReleaseRequest) task(m *Manager) (task, error) {
 	return &alloc.call, nil
 }
 
-func (r *ForceReleaseRequest) task(*Manager) (task, error) {
+func (r *ForceReleaseRequest) task(m *Manager) (task, error) {
 	cmd := &machine.ForceRelease{Caller: r.Caller, Name: r.Name, Token: r.Token, By: r.By}
-	return newCall(OpForceRelease, cmd), cmp.Or(checkName("name", r.Name), checkText("by", r.By))
+	if r.Reason != "" {
+		err := m.requireLevel(machine.LevelBreakReasons, "reasons for breaks")
+		if _, isTooOld := errors.AsType[*LevelError](err); err != nil && !isTooOld {
+			return nil, err
+		}
+		if err == nil {
+			cmd.Reason = r.Reason
+		}
+	}
+	return newCall(OpForceRelease, cmd), cmp.Or(checkName("name", r.Name), checkText("by", r.By), checkString("reason", r.Reason, MaxReason))
 }
 
 func (r *SetMetadataRequest) task(m *Manager) (task, error) {

@@ -67,11 +67,11 @@ func (c *caller) breakEvent(op lease.Operation) auth.Event {
 	e := auth.Event{Principal: c.principal, Verb: auth.Force.String(), Outcome: auth.Done, From: c.from()}
 	switch op := op.(type) {
 	case *lease.ForceReleaseRequest:
-		e.Name, e.Note = op.Name, op.By
+		e.Name, e.Note, e.ReasonGiven = op.Name, op.By, op.Reason
 	case *lease.RevokeLeaseRequest:
 		e.Lease, e.Note = uint64(op.Lease), op.By
 	case *lease.RecallRequest:
-		e.Name, e.Note = op.Name, op.By
+		e.Name, e.Note, e.ReasonGiven = op.Name, op.By, op.Reason
 	case *lease.ReleaseRequest:
 		e.Name, e.Lease = op.Name, uint64(op.Lease)
 	case *lease.AbandonRequest:

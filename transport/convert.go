@@ -87,7 +87,7 @@ func (o *operations) convert(ctx context.Context, req any) (lease.Operation, err
 	case *pb.CheckTokenRequest:
 		return &lease.CheckTokenRequest{Name: r.GetName(), Token: fence.Token(r.GetToken())}, nil
 	case *pb.ForceReleaseRequest:
-		return &lease.ForceReleaseRequest{Name: r.GetName(), Token: fence.Token(r.GetToken()), By: r.GetBy()}, nil
+		return &lease.ForceReleaseRequest{Name: r.GetName(), Token: fence.Token(r.GetToken()), By: r.GetBy(), Reason: r.GetReason()}, nil
 	case *pb.SetMetadataRequest:
 		if r.GetName() == "" {
 			return nil, &lease.InvalidError{Field: "name", Msg: "must be one of the hold's locks"}
@@ -396,7 +396,7 @@ func appendEvent(list []*pb.Event, e lease.Event, wanted func(name string) bool)
 			Revision: e.Revision, Kind: kind, Name: k.Name, LeaseId: uint64(e.Lease), Owner: e.Owner,
 			Token: uint64(e.Token), Floor: uint64(k.Floor), Mode: pb.Mode(e.Mode), Cause: pb.EndCause(e.Cause),
 			By: e.By, Time: timestamp(e.Stamp), Principal: e.Principal, ByPrincipal: e.ByPrincipal,
-			HandedOverBy: uint64(e.HandedBy),
+			HandedOverBy: uint64(e.HandedBy), Reason: e.Reason,
 		}
 		if e.Delay != nil {
 			p.Delay = durationpb.New(time.Duration(e.Delay.Duration))

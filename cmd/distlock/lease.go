@@ -189,7 +189,7 @@ func leaseLsCommand() *cobra.Command {
 	r := &remote{}
 	var owner, principal string
 	cmd := &cobra.Command{
-		Use: "ls", Short: "List leases", Args: cmdline.NoArgs,
+		Use: "ls", Aliases: []string{"list"}, Short: "List leases", Args: cmdline.NoArgs,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			return output.Listing[client.LeaseInfo]{
 				Key: "leases", Row: r.leaseRow, Name: func(l client.LeaseInfo) string { return strconv.FormatUint(l.ID, 10) },

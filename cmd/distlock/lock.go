@@ -20,7 +20,8 @@ import (
 
 func lockCommand() *cobra.Command {
 	return cmdline.Group("lock", "Acquire, release and inspect locks",
-		acquireCommand(), releaseCommand(), getCommand(), lsCommand(), historyCommand(), checkCommand(), watchCommand(), observeCommand())
+		acquireCommand(), releaseCommand(), recallCommand(), breakCommand(),
+		getCommand(), lsCommand(), historyCommand(), checkCommand(), watchCommand(), observeCommand())
 }
 
 // metadataText formats metadata as sorted KEY=VALUE pairs.
@@ -126,7 +127,7 @@ func lsCommand() *cobra.Command {
 	var owner, principal, mode string
 	var waiting bool
 	cmd := &cobra.Command{
-		Use: "ls [PREFIX]", Short: "List locks with their holders and waiter counts", Args: cmdline.AtMostOneArg("PREFIX"),
+		Use: "ls [PREFIX]", Aliases: []string{"list"}, Short: "List locks with their holders and waiter counts", Args: cmdline.AtMostOneArg("PREFIX"),
 		Example: `  distlock lock ls
   distlock lock ls orders/ -o json
   distlock lock ls --owner host-7:4711 --waiting -o name`,

@@ -19,63 +19,131 @@ import (
 	"github.com/distlock/distlock/internal/escape"
 )
 
+// releaseFlags holds the flags of `lock release`, `lock break` and `lock recall`.
+type releaseFlags struct {
+	remote
+	token           uint64
+	force, ask, yes bool
+	within          time.Duration
+	by, reason      string
+}
+
+const defaultWithin = 30 * time.Second
+
 func releaseCommand() *cobra.Command {
-	r := &remote{}
-	var token uint64
-	var force, ask, yes bool
-	var within time.Duration
-	var by, reason string
+	f := &releaseFlags{}
 	cmd := &cobra.Command{
-		Use: "release NAME", Short: "Release a lock, recall it from its holder, or break it",
-		Example: `  distlock lock release orders/42 --token 17
-  distlock lock release orders/42 --ask --within 1m --reason "new disks"
-  distlock lock release orders/42 --force`,
-		Args: cmdline.ExactArgs("NAME"),
-		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			switch {
-			case force && ask:
-				return cmdline.Usage("--ask and --force cannot be combined")
-			case !ask && (cmd.Flags().Changed("within") || reason != ""):
-				return cmdline.Usage("--within and --reason require --ask")
-			case !force && !ask && !cmd.Flags().Changed("token"):
-				return cmdline.Usage("--token is required: pass the token that 'distlock lock get' shows, or use --ask to recall the lock or --force to break it")
-			case cmd.Flags().Changed("token") && token == 0:
-				return cmdline.Usage("--token must be a fencing token, which is never 0")
-			case by != "" && !force && !ask:
-				return cmdline.Usage("--by requires --ask or --force")
-			}
-			ctx, out, name := cmd.Context(), cmd.OutOrStdout(), args[0]
-			if ask {
-				err := c.Recall(ctx, name, client.RecallRequest{Token: fence.Token(token), Within: within, Reason: reason, By: by})
-				if err == nil {
-					fmt.Fprintf(out, "recalled %s%s\n", output.Printable(name), recallOutcome(ctx, c, name))
-				}
-				return err
-			}
-			var err error
-			released := args
-			if force {
-				released, err = forceRelease(ctx, c, name, fence.Token(token), by, yes)
-			} else {
-				err = c.Admin().Release(ctx, name, fence.Token(token))
-			}
-			if err != nil {
-				return err
-			}
-			for _, name := range released {
-				fmt.Fprintf(out, "released %s\n", output.Printable(name))
-			}
-			return nil
-		}),
+		Use: "release NAME", Short: "Release a lock by its token", Args: cmdline.ExactArgs("NAME"),
+		Example: `  distlock lock release orders/42 --token 17`,
+		RunE:    f.run(f.release),
 	}
-	cmd.Flags().Uint64Var(&token, "token", 0, "fencing token of the hold; required unless you use --ask or --force")
-	cmd.Flags().BoolVar(&force, "force", false, "break the lock: the holder is notified and any lock-delay applies; without --token, break every hold and end the lock's grace period after a restore")
-	cmd.Flags().BoolVar(&ask, "ask", false, "recall the lock: ask the holder (without --token, every holder) to release it; a holder that takes too long loses it")
-	cmdline.DurationVar(cmd.Flags(), &within, "within", "", 30*time.Second, "with --ask, how long the holder has to release the lock")
-	cmd.Flags().StringVar(&reason, "reason", "", "with --ask, the reason to show to the holder")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt on a terminal when --force also frees other locks")
-	cmd.Flags().StringVar(&by, "by", "", "with --ask or --force, your name as shown to the holder (default host:pid)")
-	return r.add(cmd)
+	cmd.Flags().Uint64Var(&f.token, "token", 0, "fencing token of the hold; required unless you use --ask or --force")
+	cmd.Flags().BoolVar(&f.force, "force", false, "the same as 'distlock lock break'")
+	cmd.Flags().BoolVar(&f.ask, "ask", false, "the same as 'distlock lock recall'")
+	cmdline.DurationVar(cmd.Flags(), &f.within, "within", "", defaultWithin, "with --ask, how long the holder has to release the lock")
+	cmd.Flags().StringVar(&f.reason, "reason", "", "with --ask or --force, the reason to show to the holder")
+	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not prompt on a terminal when --force also frees other locks")
+	cmd.Flags().StringVar(&f.by, "by", "", "with --ask or --force, your name as shown to the holder (default host:pid)")
+	return f.add(cmd)
+}
+
+func breakCommand() *cobra.Command {
+	f := &releaseFlags{force: true}
+	cmd := &cobra.Command{
+		Use: "break NAME", Short: "End a hold immediately, without the holder's consent", Args: cmdline.ExactArgs("NAME"),
+		Long: `End a hold immediately. The holder is notified, and any lock-delay applies.
+
+The holder keeps working until it is notified, so prefer 'distlock lock recall'.
+Without --token, this also ends the lock's grace period after a restore.`,
+		Example: `  distlock lock break orders/42 --reason "host-7 is dead"`,
+		RunE:    f.run(f.release),
+	}
+	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not prompt on a terminal when the break also frees other locks")
+	return f.addAttributed(cmd)
+}
+
+func recallCommand() *cobra.Command {
+	f := &releaseFlags{ask: true}
+	cmd := &cobra.Command{
+		Use: "recall NAME", Short: "Ask a holder to release a lock by a deadline", Args: cmdline.ExactArgs("NAME"),
+		Long:    `Ask a holder to release a lock. A holder that takes too long loses it.`,
+		Example: `  distlock lock recall orders/42 --within 1m --reason "new disks"`,
+		RunE:    f.run(f.release),
+	}
+	cmdline.DurationVar(cmd.Flags(), &f.within, "within", "", defaultWithin, "how long the holder has to release the lock")
+	return f.addAttributed(cmd)
+}
+
+// addAttributed adds the flags that `lock break` and `lock recall` share.
+func (f *releaseFlags) addAttributed(cmd *cobra.Command) *cobra.Command {
+	cmd.Flags().Uint64Var(&f.token, "token", 0, "fencing token of the hold (default every hold)")
+	cmd.Flags().StringVar(&f.reason, "reason", "", "reason for the holder, the history and the audit log")
+	cmd.Flags().StringVar(&f.by, "by", "", "your name as shown to the holder (default host:pid)")
+	return f.add(cmd)
+}
+
+func (f *releaseFlags) check() error {
+	isPlain, hasToken := !f.force && !f.ask, f.flags.Changed("token")
+	switch {
+	case f.force && f.ask:
+		return cmdline.Usage("--ask and --force cannot be combined")
+	case !f.ask && f.flags.Changed("within"):
+		return cmdline.Usage("--within requires --ask")
+	case isPlain && f.reason != "":
+		return cmdline.Usage("--reason requires --ask or --force")
+	case isPlain && !hasToken:
+		return cmdline.Usage("--token is required: pass the token that 'distlock lock get' shows, or use --ask to recall the lock or --force to break it")
+	case hasToken && f.token == 0:
+		return cmdline.Usage("--token must be a fencing token, which is never 0")
+	case isPlain && f.by != "":
+		return cmdline.Usage("--by requires --ask or --force")
+	}
+	return nil
+}
+
+// release releases, breaks or recalls a lock, as the flags select.
+func (f *releaseFlags) release(cmd *cobra.Command, c *client.Client, args []string) error {
+	err := f.check()
+	if err != nil {
+		return err
+	}
+	ctx, out, name, token := cmd.Context(), cmd.OutOrStdout(), args[0], fence.Token(f.token)
+	if f.ask {
+		err := c.Recall(ctx, name, client.RecallRequest{Token: token, Within: f.within, Reason: f.reason, By: f.by})
+		if err == nil {
+			fmt.Fprintf(out, "recalled %s%s\n", output.Printable(name), recallOutcome(ctx, c, name))
+		}
+		return err
+	}
+	released, verb := args, "released"
+	if cmd.Name() == "break" {
+		verb = "broke"
+	}
+	if f.force {
+		released, err = forceRelease(ctx, c, name, client.BreakRequest{Token: token, By: f.by, Reason: f.reason}, f.yes)
+	} else {
+		err = c.Admin().Release(ctx, name, token)
+	}
+	if err != nil {
+		return err
+	}
+	for _, name := range released {
+		fmt.Fprintf(out, "%s %s\n", verb, output.Printable(name))
+	}
+	if f.reason != "" {
+		warnIfReasonDropped(ctx, c)
+	}
+	return nil
+}
+
+// breakReasonLevel is the feature level from which a break has a reason.
+const breakReasonLevel = 11
+
+func warnIfReasonDropped(ctx context.Context, c *client.Client) {
+	s, err := c.Admin().Status(ctx)
+	if err == nil && s.Level < breakReasonLevel {
+		cmdline.Notify("the holder and the history did not get the reason: upgrade every server to use --reason with a break")
+	}
 }
 
 // recallOutcome describes the latest time at which a recalled lock becomes free. The holder may
@@ -100,11 +168,11 @@ func recallOutcome(ctx context.Context, c *client.Client, name string) string {
 	return fmt.Sprintf(": must be released within %s", output.Duration(left))
 }
 
-// forceRelease breaks the hold with the given token, or all holds on the lock if token is 0, and
+// forceRelease breaks the hold with r.Token, or all holds on the lock if that is 0, and
 // returns the locks that were freed. Breaking a hold on several locks frees all of them, so it
 // prompts first unless confirmed is set. It fails if all the holds had already ended.
-func forceRelease(ctx context.Context, c *client.Client, name string, token fence.Token, by string, confirmed bool) ([]string, error) {
-	plan, err := planBreak(ctx, c, name, token)
+func forceRelease(ctx context.Context, c *client.Client, name string, r client.BreakRequest, confirmed bool) ([]string, error) {
+	plan, err := planBreak(ctx, c, name, r.Token)
 	switch {
 	case err != nil || confirmed:
 	case plan.partial:
@@ -116,8 +184,8 @@ func forceRelease(ctx context.Context, c *client.Client, name string, token fenc
 		return nil, err
 	}
 	broken := false
-	for _, t := range plan.tokens {
-		if err = c.Admin().ForceRelease(ctx, name, t, by); err != nil && !errors.Is(err, client.ErrNotHeld) {
+	for _, r.Token = range plan.tokens {
+		if err = c.Admin().Break(ctx, name, r); err != nil && !errors.Is(err, client.ErrNotHeld) {
 			return nil, err
 		}
 		broken = broken || err == nil
@@ -181,7 +249,7 @@ func planBreak(ctx context.Context, c *client.Client, name string, token fence.T
 	return plan, nil
 }
 
-// confirm prompts for confirmation on a terminal. Without a terminal, --force is enough.
+// confirm prompts for confirmation on a terminal. Without a terminal, it succeeds.
 func confirm(ctx context.Context, what string) error {
 	if output.TerminalWidth(os.Stdin) == 0 || output.TerminalWidth(os.Stderr) == 0 {
 		return nil

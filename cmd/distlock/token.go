@@ -129,7 +129,7 @@ func tokenLsCommand() *cobra.Command {
 	var p output.Printer
 	var path string
 	cmd := &cobra.Command{
-		Use: "ls", Short: "List the tokens in a token file", Args: cmdline.NoArgs,
+		Use: "ls", Aliases: []string{"list"}, Short: "List the tokens in a token file", Args: cmdline.NoArgs,
 		Long: `List the name, hash and expiration time of each token in a token file. The
 tokens themselves are not stored.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {

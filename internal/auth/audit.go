@@ -42,6 +42,8 @@ type Event struct {
 	Reason    string    `json:"reason,omitempty"` // why the request was denied or failed
 	From      string    `json:"from,omitempty"`   // the caller's address
 	Note      string    `json:"note,omitempty"`   // unverified text supplied by the caller
+	// ReasonGiven is the caller's reason for a break or a recall.
+	ReasonGiven string `json:"reasonGiven,omitempty"`
 	// LeftOut is set only on summary lines. It counts the principal's denials that were
 	// suppressed since its last recorded one.
 	LeftOut int `json:"leftOut,omitempty"`
@@ -159,7 +161,7 @@ func (a *Audit) Record(e Event) {
 	if a == nil {
 		return
 	}
-	for _, text := range []*string{&e.Principal, &e.Name, &e.Member, &e.Reason, &e.From, &e.Note} {
+	for _, text := range []*string{&e.Principal, &e.Name, &e.Member, &e.Reason, &e.From, &e.Note, &e.ReasonGiven} {
 		if len(*text) > maxText {
 			*text = strings.ToValidUTF8((*text)[:maxText-len("…")], "") + "…"
 		}
@@ -404,7 +406,7 @@ func (a *Audit) warn() {
 func (e Event) fields() []zap.Field {
 	fields := []zap.Field{zap.Time("at", e.Time), zap.String("principal", e.Principal), zap.String("outcome", e.Outcome)}
 	for _, f := range []struct{ key, value string }{
-		{"verb", e.Verb}, {"name", e.Name}, {"member", e.Member}, {"reason", e.Reason}, {"from", e.From}, {"note", e.Note},
+		{"verb", e.Verb}, {"name", e.Name}, {"member", e.Member}, {"reason", e.Reason}, {"from", e.From}, {"note", e.Note}, {"reasonGiven", e.ReasonGiven},
 	} {
 		if f.value != "" {
 			fields = append(fields, zap.String(f.key, f.value))

@@ -110,7 +110,8 @@ func TestAuditFallsBackToLogger(t *testing.T) {
 		t.Fatal(err)
 	}
 	e := Event{
-		Time: start, Principal: "p", Verb: "v", Name: "n", Names: []string{"n", "o"}, Lease: 7, Member: "m", Outcome: "o", Reason: "r", From: "f", Note: "x", LeftOut: 3,
+		Time: start, Principal: "p", Verb: "v", Name: "n", Names: []string{"n", "o"}, Lease: 7, Member: "m", Outcome: "o", Reason: "r", From: "f", Note: "x",
+		ReasonGiven: "g", LeftOut: 3,
 	}
 	a.Record(e)
 	mustClose(t, a)

@@ -122,11 +122,27 @@ func codeChunk(chunk *[]machine.Event) func(*coder) {
 		if optional(c, &e.Delay) {
 			number(c, &e.Delay.Duration)
 		}
-		if optional(c, &e.Recall) {
-			number(c, &e.Recall.Within)
-			c.text(&e.Recall.By, &e.Recall.ByPrincipal, &e.Recall.Reason)
-		}
+		codeReason(e, c)
 		prev = e
 	}
 	return func(c *coder) { list(c, chunk, code) }
+}
+
+// codeReason encodes or decodes an event's recall. A break has none, so its reason is stored in
+// that form, which earlier versions can read.
+func codeReason(e *machine.Event, c *coder) {
+	r := e.Recall
+	if e.Reason != "" {
+		r = &machine.Recalled{By: e.By, ByPrincipal: e.ByPrincipal, Reason: e.Reason}
+	}
+	if !optional(c, &r) {
+		return
+	}
+	number(c, &r.Within)
+	c.text(&r.By, &r.ByPrincipal, &r.Reason)
+	if e.Cause == machine.EndForceReleased {
+		e.Reason = r.Reason
+	} else {
+		e.Recall = r
+	}
 }

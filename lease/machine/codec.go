@@ -53,6 +53,7 @@ const (
 	kindAtMost    // a maximum hold time, which precedes its Acquire
 	kindMarkHolds // hold marks, which precede their Mark
 	kindExpireHold
+	kindForceReleaseReason // a ForceRelease with a reason
 )
 
 // AppendBatch appends the encoding of a batch, which consists of varints and length-prefixed
@@ -65,6 +66,20 @@ func AppendBatch(dst []byte, b *Batch) []byte {
 		e.command(c)
 	}
 	return e.b
+}
+
+func (e *encoder) forceRelease(c *ForceRelease) {
+	if c.Reason == "" {
+		e.byte(kindForceRelease)
+	} else {
+		e.byte(kindForceReleaseReason)
+	}
+	e.string(c.Name)
+	e.uint(uint64(c.Token))
+	e.string(c.By)
+	if c.Reason != "" {
+		e.string(c.Reason)
+	}
 }
 
 // DecodeBatch is the reverse of AppendBatch. The result shares no memory with
@@ -230,10 +245,7 @@ func (e *encoder) command(c Command) {
 			e.uint(uint64(c.Request))
 		}
 	case *ForceRelease:
-		e.byte(kindForceRelease)
-		e.string(c.Name)
-		e.uint(uint64(c.Token))
-		e.string(c.By)
+		e.forceRelease(c)
 	case *EndDelay:
 		e.byte(kindEndDelay)
 		e.string(c.Name)
@@ -382,6 +394,12 @@ func (d *decoder) commandBody(kind byte) Command {
 		return &EndRecall{Token: fence.Token(d.uint()), Recall: d.uint(), Term: d.uint()}
 	case kindForceRelease:
 		return &ForceRelease{Name: d.string(), Token: fence.Token(d.uint()), By: d.string()}
+	case kindForceReleaseReason:
+		c := &ForceRelease{Name: d.string(), Token: fence.Token(d.uint()), By: d.string(), Reason: d.string()}
+		if c.Reason == "" {
+			d.fail("empty reason")
+		}
+		return c
 	case kindEndDelay:
 		return &EndDelay{Name: d.string(), Delay: d.uint()}
 	case kindDeclare:

@@ -237,9 +237,10 @@ type ExpireHold struct {
 // Token is 0. The holds are lost: lock-delay applies.
 type ForceRelease struct {
 	Caller
-	Name  string
-	Token fence.Token
-	By    string
+	Name   string
+	Token  fence.Token
+	By     string
+	Reason string
 }
 
 // EndDelay ends one lock-delay. The manager proposes it when the delay has elapsed. An unknown

@@ -30,6 +30,8 @@ const (
 	LevelHoldLimits Level = 10 // Acquire.AtMost, ExpireHold; slots
 	levelSlotLists  Level = 11 // SlotListKey
 
+	LevelBreakReasons = levelSlotLists // ForceRelease.Reason
+
 	NewestLevel Level = 11
 )
 
@@ -47,6 +49,8 @@ func (l Level) Supports(c Command) bool {
 		return (c.Permits <= 1 || l >= LevelRecalls) && (c.AtMost == 0 && !c.Unaware || l >= LevelHoldLimits)
 	case *Release:
 		return c.Request == 0 || l >= LevelBounds
+	case *ForceRelease:
+		return c.Reason == "" || l >= LevelBreakReasons
 	case *AbandonAll, *EndWait:
 		return l >= LevelBounds
 	case *Mark:
@@ -403,6 +407,11 @@ func (l Level) decodeHoldMark(d *decoder, n *note) {
 	}
 }
 
-// Level 11. Below it SlotListKey is ordinary metadata.
+// Level 11. Below it SlotListKey is ordinary metadata, and a break has no reason.
 
 func (l Level) comparesSlotLists() bool { return l >= levelSlotLists }
+
+// storesReason reports whether a snapshot includes the reason for an end with this cause.
+func (l Level) storesReason(cause EndCause) bool {
+	return cause == EndRecalled || (cause == EndForceReleased && l >= LevelBreakReasons)
+}

@@ -53,6 +53,7 @@ type Machine struct {
 	by             *Caller   // the current command's caller; never nil
 	broke          bool      // the command ended another principal's lease, hold or wait
 	enforcedRecall *Recalled // the recall that the command enforces
+	breakReason    string    // the reason for the break that the command makes
 	events         []Event
 	dirty          []string // locks to settle once the command is done
 }
@@ -422,7 +423,7 @@ func (m *Machine) apply(c Command, term uint64, r *Result) {
 		*r = unsupported(c)
 		return
 	}
-	m.by, m.broke, m.enforcedRecall = m.level.CallerOf(c), false, nil
+	m.by, m.broke, m.enforcedRecall, m.breakReason = m.level.CallerOf(c), false, nil, ""
 	before := len(m.events)
 	*r = m.execute(c, term)
 	if !m.broke {
@@ -531,7 +532,7 @@ func (m *Machine) emitAcquisition(kind EventKind, l *lease, a *acquisition) *Eve
 
 // setCause records in an event why something ended, and who ended it.
 func (m *Machine) setCause(e *Event, cause EndCause, by string) {
-	e.Cause, e.By, e.ByPrincipal = cause, by, m.by.Principal
+	e.Cause, e.By, e.ByPrincipal, e.Reason = cause, by, m.by.Principal, m.breakReason
 	if cause == EndRecalled {
 		e.Recall = m.enforcedRecall
 	}

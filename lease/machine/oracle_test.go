@@ -1418,6 +1418,9 @@ func draw(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command
 		return &ExpireLeases{Leases: []LeaseID{leaseID(), leaseID()}, Term: uint64(rapid.IntRange(1, 5).Draw(t, "term")/5 + 1)}
 	case k < 26:
 		c := &ForceRelease{Name: name(), By: rapid.SampledFrom([]string{"", "op", "another"}).Draw(t, "by")}
+		if c.By == "op" && m.level >= LevelBreakReasons {
+			c.Reason = "stuck"
+		}
 		if rapid.Bool().Draw(t, "by token") {
 			c.Token = token()
 		}

@@ -114,16 +114,16 @@ func (m *Machine) recordEnd(l *lease, a *acquisition, cause EndCause, by string,
 		return
 	}
 	if lost {
-		end := Ended{Cause: cause, By: by, ByPrincipal: m.by.Principal, Reason: m.recallReason(), At: m.stamp, Revision: m.revision}
+		end := Ended{Cause: cause, By: by, ByPrincipal: m.by.Principal, Reason: m.endReason(), At: m.stamp, Revision: m.revision}
 		l = m.recordLost(l, Lost{a.token, end})
 	}
 	m.markEnded(l, a.request)
 }
 
-// recallReason returns the reason for the recall being enforced, or "".
-func (m *Machine) recallReason() string {
+// endReason returns the reason for the command's recall or break, or "".
+func (m *Machine) endReason() string {
 	if m.enforcedRecall == nil {
-		return ""
+		return m.breakReason
 	}
 	return m.enforcedRecall.Reason
 }
@@ -251,6 +251,7 @@ func (m *Machine) forceRelease(c *ForceRelease) Result {
 	if r := m.checkBreak(list, c.Name); r != nil {
 		return Result{Refusal: r}
 	}
+	m.breakReason = c.Reason
 	m.breakHolds(list, EndForceReleased, c.By)
 	return Result{}
 }

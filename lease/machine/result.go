@@ -136,7 +136,7 @@ const (
 type Ended struct {
 	Cause    EndCause
 	By       string // who revoked, force-released or recalled it, as stated by the caller
-	Reason   string // the reason for a recall
+	Reason   string // the reason for a recall or a break
 	At       int64  // wall clock stamp, for display
 	Revision uint64
 	// Principal is the owning principal. It is not stored with a lease's losses, where it is
@@ -333,6 +333,7 @@ type Event struct {
 	Token     fence.Token
 	Locks     []HeldLock
 	By        string
+	Reason    string    // the reason for a break
 	TTL       Duration  // EventLeaseGranted
 	Delay     *Delay    // EventDelayStarted, EventDelayEnded
 	Recall    *Recalled // EventRecalled, and an end that the holder sees as EndRecalled

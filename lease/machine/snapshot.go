@@ -361,7 +361,7 @@ func (m *state) encodeLease(e *encoder, _ LeaseID, l *lease) {
 		e.int(f.Ended.At)
 		e.uint(f.Ended.Revision)
 		m.level.encodePrincipal(e, f.Ended.ByPrincipal)
-		if f.Ended.Cause == EndRecalled {
+		if m.level.storesReason(f.Ended.Cause) {
 			e.string(f.Ended.Reason)
 		}
 	}
@@ -383,7 +383,7 @@ func (m *Machine) decodeLease(d *decoder) *lease {
 			f := Lost{Token: fence.Token(d.uint())}
 			f.Ended = Ended{Cause: EndCause(d.byte()), By: d.string(), At: d.int(), Revision: d.uint()}
 			f.Ended.ByPrincipal = m.level.decodePrincipal(d)
-			if f.Ended.Cause == EndRecalled {
+			if m.level.storesReason(f.Ended.Cause) {
 				f.Ended.Reason = d.string()
 			}
 			s.lost = append(s.lost, f)
@@ -587,7 +587,7 @@ func (m *state) encodeTombstone(e *encoder, p *tombstone) {
 	e.int(p.at)
 	m.level.encodePrincipal(e, who.principal)
 	m.level.encodePrincipal(e, who.byPrincipal)
-	if p.cause == EndRecalled {
+	if m.level.storesReason(p.cause) {
 		e.string(who.reason)
 	}
 }
@@ -600,7 +600,7 @@ func (m *Machine) decodeTombstone(d *decoder) tombstone {
 	who := parties{by: d.string()}
 	p.at = d.int()
 	who.principal, who.byPrincipal = m.level.decodePrincipal(d), m.level.decodePrincipal(d)
-	if p.cause == EndRecalled {
+	if m.level.storesReason(p.cause) {
 		who.reason = d.string()
 	}
 	p.parties = m.handleOf(who)

@@ -44,7 +44,7 @@ type parties struct{ principal, by, byPrincipal, reason string }
 // partiesOf returns the parties for a lease, or a hold under it, that the current command
 // ends.
 func (m *Machine) partiesOf(l *lease, by string) unique.Handle[parties] {
-	return m.handleOf(parties{l.principal(), by, m.by.Principal, m.recallReason()})
+	return m.handleOf(parties{l.principal(), by, m.by.Principal, m.endReason()})
 }
 
 // handleOf interns w. It returns the zero handle if w is empty.

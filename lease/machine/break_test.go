@@ -1,0 +1,29 @@
+package machine
+
+import "testing"
+
+// TestBreakReasonSurvivesSnapshot covers both records of a loss: the tombstone of an implicit
+// lease, and the list in an explicit one.
+func TestBreakReasonSurvivesSnapshot(t *testing.T) {
+	for _, isExplicit := range []bool{false, true} {
+		m := New(0)
+		acquire := &Acquire{Request: 1, Names: []string{"a"}, Mode: Exclusive, TTL: 1}
+		if isExplicit {
+			do(m, &GrantLease{Request: 9, TTL: 1})
+			acquire.Lease, acquire.TTL = 1, 0
+		}
+		token := do(m, acquire).Hold.Token
+		do(m, &ForceRelease{Name: "a", By: "ops", Reason: "stuck"})
+		r := do(restored(t, snapshotOf(t, m)), &Release{Lease: 1, Name: "a", Token: token}).Refusal
+		if r == nil || r.Ended == nil || r.Ended.Reason != "stuck" {
+			t.Errorf("explicit lease %t: release = %+v, want a refusal with the reason", isExplicit, r)
+		}
+	}
+}
+
+func TestBreakReasonNeedsItsLevel(t *testing.T) {
+	old := LevelBreakReasons - 1
+	if old.Supports(&ForceRelease{Reason: "stuck"}) || !old.Supports(&ForceRelease{}) {
+		t.Errorf("level %d must support a break only without a reason", old)
+	}
+}
