@@ -109,6 +109,7 @@ func (f *releaseFlags) release(cmd *cobra.Command, c *client.Client, args []stri
 	}
 	ctx, out, name, token := cmd.Context(), cmd.OutOrStdout(), args[0], fence.Token(f.token)
 	if f.ask {
+		f.announceContext(fmt.Sprintf("recalling lock %q", name))
 		err := c.Recall(ctx, name, client.RecallRequest{Token: token, Within: f.within, Reason: f.reason, By: f.by})
 		if err == nil {
 			fmt.Fprintf(out, "recalled %s%s\n", output.Printable(name), recallOutcome(ctx, c, name))
@@ -120,6 +121,7 @@ func (f *releaseFlags) release(cmd *cobra.Command, c *client.Client, args []stri
 		verb = "broke"
 	}
 	if f.force {
+		f.announceContext(fmt.Sprintf("breaking lock %q", name))
 		released, err = forceRelease(ctx, c, name, client.BreakRequest{Token: token, By: f.by, Reason: f.reason}, f.yes)
 	} else {
 		err = c.Admin().Release(ctx, name, token)

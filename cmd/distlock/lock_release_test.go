@@ -15,7 +15,7 @@ func init() {
 		proxy(ts, func(_ context.Context, method string, request []byte, call func([]byte) ([]byte, error)) ([]byte, error) {
 			response, err := call(request)
 			var s pb.StatusResponse
-			if err != nil || method != pb.AdminService_Status_FullMethodName || proto.Unmarshal(response, &s) != nil {
+			if err != nil || method != pb.ClusterService_Status_FullMethodName || proto.Unmarshal(response, &s) != nil {
 				return response, err
 			}
 			s.Level = breakReasonLevel - 1
