@@ -28,6 +28,7 @@ func TestObserveAcrossClusters(t *testing.T) {
 				t.Fatalf("observed %+v, %v; want %s with token 1", holder, err, value)
 			}
 			stop()
+			time.Sleep(time.Second)
 		}
 	})
 }
