@@ -115,6 +115,7 @@ func WithDialOptions(opts ...grpc.DialOption) Option {
 //   - half of a lease's TTL has passed without a successful renewal;
 //   - a lock is near its maximum hold time (see AtMost);
 //   - a different cluster responds than before;
+//   - New uses DefaultEndpoint, although DISTLOCK_ENDPOINTS names another server;
 //   - no server has responded for a second, or none is listening at the client's
 //     first call. This warning is not repeated until a server has responded.
 //
@@ -142,8 +143,8 @@ func WithUnary() Option { return func(c *Client) { c.conns.unary = true } }
 //
 // If Token is set, that hold is near its maximum hold time, and Err is ErrNearlyOverdue.
 // Otherwise, if LeaseID is set, that lease has not been renewed for half its TTL. If LeaseID
-// is 0, Err is either a *ClusterError (a different cluster is responding) or matches
-// ErrUnavailable (a call is still looking for a server).
+// is 0, Err is a *ClusterError (a different cluster is responding), is ErrEndpointsIgnored,
+// or matches ErrUnavailable (a call is still looking for a server).
 type Warning struct {
 	LeaseID  uint64
 	Names    []string // the hold's locks, or all that this client holds under the lease
@@ -201,11 +202,15 @@ func (q *callbacks) run() {
 
 // New returns a client for the server or cluster at the given host:port endpoints. If
 // there are none, it uses DefaultEndpoint. The client does not connect until first use.
+// NewFromEnv takes the endpoints and credentials from the environment instead.
 func New(endpoints []string, opts ...Option) (*Client, error) {
 	c := newClient(opts...)
 	if err := c.conns.open(endpoints); err != nil {
 		c.conns.close()
 		return nil, err
+	}
+	if len(endpoints) == 0 {
+		c.warnIfEndpointsIgnored()
 	}
 	c.renewal.group.Go(c.renewal.run)
 	c.conns.group.Go(c.conns.watchLiveness)

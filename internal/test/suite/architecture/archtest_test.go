@@ -61,7 +61,7 @@ var allowedImports = map[string][]string{
 	"internal/yamlfile":         {"internal/userfile"},
 	"internal/tlsfiles":         {"internal/pki", "internal/userfile"},
 	"internal/server":           {"internal/connerr", "internal/auth", "internal/pki", "internal/tlsfiles", "internal/userfile", "internal/bound", "internal/console", "internal/gateway", "internal/history", "internal/metrics", "internal/replica", "internal/replica/peer", "transport", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1"},
-	"client":                    {"internal/connerr", "proto/reason", "internal/userfile", "internal/tlsfiles", "proto/wire", "fence", "proto/distlock/v1"},
+	"client":                    {"internal/connerr", "internal/duration", "proto/reason", "internal/userfile", "internal/tlsfiles", "proto/wire", "fence", "proto/distlock/v1"},
 	"client/clienttest":         {"client", "internal/server", "internal/test/kit/memnet", "fence", "proto/distlock/v1"},
 	"internal/auth":             {"proto/reason", "internal/duration", "internal/escape", "internal/userfile", "internal/yamlfile"},
 	"internal/metrics":          {},

@@ -1,0 +1,114 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/distlock/distlock/internal/duration"
+)
+
+// NewFromEnv is like New, but reads the same variables as the command line:
+//
+//	DISTLOCK_ENDPOINTS                   addresses, separated by commas; DefaultEndpoint if unset
+//	DISTLOCK_TLS                         "true" to use TLS, which the next three imply
+//	DISTLOCK_TLS_CA                      see TLSFiles
+//	DISTLOCK_TLS_CERT, DISTLOCK_TLS_KEY  see TLSFiles
+//	DISTLOCK_TOKEN_FILE                  see WithTokenFile
+//	DISTLOCK_TIMEOUT                     see WithCallTimeout; a duration or a number of seconds
+//
+// Options override the variables. An empty variable counts as unset, except that an empty
+// DISTLOCK_ENDPOINTS is an error. NewFromEnv does not read the command line's contexts, so
+// DISTLOCK_CONTEXT without DISTLOCK_ENDPOINTS is an error too. Errors match ErrInvalid.
+func NewFromEnv(opts ...Option) (*Client, error) {
+	endpoints, endpointsErr := endpointsFromEnv()
+	timeout, timeoutErr := timeoutFromEnv()
+	credentials, credentialsErr := credentialsFromEnv()
+	if err := errors.Join(endpointsErr, timeoutErr, credentialsErr); err != nil {
+		return nil, err
+	}
+	return New(endpoints, slices.Concat(timeout, opts, []Option{credentials})...)
+}
+
+func endpointsFromEnv() ([]string, error) {
+	list, isSet := os.LookupEnv("DISTLOCK_ENDPOINTS")
+	_, hasContext := os.LookupEnv("DISTLOCK_CONTEXT")
+	switch {
+	case !isSet && hasContext:
+		return nil, invalidVariable("DISTLOCK_CONTEXT", "only the command line reads contexts; set DISTLOCK_ENDPOINTS")
+	case !isSet:
+		return nil, nil
+	case list == "":
+		return nil, invalidVariable("DISTLOCK_ENDPOINTS", "must not be empty; set it to HOST:PORT, or unset it")
+	}
+	endpoints := mapSlice(strings.Split(list, ","), strings.TrimSpace)
+	for _, endpoint := range endpoints {
+		if why := checkEndpoint(endpoint); why != "" {
+			return nil, invalidVariable("DISTLOCK_ENDPOINTS", fmt.Sprintf("invalid endpoint %q: %s", endpoint, why))
+		}
+	}
+	return endpoints, nil
+}
+
+func timeoutFromEnv() ([]Option, error) {
+	text := os.Getenv("DISTLOCK_TIMEOUT")
+	if text == "" {
+		return nil, nil
+	}
+	if !strings.ContainsFunc(text, unicode.IsLetter) {
+		text += "s"
+	}
+	timeout, err := duration.Parse(text)
+	if err != nil || timeout <= 0 {
+		return nil, invalidVariable("DISTLOCK_TIMEOUT", "must be a duration above 0, such as 10s")
+	}
+	return []Option{WithCallTimeout(timeout)}, nil
+}
+
+// credentialsFromEnv returns an option that fills in the credentials that earlier options left unset.
+func credentialsFromEnv() (Option, error) {
+	useTLS := false
+	if text := os.Getenv("DISTLOCK_TLS"); text != "" {
+		var err error
+		if useTLS, err = strconv.ParseBool(text); err != nil {
+			return nil, invalidVariable("DISTLOCK_TLS", "must be true or false")
+		}
+	}
+	files := TLSFiles{CA: os.Getenv("DISTLOCK_TLS_CA"), Cert: os.Getenv("DISTLOCK_TLS_CERT"), Key: os.Getenv("DISTLOCK_TLS_KEY")}
+	if (files.Cert == "") != (files.Key == "") {
+		return nil, invalid("tls_cert", "DISTLOCK_TLS_CERT and DISTLOCK_TLS_KEY must be set together")
+	}
+	useTLS = useTLS || files != TLSFiles{}
+	token := os.Getenv("DISTLOCK_TOKEN_FILE")
+	return func(c *Client) {
+		if useTLS && c.conns.tls == nil && c.conns.tlsFiles == nil {
+			WithTLSFiles(files)(c)
+		}
+		if token != "" && c.conns.token == nil {
+			WithTokenFile(token)(c)
+		}
+	}, nil
+}
+
+func invalidVariable(name, problem string) error {
+	return invalid(name, fmt.Sprintf("%s=%q: %s", name, os.Getenv(name), problem))
+}
+
+// ErrEndpointsIgnored is the error of the Warning that New was given no endpoints, although
+// DISTLOCK_ENDPOINTS names another server than DefaultEndpoint.
+var ErrEndpointsIgnored = errors.New("DISTLOCK_ENDPOINTS is ignored; call NewFromEnv to use it")
+
+// warnIfEndpointsIgnored warns a client of the default endpoint if the environment names another server.
+func (e *env) warnIfEndpointsIgnored() {
+	list := os.Getenv("DISTLOCK_ENDPOINTS")
+	isDefault := func(endpoint string) bool {
+		return slices.Contains([]string{DefaultEndpoint, "127.0.0.1:50051", "[::1]:50051"}, strings.TrimSpace(endpoint))
+	}
+	if list != "" && !slices.ContainsFunc(strings.Split(list, ","), isDefault) {
+		e.warn(fmt.Sprintf("using %s instead of %q", DefaultEndpoint, list), Warning{Err: ErrEndpointsIgnored})
+	}
+}

@@ -1,0 +1,72 @@
+package goclient
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/client/clienttest"
+)
+
+func TestDoReleasesTheLock(t *testing.T) {
+	failed := errors.New("failed")
+	for name, test := range map[string]struct {
+		work func(ctx context.Context, l *client.Lock, cancel func()) error
+		want error
+	}{
+		"success":       {func(context.Context, *client.Lock, func()) error { return nil }, nil},
+		"error":         {func(context.Context, *client.Lock, func()) error { return failed }, failed},
+		"panic":         {func(context.Context, *client.Lock, func()) error { panic(failed) }, failed},
+		"early release": {func(ctx context.Context, l *client.Lock, _ func()) error { return l.Release(context.WithoutCancel(ctx)) }, nil},
+		"cancellation":  {func(ctx context.Context, _ *client.Lock, cancel func()) error { cancel(); return ctx.Err() }, context.Canceled},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := clienttest.StartInBubble(t).Client(t)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				var err error
+				defer func() {
+					if thrown, ok := recover().(error); ok {
+						err = thrown
+					}
+					if err != test.want {
+						t.Errorf("Do = %v, want %v", err, test.want)
+					}
+					if _, err := c.TryAcquire(t.Context(), "job"); err != nil {
+						t.Errorf("TryAcquire after Do = %v, want a grant", err)
+					}
+				}()
+				err = c.Do(ctx, "job", func(ctx context.Context, l *client.Lock) error { return test.work(ctx, l, cancel) })
+			})
+		})
+	}
+}
+
+func TestDoReportsALossDespiteSuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clienttest.StartInBubble(t).Client(t)
+		err := c.Do(t.Context(), "job", func(ctx context.Context, _ *client.Lock) error {
+			if err := c.Do(ctx, "job", nil, client.Wait(0)); !errors.Is(err, client.ErrNotAcquired) {
+				t.Errorf("Do on a held lock = %v, want ErrNotAcquired", err)
+			}
+			if err := c.Admin().ForceRelease(t.Context(), "job", 0, "ann"); err != nil {
+				t.Fatal(err)
+			}
+			<-ctx.Done()
+			if cause := context.Cause(ctx); !errors.As(cause, new(*client.LostError)) {
+				t.Errorf("cause = %v, want a loss", cause)
+			}
+			return nil
+		})
+		if lost, ok := errors.AsType[*client.LostError](err); !ok || lost.By != "ann" {
+			t.Errorf("Do = %v, want a loss caused by ann", err)
+		}
+		err = c.Do(t.Context(), "job", func(context.Context, *client.Lock) error { return c.Close() })
+		if !errors.Is(err, client.ErrClosed) {
+			t.Errorf("Do across Close = %v, want ErrClosed", err)
+		}
+	})
+}
