@@ -12,7 +12,20 @@ from typing import Any, Callable, Generic, List, Optional, Tuple, TypeVar
 from .attempts import Attempts
 from .clock import now
 from .core import Core
-from .errors import ClosedError, DistlockError, LeaseGoneError, LostError, NotHeldError, ReleasedError, TransientError, UnansweredError, UnavailableError, is_definite
+from .errors import (
+    ClosedError,
+    DistlockError,
+    InvalidError,
+    LeaseGoneError,
+    LostError,
+    NotAcquiredError,
+    NotHeldError,
+    ReleasedError,
+    TransientError,
+    UnansweredError,
+    UnavailableError,
+    is_definite,
+)
 from .holds import Hold, HoldLimit, HoldState, Wanted
 from .leases import LeaseState, lost
 from .proto import v1_pb2 as pb
@@ -137,6 +150,7 @@ class Acquisition(Generic[HoldT]):
 
     async def _request(self, attempts: Attempts) -> HoldT:
         """Requests the locks, and queues again whenever an implicit lease ends first."""
+        pause = 0.05
         while True:
             try:
                 return await self._accept(await attempts.run(), attempts)
@@ -145,7 +159,21 @@ class Acquisition(Generic[HoldT]):
                     raise
                 if attempts.granted:
                     self._core.cleanup.start(pb.AbandonRequest(request_id=attempts.request.request_id), None, now() + attempts.ttl)
-                attempts.assign_id()
+            except InvalidError as e:
+                if e.reason != "LIMIT_DISAGREES" or not self._wanted.wait_for_limit:
+                    raise
+                await self._wait_for_limit(attempts, e, pause)
+                pause = min(2 * pause, 1)
+            attempts.assign_id()
+
+    async def _wait_for_limit(self, attempts: Attempts, refusal: InvalidError, pause: float) -> None:
+        """Pauses before the next request, or ends the wait. The server does not queue a request with a different limit."""
+        if self._wanted.wait == 0:
+            raise NotAcquiredError(str(refusal), "LOCK_HELD", refusal.problem) from None
+        left = attempts.deadline - attempts.early - now()
+        if left <= 0:
+            raise NotAcquiredError(f"not acquired in time: {refusal}", "WAIT_TIMEOUT", refusal.problem) from None
+        await asyncio.sleep(min(pause, left))
 
     async def _accept(self, response: pb.Hold, attempts: Attempts) -> HoldT:
         """Turns a grant into a hold, and verifies it first if it is doubtful.

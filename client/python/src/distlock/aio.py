@@ -218,9 +218,9 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
         """Reports whether a token currently holds a lock."""
         return await _run(self._core.check_token(name, token))
 
-    async def force_release(self, name: str, token: int = 0, by: str = "") -> None:
-        """Breaks one hold, or every hold on the lock if token is 0. It is meant for operators."""
-        await _run(self._core.force_release(name, token, by))
+    async def force_release(self, name: str, token: int = 0, by: str = "", reason: str = "") -> None:
+        """See Client.force_release."""
+        await _run(self._core.force_release(name, token, by, reason))
 
     async def recall(self, name: str, token: int = 0, within: float = 0, why: str = "", to_lease_id: int = 0) -> None:
         """See Client.recall."""

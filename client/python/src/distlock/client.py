@@ -201,9 +201,13 @@ class Client(BaseClient[LockRequest]):
         """Reports whether a token currently holds a lock."""
         return run(self._core.check_token(name, token))
 
-    def force_release(self, name: str, token: int = 0, by: str = "") -> None:
-        """Breaks one hold, or every hold on the lock if token is 0. It is meant for operators."""
-        run(self._core.force_release(name, token, by))
+    def force_release(self, name: str, token: int = 0, by: str = "", reason: str = "") -> None:
+        """Breaks one hold, or every hold on the lock if token is 0. It is meant for operators.
+
+        The holder and the history get by, which defaults to the client's owner, and reason. A cluster
+        below feature level 11 breaks the hold without the reason.
+        """
+        run(self._core.force_release(name, token, by, reason))
 
     def recall(self, name: str, token: int = 0, within: float = 0, why: str = "", to_lease_id: int = 0) -> None:
         """Asks a lock's holders to release it, or to hand it over to a waiting lease. Does not wait

@@ -53,7 +53,7 @@ class HistoryEntry:
     cause: str  # as in LostError, or "" if it has no known end; "released" without a token means that the waiter gave up
     by: str  # the name given by the client that broke, revoked or recalled it
     by_principal: str
-    reason: str  # of the recall that ended it
+    reason: str  # of the recall or break that ended it
     end_unknown: bool  # it was still holding or waiting when a gap began at ended_at
     handed_over_by: int  # the token of the hold that handed the lock over, or 0
     counted: int  # if not 0, the entry stands for that many short holds, and has no holder

@@ -46,6 +46,7 @@ class Wanted(NamedTuple):
     on_lost: Optional[Callable[["Hold"], object]]
     on_recall: Optional[Callable[["Hold"], object]]
     replace: Optional[Replace] = None
+    wait_for_limit: bool = False
 
 
 class Hold:

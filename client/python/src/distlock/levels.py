@@ -34,12 +34,14 @@ NEWER: Dict[str, Need] = {
     "ReleaseRequest.to_lease_id": Need(REPORTED, "handovers"),
     "AbandonRequest.request_ids": Need(),  # rejected without a request_id
     "AbandonRequest.end_lease": Need(),  # rejected without a request_id
+    "ForceReleaseRequest.reason": Need(),  # the break takes effect without it
     "ListRequest.owner": Need(REPORTED, "lists by owner"),
     "ListRequest.principal": Need(REPORTED, "lists by principal"),
     "KeepAliveRequest.recalls": Need(),  # there are no recalls
     "KeepAliveRequest.request_ids": Need(),  # the wait lasts as long as its call
     "SetMetadataRequest": Need(REPORTED, "metadata updates"),
     "RecallRequest": Need(REPORTED, "recalls"),
+    "ExplainRequest": Need(),  # UNIMPLEMENTED
     "HealthRequest": Need(),  # UNIMPLEMENTED
     "HistoryRequest": Need(),  # UNIMPLEMENTED
     "WhoAmIRequest": Need(),  # UNIMPLEMENTED

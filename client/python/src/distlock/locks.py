@@ -1,9 +1,9 @@
 """Base classes that the threaded and asyncio APIs share, including the lock method."""
 
 import logging
-from typing import Callable, Dict, Generic, Optional, TypeVar
+from typing import Any, Callable, Dict, Generic, Optional, Type, TypeVar
 
-from . import validate
+from . import environment, validate
 from .core import Core
 from .holds import Hold, Replace, Wanted
 from .leases import LateRenewal, LeaseState
@@ -12,6 +12,7 @@ from .proto import v1_pb2 as pb
 from .servers import TLS
 
 RequestT = TypeVar("RequestT")
+ClientT = TypeVar("ClientT", bound="BaseClient[Any]")
 
 
 class LockSource(Generic[RequestT]):
@@ -34,6 +35,7 @@ class LockSource(Generic[RequestT]):
         on_recall: Optional[Callable[[Hold], object]] = None,
         replace: Optional[Replace] = None,
         at_most: Optional[float] = None,
+        wait_for_limit: bool = False,
     ) -> RequestT:
         """Returns a request that acquires all of the named locks atomically, under one token.
 
@@ -56,6 +58,9 @@ class LockSource(Generic[RequestT]):
         replace     asks the current holder to hand the lock over, so that it is never free
         at_most     the maximum hold time, counted from the grant; the client calls on_warning,
                     and then loses the lock with the cause "overdue"
+        wait_for_limit
+                    if the lock is in use with a different limit, retry outside its queue until
+                    the wait ends, instead of raising InvalidError
         """
         if replace is not None:
             validate.seconds("within", replace.within)
@@ -74,7 +79,7 @@ class LockSource(Generic[RequestT]):
             request.lock_delay.FromMicroseconds(int(lock_delay * 1e6))
         if at_most is not None:
             request.hold_at_most.FromMicroseconds(round(validate.hold_time("at_most", at_most) * 1e6))
-        return self._new_request(Wanted(request, ttl, wait, on_lost, on_recall, replace))
+        return self._new_request(Wanted(request, ttl, wait, on_lost, on_recall, replace, wait_for_limit))
 
     def _new_request(self, wanted: Wanted) -> RequestT:
         raise NotImplementedError
@@ -108,6 +113,18 @@ class BaseClient(LockSource[RequestT]):
         on_warning: Optional[Callable[[LateRenewal], None]] = None,
     ) -> None:
         self._core = Core(endpoints, owner, tls, token_file, timeout, on_warning)
+        if not endpoints:
+            environment.warn_if_ignored()
+
+    @classmethod
+    def from_env(cls: Type[ClientT], **options: Any) -> ClientT:
+        """Creates a client from the command line's variables: DISTLOCK_ENDPOINTS, DISTLOCK_TLS,
+        DISTLOCK_TLS_CA, DISTLOCK_TLS_CERT, DISTLOCK_TLS_KEY, DISTLOCK_TOKEN_FILE and DISTLOCK_TIMEOUT.
+
+        options are the client's keyword arguments, and override the variables. It does not read
+        contexts, so DISTLOCK_CONTEXT without DISTLOCK_ENDPOINTS raises InvalidError.
+        """
+        return cls(*environment.endpoints(), **{**environment.options(), **options})
 
 
 def log_deposed(hold: Hold, error: Optional[BaseException]) -> None:

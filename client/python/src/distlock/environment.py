@@ -1,0 +1,61 @@
+"""Reads a client's settings from the command line's environment variables, by the same rules."""
+
+import logging
+import os
+import re
+from typing import Any, Dict, List
+
+from . import validate
+from .errors import InvalidError
+from .servers import DEFAULT_ENDPOINT, TLS
+
+_TRUE = ("1", "t", "T", "true", "True", "TRUE")
+_FALSE = ("", "0", "f", "F", "false", "False", "FALSE")
+_UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600, "d": 86400}
+_NUMBER = r"[0-9]*\.?[0-9]+"
+_DURATION_PART = re.compile(f"({_NUMBER})({'|'.join(_UNITS)})")
+
+
+def endpoints() -> List[str]:
+    """Returns the endpoints. It uses the default only if nothing suggests that another server is meant."""
+    text = os.environ.get("DISTLOCK_ENDPOINTS")
+    if text is None and "DISTLOCK_CONTEXT" in os.environ:
+        raise validate.invalid("DISTLOCK_CONTEXT", "only the command line reads contexts; set DISTLOCK_ENDPOINTS")
+    try:
+        return validate.endpoints(DEFAULT_ENDPOINT if text is None else text)
+    except InvalidError as e:
+        raise validate.invalid("DISTLOCK_ENDPOINTS", str(e)) from None
+
+
+def options() -> Dict[str, Any]:
+    """Returns the client's keyword arguments. An empty variable counts as unset."""
+    found: Dict[str, Any] = {"token_file": os.environ.get("DISTLOCK_TOKEN_FILE") or None}
+    use_tls = os.environ.get("DISTLOCK_TLS", "")
+    if use_tls not in _TRUE + _FALSE:
+        raise validate.invalid("DISTLOCK_TLS", f"must be true or false; got {use_tls!r}")
+    files = TLS(*(os.environ.get(f"DISTLOCK_TLS_{name}") or None for name in ("CA", "CERT", "KEY")))
+    if bool(files.cert) != bool(files.key):
+        raise validate.invalid("DISTLOCK_TLS_CERT", "must be set together with DISTLOCK_TLS_KEY")
+    if use_tls in _TRUE or any(files):
+        found["tls"] = files
+    timeout = os.environ.get("DISTLOCK_TIMEOUT")
+    if timeout:
+        found["timeout"] = _timeout(timeout)
+    return found
+
+
+def _timeout(text: str) -> float:
+    """Converts a duration such as 1m30s, or a number of seconds."""
+    duration = f"{text}s" if re.fullmatch(_NUMBER, text) else text
+    seconds = sum(float(amount) * _UNITS[unit] for amount, unit in _DURATION_PART.findall(duration))
+    if _DURATION_PART.sub("", duration) or not seconds:
+        raise validate.invalid("DISTLOCK_TIMEOUT", f"must be a duration above 0, such as 10s; got {text!r}")
+    return seconds
+
+
+def warn_if_ignored() -> None:
+    """Warns a client of the default endpoint if the environment names another server."""
+    text = os.environ.get("DISTLOCK_ENDPOINTS", "")
+    named = {endpoint.strip() for endpoint in text.split(",")}
+    if text and named.isdisjoint((DEFAULT_ENDPOINT, "127.0.0.1:50051", "[::1]:50051")):
+        logging.getLogger("distlock").warning("distlock is using %s, although DISTLOCK_ENDPOINTS is %r; call from_env to use it", DEFAULT_ENDPOINT, text)

@@ -1,0 +1,57 @@
+"""Tests for Client.from_env, and for the warning about an ignored DISTLOCK_ENDPOINTS."""
+
+import os
+from typing import Any, Iterator
+from unittest import mock
+
+import pytest
+
+import distlock
+from distlock import environment
+
+
+@pytest.fixture(autouse=True)
+def clean_environment() -> Iterator[None]:
+    with mock.patch.dict(os.environ, {name: value for name, value in os.environ.items() if not name.startswith("DISTLOCK_")}, clear=True):
+        yield
+
+
+def test_connects_to_the_named_server(distlock_server: str) -> None:
+    os.environ.update(DISTLOCK_ENDPOINTS=f"{distlock_server}, {distlock_server}", DISTLOCK_TLS="", DISTLOCK_TOKEN_FILE="missing.token")
+    with pytest.raises(distlock.InvalidError, match="missing.token"), distlock.Client.from_env() as client:
+        client.get("environment")
+    with distlock.Client.from_env(owner="ann", token_file=None) as client, client.lock("environment"), distlock.Client(distlock_server) as other:
+        assert other.get("environment").holders[0].owner == "ann"
+
+
+@pytest.mark.parametrize(
+    ("variable", "text", "option", "value"),
+    (
+        ("DISTLOCK_TLS", "true", "tls", distlock.TLS()),
+        ("DISTLOCK_TLS", "0", "tls", None),
+        ("DISTLOCK_TLS_CA", "ca.crt", "tls", distlock.TLS("ca.crt")),
+        ("DISTLOCK_TIMEOUT", "2.5", "timeout", 2.5),
+        ("DISTLOCK_TIMEOUT", "1m500ms", "timeout", 60.5),
+    ),
+)
+def test_options(variable: str, text: str, option: str, value: Any) -> None:
+    os.environ[variable] = text
+    assert environment.options().get(option) == value
+
+
+@pytest.mark.parametrize("setting", ("ENDPOINTS=", "ENDPOINTS=a.invalid:1,", "CONTEXT=prod", "TLS=yes", "TLS_CERT=a.crt", "TIMEOUT=0", "TIMEOUT=-1s"))
+def test_a_mistake_names_its_variable(setting: str) -> None:
+    name, text = f"DISTLOCK_{setting}".split("=")
+    os.environ[name] = text
+    with pytest.raises(distlock.InvalidError, match=f"^{name}: "):
+        distlock.AsyncClient.from_env()
+
+
+def test_the_default_endpoint_warns_of_another(caplog: pytest.LogCaptureFixture) -> None:
+    os.environ["DISTLOCK_ENDPOINTS"] = "a.invalid:50051, 127.0.0.1:50051"
+    distlock.Client().close()
+    os.environ["DISTLOCK_ENDPOINTS"] = "a.invalid:50051"
+    distlock.Client("localhost:50051").close()
+    assert not caplog.text
+    distlock.Client().close()
+    assert "'a.invalid:50051'; call from_env" in caplog.text
