@@ -23,3 +23,4 @@ const library = { ...common, entryPoints: ["src/index.ts"], define: { WORKER_SOU
 // Only bundlers use index.mjs.
 buildSync({ ...library, format: "cjs", outfile: "dist/index.js" });
 buildSync({ ...library, format: "esm", outfile: "dist/index.mjs" });
+buildSync({ ...common, entryPoints: ["src/testing.ts"], format: "cjs", outfile: "dist/testing.js" });

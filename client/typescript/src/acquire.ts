@@ -7,7 +7,7 @@ import { Tenure } from "./tenure.js";
 import type { Thread } from "./thread.js";
 import * as validate from "./validate.js";
 
-const HOLD_OPTIONS = ["wait", "signal", "shared", "limit", "permits", "atMost", "lockDelay", "actor", "metadata", "value"] as const;
+const HOLD_OPTIONS = ["wait", "signal", "shared", "limit", "waitForLimit", "permits", "atMost", "lockDelay", "actor", "metadata", "value"] as const;
 
 /** A lock's lease: either explicit, or implicit with a default owner. */
 type Under = { lease: Tenure } | { owner: string };
@@ -23,8 +23,8 @@ export async function acquire(start: () => Thread, under: Under, names: string |
 
 function toArgs(under: Under, names: unknown, options: AcquireOptions): Omit<AcquireArgs, "handle"> {
   const list = validate.names(names);
-  validate.options(options, "lease" in under ? HOLD_OPTIONS : ["ttl", ...HOLD_OPTIONS, "owner"]);
-  const { wait = Infinity, limit, permits, shared = limit !== undefined, atMost, lockDelay, actor = "", value } = options;
+  validate.options(options, "lease" in under ? HOLD_OPTIONS : ["ttl", ...HOLD_OPTIONS, "owner", "replace"]);
+  const { limit, permits, shared = limit !== undefined, atMost, lockDelay, actor = "", value } = options;
   if (!validate.flag("shared", shared) && limit !== undefined) throw invalid("limit", "makes the lock shared; remove shared: false");
   if (permits !== undefined && limit === undefined) throw invalid("permits", "requires limit");
   const metadata = validate.metadata(options.metadata);
@@ -40,5 +40,15 @@ function toArgs(under: Under, names: unknown, options: AcquireOptions): Omit<Acq
     metadata: value === undefined ? metadata : validate.metadata({ ...metadata, value: validate.text("value", value, 4096) }),
     ...("owner" in under && { ttl: formatDuration(ttl), owner: validate.text("owner", options.owner ?? under.owner, 256) }),
   };
-  return { fields, ttl, wait: wait === Infinity ? wait : validate.duration("wait", wait), lease: "lease" in under ? under.lease.handle.id : undefined };
+  return { fields, ttl, ...waitArgs(options), lease: "lease" in under ? under.lease.handle.id : undefined };
+}
+
+function waitArgs(options: AcquireOptions): Pick<AcquireArgs, "wait" | "waitForLimit" | "replace"> {
+  const { wait = Infinity, waitForLimit = false, replace } = options;
+  const args = { wait: wait === Infinity ? wait : validate.duration("wait", wait), waitForLimit: validate.flag("waitForLimit", waitForLimit) };
+  if (replace === undefined) return args;
+  validate.options(replace, ["within", "reason"], "replace");
+  if (args.wait === 0) throw invalid("replace", "cannot be combined with wait: 0");
+  const within = formatDuration(validate.duration("replace.within", replace.within));
+  return { ...args, replace: { within, reason: validate.text("replace.reason", replace.reason ?? "") } };
 }

@@ -5,15 +5,31 @@ import { acquire } from "./acquire.js";
 import { Credentials } from "./credentials.js";
 import { formatDuration } from "./duration.js";
 import { elect } from "./elect.js";
-import { closed, invalid } from "./errors.js";
-import type { Holder, LockEvent, LockInfo, Warning } from "./info.js";
+import { DEFAULT_URL, fromEnvironment, ignoredVariable } from "./environment.js";
+import { closed, invalid, LevelTooLowError } from "./errors.js";
+import { type HistoryPage, readHistory, timestamp } from "./history.js";
+import type { History, Holder, LockEvent, LockInfo, Warning } from "./info.js";
 import { Lease } from "./lease.js";
 import type { Lock, Work } from "./lock.js";
 import type { Config, StreamSource } from "./messages.js";
-import type { AcquireOptions, CallOptions, ClientOptions, ForceReleaseOptions, LeaseOptions, ListOptions, RecallOptions, WatchOptions } from "./options.js";
+import type {
+  AcquireOptions,
+  CallOptions,
+  ClientOptions,
+  ForceReleaseOptions,
+  HistoryAtOptions,
+  HistoryOptions,
+  LeaseOptions,
+  ListOptions,
+  RecallOptions,
+  WatchOptions,
+  When,
+} from "./options.js";
 import { Tenure } from "./tenure.js";
 import { Thread } from "./thread.js";
 import * as validate from "./validate.js";
+
+const CLIENT_OPTIONS = ["owner", "timeout", "tls", "tokenFile", "onWarning"] as const;
 
 /** Ends the thread of a client that was dropped without close. */
 const dropped = new FinalizationRegistry((thread: Thread) => void thread.closeWhenIdle());
@@ -26,10 +42,10 @@ export class Distlock implements AsyncDisposable {
   #thread?: Thread;
   #closed = false;
 
-  /** `endpoints` are the URLs of the members' HTTP ports. The client connects on first use. */
-  constructor(endpoints: string | readonly string[] = "http://localhost:50080", options: ClientOptions = {}) {
-    const urls = validate.endpoints(endpoints);
-    validate.options(options, ["owner", "timeout", "tls", "tokenFile", "onWarning"]);
+  /** `endpoints` are the URLs of the members' HTTP ports, by default http://localhost:50080. The client connects on first use. */
+  constructor(endpoints?: string | readonly string[], options: ClientOptions = {}) {
+    const urls = validate.endpoints(endpoints === undefined ? DEFAULT_URL : endpoints);
+    validate.options(options, CLIENT_OPTIONS);
     const { owner = `${hostname()}:${process.pid}`, timeout = "10s", tls, tokenFile, onWarning = emitWarning } = options;
     if (tls !== undefined) validate.options(tls, ["ca", "cert", "key"], "tls");
     validate.callback("onWarning", onWarning);
@@ -42,6 +58,18 @@ export class Distlock implements AsyncDisposable {
       tokenFile: filePath("tokenFile", tokenFile),
     };
     new Credentials(this.#config).check();
+    const warning = endpoints === undefined && ignoredVariable();
+    if (warning) this.#onWarning(warning);
+  }
+
+  /**
+   * Creates a client from the command line's variables, which `options` override. DISTLOCK_URL lists
+   * the servers' URLs. Without it, each HOST:50051 in DISTLOCK_ENDPOINTS stands for HOST:50080, and
+   * any other port is an error. So is DISTLOCK_CONTEXT without either, because it does not read contexts.
+   */
+  static fromEnv(options: ClientOptions = {}): Distlock {
+    validate.options(options, CLIENT_OPTIONS);
+    return new Distlock(...fromEnvironment(options));
   }
 
   /** Acquires one or more locks atomically, and renews them until they are released. A failed call leaves nothing behind. */
@@ -59,11 +87,18 @@ export class Distlock implements AsyncDisposable {
    * Campaigns for a lock, and calls `lead` with a signal that aborts on a loss, a recall or
    * `options.signal`. After a loss or recall, it campaigns again once `lead` has ended, and reports
    * an unrelated error from `lead` as a warning. Otherwise it resigns, and returns or throws what `lead` did.
+   * Only the first campaign uses `options.replace`, so that two candidates do not replace each other forever.
    */
   async elect<T>(name: string, options: AcquireOptions, lead: Work<T>): Promise<T> {
     validate.name(name);
     validate.callback("lead", lead);
-    return elect(() => this.acquire(name, options), lead, this.#onWarning, options?.signal);
+    let next = options;
+    const campaign = (): Promise<Lock> => {
+      const current = next;
+      next = { ...options, replace: undefined };
+      return this.acquire(name, current);
+    };
+    return elect(campaign, lead, this.#onWarning, options?.signal);
   }
 
   /** Creates a lease for many locks, and renews it until it is released. */
@@ -97,6 +132,21 @@ export class Distlock implements AsyncDisposable {
     } while (pageToken);
   }
 
+  /** Returns a lock's past and present holds and waits, oldest first. It throws OutOfRangeError if `until` is before the history's start. */
+  async history(name: string, options: HistoryOptions = {}): Promise<History> {
+    validate.options(options, ["since", "until", "limit", "stale", "signal"]);
+    const selection: Record<string, string> = { name: validate.name(name) };
+    if (options.since !== undefined) selection.since = timestamp("since", options.since);
+    if (options.until !== undefined) selection.until = timestamp("until", options.until);
+    return this.#history(selection, options);
+  }
+
+  /** Returns the holders and waiters at one instant, for the locks under a prefix. */
+  async historyAt(at: When, prefix = "", options: HistoryAtOptions = {}): Promise<History> {
+    validate.options(options, ["limit", "stale", "signal"]);
+    return this.#history({ prefix: validate.text("prefix", prefix), at: timestamp("at", at) }, options);
+  }
+
   /** Yields the events of the locks under a prefix, without gaps across reconnects, or throws OutOfRangeError. */
   async *watch(prefix = "", options: WatchOptions = {}): AsyncGenerator<LockEvent, void> {
     validate.options(options, ["fromRevision", "signal"]);
@@ -117,7 +167,7 @@ export class Distlock implements AsyncDisposable {
 
   /** Asks a lock's holders to release it. */
   async recall(name: string, options: RecallOptions): Promise<void> {
-    validate.options(options, ["within", "reason", "token", "toLeaseId", "signal"]);
+    validate.options(options, ["within", "by", "reason", "token", "toLeaseId", "signal"]);
     await this.#endHolds("locks/recall", name, options, {
       within: formatDuration(validate.duration("within", options.within)),
       reason: validate.text("reason", options.reason ?? ""),
@@ -127,8 +177,14 @@ export class Distlock implements AsyncDisposable {
 
   /** Ends holds immediately. Their holders rely on the lock until their next renewal. */
   async forceRelease(name: string, options: ForceReleaseOptions = {}): Promise<void> {
-    validate.options(options, ["token", "signal"]);
-    await this.#endHolds("locks/force-release", name, options, {});
+    validate.options(options, ["token", "by", "reason", "signal"]);
+    const reason = validate.text("reason", options.reason ?? "") || undefined;
+    try {
+      await this.#endHolds("locks/force-release", name, options, { reason });
+    } catch (error) {
+      if (!reason || !(error instanceof LevelTooLowError)) throw error;
+      await this.#endHolds("locks/force-release", name, options, {}); // an older server rejects the unknown field
+    }
   }
 
   /** Releases all locks and leases and cancels all calls. It waits up to two seconds for a server. */
@@ -154,10 +210,15 @@ export class Distlock implements AsyncDisposable {
     return (await this.#start().call("call", { path, fields, once }, fields.name, options.signal)) as T;
   }
 
+  #history(selection: object, options: HistoryAtOptions): Promise<History> {
+    return readHistory((page) => this.#call<HistoryPage>("locks/history", { ...selection, ...page }, options), options);
+  }
+
   async #endHolds(path: string, name: string, options: ForceReleaseOptions, fields: object): Promise<void> {
     const token = options.token === undefined ? undefined : validate.integer("token", options.token, 1);
+    const by = validate.text("by", options.by ?? this.#owner, 256);
     // Without a token, a retry could hit the next holder.
-    await this.#call(path, { ...fields, name: validate.name(name), token, by: this.#owner }, options, !token);
+    await this.#call(path, { ...fields, name: validate.name(name), token, by }, options, !token);
   }
 
   async *#stream<T>(source: StreamSource, { signal }: CallOptions): AsyncGenerator<T, void> {

@@ -1,8 +1,8 @@
 /** A number of milliseconds, or a string with units, such as "500ms", "10s" or "1h30m". */
 export type Duration = number | string;
 
-const UNITS: Record<string, number> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1000, m: 60_000, h: 3_600_000 };
-const PART = /(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g;
+const UNITS: Record<string, number> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 };
+const PART = /(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h|d)/g;
 
 /** Converts a duration in Go syntax to milliseconds, or to NaN if it is malformed. The server omits zero durations. */
 export function parseDuration(text = "0s"): number {

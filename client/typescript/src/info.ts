@@ -16,13 +16,14 @@ export interface Recall {
 
 export interface Warning {
   /**
+   * - "ignored-variable": the client uses the default URL, although the environment names another server.
    * - "late-renewal": half of the TTL has passed without a renewal.
    * - "leader-failed": the function of `elect` threw an unrelated error after its term had ended.
    * - "nearly-overdue": a lock is close to its maximum hold time.
    * - "other-cluster": a different cluster responded, so all locks are lost.
    * - "worker-failed": the renewal thread died, so all locks are lost.
    */
-  kind: "late-renewal" | "leader-failed" | "nearly-overdue" | "other-cluster" | "worker-failed";
+  kind: "ignored-variable" | "late-renewal" | "leader-failed" | "nearly-overdue" | "other-cluster" | "worker-failed";
   message: string;
   /** The locks that are still held but at risk. */
   names: string[];
@@ -88,6 +89,56 @@ export interface LockEvent {
   handedOverBy: number;
   delay?: string;
   within?: string;
+}
+
+/** One acquisition on one lock: its wait, its hold, or both. */
+export interface HistoryEntry {
+  name: string;
+  /** 0 if it was never granted. */
+  token: number;
+  leaseId: number;
+  owner: string;
+  principal: string;
+  mode: Mode;
+  queuedAt?: string;
+  grantedAt?: string;
+  endedAt?: string;
+  waited?: string;
+  waitedFor: { token: number; owner: string; principal: string }[];
+  /** Without a token, "released" means that the waiter gave up. */
+  cause: Cause | "";
+  by: string;
+  byPrincipal: string;
+  reason: string;
+  /** It was still holding or waiting when a gap began at endedAt. */
+  endUnknown: boolean;
+  handedOverBy: number;
+  /** If not 0, the entry stands for that many short holds, and has no holder. */
+  counted: number;
+  slots: number[];
+  recall?: { at?: string; by: string; byPrincipal: string; reason: string };
+}
+
+/** A period for which entries may be missing. */
+export interface HistoryGap {
+  since: string;
+  until?: string;
+  /** If not 0, only short holds are missing: this many, on all locks together. */
+  counted: number;
+  /** A wall clock was stepped across the period, so times in it are unreliable. */
+  clockStep: boolean;
+}
+
+export interface History {
+  /** By name, and then oldest first. */
+  entries: HistoryEntry[];
+  gaps: HistoryGap[];
+  /** How far back the history reaches. */
+  since: string;
+  /** The member that sent the last page. */
+  nodeId: string;
+  /** More than `limit` entries matched. */
+  truncated: boolean;
 }
 
 /** The holders, waiters or delay that block one lock of a request. */

@@ -32,8 +32,11 @@ export interface AcquireArgs {
   lease?: number;
   ttl: number;
   wait: number;
+  waitForLimit: boolean;
+  /** The fields of the recall that replaces the holders. */
+  replace?: { within: string; reason: string };
   /** The request's fields that are the same in every attempt. */
-  fields: { names: string[]; metadata: Record<string, string>; holdAtMost?: string; lockDelay?: string; [field: string]: unknown };
+  fields: { names: string[]; metadata: Record<string, string>; owner?: string; holdAtMost?: string; lockDelay?: string; [field: string]: unknown };
 }
 
 /** A hold, as the server encodes it. */

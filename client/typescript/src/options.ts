@@ -33,6 +33,8 @@ export interface HoldOptions extends CallOptions {
   shared?: boolean;
   /** Makes the lock a semaphore with this many permits. */
   limit?: number;
+  /** If the lock is in use with a different limit, retry outside its queue until the wait ends, instead of throwing InvalidError. */
+  waitForLimit?: boolean;
   /** How many of the permits to take. The default is 1. */
   permits?: number;
   /** The maximum hold time, after which the lock is lost even if renewals succeed. */
@@ -53,7 +55,13 @@ export interface LeaseOptions extends CallOptions {
   metadata?: Record<string, string>;
 }
 
-export interface AcquireOptions extends HoldOptions, LeaseOptions {}
+export interface AcquireOptions extends HoldOptions, LeaseOptions {
+  /**
+   * Recalls the lock and requests a handover, so that it is never free. A holder that has replaced
+   * this owner is not recalled, so give each instance an `owner` that survives restarts.
+   */
+  replace?: Pick<RecallOptions, "within" | "reason">;
+}
 
 export interface ReleaseOptions {
   /** How long to wait for a server. The client keeps trying in the background after that. */
@@ -70,15 +78,34 @@ export interface WatchOptions extends CallOptions {
   fromRevision?: number;
 }
 
+/** A Date, an RFC 3339 timestamp such as an entry's `grantedAt`, or a duration that means that long ago. */
+export type When = Date | Duration;
+
+export interface HistoryAtOptions extends CallOptions {
+  /** Returns only the first entries, and sets `truncated` if there are more. */
+  limit?: number;
+  /** Reads the connected member's history, which works without a leader. */
+  stale?: boolean;
+}
+
+/** `since` and `until` select the entries that overlap a period. */
+export interface HistoryOptions extends HistoryAtOptions {
+  since?: When;
+  until?: When;
+}
+
 export interface ForceReleaseOptions extends CallOptions {
   /** The hold to end. The default is every hold, and such a call is not retried if its outcome is unknown. */
   token?: number;
+  /** The requester's name, for the holder and the history. The default is the client's owner. */
+  by?: string;
+  /** Shown to the holder, and kept in the history. An older cluster breaks a hold without it. */
+  reason?: string;
 }
 
 export interface RecallOptions extends ForceReleaseOptions {
   /** How long the holder has to release the lock. */
   within: Duration;
-  reason?: string;
   /** A waiting lease that the holder should hand the lock over to. */
   toLeaseId?: number;
 }

@@ -82,14 +82,14 @@ export function metadata(value: unknown = {}): Record<string, string> {
 }
 
 /** Returns base URLs without a trailing slash. A string may list several, separated by commas. */
-export function endpoints(value: unknown): string[] {
+export function endpoints(value: unknown, field = "endpoints"): string[] {
   const list: unknown = typeof value === "string" ? value.split(",") : value;
-  if (!Array.isArray(list) || list.length === 0) throw invalid("endpoints", `must be a URL or an array of URLs; ${got(value)}`);
+  if (!Array.isArray(list) || list.length === 0) throw invalid(field, `must be a URL or an array of URLs; ${got(value)}`);
   return list.map((entry: unknown) => {
     const url = typeof entry === "string" && URL.canParse(entry) ? new URL(entry) : undefined;
-    if (url?.username || url?.password) throw invalid("endpoints", "must not contain credentials; use tokenFile or tls");
+    if (url?.username || url?.password) throw invalid(field, "must not contain credentials; use tokenFile or tls");
     if (!url || !/^https?:$/.test(url.protocol) || url.search || url.hash) {
-      throw invalid("endpoints", `must be URLs of the HTTP port, such as "http://localhost:50080"; ${got(entry)}`);
+      throw invalid(field, `must be URLs of the HTTP port, such as "http://localhost:50080"; ${got(entry)}`);
     }
     return url.origin + url.pathname.replace(/\/+$/, "");
   });

@@ -1,4 +1,5 @@
 import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Alarm } from "../alarm.js";
 import { now } from "../clock.js";
 import { formatDuration, parseDuration } from "../duration.js";
@@ -10,6 +11,7 @@ import { Hold } from "./hold.js";
 import { type LeaseReport, LeaseState } from "./lease.js";
 import { HoldLimit } from "./limit.js";
 import { type Position, readPosition, renewPosition } from "./position.js";
+import { recallHolders, recordReplaced } from "./replacement.js";
 import { ATTEMPT_TIMEOUT, type Reply } from "./servers.js";
 import type { Waiter } from "./waiters.js";
 
@@ -48,6 +50,8 @@ export class Acquisition implements Waiter {
   #renewing = -Infinity;
   /** The next attempt does not wait, because the lock may be free or the request is known to be granted. */
   #immediate = false;
+  /** The pause after the next refusal for a different limit. */
+  #limitPause = 50;
 
   constructor(context: Context, args: AcquireArgs, lease: LeaseState | undefined, call: AbortController) {
     this.name = args.fields.names[0] ?? "";
@@ -68,6 +72,9 @@ export class Acquisition implements Waiter {
     const timer = this.#args.wait > 0 ? setInterval(() => void this.#maintain(), this.#interval) : undefined;
     this.#immediate = this.#args.wait === 0 || this.#context.waiters.isCrowdedOut(this.name);
     try {
+      if (this.#args.replace) {
+        this.#args.fields.metadata = await recordReplaced(this.#context, this.#args, { deadline: this.#deadline, signal: this.#call.signal });
+      }
       for (;;) {
         this.#newRequest();
         const result = await this.#request();
@@ -77,7 +84,8 @@ export class Acquisition implements Waiter {
       }
     } catch (error) {
       // A retry can be rejected, for example for its token, while an earlier attempt is still queued.
-      const refused = error instanceof NotAcquiredError || (isDefinite(error) && this.#attempt === 1 && !this.#granted);
+      const rejectedAtOnce = isDefinite(error) && this.#attempt === 1 && !this.#granted && error !== this.#call.signal.reason;
+      const refused = error instanceof NotAcquiredError || rejectedAtOnce;
       if (!refused) this.#abandon();
       if (lease && error instanceof NotHeldError) lease.end(lostFrom(`lease ${lease.id}`, error.problem));
       throw lease?.ended ?? error;
@@ -132,7 +140,7 @@ export class Acquisition implements Waiter {
   async #request(): Promise<{ hold: Hold; grant: Grant } | undefined> {
     let hold: Hold | undefined;
     try {
-      const reply = await this.#sendAttempts();
+      const reply = await (this.#args.replace ? this.#replaceHolders() : this.#sendAttempts());
       const grant = reply.body.hold;
       this.#granted = true;
       this.#context.waiters.remove(this);
@@ -145,16 +153,34 @@ export class Acquisition implements Waiter {
       return { hold, grant };
     } catch (error) {
       hold?.discard();
+      if (this.#args.waitForLimit && hasReason(error, "LIMIT_DISAGREES")) return this.#waitForLimit(error);
       if (error instanceof NotAcquiredError && error.reason === "LOCK_HELD" && this.#args.wait > 0) {
         if (now() < this.#waitEnd) return undefined;
         throw new NotAcquiredError(error.message, "WAIT_TIMEOUT", error.problem);
       }
       // The response to an earlier attempt was lost, or this process was stopped for longer than the TTL.
-      if (isRequestEnded(error) && this.#attempt > 1) return undefined;
+      if (hasReason(error, "REQUEST_ENDED") && this.#attempt > 1) return undefined;
       if (this.#lease || !(error instanceof NotHeldError || error instanceof LostError)) throw error;
       this.#abandon();
       return undefined;
     }
+  }
+
+  /** Pauses before the next request, or ends the wait. The server does not queue a request with a different limit. */
+  async #waitForLimit({ message, problem }: DistlockError): Promise<undefined> {
+    const { signal } = this.#call;
+    const left = this.#waitEnd - now();
+    if (left <= 0) throw new NotAcquiredError(message, this.#args.wait === 0 ? "LOCK_HELD" : "WAIT_TIMEOUT", problem);
+    this.#context.waiters.remove(this);
+    await sleep(Math.min(this.#limitPause, left), undefined, { signal }).catch(() => signal.throwIfAborted());
+    this.#limitPause = Math.min(2 * this.#limitPause, 1000);
+  }
+
+  /** Recalls the holders while the request waits. If the server rejects the recall, the acquisition fails. */
+  #replaceHolders(): Promise<Reply<{ hold: Grant }>> {
+    const answered = new AbortController();
+    recallHolders(this.#context, this.#args, this.#ids.requestId, answered.signal).catch((error: unknown) => this.#call.abort(error));
+    return this.#sendAttempts().finally(() => answered.abort());
   }
 
   async #sendAttempts(): Promise<Reply<{ hold: Grant }>> {
@@ -239,7 +265,7 @@ export class Acquisition implements Waiter {
       try {
         await this.#send(false, signal);
       } catch (error) {
-        throw isRequestEnded(error) ? await hold.findLoss(signal) : error;
+        throw hasReason(error, "REQUEST_ENDED") ? await hold.findLoss(signal) : error;
       }
     }
   }
@@ -270,6 +296,6 @@ export class Acquisition implements Waiter {
   }
 }
 
-function isRequestEnded(error: unknown): boolean {
-  return error instanceof DistlockError && error.reason === "REQUEST_ENDED";
+function hasReason(error: unknown, reason: string): error is DistlockError {
+  return error instanceof DistlockError && error.reason === reason;
 }

@@ -8,7 +8,7 @@ import type { Credentials } from "../credentials.js";
 import { ExhaustedError } from "../errors.js";
 import { fromNetwork, fromResponse, noResponse, NoRoomError, parseObject, Transient } from "./failure.js";
 
-const READS = ["locks/get", "locks/list", "locks/check-token", "locks/watch", "leases/get", "cluster/status"];
+const READS = ["locks/get", "locks/history", "locks/list", "locks/check-token", "locks/watch", "leases/get", "cluster/status"];
 const PROBE_INTERVAL = 1000;
 /** The server sends a comment on an event stream every 15 seconds. */
 const STREAM_SILENCE = 40_000;

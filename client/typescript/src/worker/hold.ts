@@ -8,6 +8,7 @@ import type { Context } from "./context.js";
 import { lostFrom } from "./failure.js";
 import type { LeasedHold, LeaseState } from "./lease.js";
 import type { HoldLimit } from "./limit.js";
+import { withReplaced } from "./replacement.js";
 import type { RecallEntry } from "./renewer.js";
 
 /**
@@ -127,7 +128,8 @@ export class Hold implements LeasedHold {
 
   /** Updates run one at a time, because the retry of an earlier one could otherwise undo a later one. */
   setMetadata(metadata: Record<string, string>, merge: boolean): Promise<void> {
-    const update = this.#lastUpdate.then(() => this.#sendMetadata(merge ? { ...this.#metadata, ...metadata } : metadata));
+    const updated = (): Record<string, string> => (merge ? { ...this.#metadata, ...metadata } : withReplaced(metadata, this.#metadata.replaced));
+    const update = this.#lastUpdate.then(() => this.#sendMetadata(updated()));
     this.#lastUpdate = update.catch(() => undefined);
     return update;
   }

@@ -1,0 +1,65 @@
+// Distlock.fromEnv, the warning about an ignored variable, and the test server.
+
+import assert from "node:assert/strict";
+import { beforeEach, test } from "node:test";
+import { Distlock } from "@distlock/client";
+import { startServer } from "@distlock/client/testing";
+import { buildSync } from "esbuild";
+import { connect, packageDir, run } from "./helpers.mjs";
+
+function setVariables(variables: Record<string, string>): void {
+  for (const name of Object.keys(process.env)) if (name.startsWith("DISTLOCK_") && name !== "DISTLOCK_BINARY") delete process.env[name];
+  for (const [name, value] of Object.entries(variables)) process.env[`DISTLOCK_${name}`] = value;
+}
+
+beforeEach(() => setVariables({}));
+
+test("fromEnv connects to a test server, which ignores the variables", async (t) => {
+  setVariables({ TLS_CERT: "missing.crt" });
+  await using server = await startServer();
+  setVariables({ URL: server.url, ENDPOINTS: server.endpoint, TLS: "", TIMEOUT: "600" });
+  await using client = Distlock.fromEnv({ owner: "ann" });
+  await using lock = await client.acquire("a");
+  const [{ owner, token }] = (await connect(t, server.url).get("a")).holders;
+  assert.deepEqual([owner, token], ["ann", lock.token]);
+});
+
+test("a test server reports why it failed, and does not keep its process alive", async () => {
+  await assert.rejects(startServer("--no-such-flag"), /failed to start:\n.*no-such-flag/);
+  await run(process.execPath, ["-e", 'require("@distlock/client/testing").startServer()'], { cwd: packageDir });
+});
+
+test("the variables become URLs and options", async () => {
+  const [bundle] = buildSync({ absWorkingDir: packageDir, entryPoints: ["src/environment.ts"], bundle: true, platform: "node", format: "esm", write: false })
+    .outputFiles;
+  const { fromEnvironment } = await import(`data:text/javascript,${encodeURIComponent(bundle.text)}`);
+  const read = (options: object): unknown => JSON.parse(JSON.stringify(fromEnvironment(options)));
+  assert.deepEqual(read({}), [["http://localhost:50080"], {}]);
+  setVariables({ ENDPOINTS: "a.invalid:50051, [::2]:50051", TLS: "false", TLS_CA: "ca.crt", TOKEN_FILE: "ci.token", TIMEOUT: "2.5" });
+  const urls = ["https://a.invalid:50080", "https://[::2]:50080"];
+  assert.deepEqual(read({}), [urls, { tls: { ca: "ca.crt" }, tokenFile: "ci.token", timeout: 2500 }]);
+  const options = { tls: {}, tokenFile: "cd.token", timeout: "1s" };
+  assert.deepEqual(read(options), [urls, options]);
+});
+
+test("a mistake names its variable, and never selects localhost", () => {
+  const mistakes = ["URL=", "URL=a.invalid:50080", "ENDPOINTS=", "ENDPOINTS=localhost:7000", "CONTEXT=prod", "TLS=yes", "TLS_CERT=a.crt", "TIMEOUT=0"];
+  for (const [name, value] of mistakes.map((mistake) => mistake.split("="))) {
+    setVariables({ [name]: value });
+    assert.throws(() => Distlock.fromEnv(), { name: "InvalidError", message: new RegExp(`^DISTLOCK_${name}: `) });
+  }
+});
+
+test("the default URL warns if a variable names another server", async () => {
+  const warnings = async (variables: Record<string, string>, url?: string): Promise<string[]> => {
+    setVariables(variables);
+    const kinds: string[] = [];
+    await new Distlock(url, { onWarning: ({ kind }) => kinds.push(kind) }).close();
+    return kinds;
+  };
+  assert.deepEqual(await warnings({ ENDPOINTS: "a.invalid:50051" }), ["ignored-variable"]);
+  assert.deepEqual(await warnings({ URL: "http://a.invalid:50080" }), ["ignored-variable"]);
+  assert.deepEqual(await warnings({ ENDPOINTS: "a.invalid:50051" }, "http://localhost:50080"), []);
+  assert.deepEqual(await warnings({ ENDPOINTS: "127.0.0.1:50051" }), []);
+  assert.deepEqual(await warnings({}), []);
+});

@@ -1,0 +1,106 @@
+// The history, replacing a holder, breaks, and waiting on a different limit.
+
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import http from "node:http";
+import { join } from "node:path";
+import { json } from "node:stream/consumers";
+import * as file from "node:test";
+import { test } from "node:test";
+import { aborted, binary, connect, event, listen, run, serve, tempDir } from "./helpers.mjs";
+
+const server = await serve(file, "--data-dir", join(tempDir(), "data"));
+const as = (t: file.TestContext, owner: string) => connect(t, server.url, { owner, timeout: "10m" });
+
+/** Starts a server that answers every request with a function of its fields. */
+async function fake(t: file.TestContext, answer: (fields: Record<string, unknown>) => [number, object]): Promise<string> {
+  const handle: http.RequestListener = async (request, response) => {
+    const query = Object.fromEntries(new URLSearchParams(request.url?.split("?")[1]));
+    const [status, body] = answer((request.method === "POST" ? await json(request) : query) as Record<string, unknown>);
+    response.writeHead(status, { "Content-Type": "application/json" }).end(JSON.stringify(body));
+  };
+  return `http://127.0.0.1:${await listen(t, http.createServer(handle))}`;
+}
+
+test("a break's requester and reason reach the holder and the history", async (t) => {
+  const client = as(t, "ann");
+  const first = await client.acquire("broken");
+  await client.forceRelease("broken", { by: "bob", reason: "stuck" });
+  await assert.rejects(first.release(), { name: "LostError", by: "bob", why: "stuck" });
+  const second = await client.acquire("broken");
+
+  const { entries, truncated } = await client.history("broken", { since: "1h" });
+  assert.deepEqual([entries.map(({ token, by, reason }) => [token, by, reason]), truncated], [[[first.token, "bob", "stuck"], [second.token, "", ""]], false]);
+  const cut = await client.history("broken", { limit: 1, stale: true });
+  assert.deepEqual([cut.entries.length, cut.truncated], [1, true]);
+  assert.deepEqual((await client.historyAt(entries[0].grantedAt!, "bro")).entries, [entries[0]]);
+  await assert.rejects(client.history("broken", { until: new Date(0) }), { name: "OutOfRangeError" });
+  await assert.rejects(client.history("broken", { since: new Date(NaN) }), { name: "InvalidError", message: /^since: / });
+});
+
+test("the history joins its pages, and lists a repeated gap once", async (t) => {
+  const gap = { since: "2026-01-01T00:00:00Z", counted: 0, clockStep: false };
+  const page = (token: number, nextPageToken: string): object => ({ entries: [{ token }], gaps: [gap], nextPageToken, nodeId: "n1" });
+  const url = await fake(t, ({ pageToken }) => [200, pageToken ? page(2, "") : page(1, "next")]);
+  const { entries, gaps } = await connect(t, url).history("a");
+  assert.deepEqual([entries, gaps], [[{ token: 1 }, { token: 2 }], [gap]]);
+});
+
+test("an older server breaks the lock without the reason", async (t) => {
+  let breaks = 0;
+  const url = await fake(t, ({ name, reason }) => {
+    if (reason !== undefined) return [400, { code: 3, reason: "INVALID_ARGUMENT", message: "reason: unknown field" }];
+    if (name) breaks++;
+    return [200, {}];
+  });
+  await connect(t, url).forceRelease("a", { reason: "stuck" });
+  assert.equal(breaks, 1);
+});
+
+test("replace takes a lock over ahead of the queue, but not from its own successor", async (t) => {
+  const [blue, green, other] = [as(t, "blue"), as(t, "green"), as(t, "other")];
+  const replace = { within: "10m", reason: "deploy" };
+  const old = await blue.acquire("leader", { ttl: "3s" });
+  const { revision } = await other.get("leader");
+  other.acquire("leader").catch(() => undefined);
+  await event(other, "leader", "queued", revision);
+
+  const replacing = green.acquire("leader", { replace });
+  await aborted(old.recalled);
+  assert.deepEqual([old.recall?.by, old.recall?.reason], ["green", "deploy"]);
+  await old[Symbol.asyncDispose]();
+  await (await replacing).setMetadata({ version: "2" });
+
+  await assert.rejects(blue.acquire("leader", { replace, wait: "300ms" }), { name: "NotAcquiredError" });
+  const [{ owner, handedOverBy, metadata, recall }] = (await other.get("leader")).holders;
+  assert.deepEqual([owner, handedOverBy, metadata, recall], ["green", old.token, { replaced: "blue", version: "2" }, undefined]);
+  await assert.rejects(blue.acquire("leader", { replace, wait: 0 }), { name: "InvalidError", message: /^replace: / });
+});
+
+test("a replacement that may not recall fails, and leaves the queue", async (t) => {
+  const dir = tempDir();
+  const [policy, tokens, tokenFile] = ["policy.yaml", "tokens", "ci.token"].map((name) => join(dir, name));
+  writeFileSync(tokenFile, (await run(binary, ["token", "new", "ci", "--tokens", tokens])).stdout, { mode: 0o600 });
+  const roles = { worker: { rules: [{ prefix: "", allow: ["acquire", "read", "watch"] }] } };
+  writeFileSync(policy, JSON.stringify({ roles, bindings: [{ role: "worker", principals: ["anonymous", "token:ci"] }] }), { mode: 0o600 });
+  const { url } = await serve(t, "--policy", policy, "--tokens", tokens);
+  const client = connect(t, url);
+  await connect(t, url, { tokenFile }).acquire("a");
+  const { revision } = await client.get("a");
+  await assert.rejects(client.acquire("a", { ttl: "1h", replace: { within: "1m" } }), { name: "DeniedError" });
+  await event(client, "a", "abandoned", revision);
+});
+
+test("waitForLimit waits until the holders with a different limit have left", async (t) => {
+  const client = as(t, "ann");
+  for (const [name, source] of [["implicit", client], ["explicit", await client.lease()]] as const) {
+    const old = await client.acquire(name, { limit: 2 });
+    const waiting = source.acquire(name, { limit: 3, waitForLimit: true });
+    await assert.rejects(source.acquire(name, { limit: 3 }), { name: "InvalidError", reason: "LIMIT_DISAGREES" });
+    await assert.rejects(source.acquire(name, { limit: 3, waitForLimit: true, wait: 0 }), { name: "NotAcquiredError", reason: "LOCK_HELD" });
+    await assert.rejects(source.acquire(name, { limit: 3, waitForLimit: true, wait: 50 }), { name: "NotAcquiredError", reason: "WAIT_TIMEOUT" });
+    await old.release();
+    await waiting;
+    assert.equal((await client.get(name)).limit, 3);
+  }
+});
