@@ -4,7 +4,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,7 +12,6 @@ import (
 	"log"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
 
@@ -53,8 +51,7 @@ func run(ctx context.Context, dir string, batches int) error {
 		return err
 	}
 
-	endpoints := cmp.Or(os.Getenv("DISTLOCK_ENDPOINTS"), client.DefaultEndpoint)
-	locks, err := client.New(strings.Split(endpoints, ","), client.WithNoServerTimeout(5*time.Second))
+	locks, err := client.NewFromEnv(client.WithNoServerTimeout(5 * time.Second))
 	if err != nil {
 		return err
 	}

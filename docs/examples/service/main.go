@@ -7,7 +7,6 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -17,7 +16,6 @@ import (
 	"log"
 	"net"
 	"net/http"
-	"os"
 	"strings"
 	"time"
 
@@ -62,8 +60,7 @@ func run(ctx context.Context, address, database string) error {
 		return err
 	}
 
-	endpoints := cmp.Or(os.Getenv("DISTLOCK_ENDPOINTS"), client.DefaultEndpoint)
-	locks, err := client.New(strings.Split(endpoints, ","))
+	locks, err := client.NewFromEnv()
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ const SCHEMA = `
   INSERT INTO counters VALUES (1, 0) ON CONFLICT DO NOTHING
 `;
 const guard = new PostgresGuard();
-const distlock = new Distlock(process.env.DISTLOCK_URL ?? "http://localhost:50080");
+const distlock = Distlock.fromEnv();
 const database = new pg.Client(process.env.DATABASE_URL);
 
 async function increment(): Promise<void> {

@@ -33,8 +33,7 @@ def increment(client: distlock.Client, database: psycopg.Connection[Any]) -> Non
 
 
 def main() -> None:
-    endpoints = os.environ.get("DISTLOCK_ENDPOINTS", "localhost:50051")
-    with distlock.Client(endpoints) as client, psycopg.connect(os.environ["DATABASE_URL"]) as database:
+    with distlock.Client.from_env() as client, psycopg.connect(os.environ["DATABASE_URL"]) as database:
         print("python is waiting for the lock", flush=True)
         with client.lock(NAME, wait=60):  # concurrent CREATE TABLE statements can fail
             database.execute(guard.schema)
