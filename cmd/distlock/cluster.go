@@ -47,7 +47,10 @@ func memberRows(s client.Status) (rows [][]string) {
 	return rows
 }
 
-var memberColumns = []output.Column{{Name: "NODE", MinWidth: 8}, {Name: "ROLE"}, {Name: "UP"}, {Name: "LAG"}, {Name: "VERSION", MinWidth: 6}, {Name: "CLIENTS", MinWidth: 10}, {Name: "PEERS", MinWidth: 10}}
+var memberColumns = []output.Column{
+	{Name: "NODE", MinWidth: 8}, {Name: "ROLE"}, {Name: "UP", Kind: output.Status}, {Name: "LAG"}, {Name: "VERSION", MinWidth: 7, Kind: output.Text},
+	{Name: "CLIENTS", MinWidth: 10}, {Name: "PEERS", MinWidth: 10},
+}
 
 // exitDegraded is the exit code of `cluster status` when the cluster has a leader, but a member
 // is unhealthy or uses a different policy.
@@ -55,7 +58,8 @@ const exitDegraded = 3
 
 func clusterStatusCommand() *cobra.Command {
 	r := &remote{}
-	return r.addOutput(&cobra.Command{
+	var watch bool
+	cmd := &cobra.Command{
 		Use: "status", Short: "Show the state of a server and its cluster", Args: cmdline.NoArgs,
 		Long: `Show the state of a server and its cluster, as reported by the best-informed
 endpoint. UP shows whether a member responds and has caught up. LAG is the
@@ -66,58 +70,76 @@ Exit codes:
   1  there is no leader, or no server responds
   3  there is a leader, but a member is not up or has a different policy`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
-			s, err := c.Admin().Status(cmd.Context())
-			if err != nil {
-				return err
-			}
-			rows := memberRows(s)
-			err = r.Print(cmd.OutOrStdout(), s, func(w io.Writer) {
-				durability := "durable"
-				if s.InMemory {
-					durability = "in memory"
+			return r.showOrWatch(cmd, watch, func(w io.Writer) error {
+				s, err := c.Admin().Status(cmd.Context())
+				if err != nil {
+					return err
 				}
-				level := ""
-				if s.Level > 0 {
-					level = fmt.Sprintf(", level %d", s.Level)
-				}
-				fmt.Fprintf(w, "distlock %s, up %s, %s%s; term %d, last token %d\n", s.Version, output.Ago(s.StartedAt), durability, level, s.Term, s.LastToken)
-				fmt.Fprintf(w, "%s, %s, %d waiting\n", output.Pluralize(int(s.Leases), "lease"), output.Pluralize(int(s.Locks), "lock"), s.Waiters)
-				fmt.Fprintln(w, describeHistory(s))
-				if s.Restored != nil {
-					format := "restored %s from a backup of cluster %s\n"
-					if s.Restored.BackupAt.IsZero() {
-						format = "recovered %s from a member of cluster %s\n"
+				problem := clusterProblem(s)
+				err = r.Print(w, s, func(w io.Writer) {
+					showStatus(w, s)
+					if watch && problem != nil {
+						fmt.Fprintln(w, "WARNING:", cmdline.ErrorLine(problem))
 					}
-					fmt.Fprintf(w, format, cmdline.LocalTime(s.Restored.At), s.Restored.ClusterID)
-					if left := s.Restored.GraceRemaining; left > 0 {
-						fmt.Fprintf(w, "granting no locks for another %s, until %s: clients of the old cluster may still hold them\n", output.Duration(left), cmdline.LocalTime(time.Now().Add(left)))
-					}
+				})
+				if err != nil || watch {
+					return err
 				}
-				output.WriteTable(w, memberColumns, rows)
+				return problem
 			})
-			var down, policies []string
-			different := make(map[string]struct{})
-			for _, m := range s.Members {
-				if !m.Healthy {
-					down = append(down, m.ID)
-				}
-				if m.Version != "" { // the member responded
-					different[m.Policy] = struct{}{}
-					policies = append(policies, m.ID+" "+cmp.Or(m.Policy, "none"))
-				}
-			}
-			switch {
-			case err != nil:
-			case s.Leader == "":
-				return errors.New("there is no leader")
-			case len(down) > 0:
-				return &cmdline.ExitError{Code: exitDegraded, Err: fmt.Errorf("members not up: %s", strings.Join(down, ", "))}
-			case len(different) > 1:
-				return &cmdline.ExitError{Code: exitDegraded, Err: fmt.Errorf("members have different policies (%s): deploy the same policy file to all of them", strings.Join(policies, ", "))}
-			}
-			return err
 		}),
-	}, output.BasicFormats)
+	}
+	addWatch(cmd, &watch)
+	return r.addOutput(cmd, output.BasicFormats)
+}
+
+func showStatus(w io.Writer, s client.Status) {
+	durability := "durable"
+	if s.InMemory {
+		durability = "in memory"
+	}
+	level := ""
+	if s.Level > 0 {
+		level = fmt.Sprintf(", level %d", s.Level)
+	}
+	fmt.Fprintf(w, "distlock %s, up %s, %s%s; term %d, last token %d\n", s.Version, output.Ago(s.StartedAt), durability, level, s.Term, s.LastToken)
+	fmt.Fprintf(w, "%s, %s, %d waiting\n", output.Pluralize(int(s.Leases), "lease"), output.Pluralize(int(s.Locks), "lock"), s.Waiters)
+	fmt.Fprintln(w, describeHistory(s))
+	if s.Restored != nil {
+		format := "restored %s from a backup of cluster %s\n"
+		if s.Restored.BackupAt.IsZero() {
+			format = "recovered %s from a member of cluster %s\n"
+		}
+		fmt.Fprintf(w, format, cmdline.LocalTime(s.Restored.At), s.Restored.ClusterID)
+		if left := s.Restored.GraceRemaining; left > 0 {
+			fmt.Fprintf(w, "granting no locks for another %s, until %s: clients of the old cluster may still hold them\n", output.Duration(left), cmdline.LocalTime(time.Now().Add(left)))
+		}
+	}
+	output.WriteTable(w, memberColumns, memberRows(s))
+}
+
+// clusterProblem returns the error that `cluster status` exits with, or nil if the cluster is healthy.
+func clusterProblem(s client.Status) error {
+	var down, policies []string
+	different := make(map[string]struct{})
+	for _, m := range s.Members {
+		if !m.Healthy {
+			down = append(down, m.ID)
+		}
+		if m.Version != "" { // the member responded
+			different[m.Policy] = struct{}{}
+			policies = append(policies, m.ID+" "+cmp.Or(m.Policy, "none"))
+		}
+	}
+	switch {
+	case s.Leader == "":
+		return errors.New("there is no leader")
+	case len(down) > 0:
+		return &cmdline.ExitError{Code: exitDegraded, Err: fmt.Errorf("members not up: %s", strings.Join(down, ", "))}
+	case len(different) > 1:
+		return &cmdline.ExitError{Code: exitDegraded, Err: fmt.Errorf("members have different policies (%s): deploy the same policy file to all of them", strings.Join(policies, ", "))}
+	}
+	return nil
 }
 
 func clusterMembersCommand() *cobra.Command {

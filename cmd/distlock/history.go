@@ -51,7 +51,7 @@ zone such as UTC, +0100 or Europe/Berlin.`,
 	for _, flag := range []string{"since", "until", "at", "limit"} {
 		cmdline.CompleteFlag(cmd, flag)
 	}
-	return f.addRead(cmd, output.BasicFormats)
+	return f.addRead(cmd, output.WideFormats)
 }
 
 // check validates the arguments together with the flags.
@@ -89,12 +89,14 @@ func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string)
 		span, limit = f.at.TimeSpan, 0
 	}
 	var out historyPrinter = &historyDocument{w: cmd.OutOrStdout(), isYAML: f.Format == "yaml"}
+	isWide := f.Format == "wide"
+	isTable := isWide || f.Format == "table"
 	switch {
-	case f.Format != "table":
+	case !isTable:
 	case isInstant:
-		out = &historyTable{w: cmd.OutOrStdout(), view: instantView{span}}
+		out = &historyTable{w: cmd.OutOrStdout(), view: instantView{span}, isWide: isWide}
 	default:
-		out = &historyTable{w: cmd.OutOrStdout(), view: periodView{name, f.prefix, time.Now()}}
+		out = &historyTable{w: cmd.OutOrStdout(), view: periodView{name, f.prefix, time.Now()}, isWide: isWide}
 	}
 
 	var last historyResult
@@ -114,7 +116,7 @@ func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string)
 	if err := out.finish(last); err != nil {
 		return err
 	}
-	if last.count == 0 && !f.prefix && f.Format == "table" {
+	if last.count == 0 && !f.prefix && isTable {
 		f.suggestPrefix(cmd.Context(), c, name, span)
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -34,6 +35,7 @@ type historyView interface {
 type historyTable struct {
 	w        io.Writer
 	view     historyView
+	isWide   bool // add the lease, and shorten nothing
 	pending  []client.HistoryEntry
 	hasRows  bool
 	warnings []string // about entries without a row
@@ -73,6 +75,9 @@ func (t *historyTable) print(n int, latest historyResult) error {
 			t.warnings = append(t.warnings, warning)
 			continue
 		}
+		if t.isWide {
+			cells = append(cells, leaseCell(e))
+		}
 		if title := t.view.title(e); len(sections) == 0 || title != sections[len(sections)-1].title {
 			sections = append(sections, section{title: title})
 		}
@@ -82,10 +87,24 @@ func (t *historyTable) print(n int, latest historyResult) error {
 	t.pending = slices.Delete(t.pending, 0, n)
 	text := &output.BufferedOutput{To: t.w}
 	for _, s := range sections {
-		writeSection(text, s.title, len(t.warnings)+len(latest.warnings()) > 0, t.view.columns(), s.rows)
+		writeSection(text, s.title, len(t.warnings)+len(latest.warnings()) > 0, t.columns(), s.rows)
 	}
 	_, err := t.w.Write(text.Bytes())
 	return err
+}
+
+func (t *historyTable) columns() []output.Column {
+	columns := t.view.columns()
+	if !t.isWide {
+		return columns
+	}
+	for i, c := range columns {
+		columns[i].MinWidth = 0
+		if c.Kind == output.Redundant {
+			columns[i].Kind = output.Text
+		}
+	}
+	return append(columns, output.Column{Name: "LEASE"})
 }
 
 // periodView has one section per day and zone, which leaves room for the other columns.
@@ -101,8 +120,9 @@ func (periodView) compare(a, b client.HistoryEntry) int { return startOf(a).Comp
 
 func (periodView) columns() []output.Column {
 	return []output.Column{
-		{Name: "START"}, {Name: "END"}, {Name: "NAME", MinWidth: 12}, {Name: "TOKEN"}, {Name: "MODE"}, {Name: "SLOTS", MinWidth: 5}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 9},
-		{Name: "HELD"}, {Name: "OUTCOME", MinWidth: 14}, {Name: "WAITED", MinWidth: 8},
+		{Name: "START"}, {Name: "END", Kind: output.Redundant}, {Name: "NAME", MinWidth: 12}, {Name: "TOKEN"}, {Name: "MODE"},
+		{Name: "SLOTS", MinWidth: 5, Kind: output.Text}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 9}, {Name: "HELD"},
+		{Name: "OUTCOME", MinWidth: 14, Kind: output.Outcome}, {Name: "WAITED", MinWidth: 7, Kind: output.Text},
 	}
 }
 
@@ -157,7 +177,10 @@ func (v instantView) compare(a, b client.HistoryEntry) int {
 }
 
 func (instantView) columns() []output.Column {
-	return []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "STATE"}, {Name: "TOKEN"}, {Name: "MODE"}, {Name: "SLOTS", MinWidth: 5}, {Name: "SINCE"}, {Name: "UNTIL"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 9}, {Name: "RECALLED", MinWidth: 8}}
+	return []output.Column{
+		{Name: "NAME", MinWidth: 12}, {Name: "STATE", Kind: output.Status}, {Name: "TOKEN"}, {Name: "MODE"}, {Name: "SLOTS", MinWidth: 5, Kind: output.Text},
+		{Name: "SINCE"}, {Name: "UNTIL"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 9}, {Name: "RECALLED", MinWidth: 8, Kind: output.Outcome},
+	}
 }
 
 func (v instantView) when() string {
@@ -278,6 +301,13 @@ func tokenCell(e client.HistoryEntry) string {
 		return "-"
 	}
 	return e.Token.String()
+}
+
+func leaseCell(e client.HistoryEntry) string {
+	if e.LeaseID == 0 {
+		return "-"
+	}
+	return strconv.FormatUint(e.LeaseID, 10)
 }
 
 func modeCell(e client.HistoryEntry) string {

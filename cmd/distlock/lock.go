@@ -64,7 +64,7 @@ func showLock(w io.Writer, k client.LockInfo) {
 	if k.Declared {
 		state += fmt.Sprintf("; declared, clock %d", k.Clock)
 	}
-	fmt.Fprintf(w, "%s: %s\n", output.Printable(k.Name), state)
+	fmt.Fprintf(w, "%s: %s\n", output.Printable(k.Name), output.State(w, state))
 	var rows [][]string
 	for _, h := range k.Holders {
 		rows = append(rows, []string{"holds", h.Token.String(), strconv.FormatUint(h.LeaseID, 10), output.Ago(h.Since),
@@ -75,7 +75,7 @@ func showLock(w io.Writer, k client.LockInfo) {
 			"", "", output.OrDash(x.Owner), visiblePrincipal(x.Principal), metadataText(x.Metadata)})
 	}
 	if len(rows) > 0 {
-		cols := []output.Column{{}, {Name: "TOKEN"}, {Name: "LEASE"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8}, {Name: "METADATA", MinWidth: 8}}
+		cols := []output.Column{{Kind: output.Status}, {Name: "TOKEN"}, {Name: "LEASE"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8}, {Name: "METADATA", MinWidth: 8, Kind: output.Text}}
 		for at := len(cols) - 1; cols[at].Name == "METADATA" || cols[at].Name == "PRINCIPAL"; at-- {
 			if slices.ContainsFunc(rows, func(row []string) bool { return row[at] != "" }) {
 				continue
@@ -125,7 +125,7 @@ func visiblePrincipal(principal string) string {
 func lsCommand() *cobra.Command {
 	r := &remote{}
 	var owner, principal, mode string
-	var waiting bool
+	var waiting, watch bool
 	cmd := &cobra.Command{
 		Use: "ls [PREFIX]", Aliases: []string{"list"}, Short: "List locks with their holders and waiter counts", Args: cmdline.AtMostOneArg("PREFIX"),
 		Example: `  distlock lock ls
@@ -141,22 +141,25 @@ func lsCommand() *cobra.Command {
 			}
 			list := lockListing
 			list.Skip = func(k client.LockInfo) bool { return mode != "" && mode != modeOf(k) || waiting && k.WaiterCount == 0 }
-			return list.Write(&r.Printer, cmd.OutOrStdout(), c.List(cmd.Context(), cmdline.OptionalArg(args), opts...))
+			return r.showOrWatch(cmd, watch, func(w io.Writer) error {
+				return list.Write(&r.Printer, w, c.List(cmd.Context(), cmdline.OptionalArg(args), opts...))
+			})
 		}),
 	}
 	cmd.Flags().StringVar(&owner, "owner", "", "list only locks that this owner holds or waits for")
 	cmd.Flags().StringVar(&principal, "principal", "", "list only locks that this principal, such as cert:billing, holds or waits for")
 	cmd.Flags().StringVar(&mode, "mode", "", "list only locks in this mode: exclusive, shared or free")
 	cmd.Flags().BoolVar(&waiting, "waiting", false, "list only locks that have waiters")
+	addWatch(cmd, &watch)
 	cmdline.CompleteFlag(cmd, "mode", "exclusive", "shared", "free")
 	return r.addRead(cmd, output.ListFormats)
 }
 
 var lockListing = output.Listing[client.LockInfo]{
 	Key: "locks", Row: lockRow, Name: func(k client.LockInfo) string { return k.Name },
-	Columns: []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "TOKEN"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional}, {Name: "WAITING"}, {Name: "OWNER", MinWidth: 8}},
-	Wide: []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "MODE"}, {Name: "TOKEN"}, {Name: "LEASE"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional},
-		{Name: "HOLDERS"}, {Name: "WAITING"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8}, {Name: "METADATA", MinWidth: 8}},
+	Columns: []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "TOKEN", Kind: output.Status}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional}, {Name: "WAITING"}, {Name: "OWNER", MinWidth: 8}},
+	Wide: []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "MODE", Kind: output.Status}, {Name: "TOKEN", Kind: output.Status}, {Name: "LEASE"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional},
+		{Name: "HOLDERS"}, {Name: "WAITING"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8}, {Name: "METADATA", MinWidth: 8, Kind: output.Text}},
 }
 
 func modeOf(k client.LockInfo) string {
@@ -221,20 +224,6 @@ func checkCommand() *cobra.Command {
 	return r.addOutput(cmd, output.BasicFormats)
 }
 
-func watchCommand() *cobra.Command {
-	r := &remote{}
-	var from uint64
-	cmd := &cobra.Command{
-		Use: "watch [PREFIX]", Short: "Print lock events as they happen", Args: cmdline.AtMostOneArg("PREFIX"),
-		Example: `  distlock lock watch orders/`,
-		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
-			return output.Stream(cmd, &r.Printer, c.Watch(cmd.Context(), cmdline.OptionalArg(args), from), showEvent)
-		}),
-	}
-	cmd.Flags().Uint64Var(&from, "from", 0, "start at this revision; 0 prints only new events")
-	return r.addOutput(cmd, output.BasicFormats)
-}
-
 const unnamedClient = "an unnamed client"
 
 // holderName names a holder in a sentence. An owner is optional.
@@ -274,7 +263,7 @@ func showHolder(w io.Writer, h client.Holder) {
 	if v := h.Value(); v != "" {
 		what += ": " + output.Printable(v)
 	}
-	fmt.Fprintln(w, cmdline.EventTime(time.Now()), what)
+	fmt.Fprintln(w, cmdline.EventTime(time.Now()), output.State(w, what))
 }
 
 func showEvent(w io.Writer, e client.Event) {
@@ -288,7 +277,7 @@ func showEvent(w io.Writer, e client.Event) {
 	if e.Kind == client.EventRecalled {
 		what += " within " + output.Duration(e.Within)
 	}
-	fmt.Fprintf(w, "%s %s %s", cmdline.EventTime(e.Time), output.Printable(e.Name), what)
+	fmt.Fprintf(w, "%s %s %s", cmdline.EventTime(e.Time), output.Printable(e.Name), output.State(w, what))
 	if e.Token != 0 {
 		fmt.Fprintf(w, " token %d", e.Token)
 	}

@@ -201,7 +201,8 @@ With --limit, the output includes the hold's slots: the lowest free numbers from
 			ctx, receivedSignal := cmdline.CancelOnSignal(cmd.Context(), syscall.SIGHUP, syscall.SIGQUIT)
 			callCtx, cancel := context.WithTimeout(ctx, f.acquireTimeout(cmd.Flags(), r.timeout))
 			defer cancel()
-			lock, err := c.AcquireAll(callCtx, names, opts...)
+			isResultHidden := output.WidthOf(cmd.OutOrStdout()) == 0
+			lock, err := f.acquireWithStatus(callCtx, c, names, opts, isResultHidden)
 			if err != nil {
 				return cmdline.ExitBySignal(receivedSignal(), explainRefusal(err))
 			}

@@ -43,7 +43,7 @@ func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client
 	var lock *client.Lock
 	err := r.checkSelfDeadlock(callCtx, c)
 	if err == nil {
-		lock, err = c.AcquireAll(callCtx, r.names, append(r.opts, client.OnRenew(r.onRenew))...)
+		lock, err = r.request.acquireWithStatus(callCtx, c, r.names, append(r.opts, client.OnRenew(r.onRenew)), true)
 	}
 	cancel()
 	background.Wait()
@@ -107,9 +107,6 @@ func (r *runner) checkSelfDeadlock(ctx context.Context, c *client.Client) error 
 	return nil
 }
 
-// quietWait is how long a run waits silently before it reports what it is waiting for.
-const quietWait = 500 * time.Millisecond
-
 // reportWaiting prints once which lock and holder the run is waiting for, unless ctx is done
 // first. With --replace, it allows one extra round for the recall to appear.
 func (r *runner) reportWaiting(ctx context.Context, c *client.Client) {
@@ -127,7 +124,7 @@ func (r *runner) reportWaiting(ctx context.Context, c *client.Client) {
 }
 
 // describeBlocker describes the first lock that blocks the run. If onlyRecalled is set, it skips
-// locks that have not been recalled.
+// locks that have not been recalled. It leaves an ordinary wait to the status line, if there is one.
 func (r *runner) describeBlocker(ctx context.Context, c *client.Client, onlyRecalled bool) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -144,6 +141,9 @@ func (r *runner) describeBlocker(ctx context.Context, c *client.Client, onlyReca
 		}
 		if other := otherSlotList(k.Holders, r.slotNames); other != "" { // nor is this one
 			return fmt.Sprintf("the holders of lock %q, which share it with the slots %q instead of %q", name, other, slotList(r.slotNames)), nil
+		}
+		if output.CanShowStatus() {
+			continue
 		}
 		// If the lock has no waiters, this run is not waiting either. It may already be the holder,
 		// if the response was lost.

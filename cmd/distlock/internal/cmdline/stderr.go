@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"time"
@@ -15,16 +16,22 @@ var stderrQueue = make(chan message, 1000)
 type message struct {
 	text    string
 	written chan struct{} // if not nil, closed once all earlier messages are written
+	erase   func() string // if not nil, returns what removes text before the next message
 }
 
 func init() {
 	go func() {
+		var erase func() string
 		for m := range stderrQueue {
 			if m.written != nil {
 				close(m.written)
-			} else {
-				os.Stderr.WriteString(m.text)
+				continue
 			}
+			if erase != nil {
+				m.text = erase() + m.text
+			}
+			erase = m.erase
+			os.Stderr.WriteString(m.text)
 		}
 	}()
 }
@@ -41,6 +48,23 @@ func QueueStderr(text string) bool {
 		return true
 	default:
 		return false
+	}
+}
+
+// WriteTransient writes text that erase removes before the next message. It waits until the text is
+// written or ctx is done, so that updates do not pile up while standard error is blocked.
+func WriteTransient(ctx context.Context, text string, erase func() string) {
+	written := make(chan struct{})
+	for _, m := range []message{{text: text, erase: erase}, {written: written}} {
+		select {
+		case stderrQueue <- m:
+		case <-ctx.Done():
+			return
+		}
+	}
+	select {
+	case <-written:
+	case <-ctx.Done():
 	}
 }
 

@@ -1,6 +1,7 @@
 // Package output writes a command's result to standard output, as a table, JSON or YAML. Printer
 // writes one value, and Listing writes a list as it arrives. Tables and messages escape user text,
-// so that it cannot control the terminal.
+// so that it cannot control the terminal. Colors, shortened cells, the status line and redrawing
+// apply only to a terminal.
 package output
 
 import (
@@ -128,6 +129,8 @@ func WidthOf(w io.Writer) int {
 		return TerminalWidth(w.File)
 	case *BufferedOutput:
 		return WidthOf(w.To)
+	case *frame:
+		return WidthOf(w.to)
 	}
 	return 0
 }

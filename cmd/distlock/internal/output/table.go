@@ -13,7 +13,20 @@ import (
 type Column struct {
 	Name     string
 	MinWidth int
+	Kind     Kind
 }
+
+// Kind says how a terminal shows a column.
+type Kind int
+
+// The kinds of columns.
+const (
+	Name      Kind = iota // keeps its end when truncated
+	Text                  // keeps its start when truncated
+	Status                // a state, in color
+	Outcome               // a state and who caused it; continues on the next line instead of losing anything
+	Redundant             // follows from other columns, and is omitted if the row is too wide
+)
 
 // Optional is the MinWidth of a column that is omitted if it is empty in all sampled rows.
 const Optional = -1
@@ -22,7 +35,8 @@ const Optional = -1
 type table struct {
 	w       io.Writer
 	columns []Column
-	widths  []int // nil until the header has been written; 0 for an omitted column
+	widths  []int // nil until the header has been written
+	omitted []bool
 	sample  [][]string
 }
 
@@ -50,9 +64,10 @@ func (t *table) flush() error {
 		return nil
 	}
 	header := make([]string, len(t.columns))
-	t.widths = make([]int, len(t.columns))
+	t.widths, t.omitted = make([]int, len(t.columns)), make([]bool, len(t.columns))
 	for i, c := range t.columns {
 		if c.MinWidth == Optional && !slices.ContainsFunc(t.sample, func(cells []string) bool { return cells[i] != "" }) {
+			t.omitted[i] = true
 			continue
 		}
 		header[i] = c.Name
@@ -80,45 +95,88 @@ func (t *table) flush() error {
 	return nil
 }
 
-// shrink narrows the widest truncatable columns until a row fits in width.
+// shrink narrows or omits columns until a row fits in width, starting with those that lose least.
 func (t *table) shrink(width int) {
-	for {
-		total, widest := -gap, -1
+	const readableName = 24
+	t.narrow(width, Outcome, 0)
+	t.narrow(width, Name, readableName)
+	for i, c := range t.columns {
+		if c.Kind == Redundant && t.width() > width {
+			t.omitted[i] = true
+		}
+	}
+	t.narrow(width, Text, 0)
+	t.narrow(width, Name, 0)
+}
+
+// narrow narrows the widest columns of one kind, but not below floor, until a row fits in width.
+func (t *table) narrow(width int, kind Kind, floor int) {
+	for t.width() > width {
+		widest := -1
 		for i, c := range t.columns {
-			if !t.omits(i) {
-				total += t.widths[i] + gap
-			}
-			if c.MinWidth > 0 && t.widths[i] > c.MinWidth && (widest < 0 || t.widths[i] > t.widths[widest]) {
+			canNarrow := c.Kind == kind && c.MinWidth > 0 && t.widths[i] > max(c.MinWidth, floor)
+			if canNarrow && (widest < 0 || t.widths[i] > t.widths[widest]) {
 				widest = i
 			}
 		}
-		if total <= width || widest < 0 {
+		if widest < 0 {
 			return
 		}
 		t.widths[widest]--
 	}
 }
 
-func (t *table) omits(i int) bool { return t.columns[i].MinWidth == Optional && t.widths[i] == 0 }
-
-func (t *table) write(cells []string) error {
-	var line strings.Builder
-	truncate := WidthOf(t.w) > 0
-	for i, cell := range cells {
-		switch {
-		case t.omits(i):
-			continue
-		case t.columns[i].MinWidth == Optional:
-			cell = OrDash(cell)
-		case truncate && t.columns[i].MinWidth > 0:
-			cell = runewidth.Truncate(cell, t.widths[i], "…")
-		}
-		line.WriteString(cell)
-		if i < len(cells)-1 {
-			line.WriteString(strings.Repeat(" ", max(t.widths[i]-runewidth.StringWidth(cell), 0)+gap))
+// width returns the width of a row.
+func (t *table) width() int {
+	total := -gap
+	for i, width := range t.widths {
+		if !t.omitted[i] {
+			total += width + gap
 		}
 	}
-	_, err := io.WriteString(t.w, strings.TrimRight(line.String(), " ")+"\n")
+	return total
+}
+
+// fit shortens a cell to width. It also returns what has to follow on a line of its own.
+func (c Column) fit(cell string, width int) (fitted, below string) {
+	switch {
+	case runewidth.StringWidth(cell) <= width:
+		return cell, ""
+	case c.Kind == Name:
+		return ShortenName(cell, width), ""
+	case c.Kind == Text:
+		return shortenText(cell, width), ""
+	}
+	what, who, found := strings.Cut(cell, " by ")
+	if found && runewidth.StringWidth(what) <= width {
+		return what, "by " + who
+	}
+	return shortenText(cell, width), cell
+}
+
+func (t *table) write(cells []string) error {
+	var line, continued strings.Builder
+	isTerminal := WidthOf(t.w) > 0
+	for i, cell := range cells {
+		c, below := t.columns[i], ""
+		switch {
+		case t.omitted[i]:
+			continue
+		case c.MinWidth == Optional:
+			cell = OrDash(cell)
+		case isTerminal && c.MinWidth > 0:
+			cell, below = c.fit(cell, t.widths[i])
+		}
+		if below != "" {
+			continued.WriteString("  └ " + below + "\n")
+		}
+		padding := strings.Repeat(" ", max(t.widths[i]-runewidth.StringWidth(cell), 0)+gap)
+		if isTerminal && (c.Kind == Status || c.Kind == Outcome) {
+			cell = State(t.w, cell)
+		}
+		line.WriteString(cell + padding)
+	}
+	_, err := io.WriteString(t.w, strings.TrimRight(line.String(), " ")+"\n"+continued.String())
 	return err
 }
 

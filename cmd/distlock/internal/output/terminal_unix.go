@@ -23,6 +23,23 @@ func TerminalWidth(f *os.File) int {
 	return int(size.Col)
 }
 
+// terminalHeight returns the number of rows of a terminal.
+func terminalHeight(f *os.File) int {
+	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	if err != nil || size.Row == 0 {
+		return 24
+	}
+	return int(size.Row)
+}
+
+// jobState reports whether f is the controlling terminal, and whether this process is in its
+// foreground.
+func jobState(f *os.File) (isControlling, isForeground bool) {
+	foreground, err := unix.IoctlGetInt(int(f.Fd()), unix.TIOCGPGRP)
+	own, _ := unix.Getpgid(0)
+	return err == nil, err == nil && foreground == own
+}
+
 // exitWhenReaderCloses terminates this process with SIGPIPE as soon as the pipe's reader is gone.
 // The next write would do the same, but after `| head -1` that write may be hours away.
 func exitWhenReaderCloses(f *os.File) {
