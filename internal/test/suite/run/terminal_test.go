@@ -211,7 +211,7 @@ func TestTerminalInterrupt(t *testing.T) {
 	// Interrupt a run that is still waiting for the lock.
 	s.Must("lock", "acquire", "t", "--owner", "ann", "--ttl", "1h")
 	x.command("distlock run t -- echo never")
-	x.await(`waiting \d+s for t: position 1 of 1, held by ann`)
+	x.await(`distlock: waiting for lock "t", held by ann with token \d+ for `)
 	x.press(ctrlC)
 	x.await(`ready\$ `)
 	if got := x.status(); got != "130" {
