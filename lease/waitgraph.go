@@ -7,16 +7,16 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// WaitGraph is a wait-for graph with the remaining times that only the leader knows. Its slices
-// are indexed like Nodes.
+// WaitGraph is a wait-for graph with the remaining times that only the leader knows.
 type WaitGraph struct {
 	machine.WaitGraph
-	Info  LockInfo // the requested lock
-	Times []WaitTimes
+	Info  LockInfo    // the requested lock
+	Times []WaitTimes // by node
 }
 
-// WaitTimes are the remaining times of one node in a WaitGraph.
+// WaitTimes are the age and the remaining times of one node in a WaitGraph.
 type WaitTimes struct {
+	Age    time.Duration   // since it was granted or queued, by the wall clock
 	Lease  time.Duration   // 0 in a stale view
 	Recall time.Duration   // 0 unless the hold is recalled
 	Hold   time.Duration   // 0 without a maximum hold time
@@ -34,6 +34,7 @@ func (v *view) Explain(ctx context.Context, name string, readable func(name stri
 		leases[i].ID = n.Lease
 		holder := []machine.Holder{n.Holder}
 		times := WaitTimes{Recall: v.m.recallsLeft(holder)[n.Token], Hold: v.m.holdsLeft(holder)[n.Token]}
+		times.Age = v.m.clock.Since(time.Unix(0, n.Since))
 		for _, b := range n.Blockers {
 			times.Delays = append(times.Delays, v.m.blockedFor(b.Lock.Delays, &b.Lock.Grace))
 		}

@@ -37,7 +37,7 @@ func (s *lockService) Explain(ctx context.Context, r *pb.ExplainRequest) (*pb.Ex
 	for i, n := range g.Nodes {
 		p := partyProto(n, g.Times[i])
 		if !stale {
-			p.LeaseRemaining, p.Renewal = durationpb.New(g.Times[i].Lease), renewalOf(n, g.Times[i].Lease)
+			p.LeaseRemaining, p.Renewal = durationpb.New(g.Times[i].Lease), renewalOf(n, g.Times[i])
 		}
 		out.Parties = append(out.Parties, p)
 	}
@@ -54,13 +54,13 @@ func (c *caller) mayRead(name string, stale bool) error {
 }
 
 // renewalOf judges a lease by its remaining time. Clients renew after a third of the TTL, so a
-// younger party than half of it may never have had to.
-func renewalOf(n *machine.WaitNode, remaining time.Duration) pb.Party_Renewal {
+// party that is younger than half the TTL may not have renewed yet.
+func renewalOf(n *machine.WaitNode, times lease.WaitTimes) pb.Party_Renewal {
 	half := time.Duration(n.TTL) / 2
 	switch {
-	case remaining < half:
+	case times.Lease < half:
 		return pb.Party_RENEWAL_LATE
-	case time.Since(time.Unix(0, n.Since)) > half:
+	case times.Age > half:
 		return pb.Party_RENEWAL_ON_TIME
 	}
 	return pb.Party_RENEWAL_UNSPECIFIED

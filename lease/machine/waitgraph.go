@@ -81,7 +81,11 @@ func (v *View) WaitGraph(name string, readable func(name string) bool) WaitGraph
 	s.Holders, _ = s.addAll(name, v.firstHolders(name))
 	s.Waiters, _ = s.addAll(name, firstParties(entries(v.queues, name)))
 	s.visitAll(s.Waiters)
+	roots, cycle := s.Roots, s.Cycle
 	s.visitAll(s.Holders)
+	if len(s.Waiters) > 0 { // a shared holder that blocks no waiter is not the end of a chain
+		s.Roots, s.Cycle = roots, cycle
+	}
 	return s.WaitGraph
 }
 

@@ -62,6 +62,10 @@ var entryPoints = []struct {
 		_, err := r.Locks().Get(ctx, &pb.GetRequest{Name: name, Consistency: pb.Consistency_CONSISTENCY_STALE})
 		return err
 	}},
+	{"Explain", "read", func(ctx context.Context, r *rig.Server, name string) error {
+		_, err := r.Locks().Explain(ctx, &pb.ExplainRequest{Name: name})
+		return err
+	}},
 	{"History", "read", func(ctx context.Context, r *rig.Server, name string) error {
 		_, err := r.Locks().History(ctx, &pb.HistoryRequest{Name: name})
 		return err

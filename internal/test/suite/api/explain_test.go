@@ -1,0 +1,68 @@
+package api
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/distlock/distlock/internal/test/kit/rig"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+)
+
+// TestExplainHidesUnreadableLocks builds a chain that leaves the readable locks in both possible
+// ways: through a holder's wait, and through a request for several locks.
+func TestExplainHidesUnreadableLocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+		ann, op := g.As(t, "token:ann"), g.As(t, "token:op")
+		ask := func(owner string, names ...string) {
+			go g.Locks().Acquire(op, &pb.AcquireRequest{Names: names, Ttl: rig.Span(time.Hour), Owner: owner, Actor: owner, WaitForever: true})
+			synctest.Wait()
+		}
+		ask("secret holder", "b/secret")
+		ask("holder", "a/held")
+		ask("holder", "b/secret")
+		ask("blocked twice", "a/held", "b/secret")
+		ask("head", "a/free", "b/secret")
+		for _, consistency := range consistencies {
+			for name, want := range map[string]pb.WaitReason{"a/held": pb.WaitReason_WAIT_REASON_HELD, "a/free": pb.WaitReason_WAIT_REASON_OTHER_LOCK} {
+				req := &pb.ExplainRequest{Name: name, Consistency: consistency}
+				if all, err := g.Locks().Explain(op, req); !strings.Contains(all.String(), "secret holder") {
+					t.Errorf("the operator got %v, %v, want the secret holder", all, err)
+				}
+				got, err := g.Locks().Explain(ann, req)
+				if err != nil || strings.Contains(got.String(), "secret") {
+					t.Fatalf("ann got %v, %v, want no secret", got, err)
+				}
+				if blockers := got.GetParties()[got.GetWaiters()[0]].GetBlockers(); len(blockers) != 1 || blockers[0].GetReason() != want {
+					t.Errorf("%s: blockers = %v, want only %v", name, blockers, want)
+				}
+			}
+			_, err := g.Locks().Explain(ann, &pb.ExplainRequest{Name: "b/secret", Consistency: consistency})
+			rig.CheckError(t, err, codes.PermissionDenied, "PERMISSION_DENIED")
+		}
+	})
+}
+
+// TestExplainThroughFollower checks that only the leader judges renewals.
+func TestExplainThroughFollower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := rig.StartThree(t)
+		all.Leader().Acquire("a", time.Minute)
+		all[0].Clock.Advance(40 * time.Second)
+		time.Sleep(time.Second) // the followers apply the last entry
+		for consistency, want := range map[pb.Consistency]pb.Party_Renewal{
+			pb.Consistency_CONSISTENCY_LINEARIZABLE: pb.Party_RENEWAL_LATE, pb.Consistency_CONSISTENCY_STALE: pb.Party_RENEWAL_UNSPECIFIED,
+		} {
+			got, err := all[1].Locks().Explain(rig.Soon(t), &pb.ExplainRequest{Name: "a", Consistency: consistency})
+			if err != nil || len(got.GetParties()) != 1 || got.GetParties()[0].GetRenewal() != want {
+				t.Errorf("%v: got %v, %v, want one holder with %v", consistency, got, err, want)
+			}
+		}
+		_, err := all[1].Locks().Explain(rig.Soon(t), &pb.ExplainRequest{})
+		rig.CheckError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT")
+	})
+}
