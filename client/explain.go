@@ -4,8 +4,11 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/distlock/distlock/fence"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // Explain returns the chain of holders and waiters that a lock's waiters are waiting for, at one
@@ -13,6 +16,9 @@ import (
 // method returns an *Error with the code Unimplemented.
 func (c *Client) Explain(ctx context.Context, name string, opts ...ReadOption) (Explanation, error) {
 	resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.Explain, &pb.ExplainRequest{Name: name, Consistency: consistency(opts)})
+	if err != nil && toError(err).Code == codes.Unimplemented {
+		err = &Error{Reason: reason.Unimplemented, Code: codes.Unimplemented, Message: "the server or its leader is too old to explain waits; upgrade it"}
+	}
 	return explanation(resp), err
 }
 
