@@ -21,7 +21,7 @@ import (
 func lockCommand() *cobra.Command {
 	return cmdline.Group("lock", "Acquire, release and inspect locks",
 		acquireCommand(), releaseCommand(), recallCommand(), breakCommand(),
-		getCommand(), lsCommand(), historyCommand(), checkCommand(), watchCommand(), observeCommand())
+		getCommand(), whyCommand(), lsCommand(), historyCommand(), checkCommand(), watchCommand(), observeCommand())
 }
 
 // metadataText formats metadata as sorted KEY=VALUE pairs.
@@ -68,14 +68,19 @@ func showLock(w io.Writer, k client.LockInfo) {
 	var rows [][]string
 	for _, h := range k.Holders {
 		rows = append(rows, []string{"holds", h.Token.String(), strconv.FormatUint(h.LeaseID, 10), output.Ago(h.Since),
-			holdRemaining(h), formatSlots(h.Slots), output.OrDash(h.Owner), visiblePrincipal(h.Principal), metadataText(h.Metadata)})
+			holdRemaining(h), formatSlots(h.Slots), "", output.OrDash(h.Owner), visiblePrincipal(h.Principal), metadataText(h.Metadata)})
 	}
 	for i, x := range k.Waiters {
 		rows = append(rows, []string{fmt.Sprintf("waits %d", i+1), "-", strconv.FormatUint(x.LeaseID, 10), output.Ago(x.Since),
-			"", "", output.OrDash(x.Owner), visiblePrincipal(x.Principal), metadataText(x.Metadata)})
+			"", "", waitReasonText[x.Reason], output.OrDash(x.Owner), visiblePrincipal(x.Principal), metadataText(x.Metadata)})
 	}
 	if len(rows) > 0 {
-		cols := []output.Column{{Kind: output.Status}, {Name: "TOKEN"}, {Name: "LEASE"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8}, {Name: "METADATA", MinWidth: 8, Kind: output.Text}}
+		cols := []output.Column{
+			{Kind: output.Status}, {Name: "TOKEN"}, {Name: "LEASE"}, {Name: "FOR"},
+			{Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional},
+			{Name: "BLOCKED BY", MinWidth: output.Optional}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8},
+			{Name: "METADATA", MinWidth: 8, Kind: output.Text},
+		}
 		for at := len(cols) - 1; cols[at].Name == "METADATA" || cols[at].Name == "PRINCIPAL"; at-- {
 			if slices.ContainsFunc(rows, func(row []string) bool { return row[at] != "" }) {
 				continue

@@ -35,5 +35,9 @@ var postconditions = map[string]string{
 
 	// Bob has joined the queue, or has finished.
 	"distlock run orders/42 --owner bob -- true 2>/dev/null &": "distlock lock get orders/42 | grep -q ^waits",
-	"distlock lock release orders/42 --force --by dave":        "distlock lock get orders/42 | grep -q free",
+	"distlock lock break orders/42 --by dave --reason stuck":   "distlock lock get orders/42 | grep -q free",
+
+	// Each waiter has joined the queue before the next command.
+	"distlock run ledger rates --owner bob -- true 2>/dev/null &": "distlock lock get rates | grep -q '^waits 1'",
+	"distlock run rates --owner carol -- true 2>/dev/null &":      "distlock lock get rates | grep -q '^waits 2'",
 }

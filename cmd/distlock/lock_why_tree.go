@@ -1,0 +1,242 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
+)
+
+// branch is a line of a tree, with the lines below it.
+type branch struct {
+	text     string
+	children []branch
+}
+
+func (b branch) write(w io.Writer, indent string) {
+	fmt.Fprintln(w, b.text)
+	for i, child := range b.children {
+		fork, below := "├─ ", "│  "
+		if i == len(b.children)-1 {
+			fork, below = "└─ ", "   "
+		}
+		fmt.Fprint(w, indent, fork)
+		child.write(w, indent+below)
+	}
+}
+
+// prefixed returns b with text in front of its line.
+func (b branch) prefixed(text string) branch { return branch{text + b.text, b.children} }
+
+// waitTrees turns a wait-for graph into trees. It expands each party once, so cycles end and the
+// output is no larger than the graph.
+type waitTrees struct {
+	client.Explanation
+	expanded map[int]bool
+}
+
+// writeWaitTrees prints a tree for each of the lock's waiters that has a reason of its own.
+func writeWaitTrees(w io.Writer, e client.Explanation) {
+	t := waitTrees{e, make(map[int]bool)}
+	if len(e.Waiters) == 0 {
+		branch{output.Printable(e.Lock.Name) + withoutWaiters(e.Lock), t.holders(e.Holders, e.Lock.HolderCount)}.write(w, "")
+		return
+	}
+	var shown []int
+	for _, i := range e.Waiters {
+		p := e.Parties[i]
+		sameReasons := func(other int) bool { return slices.EqualFunc(p.Blockers, e.Parties[other].Blockers, isSameReason) }
+		if t.expanded[i] || t.blocksQueue(i) || slices.ContainsFunc(shown, sameReasons) {
+			continue
+		}
+		shown = append(shown, i)
+		t.waiter(i, e.Lock.Name).prefixed(fmt.Sprintf("%s has waited %s for ", waiterName(p), output.Ago(p.Since))).write(w, "")
+	}
+	var others []string
+	for _, i := range e.Waiters {
+		if !t.expanded[i] {
+			others = append(others, waiterName(e.Parties[i]))
+		}
+	}
+	if len(others) > 0 {
+		fmt.Fprintln(w, "also waiting:", strings.Join(others, ", "))
+	}
+	output.ShowMore(w, e.Lock.WaiterCount-len(e.Waiters), "waiting")
+}
+
+func isSameReason(a, b client.Blocker) bool { return a.Name == b.Name && a.Reason == b.Reason }
+
+func withoutWaiters(k client.LockInfo) string {
+	switch {
+	case k.Grace:
+		return " has no waiters, and is " + fmt.Sprintf(graceText, output.Duration(k.DelayRemaining))
+	case k.DelayRemaining > 0:
+		return " has no waiters, and is in lock-delay for another " + output.Duration(k.DelayRemaining)
+	case k.HolderCount == 0:
+		return " is free, and has no waiters"
+	}
+	return " has no waiters"
+}
+
+// blocksQueue reports whether a waiter appears in the tree of one behind it.
+func (t waitTrees) blocksQueue(i int) bool {
+	isBehind := func(b client.Blocker) bool { return slices.Contains(b.Parties, i) }
+	return slices.ContainsFunc(t.Waiters, func(other int) bool { return slices.ContainsFunc(t.Parties[other].Blockers, isBehind) })
+}
+
+// waiter returns the tree of a waiter at one of its locks. The text starts with the lock's name.
+func (t waitTrees) waiter(i int, name string) branch {
+	b := branch{text: output.Printable(name)}
+	blockers := t.Parties[i].Blockers
+	at := slices.IndexFunc(blockers, func(k client.Blocker) bool { return k.Name == name })
+	return t.expand(i, b, func(b branch) branch {
+		if at < 0 {
+			return t.alsoNeeds(b, blockers)
+		}
+		return t.alsoNeeds(t.blocker(blockers[at]), slices.Delete(slices.Clone(blockers), at, at+1))
+	})
+}
+
+// ahead returns the tree of the waiter at the head of a lock's queue.
+func (t waitTrees) ahead(i int, name string) branch {
+	p := t.Parties[i]
+	return t.expand(i, branch{text: waiterName(p) + " is ahead in the queue"}, func(b branch) branch {
+		var others []client.Blocker
+		for _, k := range p.Blockers {
+			switch {
+			case k.Name != name:
+				others = append(others, k)
+			case k.Reason == client.WaitPermits:
+				b.text += fmt.Sprintf(", and needs %s, with %d of %d in use", output.Pluralize(int(p.Permits), "permit"), k.Permits, k.Limit)
+				b.children = t.holders(k.Parties, k.HolderCount)
+			default:
+				b.text += ", and needs it exclusively"
+				b.children = t.holders(k.Parties, k.HolderCount)
+			}
+		}
+		return t.alsoNeeds(b, others)
+	})
+}
+
+// expand completes a party's branch with grow, unless it has been printed before.
+func (t waitTrees) expand(i int, b branch, grow func(branch) branch) branch {
+	if t.expanded[i] {
+		b.text += " (see above)"
+		return b
+	}
+	t.expanded[i] = true
+	b = grow(b)
+	if t.Parties[i].Truncated {
+		b.children = append(b.children, branch{text: "more is not shown: run 'distlock lock why' on a lock further down the chain"})
+	}
+	return b
+}
+
+// alsoNeeds adds a waiter's other locks to its branch.
+func (t waitTrees) alsoNeeds(b branch, blockers []client.Blocker) branch {
+	if len(blockers) == 1 && len(b.children) == 0 {
+		return t.blocker(blockers[0]).prefixed(b.text + ", and also needs ")
+	}
+	for _, k := range blockers {
+		b.children = append(b.children, t.blocker(k).prefixed("also needs "))
+	}
+	return b
+}
+
+// blocker returns the tree of a lock that blocks a waiter. The text starts with the lock's name.
+func (t waitTrees) blocker(k client.Blocker) branch {
+	b := branch{text: output.Printable(k.Name)}
+	switch k.Reason {
+	case client.WaitOtherLock:
+		b.text = "a lock that you may not read"
+	case client.WaitGrace:
+		b.text += ", which is " + fmt.Sprintf(graceText, output.Duration(k.DelayRemaining))
+	case client.WaitDelay:
+		b.text += ", which is in lock-delay for another " + output.Duration(k.DelayRemaining)
+	case client.WaitQueue:
+		if k.HolderCount == 0 {
+			b.text += ", which is free"
+		} else {
+			b.text += ", which it could share"
+		}
+		for _, head := range k.Parties {
+			b.children = append(b.children, t.ahead(head, k.Name))
+		}
+	default:
+		if k.Reason == client.WaitPermits {
+			b.text += fmt.Sprintf(", which has %d of %d permits in use", k.Permits, k.Limit)
+		}
+		if k.Position > 1 {
+			b.text += fmt.Sprintf(" (position %d in the queue)", k.Position)
+		}
+		b.children = t.holders(k.Parties, k.HolderCount)
+	}
+	return b
+}
+
+func (t waitTrees) holders(listed []int, count int) (list []branch) {
+	for _, i := range listed {
+		list = append(list, t.holder(i))
+	}
+	if more := count - len(listed); more > 0 {
+		list = append(list, branch{text: "held by " + output.Pluralize(more, "client") + " not shown"})
+	}
+	return list
+}
+
+func (t waitTrees) holder(i int) branch {
+	p := t.Parties[i]
+	verb := "held"
+	if p.Shared {
+		verb = "shared"
+	}
+	return t.expand(i, branch{text: fmt.Sprintf("%s by %s (token %d)", verb, partyName(p), p.Token)}, func(b branch) branch {
+		b.text += " for " + output.Ago(p.Since) + holdState(p)
+		for _, wait := range p.Waits {
+			w := t.Parties[wait]
+			name := w.Name
+			if len(w.Blockers) > 0 {
+				name = cmp.Or(w.Blockers[0].Name, name)
+			}
+			if len(p.Waits) == 1 {
+				return t.waiter(wait, name).prefixed(b.text + ", which waits for ")
+			}
+			b.children = append(b.children, t.waiter(wait, name).prefixed("waits for "))
+		}
+		return b
+	})
+}
+
+// holdState describes what may end a hold, as clauses that continue its line.
+func holdState(p client.Party) (text string) {
+	if p.Recall != nil {
+		text = fmt.Sprintf(", recalled by %s with %s left", describeRecaller(*p.Recall), output.Duration(p.Recall.Remaining))
+	} else if p.HoldRemaining > 0 {
+		text = fmt.Sprintf(", with %s left of its maximum hold time", output.Duration(p.HoldRemaining))
+	}
+	switch {
+	case p.Renewal == client.RenewalLate:
+		text += ", not renewing: its lease expires in " + output.Duration(p.LeaseRemaining)
+	case text != "" || len(p.Waits) > 0:
+	case p.Renewal == client.RenewalOnTime:
+		text = ", renewing normally"
+	case p.LeaseRemaining > 0:
+		text = fmt.Sprintf(", with %s left on its lease", output.Duration(p.LeaseRemaining))
+	}
+	return text
+}
+
+func partyName(p client.Party) string {
+	return output.Printable(cmp.Or(p.Owner, visiblePrincipal(p.Principal), fmt.Sprint("lease ", p.LeaseID)))
+}
+
+func waiterName(p client.Party) string {
+	if p.Renewal == client.RenewalLate {
+		return fmt.Sprintf("%s (not renewing: its lease expires in %s)", partyName(p), output.Duration(p.LeaseRemaining))
+	}
+	return partyName(p)
+}
