@@ -49,11 +49,12 @@ func (s waitScene) check(err error) {
 var whyCases = []struct {
 	name  string
 	build func(s waitScene)
+	age   time.Duration // how long after build the command runs
 	want  string
 }{
-	{"free", func(waitScene) {}, `
+	{"free", func(waitScene) {}, 0, `
 a is free, and has no waiters`},
-	{"no waiters", func(s waitScene) { s.ask("ann", "a") }, `
+	{"no waiters", func(s waitScene) { s.ask("ann", "a") }, 0, `
 a has no waiters
 └─ held by ann (token 1) for 0s, with 30s left on its lease`},
 	{"chain", func(s waitScene) {
@@ -63,8 +64,7 @@ a has no waiters
 		s.ask("payout-batch", "a,settlement")
 		s.ask("report-7", "a")
 		s.ask("report-8", "a")
-		time.Sleep(3 * time.Minute)
-	}, `
+	}, 3 * time.Minute, `
 report-7 has waited 3m0s for a, which is free
 └─ payout-batch is ahead in the queue, and also needs settlement
    └─ held by settlement-2 (token 1) for 3m0s, which waits for ledger
@@ -78,7 +78,7 @@ The chain ends at ledger-compact. To recall the lock:
 		s.ask("bob", "a", client.Shared(), client.AtMost(time.Hour))
 		s.ask("writer", "a")
 		s.ask("reader", "a", client.Shared())
-	}, `
+	}, 0, `
 reader has waited 0s for a, which it could share
 └─ writer is ahead in the queue, and needs it exclusively
    ├─ shared by ann (token 1) for 0s, with 30s left on its lease
@@ -92,7 +92,7 @@ The chains end at 2 holders. To recall one of the holds:
 		s.ask("big", "a", client.Limit(4), client.Permits(2))
 		s.ask("small", "a", client.Limit(4))
 		s.ask("huge", "a", client.Limit(4), client.Permits(4))
-	}, `
+	}, 0, `
 small has waited 0s for a, which it could share
 └─ big is ahead in the queue, and needs 2 permits, with 3 of 4 in use
    └─ shared by ann (token 1) for 0s, with 30s left on its lease
@@ -105,7 +105,7 @@ The chain ends at ann. To recall the lock:
 		s.ask("ann", "a", client.Shared())
 		s.ask("bob", "b")
 		s.ask("eve", "a,b", client.Shared())
-	}, `
+	}, 0, `
 eve has waited 0s for a, and also needs b
 └─ held by bob (token 2) for 0s, with 30s left on its lease
 
@@ -117,8 +117,7 @@ The chain ends at bob. To recall the lock:
 		s.ask("eve", "a,b")
 		s.check(s.Admin().ForceRelease(s.t.Context(), "a", 0, "ops"))
 		s.check(s.Recall(s.t.Context(), "b", client.RecallRequest{Within: time.Minute, By: "ops", Reason: "new\ndisks"}))
-		time.Sleep(10 * time.Second)
-	}, `
+	}, 10 * time.Second, `
 eve has waited 10s for a, which is in lock-delay for another 50s, and also needs b
 └─ held by bob (token 2) for 10s, recalled by ops (new\ndisks) with 50s left
 
@@ -127,8 +126,7 @@ The chain ends at bob. A recall is already in progress.`},
 		_, err := s.Acquire(s.t.Context(), "a", client.Owner("dead\x1b"), client.NoRenew())
 		s.check(err)
 		s.ask("bob", "a")
-		time.Sleep(20 * time.Second)
-	}, `
+	}, 20 * time.Second, `
 bob has waited 20s for a
 └─ held by dead\x1b (token 1) for 20s, not renewing: its lease expires in 10s
 
@@ -139,7 +137,7 @@ The chain ends at dead\x1b. To recall the lock:
 		s.ask("bob", "b")
 		s.ask("ann", "b")
 		s.ask("bob", "a")
-	}, `
+	}, 0, `
 bob has waited 0s for a
 └─ held by ann (token 1) for 0s, which waits for b
    └─ held by bob (token 2) for 0s, which waits for a (see above)
@@ -159,6 +157,7 @@ func TestWhy(t *testing.T) {
 				s.check(err)
 				defer conn.Close()
 				c.build(s)
+				time.Sleep(c.age)
 				e, err := conn.Explain(t.Context(), "a")
 				s.check(err)
 				for i := range e.Parties {
