@@ -128,7 +128,7 @@ class Core:
         """Reports whether a token currently holds a lock."""
         return bool((await self.call(pb.CheckTokenRequest(name=name, token=token))).live)
 
-    async def force_release(self, name: str, token: int, by: str, reason: str) -> None:
+    async def force_release(self, name: str, token: int, by: str, reason: str = "") -> None:
         """Breaks one hold, or every hold on the lock if token is 0."""
         await self.call(pb.ForceReleaseRequest(name=name, token=token, by=by or self.owner, reason=reason), once=not token)
 
