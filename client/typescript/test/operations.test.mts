@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { json } from "node:stream/consumers";
 import * as file from "node:test";
 import { test } from "node:test";
-import { aborted, binary, connect, event, listen, run, serve, tempDir } from "./helpers.mjs";
+import { binary, connect, event, listen, run, serve, tempDir } from "./helpers.mjs";
 
 const server = await serve(file, "--data-dir", join(tempDir(), "data"));
 const as = (t: file.TestContext, owner: string) => connect(t, server.url, { owner, timeout: "10m" });
@@ -60,21 +60,38 @@ test("an older server breaks the lock without the reason", async (t) => {
 test("replace takes a lock over ahead of the queue, but not from its own successor", async (t) => {
   const [blue, green, other] = [as(t, "blue"), as(t, "green"), as(t, "other")];
   const replace = { within: "10m", reason: "deploy" };
-  const old = await blue.acquire("leader", { ttl: "3s" });
+  const old = await blue.acquire("leader");
   const { revision } = await other.get("leader");
   other.acquire("leader").catch(() => undefined);
   await event(other, "leader", "queued", revision);
 
   const replacing = green.acquire("leader", { replace });
-  await aborted(old.recalled);
-  assert.deepEqual([old.recall?.by, old.recall?.reason], ["green", "deploy"]);
-  await old[Symbol.asyncDispose]();
+  await event(other, "leader", "recalled", revision);
+  const { by, reason, toLeaseId } = (await other.get("leader")).holders[0].recall!;
+  assert.deepEqual([by, reason], ["green", "deploy"]);
+  await old.handOver(toLeaseId);
   await (await replacing).setMetadata({ version: "2" });
 
   await assert.rejects(blue.acquire("leader", { replace, wait: "300ms" }), { name: "NotAcquiredError" });
   const [{ owner, handedOverBy, metadata, recall }] = (await other.get("leader")).holders;
   assert.deepEqual([owner, handedOverBy, metadata, recall], ["green", old.token, { replaced: "blue", version: "2" }, undefined]);
   await assert.rejects(blue.acquire("leader", { replace, wait: 0 }), { name: "InvalidError", message: /^replace: / });
+});
+
+test("elect replaces a holder only in its first campaign", async (t) => {
+  const [blue, green] = [as(t, "blue"), as(t, "green")];
+  const old = await blue.acquire("elected");
+  void event(blue, "elected", "recalled", (await blue.get("elected")).revision).then(() => old.release());
+  const terms: (string | undefined)[] = [];
+  await green.elect("elected", { replace: { within: "10m" } }, async (_, lock) => {
+    terms.push((await green.get("elected")).holders[0].metadata.replaced);
+    if (terms.length > 1) return;
+    const { revision } = await blue.get("elected");
+    void blue.using("elected", {}, async () => event(blue, "elected", "queued", (await event(blue, "elected", "granted", revision)).revision));
+    await event(blue, "elected", "queued", revision);
+    await blue.forceRelease("elected", { token: lock.token });
+  });
+  assert.deepEqual(terms, ["blue", undefined]);
 });
 
 test("a replacement that may not recall fails, and leaves the queue", async (t) => {
