@@ -112,7 +112,8 @@ func showStatus(w io.Writer, s client.Status) {
 		}
 		fmt.Fprintf(w, format, cmdline.LocalTime(s.Restored.At), s.Restored.ClusterID)
 		if left := s.Restored.GraceRemaining; left > 0 {
-			fmt.Fprintf(w, "granting no locks for another %s, until %s: clients of the old cluster may still hold them\n", output.Duration(left), cmdline.LocalTime(time.Now().Add(left)))
+			fmt.Fprintf(w, "granting no locks for another %s, until %s: clients of the old cluster may still hold them\n",
+				output.Duration(left), cmdline.LocalTime(time.Now().Add(left)))
 		}
 	}
 	output.WriteTable(w, memberColumns, memberRows(s))
@@ -137,7 +138,8 @@ func clusterProblem(s client.Status) error {
 	case len(down) > 0:
 		return &cmdline.ExitError{Code: exitDegraded, Err: fmt.Errorf("members not up: %s", strings.Join(down, ", "))}
 	case len(different) > 1:
-		return &cmdline.ExitError{Code: exitDegraded, Err: fmt.Errorf("members have different policies (%s): deploy the same policy file to all of them", strings.Join(policies, ", "))}
+		err := fmt.Errorf("members have different policies (%s): deploy the same policy file to all of them", strings.Join(policies, ", "))
+		return &cmdline.ExitError{Code: exitDegraded, Err: err}
 	}
 	return nil
 }

@@ -161,7 +161,10 @@ func leaseGetCommand() *cobra.Command {
 					rows = append(rows, []string{"waits", "-", "-", "", "", name})
 				}
 				if len(rows) > 0 {
-					output.WriteTable(w, []output.Column{{Kind: output.Status}, {Name: "TOKEN"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional}, {Name: "LOCK", MinWidth: 12}}, rows)
+					output.WriteTable(w, []output.Column{
+						{Kind: output.Status}, {Name: "TOKEN"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional},
+						{Name: "SLOTS", MinWidth: output.Optional}, {Name: "LOCK", MinWidth: 12},
+					}, rows)
 				}
 				output.ShowMore(w, l.HoldCount-len(l.Holds), "held")
 				output.ShowMore(w, l.WaitingCount-len(l.WaitingFor), "waited for")
@@ -194,7 +197,10 @@ func leaseLsCommand() *cobra.Command {
 			return output.Listing[client.LeaseInfo]{
 				Key: "leases", Row: r.leaseRow, Name: func(l client.LeaseInfo) string { return strconv.FormatUint(l.ID, 10) },
 				Columns: []output.Column{{Name: "ID"}, {Name: "TTL"}, {Name: "LEFT"}, {Name: "OWNER", MinWidth: 8}, {Name: "HOLDS", MinWidth: 12}},
-				Wide:    []output.Column{{Name: "ID"}, {Name: "TTL"}, {Name: "LEFT"}, {Name: "FOR"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8}, {Name: "HOLDS", MinWidth: 12}, {Name: "WAITS FOR", MinWidth: 12}, {Name: "METADATA", MinWidth: 8, Kind: output.Text}},
+				Wide: []output.Column{
+					{Name: "ID"}, {Name: "TTL"}, {Name: "LEFT"}, {Name: "FOR"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8},
+					{Name: "HOLDS", MinWidth: 12}, {Name: "WAITS FOR", MinWidth: 12}, {Name: "METADATA", MinWidth: 8, Kind: output.Text},
+				},
 				Skip: func(l client.LeaseInfo) bool {
 					return owner != "" && l.Owner != owner || principal != "" && l.Principal != principal
 				},

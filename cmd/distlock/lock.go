@@ -162,8 +162,13 @@ func lsCommand() *cobra.Command {
 
 var lockListing = output.Listing[client.LockInfo]{
 	Key: "locks", Row: lockRow, Name: func(k client.LockInfo) string { return k.Name },
-	Columns: []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "TOKEN", Kind: output.Status}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional}, {Name: "WAITING"}, {Name: "OWNER", MinWidth: 8}},
-	Wide: []output.Column{{Name: "NAME", MinWidth: 12}, {Name: "MODE", Kind: output.Status}, {Name: "TOKEN", Kind: output.Status}, {Name: "LEASE"}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional},
+	Columns: []output.Column{
+		{Name: "NAME", MinWidth: 12}, {Name: "TOKEN", Kind: output.Status}, {Name: "FOR"}, {Name: "ENDS IN", MinWidth: output.Optional},
+		{Name: "SLOTS", MinWidth: output.Optional}, {Name: "WAITING"}, {Name: "OWNER", MinWidth: 8},
+	},
+	Wide: []output.Column{
+		{Name: "NAME", MinWidth: 12}, {Name: "MODE", Kind: output.Status}, {Name: "TOKEN", Kind: output.Status}, {Name: "LEASE"}, {Name: "FOR"},
+		{Name: "ENDS IN", MinWidth: output.Optional}, {Name: "SLOTS", MinWidth: output.Optional},
 		{Name: "HOLDERS"}, {Name: "WAITING"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8}, {Name: "METADATA", MinWidth: 8, Kind: output.Text}},
 }
 
