@@ -50,6 +50,7 @@ var requiredLevels = map[string]levelRequirement{
 	"KeepAliveRequest.recalls":     {}, // the server has no recalls to report
 	"SetMetadataRequest":           {anyReportedLevel, "metadata changes"},
 	"RecallRequest":                {anyReportedLevel, "recalls"},
+	"ForceReleaseRequest.reason":   {}, // the break matters more than its reason
 	"ExplainRequest":               {}, // UNIMPLEMENTED
 	"HealthRequest":                {}, // UNIMPLEMENTED
 	"HistoryRequest":               {}, // UNIMPLEMENTED

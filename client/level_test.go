@@ -78,7 +78,7 @@ func TestEveryNewFieldHasRequiredLevel(t *testing.T) {
 func example(t *testing.T, d protoreflect.MessageDescriptor) proto.Message {
 	for _, m := range []proto.Message{
 		&pb.AbandonRequest{}, &pb.AcquireRequest{}, &pb.ExplainRequest{}, &pb.HealthRequest{}, &pb.HistoryRequest{}, &pb.KeepAliveRequest{},
-		&pb.ListRequest{}, &pb.RecallRequest{}, &pb.ReleaseRequest{}, &pb.SetMetadataRequest{}, &pb.WhoAmIRequest{},
+		&pb.ForceReleaseRequest{}, &pb.ListRequest{}, &pb.RecallRequest{}, &pb.ReleaseRequest{}, &pb.SetMetadataRequest{}, &pb.WhoAmIRequest{},
 	} {
 		if m.ProtoReflect().Descriptor() == d {
 			return m
