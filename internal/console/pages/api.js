@@ -1,9 +1,24 @@
 // Client for the API in docs/http.md. All URLs are relative, so a proxy can serve the console under a subpath.
 
-let token = ''; // kept in memory only, so it is lost on reload
+// Session storage lasts as long as the tab. The key has the path, because a proxy can serve several clusters from one origin.
+const tokenKey = `distlock token ${location.pathname}`;
 
-/** Sets the bearer token for subsequent requests; '' clears it. */
-export function signIn(text) { token = text.trim(); }
+/** Calls use with the session storage, unless the browser blocks it. @param {(storage: Storage) => any} use */
+function withStorage(use) {
+  try {
+    return use(sessionStorage);
+  } catch {
+    return null;
+  }
+}
+
+let token = withStorage(storage => storage.getItem(tokenKey)) ?? '';
+
+/** Sets the bearer token for subsequent requests, also after a reload; '' clears it. */
+export function signIn(text) {
+  token = text.trim();
+  withStorage(storage => token ? storage.setItem(tokenKey, token) : storage.removeItem(tokenKey));
+}
 export const signedIn = () => token !== '';
 
 /** An error response from the API, or a connection failure. */
@@ -15,6 +30,8 @@ export class Failure extends Error {
   }
   /** Whether signing in as another principal may help. */
   get denied() { return this.status === 401 || this.status === 403; }
+  /** Whether the server is too old for the call: an older server has no such path, and an older leader no such method. */
+  get unsupported() { return this.status === 404 || this.status === 501; }
   /** Whether a retry may succeed, for example when the server is unreachable or there is no leader. */
   get retryable() { return this.status === 0 || this.status >= 500 || this.status === 429; }
 }
@@ -148,20 +165,39 @@ export async function* watch(values, signal) {
 }
 
 /** About as many events as a server keeps in memory. A watch from further back would replay days of history. */
-const recentRevisions = 16_000;
+export const recentRevisions = 16_000;
+
+/**
+ * Passes the events from one revision through another to use, in batches, until signal aborts it. If the server no longer has
+ * the first revision, it starts with the oldest.
+ * @param {{prefix?: string, from: number, until: number}} range
+ * @param {AbortSignal} signal
+ * @param {(events: any[]) => void} use
+ * @returns {Promise<boolean>} whether the server may have earlier events
+ */
+export async function replay({ prefix, from, until }, signal, use) {
+  if (Math.max(from, 1) > until) return false;
+  try {
+    for await (const { events, revision } of watch({ prefix, fromRevision: Math.max(from, 1) }, signal)) {
+      use(events.filter(e => e.revision <= until));
+      if (revision >= until) break;
+    }
+  } catch (error) {
+    if (signal.aborted) return from > 1;
+    const oldest = Number(error.metadata?.oldest ?? 0);
+    if (oldest <= Math.max(from, 1)) throw error;
+    await replay({ prefix, from: oldest, until }, signal, use);
+    return false;
+  }
+  return from > 1;
+}
 
 /** Returns the recent events of one lock, oldest first. */
 export async function pastEvents(name) {
   const { revision: until } = await read('cluster/status');
   const signal = AbortSignal.timeout(2_000); // the server sends nothing if there are no events
   const found = [];
-  const gather = async fromRevision => {
-    for await (const { events, revision } of watch({ prefix: name, fromRevision }, signal)) {
-      found.push(...events.filter(e => e.name === name));
-      if (revision >= until) return;
-    }
-  };
-  await gather(Math.max(until - recentRevisions, 1)).catch(({ metadata }) => metadata?.oldest && gather(Number(metadata.oldest))).catch(() => {});
+  await replay({ prefix: name, from: until - recentRevisions, until }, signal, events => found.push(...events.filter(e => e.name === name)));
   return found;
 }
 
@@ -176,25 +212,27 @@ export async function pastEvents(name) {
  */
 
 const maxEntries = 1_000; // the largest page
-const maxProbes = 16; // enough to bisect a day down to about a second
+const maxProbes = 19; // enough to bisect a week down to about a second
 
 /** @type {(entry: Entry) => number} */
 export const startOf = entry => Date.parse(entry.queuedAt ?? entry.grantedAt ?? '');
 
 /**
- * Returns one page of a lock's history from a time until now. The server lists the oldest entries first, so if they
+ * Returns one page of a lock's history between two times. The server lists the oldest entries first, so if they
  * do not fit, it searches for a later start from which they do. If it finds none, the page has a nextPageToken.
  * @param {string} name
  * @param {number} from
+ * @param {number} to may be Infinity
  * @returns {Promise<History>}
  */
-export async function recentHistory(name, from) {
+export async function recentHistory(name, from, to) {
   /** @type {History[]} */
   const fitting = [], full = [];
-  let low = from, high = serverNow();
+  const until = to < Infinity ? new Date(to).toISOString() : undefined;
+  let low = from, high = Math.min(serverNow(), to);
   for (let probe = 0; probe < maxProbes; probe++) {
     /** @type {History} */
-    const page = { ...await read('locks/history', { name, since: new Date(from).toISOString(), pageSize: maxEntries }), from };
+    const page = { ...await read('locks/history', { name, since: new Date(from).toISOString(), until, pageSize: maxEntries }), from };
     const { entries } = page;
     if (page.nextPageToken) {
       full.unshift(page);

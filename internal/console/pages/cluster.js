@@ -21,9 +21,10 @@ export function cluster(app) {
         section('Members', members(status, admin)),
         !admin && h('p', { class: 'quiet' }, 'To transfer leadership or view limits and certificates, ', bdi(app.principal), ' needs the admin verb.'),
         h('div', { class: 'plots' },
-          plot('Commit latency', samples, s => s.commit, short),
-          plot('Fsync latency', samples, s => s.sync, short),
           plot('Grants per second', samples, s => s.grants, n => count(Math.round(n))),
+          plot('Waiters', samples, s => s.waiters, count),
+          status.leader === status.nodeId ? plot('Commit latency', samples, s => s.commit, short) : leaderOnly('Commit latency', status),
+          plot('Local fsync', samples, s => s.sync, short),
           terms(status)),
         h('div', { class: 'halves' },
           section(`This server (${status.nodeId})`, facts([
@@ -81,6 +82,10 @@ function plot(name, samples, value, text) {
       draw('line', { x1: 0, x2: plotWidth, y1: plotHeight - 1, y2: plotHeight - 1 }), points.length > 1 && draw('polyline', { points: points.join(' ') })),
     h('small', {}, most > 0 && `peak ${text(most)} in the last ${short(1_000 * Math.round((samples.at(-1).at - samples[0].at) / 1_000)).replace('.0', '')}`));
 }
+
+/** Stands in for a plot that a follower has no data for. */
+const leaderOnly = (name, { leader }) => h('figure', { key: name }, h('figcaption', {}, name),
+  h('small', {}, 'Only the leader measures this.', leader && ` Open the console of ${leader} to see it.`));
 
 /** Lists the terms and leaders that the responding server has seen since it started. */
 const terms = ({ nodeId, terms }) => h('figure', { key: 'terms' }, h('figcaption', {}, `Terms seen by ${nodeId}`),

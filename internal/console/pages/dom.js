@@ -99,7 +99,7 @@ function patch(have, want) {
     } else if (have.getAttribute(name) !== value) have.setAttribute(name, value);
   }
   for (const name of handlers) if (have[name] !== want[name]) have[name] = want[name];
-  if (have instanceof HTMLInputElement && have !== document.activeElement) {
+  if (have.matches('input, select') && have !== document.activeElement) {
     if (have.value !== want.value) have.value = want.value;
     have.checked = want.checked;
   }

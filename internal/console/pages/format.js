@@ -54,6 +54,8 @@ export function nameList(names, all = names.length) {
   return [shown.map((name, i) => [i > 0 && ', ', bdi(name)]), all > shown.length && ` and ${count(all - shown.length)} more`];
 }
 
+const unquotable = /\0|\n$/;
+
 /** Quotes a word for a POSIX shell. It escapes hidden characters, which a terminal would interpret on paste. */
 function shellQuote(text) {
   if (/^[\w@%+:,./-][\w@%+=:,./-]*$/.test(text)) return text;
@@ -62,11 +64,17 @@ function shellQuote(text) {
   return `"$(printf '${Array.from(text, char => /[\p{L}\p{N} /_.:,]/u.test(char) && !hidden.test(char) ? char : octal(char)).join('')}')"`;
 }
 
+/** Pipes a command through a search, if there is one. @type {(line: string, search?: string) => string} */
+export function withSearch(line, search) {
+  if (!line || !search) return line;
+  return unquotable.test(search) ? '' : `${line} | grep -iF -- ${shellQuote(search)}`;
+}
+
 /**
  * Formats a distlock command for a shell. about is its optional name, prefix or ID argument. Returns '' if an
  * argument contains a NUL byte or ends with a newline, because a shell cannot pass it.
  */
 export function command(call, about = '', ...flags) {
   const words = about.startsWith('-') ? [...flags, '--', about] : [about, ...flags]; // -- keeps it from being parsed as a flag
-  return words.some(w => /\0|\n$/.test(w)) ? '' : ['distlock', call, ...words.filter(w => w).map(shellQuote)].join(' ');
+  return words.some(w => unquotable.test(w)) ? '' : ['distlock', call, ...words.filter(w => w).map(shellQuote)].join(' ');
 }

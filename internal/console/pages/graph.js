@@ -1,74 +1,110 @@
-// The wait-for graph: from a lock's waiters to its holders, and on to the locks that those
-// holders are waiting for.
+// Draws a directed graph from top to bottom. Labels wrap to fit their boxes.
 
 import { draw, h, visible } from './dom.js';
-import { to } from './views.js';
-import { count } from './format.js';
 
-const maxBoxes = 6; // per column
-const maxDepth = 5; // counts only the columns of locks
-const width = 168, height = 34, columnGap = 64, rowGap = 12;
+/**
+ * @import { GraphNode } from './waits.js'
+ * @typedef {{row: number, x: number, y: number, width: number, height: number, rowBottom: number, lines: string[], details: string[]}} Box
+ */
 
-/** Returns columns of boxes, and the lines between them. */
-export function layers(live, lock) {
-  const waits = live.waits();
-  const columns = [], lines = [], seen = new Set();
-  const box = (column, id, rest) => {
-    columns[column] ??= [];
-    const have = columns.flat().find(b => b.id === id);
-    if (have) return have;
-    if (columns[column].length >= maxBoxes) return overflowBox(column, 1);
-    const made = { id, column, ...rest };
-    columns[column].push(made);
-    return made;
-  };
-  const overflowBox = (column, n, kind) => { // one overflow box for everything that does not fit
-    const boxes = columns[column] ??= [];
-    let last = boxes.find(b => b.n);
-    if (!last && boxes.length < maxBoxes) boxes.push(last = { column, kind, n: 0 });
-    last ??= Object.assign(boxes[maxBoxes - 1], { n: 1, href: undefined });
-    last.n += n;
-    return Object.assign(last, { id: `more ${column}`, text: `${count(last.n)} more` });
-  };
-  const party = (column, p, kind) => box(column, `lease ${p.leaseId}`, { kind, text: p.owner || p.principal || `lease ${p.leaseId}`, href: to.lease(p.leaseId) });
-  const follow = (lock, column, from) => {
-    const here = box(column, `lock ${lock.name}`, { kind: 'lock', text: lock.name, href: to.lock(lock.name) });
-    for (const f of from) lines.push([f, here, 'waits']);
-    if (seen.has(lock.name) || column > 2 * maxDepth) return;
-    seen.add(lock.name);
-    for (const holder of lock.holders) {
-      const at = party(column + 1, holder, 'held');
-      lines.push([here, at, 'held']);
-      for (const next of waits.get(holder.leaseId) ?? []) follow(next, column + 2, [at]);
-    }
-    const more = lock.holderCount - lock.holders.length;
-    if (more > 0) lines.push([here, overflowBox(column + 1, more, 'held'), 'held']);
-  };
-  const from = lock.waiters.map(w => party(0, w, 'waiting'));
-  const more = lock.waiterCount - lock.waiters.length;
-  follow(lock, 1, more > 0 ? [...from, overflowBox(0, more, 'waiting')] : from);
-  return { columns: Array.from(columns, c => c ?? []), lines: lines.filter((l, i) => i === lines.findIndex(m => m[0] === l[0] && m[1] === l[1])) };
+const minWidth = 132, maxWidth = 420, padding = 10, lineHeight = 17, maxLines = 4; // px, except for maxLines
+const columnGap = 12, rowGap = 40, gutter = 16, drop = 20; // an edge ends with a vertical drop, which has its label
+
+const ruler = new OffscreenCanvas(1, 1).getContext('2d');
+ruler.font = '600 13px system-ui, sans-serif'; // the widest font in a box
+
+/** @type {(text: string) => number} */
+const widthOf = text => ruler.measureText(text).width;
+
+/** Returns how many characters fit in a width, and at least 1. @type {(chars: string[], width: number) => number} */
+function fitting(chars, width) {
+  let low = 1, high = chars.length;
+  while (low < high) {
+    const middle = (low + high + 1) >> 1;
+    if (widthOf(chars.slice(0, middle).join('')) <= width) low = middle;
+    else high = middle - 1;
+  }
+  return low;
 }
 
-/** Shortens text to fit in a box. */
-const truncate = text => text.length > 21 ? `${text.slice(0, 9)}…${text.slice(-11)}` : text;
+/** Wraps text, preferably after a separator. Too long a text keeps its end, where pod names differ. @type {(text: string, width: number) => string[]} */
+function wrap(text, width) {
+  const chars = [...text], lines = [];
+  while (chars.length) {
+    const room = fitting(chars, width), isRest = room === chars.length;
+    if (!isRest && lines.length === maxLines - 1) return [...lines, `…${chars.slice(-fitting(chars.toReversed(), width - widthOf('…'))).join('')}`];
+    const separator = chars.slice(0, room).findLastIndex(char => ' /-_.:'.includes(char)) + 1;
+    lines.push(chars.splice(0, isRest || separator < room / 2 ? room : separator).join(''));
+  }
+  return lines;
+}
 
-export function graph(live, lock) {
-  const { columns, lines } = layers(live, lock);
-  const tall = Math.max(...columns.map(c => c.length)) * (height + rowGap) - rowGap;
-  const x = b => b.column * (width + columnGap) + 1;
-  const y = b => 1 + (tall - columns[b.column].length * (height + rowGap) + rowGap) / 2 + columns[b.column].indexOf(b) * (height + rowGap);
-  const wide = columns.length * (width + columnGap) - columnGap + 2;
-  const line = ([from, to, kind]) => {
-    const [x1, y1, x2, y2] = [x(from) + width, y(from) + height / 2, x(to), y(to) + height / 2];
-    if (x2 > x1) return draw('path', { class: kind, d: `M${x1} ${y1}C${x1 + columnGap / 2} ${y1} ${x2 - columnGap / 2} ${y2} ${x2} ${y2}` });
-    return draw('path', { class: kind, d: `M${x1} ${y1}c${columnGap / 2} ${height} ${x2 - x1 - columnGap / 2} ${height} ${x2 - x1} ${y2 - y1}` }); // a back edge to an earlier column
-  };
-  return h('div', { class: 'graph', tabindex: 0, role: 'group', 'aria-label': 'Wait-for graph' },
-    draw('svg', { width: wide, height: tall + 2, viewBox: `0 0 ${wide} ${tall + 2}` },
-      lines.map(line),
-      columns.flat().map(b => {
-        const parts = [draw('title', {}, visible(b.text)), draw('rect', { x: x(b), y: y(b), width, height, rx: 6 }), draw('text', { x: x(b) + 12, y: y(b) + height / 2 + 4 }, truncate(visible(b.text)))];
-        return b.href ? draw('a', { href: b.href, class: b.kind }, parts) : draw('g', { class: b.kind }, parts);
-      })));
+/** Assigns nodes to rows by their distance from the nodes that nothing points at. @type {(nodes: GraphNode[]) => GraphNode[][]} */
+function rowsOf(nodes) {
+  const targets = node => [...node.edges.keys()];
+  const pointedAt = new Set(nodes.flatMap(targets)), left = new Set(nodes), rows = [];
+  let row = nodes.filter(node => !pointedAt.has(node));
+  while (left.size) {
+    if (!row.length) row = [...left].slice(0, 1); // only a cycle leads to the rest
+    rows.push(row);
+    for (const node of row) left.delete(node);
+    row = [...new Set(row.flatMap(targets))].filter(node => left.has(node));
+  }
+  return rows;
+}
+
+/** Centers each row in the available width. @type {(rows: GraphNode[][], available: number) => Map<GraphNode, Box>} */
+function layOut(rows, available) {
+  const boxes = new Map();
+  let y = drop + 10; // leaves room for an edge back to the first row
+  for (const [row, nodes] of rows.entries()) {
+    const room = Math.min(Math.max((available + columnGap) / nodes.length - columnGap, minWidth), maxWidth) - 2 * padding;
+    const sized = nodes.map(({ text, detail = '' }) => {
+      const lines = wrap(visible(text), room), details = wrap(detail, room), all = [...lines, ...details];
+      return { row, y, lines, details, width: Math.max(...all.map(widthOf), 60) + 2 * padding, height: all.length * lineHeight + 14 };
+    });
+    const rowBottom = y + Math.max(...sized.map(box => box.height));
+    let x = 2 + Math.max(available + columnGap - sized.reduce((sum, box) => sum + box.width + columnGap, 0), 0) / 2;
+    for (const [i, box] of sized.entries()) {
+      boxes.set(nodes[i], { ...box, x, rowBottom });
+      x += box.width + columnGap;
+    }
+    y = rowBottom + rowGap;
+  }
+  return boxes;
+}
+
+/** @type {(box: Box) => number} */
+const center = box => box.x + box.width / 2;
+
+/** Draws an arrow. Unless it leads to the next row, it detours along the right side. @type {(from: Box, to: Box, side: number) => Node} */
+function arrow(from, to, side) {
+  const x1 = center(from), x2 = center(to), y1 = from.rowBottom, y2 = to.y - drop;
+  const route = to.row === from.row + 1 ? `V${y1}C${x1} ${y2} ${x2} ${y1} ${x2} ${y2}` : `V${y1 + 8}H${side}V${y2 - 4}H${x2}`;
+  return draw('g', { class: 'edge' },
+    draw('path', { d: `M${x1} ${from.y + from.height}${route}V${to.y - 6}` }), draw('path', { class: 'arrowhead', d: `M${x2} ${to.y - 1}l-4 -8h8z` }));
+}
+
+/** The accessible description states the node's edges. @type {(node: GraphNode, box: Box) => Node} */
+function drawNode({ kind, text, detail, href, edges }, { x, y, width, height, lines, details }) {
+  const description = [detail, ...[...edges].map(([target, verb]) => `${verb} ${visible(target.text)}`)].filter(Boolean).join(', ');
+  return draw(href ? 'a' : 'g', { href, class: `node ${kind}`, role: !href && 'img', 'aria-description': description },
+    draw('title', {}, visible(text)), draw('rect', { x, y, width, height, rx: 6 }),
+    [...lines, ...details].map((line, i) => draw('text', { x: x + width / 2, y: y + 20 + i * lineHeight, class: i >= lines.length && 'detail' }, line)));
+}
+
+/** @type {(nodes: GraphNode[]) => Node} */
+export function graph(nodes) {
+  const available = document.querySelector('.graph')?.clientWidth;
+  const frame = { class: 'graph', key: 'graph', tabindex: 0, role: 'group', 'aria-label': 'Wait-for graph' };
+  if (!available || !nodes.length) return h('div', frame); // the next paint can measure it
+  const boxes = layOut(rowsOf(nodes), available - gutter - 4);
+  const side = Math.max(...[...boxes.values()].map(box => box.x + box.width)) + gutter - 2;
+  const edges = nodes.flatMap(node => [...node.edges].map(([target, verb]) => ({ from: boxes.get(node), to: boxes.get(target), verb })));
+  const verbs = new Map(edges.map(({ to, verb }) => [to, verb]));
+  return h('div', frame, draw('svg', { width: Math.max(side + 2, available), height: Math.max(...[...boxes.values()].map(box => box.rowBottom)) + 10 },
+    draw('g', { 'aria-hidden': 'true' },
+      edges.map(({ from, to }) => arrow(from, to, side)),
+      [...verbs].map(([to, verb]) => draw('text', { class: 'verb', x: center(to) + 9, y: to.y - 7 }, verb))),
+    [...boxes].map(([node, box]) => drawNode(node, box))));
 }

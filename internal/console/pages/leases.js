@@ -4,33 +4,44 @@ import { change, throttled, pages, read } from './api.js';
 import { openDialog } from './dialog.js';
 import { bdi, h, visible } from './dom.js';
 import { section } from './lock.js';
+import { orderOf } from './order.js';
 import { table } from './table.js';
-import { ago, command, count, plural, since, nameList } from './format.js';
-import { facts, filters, mark, metadata, more, emptyState, ownerLink, remaining, to, ownerFlags } from './views.js';
+import { ago, command, count, plural, since, nameList, withSearch } from './format.js';
+import { containing, facts, filters, mark, metadata, more, emptyState, ownerLink, remaining, to, ownerFlags } from './views.js';
 
 /** The latest listing, cached per principal so that changing a filter needs no request. */
 let cache = {};
 
+/** @type {Record<string, import('./order.js').SortKey>} */
+const sortKeys = {
+  id: { value: l => l.leaseId },
+  owner: { value: l => l.owner || l.principal },
+  holds: { value: l => l.holdCount, descending: true },
+  waiting: { value: l => l.waitingCount, descending: true },
+};
+
 export function leases(app, filter) {
   if (cache.by !== app.principal) cache = { by: app.principal, all: [], fetchedAt: 0, reading: true, failure: null, read: throttled(() => list(app)) };
-  const listing = cache;
+  const listing = cache, order = orderOf('leases', filter, sortKeys), contains = containing(filter.search);
+  const matches = l => (!filter.owner || l.owner === filter.owner) && (!filter.principal || l.principal === filter.principal) && contains(l.owner);
+  let source, items; // the listing that was last sorted, and the result
   return {
     title: 'Leases',
-    command: command('lease ls', '', ...ownerFlags(filter)),
+    command: withSearch(command('lease ls', '', ...ownerFlags(filter)), filter.search),
     tick: listing.read, // leases have no events, so poll
 
     render() {
       const { all, fetchedAt, failure, reading } = listing;
-      const items = all.filter(l => (!filter.owner || l.owner === filter.owner) && (!filter.principal || l.principal === filter.principal));
+      if (source !== all) [source, items] = [all, all.filter(matches).sort(order.compare)];
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Leases'), h('p', { role: 'status' }, fetchedAt > 0 && [plural(items.length, 'lease'), ', updated ', ago(fetchedAt)])),
-        filters('leases', filter, [['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing']]),
+        filters('leases', filter, [['search', 'Search', 'part of an owner'], ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing']]),
         items.length ? table({
-          label: 'Leases', items, key: l => String(l.leaseId),
-          columns: [['Lease', 'id'], ['Owner', 'who'], ['TTL left', 'ttl'], ['Holds', 'number'], ['Waiting', 'number']],
+          label: 'Leases', items, order, key: l => String(l.leaseId),
+          columns: [['Lease', 'id', 'id'], ['Owner', 'who', 'owner'], ['TTL left', 'ttl'], ['Holds', 'number', 'holds'], ['Waiting', 'number', 'waiting']],
           cells: l => [h('a', { href: to.lease(l.leaseId) }, String(l.leaseId)), ownerLink(l), remaining(l, l.fetchedAt), count(l.holdCount), l.waitingCount ? mark('waiting', count(l.waitingCount)) : h('span', { class: 'quiet' }, '0')],
         }) : failure ? emptyState('Unavailable', failure.message) : reading ? emptyState('Loading leases')
-          : emptyState('No leases', 'Every lock is held under a lease, which lasts as long as its client renews it.'),
+          : emptyState(all.length ? 'No matching leases' : 'No leases', 'Every lock is held under a lease, which lasts as long as its client renews it.'),
       ];
     },
   };
@@ -45,7 +56,7 @@ async function list(app) {
     const found = [];
     for await (const page of pages('leases/list')) {
       for (const lease of page.leases) found.push({ ...lease, fetchedAt: Date.now() });
-      if (listing.all.length <= found.length) Object.assign(listing, { all: found, fetchedAt: begun });
+      if (listing.all.length <= found.length) Object.assign(listing, { all: [...found], fetchedAt: begun });
       app.paint();
     }
     Object.assign(listing, { all: found, fetchedAt: begun, failure: null });

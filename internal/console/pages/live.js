@@ -90,18 +90,6 @@ export class Live {
   /** Whether the listing is complete. Until then, a lock that is missing here may be held. */
   get read() { return this.revision > 0 || this.state === 'live' || this.state === 'polling'; }
 
-  /** Returns a map from each lease ID to the locks that the lease is waiting for. */
-  waits() {
-    const found = new Map();
-    for (const lock of this.locks.values()) {
-      for (const w of lock.waiters) {
-        if (found.has(w.leaseId)) found.get(w.leaseId).push(lock);
-        else found.set(w.leaseId, [lock]);
-      }
-    }
-    return found;
-  }
-
   /** Fetches details that events omit, such as metadata, for a few locks at a time. */
   complete(locks) {
     for (const known of locks) {
@@ -184,8 +172,10 @@ export class Live {
     this.#store(lock);
   }
 
-  // Stores a lock, or removes it if it is idle.
+  // Stores a lock, or removes it if it is idle. changedIn is the version in which an object was last changed, replaced or removed.
   #store(lock) {
+    const previous = this.locks.get(lock.name) ?? lock;
+    previous.changedIn = lock.changedIn = this.version;
     const idle = !lock.holderCount && !lock.waiterCount && !lock.delayed && !lock.declared;
     if (idle === !this.locks.has(lock.name)) {
       if (!idle) this.locks.set(lock.name, lock);

@@ -1,25 +1,31 @@
 // The detail view of a lock: its holders, its waiters and what blocks them, its timeline and recent events.
 
-import { change, pastEvents, read } from './api.js';
+import { change, pastEvents, read, throttled } from './api.js';
 import { openDialog } from './dialog.js';
 import { bdi, h } from './dom.js';
 import { graph } from './graph.js';
 import { ago, command, count, milliseconds, plural, short, since, nameList } from './format.js';
 import { Timeline } from './timeline.js';
 import { facts, mark, metadata, more, emptyState, ownerLink, remaining, stateOf, to } from './views.js';
+import { conclusion, nodesOf, otherBlockers } from './waits.js';
 
 const leasesPerTick = 20; // holder leases fetched per tick, in rotation
 
-export function lock(app, { name }) {
+export function lock(app, { name, ...query }) {
   const { live } = app;
   let uncached = null; // the lock, if it is not in the live cache
   let failure = null;
   let events = [];
   let nextHolder = 0; // index of the next holder whose lease is fetched
   const leases = new Map(); // by ID, with the time of the response
-  const timeline = new Timeline(app, name);
+  const timeline = new Timeline(app, name, query);
+  let waits = {}; // the server's explanation of the waits, or the failure to get one
 
   const now = () => live.get(name) ?? uncached;
+  const explain = throttled(async () => {
+    waits = now()?.waiterCount ? await read('locks/explain', { name }).then(explanation => ({ explanation }), error => ({ error })) : {};
+    app.paint();
+  });
 
   pastEvents(name).then(found => { events = found; app.paint(); }, () => {}); // on failure, show only new events
 
@@ -34,6 +40,7 @@ export function lock(app, { name }) {
       } catch (error) {
         failure = error;
       }
+      explain();
       const holders = now()?.holders ?? [];
       if (live.get(name) && holders.some(x => x.holdAtMost)) live.complete([now()]); // a failover can add hold time, without an event
       if (nextHolder >= holders.length) nextHolder = 0;
@@ -55,9 +62,10 @@ export function lock(app, { name }) {
         h('header', { class: 'head' }, h('h1', {}, bdi(name)), h('p', { role: 'status' }, mark(state, stateText(lock)))),
         state === 'free' && emptyState('Free', 'This lock is not held. ', lock.lastToken ? `Its last token was ${lock.lastToken}.` : ''),
         h('div', { class: 'halves' },
-          lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders (${count(lock.holderCount)})` : 'Holder', holders(app, lock, leases)),
-          lock.waiterCount > 0 && section(`Waiters (${count(lock.waiterCount)})`, queue(live, lock))),
-        lock.waiterCount > 0 && section('Wait-for graph', graph(live, lock)),
+          lock.holders.length + lock.waiterCount > 0 && h('div', { class: 'parties' },
+            lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders (${count(lock.holderCount)})` : 'Holder', holders(app, lock, leases)),
+            lock.waiterCount > 0 && section(`Waiters (${count(lock.waiterCount)})`, queue(lock, waits.explanation))),
+          lock.waiterCount > 0 && section('Wait-for graph', waitGraph(waits))),
         h('section', { key: 'timeline', class: 'timeline' }, h('h2', {}, 'Timeline'), timeline.render(lock)), // the key preserves its focus
         recent.length > 0 && section('Recent events', history(recent)),
       ];
@@ -119,37 +127,41 @@ function actions(app, lock, holder, lease) {
       onclick: () => openDialog({
         title: ['Break the hold on ', bdi(name)], action: 'Break', type: name, destructive: true,
         text: [nameOr(holder.owner, 'The holder'), ` will lose the lock immediately, even if it is still using it. Only a guard at the resource can stop its late writes.`, otherLocksNote],
-        run: () => change('locks/force-release', { name, token, by }),
+        fields: [['reason', 'Reason, shown to the holder', '']],
+        run: ({ reason }) => change('locks/force-release', { name, token, by, reason }),
       }),
     }, 'Break…'));
 }
 
-function queue(live, lock) {
-  const waits = live.waits();
+function waitGraph({ explanation, error }) {
+  if (error) return h('p', { class: 'quiet' }, `No graph: ${error.unsupported ? 'the server or its leader is too old to explain waits' : error.message}.`);
+  return [h('p', { class: 'quiet' }, explanation ? conclusion(explanation) : 'Loading graph'), graph(explanation ? nodesOf(explanation) : [])];
+}
+
+function queue(lock, explanation) {
   return [
     h('ol', { class: 'queue' }, lock.waiters.map((w, i) => h('li', { key: `${w.leaseId} ${w.since}` },
-      h('b', {}, ownerLink(w)), ' for ', since(w.since), h('span', { class: 'why' }, blockers(lock, w, i, waits))))),
+      h('b', {}, ownerLink(w)), ' for ', since(w.since), h('span', { class: 'why' }, blockers(lock, w, i, explanation))))),
     more(lock.waiterCount, lock.waiters),
   ];
 }
 
 /** Describes what is blocking a waiter. */
-function blockers(lock, waiter, ahead, waits) {
+function blockers(lock, waiter, ahead, explanation) {
   const reasons = [];
   const [first] = lock.holders;
   if (first) reasons.push(['held by ', nameOr(first.owner || first.principal, 'another client'), lock.holderCount > 1 && ` and ${count(lock.holderCount - 1)} more`]);
   else if (lock.delayed) reasons.push('in lock-delay');
   if (ahead) reasons.push(`${count(ahead)} ahead`);
-  for (const other of waits.get(waiter.leaseId) ?? []) {
-    if (other.name !== lock.name && other.holderCount) reasons.push(['also needs ', bdi(other.name), ', held by ', nameOr(other.holders[0]?.owner, 'another client')]);
-  }
+  reasons.push(...otherBlockers(explanation, ahead, waiter.leaseId));
   return reasons.map((reason, i) => [i > 0 && '; ', reason]);
 }
 
 const eventLabels = {
   queued: () => ['waiting', 'queued'],
   granted: e => ['held', `granted, token ${e.token}${Number(e.handedOverBy) ? `, handed over by token ${e.handedOverBy}` : ''}`],
-  ended: e => e.cause === 'released' ? ['free', `released, token ${e.token}`] : ['lost', [e.cause, e.by && [' by ', bdi(e.by)], `, token ${e.token}`]],
+  ended: e => e.cause === 'released' ? ['free', `released, token ${e.token}`]
+    : ['lost', [e.cause, e.by && [' by ', bdi(e.by)], `, token ${e.token}`, e.reason && [': ', bdi(e.reason)]]],
   abandoned: () => ['free', 'stopped waiting'],
   'delay-started': e => ['delayed', `lock-delay of ${short(milliseconds(e.delay))}`],
   'delay-ended': () => ['free', 'lock-delay ended'],

@@ -3,34 +3,49 @@
 import { throttled, pages } from './api.js';
 import { bdi, h, visible } from './dom.js';
 import { hasUnlisted } from './live.js';
+import { orderOf } from './order.js';
 import { table } from './table.js';
-import { command, count, plural, since } from './format.js';
-import { address, filters, mark, emptyState, ownerLink, stateOf, to, ownerFlags } from './views.js';
+import { command, count, plural, since, withSearch } from './format.js';
+import { address, containing, filters, loadingState, mark, emptyState, ownerLink, stateOf, to, ownerFlags } from './views.js';
 
-/** Selects the locks that match a filter. */
+/** @type {Record<string, import('./order.js').SortKey>} */
+const sortKeys = {
+  name: { value: lock => lock.name },
+  owner: { value: ({ holders: [first] }) => first && (first.owner || first.principal) },
+  token: { value: lock => lock.holders[0]?.token },
+  held: { value: ({ holders: [first] }) => first && -first.token, descending: true }, // tokens are in grant order, and need no parsing
+  waiters: { value: lock => lock.waiterCount, descending: true },
+};
+
+/** Selects the locks that match a filter, and sorts them. */
 class LockSelector {
   #live;
   #filter;
-  #version; // the live version that #selected was computed from
-  #selected;
+  #contains;
+  #source = null; // the map that #selected was computed from, which a reload replaces
+  #version = 0; // the live version that #selected was computed from
+  #selected = [];
   #needsServer = false; // some locks have unlisted holders or waiters, which only the server can match
   #serverMatches = null; // names of the locks that the server matched
 
-  constructor(live, filter) {
+  constructor(live, view, filter) {
     this.#live = live;
     this.#filter = filter;
+    this.#contains = containing(filter.search);
+    this.order = orderOf(view, filter, sortKeys);
   }
 
-  /** Returns the matching locks, sorted by name. The result is cached until the locks change. */
+  /** Returns the matching locks in order. Unchanged locks keep their previous order, so that sorting again takes linear time. */
   select() {
-    const live = this.#live, { prefix = '' } = this.#filter;
-    if (this.#version === live.version) return this.#selected;
-    this.#version = live.version;
-    this.#needsServer = false;
-    this.#selected = [];
-    for (const name of live.names) {
-      if (name.startsWith(prefix) && this.#matches(live.get(name))) this.#selected.push(live.get(name));
+    const { locks, version } = this.#live;
+    if (this.#source !== locks) [this.#source, this.#version, this.#selected, this.#needsServer] = [locks, -1, [], false];
+    if (this.#version === version) return this.#selected;
+    const selected = this.#selected.filter(lock => lock.changedIn < this.#version);
+    for (const lock of locks.values()) {
+      if (lock.changedIn >= this.#version && this.#matches(lock)) selected.push(lock);
     }
+    this.#version = version;
+    this.#selected = selected.sort(this.order.compare);
     return this.#selected;
   }
 
@@ -54,8 +69,11 @@ class LockSelector {
   }
 
   #matches(lock) {
-    const { owner, principal, waiting } = this.#filter;
+    const { prefix = '', search, owner, principal, waiting } = this.#filter;
+    if (!lock.name.startsWith(prefix)) return false;
     if (waiting && !lock.waiterCount) return false;
+    const found = !search || this.#contains(lock.name) || lock.holders.some(holder => this.#contains(holder.owner));
+    if (!found) return false;
     if (!owner && !principal || lock.holders.some(this.#matchesParty) || lock.waiters.some(this.#matchesParty)) return true;
     if (!hasUnlisted(lock)) return false;
     this.#needsServer = true;
@@ -74,7 +92,7 @@ class LockSelector {
       return; // the banner at the top of the page reports the error
     }
     this.#serverMatches = found;
-    this.#version = undefined;
+    this.#source = null;
   });
 }
 
@@ -91,27 +109,27 @@ const cells = (lock, role) => {
   ];
 };
 
-/** The placeholder for an empty list that has not finished loading; false once it has. */
-const loadingState = live => !live.read && (live.state === 'lost' ? emptyState('Unavailable', live.failure.message) : emptyState('Loading locks'));
+const nameFields = [['search', 'Search', 'name or holder'], ['prefix', 'Name prefix', 'orders/']];
 
 export function locks({ live }, filter) {
   live.want(filter.prefix ?? '');
-  const selector = new LockSelector(live, filter);
+  const selector = new LockSelector(live, 'locks', filter);
   return {
     title: 'Locks',
-    command: command('lock ls', filter.prefix, ...ownerFlags(filter), filter.waiting && '--waiting'),
+    command: withSearch(command('lock ls', filter.prefix, ...ownerFlags(filter), filter.waiting && '--waiting'), filter.search),
     tick: selector.queryServer,
     render() {
       const items = selector.select();
-      const some = Object.values(filter).some(v => v);
+      const some = Object.entries(filter).some(([name, value]) => name !== 'sort' && value);
       const openFree = filter.prefix && live.read && !live.get(filter.prefix) && h('a', { href: to.lock(filter.prefix) }, 'Open the free lock ', bdi(filter.prefix));
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Locks'), h('p', { role: 'status' }, (live.read || items.length > 0) && (some ? `${count(items.length)} of ${plural(live.names.length, 'lock')}` : plural(items.length, 'lock')),
           live.state === 'loading' && items.length > 0 && ', loading more', live.full && ', list truncated: filter by prefix'), h('p', {}, openFree)),
-        filters('locks', filter, [['prefix', 'Name prefix', 'orders/'], ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing'], ['waiting', 'Has waiters']]),
+        filters('locks', filter, [...nameFields, ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing'], ['waiting', 'Has waiters']]),
         items.length ? table({
-          label: 'Locks', items, key: lock => lock.name, cells: lock => cells(lock, selector.role(lock)),
-          columns: [['Lock', 'name'], ['Held by', 'who'], ['Token', 'token'], ['Held for', 'time'], ['Waiters', 'number']],
+          label: 'Locks', items, order: selector.order, key: lock => lock.name, cells: lock => cells(lock, selector.role(lock)),
+          columns: [['Lock', 'name', 'name'], ['Held by', 'who', 'owner'], ['Token', 'token', 'token'], ['Held for', 'time', 'held'],
+            ['Waiters', 'number', 'waiters']],
           onVisible: rows => live.complete(rows.filter(lock => lock.partial)),
         }) : loadingState(live) || (selector.pending ? emptyState('Loading locks') : some
           ? emptyState('No matching locks', 'No lock with a holder or waiter matches the filter. ', h('a', { href: address('locks', {}) }, 'Show all'))
@@ -124,8 +142,8 @@ export function locks({ live }, filter) {
 /** Lists elections: locks whose holder, the leader, publishes a value such as its address. */
 export function elections({ live }, filter) {
   live.want(filter.prefix ?? '');
-  const selector = new LockSelector(live, filter);
-  const ls = command('lock ls', filter.prefix, '-o', 'wide');
+  const selector = new LockSelector(live, 'elections', filter);
+  const ls = withSearch(command('lock ls', filter.prefix, '-o', 'wide'), filter.search);
   let held, items, partial; // the last selection, its locks with a value, and those that may have one
   return {
     title: 'Elections',
@@ -139,16 +157,18 @@ export function elections({ live }, filter) {
       live.complete(partial.filter(lock => lock.partial));
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Elections'), h('p', { role: 'status' }, live.read && plural(items.length, 'leader'))),
-        filters('elections', filter, [['prefix', 'Name prefix', 'orders/']]),
+        filters('elections', filter, nameFields),
         items.length ? table({
-          label: 'Elections', items, key: lock => lock.name,
-          columns: [['Election', 'name'], ['Leader', 'who'], ['Value', 'value'], ['Leader for', 'time'], ['Candidates', 'number']],
+          label: 'Elections', items, order: selector.order, key: lock => lock.name,
+          columns: [['Election', 'name', 'name'], ['Leader', 'who', 'owner'], ['Value', 'value'], ['Leader for', 'time', 'held'],
+            ['Candidates', 'number', 'waiters']],
           cells: lock => {
             const [leader] = lock.holders;
             const [name] = cells(lock);
             return [name, ownerLink(leader), h('code', { title: visible(leader.metadata.value) }, bdi(leader.metadata.value)), since(leader.since), count(lock.waiterCount)];
           },
-        }) : loadingState(live) || emptyState('No elections', 'An election is a lock with a value, such as the address of its leader. Acquire one to see it here: ',
+        }) : loadingState(live) || emptyState(filter.search || filter.prefix ? 'No matching elections' : 'No elections',
+          'An election is a lock with a value, such as the address of its leader. Acquire one to see it here: ',
           h('code', {}, 'distlock lock acquire leader --value 10.0.0.7:80 --ttl 1m')),
       ];
     },

@@ -8,12 +8,13 @@ import { lease, leases } from './leases.js';
 import { Live } from './live.js';
 import { lock } from './lock.js';
 import { elections, locks } from './locks.js';
+import { overview } from './overview.js';
 import { Pulse } from './pulse.js';
 import { focusRow } from './table.js';
 
 const minPaintInterval = 100; // ms; slow paints lengthen the interval to leave time for other work
-const views = { locks, lock, leases, lease, elections, cluster };
-const menu = [['locks', 'Locks'], ['leases', 'Leases'], ['elections', 'Elections'], ['cluster', 'Cluster']];
+const views = { overview, locks, lock, leases, lease, elections, cluster };
+const menu = [['overview', 'Overview'], ['locks', 'Locks'], ['leases', 'Leases'], ['elections', 'Elections'], ['cluster', 'Cluster']];
 const parentView = { lock: 'locks', lease: 'leases' };
 
 let rights = { principal: 'anonymous', allowed: [] };
@@ -84,7 +85,7 @@ const denied = () => h('div', { class: 'nothing' }, h('h1', {}, 'Access denied')
 
 function login() {
   openDialog({
-    title: 'Sign in', action: 'Sign in', text: 'The token is kept in memory until you close or reload this page.',
+    title: 'Sign in', action: 'Sign in', text: 'This tab keeps the token until you sign out or close it.',
     fields: [['token', 'Token', '', 'password']],
     run: ({ token }) => authenticate(token),
   });
@@ -93,14 +94,29 @@ function login() {
 async function authenticate(token) {
   signIn(token);
   try {
-    rights = await read('cluster/who-am-i');
+    await start();
   } catch (error) {
     if (token) signIn('');
     paintNow(); // the header may have been painted while the token was set
     throw error;
   }
+}
+
+/** Loads the caller's rights and locks. */
+async function start() {
+  rights = await read('cluster/who-am-i');
   app.live.start();
   open();
+}
+
+/** Starts with the token from before a reload. It discards a rejected token, but keeps one that the server could not check. */
+async function resume() {
+  try {
+    await start();
+  } catch (error) {
+    if (error.status !== 401 || !signedIn()) throw error;
+    await authenticate('');
+  }
 }
 
 async function copy(e) {
@@ -116,8 +132,9 @@ const decode = text => new URLSearchParams(`=${text.replace(/[+&]/g, encodeURICo
 function open() {
   const [path, query] = location.hash.slice(2).split('?');
   const [name, ...rest] = path.split('/');
-  const next = Object.hasOwn(views, name) ? name : 'locks';
+  const next = Object.hasOwn(views, name) ? name : 'overview';
   const value = decode(rest.join('/'));
+  view?.close?.();
   view = views[next](app, { ...Object.fromEntries(new URLSearchParams(query)), ...(rest.length > 0 && { name: value, id: value }) });
   const moved = next !== shown || rest.length > 0;
   shown = next;
@@ -139,14 +156,14 @@ addEventListener('scroll', () => Math.abs(scrollY - paintedScrollY) > 200 && req
 addEventListener('resize', paint);
 document.addEventListener('visibilitychange', () => document.hidden ? app.live.pause() : app.live.state !== 'denied' && app.live.resume());
 addEventListener('keydown', e => {
-  if (e.target.closest('input, dialog') || e.ctrlKey || e.metaKey || e.altKey) return;
+  if (e.target.closest('input, select, dialog') || e.ctrlKey || e.metaKey || e.altKey) return;
   if (e.key === '/') document.querySelector('.filters input')?.select();
-  else if (e.key === 'ArrowDown' && !e.target.closest('.list')) focusRow(0);
+  else if (e.key === 'ArrowDown' && !e.target.closest('.list tbody')) focusRow(0);
   else return;
   e.preventDefault();
 });
 
 open();
-authenticate('').catch(() => app.live.start()); // start reports the error
+resume().catch(() => app.live.start()); // the live cache reports the error
 app.pulse.run();
 setInterval(tick, 1_000);

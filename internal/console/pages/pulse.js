@@ -9,7 +9,7 @@ export class Pulse {
   status = null; // the last known status
   health = null; // null if the caller may not see it
   failure = null;
-  samples = []; // {at, commit, sync, grants}: mean latencies in ms and grants per second since the previous sample
+  samples = []; // {at, waiters, commit, sync, grants}: the last three are mean latencies in ms and a rate since the previous sample
 
   #last = null;
   #onUpdate;
@@ -41,19 +41,19 @@ export class Pulse {
     this.status = status;
     this.health = health;
     const at = Date.now();
-    this.samples.push({ at, ...this.#since(now, at) });
+    this.samples.push({ at, waiters: status.waiters, ...this.#since(now, status, at) });
     if (this.samples.length > maxSamples) this.samples.shift();
   }
 
   // Returns the histogram means and the grant rate since the previous poll.
-  #since(now, at) {
+  #since(now, status, at) {
     const before = this.#last;
-    this.#last = { now, at };
-    if (!before) return {};
+    this.#last = { now, status, at };
+    const sameProcess = before?.status.nodeId === status.nodeId && before.status.startedAt === status.startedAt;
+    if (!sameProcess) return {}; // a restart resets the metrics, and can skip tokens
     const delta = name => (now.get(name) ?? 0) - (before.now.get(name) ?? 0);
     const mean = name => delta(`${name}_count`) > 0 ? 1_000 * delta(`${name}_sum`) / delta(`${name}_count`) : undefined;
-    let grants = 0;
-    for (const name of now.keys()) if (name.startsWith('distlock_grants_total')) grants += delta(name);
+    const grants = status.lastToken - before.status.lastToken; // every member sees the tokens, but only the leader's metrics count grants
     return { commit: mean('distlock_commit_seconds'), sync: mean('distlock_fsync_seconds'), grants: Math.max(1_000 * grants / (at - before.at), 0) };
   }
 }

@@ -5,11 +5,11 @@ import { h } from './dom.js';
 const overscan = 10; // extra rows above and below the viewport
 
 /**
- * Creates a table with one row per item. Each column is [title, class]. cells returns an item's
+ * Creates a table with one row per item. Each column is [title, class, sort key]. cells returns an item's
  * cells, the first of which must contain a link, and is called only for rendered rows. If set,
- * onVisible is called with the rendered items.
+ * onVisible is called with the rendered items. The items must already be sorted by order.
  */
-export function table({ label, columns, items, key, cells, onVisible }) {
+export function table({ label, columns, items, key, cells, order, onVisible }) {
   const height = rowHeight();
   const top = document.querySelector('.list tbody')?.getBoundingClientRect().top ?? 200;
   const first = Math.min(Math.max(Math.floor(-top / height) - overscan, 0), Math.max(items.length - 1, 0));
@@ -17,12 +17,19 @@ export function table({ label, columns, items, key, cells, onVisible }) {
   const shown = items.slice(first, last);
   onVisible?.(shown);
   return h('table', { class: 'list', 'aria-label': label, 'aria-rowcount': items.length + 1, onkeydown: e => move(e, items.length, height) },
-    h('thead', {}, h('tr', { 'aria-rowindex': 1 }, columns.map(([title, kind]) => h('th', { scope: 'col', class: kind }, title)))),
+    h('thead', {}, h('tr', { 'aria-rowindex': 1 }, columns.map(column => heading(column, order)))),
     h('tbody', {},
       gap('above', first * height),
       shown.map((item, i) => h('tr', { key: key(item), 'aria-rowindex': first + i + 2, 'data-row': first + i },
         cells(item).map((cell, c) => h('td', { class: columns[c][1] }, cell)))),
       gap('below', (items.length - last) * height)));
+}
+
+/** @type {(column: string[], order: import('./order.js').Order) => Node} */
+function heading([title, kind, key], order) {
+  const direction = order.descending ? 'descending' : 'ascending';
+  return h('th', { scope: 'col', class: kind, 'aria-sort': key === order.key && direction },
+    key ? h('button', { type: 'button', onclick: () => order.toggle(key) }, title) : title);
 }
 
 /** A spacer for unrendered rows. It has one cell, so it adds no columns when a small screen hides some. */

@@ -1,8 +1,10 @@
-// The timeline of a lock's last day: one row per owner, and one bar per acquisition.
+// The timeline of a lock: one row per owner, and one bar per acquisition.
 
 import { Failure, recentHistory, serverNow, startOf } from './api.js';
 import { bdi, h, visible } from './dom.js';
 import { command, count, milliseconds, plural, short } from './format.js';
+import { Period } from './period.js';
+import { address } from './views.js';
 
 /**
  * @import { Entry, Gap, History, Party } from './api.js'
@@ -25,6 +27,7 @@ const recordedKinds = ['queued', 'granted', 'recalled', 'ended', 'abandoned'];
 export class Timeline {
   #app;
   #name;
+  #period;
   /** @type {?History} */
   #history = null;
   /** @type {?Failure} */
@@ -34,27 +37,43 @@ export class Timeline {
   #selected = ''; // the ID of the bar whose details are shown
   #events = 0; // how many of the lock's events have arrived
   #loadedVersion = '';
-  #narrowedTo = 0; // the start of the period, if the whole day does not fit
+  #narrowedTo = 0; // the start of the period, if all of it does not fit
   #nextRefresh = 0;
   #asOf = 0; // when the history was last known to be current, by the server's clock
 
-  /** @param {App} app @param {string} name */
-  constructor(app, name) {
+  /** @param {App} app @param {string} name @param {{since?: string, until?: string}} query */
+  constructor(app, name, query) {
     this.#app = app;
     this.#name = name;
+    this.#period = new Period(query);
     app.live.onEvent = e => { if (e.name === name && recordedKinds.includes(e.kind)) this.#events++; };
   }
 
   /** Returns the timeline, and starts a refresh if the lock has changed. @param {Lock} lock @returns {Content} */
   render(lock) {
-    this.#refresh(lock);
+    const valid = this.#period.start(serverNow()) < this.#period.end;
+    if (valid) this.#refresh(lock);
+    return [this.#period.fields(period => this.#setPeriod(period)), valid ? this.#content() : note('The period must end after it starts.')];
+  }
+
+  /** @param {Period} period */
+  #setPeriod(period) {
+    const { since, until } = period;
+    window.history.replaceState(null, '', address(`lock/${encodeURIComponent(this.#name)}`, { since, until }));
+    [this.#period, this.#history, this.#failure, this.#loadedVersion, this.#narrowedTo] = [period, null, null, '', 0];
+    if (this.#nextRefresh < Infinity) this.#nextRefresh = 0;
+    this.#app.paint();
+  }
+
+  /** @returns {Content} */
+  #content() {
     const history = this.#history, failure = this.#failure;
     if (!history) return note(failure ? explain(failure) : 'Loading history');
     const since = Math.max(history.from, Date.parse(history.since));
     const { entries, gaps } = history;
-    const equivalent = command('lock history', this.#name, '--since', '24h');
+    const equivalent = command('lock history', this.#name, ...this.#period.flags);
     return [
-      note(coverage(history, since, this.#narrowedTo > 0), failure && ` Failed to refresh it: ${failure.message}.`),
+      note(coverage(history, this.#period, since, this.#narrowedTo > 0), failure && ` Failed to refresh it: ${failure.message}.`),
       h('div', {}, entries.length > 0 && this.#chart(since)),
       this.#layout.crowded && note(`Some bars hide others, because a row has room for ${maxLanes} at a time. The arrow keys reach all of them.`),
       gaps.length > 3 && note(`The history has ${count(gaps.length)} gaps in this period. These are the latest three.`),
@@ -82,17 +101,21 @@ export class Timeline {
     }
     if (performance.now() < this.#nextRefresh) return;
     this.#nextRefresh = Infinity;
+    const period = this.#period, start = period.start(now);
     try {
-      this.#history = await recentHistory(this.#name, Math.max(this.#narrowedTo, now - day));
-      this.#narrowedTo = this.#history.from > now - day ? this.#history.from : 0;
+      const history = await recentHistory(this.#name, Math.max(this.#narrowedTo, start), period.end);
+      if (period !== this.#period) return;
+      this.#history = history;
+      this.#narrowedTo = history.from > start ? history.from : 0;
       this.#layout = layOut(this.#history, now);
       [this.#failure, this.#loadedVersion, this.#asOf] = [null, version, now];
     } catch (error) {
       if (!(error instanceof Failure)) throw error;
+      if (period !== this.#period) return;
       this.#failure = error;
-      if (!error.retryable || isUnsupported(error)) [this.#history, this.#loadedVersion] = [null, version];
+      if (!error.retryable || error.unsupported) [this.#history, this.#loadedVersion] = [null, version];
     } finally {
-      this.#nextRefresh = performance.now() + refreshInterval;
+      this.#nextRefresh = period === this.#period ? performance.now() + refreshInterval : 0;
       paint();
     }
   }
@@ -102,7 +125,8 @@ export class Timeline {
   #chart(since) {
     const { rows, bars: all } = this.#layout;
     const entries = all.filter(bar => bar.entry);
-    const to = Math.max(...entries.map(bar => bar.end < Infinity ? bar.end : Math.max(this.#asOf, grantOf(bar) || bar.start)));
+    const lastEnd = Math.max(...entries.map(bar => bar.end < Infinity ? bar.end : Math.max(this.#asOf, grantOf(bar) || bar.start)));
+    const to = Math.min(lastEnd, this.#period.end);
     const from = Math.min(Math.max(entries[0].start, since), to - second);
     /** @type {(time: number) => number} */
     const x = time => 100 * (Math.min(Math.max(time, from), to) - from) / (to - from);
@@ -136,7 +160,7 @@ export class Timeline {
           return h('div', {
             key: bar.id, id: bar.id, class: 'entry', role: 'option', 'aria-label': bar.label, 'aria-selected': String(bar === selected),
             'left%': left, 'width%': width, top: bar.top, onpointerover: () => select(bar),
-          }, segments(bar).filter(([, , end]) => end >= from).map(([kind, start, end]) =>
+          }, segments(bar).filter(([, start, end]) => end >= from && start <= to).map(([kind, start, end]) =>
             h('i', { class: kind, 'width%': kind !== 'lost' && 100 * (x(end) - x(start)) / (width || 1) })));
         }))),
       h('ul', { class: 'legend' }, Object.entries(legend).map(([kind, text]) => kinds.has(kind) && h('li', {}, h('i', { class: kind }), text))),
@@ -150,18 +174,19 @@ const legend = { held: 'held', waiting: 'waiting', lost: 'hold lost', counted: '
 /** @type {(...text: (Content | null)[]) => Node} */
 const note = (...text) => h('p', { class: 'quiet' }, text);
 
-/** An older server has no such path, and an older leader no such method. @type {(failure: Failure) => boolean} */
-const isUnsupported = ({ status }) => status === 404 || status === 501;
-
 /** @type {(failure: Failure) => string} */
-const explain = failure => `No timeline: ${isUnsupported(failure) ? 'this server is too old to keep a lock history' : failure.message}.`;
+const explain = failure => `No timeline: ${failure.unsupported ? 'this server is too old to keep a lock history' : failure.message}.`;
 
-/** Says which period the timeline covers, and why if that is less than a day. @type {(history: History, since: number, narrowed: boolean) => string} */
-function coverage({ entries, from, nextPageToken }, since, narrowed) {
-  const period = narrowed || since > from ? `since ${moment(since)}` : 'in the last 24 hours';
-  const text = `${entries.length ? 'Holds and waits' : 'No holds or waits'} ${period}${since > from ? ', when the history starts' : ''}.`;
+/**
+ * Says which period the timeline covers, and why if that is less than was asked for.
+ * @type {(history: History, asked: Period, since: number, narrowed: boolean) => string}
+ */
+function coverage({ entries, from, nextPageToken }, asked, since, narrowed) {
+  const wholePreset = asked.preset && !narrowed && since <= from;
+  const covered = wholePreset ? `in the last ${asked.preset}` : `since ${moment(since)}${since > from ? ', when the history starts' : ''}`;
+  const text = `${entries.length ? 'Holds and waits' : 'No holds or waits'} ${covered}${asked.until && `, until ${moment(asked.until)}`}.`;
   if (nextPageToken) return `${text} This lock has too many to draw, so only the first ${count(entries.length)} are shown.`;
-  return narrowed ? `${text} This lock is too busy to draw the whole day.` : text;
+  return narrowed ? `${text} This lock is too busy to draw the whole period.` : text;
 }
 
 /** NaN if it was never granted. @type {(bar: Bar) => number} */
@@ -244,7 +269,8 @@ const moment = time => `${date(+new Date(time))} ${toSecond(+new Date(time))}`;
 
 /** Returns round local times with their labels, as many as fit the window. @type {(from: number, to: number) => [number, string][]} */
 function ticks(from, to) {
-  const step = tickSteps.find(step => (to - from) / step <= Math.min(innerWidth, 1_120) / (step < minute ? 115 : 85)) ?? day;
+  const fitting = step => Math.min(innerWidth, 1_120) / (step < minute ? 115 : 85);
+  const step = tickSteps.find(step => (to - from) / step <= fitting(step)) ?? day * Math.ceil((to - from) / day / fitting(day));
   const offset = new Date(to).getTimezoneOffset() * minute;
   const last = to - (to - from) / 20; // a later label would stick out of a phone's screen
   /** @type {[number, string][]} */

@@ -1,6 +1,6 @@
 // Components shared by several views.
 
-import { bdi, h } from './dom.js';
+import { bdi, h, visible } from './dom.js';
 import { count, milliseconds, short } from './format.js';
 
 /** URLs of the views. They are fragments, so the server needs no routes for them. */
@@ -19,7 +19,8 @@ export function address(view, filter) {
 
 /** Links to the locks that an owner holds or is waiting for. */
 export const ownerLink = ({ owner, principal }) =>
-  owner ? h('a', { href: to.locks({ owner }) }, bdi(owner)) : principal ? h('a', { href: to.locks({ principal }) }, bdi(principal)) : h('span', { class: 'quiet' }, 'no owner');
+  owner ? h('a', { href: to.locks({ owner }), title: visible(owner) }, bdi(owner))
+    : principal ? h('a', { href: to.locks({ principal }) }, bdi(principal)) : h('span', { class: 'quiet' }, 'no owner');
 
 /** A label in the color of its status. */
 export const mark = (kind, text = kind) => h('span', { class: `mark ${kind}` }, text);
@@ -48,9 +49,24 @@ export const ownerFlags = ({ owner, principal }) => [...(owner ? ['--owner', own
 /** The note after a list that the API truncated. */
 export const more = (all, list) => all > list.length && h('p', { class: 'quiet' }, `and ${count(all - list.length)} more`);
 
-/** The filter fields above a list. Each change updates the URL, so the view can be shared. */
+/** Reopens a list with another filter. It updates the URL, so the view can be shared. */
+export function refilter(view, filter) {
+  history.replaceState(null, '', address(view, filter));
+  dispatchEvent(new Event('hashchange'));
+}
+
+/** Returns a test for whether a text contains search, in any case. @type {(search?: string) => (text: string) => boolean} */
+export function containing(search = '') {
+  const pattern = new RegExp(search.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'), 'i');
+  return text => pattern.test(text);
+}
+
+/** The placeholder for an empty list that has not finished loading; false once it has. */
+export const loadingState = live => !live.read && (live.state === 'lost' ? emptyState('Unavailable', live.failure.message) : emptyState('Loading locks'));
+
+/** The filter fields above a list. */
 export function filters(view, filter, fields) {
-  const go = (name, value) => { history.replaceState(null, '', address(view, { ...filter, [name]: value })); dispatchEvent(new Event('hashchange')); };
+  const go = (name, value) => refilter(view, { ...filter, [name]: value });
   return h('form', { class: 'filters', role: 'search', onsubmit: e => e.preventDefault() }, fields.map(([name, label, hint]) =>
     hint === undefined
       ? h('label', { class: 'check' }, h('input', { type: 'checkbox', name, checked: Boolean(filter[name]), onchange: e => go(name, e.target.checked ? 'yes' : '') }), label)

@@ -17,6 +17,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -27,6 +28,7 @@ import (
 
 	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/network"
+	tab "github.com/chromedp/cdproto/page"
 	"github.com/chromedp/cdproto/performance"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
@@ -39,6 +41,7 @@ import (
 // views lists the URLs of the list, cluster and lease views, with each view's title and the
 // noun that it counts.
 var views = []struct{ at, title, counts string }{
+	{"#/", "Overview", "lock"},
 	{"#/locks", "Locks", "lock"}, {"#/leases", "Leases", "lease"}, {"#/elections", "Elections", "leader"}, {"#/cluster", "Cluster", ""}, {"#/lease/1", "Lease 1", ""},
 }
 
@@ -82,6 +85,14 @@ func TestAnyNumberOfLocks(t *testing.T) {
 			p.waitFor("document.querySelector('.list a')")
 			painting := get(p, chromedp.Evaluate[float64](`(() => { const t = performance.now(); for (let i = 0; i < 20; i++) { scrollTo(0, i * 999); dispatchEvent(new Event("repaint")) } return (performance.now() - t) / 20 })()`))
 			t.Logf("scrolling takes %.1fms", painting)
+			for _, view := range []string{"#/locks?sort=-token", "#/locks?sort=-name", "#/locks?search=" + last[4:], "#/elections?sort=held"} {
+				p.goTo("#/cluster")
+				p.waitFor("!document.querySelector('.list')")
+				before := p.scriptTime()
+				p.goTo(view)
+				p.waitFor("document.querySelector('.list a')")
+				t.Logf("%s takes %v of script", view, (p.scriptTime() - before).Round(time.Millisecond))
+			}
 		})
 	}
 }
@@ -192,7 +203,14 @@ func TestFailover(t *testing.T) {
 		eventually(t, name+" is held", func() bool { return at.try("locks/acquire", request)["hold"] != nil })
 	}
 	take("before")
-	p := openPage(t, at, "#/locks")
+	p := openPage(t, at, "#/cluster")
+	eventually(t, "a follower shows the cluster's grants", func() bool {
+		for range 5 {
+			nodes[leader].hold(fmt.Sprint("z-", rand.Int64()), "somebody")
+		}
+		return regexp.MustCompile(`Grants per second\s*[1-9]`).MatchString(p.text())
+	})
+	p.goTo("#/locks")
 	p.waitForText("before")
 	nodes[leader].kill()
 	take("after")
@@ -290,7 +308,7 @@ func TestTruncatedLists(t *testing.T) {
 	p.waitForText("Waiters (130)")
 	p.waitForText("and 30 more")
 	p.waitFor("document.querySelectorAll('.queue li').length === 100")
-	p.waitFor("[...document.querySelectorAll('.graph text')].map(b => b.textContent).join().match(/125 more.*145 more/)") // in addition to 5 regular boxes
+	p.waitFor("[...document.querySelectorAll('.graph text')].map(b => b.textContent).join().match(/128 more.*148 more/)") // in addition to 2 regular boxes
 
 	for _, owner := range []string{"holder-149", "holder-0", "waiter-0", "waiter-64", "waiter-129"} { // regardless of arrival order
 		p.goTo("#/locks?owner=" + owner)
@@ -390,6 +408,7 @@ func TestCommands(t *testing.T) {
 		{"#/locks?prefix=-", "distlock lock ls -- -"},
 		{"#/locks?prefix=-x&owner=-o", "distlock lock ls --owner -o -- -x"},
 		{"#/elections?prefix=-x", "distlock lock ls -o wide -- -x | grep value="},
+		{"#/locks?search=-X", "distlock lock ls | grep -iF -- -X"},
 		{"#/leases?owner=-o", "distlock lease ls --owner -o"},
 	} {
 		p.goTo(c.at)
@@ -551,7 +570,7 @@ func TestServedUnderSubpath(t *testing.T) {
 	defer with.CloseClientConnections() // a watch never closes by itself
 
 	p := openPage(t, &node{t: t, http: with.Listener.Addr().String() + "/locks"}, "#/locks")
-	for _, view := range []string{"#/locks", "#/locks?prefix=x", "#/elections", "#/leases"} {
+	for _, view := range []string{"#/overview", "#/locks", "#/locks?prefix=x", "#/elections", "#/leases"} {
 		p.goTo(view)
 		p.waitFor("document.querySelector('.nothing')?.innerText.includes('the server returned HTTP 502') && document.querySelector('.head [role=status]').textContent === ''")
 	}
@@ -615,9 +634,8 @@ func TestKeyboardOnly(t *testing.T) {
 	p := openPage(t, n, "#/locks")
 	p.waitForText("orders/42")
 	p.press("/", kb.Backspace, "orders/4") // the driver types the key even if the page handles it
-	p.waitFor("location.hash === '#/locks?prefix=orders%2F4' && document.querySelectorAll('.list tbody a').length === 2")
-	p.press(kb.Tab, kb.Tab, kb.Tab, kb.Tab) // past the other fields
-	p.waitFor("document.activeElement.textContent === 'orders/42'")
+	p.waitFor("location.hash === '#/locks?search=orders%2F4' && document.querySelectorAll('.list tbody a').length === 2")
+	p.tabTo("orders/42")
 	p.press(kb.Enter)
 	p.waitFor("document.querySelector('h1').textContent === 'orders/42'")
 	p.tabTo("Break…")
@@ -630,7 +648,7 @@ func TestKeyboardOnly(t *testing.T) {
 	p.waitForText("force-released by anonymous")
 	p.waitFor("document.querySelector('.cards h3').textContent === 'billing-3:902'") // the next waiter
 	p.do(chromedp.Evaluate[chromedp.Void]("history.back()"))
-	p.waitFor("location.hash === '#/locks?prefix=orders%2F4' && document.querySelector('.filters input')?.value === 'orders/4'")
+	p.waitFor("location.hash === '#/locks?search=orders%2F4' && document.querySelector('.filters input')?.value === 'orders/4'")
 }
 
 // tabTo presses Tab until an element with the given text has the focus.
@@ -710,7 +728,18 @@ func TestPolicy(t *testing.T) {
 	p.waitForText("token:operator needs the force verb")
 
 	p.do(chromedp.Reload())
-	p.waitForText("Access denied") // the token was in memory only
+	p.waitForText("token:operator needs the force verb") // the tab keeps the token
+	openPage(t, n, "#/locks").waitForText("anonymous may not")
+	get(p, func(ctx context.Context, t *chromedp.Target) (cdp.Empty, error) {
+		return cdp.Call(ctx, t, tab.BringToFront, cdp.Empty{})
+	})
+	p.do(chromedp.Click("#state button"), chromedp.Reload()) // signs out
+	p.waitForText("anonymous may not")
+
+	signIn(tokens["reader"])
+	p.waitForText("alice")
+	p.do(chromedp.Evaluate[chromedp.Void]("sessionStorage.setItem(sessionStorage.key(0), 'dlk_revoked')"), chromedp.Reload())
+	p.waitFor("document.body.innerText.includes('anonymous may not') && sessionStorage.length + localStorage.length === 0")
 }
 
 // TestCrossOriginRequestsAreRejected checks that another site can link to the console, but that
@@ -800,6 +829,7 @@ func (p *page) checkAccessibility(what string) {
 		for _, dark := range []bool{false, true} {
 			p.size(width, 800)
 			p.setDark(dark)
+			p.waitFor("dispatchEvent(new Event('repaint'))") // charts adapt to the width
 			if width > 360 || !dark {
 				p.screenshot(what + map[bool]string{true: "-small"}[width == 360] + map[bool]string{true: "-dark"}[dark])
 			}
@@ -819,6 +849,8 @@ func TestAccessibility(t *testing.T) {
 	nodes, leader := cluster(t)
 	n := nodes[leader]
 	n.seedShop()
+	n.hold("exports/daily", "exports-29471520-x7k2p:1")
+	n.call("locks/force-release", object{"name": "exports/daily", "by": "maria"}, "")
 	p := openPage(t, n, "#/locks")
 	if *shots != "" {
 		ctx, cancel := context.WithCancel(p.ctx)
@@ -829,8 +861,11 @@ func TestAccessibility(t *testing.T) {
 		time.Sleep(time.Minute)
 	}
 	for _, view := range []struct{ at, says, shot string }{
-		{"#/locks", "orders/42", "locks"}, {"#/lock/orders%2F42", "Recent events", "lock"}, {"#/cluster", "Limits", "cluster"},
-		{"#/leases", "TTL left", ""}, {"#/lease/1", "Holds (1)", ""}, {"#/elections", "10.0.0.7", ""}, {"#/locks?owner=billing-1:4711", "holding", ""}, {"#/locks?prefix=none", "No matching locks", ""}, {"#/lock/free", "This lock is not held", ""},
+		{"#/overview", "1 loss in the last", "overview"},
+		{"#/locks", "orders/42", "locks"}, {"#/lock/orders%2F42", "The chain ends at", "lock"}, {"#/cluster", "Limits", "cluster"},
+		{"#/leases", "TTL left", ""}, {"#/lease/1", "Holds (1)", ""}, {"#/elections", "10.0.0.7", ""},
+		{"#/locks?owner=billing-1:4711", "holding", ""},
+		{"#/locks?prefix=none", "No matching locks", ""}, {"#/lock/free?since=2025-03-12T01:00:00Z", "This lock is not held", ""},
 	} {
 		p.goTo(view.at)
 		p.waitForText(view.says)

@@ -108,7 +108,7 @@ func (n *node) seedShop() {
 	}
 	alice := n.call("leases/grant", m{"ttl": "10m", "owner": "billing-1:4711"}, "")["leaseId"]
 	n.call("locks/acquire", m{"names": []string{"orders/42"}, "leaseId": alice, "metadata": m{"step": "invoice"}}, "")
-	take("payments-2:88", m{}, "customers/7")
+	take("payments-settlement-7d9f8b6c5d-x2k9p:1", m{}, "customers/7")
 	take("nightly:19238", m{}, "reports")
 	take("web-1:80", m{"value": "10.0.0.7:80"}, "leader/web")
 	take("cron-2:81", m{"value": "10.0.0.9:81"}, "leader/cron")
@@ -117,7 +117,7 @@ func (n *node) seedShop() {
 	}
 	wait("", alice, "customers/7")
 	wait("billing-3:902", nil, "orders/42")
-	wait("support:2210", nil, "orders/42")
+	wait("support-backoffice-5c6b7d8f9-qw4zt:1", nil, "orders/42")
 	wait("mailer-1:77", nil, "customers/7")
 	wait("web-2:80", nil, "leader/web")
 }

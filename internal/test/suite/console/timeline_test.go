@@ -72,7 +72,7 @@ func TestTimeline(t *testing.T) {
 	p.do(chromedp.Click("a[href='#/lock/job']"))
 	p.bars(`^first, principal anonymous, token 1, exclusive\. Held .* Released\.$`)
 	p.waitForText("distlock lock history job --since 24h")
-	p.press(kb.Tab, kb.Tab) // past the breadcrumb
+	p.press(kb.Tab, kb.Tab, kb.Tab) // past the breadcrumb and the period
 	const selected = "document.activeElement.matches('.tracks') && document.getElementById(document.activeElement.getAttribute('aria-activedescendant'))?.ariaLabel.startsWith(%[1]q)" +
 		" && document.querySelector('.details').textContent.startsWith(%[1]q)"
 	p.waitFor(fmt.Sprintf(selected, "first"))
@@ -247,11 +247,15 @@ func (f *fakeHistory) answer(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	since, _ := time.Parse(time.RFC3339, r.FormValue("since"))
+	until, _ := time.Parse(time.RFC3339, r.FormValue("until"))
 	size, _ := strconv.Atoi(r.FormValue("pageSize"))
 	entries, next := []object{}, ""
 	for i, e := range f.entries {
 		if e.ended != 0 && fakeNow.Add(-e.ended).Before(since) {
 			continue
+		}
+		if !until.IsZero() && fakeNow.Add(-max(e.queued, e.granted)).After(until) {
+			break
 		}
 		if len(entries) == size {
 			next = "more"
@@ -327,8 +331,8 @@ func TestTimelineIsBounded(t *testing.T) {
 		last, step, hold time.Duration // a hold of 0 has not ended
 		maxCalls         int
 	}{
-		{"steady", "too busy to draw the whole day", 300_000, time.Second, 280 * time.Millisecond, time.Millisecond, 4},
-		{"burst", "too busy to draw the whole day", 20_000, 3 * time.Hour, 10 * time.Millisecond, time.Millisecond, 16},
+		{"steady", "too busy to draw the whole period", 300_000, time.Second, 280 * time.Millisecond, time.Millisecond, 4},
+		{"burst", "too busy to draw the whole period", 20_000, 3 * time.Hour, 10 * time.Millisecond, time.Millisecond, 16},
 		{"concurrent", "only the first 1,000 are shown", 2_000, time.Hour, time.Second, 0, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -386,7 +390,8 @@ func TestTimelineUnavailable(t *testing.T) {
 		t.Helper()
 		n.hold(name, "alice")
 		p.goTo("#/lock/" + name)
-		p.waitFor(fmt.Sprintf("document.querySelector('h1').textContent === %q && document.querySelector('.timeline h2 + .quiet:last-child')?.textContent.startsWith(%q)", name, "No timeline: "+says))
+		const shown = "document.querySelector('h1').textContent === %q && document.querySelector('.period + .quiet:last-child')?.textContent.startsWith(%q)"
+		p.waitFor(fmt.Sprintf(shown, name, "No timeline: "+says))
 		p.waitFor("document.querySelector('.cards h3')?.textContent === 'alice' && !document.querySelector('#notice p')")
 	}
 	check(openPage(t, n, "#/locks"), "job", "this server keeps no lock history")

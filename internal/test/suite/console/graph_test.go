@@ -1,0 +1,84 @@
+package console
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+)
+
+// drawnEdges lists the arrows as "from > to", by the boxes that each one's tail and head touch.
+const drawnEdges = `[...document.querySelectorAll('.graph .edge')].map(({firstChild: line, lastChild: head}) => {
+	const at = ({x, y}) => [...document.querySelectorAll('.graph .node')].find(node => {
+		const box = node.querySelector('rect').getBBox();
+		return x > box.x && x < box.x + box.width && y > box.y - 2 && y < box.y + box.height + 2;
+	})?.querySelector('title').textContent;
+	return at(line.getPointAtLength(0)) + ' > ' + at(head.getPointAtLength(0));
+}).sort().join('\n')`
+
+// labelsFit is true if the graph needs no scrolling and every label is inside its box.
+const labelsFit = `(g => g.scrollWidth <= g.clientWidth)(document.querySelector('.graph')) && [...document.querySelectorAll('.graph .node text')].every(e => {
+	const text = e.getBBox(), box = e.parentNode.querySelector('rect').getBBox();
+	return text.x >= box.x && text.x + text.width <= box.x + box.width && text.y + text.height <= box.y + box.height;
+})`
+
+// TestGraph follows a chain through a request for two locks, with long names, and then closes it to a cycle.
+func TestGraph(t *testing.T) {
+	const report, payout = "report-29471520-x7k2p:1", "payout-batch-6f7c9d8b54-m4q8z:1"
+	const settler, compactor = "payments-settlement-worker-7d9f8b6c5d-x2k9p:1", "ledger-compact-29471400-b5n6v:1"
+	const rates, settlement, ledger = "payments/fx-rates", "payments/settlement", "payments/ledger"
+	n := serve(t).ready()
+	hold := func(name, owner string) any {
+		lease := n.call("leases/grant", object{"ttl": "1h", "owner": owner}, "")["leaseId"]
+		n.call("locks/acquire", object{"names": []string{name}, "leaseId": lease}, "")
+		return lease
+	}
+	first, last := hold(settlement, settler), hold(ledger, compactor)
+	n.enqueue(object{"names": []string{ledger}, "leaseId": first})
+	n.enqueue(object{"names": []string{rates, settlement}, "owner": payout})
+	n.enqueue(object{"names": []string{rates}, "owner": report})
+
+	p := openPage(t, n, "#/lock/"+rates)
+	waitForChain := func(chain ...string) {
+		t.Helper()
+		var edges []string
+		for i := range chain[1:] {
+			edges = append(edges, chain[i]+" > "+chain[i+1])
+		}
+		p.waitFor(fmt.Sprintf("%s === %q.split(',').sort().join('\\n')", drawnEdges, strings.Join(edges, ",")))
+	}
+	waitForChain(report, rates, payout, settlement, settler, ledger, compactor)
+	p.waitForText("The chain ends at " + compactor)
+	p.waitForText("also needs " + settlement + ", held by " + settler)
+
+	long := strings.Repeat("W", 200) + "-end"
+	n.call("locks/acquire", object{"names": []string{long}, "leaseId": first}, "")
+	n.enqueue(object{"names": []string{long}, "leaseId": last})
+	waitForChain(report, rates, payout, settlement, settler, ledger, compactor, long, settler)
+	p.waitForText("A cycle of waits runs through")
+	p.size(360, 800)
+	p.waitFor(labelsFit + " && [...document.querySelectorAll('.graph text')].some(e => /^….*-end$/.test(e.textContent))")
+	if wide := get(p, chromedp.Evaluate[int]("document.documentElement.scrollWidth")); wide > 360 {
+		t.Errorf("page width = %d, want at most 360", wide)
+	}
+}
+
+// TestGraphWithOldLeader checks that the rest of the page works if the leader cannot explain waits.
+func TestGraphWithOldLeader(t *testing.T) {
+	n := serve(t).ready()
+	n.hold("job", "alice")
+	n.enqueue(object{"names": []string{"job"}, "owner": "bob"})
+	mux := http.NewServeMux()
+	mux.Handle("/", &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", n.http }})
+	mux.HandleFunc("/v1/locks/explain", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNotImplemented) })
+	proxy := httptest.NewServer(mux)
+	defer proxy.Close()
+	defer proxy.CloseClientConnections() // a watch never closes by itself
+	p := openPage(t, &node{t: t, http: proxy.Listener.Addr().String()}, "#/lock/job")
+	p.waitForText("No graph: the server or its leader is too old to explain waits.")
+	p.waitForAll(".queue .why", "held by alice")
+}
