@@ -95,6 +95,7 @@ check: lint test ## lint and test; run this before pushing
 
 .PHONY: integration
 integration: packages image installs kubernetes recipes ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
+	DEBIAN=all $(MAKE) python
 
 # Packages whose goroutines share memory. hashicorp/raft is not instrumented, because it has its own races.
 RACE := ./client ./internal/test/suite/api ./internal/test/suite/goclient ./internal/bound ./internal/gateway ./internal/history ./internal/mcpserver ./internal/replica ./internal/replica/peer ./internal/server ./internal/supervise ./lease ./transport/...

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Builds the wheel, and tests it in an empty virtual environment with the current gRPC and protobuf
-# releases. It also tests the same code with Debian's packages.
+# releases. It also tests the same code with Debian's packages: in part or, with DEBIAN=all, including
+# the conformance suite.
 set -eu
 cd "$(dirname "$0")"
 tools=${1:?where to install the tools} binary=${2:?the distlock binary to test with}
@@ -17,8 +18,7 @@ rm -rf build dist "$tools/empty"
 rm -rf build src/*.egg-info
 if grep deprecated "$tools/build.log"; then exit 1; fi
 
-# Run the conformance suite for threads and asyncio, on Debian's gRPC and concurrently on the
-# current one. Forks occasionally hang with Debian's gRPC. Parallelism is low because Python starts
+# Run the conformance suite for threads and asyncio. Forks occasionally hang with Debian's gRPC. Parallelism is low because Python starts
 # slowly.
 suite() {
 	name=$1 without=$2
@@ -30,6 +30,7 @@ suite() {
 (
 	export PYTHONPATH="$PWD/src"
 	/usr/bin/python3 -m pytest -q -p no:cacheprovider -p distlock.testing -k 'original or redis or asyncio or secure' tests
+	test "${DEBIAN:-}" = all || exit 0
 	suite threads-debian cancel,fork /usr/bin/python3 "$PWD/tests/program.py"
 	suite asyncio-debian fork /usr/bin/python3 "$PWD/tests/program_async.py"
 ) &

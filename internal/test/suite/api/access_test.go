@@ -856,7 +856,8 @@ func TestEveryBreakIsAuditedOnce(t *testing.T) {
 				return err
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: &pb.ForceReleaseRequest{Name: name, By: "ticket 1", Reason: "stuck"}}}, false)
+				req := &pb.ForceReleaseRequest{Name: name, By: "ticket 1", Reason: "stuck"}
+				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: req}}, false)
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
 				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: h.GetLeaseId()}}}, false)
@@ -887,7 +888,8 @@ func TestEveryBreakIsAuditedOnce(t *testing.T) {
 			}
 		}
 		text := g.StopAndReadAudit(t)
-		if n := strings.Count(text, `"principal":"token:op","verb":"force"`); n != len(breaks)+1 || strings.Count(text, `"outcome":"done"`) != n || !strings.Contains(text, `"note":"ticket 1","reasonGiven":"stuck"`) {
+		n := strings.Count(text, `"principal":"token:op","verb":"force"`)
+		if n != len(breaks)+1 || strings.Count(text, `"outcome":"done"`) != n || !strings.Contains(text, `"note":"ticket 1","reasonGiven":"stuck"`) {
 			t.Errorf("%d breaks, want %d:\n%s", n, len(breaks)+1, text)
 		}
 	})
