@@ -273,6 +273,20 @@ compare-test: ## vet and test the harness of make compare, without measuring
 	cd internal/test/cmd/compare && $(GO) mod tidy # pick up the main module's requirements
 	cd internal/test/cmd/compare && $(GO) vet . && $(GO) test -vet=off -count=1 .
 
+# More flags for make lostupdates, such as "-seed 2 -rounds 3". See internal/test/cmd/lostupdates.
+LOSTUPDATES ?=
+
+.PHONY: lostupdates
+lostupdates: build ## count the updates that distlock, etcd and Redis lose under the same faults (needs root, etcd 3.7, iproute2, postgresql, redis-server)
+	cd internal/test/cmd/lostupdates && $(GO) mod tidy # pick up the main module's requirements
+	$(GO) build -C internal/test/cmd/lostupdates -o $(TOOLS)/lostupdates .
+	$(TOOLS)/lostupdates -distlock ./distlock $(LOSTUPDATES)
+
+.PHONY: lostupdates-test
+lostupdates-test: ## vet and test the checkers of make lostupdates, without running the experiment
+	cd internal/test/cmd/lostupdates && $(GO) mod tidy # pick up the main module's requirements
+	cd internal/test/cmd/lostupdates && $(GO) vet . && $(GO) test -vet=off -count=1 .
+
 .PHONY: memory
 memory: build ## measure the memory used by LEASES idle leases with one lock each, on an in-memory and a durable server
 	for kept in "--in-memory" "--data-dir"; do \
