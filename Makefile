@@ -143,7 +143,7 @@ alerts: ## check the Prometheus rules and trigger each alert with its fault (nee
 .PHONY: lint
 lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l .)" || { echo "gofmt -w these:"; gofmt -l .; exit 1; }
-	$(GO) vet -tags alerts,dependency,mcp,original,promises,recipes,upgrade ./...
+	$(GO) vet -tags alerts,dependency,mcp,model,original,promises,recipes,upgrade ./...
 	$(GO) vet -tags portable ./cmd/distlock ./internal/supervise ./internal/test/suite/run
 	$(GO) vet -C internal/packaging .
 	GOGC=300 $(GO) run $(STATICCHECK) ./...
@@ -245,6 +245,10 @@ believe: ## check for BUDGET that clients and servers agree on held locks under 
 .PHONY: hostile
 hostile: ## test servers against a single hostile peer for BUDGET
 	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '^hostile'
+
+.PHONY: model
+model: ## check the Promela models of the lease protocol exhaustively; LARGE=1 adds the searches that take minutes (needs spin and gcc)
+	$(GO) test -tags model -vet=off -count=1 -timeout 1h -v ./internal/test/suite/model $(if $(LARGE),-args -large)
 
 .PHONY: mutants
 mutants: ## plant each known bug and run the tests that must catch it; an interrupted run resumes
