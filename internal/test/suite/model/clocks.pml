@@ -64,13 +64,15 @@ inline receive(i) {
 }
 
 #define CLIENT_STEPS(i) \
-  :: d_step { !client[i].stage -> client[i].stage = SENT; client[i].renews = client[i].left > 0; client[i].offered = reliance } \
-  :: d_step { client[i].stage == SENT -> serve(i) } \
-  :: d_step { client[i].stage == ANSWERED -> receive(i) } \
-  :: d_step { client[i].stage -> forget(client[i]) } \
-  :: d_step { holder == i && client[i].left > 0 -> client[i].left = 0; forget(client[i]); holder = NOBODY; leaseLeft = 0; reached(released) }
+  :: step(!client[i].stage, client[i].stage = SENT; client[i].renews = client[i].left > 0; client[i].offered = reliance) \
+  :: step(client[i].stage == SENT, serve(i)) \
+  :: step(client[i].stage == ANSWERED, receive(i)) \
+  :: step(client[i].stage, forget(client[i])) \
+  :: step(holder == i && client[i].left > 0, client[i].left = 0; forget(client[i]); holder = NOBODY; leaseLeft = 0; reached(released))
 
-#define TICK(a, b, server) :: d_step { tickClient(client[0], a); tickClient(client[1], b); leaseLeft = minus(leaseLeft, server) }
+inline tick(a, b, server) { tickClient(client[0], a); tickClient(client[1], b); leaseLeft = minus(leaseLeft, server) }
+
+#define TICK(a, b, server) :: step(true, tick(a, b, server))
 #define SERVER_RATES(a, b) TICK(a, b, SLOW) TICK(a, b, 12) TICK(a, b, FAST)
 #define OTHER_RATES(a) SERVER_RATES(a, slowest) SERVER_RATES(a, 12) SERVER_RATES(a, FAST)
 
@@ -81,7 +83,7 @@ active proctype clocks() {
   }
   do
   :: client[0].left && client[1].left -> assert(!(client[0].left && client[1].left))
-  :: d_step { holder != NOBODY && leaseLeft == 0 -> holder = NOBODY; reached(lease_expires) }
+  :: step(holder != NOBODY && leaseLeft == 0, holder = NOBODY; reached(lease_expires))
   CLIENT_STEPS(0)
   CLIENT_STEPS(1)
   OTHER_RATES(slowest)

@@ -7,6 +7,9 @@
 /* A mistake is a setting too, and is 1 in the search that plants it. */
 #define planted(mistake) mistake
 
+/* step is one atomic step. It prints its action when a counterexample is replayed. */
+#define step(guard, action) d_step { guard -> printf("step: "); printf(#action); printf("\n"); action }
+
 /* reached reports that the search got here. It does not change the state. */
 #define reached(name) c_code { static int seen; if (!seen) puts("reached: " #name); seen = 1; }
 #define reachedIf(condition, name) if :: condition -> reached(name) :: else fi

@@ -110,13 +110,13 @@ inline noteResumedMarks() {
 }
 
 #define RENEWAL_STEPS(r) \
-  :: d_step { r.stage == SENT -> r.stage = RECEIVED } \
-  :: d_step { r.stage == SENT && deposed.running -> r.stage = RECEIVED; r.atDeposed = 1; reached(renewal_at_deposed_leader) } \
-  :: d_step { r.stage == RECEIVED && DEPOSED && (!r.atDeposed || planted(no_term_confirmation)) -> r.stage = CONFIRMED } \
-  :: d_step { r.stage == (DEPOSED -> CONFIRMED : RECEIVED) -> handleRenewal(r) } \
-  :: d_step { r.stage == CLEARING && !leader.proposal -> commitClear(r) } \
-  :: d_step { r.stage == ANSWERED -> receiveRenewal(r) } \
-  :: d_step { r.stage -> forgetRenewal(r) }
+  :: step(r.stage == SENT, r.stage = RECEIVED) \
+  :: step(r.stage == SENT && deposed.running, r.stage = RECEIVED; r.atDeposed = 1; reached(renewal_at_deposed_leader)) \
+  :: step(r.stage == RECEIVED && DEPOSED && (!r.atDeposed || planted(no_term_confirmation)), r.stage = CONFIRMED) \
+  :: step(r.stage == (DEPOSED -> CONFIRMED : RECEIVED), handleRenewal(r)) \
+  :: step(r.stage == CLEARING && !leader.proposal, commitClear(r)) \
+  :: step(r.stage == ANSWERED, receiveRenewal(r)) \
+  :: step(r.stage, forgetRenewal(r))
 
 active proctype protocol() {
   d_step {
@@ -129,36 +129,36 @@ active proctype protocol() {
   }
   do
   :: clientRelies && state.rivalHolds -> assert(!(clientRelies && state.rivalHolds))
-  :: d_step { tick() }
+  :: step(true, tick())
 
-  :: d_step { client.phase <= REQUESTING && !attempt.stage -> sendAcquire() }
-  :: d_step { attempt.stage == SENT && !leader.proposal -> commitAcquire() }
-  :: d_step { attempt.stage -> forgetAttempt() }
-  :: d_step { attempt.stage == ANSWERED && mayUseUnverified -> acceptGrant(HOLDING) }
-  :: d_step { attempt.stage == ANSWERED && !planted(late_grant) -> acceptGrant(VERIFYING) }
-  :: d_step { client.phase == CHECKING -> checkStillGranted() }
-  :: d_step { client.phase == CHECKED -> client.phase = HOLDING }
+  :: step(client.phase <= REQUESTING && !attempt.stage, sendAcquire())
+  :: step(attempt.stage == SENT && !leader.proposal, commitAcquire())
+  :: step(attempt.stage, forgetAttempt())
+  :: step(attempt.stage == ANSWERED && mayUseUnverified, acceptGrant(HOLDING))
+  :: step(attempt.stage == ANSWERED && !planted(late_grant), acceptGrant(VERIFYING))
+  :: step(client.phase == CHECKING, checkStillGranted())
+  :: step(client.phase == CHECKED, client.phase = HOLDING)
 
-  :: d_step { mayRenew && !renewal[0].stage -> sendRenewal(renewal[0]) }
-  :: d_step { mayRenew && renewal[0].stage && !renewal[1].stage && IN_FLIGHT > 1 -> moveRenewal(renewal[0], renewal[1]); sendRenewal(renewal[0]) }
+  :: step(mayRenew && !renewal[0].stage, sendRenewal(renewal[0]))
+  :: step(mayRenew && renewal[0].stage && !renewal[1].stage && IN_FLIGHT > 1, moveRenewal(renewal[0], renewal[1]); sendRenewal(renewal[0]))
   RENEWAL_STEPS(renewal[0])
   RENEWAL_STEPS(renewal[1])
 
-  :: d_step { mayPropose && leader.leaseLeft == 0 -> leader.proposal = EXPIRE }
-  :: d_step { mayPropose && leader.leaseLeft > 0 && FAILOVER -> proposeMark() }
-  :: d_step { leader.proposal -> commit(leader) }
-  :: d_step { deposed.proposal -> commitStale() }
-  :: d_step { FAILOVER && state.leaseLive -> failOver(); noteResumedMarks() }
+  :: step(mayPropose && leader.leaseLeft == 0, leader.proposal = EXPIRE)
+  :: step(mayPropose && leader.leaseLeft > 0 && FAILOVER, proposeMark())
+  :: step(leader.proposal, commit(leader))
+  :: step(deposed.proposal, commitStale())
+  :: step(FAILOVER && state.leaseLive, failOver(); noteResumedMarks())
 
-  :: d_step { RECALL && state.hold == HELD -> recall(0) }
-  :: d_step { RECALL && state.hold == HELD -> recall(RECALL) }
-  :: d_step { FAILOVER && state.recalled && leader.recallLeft > 0 -> state.recallMark = leader.recallLeft }
-  :: d_step { FAILOVER && isLimited && leader.limitLeft > 0 -> state.limitMark = leader.limitLeft }
-  :: d_step { state.recalled && leader.recallLeft == 0 -> loseHold(); reached(recall_ends_hold) }
-  :: d_step { isLimited && leader.limitLeft == 0 -> loseHold(); reached(limit_ends_hold) }
-  :: d_step { state.leaseLive && otherLosses < LOSSES -> state.lostCount++ }
+  :: step(RECALL && state.hold == HELD, recall(0))
+  :: step(RECALL && state.hold == HELD, recall(RECALL))
+  :: step(FAILOVER && state.recalled && leader.recallLeft > 0, state.recallMark = leader.recallLeft)
+  :: step(FAILOVER && isLimited && leader.limitLeft > 0, state.limitMark = leader.limitLeft)
+  :: step(state.recalled && leader.recallLeft == 0, loseHold(); reached(recall_ends_hold))
+  :: step(isLimited && leader.limitLeft == 0, loseHold(); reached(limit_ends_hold))
+  :: step(state.leaseLive && otherLosses < LOSSES, state.lostCount++)
 
-  :: d_step { !state.rivalHolds && state.hold != HELD -> state.rivalHolds = 1; reachedIf(client.phase == LOST_AFTER_USE, rival_after_client) }
-  :: d_step { state.rivalHolds && !leader.proposal -> releaseRival() }
+  :: step(!state.rivalHolds && state.hold != HELD, state.rivalHolds = 1; reachedIf(client.phase == LOST_AFTER_USE, rival_after_client))
+  :: step(state.rivalHolds && !leader.proposal, releaseRival())
   od
 }

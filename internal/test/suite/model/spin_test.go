@@ -48,15 +48,11 @@ func (v verifier) run(t *testing.T, settings string, flags ...string) output {
 	return output(out)
 }
 
-// counterexample returns the source lines of a short sequence of steps that violates the invariant.
+// counterexample returns a short sequence of steps that violates the invariant.
 func (v verifier) counterexample(t *testing.T, settings string) string {
 	t.Helper()
 	v.run(t, settings, "-I") // writes a shorter trail
-	var steps []string
-	for _, match := range trailStep.FindAllStringSubmatch(string(v.run(t, settings, "-r", "-v")), -1) {
-		steps = append(steps, match[1])
-	}
-	return strings.Join(steps, "\n")
+	return strings.Join(trailStep.FindAllString(string(v.run(t, settings, "-r", "-S")), -1), "\n")
 }
 
 // output is what a verifier printed. Its exit status does not tell the result.
@@ -66,7 +62,7 @@ var (
 	fullSearch = regexp.MustCompile(`(?s)\nFull statespace search for:.*assertion violations\s+\+.*errors: 0\n\s*([0-9.e+]+) states, stored`)
 	cutShort   = regexp.MustCompile(`(?i)not completed|too small|out of memory|MEMLIM|error:|warning:`)
 	violation  = regexp.MustCompile(`assertion violated +!\(`)
-	trailStep  = regexp.MustCompile(`(\w+\.pml:\d+) \(state \d+\) trans`)
+	trailStep  = regexp.MustCompile(`step: .*`)
 	mistakes   = regexp.MustCompile(`(?s)#define MISTAKES\(X\)(.*?)\nMISTAKES\(declare\)`)
 	listEntry  = regexp.MustCompile(`X\((\w+)\)`)
 )
