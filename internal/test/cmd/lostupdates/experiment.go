@@ -54,6 +54,9 @@ func runExperiment(ctx context.Context, cfg config) error {
 	if err := forEach(e.hosts, (*host).kill); err != nil {
 		return err
 	}
+	for _, h := range e.hosts {
+		<-h.exited
+	}
 	var results []result
 	for _, w := range workloads {
 		elements, err := setRow{db, setName(cfg.System, w)}.read(ctx)

@@ -52,7 +52,7 @@ func inject(kind faultKind, leader *host, holders, all []*host) (undo func() err
 	case isolateHolder:
 		return partition(holders, all)
 	case killLeader:
-		return leader.restart, leader.process.Process.Kill()
+		return leader.restart, leader.kill()
 	case pauseLeader:
 		return pause([]*host{leader})
 	default:

@@ -7,14 +7,15 @@
 //
 // These choices keep the comparison fair:
 //
-//   - Every system has three members that sync each write, default timeouts, and its usual Go library (systems.go).
+//   - Every system has three members that sync their logs, default server timeouts, and its usual Go library (systems.go).
 //   - Redis runs Redlock on independent servers, because a failover to an asynchronous replica can lose a lock.
 //   - etcd's revision goes through the same guard as distlock's token. Redlock has no token, so its guard compares the
 //     lock's random value.
 //   - No client checks its lock between reading and writing. A check would narrow the window for a pause, but not close it.
 //
 // The number of lost updates depends on how soon a system replaces a paused holder, so it does not rank the systems.
-// The experiment does not cover clock faults, disk faults, database faults or throughput.
+// A hold is much shorter than the lease, so the experiment does not test how a library reports a loss. Nor does it cover
+// clock faults, disk faults, database faults or throughput.
 package main
 
 import (

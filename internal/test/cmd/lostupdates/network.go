@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"log"
 	"os"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"syscall"
 )
 
@@ -18,6 +20,8 @@ type host struct {
 	stdout  io.Writer
 	log     *os.File
 	process *exec.Cmd
+	killed  atomic.Bool
+	exited  chan struct{}
 }
 
 func hostIP(id int) string { return fmt.Sprint("10.0.0.", 10+id) }
@@ -89,23 +93,29 @@ func (h *host) start() error {
 	h.process = exec.Command("nsenter", append([]string{"--net", "--target", fmt.Sprint(h.ip.pid)}, h.args...)...)
 	h.process.Stdout, h.process.Stderr = h.stdout, h.log
 	h.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	return h.process.Start()
-}
-
-// kill kills the process and waits for its remaining output. It fails if the process had already exited.
-func (h *host) kill() error {
-	h.process.Process.Kill()
-	h.process.Wait()
-	if h.process.ProcessState.Exited() {
-		return fmt.Errorf("process ended early (%s); see %s", h.process.ProcessState, h.log.Name())
+	if err := h.process.Start(); err != nil {
+		return err
 	}
+	h.killed.Store(false)
+	h.exited = make(chan struct{})
+	go func() {
+		err := h.process.Wait()
+		if !h.killed.Load() { // an unplanned fault would invalidate the comparison
+			log.Fatalf("process ended unexpectedly (%v); see %s", err, h.log.Name())
+		}
+		close(h.exited)
+	}()
 	return nil
 }
 
+// kill sends SIGKILL without waiting. exited is closed after the process's last output.
+func (h *host) kill() error {
+	h.killed.Store(true)
+	return h.process.Process.Kill()
+}
+
 func (h *host) restart() error {
-	if err := h.kill(); err != nil {
-		return err
-	}
+	<-h.exited
 	return h.start()
 }
 

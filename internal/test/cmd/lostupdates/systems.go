@@ -136,7 +136,7 @@ func (e *etcd) leader(ctx context.Context, _ int) (int, error) {
 	return 0, errNoLeader
 }
 
-// acquire uses a new lease for each hold, as distlock does, so that every hold starts with a renewed lease.
+// acquire uses a new lease for each hold, as distlock does.
 func (e *etcd) acquire(ctx context.Context, name string) (grant, error) {
 	ctx = clientv3.WithRequireLeader(ctx) // fail instead of waiting on a partitioned member
 	lease, err := e.client.Grant(ctx, int64(leaseTTL.Seconds()))
