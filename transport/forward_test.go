@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
@@ -72,6 +73,36 @@ func TestHiddenRetryReportsUnknownOutcome(t *testing.T) {
 		_, err = f.anonymous(context.Background(), &pb.AcquireRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, here)
 		if got := reasonOf(asStatus(err)); got != string(machine.ReasonRequestEnded) {
 			t.Errorf("%q: %v", got, err)
+		}
+	})
+}
+
+// closedLeader is a leader whose first connection this node has closed.
+type closedLeader struct {
+	lossyLeader
+	closed grpc.ClientConnInterface
+}
+
+func (l *closedLeader) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
+	conn := l.closed
+	l.closed = l
+	return conn, context.Background(), nil
+}
+
+// TestClosedPeerConnectionIsRetried checks that a client does not get CANCELED when the member that
+// forwards its call closes the connection to the leader.
+func TestClosedPeerConnectionIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conn, err := grpc.NewClient("passthrough:///leader", grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn.Close()
+		f := newForwarder(&closedLeader{lossyLeader{retrySucceeds: true}, conn}, nil, newGate(Access{}, nil), context.Background(), nil, time.Minute)
+		here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
+		_, err = f.anonymous(context.Background(), &pb.AcquireRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}, here)
+		if err != nil {
+			t.Errorf("forwarded call = %v, want a successful retry", err)
 		}
 	})
 }

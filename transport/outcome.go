@@ -50,8 +50,10 @@ func isNotLeader(err error) bool {
 }
 
 // isResponseLost reports whether a forwarded call ended without a response from the leader.
+// gRPC reports Canceled if this node has closed the connection.
 func isResponseLost(err error) bool {
-	return status.Code(err) == codes.Unavailable && reasonOf(err) == ""
+	code := status.Code(err)
+	return (code == codes.Unavailable || code == codes.Canceled) && reasonOf(err) == ""
 }
 
 // hidesEarlierAttempt reports whether the error of a retry leaves it open what the first attempt did.
