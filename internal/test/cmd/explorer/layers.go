@@ -30,6 +30,8 @@ var layers = append([]layer{
 	// In virtual time: seeds replay exactly.
 	test("simulation", 20, time.Minute, "internal/test/suite/simulation", "TestSeeds"),
 	test("shipped", 10, time.Minute, "internal/test/suite/simulation", "TestShippedClients"),
+	test("simulation five", 8, time.Minute, "internal/test/suite/simulation", "TestFiveMembers"),
+	test("shipped five", 4, time.Minute, "internal/test/suite/simulation", "TestShippedClientsWithFiveMembers"),
 	test("clients", 4, time.Minute, "internal/test/suite/simulation", "TestRealClients"),
 	test("believe go", 4, time.Minute, "client/conformance", "TestDelayedResponses"),
 	test("oracle", 5, 10*time.Second, "lease/machine", "TestOracle"),
@@ -41,6 +43,7 @@ var layers = append([]layer{
 	test("power cuts", 4, time.Minute, "internal/replica/logstore", "TestPowerCut"),
 	// With real processes.
 	test("believe", 25, time.Minute, "internal/test/suite/faults", "TestFaults|TestRestores|TestMixedBuilds"),
+	test("believe five", 12, time.Minute, "internal/test/suite/faults", "TestFiveMembers"),
 	delayedResponses("python", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program.py'"),
 	delayedResponses("asyncio", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program_async.py'"),
 	delayedResponses("typescript", "(cd client/typescript && node build.mjs && node_modules/.bin/esbuild test/program.mts --outfile=build/program.mjs) && ",

@@ -46,9 +46,15 @@ func StartGroup(t testing.TB, args ...string) *Group {
 // NewGroup prepares a new cluster of three members.
 func NewGroup(t testing.TB, net *Partitions, args ...string) *Group {
 	t.Helper()
+	return NewGroupOf(t, 3, net, args...)
+}
+
+// NewGroupOf prepares a new cluster of the given size.
+func NewGroupOf(t testing.TB, size int, net *Partitions, args ...string) *Group {
+	t.Helper()
 	g := &Group{T: t, Net: net, Args: args}
 	var initial []string
-	for range 3 {
+	for range size {
 		m := g.Add()
 		initial = append(initial, m.ID+"="+m.Peer)
 	}

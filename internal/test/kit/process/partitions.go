@@ -6,7 +6,9 @@ import (
 	binaryenc "encoding/binary"
 	"encoding/json"
 	"io"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -80,6 +82,13 @@ func (p *Partitions) Set(cut bool, links ...Link) {
 	}
 	close(p.changed)
 	p.changed = make(chan struct{})
+}
+
+// HasCuts reports whether any link is cut.
+func (p *Partitions) HasCuts() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Contains(slices.Collect(maps.Values(p.cut)), true)
 }
 
 // SetDelay delays every chunk of data sent between members by d.

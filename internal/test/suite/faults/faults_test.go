@@ -137,9 +137,9 @@ func groupFaults(g *process.Group) []fault {
 		}
 	}
 	return slices.Concat(processFaults("leader", leader), processFaults("follower", follower), []fault{
-		{"leader isolated", partition(true, true, 2)},
-		{"traffic to the leader blocked", partition(true, false, 2)},
-		{"traffic from the leader blocked", partition(false, true, 2)},
+		{"leader isolated", partition(true, true, len(g.Members)-1)},
+		{"traffic to the leader blocked", partition(true, false, len(g.Members)-1)},
+		{"traffic from the leader blocked", partition(false, true, len(g.Members)-1)},
 		{"leader cut off from one follower", partition(true, true, 1)},
 		{"members slow", func(r *rand.Rand, hold func()) {
 			g.Net.SetDelay(time.Duration(r.IntN(125)) * time.Millisecond)

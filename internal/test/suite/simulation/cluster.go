@@ -13,6 +13,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
+	"github.com/distlock/distlock/internal/test/kit/nettest"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -36,6 +37,10 @@ type cluster struct {
 	seen    uint64 // number of entries whose events are in the history
 	healing bool
 
+	shape         *nettest.Shape // the current ring or bridge partition, or nil
+	positions     []int          // each node's position in shape
+	overlapCounts map[string]int // see countInOverlap
+
 	guard     fence.Memory           // protects the resource behind the locks
 	leftovers []invariants.Violation // violations that the history does not show; guarded by w.mu
 }
@@ -58,6 +63,7 @@ type node struct {
 	incarnation             atomic.Int64 // incremented on every start and crash
 	deferred                []func() bool
 	slow                    bool // its disk is slow
+	nonvoter                bool // it was removed, and has not been promoted since
 
 	// These fields belong to the current incarnation.
 	store    *lease.Store
@@ -72,7 +78,9 @@ type node struct {
 	snapshotIndex uint64
 }
 
-func newCluster(w *World) *cluster { return &cluster{w: w, rng: w.rng(2)} }
+func newCluster(w *World) *cluster {
+	return &cluster{w: w, rng: w.rng(2), overlapCounts: map[string]int{}}
+}
 
 // startNodes starts n nodes and elects the first.
 func (c *cluster) startNodes(n int, rate func() float64) {
@@ -244,6 +252,7 @@ func (c *cluster) publish(out machine.Outcome, handed map[grantee]bool) {
 		case machine.EventQueued:
 			x.Kind = invariants.Queued
 		case machine.EventGranted:
+			c.countInOverlap("grants")
 			x.Kind, x.Handed = invariants.Granted, handed[grantee{e.Lease, e.Request}]
 			x.AtMost, x.Slots = time.Duration(e.Options.HoldLimit()), slotsOf(e.Options, len(e.Locks))
 			if e.Own {
@@ -271,7 +280,15 @@ func slotsOf(o *machine.Options, n int) [][]int {
 	return all
 }
 
-// hasQuorum reports whether the node can reach a majority.
+func (n *node) isReachable() bool { return n.up && !n.paused && !n.partitioned }
+
+func (n *node) canVote() bool { return n.isReachable() && !n.nonvoter }
+
+func (c *cluster) leaderCanCommit() bool {
+	return c.leader != nil && c.leader.up && !c.leader.paused && c.hasQuorum(c.leader)
+}
+
+// hasQuorum reports whether the node can reach a majority of the voters.
 func (c *cluster) hasQuorum(n *node) bool {
 	if len(c.nodes) == 1 {
 		return true
@@ -279,13 +296,16 @@ func (c *cluster) hasQuorum(n *node) bool {
 	if n.partitioned {
 		return false
 	}
-	count := 0
+	voters, reached := 0, 0
 	for _, o := range c.nodes {
-		if o.up && !o.paused && !o.partitioned {
-			count++
+		if !o.nonvoter {
+			voters++
+		}
+		if o.canVote() && !c.isCut(n, o) {
+			reached++
 		}
 	}
-	return count > len(c.nodes)/2
+	return reached > voters/2
 }
 
 // resolveInFlight decides the outcome of a deposed or crashed leader's pending proposals. A
@@ -344,7 +364,7 @@ func (c *cluster) elect(n *node) {
 // learn notifies the node of a newer term as soon as the node is reachable.
 func (n *node) learn(d time.Duration, term uint64) {
 	n.after(d, 3<<56|uint64(n.id)<<48|term, func() bool {
-		if n.partitioned {
+		if n.partitioned || n.c.isCut(n, n.c.leader) {
 			n.learn(20*time.Millisecond, term)
 			return false
 		}
@@ -373,7 +393,7 @@ func (c *cluster) replicate() {
 			d *= 100
 		}
 		o.after(d, 4<<56|uint64(o.id)<<48|index, func() bool {
-			if !o.partitioned && !o.log.leads() {
+			if !o.partitioned && !c.isCut(o, c.leader) && !o.log.leads() {
 				o.catchUp(index)
 			}
 			return false
@@ -386,7 +406,7 @@ func (c *cluster) replicate() {
 func (c *cluster) watchLeader(missing time.Duration) {
 	const every = 20 * time.Millisecond
 	c.w.after(every, 5<<56, func() bool {
-		if c.leader != nil && c.leader.up && !c.leader.paused && c.hasQuorum(c.leader) {
+		if c.leaderCanCommit() {
 			c.watchLeader(0)
 			return false
 		}
@@ -397,11 +417,11 @@ func (c *cluster) watchLeader(missing time.Duration) {
 		}
 		var able []*node
 		for _, n := range c.nodes {
-			if n.up && !n.paused && !n.partitioned {
+			if n.canVote() && c.hasQuorum(n) {
 				able = append(able, n)
 			}
 		}
-		if len(able) <= len(c.nodes)/2 {
+		if len(able) == 0 {
 			c.watchLeader(missing)
 			return false
 		}
@@ -414,6 +434,9 @@ func (c *cluster) watchLeader(missing time.Duration) {
 // scheduleFaults schedules the node faults of a run.
 func (c *cluster) scheduleFaults(r *rand.Rand) {
 	c.watchLeader(0)
+	if len(c.nodes) == 5 {
+		c.scheduleOverlaps(c.w.rng(5))
+	}
 	at := time.Duration(0)
 	for i := uint64(0); at < faultsFor-3*time.Second; i++ {
 		at += time.Duration(r.IntN(1500)) * time.Millisecond
@@ -443,7 +466,7 @@ func (c *cluster) fault(kind, which int, lasts time.Duration, coin bool) bool {
 	}
 	switch kind {
 	case 0, 1: // another node is elected, or the same one again
-		if n.up && !n.paused && !n.partitioned && c.leader != nil {
+		if n.canVote() && c.leader != nil {
 			c.elect(n)
 		}
 	case 2, 3: // power cut
@@ -502,7 +525,7 @@ func (c *cluster) handOver(from *node, term uint64) {
 		case aborted:
 			from.log.notify(lease.Leadership{Leader: true, Term: term})
 			return false
-		case !to.up || to.paused || to.partitioned || to == from:
+		case !to.canVote() || c.isCut(to, from) || to == from:
 			return false
 		}
 		c.elect(to)
@@ -567,6 +590,7 @@ func (n *node) takeSnapshot() {
 // heal ends all faults.
 func (c *cluster) heal() {
 	c.healing = true
+	c.endOverlap()
 	for _, n := range c.nodes {
 		n.slow = false
 		if n.partitioned {

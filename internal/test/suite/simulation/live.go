@@ -228,13 +228,13 @@ const (
 // RunLive simulates a seed with real clients. It injects faults and then checks that servers
 // and clients agree once the faults have ended. It must be called inside a synctest bubble. It
 // returns the number of operations, and how often it compared servers and clients under faults.
-func RunLive(seed uint64) (ops, compared int, err error) {
+func RunLive(seed uint64, size Size) (ops, compared int, err error) {
 	w := newWorld(seed)
 	w.history = &invariants.History{Lag: time.Hour, Heal: time.Hour}
 	v := &live{w: w}
 	w.live = v
 	r := w.rng(1)
-	s := randomSetup(r)
+	s := randomSetup(r, size)
 	w.stepMu.Lock()
 	w.cluster = newCluster(w)
 	w.cluster.startNodes(s.nodes, s.server)

@@ -4,10 +4,14 @@ import "testing"
 
 // TestShippedClients simulates seeds with real clients and compares the servers' state with
 // the locks that the clients consider held.
-func TestShippedClients(t *testing.T) {
+func TestShippedClients(t *testing.T) { simulateShipped(t, OneOrThree, 3) }
+
+func TestShippedClientsWithFiveMembers(t *testing.T) { simulateShipped(t, Five, 1) }
+
+func simulateShipped(t *testing.T, size Size, smallest int) {
 	ran, total, compared, blind := 0, 0, 0, 0
-	eachSeed(t, 3, func(t *testing.T, seed uint64) {
-		ops, n, err := RunLive(seed)
+	eachSeed(t, smallest, func(t *testing.T, seed uint64) {
+		ops, n, err := RunLive(seed, size)
 		if err != nil {
 			t.Error(err)
 		}

@@ -8,14 +8,33 @@ import (
 
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
+	"github.com/distlock/distlock/internal/test/kit/nettest"
 )
 
 // TestSeeds simulates runs and checks each against every invariant.
-func TestSeeds(t *testing.T) {
+func TestSeeds(t *testing.T) { simulateSeeds(t, OneOrThree, 100) }
+
+// TestFiveMembers is TestSeeds with five members. It also checks that their faults occur.
+func TestFiveMembers(t *testing.T) {
+	const smallest = 15
+	ran, counts := simulateSeeds(t, Five, smallest)
+	t.Logf("during ring and bridge partitions: %v", counts)
+	for _, shape := range nettest.Shapes {
+		for _, what := range []string{"partitions", "grants", "rival leaders", "removals", "promotions"} {
+			if ran >= smallest && counts[shape.Name+" "+what] == 0 {
+				t.Errorf("no %s %s in %d seeds, want at least one", shape.Name, what, ran)
+			}
+		}
+	}
+}
+
+// simulateSeeds returns the number of runs and the sum of their overlapCounts.
+func simulateSeeds(t *testing.T, size Size, smallest int) (int, map[string]int) {
+	counts := map[string]int{}
 	var virtual time.Duration
 	ran, steps, events, recalled, handed, overdue := 0, 0, 0, 0, 0, 0
-	eachSeed(t, 100, func(t *testing.T, seed uint64) {
-		w := Run(seed)
+	eachSeed(t, smallest, func(t *testing.T, seed uint64) {
+		w := Run(seed, size)
 		list := w.Check()
 		for _, v := range list {
 			t.Error(v)
@@ -24,6 +43,9 @@ func TestSeeds(t *testing.T) {
 			t.Logf("preceding events:\n%s", w.Story(list[0].At, 200))
 		}
 		ran++
+		for what, n := range w.cluster.overlapCounts {
+			counts[what] += n
+		}
 		virtual += w.Virtual()
 		steps += w.Steps
 		for _, e := range w.history.Events() {
@@ -44,6 +66,7 @@ func TestSeeds(t *testing.T) {
 	if ran >= 40 && (recalled == 0 || handed == 0 || overdue == 0) {
 		t.Error("want at least one recall that timed out, one handover and one overdue hold")
 	}
+	return ran, counts
 }
 
 // eachSeed simulates seeds, each in its own bubble, until one fails.
@@ -59,8 +82,9 @@ func eachSeed(t *testing.T, smallest int, simulate func(t *testing.T, seed uint6
 func TestSeedReplaysExactly(t *testing.T) {
 	for seed := range explore.Seeds(t, 4) {
 		var digests []uint64
+		size := []Size{Five, OneOrThree}[seed%2]
 		for range 2 {
-			synctest.Test(t, func(t *testing.T) { digests = append(digests, Run(seed).Digest()) })
+			synctest.Test(t, func(t *testing.T) { digests = append(digests, Run(seed, size).Digest()) })
 		}
 		if digests[0] != digests[1] {
 			t.Errorf("seed %d has digests %x", seed, digests)

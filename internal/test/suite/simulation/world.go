@@ -1,5 +1,5 @@
 // Package simulation is a deterministic simulation of distlock. It runs the real lease manager and
-// state machine on one or three replicas, in virtual time, with a simulated log, network and
+// state machine on one, three or five replicas, in virtual time, with a simulated log, network and
 // clocks. The simulated clients follow the rules of package client. A seed determines
 // everything: the order of requests, which messages are lost or delayed, which nodes crash,
 // pause or are partitioned, and which clocks drift or jump. Package invariants verifies the
@@ -63,8 +63,16 @@ func newWorld(seed uint64) *World {
 	return &World{seed: seed, begin: time.Now(), wake: make(chan struct{}, 1)}
 }
 
+// Size selects the number of nodes in a run.
+type Size int
+
+const (
+	OneOrThree Size = iota // the seed decides
+	Five                   // adds ring and bridge partitions, and membership changes
+)
+
 // Run simulates a seed. It must be called inside a synctest bubble.
-func Run(seed uint64) *World {
+func Run(seed uint64, size Size) *World {
 	w := newWorld(seed)
 	r := w.rng(1)
 	w.faultFree = r.IntN(8) == 0
@@ -72,7 +80,7 @@ func Run(seed uint64) *World {
 	if !w.faultFree {
 		w.history.Lag += 2 * slowDisk
 	}
-	s := randomSetup(r)
+	s := randomSetup(r, size)
 	w.history.Rate = s.drift
 	w.cluster = newCluster(w)
 	w.cluster.startNodes(s.nodes, s.server)
@@ -130,12 +138,15 @@ type setup struct {
 
 // randomSetup chooses a setup with one of three kinds of drift: slewed server clocks, slewed
 // client clocks, or the slowest client clocks against the fastest server clocks.
-func randomSetup(r *rand.Rand) setup {
+func randomSetup(r *rand.Rand, size Size) setup {
 	always := func(rate float64) func() float64 { return func() float64 { return rate } }
 	slewed := func() float64 { return Slow + r.Float64()*(Fast-Slow) }
 	s := setup{nodes: 3, server: slewed, client: always(1), drift: 1/Slow - 1 + 1e-4}
 	if r.IntN(3) == 0 {
 		s.nodes = 1
+	}
+	if size == Five {
+		s.nodes = 5
 	}
 	switch r.IntN(3) {
 	case 0:
