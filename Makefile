@@ -151,6 +151,9 @@ lint: ## run gofmt, go vet and staticcheck
 $(GOLANGCI_DIR):
 	micromamba create -y -q -p $@ -c conda-forge $(GOLANGCI)
 
+# The cache is per checkout, because it records absolute paths.
+lint-new: export GOLANGCI_LINT_CACHE := $(GOLANGCI_DIR)/cache
+
 .PHONY: lint-new
 lint-new: $(GOLANGCI_DIR) ## check the complexity and line length of new code in every module (needs micromamba and the git history)
 	for module in $$(git ls-files go.mod '*/go.mod' ':!client/typescript'); do \

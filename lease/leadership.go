@@ -14,7 +14,7 @@ import (
 func (l *loop) changeLeadership(change Leadership) {
 	if !change.Leader {
 		if l.leading {
-			l.m.logger.Warn("lost leadership", zap.Uint64("term", l.term), zap.String("leader", change.Hint))
+			l.m.logger.Warn("lost leadership", zap.Uint64("term", l.term))
 		}
 		l.leading, l.hint = false, change.Hint
 		l.publishLeadership()

@@ -16,11 +16,13 @@ func TestDoReleasesTheLock(t *testing.T) {
 		work func(ctx context.Context, l *client.Lock, cancel func()) error
 		want error
 	}{
-		"success":       {func(context.Context, *client.Lock, func()) error { return nil }, nil},
-		"error":         {func(context.Context, *client.Lock, func()) error { return failed }, failed},
-		"panic":         {func(context.Context, *client.Lock, func()) error { panic(failed) }, failed},
-		"early release": {func(ctx context.Context, l *client.Lock, _ func()) error { return l.Release(context.WithoutCancel(ctx)) }, nil},
-		"cancellation":  {func(ctx context.Context, _ *client.Lock, cancel func()) error { cancel(); return ctx.Err() }, context.Canceled},
+		"success": {func(context.Context, *client.Lock, func()) error { return nil }, nil},
+		"error":   {func(context.Context, *client.Lock, func()) error { return failed }, failed},
+		"panic":   {func(context.Context, *client.Lock, func()) error { panic(failed) }, failed},
+		"early release": {func(ctx context.Context, l *client.Lock, _ func()) error {
+			return l.Release(context.WithoutCancel(ctx))
+		}, nil},
+		"cancellation": {func(ctx context.Context, _ *client.Lock, cancel func()) error { cancel(); return ctx.Err() }, context.Canceled},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
