@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -143,17 +142,24 @@ func contextLsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			current, damage := contexts.Current()
+			var problems cmdline.ErrorList
+			current, err := contexts.Current()
+			if err != nil {
+				problems = append(problems, err)
+			}
 			var views []contextView
 			for _, name := range names {
 				c, err := contexts.Load(name)
 				if err != nil {
-					damage = errors.Join(damage, err)
+					problems = append(problems, err)
 					continue
 				}
 				views = append(views, contextView{c, name == current})
 			}
-			return errors.Join(contextListing.Write(&p, cmd.OutOrStdout(), output.SliceSeq(views)), damage)
+			if err := contextListing.Write(&p, cmd.OutOrStdout(), output.SliceSeq(views)); err != nil || problems == nil {
+				return err
+			}
+			return problems
 		},
 	}, output.ListFormats)
 }

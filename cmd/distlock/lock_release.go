@@ -66,7 +66,10 @@ func recallCommand() *cobra.Command {
 	f := &releaseFlags{ask: true}
 	cmd := &cobra.Command{
 		Use: "recall NAME", Short: "Ask a holder to release a lock by a deadline", Args: cmdline.ExactArgs("NAME"),
-		Long:    `Ask a holder to release a lock. A holder that takes too long loses it.`,
+		Long: `Ask a holder to release a lock. A holder that takes too long loses it.
+
+The deadline is never earlier than the end of the holder's current lease,
+because the holder may rely on that until it has heard of the recall.`,
 		Example: `  distlock lock recall orders/42 --within 1m --reason "new disks"`,
 		RunE:    f.run(f.release),
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/contexts"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
@@ -32,6 +33,9 @@ func whoamiCommand() *cobra.Command {
 	return r.addOutput(&cobra.Command{
 		Use: "whoami", Short: "Show the endpoints, your principal and what it may do", Args: cmdline.NoArgs,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
+			if current, _ := contexts.Current(); current != "" && r.context == "" {
+				cmdline.Notify("not using context %q, because the endpoints are not among its own; pass --context to use it anyway", current)
+			}
 			identity, err := c.Admin().WhoAmI(cmd.Context())
 			if err != nil {
 				return fmt.Errorf("%w (endpoints from: %s)", err, cmdline.SourceOf(r.flags.Lookup("endpoints")))

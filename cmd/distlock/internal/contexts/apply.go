@@ -43,13 +43,9 @@ func Apply(flags *pflag.FlagSet) error {
 	}
 	endpoints, _ := flags.GetStringSlice("endpoints")
 	isOutside := func(endpoint string) bool { return !slices.Contains(c.Endpoints, endpoint) }
-	if flags.Changed("endpoints") && slices.ContainsFunc(endpoints, isOutside) {
-		if cmdline.SourceOf(selection) != cmdline.FromFlag {
-			return selection.Value.Set("")
-		}
-		if from := cmdline.SourceOf(flags.Lookup("endpoints")); from != cmdline.FromFlag {
-			cmdline.Notify("warning: %s overrides the endpoints of context %q; unset it to reach that cluster", from, c.Name)
-		}
+	isExplicit := cmdline.SourceOf(selection) == cmdline.FromFlag
+	if !isExplicit && flags.Changed("endpoints") && slices.ContainsFunc(endpoints, isOutside) {
+		return selection.Value.Set("")
 	}
 	// A command under `run` must reach the same cluster, even if the user selects another meanwhile.
 	if err := errors.Join(selection.Value.Set(c.Name), os.Setenv("DISTLOCK_CONTEXT", c.Name)); err != nil {
@@ -61,11 +57,26 @@ func Apply(flags *pflag.FlagSet) error {
 	if c.TLS {
 		values["tls"] = "true"
 	}
+	if isExplicit {
+		warnAboutVariables(flags, c.Name, values)
+	}
 	return cmdline.FillFlags(flags, func(flag *pflag.Flag) (text, from string) {
 		if values[flag.Name] == "" {
 			return "", ""
 		}
 		return values[flag.Name], "context " + c.Name
+	})
+}
+
+// warnAboutVariables names the variables that override a context's values, because the user who
+// typed --context may have forgotten them.
+func warnAboutVariables(flags *pflag.FlagSet, name string, values map[string]string) {
+	flags.Visit(func(flag *pflag.Flag) {
+		from := cmdline.SourceOf(flag)
+		want, inContext := values[flag.Name]
+		if inContext && from != cmdline.FromFlag && os.Getenv(from) != want {
+			cmdline.Notify("warning: %s overrides the %s of context %q; unset it to use the context's", from, flag.Name, name)
+		}
 	})
 }
 

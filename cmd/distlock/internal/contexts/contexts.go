@@ -85,7 +85,8 @@ func Load(name string) (Context, error) {
 		err = errors.New("it has no endpoints")
 	}
 	if err != nil {
-		return c, &userfile.FileError{File: file, Message: fmt.Sprintf("the context is damaged (%v); fix the file, or run 'distlock context rm %s'", err, name)}
+		cause := strings.ReplaceAll(err.Error(), " not found in type contexts.Context", " is unknown")
+		return c, &userfile.FileError{File: file, Message: fmt.Sprintf("the context is damaged (%s); fix the file, or run 'distlock context rm %s'", cause, name)}
 	}
 	for _, path := range c.Paths() {
 		if *path != "" && !filepath.IsAbs(*path) { // written by hand
