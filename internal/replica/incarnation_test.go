@@ -440,6 +440,7 @@ func TestWipedMemberDoesNotLeadAlone(t *testing.T) {
 			c.stop(alone)
 		}
 		others := []Config{c.stop(l), c.stop(c.nodes[c.others(l)[0]])}
+		synctest.Wait() // raft does not wait for its dials, and a late one would stop the next node
 		alone := c.start(cfg)
 		acquire(t, c.leader().Replica, 0)
 		c.stop(alone)
