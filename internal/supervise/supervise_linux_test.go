@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -117,12 +118,16 @@ func TestGuardDeadline(t *testing.T) {
 	} {
 		to, lines := outputFIFO(t)
 		script := fmt.Sprintf(`trap "exit 8" TERM; echo up >%s; sleep 30 & wait; exit 5`, to)
-		if got := runGuarded(t, script, ttl, x.left, func(supervisor int) {
+		got := runGuarded(t, script, ttl, x.left, func(supervisor int) {
 			lines.Scan()
 			if x.alone {
 				unix.Close(supervisor)
 			}
-		}); got != x.want {
+		})
+		if strings.HasPrefix(got, "leftovers ") { // sleep may die a moment after the shell
+			_, got, _ = strings.Cut(got, "\n")
+		}
+		if got != x.want {
 			t.Errorf("%v left, supervisor gone %t: the guard sent %q, want %q", x.left, x.alone, got, x.want)
 		}
 	}
