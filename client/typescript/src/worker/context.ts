@@ -6,7 +6,7 @@ import type { Renewer } from "./renewer.js";
 import type { Servers } from "./servers.js";
 import type { Waiters } from "./waiters.js";
 
-/** What the worker needs of a lease to end it, when the client closes or the cluster changes. */
+/** The lease methods that the worker calls when the client closes or the cluster changes. */
 export interface RenewedLease {
   readonly id: number;
   readonly requestId: string;

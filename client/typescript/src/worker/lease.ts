@@ -26,7 +26,7 @@ export interface LeaseReport {
   readonly recalls: ReadonlyMap<number, RecallEntry>;
 }
 
-/** What a lease needs of the holds under it. */
+/** The members of a hold that its lease uses. */
 export interface LeasedHold {
   readonly handleId: number;
   readonly names: string[];
