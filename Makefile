@@ -206,7 +206,7 @@ RULES := docs/deploy/prometheus
 alerts: ## check the Prometheus rules and trigger each alert with its fault (needs promtool from Debian's prometheus package)
 	@command -v promtool >/dev/null || { echo "promtool not found: install Prometheus, for example Debian's prometheus package"; exit 1; }
 	promtool check rules $(RULES)/alerts.yml
-	promtool test rules $(RULES)/alerts_test.yml
+	promtool test rules $(RULES)/*_test.yml
 	$(GO) test -tags alerts -count=1 -run TestEveryAlertFires ./internal/server
 
 .PHONY: lint

@@ -1,4 +1,4 @@
-# promtool test rules alerts_test.yml
+# promtool test rules alerts_test.yml alerts_days_test.yml
 #
 # These tests mainly check when alerts must stay silent, and the text of one alert.
 # TestEveryAlertFires uses metrics from real servers to check that each alert fires.
@@ -52,13 +52,12 @@ tests:
     interval: 5m
     input_series:
       - {series: 'distlock_leader{job="orders",instance="a"}', values: '1x3 stale'}
-      - {series: 'distlock_leader{job="stock",instance="a"}', values: '1x3 0x1500'}
+      - {series: 'distlock_leader{job="stock",instance="a"}', values: '1x3 0x3'}
       - {series: 'distlock_leader{job="stock",instance="b"}', values: '0x3 stale'}
-      - {series: 'distlock_leader{job="billing",instance="a"}', values: '1x1500'}
+      - {series: 'distlock_leader{job="billing",instance="a"}', values: '1x6'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m, exp_samples: []}
-      - {expr: &firing 'group by (alertname, job) (ALERTS{alertstate="firing"})', eval_time: 25m, exp_samples: &missed [{labels: '{alertname="DistlockNoLeader",job="orders"}', value: 1}, {labels: '{alertname="DistlockNoLeader",job="stock"}', value: 1}]}
-      - {expr: *firing, eval_time: 5d, exp_samples: *missed}
+      - {expr: &firing 'group by (alertname, job) (ALERTS{alertstate="firing"})', eval_time: 25m, exp_samples: [{labels: '{alertname="DistlockNoLeader",job="orders"}', value: 1}, {labels: '{alertname="DistlockNoLeader",job="stock"}', value: 1}]}
 
   - name: nothing was ever scraped
     interval: 1m
@@ -85,12 +84,3 @@ tests:
       - {series: 'distlock_disk_free_bytes{job="locks",instance="a"}', values: '30e9-20e6x1000'}
     promql_expr_test:
       - {expr: *firing, eval_time: 7h, exp_samples: [{labels: '{alertname="DistlockDiskFull",job="locks"}', value: 1}]}
-
-  - name: the backup alert fires even if a restart has cleared the backup timestamp
-    interval: 1h
-    input_series:
-      - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x72'}
-      - {series: 'distlock_last_backup_timestamp_seconds{job="locks",instance="a"}', values: '_ 3600x3 stale'}
-    promql_expr_test:
-      - {expr: *firing, eval_time: 2d, exp_samples: []}
-      - {expr: *firing, eval_time: 3d, exp_samples: [{labels: '{alertname="DistlockBackupOld",job="locks"}', value: 1}]}
