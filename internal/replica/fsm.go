@@ -172,7 +172,7 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 }
 
 func readSnapshot(from io.Reader) (n note, m *machine.Machine, err error) {
-	in := bufio.NewReaderSize(from, 1<<20)
+	in := bufio.NewReaderSize(from, 64<<10)
 	size, err := binary.ReadUvarint(in)
 	if err == nil && size > maxNote {
 		err = machine.ErrCorrupt

@@ -1,11 +1,13 @@
 package logstore
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math"
 	"os"
 
 	"github.com/hashicorp/raft"
@@ -78,21 +80,38 @@ func unseal(b []byte) (l raft.Log, place uint64, err error) {
 // before the next begins. A valid entry from a later write therefore proves that the bad entry
 // was once valid and synced.
 func checkTail(file string, last uint64) error {
-	text, err := os.ReadFile(file)
+	segment, err := os.Open(file)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	for at := 0; ; at += len(entryMagic) {
-		i := bytes.Index(text[at:], entryMagic[:])
-		if i < 0 {
-			return nil
-		}
-		at += i
-		if l, place, err := unseal(text[at:]); err == nil && l.Index > last+1+place {
+	defer segment.Close()
+	candidates := bufio.NewScanner(segment)
+	candidates.Buffer(make([]byte, 64<<10), math.MaxInt)
+	candidates.Split(splitAtMagic)
+	for candidates.Scan() {
+		l, place, err := unseal(candidates.Bytes())
+		if err == nil && l.Index > last+1+place {
 			return &datadir.CorruptError{File: file, Err: fmt.Errorf("entry %d is unreadable, but the later entry %d is intact", last+1, l.Index)}
 		}
 	}
+	return candidates.Err()
+}
+
+// splitAtMagic is a bufio.SplitFunc with one token for each occurrence of entryMagic. The token
+// starts there, and includes the length that its header claims unless the file ends earlier.
+// Tokens overlap, because a damaged length must not hide the entries after it.
+func splitAtMagic(data []byte, atEOF bool) (advance int, token []byte, err error) {
+	start := bytes.Index(data, entryMagic[:])
+	if start < 0 {
+		return max(0, len(data)-len(entryMagic)+1), nil, nil // the rest may be the start of a magic
+	}
+	entry := data[start:]
+	complete := len(entry) >= sealHeader && uint64(len(entry)-sealHeader) >= uint64(binary.LittleEndian.Uint32(entry[8:]))
+	if !complete && !atEOF {
+		return start, nil, nil
+	}
+	return start + len(entryMagic), entry, nil
 }
