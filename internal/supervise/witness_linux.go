@@ -4,6 +4,7 @@ package supervise
 
 import (
 	"bufio"
+	"bytes"
 	"os"
 	"os/signal"
 	"sync"
@@ -26,10 +27,6 @@ func init() {
 // witnessMain runs the witness process. For each byte on standard input, it writes the signals
 // received since its last response, one byte each, followed by a zero byte. It exits when the
 // supervisor does.
-//
-// The kernel delivers a signal to the main thread, which runs this function, so a signal that
-// precedes a query appears in the response. Only the second of two simultaneous signals may go to
-// another thread and be reported too late.
 func witnessMain() int {
 	received, barrier := make(chan os.Signal, 64), make(chan os.Signal, 1)
 	signal.Notify(received, catchable()...)
@@ -41,12 +38,34 @@ func witnessMain() int {
 		if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
 			return 0
 		}
+		awaitHandlers()
 		signal.Notify(barrier, syscall.SIGTERM)
 		signal.Stop(barrier) // waits until the runtime has delivered every signal that it has caught
 		for response = nil; len(received) > 0; {
 			response = append(response, byte((<-received).(syscall.Signal)))
 		}
 	}
+}
+
+// awaitHandlers waits, for about a second at most, until the signals sent so far have been caught.
+// It must run on the main thread. The kernel usually gives a signal to that thread, but may choose
+// another, which then does not sleep before its handler has returned.
+func awaitHandlers() {
+	mainThread, _ := os.Readlink("/proc/self") // unlike Getpid, this is right in any PID namespace
+	threads, _ := os.ReadDir("/proc/self/task")
+	pause, pausesLeft := syscall.NsecToTimespec(int64(100*time.Microsecond)), 10_000
+	for _, thread := range threads {
+		for thread.Name() != mainThread && pausesLeft > 0 && isAwake(thread.Name()) {
+			syscall.Nanosleep(&pause, nil) // time.Sleep would wake other threads
+			pausesLeft--
+		}
+	}
+}
+
+// isAwake reports whether a thread of this process is runnable or waits for a page.
+func isAwake(thread string) bool {
+	status, _ := os.ReadFile("/proc/self/task/" + thread + "/status")
+	return bytes.Contains(status, []byte("\nState:\tR")) || bytes.Contains(status, []byte("\nState:\tD"))
 }
 
 // witness is the supervisor's handle to the witness process. The kernel signals the newest process

@@ -13,7 +13,7 @@ import (
 )
 
 // TestWitnessReportsDuringSignalStorm checks that a signal to the group is reported even if other
-// signals interrupt the query to the witness.
+// signals interrupt the query to the witness, and one keeps the witness's main thread busy.
 func TestWitnessReportsDuringSignalStorm(t *testing.T) {
 	var w witness
 	w.mu.Lock()
@@ -44,8 +44,10 @@ func TestWitnessReportsDuringSignalStorm(t *testing.T) {
 			}
 		}
 	})
-	for i := range 2000 {
-		syscall.Kill(-int(w.pid.Load()), syscall.SIGWINCH)
+	pid := int(w.pid.Load())
+	for i := range 500 {
+		unix.Tgkill(pid, pid, syscall.SIGURG)
+		syscall.Kill(-pid, syscall.SIGWINCH)
 		if !w.groupReceived(syscall.SIGWINCH) {
 			t.Fatalf("signal %d was not seen", i)
 		}
