@@ -82,7 +82,9 @@ final class HoldState {
         lease.start();
         published = true;
         interruptOnLoss = toInterrupt;
-        announceRecall();
+        if (recall != null) {
+            recalled.complete(recall); // the caller has no callbacks yet that could block
+        }
         schedule();
     }
 
