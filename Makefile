@@ -165,7 +165,8 @@ RACE := ./client ./internal/test/suite/api ./internal/test/suite/goclient ./inte
 RACE_SKIP := TestUnauthorizedRequestsAreCheap TestOrdinaryClientsAreNotSlowed TestErrorsFitIntoHeaders TestLongTextIsRejectedFirst TestPairAllocatesLittle \
 	TestContendedFloodIsFullyAccountedFor TestHistoryMatchesOracle TestSizeLimit TestShortHoldsAreCountedAtHighRates TestFileLeavesRoomForTheLog \
 	TestTimersBeyondTheWheel TestWheelMatchesList TestWatchFromHistory TestRenewalSpansSeveralMessages TestFollowerCatchesUpOnLargeEntries \
-	TestFlippedBits TestDamagedFiles TestEveryPrefixOfTheLog TestMetricsFollowTheConventions TestAlertsAndDashboardUseExportedMetrics
+	TestFlippedBits TestDamagedFiles TestEveryPrefixOfTheLog TestMetricsFollowTheConventions TestAlertsAndDashboardUseExportedMetrics \
+	TestWitnessReportsDuringSignalStorm
 
 # -cpu 1 is needed because Go 1.26 gives all timers in a synctest bubble one race context, so two threads that fire
 # timers at the same time crash the detector. It detects missing synchronization, so it also works on one thread.
@@ -231,7 +232,7 @@ lint-new: $(GOLANGCI_DIR) ## check the complexity and line length of new code in
 
 .PHONY: elsewhere
 elsewhere: ## type-check for macOS and Windows
-	$(GO) run ./internal/test/cmd/typecheck darwin windows
+	GOGC=400 $(GO) run ./internal/test/cmd/typecheck darwin windows
 
 .PHONY: python
 python: build ## build the Python client and test it with Debian's gRPC and the latest gRPC (needs python3-grpcio, python3-pytest, python3-redis, python3-venv, redis-server)
