@@ -1,7 +1,7 @@
 #!/bin/sh
-# Builds the wheel, and tests it in an empty virtual environment with the current gRPC and protobuf
-# releases. It also tests the same code with Debian's packages: in part or, with FULL=1, including
-# the conformance suite.
+# Builds the wheel, and tests it in a virtual environment with the gRPC and protobuf releases that were
+# current when that was created. It also tests the same code with Debian's packages: in part or, with
+# FULL=1, including the conformance suite.
 set -eu
 cd "$(dirname "$0")"
 tools=${1:?where to install the tools} binary=${2:?the distlock binary to test with}
@@ -10,7 +10,7 @@ test -x "$tools/build/bin/mypy" || {
 	python3 -m venv "$tools/build"
 	"$tools/build/bin/pip" install -q --no-compile build mypy types-grpcio types-protobuf pytest
 }
-rm -rf build dist "$tools/empty"
+rm -rf build dist
 # Build with the oldest setuptools that pyproject.toml allows, which must not report a deprecation.
 # internal/test/suite/dependency builds with the current one.
 "$tools/build/bin/pip" install -q --no-compile "$(sed -n 's/^requires = \["\(setuptools\)>=\(.*\)"\]$/\1==\2/p' pyproject.toml)"
@@ -36,14 +36,16 @@ suite() {
 ) &
 debian=$!
 trap wait EXIT
-python3 -m venv --without-pip "$tools/empty"
-"$tools/build/bin/pip" --python "$tools/empty" install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet gevent pydantic redis
+test -d "$tools/current" || python3 -m venv --without-pip "$tools/current"
+pip() { "$tools/build/bin/pip" --python "$tools/current" "$@"; }
+pip uninstall -qq -y distlock-py # every build has the same version
+pip install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet gevent pydantic redis
 (
 	"$tools/build/bin/mypy" --cache-dir "$tools/mypy"
-	suite threads cancel "$tools/empty/bin/python" "$PWD/tests/program.py"
-	suite asyncio fork "$tools/empty/bin/python" "$PWD/tests/program_async.py"
+	suite threads cancel "$tools/current/bin/python" "$PWD/tests/program.py"
+	suite asyncio fork "$tools/current/bin/python" "$PWD/tests/program_async.py"
 ) &
 current=$!
-"$tools/empty/bin/python" -m pytest -q -s -p no:cacheprovider tests
+"$tools/current/bin/python" -m pytest -q -s -p no:cacheprovider tests
 wait $debian
 wait $current
