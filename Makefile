@@ -158,8 +158,9 @@ check: lint test ## lint and test; run this before pushing
 integration: test-cluster packages image installs dependency kubernetes recipes openapi model stores java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
 	FULL=1 $(MAKE) python typescript
 
-# Packages whose goroutines share memory. hashicorp/raft is not instrumented, because it has its own races.
-RACE := ./client ./internal/test/suite/api ./internal/test/suite/goclient ./internal/bound ./internal/gateway ./internal/history ./internal/mcpserver ./internal/replica ./internal/replica/peer ./internal/server ./internal/supervise ./lease ./transport/...
+# Packages whose goroutines share memory, slowest first. hashicorp/raft is not instrumented, because it has its own races.
+RACE := ./internal/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/history ./internal/server ./lease ./transport/... \
+	./client ./internal/bound ./internal/gateway ./internal/mcpserver ./internal/replica/peer ./internal/supervise
 
 # Tests of sizes and volumes. The detector makes them ten times slower and inflates their memory, and other tests cover the same goroutines.
 RACE_SKIP := TestUnauthorizedRequestsAreCheap TestOrdinaryClientsAreNotSlowed TestErrorsFitIntoHeaders TestLongTextIsRejectedFirst TestPairAllocatesLittle \
@@ -192,7 +193,7 @@ stores: ## test the guards against real PostgreSQL, MariaDB and Redis, and the b
 SHOTS ?=
 
 .PHONY: console
-console: ## test the console in a real browser (needs Debian's chromium); SHOTS=docs/console regenerates the screenshots
+console: ## test the console in a real browser (needs Debian's chromium-headless-shell, or Chromium); SHOTS=docs/console regenerates the screenshots
 	cd internal/test/suite/console && $(GO) mod tidy # pick up the main module's requirements
 	cd internal/test/suite/console && $(GO) vet ./... && \
 	  bash -o pipefail -c "$(GO) test -vet=off -count=1 -timeout 20m -v ./... $(if $(SHOTS),-run TestAccessibility -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"

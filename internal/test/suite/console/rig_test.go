@@ -60,14 +60,26 @@ func run(m *testing.M) int {
 		fmt.Println(err)
 		return 1
 	}
+	allocator, endAllocator := chromedp.NewExecAllocator(context.Background(), browserOptions()...)
+	defer endAllocator()
 	var end context.CancelFunc
-	browser, end = chromedp.NewContext(context.Background())
+	browser, end = chromedp.NewContext(allocator)
 	defer end()
 	if err := chromedp.Do(browser); err != nil {
-		fmt.Println("cannot start the browser (on Debian, install the chromium package):", err)
+		fmt.Println("cannot start the browser (on Debian, install the chromium-headless-shell package):", err)
 		return 1
 	}
 	return m.Run()
+}
+
+// browserOptions prefers the headless shell, which has Chromium's engine but does not render a
+// browser window for every tab. Debian's launcher is bypassed, because killing it leaves the browser running.
+func browserOptions() []chromedp.ExecAllocatorOption {
+	options := chromedp.DefaultExecAllocatorOptions[:]
+	if shell, err := exec.LookPath("/usr/lib/chromium/chromium-headless-shell"); err == nil {
+		options = append(options, chromedp.ExecPath(shell), chromedp.DisableGPU)
+	}
+	return options
 }
 
 // node is a server that runs as a process.
@@ -275,7 +287,7 @@ func (p *page) text() string {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := deadline(t); !ok(); time.Sleep(20 * time.Millisecond) {
+	for end := deadline(t); !ok(); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("timed out: %s", what)
 		}
