@@ -163,6 +163,15 @@ func (e *env) warn(text string, w Warning) {
 	}
 }
 
+// logWarning is the default WithOnWarning callback.
+func logWarning(w Warning) {
+	attributes := []any{"locks", w.Names}
+	if w.Err != nil {
+		attributes = append(attributes, "error", w.Err)
+	}
+	slog.Warn("distlock: "+w.text, attributes...)
+}
+
 // callbacks runs the user's callbacks in order on a separate goroutine, so that a slow
 // callback cannot delay renewals or deadlines. Close does not wait for that goroutine,
 // because a callback may call Close.
@@ -242,7 +251,7 @@ func newClient(opts ...Option) *Client {
 	if c.logger == nil {
 		c.logger = zap.NewNop()
 		if c.onWarning == nil {
-			c.onWarning = func(w Warning) { slog.Warn("distlock: "+w.text, "locks", w.Names, "error", w.Err) }
+			c.onWarning = logWarning
 		}
 	}
 	return c
