@@ -75,7 +75,7 @@ type Audit struct {
 	clock  clockwork.Clock
 	logger *zap.Logger
 
-	queue      chan Event
+	queue      chan *Event
 	windowLeft chan time.Duration // a denial was suppressed; carries the time left in its window
 	wake       chan struct{}      // signals that next is set
 	stop       chan struct{}
@@ -137,7 +137,7 @@ func CheckAudit(path string) error {
 func newAudit(path string, clock clockwork.Clock, logger *zap.Logger) *Audit {
 	return &Audit{
 		path: path, clock: clock, logger: logger,
-		queue: make(chan Event, auditQueue), windowLeft: make(chan time.Duration, 1), wake: make(chan struct{}, 1),
+		queue: make(chan *Event, auditQueue), windowLeft: make(chan time.Duration, 1), wake: make(chan struct{}, 1),
 		stop: make(chan struct{}), done: make(chan struct{}),
 		window: clock.Now(), denials: make(map[string]int),
 	}
@@ -184,7 +184,7 @@ func (a *Audit) Record(e Event) {
 // enqueue queues an event. The caller must hold mu.
 func (a *Audit) enqueue(e Event) {
 	select {
-	case a.queue <- e:
+	case a.queue <- &e:
 	default:
 		a.failures.Add(1)
 	}
@@ -347,7 +347,7 @@ func endsMidLine(file *os.File) bool {
 }
 
 // writeBatch writes e along with any events that are already queued.
-func (a *Audit) writeBatch(e Event) {
+func (a *Audit) writeBatch(e *Event) {
 	a.switchFile()
 	if a.sink == nil {
 		a.logger.Info("audit", e.fields()...)
