@@ -35,6 +35,8 @@ type Config struct {
 
 	// SnapshotBytes is how much is written to the log between snapshots.
 	SnapshotBytes int64
+	// SegmentBytes is the size of a log file. Tests use less than the default, which 0 selects.
+	SegmentBytes int
 
 	// HistoryAge and HistoryBytes limit the lock history. It is off if either is 0, and on an
 	// in-memory server.

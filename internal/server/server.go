@@ -147,7 +147,7 @@ func (s *Server) openLog() error {
 		InitialCluster: s.cfg.InitialCluster, Moved: s.cfg.Moved, Join: s.cfg.Join != "", PeerTLS: s.tls.peers.source(),
 		ElectionTimeout: s.cfg.ElectionTimeout, ClientAddress: s.clientAddress(), Synced: synced,
 		Policy: func() string { return s.access.policy.Load().Hash() }, WrapLog: s.cfg.wrapLog,
-		Listen: s.cfg.Listen, Dial: s.cfg.Dial,
+		Listen: s.cfg.Listen, Dial: s.cfg.Dial, SegmentSize: s.cfg.SegmentBytes,
 	})
 	if err != nil {
 		return err

@@ -18,7 +18,7 @@ func WithMetrics(c *server.Config) { c.MetricsAddress = "127.0.0.1:0" }
 
 // InMemory returns the configuration of a server with an in-memory log and an in-memory network.
 func InMemory() server.Config {
-	return server.Config{Address: "127.0.0.1", InMemory: true, Version: "test", Listen: memnet.Listen, Dial: memnet.DialContext}
+	return server.Config{Address: "127.0.0.1", InMemory: true, Version: "test", SegmentBytes: 1 << 20, Listen: memnet.Listen, Dial: memnet.DialContext}
 }
 
 // OverTCP makes a server use the real network. The test must not run in a synctest bubble.

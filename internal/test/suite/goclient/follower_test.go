@@ -38,6 +38,7 @@ type hiddenCluster struct {
 func runMember(t *testing.T, address string, cfg server.Config) (stop func()) {
 	t.Helper()
 	var err error
+	cfg.SegmentBytes = 1 << 20
 	if cfg.Listener, err = memnet.Listen("tcp", address); err != nil {
 		t.Fatal(err)
 	}
