@@ -158,7 +158,7 @@ check: lint test ## lint and test; run this before pushing
 integration: test-cluster packages image installs dependency kubernetes recipes openapi model stores java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
 	FULL=1 $(MAKE) python typescript
 
-# Packages whose goroutines share memory, slowest first. hashicorp/raft is not instrumented, because it has its own races.
+# Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.
 RACE := ./internal/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/history ./internal/server ./lease ./transport/... \
 	./client ./internal/bound ./internal/gateway ./internal/mcpserver ./internal/replica/peer ./internal/supervise
 
@@ -173,7 +173,8 @@ RACE_SKIP := TestUnauthorizedRequestsAreCheap TestOrdinaryClientsAreNotSlowed Te
 # timers at the same time crash the detector. It detects missing synchronization, so it also works on one thread.
 .PHONY: race
 race: ## run the race detector (needs gcc)
-	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m '-gcflags=all=-dwarf=false -d=checkptr=0' -gcflags=github.com/hashicorp/raft=-race=false \
+	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m '-gcflags=all=-dwarf=false -d=checkptr=0' \
+	  -gcflags=github.com/hashicorp/raft=-race=false -gcflags=github.com/hashicorp/go-msgpack/...=-race=false \
 	  -skip "^($$(echo $(RACE_SKIP) | tr ' ' '|'))$$" $(RACE)
 
 .PHONY: promises

@@ -5,6 +5,8 @@ cd "$(dirname "$0")"
 tools=${1:?where to put the conformance binary} binary=${2:?the distlock binary to test with}
 export DISTLOCK_BINARY="$binary" npm_config_audit=false npm_config_fund=false npm_config_update_notifier=false
 test node_modules/.package-lock.json -nt package-lock.json || npm ci --ignore-scripts --prefer-offline
+# Node parses this file at every start, which takes 0.1 s. Only FULL=1 needs the registry from here on.
+test -n "${FULL:-}" || unset NODE_EXTRA_CA_CERTS
 rm -rf build
 mkdir -p build/examples "$tools"
 npm pack --silent --pack-destination build

@@ -76,7 +76,7 @@ func TestClientsOfReleases(t *testing.T) {
 		{"Python " + releases[1], pythonProgram(second), "-without cancel,fork", secondReleaseSkips, true},
 		{"Go " + releases[2], goProgram(third), "-without fork", nil, false},
 		{"Python " + releases[2], pythonProgram(third), "-without cancel,fork", nil, false},
-		{"TypeScript " + releases[2], "node " + filepath.Join(buildTypeScript(t, releases[2]), "program.mjs"), "-without fork -http", nil, false},
+		{"TypeScript " + releases[2], "env -u NODE_EXTRA_CA_CERTS node " + filepath.Join(buildTypeScript(t, releases[2]), "program.mjs"), "-without fork -http", nil, false},
 	} {
 		if c.predatesHoldLimits {
 			t.Run("maximum hold time, "+c.name, func(t *testing.T) {

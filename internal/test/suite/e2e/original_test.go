@@ -26,7 +26,10 @@ const python = "/usr/bin/python3"
 // file. It is behind the "original" build tag because it needs those packages; see `make original`.
 func TestOriginalProtocol(t *testing.T) {
 	for _, mode := range [][]string{nil, {"--run-async"}} {
-		t.Run("serve "+strings.Join(mode, " "), func(t *testing.T) { originalProtocol(t, mode) })
+		t.Run("serve "+strings.Join(mode, " "), func(t *testing.T) {
+			t.Parallel()
+			originalProtocol(t, mode)
+		})
 	}
 }
 
