@@ -159,15 +159,16 @@ integration: test-cluster packages image installs dependency kubernetes recipes 
 	FULL=1 $(MAKE) python typescript
 
 # Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.
-RACE := ./internal/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/history ./internal/server ./lease ./transport/... \
-	./client ./internal/bound ./internal/gateway ./internal/mcpserver ./internal/replica/peer ./internal/supervise
+RACE := ./internal/supervise ./internal/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/server ./internal/mcpserver \
+	./internal/history ./lease ./transport/... ./client ./internal/bound ./internal/gateway ./internal/replica/peer
 
 # Tests of sizes and volumes. The detector makes them ten times slower and inflates their memory, and other tests cover the same goroutines.
 RACE_SKIP := TestUnauthorizedRequestsAreCheap TestOrdinaryClientsAreNotSlowed TestErrorsFitIntoHeaders TestLongTextIsRejectedFirst TestPairAllocatesLittle \
 	TestContendedFloodIsFullyAccountedFor TestHistoryMatchesOracle TestSizeLimit TestShortHoldsAreCountedAtHighRates TestFileLeavesRoomForTheLog \
 	TestTimersBeyondTheWheel TestWheelMatchesList TestWatchFromHistory TestRenewalSpansSeveralMessages TestFollowerCatchesUpOnLargeEntries \
 	TestFlippedBits TestDamagedFiles TestEveryPrefixOfTheLog TestMetricsFollowTheConventions TestAlertsAndDashboardUseExportedMetrics \
-	TestWitnessReportsDuringSignalStorm
+	TestWitnessReportsDuringSignalStorm TestManyConcurrentShortHoldsAreCounted TestPageSizeIsLimited TestRenewManyLeases TestLeaseWithManyLocks \
+	TestFlippedBitsAreNeverServed TestTornTail TestTornSeal TestSnapshotThresholdSurvivesRestarts TestOriginalListsOnlyDeclaredLocks
 
 # -cpu 1 is needed because Go 1.26 gives all timers in a synctest bubble one race context, so two threads that fire
 # timers at the same time crash the detector. It detects missing synchronization, so it also works on one thread.
@@ -214,7 +215,7 @@ alerts: ## check the Prometheus rules and trigger each alert with its fault (nee
 
 .PHONY: lint
 lint: ## run gofmt, go vet and staticcheck
-	@test -z "$$(gofmt -l .)" || { echo "gofmt -w these:"; gofmt -l .; exit 1; }
+	@files=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); test -z "$$files" || { echo "gofmt -w these:" $$files; exit 1; }
 	$(GO) vet -tags alerts,dependency,helm,mcp,model,original,promises,recipes,upgrade ./...
 	$(GO) vet -tags portable ./cmd/distlock ./internal/supervise ./internal/test/suite/run
 	$(GO) vet -C internal/packaging .

@@ -95,7 +95,8 @@ func run(dir, name string, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.Command(name, args...)
 	cmd.Dir, cmd.Stderr = dir, &stderr
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // match make build, even if the tests use cgo for the race detector
+	// Match make build, even if the tests use cgo for the race detector. GOGC saves a third of the go command's time.
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOGC=400")
 	out, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("%s: %w\n%s", cmd, err, &stderr)

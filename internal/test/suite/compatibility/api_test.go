@@ -51,7 +51,7 @@ func TestAPIOfReleases(t *testing.T) {
 				if _, err := os.Stat(api); err != nil {
 					run(t, tree, apidiff, "-w", api, p.PkgPath)
 				}
-				for line := range strings.Lines(run(t, ".", apidiff, "-incompatible", api, p.PkgPath)) {
+				for line := range strings.Lines(run(t, ".", "env", "GOGC=off", apidiff, "-incompatible", api, p.PkgPath)) {
 					fmt.Fprintf(&changes, "%s: %s", name, strings.TrimPrefix(line, "- "))
 				}
 			}
@@ -82,7 +82,7 @@ func TestTypeScriptAPIOfReleases(t *testing.T) {
 	}
 	config := fmt.Sprintf(`{
 		"extends": "./test/tsconfig.json",
-		"compilerOptions": {"noEmit": true, "rootDir": "/", "lib": ["es2023", "esnext.disposable"], "paths": {"@distlock/client": [%q]}},
+		"compilerOptions": {"noEmit": true, "incremental": true, "rootDir": "/", "lib": ["es2023", "esnext.disposable"], "paths": {"@distlock/client": [%q]}},
 		"include": ["test", %q]
 	}`, filepath.Join(source, "index.ts"), filepath.Join(source, "*.d.ts"))
 	for _, release := range releases[2:] { // the earlier ones have no TypeScript client

@@ -76,7 +76,7 @@ func TestClientsOfReleases(t *testing.T) {
 		{"Python " + releases[1], pythonProgram(second), "-without cancel,fork", secondReleaseSkips, true},
 		{"Go " + releases[2], goProgram(third), "-without fork", nil, false},
 		{"Python " + releases[2], pythonProgram(third), "-without cancel,fork", nil, false},
-		{"TypeScript " + releases[2], "env -u NODE_EXTRA_CA_CERTS node " + filepath.Join(buildTypeScript(t, releases[2]), "program.mjs"), "-without fork -http", nil, false},
+		{"TypeScript " + releases[2], typeScriptProgram(buildTypeScript(t, releases[2])), "-without fork -http", nil, false},
 	} {
 		if c.predatesHoldLimits {
 			t.Run("maximum hold time, "+c.name, func(t *testing.T) {
@@ -108,5 +108,11 @@ func goProgram(tree string) string {
 // pythonProgram returns the command line of a release's Python program.
 func pythonProgram(tree string) string {
 	dir := filepath.Join(tree, "client", "python")
-	return "env PYTHONPATH=" + filepath.Join(dir, "src") + " /usr/bin/python3 -B " + filepath.Join(dir, "tests", "program.py")
+	return "env PYTHONPATH=" + filepath.Join(dir, "src") + " /usr/bin/python3 " + filepath.Join(dir, "tests", "program.py")
+}
+
+// typeScriptProgram returns the command line of a release's TypeScript program. Node would parse
+// the extra certificates at every start.
+func typeScriptProgram(dir string) string {
+	return "env -u NODE_EXTRA_CA_CERTS node " + filepath.Join(dir, "program.mjs")
 }

@@ -151,7 +151,7 @@ def contend(number):
             time.sleep(0.05)
             continue
         if not lock.acquired:
-            time.sleep(0.002)
+            time.sleep(0.02)
             continue
         with guard:
             inside[0] += 1
