@@ -14,7 +14,7 @@ npm pack --silent --pack-destination build
 # Compile the manual's examples along with the tests.
 awk '/^```/ { file = $0 == "```ts" ? "build/examples/" ++n ".mts" : ""; next } file { print >file }' ../../docs/typescript.md
 node_modules/.bin/tsc -p test
-node_modules/.bin/eslint .
+node_modules/.bin/eslint --cache --cache-location "$tools/eslint-cache" .
 (cd ../.. && ${GO:-go} test -vet=off -c -o "$tools/conformance" ./client/conformance)
 
 node --test --test-timeout=600000 --test-reporter=spec --test-concurrency=2 build/out/test/*.test.mjs

@@ -32,7 +32,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	flag.Set("test.parallel", "16") // scripts mostly wait; -parallel overrides it
+	flag.Set("test.parallel", "8") // scripts mostly wait, but too many at once delay their renewals; -parallel overrides it
 	testscript.Main(m, map[string]func(){"distlock": main})
 }
 

@@ -47,11 +47,11 @@ func TestAPIOfReleases(t *testing.T) {
 				}
 				public = append(public, p.Types)
 				name := strings.TrimPrefix(p.PkgPath, module)
-				api := filepath.Join(tree, strings.ReplaceAll(name, "/", "-")+".api")
-				if _, err := os.Stat(api); err != nil {
-					run(t, tree, apidiff, "-w", api, p.PkgPath)
-				}
-				for line := range strings.Lines(run(t, ".", "env", "GOGC=off", apidiff, "-incompatible", api, p.PkgPath)) {
+				file := strings.ReplaceAll(name, "/", "-") + ".api"
+				before, now := filepath.Join(tree, file), filepath.Join(tools, file)
+				exportAPI(t, apidiff, tree, p.PkgPath, before)
+				exportAPI(t, apidiff, ".", p.PkgPath, now)
+				for line := range strings.Lines(run(t, ".", apidiff, "-incompatible", before, now)) {
 					fmt.Fprintf(&changes, "%s: %s", name, strings.TrimPrefix(line, "- "))
 				}
 			}
@@ -69,6 +69,16 @@ func TestAPIOfReleases(t *testing.T) {
 			}
 			t.Log(run(t, ".", "go", "run", main))
 		})
+	}
+}
+
+// exportAPI writes the API of a package in the module at dir to file, unless that exists.
+func exportAPI(t *testing.T, apidiff, dir, pkg, file string) {
+	t.Helper()
+	cache.Lock()
+	defer cache.Unlock()
+	if _, err := os.Stat(file); err != nil {
+		run(t, dir, apidiff, "-w", file, pkg)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/build"
 )
 
-// cache serializes the parallel tests' writes to .bench.
+// cache serializes the parallel tests' writes to shared files.
 var cache sync.Mutex
 
 // buildTypeScript builds a release's TypeScript client and its conformance program, program.mjs.
