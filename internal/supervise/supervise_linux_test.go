@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jonboulle/clockwork"
 	"golang.org/x/sys/unix"
 )
 
@@ -41,6 +42,7 @@ func startProcessTree(t *testing.T) (s *Supervisor, p *Process, family []int) {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
+	s.clock = clockwork.NewFakeClock() // Kill waits for the guard, however slow the machine is
 	to, lines := outputFIFO(t)
 	const child = `sh -c 'echo $$; exec sleep 1000'`
 	script := fmt.Sprintf(`exec >%s; trap "exit 7" USR1; trap "exit 3" TERM; echo $$

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/jonboulle/clockwork"
 	"golang.org/x/sys/unix"
 )
 
@@ -22,11 +23,17 @@ type Supervisor struct {
 	exits   chan os.Signal
 	reaped  chan struct{} // closed when the reaper goroutine has exited
 	control control
+	clock   clockwork.Clock
 }
 
 // New takes over the signals that are meant for the command and starts reaping orphans.
 func New() (*Supervisor, error) {
-	s := &Supervisor{signals: make(chan os.Signal, 16), exits: make(chan os.Signal, 1), reaped: make(chan struct{})}
+	s := &Supervisor{
+		signals: make(chan os.Signal, 16),
+		exits:   make(chan os.Signal, 1),
+		reaped:  make(chan struct{}),
+		clock:   clockwork.NewRealClock(),
+	}
 	if err := s.control.init(); err != nil {
 		return nil, err
 	}
@@ -70,6 +77,7 @@ func (s *Supervisor) Signals() <-chan os.Signal { return s.signals }
 // Process is a running command. Its methods are safe for concurrent use.
 type Process struct {
 	*control
+	clock   clockwork.Clock
 	command Command
 	pipes   helperPipes // to the guard
 	pid     int         // the command's PID
@@ -85,7 +93,7 @@ type Process struct {
 // Start starts a command. It fails only if the supervision cannot be set up. If the command itself
 // cannot be executed, Wait returns the error.
 func (s *Supervisor) Start(c Command) (*Process, error) {
-	p := &Process{control: &s.control, command: c,
+	p := &Process{control: &s.control, clock: s.clock, command: c,
 		events: make(chan Event, 16), begun: make(chan struct{}), done: make(chan struct{})}
 	group, err := p.prepare()
 	if err != nil {
@@ -135,7 +143,7 @@ func (p *Process) Kill() {
 	go func() {
 		select {
 		case <-p.done:
-		case <-time.After(guardGrace):
+		case <-p.clock.After(guardGrace):
 			p.killGuard()
 		}
 	}()
