@@ -155,7 +155,7 @@ test: ## run every test, and each exploration at its smallest size
 check: lint test ## lint and test; run this before pushing
 
 .PHONY: integration
-integration: test-cluster packages image installs dependency kubernetes recipes openapi model stores java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
+integration: test-cluster packages image installs dependency workers kubernetes recipes openapi model stores java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
 	FULL=1 $(MAKE) python typescript
 
 # Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.
@@ -253,14 +253,20 @@ java: build ## build, analyze and test the Java client's core (needs JDK 17 with
 java-integration: build ## test ShedLock, Spring, the JDBC guard and docs/java.md; installs the artifacts in ~/.m2 (needs JDK 17 with Maven, postgresql)
 	client/java/integration.sh $(CURDIR)/distlock $$($(VERSIONS) current)
 
-WORKERS := docs/examples/workers
-
-# The linters run last, because they need the packages that the workers install. make lint covers docs/examples/job.
+# make lint covers docs/examples/job.
 .PHONY: examples
-examples: ## run and lint docs/examples and the guarded writes in the manual (needs curl, postgresql, python3-venv and Node.js 20 with npm)
+examples: ## run the Go programs in docs/examples and the guarded writes in the manual (needs curl and postgresql)
 	cd docs/examples/service && $(GO) mod tidy -diff && $(GO) vet . # tidy it after changing the main module's requirements
 	cd internal/test/suite/stores && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/suite/stores && $(GO) vet -tags examples ./examples && $(GO) test -tags examples -vet=off -count=1 -parallel 4 ./examples
+	cd internal/test/suite/stores && $(GO) vet -tags examples ./examples && $(GO) test -tags examples -vet=off -count=1 -parallel 4 -skip ^TestWorkers ./examples
+
+WORKERS := docs/examples/workers
+
+# The linters run last, because they need the packages that the workers install.
+.PHONY: workers
+workers: ## install both clients with pip and npm, then run and lint docs/examples/workers (needs postgresql, python3-venv and Node.js 20 with npm)
+	cd internal/test/suite/stores && $(GO) mod tidy # pick up the main module's requirements
+	cd internal/test/suite/stores && $(GO) test -tags examples -vet=off -count=1 -run ^TestWorkers ./examples
 	test -x $(TOOLS)/examples/bin/ruff || { python3 -m venv $(TOOLS)/examples && $(TOOLS)/examples/bin/pip install -q --no-compile mypy ruff; }
 	$(TOOLS)/examples/bin/ruff check --no-cache $(WORKERS)/worker.py
 	$(TOOLS)/examples/bin/mypy --strict --cache-dir $(TOOLS)/examples/cache --python-executable $(WORKERS)/.venv/bin/python $(WORKERS)/worker.py

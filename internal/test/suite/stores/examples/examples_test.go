@@ -3,7 +3,7 @@
 // Package examples runs the programs in docs/examples with the commands in their README, and the
 // guarded writes in the manual, against real servers:
 //
-//	make examples
+//	make examples workers
 package examples
 
 import (
