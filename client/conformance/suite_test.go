@@ -27,8 +27,9 @@ var (
 	overHTTP = flag.Bool("http", false, "the program uses the HTTP API, and gets a URL as its endpoint")
 )
 
-// maxSharing is how many cases run in one program at a time.
-const maxSharing = 64
+// maxSharing is how many cases run in one program at a time. They must be able to renew their
+// leases even if other work suddenly takes most of the machine.
+const maxSharing = 32
 
 func TestMain(m *testing.M) {
 	if transport := os.Getenv(goClientEnv); transport != "" {

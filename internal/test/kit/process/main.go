@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"runtime"
+	"strconv"
 	"testing"
 
 	"github.com/distlock/distlock/internal/test/kit/build"
@@ -66,7 +68,8 @@ func runTests(m *testing.M, suite Suite) int {
 	}
 	flag.Parse()
 	if parallel := flag.Lookup("test.parallel"); parallel.Value.String() == parallel.DefValue {
-		parallel.Value.Set("16") // these tests mostly wait for processes
+		// These tests often wait, but each starts several processes. More at once would starve other suites.
+		parallel.Value.Set(strconv.Itoa(3 * runtime.GOMAXPROCS(0)))
 	}
 	return m.Run()
 }
