@@ -184,6 +184,7 @@ def test_level_is_fetched_again_after_reconnect() -> None:
             for _ in range(2):
                 client.recall("a", token=1)
             assert current.calls["Status"] == 1
+        client._core.servers._idle.exception()  # wait until the client has noticed that its server is gone
         with old.serve(endpoint):
             with pytest.raises(distlock.LevelTooLowError):
                 client.recall("a", token=1)
