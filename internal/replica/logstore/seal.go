@@ -97,7 +97,10 @@ func checkTail(file string, last uint64) error {
 			return &datadir.CorruptError{File: file, Err: fmt.Errorf("entry %d is unreadable, but the later entry %d is intact", last+1, l.Index)}
 		}
 	}
-	return candidates.Err()
+	if err := candidates.Err(); err != nil {
+		return err
+	}
+	return dropCache(file) // syncing an append to pages that were read ahead takes more CPU time
 }
 
 // splitAtMagic is a bufio.SplitFunc with one token for each occurrence of entryMagic. The token
