@@ -66,6 +66,9 @@ type Member struct {
 	AppliedIndex  uint64
 	Version       string // its build version; "" while the member is unreachable
 	Policy        string // its policy's hash; "" without a policy
+	// SyncTime is how long its disk took for the latest sync, or has taken for the one in progress
+	// if that is longer. It is 0 while the member is unreachable, and for builds that do not report it.
+	SyncTime time.Duration
 }
 
 // Term is a cluster term and its leader.
