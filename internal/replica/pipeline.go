@@ -26,6 +26,7 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 		return nil, err
 	}
 	limitEntries(args)
+	limitCommit(args)
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 

@@ -63,6 +63,7 @@ func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 		}
 	}
 	limitEntries(args)
+	limitCommit(args)
 	err := t.NetworkTransport.AppendEntries(id, peer.Target(id, address), args, resp)
 	if err == nil {
 		t.mu.Lock()
@@ -107,6 +108,12 @@ func limitEntries(args *raft.AppendEntriesRequest) {
 			return
 		}
 	}
+}
+
+// limitCommit lowers a message's commit index to its last entry, as the Raft paper requires. Raft 1.7.3
+// commits up to the end of the follower's log instead, which may hold a former leader's uncommitted entries.
+func limitCommit(args *raft.AppendEntriesRequest) {
+	args.LeaderCommitIndex = min(args.LeaderCommitIndex, args.PrevLogEntry+uint64(len(args.Entries)))
 }
 
 // isHeartbeat distinguishes raft's heartbeats from replication messages, which carry a log position.
