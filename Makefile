@@ -352,11 +352,11 @@ bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare the
 	git worktree remove --force .bench/base
 	$(GO) run $(BENCHSTAT) .bench/before.txt .bench/after.txt
 
-# More flags for make compare, such as "-only cluster" or "-duration 1s". See internal/test/cmd/compare.
+# More flags for make compare, such as "-only cluster", "-only faults -faults A,H" or "-duration 1s". See internal/test/cmd/compare.
 COMPARE ?=
 
 .PHONY: compare
-compare: build ## benchmark against etcd, ZooKeeper and Redis, and regenerate the plots and tables in docs/performance.md (needs etcd 3.7, libzookeeper-java, redis-server, strace)
+compare: build ## benchmark against etcd, ZooKeeper and Redis, and regenerate the plots and tables in docs/performance.md (needs etcd 3.7, libzookeeper-java, redis-server)
 	mkdir -p .bench
 	cd internal/test/cmd/compare && $(GO) mod tidy # pick up the main module's requirements
 	$(GO) build -C internal/test/cmd/compare -o $(TOOLS)/compare .

@@ -4,11 +4,12 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"time"
+
+	"github.com/distlock/distlock/internal/test/kit/slowdisk"
 )
 
-// sessionTTL is the lifetime of a session without renewals, in every system.
+// sessionTTL is the lifetime of a session without renewals, in the cluster comparison.
 const sessionTTL = 30 * time.Second
 
 // system is a lock service with its client.
@@ -19,13 +20,17 @@ type system interface {
 	command(self member, all []member) ([]string, error)
 	// isLeader reports whether a member is the leader. It fails if the member is not ready to serve.
 	isLeader(ctx context.Context, address string) (bool, error)
+	// term returns a member's Raft term or ZooKeeper epoch.
+	term(ctx context.Context, address string) (uint64, error)
 	// connect creates a client and its session.
-	connect(ctx context.Context, addresses []string) (session, error)
+	connect(ctx context.Context, addresses []string, ttl time.Duration) (session, error)
 }
 
 // session is a client with one session or lease. It is safe for concurrent use on different names.
 type session interface {
 	acquire(ctx context.Context, name string) (release func() error, err error)
+	// lost returns a channel that is closed when the client reports that the session has ended.
+	lost() <-chan struct{}
 	// close releases all locks and disconnects.
 	close(ctx context.Context)
 }
@@ -41,9 +46,10 @@ type member struct {
 type cluster struct {
 	system
 	name      string
-	prefix    []string // of each command line
+	slowDisks bool // whether syncs can be delayed
 	members   []member
-	processes []*process // by member
+	processes []*process       // by member
+	disks     []*slowdisk.Disk // by member, if slowDisks is set
 }
 
 // start starts n members with their data under dir. The caller must call stop even if it fails.
@@ -55,8 +61,15 @@ func (c *cluster) start(ctx context.Context, dir string, n int) error {
 	for i := range n {
 		c.members = append(c.members, member{i + 1, filepath.Join(dir, fmt.Sprint(i+1)), ports[3*i], ports[3*i+1], ports[3*i+2]})
 	}
-	for _, m := range c.members {
-		p, err := c.startMember(m)
+	for c.slowDisks && len(c.disks) < n {
+		disk, err := slowdisk.New()
+		if err != nil {
+			return err
+		}
+		c.disks = append(c.disks, disk)
+	}
+	for i := range n {
+		p, err := c.startMember(i)
 		if err != nil {
 			return err
 		}
@@ -66,17 +79,27 @@ func (c *cluster) start(ctx context.Context, dir string, n int) error {
 	return err
 }
 
-func (c *cluster) startMember(m member) (*process, error) {
-	args, err := c.command(m, c.members)
+func (c *cluster) startMember(i int) (*process, error) {
+	args, err := c.command(c.members[i], c.members)
 	if err != nil {
 		return nil, err
 	}
-	return startProcess(slices.Concat(c.prefix, args))
+	if c.slowDisks {
+		return startProcessWith(c.disks[i].Start, args)
+	}
+	return startProcess(args)
+}
+
+// delaySyncs sets the time that is added to every member's syncs.
+func (c *cluster) delaySyncs(delay time.Duration) {
+	for _, disk := range c.disks {
+		disk.SetDelay(delay)
+	}
 }
 
 // restart starts a member that was killed, and waits until it is ready.
 func (c *cluster) restart(ctx context.Context, i int) error {
-	p, err := c.startMember(c.members[i])
+	p, err := c.startMember(i)
 	if err != nil {
 		return err
 	}
@@ -88,6 +111,9 @@ func (c *cluster) restart(ctx context.Context, i int) error {
 func (c *cluster) stop() {
 	for _, p := range c.processes {
 		p.kill()
+	}
+	for _, disk := range c.disks {
+		disk.Close()
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -37,13 +38,22 @@ func (d distlock) command(self member, all []member) ([]string, error) {
 	return append(args, d.flags...), nil
 }
 
-func (distlock) isLeader(ctx context.Context, address string) (bool, error) {
+func (distlock) status(ctx context.Context, address string) (client.Status, error) {
 	c, err := client.New([]string{address}, quiet)
 	if err != nil {
-		return false, err
+		return client.Status{}, err
 	}
 	defer c.Close()
-	status, err := c.Admin().Status(ctx)
+	return c.Admin().Status(ctx)
+}
+
+func (d distlock) term(ctx context.Context, address string) (uint64, error) {
+	status, err := d.status(ctx, address)
+	return status.Term, err
+}
+
+func (d distlock) isLeader(ctx context.Context, address string) (bool, error) {
+	status, err := d.status(ctx, address)
 	if err != nil {
 		return false, err
 	}
@@ -59,7 +69,7 @@ func (distlock) isLeader(ctx context.Context, address string) (bool, error) {
 	return leads, nil
 }
 
-func (d distlock) connect(ctx context.Context, addresses []string) (session, error) {
+func (d distlock) connect(ctx context.Context, addresses []string, ttl time.Duration) (session, error) {
 	opts := []client.Option{quiet}
 	if d.unary {
 		opts = append(opts, client.WithUnary())
@@ -73,7 +83,7 @@ func (d distlock) connect(ctx context.Context, addresses []string) (session, err
 	if err != nil {
 		return nil, err
 	}
-	lease, err := c.Grant(ctx, sessionTTL)
+	lease, err := c.Grant(ctx, ttl)
 	if err != nil {
 		c.Close()
 		return nil, err
@@ -90,6 +100,8 @@ func (s distlockSession) acquire(ctx context.Context, name string) (func() error
 	lock, err := s.lease.Acquire(ctx, name)
 	return func() error { return lock.Release(ctx) }, err
 }
+
+func (s distlockSession) lost() <-chan struct{} { return s.lease.Done() }
 
 func (s distlockSession) close(ctx context.Context) {
 	s.lease.Revoke(ctx)

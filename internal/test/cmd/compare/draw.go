@@ -19,7 +19,7 @@ type report interface {
 
 // figure is a bar chart, and its place in the docs.
 type figure struct {
-	file               string
+	file               string // empty if the report has only a table
 	marker             string // the line in performance.md after which the plot and the table go
 	title, description string
 	groups             []group
@@ -67,10 +67,14 @@ func publish(r report, docs string) error {
 	if !found {
 		return fmt.Errorf("%s has no markers for the table; add %q and %q", page, f.marker, endMarker)
 	}
-	if err := os.WriteFile(filepath.Join(docs, f.file), f.plot(), 0o644); err != nil {
-		return err
+	image := ""
+	if f.file != "" {
+		if err := os.WriteFile(filepath.Join(docs, f.file), f.plot(), 0o644); err != nil {
+			return err
+		}
+		image = fmt.Sprintf("![%s](%s)\n\n", f.description, f.file)
 	}
-	text = fmt.Appendf(nil, "%s%s\n\n![%s](%s)\n\n%s\n%s%s", before, f.marker, f.description, f.file, r.table(), endMarker, after)
+	text = fmt.Appendf(nil, "%s%s\n\n%s%s\n%s%s", before, f.marker, image, r.table(), endMarker, after)
 	return os.WriteFile(page, text, 0o644)
 }
 

@@ -36,6 +36,10 @@ func TestPublish(t *testing.T) {
 		}},
 		{Title: failoverTitle, Samples: [][]sample{{{P50: 300 * ms}}, {{P50: 1250 * ms}}}},
 	}}
+	faulty := faultReport{About: "a test", Systems: []string{"distlock", "etcd"}, Rows: []faultRow{{Title: "Z. Slow", ShowRecovery: true, Outcomes: []outcome{
+		{Elections: 1, LongestGap: 400 * ms, HealthyP50: 2 * ms, P50: 3 * ms, Recovery: 4000 * ms},
+		{Lost: 50, LongestGap: 20000 * ms, HealthyP50: 12 * ms, P50: never, Recovery: never},
+	}}}}
 	dir := t.TempDir()
 	shown := filepath.Join(dir, "performance.md")
 	if err := os.WriteFile(shown, page, 0o600); err != nil {
@@ -43,7 +47,7 @@ func TestPublish(t *testing.T) {
 	}
 	var first string
 	for range 2 {
-		if err := errors.Join(publish(c, dir), publish(clusters, dir)); err != nil {
+		if err := errors.Join(publish(c, dir), publish(clusters, dir), publish(faulty, dir)); err != nil {
 			t.Fatal(err)
 		}
 		text, err := os.ReadFile(shown)
@@ -63,6 +67,8 @@ func TestPublish(t *testing.T) {
 		"| 64 | Redis, in memory | 54,321 | 4.40x |",
 		"| Fresh locks | distlock | 1,500 |  | 2.00 ms | 7.00 ms |\n|  | ZooKeeper | 3,000 | 2.00x | 1.50 ms | 3.00 ms |\n",
 		"|  | ZooKeeper | | | 1.25 s | |\n",
+		"| Z. Slow | distlock | 0 | 0.40 s | 1 | 3.0 ms (healthy 2.0 ms, recovered after 4 s) |\n",
+		"|  | etcd | 50 | 20.00 s | 0 | not granted (healthy 12 ms, no recovery) |\n",
 	} {
 		if strings.Count(first, row) != 1 {
 			t.Errorf("the page does not contain %q exactly once", row)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
@@ -60,12 +61,25 @@ func (etcd) isLeader(ctx context.Context, address string) (bool, error) {
 	return status.Leader == status.Header.MemberId, nil
 }
 
-func (etcd) connect(ctx context.Context, addresses []string) (session, error) {
+func (etcd) term(ctx context.Context, address string) (uint64, error) {
+	c, err := etcdClient(address)
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	status, err := c.Status(ctx, address)
+	if err != nil {
+		return 0, err
+	}
+	return status.RaftTerm, nil
+}
+
+func (etcd) connect(ctx context.Context, addresses []string, ttl time.Duration) (session, error) {
 	c, err := etcdClient(addresses...)
 	if err != nil {
 		return nil, err
 	}
-	s, err := concurrency.NewSession(c, concurrency.WithTTL(int(sessionTTL.Seconds())), concurrency.WithContext(ctx))
+	s, err := concurrency.NewSession(c, concurrency.WithTTL(int(ttl.Seconds())), concurrency.WithContext(ctx))
 	if err != nil {
 		c.Close()
 		return nil, err
@@ -79,6 +93,8 @@ func (s etcdSession) acquire(ctx context.Context, name string) (func() error, er
 	m := concurrency.NewMutex(s.Session, "/"+name)
 	return func() error { return m.Unlock(ctx) }, m.Lock(ctx)
 }
+
+func (s etcdSession) lost() <-chan struct{} { return s.Done() }
 
 func (s etcdSession) close(context.Context) {
 	s.Close()

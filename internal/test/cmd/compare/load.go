@@ -42,7 +42,7 @@ func (w workload) measure(ctx context.Context, c *cluster, follower bool, d time
 	}
 	var sessions []session
 	for range min(w.workers, w.connections) {
-		s, err := c.connect(ctx, []string{c.addresses()[entry]})
+		s, err := c.connect(ctx, []string{c.addresses()[entry]}, sessionTTL)
 		if err != nil {
 			return sample{}, err
 		}
@@ -97,7 +97,7 @@ func (w workload) operate(ctx context.Context, s session, name string) (time.Dur
 func measureFailover(ctx context.Context, c *cluster) (sample, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	s, err := c.connect(ctx, c.addresses())
+	s, err := c.connect(ctx, c.addresses(), sessionTTL)
 	if err != nil {
 		return sample{}, err
 	}

@@ -16,6 +16,8 @@ func (f fakeSession) acquire(ctx context.Context, name string) (func() error, er
 	return func() error { time.Sleep(6 * time.Millisecond); return nil }, f(ctx, name)
 }
 
+func (fakeSession) lost() <-chan struct{} { return nil }
+
 func (fakeSession) close(context.Context) {}
 
 func TestWorkload(t *testing.T) {

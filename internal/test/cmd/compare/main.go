@@ -3,11 +3,12 @@
 //
 //	make compare
 //	compare -only cluster -systems distlock -distlock old=./old -distlock 'new=./new --history-mib 0'
+//	compare -only faults -faults A,H -systems distlock,etcd -distlock ./distlock
 //
 // The single-server comparison runs `distlock bench` beside Redis and etcd.
 //
 // The cluster comparison runs three members each of distlock, etcd and ZooKeeper with their default durable
-// settings. strace delays every fsync and fdatasync, as network storage would. Each system is warmed up, and
+// settings. Package slowdisk delays every fsync and fdatasync, as network storage would. Each system is warmed up, and
 // then the systems take turns in every round. Clients connect to the leader, and create their sessions (leases)
 // before the clock starts. The workers share up to eight clients. The operations are:
 //
@@ -27,6 +28,10 @@
 //   - failover: the time from kill -9 of the leader to the next grant. One client knows all members and starts an
 //     attempt every 10 ms. The result includes each system's default election timeout (distlock 200 ms, etcd 1 s)
 //     and its client's delay before reconnecting (up to 1 s for ZooKeeper).
+//
+// The fault comparison starts a new cluster for each fault in faults.go and each system. Fifty clients hold one
+// lock each, and five more request a free lock every 20 ms in turn. All of them know every member, and have their
+// library's default settings. docs/performance.md defines the figures.
 //
 // All members and clients share the machine's CPUs and disk, and the network adds no delay.
 package main
@@ -60,7 +65,9 @@ type options struct {
 	members, rounds, connections int
 	syncDelay                    time.Duration
 	follower                     bool
-	trace, zooKeeperClassPath    string
+	zooKeeperClassPath           string
+
+	faults []string // IDs, for the fault comparison
 }
 
 // build is a distlock binary and the extra flags for its servers.
@@ -88,21 +95,22 @@ func parseFlags() *options {
 		systems:      []string{"distlock", "etcd", "zookeeper"},
 		measurements: []string{"grants", "pairs", "handoffs", "failover"},
 		workers:      []int{1, 8, 64},
+		faults:       faultIDs(),
 	}
-	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster or single")
+	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single or faults")
 	flag.StringVar(&o.docs, "docs", "", "docs `directory` to update; without it, the tables are only printed")
 	flag.StringVar(&o.results, "results", "", "`directory` in which to store the results")
 	flag.BoolVar(&o.drawOnly, "draw", false, "use the stored -results without measuring")
-	flag.DurationVar(&o.duration, "duration", 0, "duration of each measurement (default 3s per round for cluster, 6s for single)")
+	flag.DurationVar(&o.duration, "duration", 0, "duration of each measurement (default 3s per round for cluster, 6s for single, 20s for faults)")
 	flag.Func("distlock", "distlock binary as `'[NAME=]PATH [SERVER FLAGS]'`; repeat it to compare binaries in clusters", o.addBuild)
 	subsetFlag("systems", &o.systems)
+	subsetFlag("faults", &o.faults)
 	subsetFlag("measure", &o.measurements)
 	flag.Func("workers", "`list` of worker counts for grants (default 1,8,64)", o.setWorkers)
 	flag.IntVar(&o.members, "members", 3, "members per cluster: 1 or 3")
 	flag.IntVar(&o.rounds, "rounds", 5, "number of rounds")
 	flag.IntVar(&o.connections, "connections", 8, "maximum client connections that the workers share for grants")
-	flag.DurationVar(&o.syncDelay, "sync-delay", 2*time.Millisecond, "delay added to every sync; 0 runs without strace")
-	flag.StringVar(&o.trace, "trace", defaultTrace, "system `calls` that strace intercepts; must include fsync and fdatasync")
+	flag.DurationVar(&o.syncDelay, "sync-delay", 2*time.Millisecond, "delay added to every sync in the cluster comparison")
 	flag.BoolVar(&o.follower, "follower", false, "connect to a follower instead of the leader; distlock then uses unary calls")
 	flag.StringVar(&o.zooKeeperClassPath, "zookeeper", "/usr/share/java/zookeeper.jar", "Java class `path` of ZooKeeper")
 	flag.Parse()
@@ -152,8 +160,8 @@ func (o *options) validate() error {
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; quote server flags together with the path", flag.Arg(0))
-	case !slices.Contains([]string{"", "cluster", "single"}, o.only):
-		return errors.New("-only must be cluster or single")
+	case !slices.Contains([]string{"", "cluster", "single", "faults"}, o.only):
+		return errors.New("-only must be cluster, single or faults")
 	case o.drawOnly && o.results == "":
 		return errors.New("-draw needs -results")
 	case !o.drawOnly && len(o.builds) == 0:
@@ -174,18 +182,24 @@ func compare(ctx context.Context, o *options) error {
 	if err := o.validate(); err != nil {
 		return err
 	}
-	if o.only != "cluster" && !o.drawOnly { // fail before the cluster comparison, which takes minutes
+	selected := func(name string) bool { return o.only == "" || o.only == name }
+	if selected("single") && !o.drawOnly { // fail before the cluster comparison, which takes minutes
 		if err := checkSingle(o); err != nil {
 			return err
 		}
 	}
-	if o.only != "single" {
+	if selected("cluster") {
 		if err := produce(ctx, o, "cluster", measureClusters); err != nil {
 			return err
 		}
 	}
-	if o.only != "cluster" {
-		return produce(ctx, o, "single", measureSingle)
+	if selected("single") {
+		if err := produce(ctx, o, "single", measureSingle); err != nil {
+			return err
+		}
+	}
+	if selected("faults") {
+		return produce(ctx, o, "faults", measureFaults)
 	}
 	return nil
 }

@@ -18,50 +18,39 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// process is a server in its own process group, which includes strace if syncs are delayed.
+// process is a server in its own process group.
 type process struct {
 	cmd    *exec.Cmd
 	output bytes.Buffer // valid once exited is closed
 	exited chan struct{}
 }
 
-// defaultTrace lists the system calls that strace intercepts. Even with --seccomp-bpf, strace stops a thread at
-// every system call until the thread makes a listed one, which would slow all JVM threads that never sync. Each Go
-// thread calls gettid when it starts, and each glibc thread calls set_robust_list.
-const defaultTrace = "fsync,fdatasync,gettid,set_robust_list"
-
-// delaySyncs returns a command prefix that adds a delay to every sync.
-func delaySyncs(delay time.Duration, trace string) []string {
-	if delay == 0 {
-		return nil
-	}
-	return []string{
-		"strace", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=" + trace,
-		"-e", fmt.Sprint("inject=fsync,fdatasync:delay_exit=", delay.Microseconds()),
-		"setpriv", "--pdeathsig", "KILL", // otherwise the server would outlive strace
-	}
-}
-
 // startProcess starts a server. The kernel kills it if this program dies.
-func startProcess(args []string) (*process, error) {
+func startProcess(args []string) (*process, error) { return startProcessWith((*exec.Cmd).Start, args) }
+
+func startProcessWith(start func(*exec.Cmd) error, args []string) (*process, error) {
 	p := &process{cmd: exec.Command(args[0], args[1:]...), exited: make(chan struct{})}
 	p.cmd.Stdout, p.cmd.Stderr = &p.output, &p.output
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	if err := p.cmd.Start(); err != nil {
+	if err := start(p.cmd); err != nil {
 		return nil, err
 	}
 	go func() {
-		p.cmd.Wait() // also waits for strace's child, which shares the output pipe
+		p.cmd.Wait()
 		close(p.exited)
 	}()
 	return p, nil
 }
 
+func (p *process) signal(sig syscall.Signal) {
+	if p.exitError() == nil {
+		syscall.Kill(-p.cmd.Process.Pid, sig)
+	}
+}
+
 // kill sends SIGKILL and waits for the process to exit.
 func (p *process) kill() {
-	if p.exitError() == nil {
-		syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL)
-	}
+	p.signal(syscall.SIGKILL)
 	<-p.exited
 }
 

@@ -13,23 +13,15 @@ import (
 
 // measureClusters runs the cluster comparison.
 func measureClusters(ctx context.Context, o *options) (clusterReport, error) {
-	r := clusterReport{About: aboutMachine() + ", " + o.aboutClusters()}
-	var clusters []*cluster
-	for _, s := range o.selectedSystems() {
-		name, version, err := s.check()
-		if err != nil {
-			return r, err
-		}
-		if version != "" {
-			r.About += ", " + name + " " + version
-		}
-		r.Systems = append(r.Systems, name)
-		clusters = append(clusters, &cluster{system: s, name: name, prefix: delaySyncs(o.syncDelay, o.trace)})
+	systems := o.selectedSystems()
+	names, versions, err := checkSystems(systems)
+	if err != nil {
+		return clusterReport{}, err
 	}
-	if o.syncDelay > 0 {
-		if err := cmp.Or(require("strace", "install it, or pass -sync-delay 0"), require("setpriv", "install util-linux")); err != nil {
-			return r, err
-		}
+	r := clusterReport{About: aboutMachine() + ", " + o.aboutClusters() + versions, Systems: names}
+	var clusters []*cluster
+	for i, s := range systems {
+		clusters = append(clusters, &cluster{system: s, name: names[i], slowDisks: o.syncDelay > 0})
 	}
 	rows := o.rows()
 	if len(rows) == 0 {
@@ -46,6 +38,7 @@ func measureClusters(ctx context.Context, o *options) (clusterReport, error) {
 		if err := c.start(ctx, filepath.Join(dir, fmt.Sprint(i)), o.members); err != nil {
 			return r, fmt.Errorf("starting %s: %w", c.name, err)
 		}
+		c.delaySyncs(o.syncDelay)
 		if err := o.warmUp(ctx, c); err != nil {
 			return r, fmt.Errorf("warming up %s: %w", c.name, err)
 		}
@@ -57,6 +50,21 @@ func measureClusters(ctx context.Context, o *options) (clusterReport, error) {
 		r.Rows = append(r.Rows, row)
 	}
 	return r, nil
+}
+
+// checkSystems returns the systems' names, and their versions as a suffix for a report's heading.
+func checkSystems(systems []system) (names []string, versions string, err error) {
+	for _, s := range systems {
+		name, version, err := s.check()
+		if err != nil {
+			return nil, "", err
+		}
+		if version != "" {
+			versions += ", " + name + " " + version
+		}
+		names = append(names, name)
+	}
+	return names, versions, nil
 }
 
 func (o *options) roundDuration() time.Duration { return cmp.Or(o.duration, 3*time.Second) }

@@ -9,7 +9,10 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/go-zookeeper/zk"
 )
@@ -46,30 +49,52 @@ func (z zooKeeper) command(self member, all []member) ([]string, error) {
 	return []string{"java", "-Xmx1000m", "-cp", z.classPath, "org.apache.zookeeper.server.quorum.QuorumPeerMain", file}, err
 }
 
-// isLeader uses the srvr command, which reports a mode only once the member has caught up.
-func (zooKeeper) isLeader(ctx context.Context, address string) (bool, error) {
+// stat returns one value from the srvr command, which reports them only once the member has caught up.
+func (zooKeeper) stat(ctx context.Context, address, key string) (string, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
-		return false, err
+		return "", err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	if _, err := io.WriteString(conn, "srvr"); err != nil {
-		return false, err
+		return "", err
 	}
 	response, err := io.ReadAll(conn)
 	if err != nil {
-		return false, err
+		return "", err
 	}
-	_, mode, serving := strings.Cut(string(response), "Mode: ")
+	_, rest, serving := strings.Cut(string(response), key+": ")
 	if !serving {
-		return false, fmt.Errorf("not serving: %q", response)
+		return "", fmt.Errorf("not serving: %q", response)
 	}
-	return strings.HasPrefix(mode, "leader") || strings.HasPrefix(mode, "standalone"), nil
+	value, _, _ := strings.Cut(rest, "\n")
+	return value, nil
 }
 
-func (zooKeeper) connect(ctx context.Context, addresses []string) (session, error) {
-	conn, _, err := zk.Connect(addresses, sessionTTL, zk.WithLogger(log.New(io.Discard, "", 0)))
+func (z zooKeeper) isLeader(ctx context.Context, address string) (bool, error) {
+	mode, err := z.stat(ctx, address, "Mode")
+	return mode == "leader" || mode == "standalone", err
+}
+
+// term returns the epoch, which is the upper half of a transaction ID.
+func (z zooKeeper) term(ctx context.Context, address string) (uint64, error) {
+	text, err := z.stat(ctx, address, "Zxid")
+	if err != nil {
+		return 0, err
+	}
+	zxid, err := strconv.ParseUint(text, 0, 64)
+	return zxid >> 32, err
+}
+
+func (zooKeeper) connect(ctx context.Context, addresses []string, ttl time.Duration) (session, error) {
+	expired := make(chan struct{})
+	expire := sync.OnceFunc(func() { close(expired) })
+	conn, _, err := zk.Connect(addresses, ttl, zk.WithLogger(log.New(io.Discard, "", 0)), zk.WithEventCallback(func(e zk.Event) {
+		if e.State == zk.StateExpired {
+			expire()
+		}
+	}))
 	if err != nil {
 		return nil, err
 	}
@@ -79,14 +104,19 @@ func (zooKeeper) connect(ctx context.Context, addresses []string) (session, erro
 		conn.Close()
 		return nil, err
 	}
-	return zooKeeperSession{conn}, nil
+	return zooKeeperSession{conn, expired}, nil
 }
 
-type zooKeeperSession struct{ conn *zk.Conn }
+type zooKeeperSession struct {
+	conn    *zk.Conn
+	expired chan struct{}
+}
 
 func (s zooKeeperSession) acquire(_ context.Context, name string) (func() error, error) {
 	lock := zk.NewLock(s.conn, "/"+name, zk.WorldACL(zk.PermAll))
 	return lock.Unlock, lock.Lock()
 }
+
+func (s zooKeeperSession) lost() <-chan struct{} { return s.expired }
 
 func (s zooKeeperSession) close(context.Context) { s.conn.Close() }
