@@ -175,7 +175,7 @@ func statusOf(r *pb.StatusResponse) Status {
 			return Member{
 				ID: m.GetId(), ClientAddress: m.GetClientAddress(), PeerAddress: m.GetPeerAddress(), Role: m.GetRole(),
 				Leader: m.GetLeader(), Healthy: m.GetHealthy(), AppliedIndex: m.GetAppliedIndex(), Incarnation: m.GetIncarnation(), Version: m.GetVersion(),
-				Policy: m.GetPolicy(),
+				Policy: m.GetPolicy(), SyncTime: m.GetSyncTime().AsDuration(),
 			}
 		}),
 	}

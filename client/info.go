@@ -259,6 +259,9 @@ type Member struct {
 	Incarnation                          string // identifies its data directory; "" if the earliest builds created the directory
 	Version                              string // its build version; "" if it does not respond
 	Policy                               string // its policy's hash; "" without a policy
+	// SyncTime is how long the latest sync of its disk took, or how long the one in progress has
+	// taken if that is longer. It is 0 if the member does not respond or report it.
+	SyncTime time.Duration
 }
 
 // Identity describes a client's authenticated principal and its permissions.

@@ -201,7 +201,7 @@ func (m Member) MarshalJSON() ([]byte, error) {
 	return object(
 		field{"id", m.ID}, field{"clientAddress", m.ClientAddress}, field{"peerAddress", m.PeerAddress}, field{"role", m.Role},
 		field{"leader", m.Leader}, field{"healthy", m.Healthy}, field{"appliedIndex", m.AppliedIndex}, field{"incarnation", m.Incarnation}, field{"version", m.Version},
-		field{"policy", m.Policy},
+		field{"policy", m.Policy}, durationField("syncTime", m.SyncTime),
 	)
 }
 

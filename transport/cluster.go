@@ -51,10 +51,14 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	var list []lease.Member
 	s.work.yield(func() { list, out.Leader, out.Term = s.cfg.Cluster.Members(ctx) })
 	for _, m := range list {
-		out.Members = append(out.Members, &pb.Member{
+		member := &pb.Member{
 			Id: m.ID, ClientAddress: m.ClientAddress, PeerAddress: m.PeerAddress, Role: m.Role, Leader: m.Leader,
 			Healthy: m.Healthy, AppliedIndex: m.AppliedIndex, Incarnation: m.Incarnation, Version: m.Version, Policy: m.Policy,
-		})
+		}
+		if m.SyncTime > 0 {
+			member.SyncTime = durationpb.New(m.SyncTime)
+		}
+		out.Members = append(out.Members, member)
 	}
 	return out, nil
 }

@@ -4,7 +4,7 @@ import { change } from './api.js';
 import { openDialog } from './dialog.js';
 import { bdi, draw, h } from './dom.js';
 import { section } from './lock.js';
-import { ago, count, plural, short, since, until } from './format.js';
+import { ago, count, milliseconds, plural, short, since, until } from './format.js';
 import { facts, mark, emptyState } from './views.js';
 
 export function cluster(app) {
@@ -50,6 +50,7 @@ function members(status, admin) {
     h('h3', {}, m.id, ' ', !m.healthy ? mark('lost', 'down') : m.leader ? mark('held', 'leader') : mark('free', m.role)),
     facts([
       m.appliedIndex > 0 && ['Lag', furthest - m.appliedIndex ? plural(furthest - m.appliedIndex, 'entry', 'entries') : 'none'],
+      m.syncTime && ['Disk sync', short(milliseconds(m.syncTime))],
       m.version && ['Version', m.version],
       ['Clients', h('code', {}, m.clientAddress || '–')],
       ['Policy', m.policy ? h('code', {}, m.policy) : 'none'],

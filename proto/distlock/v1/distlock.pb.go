@@ -5294,7 +5294,10 @@ type Member struct {
 	// The member's build version; empty if it does not respond.
 	Version string `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
 	// A prefix of the SHA-256 hash of the member's policy file; empty without a policy.
-	Policy        string `protobuf:"bytes,10,opt,name=policy,proto3" json:"policy,omitempty"`
+	Policy string `protobuf:"bytes,10,opt,name=policy,proto3" json:"policy,omitempty"`
+	// How long the latest sync of the member's disk took, or how long the one in progress
+	// has taken if that is longer. Absent if the member does not respond or report it.
+	SyncTime      *durationpb.Duration `protobuf:"bytes,11,opt,name=sync_time,json=syncTime,proto3" json:"sync_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5397,6 +5400,13 @@ func (x *Member) GetPolicy() string {
 		return x.Policy
 	}
 	return ""
+}
+
+func (x *Member) GetSyncTime() *durationpb.Duration {
+	if x != nil {
+		return x.SyncTime
+	}
+	return nil
 }
 
 type HealthRequest struct {
@@ -7113,7 +7123,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x127\n" +
 	"\tbackup_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bbackupAt\x12!\n" +
 	"\ftokens_above\x18\x04 \x01(\x04R\vtokensAbove\x12B\n" +
-	"\x0fgrace_remaining\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x0egraceRemaining\"\xa1\x02\n" +
+	"\x0fgrace_remaining\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x0egraceRemaining\"\xd9\x02\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n" +
@@ -7125,7 +7135,8 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\vincarnation\x18\b \x01(\tR\vincarnation\x12\x18\n" +
 	"\aversion\x18\t \x01(\tR\aversion\x12\x16\n" +
 	"\x06policy\x18\n" +
-	" \x01(\tR\x06policy\"2\n" +
+	" \x01(\tR\x06policy\x126\n" +
+	"\tsync_time\x18\v \x01(\v2\x19.google.protobuf.DurationR\bsyncTime\"2\n" +
 	"\rHealthRequest\x12!\n" +
 	"\fdigest_index\x18\x01 \x01(\x04R\vdigestIndex\"\x98\x03\n" +
 	"\x0eHealthResponse\x12\x17\n" +
@@ -7466,77 +7477,78 @@ var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	92,  // 104: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
 	92,  // 105: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
 	91,  // 106: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	92,  // 107: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	67,  // 108: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	68,  // 109: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	69,  // 110: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	66,  // 111: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
-	91,  // 112: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	91,  // 113: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	92,  // 114: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	72,  // 115: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	92,  // 116: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
-	91,  // 117: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	55,  // 118: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	47,  // 119: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	16,  // 120: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	91,  // 121: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	55,  // 122: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	6,   // 123: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	10,  // 124: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	17,  // 125: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	19,  // 126: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	26,  // 127: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
-	21,  // 128: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	30,  // 129: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	32,  // 130: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	12,  // 131: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	14,  // 132: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	34,  // 133: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	37,  // 134: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	43,  // 135: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	45,  // 136: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	48,  // 137: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	50,  // 138: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	52,  // 139: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	58,  // 140: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	64,  // 141: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	70,  // 142: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	73,  // 143: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	75,  // 144: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	77,  // 145: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	79,  // 146: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	81,  // 147: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	7,   // 148: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	11,  // 149: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	18,  // 150: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	20,  // 151: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	27,  // 152: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
-	22,  // 153: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	31,  // 154: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	33,  // 155: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	13,  // 156: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	15,  // 157: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	35,  // 158: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	38,  // 159: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	44,  // 160: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	46,  // 161: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	49,  // 162: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	51,  // 163: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	53,  // 164: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	59,  // 165: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	65,  // 166: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	71,  // 167: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	74,  // 168: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	76,  // 169: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	78,  // 170: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	80,  // 171: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	82,  // 172: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	148, // [148:173] is the sub-list for method output_type
-	123, // [123:148] is the sub-list for method input_type
-	123, // [123:123] is the sub-list for extension type_name
-	123, // [123:123] is the sub-list for extension extendee
-	0,   // [0:123] is the sub-list for field type_name
+	91,  // 107: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
+	92,  // 108: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	67,  // 109: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	68,  // 110: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	69,  // 111: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	66,  // 112: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
+	91,  // 113: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	91,  // 114: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	92,  // 115: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	72,  // 116: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	92,  // 117: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
+	91,  // 118: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	55,  // 119: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	47,  // 120: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	16,  // 121: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	91,  // 122: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	55,  // 123: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	6,   // 124: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	10,  // 125: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	17,  // 126: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	19,  // 127: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	26,  // 128: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
+	21,  // 129: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	30,  // 130: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	32,  // 131: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	12,  // 132: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	14,  // 133: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	34,  // 134: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	37,  // 135: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	43,  // 136: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	45,  // 137: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	48,  // 138: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	50,  // 139: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	52,  // 140: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	58,  // 141: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	64,  // 142: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	70,  // 143: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	73,  // 144: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	75,  // 145: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	77,  // 146: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	79,  // 147: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	81,  // 148: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	7,   // 149: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	11,  // 150: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	18,  // 151: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	20,  // 152: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	27,  // 153: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
+	22,  // 154: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	31,  // 155: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	33,  // 156: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	13,  // 157: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	15,  // 158: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	35,  // 159: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	38,  // 160: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	44,  // 161: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	46,  // 162: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	49,  // 163: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	51,  // 164: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	53,  // 165: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	59,  // 166: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	65,  // 167: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	71,  // 168: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	74,  // 169: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	76,  // 170: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	78,  // 171: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	80,  // 172: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	82,  // 173: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	149, // [149:174] is the sub-list for method output_type
+	124, // [124:149] is the sub-list for method input_type
+	124, // [124:124] is the sub-list for extension type_name
+	124, // [124:124] is the sub-list for extension extendee
+	0,   // [0:124] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }

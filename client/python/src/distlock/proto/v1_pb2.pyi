@@ -781,7 +781,7 @@ class Loss(_message.Message):
     def __init__(self, lease_id: _Optional[int] = ..., token: _Optional[int] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Member(_message.Message):
-    __slots__ = ["applied_index", "client_address", "healthy", "id", "incarnation", "leader", "peer_address", "policy", "role", "version"]
+    __slots__ = ["applied_index", "client_address", "healthy", "id", "incarnation", "leader", "peer_address", "policy", "role", "sync_time", "version"]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     HEALTHY_FIELD_NUMBER: _ClassVar[int]
@@ -791,6 +791,7 @@ class Member(_message.Message):
     PEER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     POLICY_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
+    SYNC_TIME_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     client_address: str
@@ -801,8 +802,9 @@ class Member(_message.Message):
     peer_address: str
     policy: str
     role: str
+    sync_time: _duration_pb2.Duration
     version: str
-    def __init__(self, id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., role: _Optional[str] = ..., leader: bool = ..., healthy: bool = ..., applied_index: _Optional[int] = ..., incarnation: _Optional[str] = ..., version: _Optional[str] = ..., policy: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., role: _Optional[str] = ..., leader: bool = ..., healthy: bool = ..., applied_index: _Optional[int] = ..., incarnation: _Optional[str] = ..., version: _Optional[str] = ..., policy: _Optional[str] = ..., sync_time: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Obstacle(_message.Message):
     __slots__ = ["ahead", "delay_remaining", "grace", "holder_count", "holders", "limit", "min_hold_remaining", "name", "position"]
