@@ -112,7 +112,14 @@ func goneError(p *pb.Problem) error {
 // Revoke ends a lease, and all holds under it are lost. The holder sees by as the name of
 // the caller; "" means the client's owner.
 func (a Admin) Revoke(ctx context.Context, id uint64, by string) error {
-	_, err := a.c.conns.do(ctx, revokeOperation(id, cmp.Or(by, a.c.owner)))
+	_, err := a.c.conns.do(ctx, &pb.Operation{Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: id, By: cmp.Or(by, a.c.owner)}}})
+	return err
+}
+
+// RevokeOwn is Revoke for a lease that the caller created with Grant. It is not audited as a
+// forced operation.
+func (a Admin) RevokeOwn(ctx context.Context, id uint64) error {
+	_, err := a.c.conns.do(ctx, revokeOperation(id, a.c.owner))
 	return err
 }
 

@@ -55,6 +55,7 @@ var requiredLevels = map[string]levelRequirement{
 	"SetMetadataRequest":           {anyReportedLevel, "metadata changes"},
 	"RecallRequest":                {anyReportedLevel, "recalls"},
 	"ForceReleaseRequest.reason":   {}, // the break matters more than its reason
+	"RevokeRequest.own":            {}, // the server may audit the revocation as forced
 	"ExplainRequest":               {}, // UNIMPLEMENTED
 	"HealthRequest":                {}, // UNIMPLEMENTED
 	"HistoryRequest":               {}, // UNIMPLEMENTED

@@ -237,6 +237,7 @@ func keepAliveOperation(r *pb.KeepAliveRequest) *pb.Operation {
 	return &pb.Operation{Call: &pb.Operation_KeepAlive{KeepAlive: r}}
 }
 
+// revokeOperation revokes a lease that this client created.
 func revokeOperation(leaseID uint64, by string) *pb.Operation {
-	return &pb.Operation{Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: leaseID, By: by}}}
+	return &pb.Operation{Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: leaseID, By: by, Own: true}}}
 }

@@ -165,6 +165,7 @@ type RevokeLeaseRequest struct {
 	Caller Caller
 	Lease  ID
 	By     string
+	Own    bool // the caller says that it created the lease; only the audit log uses it
 }
 
 // KeepAliveRequest renews leases for a full TTL. Requests identifies implicit leases by

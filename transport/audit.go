@@ -86,7 +86,8 @@ func (c *caller) breakEvent(op lease.Operation) auth.Event {
 
 // auditOutcome records an operation that broke a hold or deleted a declared lock, or may have.
 func (c *caller) auditOutcome(op lease.Operation, r *lease.Reply) {
-	if r.Broke || r.Err != nil && c.mayBreak(op) {
+	mayHaveBroken := r.Broke || (r.Err != nil && c.mayBreak(op))
+	if mayHaveBroken && !c.endsOwnHolds(op) {
 		recordBreak(c.gate.Audit, c.breakEvent(op), r)
 	}
 	if _, ok := op.(*lease.UndeclareRequest); ok {
@@ -115,7 +116,7 @@ func markUnknown(e *auth.Event, err error) bool {
 }
 
 // endsOwnHolds reports whether op ends only the caller's own holds, as far as this node
-// knows. That is true of most releases.
+// knows. Such an operation is not a break, whatever its outcome.
 func (c *caller) endsOwnHolds(op lease.Operation) bool {
 	var id lease.ID
 	switch op := op.(type) {
@@ -125,15 +126,23 @@ func (c *caller) endsOwnHolds(op lease.Operation) bool {
 		if id = op.Lease; id == 0 {
 			return true
 		}
+	case *lease.RevokeLeaseRequest:
+		if op.Own || c.principal != auth.Anonymous { // an anonymous operator has the same principal as the holder
+			id = op.Lease
+		}
 	}
-	if id == 0 {
-		return false
+	return id != 0 && c.created(id)
+}
+
+// created reports whether this node knows that the caller's principal created a lease, which
+// may have ended.
+func (c *caller) created(id lease.ID) bool {
+	if principal, live := c.gate.m.PrincipalOf(id); live {
+		return principal == c.principal
 	}
-	info, err := c.gate.m.StaleLease(id)
-	if gone, ok := errors.AsType[*lease.Refusal](err); ok && gone.Ended != nil {
-		return gone.Ended.Principal == c.principal
-	}
-	return err == nil && info.Principal == c.principal
+	_, err := c.gate.m.StaleLease(id)
+	gone, ok := errors.AsType[*lease.Refusal](err)
+	return ok && gone.Ended != nil && gone.Ended.Principal == c.principal
 }
 
 // auditAdmin records a membership change or a backup. An incomplete backup always counts as

@@ -165,6 +165,8 @@ type leaseOwnerManager struct {
 	ended bool
 }
 
+func (l *leaseOwnerManager) PrincipalOf(lease.ID) (string, bool) { return l.of, !l.ended }
+
 func (l *leaseOwnerManager) StaleLease(id lease.ID) (info lease.LeaseInfo, err error) {
 	if l.ended {
 		return info, &lease.Refusal{Reason: machine.ReasonLeaseEnded, Lease: id, Ended: &machine.Ended{Principal: l.of}}
@@ -195,6 +197,34 @@ func TestRetryIsAuditedByNextLeader(t *testing.T) {
 		checkAudit(t, "an own release", release("token:op", false))
 		checkAudit(t, "an own release, done", release("token:op", true))
 		checkAudit(t, "an own request", again(nil, pb.LockService_Abandon_FullMethodName, &pb.AbandonRequest{RequestId: 3}))
+	})
+}
+
+// TestUnansweredCleanupIsNotAudited checks that an operator's call with an unknown outcome is
+// audited only if it names another principal's lease, which may have ended in the meantime.
+func TestUnansweredCleanupIsNotAudited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const line = `"verb":"force","lease":7,"outcome":"allowed","reason":"OUTCOME_UNKNOWN"`
+		for method, req := range map[string]any{
+			pb.LeaseService_Revoke_FullMethodName: &pb.RevokeRequest{LeaseId: 7, Own: true},
+			pb.LockService_Release_FullMethodName: &pb.ReleaseRequest{LeaseId: 7, Token: 5},
+			pb.LockService_Abandon_FullMethodName: &pb.AbandonRequest{LeaseId: 7, EndLease: true},
+		} {
+			for owner, want := range map[string][]string{"token:op": nil, "token:ci": {line}, auth.Anonymous: {line}} {
+				for _, ended := range []bool{false, true} {
+					what := fmt.Sprintf("%s, lease of %s, ended: %t", method, owner, ended)
+					leases := &leaseOwnerManager{authzManager{leads: true}, owner, ended}
+					checkAudit(t, "at the leader: "+what, func(g *gate) {
+						g.m = leases
+						executor{m: &failingManager{err: lease.ErrOutcomeUnknown}}.do(g.as(t.Context(), callOn(&conn{peer: true}, "token:op")), req)
+					}, want...)
+					checkAudit(t, "forwarded: "+what, func(g *gate) {
+						g.m = leases
+						forwardAsOperator(g, &lossyLeader{}, method, req)
+					}, want...)
+				}
+			}
+		}
 	})
 }
 

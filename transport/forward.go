@@ -294,10 +294,9 @@ func auditUnanswered(ctx context.Context, method string, req any) {
 	case original.Distlock_ReleaseLock_FullMethodName:
 		op, err = &lease.ReleaseClockRequest{Name: req.(*original.Lock).GetKey()}, nil
 	}
-	if err != nil || c.endsOwnHolds(op) {
-		return
+	if err == nil {
+		c.auditOutcome(op, &lease.Reply{Err: lease.ErrOutcomeUnknown})
 	}
-	c.auditOutcome(op, &lease.Reply{Err: lease.ErrOutcomeUnknown})
 }
 
 // errOlderLeader means that the leader does not implement a call, which happens during upgrades.

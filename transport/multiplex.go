@@ -196,7 +196,7 @@ func (r *reader) add(ctx context.Context, b *lease.Batch, in *pb.Operation, long
 		b.Refuse(id, err)
 		return nil
 	}
-	if r.caller.mayBreak(op) {
+	if r.caller.mayBreak(op) && !r.caller.endsOwnHolds(op) {
 		r.breaks.add(id, r.caller.breakEvent(op))
 	}
 	b.Add(id, op)

@@ -25,7 +25,7 @@ const election = 300 * time.Millisecond
 // proxyHTTP forwards a request to the server's HTTP port, with the same faults as proxy.
 func (h *faultyServer) proxyHTTP(transport http.RoundTripper, w http.ResponseWriter, r *http.Request) {
 	h.mu.Lock()
-	electing, ends := time.Since(h.failedOver) < election, h.ends
+	electing, ends, rejectsOwn := time.Since(h.failedOver) < election, h.ends, h.rejectsOwn
 	h.mu.Unlock()
 	kind := strings.ReplaceAll(path.Base(r.URL.Path), "-", "_")
 	switch {
@@ -39,6 +39,10 @@ func (h *faultyServer) proxyHTTP(transport http.RoundTripper, w http.ResponseWri
 	described, err := httpRequest(kind, r)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadGateway)
+		return
+	}
+	if rejectsOwn && bytes.Contains(described.encoded, []byte(`"own"`)) {
+		writeFailure(w, http.StatusBadRequest, codes.InvalidArgument, "INVALID_ARGUMENT")
 		return
 	}
 	ctx, cancel := context.WithCancel(r.Context())

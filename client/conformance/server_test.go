@@ -42,6 +42,7 @@ type faultyServer struct {
 	on      nettest.Network
 	dataDir string       // "" for an in-memory server
 	address atomic.Value // the server's address, which changes when it restarts
+	audit   string       // the path of the server's audit log
 	stop    func()       // stops the server and waits for it
 
 	httpAddress atomic.Value // the server's HTTP address; only with -http
@@ -55,6 +56,7 @@ type faultyServer struct {
 	ends   time.Duration    // each call is reset after this long; 0 for never
 	leader int
 
+	rejectsOwn bool      // the HTTP API does not know a revocation's field "own"
 	failedOver time.Time // when the leader last changed
 }
 
@@ -70,6 +72,7 @@ type fault struct {
 // start runs a server on a network until the test ends.
 func start(t testing.TB, on nettest.Network) *faultyServer {
 	h := &faultyServer{t: t, on: on, stop: func() {}, calls: make(map[string]int), faults: make(map[string]fault), mended: make(chan struct{})}
+	h.audit = path.Join(t.TempDir(), "audit")
 	err := h.restart()
 	if err != nil {
 		t.Fatal(err)
@@ -116,6 +119,7 @@ func (h *faultyServer) restart() error {
 	h.address.Store(l.Addr().String())
 	h.stop()
 	cfg := server.Config{Listener: l, InMemory: h.dataDir == "", DataDir: h.dataDir, DrainTimeout: time.Second, Clock: clockwork.NewRealClock()}
+	cfg.AuditLog = h.audit
 	if *overHTTP {
 		cfg.HTTPAddress = "127.0.0.1:0"
 	}
@@ -134,6 +138,18 @@ func (h *faultyServer) restart() error {
 		group.Wait()
 	}
 	return nil
+}
+
+// checkUnaudited restarts the server, which flushes its audit log, and fails unless that is empty.
+func (h *faultyServer) checkUnaudited() error {
+	if err := h.restart(); err != nil {
+		return err
+	}
+	events, err := os.ReadFile(h.audit)
+	if len(events) > 0 {
+		return fmt.Errorf("the audit log is not empty:\n%s", events)
+	}
+	return err
 }
 
 // dialer returns a dial option for the given network.
@@ -162,6 +178,8 @@ func (h *faultyServer) do(harm string, args ...string) (err error) {
 		return h.restart()
 	case "restart":
 		return h.restart()
+	case "unaudited":
+		return h.checkUnaudited()
 	case "late":
 		h.late.add(args[0], strings.Join(args[1:], " "))
 		return nil
@@ -203,6 +221,8 @@ func (h *faultyServer) do(harm string, args ...string) (err error) {
 	case "fail-over": // the other member becomes the leader, and all connections break
 		h.leader, h.failedOver = 1-h.leader, time.Now()
 		h.net.Reset()
+	case "reject-own":
+		h.rejectsOwn = true
 	case "cut":
 		h.net.Cut()
 	case "reset":

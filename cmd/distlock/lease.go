@@ -62,7 +62,7 @@ func leaseGrantCommand() *cobra.Command {
 			if err == nil {
 				err = r.printOrUndo(ctx, cmd.OutOrStdout(), map[string]any{"leaseId": id, "ttl": ttl.String()}, func(w io.Writer) {
 					fmt.Fprintf(w, "lease %d, expires in %s\n", id, ttl)
-				}, "lease", func(ctx context.Context) error { return c.Admin().Revoke(ctx, id, "") })
+				}, "lease", func(ctx context.Context) error { return c.Admin().RevokeOwn(ctx, id) })
 			}
 			return cmdline.ExitBySignal(receivedSignal(), err)
 		}),

@@ -4057,7 +4057,11 @@ type RevokeRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LeaseId uint64                 `protobuf:"varint,1,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
 	// The requester's name, shown to the holder.
-	By            string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	// Set by a client that revokes a lease it created. All anonymous callers are one
+	// principal, so without it their revocations are audited as forced. It grants no
+	// permission, and has no effect on another principal's lease.
+	Own           bool `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4104,6 +4108,13 @@ func (x *RevokeRequest) GetBy() string {
 		return x.By
 	}
 	return ""
+}
+
+func (x *RevokeRequest) GetOwn() bool {
+	if x != nil {
+		return x.Own
+	}
+	return false
 }
 
 type RevokeResponse struct {
@@ -7011,10 +7022,11 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x05cause\x18\x03 \x01(\x0e2\x15.distlock.v1.EndCauseR\x05cause\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12!\n" +
 	"\fby_principal\x18\x05 \x01(\tR\vbyPrincipal\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\":\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"L\n" +
 	"\rRevokeRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\"\x10\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12\x10\n" +
+	"\x03own\x18\x03 \x01(\bR\x03own\"\x10\n" +
 	"\x0eRevokeResponse\"h\n" +
 	"\x0fGetLeaseRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12:\n" +

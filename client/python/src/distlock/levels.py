@@ -40,6 +40,7 @@ NEWER: Dict[str, Need] = {
     "ListRequest.principal": Need(REPORTED, "lists by principal"),
     "KeepAliveRequest.recalls": Need(),  # there are no recalls
     "KeepAliveRequest.request_ids": Need(),  # the wait lasts as long as its call
+    "RevokeRequest.own": Need(),  # the server may audit the revocation as forced
     "SetMetadataRequest": Need(REPORTED, "metadata updates"),
     "RecallRequest": Need(REPORTED, "recalls"),
     "ExplainRequest": Need(),  # UNIMPLEMENTED

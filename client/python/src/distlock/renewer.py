@@ -236,7 +236,8 @@ class Renewer:
     async def _revoke_later(self, lease: LeaseState) -> None:
         """Revokes a lost lease, once the caller has had time to stop."""
         await asyncio.sleep(lease.ttl / 3)
-        self._core.cleanup.start(pb.RevokeRequest(lease_id=lease.id, by=self._core.owner), None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
+        request = pb.RevokeRequest(lease_id=lease.id, by=self._core.owner, own=True)
+        self._core.cleanup.start(request, None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
 
     async def _release_later(self, hold: HoldState) -> None:
         """Releases a lost hold in the same way. A release starts no lock-delay, so this also waits for that."""

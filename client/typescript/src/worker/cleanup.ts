@@ -25,7 +25,7 @@ export class Cleanup {
 
   /** Retries a revocation in the same way. Unlike an abandon, it preserves lock-delays. */
   revoke(leaseId: number, needed: () => boolean, cluster: Cluster): Promise<void> {
-    return this.#track(this.#deliver("leases/revoke", { leaseId }, needed, cluster));
+    return this.#track(this.#revoke(leaseId, needed, cluster));
   }
 
   /** Retries a release in the same way. If a handover is rejected, it releases normally and throws the rejection. */
@@ -49,6 +49,15 @@ export class Cleanup {
     const settled: Promise<unknown> = delivery.catch(() => undefined).then(() => this.#pending.delete(settled));
     this.#pending.add(settled);
     return delivery;
+  }
+
+  async #revoke(leaseId: number, needed: () => boolean, cluster: Cluster): Promise<void> {
+    try {
+      await this.#deliver("leases/revoke", { leaseId, own: true }, needed, cluster);
+    } catch (error) {
+      if (!isDefinite(error) || error.reason !== "INVALID_ARGUMENT") throw error;
+      await this.#deliver("leases/revoke", { leaseId }, needed, cluster); // an older server rejects `own`
+    }
   }
 
   async #release(fields: object, toLeaseId: number | undefined, needed: () => boolean, cluster: Cluster): Promise<void> {

@@ -48,6 +48,16 @@ final class Cleanup {
         deliver(path, fields, issuer, needed);
     }
 
+    /** Revokes one of this client's leases. An older server rejects the field {@code own}, and gets the request again without it. */
+    @SuppressWarnings("FutureReturnValueIgnored")
+    void revoke(long leaseId, Servers.@Nullable Cluster issuer, BooleanSupplier needed) {
+        deliver("leases/revoke", Map.of("leaseId", leaseId, "own", true), issuer, needed).whenComplete((result, failure) -> {
+            if (failure != null && DistlockException.unwrap(failure).reason().equals("INVALID_ARGUMENT")) {
+                post("leases/revoke", Map.of("leaseId", leaseId), issuer, needed);
+            }
+        });
+    }
+
     /** Delivers a handover. If the server rejects it, the hold is released normally, and the result is the rejection. */
     CompletableFuture<?> handOver(Map<String, ?> hold, long toLeaseId, Servers.Cluster issuer, BooleanSupplier needed) {
         Map<String, Object> fields = new HashMap<>(hold);

@@ -108,7 +108,7 @@ final class LeaseState implements Renewer.Listener {
     void enforceDeadline() {
         if (started && ended == null && session.now() >= report.expiry()) {
             end(new LockLostException(subject(), LockLostException.UNREACHABLE, "", renewalError));
-            new Alarm(session, () -> session.cleanup.post("leases/revoke", Map.of("leaseId", id), cluster, this::mayExist)).set(session.now() + ttl / 3);
+            new Alarm(session, () -> session.cleanup.revoke(id, cluster, this::mayExist)).set(session.now() + ttl / 3);
         }
     }
 
