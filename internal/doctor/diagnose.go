@@ -82,6 +82,7 @@ func (r *Report) diagnose(now time.Time) {
 	for _, node := range slices.Sorted(maps.Keys(servers)) {
 		r.checkHealth(node, servers[node], now)
 	}
+	r.checkSyncTimes(servers)
 	r.reportUnseen(servers)
 	r.checkMembers(servers)
 	r.checkConsistency(servers)
@@ -130,6 +131,18 @@ func (r *Report) voters() (n int) {
 	return n
 }
 
+// majorityRuns reports whether a majority of voters responded, to this machine or to a member.
+func (r *Report) majorityRuns() bool {
+	servers, running := r.byNode(), 0
+	for _, m := range r.Members {
+		responded := m.Version != "" || servers[m.ID] != nil
+		if m.Role == "voter" && responded {
+			running++
+		}
+	}
+	return running > r.voters()/2
+}
+
 // peerOf returns the probe result for a member's peer port, or nil if there is none.
 func (r *Report) peerOf(node string) *Peer {
 	for _, p := range r.Peers {
@@ -142,10 +155,13 @@ func (r *Report) peerOf(node string) *Peer {
 
 // removalAdvice explains how the cluster can continue without a member.
 func (r *Report) removalAdvice(node string) string {
-	if r.Leader == "" {
-		return "restart other members until there is a leader. Run distlock cluster recover only if a majority is permanently lost"
+	switch {
+	case r.Leader != "":
+		return "run distlock cluster remove " + node
+	case r.majorityRuns():
+		return "wait for a leader, and then run distlock cluster remove " + node
 	}
-	return "run distlock cluster remove " + node
+	return "restart other members until there is a leader. Run distlock cluster recover only if a majority is permanently lost"
 }
 
 const noResponseFormat = "connections to %s are accepted but get no response"
@@ -382,9 +398,11 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 			r.add(Fine, node, "disk", "", "%s", free)
 		}
 		took := fmt.Sprintf("median write time %s, 99th percentile %s (last %d writes)", formatDuration(d.SyncMedian), formatDuration(d.SyncP99), d.Syncs)
-		if d.Syncs >= minSyncSamples && d.SyncP99 > slowSync {
+		switch {
+		case hasSlowDisk(r.member(node)): // checkSyncTimes reports it, and older samples would contradict that
+		case d.Syncs >= minSyncSamples && d.SyncP99 > slowSync:
 			r.add(Hint, node, "fsync", "move the data directory to a faster or dedicated disk, because every grant waits for a write", "%s", took)
-		} else if d.Syncs > 0 {
+		case d.Syncs > 0:
 			r.add(Fine, node, "fsync", "", "%s", took)
 		}
 	}
@@ -492,16 +510,36 @@ func (r *Report) checkMembers(servers map[string]*Server) {
 	}
 	switch {
 	case len(r.Members) == 0: // no server responded, and the other findings explain why
-	case r.Leader == "" && stuckVoter != "":
-		r.add(Wrong, Cluster, "leader", "fix the disk of "+stuckVoter+", the only voter; no locks are granted until then", "there is no leader")
 	case r.Leader == "":
-		r.add(Wrong, Cluster, "leader", fmt.Sprintf("restart members until %d voters are running; no locks are granted until then. If their peer addresses have changed, start them all with --moved", voters/2+1), "there is no leader")
+		r.reportNoLeader(stuckVoter)
 	default:
 		r.add(Fine, Cluster, "leader", "", "%s", r.Leader)
 	}
 	if voters > 0 && voters%2 == 0 {
 		r.add(Hint, Cluster, "voters", "add a voter, or remove one with distlock cluster remove ID", "%d voters tolerate no more failures than %d", voters, voters-1)
 	}
+}
+
+// reportNoLeader names the likely reason why there is no leader. stuckVoter is the only voter, if its
+// disk has failed.
+func (r *Report) reportNoLeader(stuckVoter string) {
+	const moved = "If their peer addresses have changed, start them all with --moved"
+	says, do := "there is no leader", ""
+	slowVoter := slices.ContainsFunc(r.Members, func(m client.Member) bool { return m.Role == "voter" && hasSlowDisk(m) })
+	switch {
+	case stuckVoter != "":
+		do = "fix the disk of " + stuckVoter + ", the only voter; no locks are granted until then"
+	case !r.majorityRuns():
+		do = fmt.Sprintf("restart members until %d voters are running; no locks are granted until then. %s", r.voters()/2+1, moved)
+	case slowVoter:
+		says += ", although a majority of voters is running; slow disks delay the election"
+		do = "wait, or fix the disks: an election takes about five syncs, and raising --election-timeout does not help. " +
+			"If it takes much longer, check that the members can reach each other's --peer-address"
+	default:
+		says += ", although a majority of voters is running"
+		do = "try again in a moment; if this persists, check that the members can reach each other's --peer-address, and read their logs. " + moved
+	}
+	r.add(Wrong, Cluster, "leader", do, "%s", says)
 }
 
 // awaitsMembership reports whether a server that responded has yet to join or form a cluster.

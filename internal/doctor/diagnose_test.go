@@ -92,6 +92,14 @@ func TestDiagnose(t *testing.T) {
 			}
 			r.updateMembers()
 		}, []string{"wrong cluster leader there is no leader"}},
+		"disks that have just become slow": {func(r *Report) { setSyncTimes(r, 60*time.Millisecond, 2*time.Millisecond, 400*time.Millisecond) }, []string{
+			"hint n1 fsync a sync takes 60ms", "hint n3 fsync a sync takes 400ms", "hint cluster fsync slow disks: n1 60ms, n3 400ms per sync; other disks: n2 2ms",
+		}},
+		"fast disks": {func(r *Report) { setSyncTimes(r, time.Millisecond, 10*time.Millisecond, 0) }, nil},
+		"a hung disk on a member that this machine cannot query": {func(r *Report) {
+			r.Servers = r.Servers[:1]
+			setSyncTimes(r, 0, 0, 12*time.Second)
+		}, []string{"hint n3 fsync 12s", "wrong cluster fsync slow or hung disks: n3 12s"}},
 		"two leaders":                  {func(r *Report) { r.Servers[2].Status.Leader = "n3" }, []string{"wrong cluster leader n1 n1, n2 n1, n3 n3"}},
 		"another state":                {func(r *Report) { r.Servers[1].Health.Digest = "e" }, []string{"wrong cluster state n1 d, n2 e, n3 d"}},
 		"digests at different indexes": {func(r *Report) { r.Servers[1].Health.Digest, r.Servers[1].Health.DigestIndex = "e", 99 }, nil},
@@ -233,20 +241,43 @@ func TestAdviceForLostDataDir(t *testing.T) {
 	}
 }
 
-// TestAdviceWithoutLeader checks that removing a member is advised only if there is a leader.
-func TestAdviceWithoutLeader(t *testing.T) {
-	for leader, want := range map[string]string{"": "distlock cluster recover", "n1": "distlock cluster remove n3"} {
+func setSyncTimes(r *Report, times ...time.Duration) {
+	for i, d := range times {
+		r.Members[i].SyncTime = d
+	}
+}
+
+// TestAdviceWithMembersDown checks that the advice depends on whether there is a leader, whether a
+// majority is running, and whether its disks are slow.
+func TestAdviceWithMembersDown(t *testing.T) {
+	for name, c := range map[string]struct {
+		leader       string
+		running      int
+		sync         time.Duration
+		want, reject []string
+	}{
+		"a leader":    {"n1", 2, 0, []string{"lost, run distlock cluster remove n3"}, []string{"recover"}},
+		"no majority": {"", 1, time.Second, []string{"until 2 voters are running", "distlock cluster recover"}, []string{"cluster remove", "although"}},
+		"fast disks": {"", 2, time.Millisecond,
+			[]string{"although a majority", "wait for a leader, and then run distlock cluster remove n3"}, []string{"restart members", "recover", "slow"}},
+		"slow disks": {"", 2, 400 * time.Millisecond,
+			[]string{"slow disks delay the election", "n1 400ms, n2 400ms"}, []string{"restart members", "recover"}},
+	} {
 		r := healthyReport()
-		for _, s := range r.Servers {
-			s.Status.Leader = leader
+		r.Leader, r.Servers = c.leader, r.Servers[:1] // only n1 reports on the others
+		for i, m := range r.Members {
+			r.Members[i].SyncTime = c.sync
+			if i >= c.running {
+				r.Members[i] = client.Member{ID: m.ID, PeerAddress: m.PeerAddress, Role: m.Role}
+				r.Peers[i] = &Peer{Node: m.ID, Address: m.PeerAddress, Trouble: Unreachable, Why: "connection refused"}
+			}
 		}
-		r.Servers = r.Servers[:2]
-		r.Peers[2] = &Peer{Node: "n3", Address: "n3.example:50052", Trouble: Unreachable, Why: "connection refused"}
-		r.updateMembers()
-		r.Members[2].Healthy = false
 		r.diagnose(now)
-		if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.About == "n3" && strings.Contains(f.Do, want) }) {
-			t.Errorf("with the leader %q no finding advises %q: %+v", leader, want, r.Findings)
+		got := fmt.Sprint(r.Findings)
+		for _, text := range slices.Concat(c.want, c.reject) {
+			if want := slices.Contains(c.want, text); strings.Contains(got, text) != want {
+				t.Errorf("%s: contains %q = %t, want %t: %s", name, text, !want, want, got)
+			}
 		}
 	}
 }

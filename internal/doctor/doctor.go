@@ -171,6 +171,7 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 	r.updateMembers()
 	x.recheck(ctx, r)
 	r.updateMembers()
+	x.resampleSlowDisks(ctx, r)
 	r.diagnose(time.Now())
 	return r, nil
 }
@@ -191,18 +192,23 @@ func (x *examiner) probe(ctx context.Context, timeout time.Duration, addresses [
 	return servers, peers
 }
 
-// updateMembers takes the member list from the most up-to-date server.
-func (r *Report) updateMembers() {
-	var best *client.Status
+// bestInformed returns the most up-to-date server, or nil if none responded.
+func (r *Report) bestInformed() (best *Server) {
 	for _, s := range r.Servers {
-		if s.Status != nil && (best == nil || s.Status.NewerThan(*best)) {
-			best = s.Status
+		if s.Status != nil && (best == nil || s.Status.NewerThan(*best.Status)) {
+			best = s
 		}
 	}
+	return best
+}
+
+// updateMembers takes the member list from the most up-to-date server.
+func (r *Report) updateMembers() {
+	best := r.bestInformed()
 	if best == nil {
 		return
 	}
-	r.Leader, r.ClusterID, r.Members = best.Leader, best.ClusterID, slices.Clone(best.Members)
+	r.Leader, r.ClusterID, r.Members = best.Status.Leader, best.Status.ClusterID, slices.Clone(best.Status.Members)
 	// The cluster does not know the client address of a member that it cannot reach. Infer it: the
 	// member may have responded to a probe, or be the only unclaimed endpoint on its host.
 	lacksAddress := func(m client.Member) bool { return m.ClientAddress == "" }

@@ -107,6 +107,7 @@ var allowedTestImports = map[string][]string{
 	"fence/grpcfence":    {"fence/fencetest", "internal/test/kit/explore"},
 	"client":             {"internal/gateway"},
 	"internal/bench":     {"internal/server"},
+	"internal/doctor":    {"proto/distlock/v1"},
 	"internal/history":   {"lease"},
 	"internal/gateway":   {"internal/bound"},
 	"internal/mcpserver": {"client/clienttest"},
