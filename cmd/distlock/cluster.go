@@ -17,6 +17,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/doctor"
 )
 
 func clusterCommand() *cobra.Command {
@@ -52,6 +53,14 @@ var memberColumns = []output.Column{
 	{Name: "CLIENTS", MinWidth: 10}, {Name: "PEERS", MinWidth: 10},
 }
 
+// writeMembers writes a table of members, and adds their sync times as the last column.
+func writeMembers(w io.Writer, members []client.Member, columns []output.Column, rows [][]string) {
+	for i, m := range members {
+		rows[i] = append(rows[i], output.OrDash(doctor.SyncTime(m)))
+	}
+	output.WriteTable(w, append(slices.Clip(columns), output.Column{Name: "SYNC"}), rows)
+}
+
 // exitDegraded is the exit code of `cluster status` when the cluster has a leader, but a member
 // is unhealthy or uses a different policy.
 const exitDegraded = 3
@@ -63,7 +72,8 @@ func clusterStatusCommand() *cobra.Command {
 		Use: "status", Short: "Show the state of a server and its cluster", Args: cmdline.NoArgs,
 		Long: `Show the state of a server and its cluster, as reported by the best-informed
 endpoint. UP shows whether a member responds and has caught up. LAG is the
-number of log entries that it is behind.
+number of log entries that it is behind. SYNC is how long its disk took for the
+latest sync, or has taken for one in progress.
 
 Exit codes:
   0  every member is up
@@ -116,7 +126,35 @@ func showStatus(w io.Writer, s client.Status) {
 				output.Duration(left), cmdline.LocalTime(time.Now().Add(left)))
 		}
 	}
-	output.WriteTable(w, memberColumns, memberRows(s))
+	if slow := doctor.SlowDisks(s.Members); slow != "" {
+		fmt.Fprintln(w, output.Printable(slow))
+	}
+	writeMembers(w, s.Members, memberColumns, memberRows(s))
+}
+
+// noLeaderError says how many voters respond, and names slow disks.
+func noLeaderError(members []client.Member) error {
+	voters, responding := 0, 0
+	for _, m := range members {
+		if m.Role != "voter" {
+			continue
+		}
+		voters++
+		if m.Version != "" {
+			responding++
+		}
+	}
+	text := "there is no leader"
+	switch {
+	case responding > voters/2:
+		text += fmt.Sprintf(", although a majority of voters responds (%d of %d)", responding, voters)
+	case voters > 0:
+		text += fmt.Sprintf(", and no majority of voters responds (%d of %d)", responding, voters)
+	}
+	if slow := doctor.SlowDisks(members); slow != "" {
+		text += "; " + slow
+	}
+	return errors.New(text)
 }
 
 // clusterProblem returns the error that `cluster status` exits with, or nil if the cluster is healthy.
@@ -134,7 +172,7 @@ func clusterProblem(s client.Status) error {
 	}
 	switch {
 	case s.Leader == "":
-		return errors.New("there is no leader")
+		return noLeaderError(s.Members)
 	case len(down) > 0:
 		return &cmdline.ExitError{Code: exitDegraded, Err: fmt.Errorf("members not up: %s", strings.Join(down, ", "))}
 	case len(different) > 1:
@@ -150,7 +188,8 @@ func clusterMembersCommand() *cobra.Command {
 		Use: "members", Short: "List the cluster members", Args: cmdline.NoArgs,
 		Long: `List the cluster members. UP shows whether a member responds and has caught up.
 DISK identifies its data directory: a node with the same name but a different
-data directory counts as a different member.`,
+data directory counts as a different member. SYNC is how long its disk took for
+the latest sync, or has taken for one in progress.`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			s, err := c.Admin().Status(cmd.Context())
 			if err != nil {
@@ -161,7 +200,7 @@ data directory counts as a different member.`,
 				rows[i] = append(rows[i], output.OrDash(m.Incarnation[:min(8, len(m.Incarnation))]))
 			}
 			return r.Print(cmd.OutOrStdout(), map[string]any{"members": s.Members}, func(w io.Writer) {
-				output.WriteTable(w, append(slices.Clip(memberColumns), output.Column{Name: "DISK"}), rows)
+				writeMembers(w, s.Members, append(slices.Clip(memberColumns), output.Column{Name: "DISK"}), rows)
 			})
 		}),
 	}, output.BasicFormats)

@@ -227,7 +227,8 @@ var commands = map[string]func(ts *testscript.TestScript, neg bool, args []strin
 	},
 	// narrow FILE checks that no line is wider than 80 columns.
 	"narrow": func(ts *testscript.TestScript, neg bool, args []string) {
-		for line := range strings.Lines(ts.ReadFile(args[0])) {
+		colors := regexp.MustCompile(`\x1b\[[0-9;]*m`)
+		for line := range strings.Lines(colors.ReplaceAllString(ts.ReadFile(args[0]), "")) {
 			if n := len([]rune(strings.TrimSuffix(line, "\n"))); n > 80 {
 				ts.Fatalf("%d columns: %s", n, line)
 			}

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distlock/distlock/client"
+)
+
+// TestStatusNamesSlowDisks checks the output and the error of cluster status. A member without a sync
+// time does not respond.
+func TestStatusNamesSlowDisks(t *testing.T) {
+	const ms = time.Millisecond
+	const majority = "there is no leader, although a majority of voters responds (2 of 3)"
+	for _, c := range []struct {
+		leader           string
+		syncs            [3]time.Duration
+		warning, problem string
+	}{
+		{"n1", [3]time.Duration{ms, ms, 2 * ms}, "", ""},
+		{"n1", [3]time.Duration{ms, 60 * ms, 2 * ms}, "slow disks: n2 60ms per sync", ""},
+		{"n1", [3]time.Duration{12000 * ms, 60 * ms, 2 * ms}, "slow or hung disks: n1 12s, n2 60ms per sync", ""},
+		{"", [3]time.Duration{0, ms, 2 * ms}, "", majority},
+		{"", [3]time.Duration{0, 60 * ms, 2 * ms}, "slow disks: n2 60ms per sync", majority + "; slow disks: n2 60ms per sync"},
+		{"", [3]time.Duration{0, 0, 2 * ms}, "", "there is no leader, and no majority of voters responds (1 of 3)"},
+	} {
+		s := client.Status{Leader: c.leader}
+		for i, id := range []string{"n1", "n2", "n3"} {
+			m := client.Member{ID: id, Role: "voter", SyncTime: c.syncs[i]}
+			if m.SyncTime > 0 {
+				m.Healthy, m.Version = true, "v1"
+			}
+			s.Members = append(s.Members, m)
+		}
+		var out strings.Builder
+		showStatus(&out, s)
+		text := out.String()
+		if !strings.Contains(text, c.warning+"\nNODE ") || strings.Contains(text, "slow") != (c.warning != "") {
+			t.Errorf("%v: want the warning %q above the table:\n%s", c.syncs, c.warning, text)
+		}
+		if !strings.Contains(text, "PEERS  SYNC\n") || !strings.HasSuffix(text, " 2ms\n") {
+			t.Errorf("%v: want the sync times in the last column:\n%s", c.syncs, text)
+		}
+		problem := ""
+		if err := clusterProblem(s); err != nil {
+			problem = err.Error()
+		}
+		if problem != c.problem {
+			t.Errorf("%v: error = %q, want %q", c.syncs, problem, c.problem)
+		}
+	}
+}
