@@ -212,7 +212,7 @@ func TestNewTermWaitsForBackgroundWrite(t *testing.T) {
 		next := s.leader(s.old.nodeID)
 		acquire(t, next.Replica, 2)
 		time.Sleep(time.Second)
-		if stored, _ := s.old.disk.GetUint64(currentTermKey); stored != term {
+		if stored := s.old.disk.Term(); stored != term {
 			t.Errorf("the former leader has stored term %d during a write from term %d", stored, term)
 		}
 		write <- nil

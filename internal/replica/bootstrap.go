@@ -43,14 +43,12 @@ func (b *bootstrap) prepare() error {
 	return b.persistList()
 }
 
-var currentTermKey = []byte("CurrentTerm") // raft's key in its stable store
-
 // undoPartialBootstrap handles a first start that crashed after raft's BootstrapCluster wrote
 // term 1 but before it wrote the first entry. Raft would treat the term as existing state and
 // wait for a leader forever. Resetting the term is safe, because no node votes in term 1.
 func (b *bootstrap) undoPartialBootstrap() error {
-	if term, err := b.disk.GetUint64(currentTermKey); err != nil || term != 1 {
-		return nil // HasExistingState reports the error
+	if b.disk.Term() != 1 {
+		return nil
 	}
 	if last, err := b.disk.LastIndex(); err != nil || last > 0 {
 		return err
@@ -58,7 +56,7 @@ func (b *bootstrap) undoPartialBootstrap() error {
 	if list, err := b.disk.Snapshots.List(); err != nil || len(list) > 0 {
 		return err
 	}
-	return b.disk.Stable().SetUint64(currentTermKey, 0)
+	return b.disk.WriteTerm(0)
 }
 
 // persistList stores a new cluster's list before any handshake is answered. The node may become
@@ -115,7 +113,7 @@ func (b *bootstrap) mode() (bootstrapMode, error) {
 const (
 	introductionInterval = 100 * time.Millisecond
 	// discoveryTime is the longest that members take to contact one that has lost its directory,
-	// if they hold an election twice a second. A leader tries ten times as often.
+	// with the default election timeout. Their heartbeats or their elector reach it sooner.
 	discoveryTime = time.Second
 )
 

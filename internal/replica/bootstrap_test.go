@@ -48,7 +48,7 @@ func TestKilledInBootstrap(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := r.disk.SetUint64([]byte("CurrentTerm"), 1); err != nil {
+		if err := r.disk.WriteTerm(1); err != nil {
 			t.Fatal(err)
 		}
 		r.Close()

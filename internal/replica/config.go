@@ -41,8 +41,8 @@ type Config struct {
 	Join bool
 	// PeerTLS, if set, enables mutual TLS between members.
 	PeerTLS func() *tls.Config
-	// ElectionTimeout is the minimum time without contact to the leader before a member starts
-	// an election. It defaults to DefaultElectionTimeout.
+	// ElectionTimeout is how long the leader may be silent before a member starts an election.
+	// It defaults to DefaultElectionTimeout.
 	ElectionTimeout time.Duration
 
 	// ClientAddress, Version and the policy's hash are reported to the other members. Policy
@@ -65,7 +65,8 @@ type Config struct {
 	Listen      func(network, address string) (net.Listener, error)
 	Dial        func(ctx context.Context, network, address string) (net.Conn, error)
 	WrapLog     func(raft.LogStore) raft.LogStore
-	wrapStable  func(raft.StableStore) raft.StableStore
+	WrapProbe   func(write func() error) error
+	WrapVote    func(write func() error) error
 	loneTimeout time.Duration // replaces loneElectionTimeout
 	maxLevel    machine.Level // the highest level that this build supports
 }
@@ -84,8 +85,8 @@ const (
 	// not read them from disk for its followers. An entry can be several MiB.
 	cachedEntries = 16
 
-	// DefaultElectionTimeout suits round trips of up to about 10 ms.
-	DefaultElectionTimeout = 200 * time.Millisecond
+	// DefaultElectionTimeout outlasts short pauses, and suits round trips of up to about 100 ms.
+	DefaultElectionTimeout = time.Second
 
 	// A lone voter elects itself immediately. Its timeout only determines how often raft wakes up to
 	// check its uncontested leadership.

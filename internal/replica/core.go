@@ -14,7 +14,7 @@ import (
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
-// core is what the components of a Replica share. Open sets the fields above stalled, and they
+// core is what the components of a Replica share. Open sets the fields above diskProbe, and they
 // do not change afterwards.
 type core struct {
 	cfg          Config
@@ -30,8 +30,12 @@ type core struct {
 	transport    *transport // nil without a peer port
 	leader       *leaderTracker
 
-	stalled atomic.Bool          // a write hangs, so this node does not act as leader
-	note    atomic.Pointer[note] // the last one applied; never nil
+	diskProbe diskProbe
+	canvass   canvass
+	stalled   atomic.Bool          // its disk alone hangs, so this node does not act as leader
+	note      atomic.Pointer[note] // the last one applied; never nil
+
+	reloading sync.Mutex // held to change raft's reloadable configuration
 
 	mu        sync.Mutex
 	committed logstore.Configuration // the last one known to be committed
@@ -47,6 +51,9 @@ func (c *core) configuration() logstore.Configuration { return c.disk.Members.La
 func (c *core) servers() []raft.Server { return c.configuration().Servers.Servers }
 
 func (c *core) voterCount() int { return len(voters(c.configuration().Servers)) }
+
+// quorum returns the number of voters that make a majority.
+func (c *core) quorum() int { return c.voterCount()/2 + 1 }
 
 func (c *core) server(id raft.ServerID) (raft.Server, bool) {
 	for _, s := range c.servers() {
@@ -95,6 +102,16 @@ func (c *core) needsFollowers() bool {
 	return isClosed(c.life.started) && c.raft.State() == raft.Leader && c.voterCount() > 1
 }
 
+// needsVotes reports whether a candidate is this node, and cannot win without another member's vote.
+// Only raft's goroutine gets a stable result.
+func (c *core) needsVotes(candidate string) bool {
+	return candidate == c.cfg.PeerAddress && c.isCandidate() && c.voterCount() > 1
+}
+
+func (c *core) isCandidate() bool {
+	return isClosed(c.life.started) && c.raft.State() == raft.Candidate
+}
+
 // wait sends raft a request and waits for the response. After a disk failure, raft's goroutine
 // may exit without responding, so wait also returns in that case. This costs one goroutine per
 // call.
@@ -115,8 +132,19 @@ func (c *core) wait(request func() raft.Future) error {
 // queryOthers requests the state of all servers except this node, in parallel. Servers that do
 // not respond in time are omitted.
 func (c *core) queryOthers(servers []raft.Server, timeout time.Duration) map[raft.ServerID]*peerpb.AboutResponse {
+	return c.gatherStates(servers, timeout, c.peers.About)
+}
+
+// probeOthers is queryOthers with fresh sync times: members with an idle disk write to it first.
+func (c *core) probeOthers(servers []raft.Server, timeout time.Duration) map[raft.ServerID]*peerpb.AboutResponse {
+	return c.gatherStates(servers, timeout, c.peers.AboutDisk)
+}
+
+func (c *core) gatherStates(servers []raft.Server, timeout time.Duration,
+	query func(peer.Endpoint, time.Duration) (*peerpb.AboutResponse, error),
+) map[raft.ServerID]*peerpb.AboutResponse {
 	return peer.Gather(without(servers, c.self), func(s raft.Server) (raft.ServerID, *peerpb.AboutResponse, error) {
-		about, err := c.peers.About(peer.EndpointOf(s), timeout)
+		about, err := query(peer.EndpointOf(s), timeout)
 		return s.ID, about, err
 	})
 }
@@ -131,8 +159,8 @@ const (
 // maxLag combines both limits into a number of entries.
 func (c *core) maxLag() uint64 { return uint64(min(maxLagEntries, c.disk.Within(maxLagBytes))) }
 
-// stallTimeout is how long a write may take before this node steps down as leader.
-func (c *core) stallTimeout() time.Duration { return max(time.Second, 4*c.cfg.ElectionTimeout) }
+// stallTimeout is how long a write may take before the disk counts as stalled.
+func (c *core) stallTimeout() time.Duration { return max(time.Second, c.cfg.ElectionTimeout) }
 
 // markServed records that a restored history is in use, which fixes where its tokens begin. It
 // must be called before the first change, and before another node receives the history.

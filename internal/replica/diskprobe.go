@@ -19,14 +19,14 @@ func (r *Replica) Hangs() bool { return r.disk.Writing() > hangTimeout }
 // been idle, it also starts a probe without waiting for it, so that a later call sees a hung disk.
 func (r *Replica) Writing() time.Duration {
 	took := r.disk.Writing()
-	r.diskProbe.start()
+	r.diskProbe.start(hangTimeout)
 	return took
 }
 
 // Writes returns nil if the disk is writable now, and otherwise the reason. It waits for a probe
 // until ctx is done.
 func (r *Replica) Writes(ctx context.Context) error {
-	if write := r.diskProbe.start(); write != nil && !r.Hangs() {
+	if write := r.diskProbe.start(hangTimeout); write != nil && !r.Hangs() {
 		select {
 		case <-write.done:
 			if write.err != nil {
@@ -55,15 +55,29 @@ type probeWrite struct {
 	err  error // set before done is closed
 }
 
-// start returns the probe in progress, or starts one. It returns nil if the disk was written
-// recently, or is being written.
-func (p *diskProbe) start() *probeWrite {
+// refresh updates the sync time of an idle disk, and waits up to timeout for that.
+func (p *diskProbe) refresh(timeout time.Duration) {
+	const maxAge = 250 * time.Millisecond
+	if p.disk.Quiet() < maxAge {
+		return
+	}
+	if write := p.start(maxAge); write != nil {
+		select {
+		case <-write.done:
+		case <-time.After(timeout):
+		}
+	}
+}
+
+// start returns the probe in progress, or starts one. It returns nil if the disk has been idle for
+// less than minIdle.
+func (p *diskProbe) start(minIdle time.Duration) *probeWrite {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.latest != nil && !isClosed(p.latest.done) {
 		return p.latest
 	}
-	if p.disk.Quiet() < hangTimeout {
+	if p.disk.Quiet() < minIdle {
 		return nil
 	}
 	write := &probeWrite{done: make(chan struct{})}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,6 +16,7 @@ import (
 	"github.com/distlock/distlock/internal/replica/logstore"
 	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/lease"
+	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
 // Followed is a member's replication state, as its leader sees it.
@@ -88,8 +90,7 @@ func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader stri
 		leaderID = ""
 	}
 	servers := r.servers()
-	answers := r.queryOthers(servers, membersTimeout(ctx))
-	answers[r.self] = r.about()
+	answers := r.probeAll(servers, membersTimeout(ctx))
 	furthest := uint64(0)
 	for _, s := range servers {
 		furthest = max(furthest, answers[s.ID].GetAppliedIndex())
@@ -99,7 +100,7 @@ func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader stri
 		m := lease.Member{
 			PeerAddress: string(s.Address), Role: roleOf(s), Leader: s.ID == leaderID,
 			ClientAddress: about.GetClientAddress(), AppliedIndex: about.GetAppliedIndex(), Version: about.GetVersion(), Policy: about.GetPolicy(),
-			Healthy: about != nil && about.GetAppliedIndex()+r.maxLag() >= furthest,
+			Healthy: about != nil && about.GetAppliedIndex()+r.maxLag() >= furthest, SyncTime: syncTimeOf(about),
 		}
 		m.ID, m.Incarnation = peer.SplitID(s.ID)
 		if s.ID == r.self {
@@ -111,8 +112,23 @@ func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader stri
 	return list, peer.Name(leaderID), r.raft.CurrentTerm()
 }
 
-// membersTimeout is how long Members waits for a hung member. It is at most half of the
-// remaining time, so that the other members' responses still reach the caller.
+// probeAll is probeOthers, and includes this node.
+func (c *core) probeAll(servers []raft.Server, timeout time.Duration) map[raft.ServerID]*peerpb.AboutResponse {
+	var own sync.WaitGroup
+	own.Go(func() { c.diskProbe.refresh(timeout / 2) })
+	answers := c.probeOthers(servers, timeout)
+	own.Wait()
+	answers[c.self] = c.about()
+	return answers
+}
+
+// syncTimeOf returns a member's sync time, or 0 if it is unknown.
+func syncTimeOf(about *peerpb.AboutResponse) time.Duration {
+	return time.Duration(about.GetSyncNanos())
+}
+
+// membersTimeout is how long a query waits for a hung member or disk. It is at most half of the
+// remaining time, so that a response still reaches the caller.
 func membersTimeout(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(time.Second, time.Until(deadline)/2)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 	"time"
 
@@ -325,66 +324,6 @@ func (m *membership) live(servers []raft.Server, enough int) map[raft.ServerID]u
 		}
 		if len(live) >= enough || time.Now().After(deadline) || !m.life.sleep(50*time.Millisecond) {
 			return live
-		}
-	}
-}
-
-// transferTarget returns the voter named id or, if that is "", the one with the longest log. It
-// must be live, because raft blocks all changes until the target has caught up.
-func (m *membership) transferTarget(id string) (to raft.Server, err error) {
-	others := without(voters(m.configuration().Servers), m.self)
-	if len(others) == 0 {
-		return to, memberError("", "there is no other voter to transfer leadership to")
-	}
-	if id != "" {
-		others = slices.DeleteFunc(others, func(s raft.Server) bool { return string(s.ID) != id && peer.Name(s.ID) != id })
-		if len(others) == 0 {
-			return to, memberError(id, "there is no such voter")
-		}
-	}
-	live := m.live(others, 1)
-	for _, s := range others {
-		if last, ok := live[s.ID]; ok && !m.transport.isUnreachable(s.ID) && (to.ID == "" || last > live[to.ID]) {
-			to = s
-		}
-	}
-	switch {
-	case to.ID != "":
-		return to, nil
-	case id != "":
-		return to, memberError(id, "it cannot become the leader: it is not responding or has not caught up")
-	}
-	return to, memberError("", "no other voter is responding and has caught up")
-}
-
-// transfer transfers leadership and returns the new leader's name.
-func (m *membership) transfer(id string) (string, error) {
-	to, err := m.transferTarget(id)
-	if err != nil {
-		return "", err
-	}
-	m.leadership.prepareHandover()
-	defer m.leadership.setLeaving(nil)
-	m.confirmer.transferring.Store(true)
-	defer m.confirmer.transferring.Store(false)
-	if err := m.wait(func() raft.Future { return m.raft.LeadershipTransferToServer(to.ID, to.Address) }); err != nil {
-		if errors.Is(err, raft.ErrNotLeader) {
-			return "", m.notLeader()
-		}
-		return "", memberError(peer.Name(to.ID), fmt.Sprintf("leadership transfer failed: %v", err))
-	}
-	// Raft returns once the target has been notified. Wait until it leads.
-	for timeout := time.After(changeTimeout); ; {
-		l, _, changed := m.leader.watch()
-		if l.id != "" && l.id != m.self {
-			return peer.Name(l.id), nil
-		}
-		select {
-		case <-changed:
-		case <-timeout:
-			return "", memberError(id, "leadership was transferred, but no new leader is known yet")
-		case <-m.life.stopping:
-			return "", m.notLeader()
 		}
 	}
 }

@@ -43,6 +43,9 @@ func Open(cfg Config) (_ *Replica, err error) {
 		}
 	}()
 	r.diskProbe.touch = r.dir.touch
+	if cfg.WrapProbe != nil {
+		r.diskProbe.touch = func() error { return cfg.WrapProbe(r.dir.touch) }
+	}
 	if err := r.openStorage(); err != nil {
 		return nil, err
 	}
@@ -73,8 +76,9 @@ func newReplica(cfg Config) *Replica {
 	r.compactor = compactor{core: c, levelRaised: &r.fsm.levelRaised}
 	r.confirmer = confirmer{core: c}
 	r.digests = digestChecker{core: c}
-	r.diskProbe = diskProbe{core: c}
-	r.fastElection = fastElection{core: c}
+	c.diskProbe.core = c
+	r.diskWatch = diskWatch{core: c, membership: &r.membership}
+	r.elector = elector{core: c, closed: make(chan raft.ServerID, 1)}
 	r.leadership = leadership{core: c, levels: &r.levels, relocation: &r.relocation, changes: make(chan lease.Leadership)}
 	r.membership = membership{core: c, leadership: &r.leadership, confirmer: &r.confirmer, changing: make(changeLock, 1)}
 	r.levels = levelRaiser{core: c, membershipLock: r.membership.changing}
@@ -106,8 +110,8 @@ func (r *Replica) openStorage() error {
 		Dir: cfg.Dir, Logger: cfg.Logger, SegmentSize: cfg.SegmentSize,
 		SnapshotBytes: cfg.SnapshotBytes, SnapshotEntries: cfg.SnapshotEntries, TrailingEntries: cfg.TrailingEntries,
 		End: id.requiredLogEnd(), SaveEnd: func(end logstore.End) error { return r.dir.update(func(id *identity) { id.LogEnd = end }) },
-		Held: r.dir.check, Synced: cfg.Synced, SnapshotFailed: r.compactor.onFailure, WrapLog: cfg.WrapLog, WrapStable: cfg.wrapStable,
-		WriteInBackground: r.needsFollowers,
+		Held: r.dir.check, Synced: cfg.Synced, SnapshotFailed: r.compactor.onFailure, WrapLog: cfg.WrapLog, WrapVote: cfg.WrapVote,
+		WriteInBackground: r.needsFollowers, VoteInBackground: r.needsVotes,
 	}, r.life.fail)
 	if err != nil || !id.Unserved {
 		return err
@@ -177,8 +181,7 @@ func (r *Replica) startRaft(mode bootstrapMode) error {
 	}
 	if mode == bootstrapAlone {
 		servers := raft.Configuration{Servers: []raft.Server{{ID: r.self, Address: transport.LocalAddr()}}}
-		// Stable returns write errors, whereas the store's own SetUint64 would terminate this goroutine.
-		if err := raft.BootstrapCluster(config, r.disk, r.disk.Stable(), r.disk.Snapshots, transport, servers); err != nil {
+		if err := raft.BootstrapCluster(config, r.disk, r.disk, r.disk.Snapshots, transport, servers); err != nil {
 			return fmt.Errorf("data directory %s: %w", dir, datadir.Cause(err))
 		}
 	}
@@ -186,9 +189,7 @@ func (r *Replica) startRaft(mode bootstrapMode) error {
 	if err != nil {
 		return err
 	}
-	done := make(chan struct{})
-	go func() { // the store terminates this goroutine if the term cannot be written
-		defer close(done)
+	func() {
 		defer func() { // raft panics if it falls back to an older snapshot that does not fit the log
 			if p := recover(); p != nil {
 				err = fmt.Errorf("%v", p)
@@ -196,7 +197,6 @@ func (r *Replica) startRaft(mode bootstrapMode) error {
 		}()
 		r.raft, err = raft.NewRaft(config, r.fsm, cache, r.disk, r.disk.Snapshots, transport)
 	}()
-	<-done
 	if err := r.Err(); err != nil && r.raft == nil {
 		return fmt.Errorf("data directory %s: %w", dir, err)
 	}
@@ -224,6 +224,8 @@ func (r *Replica) startComponents(mode bootstrapMode) {
 	if r.hasPort() {
 		r.peers.Serve(&peerService{core: r.core, sums: &r.digests.sums})
 		r.life.group.Go(r.leadership.followLeader)
+		r.life.group.Go(r.elector.run)
+		r.life.group.Go(r.diskWatch.run)
 		r.life.group.Go(r.watchdog.run)
 		r.life.everySecond(r.digests.check)
 		if peer.HasHostName(r.cfg.PeerAddress) {

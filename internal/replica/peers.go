@@ -30,7 +30,7 @@ func (p peerHandler) OnRemoved()                        { p.watchdog.suspectRemo
 
 func (p peerHandler) OnRaftClosed(from raft.ServerID) {
 	if _, leader := p.raft.LeaderWithID(); leader == from {
-		p.peers.Go(func() { p.fastElection.run(leader) })
+		p.elector.suspectExit(leader)
 	}
 }
 
@@ -109,13 +109,17 @@ type peerService struct {
 	sums *sums
 }
 
-// Term implements the service. Raft reports a term only once it is persisted.
+// Term implements the service. The term may not be on disk yet, but is never below one in which this
+// node has voted.
 func (s *peerService) Term(context.Context, *peerpb.TermRequest) (*peerpb.TermResponse, error) {
 	return &peerpb.TermResponse{Term: s.raft.CurrentTerm()}, nil
 }
 
 // About implements the service.
-func (s *peerService) About(context.Context, *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
+func (s *peerService) About(ctx context.Context, req *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
+	if req.GetProbeDisk() {
+		s.diskProbe.refresh(membersTimeout(ctx))
+	}
 	return s.about(), nil
 }
 
@@ -124,6 +128,6 @@ func (c *core) about() *peerpb.AboutResponse {
 	return &peerpb.AboutResponse{
 		NodeId: string(c.self), ClientAddress: c.cfg.ClientAddress, Version: c.cfg.Version, AppliedIndex: c.raft.AppliedIndex(),
 		LastIndex: c.raft.LastIndex(), Term: c.raft.CurrentTerm(), Leader: c.leader.get().serving, Level: uint32(c.cfg.maxLevel),
-		Policy: c.cfg.Policy(),
+		Policy: c.cfg.Policy(), SyncNanos: int64(c.disk.SyncTime()), Writing: c.disk.Writing() > 0,
 	}
 }

@@ -22,11 +22,9 @@ func newPipeline(t *transport, network raft.AppendPipeline) *pipeline {
 
 // AppendEntries implements raft.AppendPipeline.
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if err := p.transport.checkDisk(); err != nil {
+	if err := p.transport.prepare(args); err != nil {
 		return nil, err
 	}
-	limitEntries(args)
-	limitCommit(args)
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 

@@ -26,8 +26,8 @@ func TestFailedResponseUnblocksSender(t *testing.T) {
 			if sent == 10 {
 				t.Fatal("the pipeline still accepts messages after a rejection")
 			}
-			stale := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, PrevLogEntry: 1}
-			_, err = p.AppendEntries(stale, new(raft.AppendEntriesResponse))
+			mismatched := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: l.Term(), PrevLogEntry: 1}
+			_, err = p.AppendEntries(mismatched, new(raft.AppendEntriesResponse))
 		}
 	})
 }

@@ -32,8 +32,8 @@ type Replica struct {
 	compactor    compactor
 	confirmer    confirmer
 	digests      digestChecker
-	diskProbe    diskProbe
-	fastElection fastElection
+	diskWatch    diskWatch
+	elector      elector
 	leadership   leadership
 	levels       levelRaiser
 	membership   membership

@@ -239,7 +239,7 @@ func writeHistory(dir, nodeID, peerAddress string, s snapshot) error {
 		err = s.Persist(sink)
 	}
 	if err == nil {
-		err = d.Stable().SetUint64(currentTermKey, term)
+		err = d.WriteTerm(term)
 	}
 	return errors.Join(err, failed, d.Close())
 }

@@ -20,9 +20,8 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// unwritable is a stable store that, once armed, signals each write, waits, and then fails it.
+// unwritable is a disk that, once armed, signals each write of a term or vote, waits, and then fails it.
 type unwritable struct {
-	raft.StableStore
 	armed   atomic.Bool
 	reached chan struct{}
 	resume  chan struct{}
@@ -32,35 +31,19 @@ func newUnwritable() *unwritable {
 	return &unwritable{reached: make(chan struct{}, 1), resume: make(chan struct{})}
 }
 
-func (u *unwritable) fails() bool {
+func (u *unwritable) wrap(write func() error) error {
 	if !u.armed.Load() {
-		return false
+		return write()
 	}
 	select {
 	case u.reached <- struct{}{}:
 	default:
 	}
 	<-u.resume
-	return true
+	return syscall.EIO
 }
 
-func (u *unwritable) Set(key, value []byte) error {
-	if u.fails() {
-		return syscall.EIO
-	}
-	return u.StableStore.Set(key, value)
-}
-
-func (u *unwritable) SetUint64(key []byte, value uint64) error {
-	if u.fails() {
-		return syscall.EIO
-	}
-	return u.StableStore.SetUint64(key, value)
-}
-
-// TestStartWithUnwritableTerm checks that a failure to write the term at startup does not
-// terminate the goroutine that called Open. If that is the main goroutine, the server would
-// hang.
+// TestStartWithUnwritableTerm checks that a node that cannot write its first vote stops.
 func TestStartWithUnwritableTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -72,10 +55,19 @@ func TestStartWithUnwritableTerm(t *testing.T) {
 		disk := newUnwritable()
 		disk.armed.Store(true)
 		close(disk.resume)
-		_, err := tryOpen(Config{Dir: dir, wrapStable: func(s raft.StableStore) raft.StableStore { disk.StableStore = s; return disk }})
-		if !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "cannot write the term") {
-			t.Errorf("%v", err)
+		r, err := Open(Config{Dir: dir, Store: lease.NewStore(0), WrapVote: disk.wrap})
+		if err != nil {
+			t.Fatal(err)
 		}
+		for l := range r.Leadership() {
+			if l.Leader {
+				t.Error("the node leads without a vote on its disk")
+			}
+		}
+		if err := r.Err(); !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), "cannot write the vote") {
+			t.Errorf("Err = %v, want a failure to write the vote", err)
+		}
+		r.Close()
 		store := lease.NewStore(0)
 		r = open(t, Config{Dir: dir, Store: store}) // nothing was lost, and the directory is free
 		defer r.Close()
@@ -112,7 +104,7 @@ func TestLeaderWithUnwritableTerm(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			u := newUnwritable()
 			disks[cfg.NodeID] = u
-			cfg.wrapStable = func(s raft.StableStore) raft.StableStore { u.StableStore = s; return u }
+			cfg.WrapVote = u.wrap
 		})
 		l := c.leader()
 		acquire(t, l.Replica, 0)
@@ -175,7 +167,7 @@ func TestFollowerWithUnwritableVote(t *testing.T) {
 			u := newUnwritable()
 			close(u.resume)
 			disks[cfg.NodeID] = u
-			cfg.wrapStable = func(s raft.StableStore) raft.StableStore { u.StableStore = s; return u }
+			cfg.WrapVote = u.wrap
 		})
 		l := c.leader()
 		acquire(t, l.Replica, 0)

@@ -23,7 +23,8 @@ import (
 // back.
 type transport struct {
 	*raft.NetworkTransport
-	node *core
+	node  *core
+	inbox *inbox
 
 	mu          sync.Mutex
 	unreachable map[raft.ServerID]chan struct{} // followers whose last call failed; closed when one succeeds
@@ -36,7 +37,8 @@ type contact struct {
 	lastIndex uint64
 }
 
-// rpcTimeout limits raft's calls. Snapshots get more time, by their size.
+// rpcTimeout limits raft's calls. Snapshots get more time by their size, and members with a slow disk
+// by their sync time.
 const rpcTimeout = 3 * time.Second
 
 func newTransport(node *core) *transport {
@@ -44,7 +46,19 @@ func newTransport(node *core) *transport {
 		Stream: node.peers.StreamLayer(), MaxPool: 3, Timeout: rpcTimeout, Logger: logstore.Quiet(node.logger.Named("peer")),
 		MsgpackUseNewTimeFormat: true,
 	})
-	return &transport{NetworkTransport: network, node: node, unreachable: make(map[raft.ServerID]chan struct{}), contacts: make(map[raft.ServerID]contact)}
+	return &transport{
+		NetworkTransport: network, node: node, inbox: newInbox(node, network.Consumer()),
+		unreachable: make(map[raft.ServerID]chan struct{}), contacts: make(map[raft.ServerID]contact),
+	}
+}
+
+// Consumer implements raft.Transport.
+func (t *transport) Consumer() <-chan raft.RPC { return t.inbox.toRaft }
+
+// Close implements raft.WithClose. It may be called more than once.
+func (t *transport) Close() error {
+	t.inbox.close()
+	return t.NetworkTransport.Close()
 }
 
 var (
@@ -61,9 +75,10 @@ func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 		if err := t.waitUntilReachable(id, args.Term); err != nil {
 			return err
 		}
+		if err := t.prepare(args); err != nil {
+			return err
+		}
 	}
-	limitEntries(args)
-	limitCommit(args)
 	err := t.NetworkTransport.AppendEntries(id, peer.Target(id, address), args, resp)
 	if err == nil {
 		t.mu.Lock()
@@ -75,6 +90,22 @@ func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 		return err
 	}
 	return t.waitForOwnCopy(args, resp)
+}
+
+// prepare limits a replication message, or fails if it must not be sent. Raft keeps building messages
+// for a moment after its term has ended, from a log that the next leader may be rewriting.
+func (t *transport) prepare(args *raft.AppendEntriesRequest) error {
+	if t.hasLeft(args.Term) {
+		return errObsolete
+	}
+	limitEntries(args)
+	limitCommit(args)
+	return t.checkDisk()
+}
+
+// hasLeft reports whether this node no longer leads in a term.
+func (t *transport) hasLeft(term uint64) bool {
+	return isClosed(t.node.life.started) && !t.node.leadsIn(term)
 }
 
 // checkDisk fails if this node's disk does not allow it to act as the leader.
@@ -147,6 +178,9 @@ func (t *transport) InstallSnapshot(id raft.ServerID, address raft.ServerAddress
 	if err := t.waitUntilReachable(id, args.Term); err != nil {
 		return err
 	}
+	if err := t.checkDisk(); err != nil {
+		return err
+	}
 	err := t.NetworkTransport.InstallSnapshot(id, peer.Target(id, address), args, resp, data)
 	t.recordResult(id, err)
 	return err
@@ -167,11 +201,6 @@ func (t *transport) TimeoutNow(id raft.ServerID, address raft.ServerAddress, arg
 	case <-time.After(t.node.cfg.ElectionTimeout):
 		return fmt.Errorf("%s is not responding", id)
 	}
-}
-
-// RequestVote implements raft.Transport.
-func (t *transport) RequestVote(id raft.ServerID, address raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return t.NetworkTransport.RequestVote(id, peer.Target(id, address), args, resp)
 }
 
 // RequestPreVote implements raft.WithPreVote.
@@ -210,7 +239,7 @@ func (t *transport) waitUntilReachable(id raft.ServerID, term uint64) error {
 		case <-t.node.peers.Context().Done():
 			return net.ErrClosed
 		case <-time.After(50 * time.Millisecond):
-			if isClosed(t.node.life.started) && !(contains(t.node.servers(), id) && t.node.leadsIn(term)) {
+			if t.hasLeft(term) || !contains(t.node.servers(), id) {
 				return errObsolete
 			}
 		}

@@ -1,11 +1,14 @@
 package replica
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/distlock/distlock/internal/replica/peer"
 )
 
 // TestFormerLeaderCommitsOnlyComparedEntries sends an empty message with a high commit index to a
@@ -31,8 +34,9 @@ func TestFormerLeaderCommitsOnlyComparedEntries(t *testing.T) {
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(next.self), Addr: []byte(next.cfg.PeerAddress)},
 			Term:      next.Term(), PrevLogEntry: shared, PrevLogTerm: oldTerm, LeaderCommitIndex: next.raft.CommitIndex(),
 		}
+		target := peer.Target(old.self, raft.ServerAddress(old.cfg.PeerAddress))
 		var resp raft.AppendEntriesResponse
-		if err := third.transport.AppendEntries(old.self, raft.ServerAddress(old.cfg.PeerAddress), empty, &resp); err != nil || !resp.Success {
+		if err := third.transport.NetworkTransport.AppendEntries(old.self, target, empty, &resp); err != nil || !resp.Success {
 			t.Fatalf("AppendEntries = %+v, %v; want success", resp, err)
 		}
 		time.Sleep(10 * time.Millisecond)
@@ -41,5 +45,21 @@ func TestFormerLeaderCommitsOnlyComparedEntries(t *testing.T) {
 		}
 		s.net.set(false, bothDirections(old.nodeID, next.nodeID)...)
 		s.waitConverged(s.leader())
+	})
+}
+
+// TestMessagesAreLimitedBeforeSending checks what protects a follower that runs an older build.
+func TestMessagesAreLimitedBeforeSending(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newCluster(t, 3, nil).leader()
+		large := &raft.Log{Data: make([]byte, maxAppendBytes)}
+		message := &raft.AppendEntriesRequest{Term: l.Term(), PrevLogEntry: 10, Entries: []*raft.Log{large, large}, LeaderCommitIndex: 12}
+		if err := l.transport.prepare(message); err != nil || message.LeaderCommitIndex != 11 {
+			t.Errorf("commit index = %d, %v; want 11, the last entry that is sent", message.LeaderCommitIndex, err)
+		}
+		message.Term--
+		if err := l.transport.prepare(message); !errors.Is(err, errObsolete) {
+			t.Errorf("a message of an earlier term = %v, want errObsolete", err)
+		}
 	})
 }

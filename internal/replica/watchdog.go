@@ -3,25 +3,37 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/replica/peer"
 )
 
-// watchdog detects two conditions that raft does not. A leader whose disk hangs would keep
-// sending heartbeats and lead forever, so the watchdog silences it. A removed member is never
-// notified, so the watchdog probes the other members whenever there is no leader.
+// watchdog probes the other members whenever there is no leader. That is how a removed member, which
+// raft never notifies, finds out. It also logs why there is no leader.
 type watchdog struct {
 	*core
 	suspicion chan struct{} // capacity 1: this node may have been removed
 }
 
+// leaderlessCause is the reason that there is no leader, as far as a member can tell.
+type leaderlessCause int
+
+const (
+	causeUnknown leaderlessCause = iota
+	causeNoMajority
+	causeSlowDisks
+)
+
 func (w *watchdog) run() {
-	tick := time.Tick(w.cfg.ElectionTimeout / 2)
-	leaderless, warned := 0, false
+	const ticksPerProbe = 10
+	tick := time.Tick(100 * time.Millisecond)
+	leaderless, logged := 0, causeUnknown
 	for {
 		select {
 		case <-w.life.stopping:
@@ -30,33 +42,47 @@ func (w *watchdog) run() {
 			w.probeMembers()
 		case <-tick:
 		}
-		w.checkDisk()
 		if w.leader.get().id != "" {
-			leaderless, warned = 0, false
-		} else if leaderless++; leaderless%10 == 0 {
-			if missing := w.probeMembers(); len(missing) > 0 && !warned && w.life.Err() == nil {
-				warned = true
-				w.warnNoLeader(missing)
-			}
+			leaderless, logged = 0, causeUnknown
+			continue
+		}
+		leaderless++
+		if leaderless%ticksPerProbe == 0 {
+			logged = w.explainNoLeader(w.probeMembers(), logged)
 		}
 	}
 }
 
-func (w *watchdog) checkDisk() {
-	stalled := w.disk.Writing() > w.stallTimeout() && w.voterCount() > 1
-	if w.stalled.Swap(stalled) == stalled {
-		return
+// explainNoLeader logs why there is no leader, unless that is the cause that it logged last. It returns
+// the last logged cause.
+func (w *watchdog) explainNoLeader(missing map[raft.ServerID]error, logged leaderlessCause) leaderlessCause {
+	if w.life.Err() != nil {
+		return logged
 	}
-	if stalled {
-		w.logger.Error("disk write stalled; this member cannot be the leader until it completes", zap.Duration("after", w.stallTimeout()))
-	} else {
-		w.logger.Info("disk writes have resumed")
+	reachable := slices.DeleteFunc(voters(w.configuration().Servers), func(s raft.Server) bool { return missing[s.ID] != nil })
+	if len(missing) > 0 && len(reachable) < w.quorum() {
+		if logged != causeNoMajority {
+			w.warnNoMajority(missing)
+		}
+		return causeNoMajority
 	}
-	w.leader.wake() // makes leadership.watch check again
+	if logged == causeSlowDisks || len(reachable) == 0 {
+		return logged
+	}
+	syncTimes, slowest := describeSyncTimes(w.probeAll(reachable, time.Second))
+	if slowest < slowSync {
+		return logged
+	}
+	w.logger.Warn("there is no leader: a majority of members is running, but the election is waiting for slow disks", syncTimes)
+	return causeSlowDisks
 }
 
-func (w *watchdog) warnNoLeader(missing []string) {
-	fields := []zap.Field{zap.String("cluster", w.clusterID()), zap.String("waitingFor", strings.Join(missing, ", "))}
+func (w *watchdog) warnNoMajority(missing map[raft.ServerID]error) {
+	var reasons []string
+	for _, id := range slices.Sorted(maps.Keys(missing)) {
+		reasons = append(reasons, fmt.Sprintf("%s (%v)", peer.Name(id), missing[id]))
+	}
+	fields := []zap.Field{zap.String("cluster", w.clusterID()), zap.String("waitingFor", strings.Join(reasons, ", "))}
 	if w.cfg.Join {
 		fields = append(fields, zap.String("join", "has no effect, because the data directory already belongs to a member"))
 	}
@@ -73,14 +99,15 @@ func (w *watchdog) suspectRemoval() {
 
 // probeMembers asks the known members whether this node is still one of them. It returns those
 // that do not accept it, with the reasons.
-func (w *watchdog) probeMembers() (missing []string) {
+func (w *watchdog) probeMembers() map[raft.ServerID]error {
+	missing := make(map[raft.ServerID]error)
 	for _, s := range without(w.servers(), w.self) {
 		err := w.peers.Probe(peer.EndpointOf(s), time.Second)
 		if removed, ok := errors.AsType[*peer.RemovedError](err); ok {
 			w.stopIfRemoved(removed.Index)
 		}
 		if err != nil {
-			missing = append(missing, fmt.Sprintf("%s (%v)", peer.Name(s.ID), err))
+			missing[s.ID] = err
 		}
 	}
 	return missing

@@ -28,6 +28,7 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/http2test"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/rig"
+	"github.com/distlock/distlock/internal/test/kit/virtualdisk"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -178,16 +179,16 @@ func TestEveryAlertFires(t *testing.T) {
 			f.after = scrapeUntil(r, "distlock_disk_free_bytes .*")
 		})
 		inject("DiskHangs", func(t *testing.T, f *fault) {
-			d := &slowDisk{}
-			r := startLeader(t, rig.Durable(t.TempDir()), d.config)
-			d.delay.Store(int64(10 * time.Second))
+			d := virtualdisk.New(0)
+			r := startLeader(t, rig.Durable(t.TempDir()), onDisk(d))
+			d.Set(10 * time.Second)
 			var waits errgroup.Group
 			waits.Go(func() error {
 				_, err := r.Locks().Acquire(rig.Soon(t), &pb.AcquireRequest{Names: []string{"a"}, Ttl: rig.Span(time.Hour)})
 				return err
 			})
 			f.after = scrapeUntil(r, `distlock_write_under_way_seconds ([6-9]|\d\d)\..*`)
-			d.delay.Store(0)
+			d.Set(0)
 			if err := waits.Wait(); err != nil {
 				t.Error(err)
 			}
@@ -204,10 +205,10 @@ func TestEveryAlertFires(t *testing.T) {
 			f.after = scrapeUntil(r, "distlock_failed_snapshots_total [1-9]")
 		})
 		slow := func(t *testing.T, f *fault, takes time.Duration) {
-			d := &slowDisk{}
-			r := startLeader(t, rig.Durable(t.TempDir()), d.config, func(c *server.Config) { c.Clock = clockwork.NewRealClock() }).AwaitNewestLevel()
+			d := virtualdisk.New(0)
+			r := startLeader(t, rig.Durable(t.TempDir()), onDisk(d), func(c *server.Config) { c.Clock = clockwork.NewRealClock() }).AwaitNewestLevel()
 			f.before, f.repeats = scrapeNow(r), true
-			d.delay.Store(int64(takes))
+			d.Set(takes)
 			r.Acquire("a", time.Hour)
 			f.after = scrapeNow(r)
 		}

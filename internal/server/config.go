@@ -13,11 +13,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/jonboulle/clockwork"
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/lease"
 )
 
@@ -112,16 +112,16 @@ type Config struct {
 	Listen func(network, address string) (net.Listener, error)
 	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// In tests, diskSpace fakes the file system's free space and size, and wrapLog wraps the
-	// log store.
-	diskSpace func(dir string) (free, size uint64)
-	wrapLog   func(raft.LogStore) raft.LogStore
+	// In tests, diskSpace fakes the file system's free space and size, and adjustReplica changes
+	// the replica's configuration.
+	diskSpace     func(dir string) (free, size uint64)
+	adjustReplica func(*replica.Config)
 }
 
 // Defaults returns the fields whose default is not their zero value.
 func Defaults() Config {
 	return Config{
-		Address: "[::]", SnapshotBytes: 64 << 20, ElectionTimeout: 200 * time.Millisecond,
+		Address: "[::]", SnapshotBytes: 64 << 20, ElectionTimeout: time.Second,
 		MaxCalls: 100_000, MaxMessageBytes: 1 << 20, Bounds: lease.DefaultBounds(), DrainTimeout: 5 * time.Second,
 		Logger: zap.NewNop(), Clock: clockwork.NewRealClock(), Listen: net.Listen, Dial: (&net.Dialer{}).DialContext, diskSpace: diskSpace,
 	}

@@ -28,6 +28,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/distlock/distlock/internal/gateway"
+	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/rig"
@@ -120,7 +121,9 @@ func findCostlyCalls(t *testing.T, list []unauthorizedCall) (problems []string) 
 	}
 	r := rig.Start(t, rig.WithHTTP, rig.Durable(filepath.Join(dir, "data")), func(c *server.Config) {
 		c.Policy, c.AuditLog, c.Pprof = policy, s.audit, true
-		c.SetWrapLog(func(l raft.LogStore) raft.LogStore { s.LogStore = l; return s })
+		c.AdjustReplica(func(r *replica.Config) {
+			r.WrapLog = func(l raft.LogStore) raft.LogStore { s.LogStore = l; return s }
+		})
 		c.Logger = zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), s, zap.DebugLevel))
 	}).AwaitNewestLevel()
 	for i := range uint64(heldLeases) {

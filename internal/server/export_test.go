@@ -4,8 +4,6 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/distlock/distlock/internal/metrics"
 	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/lease"
@@ -21,7 +19,7 @@ const (
 )
 
 func (c *Config) SetDiskSpace(f func(dir string) (free, size uint64)) { c.diskSpace = f }
-func (c *Config) SetWrapLog(f func(raft.LogStore) raft.LogStore)      { c.wrapLog = f }
+func (c *Config) AdjustReplica(f func(*replica.Config))               { c.adjustReplica = f }
 
 func (s *Server) Draining() *atomic.Bool          { return &s.draining }
 func (s *Server) Log() lease.Log                  { return s.log }

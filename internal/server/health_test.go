@@ -7,15 +7,16 @@ import (
 
 	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/rig"
+	"github.com/distlock/distlock/internal/test/kit/virtualdisk"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // TestHealth checks that a server reports its disk, clock, limits and digest.
 func TestHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &slowDisk{}
-		d.delay.Store(int64(time.Millisecond))
-		r := rig.Start(t, rig.Durable(t.TempDir()), d.config, func(c *server.Config) { c.Bounds.MaxLeases = 7 }).AwaitNewestLevel()
+		d := virtualdisk.New(0)
+		d.Set(time.Millisecond)
+		r := rig.Start(t, rig.Durable(t.TempDir()), onDisk(d), func(c *server.Config) { c.Bounds.MaxLeases = 7 }).AwaitNewestLevel()
 		r.Acquire("a", time.Minute)
 		h, err := r.Cluster().Health(rig.Soon(t), &pb.HealthRequest{})
 		if err != nil {

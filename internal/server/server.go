@@ -141,14 +141,18 @@ func (s *Server) openLog() error {
 	if s.metrics != nil {
 		synced = func(took time.Duration) { s.syncs.add(took); s.metrics.Synced(took) }
 	}
-	r, err := replica.Open(replica.Config{
+	config := replica.Config{
 		MaxStrangers: s.budget.handshakes, Dir: s.cfg.DataDir, Store: s.store, Logger: s.cfg.Logger, Version: s.cfg.Version, SnapshotBytes: s.cfg.SnapshotBytes,
 		NodeID: s.cfg.NodeID, PeerAddress: s.cfg.PeerAddress, PeerListen: s.cfg.PeerListen,
 		InitialCluster: s.cfg.InitialCluster, Moved: s.cfg.Moved, Join: s.cfg.Join != "", PeerTLS: s.tls.peers.source(),
 		ElectionTimeout: s.cfg.ElectionTimeout, ClientAddress: s.clientAddress(), Synced: synced,
-		Policy: func() string { return s.access.policy.Load().Hash() }, WrapLog: s.cfg.wrapLog,
+		Policy: func() string { return s.access.policy.Load().Hash() },
 		Listen: s.cfg.Listen, Dial: s.cfg.Dial, SegmentSize: s.cfg.SegmentBytes,
-	})
+	}
+	if s.cfg.adjustReplica != nil {
+		s.cfg.adjustReplica(&config)
+	}
+	r, err := replica.Open(config)
 	if err != nil {
 		return err
 	}
@@ -188,7 +192,7 @@ func (s *Server) open() (err error) {
 	config.Manager, config.History = s.manager, s.history
 	if s.replica != nil {
 		config.Cluster, config.Alone = s.replica, !s.isMember()
-		config.Leaderless = max(time.Second, 5*s.cfg.ElectionTimeout)
+		config.Leaderless = max(time.Second, s.cfg.ElectionTimeout)
 	}
 	s.transport = transport.NewServer(config)
 	return nil

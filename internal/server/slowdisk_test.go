@@ -1,26 +1,98 @@
 package server_test
 
 import (
-	"sync/atomic"
+	"context"
+	"fmt"
+	"net"
+	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft"
+	"github.com/jonboulle/clockwork"
+	"google.golang.org/grpc"
 
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/rig"
+	"github.com/distlock/distlock/internal/test/kit/virtualdisk"
 )
 
-// slowDisk wraps a log store and delays each write.
-type slowDisk struct {
-	raft.LogStore
-	delay atomic.Int64 // a time.Duration
+// onDisk makes a server write its log and votes to a disk.
+func onDisk(disk *virtualdisk.Disk) func(*server.Config) {
+	return func(c *server.Config) {
+		c.AdjustReplica(func(r *replica.Config) { r.WrapLog, r.WrapVote = disk.WrapLog, disk.WrapVote })
+	}
 }
 
-func (d *slowDisk) config(c *server.Config) {
-	c.SetWrapLog(func(l raft.LogStore) raft.LogStore { d.LogStore = l; return d })
+// TestHoldersOutlastSlowDisks runs Go clients with a TTL of 10 s against a cluster with the default
+// election timeout, while another client keeps the disks busy.
+func TestHoldersOutlastSlowDisks(t *testing.T) {
+	const fast, hangs = time.Millisecond, time.Hour
+	for name, row := range map[string]struct {
+		leader, followers time.Duration
+		stopLeader        bool
+	}{
+		"all are slow":                     {1500 * time.Millisecond, 1500 * time.Millisecond, false},
+		"all hang":                         {hangs, hangs, false},
+		"the leader's hangs":               {hangs, fast, false},
+		"the leader's is slow":             {400 * time.Millisecond, fast, false},
+		"all are slow and the leader ends": {400 * time.Millisecond, 400 * time.Millisecond, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				disks := make(map[string]*virtualdisk.Disk)
+				cluster := rig.StartThree(t, func(c *server.Config) {
+					disks[c.NodeID] = virtualdisk.New(fast)
+					onDisk(disks[c.NodeID])(c)
+					c.Clock, c.ElectionTimeout = clockwork.NewRealClock(), server.Defaults().ElectionTimeout
+				})
+				var locks []*client.Lock
+				for i := range 6 { // their renewals are spread over one interval
+					lock, err := connectTo(t, cluster).Acquire(t.Context(), fmt.Sprint("held/", i), client.TTL(10*time.Second))
+					if err != nil {
+						t.Fatal(err)
+					}
+					locks = append(locks, lock)
+					time.Sleep(550 * time.Millisecond)
+				}
+				leader, busy := cluster.Leader(), connectTo(t, cluster)
+				for _, disk := range disks {
+					disk.Set(row.followers)
+					defer disk.Set(0)
+				}
+				disks[leader.Config.NodeID].Set(row.leader)
+				if row.stopLeader {
+					leader.Stop()
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
+				defer cancel()
+				for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
+					if lock, err := busy.Acquire(ctx, "busy"); err == nil {
+						lock.Release(ctx)
+					}
+				}
+				for _, lock := range locks {
+					if err := lock.Err(); err != nil {
+						t.Errorf("a healthy holder lost its lock: %v", err)
+					}
+				}
+			})
+		})
+	}
 }
 
-// StoreLogs implements raft.LogStore.
-func (d *slowDisk) StoreLogs(logs []*raft.Log) error {
-	time.Sleep(time.Duration(d.delay.Load()))
-	return d.LogStore.StoreLogs(logs)
+func connectTo(t *testing.T, cluster rig.Cluster) *client.Client {
+	var endpoints []string
+	for _, member := range cluster {
+		endpoints = append(endpoints, member.Addr().String())
+	}
+	dialer := grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return memnet.Dial(ctx, address) })
+	c, err := client.New(endpoints, client.WithClock(clockwork.NewRealClock()), client.WithDialOptions(dialer), client.WithOnWarning(func(client.Warning) {}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
 }

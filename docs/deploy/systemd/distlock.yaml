@@ -108,7 +108,7 @@ data-dir: /var/lib/distlock
 #tls-mode: <string>
 
 # how long the leader may be silent before an election starts
-#election-timeout: 200ms
+#election-timeout: 1s
 
 # how long calls may take to finish at shutdown
 #drain-timeout: 5s

@@ -25,8 +25,11 @@ func (d *Store) StoreLogs(logs []*raft.Log) error {
 	if err := d.flush(); err != nil {
 		return err
 	}
-	onlyCommands := !slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type != raft.LogCommand })
-	if !onlyCommands || d.writeInBackground == nil || !d.writeInBackground() {
+	if err := d.saveVote(); err != nil {
+		return err
+	}
+	changesMembers := slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type == raft.LogConfiguration })
+	if changesMembers || d.writeInBackground == nil || !d.writeInBackground() {
 		return d.write(logs)
 	}
 	w := &backgroundWrite{logs: logs, done: make(chan struct{})}

@@ -87,11 +87,15 @@ type snapshots struct {
 	finished func(index uint64) error
 	failed   func(error)  // a snapshot could not be written; may be nil
 	checkDir func() error // see Config.Held
+	saveVote func() error
 }
 
 // Create implements raft.SnapshotStore.
 func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, servers raft.Configuration, configIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	err := s.checkDir()
+	if err == nil {
+		err = s.saveVote()
+	}
 	var sink raft.SnapshotSink
 	if err == nil {
 		time.Sleep(time.Millisecond) // raft names snapshots by the millisecond, and names must be unique

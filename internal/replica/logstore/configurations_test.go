@@ -21,7 +21,7 @@ func TestFailedDirectoryCheckFailsSnapshot(t *testing.T) {
 	failed := 0
 	store := &snapshots{
 		SnapshotStore: raft.NewInmemSnapshotStore(), members: &Configurations{}, finished: func(uint64) error { return nil },
-		failed: func(error) { failed++ }, checkDir: func() error { return held },
+		failed: func(error) { failed++ }, checkDir: func() error { return held }, saveVote: func() error { return nil },
 	}
 	create := func() (raft.SnapshotSink, error) { return store.Create(1, 1, 1, raft.Configuration{}, 1, nil) }
 	sink, err := create()
@@ -86,7 +86,7 @@ func TestFailedSnapshotIsRemoved(t *testing.T) {
 			}
 			return names
 		}
-		store := &snapshots{SnapshotStore: &fullStore{dir: kept}, dir: kept, members: &Configurations{}, checkDir: func() error { return nil }}
+		store := &snapshots{SnapshotStore: &fullStore{dir: kept}, dir: kept, members: &Configurations{}, checkDir: func() error { return nil }, saveVote: func() error { return nil }}
 		for what, end := range map[string]func(raft.SnapshotSink) error{"closed": raft.SnapshotSink.Close, "canceled": raft.SnapshotSink.Cancel} {
 			sink, err := store.Create(1, 1, 1, raft.Configuration{}, 1, nil)
 			if err != nil {

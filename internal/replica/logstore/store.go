@@ -5,8 +5,8 @@
 //
 // Open compares the files with the End that was last recorded, and rejects a log that lacks
 // entries. StoreLogs returns once its entries are on the disk, except on a leader with other voters
-// (see backgroundWrite). The first failed write stops the server. The package does not defend against
-// a disk that acknowledges a sync and loses the data.
+// (see backgroundWrite). A new term is written with the next vote or entry (see votes). The first failed
+// write stops the server. The package does not defend against a disk that acknowledges a sync and loses the data.
 package logstore
 
 import (
@@ -16,7 +16,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"runtime/debug"
 	"sort"
 	"strings"
@@ -62,68 +61,37 @@ type Config struct {
 	// The caller must then keep raft from committing them until WaitDurable has returned.
 	WriteInBackground func() bool
 
-	// WrapLog and WrapStable let tests intercept the underlying stores.
-	WrapLog    func(raft.LogStore) raft.LogStore
-	WrapStable func(raft.StableStore) raft.StableStore
+	// VoteInBackground, if set, reports whether Set may return before a vote for a candidate is on
+	// disk. The caller must then keep raft from winning the election until WaitVote has returned.
+	VoteInBackground func(candidate string) bool
+
+	// WrapLog and WrapVote let tests intercept the writes of entries, and of the term and vote.
+	WrapLog  func(raft.LogStore) raft.LogStore
+	WrapVote func(write func() error) error
 }
 
 // Store is raft's log store and stable store. It reports a failed write to the fail callback,
 // because raft itself would only step down and be elected again.
 type Store struct {
 	raft.LogStore
-	raft.StableStore             // holds the term and the vote
-	raftExited       atomic.Bool // raft's goroutine exited because the term or vote could not be written
-	wal              *wal.WAL
-	Snapshots        raft.SnapshotStore
-	fail             func(error)
-	synced           func(time.Duration)
-	lastError        atomic.Pointer[string] // the last error that raft-wal logged without returning it
-	Members          Configurations
-	written          atomic.Int64 // approximate bytes since the last snapshot
-	opened           time.Time
-	writeStart       atomic.Int64 // when the current log write began, relative to opened; 0 if idle
-	tryStart         atomic.Int64 // the same for Try
-	tryMu            sync.Mutex
-	lastWriteEnd     atomic.Int64 // when the last successful write of either kind finished
-	sizes            entrySizes
-	ends             endTracker
+	writeTimer
+	votes      votes
+	raftExited atomic.Bool // raft's goroutine exited because a vote could not be written
+	wal        *wal.WAL
+	meta       metaStore
+	Snapshots  raft.SnapshotStore
+	fail       func(error)
+	synced     func(time.Duration)
+	lastError  atomic.Pointer[string] // the last error that raft-wal logged without returning it
+	Members    Configurations
+	written    atomic.Int64 // approximate bytes since the last snapshot
+	sizes      entrySizes
+	ends       endTracker
 
+	wrapVote          func(write func() error) error
+	voteInBackground  func(candidate string) bool
 	writeInBackground func() bool
 	background        atomic.Pointer[backgroundWrite] // nil if every stored entry is on disk
-}
-
-// Writing returns how long the current write has taken so far, or 0 if there is none.
-func (d *Store) Writing() (longest time.Duration) {
-	for _, since := range []int64{d.writeStart.Load(), d.tryStart.Load()} {
-		if since != 0 {
-			longest = max(longest, d.uptime()-time.Duration(since))
-		}
-	}
-	return longest
-}
-
-// uptime returns how long the store has been open, on the monotonic clock.
-func (d *Store) uptime() time.Duration { return max(time.Since(d.opened), 1) }
-
-// Quiet returns how long the disk has been idle, or 0 during a write.
-func (d *Store) Quiet() time.Duration {
-	if d.Writing() > 0 {
-		return 0
-	}
-	return d.uptime() - time.Duration(d.lastWriteEnd.Load())
-}
-
-// Try runs a write outside the log and includes it in Writing and Quiet. Calls are serialized.
-func (d *Store) Try(write func() error) error {
-	d.tryMu.Lock()
-	defer d.tryMu.Unlock()
-	d.tryStart.Store(int64(d.uptime()))
-	defer d.tryStart.Store(0)
-	if err := write(); err != nil {
-		return err
-	}
-	d.lastWriteEnd.Store(int64(d.uptime()))
-	return nil
 }
 
 // Open opens or creates the log. The caller must hold the directory lock. Errors:
@@ -132,6 +100,9 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	if cfg.Held == nil { // no server is running on the directory
 		cfg.Held = func() error { return nil }
 	}
+	if cfg.WrapVote == nil {
+		cfg.WrapVote = func(write func() error) error { return write() }
+	}
 	if err := checkPermissions(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.CannotWrite(cfg.Dir, err))
 	}
@@ -139,15 +110,17 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Store{fail: fail, synced: cfg.Synced, writeInBackground: cfg.WriteInBackground, opened: time.Now()}
+	d := &Store{fail: fail, synced: cfg.Synced, writeInBackground: cfg.WriteInBackground, voteInBackground: cfg.VoteInBackground, wrapVote: cfg.WrapVote}
+	d.opened = time.Now()
 	d.sizes.limit = int(cfg.TrailingEntries)
 	d.ends.save, d.ends.end, d.ends.snapshot = cfg.SaveEnd, cfg.End, snapshot
 	logger := newDebugLogger(cfg.Logger.Named("wal"), &d.lastError)
-	d.wal, err = openWAL(cfg, d.ends.setNewest, logger)
+	d.wal, err = openWAL(cfg, &d.meta, d.ends.setNewest, logger)
 	if err != nil {
+		d.meta.Close()
 		return nil, err
 	}
-	d.LogStore, d.StableStore = d.wal, d.wal
+	d.LogStore = d.wal
 	entries, err := d.check(cfg.Dir, snapshot)
 	if err != nil {
 		d.wal.Close()
@@ -158,9 +131,6 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	}
 	if cfg.WrapLog != nil {
 		d.LogStore = cfg.WrapLog(d.wal)
-	}
-	if cfg.WrapStable != nil {
-		d.StableStore = cfg.WrapStable(d.wal)
 	}
 	files, err := raft.NewFileSnapshotStoreWithLogger(cfg.Dir, Kept, newDebugLogger(cfg.Logger.Named("snapshot"), nil))
 	var list []*raft.SnapshotMeta
@@ -173,7 +143,10 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	}
 	datadir.Adopt(cfg.Dir, filepath.Join(cfg.Dir, datadir.SnapshotsDir))
 	datadir.Adopt(cfg.Dir, filepath.Join(cfg.Dir, datadir.MetaFile))
-	d.Snapshots = &snapshots{SnapshotStore: files, dir: filepath.Join(cfg.Dir, datadir.SnapshotsDir), members: &d.Members, finished: d.ends.raise, failed: cfg.SnapshotFailed, checkDir: cfg.Held}
+	d.Snapshots = &snapshots{
+		SnapshotStore: files, dir: filepath.Join(cfg.Dir, datadir.SnapshotsDir), members: &d.Members,
+		finished: d.ends.raise, failed: cfg.SnapshotFailed, checkDir: cfg.Held, saveVote: d.saveVote,
+	}
 	for _, meta := range list {
 		d.Members.Add(meta.ConfigurationIndex, meta.Configuration)
 	}
@@ -201,7 +174,7 @@ func checkPermissions(dir string) error {
 }
 
 // openWAL opens the log. If raft-wal panics on damaged files, it returns a CorruptError.
-func openWAL(cfg Config, newest func(string, int64) error, logger hclog.Logger) (w *wal.WAL, err error) {
+func openWAL(cfg Config, meta *metaStore, newest func(string, int64) error, logger hclog.Logger) (w *wal.WAL, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // the segment list is memory-mapped
 	defer func() {
 		if p := recover(); p != nil {
@@ -217,7 +190,7 @@ func openWAL(cfg Config, newest func(string, int64) error, logger hclog.Logger) 
 		err = finishRotation(cfg)
 	}
 	if err == nil {
-		w, err = wal.Open(cfg.Dir, wal.WithLogger(logger), wal.WithSegmentSize(cfg.SegmentSize),
+		w, err = wal.Open(cfg.Dir, wal.WithLogger(logger), wal.WithSegmentSize(cfg.SegmentSize), wal.WithMetaStore(meta),
 			wal.WithSegmentFiler(segment.NewFiler(cfg.Dir, files{fs.New(), newest, cfg.Held})))
 	}
 	var corrupt *datadir.CorruptError
@@ -302,10 +275,6 @@ func indexIsComplete(file string, offset, entries int64) (whole bool, err error)
 	return false, f.Sync()
 }
 
-// Stable returns the underlying stable store. It returns write errors, whereas Set and SetUint64
-// terminate the calling goroutine.
-func (d *Store) Stable() raft.StableStore { return d.wal }
-
 // Over reports whether raft's goroutine has exited because of a failed write.
 func (d *Store) Over() bool { return d.raftExited.Load() }
 
@@ -318,9 +287,10 @@ func (d *Store) Snapshotted(bytes int64) { d.written.Add(-bytes) }
 // least one.
 func (d *Store) Within(bytes int64) int { return d.sizes.countWithin(bytes) }
 
-// Close waits for the background write, and closes the files.
+// Close waits for the background writes, and closes the files.
 func (d *Store) Close() error {
 	d.flush() // the write has reported its own failure
+	d.votes.background.Wait()
 	d.ends.raise(0)
 	return d.wal.Close()
 }
@@ -332,16 +302,9 @@ func (d *Store) write(logs []*raft.Log) error {
 		sealed[i] = seal(l, uint64(i))
 		d.written.Add(int64(len(sealed[i].Data)))
 	}
-	began := d.uptime()
-	d.writeStart.Store(int64(began))
-	err := d.LogStore.StoreLogs(sealed)
-	ended := d.uptime()
-	if err == nil {
-		d.lastWriteEnd.Store(int64(ended))
-	}
-	d.writeStart.Store(0)
+	took, err := d.timeWrite(logWrite, func() error { return d.LogStore.StoreLogs(sealed) })
 	if d.synced != nil {
-		d.synced(ended - began)
+		d.synced(took)
 	}
 	if err != nil {
 		d.reportFailure("write the log", err)
@@ -382,6 +345,9 @@ func (d *Store) DeleteRange(first, last uint64) error {
 	if err := d.WaitDurable(last, nil); err != nil {
 		return err
 	}
+	if err := d.saveVote(); err != nil {
+		return err
+	}
 	begin, err := d.LogStore.FirstIndex()
 	var end uint64
 	if err == nil {
@@ -409,39 +375,13 @@ func (d *Store) reportFailure(what string, err error) {
 	d.fail(fmt.Errorf("cannot %s: %w", what, err))
 }
 
-// Set implements raft.StableStore. Raft panics if its term or vote cannot be written, so Set
-// terminates raft's goroutine instead, and the node stops. Only raft may call Set and SetUint64.
-func (d *Store) Set(key, value []byte) error {
-	if err := d.StableStore.Set(key, value); err != nil {
-		d.failAndExit("write the vote", err)
-	}
-	return nil
-}
-
-// SetUint64 implements raft.StableStore. It first waits for the background write, because in a later
-// term raft votes and acknowledges entries on the assumption that its whole log is on disk.
-func (d *Store) SetUint64(key []byte, value uint64) error {
-	d.flush() // if the write has failed, the node is stopping and stores no further entry
-	if err := d.StableStore.SetUint64(key, value); err != nil {
-		d.failAndExit("write the term", err)
-	}
-	return nil
-}
-
-// failAndExit reports a failed write and terminates the calling goroutine.
-func (d *Store) failAndExit(what string, err error) {
-	d.raftExited.Store(true) // set first, because the failure's observers check it
-	d.reportFailure(what, err)
-	runtime.Goexit()
-}
-
 // check verifies the whole log before raft reads it, because raft would panic on damage. It also
 // scans past the log's end for data that a torn write could not have left. It counts the bytes
 // written since the snapshot, and returns the number of entries since then.
 func (d *Store) check(dir string, snapshot uint64) (entries uint64, err error) {
 	first, firstErr := d.wal.FirstIndex()
 	last, lastErr := d.wal.LastIndex()
-	if err := cmp.Or(firstErr, lastErr); err != nil {
+	if err := cmp.Or(firstErr, lastErr, d.loadVote()); err != nil {
 		return 0, &datadir.CorruptError{File: filepath.Join(dir, datadir.MetaFile), Err: err}
 	}
 	var l raft.Log

@@ -101,7 +101,16 @@ func Call[Request, Response any](n *Network, to Endpoint, timeout time.Duration,
 
 // About requests a member's state.
 func (n *Network) About(member Endpoint, timeout time.Duration) (*peerpb.AboutResponse, error) {
-	about, err := Call(n, member, timeout, peerpb.PeerServiceClient.About, &peerpb.AboutRequest{})
+	return n.about(member, timeout, &peerpb.AboutRequest{})
+}
+
+// AboutDisk is About with a fresh sync time, which may cost the member a write.
+func (n *Network) AboutDisk(member Endpoint, timeout time.Duration) (*peerpb.AboutResponse, error) {
+	return n.about(member, timeout, &peerpb.AboutRequest{ProbeDisk: true})
+}
+
+func (n *Network) about(member Endpoint, timeout time.Duration, request *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
+	about, err := Call(n, member, timeout, peerpb.PeerServiceClient.About, request)
 	if err == nil && about.GetNodeId() != string(member.ID) {
 		return nil, fmt.Errorf("unexpected node at %s: %s", member.Address, about.GetNodeId())
 	}

@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -35,6 +35,8 @@ func NextStart(count uint64, nonces string) (Start, string) {
 	return s, nonces[:min(len(nonces), startsKept*incarnationLength)]
 }
 
+func (s Start) equals(other Start) bool { return s.Start == other.Start && s.Nonce == other.Nonce }
+
 // follows reports whether s is a later start of the same directory as last, as far as the
 // remembered nonces show: a copy does not have last among its earlier starts.
 func (s Start) follows(last Start) bool {
@@ -54,18 +56,21 @@ type Starts struct {
 	file  string
 	write func(file string, text []byte) error
 
-	mu   sync.Mutex
-	seen map[raft.ServerID]Start
+	// Only a new start waits for the disk, so that known members can connect while it hangs.
+	writing chan struct{}                           // capacity 1; full during a write
+	seen    atomic.Pointer[map[raft.ServerID]Start] // never modified
 }
 
 // OpenStarts reads the starts that a data directory has recorded. write replaces a file atomically.
 func OpenStarts(dir string, write func(file string, text []byte) error) (*Starts, error) {
-	s := &Starts{file: filepath.Join(dir, datadir.StartsFile), write: write, seen: make(map[raft.ServerID]Start)}
+	s := &Starts{file: filepath.Join(dir, datadir.StartsFile), write: write, writing: make(chan struct{}, 1)}
+	seen := make(map[raft.ServerID]Start)
+	s.seen.Store(&seen)
 	text, err := os.ReadFile(s.file)
 	if errors.Is(err, os.ErrNotExist) || err == nil && len(text) == 0 { // a lost file looks like a first start, too
 		return s, nil
 	}
-	if err == nil && json.Unmarshal(text, &s.seen) != nil {
+	if err == nil && json.Unmarshal(text, &seen) != nil {
 		err = &datadir.CorruptError{File: s.file, Err: machine.ErrCorrupt}
 	}
 	return s, err
@@ -82,24 +87,22 @@ func (e *staleError) Error() string {
 }
 
 // Last returns the last recorded start of a member.
-func (s *Starts) Last(id raft.ServerID) Start {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.seen[id]
-}
+func (s *Starts) Last(id raft.ServerID) Start { return (*s.seen.Load())[id] }
 
 // Record stores a member's start durably. It fails if the start is stale or cannot be written.
 func (s *Starts) Record(id raft.ServerID, now Start) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	last := s.seen[id]
-	switch {
-	case now.Start == last.Start && now.Nonce == last.Nonce:
+	if now.equals(s.Last(id)) {
+		return nil
+	}
+	s.writing <- struct{}{}
+	defer func() { <-s.writing }()
+	switch last := s.Last(id); {
+	case now.equals(last):
 		return nil
 	case !now.follows(last):
 		return &staleError{id, now.Start, last.Start}
 	}
-	next := maps.Clone(s.seen)
+	next := maps.Clone(*s.seen.Load())
 	next[id] = Start{Start: now.Start, Nonce: now.Nonce}
 	text, err := json.Marshal(next)
 	if err != nil {
@@ -108,6 +111,6 @@ func (s *Starts) Record(id raft.ServerID, now Start) error {
 	if err := s.write(s.file, append(text, '\n')); err != nil {
 		return err
 	}
-	s.seen = next
+	s.seen.Store(&next)
 	return nil
 }

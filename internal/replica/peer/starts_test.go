@@ -99,3 +99,26 @@ func (d *directory) next() (s Start) {
 	d.Starts++
 	return s
 }
+
+// TestKnownStartNeedsNoDisk checks that a known member can connect while the start of another one is
+// waiting for a hung disk.
+func TestKnownStartNeedsNoDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		written := make(chan error, 1)
+		starts, err := OpenStarts(t.TempDir(), func(string, []byte) error { return <-written })
+		if err != nil {
+			t.Fatal(err)
+		}
+		first, _ := NextStart(0, "")
+		written <- nil
+		if err := starts.Record("n1", first); err != nil {
+			t.Fatal(err)
+		}
+		go starts.Record("n2", first)
+		synctest.Wait()
+		if err := starts.Record("n1", first); err != nil {
+			t.Errorf("Record of a known start = %v, want nil", err)
+		}
+		close(written)
+	})
+}

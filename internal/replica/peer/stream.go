@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"strings"
 	"time"
 
@@ -32,14 +33,49 @@ func (s streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net
 	ctx, cancel := context.WithTimeout(s.network.ctx, timeout)
 	defer cancel()
 	id, address, _ := strings.Cut(string(target), "\n")
-	conn, err := s.network.Dial(ctx, Endpoint{raft.ServerID(id), address}, KindRaft)
+	to := Endpoint{raft.ServerID(id), address}
+	conn, err := s.network.Dial(ctx, to, KindRaft)
 	if _, removed := errors.AsType[*RemovedError](err); removed {
 		s.network.cfg.Node.OnRemoved()
 	}
 	if err != nil {
 		return nil, err
 	}
-	return s.network.track(conn)
+	return s.network.track(&patientConn{conn, s.network, to, timeout})
+}
+
+// MaxDiskWait limits how long a call waits for another member's disk.
+const MaxDiskWait = time.Minute
+
+// syncsPerCall is how many syncs a response may have to wait for: those of the messages ahead of it,
+// and of storing a term, truncating the log and starting a new segment.
+const syncsPerCall = 32
+
+// patientConn is an outgoing raft connection whose read deadline grows with the member's sync time.
+// Raft's transport has one fixed timeout, and would discard every response from a slower disk.
+type patientConn struct {
+	net.Conn
+	network *Network
+	to      Endpoint
+	timeout time.Duration // raft's
+}
+
+// Read implements net.Conn.
+func (c *patientConn) Read(p []byte) (int, error) {
+	const extension = time.Second
+	for waited := c.timeout; ; waited += extension {
+		n, err := c.Conn.Read(p)
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+			return n, err
+		}
+		about, _ := c.network.AboutDisk(c.to, extension) // an unreachable member gets no extension
+		if waited >= min(syncsPerCall*time.Duration(about.GetSyncNanos()), MaxDiskWait) {
+			return 0, err
+		}
+		if err := c.SetReadDeadline(time.Now().Add(extension)); err != nil {
+			return 0, err
+		}
+	}
 }
 
 // tcpAddress is an unresolved net.Addr.

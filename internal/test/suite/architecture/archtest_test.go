@@ -115,6 +115,7 @@ var allowedTestImports = map[string][]string{
 	"client/conformance": {"client", "internal/test/kit/nettest", "internal/server", "proto/distlock/v1"},
 	"transport":          {"internal/server", "internal/test/kit/http2test", "client"},
 	"internal/replica":   {"internal/test/kit/porttest", "fence"},
+	"internal/server":    {"client"},
 	"cmd/distlock":       {"internal/test/kit/proctest", "internal/test/kit/ptytest", "client/clienttest", "proto/distlock", "proto/distlock/v1"},
 }
 

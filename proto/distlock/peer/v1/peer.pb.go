@@ -105,7 +105,9 @@ func (x *TermResponse) GetTerm() uint64 {
 }
 
 type AboutRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Asks a member whose disk is idle to write to it first, so that sync_nanos is fresh.
+	ProbeDisk     bool `protobuf:"varint,1,opt,name=probe_disk,json=probeDisk,proto3" json:"probe_disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -140,6 +142,13 @@ func (*AboutRequest) Descriptor() ([]byte, []int) {
 	return file_distlock_peer_v1_peer_proto_rawDescGZIP(), []int{2}
 }
 
+func (x *AboutRequest) GetProbeDisk() bool {
+	if x != nil {
+		return x.ProbeDisk
+	}
+	return false
+}
+
 type AboutResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -153,7 +162,12 @@ type AboutResponse struct {
 	// The highest feature level that the member supports.
 	Level uint32 `protobuf:"varint,8,opt,name=level,proto3" json:"level,omitempty"`
 	// A prefix of the member's policy hash; empty without a policy.
-	Policy        string `protobuf:"bytes,9,opt,name=policy,proto3" json:"policy,omitempty"`
+	Policy string `protobuf:"bytes,9,opt,name=policy,proto3" json:"policy,omitempty"`
+	// How long the member's last sync took, or the one in progress if that is longer.
+	// 0 from builds that do not measure it.
+	SyncNanos int64 `protobuf:"varint,10,opt,name=sync_nanos,json=syncNanos,proto3" json:"sync_nanos,omitempty"`
+	// Whether a write to its disk is in progress.
+	Writing       bool `protobuf:"varint,11,opt,name=writing,proto3" json:"writing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -249,6 +263,20 @@ func (x *AboutResponse) GetPolicy() string {
 		return x.Policy
 	}
 	return ""
+}
+
+func (x *AboutResponse) GetSyncNanos() int64 {
+	if x != nil {
+		return x.SyncNanos
+	}
+	return 0
+}
+
+func (x *AboutResponse) GetWriting() bool {
+	if x != nil {
+		return x.Writing
+	}
+	return false
 }
 
 type DigestRequest struct {
@@ -384,8 +412,10 @@ const file_distlock_peer_v1_peer_proto_rawDesc = "" +
 	"\x1bdistlock/peer/v1/peer.proto\x12\x10distlock.peer.v1\"\r\n" +
 	"\vTermRequest\"\"\n" +
 	"\fTermResponse\x12\x12\n" +
-	"\x04term\x18\x01 \x01(\x04R\x04term\"\x0e\n" +
-	"\fAboutRequest\"\x87\x02\n" +
+	"\x04term\x18\x01 \x01(\x04R\x04term\"-\n" +
+	"\fAboutRequest\x12\x1d\n" +
+	"\n" +
+	"probe_disk\x18\x01 \x01(\bR\tprobeDisk\"\xc0\x02\n" +
 	"\rAboutResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12\x18\n" +
@@ -396,7 +426,11 @@ const file_distlock_peer_v1_peer_proto_rawDesc = "" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x16\n" +
 	"\x06leader\x18\a \x01(\bR\x06leader\x12\x14\n" +
 	"\x05level\x18\b \x01(\rR\x05level\x12\x16\n" +
-	"\x06policy\x18\t \x01(\tR\x06policy\"f\n" +
+	"\x06policy\x18\t \x01(\tR\x06policy\x12\x1d\n" +
+	"\n" +
+	"sync_nanos\x18\n" +
+	" \x01(\x03R\tsyncNanos\x12\x18\n" +
+	"\awriting\x18\v \x01(\bR\awriting\"f\n" +
 	"\rDigestRequest\x12\x14\n" +
 	"\x05begun\x18\x01 \x01(\x04R\x05begun\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x17\n" +

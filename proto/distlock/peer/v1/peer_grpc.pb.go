@@ -33,7 +33,7 @@ const (
 //
 // PeerService is called by members of the same cluster.
 type PeerServiceClient interface {
-	// Term returns the term that the voter has persisted. Responses from a majority
+	// Term returns the voter's current term. Responses from a majority
 	// prove to the leader that no newer leader existed when it sent the requests.
 	Term(ctx context.Context, in *TermRequest, opts ...grpc.CallOption) (*TermResponse, error)
 	// About returns the state of the member.
@@ -86,7 +86,7 @@ func (c *peerServiceClient) Digest(ctx context.Context, in *DigestRequest, opts 
 //
 // PeerService is called by members of the same cluster.
 type PeerServiceServer interface {
-	// Term returns the term that the voter has persisted. Responses from a majority
+	// Term returns the voter's current term. Responses from a majority
 	// prove to the leader that no newer leader existed when it sent the requests.
 	Term(context.Context, *TermRequest) (*TermResponse, error)
 	// About returns the state of the member.

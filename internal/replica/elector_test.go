@@ -15,9 +15,9 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/explore"
 )
 
-// TestFastElectionSparesLiveLeader checks that a member that cannot dial the leader, but still
+// TestClosedPortSparesLiveLeader checks that a member that cannot dial the leader, but still
 // receives its heartbeats, does not start an election.
-func TestFastElectionSparesLiveLeader(t *testing.T) {
+func TestClosedPortSparesLiveLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var refused atomic.Value // the address that refuses connections
 		refused.Store("")
@@ -33,14 +33,17 @@ func TestFastElectionSparesLiveLeader(t *testing.T) {
 		leader := c.leader()
 		follower := c.nodes[c.others(leader)[0]]
 		term := leader.raft.CurrentTerm()
-		if follower.fastElection.hasExited(leader.endpoint()) {
+		if follower.elector.hasExited(leader.endpoint()) {
 			t.Error("hasExited is true for a responding leader")
 		}
 		refused.Store(leader.cfg.PeerAddress)
-		if !follower.fastElection.hasExited(leader.endpoint()) {
+		if !follower.elector.hasExited(leader.endpoint()) {
 			t.Error("hasExited is false although connections are refused")
 		}
-		follower.fastElection.run(leader.self)
+		for _, id := range c.others(leader) {
+			c.nodes[id].elector.suspectExit(leader.self)
+		}
+		time.Sleep(5 * DefaultElectionTimeout)
 		if now := leader.raft.CurrentTerm(); now != term || leader.raft.State() != raft.Leader || follower.raft.State() != raft.Follower {
 			t.Errorf("term %d after %d, %s is %v", now, term, follower.nodeID, follower.raft.State())
 		}
@@ -72,7 +75,8 @@ func TestFollowersHaveDistinctRanks(t *testing.T) {
 		eventually(t, "one order", func() bool {
 			sum := 0
 			for _, id := range c.others(leader) {
-				sum += c.nodes[id].fastElection.rank(leader.self)
+				_, rank := c.nodes[id].elector.readyVoters(without(leader.servers(), leader.self))
+				sum += rank
 			}
 			return sum == 1
 		})

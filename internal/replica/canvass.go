@@ -1,0 +1,93 @@
+package replica
+
+import (
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/distlock/distlock/internal/replica/peer"
+)
+
+// canvass tracks this node's part in an election, which on slow disks outlasts raft's timeouts.
+type canvass struct {
+	mu       sync.Mutex
+	term     uint64    // of its latest candidacy
+	pending  int       // unanswered vote requests in that term
+	rejected bool      // a voter has rejected it in that term
+	votedAt  time.Time // when it voted for another candidate; zero once a leader has called
+}
+
+// begin and end enclose a vote request.
+func (c *canvass) begin(term uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if term > c.term {
+		c.term, c.pending, c.rejected = term, 0, false
+	}
+	if term == c.term {
+		c.pending++
+	}
+}
+
+func (c *canvass) end(term uint64, rejected bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if term == c.term {
+		c.pending--
+		c.rejected = c.rejected || rejected
+	}
+}
+
+// isOpen reports whether the candidacy in a term has unanswered requests and no rejection.
+func (c *canvass) isOpen(term uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return term == c.term && c.pending > 0 && !c.rejected
+}
+
+func (c *canvass) setVoted(at time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.votedAt = at
+}
+
+func (c *canvass) votedWithin(d time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.votedAt.IsZero() && time.Since(c.votedAt) < d
+}
+
+// awaitsVotes reports whether this node is a candidate that only needs more time. After a rejection it
+// stops waiting, because two candidates could otherwise both wait for the same hung disk.
+func (c *core) awaitsVotes() bool { return c.isCandidate() && c.canvass.isOpen(c.raft.CurrentTerm()) }
+
+// inElection reports whether an election is under way that another candidate would only interrupt.
+func (c *core) inElection() bool {
+	return c.awaitsVotes() || c.canvass.votedWithin(c.cfg.ElectionTimeout)
+}
+
+// RequestVote implements raft.Transport. It keeps calling an unreachable voter while this node awaits
+// votes. It withholds a vote until this node's own is on disk, because raft counts that one as soon
+// as its write begins.
+func (t *transport) RequestVote(id raft.ServerID, address raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) (err error) {
+	node := t.node
+	node.canvass.begin(args.Term)
+	defer func() { node.canvass.end(args.Term, err == nil && !resp.Granted) }()
+	for deadline := time.Now().Add(peer.MaxDiskWait); ; {
+		err = t.NetworkTransport.RequestVote(id, peer.Target(id, address), args, resp)
+		if err == nil {
+			break
+		}
+		if !node.life.sleep(node.cfg.ElectionTimeout/10) || time.Now().After(deadline) {
+			return err
+		}
+		if !node.awaitsVotes() || node.raft.CurrentTerm() != args.Term {
+			return err
+		}
+	}
+	if !resp.Granted {
+		return nil
+	}
+	return node.disk.WaitVote(args.Term, node.life.stopping)
+}

@@ -1,0 +1,73 @@
+package logstore
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"path/filepath"
+
+	"github.com/hashicorp/raft-wal/metadb"
+	"github.com/hashicorp/raft-wal/types"
+	"go.etcd.io/bbolt"
+)
+
+// metaStore is raft-wal's types.MetaStore, on the library's own file and format. Unlike the
+// library's implementation, it can write several stable keys in one transaction.
+type metaStore struct{ db *bbolt.DB }
+
+// syncsPerTransaction is how often bbolt syncs to commit.
+const syncsPerTransaction = 2
+
+// Load implements types.MetaStore. It lets the library create and decode the file.
+func (m *metaStore) Load(dir string) (types.PersistentState, error) {
+	library := &metadb.BoltMetaDB{}
+	state, err := library.Load(dir)
+	if err := errors.Join(err, library.Close()); err != nil {
+		return state, err
+	}
+	m.db, err = bbolt.Open(filepath.Join(dir, metadb.FileName), 0o600, nil)
+	return state, err
+}
+
+// CommitState implements types.MetaStore.
+func (m *metaStore) CommitState(state types.PersistentState) error {
+	encoded, err := json.Marshal(state)
+	if err != nil {
+		return err
+	}
+	return m.put(metadb.MetaBucket, map[string][]byte{metadb.MetaKey: encoded})
+}
+
+// GetStable implements types.MetaStore.
+func (m *metaStore) GetStable(key []byte) (value []byte, err error) {
+	err = m.db.View(func(tx *bbolt.Tx) error {
+		value = bytes.Clone(tx.Bucket([]byte(metadb.StableBucket)).Get(key))
+		return nil
+	})
+	return value, err
+}
+
+// SetStable implements types.MetaStore.
+func (m *metaStore) SetStable(key, value []byte) error {
+	return m.put(metadb.StableBucket, map[string][]byte{string(key): value})
+}
+
+// put writes all values or none.
+func (m *metaStore) put(bucket string, values map[string][]byte) error {
+	return m.db.Update(func(tx *bbolt.Tx) error {
+		for key, value := range values {
+			if err := tx.Bucket([]byte(bucket)).Put([]byte(key), value); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// Close implements types.MetaStore.
+func (m *metaStore) Close() error {
+	if m.db == nil {
+		return nil
+	}
+	return m.db.Close()
+}
