@@ -31,7 +31,7 @@
 //
 // The fault comparison starts a new cluster for each fault in faults.go and each system. Fifty clients hold one
 // lock each, and five more request a free lock every 20 ms in turn. All of them know every member, and have their
-// library's default settings. docs/performance.md defines the figures.
+// library's default settings, except for limitHandshake. docs/performance.md defines the figures.
 //
 // All members and clients share the machine's CPUs and disk, and the network adds no delay.
 package main

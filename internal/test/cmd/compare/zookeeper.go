@@ -90,11 +90,13 @@ func (z zooKeeper) term(ctx context.Context, address string) (uint64, error) {
 func (zooKeeper) connect(ctx context.Context, addresses []string, ttl time.Duration) (session, error) {
 	expired := make(chan struct{})
 	expire := sync.OnceFunc(func() { close(expired) })
-	conn, _, err := zk.Connect(addresses, ttl, zk.WithLogger(log.New(io.Discard, "", 0)), zk.WithEventCallback(func(e zk.Event) {
+	onEvent := func(e zk.Event) {
 		if e.State == zk.StateExpired {
 			expire()
 		}
-	}))
+	}
+	conn, _, err := zk.Connect(addresses, ttl, zk.WithLogger(log.New(io.Discard, "", 0)), zk.WithEventCallback(onEvent),
+		zk.WithDialer(limitHandshake(ttl/time.Duration(len(addresses)))))
 	if err != nil {
 		return nil, err
 	}
@@ -105,6 +107,29 @@ func (zooKeeper) connect(ctx context.Context, addresses []string, ttl time.Durat
 		return nil, err
 	}
 	return zooKeeperSession{conn, expired}, nil
+}
+
+// limitHandshake returns a dialer whose connections close unless the server responds in time, as in ZooKeeper's Java
+// client. The Go client would wait for a frozen server for almost seven TTLs, and lose its session meanwhile.
+func limitHandshake(limit time.Duration) zk.Dialer {
+	return func(network, address string, timeout time.Duration) (net.Conn, error) {
+		conn, err := net.DialTimeout(network, address, timeout)
+		if err != nil {
+			return nil, err
+		}
+		return handshakeConn{conn, time.AfterFunc(limit, func() { conn.Close() })}, nil
+	}
+}
+
+// handshakeConn stops its timer when the first response arrives.
+type handshakeConn struct {
+	net.Conn
+	timer *time.Timer
+}
+
+func (c handshakeConn) Read(p []byte) (int, error) {
+	defer c.timer.Stop()
+	return c.Conn.Read(p)
 }
 
 type zooKeeperSession struct {
