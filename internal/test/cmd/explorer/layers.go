@@ -44,6 +44,7 @@ var layers = append([]layer{
 	// With real processes.
 	test("believe", 25, time.Minute, "internal/test/suite/faults", "TestFaults|TestRestores|TestMixedBuilds"),
 	test("believe five", 12, time.Minute, "internal/test/suite/faults", "TestFiveMembers"),
+	test("holders", 10, time.Minute, "internal/test/suite/faults", "TestHoldersKeepTheirLocks"),
 	delayedResponses("python", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program.py'"),
 	delayedResponses("asyncio", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program_async.py'"),
 	delayedResponses("typescript", "(cd client/typescript && node build.mjs && node_modules/.bin/esbuild test/program.mts --outfile=build/program.mjs) && ",

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/distlock/distlock/internal/test/kit/slowdisk"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -113,6 +114,20 @@ func (g *Group) Start() *Group {
 func (g *Group) UseBinary(path string) *Group {
 	for _, m := range g.Members {
 		m.Binary = path
+	}
+	return g
+}
+
+// UseSlowDisks gives each member a Disk, initially without a delay. Call it before Start.
+func (g *Group) UseSlowDisks() *Group {
+	g.T.Helper()
+	for _, m := range g.Members {
+		disk, err := slowdisk.New()
+		if err != nil {
+			g.T.Fatal(err)
+		}
+		g.T.Cleanup(disk.Close) // runs after the cleanup that kills the member
+		m.Disk = disk
 	}
 	return g
 }

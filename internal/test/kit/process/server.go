@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/internal/test/kit/build"
+	"github.com/distlock/distlock/internal/test/kit/slowdisk"
 )
 
 // Server is one distlock server process. It can be killed and restarted with the same address and
@@ -29,9 +30,10 @@ type Server struct {
 	T       testing.TB
 	Address string
 	Args    []string
-	Dir     string   // working directory; defaults to the test's
-	Binary  string   // defaults to the binary under test
-	Wrap    []string // a command to run the server under
+	Dir     string         // working directory; defaults to the test's
+	Binary  string         // defaults to the binary under test
+	Wrap    []string       // a command to run the server under
+	Disk    *slowdisk.Disk // delays its syncs, if set; see Group.UseSlowDisks
 
 	Cmd    *exec.Cmd
 	Exited chan struct{} // closed once Cmd has been waited for
@@ -87,7 +89,11 @@ func (s *Server) Spawn() {
 	if err != nil {
 		s.T.Fatal(err)
 	}
-	if err := cmd.Start(); err != nil {
+	start := (*exec.Cmd).Start
+	if s.Disk != nil {
+		start = s.Disk.Start
+	}
+	if err := start(cmd); err != nil {
 		s.T.Fatal(err)
 	}
 	if s.Cmd == nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/process"
 )
 
-// TestFaults kills, stops and disconnects servers (one or three) and clients while four workloads
-// run concurrently. Each workload checks its own property:
+// TestFaults kills, stops and disconnects servers (one or three) and clients, and slows the servers'
+// disks, while four workloads run concurrently. Each workload checks its own property:
 //
 //   - crowds: the clients' view of their locks matches the servers' state.
 //   - rivals: two processes never rely on a lock at the same time, and a guarded resource accepts
@@ -32,11 +32,14 @@ func TestFaults(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {
 		var g *process.Group
 		if x.seed%3 == 0 {
-			g = process.NewSingle(t, "--run-async", "--snapshot-mib", "1").Start()
+			g = process.NewSingle(t, "--run-async", "--snapshot-mib", "1")
 		} else {
-			g = process.StartGroup(t, "--run-async", "--snapshot-mib", "1", "--election-timeout", "300ms")
+			g = process.NewGroup(t, process.NewPartitions(t), "--run-async", "--snapshot-mib", "1", "--election-timeout", "300ms")
 		}
-		servers, referee := g.Endpoints(), newReferee(t)
+		if explore.Long() {
+			g.UseSlowDisks()
+		}
+		servers, referee := g.Start().Endpoints(), newReferee(t)
 		crowds := startCrowds(t, servers, x.seed, referee)
 		calls := startLinear(t, servers, x.seed)
 		successors, nets := startSuccessors(t, servers)
@@ -49,7 +52,7 @@ func TestFaults(t *testing.T) {
 		}
 		recalls, net := referee.startRecalls(servers, x.seed%2 == 1)
 		x.add(referee.grantsOf("rivals/0"), referee.grantsOf("rivals/1"), recalls, calls, crowds.workload())
-		x.injectAtRandom(groupFaults(g), crowds.faults(), networkFaults(servers, anyOf(nets...)), networkFaults(servers, anyOf(net)))
+		x.injectAtRandom(groupFaults(g), diskFaults(g), crowds.faults(), networkFaults(servers, anyOf(nets...)), networkFaults(servers, anyOf(net)))
 	})
 }
 
@@ -114,7 +117,7 @@ func restartAs(m *process.Member, path string, sig syscall.Signal) fault {
 // groupFaults returns the process and network faults for a group. The first one kills the leader.
 func groupFaults(g *process.Group) []fault {
 	if len(g.Members) == 1 {
-		return processFaults("server", anyOf(g.Members...))
+		return append(processFaults("server", anyOf(g.Members...)), shortPauses(g))
 	}
 	leader := func(*rand.Rand) *process.Member { return g.Leader() }
 	follower := func(r *rand.Rand) *process.Member { return pick(r, g.Others(g.Leader())...) }
@@ -147,5 +150,6 @@ func groupFaults(g *process.Group) []fault {
 			g.Net.Heal()
 		}},
 		{"members' connections reset", func(*rand.Rand, func()) { g.Net.Reset() }},
+		shortPauses(g),
 	})
 }

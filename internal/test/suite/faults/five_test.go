@@ -23,8 +23,11 @@ import (
 // A plain `go test` replaces one member during one ring partition.
 func TestFiveMembers(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {
-		g := process.NewGroupOf(t, 5, process.NewPartitions(t), "--run-async", "--snapshot-mib", "1", "--election-timeout", "500ms").Start()
-		servers, o := g.Endpoints(), &overlaps{Group: g, counts: map[string]int{}}
+		g := process.NewGroupOf(t, 5, process.NewPartitions(t), "--run-async", "--snapshot-mib", "1", "--election-timeout", "500ms")
+		if explore.Long() {
+			g.UseSlowDisks()
+		}
+		servers, o := g.Start().Endpoints(), &overlaps{Group: g, counts: map[string]int{}}
 		defer func() { t.Logf("during ring and bridge partitions: %v; times to a grant: %v", o.counts, o.grantTimes) }()
 		x.add(startLinear(t, servers, x.seed))
 		if !explore.Long() {
@@ -37,7 +40,7 @@ func TestFiveMembers(t *testing.T) {
 		recalls, net := referee.startRecalls(servers, x.seed%2 == 1)
 		x.add(successors, referee.grantsOf("rivals/0"), referee.grantsOf("rivals/1"), recalls, crowds.workload())
 		for _, serverFaults := range [][]fault{o.faults(), groupFaults(g)} {
-			x.injectAtRandom(serverFaults, crowds.faults(), networkFaults(servers, anyOf(nets...)), networkFaults(servers, anyOf(net)))
+			x.injectAtRandom(serverFaults, diskFaults(g), crowds.faults(), networkFaults(servers, anyOf(nets...)), networkFaults(servers, anyOf(net)))
 		}
 	})
 }
