@@ -49,10 +49,11 @@ func SlowDisks(members []client.Member) string {
 	return fmt.Sprintf("%s disks: %s per sync", state, strings.Join(list, ", "))
 }
 
-// resampleSlowDisks reads the sync times again if one is slow, and keeps the shorter of each
-// member's two, because a healthy disk also has an occasional slow sync.
-func (x *examiner) resampleSlowDisks(ctx context.Context, r *Report) {
-	if !slices.ContainsFunc(r.Members, hasSlowDisk) {
+// measureDisks reads the sync times again, because the first probes may have seen only the start of
+// a sync. If one is slow, it reads them once more after a second. By then a single slow sync on a
+// healthy disk has passed, and a sync in progress has shown whether it exceeds riskySync.
+func (x *examiner) measureDisks(ctx context.Context, r *Report) {
+	if !slices.ContainsFunc(r.Members, func(m client.Member) bool { return m.SyncTime > 0 }) {
 		return
 	}
 	c, err := x.cfg.Client(r.bestInformed().Address)
@@ -60,11 +61,27 @@ func (x *examiner) resampleSlowDisks(ctx context.Context, r *Report) {
 		return
 	}
 	defer c.Close()
-	status, _ := c.Admin().Status(ctx) // after an error, the first samples stand
-	for _, again := range status.Members {
+	r.readSyncTimes(ctx, c)
+	if !slices.ContainsFunc(r.Members, hasSlowDisk) {
+		return
+	}
+	select {
+	case <-time.After(time.Second):
+		r.readSyncTimes(ctx, c)
+	case <-ctx.Done():
+	}
+}
+
+// readSyncTimes updates the members' sync times. A member that does not respond keeps its earlier one.
+func (r *Report) readSyncTimes(ctx context.Context, c *client.Client) {
+	status, err := c.Admin().Status(ctx)
+	if err != nil {
+		return
+	}
+	for _, latest := range status.Members {
 		for i, m := range r.Members {
-			if m.ID == again.ID && again.SyncTime > 0 {
-				r.Members[i].SyncTime = min(m.SyncTime, again.SyncTime)
+			if m.ID == latest.ID && latest.SyncTime > 0 {
+				r.Members[i].SyncTime = latest.SyncTime
 			}
 		}
 	}

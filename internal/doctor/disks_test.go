@@ -3,7 +3,6 @@ package doctor
 import (
 	"context"
 	"net"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,38 +10,46 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// changingDisk is a server that reports a slow sync to the first probe, and another time afterward.
+// changingDisk is a server whose sync time differs between the first probe and the two later samples.
 type changingDisk struct {
 	pb.UnimplementedClusterServiceServer
-	later time.Duration
-	calls atomic.Int32
+	samples [3]time.Duration
+	calls   atomic.Int32
 }
 
 func (d *changingDisk) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
-	took := 300 * time.Millisecond
-	if d.calls.Add(1) > connections {
-		took = d.later
-	}
+	took := d.samples[max(d.calls.Add(1)-connections, 0)]
 	member := &pb.Member{Id: "n1", Role: "voter", Healthy: true, SyncTime: durationpb.New(took)}
 	return &pb.StatusResponse{NodeId: "n1", Leader: "n1", Members: []*pb.Member{member}}, nil
 }
 
-// TestOneSlowSyncIsNotASlowDisk checks that a disk is reported only if a second sample is slow too.
-func TestOneSlowSyncIsNotASlowDisk(t *testing.T) {
-	for later, want := range map[time.Duration]bool{time.Millisecond: false, 200 * time.Millisecond: true} {
+func (d *changingDisk) Health(context.Context, *pb.HealthRequest) (*pb.HealthResponse, error) {
+	return &pb.HealthResponse{Time: timestamppb.Now()}, nil
+}
+
+// TestDisksAreMeasuredAgain checks that one slow sync is not reported, and that a disk that has just
+// become slow is reported with its full sync time.
+func TestDisksAreMeasuredAgain(t *testing.T) {
+	const ms = time.Millisecond
+	for samples, want := range map[[3]time.Duration]Result{
+		{300 * ms, 300 * ms, ms}:  Fine,
+		{ms, 60 * ms, 60 * ms}:    Hint,
+		{ms, 500 * ms, 1500 * ms}: Wrong,
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			l, err := memnet.Listen("tcp", "127.0.0.1:0")
 			if err != nil {
 				t.Fatal(err)
 			}
 			s := grpc.NewServer()
-			pb.RegisterClusterServiceServer(s, &changingDisk{later: later})
+			pb.RegisterClusterServiceServer(s, &changingDisk{samples: samples})
 			go s.Serve(l)
 			defer s.Stop()
 			dial := func(ctx context.Context, _, address string) (net.Conn, error) { return memnet.Dial(ctx, address) }
@@ -53,8 +60,8 @@ func TestOneSlowSyncIsNotASlowDisk(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Check == "fsync" }); got != want {
-				t.Errorf("second sample %v: reported = %t, want %t: %+v", later, got, want, r.Findings)
+			if got := r.Worst(); got != want {
+				t.Errorf("samples %v: result = %s, want %s: %+v", samples, got, want, r.Findings)
 			}
 		})
 	}

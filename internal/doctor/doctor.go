@@ -171,7 +171,7 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 	r.updateMembers()
 	x.recheck(ctx, r)
 	r.updateMembers()
-	x.resampleSlowDisks(ctx, r)
+	x.measureDisks(ctx, r)
 	r.diagnose(time.Now())
 	return r, nil
 }
