@@ -35,7 +35,7 @@ type NotLeaderError struct{ Hint string }
 
 func (e *NotLeaderError) Error() string {
 	if e.Hint == "" {
-		return "this node knows no leader: a majority of members must be up and able to reach each other"
+		return "this node knows no leader: a majority of members must be up and able to reach each other, and slow disks delay an election"
 	}
 	return ErrNotLeader.Error() + "; the leader is " + e.Hint
 }

@@ -51,20 +51,18 @@ type diskProbe struct {
 }
 
 type probeWrite struct {
-	done chan struct{}
-	err  error // set before done is closed
+	began time.Time
+	done  chan struct{}
+	err   error // set before done is closed
 }
 
-// refresh updates the sync time of an idle disk, and waits up to timeout for that.
+// refresh updates the sync time of an idle disk. It waits until the probe ends or has taken timeout.
 func (p *diskProbe) refresh(timeout time.Duration) {
 	const maxAge = 250 * time.Millisecond
-	if p.disk.Quiet() < maxAge {
-		return
-	}
 	if write := p.start(maxAge); write != nil {
 		select {
 		case <-write.done:
-		case <-time.After(timeout):
+		case <-time.After(timeout - time.Since(write.began)):
 		}
 	}
 }
@@ -80,7 +78,7 @@ func (p *diskProbe) start(minIdle time.Duration) *probeWrite {
 	if p.disk.Quiet() < minIdle {
 		return nil
 	}
-	write := &probeWrite{done: make(chan struct{})}
+	write := &probeWrite{began: time.Now(), done: make(chan struct{})}
 	if !p.life.tryGo(func() {
 		write.err = p.disk.Try(p.touch)
 		close(write.done)

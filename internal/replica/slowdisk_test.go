@@ -507,6 +507,8 @@ func (s *diskScene) injectFault(random *rand.Rand) string {
 		s.disks[leader.nodeID].Set(before)
 		return "the leader's disk hung"
 	case 3:
+		// No leader can be elected while all disks hang, so a handover must finish first.
+		eventually(s.t, "no handover is in progress", func() bool { return !s.leader().diskWatch.handing.Load() })
 		s.setAll(hangs)
 		time.Sleep(length)
 		s.setAll(fastSync)

@@ -86,7 +86,8 @@ func TestFailedSnapshotIsRemoved(t *testing.T) {
 			}
 			return names
 		}
-		store := &snapshots{SnapshotStore: &fullStore{dir: kept}, dir: kept, members: &Configurations{}, checkDir: func() error { return nil }, saveVote: func() error { return nil }}
+		succeed := func() error { return nil }
+		store := &snapshots{SnapshotStore: &fullStore{dir: kept}, dir: kept, members: &Configurations{}, checkDir: succeed, saveVote: succeed}
 		for what, end := range map[string]func(raft.SnapshotSink) error{"closed": raft.SnapshotSink.Close, "canceled": raft.SnapshotSink.Cancel} {
 			sink, err := store.Create(1, 1, 1, raft.Configuration{}, 1, nil)
 			if err != nil {

@@ -211,8 +211,8 @@ var mutants = []mutant{
 		"return max(stored, pass.Floor), nil",
 		"return max(stored, pass.Token), nil", "fence"},
 	{"the in-memory guard loses the floor after a failed write",
-		"\treturn write()\n",
-		"\terr := write()\n\tfor i, r := range all {\n\t\tif err != nil {\n\t\t\tr.stored = 0 * next[i]\n\t\t}\n\t}\n\treturn err\n", "fence"},
+		"= next[i]\n\t}\n\treturn write()\n",
+		"= next[i]\n\t}\n\terr := write()\n\tfor i, r := range all {\n\t\tif err != nil {\n\t\t\tr.stored = 0 * next[i]\n\t\t}\n\t}\n\treturn err\n", "fence"},
 
 	// Limits on the resources that one client can use.
 	{"a caller without permissions fills the log",
