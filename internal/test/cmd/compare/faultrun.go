@@ -132,9 +132,12 @@ func prepareNames(ctx context.Context, c *cluster, n int) (names []string, err e
 	return names, group.Wait()
 }
 
-// startHolders connects clients that hold one lock each. The caller must close them even if it fails.
+// startHolders connects clients that hold one lock each. They start spread over one renewal interval, so that a
+// fault hits some of them just before a renewal. The caller must close them even if it fails.
 func startHolders(ctx context.Context, c *cluster) (holders []session, err error) {
-	for range holderCount {
+	began := time.Now()
+	for i := range time.Duration(holderCount) {
+		sleep(ctx, i*holderTTL/3/holderCount-time.Since(began))
 		s, err := c.connect(ctx, c.addresses(), holderTTL)
 		if err != nil {
 			return holders, err

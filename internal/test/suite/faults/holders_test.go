@@ -108,6 +108,7 @@ func startHolders(t *testing.T, endpoints []string, n int) workload {
 			t.Fatal(err)
 		}
 		locks = append(locks, lock)
+		time.Sleep(holderTTL / 3 / time.Duration(n)) // so that a fault hits some holders just before a renewal
 	}
 	stop := startGoroutines(t, n, func(ctx context.Context, i int) {
 		select {
