@@ -26,7 +26,7 @@
 //   - pairs: one worker acquires and releases the same name, so ZooKeeper needs no extra writes.
 //   - handoffs: eight workers, each with its own connection, acquire and release the same name.
 //   - failover: the time from kill -9 of the leader to the next grant. One client knows all members and starts an
-//     attempt every 10 ms. The result includes each system's default election timeout (distlock 200 ms, etcd 1 s)
+//     attempt every 10 ms. The result includes each system's default time to notice the failure
 //     and its client's delay before reconnecting (up to 1 s for ZooKeeper).
 //
 // The fault comparison starts a new cluster for each fault in faults.go and each system. Fifty clients hold one
