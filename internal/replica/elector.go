@@ -57,7 +57,7 @@ func (e *elector) awaitLeaderLoss() bool {
 				e.lost = leader
 				return true
 			}
-			wait = min(wait, max(left, time.Millisecond))
+			wait = min(wait, max(left, e.cfg.ElectionTimeout/100))
 		}
 		select {
 		case leader := <-e.closed:
