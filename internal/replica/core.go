@@ -115,12 +115,17 @@ func (c *core) isCandidate() bool {
 // wait sends raft a request and waits for the response. After a disk failure, raft's goroutine
 // may exit without responding, so wait also returns in that case. This costs one goroutine per
 // call.
-func (c *core) wait(request func() raft.Future) error {
+func (c *core) wait(request func() raft.Future) error { return c.waitUnless(nil, request) }
+
+// waitUnless is wait, but returns errStalled once stalled is closed.
+func (c *core) waitUnless(stalled <-chan struct{}, request func() raft.Future) error {
 	answer := make(chan error, 1)
 	go func() { answer <- request().Error() }()
 	select {
 	case err := <-answer:
 		return err
+	case <-stalled:
+		return errStalled
 	case <-c.life.stopping:
 	}
 	if c.disk.Over() {

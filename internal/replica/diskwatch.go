@@ -28,6 +28,10 @@ const (
 	slowLogInterval          = 10 * time.Minute
 )
 
+func isMuchSlower(syncTime, than time.Duration) bool {
+	return syncTime >= than+slowSync && syncTime >= slowFactor*than
+}
+
 // diskWatch logs a slow or stalled disk, and gives up the leadership if the other members would do
 // better. Raft never notices a slow leader, because heartbeats need no disk. Neither do renewals, so
 // a leader stays unless a majority with faster disks can do without it.
@@ -165,7 +169,7 @@ func (w *diskWatch) findSuccessor(answers map[raft.ServerID]*peerpb.AboutRespons
 		about := answers[s.ID]
 		theirs := syncTimeOf(about)
 		caughtUp := about.GetTerm() == term && about.GetLastIndex()+w.maxLag() >= last
-		if caughtUp && theirs > 0 && own >= theirs+slowSync && own >= slowFactor*theirs {
+		if caughtUp && theirs > 0 && isMuchSlower(own, theirs) {
 			faster = append(faster, s)
 		}
 	}

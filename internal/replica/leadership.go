@@ -19,6 +19,7 @@ func (r *Replica) Leadership() <-chan lease.Leadership { return r.leadership.cha
 type leadership struct {
 	*core
 	levels     *levelRaiser
+	proposer   *proposer
 	relocation *relocation
 	changes    chan lease.Leadership
 	hasLed     atomic.Bool // since the node started
@@ -86,6 +87,9 @@ func (l *leadership) report(before, now lease.Leadership) bool {
 	case <-l.life.stopping:
 		return false
 	}
+	if !now.Leader && l.stalled.Load() {
+		l.proposer.abandon()
+	}
 	if now.Leader && (!before.Leader || before.Term != now.Term) {
 		l.hasLed.Store(true)
 		l.leader.update(func(known *leader) {
@@ -150,6 +154,9 @@ func (l *leadership) followLeader() {
 		address, id := l.raft.LeaderWithID()
 		if l.raft.CurrentTerm() != term { // the leader could belong to either term
 			continue
+		}
+		if time.Since(l.raft.LastContact()) > l.cfg.ElectionTimeout && id != l.self { // raft may be waiting for the disk
+			id, address = "", ""
 		}
 		if id != l.self {
 			l.leader.observe(leader{id: id, term: term, address: string(address)})

@@ -79,10 +79,10 @@ func newReplica(cfg Config) *Replica {
 	c.diskProbe.core = c
 	r.diskWatch = diskWatch{core: c, membership: &r.membership}
 	r.elector = elector{core: c, closed: make(chan raft.ServerID, 1)}
-	r.leadership = leadership{core: c, levels: &r.levels, relocation: &r.relocation, changes: make(chan lease.Leadership)}
+	r.leadership = leadership{core: c, levels: &r.levels, proposer: &r.proposer, relocation: &r.relocation, changes: make(chan lease.Leadership)}
 	r.membership = membership{core: c, leadership: &r.leadership, confirmer: &r.confirmer, changing: make(changeLock, 1)}
 	r.levels = levelRaiser{core: c, membershipLock: r.membership.changing}
-	r.proposer = proposer{core: c, queue: make(chan proposal, 64)}
+	r.proposer = proposer{core: c, queue: make(chan proposal, 64), abandoned: make(chan struct{})}
 	r.relocation = relocation{core: c, membership: &r.membership, watchdog: &r.watchdog}
 	r.supersession = supersession{core: c, reported: make(map[peer.Endpoint]bool)}
 	r.watchdog = watchdog{core: c, suspicion: make(chan struct{}, 1)}

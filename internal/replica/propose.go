@@ -23,18 +23,35 @@ type proposer struct {
 	queue    chan proposal // in flight
 	deferred atomic.Int32  // how many of them have no future yet
 	closing  sync.RWMutex  // read-locked to propose, locked to close the queue
+
+	mu        sync.Mutex
+	abandoned chan struct{} // closed and replaced by abandon
 }
 
 // proposal is an entry in flight. The first changes to a restored history are deferred: they
 // get their future only after markServed, which must not block the caller of Propose.
 type proposal struct {
-	entry  []byte
-	future raft.ApplyFuture
-	done   func(machine.Outcome, error)
+	entry     []byte
+	future    raft.ApplyFuture
+	done      func(machine.Outcome, error)
+	abandoned <-chan struct{}
+}
+
+// abandon ends the proposals in flight with an unknown outcome, so that their clients move to the next
+// leader instead of waiting for a stalled disk. The manager must already know that it no longer leads,
+// because it will miss their events.
+func (p *proposer) abandon() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	close(p.abandoned)
+	p.abandoned = make(chan struct{})
 }
 
 func (p *proposer) propose(batch machine.Batch, done func(machine.Outcome, error)) {
 	next := proposal{entry: machine.AppendBatch(make([]byte, 0, 64*len(batch.Commands)), &batch), done: done}
+	p.mu.Lock()
+	next.abandoned = p.abandoned
+	p.mu.Unlock()
 	p.closing.RLock()
 	defer p.closing.RUnlock()
 	if isClosed(p.life.stopping) {
@@ -75,7 +92,7 @@ func (p *proposer) close() bool {
 func (p *proposer) reportOutcomes() {
 	for first := range p.queue {
 		if first.future != nil {
-			first.done(p.outcome(first.future))
+			first.done(p.outcome(first))
 			continue
 		}
 		// Submit all deferred proposals before reporting any. Otherwise each would wait for the disk
@@ -85,7 +102,7 @@ func (p *proposer) reportOutcomes() {
 			list = append(list, p.submitDeferred(<-p.queue))
 		}
 		for _, next := range list {
-			next.done(p.outcome(next.future))
+			next.done(p.outcome(next))
 		}
 	}
 }
@@ -111,11 +128,12 @@ func (p *proposer) submitDeferred(next proposal) proposal {
 	return next
 }
 
-func (p *proposer) outcome(future raft.ApplyFuture) (machine.Outcome, error) {
+func (p *proposer) outcome(next proposal) (machine.Outcome, error) {
+	future := next.future
 	if future == nil {
 		return machine.Outcome{}, lease.ErrNotLeader
 	}
-	if err := p.wait(func() raft.Future { return future }); err != nil {
+	if err := p.waitUnless(next.abandoned, func() raft.Future { return future }); err != nil {
 		if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			return machine.Outcome{}, lease.ErrNotLeader
 		}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -14,8 +15,10 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/virtualdisk"
+	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -302,8 +305,12 @@ func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 			renewals := s.renewals()
 			s.setAll(others)
 			s.disks[old.nodeID].Set(hangs)
-			s.commits()
-			time.Sleep(2*time.Second + 4*others)
+			elapsed.AtMost(t, 2*time.Second, "failing the commit in flight", func() {
+				if err := commit(old); !errors.Is(err, lease.ErrOutcomeUnknown) {
+					t.Errorf("commit = %v, want an unknown outcome", err)
+				}
+			})
+			time.Sleep(100*time.Millisecond + 4*others)
 			if leader := s.serving(); leader == nil || leader == old {
 				t.Errorf("with other disks at %v, the leader has not been replaced", others)
 			}
@@ -371,25 +378,81 @@ func TestTransferOnSlowDisks(t *testing.T) {
 	}
 }
 
-// TestTransferNeedsWorkingDisks checks that a transfer does not depose a leader whose successor could not
-// write its vote.
+// TestTransferNeedsWorkingDisks checks that a transfer does not depose a leader whose successor would take far
+// longer to write its vote, and that it fails before a client's attempt times out.
 func TestTransferNeedsWorkingDisks(t *testing.T) {
-	for _, all := range []bool{false, true} {
+	for _, row := range []struct{ target, others time.Duration }{{hangs, fastSync}, {700 * time.Millisecond, fastSync}, {hangs, hangs}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newDiskScene(t, 3)
 			leader, term := s.leader(), s.term()
 			renewals, target := s.renewals(), s.others(leader)[0]
-			s.disks[target].Set(hangs)
-			if all {
-				s.setAll(hangs)
-			}
-			if _, err := leader.TransferLeadership(target); err == nil {
-				t.Error("leadership was transferred to a member whose disk hangs")
-			}
+			s.setAll(row.others)
+			s.disks[target].Set(row.target)
+			elapsed.AtMost(t, 4500*time.Millisecond, "rejecting the transfer", func() {
+				if _, err := leader.TransferLeadership(target); err == nil {
+					t.Errorf("leadership was transferred with sync times %+v", row)
+				}
+			})
 			wantPauseBelow(t, "renewals", renewals, 200*time.Millisecond)
 			s.wantElections(term, 0)
 		})
 	}
+}
+
+func TestTransferPrefersWorkingDisk(t *testing.T) {
+	for hung := range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, 3)
+			leader := s.leader()
+			followers := slices.Sorted(slices.Values(s.others(leader)))
+			s.disks[followers[hung]].Set(hangs)
+			if got, err := leader.TransferLeadership(""); err != nil || got != followers[1-hung] {
+				t.Errorf("TransferLeadership = %q, %v; want %s", got, err, followers[1-hung])
+			}
+		})
+	}
+}
+
+// TestRenewalsResumeAfterLostTransfer makes the target's disk hang in the middle of its election, which the
+// previous leader then wins.
+func TestRenewalsResumeAfterLostTransfer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		transferFrom, target := s.nodes["n1"], s.nodes["n2"] // n1 has the first turn in an election
+		if _, err := s.leader().TransferLeadership("n1"); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "n1 leads", func() bool { return s.serving() == transferFrom })
+		renewals := s.renewals()
+		s.disks["n2"].Set(30 * time.Millisecond)
+		go func() {
+			eventually(t, "the target is a candidate", target.isCandidate)
+			s.disks["n2"].Set(hangs)
+		}()
+		if got, _ := transferFrom.TransferLeadership("n2"); got == "n2" {
+			t.Error("a member became the leader although its disk hangs")
+		}
+		time.Sleep(time.Second)
+		wantPauseBelow(t, "renewals", renewals, 2*time.Second)
+	})
+}
+
+// TestHungMembersReportNoLeader checks members that cannot even hold an election.
+func TestHungMembersReportNoLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		old := s.leader()
+		s.setAll(hangs)
+		s.commits()
+		time.Sleep(time.Second)
+		s.kill(old)
+		time.Sleep(2 * time.Second)
+		for id, n := range s.nodes {
+			if _, leader, _ := n.Members(t.Context()); leader != "" {
+				t.Errorf("%s reports %s as the leader, want none", id, leader)
+			}
+		}
+	})
 }
 
 func TestShortPausesCauseNoElection(t *testing.T) {

@@ -1,18 +1,21 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/distlock/distlock/internal/replica/peer"
+	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
-// transferTarget returns the voter named id or, if that is "", the one with the longest log. It
-// must be live, because raft blocks all changes until the target has caught up.
+// transferTarget returns the voter named id or, if that is "", the one with the longest log, and if
+// possible without a slow disk. It must be live, because raft blocks all changes until it has caught up.
 func (m *membership) transferTarget(id string) (to raft.Server, err error) {
 	others := without(voters(m.configuration().Servers), m.self)
 	if len(others) == 0 {
@@ -23,6 +26,9 @@ func (m *membership) transferTarget(id string) (to raft.Server, err error) {
 		if len(others) == 0 {
 			return to, memberError(id, "there is no such voter")
 		}
+	}
+	if id == "" {
+		others = m.withoutSlowDisks(others)
 	}
 	live := m.live(others, 1)
 	for _, s := range others {
@@ -39,6 +45,21 @@ func (m *membership) transferTarget(id string) (to raft.Server, err error) {
 	return to, memberError("", "no other voter is responding and has caught up")
 }
 
+// withoutSlowDisks omits the servers that do not respond or whose disks are much slower than the fastest one's.
+func (m *membership) withoutSlowDisks(servers []raft.Server) []raft.Server {
+	answers := m.probeOthers(servers, 2*diskCheckInterval)
+	if len(answers) == 0 {
+		return servers
+	}
+	fastest := slices.MinFunc(slices.Collect(maps.Values(answers)), func(a, b *peerpb.AboutResponse) int {
+		return cmp.Compare(a.GetSyncNanos(), b.GetSyncNanos())
+	})
+	return slices.DeleteFunc(servers, func(s raft.Server) bool {
+		about := answers[s.ID]
+		return about == nil || isMuchSlower(syncTimeOf(about), syncTimeOf(fastest))
+	})
+}
+
 // syncsPerTransfer is how many syncs each step of a transfer may take.
 const syncsPerTransfer = 4
 
@@ -52,13 +73,8 @@ func (m *membership) transfer(id string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	m.leadership.prepareHandover()
-	defer m.leadership.setLeaving(nil)
-	m.setRaftElectionTimeout(m.cfg.ElectionTimeout + syncsPerTransfer*syncTime) // raft limits a transfer by it
-	defer m.setRaftElectionTimeout(m.cfg.ElectionTimeout)
-	m.confirmer.transferring.Store(true)
-	defer m.confirmer.transferring.Store(false)
-	if err := m.wait(func() raft.Future { return m.raft.LeadershipTransferToServer(to.ID, to.Address) }); err != nil {
+	term := m.raft.CurrentTerm()
+	if err := m.endTerm(to, syncsPerTransfer*syncTime); err != nil {
 		if errors.Is(err, raft.ErrNotLeader) {
 			return "", m.notLeader()
 		}
@@ -70,6 +86,9 @@ func (m *membership) transfer(id string) (string, error) {
 		if l.id != "" && l.id != m.self {
 			return peer.Name(l.id), nil
 		}
+		if l.serving && l.term > term {
+			return "", memberError(peer.Name(to.ID), "it did not win the election, and the previous leader was elected again")
+		}
 		select {
 		case <-changed:
 		case <-timeout:
@@ -80,23 +99,38 @@ func (m *membership) transfer(id string) (string, error) {
 	}
 }
 
+// endTerm runs raft's transfer, during which nothing is renewed. It gets extra time for slow disks.
+func (m *membership) endTerm(to raft.Server, extra time.Duration) error {
+	m.leadership.prepareHandover()
+	defer m.leadership.setLeaving(nil)
+	m.setRaftElectionTimeout(m.cfg.ElectionTimeout + extra) // raft limits a transfer by it
+	defer m.setRaftElectionTimeout(m.cfg.ElectionTimeout)
+	m.confirmer.transferring.Store(true)
+	defer m.confirmer.transferring.Store(false)
+	return m.wait(func() raft.Future { return m.raft.LeadershipTransferToServer(to.ID, to.Address) })
+}
+
+// hungSync is the sync time at which a transfer gives up, in time for a client's attempt to get the reason.
+const hungSync = 4 * time.Second
+
 // testDisks waits until a new entry is committed and on the target's disk, and returns how long that
-// took. Without working disks, a transfer would end this node's term and elect nobody.
+// took. Without working disks, a transfer would end this node's term and elect nobody. A target with a
+// far slower disk would interrupt the renewals for long, and then lose the election or hand over again.
 func (m *membership) testDisks(to raft.Server) (time.Duration, error) {
-	const timeout = 2 * changeTimeout
 	began, term, index := time.Now(), m.raft.CurrentTerm(), m.raft.LastIndex()+1
-	m.raft.Barrier(timeout)
+	m.raft.Barrier(hungSync)
 	for pause := time.Millisecond; m.life.sleep(pause) && m.leadsIn(term); pause = min(2*pause, 50*time.Millisecond) {
 		about, _ := m.peers.About(peer.EndpointOf(to), time.Second)
-		committed, stored := m.raft.CommitIndex() >= index, about.GetLastIndex() >= index
+		own, theirs := m.disk.SyncTime(), syncTimeOf(about)
+		stored := about.GetLastIndex() >= index
+		measured := stored || about.GetWriting() // otherwise its sync time may be old
 		switch {
-		case committed && stored:
+		case measured && theirs > m.cfg.ElectionTimeout/4 && isMuchSlower(theirs, own):
+			return 0, memberError(peer.Name(to.ID), "it cannot become the leader: its disk hangs or is much slower than the leader's; choose another member")
+		case stored && m.raft.CommitIndex() >= index:
 			return time.Since(began), nil
-		case time.Since(began) < timeout:
-		case committed:
-			return 0, memberError(peer.Name(to.ID), "it cannot become the leader: it is not writing new entries; check its disk")
-		default:
-			return 0, memberError("", "leadership cannot be transferred while changes are not being committed; check the members' disks")
+		case m.disk.Writing() > hungSync, time.Since(began) > max(hungSync, syncsPerTransfer*own):
+			return 0, memberError(peer.Name(to.ID), "it cannot become the leader: new entries are not being stored; check the disks with distlock cluster status")
 		}
 	}
 	return 0, m.notLeader()

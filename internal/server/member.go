@@ -85,7 +85,9 @@ func (s *Server) join(ctx context.Context) error {
 			}
 		case role == "":
 		case role == lease.RoleLearner && s.cfg.Join != "" && !s.cfg.Learner:
-			s.requestPromotion(ctx)
+			if s.requestPromotion(ctx) {
+				return nil
+			}
 		default:
 			return nil
 		}
@@ -192,7 +194,7 @@ func (s *Server) requestJoin(ctx context.Context) error {
 }
 
 // requestPromotion asks the leader to promote this learner, which succeeds once it has caught up.
-func (s *Server) requestPromotion(ctx context.Context) {
+func (s *Server) requestPromotion(ctx context.Context) (promoted bool) {
 	conn, _, err := s.replica.Leader(ctx, 0)
 	if err == nil && conn != nil { // conn is nil if this node is the leader
 		_, err = pb.NewClusterServiceClient(conn).PromoteMember(transport.AsMember(ctx), &pb.PromoteMemberRequest{Id: s.replica.MemberID()})
@@ -200,4 +202,5 @@ func (s *Server) requestPromotion(ctx context.Context) {
 	if err == nil {
 		s.cfg.Logger.Info("joined as a voter", zap.String("cluster", s.replica.ClusterID()))
 	}
+	return err == nil
 }

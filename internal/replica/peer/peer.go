@@ -191,4 +191,7 @@ func (n *Network) Close() {
 		n.server.Stop()
 	}
 	n.group.Wait()
+	if n.cfg.Starts != nil {
+		n.cfg.Starts.close()
+	}
 }

@@ -4,11 +4,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
+	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -35,8 +36,6 @@ func NextStart(count uint64, nonces string) (Start, string) {
 	return s, nonces[:min(len(nonces), startsKept*incarnationLength)]
 }
 
-func (s Start) equals(other Start) bool { return s.Start == other.Start && s.Nonce == other.Nonce }
-
 // follows reports whether s is a later start of the same directory as last, as far as the
 // remembered nonces show: a copy does not have last among its earlier starts.
 func (s Start) follows(last Start) bool {
@@ -56,21 +55,21 @@ type Starts struct {
 	file  string
 	write func(file string, text []byte) error
 
-	// Only a new start waits for the disk, so that known members can connect while it hangs.
-	writing chan struct{}                           // capacity 1; full during a write
-	seen    atomic.Pointer[map[raft.ServerID]Start] // never modified
+	writing chan struct{} // capacity 1; full during a write
+	closed  bool          // guarded by writing
+
+	mu   sync.Mutex
+	seen map[raft.ServerID]Start
 }
 
 // OpenStarts reads the starts that a data directory has recorded. write replaces a file atomically.
 func OpenStarts(dir string, write func(file string, text []byte) error) (*Starts, error) {
-	s := &Starts{file: filepath.Join(dir, datadir.StartsFile), write: write, writing: make(chan struct{}, 1)}
-	seen := make(map[raft.ServerID]Start)
-	s.seen.Store(&seen)
+	s := &Starts{file: filepath.Join(dir, datadir.StartsFile), write: write, writing: make(chan struct{}, 1), seen: make(map[raft.ServerID]Start)}
 	text, err := os.ReadFile(s.file)
 	if errors.Is(err, os.ErrNotExist) || err == nil && len(text) == 0 { // a lost file looks like a first start, too
 		return s, nil
 	}
-	if err == nil && json.Unmarshal(text, &seen) != nil {
+	if err == nil && json.Unmarshal(text, &s.seen) != nil {
 		err = &datadir.CorruptError{File: s.file, Err: machine.ErrCorrupt}
 	}
 	return s, err
@@ -87,30 +86,81 @@ func (e *staleError) Error() string {
 }
 
 // Last returns the last recorded start of a member.
-func (s *Starts) Last(id raft.ServerID) Start { return (*s.seen.Load())[id] }
+func (s *Starts) Last(id raft.ServerID) Start {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.seen[id]
+}
 
-// Record stores a member's start durably. It fails if the start is stale or cannot be written.
+// maxRecordWait is how long a handshake waits for the disk. A node whose disk hangs must still be able to
+// talk to a member that has restarted, or it could not hand over its leadership.
+const maxRecordWait = 250 * time.Millisecond
+
+// Record stores a member's start. It fails if the start is stale or cannot be written. After maxRecordWait
+// it returns nil, and the write continues in the background.
 func (s *Starts) Record(id raft.ServerID, now Start) error {
-	if now.equals(s.Last(id)) {
+	now, last, err := s.advance(id, now)
+	if err != nil || now == last {
+		return err
+	}
+	written := make(chan error, 1)
+	go func() { // close waits for a write that has begun
+		err := s.save()
+		if err != nil {
+			s.revert(id, now, last)
+		}
+		written <- err
+	}()
+	select {
+	case err := <-written:
+		return err
+	case <-time.After(maxRecordWait):
 		return nil
 	}
+}
+
+// advance updates a member's start in memory, and returns the stored values after and before that.
+func (s *Starts) advance(id raft.ServerID, start Start) (now, last Start, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, last = Start{Start: start.Start, Nonce: start.Nonce}, s.seen[id]
+	switch {
+	case now == last:
+	case !start.follows(last):
+		return now, last, &staleError{id, now.Start, last.Start}
+	default:
+		s.seen[id] = now
+	}
+	return now, last, nil
+}
+
+// revert undoes advance, so that the next handshake writes again.
+func (s *Starts) revert(id raft.ServerID, now, last Start) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.seen[id] == now {
+		s.seen[id] = last
+	}
+}
+
+func (s *Starts) save() error {
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
-	switch last := s.Last(id); {
-	case now.equals(last):
-		return nil
-	case !now.follows(last):
-		return &staleError{id, now.Start, last.Start}
+	if s.closed {
+		return net.ErrClosed
 	}
-	next := maps.Clone(*s.seen.Load())
-	next[id] = Start{Start: now.Start, Nonce: now.Nonce}
-	text, err := json.Marshal(next)
+	s.mu.Lock()
+	text, err := json.Marshal(s.seen)
+	s.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	if err := s.write(s.file, append(text, '\n')); err != nil {
-		return err
-	}
-	s.seen.Store(&next)
-	return nil
+	return s.write(s.file, append(text, '\n'))
+}
+
+// close waits for the write in progress, and prevents further ones.
+func (s *Starts) close() {
+	s.writing <- struct{}{}
+	s.closed = true
+	<-s.writing
 }

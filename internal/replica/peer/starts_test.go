@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 
 	"github.com/distlock/distlock/internal/replica/datadir"
+
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
 )
 
 // TestStaleCopyStaysStale checks that an old copy of a directory is rejected however often it is
@@ -100,25 +102,32 @@ func (d *directory) next() (s Start) {
 	return s
 }
 
-// TestKnownStartNeedsNoDisk checks that a known member can connect while the start of another one is
-// waiting for a hung disk.
-func TestKnownStartNeedsNoDisk(t *testing.T) {
+// TestStartsAreRecordedWhileDiskHangs checks that members can connect, that a copy is still detected, and
+// that the starts reach the disk once it recovers.
+func TestStartsAreRecordedWhileDiskHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		written := make(chan error, 1)
-		starts, err := OpenStarts(t.TempDir(), func(string, []byte) error { return <-written })
+		dir, recovered := t.TempDir(), make(chan struct{})
+		starts, err := OpenStarts(dir, func(file string, text []byte) error {
+			<-recovered
+			return os.WriteFile(file, text, 0o600)
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		first, _ := NextStart(0, "")
-		written <- nil
-		if err := starts.Record("n1", first); err != nil {
-			t.Fatal(err)
+		copied, _ := NextStart(0, "")
+		elapsed.AtMost(t, 2*maxRecordWait, "three handshakes", func() {
+			if err := errors.Join(starts.Record("n1", first), starts.Record("n2", first), starts.Record("n1", first)); err != nil {
+				t.Errorf("Record = %v, want nil", err)
+			}
+		})
+		if err := starts.Record("n1", copied); err == nil {
+			t.Error("the start of a copy was accepted")
 		}
-		go starts.Record("n2", first)
+		close(recovered)
 		synctest.Wait()
-		if err := starts.Record("n1", first); err != nil {
-			t.Errorf("Record of a known start = %v, want nil", err)
+		if stored, err := OpenStarts(dir, nil); err != nil || stored.Last("n1") != first || stored.Last("n2") != first {
+			t.Errorf("stored starts = %v, %v; want both", stored.seen, err)
 		}
-		close(written)
 	})
 }
