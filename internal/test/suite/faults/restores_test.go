@@ -74,6 +74,9 @@ func runRestore(t *testing.T, x *exploration) {
 		if x.seed%2 == 1 {
 			m.Args[dir] = filepath.Join(t.TempDir(), "restored")
 			how = []string{"cluster", "restore", backup, "--data-dir", m.Args[dir]}
+			if len(g.Members) > 1 {
+				how = append(how, "--node-id", m.ID)
+			}
 		}
 		t.Logf("%s, a TTL of %v: %s", how[1], ttl, m.Must(how...))
 		m.Args = withoutInitialCluster(m.Args)
