@@ -352,7 +352,8 @@ bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare the
 	git worktree remove --force .bench/base
 	$(GO) run $(BENCHSTAT) .bench/before.txt .bench/after.txt
 
-# More flags for make compare, such as "-only cluster", "-only faults -faults A,H" or "-duration 1s". See internal/test/cmd/compare.
+# More flags for make compare, such as "-only cluster", "-only faults -faults A,H" or "-only crowd -holders 5000".
+# See internal/test/cmd/compare.
 COMPARE ?=
 
 .PHONY: compare

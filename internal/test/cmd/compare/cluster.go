@@ -50,6 +50,8 @@ type cluster struct {
 	members   []member
 	processes []*process       // by member
 	disks     []*slowdisk.Disk // by member, if slowDisks is set
+
+	earlierCPU time.Duration // used by the processes that restart has replaced
 }
 
 // start starts n members with their data under dir. The caller must call stop even if it fails.
@@ -97,12 +99,14 @@ func (c *cluster) delaySyncs(delay time.Duration) {
 	}
 }
 
-// restart starts a member that was killed, and waits until it is ready.
+// restart kills a member if it is still running, starts it again, and waits until it has caught up.
 func (c *cluster) restart(ctx context.Context, i int) error {
+	c.processes[i].kill()
 	p, err := c.startMember(i)
 	if err != nil {
 		return err
 	}
+	c.earlierCPU += c.processes[i].cpu()
 	c.processes[i] = p
 	_, err = c.leader(ctx)
 	return err

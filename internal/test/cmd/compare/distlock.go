@@ -16,6 +16,7 @@ import (
 // distlock is one build of the server, driven by this commit's client.
 type distlock struct {
 	build
+	transport
 	unary bool
 }
 
@@ -35,11 +36,42 @@ func (d distlock) command(self member, all []member) ([]string, error) {
 		}
 		args = append(args, "--node-id", fmt.Sprint("n", self.id), "--peer-address", loopback(self.peerPort), "--initial-cluster", strings.Join(peers, ","))
 	}
+	if d.tls != nil {
+		args = append(args, "--tls-cert", d.certFile, "--tls-key", d.keyFile)
+	}
 	return append(args, d.flags...), nil
 }
 
-func (distlock) status(ctx context.Context, address string) (client.Status, error) {
-	c, err := client.New([]string{address}, quiet)
+func (d distlock) withTransport(t transport) crowdSystem {
+	d.transport = t
+	return d
+}
+
+func (d distlock) newClient(addresses []string, opts ...client.Option) (*client.Client, error) {
+	if d.tls != nil {
+		opts = append(opts, client.WithTLS(d.tls))
+	}
+	return client.New(addresses, append(opts, quiet, client.WithDialOptions(d.dialOptions...))...)
+}
+
+func (d distlock) heldLocks(ctx context.Context, addresses []string, prefix string) (map[string]bool, error) {
+	c, err := d.newClient(addresses)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	held := map[string]bool{}
+	for lock, err := range c.List(ctx, prefix) {
+		if err != nil {
+			return nil, err
+		}
+		held[lock.Name] = lock.HolderCount > 0
+	}
+	return held, nil
+}
+
+func (d distlock) status(ctx context.Context, address string) (client.Status, error) {
+	c, err := d.newClient([]string{address})
 	if err != nil {
 		return client.Status{}, err
 	}
@@ -70,7 +102,7 @@ func (d distlock) isLeader(ctx context.Context, address string) (bool, error) {
 }
 
 func (d distlock) connect(ctx context.Context, addresses []string, ttl time.Duration) (session, error) {
-	opts := []client.Option{quiet}
+	var opts []client.Option
 	if d.unary {
 		opts = append(opts, client.WithUnary())
 	}
@@ -79,7 +111,7 @@ func (d distlock) connect(ctx context.Context, addresses []string, ttl time.Dura
 			return new(net.Dialer).DialContext(ctx, "tcp", addresses[0])
 		})))
 	}
-	c, err := client.New(addresses, opts...)
+	c, err := d.newClient(addresses, opts...)
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // etcd is the etcd on the PATH, driven by concurrency.Mutex.
-type etcd struct{}
+type etcd struct{ transport }
 
 // check rejects old versions such as Debian's, which would be an unfair comparison.
 func (etcd) check() (string, string, error) {
@@ -28,25 +28,50 @@ func (etcd) check() (string, string, error) {
 	return "etcd", found, nil
 }
 
-func (etcd) command(self member, all []member) ([]string, error) { return etcdCommand(self, all), nil }
+func (e etcd) command(self member, all []member) ([]string, error) { return e.args(self, all), nil }
 
-func etcdCommand(self member, all []member) []string {
+func (e etcd) args(self member, all []member) []string {
 	var peers []string
 	for _, m := range all {
 		peers = append(peers, fmt.Sprintf("n%d=http://%s", m.id, loopback(m.peerPort)))
 	}
 	clientURL, peerURL := "http://"+loopback(self.clientPort), "http://"+loopback(self.peerPort)
-	return []string{"etcd", "--name", fmt.Sprint("n", self.id), "--data-dir", self.dir,
+	var tlsFlags []string
+	if e.tls != nil {
+		clientURL = "https://" + loopback(self.clientPort)
+		tlsFlags = []string{"--cert-file", e.certFile, "--key-file", e.keyFile}
+	}
+	return append([]string{"etcd", "--name", fmt.Sprint("n", self.id), "--data-dir", self.dir,
 		"--listen-client-urls", clientURL, "--advertise-client-urls", clientURL,
-		"--listen-peer-urls", peerURL, "--initial-advertise-peer-urls", peerURL, "--initial-cluster", strings.Join(peers, ",")}
+		"--listen-peer-urls", peerURL, "--initial-advertise-peer-urls", peerURL, "--initial-cluster", strings.Join(peers, ",")}, tlsFlags...)
 }
 
-func etcdClient(addresses ...string) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{Endpoints: addresses, Logger: zap.NewNop()})
+func (etcd) withTransport(t transport) crowdSystem { return etcd{t} }
+
+func (e etcd) newClient(addresses ...string) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{Endpoints: addresses, TLS: e.tls, DialOptions: e.dialOptions, Logger: zap.NewNop()})
 }
 
-func (etcd) isLeader(ctx context.Context, address string) (bool, error) {
-	c, err := etcdClient(address)
+func (e etcd) heldLocks(ctx context.Context, addresses []string, prefix string) (map[string]bool, error) {
+	c, err := e.newClient(addresses...)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	resp, err := c.Get(ctx, "/"+prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	if err != nil {
+		return nil, err
+	}
+	held := map[string]bool{}
+	for _, kv := range resp.Kvs {
+		name, _, _ := strings.Cut(string(kv.Key[1:]), "/") // the key is /NAME/LEASE
+		held[name] = true
+	}
+	return held, nil
+}
+
+func (e etcd) isLeader(ctx context.Context, address string) (bool, error) {
+	c, err := e.newClient(address)
 	if err != nil {
 		return false, err
 	}
@@ -61,8 +86,8 @@ func (etcd) isLeader(ctx context.Context, address string) (bool, error) {
 	return status.Leader == status.Header.MemberId, nil
 }
 
-func (etcd) term(ctx context.Context, address string) (uint64, error) {
-	c, err := etcdClient(address)
+func (e etcd) term(ctx context.Context, address string) (uint64, error) {
+	c, err := e.newClient(address)
 	if err != nil {
 		return 0, err
 	}
@@ -74,8 +99,8 @@ func (etcd) term(ctx context.Context, address string) (uint64, error) {
 	return status.RaftTerm, nil
 }
 
-func (etcd) connect(ctx context.Context, addresses []string, ttl time.Duration) (session, error) {
-	c, err := etcdClient(addresses...)
+func (e etcd) connect(ctx context.Context, addresses []string, ttl time.Duration) (session, error) {
+	c, err := e.newClient(addresses...)
 	if err != nil {
 		return nil, err
 	}

@@ -33,16 +33,7 @@ type outcome struct {
 // summarize computes the grant figures of a fault from start to end.
 func summarize(healthy, all []attempt, start, end time.Time) outcome {
 	o := outcome{HealthyP50: medianLatency(healthy, time.Time{}, start), P50: medianLatency(all, start, end), Recovery: never}
-	grants := []time.Time{start, end}
-	for _, a := range all {
-		if a.latency != never && a.start.Add(a.latency).After(start) {
-			grants = append(grants, a.start.Add(a.latency))
-		}
-	}
-	slices.SortFunc(grants, time.Time.Compare)
-	for i := range grants[1:] {
-		o.LongestGap = max(o.LongestGap, grants[i+1].Sub(grants[i]))
-	}
+	o.LongestGap = longestGap(all, start, end)
 	// A system has recovered from the first second whose median is low, if that of the remaining time is too.
 	for at := start; at.Before(end); at = at.Add(time.Second) {
 		worst := max(medianLatency(all, at, at.Add(time.Second)), medianLatency(all, at, end))
@@ -52,6 +43,21 @@ func summarize(healthy, all []attempt, start, end time.Time) outcome {
 		}
 	}
 	return o
+}
+
+// longestGap returns the longest time without a grant from start to end.
+func longestGap(all []attempt, start, end time.Time) (longest time.Duration) {
+	grants := []time.Time{start, end}
+	for _, a := range all {
+		if a.latency != never && a.start.Add(a.latency).After(start) {
+			grants = append(grants, a.start.Add(a.latency))
+		}
+	}
+	slices.SortFunc(grants, time.Time.Compare)
+	for i := range grants[1:] {
+		longest = max(longest, grants[i+1].Sub(grants[i]))
+	}
+	return longest
 }
 
 // medianLatency returns the median of the attempts that started in a period, including those that were not granted.

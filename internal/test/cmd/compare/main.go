@@ -4,6 +4,7 @@
 //	make compare
 //	compare -only cluster -systems distlock -distlock old=./old -distlock 'new=./new --history-mib 0'
 //	compare -only faults -faults A,H -systems distlock,etcd -distlock ./distlock
+//	compare -only crowd -holders 5000 -tls=false -rounds 1 -crowd-fault freeze -distlock ./distlock
 //
 // The single-server comparison runs `distlock bench` beside Redis and etcd.
 //
@@ -32,6 +33,10 @@
 // The fault comparison starts a new cluster for each fault in faults.go and each system. Fifty clients hold one
 // lock each, and five more request a free lock every 20 ms in turn. All of them know every member, and have their
 // library's default settings, except for limitHandshake. docs/performance.md defines the figures.
+//
+// The crowd comparison gives thousands of holders their own clients, and repeats one fault under the same grant
+// load. Syncs are not delayed. Lost holders are replaced before the next round. All clients run in this process,
+// which needs up to one file per holder and member.
 //
 // All members and clients share the machine's CPUs and disk, and the network adds no delay.
 package main
@@ -68,6 +73,12 @@ type options struct {
 	zooKeeperClassPath           string
 
 	faults []string // IDs, for the fault comparison
+
+	// For the crowd comparison.
+	holders    int
+	ttl        time.Duration
+	tlsModes   []bool
+	crowdFault string
 }
 
 // build is a distlock binary and the extra flags for its servers.
@@ -96,8 +107,9 @@ func parseFlags() *options {
 		measurements: []string{"grants", "pairs", "handoffs", "failover"},
 		workers:      []int{1, 8, 64},
 		faults:       faultIDs(),
+		tlsModes:     []bool{false, true},
 	}
-	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single or faults")
+	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single, faults or crowd")
 	flag.StringVar(&o.docs, "docs", "", "docs `directory` to update; without it, the tables are only printed")
 	flag.StringVar(&o.results, "results", "", "`directory` in which to store the results")
 	flag.BoolVar(&o.drawOnly, "draw", false, "use the stored -results without measuring")
@@ -113,6 +125,10 @@ func parseFlags() *options {
 	flag.DurationVar(&o.syncDelay, "sync-delay", 2*time.Millisecond, "delay added to every sync in the cluster comparison")
 	flag.BoolVar(&o.follower, "follower", false, "connect to a follower instead of the leader; distlock then uses unary calls")
 	flag.StringVar(&o.zooKeeperClassPath, "zookeeper", "/usr/share/java/zookeeper.jar", "Java class `path` of ZooKeeper")
+	flag.IntVar(&o.holders, "holders", 3000, "number of holders in the crowd")
+	flag.DurationVar(&o.ttl, "ttl", holderTTL, "TTL of the crowd's leases")
+	flag.BoolFunc("tls", "measure the crowd only with TLS, or with -tls=false only in plaintext (default both)", o.setTLS)
+	flag.StringVar(&o.crowdFault, "crowd-fault", "kill", "`fault` for the crowd: kill, freeze, rolling or restart")
 	flag.Parse()
 	return o
 }
@@ -156,12 +172,18 @@ func (o *options) setWorkers(text string) error {
 	return nil
 }
 
+func (o *options) setTLS(text string) error {
+	useTLS, err := strconv.ParseBool(text)
+	o.tlsModes = []bool{useTLS}
+	return err
+}
+
 func (o *options) validate() error {
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; quote server flags together with the path", flag.Arg(0))
-	case !slices.Contains([]string{"", "cluster", "single", "faults"}, o.only):
-		return errors.New("-only must be cluster, single or faults")
+	case !slices.Contains([]string{"", "cluster", "single", "faults", "crowd"}, o.only):
+		return errors.New("-only must be cluster, single, faults or crowd")
 	case o.drawOnly && o.results == "":
 		return errors.New("-draw needs -results")
 	case !o.drawOnly && len(o.builds) == 0:
@@ -174,6 +196,19 @@ func (o *options) validate() error {
 		return errors.New("-rounds and -connections must be at least 1")
 	case o.duration < 0 || o.syncDelay < 0:
 		return errors.New("-duration and -sync-delay must not be negative")
+	}
+	return o.validateCrowd()
+}
+
+func (o *options) validateCrowd() error {
+	_, knownFault := crowdFaults[o.crowdFault]
+	switch {
+	case !knownFault:
+		return errors.New("-crowd-fault must be kill, freeze, rolling or restart")
+	case o.holders < 1:
+		return errors.New("-holders must be at least 1")
+	case o.ttl < 2*time.Second || o.ttl%time.Second != 0:
+		return errors.New("-ttl must be whole seconds and at least 2s, as etcd requires")
 	}
 	return nil
 }
@@ -199,7 +234,12 @@ func compare(ctx context.Context, o *options) error {
 		}
 	}
 	if selected("faults") {
-		return produce(ctx, o, "faults", measureFaults)
+		if err := produce(ctx, o, "faults", measureFaults); err != nil {
+			return err
+		}
+	}
+	if selected("crowd") {
+		return produce(ctx, o, "crowd", measureCrowds)
 	}
 	return nil
 }

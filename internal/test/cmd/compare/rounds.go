@@ -83,7 +83,7 @@ func (o *options) selectedSystems() (list []system) {
 		switch name {
 		case "distlock":
 			for _, b := range o.builds {
-				list = append(list, distlock{b, o.follower})
+				list = append(list, distlock{build: b, unary: o.follower})
 			}
 		case "etcd":
 			list = append(list, etcd{})

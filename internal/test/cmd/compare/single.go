@@ -56,7 +56,7 @@ func measureSingle(ctx context.Context, o *options) (singleReport, error) {
 	for i, args := range [][]string{
 		slices.Concat(serve, []string{"--port", fmt.Sprint(ports[0]), "--data-dir", dir + "/distlock"}),
 		slices.Concat(serve, []string{"--port", fmt.Sprint(ports[1]), "--in-memory"}),
-		etcdCommand(etcdMember, []member{etcdMember}), // etcd has no in-memory mode
+		etcd{}.args(etcdMember, []member{etcdMember}), // etcd has no in-memory mode
 		slices.Concat(redis, []string{"--port", fmt.Sprint(ports[3]), "--appendonly", "yes", "--appendfsync", "always"}),
 		slices.Concat(redis, []string{"--port", fmt.Sprint(ports[4])}),
 	} {
