@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"os"
 	"slices"
 	"time"
 
@@ -14,7 +15,7 @@ const (
 	holderPrefix = "holder-"
 	// These limits keep new holders from delaying the renewals of the others.
 	joinsPerSecond  = 500
-	concurrentJoins = 64
+	concurrentJoins = 64 // in each worker
 )
 
 // crowdSystem is a system that the crowd comparison supports.
@@ -26,13 +27,18 @@ type crowdSystem interface {
 	heldLocks(ctx context.Context, addresses []string, prefix string) (map[string]bool, error)
 }
 
-// crowd is many holders, each with its own client and one lock.
+// crowd is the holders in one worker process, each with its own client and one lock. Its methods are called
+// through net/rpc, one at a time. They need no context, because the parent cancels them by killing the process.
 type crowd struct {
-	system    crowdSystem
-	addresses []string
-	ttl       time.Duration
-	holders   []holder
+	workerConfig
+	system  crowdSystem
+	ttl     time.Duration
+	holders []holder
+	counter trafficCounter
 }
+
+// none is an unused argument or reply.
+type none = struct{}
 
 type holder struct {
 	session
@@ -41,15 +47,16 @@ type holder struct {
 
 // joinPeriod returns the time over which n holders start. It is a multiple of the renewal interval, so that their
 // renewals are spread evenly.
-func joinPeriod(n int, ttl time.Duration) time.Duration {
+func joinPeriod(n int, perSecond float64, ttl time.Duration) time.Duration {
 	interval := ttl / 3
-	return interval * time.Duration(math.Ceil(float64(n)/joinsPerSecond/interval.Seconds()))
+	return interval * time.Duration(math.Ceil(float64(n)/perSecond/interval.Seconds()))
 }
 
-// fill adds holders until there are size of them. The caller must call close even if it fails.
-func (c *crowd) fill(ctx context.Context, size int) error {
-	added := make([]holder, size-len(c.holders))
-	began, period := time.Now(), joinPeriod(len(added), c.ttl)
+// Fill adds holders until the crowd is complete.
+func (c *crowd) Fill(none, *none) error {
+	ctx := context.Background()
+	added := make([]holder, c.Holders-len(c.holders))
+	began, period := time.Now(), joinPeriod(len(added), c.JoinRate, c.ttl)
 	group, starting := errgroup.WithContext(ctx)
 	group.SetLimit(concurrentJoins)
 	for i := range added {
@@ -57,29 +64,24 @@ func (c *crowd) fill(ctx context.Context, size int) error {
 			break
 		}
 		group.Go(func() error {
-			s, err := c.system.connect(ctx, c.addresses, c.ttl)
+			s, err := c.system.connect(ctx, c.Addresses, c.ttl)
 			if err != nil {
 				return err
 			}
-			added[i] = holder{s, holderPrefix + freshName()}
+			added[i] = holder{s, fmt.Sprint(holderPrefix, os.Getpid(), "-", freshName())}
 			_, err = s.acquire(starting, added[i].lock)
 			return err
 		})
 	}
-	err := group.Wait()
-	c.holders = append(c.holders, slices.DeleteFunc(added, func(h holder) bool { return h.session == nil })...)
-	if err != nil {
+	if err := group.Wait(); err != nil {
 		return fmt.Errorf("starting the holders: %w", err)
 	}
-	return ctx.Err()
+	c.holders = append(c.holders, added...)
+	return nil
 }
 
-// removeLost closes and counts the holders whose client reports a loss, or whose lock the servers do not list.
-func (c *crowd) removeLost(ctx context.Context) (int, error) {
-	held, err := c.system.heldLocks(ctx, c.addresses, holderPrefix)
-	if err != nil {
-		return 0, fmt.Errorf("listing the locks: %w", err)
-	}
+// RemoveLost closes and counts the holders whose client reports a loss, or whose lock is not held.
+func (c *crowd) RemoveLost(held map[string]bool, count *int) error {
 	var lost []session
 	c.holders = slices.DeleteFunc(c.holders, func(h holder) bool {
 		if held[h.lock] && !isLost(h) {
@@ -89,9 +91,14 @@ func (c *crowd) removeLost(ctx context.Context) (int, error) {
 		return true
 	})
 	for batch := range slices.Chunk(lost, concurrentJoins) {
-		closeAll(ctx, batch)
+		closeAll(context.Background(), batch)
 	}
-	return len(lost), nil
+	*count = len(lost)
+	return nil
 }
 
-func (c *crowd) close(ctx context.Context) { closeAll(ctx, c.holders) }
+// ResetTraffic returns the traffic of all holders since the last call.
+func (c *crowd) ResetTraffic(_ none, total *Traffic) (err error) {
+	*total, err = c.counter.reset()
+	return err
+}

@@ -9,20 +9,10 @@ import (
 
 func TestJoinPeriod(t *testing.T) {
 	for n, want := range map[int]time.Duration{0: 0, 1: 3 * time.Second, 1500: 3 * time.Second, 1501: 6 * time.Second} {
-		if got := joinPeriod(n, 9*time.Second); got != want {
+		if got := joinPeriod(n, 500, 9*time.Second); got != want {
 			t.Errorf("joinPeriod(%d) = %v, want %v", n, got, want)
 		}
 	}
-}
-
-// listedLocks is a system that only lists locks.
-type listedLocks struct {
-	crowdSystem
-	held map[string]bool
-}
-
-func (l listedLocks) heldLocks(context.Context, []string, string) (map[string]bool, error) {
-	return l.held, nil
 }
 
 // idleSession is a session that only reports its loss.
@@ -37,13 +27,11 @@ func (idleSession) close(context.Context)   {}
 func TestRemoveLost(t *testing.T) {
 	live, ended := idleSession{}, idleSession{ended: make(chan struct{})}
 	close(ended.ended)
-	c := crowd{
-		system:  listedLocks{held: map[string]bool{"kept": true, "reported": true}},
-		holders: []holder{{ended, "reported"}, {live, "kept"}, {live, "unlisted"}, {ended, "both"}},
-	}
-	lost, err := c.removeLost(t.Context())
+	c := crowd{holders: []holder{{ended, "reported"}, {live, "kept"}, {live, "unlisted"}, {ended, "both"}}}
+	var lost int
+	err := c.RemoveLost(map[string]bool{"kept": true, "reported": true}, &lost)
 	if lost != 3 || err != nil {
-		t.Errorf("removeLost = %d, %v, want 3, nil", lost, err)
+		t.Errorf("RemoveLost = %d, %v, want 3, nil", lost, err)
 	}
 	if len(c.holders) != 1 || c.holders[0].lock != "kept" {
 		t.Errorf("holders = %v, want only kept", c.holders)
@@ -52,8 +40,8 @@ func TestRemoveLost(t *testing.T) {
 
 func TestCrowdTable(t *testing.T) {
 	r := crowdReport{Rows: []crowdRow{{System: "etcd", TLS: true, BytesPerClient: 51200, CPUsPerClient: 40e-6, Rounds: []crowdRound{
-		{Lost: 1200, LongestGap: 3 * time.Second, Traffic: traffic{Dials: 4, Probes: 1, Calls: 2}},
-		{LongestGap: time.Second, Traffic: traffic{Dials: 2, Calls: 1}},
+		{Lost: 1200, LongestGap: 3 * time.Second, Traffic: Traffic{Dials: 4, Probes: 1, Calls: 2}},
+		{LongestGap: time.Second, Traffic: Traffic{Dials: 2, Calls: 1}},
 	}}}}
 	const want = "| etcd, TLS | 1,200 / 0 | 3.00 s | 3.0 | 2.0 | 50 KiB | 40 µs/s |\n"
 	if got := r.table(); !strings.HasSuffix(got, want) {

@@ -26,7 +26,7 @@ type crowdRound struct {
 	Elections  int           `json:"elections"`
 	LongestGap time.Duration `json:"longest_gap_ns"` // without a grant
 	Duration   time.Duration `json:"duration_ns"`    // over which the traffic and the CPU times were measured
-	Traffic    traffic       `json:"traffic"`
+	Traffic    Traffic       `json:"traffic"`        // per holder
 	HarnessCPU time.Duration `json:"harness_cpu_ns"`
 	ServerCPU  time.Duration `json:"server_cpu_ns"`
 }

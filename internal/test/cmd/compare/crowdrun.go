@@ -1,13 +1,11 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"time"
 )
@@ -52,12 +50,21 @@ func restartInTurn(ctx context.Context, c *cluster) error {
 	return nil
 }
 
+func (o *options) crowdSystems() (list []crowdSystem) {
+	for _, s := range o.selectedSystems() {
+		if s, supported := s.(crowdSystem); supported {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
 // measureCrowds runs the crowd comparison. Only one cluster runs at a time.
 func measureCrowds(ctx context.Context, o *options) (crowdReport, error) {
-	systems := slices.DeleteFunc(o.selectedSystems(), func(s system) bool {
-		_, supported := s.(crowdSystem)
-		return !supported
-	})
+	var systems []system
+	for _, s := range o.crowdSystems() {
+		systems = append(systems, s)
+	}
 	if len(systems) == 0 {
 		return crowdReport{}, errors.New("the crowd comparison needs distlock or etcd in -systems")
 	}
@@ -68,9 +75,9 @@ func measureCrowds(ctx context.Context, o *options) (crowdReport, error) {
 	r := crowdReport{About: english.Sprintf("%s, %d holders, TTL %.0f s, %s in which %s%s",
 		aboutMachine(), o.holders, o.ttl.Seconds(), counted(o.rounds, "round"), crowdFaults[o.crowdFault].title, versions)}
 	for _, useTLS := range o.tlsModes {
-		for i, s := range systems {
-			run := &crowdRun{options: o, row: crowdRow{System: names[i], TLS: useTLS}}
-			if err := run.measure(ctx, s.(crowdSystem)); err != nil {
+		for i, name := range names {
+			run := &crowdRun{options: o, row: crowdRow{System: name, TLS: useTLS}}
+			if err := run.measure(ctx, i); err != nil {
 				return r, fmt.Errorf("%s: %w", run.row.title(), err)
 			}
 			r.Rows = append(r.Rows, run.row)
@@ -84,11 +91,11 @@ type crowdRun struct {
 	*options
 	row     crowdRow
 	cluster *cluster
-	crowd   *crowd
-	counter trafficCounter // for the holders only
+	system  crowdSystem
+	crowd   workers
 }
 
-func (r *crowdRun) measure(ctx context.Context, s crowdSystem) error {
+func (r *crowdRun) measure(ctx context.Context, systemIndex int) error {
 	dir, err := dataDir()
 	if err != nil {
 		return err
@@ -103,20 +110,22 @@ func (r *crowdRun) measure(ctx context.Context, s crowdSystem) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(r.rounds)*(3*r.ttl+crowdSlack))
 	defer cancel()
-	ctx, r.counter.abort = context.WithCancelCause(ctx)
-	r.cluster = &cluster{system: s.withTransport(t)}
+	r.system = r.crowdSystems()[systemIndex].withTransport(t)
+	r.cluster = &cluster{system: r.system}
 	defer r.cluster.stop()
 	if err := r.cluster.start(ctx, dir, crowdFaults[r.crowdFault].members); err != nil {
 		return err
 	}
-	t.dialOptions = r.counter.dialOptions()
-	r.crowd = &crowd{system: s.withTransport(t), addresses: r.cluster.addresses(), ttl: r.ttl}
-	defer r.crowd.close(ctx)
+	r.crowd, err = startWorkers(workerConfig{System: systemIndex, Addresses: r.cluster.addresses(), CAFile: t.caFile}, r.holders)
+	defer r.crowd.stop()
+	if err != nil {
+		return err
+	}
 	err = r.measureHealthy(ctx)
 	for err == nil && len(r.row.Rounds) < r.rounds {
 		err = r.measureRound(ctx)
 	}
-	return cmp.Or(context.Cause(ctx), err)
+	return err
 }
 
 // measureHealthy starts the holders, and records what they add to the usage of the idle cluster.
@@ -126,7 +135,7 @@ func (r *crowdRun) measureHealthy(ctx context.Context) error {
 		return err
 	}
 	began := time.Now()
-	if err := r.crowd.fill(ctx, r.holders); err != nil {
+	if err := r.crowd.fill(ctx); err != nil {
 		return err
 	}
 	setup := time.Since(began)
@@ -138,7 +147,7 @@ func (r *crowdRun) measureHealthy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	lost, err := r.crowd.removeLost(ctx)
+	lost, err := r.crowd.removeLost(ctx, r.system, r.cluster.addresses())
 	if err != nil {
 		return err
 	}
@@ -155,7 +164,7 @@ func (r *crowdRun) measureHealthy(ctx context.Context) error {
 // measureRound replaces the holders that the last round lost, and measures one fault. Losses and elections are
 // counted once the cluster is complete again, so that none falls between two rounds.
 func (r *crowdRun) measureRound(ctx context.Context) error {
-	if err := r.crowd.fill(ctx, r.holders); err != nil {
+	if err := r.crowd.fill(ctx); err != nil {
 		return err
 	}
 	names := make([]string, (2*r.ttl+crowdSlack)/grantInterval)
@@ -178,7 +187,7 @@ func (r *crowdRun) measureRound(ctx context.Context) error {
 		return err
 	}
 	round.Elections = int(after - before)
-	round.Lost, err = r.crowd.removeLost(ctx)
+	round.Lost, err = r.crowd.removeLost(ctx, r.system, r.cluster.addresses())
 	if err != nil {
 		return err
 	}
@@ -194,8 +203,10 @@ func (r *crowdRun) runFault(ctx context.Context, load *grantLoad) (crowdRound, e
 	if err != nil {
 		return crowdRound{}, err
 	}
-	r.counter.reset(r.holders)
-	start, harness, servers := time.Now(), harnessCPU(), c.cpu()
+	if _, err := r.crowd.resetTraffic(ctx, r.holders); err != nil {
+		return crowdRound{}, err
+	}
+	start, harness, servers := time.Now(), r.crowd.cpu(), c.cpu()
 	if f.inject == nil {
 		c.processes[leader].signal(f.signal)
 	} else if err := f.inject(ctx, c); err != nil {
@@ -204,10 +215,11 @@ func (r *crowdRun) runFault(ctx context.Context, load *grantLoad) (crowdRound, e
 	if !sleep(ctx, r.ttl*12/10) {
 		return crowdRound{}, ctx.Err()
 	}
-	round := crowdRound{Duration: time.Since(start), Traffic: r.counter.reset(r.holders), HarnessCPU: harnessCPU() - harness, ServerCPU: c.cpu() - servers}
+	round := crowdRound{Duration: time.Since(start), HarnessCPU: r.crowd.cpu() - harness, ServerCPU: c.cpu() - servers}
 	round.LongestGap = longestGap(load.attempts(), start, time.Now())
-	if f.inject == nil {
-		return round, c.restart(ctx, leader)
+	round.Traffic, err = r.crowd.resetTraffic(ctx, r.holders)
+	if err == nil && f.inject == nil {
+		err = c.restart(ctx, leader)
 	}
-	return round, nil
+	return round, err
 }

@@ -150,7 +150,7 @@ func startHolders(ctx context.Context, c *cluster) (holders []session, err error
 	return holders, nil
 }
 
-func closeAll[S session](ctx context.Context, sessions []S) {
+func closeAll(ctx context.Context, sessions []session) {
 	var group sync.WaitGroup
 	for _, s := range sessions {
 		group.Go(func() { s.close(ctx) })

@@ -35,8 +35,8 @@
 // library's default settings, except for limitHandshake. docs/performance.md defines the figures.
 //
 // The crowd comparison gives thousands of holders their own clients, and repeats one fault under the same grant
-// load. Syncs are not delayed. Lost holders are replaced before the next round. All clients run in this process,
-// which needs up to one file per holder and member.
+// load. Syncs are not delayed. Lost holders are replaced before the next round. The holders run in worker
+// processes, as few as the open file limit allows.
 //
 // All members and clients share the machine's CPUs and disk, and the network adds no delay.
 package main
@@ -75,10 +75,11 @@ type options struct {
 	faults []string // IDs, for the fault comparison
 
 	// For the crowd comparison.
-	holders    int
-	ttl        time.Duration
-	tlsModes   []bool
-	crowdFault string
+	holders     int
+	ttl         time.Duration
+	tlsModes    []bool
+	crowdFault  string
+	crowdWorker string // a workerConfig in JSON, if this process is a worker
 }
 
 // build is a distlock binary and the extra flags for its servers.
@@ -129,6 +130,7 @@ func parseFlags() *options {
 	flag.DurationVar(&o.ttl, "ttl", holderTTL, "TTL of the crowd's leases")
 	flag.BoolFunc("tls", "measure the crowd only with TLS, or with -tls=false only in plaintext (default both)", o.setTLS)
 	flag.StringVar(&o.crowdFault, "crowd-fault", "kill", "`fault` for the crowd: kill, freeze, rolling or restart")
+	flag.StringVar(&o.crowdWorker, "crowd-worker", "", "internal: run a part of the crowd with this `configuration`")
 	flag.Parse()
 	return o
 }
@@ -216,6 +218,9 @@ func (o *options) validateCrowd() error {
 func compare(ctx context.Context, o *options) error {
 	if err := o.validate(); err != nil {
 		return err
+	}
+	if o.crowdWorker != "" {
+		return serveCrowd(o)
 	}
 	selected := func(name string) bool { return o.only == "" || o.only == name }
 	if selected("single") && !o.drawOnly { // fail before the cluster comparison, which takes minutes

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// process is a server in its own process group.
+// process is a server or worker in its own process group.
 type process struct {
 	cmd    *exec.Cmd
 	output bytes.Buffer // valid once exited is closed
@@ -59,7 +59,7 @@ func (p *process) exitError() error {
 	select {
 	case <-p.exited:
 		output := strings.TrimSpace(p.output.String())
-		return fmt.Errorf("server ended (%s): %s", p.cmd.ProcessState, output[max(0, len(output)-2000):])
+		return fmt.Errorf("process ended (%s): %s", p.cmd.ProcessState, output[max(0, len(output)-2000):])
 	default:
 		return nil
 	}

@@ -19,7 +19,8 @@ import (
 
 // transport configures the connections between clients and servers. The zero value is plaintext.
 type transport struct {
-	certFile, keyFile string      // for the servers
+	certFile, keyFile string // for the servers
+	caFile            string
 	tls               *tls.Config // for the clients
 	dialOptions       []grpc.DialOption
 }
@@ -38,17 +39,27 @@ func newTLSTransport(dir string) (transport, error) {
 	if err != nil {
 		return transport{}, err
 	}
-	pem, err := os.ReadFile(ca.Cert)
+	t, err := clientTransport(ca.Cert)
+	t.certFile, t.keyFile = server.Cert, server.Key
+	return t, err
+}
+
+// clientTransport returns a transport that trusts the CA in caFile, or plaintext if caFile is empty.
+func clientTransport(caFile string) (transport, error) {
+	if caFile == "" {
+		return transport{}, nil
+	}
+	pem, err := os.ReadFile(caFile)
 	if err != nil {
 		return transport{}, err
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(pem)
-	return transport{certFile: server.Cert, keyFile: server.Key, tls: &tls.Config{RootCAs: roots}}, nil
+	return transport{caFile: caFile, tls: &tls.Config{RootCAs: roots}}, nil
 }
 
-// traffic is what a client sent, on average. Every retry counts.
-type traffic struct {
+// Traffic is what clients have sent. Every retry counts. It is exported because net/rpc requires that.
+type Traffic struct {
 	Dials    float64 `json:"dials"`
 	Probes   float64 `json:"probes"`   // health checks
 	Calls    float64 `json:"calls"`    // other calls, and streams opened
@@ -58,14 +69,15 @@ type traffic struct {
 // trafficCounter counts the traffic of the clients that use its dial options.
 type trafficCounter struct {
 	dials, probes, calls, messages atomic.Int64
-	// abort is called if this process runs out of files or ports, which invalidates the measurement.
-	abort func(error)
+	exhausted                      atomic.Pointer[error] // a dial failed for lack of files or ports
 }
 
-// reset returns the traffic per client since the last reset.
-func (t *trafficCounter) reset(clients int) traffic {
-	average := func(n *atomic.Int64) float64 { return float64(n.Swap(0)) / float64(clients) }
-	return traffic{average(&t.dials), average(&t.probes), average(&t.calls), average(&t.messages)}
+// reset returns the traffic since the last reset. It fails if a limit of this machine has distorted the measurement.
+func (t *trafficCounter) reset() (Traffic, error) {
+	if err := t.exhausted.Load(); err != nil {
+		return Traffic{}, *err
+	}
+	return Traffic{float64(t.dials.Swap(0)), float64(t.probes.Swap(0)), float64(t.calls.Swap(0)), float64(t.messages.Swap(0))}, nil
 }
 
 func (t *trafficCounter) dialOptions() []grpc.DialOption {
@@ -78,9 +90,9 @@ func (t *trafficCounter) dial(ctx context.Context, address string) (net.Conn, er
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	switch {
 	case errors.Is(err, syscall.EMFILE):
-		t.abort(fmt.Errorf("%w; raise the hard open file limit (ulimit -Hn) or lower -holders", err))
+		t.exhausted.Store(new(fmt.Errorf("%w; raise the hard open file limit (ulimit -Hn) or lower -holders", err)))
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		t.abort(fmt.Errorf("%w; widen net.ipv4.ip_local_port_range or lower -holders", err))
+		t.exhausted.Store(new(fmt.Errorf("%w; widen net.ipv4.ip_local_port_range or lower -holders", err)))
 	}
 	return conn, err
 }

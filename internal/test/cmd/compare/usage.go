@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// harnessCPU returns the CPU time that this process has used.
-func harnessCPU() time.Duration {
+// ownCPU returns the CPU time that this process has used.
+func ownCPU() time.Duration {
 	var t unix.Timespec
 	unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &t)
 	return time.Duration(t.Nano())
