@@ -72,6 +72,10 @@ func (cs *connections) tryOnce(ctx context.Context, op *pb.Operation, opts attem
 	}
 	cs.inFlight.Add(1)
 	defer cs.inFlight.Add(-1)
+	if op.GetKeepAlive() != nil {
+		cs.renewals.Add(1)
+		defer cs.renewals.Add(-1)
+	}
 	answer, err := conn.send(ctx, op, opts)
 	if err == nil || errors.Is(err, ErrClosed) {
 		return answer, err

@@ -41,6 +41,8 @@ type connections struct {
 	lastTLS     atomic.Pointer[tls.Config] // the last valid configuration read from tlsFiles
 	cluster     atomic.Pointer[cluster]    // the cluster that responded most recently; replaced under mu
 	inFlight    atomic.Int64               // calls that are awaiting a response
+	renewals    atomic.Int64               // how many of them are renewals
+	slowProbe   atomic.Int64               // how long the last liveness probe took
 	shortestTTL atomic.Int64               // the shortest TTL of any session so far; set by renewal
 	reached     atomic.Bool                // a connection has been established
 	warned      atomic.Bool                // "waiting for a server" was reported, and no server has responded since
@@ -69,7 +71,9 @@ type connection struct {
 	pool     *connections
 	index    int // index into pool.endpoints
 	endpoint string
+	dials    dialLimit // guarded by pool.mu
 
+	received atomic.Uint64 // responses to probes, and messages on its streams
 	level    serverLevel
 	stream   atomic.Pointer[stream] // nil until first use; set under pool.mu
 	noStream atomic.Bool            // the server, or a proxy in front of it, supports only unary calls
@@ -137,9 +141,17 @@ func (cs *connections) pick() (conn *connection, endpoints int, err error) {
 
 // all returns a connection to each usable endpoint, and the first error.
 func (cs *connections) all() (list []*connection, first error) {
+	return cs.matching(func(string) bool { return true })
+}
+
+// matching is like all, but only for the endpoints that match.
+func (cs *connections) matching(match func(endpoint string) bool) (list []*connection, first error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	for i := range cs.endpoints {
+	for i, endpoint := range cs.endpoints {
+		if !match(endpoint) {
+			continue
+		}
 		if conn, err := cs.connect(i); err == nil {
 			list = append(list, conn)
 		} else if first == nil {
@@ -149,19 +161,25 @@ func (cs *connections) all() (list []*connection, first error) {
 	return list, first
 }
 
-// connect returns the connection to an endpoint. The caller must hold cs.mu.
+// connect returns the connection to an endpoint. It replaces one that has failed to connect, if another
+// dial is due; until then, calls on it fail immediately. The caller must hold cs.mu.
 func (cs *connections) connect(i int) (*connection, error) {
 	if cs.ctx.Err() != nil {
 		return nil, ErrClosed
 	}
-	if cs.conns[i] != nil {
-		return cs.conns[i], nil
+	old := cs.conns[i]
+	if old != nil && !old.dials.allow(old.GetState()) {
+		return old, nil
 	}
 	c, err := cs.newConnection(cs.endpoints[i])
 	if err != nil {
 		return nil, err
 	}
 	c.index, cs.conns[i] = i, c
+	if old != nil {
+		c.dials = old.dials
+		cs.closeLater(old)
+	}
 	return c, nil
 }
 
@@ -170,10 +188,9 @@ func (cs *connections) newConnection(endpoint string) (*connection, error) {
 	c := &connection{pool: cs, endpoint: endpoint, level: serverLevel{sem: make(chan struct{}, 1)}}
 	opts := append([]grpc.DialOption{
 		grpc.WithTransportCredentials(countingCredentials{cs.transportCredentials(), &c.level.connects, &cs.reached}),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
-			MinConnectTimeout: 2 * time.Second,
-		}),
+		// gRPC would keep redialing a dead server that no call needs, so connect decides when to dial.
+		// The delay also limits a handshake, which watchLiveness ends much sooner.
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: 2 * time.Minute, MaxDelay: 2 * time.Minute}}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 		grpc.WithDisableServiceConfig(),
 		// Ignore HTTPS_PROXY, which is meant for web traffic: a lock service is usually nearby,

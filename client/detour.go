@@ -116,11 +116,12 @@ func (d *detour) searchIfDue(done func()) {
 	if d.searching || time.Since(d.searched) < d.pause || cs.ctx.Err() != nil {
 		return
 	}
+	first := d.pause == 0
 	d.searching, d.pause = true, min(max(2*d.pause, minSearchPause), maxSearchPause)
 	advertised := d.advertised
 	cs.group.Go(func() {
 		defer done()
-		advertised := d.search(advertised)
+		advertised := d.search(advertised, first)
 		cs.mu.Lock()
 		defer cs.mu.Unlock()
 		d.advertised, d.searching, d.searched = cmp.Or(advertised, d.advertised), false, time.Now()
@@ -128,8 +129,9 @@ func (d *detour) searchIfDue(done func()) {
 }
 
 // search probes the follower, the other endpoints and the advertised address concurrently. The leader
-// may be among the endpoints under another name. search returns the address that is advertised now.
-func (d *detour) search(advertised string) string {
+// may be among the endpoints under another name. The first search skips them if the advertised address
+// is one of them, because that is nearly always the leader. search returns the address that is advertised now.
+func (d *detour) search(advertised string, first bool) string {
 	cs := d.follower.pool
 	ctx, cancel := context.WithTimeout(cs.ctx, searchTimeout)
 	defer cancel()
@@ -146,7 +148,10 @@ func (d *detour) search(advertised string) string {
 	}
 	var group sync.WaitGroup
 	defer group.Wait()
-	conns, _ := cs.all()
+	conns, _ := cs.matching(func(endpoint string) bool { return endpoint == advertised })
+	if !first || len(conns) == 0 || advertised == d.follower.endpoint {
+		conns, _ = cs.all()
+	}
 	for _, c := range conns {
 		if c.index != d.follower.index {
 			group.Go(func() { try(c) })

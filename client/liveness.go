@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"go.uber.org/zap"
@@ -19,50 +20,94 @@ const (
 
 // watchLiveness probes the current server while calls are in flight, until Close. A
 // server may stop without closing its connections, or its packets may get lost, and a
-// wait for a lock has no timeout that would reveal this. A silent server's connection
-// is dropped and the next endpoint is used. Waiters keep their queue positions.
+// wait for a lock has no timeout that would reveal this. The client leaves a silent
+// server for the next endpoint. Waiters keep their queue positions.
 func (cs *connections) watchLiveness() {
-	// A slow server must not be mistaken for a silent one, or every connection to it would
-	// be dropped before it is of any use. After a probe succeeds, or every endpoint has timed
-	// out in a row, the next probe therefore gets at least twice the time that the last took.
-	var atLeast time.Duration
-	silences := 0
-	for interval := probeInterval; sleep(cs.ctx, interval); {
-		// The timeout leaves time to renew the shortest lease over another connection.
-		// Its lower bound keeps a busy server from counting as silent.
-		timeout := max(min(probeTimeout, time.Duration(cs.shortestTTL.Load())/8), probeTimeout/4, atLeast)
-		interval = min(probeInterval, timeout/2)
+	var silent []probe // since the last one that got a response
+	for sleep(cs.ctx, min(probeInterval, cs.silenceTimeout()/2)) {
 		cs.mu.Lock()
 		conn, endpoints := cs.conns[cs.current], len(cs.endpoints)
 		cs.mu.Unlock()
 		if conn == nil || cs.inFlight.Load() == 0 {
 			continue
 		}
-		began := time.Now()
-		switch silent, err := cs.probe(conn, timeout); {
-		case silent:
-			cs.logger.Debug("liveness probe timed out", zap.String("endpoint", conn.endpoint), zap.Error(err))
-			cs.drop(conn)
-			cs.failOver(conn, "")
-			if silences++; silences%endpoints != 0 {
-				continue
-			}
-		case err != nil: // the calls see an immediate error themselves
+		p := probe{conn, time.Now(), conn.received.Load()}
+		if cs.responds(p) {
+			silent = nil
 			continue
-		default:
-			cs.markAlive()
-			silences = 0
 		}
-		atLeast = min(2*time.Since(began), maxProbeTimeout)
+		cs.logger.Debug("liveness probe timed out", zap.String("endpoint", conn.endpoint))
+		// Only closing the connection makes a waiting call move. Renewals are repeated anyway, so
+		// without such a call the connection stays open, in case the server is merely slow.
+		if cs.inFlight.Load() > cs.renewals.Load() {
+			cs.drop(conn)
+		}
+		silent = append(silent, p)
+		if len(silent) >= endpoints { // only a new connection or more time can help
+			cs.slowProbe.Store(int64(time.Since(p.began)))
+			for _, p := range silent {
+				cs.dropIfSilent(p)
+			}
+			silent = nil
+		}
+		cs.failOver(conn, "")
 	}
 }
 
-// probe sends a health check. silent reports that it timed out.
-func (cs *connections) probe(conn *connection, timeout time.Duration) (silent bool, err error) {
-	ctx, cancel := context.WithTimeout(cs.ctx, timeout)
+// probe is one health check of a connection.
+type probe struct {
+	conn     *connection
+	began    time.Time
+	received uint64 // the connection's count at that time
+}
+
+// isSilent reports whether nothing has arrived on the connection since the probe began.
+func (p probe) isSilent() bool { return p.conn.received.Load() == p.received }
+
+func (cs *connections) dropIfSilent(p probe) {
+	if p.isSilent() {
+		cs.drop(p.conn)
+	}
+}
+
+// silenceTimeout is how long a server may be silent. It leaves time to renew the shortest lease over
+// another connection. A slow server must not be mistaken for a silent one, so it is at least twice the
+// time of the last probe that succeeded, or that timed out after every other endpoint had.
+func (cs *connections) silenceTimeout() time.Duration {
+	forLeases := min(time.Duration(cs.shortestTTL.Load())/8, probeTimeout)
+	forSlowServers := min(2*time.Duration(cs.slowProbe.Load()), maxProbeTimeout)
+	return max(forLeases, forSlowServers, probeTimeout/4)
+}
+
+// responds probes a server, and reports whether it sends anything in time. An immediate error counts,
+// because the calls see it themselves.
+func (cs *connections) responds(p probe) bool {
+	done := make(chan struct{})
+	cs.group.Go(func() { // watchLiveness is in the group already
+		defer close(done)
+		cs.sendProbe(p)
+	})
+	select {
+	case <-done:
+		return true
+	case <-time.After(cs.silenceTimeout()):
+		return !p.isSilent()
+	}
+}
+
+// sendProbe waits for the response beyond any silence timeout, to learn how slow the server is.
+func (cs *connections) sendProbe(p probe) {
+	ctx, cancel := context.WithTimeout(cs.ctx, maxProbeTimeout+probeTimeout)
 	defer cancel()
-	_, err = healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
-	return err != nil && ctx.Err() != nil && cs.ctx.Err() == nil, err
+	_, err := healthpb.NewHealthClient(p.conn).Check(ctx, &healthpb.HealthCheckRequest{})
+	switch {
+	case err == nil:
+		p.conn.received.Add(1)
+		cs.slowProbe.Store(int64(time.Since(p.began)))
+		cs.markAlive()
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		cs.dropIfSilent(p)
+	}
 }
 
 func (cs *connections) markAlive() {

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -19,7 +18,7 @@ import (
 func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt func(context.Context, *connection) error) error {
 	cs.inFlight.Add(1)
 	defer cs.inFlight.Add(-1)
-	r := retries{cs: cs, began: time.Now(), pause: 10 * time.Millisecond, expiredBefore: ctx.Err() != nil}
+	r := retries{cs: cs, began: time.Now(), expiredBefore: ctx.Err() != nil}
 	for r.tries = 1; ; r.tries++ {
 		r.attemptBegan = r.began
 		if r.tries > 1 {
@@ -103,7 +102,7 @@ type retries struct {
 	endpoints    int
 
 	last             endpointErrors
-	pause            time.Duration
+	failingSince     time.Time // when the current series of quick failures began
 	unreachableSince time.Time // when the servers stopped responding
 	tooLowSince      time.Time // when the level was first found too low
 }
@@ -162,11 +161,13 @@ func (r *retries) wait(ctx context.Context, f attemptFailure) error {
 		r.cs.failOver(r.conn, f.err.Leader)
 	}
 	r.warnIfUnreachable(f.err)
+	if r.failingSince.IsZero() || time.Since(r.attemptBegan) > warnAfter { // it was queued, or has paused enough
+		r.failingSince = time.Now()
+	}
 	delay := time.Millisecond
 	triedAllEndpoints := r.tries%r.endpoints == 0
 	if triedAllEndpoints || f.sameServer {
-		delay = r.pause/2 + rand.N(r.pause/2)
-		r.pause = min(r.pause*5/4, 500*time.Millisecond/time.Duration(r.endpoints)) // back off slowly, because an election takes only about 0.2 s
+		delay = pauseAfter(time.Since(r.failingSince))
 	}
 	select {
 	case <-time.After(delay):
