@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,6 +24,9 @@ const (
 	searchTimeout = 2 * time.Second
 	// The pause between searches starts short, because the follower may be about to learn of a new leader.
 	minSearchPause, maxSearchPause = 50 * time.Millisecond, time.Second
+	// maxSearchDelay limits the random delay of the first search if the client only renews. The follower
+	// forwards renewals, so thousands of holders need not connect to a new leader at once.
+	maxSearchDelay = 10 * time.Second
 )
 
 // detour sends operations through a follower, which forwards unary calls but does not serve the
@@ -45,6 +49,7 @@ type detour struct {
 	searching  bool
 	searched   time.Time // when the last search ended
 	pause      time.Duration
+	notBefore  time.Time // delays the searches while no caller is waiting
 }
 
 // handleRedirect starts a detour if err is a follower's rejection of an operation on the stream.
@@ -75,6 +80,10 @@ func (cs *connections) beginDetour(follower *connection, advertised string) {
 	d := &detour{follower: follower, advertised: advertised}
 	var decide context.CancelFunc
 	d.decided, decide = context.WithTimeout(cs.ctx, leaderGrace)
+	if !cs.callerWaits() {
+		d.notBefore = time.Now().Add(rand.N(maxSearchDelay))
+		decide()
+	}
 	d.moved, d.move = context.WithCancel(context.Background())
 	follower.detour.Store(d)
 	d.searchIfDue(decide)
@@ -113,7 +122,8 @@ func (d *detour) send(ctx context.Context, op *pb.Operation, opts attemptOptions
 // hold connections.mu.
 func (d *detour) searchIfDue(done func()) {
 	cs := d.follower.pool
-	if d.searching || time.Since(d.searched) < d.pause || cs.ctx.Err() != nil {
+	delayed := time.Now().Before(d.notBefore) && !cs.callerWaits()
+	if d.searching || delayed || time.Since(d.searched) < d.pause || cs.ctx.Err() != nil {
 		return
 	}
 	first := d.pause == 0

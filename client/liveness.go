@@ -39,7 +39,7 @@ func (cs *connections) watchLiveness() {
 		cs.logger.Debug("liveness probe timed out", zap.String("endpoint", conn.endpoint))
 		// Only closing the connection makes a waiting call move. Renewals are repeated anyway, so
 		// without such a call the connection stays open, in case the server is merely slow.
-		if cs.inFlight.Load() > cs.renewals.Load() {
+		if cs.callerWaits() {
 			cs.drop(conn)
 		}
 		silent = append(silent, p)
@@ -53,6 +53,9 @@ func (cs *connections) watchLiveness() {
 		cs.failOver(conn, "")
 	}
 }
+
+// callerWaits reports whether a call other than a renewal is in flight.
+func (cs *connections) callerWaits() bool { return cs.inFlight.Load() > cs.renewals.Load() }
 
 // probe is one health check of a connection.
 type probe struct {
@@ -87,12 +90,21 @@ func (cs *connections) responds(p probe) bool {
 		defer close(done)
 		cs.sendProbe(p)
 	})
-	select {
-	case <-done:
-		return true
-	case <-time.After(cs.silenceTimeout()):
-		return !p.isSilent()
+	// A timer that fires late shows that this process is paused or short of CPU. The response may then be
+	// waiting here, so only a period without such a delay counts as silence.
+	const step, maxDelay = probeTimeout / 8, probeTimeout / 20
+	for left := cs.silenceTimeout(); left > 0; {
+		wait, began := min(left, step), time.Now()
+		select {
+		case <-done:
+			return true
+		case <-time.After(wait):
+		}
+		if time.Since(began) < wait+maxDelay {
+			left -= wait
+		}
 	}
+	return !p.isSilent()
 }
 
 // sendProbe waits for the response beyond any silence timeout, to learn how slow the server is.
