@@ -53,6 +53,8 @@ type connections struct {
 	current   int           // the endpoint in use
 	lastAlive time.Time     // when a liveness check last succeeded
 	redials   redialLimit
+	standby   standbyLimit
+	renewed   bool // a renewal has succeeded since the last failover
 }
 
 // serverEvents receives the notifications that servers push.
@@ -239,8 +241,19 @@ func (cs *connections) failOver(failed *connection, leader string) {
 		cs.beginDetour(failed, leader)
 		fallthrough
 	default:
-		cs.current = (cs.current + 1) % len(cs.endpoints)
+		cs.current = cs.nextEndpoint()
 	}
+}
+
+// nextEndpoint returns the endpoint to try after the current one. The first failure after a renewal
+// leads to the standby. Further ones go in order, so that every endpoint is tried. The caller must hold cs.mu.
+func (cs *connections) nextEndpoint() int {
+	first := cs.renewed
+	cs.renewed = false
+	if standby, ok := cs.nextReady(); ok && first {
+		return standby
+	}
+	return (cs.current + 1) % len(cs.endpoints)
 }
 
 // close cancels the client's context, waits for the streams and the liveness check to

@@ -94,3 +94,26 @@ func TestSlowConnectionIsKept(t *testing.T) {
 		time.Sleep(2 * time.Second)
 	})
 }
+
+// TestHolderFailsOverWithoutHandshake checks that a holder connects to a second member in advance, and
+// renews through that connection.
+func TestHolderFailsOverWithoutHandshake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := startHidden(t)
+		leader, a, b := h.members[0].address, h.members[1].address, h.members[2].address
+		c, dials := countDials(t, leader, a, b)
+		lock := acquire(t, c, "a", client.TTL(6*time.Second))
+		time.Sleep(7 * time.Second)
+		if n := dials.of(a) + dials.of(b); n != 1 {
+			t.Fatalf("%d dials to followers before the failover, want 1", n)
+		}
+		standby := map[bool]int{true: 1, false: 2}[dials.of(a) == 1]
+		h.lead(standby)
+		h.members[0].stop()
+		before := lock.Deadline()
+		eventually(t, "the lock is renewed", func() bool { return lock.Deadline().Sub(before) > time.Second })
+		if n := dials.of(h.members[standby].address); n != 1 {
+			t.Errorf("%d dials to the standby, want only the one in advance", n)
+		}
+	})
+}
