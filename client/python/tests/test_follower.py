@@ -52,6 +52,7 @@ def test_client_stays_with_a_follower_until_the_leader_is_reachable(fault: str) 
             server.start()
             try:
                 while not leader.calls["Acquire"]:
+                    follower.electing = True  # only a redirect makes the client dial the leader
                     client.lock("a").acquire().release()
             finally:
                 server.stop(None).wait()

@@ -14,6 +14,7 @@ import pytest
 
 import distlock
 from distlock import clock, thread
+from distlock.errors import TransientError
 from distlock.proto import v1_pb2 as pb
 from distlock.servers import Sent
 
@@ -314,6 +315,32 @@ async def test_long_ttl_does_not_delay_recalls(world: World) -> None:
     await world.client.lock("a", ttl=3600).acquire()
     await world.until(100)
     assert world.times(pb.KeepAliveRequest) == [30, 60, 90]
+
+
+@virtual
+async def test_failed_renewals_speed_up_toward_the_deadline(world: World) -> None:
+    world.ttl = 60
+    await world.client.lock("a", ttl=60).acquire()
+    world.failures[pb.KeepAliveRequest] = TransientError("stopping", "STOPPING")
+    await world.until(49)
+    times = world.times(pb.KeepAliveRequest)
+    for sent, following in zip(times, times[1:]):
+        left = max(min(50 - sent, 15), 3)
+        assert left / 15 - 0.002 < following - sent < left * 2 / 15 + 0.002
+    assert times[0] == 20 and times[-1] > 48.5
+
+
+@virtual
+async def test_pauses_grow_with_the_outage(world: World) -> None:
+    world.failures[pb.AcquireRequest] = TransientError("stopping", "STOPPING")
+    acquiring = asyncio.ensure_future(world.client.lock("a", ttl=TTL).acquire())
+    await world.until(10)
+    world.failures.clear()
+    await acquiring
+    times = world.times(pb.AcquireRequest)
+    for sent, following in zip(times, times[1:]):
+        failing = max(min(sent, 3), 0.06)
+        assert failing / 6 - 0.002 < following - sent < failing / 3 + 0.002
 
 
 @virtual

@@ -3,6 +3,7 @@
 import asyncio
 from typing import Any, Optional, Set
 
+from .backoff import Backoff
 from .clock import now
 from .errors import DistlockError, LeaseGoneError, NotHeldError, UnavailableError, is_definite
 from .leases import LeaseState
@@ -20,7 +21,7 @@ class Cleanup:
         self._retries: Set["asyncio.Task[Any]"] = set()  # requests that are still being retried
         self._releases: Set["asyncio.Task[Any]"] = set()  # releases whose callers may have left
 
-    async def deliver(self, request: Any, deadline: float, cluster: Cluster, sent: Optional[Sent] = None) -> None:
+    async def deliver(self, request: Any, deadline: float, cluster: Cluster, sent: Optional[Sent] = None, backoff: Optional[Backoff] = None) -> None:
         """Retries a request until the server responds.
 
         If a handover is rejected, this releases the lock and raises the rejection.
@@ -29,7 +30,7 @@ class Cleanup:
         grace_deadline = now() + HANDOVER_GRACE
         while True:
             try:
-                await self._servers.call(lambda: request, deadline, sent=sent, cluster=cluster)
+                await self._servers.call(lambda: request, deadline, sent=sent, cluster=cluster, backoff=backoff)
                 break
             except DistlockError as e:
                 if not is_definite(e) or isinstance(e, (NotHeldError, LeaseGoneError)) or not getattr(request, "to_lease_id", 0):
@@ -51,14 +52,15 @@ class Cleanup:
         target = cluster or (lease.cluster if lease else self._servers.cluster)
 
         async def retry_until_done() -> None:
+            backoff = Backoff()
             while lease and not lease.ended or now() < deadline + 1:
                 try:
-                    await self.deliver(request, now() + MAX_ATTEMPT, target)
+                    await self.deliver(request, now() + MAX_ATTEMPT, target, None, backoff)
                     return
                 except DistlockError as e:
                     if is_definite(e):
                         return
-                await asyncio.sleep(0.1)
+                await asyncio.sleep(max(backoff.next_pause(), 0.1))
 
         return spawn(self._retries, retry_until_done())
 

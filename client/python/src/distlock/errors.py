@@ -257,7 +257,12 @@ _NOT_EXECUTED = ("NOT_LEADER", "STOPPING", "LOG_FAILED", "ISSUER_UNAVAILABLE", "
 
 def may_have_executed(error: DistlockError) -> bool:
     """Reports whether a server may have executed the request."""
-    return error.reason not in _NOT_EXECUTED and not str(error).startswith(_CONNECT_FAILED) and not getattr(error, "permanent", False)
+    return error.reason not in _NOT_EXECUTED and not is_failed_dial(error) and not getattr(error, "permanent", False)
+
+
+def is_failed_dial(error: DistlockError) -> bool:
+    """Reports whether an attempt failed because no connection could be opened."""
+    return str(error).startswith(_CONNECT_FAILED)
 
 
 def _details(trailers: Any) -> Tuple[details_pb2.ErrorInfo, pb.Problem]:

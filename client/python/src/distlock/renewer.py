@@ -13,6 +13,7 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Any, Callable, Optional, Set
 
+from .backoff import renewal_pause
 from .clock import now
 from .errors import DistlockError, LostError, TransientError, UnavailableError, cause_name
 from .holds import HoldState
@@ -55,6 +56,7 @@ class Renewer:
         lease.check()
         done: "asyncio.Future[None]" = asyncio.get_running_loop().create_future()
         lease.waiters[done] = lease.awaited = lease.renewals
+        hasten_retry(lease)
         self._wake_at(lease, renewal_due(lease))
         try:
             await asyncio.wait({done}, timeout=None if deadline == FOREVER else deadline - now())
@@ -74,6 +76,7 @@ class Renewer:
         self.review(hold)
         if hold.cap < lease.deadline:
             lease.lagging = True
+            hasten_retry(lease)
             self._wake_at(lease, renewal_due(lease))
 
     # The timer.
@@ -136,7 +139,8 @@ class Renewer:
         try:
             response = await servers.call_once(pb.KeepAliveRequest(lease_ids=[lease.id], recalls=True), min(MAX_ATTEMPT, lease.ttl), lease.cluster)
         except DistlockError as e:
-            lease.error, pause = e, min(lease.ttl / 20, 0.5)
+            urgent = bool(lease.waiters) or lease.lagging
+            lease.error, pause = e, renewal_pause(lease.ttl, lease.deadline - now(), urgent)
             if lease.deadline == FOREVER and not isinstance(e, TransientError):  # no deadline would end the retries
                 self.end(lease, e)
         else:
@@ -269,6 +273,12 @@ def renewal_due(lease: LeaseState) -> float:
     needed = 0 if lease.awaited >= lease.acknowledged else lease.sent + interval
     patience = min(lease.ttl / 12, MAX_SHARING_DELAY if lease.awaited == lease.renewals else FOREVER)
     return max(needed, lease.last_attempt + patience if lease.retry_at is None else lease.retry_at)
+
+
+def hasten_retry(lease: LeaseState) -> None:
+    """Shortens the pause after a failed renewal, because the next one has become urgent."""
+    if lease.error and lease.retry_at:
+        lease.retry_at = min(lease.retry_at, lease.last_attempt + renewal_pause(lease.ttl, lease.deadline - now(), urgent=True))
 
 
 def loss_error(hold: HoldState, loss: Any) -> LostError:

@@ -5,6 +5,7 @@ import contextlib
 from typing import List, Tuple
 
 from .attempts import Attempts
+from .backoff import Backoff
 from .clock import now
 from .core import Core
 from .errors import DeniedError, DistlockError, LeaseGoneError, LevelTooLowError, NotHeldError, is_definite
@@ -39,6 +40,7 @@ async def recall_holders(core: Core, attempts: Attempts, replace: Replace) -> No
 
     The request must be queued first, or the holder could not hand the locks over to it.
     """
+    backoff = Backoff()
     while True:
         try:
             states = (await core.call(pb.KeepAliveRequest(request_ids=[attempts.request.request_id]))).requests
@@ -58,7 +60,7 @@ async def recall_holders(core: Core, attempts: Attempts, replace: Replace) -> No
             if is_definite(e) and not isinstance(e, LeaseGoneError):  # after LeaseGoneError the request queues again
                 attempts.fail(e)
                 return
-        await asyncio.sleep(0.02)
+        await asyncio.sleep(backoff.next_pause())
 
 
 async def _other_holders(core: Core, name: str, lease_id: int) -> Tuple[List[int], List[pb.Holder]]:

@@ -7,11 +7,13 @@ import random
 import re
 import ssl
 import stat
+import weakref
 from typing import Any, Callable, Dict, List, NamedTuple, Optional, Sequence, Tuple
 
 import grpc
 
 from . import validate
+from .backoff import Backoff, DialLimit, jitter
 from .clock import now
 from .errors import (
     NO_RESPONSE,
@@ -23,6 +25,7 @@ from .errors import (
     TransientError,
     UnavailableError,
     from_rpc_error,
+    is_failed_dial,
     may_have_executed,
     unavailable,
 )
@@ -34,7 +37,8 @@ DEFAULT_ENDPOINT = "localhost:50051"
 
 MAX_ATTEMPT = 5.0  # seconds allowed for one attempt of a call that does not block
 MAX_ENDPOINTS = 32  # including discovered leaders
-MAX_SEEK_PAUSE = 10.0  # seconds between attempts to reach the leader
+SEEK_PAUSE = 1.0  # seconds after a failed attempt to reach the leader, during which redirects to it are ignored
+SPARE_LIFETIME = 5.0  # seconds that a working connection stays open after the client has switched away from it
 LEVEL_TIMEOUT = 10.0  # seconds that a call waits for its server's level to rise
 FOREVER = float("inf")
 
@@ -177,6 +181,10 @@ class Servers:
         self._current = 0
         self._channel: Optional[grpc.Channel] = None
         self._methods: Dict[type, Any] = {}  # cached for the current channel
+        self._calls: "weakref.WeakSet[Any]" = weakref.WeakSet()  # on the current channel
+        self._last_response = -FOREVER  # on the current channel
+        self._spares: Dict[str, Tuple[grpc.Channel, asyncio.TimerHandle]] = {}  # by endpoint, with the timers that close them
+        self._dial_limits: Dict[str, DialLimit] = {}  # for the endpoints that have refused a connection
         self._idle: Any = None  # a call that waits for the connection and lasts as long as it does
         self._idle_since = 0.0
         self._level: Optional[int] = None  # the connected server's level; None until it is known
@@ -251,9 +259,17 @@ class Servers:
         return on_done
 
     def method(self, kind: type) -> Any:
-        """Returns the gRPC method for a request type, on the current connection."""
+        """Returns the gRPC method for a request type, on the current connection.
+
+        Raises TransientError, and moves to the next endpoint, if it is too early to dial again.
+        """
         if self._channel is None:
-            self._channel = self._connect(self._endpoints[self._current])
+            endpoint = self._endpoints[self._current]
+            limit = self._dial_limits.get(endpoint)
+            if limit and now() < limit.next_dial:
+                self._current = (self._current + 1) % len(self._endpoints)
+                raise TransientError(limit.error)
+            self._channel = self._connect(endpoint)
             self._start_idle_call()
         elif not self._idle.is_active() and now() > self._idle_since + 1:  # at most once a second, because a server may reject it
             self._start_idle_call()
@@ -263,11 +279,32 @@ class Servers:
             self._methods[kind] = make(path, request_serializer=kind.SerializeToString, response_deserializer=response.FromString)  # type: ignore[attr-defined]
         return self._methods[kind]
 
+    def track(self, call: Any) -> None:
+        """Makes a call on the current connection end when the client switches endpoints."""
+        self._calls.add(call)
+
     def _connect(self, endpoint: str) -> grpc.Channel:
+        """Returns the endpoint's spare connection, or opens a new one."""
+        if endpoint in self._spares:
+            channel, timer = self._spares.pop(endpoint)
+            timer.cancel()
+            return channel
         if self._tls:
             with contextlib.suppress(InvalidError):  # keep the previous credentials if the files are unusable
                 self._credentials = self._tls.credentials()
         return connect(endpoint, OPTIONS, self._credentials)
+
+    def _keep_spare(self, endpoint: str, channel: grpc.Channel) -> None:
+        """Keeps a working connection for the next round of attempts. gRPC does not redial it, because it has no calls."""
+        self._close_spare(endpoint)
+        self._spares[endpoint] = channel, asyncio.get_running_loop().call_later(SPARE_LIFETIME, self._close_spare, endpoint)
+        self._dial_limits.pop(endpoint, None)
+
+    def _close_spare(self, endpoint: str) -> None:
+        if endpoint in self._spares:
+            channel, timer = self._spares.pop(endpoint)
+            timer.cancel()
+            disconnect(channel)
 
     def _start_idle_call(self) -> None:
         """Starts a call that lasts as long as the connection.
@@ -279,6 +316,7 @@ class Servers:
         idle: Any = self._channel.unary_stream("/grpc.health.v1.Health/Watch")
         self._idle, self._level, self._level_task = idle(b"", metadata=self.metadata(), wait_for_ready=True), None, None
         self._idle_since = now()
+        self.track(self._idle)
 
     async def _ensure_level(self, need: Need, timeout: float) -> None:
         """Fetches the server's level if a request needs it. Concurrent calls share one Status request."""
@@ -318,13 +356,19 @@ class Servers:
         """The current channel, which may not be connected yet."""
         return self._channel
 
-    def switch_endpoint(self, channel: Optional[grpc.Channel], leader: str = "") -> None:
+    def switch_endpoint(self, channel: Optional[grpc.Channel], leader: str = "", keep: bool = False) -> None:
         """Switches to the leader if it is known, and otherwise to the next endpoint.
 
-        Other calls on the old connection are retried on the new one.
+        Other calls on the old connection are retried on the new one. keep means that the old
+        connection works, and becomes a spare.
         """
         if channel is not self._channel:
             return  # another call has already switched
+        if keep and channel is not None:
+            for call in list(self._calls):
+                call.cancel()
+            self._keep_spare(self._endpoints[self._current], channel)
+            self._channel = None
         if leader and leader not in self._endpoints and len(self._endpoints) < MAX_ENDPOINTS:
             self._endpoints.append(leader)
         if leader in self._endpoints:
@@ -334,7 +378,7 @@ class Servers:
         self.close()
 
     def _follow(self, leader: str) -> None:
-        """Switches to the leader as soon as it is reachable. Until then, other members forward calls."""
+        """Switches to the leader if it is reachable. Otherwise, other members forward calls."""
         if self._seeking and self._seeking[0] == leader and not self._seeking[1].done():
             return
         if self._seeking:
@@ -343,42 +387,64 @@ class Servers:
             self._seeking = leader, asyncio.ensure_future(self._seek(leader))
 
     async def _seek(self, leader: str) -> None:
-        pause = 0.1
-        while leader != self._endpoints[self._current]:
-            if await self._is_reachable(leader) and leader != self._endpoints[self._current]:
-                self.switch_endpoint(self._channel, leader)
-                return
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, MAX_SEEK_PAUSE)
+        """Tries the leader once. It may be dead, so only another redirect causes another dial."""
+        if leader == self._endpoints[self._current]:
+            return
+        if not await self._is_reachable(leader):
+            await asyncio.sleep(jitter(SEEK_PAUSE))
+        elif leader != self._endpoints[self._current]:
+            self.switch_endpoint(self._channel, leader, keep=self._responded_recently())
 
     async def _is_reachable(self, endpoint: str) -> bool:
-        channel = self._connect(endpoint)
+        """Reports whether an endpoint responds, and if so keeps the connection as a spare."""
+        channel, reachable = self._connect(endpoint), False
         try:
             check: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
             call = check.future(b"", timeout=MAX_ATTEMPT)
             await wait_done(call)
-            return call.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
+            reachable = call.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
+            return reachable
         finally:
-            disconnect(channel)
+            if reachable:
+                self._keep_spare(endpoint, channel)
+            else:
+                disconnect(channel)
+
+    def _record_response(self, channel: Optional[grpc.Channel]) -> None:
+        if channel is self._channel:
+            self._last_response = now()
+
+    def _responded_recently(self) -> bool:
+        return now() - self._last_response < MAX_ATTEMPT / 2
 
     def failed(self, channel: Optional[grpc.Channel], error: DistlockError) -> None:
         """Switches to the next endpoint, if there is one, after a server failed a request."""
         stays = error.reason == "OTHER_CLUSTER" or error.reason == "LEVEL_TOO_LOW" and not (isinstance(error, TransientError) and error.permanent)
-        if len(self._endpoints) > 1 and channel is not None and not stays:
-            self.switch_endpoint(channel)
+        if stays or channel is None or channel is not self._channel:
+            return
+        if is_failed_dial(error):
+            self._dial_limits.setdefault(self._endpoints[self._current], DialLimit()).refused(str(error))
+        if len(self._endpoints) > 1:
+            slow = str(error) == NO_RESPONSE and self._responded_recently()
+            self.switch_endpoint(channel, keep=slow or error.reason != "")
+        elif is_failed_dial(error) and not self.waiting:  # pending calls must see this error, which proves that they were not sent
+            self.close()  # gRPC would keep dialing in the background
 
     def close(self) -> None:
         """Closes the connection and cancels all calls on it."""
         channel, self._channel = self._channel, None
-        self._methods = {}
+        self._methods, self._last_response = {}, -FOREVER
+        self._calls.clear()
         if channel is not None:
             disconnect(channel)
 
     def shut_down(self) -> None:
-        """Closes the connection, and stops looking for the leader."""
+        """Closes all connections, and stops looking for the leader."""
         self._shut_down = True
         if self._seeking:
             self._seeking[1].cancel()
+        for endpoint in list(self._spares):
+            self._close_spare(endpoint)
         self.close()
 
     def send(self, request: Any, timeout: float = MAX_ATTEMPT, cluster: Optional[Cluster] = None, learned: bool = False) -> Sent:
@@ -394,6 +460,7 @@ class Servers:
         try:
             kind = type(request)
             call = self.method(kind).future(request, timeout=timeout if timeout < FOREVER else None, metadata=self.headers(kind))
+            self.track(call)
             if not self.cluster.id and not self.cluster.has_no_id and kind is not pb.StatusRequest:
                 call.add_done_callback(self._cluster_id_callback(self.cluster))
             return Sent(call, self._channel, self.cluster)
@@ -419,11 +486,15 @@ class Servers:
         self.waiting += 1
         try:
             await wait_done(sent.call)
-            return sent.call.result()
+            response = sent.call.result()
+            self._record_response(sent.channel)
+            return response
         except grpc.FutureCancelledError:  # the connection was closed
             raise TransientError("the connection was lost") from None
         except grpc.RpcError as e:
             error = from_rpc_error(e)
+            if error.reason:
+                self._record_response(sent.channel)
             if isinstance(error, TransientError):
                 self.observe_cluster(sent.cluster, error.cluster)
                 if error.leader:
@@ -445,29 +516,33 @@ class Servers:
         once: bool = False,
         known: bool = False,
         cluster: Optional[Cluster] = None,
+        backoff: Optional[Backoff] = None,
     ) -> Any:
         """Retries a call until the server responds, allowing attempt_timeout seconds per attempt.
 
         make returns the request for the next attempt, and sent is the first attempt if it is
         already in flight. once disables retries when a server may have executed the request. known
         means that a server may know the request from an earlier call. cluster is the cluster that
-        issued the request's lease IDs and tokens; it defaults to the current one.
+        issued the request's lease IDs and tokens; it defaults to the current one. backoff
+        continues the pauses of an earlier call.
 
         Raises UnavailableError at the deadline, or when every endpoint has failed permanently. A
         definite error from the server is raised as it is.
         """
-        pause = 0.01
+        backoff = backoff or Backoff()
         reasons: Dict[str, DistlockError] = {}  # why each endpoint failed
         too_low_since = 0.0  # when the level was first reported as too low
         cluster = cluster or self.cluster
         while True:
             channel, endpoint = sent.channel if sent else self._channel, self._endpoints[self._current]
+            started = now()
             try:
                 if not sent:
                     request = make()
                     await self._ensure_level(required_level(request), max(deadline - now(), 0.001))
                     channel = self._channel
                     sent = self.send(request, min(attempt_timeout, max(deadline - now(), 0.001)), cluster, learned=True)
+                    channel = sent.channel  # send may have opened it
                 return await self._await_response(sent)
             except (TransientError, ExhaustedError) as e:
                 busy = isinstance(e, ExhaustedError)
@@ -493,8 +568,9 @@ class Servers:
                     raise unavailable(reasons, permanent, not known) from None
                 if not busy:
                     self.failed(channel, e)
-            await asyncio.sleep(min(pause * rng.uniform(0.5, 1), max(deadline - now(), 0)))
-            pause = min(pause * 2, 0.5)
+                stayed = self._endpoints[self._current] == endpoint
+            pause = backoff.next_pause(1 if stayed else len(self._endpoints), now() - started if attempt_timeout == FOREVER else 0)
+            await asyncio.sleep(min(pause, max(deadline - now(), 0)))
 
     async def probe(self) -> None:
         """Probes the server until the client is closed, and switches endpoints if it stops
@@ -515,7 +591,7 @@ class Servers:
                 alive = await self._is_alive(channel, timeout)
             except Exception:  # such as a briefly missing token file
                 continue
-            if alive:
+            if alive or self._last_response > started:  # any response shows that the server is only slow
                 min_timeout, timeouts = min(2 * (now() - started), 10), 0
                 continue
             self.switch_endpoint(channel)
@@ -527,6 +603,8 @@ class Servers:
         check: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
         call = check.future(b"", timeout=timeout, metadata=self.metadata())
         await wait_done(call)
+        if call.code() is grpc.StatusCode.OK:
+            self._record_response(channel)
         return call.code() is not grpc.StatusCode.DEADLINE_EXCEEDED  # other calls see an immediate error themselves
 
 

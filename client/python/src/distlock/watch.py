@@ -6,6 +6,8 @@ from typing import Any, AsyncIterator, Optional, Tuple
 
 import grpc
 
+from .backoff import Backoff
+from .clock import now
 from .core import Core
 from .errors import DistlockError, OutOfRangeError, TransientError, UnauthenticatedError, from_rpc_error
 from .proto import v1_pb2 as pb
@@ -19,13 +21,14 @@ async def watch(core: Core, prefix: str, from_revision: int) -> AsyncIterator[pb
     """
     cluster = core.servers.cluster.id if from_revision else ""
     first, start_revision = "", 0  # the first cluster that responded, and the start revision there
+    backoff = Backoff()
     while True:
         # This call finds a responsive server and returns the current revision.
         status = await core.call(pb.StatusRequest())
         responding = status.cluster_id or cluster
         if not start_revision or responding != first:
             first, start_revision = responding, status.revision + 1
-        responses = _listen(core, prefix, from_revision or start_revision)
+        responses, started = _listen(core, prefix, from_revision or start_revision), now()
         try:
             async for batch in responses:  # the first arrives immediately; leftover members of an old cluster reject the call
                 if cluster and responding != cluster:
@@ -38,7 +41,7 @@ async def watch(core: Core, prefix: str, from_revision: int) -> AsyncIterator[pb
             pass
         finally:
             await responses.aclose()  # type: ignore[attr-defined]
-        await asyncio.sleep(0.05)
+        await asyncio.sleep(backoff.next_pause(waited=now() - started))
 
 
 async def observe(core: Core, name: str) -> AsyncIterator[Optional[pb.Holder]]:
@@ -48,6 +51,7 @@ async def observe(core: Core, name: str) -> AsyncIterator[Optional[pb.Holder]]:
     server responds. The iteration survives reconnects.
     """
     previous: Optional[Tuple[object, ...]] = None
+    backoff = Backoff()
     while True:
         response = await core.call(pb.GetRequest(name=name))
         holder = response.lock.holders[0] if response.lock.holders else None
@@ -56,13 +60,13 @@ async def observe(core: Core, name: str) -> AsyncIterator[Optional[pb.Holder]]:
             previous = state
             yield holder
             continue  # it may have changed while the caller was busy
-        events = _listen(core, name, response.revision + 1)
+        events, started = _listen(core, name, response.revision + 1), now()
         try:
             async for batch in events:
                 if any(event.name == name for event in batch.events):
                     break
         except (TransientError, OutOfRangeError, UnauthenticatedError):  # as in watch
-            await asyncio.sleep(0.05)
+            await asyncio.sleep(backoff.next_pause(waited=now() - started))
         finally:
             await events.aclose()  # type: ignore[attr-defined]
 
@@ -73,6 +77,7 @@ async def _listen(core: Core, prefix: str, from_revision: int) -> AsyncIterator[
     core.start_probe()
     cluster = core.servers.cluster
     call = core.servers.method(pb.WatchRequest)(pb.WatchRequest(prefix=prefix, from_revision=from_revision), metadata=core.servers.headers(pb.WatchRequest))
+    core.servers.track(call)
     channel = core.servers.channel
     event_loop = asyncio.get_running_loop()
     received: "asyncio.Queue[Any]" = asyncio.Queue()

@@ -1,0 +1,73 @@
+"""The pauses between attempts, dials and renewals. They are random, so that clients do not retry together."""
+
+import random
+from typing import Optional
+
+from .clock import now
+
+MIN_PAUSE = 0.01  # seconds between rounds of attempts
+MAX_PAUSE = 1.0
+MIN_DIAL_PAUSE = 0.025  # seconds between dials of an endpoint that refuses connections
+MAX_DIAL_PAUSE = 0.5
+MAX_RENEWAL_PAUSE = 2.0
+MIN_QUEUED = 0.25  # seconds after which a wait or watch counts as accepted by its server
+
+_rng = random.SystemRandom()  # programs may seed the global generator alike
+
+
+def jitter(pause: float) -> float:
+    """Returns a random time from half of a pause to all of it."""
+    return pause * _rng.uniform(0.5, 1)
+
+
+class Backoff:
+    """Paces one call: it tries each endpoint, then pauses for a sixth to a third of the time that it has been failing."""
+
+    def __init__(self) -> None:
+        self._since: Optional[float] = None  # the first failure
+        self._failures = 0  # since the last pause
+
+    def next_pause(self, endpoints: int = 1, waited: float = 0) -> float:
+        """Records a failed attempt, and returns the pause before the next.
+
+        waited is how long the attempt lasted, if it was a wait or watch. A long one had been
+        working, for example until a proxy cut it, so its failure starts a new outage.
+        """
+        if self._since is None or waited > MIN_QUEUED:
+            self._since = now()
+        self._failures += 1
+        if self._failures < endpoints:
+            return 0
+        self._failures = 0
+        return jitter(min(max((now() - self._since) / 3, 2 * MIN_PAUSE), MAX_PAUSE))
+
+
+class DialLimit:
+    """Spaces out the dials of one endpoint that refuses connections, however many calls need it.
+
+    Its pauses are half those of Backoff, so that it rarely delays a single call.
+    """
+
+    def __init__(self) -> None:
+        self.error = ""  # why the last dial failed
+        self.next_dial = 0.0
+        self._since = 0.0  # the first refusal
+
+    def refused(self, error: str) -> None:
+        """Records a failed dial."""
+        at = now()
+        if at > self.next_dial + MAX_RENEWAL_PAUSE:  # no call has been retrying, so this is a new outage
+            self._since = at
+        self.error = error
+        self.next_dial = at + jitter(min(max((at - self._since) / 6, 2 * MIN_DIAL_PAUSE), MAX_DIAL_PAUSE))
+
+
+def renewal_pause(ttl: float, left: float, urgent: bool) -> float:
+    """Returns the pause after a failed renewal: about a tenth of the time that the lease has left.
+
+    urgent means that a caller waits for the renewal, or that a hold ends before the lease does.
+    """
+    if urgent:
+        left = min(left, ttl / 2, 4)
+    left = max(left, min(ttl / 5, 3))  # otherwise the rate would grow without limit near the deadline
+    return jitter(min(left * 2 / 15, MAX_RENEWAL_PAUSE))
