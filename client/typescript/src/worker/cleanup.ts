@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { now } from "../clock.js";
 import { type DistlockError, NotHeldError } from "../errors.js";
+import { Backoff } from "./backoff.js";
 import { isDefinite } from "./failure.js";
 import { ATTEMPT_TIMEOUT, type Cluster, type Servers } from "./servers.js";
 
@@ -78,14 +79,15 @@ export class Cleanup {
   }
 
   async #deliver(path: string, fields: object, needed: () => boolean, cluster?: Cluster): Promise<void> {
+    const backoff = new Backoff();
     for (;;) {
       try {
-        await this.#servers.call(path, () => fields, { deadline: now() + ATTEMPT_TIMEOUT, cluster, lane: "cleanup" });
+        await this.#servers.call(path, () => fields, { deadline: now() + ATTEMPT_TIMEOUT, cluster, lane: "cleanup", backoff });
         return;
       } catch (error) {
         if (isDefinite(error) || !needed()) throw error;
       }
-      await sleep(250);
+      await sleep(Math.max(backoff.nextPause(), 250));
     }
   }
 }

@@ -6,6 +6,7 @@ import tls from "node:tls";
 import { now } from "../clock.js";
 import type { Credentials } from "../credentials.js";
 import { ExhaustedError } from "../errors.js";
+import { DialLimit } from "./backoff.js";
 import { fromNetwork, fromResponse, noResponse, NoRoomError, parseObject, Transient } from "./failure.js";
 
 const READS = ["locks/get", "locks/history", "locks/list", "locks/check-token", "locks/watch", "leases/get", "cluster/status"];
@@ -40,6 +41,7 @@ export class Endpoint {
   readonly #renewalAgent: http.Agent;
   /** The functions that fail the requests in flight, except renewals, which count even if they are slow. */
   readonly #inFlight = new Set<(error: Error) => void>();
+  readonly #dialLimit = new DialLimit();
   #probing = false;
   #lastResponse = -Infinity;
 
@@ -97,6 +99,8 @@ export class Endpoint {
   #open({ path, fields, clusterId, lane, timeout, signal, onSent }: Outgoing, url = `${this.url}/v1/${path}`): Promise<http.IncomingMessage> {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
+      // Renewals are exempt, because their deadlines pace them.
+      if (lane !== "renewal" && !this.#dialLimit.allowsDial()) throw new Transient(this.#dialLimit.error, { unsent: true });
       const read = !path || READS.includes(path);
       const query = read ? new URLSearchParams(fields as Record<string, string>).toString() : "";
       const token = this.#credentials.token();
@@ -110,7 +114,9 @@ export class Endpoint {
         },
       });
       let response: http.IncomingMessage | undefined;
+      let finished = false;
       const finish = (): void => {
+        finished = true;
         clearTimeout(timer);
         signal?.removeEventListener("abort", abort);
         this.#inFlight.delete(fail);
@@ -124,9 +130,15 @@ export class Endpoint {
       const timer = timeout < Infinity ? setTimeout(() => fail(noResponse()), timeout) : undefined;
       if (lane === "stream") request.setTimeout(STREAM_SILENCE, () => fail(noResponse()));
       signal?.addEventListener("abort", abort);
-      request.on("error", (error) => fail(fromNetwork(error))).on("close", finish);
+      request.on("close", finish).on("error", (error) => {
+        const failure = fromNetwork(error);
+        const connectionFailed = !finished && failure instanceof Transient && !failure.permanent;
+        if (connectionFailed) this.#dialLimit.failed(failure.message);
+        fail(failure);
+      });
       request.on("response", (incoming) => {
         this.#lastResponse = now();
+        this.#dialLimit.reset();
         resolve((response = incoming.on("error", () => undefined))); // the reader gets the error
       });
       request.end(read ? undefined : JSON.stringify(fields), onSent);

@@ -4,6 +4,7 @@ import { Deadline, localDeadline } from "../deadline.js";
 import { parseDuration } from "../duration.js";
 import { type DistlockError, LostError, NotHeldError, ReleasedError } from "../errors.js";
 import { type Handle, toPlain } from "../messages.js";
+import { renewalPause } from "./backoff.js";
 import type { Context, RenewedLease } from "./context.js";
 import { isDefinite, lostFrom } from "./failure.js";
 import type { LeaseResult, Loss, RecallEntry, Renewal } from "./renewer.js";
@@ -73,6 +74,8 @@ export class LeaseState implements RenewedLease {
   #started = false;
   /** A renewal has been requested since the last response. */
   #renewing = false;
+  /** The next renewal follows a failed one. */
+  #retrying = false;
   #nextRenewal: number;
   #warned = false;
 
@@ -110,6 +113,7 @@ export class LeaseState implements RenewedLease {
       signal.addEventListener("abort", abort);
       this.#verifications.add(verification);
       if (!this.#renewing) this.#renew();
+      else if (this.#retrying) this.#retryAfterPause();
       this.#schedule();
     });
     if (error) throw error;
@@ -204,6 +208,7 @@ export class LeaseState implements RenewedLease {
   /** A pending attempt does not delay the next one, and still counts if it succeeds later. */
   #renew(): void {
     this.#renewing = true;
+    this.#retrying = false;
     this.#nextRenewal = now() + Math.min(this.ttl / 12, 2000);
     this.#context.renewer.renewLease(this.id, this.cluster, this.ttl, this.#verifications.size > 0).then(
       (renewal) => this.#apply(renewal),
@@ -228,8 +233,19 @@ export class LeaseState implements RenewedLease {
     if (isDefinite(error)) for (const verification of this.#verifications) verification.settle(error);
     if (!this.#renewing) return; // an old attempt failed after a newer one succeeded
     this.renewalError = error.message;
-    this.#nextRenewal = Math.min(this.#nextRenewal, now() + Math.min(this.ttl / 20, 500));
+    this.#retrying = true;
+    this.#retryAfterPause();
     this.#schedule();
+  }
+
+  #retryAfterPause(): void {
+    const urgent = this.#verifications.size > 0 || this.#hasLaggingHold();
+    this.#nextRenewal = Math.min(this.#nextRenewal, now() + renewalPause(this.ttl, this.report.expiry - now(), urgent));
+  }
+
+  /** Reports whether a hold may have an earlier deadline than the lease, because the last renewal did not vouch for it. */
+  #hasLaggingHold(): boolean {
+    return !this.requestId && this.unvouched.size > 0;
   }
 
   #apply({ sent, result }: Renewal<LeaseResult>): void {

@@ -44,6 +44,7 @@ export interface Renewal<T> {
 interface Entry {
   /** A lease ID, or the request ID of a waiter. */
   key: number | string;
+  ttl: number;
   cluster?: Cluster;
   resolve(renewal: Renewal<unknown>): void;
   reject(error: unknown): void;
@@ -52,8 +53,10 @@ interface Entry {
 /** Combines renewals that are due at about the same time into one request. Callers retry on their own. */
 export class Renewer {
   readonly #servers: Servers;
-  /** Where each key's unanswered renewal went. */
-  readonly #unanswered = new Map<Entry["key"], Endpoint>();
+  /** Where and when each key's oldest unanswered renewal was sent. */
+  readonly #unanswered = new Map<Entry["key"], { endpoint: Endpoint; sent: number }>();
+  /** How long the last successful renewal took. */
+  #latency = 0;
   #queue: Entry[] = [];
   #inFlight = 0;
   #flushAt = Infinity;
@@ -81,7 +84,7 @@ export class Renewer {
       clearTimeout(this.#timer);
       this.#timer = setTimeout(() => this.#flush(), delay);
     }
-    return new Promise((resolve, reject) => this.#queue.push({ key, cluster, resolve, reject }));
+    return new Promise((resolve, reject) => this.#queue.push({ key, ttl, cluster, resolve, reject }));
   }
 
   #flush(): void {
@@ -92,22 +95,36 @@ export class Renewer {
     }
     this.#queue = [];
     this.#flushAt = Infinity;
-    // A second renewal before the first has a response goes to the next endpoint, on a new connection.
-    for (const endpoint of new Set(due.map(({ key }) => this.#unanswered.get(key)))) {
-      if (endpoint) this.#servers.failed(endpoint, noResponse());
-    }
+    this.#leaveSilentEndpoints(due);
     while (due.length > 0) void this.#send(due.splice(0, MAX_BATCH));
+  }
+
+  /**
+   * Makes a renewal go to the next endpoint, on a new connection, if an earlier one is overdue. A slow server gets
+   * twice its last response time, up to a fifth of the TTL, which leaves time to renew elsewhere.
+   */
+  #leaveSilentEndpoints(due: Entry[]): void {
+    const silent = new Set<Endpoint>();
+    for (const { key, ttl } of due) {
+      const earlier = this.#unanswered.get(key);
+      if (!earlier || now() - earlier.sent < Math.min(2 * this.#latency, ttl / 5)) continue;
+      silent.add(earlier.endpoint);
+      this.#unanswered.delete(key);
+    }
+    for (const endpoint of silent) this.#servers.failed(endpoint, noResponse());
   }
 
   async #send(batch: Entry[]): Promise<void> {
     const leases = batch.filter(({ key }) => typeof key === "number");
     const requests = batch.filter(({ key }) => typeof key === "string");
     const fields = { leaseIds: leases.map(({ key }) => key), requestIds: requests.map(({ key }) => key), recalls: true };
-    for (const { key } of batch) this.#unanswered.set(key, this.#servers.current);
+    const attempt = { endpoint: this.#servers.current, sent: now() };
+    for (const { key } of batch) if (!this.#unanswered.has(key)) this.#unanswered.set(key, attempt);
     this.#inFlight++;
     try {
       const { body, sent } = await this.#servers.attempt<{ results: unknown[]; requests: unknown[] }>("leases/keep-alive", fields, ATTEMPT_TIMEOUT, { lane: "renewal" });
       if (body.results?.length !== leases.length || body.requests?.length !== requests.length) throw new Transient("the response to a renewal is incomplete");
+      this.#latency = now() - sent;
       for (const [i, entry] of leases.entries()) entry.resolve({ sent, result: body.results[i] });
       for (const [i, entry] of requests.entries()) entry.resolve({ sent, result: body.requests[i] });
     } catch (error) {

@@ -3,6 +3,7 @@ import { now } from "../clock.js";
 import { Credentials } from "../credentials.js";
 import { ExhaustedError, LevelTooLowError, NotHeldError, UnavailableError } from "../errors.js";
 import type { Config } from "../messages.js";
+import { Backoff } from "./backoff.js";
 import { Endpoint, type Lane } from "./endpoint.js";
 import { NoRoomError, Transient } from "./failure.js";
 import { Pool } from "./pool.js";
@@ -44,6 +45,8 @@ export interface RetryOptions extends AttemptOptions {
   once?: boolean;
   /** Records whether any attempt may have had an effect. It can span several calls. */
   progress?: { delivered: boolean };
+  /** Continues the pauses of an earlier call. */
+  backoff?: Backoff;
 }
 
 /** The cluster's members: retries, failover and the cluster ID. */
@@ -104,11 +107,11 @@ export class Servers {
 
   /** Retries a call until a server answers it. `fields` returns the request just before each attempt. */
   async call<T>(path: string, fields: () => object, options: RetryOptions): Promise<Reply<T>> {
-    const { deadline, signal, progress = { delivered: false } } = options;
+    const { deadline, signal, progress = { delivered: false }, backoff = new Backoff() } = options;
     const pool = this.#pools[options.lane ?? "call"];
     const unusable = new Set<Endpoint>();
     let levelDeadline = Infinity;
-    for (let pause = 10; ; pause = Math.min(2 * pause, 500)) {
+    for (;;) {
       signal?.throwIfAborted();
       const admitted = await (pool?.take(deadline, signal) ?? true);
       if (!admitted) throw signal?.aborted ? signal.reason : this.unavailable();
@@ -139,8 +142,9 @@ export class Servers {
         throw new UnavailableError("the outcome is unknown, and a retry could affect the next holder; inspect the lock, then retry with its token", "OUTCOME_UNKNOWN");
       }
       if (unusable.size === this.#endpoints.length) throw this.unavailable("no connection is possible");
-      if (now() - started > 250) pause = 10; // for example, a proxy has cut a long wait
-      await sleep(Math.max(Math.min(pause * (0.5 + Math.random() / 2), deadline - now()), 1), undefined, { signal }).catch(() => signal?.throwIfAborted());
+      const stayed = this.current === endpoint;
+      const pause = backoff.nextPause(stayed ? 1 : this.#endpoints.length, options.lane === "wait" ? now() - started : 0);
+      await sleep(Math.max(Math.min(pause, deadline - now()), 1), undefined, { signal }).catch(() => signal?.throwIfAborted());
       levelDeadline = tooLow ? Math.min(levelDeadline, deadline, started + LEVEL_TIMEOUT) : Infinity;
       if (tooLow && now() + 1 >= levelDeadline) throw new LevelTooLowError(tooLow.message, tooLow.reason);
       if (now() + 1 >= deadline) throw this.unavailable();

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { now } from "../clock.js";
 import { OutOfRangeError, UnauthenticatedError } from "../errors.js";
 import type { Holder, LockEvent, LockInfo } from "../info.js";
+import { Backoff } from "./backoff.js";
 import type { Context } from "./context.js";
 import { fromResponse, NoRoomError, parseObject, Transient } from "./failure.js";
 
@@ -16,19 +17,19 @@ interface Batch {
 export async function* watch(context: Context, prefix: string, fromRevision: number, signal: AbortSignal, timeout = context.timeout): AsyncGenerator<LockEvent[]> {
   const { servers } = context;
   let clusterId = fromRevision ? servers.cluster.id : "";
-  for (let deadline = now() + timeout, pause = 50; ; deadline = Infinity, pause = Math.min(2 * pause, 1000)) {
+  const backoff = new Backoff();
+  for (let deadline = now() + timeout; ; deadline = Infinity) {
     // This call finds a responsive server. Each cluster has its own revisions.
     const { body: status } = await servers.call<{ clusterId: string }>("cluster/status", () => ({}), { deadline, signal });
     clusterId ||= status.clusterId;
     if (status.clusterId && status.clusterId !== clusterId) {
       throw new OutOfRangeError("the watch reached a different cluster; list the locks again and start a new watch", "OUT_OF_RANGE");
     }
-    const endpoint = servers.current;
+    const [endpoint, started] = [servers.current, now()];
     try {
       const text = endpoint.stream({ path: "locks/watch", fields: { prefix, fromRevision }, clusterId, lane: "stream", timeout: Infinity, signal });
       for await (const { events, revision } of parseEvents(text)) {
         fromRevision = revision + 1;
-        pause = 25;
         if (events.length > 0) yield events;
       }
     } catch (error) {
@@ -41,7 +42,7 @@ export async function* watch(context: Context, prefix: string, fromRevision: num
       const awaitsRoom = error instanceof NoRoomError && deadline === Infinity; // only a new watch fails early
       if (!retriable && !awaitsRoom) throw error;
     }
-    await sleep(pause);
+    await sleep(backoff.nextPause(1, now() - started));
   }
 }
 
