@@ -1,5 +1,7 @@
 package io.github.distlock;
 
+import java.io.IOException;
+
 /** A failed attempt that a retry may overcome. Callers never see it. */
 final class AttemptFailure extends DistlockException {
     private static final long serialVersionUID = 1;
@@ -26,6 +28,11 @@ final class AttemptFailure extends DistlockException {
         super(reason, message);
         this.kind = kind;
         this.cluster = cluster;
+    }
+
+    /** Reports whether a connection was refused or broke, as opposed to an error response. */
+    boolean isConnectionFailure() {
+        return getCause() instanceof IOException;
     }
 
     @Override

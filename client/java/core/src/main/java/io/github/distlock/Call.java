@@ -12,9 +12,6 @@ import org.jspecify.annotations.Nullable;
 
 /** One operation that blocks its caller's thread. It retries until its deadline, and ends early on an interrupt or an abort. */
 final class Call implements AutoCloseable {
-    private static final long FIRST_PAUSE = TimeUnit.MILLISECONDS.toNanos(10);
-    private static final long LONGEST_PAUSE = TimeUnit.MILLISECONDS.toNanos(500);
-
     /** A successful attempt. */
     record Reply(Json body, long sent, Servers.Cluster cluster) {}
 
@@ -61,13 +58,13 @@ final class Call implements AutoCloseable {
     }
 
     Reply invoke(String path, Map<String, ?> fields, Servers.@Nullable Cluster issuer) throws InterruptedException {
-        return retry(() -> session.servers.send(path, fields, issuer, attemptTimeout()));
+        return retry(() -> session.servers.send(path, fields, issuer, attemptTimeout()), false);
     }
 
-    /** Makes attempts until a server answers one. */
-    Reply retry(Supplier<Servers.Attempt> attempts) throws InterruptedException {
+    /** Makes attempts until a server answers one. {@code waits} means that they may wait for a lock. */
+    Reply retry(Supplier<Servers.Attempt> attempts, boolean waits) throws InterruptedException {
         Set<Endpoint> unusable = new HashSet<>();
-        long pause = FIRST_PAUSE;
+        Backoff backoff = new Backoff();
         while (true) {
             checkAborted();
             boolean deliveredBefore = delivered;
@@ -95,9 +92,8 @@ final class Call implements AutoCloseable {
             if (unusable.size() == session.servers.size()) {
                 throw session.servers.unavailable("no connection is possible");
             }
-            boolean wasLong = session.now() - attempt.sent() > LONGEST_PAUSE / 2; // for example, a proxy has cut a wait
-            pause = wasLong ? FIRST_PAUSE : Math.min(2 * pause, LONGEST_PAUSE);
-            sleep(Threads.jitter(pause));
+            long now = session.now();
+            sleep(backoff.nextPause(now, session.servers.roundSize(attempt), waits ? now - attempt.sent() : 0));
             if (session.now() >= deadline) {
                 throw session.servers.timedOut();
             }

@@ -20,8 +20,6 @@ final class Cleanup {
     static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(2);
 
     private static final int CONNECTIONS = 16;
-    private static final long FIRST_PAUSE = TimeUnit.MILLISECONDS.toNanos(20);
-    private static final long LONGEST_PAUSE = TimeUnit.MILLISECONDS.toNanos(500);
     /** How long a handover waits for a disconnected waiter. */
     private static final long HANDOVER_GRACE = TimeUnit.SECONDS.toNanos(2);
 
@@ -113,7 +111,7 @@ final class Cleanup {
         private final Map<String, ?> fields;
         private final Servers.@Nullable Cluster issuer;
         private final BooleanSupplier needed;
-        private long pause = FIRST_PAUSE;
+        private final Backoff backoff = new Backoff();
         private long graceEnd = LeaseClock.NEVER;
 
         Delivery(String path, Map<String, ?> fields, Servers.@Nullable Cluster issuer, BooleanSupplier needed) {
@@ -126,16 +124,16 @@ final class Cleanup {
         @Override
         @SuppressWarnings("FutureReturnValueIgnored")
         public void run() {
+            Servers.Attempt attempt = servers.send(path, fields, issuer, Servers.ATTEMPT_TIMEOUT);
             try {
-                done.complete(servers.send(path, fields, issuer, Servers.ATTEMPT_TIMEOUT).response().join());
+                done.complete(attempt.response().join());
             } catch (CompletionException e) {
                 DistlockException failure = DistlockException.unwrap(e);
                 if (!shouldRetry(failure)) {
                     done.completeExceptionally(failure);
                     return;
                 }
-                Threads.schedule(Threads.jitter(pause), () -> executor.execute(this));
-                pause = Math.min(2 * pause, LONGEST_PAUSE);
+                Threads.schedule(backoff.nextPause(clock.now(), servers.roundSize(attempt), 0), () -> executor.execute(this));
             }
         }
 

@@ -28,6 +28,7 @@ final class Endpoint {
     record Response(Json body, String clusterId) {}
 
     final String url;
+    final DialLimit dialLimit = new DialLimit();
     private final Credentials credentials;
     private @Nullable HttpClient http;
     /** Whether {@code http} has had a response, and may therefore have idle connections. */
@@ -86,6 +87,7 @@ final class Endpoint {
         try {
             HttpResponse<String> response = client(url.startsWith("https:") ? credentials.context() : NO_TLS)
                     .send(request, HttpResponse.BodyHandlers.ofString(UTF_8));
+            dialLimit.reset();
             synchronized (this) {
                 pooling = true;
             }

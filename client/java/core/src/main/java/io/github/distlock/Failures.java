@@ -55,7 +55,11 @@ final class Failures {
             }
         }
         boolean unsent = error instanceof ConnectException || error instanceof HttpConnectTimeoutException;
-        return unsent ? new AttemptFailure(AttemptFailure.Kind.UNSENT, "cannot connect") : new AttemptFailure(AttemptFailure.Kind.UNKNOWN, error.toString());
+        var failure = unsent
+                ? new AttemptFailure(AttemptFailure.Kind.UNSENT, "cannot connect")
+                : new AttemptFailure(AttemptFailure.Kind.UNKNOWN, error.toString());
+        failure.initCause(error);
+        return failure;
     }
 
     private static AttemptFailure foreign(int status, String body) {

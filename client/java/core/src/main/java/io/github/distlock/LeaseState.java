@@ -18,7 +18,6 @@ final class LeaseState implements Renewer.Listener {
     /** The longest time between renewals, because only a renewal reports a recall or a loss. */
     private static final long MAX_INTERVAL = TimeUnit.SECONDS.toNanos(30);
     private static final long MAX_RESEND = TimeUnit.SECONDS.toNanos(2);
-    private static final long MAX_RETRY = TimeUnit.MILLISECONDS.toNanos(500);
 
     /** A caller that waits for a renewal sent after {@code since}. */
     private record Verification(long since, CompletableFuture<Boolean> done) {}
@@ -44,6 +43,8 @@ final class LeaseState implements Renewer.Listener {
     private boolean started;
     /** Whether a renewal has been requested since the last response. */
     private boolean renewing;
+    /** Whether the next renewal follows a failed one. */
+    private boolean retrying;
     private boolean warned;
     private long nextRenewal;
     private volatile long goneAt = LeaseClock.NEVER;
@@ -76,6 +77,8 @@ final class LeaseState implements Renewer.Listener {
             timeout.set(call.deadline);
             if (!renewing) {
                 renew();
+            } else if (retrying) {
+                retryAfterPause();
             }
             schedule();
         }
@@ -189,7 +192,8 @@ final class LeaseState implements Renewer.Listener {
         }
         if (renewing) { // otherwise an old attempt has failed after a newer one succeeded
             renewalError = failure.getMessage();
-            nextRenewal = Math.min(nextRenewal, session.now() + Threads.jitter(Math.min(ttl / 20, MAX_RETRY)));
+            retrying = true;
+            retryAfterPause();
             schedule();
         }
     }
@@ -201,6 +205,12 @@ final class LeaseState implements Renewer.Listener {
     private void failVerifications(DistlockException error) {
         verifications.forEach(verification -> verification.done.completeExceptionally(error.copy()));
         verifications.clear();
+    }
+
+    private void retryAfterPause() {
+        boolean holdLags = !implicit && !holds.stream().allMatch(HoldState::isVouched);
+        long now = session.now();
+        nextRenewal = Math.min(nextRenewal, now + Backoff.renewalPause(ttl, report.expiry() - now, holdLags || !verifications.isEmpty()));
     }
 
     private long regularRenewal() {
@@ -235,6 +245,7 @@ final class LeaseState implements Renewer.Listener {
     /** A pending attempt does not delay the next one, and still counts if it succeeds later. */
     private void renew() {
         renewing = true;
+        retrying = false;
         nextRenewal = session.now() + Math.min(ttl / 12, MAX_RESEND);
         session.renewer.renew(this, !verifications.isEmpty());
     }

@@ -53,7 +53,7 @@ final class LockRequest implements AutoCloseable {
                 scheduleMaintenance();
             }
         }
-        Call.Reply reply = call.retry(this::nextAttempt);
+        Call.Reply reply = call.retry(this::nextAttempt, waitEnd > session.now());
         synchronized (session) {
             granted = true;
             maintenance.clear();
@@ -63,7 +63,7 @@ final class LockRequest implements AutoCloseable {
 
     /** Repeats a granted request, which fails with REQUEST_ENDED if its hold has ended. */
     void repeat() throws InterruptedException {
-        call.retry(this::nextAttempt);
+        call.retry(this::nextAttempt, false);
     }
 
     long firstSent() {

@@ -4,7 +4,6 @@ import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -24,13 +23,17 @@ final class Renewer {
 
     private final Session session;
     private final Alarm alarm;
-    /** Where the unanswered renewal of each lease ID or request ID went. */
+    /** The oldest unanswered renewal of each lease ID or request ID. */
     private final Map<Object, Servers.Attempt> unanswered = new HashMap<>();
     private final Map<Long, Listener> leases = new LinkedHashMap<>();
     private final Map<String, Listener> requests = new LinkedHashMap<>();
     /** The cluster that issued the queued lease IDs. */
     private Servers.@Nullable Cluster issuer;
     private long flushAt = LeaseClock.NEVER;
+    /** The shortest TTL among the queued renewals. */
+    private long shortestTtl = Long.MAX_VALUE;
+    /** How long the last successful renewal took. */
+    private long latency;
 
     Renewer(Session session) {
         this.session = session;
@@ -44,12 +47,14 @@ final class Renewer {
         }
         issuer = lease.cluster;
         leases.put(lease.id, lease);
+        shortestTtl = Math.min(shortestTtl, lease.ttl);
         flushWithin(urgent ? 0 : lease.ttl / 200);
     }
 
     /** Renews the implicit lease of a request that has no grant yet. */
     void renewRequest(String requestId, long ttl, Listener listener) {
         requests.put(requestId, listener);
+        shortestTtl = Math.min(shortestTtl, ttl);
         flushWithin(ttl / 200);
     }
 
@@ -69,15 +74,27 @@ final class Renewer {
         alarm.clear();
         Map<Object, Listener> batch = new LinkedHashMap<>(leases);
         batch.putAll(requests);
-        // A second renewal before the first has a response goes to the next endpoint, on a new connection.
-        batch.keySet().stream().map(unanswered::get).filter(Objects::nonNull).forEach(session.servers::unanswered);
+        batch.keySet().forEach(this::leaveSilentEndpoint);
         Map<String, ?> fields = Map.of("leaseIds", List.copyOf(leases.keySet()), "requestIds", List.copyOf(requests.keySet()), "recalls", true);
-        Servers.Attempt attempt = session.servers.send("leases/keep-alive", fields, issuer, Servers.ATTEMPT_TIMEOUT);
-        batch.keySet().forEach(id -> unanswered.put(id, attempt));
+        Servers.Attempt attempt = session.servers.send(Servers.KEEP_ALIVE, fields, issuer, Servers.ATTEMPT_TIMEOUT);
+        batch.keySet().forEach(id -> unanswered.putIfAbsent(id, attempt));
         leases.clear();
         requests.clear();
         issuer = null;
+        shortestTtl = Long.MAX_VALUE;
         attempt.response().whenCompleteAsync((body, failure) -> deliver(batch, attempt, body, failure), Threads.POOL);
+    }
+
+    /**
+     * Makes a renewal go to the next endpoint, on a new connection, if an earlier one is overdue. A slow server gets twice its last
+     * response time, up to a fifth of the TTL, which leaves time to renew elsewhere.
+     */
+    private void leaveSilentEndpoint(Object id) {
+        Servers.Attempt earlier = unanswered.get(id);
+        if (earlier != null && session.now() - earlier.sent() >= Math.min(2 * latency, shortestTtl / 5)) {
+            unanswered.remove(id);
+            session.servers.unanswered(earlier);
+        }
     }
 
     private void deliver(Map<Object, Listener> batch, Servers.Attempt attempt, @Nullable Json body, @Nullable Throwable failure) {
@@ -89,6 +106,8 @@ final class Renewer {
                 batch.values().forEach(listener -> listener.renewalFailed(why));
                 return;
             }
+            batch.keySet().forEach(unanswered::remove);
+            latency = session.now() - attempt.sent();
             int i = 0;
             for (Listener listener : batch.values()) {
                 listener.renewed(attempt.sent(), results.get(i++));

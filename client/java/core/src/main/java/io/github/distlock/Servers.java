@@ -14,6 +14,7 @@ import org.jspecify.annotations.Nullable;
 final class Servers {
     /** The longest attempt of a call that does not wait for a lock. */
     static final long ATTEMPT_TIMEOUT = TimeUnit.SECONDS.toNanos(5);
+    static final String KEEP_ALIVE = "leases/keep-alive";
 
     /** A cluster's identity. Lease IDs and tokens mean something else in any other cluster. */
     static final class Cluster {
@@ -57,6 +58,11 @@ final class Servers {
         return endpoints.size();
     }
 
+    /** Returns how many attempts make a round after this one has failed: one, unless the client has moved to another endpoint. */
+    synchronized int roundSize(Attempt failed) {
+        return failed.endpoint.equals(endpoints.get(current)) ? 1 : endpoints.size();
+    }
+
     synchronized Cluster cluster() {
         return cluster;
     }
@@ -67,6 +73,13 @@ final class Servers {
         Attempt attempt = new Attempt(endpoints.get(current), cluster, clock.now(), new CompletableFuture<>());
         if (issuer != null && !issuer.equals(cluster)) {
             attempt.response.completeExceptionally(otherCluster());
+            return attempt;
+        }
+        // Renewals are exempt, because their deadlines pace them.
+        if (!path.equals(KEEP_ALIVE) && !attempt.endpoint.dialLimit.allowsDial(attempt.sent)) {
+            String why = failures.getOrDefault(attempt.endpoint, "cannot connect");
+            moveOn(attempt.endpoint, why);
+            attempt.response.completeExceptionally(new AttemptFailure(AttemptFailure.Kind.UNSENT, why));
             return attempt;
         }
         Future<?> request = Threads.POOL.submit(() -> exchange(attempt, path, fields));
@@ -131,9 +144,13 @@ final class Servers {
 
     private synchronized void failed(Attempt attempt, AttemptFailure failure) {
         boolean endpointWorks = attempt.response.isDone() || failure.reason().equals("SUPERSEDED") || failure.reason().equals("OTHER_CLUSTER");
-        if (!endpointWorks) {
-            moveOn(attempt.endpoint, failure.getMessage());
+        if (endpointWorks) {
+            return;
         }
+        if (failure.isConnectionFailure()) {
+            attempt.endpoint.dialLimit.failed(clock.now());
+        }
+        moveOn(attempt.endpoint, failure.getMessage());
     }
 
     /** Every member forwards to the leader, so any other endpoint will do. */

@@ -34,8 +34,8 @@ final class ConformanceProgram implements AutoCloseable {
     private final Set<String> warned = ConcurrentHashMap.newKeySet();
     private final Distlock client;
 
-    ConformanceProgram(String url) {
-        client = Distlock.builder(url).owner("client").timeout(TIMEOUT).clock(suspension.clock).onWarning(w -> warned.addAll(w.names())).build();
+    ConformanceProgram(String urls) {
+        client = Distlock.builder(urls.split(",")).owner("client").timeout(TIMEOUT).clock(suspension.clock).onWarning(w -> warned.addAll(w.names())).build();
     }
 
     public static void main(String[] args) throws IOException {

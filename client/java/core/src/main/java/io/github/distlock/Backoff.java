@@ -1,0 +1,45 @@
+package io.github.distlock;
+
+import java.util.concurrent.TimeUnit;
+
+/** Paces one call: it tries each endpoint, then pauses for a sixth to a third of the time that it has been failing. */
+final class Backoff {
+    static final long MAX_RENEWAL_PAUSE = TimeUnit.SECONDS.toNanos(2);
+
+    private static final long MIN_PAUSE = TimeUnit.MILLISECONDS.toNanos(10);
+    private static final long MAX_PAUSE = TimeUnit.SECONDS.toNanos(1);
+    /** After this time, a wait counts as accepted by its server. */
+    private static final long MIN_QUEUED = TimeUnit.MILLISECONDS.toNanos(250);
+    /** An urgent renewal is paced as if its lease had at most this long left. */
+    private static final long URGENT_LEFT = TimeUnit.SECONDS.toNanos(4);
+    /** A lease that has less time left is not retried any faster, because the rate would grow without limit. */
+    private static final long MIN_LEFT = TimeUnit.SECONDS.toNanos(3);
+
+    private long since = LeaseClock.NEVER;
+    /** The failures since the last pause. */
+    private int failures;
+
+    /**
+     * Records a failed attempt, and returns the pause before the next. {@code waited} is how long the attempt lasted, if it was a wait.
+     * A long one had been working, for example until a proxy cut it, so its failure starts a new outage.
+     */
+    long nextPause(long now, int endpoints, long waited) {
+        since = waited > MIN_QUEUED ? now : Math.min(since, now);
+        failures++;
+        if (failures < endpoints) {
+            return 0;
+        }
+        failures = 0;
+        return Threads.jitter(Math.min(Math.max((now - since) / 3, 2 * MIN_PAUSE), MAX_PAUSE));
+    }
+
+    /**
+     * Returns the pause after a failed renewal: about a tenth of the time that the lease has left. {@code urgent} means that a caller
+     * waits for the renewal, or that a hold may end before the lease does.
+     */
+    static long renewalPause(long ttl, long left, boolean urgent) {
+        long available = urgent ? Math.min(left, Math.min(ttl / 2, URGENT_LEFT)) : left;
+        long floor = Math.min(ttl / 5, MIN_LEFT);
+        return Threads.jitter(Math.min(Math.max(available, floor) / 15 * 2, MAX_RENEWAL_PAUSE));
+    }
+}
