@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"strings"
 	"sync"
 	"time"
 
@@ -105,7 +106,7 @@ func goClient(ctx context.Context, endpoint string, in io.Reader, out io.Writer,
 			p.warned[name] = true
 		}
 	}))
-	p.client, err = client.New([]string{endpoint}, opts...)
+	p.client, err = client.New(strings.Split(endpoint, ","), opts...)
 	if err != nil {
 		return err
 	}

@@ -30,6 +30,7 @@ func (h *faultyServer) proxyHTTP(transport http.RoundTripper, w http.ResponseWri
 	kind := strings.ReplaceAll(path.Base(r.URL.Path), "-", "_")
 	switch {
 	case electing:
+		h.traffic.request(kind)
 		writeFailure(w, http.StatusServiceUnavailable, codes.Unavailable, "NOT_LEADER")
 		return
 	case !h.admit(kind):

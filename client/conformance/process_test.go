@@ -50,12 +50,12 @@ func mustSucceed(p player, do string, args answer) error {
 	return nil
 }
 
-// programEndpoint returns an address in the form that the program expects.
-func programEndpoint(address string) string {
+// programEndpoint returns comma-separated addresses in the form that the program expects.
+func programEndpoint(addresses string) string {
 	if *overHTTP {
-		return "http://" + address
+		return "http://" + strings.ReplaceAll(addresses, ",", ",http://")
 	}
-	return address
+	return addresses
 }
 
 // sharedProcess is a program that has one client for each case, so that no case's faults affect

@@ -43,9 +43,9 @@ type sceneKey struct{}
 
 func sceneOf(ts *testscript.TestScript) *scene { return ts.Value(sceneKey{}).(*scene) }
 
-// serverCommand injects a fault. "server calls" is a command with a response.
+// serverCommand injects a fault. "server calls" and "server rates" are commands with a response.
 func serverCommand(ts *testscript.TestScript, neg bool, args []string) {
-	if args[0] == "calls" {
+	if args[0] == "calls" || args[0] == "rates" {
 		step("server")(ts, neg, args)
 		return
 	}
@@ -154,6 +154,8 @@ func (s *scene) play(command []string) (answer, error) {
 	began := time.Now()
 	var answered <-chan answer
 	switch {
+	case who == "server" && do == "rates":
+		return s.server.traffic.rates(), nil
 	case who == "server":
 		return s.server.callCounts(), nil
 	case do == "answer":

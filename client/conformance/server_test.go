@@ -47,7 +47,8 @@ type faultyServer struct {
 
 	httpAddress atomic.Value // the server's HTTP address; only with -http
 
-	late lateResponses
+	late    lateResponses
+	traffic traffic
 
 	mu     sync.Mutex
 	calls  map[string]int   // how many requests the client has sent, by operation name
@@ -92,7 +93,7 @@ func start(t testing.TB, on nettest.Network) *faultyServer {
 	}
 	t.Cleanup(func() { h.direct.Close() })
 	for i := range h.members {
-		l := listen(t, on)
+		l := memberListener{listen(t, on), i, &h.traffic}
 		h.members[i] = l.Addr().String()
 		if *overHTTP {
 			transport := new(http.Transport)
@@ -180,6 +181,9 @@ func (h *faultyServer) do(harm string, args ...string) (err error) {
 		return h.restart()
 	case "unaudited":
 		return h.checkUnaudited()
+	case "measure":
+		h.traffic.reset()
+		return nil
 	case "late":
 		h.late.add(args[0], strings.Join(args[1:], " "))
 		return nil
@@ -221,6 +225,10 @@ func (h *faultyServer) do(harm string, args ...string) (err error) {
 	case "fail-over": // the other member becomes the leader, and all connections break
 		h.leader, h.failedOver = 1-h.leader, time.Now()
 		h.net.Reset()
+	case "kill": // the same, and the old leader stays down
+		h.traffic.kill(h.leader)
+		h.leader, h.failedOver = 1-h.leader, time.Now()
+		h.net.Reset()
 	case "reject-own":
 		h.rejectsOwn = true
 	case "cut":
@@ -253,6 +261,7 @@ func (h *faultyServer) proxy(member int, in grpc.ServerStream) error {
 	leads, leader, ends := member == h.leader, h.endpoint(h.leader), h.ends
 	h.mu.Unlock()
 	if !leads {
+		h.traffic.request(snake(path.Base(method)))
 		return refusal(codes.Unavailable, "NOT_LEADER", leader)
 	}
 	ctx, cancel := context.WithCancel(in.Context())
@@ -475,6 +484,7 @@ func (h *faultyServer) admit(kind string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.calls[kind]++
+	h.traffic.request(kind)
 	return !h.faults[kind].refused
 }
 

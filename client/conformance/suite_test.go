@@ -23,7 +23,7 @@ import (
 
 var (
 	program  = flag.String("program", "", "command line of the client under test (default: the Go client)")
-	without  = flag.String("without", "fork", "comma-separated features that the client under test lacks (cancel, fork, jump); scenarios that need them are skipped")
+	without  = flag.String("without", "fork", "skip the scenarios that need these comma-separated features: cancel, endpoints, fork, jump")
 	overHTTP = flag.Bool("http", false, "the program uses the HTTP API, and gets a URL as its endpoint")
 )
 
@@ -115,6 +115,7 @@ type testCase struct {
 	file     string
 	signals  bool     // the scenario sends signals to the client under test
 	mayShare bool     // the scenario is a matrix, and none of its commands affects a whole process
+	members  bool     // the client gets the endpoints of both members
 	words    []string // all words of the scenario's #cases lines
 	chosen   []string // one word of each line
 
@@ -126,6 +127,7 @@ var (
 	signalCommand  = regexp.MustCompile(`(?m)^client (stop|kill)$`)
 	processCommand = regexp.MustCompile(`(?m)^client (stop|kill|jump|block|fork|end)\b`)
 	casesLine      = regexp.MustCompile(`(?m)^#cases (.*)$`)
+	membersLine    = regexp.MustCompile(`(?m)^#members$`)
 	exceptLine     = regexp.MustCompile(`(?m)^#except (.*)$`)
 )
 
@@ -148,7 +150,7 @@ func readCases(t *testing.T) (cases []testCase) {
 // matches no #except line.
 func expand(file, text string) []testCase {
 	cases := []testCase{{
-		name: strings.TrimSuffix(filepath.Base(file), ".txt"), file: file,
+		name: strings.TrimSuffix(filepath.Base(file), ".txt"), file: file, members: membersLine.MatchString(text),
 		signals: signalCommand.MatchString(text), mayShare: casesLine.MatchString(text) && !processCommand.MatchString(text),
 	}}
 	for _, line := range casesLine.FindAllStringSubmatch(text, -1) {
@@ -184,8 +186,8 @@ func (c testCase) condition(text string) (bool, error) {
 		return c.virtual, nil
 	case "stream":
 		return c.transport == "stream", nil
-	case "cancel", "fork", "jump":
-		return !slices.Contains(strings.Split(*without, ","), text), nil
+	case "cancel", "endpoints", "fork", "jump":
+		return supports(text), nil
 	}
 	for word := range strings.SplitSeq(text, "|") {
 		if !slices.Contains(c.words, word) {
@@ -194,6 +196,9 @@ func (c testCase) condition(text string) (bool, error) {
 	}
 	return c.isAny(text), nil
 }
+
+// supports reports whether the client under test has an optional feature.
+func supports(feature string) bool { return !slices.Contains(strings.Split(*without, ","), feature) }
 
 func (c testCase) network() nettest.Network {
 	if c.virtual {
@@ -208,7 +213,11 @@ func (c testCase) run(t *testing.T, startClient func(t testing.TB, endpoint stri
 		s := &scene{server: start(t, c.network()), open: make(map[string]<-chan answer)}
 		s.other = newOtherClient(t, s.server.direct)
 		env.Values[sceneKey{}] = s
-		s.client, err = startClient(t, s.server.endpoint(0))
+		endpoints := s.server.endpoint(0)
+		if c.members && supports("endpoints") {
+			endpoints += "," + s.server.endpoint(1)
+		}
+		s.client, err = startClient(t, endpoints)
 		return err
 	}
 	testscript.RunT(inline{t}, testscript.Params{Files: []string{c.file}, Setup: setUp, Condition: c.condition, Cmds: commands})

@@ -84,7 +84,7 @@ async function jump(client: Distlock, by: number): Promise<void> {
   Date.now = () => wall() + by;
   os.uptime = () => uptime() + by / 1000;
   syncBuiltinESMExports();
-  await client.lease({ ttl: "1m" }); // reads the clock on this thread, which shares the jump with the worker
+  await client.lease({ ttl: "1h" }); // reads the clock on this thread, which shares the jump with the worker
 }
 
 async function execute(command: Command): Promise<object | void> {
