@@ -6,6 +6,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -90,9 +91,16 @@ func (c *crowd) RemoveLost(held map[string]bool, count *int) error {
 		lost = append(lost, h)
 		return true
 	})
-	for batch := range slices.Chunk(lost, concurrentJoins) {
-		closeAll(context.Background(), batch)
+	var closing sync.WaitGroup
+	for _, s := range lost {
+		time.Sleep(time.Duration(float64(time.Second) / c.JoinRate)) // closing sends a request
+		closing.Go(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			s.close(ctx)
+		})
 	}
+	closing.Wait()
 	*count = len(lost)
 	return nil
 }

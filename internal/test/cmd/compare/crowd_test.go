@@ -28,6 +28,7 @@ func TestRemoveLost(t *testing.T) {
 	live, ended := idleSession{}, idleSession{ended: make(chan struct{})}
 	close(ended.ended)
 	c := crowd{holders: []holder{{ended, "reported"}, {live, "kept"}, {live, "unlisted"}, {ended, "both"}}}
+	c.JoinRate = joinsPerSecond
 	var lost int
 	err := c.RemoveLost(map[string]bool{"kept": true, "reported": true}, &lost)
 	if lost != 3 || err != nil {
