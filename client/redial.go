@@ -13,7 +13,7 @@ func jitter(d time.Duration) time.Duration { return d - rand.N(d/2+1) }
 // pauseAfter returns how long to wait after failing for the given time. The pause stays a fraction of
 // that time, so a client notices the end of an election quickly, and is quiet during an outage.
 func pauseAfter(failing time.Duration) time.Duration {
-	return jitter(min(max(failing/3, 20*time.Millisecond), time.Second))
+	return jitter(min(max(failing*2/3, 20*time.Millisecond), time.Second))
 }
 
 // dialLimit spaces out the dials to an endpoint that cannot be reached, however many calls need it.

@@ -21,7 +21,7 @@ def jitter(pause: float) -> float:
 
 
 class Backoff:
-    """Paces one call: it tries each endpoint, then pauses for a sixth to a third of the time that it has been failing."""
+    """Paces one call: it tries each endpoint, then pauses for a third to two thirds of the time that it has been failing."""
 
     def __init__(self) -> None:
         self._since: Optional[float] = None  # the first failure
@@ -39,7 +39,7 @@ class Backoff:
         if self._failures < endpoints:
             return 0
         self._failures = 0
-        return jitter(min(max((now() - self._since) / 3, 2 * MIN_PAUSE), MAX_PAUSE))
+        return jitter(min(max((now() - self._since) * 2 / 3, 2 * MIN_PAUSE), MAX_PAUSE))
 
 
 class DialLimit:
@@ -59,7 +59,7 @@ class DialLimit:
         if at > self.next_dial + MAX_RENEWAL_PAUSE:  # no call has been retrying, so this is a new outage
             self._since = at
         self.error = error
-        self.next_dial = at + jitter(min(max((at - self._since) / 6, 2 * MIN_DIAL_PAUSE), MAX_DIAL_PAUSE))
+        self.next_dial = at + jitter(min(max((at - self._since) / 3, 2 * MIN_DIAL_PAUSE), MAX_DIAL_PAUSE))
 
 
 def renewal_pause(ttl: float, left: float, urgent: bool) -> float:

@@ -15,7 +15,7 @@ function jitter(pause: number): number {
   return pause * (0.5 + Math.random() / 2);
 }
 
-/** Paces one call: it tries each endpoint, then pauses for a sixth to a third of the time that it has been failing. */
+/** Paces one call: it tries each endpoint, then pauses for a third to two thirds of the time that it has been failing. */
 export class Backoff {
   #since?: number;
   /** The failures since the last pause. */
@@ -30,7 +30,7 @@ export class Backoff {
     this.#failures++;
     if (this.#failures < endpoints) return 0;
     this.#failures = 0;
-    return jitter(Math.min(Math.max((now() - this.#since) / 3, 2 * MIN_PAUSE), MAX_PAUSE));
+    return jitter(Math.min(Math.max((now() - this.#since) * 2 / 3, 2 * MIN_PAUSE), MAX_PAUSE));
   }
 }
 
@@ -52,7 +52,7 @@ export class DialLimit {
     const time = now();
     if (time > this.#nextDial + MAX_RENEWAL_PAUSE) this.#since = time; // no call has been retrying, so this is a new outage
     this.error = error;
-    this.#nextDial = time + jitter(Math.min(Math.max((time - this.#since) / 6, 2 * MIN_DIAL_PAUSE), MAX_DIAL_PAUSE));
+    this.#nextDial = time + jitter(Math.min(Math.max((time - this.#since) / 3, 2 * MIN_DIAL_PAUSE), MAX_DIAL_PAUSE));
   }
 
   reset(): void {

@@ -2,7 +2,7 @@ package io.github.distlock;
 
 import java.util.concurrent.TimeUnit;
 
-/** Paces one call: it tries each endpoint, then pauses for a sixth to a third of the time that it has been failing. */
+/** Paces one call: it tries each endpoint, then pauses for a third to two thirds of the time that it has been failing. */
 final class Backoff {
     static final long MAX_RENEWAL_PAUSE = TimeUnit.SECONDS.toNanos(2);
 
@@ -30,7 +30,7 @@ final class Backoff {
             return 0;
         }
         failures = 0;
-        return Threads.jitter(Math.min(Math.max((now - since) / 3, 2 * MIN_PAUSE), MAX_PAUSE));
+        return Threads.jitter(Math.min(Math.max((now - since) * 2 / 3, 2 * MIN_PAUSE), MAX_PAUSE));
     }
 
     /**

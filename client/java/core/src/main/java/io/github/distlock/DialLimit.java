@@ -21,7 +21,7 @@ final class DialLimit {
         if (now > nextDial + Backoff.MAX_RENEWAL_PAUSE) { // no call has been retrying, so this is a new outage
             since = now;
         }
-        nextDial = now + Threads.jitter(Math.min(Math.max((now - since) / 6, 2 * MIN_PAUSE), MAX_PAUSE));
+        nextDial = now + Threads.jitter(Math.min(Math.max((now - since) / 3, 2 * MIN_PAUSE), MAX_PAUSE));
     }
 
     synchronized void reset() {
