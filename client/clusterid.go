@@ -103,6 +103,7 @@ func (c *connection) interceptCall(ctx context.Context, method string, req, repl
 	if err := invoke(ctx, method, req, reply, cc, opts...); err != nil {
 		return c.handleRejection(target, token, err)
 	}
+	c.noteReceived()
 	if ids := header.Get(wire.ClusterKey); len(ids) > 0 {
 		c.pool.observeCluster(target, ids[0])
 	}

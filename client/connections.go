@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/keepalive"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -47,14 +48,15 @@ type connections struct {
 	reached     atomic.Bool                // a connection has been established
 	warned      atomic.Bool                // "waiting for a server" was reported, and no server has responded since
 
-	mu        sync.Mutex // guards what follows
-	endpoints []string
-	conns     []*connection // by endpoint; nil until first use
-	current   int           // the endpoint in use
-	lastAlive time.Time     // when a liveness check last succeeded
-	redials   redialLimit
-	standby   standbyLimit
-	renewed   bool // a renewal has succeeded since the last failover
+	mu             sync.Mutex // guards what follows
+	endpoints      []string
+	conns          []*connection // by endpoint; nil until first use
+	current        int           // the endpoint in use
+	lastAlive      time.Time     // when a liveness check last succeeded
+	redials        redialLimit
+	standby        standbyLimit
+	fastestRenewal time.Duration
+	renewed        bool // a renewal has succeeded since the last failover
 }
 
 // serverEvents receives the notifications that servers push.
@@ -75,11 +77,22 @@ type connection struct {
 	endpoint string
 	dials    dialLimit // guarded by pool.mu
 
-	received atomic.Uint64 // responses to probes, and messages on its streams
+	received atomic.Uint64 // responses and stream messages
+	silent   atomic.Bool   // nothing has been received since a probe timed out
 	level    serverLevel
 	stream   atomic.Pointer[stream] // nil until first use; set under pool.mu
 	noStream atomic.Bool            // the server, or a proxy in front of it, supports only unary calls
 	detour   atomic.Pointer[detour] // nil unless the server is a follower; set under pool.mu
+}
+
+// isUsable reports whether c, which may be nil, is connected and has not been found silent.
+func (c *connection) isUsable() bool {
+	return c != nil && c.GetState() == connectivity.Ready && !c.silent.Load()
+}
+
+func (c *connection) noteReceived() {
+	c.received.Add(1)
+	c.silent.Store(false)
 }
 
 func (c *connection) locks() pb.LockServiceClient    { return pb.NewLockServiceClient(c) }
@@ -250,8 +263,8 @@ func (cs *connections) failOver(failed *connection, leader string) {
 func (cs *connections) nextEndpoint() int {
 	first := cs.renewed
 	cs.renewed = false
-	if standby, ok := cs.nextReady(); ok && first {
-		return standby
+	if standbys := cs.standbys(); first && len(standbys) > 0 {
+		return standbys[0]
 	}
 	return (cs.current + 1) % len(cs.endpoints)
 }

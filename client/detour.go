@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,9 +23,6 @@ const (
 	searchTimeout = 2 * time.Second
 	// The pause between searches starts short, because the follower may be about to learn of a new leader.
 	minSearchPause, maxSearchPause = 50 * time.Millisecond, time.Second
-	// maxSearchDelay limits the random delay of the first search if the client only renews. The follower
-	// forwards renewals, so thousands of holders need not connect to a new leader at once.
-	maxSearchDelay = 10 * time.Second
 )
 
 // detour sends operations through a follower, which forwards unary calls but does not serve the
@@ -49,7 +45,6 @@ type detour struct {
 	searching  bool
 	searched   time.Time // when the last search ended
 	pause      time.Duration
-	notBefore  time.Time // delays the searches while no caller is waiting
 }
 
 // handleRedirect starts a detour if err is a follower's rejection of an operation on the stream.
@@ -65,6 +60,9 @@ func (c *connection) handleRedirect(err error) error {
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	if i := slices.Index(cs.endpoints, e.Leader); i >= 0 && i != c.index && cs.conns[i].isUsable() && !cs.callerWaits() {
+		return err // failOver switches to the standby connection
+	}
 	cs.beginDetour(c, e.Leader)
 	e.Leader = c.endpoint // keeps failOver from switching, because the detour routes the next attempt
 	return &e
@@ -80,8 +78,7 @@ func (cs *connections) beginDetour(follower *connection, advertised string) {
 	d := &detour{follower: follower, advertised: advertised}
 	var decide context.CancelFunc
 	d.decided, decide = context.WithTimeout(cs.ctx, leaderGrace)
-	if !cs.callerWaits() {
-		d.notBefore = time.Now().Add(rand.N(maxSearchDelay))
+	if !cs.callerWaits() { // the follower forwards renewals
 		decide()
 	}
 	d.moved, d.move = context.WithCancel(context.Background())
@@ -121,9 +118,15 @@ func (d *detour) send(ctx context.Context, op *pb.Operation, opts attemptOptions
 // searchIfDue starts a search in the background, which calls done when it ends. The caller must
 // hold connections.mu.
 func (d *detour) searchIfDue(done func()) {
+	if d.follower.pool.callerWaits() { // otherwise afterRenewal decides
+		d.startSearch(done)
+	}
+}
+
+// startSearch is searchIfDue without regard to the callers.
+func (d *detour) startSearch(done func()) {
 	cs := d.follower.pool
-	delayed := time.Now().Before(d.notBefore) && !cs.callerWaits()
-	if d.searching || delayed || time.Since(d.searched) < d.pause || cs.ctx.Err() != nil {
+	if d.searching || time.Since(d.searched) < d.pause || cs.ctx.Err() != nil {
 		return
 	}
 	first := d.pause == 0

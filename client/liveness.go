@@ -42,6 +42,7 @@ func (cs *connections) watchLiveness() {
 		if cs.callerWaits() {
 			cs.drop(conn)
 		}
+		conn.silent.Store(true)
 		silent = append(silent, p)
 		if len(silent) >= endpoints { // only a new connection or more time can help
 			cs.slowProbe.Store(int64(time.Since(p.began)))
@@ -85,26 +86,38 @@ func (cs *connections) silenceTimeout() time.Duration {
 // responds probes a server, and reports whether it sends anything in time. An immediate error counts,
 // because the calls see it themselves.
 func (cs *connections) responds(p probe) bool {
+	left := cs.silenceTimeout()
+	if !cs.callerWaits() { // the response to a renewal will do, and spares a busy server the probe
+		awaitSilence(cs.ctx.Done(), left/2)
+		if !p.isSilent() || cs.inFlight.Load() == 0 {
+			return true
+		}
+		left /= 2
+	}
 	done := make(chan struct{})
 	cs.group.Go(func() { // watchLiveness is in the group already
 		defer close(done)
 		cs.sendProbe(p)
 	})
-	// A timer that fires late shows that this process is paused or short of CPU. The response may then be
-	// waiting here, so only a period without such a delay counts as silence.
-	const step, maxDelay = probeTimeout / 8, probeTimeout / 20
-	for left := cs.silenceTimeout(); left > 0; {
-		wait, began := min(left, step), time.Now()
+	return !awaitSilence(done, left) || !p.isSilent()
+}
+
+// awaitSilence waits for d, and returns false if done is closed first. A timer that fires late shows that
+// this process is paused or short of CPU. A response may then be waiting here, so that time does not count.
+func awaitSilence(done <-chan struct{}, d time.Duration) bool {
+	const step, maxDelay = probeTimeout / 4, probeTimeout / 20
+	for d > 0 {
+		wait, began := min(d, step), time.Now()
 		select {
 		case <-done:
-			return true
+			return false
 		case <-time.After(wait):
 		}
 		if time.Since(began) < wait+maxDelay {
-			left -= wait
+			d -= wait
 		}
 	}
-	return !p.isSilent()
+	return true
 }
 
 // sendProbe waits for the response beyond any silence timeout, to learn how slow the server is.
@@ -114,7 +127,6 @@ func (cs *connections) sendProbe(p probe) {
 	_, err := healthpb.NewHealthClient(p.conn).Check(ctx, &healthpb.HealthCheckRequest{})
 	switch {
 	case err == nil:
-		p.conn.received.Add(1)
 		cs.slowProbe.Store(int64(time.Since(p.began)))
 		cs.markAlive()
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):

@@ -235,7 +235,7 @@ func (r *renewal) keepAlive(ctx context.Context, req *pb.KeepAliveRequest, opts 
 		return sent, nil, err
 	}
 	resp = answer.GetKeepAlive()
-	r.conns.keepStandby(r.now() - sent)
+	r.conns.afterRenewal(r.now() - sent)
 	r.conns.observeCluster(target, resp.GetClusterId())
 	if len(resp.GetResults()) != len(req.GetLeaseIds()) {
 		return sent, nil, errors.New("the server returned the wrong number of renewal results")

@@ -10,8 +10,10 @@ import (
 const (
 	// Fewer endpoints than this are not the members of a cluster that can fail over.
 	minStandbyEndpoints = 3
-	// A renewal that takes longer than busyRenewal suggests that the servers have no time for more handshakes.
-	busyRenewal                      = 250 * time.Millisecond
+	// In a cluster of three, one of the standbys is the next leader.
+	maxStandbys = 2
+	// A renewal that takes twice as long as the fastest, plus busyMargin, shows that the servers are busy.
+	busyMargin                       = 50 * time.Millisecond
 	minStandbyPause, maxStandbyPause = 2 * time.Second, 5 * time.Minute
 )
 
@@ -21,48 +23,69 @@ type standbyLimit struct {
 	pause time.Duration
 }
 
-// keepStandby runs after each renewal, and makes sure that a client with leases is connected to a second member.
-// Otherwise all holders would need a handshake within one renewal interval after a failover. It does not block.
-func (cs *connections) keepStandby(renewalTook time.Duration) {
+// afterRenewal improves the client's connections, one handshake at a time, unless the servers are busy.
+// That way thousands of holders reconnect only as fast as the servers can afford. It does not block.
+func (cs *connections) afterRenewal(took time.Duration) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.renewed = true
-	if len(cs.endpoints) < minStandbyEndpoints || renewalTook > busyRenewal {
+	if cs.fastestRenewal == 0 || took < cs.fastestRenewal {
+		cs.fastestRenewal = max(took, 1)
+	}
+	current := cs.conns[cs.current]
+	if current == nil || took > 2*cs.fastestRenewal+busyMargin {
+		cs.fastestRenewal += cs.fastestRenewal / 8 // the path may have become longer for good
 		return
 	}
-	if _, ok := cs.nextReady(); ok {
+	if d := current.detour.Load(); d != nil {
+		d.startSearch(func() {})
+		return
+	}
+	if len(cs.endpoints) >= minStandbyEndpoints {
+		cs.addStandby()
+	}
+}
+
+// addStandby connects to another member in advance. Otherwise all holders would need a handshake within one
+// renewal interval after a failover. A member that was dead is dialed only if there is no standby at all. The
+// caller must hold cs.mu.
+func (cs *connections) addStandby() {
+	have := len(cs.standbys())
+	if have > 0 {
 		cs.standby = standbyLimit{}
+	}
+	if have >= maxStandbys || time.Now().Before(cs.standby.next) {
 		return
 	}
-	if time.Now().Before(cs.standby.next) {
+	index, idle := cs.chooseStandby()
+	if have > 0 && !idle {
 		return
 	}
 	cs.standby.pause = min(max(2*cs.standby.pause, minStandbyPause), maxStandbyPause)
 	cs.standby.next = time.Now().Add(jitter(cs.standby.pause))
-	if c, err := cs.connect(cs.chooseStandby()); err == nil {
+	if c, err := cs.connect(index); err == nil {
 		c.Connect()
 	}
 }
 
-// chooseStandby returns a random other endpoint, if possible one whose last dial has not failed. The caller
-// must hold cs.mu.
-func (cs *connections) chooseStandby() (index int) {
+// chooseStandby returns a random other endpoint, if possible an idle one: neither connected nor found dead.
+// The caller must hold cs.mu.
+func (cs *connections) chooseStandby() (index int, idle bool) {
 	for _, offset := range rand.Perm(len(cs.conns) - 1) {
 		index = (cs.current + 1 + offset) % len(cs.conns)
 		if c := cs.conns[index]; c == nil || c.GetState() == connectivity.Idle {
-			break
-		}
-	}
-	return index
-}
-
-// nextReady returns the first endpoint after the current one that is connected. The caller must hold cs.mu.
-func (cs *connections) nextReady() (index int, ok bool) {
-	for offset := 1; offset < len(cs.conns); offset++ {
-		index = (cs.current + offset) % len(cs.conns)
-		if c := cs.conns[index]; c != nil && c.GetState() == connectivity.Ready {
 			return index, true
 		}
 	}
-	return 0, false
+	return index, false
+}
+
+// standbys returns the usable endpoints after the current one. The caller must hold cs.mu.
+func (cs *connections) standbys() (list []int) {
+	for offset := 1; offset < len(cs.conns); offset++ {
+		if index := (cs.current + offset) % len(cs.conns); cs.conns[index].isUsable() {
+			list = append(list, index)
+		}
+	}
+	return list
 }

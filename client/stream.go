@@ -144,7 +144,7 @@ func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.Mu
 		if err := rpc.RecvMsg(msg); err != nil {
 			return err
 		}
-		s.conn.received.Add(1)
+		s.conn.noteReceived()
 		if clusterID = cmp.Or(msg.GetClusterId(), clusterID); clusterID != "" && isAuthoritative(msg) {
 			cs.observeCluster(s.cluster, clusterID)
 			clusterID = ""

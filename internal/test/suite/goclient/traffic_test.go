@@ -95,8 +95,8 @@ func TestSlowConnectionIsKept(t *testing.T) {
 	})
 }
 
-// TestHolderFailsOverWithoutHandshake checks that a holder connects to a second member in advance, and
-// renews through that connection.
+// TestHolderFailsOverWithoutHandshake checks that a holder connects to the other members in advance, and
+// renews through those connections.
 func TestHolderFailsOverWithoutHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := startHidden(t)
@@ -104,16 +104,14 @@ func TestHolderFailsOverWithoutHandshake(t *testing.T) {
 		c, dials := countDials(t, leader, a, b)
 		lock := acquire(t, c, "a", client.TTL(6*time.Second))
 		time.Sleep(7 * time.Second)
-		if n := dials.of(a) + dials.of(b); n != 1 {
-			t.Fatalf("%d dials to followers before the failover, want 1", n)
+		if dials.of(a) != 1 || dials.of(b) != 1 {
+			t.Fatalf("%d and %d dials to the followers before the failover, want 1 each", dials.of(a), dials.of(b))
 		}
-		standby := map[bool]int{true: 1, false: 2}[dials.of(a) == 1]
-		h.lead(standby)
 		h.members[0].stop()
 		before := lock.Deadline()
 		eventually(t, "the lock is renewed", func() bool { return lock.Deadline().Sub(before) > time.Second })
-		if n := dials.of(h.members[standby].address); n != 1 {
-			t.Errorf("%d dials to the standby, want only the one in advance", n)
+		if n := dials.of(a) + dials.of(b); n != 2 {
+			t.Errorf("%d dials to the other members, want only the two in advance", n)
 		}
 	})
 }
