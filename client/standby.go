@@ -29,6 +29,9 @@ func (cs *connections) afterRenewal(took time.Duration) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.renewed = true
+	if int64(took) < cs.slowProbe.Load() { // the servers have recovered, and quick renewals cause no probe
+		cs.slowProbe.Store(int64(took))
+	}
 	if cs.fastestRenewal == 0 || took < cs.fastestRenewal {
 		cs.fastestRenewal = max(took, 1)
 	}

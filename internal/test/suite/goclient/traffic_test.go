@@ -115,3 +115,26 @@ func TestHolderFailsOverWithoutHandshake(t *testing.T) {
 		}
 	})
 }
+
+// TestPatienceEndsWithSlowness checks that a client that once waited long for a probe still replaces a
+// connection that later becomes a black hole, in time to renew.
+func TestPatienceEndsWithSlowness(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := clienttest.StartInBubble(t).Endpoint
+		network := nettest.Network{Listen: memnet.Listen, Dial: memnet.DialContext}.Faulty(t, server)
+		c, _ := countDials(t, network.Address(server))
+		lock := acquire(t, c, "a", client.TTL(12*time.Second))
+		time.Sleep(3900 * time.Millisecond)
+		network.Hold(nettest.FromServer)
+		time.Sleep(4500 * time.Millisecond)
+		network.Mend()
+		time.Sleep(12 * time.Second)
+		renewed := lock.Deadline()
+		eventually(t, "the next renewal", func() bool { return lock.Deadline().Sub(renewed) > time.Second })
+		network.Swallow()
+		time.Sleep(7 * time.Second)
+		if left := lock.Remaining(); left < 5*time.Second {
+			t.Errorf("the lock has %v left, want a renewal over a new connection within 3 s of the last attempt", left)
+		}
+	})
+}
