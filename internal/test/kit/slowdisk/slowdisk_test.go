@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 func newDisk(t *testing.T, delay time.Duration) *Disk {
 	d, err := New()
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	t.Cleanup(d.Close)
 	d.SetDelay(delay)
