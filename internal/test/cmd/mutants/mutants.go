@@ -185,7 +185,7 @@ var mutants = []mutant{
 		"|| now.Before(then) ||",
 		"||", "replica"},
 	{"a member with a stale data directory is accepted",
-		"case !now.follows(last):",
+		"case !start.follows(last):",
 		"case false:", "replica"},
 	{"a member serves at a new address without confirming the move",
 		"|| r.voterCount() < 2 || r.dir.identity().Address == address {",
