@@ -339,8 +339,8 @@ async def test_pauses_grow_with_the_outage(world: World) -> None:
     await acquiring
     times = world.times(pb.AcquireRequest)
     for sent, following in zip(times, times[1:]):
-        failing = max(min(sent, 3), 0.06)
-        assert failing / 6 - 0.002 < following - sent < failing / 3 + 0.002
+        failing = max(min(sent, 1.5), 0.03)
+        assert failing / 3 - 0.002 < following - sent < failing * 2 / 3 + 0.002
 
 
 @virtual
