@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -109,9 +110,11 @@ func TestLeaderWithUnwritableTerm(t *testing.T) {
 		l := c.leader()
 		acquire(t, l.Replica, 0)
 		waitForLevel(t, l.Replica, machine.NewestLevel)
+		c.waitConverged(l)                  // otherwise the leader would refuse its vote, and write nothing
+		time.Sleep(1500 * time.Millisecond) // the level's snapshot must not be what writes the term
 		disk := disks[l.nodeID]
 		disk.armed.Store(true)
-		forceCandidacy(c.nodes[c.others(l)[0]]) // the leader sees a higher term
+		forceCandidacy(c.nodes[c.others(l)[0]])
 		<-disk.reached
 
 		// Raft is blocked now. Send more requests than its queue holds.
@@ -171,6 +174,7 @@ func TestFollowerWithUnwritableVote(t *testing.T) {
 		})
 		l := c.leader()
 		acquire(t, l.Replica, 0)
+		c.waitConverged(l)
 		followers := c.others(l)
 		f := c.nodes[followers[0]]
 		disk := disks[f.nodeID]
