@@ -814,7 +814,10 @@ func TestCrossOriginRequestsAreRejected(t *testing.T) {
 		}
 	}
 	get(p, chromedp.Evaluate[chromedp.Void]("document.querySelector('a').click()"))
-	p.waitFor("document.querySelector('h1')?.textContent === 'Cluster'")
+	eventually(t, "the link opens the console", func() bool {
+		opened, err := chromedp.Run(p.ctx, chromedp.Evaluate[bool]("document.querySelector('h1')?.textContent === 'Cluster'"))
+		return err == nil && opened // an evaluation fails while the page navigates
+	})
 }
 
 // checkAccessibility reports axe violations on the current page, in light and dark mode and at
