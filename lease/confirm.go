@@ -2,6 +2,7 @@ package lease
 
 import (
 	"errors"
+	"time"
 
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -13,12 +14,24 @@ type confirmations struct {
 	confirming bool
 	queued     []*confirmation // arrived since the round in flight began
 	inRound    []*confirmation
+	urgent     bool          // one of the queued calls is not a routine renewal
+	began      time.Duration // when the latest round began
+	pause      timer         // routine renewals wait for its deadline
 }
+
+// A round costs a request to every voter, so thousands of clients that each renew one lease would
+// keep the cluster busy with rounds. Rounds that confirm only routine renewals are therefore spaced
+// out by pauseFactor times their duration, up to maxRoundPause.
+const (
+	pauseFactor   = 50
+	maxRoundPause = 20 * time.Millisecond
+)
 
 // confirmation is a renewal or read that waits for leadership to be confirmed.
 type confirmation struct {
 	requester
 	reply       Reply
+	isRoutine   func(l *loop) bool      // renewals only: returns true if it can wait for others
 	beforeReply func(l *loop) bool      // renewals only: returns true if a logged command will complete it instead
 	fillReply   func(l *loop, r *Reply) // fills in the reply; runs on the loop
 	idle        *call                   // a no-op command (see confirmIfIdle); nil for reads and renewals
@@ -30,6 +43,9 @@ func (c *confirmation) handle(l *loop) {
 		return
 	}
 	l.rounds.queued = append(l.rounds.queued, c)
+	if c.isRoutine == nil || !c.isRoutine(l) {
+		l.rounds.urgent = true
+	}
 }
 
 func (c *confirmation) complete(l *loop, err error) {
@@ -55,7 +71,7 @@ func (l *loop) confirmIfIdle(c *call) bool {
 	if _, idle := l.m.store.idle(c.cmd, c.cannotAcquire); !idle {
 		return false
 	}
-	l.rounds.queued = append(l.rounds.queued, &confirmation{idle: c})
+	l.rounds.queued, l.rounds.urgent = append(l.rounds.queued, &confirmation{idle: c}), true
 	return true
 }
 
@@ -105,8 +121,14 @@ func (l *loop) confirm() {
 	if q.confirming || len(q.queued) == 0 {
 		return
 	}
+	now := l.now()
+	if !q.urgent && now < q.pause.deadline {
+		l.wheel.arm(&q.pause)
+		return
+	}
+	l.wheel.disarm(&q.pause)
 	q.number++
-	q.confirming = true
+	q.confirming, q.urgent, q.began = true, false, now
 	q.inRound, q.queued = q.queued, nil
 	round := q.number
 	l.m.log.Confirm(l.term, func(err error) { l.m.inbox.put(&confirmResult{round, err}) })
@@ -126,6 +148,7 @@ func (c *confirmResult) handle(l *loop) {
 		return
 	}
 	q.confirming = false
+	q.pause.deadline = q.began + min(pauseFactor*(l.now()-q.began), maxRoundPause)
 	err := c.err
 	if errors.Is(err, ErrNotLeader) {
 		err = &NotLeaderError{Hint: l.hint}

@@ -35,7 +35,7 @@ func (l *loop) awaitsRelease() bool {
 		return false
 	}
 	timersDue := l.expiry.ready() || l.marks.due() || len(l.waiting.timedOut) > 0
-	if timersDue || len(l.rounds.queued) > 0 || len(l.batches.pending) >= defaultOverlap {
+	if timersDue || l.rounds.urgent || len(l.batches.pending) >= defaultOverlap {
 		return false
 	}
 	for _, c := range l.batches.pending {

@@ -18,8 +18,25 @@ func (r *KeepAliveRequest) task(m *Manager) (task, error) {
 	k := &keepAliveTask{KeepAliveRequest: *r, received: m.now()}
 	k.Leases, k.Requests = slices.Clone(r.Leases), slices.Clone(r.Requests)
 	k.weight, k.reply.Op = int64(1+(len(r.Leases)+len(r.Requests))/64), OpKeepAlive
-	k.beforeReply, k.fillReply = k.clearMarks, k.renewAll
+	k.isRoutine, k.beforeReply, k.fillReply = k.onSchedule, k.clearMarks, k.renewAll
 	return &k.confirmation, nil
+}
+
+// onSchedule reports whether a renewal is the periodic one of a client that has time to spare. A late
+// renewal is urgent. So is an early one, because a caller is probably waiting for its result.
+func (k *keepAliveTask) onSchedule(l *loop) bool {
+	for _, id := range k.Leases {
+		t := l.leases[id]
+		if t == nil || t.span < 100*maxRoundPause {
+			return false
+		}
+		age := k.received - (t.deadline - t.span)
+		early := age < t.span/4 && k.received-l.ledSince > t.span/3 // a new leader does not know the age
+		if early || age > t.span/5*2 {
+			return false
+		}
+	}
+	return len(k.Leases) > 0 && len(k.Requests) == 0
 }
 
 // renewAll renews the leases and fills in the reply.

@@ -106,5 +106,5 @@ func (l *loop) failAll(err error) {
 	for _, c := range append(l.rounds.inRound, l.rounds.queued...) {
 		c.complete(l, err)
 	}
-	l.rounds.inRound, l.rounds.queued, l.rounds.confirming = nil, nil, false
+	l.rounds.inRound, l.rounds.queued, l.rounds.confirming, l.rounds.urgent = nil, nil, false, false
 }

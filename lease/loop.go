@@ -62,6 +62,7 @@ func (l *loop) reset() {
 	l.marks = marks{pause: timer{kind: timerPause}, inFlight: l.marks.inFlight}
 	l.waiting = newWaitingCalls(l.waiting.serial)
 	l.grace = grace{}
+	l.rounds.pause = timer{kind: timerPause}
 	l.handoff = handoff{pause: timer{kind: timerPause}}
 	l.m.deadlines.reset()
 }
