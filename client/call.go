@@ -70,11 +70,16 @@ func (cs *connections) tryOnce(ctx context.Context, op *pb.Operation, opts attem
 	if err != nil {
 		return nil, err
 	}
-	cs.inFlight.Add(1)
+	cs.beginCall()
 	defer cs.inFlight.Add(-1)
 	if op.GetKeepAlive() != nil {
 		cs.renewals.Add(1)
 		defer cs.renewals.Add(-1)
+		if conn.isCold() {
+			opts.timeout = coldTimeout(opts.timeout)
+		}
+		conn.renewals.Add(1)
+		defer conn.renewals.Add(-1)
 	}
 	answer, err := conn.send(ctx, op, opts)
 	if err == nil || errors.Is(err, ErrClosed) {

@@ -28,6 +28,7 @@ import (
 type connections struct {
 	*env
 	events serverEvents
+	busy   chan struct{}  // signals watchLiveness that a call has begun
 	group  sync.WaitGroup // tracks its goroutines; adding one requires mu and a live ctx
 
 	// Set by options.
@@ -45,6 +46,7 @@ type connections struct {
 	renewals    atomic.Int64               // how many of them are renewals
 	slowProbe   atomic.Int64               // how long the last liveness probe took
 	shortestTTL atomic.Int64               // the shortest TTL of any session so far; set by renewal
+	sawSilence  atomic.Bool                // a server has been found silent since the last renewal
 	reached     atomic.Bool                // a connection has been established
 	warned      atomic.Bool                // "waiting for a server" was reported, and no server has responded since
 
@@ -77,6 +79,11 @@ type connection struct {
 	endpoint string
 	dials    dialLimit // guarded by pool.mu
 
+	// These hold the value of level.connects, so that they expire when gRPC reconnects.
+	servedOn  atomic.Int64 // when an operation last succeeded
+	stoppedOn atomic.Int64 // when the server said that it is stopping
+
+	renewals atomic.Int64  // in flight
 	received atomic.Uint64 // responses and stream messages
 	silent   atomic.Bool   // nothing has been received since a probe timed out
 	level    serverLevel
@@ -85,9 +92,18 @@ type connection struct {
 	detour   atomic.Pointer[detour] // nil unless the server is a follower; set under pool.mu
 }
 
-// isUsable reports whether c, which may be nil, is connected and has not been found silent.
+// isUsable reports whether c, which may be nil, is connected to a server that is neither silent nor stopping.
 func (c *connection) isUsable() bool {
-	return c != nil && c.GetState() == connectivity.Ready && !c.silent.Load()
+	return c != nil && c.GetState() == connectivity.Ready && !c.silent.Load() && !c.isClosing()
+}
+
+// isClosing reports whether the server has closed the connection, or is about to.
+func (c *connection) isClosing() bool {
+	connects := c.level.connects.Load()
+	if connects == 0 {
+		return false
+	}
+	return c.stoppedOn.Load() == connects || c.GetState() == connectivity.Idle
 }
 
 func (c *connection) noteReceived() {
@@ -101,6 +117,7 @@ func (c *connection) admin() pb.ClusterServiceClient { return pb.NewClusterServi
 
 func (cs *connections) init(e *env, events serverEvents) {
 	cs.env, cs.events, cs.callTimeout = e, events, 10*time.Second
+	cs.busy = make(chan struct{}, 1)
 	cs.cluster.Store(&cluster{})
 	cs.shortestTTL.Store(int64(time.Hour))
 }
@@ -217,6 +234,9 @@ func (cs *connections) newConnection(endpoint string) (*connection, error) {
 		grpc.WithChainUnaryInterceptor(c.interceptCall),
 		grpc.WithChainStreamInterceptor(c.interceptStream),
 	}, cs.dialOptions...)
+	if cs.tls != nil || cs.tlsFiles != nil { // TLS has its own buffer
+		opts = append(opts, grpc.WithReadBufferSize(0))
+	}
 	if cs.token != nil {
 		opts = append(opts, grpc.WithPerRPCCredentials(cs.token))
 	}

@@ -27,7 +27,7 @@ const (
 
 // detour sends operations through a follower, which forwards unary calls but does not serve the
 // stream. The address that the leader advertises may be unreachable or belong to another server, so
-// the client switches only after a search has found the follower's own leader.
+// the client switches only to one of its endpoints, or after a search has found the follower's own leader.
 //
 // Operations start further searches, so an idle client makes none. The detour ends when a search
 // finds the leader, or finds that the follower has none.
@@ -43,7 +43,8 @@ type detour struct {
 	// Guarded by connections.mu.
 	advertised string // the leader's address according to the follower
 	searching  bool
-	searched   time.Time // when the last search ended
+	dialed     *connection // by dialLeader
+	searched   time.Time   // when the last search ended
 	pause      time.Duration
 }
 
@@ -113,6 +114,28 @@ func (d *detour) send(ctx context.Context, op *pb.Operation, opts attemptOptions
 		}
 	}
 	return answer, err
+}
+
+// dialLeader starts connecting to the advertised address, and reports whether it did. It does that once, and
+// only if the address is an endpoint. That costs less than a search. The caller must hold connections.mu.
+func (d *detour) dialLeader() bool {
+	cs := d.follower.pool
+	i := slices.Index(cs.endpoints, d.advertised)
+	if i < 0 || i == d.follower.index || d.dialed != nil {
+		return false
+	}
+	leader, err := cs.connect(i)
+	if err != nil {
+		return false
+	}
+	d.dialed = leader
+	leader.Connect()
+	return true
+}
+
+// switchToDialed ends the detour if dialLeader has connected. The caller must hold connections.mu.
+func (d *detour) switchToDialed() bool {
+	return d.dialed.isUsable() && d.dialed.endpoint == d.advertised && d.switchLocked(d.dialed)
 }
 
 // searchIfDue starts a search in the background, which calls done when it ends. The caller must
@@ -193,6 +216,13 @@ func (d *detour) switchTo(leader *connection) bool {
 	cs := d.follower.pool
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	leader.noteServed()
+	return d.switchLocked(leader)
+}
+
+// switchLocked is switchTo for a caller that holds connections.mu.
+func (d *detour) switchLocked(leader *connection) bool {
+	cs := d.follower.pool
 	i := slices.Index(cs.endpoints, leader.endpoint)
 	switch {
 	case cs.ctx.Err() != nil, d.leader.Load() != nil:

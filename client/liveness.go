@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"runtime"
 	"time"
 
 	"go.uber.org/zap"
@@ -13,7 +14,7 @@ import (
 )
 
 const (
-	probeInterval   = 500 * time.Millisecond
+	probeInterval   = 250 * time.Millisecond
 	probeTimeout    = time.Second // unless a lease is short or the servers are far away
 	maxProbeTimeout = 10 * time.Second
 )
@@ -24,11 +25,11 @@ const (
 // server for the next endpoint. Waiters keep their queue positions.
 func (cs *connections) watchLiveness() {
 	var silent []probe // since the last one that got a response
-	for sleep(cs.ctx, min(probeInterval, cs.silenceTimeout()/2)) {
+	for cs.awaitSlowCall() {
 		cs.mu.Lock()
 		conn, endpoints := cs.conns[cs.current], len(cs.endpoints)
 		cs.mu.Unlock()
-		if conn == nil || cs.inFlight.Load() == 0 {
+		if conn == nil {
 			continue
 		}
 		p := probe{conn, time.Now(), conn.received.Load()}
@@ -43,6 +44,7 @@ func (cs *connections) watchLiveness() {
 			cs.drop(conn)
 		}
 		conn.silent.Store(true)
+		cs.sawSilence.Store(true)
 		silent = append(silent, p)
 		if len(silent) >= endpoints { // only a new connection or more time can help
 			cs.slowProbe.Store(int64(time.Since(p.began)))
@@ -52,6 +54,37 @@ func (cs *connections) watchLiveness() {
 			silent = nil
 		}
 		cs.failOver(conn, "")
+	}
+}
+
+// awaitSlowCall returns true once a call is in flight at the end of a pause, and false if the client is
+// closed first. An idle client does not wake up.
+func (cs *connections) awaitSlowCall() bool {
+	for {
+		if cs.inFlight.Load() == 0 {
+			select {
+			case <-cs.busy:
+			case <-cs.ctx.Done():
+				return false
+			}
+		}
+		if !sleep(cs.ctx, min(probeInterval, cs.silenceTimeout()/2)) {
+			return false
+		}
+		select { // discard the signal of calls that began during the pause
+		case <-cs.busy:
+		default:
+		}
+		if cs.inFlight.Load() > 0 {
+			return true
+		}
+	}
+}
+
+// beginCall counts a call in inFlight.
+func (cs *connections) beginCall() {
+	if cs.inFlight.Add(1) == 1 {
+		signal(cs.busy)
 	}
 }
 
@@ -88,11 +121,11 @@ func (cs *connections) silenceTimeout() time.Duration {
 func (cs *connections) responds(p probe) bool {
 	left := cs.silenceTimeout()
 	if !cs.callerWaits() { // the response to a renewal will do, and spares a busy server the probe
-		awaitSilence(cs.ctx.Done(), left/2)
-		if !p.isSilent() || cs.inFlight.Load() == 0 {
+		left /= 2
+		// The second wait is computed after the first, by when a dial has had time to finish.
+		if cs.endsSilence(p, left) || cs.endsSilence(p, p.conn.extraSilence()) {
 			return true
 		}
-		left /= 2
 	}
 	done := make(chan struct{})
 	cs.group.Go(func() { // watchLiveness is in the group already
@@ -100,6 +133,12 @@ func (cs *connections) responds(p probe) bool {
 		cs.sendProbe(p)
 	})
 	return !awaitSilence(done, left) || !p.isSilent()
+}
+
+// endsSilence waits for d, and reports whether the server has sent anything or no call needs it any more.
+func (cs *connections) endsSilence(p probe, d time.Duration) bool {
+	awaitSilence(cs.ctx.Done(), d)
+	return !p.isSilent() || cs.inFlight.Load() == 0
 }
 
 // awaitSilence waits for d, and returns false if done is closed first. A timer that fires late shows that
@@ -113,9 +152,15 @@ func awaitSilence(done <-chan struct{}, d time.Duration) bool {
 			return false
 		case <-time.After(wait):
 		}
-		if time.Since(began) < wait+maxDelay {
-			d -= wait
+		if time.Since(began) > wait+maxDelay {
+			continue
 		}
+		// Go runs timers ahead of goroutines that wait for the network. Yielding reveals how far those are behind.
+		runtime.Gosched()
+		if time.Since(began) > wait+maxDelay {
+			wait = max(wait/4, time.Millisecond)
+		}
+		d -= wait
 	}
 	return true
 }

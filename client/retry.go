@@ -16,7 +16,7 @@ import (
 // no deadline and timeout is nonzero, it also stops after timeout. The first attempt must
 // enforce the timeout itself, which saves most calls a timer.
 func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt func(context.Context, *connection) error) error {
-	cs.inFlight.Add(1)
+	cs.beginCall()
 	defer cs.inFlight.Add(-1)
 	r := retries{cs: cs, began: time.Now(), expiredBefore: ctx.Err() != nil}
 	for r.tries = 1; ; r.tries++ {

@@ -69,6 +69,7 @@ func (c *connection) send(ctx context.Context, op *pb.Operation, opts attemptOpt
 	answer, err := s.do(ctx, op, opts)
 	switch code := status.Code(err); {
 	case err == nil:
+		c.noteServed()
 		return answer, nil
 	case code == codes.Unimplemented:
 		c.noStream.Store(true)
@@ -102,6 +103,7 @@ func (c *connection) sendUnary(ctx context.Context, op *pb.Operation, opts attem
 	var server peer.Peer
 	answer, err := c.callMethod(ctx, op, grpc.Peer(&server))
 	if err == nil {
+		c.noteServed()
 		return answer, nil
 	}
 	if cause := context.Cause(ctx); cause == errRetryAttempt || cause == ErrClosed {

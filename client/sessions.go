@@ -75,6 +75,8 @@ type session struct {
 	ended     bool // released or lost
 	gone      bool // the server has confirmed that the lease has ended
 	lastErr   error
+	// onlyRepeats means that a renewal is in flight, and that the next one would ask for nothing new.
+	onlyRepeats bool
 
 	tasks        []time.Duration // when each of its cleanup tasks was added, oldest first
 	stopped      bool            // a task is older than the TTL: let the lease expire, which ends the unwanted request
@@ -136,7 +138,7 @@ func (r *renewal) wakeBy(t time.Duration) {
 
 // renewBy makes run renew a session no later than t. The caller must hold r.mu.
 func (r *renewal) renewBy(s *session, t time.Duration) {
-	s.next = min(s.next, t)
+	s.next, s.onlyRepeats = min(s.next, t), false
 	r.wakeBy(t)
 }
 

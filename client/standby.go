@@ -29,6 +29,7 @@ func (cs *connections) afterRenewal(took time.Duration) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.renewed = true
+	cs.sawSilence.Store(false)
 	if int64(took) < cs.slowProbe.Load() { // the servers have recovered, and quick renewals cause no probe
 		cs.slowProbe.Store(int64(took))
 	}
@@ -41,11 +42,33 @@ func (cs *connections) afterRenewal(took time.Duration) {
 		return
 	}
 	if d := current.detour.Load(); d != nil {
-		d.startSearch(func() {})
+		if !d.dialLeader() {
+			d.startSearch(func() {})
+		}
 		return
 	}
 	if len(cs.endpoints) >= minStandbyEndpoints {
 		cs.addStandby()
+	}
+}
+
+// preferStandby switches to a better connection that is already open. If the server has closed the current one,
+// it has probably stopped, and if it is back, it is a follower.
+func (cs *connections) preferStandby() {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	current := cs.conns[cs.current]
+	if current == nil {
+		return
+	}
+	if d := current.detour.Load(); d != nil && d.switchToDialed() {
+		return
+	}
+	if !current.isClosing() {
+		return
+	}
+	if standbys := cs.standbys(); len(standbys) > 0 {
+		cs.current = standbys[0]
 	}
 }
 

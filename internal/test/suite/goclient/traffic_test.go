@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,10 +16,13 @@ import (
 	"github.com/distlock/distlock/client/clienttest"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/nettest"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// dialCounter counts a client's dials by address.
+// dialCounter counts a client's dials by address, and the operations that it sends on streams.
 type dialCounter struct {
+	operations atomic.Int64
+
 	mu    sync.Mutex
 	dials map[string]int
 }
@@ -29,6 +33,23 @@ func (d *dialCounter) of(address string) int {
 	return d.dials[address]
 }
 
+func (d *dialCounter) intercept(
+	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	s, err := open(ctx, desc, cc, method, opts...)
+	return countedStream{s, &d.operations}, err
+}
+
+type countedStream struct {
+	grpc.ClientStream
+	operations *atomic.Int64
+}
+
+func (s countedStream) SendMsg(m any) error {
+	s.operations.Add(int64(len(m.(*pb.MultiplexRequest).GetOperations())))
+	return s.ClientStream.SendMsg(m)
+}
+
 func countDials(t *testing.T, endpoints ...string) (*client.Client, *dialCounter) {
 	d := &dialCounter{dials: make(map[string]int)}
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
@@ -37,7 +58,8 @@ func countDials(t *testing.T, endpoints ...string) (*client.Client, *dialCounter
 		d.mu.Unlock()
 		return memnet.Dial(ctx, address)
 	}
-	c, err := client.New(endpoints, client.WithDialOptions(grpc.WithContextDialer(dial)), client.WithOnWarning(func(client.Warning) {}))
+	counting := client.WithDialOptions(grpc.WithContextDialer(dial), grpc.WithChainStreamInterceptor(d.intercept))
+	c, err := client.New(endpoints, counting, client.WithOnWarning(func(client.Warning) {}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,6 +157,73 @@ func TestPatienceEndsWithSlowness(t *testing.T) {
 		time.Sleep(7 * time.Second)
 		if left := lock.Remaining(); left < 5*time.Second {
 			t.Errorf("the lock has %v left, want a renewal over a new connection within 3 s of the last attempt", left)
+		}
+	})
+}
+
+// TestSlowHandshakeGetsNoMoreTraffic imitates a restarted server that needs 4 s to reach a holder's handshake.
+func TestSlowHandshakeGetsNoMoreTraffic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := clienttest.StartInBubble(t).Endpoint
+		network := nettest.Network{Listen: memnet.Listen, Dial: memnet.DialContext}.Faulty(t, server)
+		c, dials := countDials(t, network.Address(server))
+		lock := acquire(t, c, "a", client.TTL(15*time.Second))
+		network.Reset()
+		network.Hold(nettest.FromServer)
+		time.Sleep(5*time.Second + 4*time.Second)
+		before := dials.operations.Load()
+		network.Mend()
+		time.Sleep(100 * time.Millisecond)
+		if n, sent := dials.of(network.Address(server)), dials.operations.Load()-before; n != 2 || sent != 1 {
+			t.Errorf("%d dials in all and %d operations after the handshake, want 2 and 1", n, sent)
+		}
+		if left := lock.Remaining(); left < 8*time.Second {
+			t.Errorf("the lock has %v left, want it renewed by the first attempt", left)
+		}
+	})
+}
+
+// TestRenewalSkipsRestartedMember checks that a holder renews through a standby instead of dialing the
+// member that has closed its connection.
+func TestRenewalSkipsRestartedMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := startHidden(t)
+		leader := h.members[0].address
+		c, dials := countDials(t, leader, h.members[1].address, h.members[2].address)
+		lock := acquire(t, c, "a", client.TTL(12*time.Second))
+		time.Sleep(8500 * time.Millisecond)
+		h.members[0].stop()
+		before := lock.Deadline()
+		time.Sleep(3600 * time.Millisecond)
+		if gained := lock.Deadline().Sub(before); gained < 3*time.Second || gained > 4*time.Second {
+			t.Errorf("the deadline moved by %v, want one renewal without a pause", gained)
+		}
+		if n := dials.of(leader); n > 2 { // the second is for a new standby
+			t.Errorf("%d dials to the stopped member, want at most 2", n)
+		}
+	})
+}
+
+// TestCrowdedMemberLetsClientsMove checks that a leader with many clients keeps serving after the handover.
+func TestCrowdedMemberLetsClientsMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := startHidden(t)
+		var c *client.Client
+		for i := range 300 {
+			c, _ = countDials(t, h.members[0].address)
+			acquire(t, c, fmt.Sprint("lock/", i))
+		}
+		go h.members[0].stop()
+		time.Sleep(300 * time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), 250*time.Millisecond)
+		defer cancel()
+		if _, err := c.TryAcquire(ctx, "late"); err != nil {
+			t.Errorf("TryAcquire through the stopping member: %v", err)
+		}
+		time.Sleep(5 * time.Second)
+		if conn, err := memnet.Dial(t.Context(), h.members[0].address); err == nil {
+			conn.Close()
+			t.Error("the member is still listening after the drain timeout")
 		}
 	})
 }
