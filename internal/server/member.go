@@ -37,6 +37,24 @@ func (s *Server) transferLeadership(ctx context.Context) {
 	}
 }
 
+// movePerConnection is the time that a stopping member gives each of its clients.
+const movePerConnection = 2 * time.Millisecond
+
+// letClientsMove keeps a member with many clients serving for up to half of the drain timeout. They find the
+// new leader at their next renewal, and reconnect to the member that was restarted before this one. Otherwise
+// a quick rolling update would leave all of them without a connection at the same time.
+func (s *Server) letClientsMove(ctx context.Context) {
+	const fewConnections = 250
+	connections := s.transport.Load().Connections
+	if connections <= fewConnections {
+		return
+	}
+	select {
+	case <-s.cfg.Clock.After(min(time.Duration(connections)*movePerConnection, s.cfg.DrainTimeout/2)):
+	case <-ctx.Done():
+	}
+}
+
 // joinRetryInterval is the delay between attempts to join the cluster.
 const joinRetryInterval = 200 * time.Millisecond
 

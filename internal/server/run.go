@@ -62,6 +62,7 @@ func (s *Server) Run(ctx context.Context) error {
 		s.cfg.Logger.Info("shutting down; waiting for in-flight calls", zap.Duration("within", s.cfg.DrainTimeout))
 		if s.isMember() {
 			s.transferLeadership(drainCtx)
+			s.letClientsMove(drainCtx)
 		}
 		s.manager.Drain()
 	}
