@@ -33,7 +33,6 @@ type crowdSystem interface {
 type crowd struct {
 	workerConfig
 	system  crowdSystem
-	ttl     time.Duration
 	holders []holder
 	counter trafficCounter
 }
@@ -53,11 +52,11 @@ func joinPeriod(n int, perSecond float64, ttl time.Duration) time.Duration {
 	return interval * time.Duration(math.Ceil(float64(n)/perSecond/interval.Seconds()))
 }
 
-// Fill adds holders until the crowd is complete.
-func (c *crowd) Fill(none, *none) error {
+// Fill adds holders until there are n.
+func (c *crowd) Fill(n int, _ *none) error {
 	ctx := context.Background()
-	added := make([]holder, c.Holders-len(c.holders))
-	began, period := time.Now(), joinPeriod(len(added), c.JoinRate, c.ttl)
+	added := make([]holder, n-len(c.holders))
+	began, period := time.Now(), joinPeriod(len(added), c.JoinRate, c.TTL)
 	group, starting := errgroup.WithContext(ctx)
 	group.SetLimit(concurrentJoins)
 	for i := range added {
@@ -65,7 +64,7 @@ func (c *crowd) Fill(none, *none) error {
 			break
 		}
 		group.Go(func() error {
-			s, err := c.system.connect(ctx, c.Addresses, c.ttl)
+			s, err := c.system.connect(ctx, c.Addresses, c.TTL)
 			if err != nil {
 				return err
 			}

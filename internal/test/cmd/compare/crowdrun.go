@@ -27,27 +27,33 @@ type crowdFault struct {
 var crowdFaults = map[string]crowdFault{
 	"kill":    {title: "the leader is killed", members: 3, signal: syscall.SIGKILL},
 	"freeze":  {title: "the leader freezes", members: 3, signal: syscall.SIGSTOP},
-	"rolling": {title: "the members restart in turn", members: 3, inject: restartInTurn},
+	"rolling": {title: "the members restart in turn, 10 s apart", members: 3, inject: restartInTurn(10 * time.Second)},
+	"rushed":  {title: "the members restart in turn, without a pause", members: 3, inject: restartInTurn(0)},
 	"restart": {title: "the only server is killed and restarted", members: 1, inject: restartOnlyServer},
 }
 
 func restartOnlyServer(ctx context.Context, c *cluster) error { return c.restart(ctx, 0) }
 
-// restartInTurn gives each member 30 s to shut down, as Kubernetes does.
-func restartInTurn(ctx context.Context, c *cluster) error {
-	for i, p := range c.processes {
-		p.signal(syscall.SIGTERM)
-		select {
-		case <-p.exited:
-		case <-time.After(30 * time.Second):
-		case <-ctx.Done():
-			return ctx.Err()
+// restartInTurn pauses between members, as the Helm chart does. It gives each 30 s to shut down.
+func restartInTurn(pause time.Duration) func(context.Context, *cluster) error {
+	return func(ctx context.Context, c *cluster) error {
+		for i, p := range c.processes {
+			if i > 0 {
+				sleep(ctx, pause)
+			}
+			p.signal(syscall.SIGTERM)
+			select {
+			case <-p.exited:
+			case <-time.After(30 * time.Second):
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+			if err := c.restart(ctx, i); err != nil {
+				return err
+			}
 		}
-		if err := c.restart(ctx, i); err != nil {
-			return err
-		}
+		return nil
 	}
-	return nil
 }
 
 func (o *options) crowdSystems() (list []crowdSystem) {
@@ -59,16 +65,21 @@ func (o *options) crowdSystems() (list []crowdSystem) {
 	return list
 }
 
-// measureCrowds runs the crowd comparison. Only one cluster runs at a time.
-func measureCrowds(ctx context.Context, o *options) (crowdReport, error) {
+// checkCrowdSystems is checkSystems for the selected systems that support a crowd.
+func (o *options) checkCrowdSystems() (names []string, versions string, err error) {
 	var systems []system
 	for _, s := range o.crowdSystems() {
 		systems = append(systems, s)
 	}
 	if len(systems) == 0 {
-		return crowdReport{}, errors.New("the crowd comparison needs distlock or etcd in -systems")
+		return nil, "", errors.New("a crowd needs distlock or etcd in -systems")
 	}
-	names, versions, err := checkSystems(systems)
+	return checkSystems(systems)
+}
+
+// measureCrowds runs the crowd comparison. Only one cluster runs at a time.
+func measureCrowds(ctx context.Context, o *options) (crowdReport, error) {
+	names, versions, err := o.checkCrowdSystems()
 	if err != nil {
 		return crowdReport{}, err
 	}
@@ -77,7 +88,7 @@ func measureCrowds(ctx context.Context, o *options) (crowdReport, error) {
 	for _, useTLS := range o.tlsModes {
 		for i, name := range names {
 			run := &crowdRun{options: o, row: crowdRow{System: name, TLS: useTLS}}
-			if err := run.measure(ctx, i); err != nil {
+			if err := run.withCluster(ctx, i, run.measure); err != nil {
 				return r, fmt.Errorf("%s: %w", run.row.title(), err)
 			}
 			r.Rows = append(r.Rows, run.row)
@@ -95,7 +106,8 @@ type crowdRun struct {
 	crowd   workers
 }
 
-func (r *crowdRun) measure(ctx context.Context, systemIndex int) error {
+// withCluster calls measure with a new cluster, and workers that have room for r.holders.
+func (r *crowdRun) withCluster(ctx context.Context, systemIndex int, measure func(context.Context) error) error {
 	dir, err := dataDir()
 	if err != nil {
 		return err
@@ -116,12 +128,16 @@ func (r *crowdRun) measure(ctx context.Context, systemIndex int) error {
 	if err := r.cluster.start(ctx, dir, crowdFaults[r.crowdFault].members); err != nil {
 		return err
 	}
-	r.crowd, err = startWorkers(workerConfig{System: systemIndex, Addresses: r.cluster.addresses(), CAFile: t.caFile}, r.holders)
+	r.crowd, err = startWorkers(workerConfig{System: systemIndex, Addresses: r.cluster.addresses(), CAFile: t.caFile, TTL: r.ttl}, r.holders)
 	defer r.crowd.stop()
 	if err != nil {
 		return err
 	}
-	err = r.measureHealthy(ctx)
+	return measure(ctx)
+}
+
+func (r *crowdRun) measure(ctx context.Context) error {
+	err := r.measureHealthy(ctx)
 	for err == nil && len(r.row.Rounds) < r.rounds {
 		err = r.measureRound(ctx)
 	}
@@ -135,10 +151,11 @@ func (r *crowdRun) measureHealthy(ctx context.Context) error {
 		return err
 	}
 	began := time.Now()
-	if err := r.crowd.fill(ctx); err != nil {
+	if err := r.crowd.fill(ctx, r.holders); err != nil {
 		return err
 	}
 	setup := time.Since(began)
+	sleep(ctx, r.ttl) // the clients open their standby connections
 	loaded, err := r.cluster.measureUsage(ctx, r.ttl/3)
 	if err != nil {
 		return err
@@ -164,7 +181,7 @@ func (r *crowdRun) measureHealthy(ctx context.Context) error {
 // measureRound replaces the holders that the last round lost, and measures one fault. Losses and elections are
 // counted once the cluster is complete again, so that none falls between two rounds.
 func (r *crowdRun) measureRound(ctx context.Context) error {
-	if err := r.crowd.fill(ctx); err != nil {
+	if err := r.crowd.fill(ctx, r.holders); err != nil {
 		return err
 	}
 	names := make([]string, (2*r.ttl+crowdSlack)/grantInterval)

@@ -20,7 +20,7 @@ type workerConfig struct {
 	System    int // index into crowdSystems
 	Addresses []string
 	CAFile    string // empty for plaintext
-	Holders   int
+	TTL       time.Duration
 	JoinRate  float64 // holders per second
 }
 
@@ -34,7 +34,7 @@ func serveCrowd(o *options) error {
 	if err != nil {
 		return err
 	}
-	c := &crowd{workerConfig: config, ttl: o.ttl}
+	c := &crowd{workerConfig: config}
 	t.dialOptions = c.counter.dialOptions()
 	c.system = o.crowdSystems()[config.System].withTransport(t)
 	if err := rpc.RegisterName("crowd", c); err != nil {
@@ -75,7 +75,7 @@ func startWorker(config workerConfig) (worker, error) {
 // workers is the whole crowd.
 type workers []worker
 
-// startWorkers divides the holders among processes. The caller must call stop even if it fails.
+// startWorkers starts enough processes for the given number of holders. The caller must call stop even if it fails.
 func startWorkers(config workerConfig, holders int) (list workers, err error) {
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
@@ -84,8 +84,7 @@ func startWorkers(config workerConfig, holders int) (list workers, err error) {
 	perWorker := int(files.Cur / 4) // a connection to each of three members, and a spare
 	n := (holders + perWorker - 1) / perWorker
 	config.JoinRate = joinsPerSecond / float64(n)
-	for i := range n {
-		config.Holders = (holders + i) / n
+	for range n {
 		w, err := startWorker(config)
 		if err != nil {
 			return list, err
@@ -129,8 +128,9 @@ func callAll[R any](ctx context.Context, ws workers, method string, arg any) ([]
 	return replies, group.Wait()
 }
 
-func (ws workers) fill(ctx context.Context) error {
-	_, err := callAll[none](ctx, ws, "Fill", none{})
+// fill adds holders until there are at least the given number.
+func (ws workers) fill(ctx context.Context, holders int) error {
+	_, err := callAll[none](ctx, ws, "Fill", (holders+len(ws)-1)/len(ws))
 	return err
 }
 

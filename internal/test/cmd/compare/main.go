@@ -38,6 +38,9 @@
 // load. Syncs are not delayed. Lost holders are replaced before the next round. The holders run in worker
 // processes, as few as the open file limit allows.
 //
+// The capacity comparison grows a crowd and kills the leader at each size, until holders are lost. It takes
+// most of an hour, so it runs only with -only capacity.
+//
 // All members and clients share the machine's CPUs and disk, and the network adds no delay.
 package main
 
@@ -110,7 +113,7 @@ func parseFlags() *options {
 		faults:       faultIDs(),
 		tlsModes:     []bool{false, true},
 	}
-	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single, faults or crowd")
+	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single, faults, crowd or capacity")
 	flag.StringVar(&o.docs, "docs", "", "docs `directory` to update; without it, the tables are only printed")
 	flag.StringVar(&o.results, "results", "", "`directory` in which to store the results")
 	flag.BoolVar(&o.drawOnly, "draw", false, "use the stored -results without measuring")
@@ -129,7 +132,7 @@ func parseFlags() *options {
 	flag.IntVar(&o.holders, "holders", 3000, "number of holders in the crowd")
 	flag.DurationVar(&o.ttl, "ttl", holderTTL, "TTL of the crowd's leases")
 	flag.BoolFunc("tls", "measure the crowd only with TLS, or with -tls=false only in plaintext (default both)", o.setTLS)
-	flag.StringVar(&o.crowdFault, "crowd-fault", "kill", "`fault` for the crowd: kill, freeze, rolling or restart")
+	flag.StringVar(&o.crowdFault, "crowd-fault", "kill", "`fault` for the crowd: kill, freeze, rolling, rushed or restart")
 	flag.StringVar(&o.crowdWorker, "crowd-worker", "", "internal: run a part of the crowd with this `configuration`")
 	flag.Parse()
 	return o
@@ -184,8 +187,8 @@ func (o *options) validate() error {
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; quote server flags together with the path", flag.Arg(0))
-	case !slices.Contains([]string{"", "cluster", "single", "faults", "crowd"}, o.only):
-		return errors.New("-only must be cluster, single, faults or crowd")
+	case !slices.Contains([]string{"", "cluster", "single", "faults", "crowd", "capacity"}, o.only):
+		return errors.New("-only must be cluster, single, faults, crowd or capacity")
 	case o.drawOnly && o.results == "":
 		return errors.New("-draw needs -results")
 	case !o.drawOnly && len(o.builds) == 0:
@@ -206,7 +209,7 @@ func (o *options) validateCrowd() error {
 	_, knownFault := crowdFaults[o.crowdFault]
 	switch {
 	case !knownFault:
-		return errors.New("-crowd-fault must be kill, freeze, rolling or restart")
+		return errors.New("-crowd-fault must be kill, freeze, rolling, rushed or restart")
 	case o.holders < 1:
 		return errors.New("-holders must be at least 1")
 	case o.ttl < 2*time.Second || o.ttl%time.Second != 0:
@@ -242,6 +245,9 @@ func compare(ctx context.Context, o *options) error {
 		if err := produce(ctx, o, "faults", measureFaults); err != nil {
 			return err
 		}
+	}
+	if o.only == "capacity" {
+		return produce(ctx, o, "capacity", measureCapacities)
 	}
 	if selected("crowd") {
 		return produce(ctx, o, "crowd", measureCrowds)
