@@ -42,14 +42,18 @@ export class DialLimit {
   /** Why the last connection failed. */
   error = "";
   #since = 0;
+  #lastFailure = -Infinity;
   #nextDial = -Infinity;
 
   allowsDial(): boolean {
     return now() >= this.#nextDial;
   }
 
-  failed(error: string): void {
+  /** Ignores a request that started before the last failure, because a series of slow failures would block every dial. */
+  failed(error: string, started: number): void {
+    if (started < this.#lastFailure) return;
     const time = now();
+    this.#lastFailure = time;
     if (time > this.#nextDial + MAX_RENEWAL_PAUSE) this.#since = time; // no call has been retrying, so this is a new outage
     this.error = error;
     this.#nextDial = time + jitter(Math.min(Math.max((time - this.#since) / 3, 2 * MIN_DIAL_PAUSE), MAX_DIAL_PAUSE));

@@ -99,8 +99,8 @@ export class Endpoint {
   #open({ path, fields, clusterId, lane, timeout, signal, onSent }: Outgoing, url = `${this.url}/v1/${path}`): Promise<http.IncomingMessage> {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
-      // Renewals are exempt, because their deadlines pace them.
-      if (lane !== "renewal" && !this.#dialLimit.allowsDial()) throw new Transient(this.#dialLimit.error, { unsent: true });
+      if (!this.#dialLimit.allowsDial()) throw new Transient(this.#dialLimit.error, { unsent: true });
+      const started = now();
       const read = !path || READS.includes(path);
       const query = read ? new URLSearchParams(fields as Record<string, string>).toString() : "";
       const token = this.#credentials.token();
@@ -133,7 +133,7 @@ export class Endpoint {
       request.on("close", finish).on("error", (error) => {
         const failure = fromNetwork(error);
         const connectionFailed = !finished && failure instanceof Transient && !failure.permanent;
-        if (connectionFailed) this.#dialLimit.failed(failure.message);
+        if (connectionFailed) this.#dialLimit.failed(failure.message, started);
         fail(failure);
       });
       request.on("response", (incoming) => {
