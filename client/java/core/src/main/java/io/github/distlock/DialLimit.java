@@ -11,13 +11,19 @@ final class DialLimit {
     private static final long MAX_PAUSE = TimeUnit.MILLISECONDS.toNanos(500);
 
     private long since;
+    private long lastFailure = Long.MIN_VALUE;
     private long nextDial = Long.MIN_VALUE;
 
     synchronized boolean allowsDial(long now) {
         return now >= nextDial;
     }
 
-    synchronized void failed(long now) {
+    /** Ignores an attempt that was sent before the last failure, because a series of connect timeouts would block every dial. */
+    synchronized void failed(long sent, long now) {
+        if (sent < lastFailure) {
+            return;
+        }
+        lastFailure = now;
         if (now > nextDial + Backoff.MAX_RENEWAL_PAUSE) { // no call has been retrying, so this is a new outage
             since = now;
         }

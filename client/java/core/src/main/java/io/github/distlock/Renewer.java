@@ -76,7 +76,7 @@ final class Renewer {
         batch.putAll(requests);
         batch.keySet().forEach(this::leaveSilentEndpoint);
         Map<String, ?> fields = Map.of("leaseIds", List.copyOf(leases.keySet()), "requestIds", List.copyOf(requests.keySet()), "recalls", true);
-        Servers.Attempt attempt = session.servers.send(Servers.KEEP_ALIVE, fields, issuer, Servers.ATTEMPT_TIMEOUT);
+        Servers.Attempt attempt = session.servers.send("leases/keep-alive", fields, issuer, Servers.ATTEMPT_TIMEOUT);
         batch.keySet().forEach(id -> unanswered.putIfAbsent(id, attempt));
         leases.clear();
         requests.clear();

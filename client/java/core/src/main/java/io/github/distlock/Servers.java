@@ -14,7 +14,6 @@ import org.jspecify.annotations.Nullable;
 final class Servers {
     /** The longest attempt of a call that does not wait for a lock. */
     static final long ATTEMPT_TIMEOUT = TimeUnit.SECONDS.toNanos(5);
-    static final String KEEP_ALIVE = "leases/keep-alive";
 
     /** A cluster's identity. Lease IDs and tokens mean something else in any other cluster. */
     static final class Cluster {
@@ -75,8 +74,7 @@ final class Servers {
             attempt.response.completeExceptionally(otherCluster());
             return attempt;
         }
-        // Renewals are exempt, because their deadlines pace them.
-        if (!path.equals(KEEP_ALIVE) && !attempt.endpoint.dialLimit.allowsDial(attempt.sent)) {
+        if (!attempt.endpoint.dialLimit.allowsDial(attempt.sent)) {
             String why = failures.getOrDefault(attempt.endpoint, "cannot connect");
             moveOn(attempt.endpoint, why);
             attempt.response.completeExceptionally(new AttemptFailure(AttemptFailure.Kind.UNSENT, why));
@@ -148,7 +146,7 @@ final class Servers {
             return;
         }
         if (failure.isConnectionFailure()) {
-            attempt.endpoint.dialLimit.failed(clock.now());
+            attempt.endpoint.dialLimit.failed(attempt.sent, clock.now());
         }
         moveOn(attempt.endpoint, failure.getMessage());
     }
