@@ -1,5 +1,6 @@
 import http from "node:http";
 import https from "node:https";
+import type { Socket } from "node:net";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import tls from "node:tls";
@@ -42,6 +43,7 @@ export class Endpoint {
   /** The functions that fail the requests in flight, except renewals, which count even if they are slow. */
   readonly #inFlight = new Set<(error: Error) => void>();
   readonly #dialLimit = new DialLimit();
+  readonly #lastResponseBySocket = new WeakMap<Socket, number>();
   #probing = false;
   #lastResponse = -Infinity;
 
@@ -73,10 +75,12 @@ export class Endpoint {
     yield* this.#read(response, request.signal);
   }
 
-  /** Closes the pooled connections, so that the next request opens a new one. */
-  closeIdle(): void {
+  /** Closes the pooled connections that have had no response since the given time. */
+  closeIdle(since: number): void {
     for (const agent of [this.#agent, this.#renewalAgent]) {
-      for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
+      for (const socket of Object.values(agent.freeSockets).flat()) {
+        if (socket && (this.#lastResponseBySocket.get(socket) ?? -Infinity) <= since) socket.destroy();
+      }
     }
   }
 
@@ -127,7 +131,7 @@ export class Endpoint {
         (response ?? request).destroy(error);
       };
       const abort = (): void => fail(signal?.reason as Error);
-      const timer = timeout < Infinity ? setTimeout(() => fail(noResponse()), timeout) : undefined;
+      const timer = timeout < Infinity ? setTimeout(() => fail(noResponse(started)), timeout) : undefined;
       if (lane === "stream") request.setTimeout(STREAM_SILENCE, () => fail(noResponse()));
       signal?.addEventListener("abort", abort);
       request.on("close", finish).on("error", (error) => {
@@ -138,6 +142,7 @@ export class Endpoint {
       });
       request.on("response", (incoming) => {
         this.#lastResponse = now();
+        this.#lastResponseBySocket.set(incoming.socket, this.#lastResponse);
         this.#dialLimit.reset();
         resolve((response = incoming.on("error", () => undefined))); // the reader gets the error
       });

@@ -13,6 +13,8 @@ export class Transient extends Error {
   permanent = false;
   /** Nothing came back, so the endpoint's other connections may be dead too. */
   silent = false;
+  /** When the silence began. Connections that have had a response since then count as alive. */
+  silentSince = Infinity;
   /** With OTHER_CLUSTER, the ID of the cluster that responded. */
   cluster = "";
 
@@ -25,8 +27,8 @@ export class Transient extends Error {
 /** The server has no connection to spare for a wait or watch. Nothing has changed. */
 export class NoRoomError extends errors.ExhaustedError {}
 
-export function noResponse(): Transient {
-  return new Transient("no response", { silent: true });
+export function noResponse(silentSince = Infinity): Transient {
+  return new Transient("no response", { silent: true, silentSince });
 }
 
 /** The body of an error response. */

@@ -74,7 +74,7 @@ export class Servers {
     if (failure.reason === "SUPERSEDED") return; // the endpoint has a newer attempt
     this.#failures.set(endpoint, failure.message);
     // A connection keeps the certificate that it was opened with.
-    if (failure.silent || failure.reason === "CERTIFICATE_EXPIRED") endpoint.closeIdle();
+    if (failure.silent || failure.reason === "CERTIFICATE_EXPIRED") endpoint.closeIdle(failure.silentSince);
     if (endpoint === this.current && failure.reason !== "OTHER_CLUSTER") this.#index = (this.#index + 1) % this.#endpoints.length;
   }
 
