@@ -13,6 +13,8 @@ final class Renewer {
     /** The server's limit on IDs per call. */
     private static final int MAX_BATCH = 10_000;
     private static final long MAX_DELAY = TimeUnit.MILLISECONDS.toNanos(100);
+    /** The extra delay of a batch, which is multiplied by the square of the requests in flight. */
+    private static final long BACKLOG_DELAY = TimeUnit.MILLISECONDS.toNanos(4);
 
     /** Receives the outcome of a renewal, with the session's monitor held. */
     interface Listener {
@@ -34,6 +36,7 @@ final class Renewer {
     private long shortestTtl = Long.MAX_VALUE;
     /** How long the last successful renewal took. */
     private long latency;
+    private int inFlight;
 
     Renewer(Session session) {
         this.session = session;
@@ -48,18 +51,20 @@ final class Renewer {
         issuer = lease.cluster;
         leases.put(lease.id, lease);
         shortestTtl = Math.min(shortestTtl, lease.ttl);
-        flushWithin(urgent ? 0 : lease.ttl / 200);
+        scheduleFlush(lease.ttl, urgent);
     }
 
     /** Renews the implicit lease of a request that has no grant yet. */
     void renewRequest(String requestId, long ttl, Listener listener) {
         requests.put(requestId, listener);
         shortestTtl = Math.min(shortestTtl, ttl);
-        flushWithin(ttl / 200);
+        scheduleFlush(ttl, false);
     }
 
-    private void flushWithin(long delay) {
-        long time = session.now() + Math.min(delay, MAX_DELAY);
+    private void scheduleFlush(long ttl, boolean urgent) {
+        long delay = urgent ? 0 : Math.min(ttl / 200, MAX_DELAY);
+        // Batches grow while the server is slow, because each occupies a connection.
+        long time = session.now() + delay + Math.min(BACKLOG_DELAY * inFlight * inFlight, ttl / 24);
         if (leases.size() + requests.size() >= MAX_BATCH) {
             flush();
         } else if (time < flushAt) {
@@ -78,6 +83,7 @@ final class Renewer {
         Map<String, ?> fields = Map.of("leaseIds", List.copyOf(leases.keySet()), "requestIds", List.copyOf(requests.keySet()), "recalls", true);
         Servers.Attempt attempt = session.servers.send("leases/keep-alive", fields, issuer, Servers.ATTEMPT_TIMEOUT);
         batch.keySet().forEach(id -> unanswered.putIfAbsent(id, attempt));
+        inFlight++;
         leases.clear();
         requests.clear();
         issuer = null;
@@ -100,6 +106,7 @@ final class Renewer {
     private void deliver(Map<Object, Listener> batch, Servers.Attempt attempt, @Nullable Json body, @Nullable Throwable failure) {
         List<Json> results = body == null ? List.of() : Stream.concat(body.objects("results").stream(), body.objects("requests").stream()).toList();
         synchronized (session) {
+            inFlight--;
             batch.keySet().forEach(id -> unanswered.remove(id, attempt));
             if (results.size() != batch.size()) {
                 DistlockException why = failure == null ? new UnavailableException("the response is incomplete") : DistlockException.unwrap(failure);
