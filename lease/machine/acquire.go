@@ -305,9 +305,7 @@ func (m *Machine) grant(l *lease, a *acquisition) []HeldLock {
 			a.setClock(i, k.clock)
 		}
 		m.memory.recordGrant(name, a.token)
-		if atLeast := a.options.minHold(); atLeast > 0 {
-			m.startDelay(name, Delay{Duration: atLeast, MinHold: true})
-		}
+		m.startMinHold(name, l, a)
 	}
 	m.assignSlots(a)
 	if atMost := a.options.HoldLimit(); atMost > 0 {

@@ -55,6 +55,7 @@ const (
 	kindExpireHold
 	kindForceReleaseReason // a ForceRelease with a reason
 	kindAtLeast            // a minimum hold time, which precedes its Acquire and any kindAtMost
+	kindAbandonUnused
 )
 
 // AppendBatch appends the encoding of a batch, which consists of varints and length-prefixed
@@ -214,7 +215,11 @@ func (e *encoder) command(c Command) {
 		e.int(int64(c.TTL))
 		e.string(c.Owner)
 	case *Abandon:
-		e.byte(kindAbandon)
+		if c.Unused {
+			e.byte(kindAbandonUnused)
+		} else {
+			e.byte(kindAbandon)
+		}
 		e.uint(uint64(c.Lease))
 		e.uint(uint64(c.Request))
 	case *AbandonAll:
@@ -388,8 +393,8 @@ func (d *decoder) commandBody(kind byte) Command {
 		c.TTL = Duration(d.int())
 		c.Owner = d.cachedString(&d.owner)
 		return c
-	case kindAbandon:
-		return &Abandon{Lease: LeaseID(d.uint()), Request: RequestID(d.uint())}
+	case kindAbandon, kindAbandonUnused:
+		return &Abandon{Lease: LeaseID(d.uint()), Request: RequestID(d.uint()), Unused: kind == kindAbandonUnused}
 	case kindAbandonAll:
 		c := &AbandonAll{Lease: LeaseID(d.uint())}
 		c.EndLease, _ = d.bools()

@@ -31,7 +31,7 @@ var allCommands = []Command{
 	},
 	&Mark{Leases: []LeaseMark{{1, 2}, {1 << 52, 1 << 62}}, Delays: []DelayMark{{"d", 3, 4}}, Recalls: []RecallMark{{5, 6, 7}}, Holds: []HoldMark{{7, 8}}, Term: 9},
 	&Clear{Leases: []LeaseID{1, 2}}, &ExpireHold{Token: 7, Term: 1},
-	&Abandon{Caller: Caller{Force: []Pattern{{"", true}}}, Lease: 1, Request: 1 << 63},
+	&Abandon{Caller: Caller{Force: []Pattern{{"", true}}}, Lease: 1, Request: 1 << 63, Unused: true},
 	&AbandonAll{Caller: someone, Lease: 1, Requests: []RequestID{1, 1 << 62}, EndLease: true}, &EndWait{Caller: Caller{Principal: Anonymous}, Lease: 1, Request: 2},
 	&Release{Caller: Caller{Principal: Anonymous}, Lease: 1, Name: "a", Token: fence.MaxToken, Request: 3},
 	&HandOver{Release: Release{Caller: someone, Lease: 1, Name: "a", Token: 2, Request: 3}, To: 4, Waiters: []RequestID{5, 1 << 62}},

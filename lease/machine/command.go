@@ -150,6 +150,9 @@ type Abandon struct {
 	Caller
 	Lease   LeaseID // 0 for a request with an implicit lease
 	Request RequestID
+	// Unused means that the request's grant started no work, if there was one. That ends its minimum
+	// hold time, even after the hold has ended. (Level 12.)
+	Unused bool
 }
 
 // AbandonAll abandons several requests. With EndLease it also ends the lease, releasing its

@@ -9,7 +9,7 @@ package machine
 //
 // Only the owning goroutine may call it. It changes no state.
 func (m *Machine) Idle(cmd Command, cannotAcquire bool) (r Result, idle bool) {
-	if !m.level.detectsIdle() {
+	if !m.level.detectsIdle() || !m.level.Supports(cmd) {
 		return Result{}, false
 	}
 	m.by = m.level.CallerOf(cmd)
@@ -17,6 +17,9 @@ func (m *Machine) Idle(cmd Command, cannotAcquire bool) (r Result, idle bool) {
 	ends := func(a *acquisition) bool { return a != nil && m.mayEnd(m.lease(a.lease), a.names()) }
 	switch c := cmd.(type) {
 	case *Abandon:
+		if len(m.closedBy(c)) > 0 {
+			return Result{}, false
+		}
 		return m.idleAbandon(c.Lease, []RequestID{c.Request}, false, cannotAcquire)
 	case *AbandonAll:
 		return m.idleAbandon(c.Lease, c.Requests, c.EndLease, cannotAcquire)

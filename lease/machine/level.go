@@ -29,11 +29,12 @@ const (
 	levelFairMemory Level = 9  // a busy principal does not evict other principals' tombstones
 	LevelHoldLimits Level = 10 // Acquire.AtMost, ExpireHold; slots
 	levelSlotLists  Level = 11 // SlotListKey
+	LevelUnused     Level = 12 // Abandon.Unused; a minimum hold time records its grant
 
 	LevelBreakReasons = levelSlotLists // ForceRelease.Reason
 	LevelMinHolds     = levelSlotLists // Acquire.AtLeast
 
-	NewestLevel Level = 11
+	NewestLevel Level = 12
 )
 
 // Level returns the machine's level.
@@ -52,6 +53,8 @@ func (l Level) Supports(c Command) bool {
 		return c.Request == 0 || l >= LevelBounds
 	case *ForceRelease:
 		return c.Reason == "" || l >= LevelBreakReasons
+	case *Abandon:
+		return !c.Unused || l >= LevelUnused
 	case *AbandonAll, *EndWait:
 		return l >= LevelBounds
 	case *Mark:
@@ -457,4 +460,37 @@ func (l Level) comparesSlotLists() bool { return l >= levelSlotLists }
 // storesReason reports whether a snapshot includes the reason for an end with this cause.
 func (l Level) storesReason(cause EndCause) bool {
 	return cause == EndRecalled || (cause == EndForceReleased && l >= LevelBreakReasons)
+}
+
+// Level 12. Below it a minimum hold time does not record its grant, so only a break ends it early.
+
+func (l Level) recordsGrants() bool { return l >= LevelUnused }
+
+func (l Level) encodeGrant(e *encoder, delay *Delay) {
+	if !delay.MinHold || l < LevelUnused {
+		return
+	}
+	g := delay.Grant
+	e.bools(g != nil, g != nil && g.Own)
+	if g != nil {
+		e.uint(uint64(g.Token))
+		e.uint(uint64(g.Lease))
+		e.uint(uint64(g.Request))
+		e.string(g.Owner)
+		e.principal(g.Principal)
+	}
+}
+
+func (l Level) decodeGrant(d *decoder, delay *Delay) {
+	if !delay.MinHold || l < LevelUnused {
+		return
+	}
+	switch known, own := d.bools(); {
+	case known:
+		delay.Grant = &Grant{
+			Token: fence.Token(d.uint()), Lease: LeaseID(d.uint()), Own: own, Request: RequestID(d.uint()), Owner: d.string(), Principal: d.principal(),
+		}
+	case own:
+		d.fail("invalid grant of a minimum hold time")
+	}
 }

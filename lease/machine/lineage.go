@@ -17,7 +17,8 @@ const HistoryGap = 1 << 44
 var ErrTokensExhausted = fmt.Errorf("the tokens of a new history would exceed %d", fence.MaxToken)
 
 // NewHistory starts a new history from a backup, whose own history may have continued after
-// the backup was taken. It ends all leases. Tokens, lease IDs, revisions and the clocks of
+// the backup was taken. It ends all leases, and the minimum hold times that are over at stamp. Tokens,
+// lease IDs, revisions and the clocks of
 // declared locks continue from above, which must exceed anything that the old history could
 // have issued. A counter that has already reached above is raised by HistoryGap instead.
 // NewHistory returns a token that all new tokens exceed, or ErrTokensExhausted without
@@ -38,6 +39,7 @@ func (m *Machine) NewHistory(above fence.Token, stamp int64) (fence.Token, error
 	for _, l := range m.Copy().eachLease { // a copy, because the loop changes the table
 		m.endLease(l, EndRevoked, "restore")
 	}
+	m.ageMinHolds()
 	m.settle()
 	for name, k := range m.Copy().eachLock {
 		if k.declared {
@@ -62,9 +64,11 @@ func (m *Machine) KeepDelays(later *View) {
 			keep(name, cmp.Or(d.Left, d.Duration))
 			continue
 		}
-		m.Raise(LevelMinHolds)
 		m.clearMinHold(name, "")
-		m.startDelay(name, Delay{Duration: cmp.Or(d.Left, d.Duration), MinHold: true})
+		if !d.hasPassed(m.stamp) {
+			m.Raise(LevelMinHolds)
+			m.startDelay(name, Delay{Duration: d.leftAt(m.stamp), MinHold: true})
+		}
 	}
 	m.settle()
 	for a := range later.eachAcquisition {

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"reflect"
 	"testing"
@@ -90,12 +91,39 @@ func TestKeepDelaysReplacesMinHold(t *testing.T) {
 		return m
 	}
 	m := closed(1)
-	if _, err := m.NewHistory(1, 7); err != nil {
+	if _, err := m.NewHistory(1, 1); err != nil {
 		t.Fatal(err)
 	}
 	m.KeepDelays(closed(8).Copy())
 	k, _ := restored(t, snapshotOf(t, m)).Lock("a")
 	if len(k.Delays) != 1 || !k.Delays[0].MinHold || k.Delays[0].Duration != 8 {
 		t.Errorf("delays = %+v, want one minimum hold time of 8", k.Delays)
+	}
+}
+
+// TestRestoreCountsTimeSinceGrant restores a lock that was closed at time 0 for 100, with a margin of a tenth.
+func TestRestoreCountsTimeSinceGrant(t *testing.T) {
+	closed := func() *Machine {
+		m := New(0)
+		m.Apply(Batch{Commands: []Command{&Acquire{Request: 1, Names: []string{"a"}, Mode: Exclusive, TTL: 1, AtLeast: 100}}})
+		return m
+	}
+	for stamp, want := range map[int64]Duration{-50: 100, 5: 100, 60: 50, 110: 0, 5000: 0} {
+		fromBackup, fromLater := closed(), New(0)
+		for _, m := range []*Machine{fromBackup, fromLater} {
+			if _, err := m.NewHistory(9, stamp); err != nil {
+				t.Fatal(err)
+			}
+		}
+		fromLater.KeepDelays(closed().Copy())
+		for i, m := range []*Machine{fromBackup, fromLater} {
+			var left Duration
+			if k, _ := restored(t, snapshotOf(t, m)).Lock("a"); len(k.Delays) > 0 {
+				left = cmp.Or(k.Delays[0].Left, k.Delays[0].Duration)
+			}
+			if left != want {
+				t.Errorf("machine %d, restored at %d: closed for %d, want %d", i, stamp, left, want)
+			}
+		}
 	}
 }

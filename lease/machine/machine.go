@@ -37,6 +37,7 @@ type Machine struct {
 	implicit  tokenSet                     // holds with implicit leases, which hold finds by lease or lock
 	requests  map[RequestID]LeaseID        // live leases, by the request that created them
 	sameIDs   map[requestKey]LeaseID       // leases whose request ID collides with one in requests; usually nil
+	closed    map[grantKey][]string        // the locks whose minimum hold time a grant has started
 	usage     map[string]*usage            // by principal, for those with leases or waiters
 	lastUsage *usage                       // the last entry used, which stays in usage even when empty; may be nil
 	terms     handleCache[leaseTerms]
@@ -383,6 +384,7 @@ func NewAt(base uint64, level Level) *Machine {
 		tokens:    make(map[fence.Token]*acquisition),
 		implicit:  make(tokenSet),
 		requests:  make(map[RequestID]LeaseID),
+		closed:    make(map[grantKey][]string),
 		usage:     make(map[string]*usage),
 		slotLists: table(lessIndexEntry),
 		by:        &noCaller,
@@ -454,7 +456,7 @@ func (m *Machine) execute(c Command, term uint64) Result {
 	case *Acquire:
 		return m.acquire(c)
 	case *Abandon:
-		return m.abandon(c.Lease, []RequestID{c.Request}, false)
+		return m.abandonOne(c)
 	case *AbandonAll:
 		return m.abandon(c.Lease, c.Requests, c.EndLease)
 	case *EndWait:

@@ -1,11 +1,44 @@
 package machine
 
-// A minimum hold time is a delay that starts at the grant. It does not belong to the hold, so no
-// end of the hold affects it. Only the manager's EndDelay and a ForceRelease end it. A lock is
-// never granted during a delay, so it has at most one.
+import (
+	"slices"
 
-// minHoldReason is the reason in the events of a minimum hold time, unless a break ends it.
-const minHoldReason = "minimum hold time"
+	"github.com/distlock/distlock/fence"
+)
+
+// A minimum hold time is a delay that starts at the grant. It does not belong to the hold, so no
+// end of the hold affects it. Only the manager's EndDelay, a ForceRelease, and an Abandon of the
+// unused grant end it. A lock is never granted during a delay, so it has at most one.
+
+// The reasons in the events of a minimum hold time, unless a break ends it.
+const (
+	minHoldReason = "minimum hold time"
+	unusedReason  = "the grant was not used"
+)
+
+// Grant identifies the grant that started a minimum hold time. It is never modified. (Level 12.)
+type Grant struct {
+	Token     fence.Token
+	Lease     LeaseID
+	Own       bool // the lease is implicit
+	Request   RequestID
+	Owner     string
+	Principal string
+}
+
+// grantKey identifies a grant as its client's Abandon does, which may arrive after the lease has ended.
+type grantKey struct {
+	principal string
+	lease     LeaseID // 0 if it is implicit
+	request   RequestID
+}
+
+func (g *Grant) key() grantKey {
+	if g.Own {
+		return grantKey{g.Principal, 0, g.Request}
+	}
+	return grantKey{g.Principal, g.Lease, g.Request}
+}
 
 // minHold returns the minimum hold time, or 0 if there is none. o may be nil.
 func (o *Options) minHold() Duration {
@@ -15,6 +48,39 @@ func (o *Options) minHold() Duration {
 	return o.AtLeast
 }
 
+// startMinHold closes one of the locks of a new hold, if it has a minimum hold time.
+func (m *Machine) startMinHold(name string, l *lease, a *acquisition) {
+	if a.options.minHold() == 0 {
+		return
+	}
+	delay := Delay{Duration: a.options.AtLeast, MinHold: true}
+	if m.level.recordsGrants() {
+		delay.Grant = &Grant{Token: a.token, Lease: l.id, Own: l.implicit(), Request: a.request, Owner: l.owner(), Principal: l.principal()}
+	}
+	m.startDelay(name, delay)
+}
+
+// indexGrant records that a grant has closed a lock. g may be nil.
+func (m *Machine) indexGrant(g *Grant, name string) {
+	if g == nil {
+		return
+	}
+	names := m.closed[g.key()]
+	at, _ := slices.BinarySearch(names, name) // sorted, so that a restored machine opens them in the same order
+	m.closed[g.key()] = slices.Insert(names, at, name)
+}
+
+// unindexGrant is the reverse of indexGrant.
+func (m *Machine) unindexGrant(g *Grant, name string) {
+	if g == nil {
+		return
+	}
+	m.closed[g.key()] = slices.DeleteFunc(m.closed[g.key()], func(other string) bool { return other == name })
+	if len(m.closed[g.key()]) == 0 {
+		delete(m.closed, g.key())
+	}
+}
+
 // emitDelay emits an event about a delay.
 func (m *Machine) emitDelay(kind EventKind, name string, delay Delay) *Event {
 	e := m.emitLock(kind, name)
@@ -22,18 +88,74 @@ func (m *Machine) emitDelay(kind EventKind, name string, delay Delay) *Event {
 	if delay.MinHold {
 		e.Reason = minHoldReason
 	}
+	if g := delay.Grant; g != nil {
+		e.Token, e.Lease, e.Owner, e.Principal = g.Token, g.Lease, g.Owner, g.Principal
+	}
 	return e
+}
+
+// removeMinHold ends a lock's minimum hold time and returns its event, or nil if it has none. The caller must
+// call settle.
+func (m *Machine) removeMinHold(name string) *Event {
+	for _, d := range m.delaysOf(name, m.lock(name), MaxListed) {
+		if d.MinHold {
+			return m.removeDelay(name, d)
+		}
+	}
+	return nil
 }
 
 // clearMinHold breaks a lock's minimum hold time, and reports whether it had one. The caller must
 // call settle.
 func (m *Machine) clearMinHold(name, by string) bool {
-	for _, d := range m.delaysOf(name, m.lock(name), MaxListed) {
-		if d.MinHold {
-			m.broke = true
-			m.setCause(m.removeDelay(name, d), EndForceReleased, by)
-			return true
+	e := m.removeMinHold(name)
+	if e != nil {
+		m.broke = true
+		m.setCause(e, EndForceReleased, by)
+	}
+	return e != nil
+}
+
+// closedBy returns the locks that an Abandon opens. The slice must not be modified.
+func (m *Machine) closedBy(c *Abandon) []string {
+	if !c.Unused {
+		return nil
+	}
+	return m.closed[grantKey{m.by.Principal, c.Lease, c.Request}]
+}
+
+// abandonOne executes an Abandon.
+func (m *Machine) abandonOne(c *Abandon) Result {
+	for _, name := range slices.Clone(m.closedBy(c)) {
+		e := m.removeMinHold(name)
+		e.Cause, e.Reason = EndReleased, unusedReason
+	}
+	return m.abandon(c.Lease, []RequestID{c.Request}, false)
+}
+
+// hasPassed reports whether a minimum hold time is over by the wall clock. It allows a tenth of
+// the time for differences between clocks.
+func (d Delay) hasPassed(stamp int64) bool { return d.leftAt(stamp) <= 0 }
+
+// leftAt returns what remains of a minimum hold time by the wall clock, or by its last mark if that is less.
+func (d Delay) leftAt(stamp int64) Duration {
+	left := d.Duration
+	if d.Left > 0 {
+		left = d.Left
+	}
+	return min(left, d.Duration+d.Duration/10-Duration(stamp-d.Since))
+}
+
+// ageMinHolds shortens the minimum hold times by the time that has passed since the state was saved.
+func (m *Machine) ageMinHolds() {
+	for name, d := range m.Copy().EachDelay {
+		switch {
+		case !d.MinHold:
+		case d.hasPassed(m.stamp):
+			m.removeDelay(name, d)
+		default:
+			d.Left = d.leftAt(m.stamp)
+			m.delays.Set(delayEntry{name, d})
 		}
 	}
-	return false
 }

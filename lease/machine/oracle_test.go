@@ -25,6 +25,7 @@ type oracle struct {
 	acqs       []*oAcq // in order of arrival
 	delays     map[string][]uint64
 	minHolds   map[string]fence.Token // the grant whose minimum hold time is the first of a lock's delays
+	closers    map[string]oCloser     // its request, from level 12 on
 	declared   map[string]*uint64     // clock
 	ended      map[oRequest]bool      // ended requests with implicit leases
 	gone       map[LeaseID]oEnd
@@ -97,6 +98,7 @@ func newOracle(level Level) *oracle {
 		delays: map[string][]uint64{}, declared: map[string]*uint64{}, ended: map[oRequest]bool{}, owners: map[LeaseID]string{},
 		gone: map[LeaseID]oEnd{}, ends: map[fence.Token]oEnd{}, mintedBy: map[fence.Token]LeaseID{},
 		marks: map[LeaseID]Duration{}, delayMarks: map[uint64]Duration{}, freed: map[string]bool{}, minHolds: map[string]fence.Token{},
+		closers: map[string]oCloser{},
 	}
 }
 
@@ -364,8 +366,16 @@ func (o *oracle) apply(c Command, term uint64, nextLease LeaseID) expectation {
 	case *Acquire:
 		return o.acquire(c, nextLease)
 	case *Abandon:
+		if c.Unused && o.level < 12 {
+			return expectation{reason: ReasonInvalid}
+		}
 		if l := o.lease(c.Lease); l != nil && !o.mayRequest(l, c.Request) {
 			return expectation{reason: ReasonNotOwner}
+		}
+		for name, closer := range o.closers {
+			if c.Unused && closer == (oCloser{o.by.Principal, c.Lease, c.Request}) {
+				o.endDelay(name, 0)
+			}
 		}
 		o.abandon(c)
 	case *AbandonAll:
@@ -486,6 +496,7 @@ func (o *oracle) endDelay(name string, i int) {
 	o.delays[name] = slices.Delete(o.delays[name], i, i+1)
 	if i == 0 {
 		delete(o.minHolds, name)
+		delete(o.closers, name)
 	}
 }
 
@@ -942,7 +953,17 @@ func (o *oracle) startMinHolds(a *oAcq) {
 	}
 	for _, name := range a.c.Names {
 		o.delays[name], o.minHolds[name] = []uint64{0}, a.token // its ID comes from the event
+		if o.level >= 12 {
+			o.closers[name] = oCloser{o.lease(a.lease).owner, a.c.Lease, a.c.Request}
+		}
 	}
+}
+
+// oCloser is a request whose grant has closed a lock.
+type oCloser struct {
+	principal string
+	lease     LeaseID
+	request   RequestID
 }
 
 func (o *oracle) breakAll(name string, token fence.Token, cause EndCause) bool {
@@ -1462,7 +1483,7 @@ func draw(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command
 		}
 		return c
 	case k < 22:
-		c := &Abandon{Request: req()}
+		c := &Abandon{Request: req(), Unused: rapid.Bool().Draw(t, "unused")}
 		if rapid.Bool().Draw(t, "under") {
 			c.Lease, c.Request = leaseID(), underLease()
 		}
@@ -1559,7 +1580,7 @@ func drawSemaphore(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token
 // the same bytes. An exploration run tries more sequences.
 func TestOracle(t *testing.T) {
 	explore.Check(t, 2, func(t *rapid.T) {
-		level := rapid.SampledFrom([]Level{1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 9, 10, 10, 11, 11}).Draw(t, "level")
+		level := rapid.SampledFrom([]Level{1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 9, 10, 10, 11, 11, 12, 12}).Draw(t, "level")
 		next := drawWithCaller
 		if rapid.IntRange(0, 3).Draw(t, "semaphores") == 3 {
 			level, next = max(level, 9+level%3), drawSemaphore

@@ -87,6 +87,7 @@ func (m *Machine) startDelay(name string, delay Delay) {
 	delay.ID, delay.Since = m.revision+1, m.stamp
 	m.editLock(name).editTraits().delays++
 	m.delays.Set(delayEntry{name, delay})
+	m.indexGrant(delay.Grant, name)
 	m.emitDelay(EventDelayStarted, name, delay)
 }
 
@@ -101,6 +102,7 @@ func (m *Machine) endDelay(c *EndDelay) Result {
 // removeDelay ends one of a lock's delays, and returns its event. The caller must call settle.
 func (m *Machine) removeDelay(name string, delay Delay) *Event {
 	m.delays.Delete(delayEntry{name, delay})
+	m.unindexGrant(delay.Grant, name)
 	k := m.editLock(name)
 	k.editTraits().delays--
 	m.dropIfIdle(name, k)

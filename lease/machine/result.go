@@ -229,6 +229,7 @@ type Delay struct {
 	Since    int64    // stamp of its start
 	Left     Duration // remaining time at the last mark; 0 if unmarked
 	MinHold  bool     // it is a minimum hold time
+	Grant    *Grant   // the grant that started it; nil for a lock-delay, or if that is not known
 }
 
 // Lock is the state of one lock.

@@ -541,6 +541,7 @@ func (m *state) encodeLock(e *encoder, name string, k *lock) {
 		e.int(d.Since)
 		m.level.encodeDelayMark(e, &d)
 		m.level.encodeDelayKind(e, &d)
+		m.level.encodeGrant(e, &d)
 	}
 	e.uint(k.clock)
 	e.int(k.expires)
@@ -561,12 +562,14 @@ func (m *Machine) decodeLock(d *decoder) (string, *lock, fence.Token, Mode) {
 		delay := Delay{ID: d.uint(), Duration: Duration(d.int()), Since: d.int()}
 		m.level.decodeDelayMark(d, &delay)
 		m.level.decodeDelayKind(d, &delay)
+		m.level.decodeGrant(d, &delay)
 		if delay.ID <= last {
 			d.fail("lock-delays out of order")
 		}
 		last = delay.ID
 		t.delays++
 		m.delays.Set(delayEntry{name, delay})
+		m.indexGrant(delay.Grant, name)
 	}
 	t.clock, t.expires = d.uint(), d.int()
 	if t != *noTraits {

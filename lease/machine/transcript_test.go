@@ -131,7 +131,7 @@ func parse(t *testing.T, line string) Command {
 		}
 		return c
 	case "abandon":
-		return &Abandon{Lease: LeaseID(number("lease")), Request: RequestID(number("request"))}
+		return &Abandon{Lease: LeaseID(number("lease")), Request: RequestID(number("request")), Unused: word("unused") != ""}
 	case "release":
 		return &Release{Lease: LeaseID(number("lease")), Name: word("lock"), Token: fence.Token(number("token"))}
 	case "hand-over":
