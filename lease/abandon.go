@@ -20,6 +20,8 @@ func (r *AbandonRequest) task(m *Manager) (task, error) {
 		return nil, invalid("request_ids", "must have at most %d entries", maxAbandoned)
 	case r.EndLease && r.Lease == 0:
 		return nil, invalid("lease_id", "required to end a lease")
+	case r.Unused && (r.EndLease || len(r.Requests) > 1):
+		return nil, invalid("unused", "requires a single request_id, and cannot be combined with end_lease")
 	case len(r.Requests) == 0 && !r.EndLease:
 		return nil, invalidRequest
 	}
@@ -36,7 +38,7 @@ func (r *AbandonRequest) task(m *Manager) (task, error) {
 	}
 	if !m.store.Level().Supports(&machine.AbandonAll{}) || len(r.Requests) == 1 && !r.EndLease {
 		for _, id := range r.Requests {
-			add(&machine.Abandon{Caller: r.Caller, Lease: r.Lease, Request: id})
+			add(&machine.Abandon{Caller: r.Caller, Lease: r.Lease, Request: id, Unused: r.Unused && m.store.Level() >= machine.LevelUnused})
 		}
 		if r.EndLease {
 			add(&machine.RevokeLease{Caller: r.Caller, Lease: r.Lease})

@@ -79,6 +79,10 @@ func (l *loop) finishAcquire(c *call, cmd *machine.Acquire, hold *machine.Hold, 
 		return
 	}
 	reply.Hold, reply.TTL = hold, time.Duration(cmd.TTL)
+	if cmd.AtLeast > 0 {
+		c.editExtras().delivers = hold.Token
+		l.countDelivery(hold.Token, 1)
+	}
 	if t := l.leases[hold.Lease]; t != nil {
 		l.subscribe(c, t)
 		if reply.TTL = t.span; cmd.Lease == 0 {

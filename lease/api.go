@@ -142,6 +142,9 @@ type AbandonRequest struct {
 	Requests []RequestID
 	// EndLease also ends the lease, cleanly: no lock-delay.
 	EndLease bool
+	// Unused ends the minimum hold time of the request's grant, which must not have started any work. It is
+	// allowed only with a single request, and ignored below machine.LevelUnused.
+	Unused bool
 	// Call, if set, abandons the request only if this is its newest call. It is allowed only
 	// with a single request.
 	Call uint64

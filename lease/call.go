@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -35,7 +36,8 @@ type call struct {
 
 // callExtras holds the fields that most calls lack, to keep those calls small.
 type callExtras struct {
-	serial uint64 // identifies a call of a request that does not count attempts
+	serial   uint64      // identifies a call of a request that does not count attempts
+	delivers fence.Token // the grant in its response, if that has a minimum hold time
 
 	// Set for an Acquire that waits.
 	leaseID ID
@@ -119,6 +121,9 @@ func (c *call) admit(l *loop) {
 	if err != nil {
 		c.fail(l, err)
 		return
+	}
+	if len(l.deliveries) > 0 {
+		l.noteUseOfToken(c.cmd)
 	}
 	if c.acquires() && !l.foreign(c) {
 		l.waiting.recordCall(c)

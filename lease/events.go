@@ -20,6 +20,7 @@ func (l *loop) handleEvent(e *Event, now time.Duration) {
 			l.suspend(e.Lease)
 		}
 	case machine.EventGranted:
+		l.witnessGrant(e)
 		if e.Own {
 			l.armLease(e.Lease, time.Duration(e.TTL), now)
 		}
@@ -65,6 +66,7 @@ func (l *loop) holdEnded(e *Event) {
 	delete(l.waiting.newest, waiterOf(e))
 	l.forgetRecall(e.Token)
 	l.forgetLimit(e.Token)
+	l.openIfUndelivered(e)
 	if e.Cause != machine.EndReleased {
 		l.m.observer.Lost(true, e.Cause.String())
 	}

@@ -40,6 +40,8 @@ type loop struct {
 	waiting waitingCalls
 	rounds  confirmations
 
+	deliveries map[fence.Token]delivery // of live holds with a minimum hold time
+
 	streams    map[uint32]*Port // ports that have submitted and are not closed, by number
 	dirtyPorts []*Port          // ports to wake at the end of this turn
 }
@@ -62,6 +64,7 @@ func (l *loop) reset() {
 	l.marks = marks{pause: timer{kind: timerPause}, inFlight: l.marks.inFlight}
 	l.waiting = newWaitingCalls(l.waiting.serial)
 	l.grace = grace{}
+	l.deliveries = make(map[fence.Token]delivery)
 	l.rounds.pause = timer{kind: timerPause}
 	l.handoff = handoff{pause: timer{kind: timerPause}}
 	l.m.deadlines.reset()

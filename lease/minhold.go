@@ -3,6 +3,7 @@ package lease
 import (
 	"time"
 
+	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -38,4 +39,49 @@ func (l *loop) armMinHold(d *delayTimer, now time.Duration) {
 func (l *loop) markMinHold(d *delayTimer) {
 	l.marks.queue = append(l.marks.queue, &d.timer)
 	l.armMinHold(d, l.now())
+}
+
+// delivery counts the responses that carried a grant with a minimum hold time. If the hold ends without one,
+// its client cannot have started work, so the leader opens the locks. A later leader cannot know that, and
+// leaves them closed.
+type delivery struct {
+	responses int
+	witnessed bool // this leader made the grant, so no other has sent it
+}
+
+// countDelivery adds n responses to a grant.
+func (l *loop) countDelivery(token fence.Token, n int) {
+	d := l.deliveries[token]
+	d.responses += n
+	l.deliveries[token] = d
+}
+
+// witnessGrant starts tracking a grant. The responses of its batch have been counted already.
+func (l *loop) witnessGrant(e *Event) {
+	if e.Options != nil && e.Options.AtLeast > 0 {
+		l.deliveries[e.Token] = delivery{responses: l.deliveries[e.Token].responses, witnessed: true}
+	}
+}
+
+// noteUseOfToken stops tracking a grant whose token a caller knows anyway, perhaps from reading the lock.
+func (l *loop) noteUseOfToken(cmd machine.Command) {
+	switch c := cmd.(type) {
+	case *machine.Release:
+		delete(l.deliveries, c.Token)
+	case *machine.HandOver:
+		delete(l.deliveries, c.Token)
+	case *machine.SetMetadata:
+		delete(l.deliveries, c.Token)
+	}
+}
+
+// openIfUndelivered handles the end of a hold.
+func (l *loop) openIfUndelivered(e *Event) {
+	d := l.deliveries[e.Token]
+	delete(l.deliveries, e.Token)
+	if !d.witnessed || d.responses > 0 || l.m.store.Level() < machine.LevelUnused {
+		return
+	}
+	request := waiterOf(e)
+	l.enqueue(&call{cmd: &machine.Abandon{Caller: Caller{Principal: e.Principal}, Lease: request.lease, Request: request.request, Unused: true}})
 }

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -102,4 +103,67 @@ func TestMinHoldIsValidated(t *testing.T) {
 			t.Errorf("level 10 returned %v, want a LevelError", err)
 		}
 	})
+}
+
+// TestUndeliveredGrantOpensLock grants a lock to a waiter whose call has ended, and lets its lease expire.
+func TestUndeliveredGrantOpensLock(t *testing.T) {
+	retry := func(r *rig, _ *script) {
+		request := minHoldRequest(time.Hour)
+		request.Attempt++
+		r.mustAcquire(request)
+	}
+	for name, test := range map[string]struct {
+		afterGrant func(*rig, *script)
+		opens      bool
+	}{
+		"the waiter is dead": {func(*rig, *script) {}, true},
+		"a retry gets it":    {retry, false},
+		"the leader changes": {func(_ *rig, l *script) { l.lead(2) }, false},
+		"someone knows the token": {func(r *rig, _ *script) {
+			k, _, _ := r.StaleLock("a")
+			r.Release(r.t.Context(), ReleaseRequest{Name: "a", Token: k.Holders[0].Token})
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, l := startScript(t)
+				defer r.stop()
+				first := r.mustAcquire(AcquireRequest{Names: []string{"a"}, TTL: time.Minute})
+				ctx, cancel := context.WithCancel(t.Context())
+				go r.Do(ctx, new(minHoldRequest(time.Hour)))
+				synctest.Wait()
+				cancel()
+				synctest.Wait()
+				r.release(first)
+				test.afterGrant(r, l)
+				time.Sleep(time.Second + 2*tick)
+				if k, _, _ := r.StaleLock("a"); (k.MinHoldRemaining == 0) != test.opens {
+					t.Errorf("closed for %v after the TTL, want open = %v", k.MinHoldRemaining, test.opens)
+				}
+			})
+		})
+	}
+}
+
+// TestCallerGivesUpDuringCommit checks that a grant whose commit outlasts the call does not close the lock.
+func TestCallerGivesUpDuringCommit(t *testing.T) {
+	for _, attempt := range []uint32{0, 1} {
+		synctest.Test(t, func(t *testing.T) {
+			r, l := startScript(t)
+			defer r.stop()
+			l.holding(true, false)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			request := minHoldRequest(time.Hour)
+			request.Attempt = attempt
+			if _, err := r.Do(ctx, &request); err == nil {
+				t.Fatal("granted without a commit")
+			}
+			l.catchUp()
+			time.Sleep(time.Second + 2*tick)
+			if _, err := r.acquireImplicit("a", time.Second, 0, 0); err != nil {
+				t.Errorf("attempt %d: the next request after the TTL: %v", attempt, err)
+			}
+		})
+	}
 }

@@ -204,6 +204,9 @@ func (f *flight) handle(l *loop) {
 		return
 	}
 	serving := l.leading && f.term == l.term && f.out.Term == f.term
+	if !serving { // another leader may have delivered them
+		clear(l.deliveries)
+	}
 	l.m.observer.Committed(len(f.calls), now-f.proposed)
 	// Handle results before events. An acquisition must be parked before the event that grants
 	// it, and a lease that already has a timer must be from an earlier attempt.

@@ -198,6 +198,10 @@ func (v *leave) handle(l *loop) {
 	if l.servingErr() != nil || l.draining || c.left || c.completed && !c.granted {
 		return // in particular, a retry may have replaced it
 	}
+	if token := c.extras().delivers; l.deliveries[token].responses > 0 { // the response was never sent
+		l.countDelivery(token, -1)
+		c.extra.delivers = 0
+	}
 	parked := l.waiting.parked[c.acquisitionID()] == c
 	if parked {
 		l.unpark(c)

@@ -82,7 +82,7 @@ func (o *operations) convert(ctx context.Context, req any) (lease.Operation, err
 		for _, id := range r.GetRequestIds() {
 			ids = append(ids, lease.RequestID(id))
 		}
-		o.abandon = lease.AbandonRequest{Lease: lease.ID(r.GetLeaseId()), Requests: ids, EndLease: r.GetEndLease()}
+		o.abandon = lease.AbandonRequest{Lease: lease.ID(r.GetLeaseId()), Requests: ids, EndLease: r.GetEndLease(), Unused: r.GetUnused()}
 		return &o.abandon, nil
 	case *pb.CheckTokenRequest:
 		return &lease.CheckTokenRequest{Name: r.GetName(), Token: fence.Token(r.GetToken())}, nil

@@ -166,14 +166,15 @@ func (f *forwarder) atLeader(ctx context.Context, here lease.Operation, there fu
 }
 
 // abandonWithRetry sends Abandon for a request whose ID this node assigned, and retries until it
-// succeeds. Once the server is stopping, it returns false after the first failure.
+// succeeds. The client got an error, so any grant is unused. Once the server is stopping, it returns false
+// after the first failure.
 func (f *forwarder) abandonWithRetry(leaseID, request uint64, principal string) bool {
 	by := lease.Caller{Principal: principal}
 	for pause := retryInterval; ; pause = min(2*pause, time.Second) {
 		ctx, cancel := context.WithTimeout(forwardedFor(context.Background(), principal), max(f.leaderTimeout, time.Second))
-		err := f.atLeader(ctx, &lease.AbandonRequest{Caller: by, Lease: lease.ID(leaseID), Requests: []lease.RequestID{lease.RequestID(request)}},
+		err := f.atLeader(ctx, &lease.AbandonRequest{Caller: by, Lease: lease.ID(leaseID), Requests: []lease.RequestID{lease.RequestID(request)}, Unused: true},
 			func(conn grpc.ClientConnInterface) error {
-				_, err := pb.NewLockServiceClient(conn).Abandon(ctx, &pb.AbandonRequest{LeaseId: leaseID, RequestId: request})
+				_, err := pb.NewLockServiceClient(conn).Abandon(ctx, &pb.AbandonRequest{LeaseId: leaseID, RequestId: request, Unused: true})
 				return err
 			})
 		cancel()

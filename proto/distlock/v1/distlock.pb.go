@@ -447,8 +447,9 @@ type AcquireRequest struct {
 	// with END_CAUSE_RECALLED.
 	HoldLimits bool `protobuf:"varint,17,opt,name=hold_limits,json=holdLimits,proto3" json:"hold_limits,omitempty"`
 	// The minimum hold time of an exclusive hold: its locks are not granted again until this
-	// long after the grant, however the hold ends, unless ForceRelease clears it. At most one
-	// year, and at most the policy's maximum hold time. Requires feature level 11.
+	// long after the grant, however the hold ends, unless ForceRelease clears it or the grant
+	// was certainly unused (see AbandonRequest.unused). At most one year, and at most the
+	// policy's caps. Requires feature level 11.
 	HoldAtLeast   *durationpb.Duration `protobuf:"bytes,18,opt,name=hold_at_least,json=holdAtLeast,proto3" json:"hold_at_least,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1334,7 +1335,11 @@ type AbandonRequest struct {
 	RequestIds []uint64 `protobuf:"varint,3,rep,packed,name=request_ids,json=requestIds,proto3" json:"request_ids,omitempty"`
 	// Also ends the lease cleanly: its holds are released without lock-delay, and its
 	// waiters leave their queues. Requires lease_id, but no request IDs.
-	EndLease      bool `protobuf:"varint,4,opt,name=end_lease,json=endLease,proto3" json:"end_lease,omitempty"`
+	EndLease bool `protobuf:"varint,4,opt,name=end_lease,json=endLease,proto3" json:"end_lease,omitempty"`
+	// The request's grant, if it has one, started no work. This ends its minimum hold
+	// time, even if the hold or its lease has ended. Only valid with a single request_id.
+	// Below feature level 12, the locks stay closed.
+	Unused        bool `protobuf:"varint,5,opt,name=unused,proto3" json:"unused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1393,6 +1398,13 @@ func (x *AbandonRequest) GetRequestIds() []uint64 {
 func (x *AbandonRequest) GetEndLease() bool {
 	if x != nil {
 		return x.EndLease
+	}
+	return false
+}
+
+func (x *AbandonRequest) GetUnused() bool {
+	if x != nil {
+		return x.Unused
 	}
 	return false
 }
@@ -6741,14 +6753,15 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\blease_id\x18\a \x01(\x04R\aleaseId\x12\x1a\n" +
 	"\brevision\x18\b \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
-	"hold_limit\x18\t \x01(\bR\tholdLimit\"\x88\x01\n" +
+	"hold_limit\x18\t \x01(\bR\tholdLimit\"\xa0\x01\n" +
 	"\x0eAbandonRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x12\x19\n" +
 	"\blease_id\x18\x02 \x01(\x04R\aleaseId\x12\x1f\n" +
 	"\vrequest_ids\x18\x03 \x03(\x04R\n" +
 	"requestIds\x12\x1b\n" +
-	"\tend_lease\x18\x04 \x01(\bR\bendLease\"\x11\n" +
+	"\tend_lease\x18\x04 \x01(\bR\bendLease\x12\x16\n" +
+	"\x06unused\x18\x05 \x01(\bR\x06unused\"\x11\n" +
 	"\x0fAbandonResponse\"\\\n" +
 	"\n" +
 	"GetRequest\x12\x12\n" +

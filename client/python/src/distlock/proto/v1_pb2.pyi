@@ -30,16 +30,18 @@ WAIT_REASON_QUEUE: WaitReason
 WAIT_REASON_UNSPECIFIED: WaitReason
 
 class AbandonRequest(_message.Message):
-    __slots__ = ["end_lease", "lease_id", "request_id", "request_ids"]
+    __slots__ = ["end_lease", "lease_id", "request_id", "request_ids", "unused"]
     END_LEASE_FIELD_NUMBER: _ClassVar[int]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_IDS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    UNUSED_FIELD_NUMBER: _ClassVar[int]
     end_lease: bool
     lease_id: int
     request_id: int
     request_ids: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, request_id: _Optional[int] = ..., lease_id: _Optional[int] = ..., request_ids: _Optional[_Iterable[int]] = ..., end_lease: bool = ...) -> None: ...
+    unused: bool
+    def __init__(self, request_id: _Optional[int] = ..., lease_id: _Optional[int] = ..., request_ids: _Optional[_Iterable[int]] = ..., end_lease: bool = ..., unused: bool = ...) -> None: ...
 
 class AbandonResponse(_message.Message):
     __slots__ = []
