@@ -148,6 +148,7 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 	case repeat && e.Reason == reason.RequestEnded:
 		// An earlier attempt was refused and its response was lost. The refusal ended the
 		// request, so it will never be granted. Retry with a new ID.
+		a.reopen(ctx)
 		a.closeRequest()
 		a.req = proto.CloneOf(a.req)
 		a.assignRequestID()
@@ -171,6 +172,9 @@ func (a *acquisition) hasEnded(err error) bool {
 	if !isFinal(err) || !a.earlierMaybeReceived {
 		return isFinal(err)
 	}
+	if a.o.atLeast != 0 { // an earlier attempt may have been granted, and its locks stay closed
+		return false
+	}
 	code := toError(err).Code
 	return code == codes.Aborted || code == codes.FailedPrecondition || code == codes.NotFound
 }
@@ -180,6 +184,12 @@ func (a *acquisition) abandon() {
 	id, leaseID := a.req.GetRequestId(), a.req.GetLeaseId()
 	if id == 0 || !a.maybeReceived {
 		return
+	}
+	if a.o.atLeast != 0 {
+		a.c.cleanup.add(a.c.unusedTask(a.cluster, leaseID, id, a.o.atLeast))
+		if a.lease == nil {
+			return
+		}
 	}
 	t := task{cluster: a.cluster, op: abandonOperation(&pb.AbandonRequest{RequestId: id, LeaseId: leaseID})}
 	switch {
@@ -254,6 +264,9 @@ func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*
 			return l, err
 		case ctx.Err() != nil: // the context's cause may be the loss of a different lock
 			return nil, &notAcquiredError{err, ctx.Err()}
+		}
+		if lost || errors.Is(err, ErrLeaseGone) {
+			a.reopen(ctx)
 		}
 		rest := o
 		rest.waited = c.now() - began

@@ -48,6 +48,7 @@ var requiredLevels = map[string]levelRequirement{
 	"ReleaseRequest.to_lease_id":   {anyReportedLevel, "handovers"},
 	"AbandonRequest.request_ids":   {}, // rejected without a request_id; see abandonMany
 	"AbandonRequest.end_lease":     {}, // likewise; see endLease
+	"AbandonRequest.unused":        {}, // the lock stays closed
 	"ListRequest.owner":            {anyReportedLevel, "lists by owner"},
 	"ListRequest.principal":        {anyReportedLevel, "lists by principal"},
 	"KeepAliveRequest.request_ids": {}, // the wait lasts as long as its call

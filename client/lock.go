@@ -23,6 +23,7 @@ type Lock struct {
 	leaseID   uint64
 	ttl       time.Duration
 	lockDelay time.Duration
+	atLeast   time.Duration
 	request   uint64 // ID of the request that was granted
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
@@ -90,7 +91,7 @@ type lockMemory struct {
 func newLock(c *Client, g *pb.Hold, a *acquisition, m *lockMemory) *Lock {
 	l := &m.lock
 	l.client, l.token, l.leaseID, l.ttl = c, fence.Token(g.GetToken()), g.GetLeaseId(), g.GetTtl().AsDuration()
-	l.names, l.floors, l.request = m.name[:0], m.floor[:0], a.req.GetRequestId()
+	l.names, l.floors, l.request, l.atLeast = m.name[:0], m.floor[:0], a.req.GetRequestId(), a.o.atLeast
 	l.metadata, l.onRecall, l.lockDelay, l.vouchedUntil = a.req.GetMetadata(), a.o.onRecall, a.o.lockDelay, unlimited
 	for _, k := range g.GetLocks() {
 		l.names, l.floors = append(l.names, k.GetName()), append(l.floors, fence.Token(k.GetFloor()))

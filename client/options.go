@@ -94,8 +94,9 @@ func LockDelay(d time.Duration) HoldOption { return func(o *acquireOptions) { o.
 
 // AtLeast sets the minimum hold time of an exclusive lock. The server does not grant the lock
 // again until d after the grant, even after Release or a crash, unless ForceRelease clears it.
-// Use it to run a job once per period. d may be at most one year, and at most the policy's
-// maximum hold time. An older server causes ErrLevelTooLow.
+// Use it to run a job once per period. An acquisition that returns an error does not close the
+// lock, and neither does Lock.ReleaseUnused. d may be at most one year, and at most the policy's
+// caps. An older server causes ErrLevelTooLow.
 func AtLeast(d time.Duration) HoldOption { return func(o *acquireOptions) { o.atLeast = d } }
 
 // Actor names the thread of work that this acquisition belongs to, for deadlock

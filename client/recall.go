@@ -77,13 +77,22 @@ func (c *Client) replace(ctx context.Context, w *wait, names []string, owner str
 		case isFinal(err):
 			return err
 		}
-		if !sleep(ctx, pollInterval) {
+		pause := pollInterval
+		if closed, ok := errors.AsType[closedError](err); ok {
+			pause = min(closed.remaining, time.Second) // a break may open it sooner
+		}
+		if !sleep(ctx, pause) {
 			return nil
 		}
 	}
 }
 
 var errNotQueued = errors.New("the request is not queued yet")
+
+// closedError postpones a recall. It would stop the holder, although the lock cannot be granted yet.
+type closedError struct{ remaining time.Duration }
+
+func (closedError) Error() string { return "the lock's minimum hold time has not passed" }
 
 func (c *Client) replaceOnce(ctx context.Context, w *wait, names []string, owner string, r RecallRequest) error {
 	answer, err := c.conns.do(ctx, keepAliveOperation(&pb.KeepAliveRequest{RequestIds: []uint64{c.renewal.requestOf(w)}}))
@@ -120,6 +129,9 @@ func (c *Client) replaceOnce(ctx context.Context, w *wait, names []string, owner
 // whether one of the holders has replaced owner.
 func (c *Client) holdersToRecall(ctx context.Context, name, owner string, id uint64) (tokens []fence.Token, succeeded bool, err error) {
 	k, err := c.Get(ctx, name)
+	if k.MinHoldRemaining > 0 {
+		return nil, false, closedError{k.MinHoldRemaining}
+	}
 	if errors.Is(err, ErrDenied) || k.HolderCount > len(k.Holders) {
 		return []fence.Token{0}, false, nil
 	}
