@@ -226,7 +226,7 @@ With --limit, the output includes the hold's slots: the lowest free numbers from
 					v.Locks = append(v.Locks, acquiredLock{name, uint64(pass.Floor), lock.SlotsFor(name)})
 				}
 			}
-			err = r.printOrUndo(ctx, cmd.OutOrStdout(), v, func(w io.Writer) { showAcquired(w, lock) }, "lock", lock.Release)
+			err = r.printOrUndo(ctx, cmd.OutOrStdout(), v, func(w io.Writer) { showAcquired(w, lock) }, "lock", lock.ReleaseUnused)
 			return cmdline.ExitBySignal(receivedSignal(), err)
 		}),
 	}

@@ -325,7 +325,7 @@ func (r *runner) release(lock *client.Lock, timeout time.Duration) error {
 
 // notStarted releases the lock of a command that could not be started.
 func (r *runner) notStarted(lock *client.Lock, code int, err error) error {
-	if releaseErr := r.release(lock, 3*time.Second); releaseErr != nil {
+	if releaseErr := r.releaseUnused(lock); releaseErr != nil {
 		err = fmt.Errorf("%w; releasing the lock also failed: %w", err, releaseErr)
 	}
 	return &cmdline.ExitError{Code: code, Err: err}

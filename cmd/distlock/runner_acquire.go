@@ -53,7 +53,7 @@ func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client
 	background.Wait()
 	if cause := cmp.Or(signaled, interrupted.Err()); cause != nil {
 		if err == nil { // the grant raced with the signal
-			r.release(lock, 3*time.Second)
+			r.releaseUnused(lock)
 		}
 		return nil, cause
 	}

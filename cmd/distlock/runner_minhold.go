@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
 // With --hold-at-least, a run asks the server for a minimum hold time, and also stays alive for
@@ -56,6 +58,10 @@ func (r *runner) requestLock(ctx context.Context, c *client.Client) (*client.Loc
 		if !isMinHoldRefused(err) {
 			return lock, err
 		}
+		if e, ok := errors.AsType[*client.Error](err); ok && e.Field == "hold_at_least" {
+			cmdline.Notify("the server refused --hold-at-least, so the job may run again as soon as this run ends: %s; shorten it, or raise that limit",
+				output.Printable(e.Message))
+		}
 		r.hasMinHold = false
 	}
 	return r.request.acquireWithStatus(ctx, c, r.names, opts, true)
@@ -67,4 +73,12 @@ func isMinHoldRefused(err error) bool {
 	e, ok := errors.AsType[*client.Error](err)
 	isTooLong := ok && e.Field == "hold_at_least"
 	return isTooLong || errors.Is(err, client.ErrLevelTooLow)
+}
+
+// releaseUnused releases the lock of a command that never started, so that another host can run it.
+func (r *runner) releaseUnused(lock *client.Lock) error {
+	r.settled = true
+	ctx, cancel := context.WithTimeout(context.Background(), min(r.timeout, 3*time.Second))
+	defer cancel()
+	return lock.ReleaseUnused(ctx)
 }
