@@ -44,31 +44,28 @@ func (d *durationFlag) Set(text string) error {
 // IsDuration reports whether a duration flag accepts text.
 func IsDuration(text string) bool { return new(durationFlag).Set(text) == nil }
 
-// retentionFlag is a duration after which data is deleted. It rejects a bare number that was
-// probably meant as days or hours.
-type retentionFlag struct{ *durationFlag }
+// retentionFlag is a duration after which data is deleted. It records whether the unit was
+// missing, because the user may have meant days or hours.
+type retentionFlag struct {
+	*durationFlag
+	lacksUnit bool
+}
 
 // RetentionVar adds a flag for the age at which data is deleted.
 func RetentionVar(flags *pflag.FlagSet, to *time.Duration, name string, value time.Duration, use string) {
 	*to = value
-	flags.Var(retentionFlag{(*durationFlag)(to)}, name, use)
+	flags.Var(&retentionFlag{durationFlag: (*durationFlag)(to)}, name, use)
 }
-
-// ErrAmbiguous is wrapped by the error for a bare number that a retention flag rejects.
-var ErrAmbiguous = errors.New("needs a unit")
 
 // Set implements pflag.Value.
-func (r retentionFlag) Set(text string) error {
-	if err := r.durationFlag.Set(text); err != nil {
-		return err
-	}
-	age := time.Duration(*r.durationFlag)
-	plausibleSeconds := age <= 0 || age%time.Hour == 0 || age >= duration.Day
-	if duration.IsBareNumber(text) && !plausibleSeconds {
-		return fmt.Errorf("%w, because older data is deleted: write %sd for days, %[2]sh for hours or %[2]ss for seconds", ErrAmbiguous, text)
-	}
-	return nil
+func (r *retentionFlag) Set(text string) error {
+	err := r.durationFlag.Set(text)
+	r.lacksUnit = duration.IsBareNumber(text) && *r.durationFlag > 0
+	return err
 }
+
+// LacksUnit reports whether a flag from RetentionVar was set to a positive number without a unit.
+func LacksUnit(flag *pflag.Flag) bool { return flag.Value.(*retentionFlag).lacksUnit }
 
 // LifetimeFlag is a duration that requires a unit, and also accepts whole years, such as 1y.
 type LifetimeFlag time.Duration

@@ -195,14 +195,10 @@ func parseSetting(flags *pflag.FlagSet, flag *pflag.Flag, n *yaml.Node) (text st
 			fits = kind == "duration"
 		}
 		text = n.Value
-		var setErr error
 		if fits {
-			setErr = flags.Set(flag.Name, text)
+			fits = flags.Set(flag.Name, text) == nil
 		}
-		if errors.Is(setErr, cmdline.ErrAmbiguous) {
-			return "", yamlfile.Wrong(n, "%s %v", flag.Name, errors.Unwrap(setErr))
-		}
-		if !fits || setErr != nil {
+		if !fits {
 			unquote := ""
 			if n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle) != 0 {
 				unquote = " in quotes"

@@ -187,6 +187,10 @@ func (f *serveFlags) resolve(flags *pflag.FlagSet) cmdline.ErrorList {
 	f.TLSTrustDomain, parseErrs[2] = parsePairs("tls-trust-domain", "NAME=FILE", f.trustDomain)
 	f.Logger, parseErrs[3] = newLogger(f.logFormat, f.logLevel)
 	errs = append(errs, slices.DeleteFunc(parseErrs[:], func(err error) bool { return err == nil })...)
+	if age := flags.Lookup("history-age"); len(errs) == 0 && cmdline.LacksUnit(age) {
+		f.Logger.Warn("history-age has no unit, so it means seconds; add one, as in 600s, 12h or 7d",
+			zap.Duration("age", f.HistoryAge), zap.String("from", cmdline.SourceOf(age)))
+	}
 	return f.file.annotateAll(errs)
 }
 
