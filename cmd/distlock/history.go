@@ -41,7 +41,8 @@ zone such as UTC, +0100 or Europe/Berlin.`,
 		Example: `  distlock lock history orders/42 --since 1h
   distlock lock history orders/ --since yesterday
   distlock lock history --at 03:12 orders/`,
-		RunE: f.run(f.show),
+		PreRun: f.warnAboutTimes,
+		RunE:   f.run(f.show),
 	}
 	cmd.Flags().BoolVar(&f.prefix, "prefix", false, "treat NAME as a prefix; implied by --at or a trailing /")
 	cmd.Flags().Var(&f.since, "since", "omit what ended before `TIME`")
@@ -77,6 +78,15 @@ func (f *historyFlags) check(cmd *cobra.Command, args []string) error {
 		return cmdline.Usage("--at is in the future (%s): pass an earlier time", cmdline.LocalTime(f.at.First))
 	}
 	return cmdline.AtMostOneArg("PREFIX")(cmd, args)
+}
+
+// warnAboutTimes names the instants used for times that the user may have meant differently.
+func (f *historyFlags) warnAboutTimes(*cobra.Command, []string) {
+	f.since.WarnIfAmbiguous("--since")
+	f.until.WarnIfAmbiguous("--until")
+	f.at.WarnIfAmbiguous("--at")
+	f.until.WarnIfWide("--until")
+	f.at.WarnIfWide("--at")
 }
 
 func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string) error {

@@ -26,13 +26,42 @@ func SpanOf(first time.Time, length time.Duration) TimeSpan {
 type TimeFlag struct {
 	Text string // "" if the flag is not set
 	TimeSpan
+	ambiguity ambiguousError // "" if Text has exactly one meaning
 }
+
+// ambiguousError describes a local time that occurs twice or never. parseTime returns it together
+// with a usable span.
+type ambiguousError string
+
+func (e ambiguousError) Error() string { return string(e) }
 
 // Set implements pflag.Value.
 func (f *TimeFlag) Set(text string) (err error) {
 	f.Text = text
 	f.TimeSpan, err = parseTime(text, Local(time.Now()))
+	if f.ambiguity, _ = errors.AsType[ambiguousError](err); f.ambiguity != "" {
+		return nil
+	}
 	return err
+}
+
+// WarnIfAmbiguous names the instant that was chosen for a local time that occurs twice or never.
+func (f TimeFlag) WarnIfAmbiguous(flag string) {
+	if f.ambiguity != "" {
+		Notify("%s %s was read as %s, because %s", flag, f.Text, LocalTime(f.First), f.ambiguity)
+	}
+}
+
+// WarnIfWide names the last instant of a whole day or minute, because the user may expect its first.
+func (f TimeFlag) WarnIfWide(flag string) {
+	if !f.Last.After(f.First.Add(time.Second)) {
+		return
+	}
+	unit := "minute"
+	if f.Last.Sub(f.First) > time.Minute {
+		unit = "day"
+	}
+	Notify("%s %s includes that whole %s, through %s; for only its start, pass %s", flag, f.Text, unit, LocalTime(f.Last), Local(f.First).Format(time.RFC3339))
 }
 
 // String implements pflag.Value.
@@ -49,8 +78,7 @@ func (f TimeFlag) ContinuesIn(arg string) bool {
 	if f.Text == "" || hasZone || len(arg) < 2 || strings.Contains(arg, "/") {
 		return false
 	}
-	_, err := parseTime(f.Text+" "+arg, Local(time.Now()))
-	return err == nil
+	return new(TimeFlag).Set(f.Text+" "+arg) == nil
 }
 
 var errTimeSyntax = errors.New("use a time such as 90m or 2d (ago), 03:12, yesterday, '2026-12-26 03:12' or 2026-12-26T03:12:05Z")
@@ -105,14 +133,29 @@ func parseTime(text string, now time.Time) (TimeSpan, error) {
 	if date == "" { // a time of day is never in the future
 		instants = slices.DeleteFunc(instants, now.Before)
 	}
-	switch len(instants) {
-	case 0:
-		return TimeSpan{}, fmt.Errorf("local clocks skipped %s; use an earlier or later time, or add an offset", wall.Format(time.DateTime))
-	case 2:
-		return TimeSpan{}, fmt.Errorf("local clocks show %s twice; add %s for the first time, or %s for the second",
-			wall.Format(time.DateTime), instants[0].Format("-07:00"), instants[1].Format("-07:00"))
+	if len(instants) == 1 {
+		return SpanOf(instants[0], unit), nil
 	}
-	return SpanOf(instants[0], unit), nil
+	first, err := chooseInstant(wall, zone, instants, date != "")
+	return SpanOf(first, unit), err
+}
+
+// chooseInstant picks an instant for a wall time that has none or two, and returns it with an
+// ambiguousError. A time without a date means the most recent one. With a date, time.Date decides.
+func chooseInstant(wall time.Time, zone *time.Location, instants []time.Time, hasDate bool) (time.Time, error) {
+	text := wall.Format(time.DateTime)
+	chosen := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), wall.Nanosecond(), zone)
+	if len(instants) == 0 {
+		if !hasDate {
+			chosen = firstInstantOf(wall.Add(-duration.Day), zone)
+		}
+		return chosen, ambiguousError(fmt.Sprintf("local clocks skipped %s; use an earlier or later time, or add an offset", text))
+	}
+	if !hasDate {
+		chosen = instants[1]
+	}
+	return chosen, ambiguousError(fmt.Sprintf("local clocks show %s twice; add %s for the first time, or %s for the second",
+		text, instants[0].Format("-07:00"), instants[1].Format("-07:00")))
 }
 
 // parseAgo parses a time that is relative to now.

@@ -77,6 +77,24 @@ func TestParseTime(t *testing.T) {
 	}
 }
 
+func TestAmbiguousTimeHasAnInstant(t *testing.T) {
+	for _, c := range []struct{ zone, now, text, want string }{
+		{"America/New_York", "2026-11-01T17:00:00Z", "01:30", "2026-11-01T06:30:00Z"},
+		{"America/New_York", "2026-03-08T17:00:00Z", "02:30", "2026-03-07T07:30:00Z"},
+		{"America/New_York", "2026-12-26T17:00:00Z", "2026-11-01 01:30", "2026-11-01T05:30:00Z"},
+		{"America/New_York", "2026-12-26T17:00:00Z", "2026-03-08 02:30", "2026-03-08T06:30:00Z"},
+		{"Europe/Berlin", "2026-12-26T17:00:00Z", "2026-10-25 02:30", "2026-10-25T01:30:00Z"},
+	} {
+		zone, _ := LoadZone(c.zone)
+		now, _ := time.Parse(time.RFC3339, c.now)
+		span, err := parseTime(c.text, now.In(zone))
+		_, isAmbiguous := err.(ambiguousError)
+		if got := span.First.UTC().Format(time.RFC3339); got != c.want || !isAmbiguous {
+			t.Errorf("%q in %s = %s, %v, want %s and an ambiguousError", c.text, c.zone, got, err, c.want)
+		}
+	}
+}
+
 func TestSplitTimeIsRecognized(t *testing.T) {
 	for _, c := range []struct {
 		text, arg string
