@@ -10,7 +10,8 @@ import (
 // A claim is the set of requests that share a handle. Several agents can share a process, and only
 // the handle tells them apart. A call without one may be a repeat or come from a second agent, so
 // it may continue a request, but its response has a warning instead of the handle. Once there is a
-// sign of a second agent, releasing the request needs the handle.
+// sign of a second agent, releasing the request needs the handle. That rule starts with the session's
+// first call that passes a handle, because a single agent that ignores handles gives the same signs.
 
 const (
 	earlierCall = ". An earlier call asked for this. If that call was not yours, it is another agent's: do not use or release it, and try again later."
@@ -48,9 +49,10 @@ func admit(c caller, requests []*request) (err error) {
 }
 
 // checkRelease returns an error if a release call may come from another agent than r's. The caller
-// must hold the session's mutex.
-func (r *request) checkRelease(handle string) error {
-	unchallenged := handle == "" && !r.needsHandle
+// must hold s.mu.
+func (s *session) checkRelease(r *request, handle string) error {
+	isProtected := r.needsHandle && s.usesHandles.Load()
+	unchallenged := handle == "" && !isProtected
 	if unchallenged || handle == r.handle {
 		return nil
 	}

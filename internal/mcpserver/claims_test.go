@@ -32,6 +32,7 @@ func TestSubagentsDoNotShareLocks(t *testing.T) {
 		a := w.agent("a")
 		first, second := a.handle("acquire", claim("x", "rename", "")), a.handle("acquire", claim("y", "test", ""))
 		a.want("acquire", claim("x", "test", ""), `ALREADY HELD "x" (token *), reason "rename"`+earlierCall)
+		a.want("status", only(second), `HELD "y"*`, statusHint) // the session now uses handles
 		a.want("release", `{"names": ["x"]}`, refused)
 		a.want("release", `{"all": true}`, refused)
 		a.want("release", `{"names": ["x"], "handle": "`+second+`"}`, refused)
@@ -49,11 +50,23 @@ func TestSubagentsDoNotShareLocks(t *testing.T) {
 	})
 }
 
+func TestAgentWithoutHandlesReleasesEverything(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		a := w.agent("a")
+		for _, release := range []string{`{"all": true}`, `{"names": ["x", "y"]}`, `{"all": true, "handle": "null"}`} {
+			a.want("acquire", claim("x", "rename", ""), `HELD "x"*`)
+			a.want("acquire", `{"names": ["x", "y"], "reason": "test"}`, `ALREADY HELD "x"*`, `HELD "y"*`)
+			a.want("release", release, `RELEASED "x"`, `RELEASED "y"`)
+		}
+	})
+}
+
 func TestSubagentCannotTakeOverWait(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		held, a := w.hold("x"), w.agent("a")
 		first, second := a.handle("acquire", claim("x", "rename", "")), a.handle("acquire", claim("y", "test", ""))
 		a.want("acquire", claim("x", "test", ""), `WAITING*`+earlierCall, `* [error]`)
+		a.want("release", `{"names": ["x"], "handle": "`+second+`"}`, `nothing was released* [error]`)
 		a.want("release", `{"names": ["x"]}`, `nothing was released* [error]`)
 		w.check(held.Release(t.Context()))
 		synctest.Wait()

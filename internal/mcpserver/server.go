@@ -72,6 +72,9 @@ func (s *session) middleware(next mcp.MethodHandler) mcp.MethodHandler {
 		}
 		var handle string
 		call.Params.Arguments, handle = normalizeArguments(call.Params.Arguments)
+		if handle != "" {
+			s.usesHandles.Store(true)
+		}
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(s.ctx, cancel)()

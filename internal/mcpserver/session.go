@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock/client"
@@ -30,6 +31,8 @@ type session struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	group  sync.WaitGroup // tracks the requests' goroutines
+
+	usesHandles atomic.Bool // a call has passed a handle
 
 	mu       sync.Mutex // guards what follows, and the requests' mutable fields
 	requests []*request // waiting or held, oldest first; no two share a name

@@ -221,7 +221,7 @@ func (s *session) removeSelected(paths Paths, args releaseArgs) (requests []*req
 		if othersClaim || len(rest) == len(r.names) {
 			continue
 		}
-		if err := r.checkRelease(args.Handle); err != nil {
+		if err := s.checkRelease(r, args.Handle); err != nil {
 			return nil, nil, err
 		}
 		if len(rest) > 0 && r.mentioned {
