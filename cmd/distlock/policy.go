@@ -18,8 +18,9 @@ func policyCommand() *cobra.Command {
 func policyCheckCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "check FILE", Short: "Validate a policy file", Args: cmdline.ExactArgs("FILE"),
-		Long: `Validate a policy file, as the server does before loading it. A name that was
-probably meant as a prefix is an error here, while the server only warns.
+		Long: `Validate a policy file, as the server does before loading it. Probable mistakes,
+such as a name that was meant as a prefix, cause a warning on standard error.
+Warnings do not change the exit code.
 
 This command changes nothing and does not contact a server. It prints the same
 hash that a server with this policy reports.`,
@@ -29,8 +30,8 @@ hash that a server with this policy reports.`,
 			if err != nil {
 				return err
 			}
-			if mistakes := p.Mistakes(); len(mistakes) > 0 {
-				return cmdline.ErrorList(mistakes)
+			for _, warning := range p.Mistakes() {
+				cmdline.Notify("warning: %v", warning)
 			}
 			contents := output.Pluralize(p.Roles(), "role") + ", " + output.Pluralize(p.Bindings(), "binding")
 			if n := p.HoldLimits(); n > 0 {
