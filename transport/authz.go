@@ -146,7 +146,7 @@ func (c *caller) mayAcquire(op *lease.AcquireRequest) error {
 			return err
 		}
 	}
-	if err := c.checkDurations(op.TTL, op.LockDelay); err != nil {
+	if err := c.checkDurations(op.TTL, op.LockDelay, op.AtLeast); err != nil {
 		return err
 	}
 	return c.limitHold(op)
@@ -159,9 +159,9 @@ func (c *caller) limitHold(op *lease.AcquireRequest) error {
 	case !c.gate.reached(machine.LevelHoldLimits): // checked before the manager does, so that retries can pass
 		return c.gate.levelTooLow("the policy's maximum hold times", machine.LevelHoldLimits)
 	case op.AtMost > limit.Max:
-		return &lease.InvalidError{Field: "hold_at_most", Msg: "must be at most " + limit.Max.String() + " for the " + limit.Pattern.String() + " (policy limit)"}
+		return abovePolicyLimit("hold_at_most", "max-hold", limit.Max, "the "+limit.Pattern.String())
 	case op.AtLeast > limit.Max:
-		return &lease.InvalidError{Field: "hold_at_least", Msg: "must be at most " + limit.Max.String() + " for the " + limit.Pattern.String() + " (policy limit)"}
+		return abovePolicyLimit("hold_at_least", "max-hold", limit.Max, "the "+limit.Pattern.String())
 	case op.AtMost == 0:
 		op.AtMost = limit.Max
 	}
@@ -176,7 +176,7 @@ func (c *caller) mayGrant(op *lease.GrantLeaseRequest) error {
 	if err := c.rights.CheckAny(auth.Acquire, ""); err != nil {
 		return err
 	}
-	return c.checkDurations(op.TTL, 0)
+	return c.checkDurations(op.TTL, 0, 0)
 }
 
 func (c *caller) mayAdminister() error { return c.rights.Check(auth.Admin, "") }
@@ -187,15 +187,23 @@ func (c *caller) caps() machine.Caps {
 	return machine.Caps{Leases: uint32(caps.MaxLeases), Waiters: uint32(caps.MaxWaiters)}
 }
 
-func (c *caller) checkDurations(ttl, delay time.Duration) error {
+func (c *caller) checkDurations(ttl, delay, atLeast time.Duration) error {
 	caps := c.rights.Caps()
 	if limit := caps.MaxTTL; limit > 0 && ttl > limit {
-		return &lease.InvalidError{Field: "ttl", Msg: "must be at most " + limit.String() + " for " + c.principal + " (policy limit)"}
+		return abovePolicyLimit("ttl", "max-ttl", limit, c.principal)
 	}
 	if limit := caps.MaxLockDelay; limit > 0 && delay > limit {
-		return &lease.InvalidError{Field: "lock_delay", Msg: "must be at most " + limit.String() + " for " + c.principal + " (policy limit)"}
+		return abovePolicyLimit("lock_delay", "max-lock-delay", limit, c.principal)
+	}
+	if limit := caps.MaxHoldAtLeast; limit > 0 && atLeast > limit {
+		return abovePolicyLimit("hold_at_least", "max-hold-at-least", limit, c.principal)
 	}
 	return nil
+}
+
+// abovePolicyLimit returns the error for a field that exceeds the limit that key sets for subject.
+func abovePolicyLimit(field, key string, limit time.Duration, subject string) error {
+	return &lease.InvalidError{Field: field, Msg: "must be at most " + limit.String() + " for " + subject + " (policy limit " + key + ")"}
 }
 
 // unlessRepeated returns refusal, unless op retries a request that is already queued or

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,6 +42,30 @@ func TestPolicyHoldLimitFailsClosedBelowItsLevel(t *testing.T) {
 		err := g.submit(callOn(&conn{peer: true}, "token:ann"), op)
 		if reasonOf(asStatus(err)) != c.want || op.AtMost != 0 { // the manager would reject a retry with a limit
 			t.Errorf("%+v: %v, with a limit of %v", c, err, op.AtMost)
+		}
+	}
+}
+
+func TestPolicyCapsMinHold(t *testing.T) {
+	g := gateOf(t, true, `bindings: [{role: operator, principals: ["*"]}]
+caps: [{principals: ["token:ann"], max-hold-at-least: 1m}]
+locks: [{prefix: "a/", max-hold: 1h}]`)
+	g.m = &upgradingManager{level: machine.LevelHoldLimits}
+	for _, c := range []struct {
+		principal string
+		atLeast   time.Duration
+		want      string
+	}{
+		{"token:ann", time.Minute, ""},
+		{"token:ann", time.Minute + 1, "must be at most 1m0s for token:ann (policy limit max-hold-at-least)"},
+		{"token:bob", time.Hour, ""},
+		{"token:bob", time.Hour + 1, `must be at most 1h0m0s for the prefix "a/" (policy limit max-hold)`},
+	} {
+		err := g.submit(callOn(&conn{peer: true}, c.principal), &lease.AcquireRequest{Names: []string{"a/1"}, AtLeast: c.atLeast})
+		invalid, isInvalid := errors.AsType[*lease.InvalidError](err)
+		isRejected := isInvalid && invalid.Field == "hold_at_least" && invalid.Msg == c.want
+		if isAllowed := c.want == "" && err == nil; !isAllowed && !isRejected {
+			t.Errorf("%s with %v: got %v, want %q", c.principal, c.atLeast, err, c.want)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -19,8 +20,8 @@ func policyCheckCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "check FILE", Short: "Validate a policy file", Args: cmdline.ExactArgs("FILE"),
 		Long: `Validate a policy file, as the server does before loading it. Probable mistakes,
-such as a name that was meant as a prefix, cause a warning on standard error.
-Warnings do not change the exit code.
+such as a name that was meant as a prefix or caps that omit the minimum hold
+time, cause a warning on standard error. Warnings do not change the exit code.
 
 This command changes nothing and does not contact a server. It prints the same
 hash that a server with this policy reports.`,
@@ -30,7 +31,7 @@ hash that a server with this policy reports.`,
 			if err != nil {
 				return err
 			}
-			for _, warning := range p.Mistakes() {
+			for _, warning := range slices.Concat(p.Mistakes(), p.MissingCaps(args[0])) {
 				cmdline.Notify("warning: %v", warning)
 			}
 			contents := output.Pluralize(p.Roles(), "role") + ", " + output.Pluralize(p.Bindings(), "binding")

@@ -206,17 +206,18 @@ func parsePrincipals(parent, n *yaml.Node, what string) (list []Pattern, err err
 }
 
 func (r policyParser) capsEntry(n *yaml.Node) error {
-	f, err := fields(n, "a caps entry", "principals", "max-ttl", "max-lock-delay", "max-leases", "max-waiters", "requests-per-second")
+	f, err := fields(n, "a caps entry", "principals", "max-ttl", "max-lock-delay", "max-hold-at-least", "max-leases", "max-waiters", "requests-per-second")
 	if err != nil {
 		return err
 	}
-	var c capsEntry
+	c := capsEntry{line: n.Line}
 	if c.principals, err = parsePrincipals(n, f["principals"], "a caps entry"); err != nil {
 		return err
 	}
 	if err := cmp.Or(
 		parseDuration(f, "max-ttl", &c.caps.MaxTTL),
 		parseDuration(f, "max-lock-delay", &c.caps.MaxLockDelay),
+		parseDuration(f, "max-hold-at-least", &c.caps.MaxHoldAtLeast),
 		parseCount(f, "max-leases", &c.caps.MaxLeases),
 		parseCount(f, "max-waiters", &c.caps.MaxWaiters),
 		parseCount(f, "requests-per-second", &c.caps.RequestsPerSecond),

@@ -33,7 +33,7 @@ var policyCases = []struct {
 	{name: "comments and blocks", text: "# x\nroles:\n  a:\n    rules:\n    - prefix: ''\n      allow: [admin, read]\nbindings:\n- role: a\n  principals:\n  - anonymous\n"},
 	{name: "a number in quotes", text: "roles: {'7': {rules: [{name: '7', allow: [read]}]}}\nbindings: []"},
 	{name: "a caps entry without limits", text: "bindings: []\ncaps: [{principals: ['cert:*']}]"},
-	{name: "durations", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 1h30m, max-lock-delay: 1.5s}]"},
+	{name: "durations", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 1h30m, max-lock-delay: 1.5s, max-hold-at-least: 1d}]"},
 	{name: "JSON", text: `{"bindings": [{"role": "operator", "principals": ["token:ci"]}]}`},
 
 	{name: "empty", text: "", want: "the file is empty", beyondSchema: true},
@@ -116,6 +116,7 @@ var policyCases = []struct {
 	{name: "a duration in weeks", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 1w}]", want: "max-ttl must be a positive duration"},
 	{name: "a negative duration", text: "bindings: []\ncaps: [{principals: ['*'], max-lock-delay: -1s}]", want: "max-lock-delay must be a positive duration"},
 	{name: "a zero duration", text: "bindings: []\ncaps: [{principals: ['*'], max-lock-delay: 0s}]", want: "max-lock-delay must be a positive duration", beyondSchema: true},
+	{name: "a zero minimum", text: "bindings: []\ncaps: [{principals: ['*'], max-hold-at-least: 0s}]", want: "must be a positive", beyondSchema: true},
 	{name: "a duration that overflows", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 9999999999h}]", want: "max-ttl must be a positive duration", beyondSchema: true},
 
 	{name: "maximum hold times", text: "bindings: []\ncaps: []\nlocks: [{prefix: '', max-hold: 8760h}, {name: a, max-hold: 100ms}]"},

@@ -62,6 +62,11 @@ func (p Pattern) Matches(name string) bool {
 	return name == p.Name
 }
 
+// covers reports whether p matches every name that other matches.
+func (p Pattern) covers(other Pattern) bool {
+	return p.Matches(other.Name) && (p.Prefix || !other.Prefix)
+}
+
 func (p Pattern) String() string {
 	if p.Prefix {
 		return fmt.Sprintf("prefix %q", p.Name)
@@ -73,9 +78,10 @@ func (p Pattern) String() string {
 type Caps struct {
 	MaxTTL            time.Duration // maximum lease TTL
 	MaxLockDelay      time.Duration
-	RequestsPerSecond int // excludes renewals and releases
-	MaxLeases         int // concurrent leases
-	MaxWaiters        int // concurrent waiting requests
+	MaxHoldAtLeast    time.Duration // longest minimum hold time
+	RequestsPerSecond int           // excludes renewals and releases
+	MaxLeases         int           // concurrent leases
+	MaxWaiters        int           // concurrent waiting requests
 }
 
 // rule allows verbs for the names that match a pattern.
@@ -98,6 +104,7 @@ type binding struct {
 type capsEntry struct {
 	principals []Pattern
 	caps       Caps
+	line       int
 }
 
 // HoldLimit is the maximum hold time of the locks that match a pattern.
@@ -146,6 +153,47 @@ func Load(path string) (*Policy, error) {
 // Mistakes returns a *FileError for each valid pattern that probably does not match what its author
 // meant. They do not fail Parse, so that a server can start with any policy that it once accepted.
 func (p *Policy) Mistakes() []error { return p.mistakes }
+
+// MissingCaps returns a *FileError for each caps entry that limits how long a stopped client blocks
+// a lock, but lets it exceed that limit with a minimum hold time. path names the policy's file.
+func (p *Policy) MissingCaps(path string) (warnings []error) {
+	for i, c := range p.caps {
+		limitsBlocking := c.caps.MaxTTL > 0 || c.caps.MaxLockDelay > 0
+		if limitsBlocking && c.caps.MaxHoldAtLeast == 0 && !p.limitsEveryHold(i) {
+			warnings = append(warnings, &FileError{File: path, Line: c.line,
+				Message: "this entry caps the TTL or lock-delay, but a minimum hold time can keep a lock closed for a year: add max-hold-at-least"})
+		}
+	}
+	return warnings
+}
+
+// limitsEveryHold reports whether the policy has a max-hold for every lock that the principals of
+// a caps entry may acquire.
+func (p *Policy) limitsEveryHold(entry int) bool {
+	for _, b := range p.bindings {
+		if !slices.ContainsFunc(b.principals, func(bound Pattern) bool { return p.capsMayApply(entry, bound) }) {
+			continue
+		}
+		for _, r := range b.role.rules {
+			isLimited := slices.ContainsFunc(p.limits, func(l HoldLimit) bool { return l.Pattern.covers(r.pattern) })
+			if r.allow[Acquire] && !isLimited {
+				return false
+			}
+		}
+	}
+	return len(p.limits) > 0
+}
+
+// capsMayApply reports whether a caps entry can be the first that matches one of the principals.
+func (p *Policy) capsMayApply(entry int, principals Pattern) bool {
+	coversAll := func(capped Pattern) bool { return capped.covers(principals) }
+	for _, earlier := range p.caps[:entry] {
+		if slices.ContainsFunc(earlier.principals, coversAll) {
+			return false
+		}
+	}
+	return slices.ContainsFunc(p.caps[entry].principals, coversAll) || slices.ContainsFunc(p.caps[entry].principals, principals.covers)
+}
 
 // withPath adds the path to a *FileError.
 func withPath(path string, err error) error {

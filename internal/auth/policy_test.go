@@ -142,7 +142,7 @@ func TestForce(t *testing.T) {
 func TestCaps(t *testing.T) {
 	p := parse(t, example)
 	for principal, want := range map[string]Caps{
-		"cert:alice": {time.Minute, 10 * time.Second, 1000, 7, 3},
+		"cert:alice": {MaxTTL: time.Minute, MaxLockDelay: 10 * time.Second, RequestsPerSecond: 1000, MaxLeases: 7, MaxWaiters: 3},
 		"cert:bob":   {RequestsPerSecond: 5},
 		"token:ci":   {},
 	} {
@@ -508,5 +508,30 @@ func TestAnonymousDenialMentionsCredentials(t *testing.T) {
 	const want = "anonymous may not read any lock: no role is bound to anonymous; no credentials were sent"
 	if err := parse(t, "bindings: []").Of(Anonymous).CheckAny(Read, ""); err == nil || !strings.HasPrefix(err.Error(), want) {
 		t.Errorf("got %v, want %s", err, want)
+	}
+}
+
+func TestMissingCaps(t *testing.T) {
+	const roles = `roles: {team: {rules: [{prefix: a/, allow: [acquire]}, {prefix: "", allow: [read]}]}}
+bindings: [{role: team, principals: ["token:ci-*"]}, {role: operator, principals: ["token:ops"]}]
+`
+	for _, c := range []struct {
+		caps, locks string
+		want        int
+	}{
+		{`{principals: ["*"], max-ttl: 1s}`, ``, 1},
+		{`{principals: ["cert:unbound"], max-lock-delay: 1s}`, ``, 1},
+		{`{principals: ["*"], max-leases: 1}`, ``, 0},
+		{`{principals: ["*"], max-ttl: 1s, max-hold-at-least: 1h}`, ``, 0},
+		{`{principals: ["token:ops"], max-hold-at-least: 1h}, {principals: ["*"], max-ttl: 1s}`, ``, 1},
+		{`{principals: ["*"], max-ttl: 1s}`, `{prefix: "", max-hold: 1h}`, 0},
+		{`{principals: ["*"], max-ttl: 1s}`, `{prefix: a/, max-hold: 1h}`, 1},
+		{`{principals: ["token:ops"]}, {principals: ["*"], max-ttl: 1s}`, `{prefix: a/, max-hold: 1h}`, 0},
+		{`{principals: ["token:ci-1"], max-ttl: 1s}`, `{prefix: a/, max-hold: 1h}`, 0},
+		{`{principals: ["token:ci-1"], max-ttl: 1s}`, `{prefix: a/b/, max-hold: 1h}, {name: a/, max-hold: 1h}`, 1},
+	} {
+		if got := parse(t, roles+"caps: ["+c.caps+"]\nlocks: ["+c.locks+"]").MissingCaps("p.yaml"); len(got) != c.want {
+			t.Errorf("warnings for caps %s and locks %s = %v, want %d", c.caps, c.locks, got, c.want)
+		}
 	}
 }
