@@ -1,6 +1,6 @@
 // Package compatibility checks that this build is compatible with every release. It covers data
 // directories and backups (recorded in testdata by the release itself), the Go and TypeScript
-// APIs, and the clients.
+// APIs, the clients, and input to the command line.
 package compatibility
 
 import (
