@@ -352,7 +352,7 @@ bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare the
 	git worktree remove --force .bench/base
 	$(GO) run $(BENCHSTAT) .bench/before.txt .bench/after.txt
 
-# More flags for make compare, such as "-only cluster", "-only faults -faults A,H" or "-only crowd -holders 5000".
+# More flags for make compare, such as "-only cluster", "-only faults -faults A,H", "-only crowd -holders 5000" or "-only capacity".
 # See internal/test/cmd/compare.
 COMPARE ?=
 
