@@ -44,7 +44,7 @@ const (
 	Granted                     // Request, Lease, Token, Locks, Slots, AtMost, AtLeast
 	Left                        // Request left its queues without a grant
 	HoldEnded                   // Token, Cause
-	Reopened                    // the minimum hold time of Locks ended; Cause is ByOthers after a break
+	Reopened                    // the minimum hold time of Locks ended; Cause is ByOthers after a break, and Cleanly if the grant with Token was unused
 )
 
 // Events in the cluster and its environment.
@@ -172,7 +172,7 @@ func (e Event) String() string {
 
 // Violation is a violation of an invariant.
 type Violation struct {
-	Invariant string // "I1" to "I11"
+	Invariant string // "I1" to "I12"
 	At        time.Duration
 	Msg       string
 }
@@ -195,6 +195,7 @@ var Invariants = []struct {
 	{"I9", "a hold is overdue no earlier than its maximum hold time, and each interruption extends it by at most one step", HoldsEndOnTime},
 	{"I10", "a hold has one slot per permit, which no other hold has and which never changes", SlotsAreUnique},
 	{"I11", "a lock stays closed for its minimum hold time unless it is broken, and each interruption adds at most one step", MinHoldsAreKept},
+	{"I12", "an abandoned grant leaves its locks open, and a used grant never does", UnusedGrantsOpenTheirLocks},
 }
 
 // All runs every checker.

@@ -64,9 +64,9 @@ func HoldsEndOnTime(h *History) []Violation {
 	return v.list
 }
 
-// MinHoldsAreKept checks I11. Unless a break clears it, a lock is not granted again before its
-// minimum hold time has passed, assuming the fastest server clock. Assuming the slowest, it reopens
-// on time, where every period with one leader counts as in HoldsEndOnTime.
+// MinHoldsAreKept checks I11. Unless a break or an unused grant clears it, a lock is not granted again
+// before its minimum hold time has passed, assuming the fastest server clock. Assuming the slowest, it
+// reopens on time, where every period with one leader counts as in HoldsEndOnTime.
 func MinHoldsAreKept(h *History) []Violation {
 	v := &collector{name: "I11"}
 	type closed struct {
@@ -103,8 +103,43 @@ func MinHoldsAreKept(h *History) []Violation {
 		case Reopened:
 			late(e.Locks[0], e.At)
 			delete(live, e.Locks[0])
-			if e.Cause == ByOthers {
+			if e.Cause == ByOthers || e.Cause == Cleanly {
 				delete(earliest, e.Locks[0])
+			}
+		}
+	}
+	return v.list
+}
+
+// UnusedGrantsOpenTheirLocks checks I12. A lock never opens as unused if a client relies on its grant, earlier
+// or later. It is open once the abandonment of its grant is acknowledged.
+func UnusedGrantsOpenTheirLocks(h *History) []Violation {
+	v := &collector{name: "I12"}
+	used := map[uint64]bool{}       // by token
+	closedBy := map[string]uint64{} // the request, by lock
+	for _, e := range h.inOrder() {
+		if e.Kind == Believes {
+			used[e.Token] = true
+		}
+	}
+	for _, e := range h.inOrder() {
+		switch e.Kind {
+		case Granted:
+			for _, lock := range e.Locks {
+				if e.AtLeast > 0 {
+					closedBy[lock] = e.Request
+				}
+			}
+		case Reopened:
+			delete(closedBy, e.Locks[0])
+			if e.Cause == Cleanly && used[e.Token] {
+				v.add(e.At, "%s was opened although work started under token %d", e.Locks[0], e.Token)
+			}
+		case Cancelled:
+			for _, lock := range slices.Sorted(maps.Keys(closedBy)) {
+				if closedBy[lock] == e.Request {
+					v.add(e.At, "%s stays closed although request %d was abandoned", lock, e.Request)
+				}
 			}
 		}
 	}

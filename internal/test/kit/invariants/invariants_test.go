@@ -199,6 +199,13 @@ func TestBadHistories(t *testing.T) {
 		{"a failover restarts a minimum hold time", "I11", "longer than its minimum", func(l []Event) []Event {
 			return append(l, append(closedFor(10*s, 15*s), Event{At: 5 * s, Kind: Disturbed})...)
 		}},
+		{"a used grant opens its lock", "I12", "work started under token 8", func(l []Event) []Event {
+			opened := Event{At: s, Kind: Reopened, Locks: []string{"cron"}, Token: 8, Cause: Cleanly}
+			return append(l, closedFor(4*s, 4*s)[0], opened, Event{At: 2 * s, Kind: Believes, Token: 8})
+		}},
+		{"an abandoned grant keeps its lock closed", "I12", "cron stays closed", func(l []Event) []Event {
+			return append(l, closedFor(4*s, 4*s)[0], Event{At: s, Kind: Cancelled, Request: 8})
+		}},
 		{"a slot is shared", "I10", "both have slot 1 of b", func(l []Event) []Event { return append(l, slotted(8, 0, 1), slotted(9, 1)) }},
 		{"a slot changes", "I10", "changed from [0] to [1]", func(l []Event) []Event { return append(l, slotted(9, 0), saw(1, 1)) }},
 		{"a slot is missing", "I10", "for 2 of 3 permits", func(l []Event) []Event { return append(l, slotted(9, 0), saw(2, 0)) }},

@@ -323,6 +323,9 @@ func (c *client) useImplicitLease() {
 	// renew before using the lock.
 	for c.now()-sent > w.ttl/4 || l.holds[0].until > 0 && c.now()-w.first > w.atMost/4 {
 		if !l.renew() {
+			if l.ended && w.atLeast > 0 {
+				c.abandon(w)
+			}
 			if l.ended || !c.sleep(20*time.Millisecond) {
 				return
 			}
@@ -482,6 +485,9 @@ func (c *client) acquire(w *acquisition) (g grantedHold, sent time.Duration, ok 
 				c.w.cluster.addViolation("I6", "request %d has no wait limit but failed with: %v", w.request, err)
 			}
 			c.record(invariants.Event{Kind: invariants.Refused, Request: w.request, Cause: err.Error()})
+			if w.atLeast > 0 { // an earlier attempt may have been granted
+				c.abandon(w)
+			}
 			return g, 0, false
 		}
 		if patience >= 0 && c.now()-start >= patience {
@@ -491,14 +497,20 @@ func (c *client) acquire(w *acquisition) (g grantedHold, sent time.Duration, ok 
 			return g, 0, false
 		}
 	}
-	c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) {
-		return nil, managerAPI{m}.Abandon(ctx, w.lease, w.id)
+	c.abandon(w)
+	return g, 0, false
+}
+
+// abandon ends a request whose grant, if there is one, has started no work.
+func (c *client) abandon(w *acquisition) {
+	who := c.who
+	_, _ = c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) { // an error means that the client was killed
+		return nil, managerAPI{m}.Abandon(ctx, w.lease, w.id, w.atLeast > 0)
 	}, func(_ any, err error) {
 		if err == nil {
 			c.w.record(invariants.Event{Kind: invariants.Cancelled, Who: who, Request: w.request})
 		}
 	})
-	return g, 0, false
 }
 
 // serveAcquire is the server side of an acquire call. The call may renew the lease whatever

@@ -25,8 +25,8 @@ func (w managerAPI) Release(ctx context.Context, r lease.ReleaseRequest) error {
 	return err
 }
 
-func (w managerAPI) Abandon(ctx context.Context, id lease.ID, request lease.RequestID) error {
-	_, err := w.Do(ctx, &lease.AbandonRequest{Lease: id, Requests: []lease.RequestID{request}})
+func (w managerAPI) Abandon(ctx context.Context, id lease.ID, request lease.RequestID, unused bool) error {
+	_, err := w.Do(ctx, &lease.AbandonRequest{Lease: id, Requests: []lease.RequestID{request}, Unused: unused})
 	return err
 }
 
