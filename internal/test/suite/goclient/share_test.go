@@ -260,3 +260,27 @@ func TestReplaceSurvivesLostResponse(t *testing.T) {
 		})
 	}
 }
+
+// TestReplaceWaitsForMinimumHoldTime checks that Replace does not stop a holder while its successor could not start.
+func TestReplaceWaitsForMinimumHoldTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clienttest.StartInBubble(t)
+		old, fresh := s.Client(t), s.Client(t)
+		granted := time.Now()
+		l := acquire(t, old, "a", client.AtLeast(time.Minute))
+		var group sync.WaitGroup
+		defer group.Wait()
+		group.Go(func() {
+			if _, err := fresh.Acquire(t.Context(), "a", client.Replace(client.RecallRequest{Within: time.Second})); err != nil {
+				t.Error(err)
+			}
+		})
+		<-l.Recalled()
+		if after := time.Since(granted); after < time.Minute || after > time.Minute+time.Second {
+			t.Errorf("recalled after %v, want just after the minimum hold time of 1m", after)
+		}
+		if err := l.GiveBack(t.Context()); err != nil {
+			t.Errorf("GiveBack = %v, want a handover", err)
+		}
+	})
+}
