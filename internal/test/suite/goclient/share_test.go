@@ -266,7 +266,6 @@ func TestReplaceWaitsForMinimumHoldTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		old, fresh := s.Client(t), s.Client(t)
-		granted := time.Now()
 		l := acquire(t, old, "a", client.AtLeast(time.Minute))
 		var group sync.WaitGroup
 		defer group.Wait()
@@ -275,9 +274,17 @@ func TestReplaceWaitsForMinimumHoldTime(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		<-l.Recalled()
-		if after := time.Since(granted); after < time.Minute || after > time.Minute+time.Second {
-			t.Errorf("recalled after %v, want just after the minimum hold time of 1m", after)
+		recalledAfter := func(d time.Duration) bool {
+			s.Advance(d)
+			time.Sleep(2 * time.Second) // Replace polls once a second
+			_, recalled := l.Recall()
+			return recalled
+		}
+		if recalledAfter(59 * time.Second) {
+			t.Error("the holder was recalled during its minimum hold time")
+		}
+		if !recalledAfter(2 * time.Second) {
+			t.Error("the holder was not recalled after its minimum hold time")
 		}
 		if err := l.GiveBack(t.Context()); err != nil {
 			t.Errorf("GiveBack = %v, want a handover", err)
