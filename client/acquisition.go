@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -239,7 +240,7 @@ func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*
 	if o.replace != nil && o.leaseID != 0 {
 		return nil, invalid("lease_id", "Replace requires an implicit lease and cannot be combined with UnderLeaseID")
 	}
-	if err := checkAtMost(o.atMost); err != nil {
+	if err := cmp.Or(checkAtMost(o.atMost), checkMaxDoubt(&o)); err != nil {
 		return nil, err
 	}
 	holder := fence.MaxToken // the holder seen last; none so far

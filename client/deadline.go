@@ -22,7 +22,7 @@ func (l *Lock) deadline() time.Duration {
 	case l.recall != nil: // a recall's remaining time covers the maximum hold time
 		return min(deadline, l.trustedUntil)
 	case l.limit != nil:
-		return min(deadline, l.limit.until)
+		return min(deadline, l.limit.end())
 	}
 	return deadline
 }
@@ -31,6 +31,8 @@ func (l *Lock) deadline() time.Duration {
 func (l *Lock) expiryError() *LostError {
 	switch {
 	case l.ending(): // a recall cannot end a hold in its last TTL any sooner
+		return &LostError{Cause: CauseOverdue, LeaseID: l.leaseID}
+	case l.recall == nil && l.limit != nil && min(l.limit.until, l.limit.latest()) <= l.session.lossTime(): // it was in doubt until its limit
 		return &LostError{Cause: CauseOverdue, LeaseID: l.leaseID}
 	case l.recall != nil && l.recallDeadline <= l.session.deadline():
 		return &LostError{Cause: CauseRecalled, By: l.recall.By, ByPrincipal: l.recall.ByPrincipal, Reason: l.recall.Reason, LeaseID: l.leaseID}
@@ -42,10 +44,15 @@ func (l *Lock) expiryError() *LostError {
 // then the caller has had time to stop, and the server has normally ended it with the right cause.
 func cleanupDelay(ttl time.Duration) time.Duration { return ttl / 3 }
 
-// expireSession ends a session and its locks if its deadline has passed. The server may have
-// received later renewals, so the client will revoke the lease, which preserves the lock-delays.
+// expireSession ends a session and its locks if its deadline has passed, unless it may be in doubt. The server
+// may have received later renewals, so the client will revoke the lease, which preserves the lock-delays.
 func (r *renewal) expireSession(s *session, now time.Duration) {
 	if s.ended || now < s.deadline() {
+		return
+	}
+	lostAt := s.lossTime()
+	if now < lostAt {
+		s.beginDoubt()
 		return
 	}
 	locks := s.locks
@@ -55,7 +62,7 @@ func (r *renewal) expireSession(s *session, now time.Duration) {
 	r.end(s, &LostError{Cause: CauseUnreachable, LeaseID: s.id})
 	if !s.passive {
 		revoke := task{op: revokeOperation(s.id, r.owner), session: s, cluster: s.cluster, optional: true}
-		r.owe(revoke, s.deadline()+cleanupDelay(s.ttl))
+		r.owe(revoke, lostAt+cleanupDelay(s.ttl))
 	}
 	for _, l := range locks {
 		r.releaseLater(l)
@@ -66,7 +73,7 @@ func (r *renewal) expireSession(s *session, now time.Duration) {
 func (r *renewal) expireLock(l *Lock, now time.Duration) {
 	s := l.session
 	r.expireSession(s, now)
-	if l.ctx.Err() != nil || l.verification != nil || now < l.deadline() {
+	if l.ctx.Err() != nil || l.verification != nil || s.doubt != nil || now < l.deadline() {
 		return
 	}
 	l.cancel(l.lossError(l.expiryError()))

@@ -12,7 +12,7 @@ import (
 //
 // Do returns fn's error. If the lock was lost or the client was closed before fn returned, the
 // error also wraps the loss or ErrClosed, even if fn succeeded, because the work was not
-// protected throughout.
+// protected throughout. It wraps ErrInDoubt if the lock was in doubt and the release did not resolve that.
 //
 // Do waits up to two seconds for a server to acknowledge the release, even if ctx is done. After
 // that, the release continues in the background and does not count as an error.
@@ -48,6 +48,9 @@ func (l *Lock) finish(ctx context.Context) error {
 		if lost || errors.Is(err, ErrNotHeld) || errors.Is(err, ErrLeaseGone) {
 			return err
 		}
+	}
+	if errors.Is(before, ErrInDoubt) && released != nil {
+		return before
 	}
 	return nil
 }

@@ -21,8 +21,8 @@ var ErrRecalled = errors.New("recalled")
 // Elect runs a leader election on the named lock. It acquires the lock, publishes value
 // for other clients to see (see Observe), and calls lead. The context passed to lead is
 // canceled before any other candidate can become leader, even if no server is reachable.
-// This guarantee does not hold if the lock is force-released or the leader's VM is paused:
-// another candidate may then lead first, so protect writes with the fencing token.
+// This guarantee does not hold with MaxDoubt, or if the lock is force-released or the leader's VM
+// is paused: another candidate may then lead first, so protect writes with the fencing token.
 //
 // That context is also canceled when the lock is recalled. lead can then finish its work
 // for as long as l.Context() is live. When it returns, Elect passes the lock to the
@@ -79,7 +79,9 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 	case ctx.Err() != nil:
 		return false, err
 	}
-	return leading.Err() != nil || l.Err() != nil, err
+	ended := l.Err()
+	isLost := ended != nil && !errors.Is(ended, ErrInDoubt)
+	return leading.Err() != nil || isLost, err
 }
 
 // Observe yields a lock's current holder, including its value (Holder.Value), and yields

@@ -164,7 +164,7 @@ func (a *acquisition) newLockWithSession(g *pb.Hold) *Lock {
 	}
 	s.id, s.ttl, s.implicit, s.request, s.onRenew = l.leaseID, l.ttl, true, l.request, o.onRenew
 	s.noRenew, s.followed, s.cluster = o.noRenew, o.leaseID != 0, a.cluster
-	s.passive = s.noRenew || s.followed
+	s.passive, s.maxDoubt = s.noRenew || s.followed, o.maxDoubt
 	made.held[0] = l
 	l.session, s.locks = s, made.held[:] // the lock and its session share one context
 	return l

@@ -168,7 +168,7 @@ func (l *Lock) LeaseID() uint64 { return l.leaseID }
 func (l *Lock) TTL() time.Duration { return l.ttl }
 
 // Remaining returns how much longer the client will consider the lock held if no renewal
-// succeeds. It returns 0 once the lock is lost or released.
+// succeeds. It returns 0 once the lock is lost or released, and while it is in doubt.
 func (l *Lock) Remaining() time.Duration {
 	if l.ctx.Err() != nil {
 		return 0
@@ -196,7 +196,7 @@ func (l *Lock) Done() <-chan struct{} { return l.ctx.Done() }
 // Err returns nil while the lock is held, a *LostError after it is lost, and ErrReleased
 // after it is released. Err reads the clock itself, so it notices a missed deadline even if
 // the machine was suspended. A loss is final: once Err or Remaining has reported it, the
-// lock's context is canceled.
+// lock's context is canceled. While a lock with MaxDoubt is in doubt, Err matches ErrInDoubt.
 func (l *Lock) Err() error {
 	if l.ctx.Err() != nil {
 		return context.Cause(l.ctx)
@@ -211,10 +211,15 @@ func (l *Lock) err() error { return l.errAt(l.client.now()) }
 
 func (l *Lock) errAt(now time.Duration) error {
 	l.client.renewal.expireLock(l.primary(), now)
-	if l.ctx.Err() == nil && l.released {
+	switch {
+	case l.ctx.Err() != nil:
+		return context.Cause(l.ctx)
+	case l.released:
 		return ErrReleased
+	case l.session.doubt != nil:
+		return l.doubtError()
 	}
-	return context.Cause(l.ctx)
+	return nil
 }
 
 // Release releases the lock. It cancels the lock's context immediately, regardless of the

@@ -17,6 +17,7 @@ type acquireOptions struct {
 	owner     string
 	leaseID   uint64
 	noRenew   bool
+	maxDoubt  time.Duration
 	waited    time.Duration // time already spent on earlier requests that this one replaces
 	onRenew   func(time.Time)
 	onRecall  func(Recall)

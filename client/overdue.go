@@ -51,7 +51,7 @@ func (l *Lock) Ending() bool {
 }
 
 // ending implements Ending. The caller must hold renewal.mu.
-func (l *Lock) ending() bool { return l.limit != nil && l.limit.until <= l.session.deadline() }
+func (l *Lock) ending() bool { return l.limit != nil && l.limit.end() <= l.session.deadline() }
 
 // holdLimit is the client's view of a maximum hold time. A renewal promises one TTL, so the limit
 // shortens the deadline in only two cases: a renewal reports that the hold is in its last TTL, or
@@ -63,6 +63,19 @@ type holdLimit struct {
 	// renewal.mu guards these once the lock is in a session.
 	until  time.Duration // when the limit ends the lock; unlimited before its last TTL, and frozen by a recall
 	warned bool
+	// isCapped means that the lock has been in doubt. The server does not count an outage toward the limit, so the client does.
+	isCapped bool
+}
+
+// latest returns when the limit ends the lock if no time is added to it.
+func (h *holdLimit) latest() time.Duration { return h.received + h.atMost }
+
+// end returns when the limit ends the lock.
+func (h *holdLimit) end() time.Duration {
+	if h.isCapped {
+		return min(h.until, h.latest())
+	}
+	return h.until
 }
 
 // safeEnd returns how long the client can trust a hold that had the given time left when the
@@ -87,7 +100,7 @@ func (h *holdLimit) apply(entry *Recall, sent, promised time.Duration, vouches b
 	case entry != nil && h.until <= sent: // a late grant that was recalled
 		h.until = unlimited
 	case entry == nil && vouches:
-		h.until, h.warned = unlimited, false // a failover can add time
+		h.until, h.warned = unlimited, h.warned && h.isCapped // a failover can add time
 	}
 }
 

@@ -111,7 +111,7 @@ func (r *renewal) due() (batches []*batch, follow []*Lock, pause time.Duration) 
 		} else if !s.warned {
 			wakeAt = min(wakeAt, s.sent+s.ttl/2)
 		}
-		wakeAt = min(wakeAt, now+longestSleep, s.deadline())
+		wakeAt = min(wakeAt, now+longestSleep, s.nextDeadline())
 		if s.stopped && len(s.tasks) > 0 {
 			continue
 		}

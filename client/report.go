@@ -68,6 +68,7 @@ func (r *renewal) applyReport(s *session, p *report, now time.Duration) {
 	before := s.deadline()
 	s.sent, s.recalls, s.lossCount = max(s.sent, p.start), p.recalls, max(s.lossCount, p.lossCount)
 	s.next, s.verifying = s.sent+renewAfter(s.ttl), false
+	s.endDoubtIfConfirmed(now)
 	for _, l := range s.locks {
 		if l.ctx.Err() == nil {
 			r.applyToLock(l, p, before)

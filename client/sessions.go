@@ -63,6 +63,7 @@ type session struct {
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
 	onRenew  func(time.Time)
+	maxDoubt time.Duration // not 0 only if the lease is implicit and this client renews it
 
 	// renewal.mu guards the rest.
 	locks     []*Lock             // in no order; includes expired locks that await their release
@@ -75,6 +76,7 @@ type session struct {
 	ended     bool // released or lost
 	gone      bool // the server has confirmed that the lease has ended
 	lastErr   error
+	doubt     chan struct{} // not nil while the session is in doubt; closed when a renewal confirms it
 	// onlyRepeats means that a renewal is in flight, and that the next one would ask for nothing new.
 	onlyRepeats bool
 
@@ -244,7 +246,7 @@ func (r *renewal) revoke(s *session) releaseState {
 func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, lost error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if lost = l.err(); errors.Is(lost, ErrReleased) {
+	if lost = l.err(); errors.Is(lost, ErrReleased) || errors.Is(lost, ErrInDoubt) { // the server resolves the doubt
 		lost = nil
 	}
 	if !l.dropHandle(all) {

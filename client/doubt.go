@@ -1,0 +1,104 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// A lock with MaxDoubt outlives its deadline. Its session stays in the renewer, and the lock counts as
+// held again as soon as the deadline is in the future. Only a recently sent renewal can move it there,
+// because a deadline counts from when the renewal was sent.
+
+// ErrInDoubt is matched by Lock.Err while a lock with MaxDoubt is past its deadline. It is not final.
+var ErrInDoubt = errors.New("in doubt")
+
+// MaxDoubt lets a lock outlast an outage of the servers by up to d, which may be at most one year.
+// If no renewal succeeds before its deadline, the lock is in doubt instead of lost: another client may
+// hold it by now, and this one keeps renewing. If a server confirms the same hold, the lock is held
+// again, with the same token. If the hold has ended or d passes, the lock is lost.
+//
+// The lock's context is not canceled while it is in doubt, so it no longer protects the work. Either
+// call Lock.WaitHeld before each step, or send every write through a guard (see package fence).
+//
+// A recalled lock is never in doubt, and time in doubt counts toward the maximum hold time.
+// MaxDoubt cannot be combined with NoRenew or UnderLeaseID.
+func MaxDoubt(d time.Duration) LeaseOption { return func(o *acquireOptions) { o.maxDoubt = d } }
+
+func checkMaxDoubt(o *acquireOptions) error {
+	switch {
+	case o.maxDoubt < 0 || o.maxDoubt > maxHoldLimit:
+		return invalid("max_doubt", fmt.Sprintf("MaxDoubt must be from 0 to one year, got %v", o.maxDoubt))
+	case o.maxDoubt > 0 && (o.noRenew || o.leaseID != 0):
+		return invalid("max_doubt", "MaxDoubt needs renewals by this client; omit NoRenew and UnderLeaseID")
+	}
+	return nil
+}
+
+// WaitHeld returns nil immediately while the lock is certainly held, and blocks while it is in doubt (see
+// MaxDoubt). Once the lock is lost or released, it returns Err. If ctx is done first, its error matches
+// both ErrInDoubt and the context's error.
+//
+// The deadline may be near even if WaitHeld returns nil. Remaining reports how long a step may take.
+func (l *Lock) WaitHeld(ctx context.Context) error {
+	r := &l.client.renewal
+	for {
+		r.mu.Lock()
+		err, confirmed := l.err(), l.session.doubt
+		r.mu.Unlock()
+		if !errors.Is(err, ErrInDoubt) {
+			return err
+		}
+		select {
+		case <-confirmed:
+		case <-l.Done():
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", err, ctx.Err())
+		}
+	}
+}
+
+func (l *Lock) doubtError() error {
+	return fmt.Errorf("lock %q is %w: no renewal was acknowledged before its deadline", l.Name(), ErrInDoubt)
+}
+
+// Callers of the functions below must hold renewal.mu.
+
+// lossTime is when a session is lost unless a renewal succeeds. Only MaxDoubt puts it after the deadline.
+func (s *session) lossTime() time.Duration {
+	if s.maxDoubt == 0 || len(s.locks) == 0 || s.locks[0].recall != nil {
+		return s.deadline()
+	}
+	end := s.deadline() + s.maxDoubt
+	if limit := s.locks[0].limit; limit != nil {
+		end = min(end, limit.until, limit.latest())
+	}
+	return max(end, s.deadline())
+}
+
+// nextDeadline is when the session's state changes next unless a renewal succeeds.
+func (s *session) nextDeadline() time.Duration {
+	if s.doubt != nil {
+		return s.lossTime()
+	}
+	return s.deadline()
+}
+
+// beginDoubt records that a session is past its deadline.
+func (s *session) beginDoubt() {
+	if s.doubt == nil {
+		s.doubt = make(chan struct{})
+	}
+	if limit := s.locks[0].limit; limit != nil {
+		limit.isCapped = true
+	}
+}
+
+// endDoubtIfConfirmed ends the doubt if a report has moved the deadline past now.
+func (s *session) endDoubtIfConfirmed(now time.Duration) {
+	if s.doubt != nil && now < s.deadline() {
+		close(s.doubt)
+		s.doubt = nil
+	}
+}
