@@ -53,6 +53,7 @@ final class Acquisition {
         FeatureLevel.check(session, call, options);
         call.takeDelivered();
         while (true) {
+            session.cleanup.awaitReopening(names, call);
             try (LockRequest request = new LockRequest(session, call, lease, names, options, waitEnd)) {
                 Hold hold = tryRequest(call, request);
                 if (hold != null) {
@@ -72,7 +73,11 @@ final class Acquisition {
             request.settle();
             return hold;
         } catch (NotAcquiredException e) {
-            request.settle();
+            // An earlier attempt may have been granted, and its minimum hold time may be what has refused this one.
+            boolean mayHaveClosed = options.holdAtLeastNanos() > 0 && request.wasRepeated();
+            if (!mayHaveClosed) {
+                request.settle();
+            }
             throw e;
         } catch (LockLostException e) {
             if (lease != null) {

@@ -113,6 +113,20 @@ final class Call implements AutoCloseable {
         }
     }
 
+    /** Waits until a future succeeds or fails, but at most for the client's timeout. It throws if the deadline passes first. */
+    void awaitCompletion(CompletableFuture<?> future) throws InterruptedException {
+        try {
+            CompletableFuture.anyOf(future, aborted).get(Math.min(session.timeout, deadline - session.now()), TimeUnit.NANOSECONDS);
+        } catch (ExecutionException e) {
+            // The future's failure does not affect the call.
+        } catch (TimeoutException e) {
+            if (session.now() >= deadline) {
+                throw session.servers.timedOut();
+            }
+        }
+        checkAborted();
+    }
+
     /** Pauses, at most until the deadline. */
     void sleep(long nanos) throws InterruptedException {
         try {

@@ -2,6 +2,7 @@ package io.github.distlock;
 
 import java.time.Duration;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -27,6 +28,8 @@ final class Cleanup {
     private final LeaseClock clock;
     private final Executor executor = Threads.bounded("distlock-cleanup", CONNECTIONS);
     private final Set<CompletableFuture<?>> pending = ConcurrentHashMap.newKeySet();
+    /** The pending deliveries of abandonUnused, by lock names. */
+    private final Map<List<String>, CompletableFuture<?>> reopening = new ConcurrentHashMap<>();
 
     Cleanup(Servers servers, LeaseClock clock) {
         this.servers = servers;
@@ -54,6 +57,32 @@ final class Cleanup {
                 post("leases/revoke", Map.of("leaseId", leaseId), issuer, needed);
             }
         });
+    }
+
+    /**
+     * Abandons a request whose grant started no work, which opens the locks that it has closed. An older server rejects the field
+     * {@code unused}, and gets the request again without it.
+     */
+    @SuppressWarnings("FutureReturnValueIgnored")
+    void abandonUnused(List<String> names, Map<String, ?> request, Servers.@Nullable Cluster issuer, BooleanSupplier needed) {
+        Map<String, Object> fields = new HashMap<>(request);
+        fields.put("unused", true);
+        CompletableFuture<?> delivery = track(deliver("locks/abandon", fields, issuer, needed).exceptionallyCompose(failure -> {
+            if (!DistlockException.unwrap(failure).reason().equals("INVALID_ARGUMENT")) {
+                return CompletableFuture.failedFuture(failure);
+            }
+            return deliver("locks/abandon", request, issuer, needed).thenApply(abandoned -> null);
+        }));
+        CompletableFuture<?> all = reopening.merge(names, delivery, CompletableFuture::allOf);
+        all.whenComplete((result, failure) -> reopening.remove(names, all));
+    }
+
+    /** Waits for the pending deliveries of abandonUnused, so that the client's own unused grant does not block its next request. */
+    void awaitReopening(List<String> names, Call call) throws InterruptedException {
+        CompletableFuture<?> delivery = reopening.get(names);
+        if (delivery != null) {
+            call.awaitCompletion(delivery);
+        }
     }
 
     /** Delivers a handover. If the server rejects it, the hold is released normally, and the result is the rejection. */

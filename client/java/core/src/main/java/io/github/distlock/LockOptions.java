@@ -57,7 +57,10 @@ public final class LockOptions {
         return shared().with("limit", limit).with("permits", permits);
     }
 
-    /** Sets the minimum hold time: the lock is not granted again until this long after the grant, however the hold ends. Zero means none. */
+    /**
+     * Sets the minimum hold time: the lock is closed until this long after the grant, however the hold ends. Zero means none. If an
+     * acquisition fails after its grant, the client opens the lock again, which requires feature level 12.
+     */
     public LockOptions holdAtLeast(Duration time) {
         return with("holdAtLeast", Arguments.duration("holdAtLeast", time, 0).isZero() ? null : time);
     }
@@ -84,6 +87,10 @@ public final class LockOptions {
 
     long waitNanos() {
         return maxWait == null || maxWait.compareTo(LONGEST_WAIT) > 0 ? LeaseClock.NEVER : maxWait.toNanos();
+    }
+
+    long holdAtLeastNanos() {
+        return fields.get("holdAtLeast") instanceof Duration time ? TimeUnit.NANOSECONDS.convert(time) : 0;
     }
 
     long lockDelayNanos() {

@@ -5,6 +5,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /** One request ID in the server's queue. It sends numbered attempts and keeps its position. Closing abandons it unless it is settled. */
@@ -12,13 +13,17 @@ final class LockRequest implements AutoCloseable {
     /** How long one attempt waits. A new one recovers a response that was lost on a silently dropped connection. */
     private static final long MAX_PARKED = TimeUnit.SECONDS.toNanos(20);
     private static final long MAX_INTERVAL = TimeUnit.SECONDS.toNanos(5);
+    /** The shortest time for which an unused grant is reported, because the grant may come late. */
+    private static final long MIN_UNUSED_RETRY = TimeUnit.MINUTES.toNanos(1);
 
     private final Session session;
     private final Call call;
     private final @Nullable LeaseState lease;
+    private final List<String> names;
     private final Map<String, Object> fields;
     private final String id;
     private final long ttl;
+    private final long holdAtLeast;
     private final long waitEnd;
     private final Alarm maintenance;
     private int attempts;
@@ -34,7 +39,9 @@ final class LockRequest implements AutoCloseable {
         this.session = session;
         this.call = call;
         this.lease = lease;
+        this.names = names;
         this.waitEnd = waitEnd;
+        holdAtLeast = options.holdAtLeastNanos();
         id = lease == null ? Session.randomRequestId() : lease.requests.open();
         ttl = lease == null ? options.ttl : lease.ttl;
         fields = new HashMap<>(options.fields);
@@ -101,11 +108,22 @@ final class LockRequest implements AutoCloseable {
             return;
         }
         if (lease != null) {
-            session.cleanup.post("locks/abandon", Map.of("requestId", id, "leaseId", lease.id), lease.cluster, lease::mayExist);
+            abandon(Map.of("requestId", id, "leaseId", lease.id), lease.cluster, lease::mayExist);
         } else {
             long expiry = session.now() + ttl + TimeUnit.SECONDS.toNanos(1);
-            session.cleanup.post("locks/abandon", Map.of("requestId", id), null, () -> session.now() < expiry);
+            abandon(Map.of("requestId", id), null, () -> session.now() < expiry);
         }
+    }
+
+    /** With a minimum hold time, the retries outlast the lease, because the locks stay closed after it has ended. */
+    private void abandon(Map<String, ?> request, Servers.@Nullable Cluster issuer, BooleanSupplier leaseMayExist) {
+        if (holdAtLeast == 0) {
+            session.cleanup.post("locks/abandon", request, issuer, leaseMayExist);
+            return;
+        }
+        long start = session.now();
+        long retryFor = Math.max(holdAtLeast, MIN_UNUSED_RETRY);
+        session.cleanup.abandonUnused(names, request, issuer, () -> session.now() - start < retryFor || leaseMayExist.getAsBoolean());
     }
 
     private Servers.Attempt nextAttempt() {

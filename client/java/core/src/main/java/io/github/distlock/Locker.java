@@ -7,8 +7,7 @@ import java.util.Optional;
 
 /**
  * Acquires locks, and renews them until they are released. Locks are not reentrant. A call that fails or is interrupted leaves nothing
- * behind on the server, except the minimum hold time of a grant that was already made. Failures are thrown
- * as {@link DistlockException}.
+ * behind on the server. Failures are thrown as {@link DistlockException}.
  */
 public interface Locker {
     /**
