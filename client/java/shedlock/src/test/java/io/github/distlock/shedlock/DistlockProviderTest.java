@@ -2,10 +2,12 @@ package io.github.distlock.shedlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.distlock.Distlock;
 import io.github.distlock.LockOptions;
+import io.github.distlock.testing.HttpProxy;
 import io.github.distlock.testing.TcpProxy;
 import io.github.distlock.testing.TestServer;
 import java.io.IOException;
@@ -13,11 +15,12 @@ import java.time.Duration;
 import java.util.Optional;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.LockException;
 import net.javacrumbs.shedlock.test.support.AbstractExtensibleLockProviderIntegrationTest;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 
-/** Runs ShedLock's own provider tests, and two for a crashed node. */
+/** Runs ShedLock's own provider tests, and tests for a crashed node and for unused grants. */
 class DistlockProviderTest extends AbstractExtensibleLockProviderIntegrationTest {
     private static final LockOptions SHORT_TTL = LockOptions.defaults().ttl(Duration.ofSeconds(2));
 
@@ -55,6 +58,43 @@ class DistlockProviderTest extends AbstractExtensibleLockProviderIntegrationTest
     void lockAtLeastForOutlivesACrash() throws Exception {
         crashWhileHolding(Duration.ofHours(1));
         assertFalse(getLockProvider().lock(lockConfig(LOCK_NAME1)).isPresent());
+    }
+
+    @Test
+    void interruptDuringASlowResponseLeavesTheLockOpen() throws Exception {
+        try (var proxy = new HttpProxy(SERVER); var node = Distlock.builder(proxy.url()).build()) {
+            proxy.script("acquire", HttpProxy.interrupt(Thread.currentThread()));
+            assertEquals(Optional.empty(), lockForAnHour(node));
+            assertTrue(Thread.interrupted());
+            awaitOpen();
+        }
+    }
+
+    @Test
+    void refusalAfterALostResponseLeavesTheLockOpen() throws Exception {
+        try (var proxy = new HttpProxy(SERVER); var node = Distlock.builder(proxy.url()).build()) {
+            proxy.script("acquire", HttpProxy.LOSE_RESPONSE, HttpProxy.refuse(10, "LOCK_HELD"));
+            assertEquals(Optional.empty(), lockForAnHour(node));
+            awaitOpen();
+        }
+    }
+
+    @Test
+    void errorAfterALostResponseLeavesTheLockOpen() throws Exception {
+        try (var proxy = new HttpProxy(SERVER); var node = Distlock.builder(proxy.url()).build()) {
+            proxy.script("acquire", HttpProxy.LOSE_RESPONSE, HttpProxy.refuse(13, "INTERNAL"));
+            assertThrows(LockException.class, () -> lockForAnHour(node));
+            awaitOpen();
+        }
+    }
+
+    private Optional<SimpleLock> lockForAnHour(Distlock node) {
+        return new DistlockProvider(node).lock(lockConfig(LOCK_NAME1, Duration.ofDays(1), Duration.ofHours(1)));
+    }
+
+    /** A lock that stays closed fails the test by its timeout. */
+    private void awaitOpen() throws InterruptedException {
+        client.acquire("shedlock/" + LOCK_NAME1).close();
     }
 
     private void crashWhileHolding(Duration atLeast) throws IOException {

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import io.github.distlock.Distlock;
 import io.github.distlock.Hold;
 import io.github.distlock.LockOptions;
+import io.github.distlock.testing.HttpProxy;
 import io.github.distlock.testing.TcpProxy;
 import io.github.distlock.testing.TestServer;
 import java.io.IOException;
@@ -117,6 +118,16 @@ class DistlockRegistryTest {
         } finally {
             first.stop();
             second.stop();
+        }
+    }
+
+    @Test
+    void interruptedTryLockIsNotRefusedByItsOwnMinimumHoldTime() throws Exception {
+        try (var proxy = new HttpProxy(SERVER); var node = Distlock.builder(proxy.url()).build()) {
+            proxy.script("acquire", HttpProxy.interrupt(Thread.currentThread()));
+            proxy.script("abandon", HttpProxy.LOSE_REQUEST, HttpProxy.LOSE_REQUEST);
+            assertTrue(new DistlockRegistry(node, "spring/", OPTIONS.holdAtLeast(Duration.ofHours(1))).obtain("unused").tryLock());
+            assertTrue(Thread.interrupted());
         }
     }
 
