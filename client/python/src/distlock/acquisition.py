@@ -2,8 +2,8 @@
 
     try_fast, or: acquire -> _prepare -> Attempts.run -> _accept -> _verify (only if doubtful)
 
-Other threads call try_fast and give_up; the rest runs in the background thread. Most locks are
-uncontended, and try_fast acquires them without a coroutine.
+Other threads call try_fast, claim and give_up; the rest runs in the background thread. Most
+locks are uncontended, and try_fast acquires them without a coroutine.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from .errors import (
 from .holds import Hold, HoldLimit, HoldState, Wanted
 from .leases import LeaseState, lost
 from .proto import v1_pb2 as pb
-from .release import give_back
+from .release import discard
 from .replacement import recall_holders, record_replaced
 from .thread import call_fast, loop
 
@@ -50,6 +50,7 @@ class Acquisition(Generic[HoldT]):
         self._wanted.request.CopyFrom(wanted.request)
         self._lease = lease
         self._make = make
+        self._closes = wanted.request.HasField("hold_at_least")  # whether a grant closes the locks
         self._abandoned = False
         self._first: Optional[Attempts] = None
         self._pending_lease: Optional[LeaseState] = None  # the lease that try_fast requests
@@ -59,7 +60,7 @@ class Acquisition(Generic[HoldT]):
 
     def try_fast(self) -> Optional[HoldT]:
         """Makes the first attempt without a task. If it returns None, acquire continues from there."""
-        response = None if self._lease or self._wanted.replace else call_fast(self._send)
+        response = None if self._lease or self._wanted.replace or self._closes else call_fast(self._send)
         lease = self._pending_lease
         if not response or not lease or now() - lease.sent > lease.ttl / 4:
             return None
@@ -111,7 +112,7 @@ class Acquisition(Generic[HoldT]):
             return await self._request(attempts)
         except BaseException as e:
             if attempts.may_remain(e):
-                core.cleanup.start(pb.AbandonRequest(request_id=attempts.request.request_id, lease_id=attempts.request.lease_id), lease, now() + attempts.ttl)
+                attempts.abandon()
             if is_definite(e):
                 raise
             if core.closed:
@@ -157,8 +158,10 @@ class Acquisition(Generic[HoldT]):
             except (LeaseGoneError, LostError):  # for example, this process was stopped for longer than the TTL
                 if self._lease:
                     raise
-                if attempts.granted:
-                    self._core.cleanup.start(pb.AbandonRequest(request_id=attempts.request.request_id), None, now() + attempts.ttl)
+                if self._closes:
+                    await attempts.reopen()
+                elif attempts.granted:
+                    attempts.abandon()
             except InvalidError as e:
                 if e.reason != "LIMIT_DISAGREES" or not self._wanted.wait_for_limit:
                     raise
@@ -198,6 +201,8 @@ class Acquisition(Generic[HoldT]):
             self._core.renewer.end_hold(hold, ReleasedError("the acquisition was abandoned"))
             raise
         self._hold = hold
+        if self._closes:
+            self._core.unclaimed[self] = self._end
         return held
 
     async def _verify(self, hold: HoldState, attempts: Attempts) -> None:
@@ -225,11 +230,24 @@ class Acquisition(Generic[HoldT]):
         on_lost, on_recall = self._wanted.on_lost, self._wanted.on_recall
         hold = HoldState(self._core, lease, self._wanted.request, grant)
         held = self._make(hold, grant)
+
+        def show(callback: Callable[[Hold], object]) -> None:
+            hold.seen = True
+            callback(held)
+
         if on_lost:
-            hold.on_lost = lambda: on_lost(held)
+            hold.on_lost = lambda: show(on_lost)
         if on_recall:
-            hold.on_recall = lambda: on_recall(held)
+            hold.on_recall = lambda: show(on_recall)
         return hold, held
+
+    def claim(self) -> None:
+        """Takes the grant for the caller, or raises ClosedError if close has reported it as unused.
+
+        Both remove the same entry, which is atomic, so only one of them gets the grant.
+        """
+        if self._closes and not self._core.unclaimed.pop(self, None):
+            raise ClosedError("the client is closed")
 
     def give_up(self) -> None:
         """Cancels the acquisition, and releases the lock if it was granted concurrently."""
@@ -237,8 +255,9 @@ class Acquisition(Generic[HoldT]):
 
     def _end(self) -> None:
         self._abandoned = True
+        self._core.unclaimed.pop(self, None)
         if self._hold:
-            self._core.spawn(give_back(self._hold))
+            discard(self._hold)
         elif self._task:
             self._task.cancel()
         elif self._pending_lease:

@@ -15,7 +15,7 @@ from .leases import LeaseState
 from .locks import BaseClient, BaseLease, log_deposed
 from .metadata import set_metadata, set_value
 from .proto import v1_pb2 as pb
-from .release import give_back, release, revoke
+from .release import discard, give_back, release, revoke
 from .thread import loop
 from .watch import observe, watch
 
@@ -84,6 +84,13 @@ class AsyncHeldLock(Hold):
         await _run(set_metadata(self._state, metadata))
 
 
+def _report_unused(held: AsyncHeldLock) -> None:
+    """Ends the minimum hold time, if any, of a lock that ended before the caller's code could run."""
+    state = state_of(held)
+    if state.request.HasField("hold_at_least"):
+        loop().call_soon_threadsafe(discard, state)
+
+
 class _Block:
     """An async with block, its lock, and the task that entered it."""
 
@@ -123,11 +130,13 @@ class AsyncLockRequest:
         future = asyncio.wrap_future(asyncio.run_coroutine_threadsafe(acquiring.acquire(), loop()))
         try:
             await asyncio.wait({future})
+            held = future.result()
         except asyncio.CancelledError:
             future.add_done_callback(lambda done: done.cancelled() or done.exception())  # avoids asyncio's "never retrieved" warning
             acquiring.give_up()
             raise
-        return future.result()
+        acquiring.claim()
+        return held
 
     def cancelling(self) -> "AsyncLockRequest":
         """Cancels the async with block if the lock is lost or the client is closed.
@@ -148,6 +157,7 @@ class AsyncLockRequest:
             held.check()  # it may have been lost before stop was set
         except DistlockError:
             block.exit()
+            _report_unused(held)
             raise
         self._blocks.begin(block)
         return held
@@ -248,6 +258,7 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
         """Runs lead and releases the lock. Returns whether the leader was deposed, and lead's future."""
 
         async def call() -> T:
+            state_of(lock).seen = True
             return await lead(lock)  # inside the task, so that it captures every error, even if lead is not async
 
         event_loop, leading = asyncio.get_running_loop(), asyncio.ensure_future(call())
@@ -256,6 +267,7 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
         state.stop, state.stop_on_recall = lambda: event_loop.call_soon_threadsafe(leading.cancel), True
         if lock.deposed:  # before stop was set
             leading.cancel()
+            _report_unused(lock)  # lead has not started, unless tasks start eagerly
         while not leading.done():
             try:
                 await asyncio.wait({leading})

@@ -24,6 +24,7 @@ class Attempts:
         self.sent = now()  # when the last attempt was sent
         self.cluster = core.servers.cluster  # the cluster that it was sent to
         self._servers = core.servers
+        self._cleanup = core.cleanup
         self._wait = wanted.wait
         self.lease = lease
         self.deadline = FOREVER if wanted.wait is None else self.sent + (wanted.wait or core.timeout)
@@ -70,9 +71,22 @@ class Attempts:
         if self.granted or error is self._error:
             return True
         if is_definite(error):
+            if self.request.HasField("hold_at_least"):  # an earlier attempt may have closed the locks
+                return self.request.attempt > 1
             # A retry can be rejected for its credentials or arguments while the first attempt is still queued.
             return self.request.attempt > 1 and isinstance(error, (DeniedError, InvalidError, UnauthenticatedError))
         return not is_unsent(error)
+
+    def abandon(self) -> "asyncio.Task[None]":
+        """Abandons the request in the background. Its grant must not have reached the caller."""
+        if self.request.HasField("hold_at_least"):
+            return self._cleanup.abandon_unused(self.request, self.lease)
+        return self._cleanup.start(pb.AbandonRequest(request_id=self.request.request_id, lease_id=self.request.lease_id), self.lease, now() + self.ttl)
+
+    async def reopen(self) -> None:
+        """Opens the locks that the request may have closed. Otherwise the next request would wait for them."""
+        if self.request.HasField("hold_at_least"):
+            await asyncio.wait({self.abandon()}, timeout=None if self.deadline == FOREVER else self.deadline - now())
 
     async def repeat(self) -> bool:
         """Sends a granted request under an explicit lease again, and reports whether its hold is live."""
@@ -132,7 +146,8 @@ class Attempts:
             except DistlockError as e:
                 if e.reason != "REQUEST_ENDED" or self.request.attempt == 1:
                     raise
-                self.assign_id()  # an earlier attempt was refused, and that response was lost
+                await self.reopen()
+                self.assign_id()  # an earlier attempt ended the request, and that response was lost
                 known = False
         raise self._error
 

@@ -6,11 +6,13 @@ from typing import Any, Optional, Set
 from .backoff import Backoff
 from .clock import now
 from .errors import DistlockError, LeaseGoneError, NotHeldError, UnavailableError, is_definite
-from .leases import LeaseState
+from .leases import LeaseState, seconds
+from .proto import v1_pb2 as pb
 from .servers import MAX_ATTEMPT, Cluster, Sent, Servers
 from .thread import spawn
 
 HANDOVER_GRACE = 2.0  # seconds that a handover waits for a disconnected waiter
+MIN_UNUSED_RETRY = 60.0  # seconds for which abandon_unused retries at least, because the grant may come late
 
 
 class Cleanup:
@@ -20,6 +22,7 @@ class Cleanup:
         self._servers = servers
         self._retries: Set["asyncio.Task[Any]"] = set()  # requests that are still being retried
         self._releases: Set["asyncio.Task[Any]"] = set()  # releases whose callers may have left
+        self._drained = False
 
     async def deliver(self, request: Any, deadline: float, cluster: Cluster, sent: Optional[Sent] = None, backoff: Optional[Backoff] = None) -> None:
         """Retries a request until the server responds.
@@ -53,7 +56,7 @@ class Cleanup:
 
         async def retry_until_done() -> None:
             backoff = Backoff()
-            while lease and not lease.ended or now() < deadline + 1:
+            while not self._drained and ((lease and not lease.ended) or now() < deadline + 1):
                 try:
                     await self.deliver(request, now() + MAX_ATTEMPT, target, None, backoff)
                     return
@@ -63,6 +66,14 @@ class Cleanup:
                 await asyncio.sleep(max(backoff.next_pause(), 0.1))
 
         return spawn(self._retries, retry_until_done())
+
+    def abandon_unused(self, request: pb.AcquireRequest, lease: Optional[LeaseState]) -> "asyncio.Task[None]":
+        """Abandons a request whose grant, if any, started no work. That ends its minimum hold time.
+
+        The retries outlive the lease, because the locks stay closed.
+        """
+        abandon = pb.AbandonRequest(request_id=request.request_id, lease_id=request.lease_id, unused=True)
+        return self.start(abandon, lease, now() + max(seconds(request.hold_at_least), seconds(request.ttl), MIN_UNUSED_RETRY))
 
     def delay_close(self) -> None:
         """Makes close wait for the current task, which is releasing something and may outlive its
@@ -75,7 +86,9 @@ class Cleanup:
 
     async def drain(self, timeout: float) -> None:
         """Waits up to timeout seconds for the pending requests, and then stops retrying."""
-        if self._retries or self._releases:
-            await asyncio.wait(self._retries | self._releases, timeout=timeout)
+        deadline = now() + timeout
+        while (self._retries or self._releases) and now() < deadline:  # more may start meanwhile
+            await asyncio.wait(self._retries | self._releases, timeout=deadline - now())
+        self._drained = True
         for task in self._retries:
             task.cancel()

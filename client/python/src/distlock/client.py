@@ -89,6 +89,7 @@ class LockRequest:
         acquiring, held = Acquisition(self._core, self._wanted, self._lease, HeldLock), None
         try:
             held = acquiring.try_fast() or run(acquiring.acquire())
+            acquiring.claim()
             return keep(held)
         except DistlockError:
             raise

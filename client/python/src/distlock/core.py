@@ -69,6 +69,7 @@ class Core:
         self.cleanup = Cleanup(self.servers)
         self.servers.replaced = self._on_cluster_change
         self.acquiring: Set["asyncio.Task[Any]"] = set()
+        self.unclaimed: Dict[object, Callable[[], None]] = {}  # by acquisition, how to discard its grant; see Acquisition.claim
         self._work: Set["asyncio.Task[Any]"] = set()  # background tasks
         self._probing = False
         self.closed = False
@@ -199,6 +200,10 @@ class Core:
         self.closed = True
         for task in list(self.acquiring):
             task.cancel()
+        for acquisition in self.unclaimed.copy():
+            discard = self.unclaimed.pop(acquisition, None)  # its caller may have claimed it meanwhile
+            if discard:
+                discard()
         leases = list(self.renewer.leases)
         for lease in leases:
             self.renewer.end(lease, ReleasedError("the client was closed"))

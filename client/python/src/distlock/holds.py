@@ -150,6 +150,7 @@ class HoldState:
         self.names = [lock.name for lock in grant.locks]
         self.token: int = grant.token
         self.hidden = False  # the acquisition has not returned it yet
+        self.seen = False  # one of the caller's callbacks has received it
         self.releasing = False  # the fast path has ended the hold, but has no response
         self.sent_release: Optional[Sent] = None  # its request, unless that could not be sent
 

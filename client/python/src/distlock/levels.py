@@ -35,6 +35,7 @@ NEWER: Dict[str, Need] = {
     "ReleaseRequest.to_lease_id": Need(REPORTED, "handovers"),
     "AbandonRequest.request_ids": Need(),  # rejected without a request_id
     "AbandonRequest.end_lease": Need(),  # rejected without a request_id
+    "AbandonRequest.unused": Need(),  # the lock stays closed
     "ForceReleaseRequest.reason": Need(),  # the break takes effect without it
     "ListRequest.owner": Need(REPORTED, "lists by owner"),
     "ListRequest.principal": Need(REPORTED, "lists by principal"),

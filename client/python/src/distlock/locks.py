@@ -60,7 +60,8 @@ class LockSource(Generic[RequestT]):
         at_most     the maximum hold time, counted from the grant; the client calls on_warning,
                     and then loses the lock with the cause "overdue"
         at_least    the minimum hold time of an exclusive lock: it is not granted again until this
-                    long after the grant, even after a release or a crash
+                    long after the grant, even after a release or a crash; an acquisition that
+                    fails or is canceled does not close the lock
         wait_for_limit
                     if the lock is in use with a different limit, retry outside its queue until
                     the wait ends, instead of raising InvalidError

@@ -99,6 +99,17 @@ def give_back_later(hold: HoldState) -> None:
     asyncio.run_coroutine_threadsafe(give_back(hold), loop())
 
 
+def discard(hold: HoldState) -> None:
+    """Releases a hold that was not returned to its caller, and ends its minimum hold time."""
+    core = hold.core
+    if hold.seen or not hold.request.HasField("hold_at_least"):
+        core.spawn(give_back(hold))
+        return
+    hold.hidden = True  # no callback may run from here on
+    core.renewer.end_hold(hold, ReleasedError("the acquisition was abandoned"))
+    core.cleanup.abandon_unused(hold.request, hold.lease)
+
+
 async def revoke(core: Core, lease: LeaseState) -> None:
     """Revokes a lease and releases every lock held under it."""
     core.cleanup.delay_close()

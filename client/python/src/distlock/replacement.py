@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from typing import List, Tuple
+from typing import List, Optional, Tuple
 
 from .attempts import Attempts
 from .backoff import Backoff
@@ -10,6 +10,7 @@ from .clock import now
 from .core import Core
 from .errors import DeniedError, DistlockError, LeaseGoneError, LevelTooLowError, NotHeldError, is_definite
 from .holds import Replace
+from .leases import seconds
 from .metadata import REPLACED, add_replaced
 from .proto import v1_pb2 as pb
 
@@ -38,7 +39,7 @@ async def record_replaced(core: Core, request: pb.AcquireRequest, deadline: floa
 async def recall_holders(core: Core, attempts: Attempts, replace: Replace) -> None:
     """Recalls the locks that a request is waiting for.
 
-    The request must be queued first, or the holder could not hand the locks over to it.
+    The request must be queued and no lock may be closed, or the holder could not hand the locks over to it.
     """
     backoff = Backoff()
     while True:
@@ -47,14 +48,7 @@ async def recall_holders(core: Core, attempts: Attempts, replace: Replace) -> No
             if not states:  # the first build ignores request_ids
                 raise LevelTooLowError("recalls need a newer server; upgrade it", "LEVEL_TOO_LOW")
             state = states[0]
-            if state.waiting and state.attached:
-                others = {name: await _other_holders(core, name, state.lease_id) for name in attempts.request.names}
-                if any(attempts.request.owner in replaced(holder) for _, holders in others.values() for holder in holders):
-                    return  # the holder replaced this owner, which must wait its turn
-                for name, (tokens, _) in others.items():
-                    for token in tokens:
-                        with contextlib.suppress(NotHeldError):
-                            await core.recall(name, token, replace.within, replace.why, state.lease_id)
+            if state.waiting and state.attached and await _recall_if_open(core, attempts.request, replace, state.lease_id):
                 return
         except DistlockError as e:
             if is_definite(e) and not isinstance(e, LeaseGoneError):  # after LeaseGoneError the request queues again
@@ -63,15 +57,36 @@ async def recall_holders(core: Core, attempts: Attempts, replace: Replace) -> No
         await asyncio.sleep(backoff.next_pause())
 
 
-async def _other_holders(core: Core, name: str, lease_id: int) -> Tuple[List[int], List[pb.Holder]]:
+async def _recall_if_open(core: Core, request: pb.AcquireRequest, replace: Replace, lease_id: int) -> bool:
+    """Recalls the holders for a queued request. If a lock is closed, it recalls none and returns False."""
+    locks = {name: await _read_lock(core, name) for name in request.names}
+    if any(lock and seconds(lock.min_hold_remaining) > 0 for lock in locks.values()):
+        return False
+    others = {name: _other_holders(lock, lease_id) for name, lock in locks.items()}
+    if any(request.owner in replaced(holder) for _, holders in others.values() for holder in holders):
+        return True  # the holder replaced this owner, which must wait its turn
+    for name, (tokens, _) in others.items():
+        for token in tokens:
+            with contextlib.suppress(NotHeldError):
+                await core.recall(name, token, replace.within, replace.why, lease_id)
+    return True
+
+
+async def _read_lock(core: Core, name: str) -> Optional[pb.Lock]:
+    """Returns None if the policy does not allow the read."""
+    try:
+        return await core.get(name)
+    except DeniedError:
+        return None
+
+
+def _other_holders(lock: Optional[pb.Lock], lease_id: int) -> Tuple[List[int], List[pb.Holder]]:
     """Returns the tokens to recall and the lock's holders, excluding lease_id, which may hold
     it by now.
 
     If the caller cannot see every holder, the only token is 0, which stands for all of them.
     """
-    try:
-        lock = await core.get(name)
-    except DeniedError:
+    if lock is None:
         return [0], []
     others = [holder for holder in lock.holders if holder.lease_id != lease_id]
     return [0] if lock.holder_count > len(lock.holders) else [holder.token for holder in others], others
