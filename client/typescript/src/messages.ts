@@ -36,7 +36,15 @@ export interface AcquireArgs {
   /** The fields of the recall that replaces the holders. */
   replace?: { within: string; reason: string };
   /** The request's fields that are the same in every attempt. */
-  fields: { names: string[]; metadata: Record<string, string>; owner?: string; holdAtMost?: string; lockDelay?: string; [field: string]: unknown };
+  fields: {
+    names: string[];
+    metadata: Record<string, string>;
+    owner?: string;
+    holdAtMost?: string;
+    holdAtLeast?: string;
+    lockDelay?: string;
+    [field: string]: unknown;
+  };
 }
 
 /** A hold, as the server encodes it. */
@@ -52,6 +60,8 @@ export type StreamSource = { prefix: string; fromRevision: number } | { observe:
 /** The operations that the worker performs. */
 export interface Operations {
   acquire(args: AcquireArgs): Grant;
+  /** Records that the caller has received a grant with a minimum hold time. Until then, release and close report it as unused. */
+  claim(args: { id: number }): void;
   /** Returns the lease ID. */
   grant(args: { handle: Handle; ttl: number; owner: string; metadata: Record<string, string> }): number;
   /** Ends a lock, lease or stream. */

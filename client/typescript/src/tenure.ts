@@ -43,12 +43,13 @@ export class Tenure implements Subscriber {
     if (lease) lease.#locks.add(this);
   }
 
-  /** Waits for the request that starts the tenure. If that fails, nothing stays held. */
-  async start<T>(request: Promise<T>): Promise<T> {
+  /** Waits for the request that starts the tenure. If that fails, nothing stays held. `closes` is true if it has a minimum hold time. */
+  async start<T>(request: Promise<T>, closes = false): Promise<T> {
     try {
       const result = await request;
       this.#enforceDeadline();
       if (this.ended) throw this.ended; // the grant raced with a loss, release or close
+      if (closes) this.thread.claim(this.handle.id); // in the same step as the check, so that no close comes between them
       return result;
     } catch (error) {
       this.#unsubscribe();

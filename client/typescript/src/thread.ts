@@ -89,6 +89,11 @@ export class Thread {
     return reply.value as ReturnType<Operations[K]>;
   }
 
+  /** Notifies the worker that a grant has reached the caller. The worker handles this before any later release or close. */
+  claim(id: number): void {
+    this.#post({ id: this.newId(), operation: "claim", args: { id } });
+  }
+
   /** Ends a lock, lease or stream in the background, if it exists. */
   discard(id: number): void {
     this.#post({ id: this.newId(), operation: "release", args: { id } });

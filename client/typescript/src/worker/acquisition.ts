@@ -19,6 +19,8 @@ import type { Waiter } from "./waiters.js";
 const ANSWER_GRACE = 2000;
 /** How long one attempt stays parked. A new one recovers a response that was lost on a silently dropped connection. */
 const MAX_PARKED = 20_000;
+/** The shortest time for which the client retries the report of an unused grant, because the grant may come late. */
+const MIN_UNUSED_RETRY = 60_000;
 const INTERRUPTED = new Error("the attempt was interrupted");
 
 /** One call to acquire. It sends numbered attempts until the server answers, and abandons the request if it fails. */
@@ -40,6 +42,8 @@ export class Acquisition implements Waiter {
   #before?: LeaseReport;
   #progress = { delivered: false };
   #granted = false;
+  /** The delivery of the request's abandon, once it has started. */
+  #abandoned?: Promise<void>;
   #attempt = 0;
   #attemptSent = 0;
   /** Interrupts the current attempt, so that another is sent. */
@@ -79,14 +83,16 @@ export class Acquisition implements Waiter {
         this.#newRequest();
         const result = await this.#request();
         if (result) return result;
+        if (this.#args.fields.holdAtLeast) await this.#reopen();
         this.#immediate = this.#args.wait === 0;
         if (now() >= this.#deadline) throw new NotAcquiredError("the request expired before it could be used, and the wait is over", "WAIT_TIMEOUT");
       }
     } catch (error) {
       // A retry can be rejected, for example for its token, while an earlier attempt is still queued.
       const rejectedAtOnce = isDefinite(error) && this.#attempt === 1 && !this.#granted && error !== this.#call.signal.reason;
-      const refused = error instanceof NotAcquiredError || rejectedAtOnce;
-      if (!refused) this.#abandon();
+      // A refusal ends the request, but an earlier attempt may have closed the locks.
+      const refused = error instanceof NotAcquiredError && !this.#args.fields.holdAtLeast;
+      if (!refused && !rejectedAtOnce) this.#abandon();
       if (lease && error instanceof NotHeldError) lease.end(lostFrom(`lease ${lease.id}`, error.problem));
       throw lease?.ended ?? error;
     } finally {
@@ -95,6 +101,12 @@ export class Acquisition implements Waiter {
       lease?.acquiring.delete(this.#call);
       lease?.requests.close(this.#ids.requestId);
     }
+  }
+
+  /** Undoes a successful run whose hold has not reached the caller. */
+  discard(hold: Hold): void {
+    hold.discard();
+    this.#abandon();
   }
 
   interrupt(): void {
@@ -132,6 +144,7 @@ export class Acquisition implements Waiter {
     this.#progress = { delivered: false };
     this.#attempt = this.#detached = 0;
     this.#granted = false;
+    this.#abandoned = undefined;
     lease?.requests.close(this.#ids.requestId);
     this.#ids = lease ? { ...lease.requests.open(), leaseId: lease.id } : { requestId: randomRequestId() };
   }
@@ -288,11 +301,32 @@ export class Acquisition implements Waiter {
     return position;
   }
 
+  /** Opens the locks that the request may have closed. Otherwise the next request would wait for them. */
+  async #reopen(): Promise<void> {
+    this.#call.signal.throwIfAborted();
+    this.#abandon();
+    if (!this.#abandoned) return;
+    this.#context.waiters.remove(this);
+    const finished = new AbortController();
+    const delivered = this.#context.cleanup.wait(this.#abandoned, this.#deadline - now()).catch(() => undefined);
+    await Promise.race([delivered, once(this.#call.signal, "abort", { signal: finished.signal })]);
+    finished.abort();
+    this.#call.signal.throwIfAborted();
+  }
+
   #abandon(): void {
-    if (!this.#progress.delivered) return;
+    if (!this.#progress.delivered || this.#abandoned) return;
+    const { cleanup } = this.#context;
     const { requestId, leaseId } = this.#ids;
     const expiry = now() + this.#args.ttl + 1000;
-    void this.#context.cleanup.abandon({ requestId, leaseId }, this.#lease?.mayExist() ?? (() => now() < expiry), this.#lease?.cluster);
+    const mayExist = this.#lease?.mayExist() ?? (() => now() < expiry);
+    const atLeast = parseDuration(this.#args.fields.holdAtLeast);
+    if (atLeast === 0) {
+      this.#abandoned = cleanup.abandon({ requestId, leaseId }, mayExist, this.#lease?.cluster);
+      return;
+    }
+    const opens = now() + Math.max(atLeast, MIN_UNUSED_RETRY); // the locks stay closed after the lease has ended
+    this.#abandoned = cleanup.abandonUnused({ requestId, leaseId }, () => mayExist() || now() < opens, this.#lease?.cluster);
   }
 }
 

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { now } from "../clock.js";
-import { type DistlockError, NotHeldError } from "../errors.js";
+import { type DistlockError, LevelTooLowError, NotHeldError } from "../errors.js";
 import { Backoff } from "./backoff.js";
 import { isDefinite } from "./failure.js";
 import { ATTEMPT_TIMEOUT, type Cluster, type Servers } from "./servers.js";
@@ -24,9 +24,14 @@ export class Cleanup {
     return this.#track(this.#deliver("locks/abandon", fields, needed, cluster));
   }
 
+  /** Retries the abandon of a request whose grant, if any, started no work. That ends its minimum hold time. */
+  abandonUnused(fields: object, needed: () => boolean, cluster?: Cluster): Promise<void> {
+    return this.#track(this.#deliverWith("unused", "locks/abandon", fields, needed, cluster));
+  }
+
   /** Retries a revocation in the same way. Unlike an abandon, it preserves lock-delays. */
   revoke(leaseId: number, needed: () => boolean, cluster: Cluster): Promise<void> {
-    return this.#track(this.#revoke(leaseId, needed, cluster));
+    return this.#track(this.#deliverWith("own", "leases/revoke", { leaseId }, needed, cluster));
   }
 
   /** Retries a release in the same way. If a handover is rejected, it releases normally and throws the rejection. */
@@ -52,12 +57,14 @@ export class Cleanup {
     return delivery;
   }
 
-  async #revoke(leaseId: number, needed: () => boolean, cluster: Cluster): Promise<void> {
+  /** Delivers a request with a flag, or without it if an older server rejects the flag as an unknown field. */
+  async #deliverWith(flag: "own" | "unused", path: string, fields: object, needed: () => boolean, cluster?: Cluster): Promise<void> {
     try {
-      await this.#deliver("leases/revoke", { leaseId, own: true }, needed, cluster);
+      await this.#deliver(path, { ...fields, [flag]: true }, needed, cluster);
     } catch (error) {
-      if (!isDefinite(error) || error.reason !== "INVALID_ARGUMENT") throw error;
-      await this.#deliver("leases/revoke", { leaseId }, needed, cluster); // an older server rejects `own`
+      const rejected = error instanceof LevelTooLowError || (isDefinite(error) && error.reason === "INVALID_ARGUMENT");
+      if (!rejected) throw error;
+      await this.#deliver(path, fields, needed, cluster);
     }
   }
 

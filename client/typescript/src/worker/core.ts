@@ -31,6 +31,8 @@ interface Stream {
 export class Core {
   readonly #context: Context;
   readonly #handles = new Map<number, Hold | LeaseState | Stream>();
+  /** The grants with a minimum hold time that the caller has not claimed, by handle ID. Each function reports one as unused. */
+  readonly #unclaimed = new Map<number, () => void>();
 
   constructor(config: Config, post: (message: Message) => void) {
     const servers = new Servers(config, (previous) => this.#clusterChanged(previous));
@@ -41,9 +43,16 @@ export class Core {
 
   readonly acquire: Handlers["acquire"] = async (args, call) => {
     const lease = args.lease === undefined ? undefined : (this.#lookUp(args.lease) as LeaseState);
-    const { hold, grant } = await new Acquisition(this.#context, args, lease, call).run();
+    const acquisition = new Acquisition(this.#context, args, lease, call);
+    const { hold, grant } = await acquisition.run();
     this.#handles.set(args.handle.id, hold);
+    if (args.fields.holdAtLeast) this.#unclaimed.set(args.handle.id, () => acquisition.discard(hold));
     return grant;
+  };
+
+  readonly claim: Handlers["claim"] = ({ id }) => {
+    this.#unclaimed.delete(id);
+    return Promise.resolve();
   };
 
   readonly grant: Handlers["grant"] = async ({ handle, ttl, owner, metadata }, { signal }) => {
@@ -68,9 +77,11 @@ export class Core {
   };
 
   readonly release: Handlers["release"] = async ({ id, timeout = this.#context.timeout, toLeaseId }) => {
-    const target = this.#handles.get(id);
+    const [target, discard] = [this.#handles.get(id), this.#unclaimed.get(id)];
     this.#handles.delete(id);
-    if (target instanceof Hold || target instanceof LeaseState) await this.#context.cleanup.wait(target.release(toLeaseId), timeout);
+    this.#unclaimed.delete(id);
+    if (discard) discard();
+    else if (target instanceof Hold || target instanceof LeaseState) await this.#context.cleanup.wait(target.release(toLeaseId), timeout);
     else target?.stop.abort();
   };
 
@@ -100,6 +111,8 @@ export class Core {
   /** The caller must have aborted all other calls. */
   readonly close: Handlers["close"] = async () => {
     const { leases, cleanup } = this.#context;
+    for (const discard of this.#unclaimed.values()) discard();
+    this.#unclaimed.clear();
     const requestIds: string[] = [];
     for (const lease of leases) {
       lease.end(closed());

@@ -77,7 +77,7 @@ export class Hold implements LeasedHold {
     this.#moveDeadline();
   }
 
-  /** Forgets a hold that was not published. Its acquisition abandons the request. */
+  /** Forgets a hold that the caller has not received. Its acquisition abandons the request. */
   discard(): void {
     this.#end(new ReleasedError(`${this.subject} has been released`, "RELEASED"));
   }

@@ -2,6 +2,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { now } from "../clock.js";
+import { parseDuration } from "../duration.js";
 import { DeniedError, NotHeldError } from "../errors.js";
 import type { Holder, LockInfo } from "../info.js";
 import type { AcquireArgs } from "../messages.js";
@@ -47,7 +48,7 @@ export async function recallHolders(context: Context, args: AcquireArgs, request
   }
 }
 
-/** Reports whether the request was queued. */
+/** Returns false if it is too early for a recall, because the request is not queued or a lock is closed. */
 async function recallIfQueued(context: Context, { fields, replace }: AcquireArgs, requestId: string, options: RetryOptions): Promise<boolean> {
   const { servers } = context;
   type Renewal = { requests: { leaseId: number; waiting: boolean }[] };
@@ -58,6 +59,7 @@ async function recallIfQueued(context: Context, { fields, replace }: AcquireArgs
   const targets: { name: string; token?: number }[] = [];
   for (const name of fields.names) {
     const lock = await readLock(context, name, options);
+    if (parseDuration(lock?.minHoldRemaining) > 0) return false; // the new holder could not start yet
     const others = lock?.holders.filter((holder) => holder.leaseId !== request.leaseId) ?? []; // the request may be granted by now
     if (others.some((holder) => replacedBy(holder).includes(fields.owner ?? ""))) return true; // a replaced owner waits its turn
     const seesAllHolders = lock !== undefined && lock.holderCount <= lock.holders.length;
