@@ -15,6 +15,9 @@ import (
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 )
 
+// longestPause is the limit of client.MaxDoubt.
+const longestPause = 365 * 24 * time.Hour
+
 // runOptions holds the flags and arguments of `distlock run`.
 type runOptions struct {
 	remote
@@ -22,6 +25,7 @@ type runOptions struct {
 	nonblock             bool
 	conflictCode         int
 	holdAtLeast          time.Duration
+	maxPause             time.Duration
 	replace              time.Duration // 0 without --replace
 	warnName, recallName string
 	slotLists            []string
@@ -46,6 +50,10 @@ If the lock cannot be renewed, the command and its descendants get SIGTERM, and
 then SIGKILL before the lock can be granted to another client. The same happens
 before the maximum hold time ends. If the lock is recalled, the command gets
 SIGTERM and must exit by the recall's deadline.
+
+With --max-pause, they are paused instead if the lock cannot be renewed. They
+continue once a server confirms that the lock is still held, and are killed if
+it is lost or the time passes.
 
 If a lock name starts with a dash, put it between two '--' separators:
   distlock run -- -name -- CMD
@@ -74,6 +82,7 @@ The exit code is the command's own, or one of these:
   distlock run nightly --ttl 10s --wait 1h -- ./backup.sh --full
   distlock run nightly -n --hold-at-least 1m -- ./backup.sh   # cron, many hosts
   distlock run nightly --hold-at-most 2h -- ./backup.sh       # stop if it hangs
+  distlock run train --max-pause 10m -- ./train.sh            # outlast outages
   distlock run gpu --slots gpu0,gpu1 -- ./train.sh            # one run per GPU
   distlock run api --replace -- ./serve    # take over from the current holder`,
 		Args: func(cmd *cobra.Command, args []string) (err error) {
@@ -88,6 +97,7 @@ The exit code is the command's own, or one of these:
 	flags.BoolVarP(&o.nonblock, "nonblock", "n", false, "do not wait for the lock")
 	flags.IntVarP(&o.conflictCode, "conflict-exit-code", "E", cmdline.ExitNotAcquired, "exit code if the lock is not acquired")
 	cmdline.DurationVar(flags, &o.holdAtLeast, "hold-at-least", "", 0, "hold the lock for at least this long, even if the command exits or is killed sooner")
+	cmdline.DurationVar(flags, &o.maxPause, "max-pause", "", 0, "if the lock cannot be renewed, pause the command for up to this long instead of terminating it")
 	flags.StringVar(&o.warnName, "warn-signal", "", "signal to send to the command after half the TTL without a renewal or near the maximum hold time, such as USR1")
 	flags.StringArrayVar(&o.slotLists, "slots", nil, "use the lock as a semaphore with one permit for each of these comma-separated `NAMES`")
 	flags.StringVar(&o.recallName, "recall-signal", "TERM", "signal to send to the command when the lock is recalled")
@@ -118,6 +128,10 @@ func (o *runOptions) parse(cmd *cobra.Command) (err error) {
 	if o.replace > 0 {
 		o.opts = append(o.opts, client.Replace(client.RecallRequest{Within: o.replace, Reason: "to be replaced by another run", By: o.request.owner}))
 	}
+	if o.maxPause < 0 || o.maxPause > longestPause {
+		return cmdline.Usage("--max-pause must be from 0 to 365d, got %v", o.maxPause)
+	}
+	o.opts = append(o.opts, client.MaxDoubt(o.maxPause))
 	if o.nonblock || flags.Changed("wait") {
 		o.opts = append(o.opts, client.Wait(o.request.wait))
 		o.acquireTimeout = o.request.acquireTimeout(flags, o.timeout)

@@ -33,11 +33,15 @@ type runner struct {
 	*runOptions
 	signals   <-chan os.Signal
 	nearLimit chan struct{}                     // buffer of one; signals the warning about the maximum hold time
+	atRisk    chan struct{}                     // buffer of one; signals the warning about missing renewals
 	process   atomic.Pointer[supervise.Process] // nil until the command runs
 	authError atomic.Pointer[client.Error]      // the server's most recent authentication error
 	settled   bool                              // a release was attempted, or the lock is left to expire
 
 	hasMinHold bool // the server enforces --hold-at-least
+
+	pausedAt time.Time      // zero unless the command is paused
+	endedBy  syscall.Signal // the signal that ended a paused run, or 0
 }
 
 // run acquires the lock, runs the command and releases the lock. cmd's context cancels only the wait
@@ -47,7 +51,7 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	if err := o.parse(cmd); err != nil {
 		return err
 	}
-	r := &runner{runOptions: o, nearLimit: make(chan struct{}, 1)}
+	r := &runner{runOptions: o, nearLimit: make(chan struct{}, 1), atRisk: make(chan struct{}, 1)}
 	path, err := findProgram(r.argv[0])
 	if err != nil {
 		return err
@@ -77,7 +81,11 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	if err != nil {
 		return r.notStarted(lock, cmdline.ExitFailed, err)
 	}
-	process, err := s.Start(supervise.Command{Path: path, Args: r.argv, Env: env, TTL: effectiveTTL(lock), Left: lock.Remaining, Linger: linger})
+	command := supervise.Command{Path: path, Args: r.argv, Env: env, TTL: effectiveTTL(lock), Left: lock.Remaining, Linger: linger}
+	if r.maxPause > 0 {
+		command.MaxPause = func() time.Duration { return r.pauseLimit(lock) }
+	}
+	process, err := s.Start(command)
 	if err != nil {
 		return r.notStarted(lock, startExitCode(err), err)
 	}
@@ -107,7 +115,12 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 	for {
 		select {
 		case sig := <-r.signals:
-			process.Forward(sig)
+			if r.endsPause(sig) {
+				r.endedBy = sig.(syscall.Signal)
+				process.Kill()
+			} else {
+				process.Forward(sig)
+			}
 		case <-lost:
 			// The lock may already have another holder, so there is no grace period.
 			process.Kill()
@@ -117,6 +130,13 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 			cmdline.Notify("%s being recalled by %s: the command has %s to exit", lockSubject(lock), describeRecaller(recall), output.Duration(recall.Remaining))
 			process.Signal(r.recall)
 			recalled = nil
+		case <-r.atRisk:
+			if r.pauseLimit(lock) == 0 {
+				cmdline.Notify("no renewal for half the TTL; the command will be stopped unless one succeeds soon")
+			}
+			if r.warn != 0 {
+				process.Signal(r.warn)
+			}
 		case <-r.nearLimit:
 			cmdline.Notify("%s near the maximum hold time of %v; the command will be stopped soon", lockSubject(lock), lock.AtMost())
 			if r.warn != 0 {
@@ -130,6 +150,8 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 				process.Suspend(e.Stopped)
 			case e.Slow != "":
 				cmdline.Notify("waiting for killed %s to exit", e.Slow)
+			case e.Paused, e.Resumed:
+				r.reportPause(lock, e.Paused)
 			}
 		case <-process.Done():
 			return process.Wait()
@@ -144,7 +166,14 @@ func (r *runner) finish(lock *client.Lock, result supervise.Result, granted time
 		return &cmdline.ExitError{Code: cmdline.ExitLost, Err: fmt.Errorf("not permitted to kill %s: %s still held and will expire in %s",
 			strings.Join(result.Left, ", "), lockSubject(lock), timeToExpiry(lock))}
 	}
+	if err := r.pauseExit(lock, result); err != nil {
+		r.settled = true
+		return err
+	}
 	cause := lock.Err()
+	if errors.Is(cause, client.ErrInDoubt) { // the command has not run since the deadline
+		cause = nil
+	}
 	recall, recalled := lock.Recall()
 	if cause != nil || result.Killed {
 		// Work that the command started may still be in flight. Let the lock expire instead of
@@ -308,10 +337,10 @@ func (r *runner) onWarning(w client.Warning) {
 	if authErr, ok := errors.AsType[*client.Error](w.Err); ok && errors.Is(authErr, client.ErrUnauthenticated) {
 		r.authError.Store(authErr)
 	}
-	if process := r.process.Load(); process != nil {
-		cmdline.Notify("no renewal for half the TTL; the command will be stopped unless one succeeds soon")
-		if r.warn != 0 {
-			process.Signal(r.warn)
+	if r.process.Load() != nil {
+		select {
+		case r.atRisk <- struct{}{}:
+		default:
 		}
 	}
 }

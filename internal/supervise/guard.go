@@ -20,14 +20,17 @@ import (
 // guard is the state of the guard process. Only one goroutine uses it.
 //
 // The guard and the supervisor exchange lines over two pipes. The supervisor sends "deadline NS"
-// (see bootNow), "begin LINGER", "signal N" and "kill 0". The guard sends "stopped SIGNAL",
-// "leftovers QUOTED", "slow PROCESS", "left PROCESS" and finally "exit CODE SIGNAL ASKED KILLED".
+// (see bootNow), "max-pause NS", "begin LINGER", "signal N" and "kill 0". The guard sends "stopped SIGNAL",
+// "paused", "resumed", "pause-failed N", "leftovers QUOTED", "slow PROCESS", "left PROCESS" and finally
+// "exit CODE SIGNAL ASKED KILLED".
 // The command's process sends "born PID" once it has joined its group, and then waits for "begin".
 // It sends "error ERRNO" if the command cannot run.
 type guard struct {
 	ttl            time.Duration
-	deadline       time.Duration // see bootNow
-	linger         time.Duration // see Command.Linger
+	deadline       time.Duration  // see bootNow
+	linger         time.Duration  // see Command.Linger
+	maxPause       time.Duration  // see Command.MaxPause
+	enclosing      chan os.Signal // requests from an enclosing run's guard
 	from           pipe
 	partial        []byte // an incomplete line from the supervisor
 	supervisorGone bool   // the supervisor is gone
@@ -36,6 +39,8 @@ type guard struct {
 
 	pid       int
 	begin     int // a socket: writing starts the command, and EOF shows that it has started
+	started   bool
+	pause     *pause // nil unless the command is paused
 	status    syscall.WaitStatus
 	exited    bool
 	exitedAt  time.Duration // see bootNow
@@ -72,6 +77,8 @@ func guardMain(args []string) int {
 		return 1
 	}
 	g := &guard{ttl: ttl, from: pipe(in), to: os.NewFile(uintptr(out), "to the supervisor"), group: group}
+	g.enclosing = make(chan os.Signal, 16)
+	notifyEnclosing(g.enclosing)
 	unix.Write(out, []byte(ready))
 	// Read only the first line here.
 	if _, err := fmt.Fscanf(g.from, "deadline %d\n", (*int64)(&g.deadline)); err != nil {
@@ -212,9 +219,12 @@ func (g *guard) watch(exits <-chan os.Signal) {
 	for readable := g.from.ready(); ; {
 		// Poll the clock frequently, because timers do not count time in system suspend.
 		next := min(untilKill(g.remaining(), g.ttl), 250*time.Millisecond)
-		if g.exited {
+		switch {
+		case g.exited:
 			next = min(next, leftoverPoll)
-		} else if !g.sentTerm {
+		case g.pause != nil:
+			next = g.pause.nextPass
+		case !g.sentTerm:
 			next = min(next, untilTerm(g.remaining(), g.ttl))
 		}
 		if g.sweeper != nil {
@@ -239,6 +249,9 @@ func (g *guard) watch(exits <-chan os.Signal) {
 		select {
 		case <-exits:
 		case <-readable:
+		case request := <-g.enclosing:
+			g.beginPause()
+			g.pause.isEnclosed = request == pauseSignal
 		case <-time.After(max(next, 0)):
 		}
 		// This process may have been paused for longer than the TTL. Renewals that arrived in the
@@ -253,6 +266,10 @@ func (g *guard) watch(exits <-chan os.Signal) {
 		case g.sweeper != nil:
 		case g.exited:
 			g.checkLeftovers(left)
+		case g.pause != nil:
+			g.checkPause()
+		case untilTerm(left, g.ttl) <= 0 && g.canPause():
+			g.beginPause()
 		case untilKill(left, g.ttl) <= 0:
 			g.kill()
 		case untilTerm(left, g.ttl) <= 0 && !g.sentTerm:
@@ -275,6 +292,13 @@ func (g *guard) checkLeftovers(left time.Duration) {
 	}
 	if names := g.describeDescendants(); names != "" {
 		g.send("leftovers %q\n", names)
+	}
+	g.beginSweep()
+}
+
+func (g *guard) beginSweep() {
+	if g.pause != nil {
+		g.killPaused()
 	}
 	g.sweeper = &sweeper{}
 }
@@ -302,10 +326,11 @@ func (g *guard) reap() {
 	for _, e := range ended {
 		switch {
 		case e.pid != g.pid || g.exited: // a leftover may reuse the PID
-		case e.stopSignal() != 0:
-			g.send("stopped %d\n", e.stopSignal())
 		case e.exited():
 			g.status, g.exited, g.exitedAt = e.status, true, bootNow()
+		case g.pause != nil: // checkPause looks at all processes
+		case e.stopSignal() != 0:
+			g.send("stopped %d\n", e.stopSignal())
 		default:
 			g.commandContinued()
 		}
@@ -315,7 +340,7 @@ func (g *guard) reap() {
 func (g *guard) kill() {
 	g.killed = true
 	if g.sweeper == nil {
-		g.sweeper = &sweeper{}
+		g.beginSweep()
 	}
 }
 
@@ -326,19 +351,24 @@ func (g *guard) execute(line string) {
 	switch what {
 	case "deadline":
 		g.deadline = max(g.deadline, time.Duration(n))
+	case "max-pause":
+		g.maxPause = time.Duration(n)
 	case "begin":
 		g.linger = time.Duration(n)
 		if untilKill(g.remaining(), g.ttl) > 0 {
 			unix.Write(g.begin, []byte{1})
+			g.started = true
 		}
 	case "signal":
-		g.signal(syscall.Signal(n))
+		if sig := syscall.Signal(n); sig != syscall.SIGCONT || g.pause == nil {
+			g.signal(sig)
+		}
 	case "kill":
 		g.kill()
 	}
 }
 
-// The guard sends SIGTERM a quarter of the TTL before the deadline, and SIGKILL
+// The guard sends SIGTERM or begins a pause a quarter of the TTL before the deadline, and sends SIGKILL
 // a twentieth before it.
 func untilTerm(left, ttl time.Duration) time.Duration { return left - ttl/4 }
 

@@ -48,6 +48,10 @@ func childrenByScan(pid int) []int {
 // descendants returns the descendants of this process, except zombies, which only need reaping.
 // It includes processes that it cannot read; send finds out whether they exited or are hidden.
 func descendants() []process {
+	return slices.DeleteFunc(descendantsAndZombies(), func(p process) bool { return p.zombie })
+}
+
+func descendantsAndZombies() []process {
 	var found []process
 	seen := []int{os.Getpid()}
 	for i := 0; i < len(seen); i++ {
@@ -56,9 +60,8 @@ func descendants() []process {
 				continue
 			}
 			seen = append(seen, child)
-			if p, _ := readProcess(child); !p.zombie {
-				found = append(found, p)
-			}
+			p, _ := readProcess(child)
+			found = append(found, p)
 		}
 	}
 	return found

@@ -1,6 +1,7 @@
 // Package supervise runs a command and ensures that it and all its descendants are dead before a
 // lease expires. This holds even if the process that renews the lease is stopped or killed, and
-// even if the descendants create their own process groups or sessions.
+// even if the descendants create their own process groups or sessions. With Command.MaxPause, they
+// may be stopped instead of dead.
 //
 //	supervisor    calls New and Start; Process sends deadlines and signals to the guard
 //	  guard       enforces the deadline, and reports when the command stops or exits
@@ -14,7 +15,8 @@
 // the command has already received it.
 //
 // The package does not protect against the supervisor and the guard being killed together, and
-// cannot kill another user's processes.
+// cannot kill another user's processes. A paused process that somebody else continues runs until the
+// guard notices.
 //
 // # Portable mode
 //
@@ -25,6 +27,7 @@
 // the shared files lack. Users of distlock run see these differences:
 //
 //   - The command of a nested run leaves the group, and its own guard kills it a moment later.
+//     It is not paused along with the enclosing run, but only before its own deadline.
 //   - Once the command has the terminal, the rest of the job cannot use it. A script does not get
 //     it back if the run is killed with SIGKILL, or if an escaped process has it.
 //   - If SIGSTOP stops the command, the run keeps the lock and stays in the foreground until Ctrl-Z.
@@ -61,6 +64,9 @@ type Command struct {
 	// Linger is how long descendants may keep running after the command has exited. They are killed
 	// sooner if only an eighth of the TTL is left.
 	Linger time.Duration
+	// MaxPause returns how long the command may be paused if the lease is not renewed, or 0 to terminate it
+	// instead. It is called whenever Left is sent to the guard, and may be nil.
+	MaxPause func() time.Duration
 }
 
 // Event reports something that happened while the command was running.
@@ -70,6 +76,8 @@ type Event struct {
 	Stopped syscall.Signal
 	// Slow describes a process that was killed but has not exited yet.
 	Slow string
+	// Paused means that the guard has stopped the command and all its descendants, and Resumed that it has continued them.
+	Paused, Resumed bool
 }
 
 // Result describes how the command exited.
@@ -81,6 +89,8 @@ type Result struct {
 	GuardDied bool           // the guard was killed, which also killed the command
 	Leftovers string         // names the descendants that were killed because they outlasted Command.Linger
 	Left      []string       // descendants that could not be killed
+
+	PauseFailure PauseFailure // why the guard killed a command that it was pausing, or 0
 }
 
 // StartError reports why the command could not be started.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -88,6 +89,7 @@ type Process struct {
 	err     error
 
 	deadline deadlineFile
+	isPaused atomic.Bool
 }
 
 // Start starts a command. It fails only if the supervision cannot be set up. If the command itself
@@ -117,6 +119,9 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 	s.handleStops()
 	p.Renewed()
 	go p.listen()
+	if c.MaxPause != nil {
+		go p.requirePause()
+	}
 	select {
 	case <-p.begun:
 	case <-p.done:
@@ -129,7 +134,13 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 func (p *Process) Renewed() {
 	now := bootNow()
 	left := p.command.Left()
+	if p.isPaused.Load() { // the command must not continue with the old deadline in the file
+		p.deadline.write(left)
+	}
 	p.send("deadline %d\n", int64(now+left))
+	if p.command.MaxPause != nil {
+		p.send("max-pause %d\n", int64(p.command.MaxPause()))
+	}
 	p.deadline.write(left)
 }
 
@@ -197,6 +208,16 @@ func (p *Process) listen() {
 		case "stopped":
 			n, _ := strconv.Atoi(rest)
 			p.commandStopped(syscall.Signal(n))
+		case "paused":
+			p.isPaused.Store(true)
+			p.commandPaused()
+			p.emit(Event{Paused: true})
+		case "resumed":
+			p.isPaused.Store(false)
+			p.emit(Event{Resumed: true})
+		case "pause-failed":
+			n, _ := strconv.Atoi(rest)
+			p.result.PauseFailure = PauseFailure(n)
 		case "leftovers":
 			p.result.Leftovers, _ = strconv.Unquote(rest)
 		case "slow":

@@ -1,0 +1,66 @@
+//go:build linux || darwin
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/supervise"
+)
+
+// With --max-pause, the guard process pauses the command before the deadline, and the lock is in doubt
+// after it. The guard's limit therefore passes first.
+
+// pauseLimit returns how long the command may be paused if renewals fail now. A lock that is about to
+// end for another reason gets no pause, so that its command can still shut down in order.
+func (r *runner) pauseLimit(lock *client.Lock) time.Duration {
+	if _, recalled := lock.Recall(); recalled || lock.Ending() {
+		return 0
+	}
+	return r.maxPause
+}
+
+// reportPause handles the event for a pause or a resumption.
+func (r *runner) reportPause(lock *client.Lock, isPaused bool) {
+	switch {
+	case r.maxPause == 0: // an enclosing run reports it
+	case isPaused:
+		r.pausedAt = time.Now()
+		cmdline.Notify("paused the command, because %s could not be renewed; waiting up to %s for a server", lockNoun(lock), output.Duration(r.maxPause))
+	default:
+		cmdline.Notify("resumed the command after %s: %s still held with token %s", output.Duration(time.Since(r.pausedAt)), lockSubject(lock), lock.Token())
+		r.pausedAt = time.Time{}
+	}
+}
+
+// endsPause reports whether a signal ends the run, because the paused command cannot handle it.
+func (r *runner) endsPause(sig os.Signal) bool {
+	asksToExit := sig == syscall.SIGINT || sig == syscall.SIGTERM || sig == syscall.SIGQUIT
+	return asksToExit && !r.pausedAt.IsZero()
+}
+
+// pauseExit returns the exit error for a paused command that was killed although its lock was not lost, or nil.
+func (r *runner) pauseExit(lock *client.Lock, result supervise.Result) error {
+	var err error
+	switch {
+	case r.endedBy != 0:
+		cmdline.Notify("killed the paused command")
+		return cmdline.ExitBySignal(r.endedBy, context.Canceled)
+	case result.PauseFailure == supervise.PauseTimedOut && r.authError.Load() == nil: // lostExit explains an authentication error
+		err = fmt.Errorf("no server confirmed %s within --max-pause %s", lockNoun(lock), output.Duration(r.maxPause))
+	case result.PauseFailure == supervise.PauseContinued:
+		err = fmt.Errorf("another process continued the paused command before a server confirmed %s", lockNoun(lock))
+	case result.PauseFailure == supervise.PauseIncomplete:
+		err = fmt.Errorf("%s could not be renewed, and a process could not be paused", lockNoun(lock))
+	default:
+		return nil
+	}
+	return &cmdline.ExitError{Code: cmdline.ExitLost, Err: fmt.Errorf("%w; the command was killed", err)}
+}

@@ -1,0 +1,193 @@
+//go:build !portable
+
+package supervise
+
+import (
+	"bufio"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+	"golang.org/x/sys/unix"
+)
+
+// pausedScript is a shell script under an in-process guard whose deadline is so near that it pauses at once.
+type pausedScript struct {
+	*testing.T
+	dir      string
+	output   *bufio.Scanner // the script's
+	messages *bufio.Scanner // the guard's
+	commands *os.File
+	pid      int // the first line of the script's output
+}
+
+// pauseScript starts the guard once the script has printed a PID.
+func pauseScript(t *testing.T, maxPause time.Duration, script string) *pausedScript {
+	t.Helper()
+	if err := adoptOrphans(); err != nil {
+		t.Fatal(err)
+	}
+	theirs, ours, err := pipes()
+	if err != nil {
+		t.Fatal(err)
+	}
+	to, output := outputFIFO(t)
+	s := &pausedScript{T: t, dir: t.TempDir(), output: output, commands: os.NewFile(uintptr(ours[1]), "")}
+	s.messages = bufio.NewScanner(os.NewFile(uintptr(ours[0]), ""))
+	exits := make(chan os.Signal, 1)
+	signal.Notify(exits, syscall.SIGCHLD)
+	g := &guard{ttl: time.Hour, deadline: bootNow() + time.Hour/5, maxPause: maxPause, started: true, from: pipe(theirs[0])}
+	g.to = os.NewFile(uintptr(theirs[1]), "")
+	attr := &syscall.ProcAttr{Dir: s.dir, Env: os.Environ(), Files: stdio}
+	if g.pid, err = syscall.ForkExec("/bin/sh", []string{"sh", "-c", "exec >" + to + "\n" + script}, attr); err != nil {
+		t.Fatal(err)
+	}
+	output.Scan()
+	if s.pid, err = strconv.Atoi(output.Text()); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		g.watch(exits)
+	}()
+	t.Cleanup(func() {
+		s.send("kill 0")
+		<-done
+		signal.Stop(exits)
+	})
+	return s
+}
+
+func (s *pausedScript) send(format string, args ...any) {
+	if _, err := fmt.Fprintf(s.commands, format+"\n", args...); err != nil {
+		s.Error(err)
+	}
+}
+
+func (s *pausedScript) expect(messages ...string) {
+	s.Helper()
+	for _, want := range messages {
+		s.messages.Scan()
+		for strings.HasPrefix(s.messages.Text(), "slow ") {
+			s.messages.Scan()
+		}
+		if got := s.messages.Text(); got != want {
+			s.Fatalf("the guard sent %q, want %q", got, want)
+		}
+	}
+}
+
+func (s *pausedScript) expectNoneRunning() {
+	s.Helper()
+	for _, p := range descendants() {
+		if p.runState() == running {
+			s.Fatalf("%s is running during the pause", p)
+		}
+	}
+}
+
+const killedByGuard = "exit 137 9 false true"
+
+// TestPauseStopsEveryDescendant pauses processes that fork all the time, also in other sessions and as orphans.
+func TestPauseStopsEveryDescendant(t *testing.T) {
+	for range 10 {
+		t.Run("", func(t *testing.T) {
+			s := pauseScript(t, time.Hour, `forks='while :; do (sleep 0.05 &); /bin/true; done'
+sh -c "$forks" & setsid sh -c "$forks" & (setsid sh -c "$forks" &); echo $$; wait`)
+			s.expect("paused")
+			s.expectNoneRunning()
+		})
+	}
+}
+
+func TestPauseEndsWithRenewal(t *testing.T) {
+	s := pauseScript(t, time.Hour, `sleep 1000 & stopped=$!; kill -STOP $stopped
+until grep -q stopped /proc/$stopped/status; do sleep 0.01; done
+setsid sh -c "echo $stopped; until test -e go; do sleep 0.01; done; echo continued" & wait`)
+	s.expect("paused")
+	if err := os.WriteFile(filepath.Join(s.dir, "go"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.send("signal %d", syscall.SIGCONT) // neither of these may continue the script
+	s.send("deadline %d", bootNow()+time.Hour/4)
+	for { // wait until the guard has read them
+		if unread, _ := unix.IoctlGetInt(int(s.commands.Fd()), unix.TIOCINQ); unread == 0 {
+			break
+		}
+	}
+	s.expectNoneRunning()
+	s.send("deadline %d", bootNow()+time.Hour)
+	s.expect("resumed")
+	if s.output.Scan(); s.output.Text() != "continued" {
+		t.Errorf("the script printed %q, want it to continue", s.output.Text())
+	}
+	if p, _ := readProcess(s.pid); !p.stopped {
+		t.Error("the guard continued a process that was stopped before the pause")
+	}
+}
+
+func TestContinuedProcessEndsPause(t *testing.T) {
+	s := pauseScript(t, time.Hour, `setsid sh -c 'echo $$; exec sleep 1000' & wait`)
+	s.expect("paused")
+	if err := syscall.Kill(s.pid, syscall.SIGCONT); err != nil {
+		t.Fatal(err)
+	}
+	s.expect(fmt.Sprint("pause-failed ", PauseContinued), killedByGuard)
+}
+
+// TestPausedProcessesDieWithoutRunning has a process group that the kernel would continue if its parent died first.
+func TestPausedProcessesDieWithoutRunning(t *testing.T) {
+	s := pauseScript(t, time.Hour, `setsid bash -c 'set -m; sh -c "trap \">ran\" HUP CONT; echo \$\$; while :; do :; done" &
+for i in $(seq 50); do sleep 1000 & done; wait' & wait`)
+	s.expect("paused")
+	s.send("kill 0")
+	s.expect(killedByGuard)
+	if _, err := os.Stat(filepath.Join(s.dir, "ran")); err == nil {
+		t.Error("a paused process ran before it was killed")
+	}
+}
+
+func TestPauseTimesOut(t *testing.T) {
+	s := pauseScript(t, time.Nanosecond, `echo $$; exec sleep 1000`)
+	s.expect(fmt.Sprint("pause-failed ", PauseTimedOut), killedByGuard)
+}
+
+// TestSuspendedCommandIsNotPaused checks that a command that a shell could continue is terminated as usual.
+func TestSuspendedCommandIsNotPaused(t *testing.T) {
+	pid, err := syscall.ForkExec("/bin/sh", []string{"sh", "-c", "kill -STOP $$"}, &syscall.ProcAttr{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer killAndWait(pid)
+	if _, err := syscall.Wait4(pid, nil, syscall.WUNTRACED, nil); err != nil {
+		t.Fatal(err)
+	}
+	if g := (&guard{maxPause: time.Hour, started: true, pid: pid}); g.canPause() {
+		t.Error("canPause = true, want false for a stopped command")
+	}
+}
+
+// TestSupervisorKillsUnpausedCommand covers a guard that has not paused the command by the deadline.
+func TestSupervisorKillsUnpausedCommand(t *testing.T) {
+	_, p, _ := startProcessTree(t)
+	clock := clockwork.NewFakeClock()
+	overdue := &Process{control: p.control, pipes: p.pipes, done: p.done, clock: clock, command: Command{Left: func() time.Duration { return 0 }}}
+	go overdue.requirePause()
+	for range 2 {
+		if err := clock.BlockUntilContext(t.Context(), 1); err != nil {
+			t.Fatal(err)
+		}
+		clock.Advance(guardGrace)
+	}
+	if got, err := p.Wait(); err != nil || !got.Killed {
+		t.Errorf("Wait = %+v, %v; want a killed command", got, err)
+	}
+}

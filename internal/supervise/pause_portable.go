@@ -1,0 +1,42 @@
+//go:build darwin || (linux && portable)
+
+package supervise
+
+import (
+	"os"
+	"syscall"
+)
+
+// The guard of a nested run is outside the command's group, so it gets no requests.
+const pauseSignal, resumeSignal = syscall.Signal(-1), syscall.Signal(-2)
+
+func notifyEnclosing(chan<- os.Signal) {}
+
+// commandPaused takes the terminal back, so that Ctrl-C reaches this process.
+func (p *Process) commandPaused() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.takeTerminal()
+}
+
+func (g *guard) members() []member {
+	var members []member
+	for _, p := range g.descendants() {
+		m := member{process: p, state: running}
+		if p.stopped {
+			m.state = stopped
+		}
+		members = append(members, m)
+	}
+	return members
+}
+
+// signalMembers sends the first signal that choose returns to the whole group.
+func (g *guard) signalMembers(members []member, choose func(member) syscall.Signal) {
+	for _, m := range members {
+		if sig := choose(m); sig != 0 {
+			_ = syscall.Kill(-g.group, sig) // the next pass finds a process that did not get it
+			return
+		}
+	}
+}
