@@ -7,8 +7,8 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// Entry describes one acquisition on one lock: its wait, its hold, or both. Times are the log's
-// stamps, in nanoseconds since 1970.
+// Entry describes one acquisition on one lock: its wait, its hold, or both. If Closed is set, it
+// describes a closed period instead. Times are the log's stamps, in nanoseconds since 1970.
 type Entry struct {
 	Name string
 	Holder
@@ -36,7 +36,9 @@ type Entry struct {
 	// entry has no holder.
 	Counted uint64
 
-	order uint64 // breaks ties between equal starts: the first event's revision; see also foundInView
+	Closed *Closed // nil for a hold or wait
+
+	order uint64 // breaks ties between equal starts: the first event's revision; see also foundInView and closedOrder
 }
 
 // Holder identifies a hold. A waiter has no token.
@@ -111,6 +113,10 @@ func (e *Entry) code(c *coder) {
 	if optional(c, &e.Recall) {
 		number(c, &e.Recall.At)
 		c.text(&e.Recall.By, &e.Recall.ByPrincipal, &e.Recall.Reason)
+	}
+	if c.hasMore() && optional(c, &e.Closed) {
+		number(c, &e.Closed.Token)
+		number(c, &e.Closed.MinHold)
 	}
 }
 

@@ -36,36 +36,45 @@ func (f *file) reconcile(ctx context.Context, view *machine.View) error {
 	})
 }
 
-// openMissed adds the holds and waits that began during the gap.
+// openMissed adds the holds, waits and closed periods that began during the gap.
 func (f *file) openMissed(ctx context.Context, view *machine.View) error {
-	type lockParty struct {
-		name string
-		machine.Party
-		holder machine.Holder
-	}
-	var chunk []lockParty
+	var chunk []func(*txn) error
 	write := func(t *txn) error {
-		for _, p := range chunk {
-			if err := t.openParty(p.name, p.Party, p.holder); err != nil {
+		for _, open := range chunk {
+			if err := open(t); err != nil {
 				return err
 			}
 		}
 		return ctx.Err()
 	}
-	var lock machine.Lock
 	bytes := 0
+	add := func(textBytes int, open func(*txn) error) error {
+		chunk, bytes = append(chunk, open), bytes+entryBytes+textBytes
+		if bytes < f.txnBytes() {
+			return nil
+		}
+		err := f.update(write)
+		chunk, bytes = chunk[:0], 0
+		return err
+	}
+	var lock machine.Lock
 	for name, p := range view.AllParties {
 		if lock.Name != name {
 			lock, _ = view.Lock(name)
 		}
-		chunk, bytes = append(chunk, lockParty{name, p, listedHolder(lock, p.Token)}), bytes+entryBytes+len(name)+len(p.Owner)+len(p.Principal)
-		if bytes < f.txnBytes() {
-			continue
-		}
-		if err := f.update(write); err != nil {
+		holder := listedHolder(lock, p.Token)
+		if err := add(len(name)+len(p.Owner)+len(p.Principal), func(t *txn) error { return t.openParty(name, p, holder) }); err != nil {
 			return err
 		}
-		chunk, bytes = chunk[:0], 0
+	}
+	for name, d := range view.EachDelay {
+		if !d.MinHold || view.Level() < machine.LevelUnused {
+			continue
+		}
+		e := closedEntry(name, d)
+		if err := add(len(name)+len(e.Owner)+len(e.Principal), func(t *txn) error { return t.openClosed(e, closedID(d)) }); err != nil {
+			return err
+		}
 	}
 	return f.update(write)
 }
@@ -133,7 +142,7 @@ func (t *txn) endMissedFrom(from []byte, view *machine.View) (next []byte, err e
 		if err != nil {
 			return nil, err
 		}
-		if view.IsActive(id.lease, id.request, e.Token) {
+		if isInView(view, e, id) {
 			continue
 		}
 		e.endInGap(t.Stamp)
@@ -149,6 +158,15 @@ func (t *txn) endMissedFrom(from []byte, view *machine.View) (next []byte, err e
 		}
 	}
 	return next, nil
+}
+
+// isInView reports whether an open entry has not ended in a view.
+func isInView(view *machine.View, e *Entry, id acquisitionID) bool {
+	if e.Closed == nil {
+		return view.IsActive(id.lease, id.request, e.Token)
+	}
+	lock, _ := view.Lock(e.Name)
+	return slices.ContainsFunc(lock.Delays, func(d machine.Delay) bool { return closedID(d) == id })
 }
 
 // adoptIdentity switches the file to another log. It discards the stored events, because the new

@@ -1,5 +1,5 @@
-// Package history records who held and waited for each lock, in one bbolt file per member. It
-// derives everything from the state machine's events, on its own goroutine:
+// Package history records who held and waited for each lock, and when it was closed, in one bbolt
+// file per member. It derives everything from the state machine's events, on its own goroutine:
 //
 //	Store.Apply -> queue -> recorder -> window -> file <- Query, Events
 //

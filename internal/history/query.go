@@ -20,7 +20,7 @@ type Query struct {
 	// NextReadable returns the first name at or after from that the caller may see, or false if there
 	// is none. If it is nil, the caller may see all locks.
 	NextReadable func(from string) (string, bool)
-	Limit        int
+	Limit        int // of the holds and waits; see maxClosedPerPage
 
 	// Continue sets these fields.
 	after      []byte // the position of the previous page's last entry
@@ -98,8 +98,8 @@ func (h *History) Query(ctx context.Context, q Query) (Page, error) {
 		}
 		page.Gaps, page.Counted = append(page.Gaps, overlapping(t.Gaps, q.Since, q.Until)...), overlapping(t.Counted, q.Since, q.Until)
 		page.Entries, err = s.run(ctx)
-		if page.More = len(page.Entries) > q.Limit; page.More {
-			page.Entries = page.Entries[:q.Limit]
+		if err == nil && s.bound != nil {
+			page.Entries, page.More = page.Entries[:len(page.Entries)-1], true
 		}
 		return page, err
 	})

@@ -10,7 +10,11 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// search finds the first Limit+1 entries of a query, in all segments and among the open entries.
+// maxClosedPerPage limits a page's closed periods. They do not count toward Query.Limit, so that a
+// client that ignores them gets as many holds and waits as it asked for.
+const maxClosedPerPage = 1000
+
+// search finds a page and the entry after it, in all segments and among the open entries.
 type search struct {
 	Query
 	txn    *txn
@@ -18,13 +22,20 @@ type search struct {
 	behind bool   // the file is out of date, so open entries may have ended
 
 	found []match
-	bound []byte // the last position that the page can need; nil until enough entries are found
+	kept  int    // the length of found after the last prune
+	bound []byte // the position of the first entry after the page; nil until enough entries are found
 }
 
 // match is either a decoded open entry, or the key and value of an ended one.
 type match struct {
 	position, key, value []byte
 	entry                *Entry
+}
+
+func (m match) isClosed() bool {
+	var order uint64
+	splitKey(m.position, &order)
+	return order&closedOrder != 0
 }
 
 func (s *search) run(ctx context.Context) (entries []*Entry, err error) {
@@ -144,7 +155,8 @@ func (s *search) add(m match) {
 	if bytes.Compare(m.position, s.after) <= 0 || s.isBeyond(m.position) {
 		return
 	}
-	if s.found = append(s.found, m); len(s.found) == s.Limit+1 && s.bound == nil || len(s.found) > 2*s.Limit {
+	s.found = append(s.found, m)
+	if len(s.found) > max(s.Limit, 2*s.kept) {
 		s.prune()
 	}
 }
@@ -152,7 +164,17 @@ func (s *search) add(m match) {
 // prune sorts the matches, and discards those that the page does not need.
 func (s *search) prune() {
 	slices.SortFunc(s.found, func(a, b match) int { return bytes.Compare(a.position, b.position) })
-	if len(s.found) > s.Limit {
-		s.found, s.bound = s.found[:s.Limit+1], s.found[s.Limit].position
+	acquisitions, closed := 0, 0
+	for i, m := range s.found {
+		if m.isClosed() {
+			closed++
+		} else {
+			acquisitions++
+		}
+		if acquisitions > s.Limit || closed > maxClosedPerPage {
+			s.found, s.bound = s.found[:i+1], m.position
+			break
+		}
 	}
+	s.kept = len(s.found)
 }

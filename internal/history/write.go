@@ -92,6 +92,12 @@ func (t *txn) apply(name string, slots []machine.Slot, event, lastEnd *machine.E
 			e.By, e.ByPrincipal, e.Reason = r.By, r.ByPrincipal, r.Reason
 		}
 		return t.putEnded(e)
+	case machine.EventDelayStarted:
+		if event.Delay.Grant != nil { // a minimum hold time, from level 12
+			return t.openClosed(closedEntry(name, *event.Delay), closedID(*event.Delay))
+		}
+	case machine.EventDelayEnded:
+		return t.endClosed(name, event)
 	}
 	return nil
 }
