@@ -27,6 +27,31 @@ type History struct {
 	NextSince time.Time
 	// NextName replaces NextSince under AsPrefix. It is the first lock with entries that were cut.
 	NextName string
+	// ClosedPeriods is sorted by name and then by ClosedAt. MaxEntries does not count them, but
+	// cuts them where it cuts Entries.
+	ClosedPeriods []HistoryClosedPeriod
+}
+
+// HistoryClosedPeriod is a period in which a minimum hold time kept a lock closed. It begins at a
+// grant, and can end before or after that grant's hold.
+type HistoryClosedPeriod struct {
+	Name string
+	// The grant. A restore can leave these fields empty.
+	Token            fence.Token
+	LeaseID          uint64
+	Owner, Principal string
+
+	ClosedAt    time.Time
+	EndedAt     time.Time     // zero while the lock is closed
+	HoldAtLeast time.Duration // the minimum hold time
+
+	// Cause is CauseExpired if the time passed, CauseForceReleased after a break, and CauseReleased
+	// if the grant was not used.
+	Cause       Cause
+	By          string // the self-reported name of the caller that broke it
+	ByPrincipal string // that caller's authenticated principal
+	Reason      string // why it ended early
+	EndUnknown  bool   // the lock was still closed when a gap began, and EndedAt is that time
 }
 
 // HistoryEntry describes one acquisition on one lock: its wait, its hold, or both. Times are by
@@ -96,8 +121,8 @@ type HistoryStatus struct {
 	Recording bool      // false while the server is missing events
 }
 
-// History returns the holds and waits on the named lock, oldest first. By default, it returns all
-// that the server has, which can be millions; see Since, Until, MaxEntries and HistoryPages.
+// History returns the holds, waits and closed periods of the named lock, oldest first. By default, it
+// returns all that the server has, which can be millions; see Since, Until, MaxEntries and HistoryPages.
 //
 // Errors include ErrNoHistory, and ErrOutOfRange if Until is before the start of the history.
 func (c *Client) History(ctx context.Context, name string, opts ...HistoryOption) (History, error) {
@@ -105,8 +130,8 @@ func (c *Client) History(ctx context.Context, name string, opts ...HistoryOption
 }
 
 // HistoryPages is like History, but yields the result in parts, so that it need not fit in memory.
-// Each part has the next entries, and its other fields describe all parts so far. It yields at
-// least one part or an error.
+// Each part has the next entries and closed periods, and its other fields describe all parts so far.
+// It yields at least one part or an error.
 func (c *Client) HistoryPages(ctx context.Context, name string, opts ...HistoryOption) iter.Seq2[History, error] {
 	var o historyOptions
 	for _, opt := range opts {
@@ -135,7 +160,7 @@ func (c *Client) HistoryPages(ctx context.Context, name string, opts ...HistoryO
 	return c.historyPages(ctx, req, o.maxEntries)
 }
 
-// HistoryAt returns the holds and waits at one instant, on the locks whose names begin with
+// HistoryAt returns the holds, waits and closed periods at one instant, on the locks whose names begin with
 // prefix. Each entry also shows what happened later: it held the lock at that instant if it has a
 // token and GrantedAt is not after at. Otherwise it waited, unless it is Counted.
 //
@@ -150,6 +175,7 @@ func joinPages(parts iter.Seq2[History, error]) (all History, _ error) {
 			return History{}, err
 		}
 		part.Entries = append(all.Entries, part.Entries...)
+		part.ClosedPeriods = append(all.ClosedPeriods, part.ClosedPeriods...)
 		all = part
 	}
 	return all, nil
@@ -170,6 +196,7 @@ func (c *Client) historyPages(ctx context.Context, req *pb.HistoryRequest, maxEn
 				return
 			}
 			h.Entries, h.Gaps = mapSlice(resp.GetEntries(), historyEntry), slices.Clone(h.Gaps)
+			h.ClosedPeriods = mapSlice(resp.GetClosedPeriods(), historyClosedPeriod)
 			h.addCoverage(resp)
 			isCut := maxEntries > 0 && h.cut(max(maxEntries-count, 0), req)
 			req.PageToken = resp.GetNextPageToken()
@@ -180,18 +207,23 @@ func (c *Client) historyPages(ctx context.Context, req *pb.HistoryRequest, maxEn
 	}
 }
 
-// cut drops the entries after the first n, and reports whether there were any.
+// cut drops the entries after the first n, and the closed periods from there on. It reports whether
+// there were such entries.
 func (h *History) cut(n int, req *pb.HistoryRequest) bool {
 	for i := n; i < len(h.Entries); i++ {
-		switch start := cmp.Or(h.Entries[i].QueuedAt, h.Entries[i].GrantedAt); {
+		name, start := h.Entries[i].Name, cmp.Or(h.Entries[i].QueuedAt, h.Entries[i].GrantedAt)
+		switch {
 		case req.GetName() == "":
-			h.NextName = h.Entries[i].Name
+			h.NextName = name
 		case start.After(timeOf(req.GetSince())):
 			h.NextSince = start
 		default: // a cut at or before the requested time would make the next call return the same entries
 			continue
 		}
 		h.Entries = h.Entries[:i]
+		h.ClosedPeriods = slices.DeleteFunc(h.ClosedPeriods, func(p HistoryClosedPeriod) bool {
+			return cmp.Or(cmp.Compare(p.Name, name), p.ClosedAt.Compare(start)) >= 0
+		})
 		return true
 	}
 	return false
@@ -244,6 +276,14 @@ func historyEntry(e *pb.HistoryEntry) HistoryEntry {
 		}),
 		Cause: causes[e.GetCause()], By: e.GetBy(), ByPrincipal: e.GetByPrincipal(), Reason: e.GetReason(), EndUnknown: e.GetEndUnknown(),
 		Counted: e.GetCounted(), Slots: intList(e.GetSlots()), Recall: historyRecall(e.GetRecall()),
+	}
+}
+
+func historyClosedPeriod(p *pb.HistoryClosedPeriod) HistoryClosedPeriod {
+	return HistoryClosedPeriod{
+		Name: p.GetName(), Token: fence.Token(p.GetToken()), LeaseID: p.GetLeaseId(), Owner: p.GetOwner(), Principal: p.GetPrincipal(),
+		ClosedAt: timeOf(p.GetClosedAt()), EndedAt: timeOf(p.GetEndedAt()), HoldAtLeast: p.GetHoldAtLeast().AsDuration(),
+		Cause: causes[p.GetCause()], By: p.GetBy(), ByPrincipal: p.GetByPrincipal(), Reason: p.GetReason(), EndUnknown: p.GetEndUnknown(),
 	}
 }
 

@@ -246,7 +246,16 @@ func (h History) MarshalJSON() ([]byte, error) {
 	}
 	return object(
 		listField("entries", h.Entries), timeField("nextSince", h.NextSince), nextName, timeField("since", h.Since), listField("gaps", h.Gaps),
-		field{"nodeId", h.NodeID},
+		field{"nodeId", h.NodeID}, listField("closedPeriods", h.ClosedPeriods),
+	)
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (p HistoryClosedPeriod) MarshalJSON() ([]byte, error) {
+	return object(
+		field{"name", p.Name}, field{"token", uint64(p.Token)}, field{"leaseId", p.LeaseID}, field{"owner", p.Owner}, field{"principal", p.Principal},
+		timeField("closedAt", p.ClosedAt), timeField("endedAt", p.EndedAt), durationField("holdAtLeast", p.HoldAtLeast), field{"cause", p.Cause},
+		field{"by", p.By}, field{"byPrincipal", p.ByPrincipal}, field{"reason", p.Reason}, field{"endUnknown", p.EndUnknown},
 	)
 }
 

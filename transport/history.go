@@ -113,11 +113,28 @@ func historyResponse(page history.Page, node string) *pb.HistoryResponse {
 	}
 	slices.SortStableFunc(out.Gaps, func(a, b *pb.HistoryGap) int { return a.GetSince().AsTime().Compare(b.GetSince().AsTime()) })
 	for i, bytes := 0, 0; i < len(page.Entries) && bytes <= maxPageBytes; i++ {
-		entry := historyEntry(page.Entries[i])
-		out.Entries, bytes = append(out.Entries, entry), bytes+proto.Size(entry)
+		if e := page.Entries[i]; e.Closed != nil { // in a list of its own, so that older clients do not take it for a hold
+			period := closedPeriod(e)
+			out.ClosedPeriods, bytes = append(out.ClosedPeriods, period), bytes+proto.Size(period)
+		} else {
+			entry := historyEntry(e)
+			out.Entries, bytes = append(out.Entries, entry), bytes+proto.Size(entry)
+		}
 	}
-	if n := len(out.Entries); page.More || n < len(page.Entries) {
+	if n := len(out.Entries) + len(out.ClosedPeriods); page.More || n < len(page.Entries) {
 		out.NextPageToken = pageToken(string(page.Token(n)))
+	}
+	return out
+}
+
+func closedPeriod(e *history.Entry) *pb.HistoryClosedPeriod {
+	out := &pb.HistoryClosedPeriod{
+		Name: e.Name, Token: uint64(e.Closed.Token), LeaseId: uint64(e.Lease), Owner: e.Owner, Principal: e.Principal,
+		ClosedAt: timestamp(e.Start), HoldAtLeast: durationpb.New(time.Duration(e.Closed.MinHold)),
+		Cause: pb.EndCause(e.Cause), By: e.By, ByPrincipal: e.ByPrincipal, Reason: e.Reason, EndUnknown: e.EndUnknown,
+	}
+	if !e.IsOpen() {
+		out.EndedAt = timestamp(e.End)
 	}
 	return out
 }

@@ -3123,7 +3123,8 @@ type HistoryRequest struct {
 	Until *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=until,proto3" json:"until,omitempty"`
 	// Selects the holders and waiters at one instant, instead of a period.
 	At *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`
-	// 1 to 1000; 0 means 100. A page of large entries may contain fewer.
+	// 1 to 1000; 0 means 100. A page of large entries may contain fewer. Closed periods do
+	// not count, but a page also ends after 1000 of them.
 	PageSize  int32  `protobuf:"varint,6,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken string `protobuf:"bytes,7,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Every member keeps its own history. A linearizable call reads the leader's, and a
@@ -3231,7 +3232,10 @@ type HistoryResponse struct {
 	// Every page repeats them.
 	Gaps []*HistoryGap `protobuf:"bytes,4,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	// The member whose history this is.
-	NodeId        string `protobuf:"bytes,5,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	NodeId string `protobuf:"bytes,5,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// The page's closed periods, sorted by name and then by closed_at. They are selected
+	// like entries. (Feature level 12.)
+	ClosedPeriods []*HistoryClosedPeriod `protobuf:"bytes,6,rep,name=closed_periods,json=closedPeriods,proto3" json:"closed_periods,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3301,6 +3305,165 @@ func (x *HistoryResponse) GetNodeId() string {
 	return ""
 }
 
+func (x *HistoryResponse) GetClosedPeriods() []*HistoryClosedPeriod {
+	if x != nil {
+		return x.ClosedPeriods
+	}
+	return nil
+}
+
+// HistoryClosedPeriod is a period in which a minimum hold time kept a lock closed. It
+// begins at a grant, and can end before or after that grant's hold.
+type HistoryClosedPeriod struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The token, lease, owner and principal of the grant. A restore can leave them empty.
+	Token     uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	LeaseId   uint64                 `protobuf:"varint,3,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
+	Owner     string                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	Principal string                 `protobuf:"bytes,5,opt,name=principal,proto3" json:"principal,omitempty"`
+	ClosedAt  *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=closed_at,json=closedAt,proto3" json:"closed_at,omitempty"`
+	// Absent while the lock is closed.
+	EndedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
+	// The minimum hold time.
+	HoldAtLeast *durationpb.Duration `protobuf:"bytes,8,opt,name=hold_at_least,json=holdAtLeast,proto3" json:"hold_at_least,omitempty"`
+	// END_CAUSE_EXPIRED if the time passed, END_CAUSE_FORCE_RELEASED after a break, and
+	// END_CAUSE_RELEASED if the grant was not used.
+	Cause EndCause `protobuf:"varint,9,opt,name=cause,proto3,enum=distlock.v1.EndCause" json:"cause,omitempty"`
+	// The name given by the client that broke it.
+	By string `protobuf:"bytes,10,opt,name=by,proto3" json:"by,omitempty"`
+	// The authenticated principal that broke it.
+	ByPrincipal string `protobuf:"bytes,11,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
+	// Why it ended early.
+	Reason string `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The lock was still closed when a gap began. ended_at is that time, and there is no
+	// cause.
+	EndUnknown    bool `protobuf:"varint,13,opt,name=end_unknown,json=endUnknown,proto3" json:"end_unknown,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryClosedPeriod) Reset() {
+	*x = HistoryClosedPeriod{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryClosedPeriod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryClosedPeriod) ProtoMessage() {}
+
+func (x *HistoryClosedPeriod) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryClosedPeriod.ProtoReflect.Descriptor instead.
+func (*HistoryClosedPeriod) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *HistoryClosedPeriod) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HistoryClosedPeriod) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *HistoryClosedPeriod) GetLeaseId() uint64 {
+	if x != nil {
+		return x.LeaseId
+	}
+	return 0
+}
+
+func (x *HistoryClosedPeriod) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *HistoryClosedPeriod) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *HistoryClosedPeriod) GetClosedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ClosedAt
+	}
+	return nil
+}
+
+func (x *HistoryClosedPeriod) GetEndedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EndedAt
+	}
+	return nil
+}
+
+func (x *HistoryClosedPeriod) GetHoldAtLeast() *durationpb.Duration {
+	if x != nil {
+		return x.HoldAtLeast
+	}
+	return nil
+}
+
+func (x *HistoryClosedPeriod) GetCause() EndCause {
+	if x != nil {
+		return x.Cause
+	}
+	return EndCause_END_CAUSE_UNSPECIFIED
+}
+
+func (x *HistoryClosedPeriod) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *HistoryClosedPeriod) GetByPrincipal() string {
+	if x != nil {
+		return x.ByPrincipal
+	}
+	return ""
+}
+
+func (x *HistoryClosedPeriod) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *HistoryClosedPeriod) GetEndUnknown() bool {
+	if x != nil {
+		return x.EndUnknown
+	}
+	return false
+}
+
 // HistoryEntry describes one acquisition on one lock: its wait, its hold, or both. All
 // times are by the clock of the leader at that time.
 type HistoryEntry struct {
@@ -3350,7 +3513,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3362,7 +3525,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3375,7 +3538,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{33}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *HistoryEntry) GetName() string {
@@ -3533,7 +3696,7 @@ type HistoryRecall struct {
 
 func (x *HistoryRecall) Reset() {
 	*x = HistoryRecall{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3545,7 +3708,7 @@ func (x *HistoryRecall) String() string {
 func (*HistoryRecall) ProtoMessage() {}
 
 func (x *HistoryRecall) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3558,7 +3721,7 @@ func (x *HistoryRecall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRecall.ProtoReflect.Descriptor instead.
 func (*HistoryRecall) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{34}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *HistoryRecall) GetAt() *timestamppb.Timestamp {
@@ -3600,7 +3763,7 @@ type HistoryHolder struct {
 
 func (x *HistoryHolder) Reset() {
 	*x = HistoryHolder{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3612,7 +3775,7 @@ func (x *HistoryHolder) String() string {
 func (*HistoryHolder) ProtoMessage() {}
 
 func (x *HistoryHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3625,7 +3788,7 @@ func (x *HistoryHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryHolder.ProtoReflect.Descriptor instead.
 func (*HistoryHolder) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *HistoryHolder) GetToken() uint64 {
@@ -3667,7 +3830,7 @@ type HistoryGap struct {
 
 func (x *HistoryGap) Reset() {
 	*x = HistoryGap{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3679,7 +3842,7 @@ func (x *HistoryGap) String() string {
 func (*HistoryGap) ProtoMessage() {}
 
 func (x *HistoryGap) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3692,7 +3855,7 @@ func (x *HistoryGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryGap.ProtoReflect.Descriptor instead.
 func (*HistoryGap) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *HistoryGap) GetSince() *timestamppb.Timestamp {
@@ -3736,7 +3899,7 @@ type GrantRequest struct {
 
 func (x *GrantRequest) Reset() {
 	*x = GrantRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3748,7 +3911,7 @@ func (x *GrantRequest) String() string {
 func (*GrantRequest) ProtoMessage() {}
 
 func (x *GrantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +3924,7 @@ func (x *GrantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRequest.ProtoReflect.Descriptor instead.
 func (*GrantRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{37}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GrantRequest) GetTtl() *durationpb.Duration {
@@ -3802,7 +3965,7 @@ type GrantResponse struct {
 
 func (x *GrantResponse) Reset() {
 	*x = GrantResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +3977,7 @@ func (x *GrantResponse) String() string {
 func (*GrantResponse) ProtoMessage() {}
 
 func (x *GrantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +3990,7 @@ func (x *GrantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantResponse.ProtoReflect.Descriptor instead.
 func (*GrantResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{38}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GrantResponse) GetLeaseId() uint64 {
@@ -3863,7 +4026,7 @@ type KeepAliveRequest struct {
 
 func (x *KeepAliveRequest) Reset() {
 	*x = KeepAliveRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3875,7 +4038,7 @@ func (x *KeepAliveRequest) String() string {
 func (*KeepAliveRequest) ProtoMessage() {}
 
 func (x *KeepAliveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3888,7 +4051,7 @@ func (x *KeepAliveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveRequest.ProtoReflect.Descriptor instead.
 func (*KeepAliveRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{39}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *KeepAliveRequest) GetLeaseIds() []uint64 {
@@ -3927,7 +4090,7 @@ type KeepAliveResponse struct {
 
 func (x *KeepAliveResponse) Reset() {
 	*x = KeepAliveResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3939,7 +4102,7 @@ func (x *KeepAliveResponse) String() string {
 func (*KeepAliveResponse) ProtoMessage() {}
 
 func (x *KeepAliveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3952,7 +4115,7 @@ func (x *KeepAliveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *KeepAliveResponse) GetResults() []*KeepAliveResponse_Result {
@@ -3995,7 +4158,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4007,7 +4170,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4020,7 +4183,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Loss) GetLeaseId() uint64 {
@@ -4080,7 +4243,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4092,7 +4255,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4105,7 +4268,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{42}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RevokeRequest) GetLeaseId() uint64 {
@@ -4137,7 +4300,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4149,7 +4312,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4162,7 +4325,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{44}
 }
 
 type GetLeaseRequest struct {
@@ -4175,7 +4338,7 @@ type GetLeaseRequest struct {
 
 func (x *GetLeaseRequest) Reset() {
 	*x = GetLeaseRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4187,7 +4350,7 @@ func (x *GetLeaseRequest) String() string {
 func (*GetLeaseRequest) ProtoMessage() {}
 
 func (x *GetLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4200,7 +4363,7 @@ func (x *GetLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseRequest.ProtoReflect.Descriptor instead.
 func (*GetLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{44}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetLeaseRequest) GetLeaseId() uint64 {
@@ -4226,7 +4389,7 @@ type GetLeaseResponse struct {
 
 func (x *GetLeaseResponse) Reset() {
 	*x = GetLeaseResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4238,7 +4401,7 @@ func (x *GetLeaseResponse) String() string {
 func (*GetLeaseResponse) ProtoMessage() {}
 
 func (x *GetLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4251,7 +4414,7 @@ func (x *GetLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseResponse.ProtoReflect.Descriptor instead.
 func (*GetLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{45}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetLeaseResponse) GetLease() *Lease {
@@ -4272,7 +4435,7 @@ type ListLeasesRequest struct {
 
 func (x *ListLeasesRequest) Reset() {
 	*x = ListLeasesRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4284,7 +4447,7 @@ func (x *ListLeasesRequest) String() string {
 func (*ListLeasesRequest) ProtoMessage() {}
 
 func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4297,7 +4460,7 @@ func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesRequest.ProtoReflect.Descriptor instead.
 func (*ListLeasesRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{46}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListLeasesRequest) GetPageSize() int32 {
@@ -4331,7 +4494,7 @@ type ListLeasesResponse struct {
 
 func (x *ListLeasesResponse) Reset() {
 	*x = ListLeasesResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4343,7 +4506,7 @@ func (x *ListLeasesResponse) String() string {
 func (*ListLeasesResponse) ProtoMessage() {}
 
 func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4356,7 +4519,7 @@ func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesResponse.ProtoReflect.Descriptor instead.
 func (*ListLeasesResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{47}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListLeasesResponse) GetLeases() []*Lease {
@@ -4396,7 +4559,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4408,7 +4571,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4421,7 +4584,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{48}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Lease) GetLeaseId() uint64 {
@@ -4543,7 +4706,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4555,7 +4718,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4568,7 +4731,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{49}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Problem) GetReason() string {
@@ -4719,7 +4882,7 @@ type Obstacle struct {
 
 func (x *Obstacle) Reset() {
 	*x = Obstacle{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4731,7 +4894,7 @@ func (x *Obstacle) String() string {
 func (*Obstacle) ProtoMessage() {}
 
 func (x *Obstacle) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4744,7 +4907,7 @@ func (x *Obstacle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Obstacle.ProtoReflect.Descriptor instead.
 func (*Obstacle) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{50}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Obstacle) GetName() string {
@@ -4821,7 +4984,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4833,7 +4996,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4846,7 +5009,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{51}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Link) GetActor() string {
@@ -4878,7 +5041,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4890,7 +5053,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4903,7 +5066,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{52}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{53}
 }
 
 type StatusResponse struct {
@@ -4936,7 +5099,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4948,7 +5111,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4961,7 +5124,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{53}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *StatusResponse) GetVersion() string {
@@ -5100,7 +5263,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5112,7 +5275,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5125,7 +5288,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{54}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HistoryStatus) GetSince() *timestamppb.Timestamp {
@@ -5170,7 +5333,7 @@ type Term struct {
 
 func (x *Term) Reset() {
 	*x = Term{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5182,7 +5345,7 @@ func (x *Term) String() string {
 func (*Term) ProtoMessage() {}
 
 func (x *Term) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5195,7 +5358,7 @@ func (x *Term) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Term.ProtoReflect.Descriptor instead.
 func (*Term) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Term) GetTerm() uint64 {
@@ -5238,7 +5401,7 @@ type Restored struct {
 
 func (x *Restored) Reset() {
 	*x = Restored{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5250,7 +5413,7 @@ func (x *Restored) String() string {
 func (*Restored) ProtoMessage() {}
 
 func (x *Restored) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5263,7 +5426,7 @@ func (x *Restored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restored.ProtoReflect.Descriptor instead.
 func (*Restored) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Restored) GetAt() *timestamppb.Timestamp {
@@ -5327,7 +5490,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5339,7 +5502,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5352,7 +5515,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Member) GetId() string {
@@ -5442,7 +5605,7 @@ type HealthRequest struct {
 
 func (x *HealthRequest) Reset() {
 	*x = HealthRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5454,7 +5617,7 @@ func (x *HealthRequest) String() string {
 func (*HealthRequest) ProtoMessage() {}
 
 func (x *HealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5467,7 +5630,7 @@ func (x *HealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthRequest.ProtoReflect.Descriptor instead.
 func (*HealthRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *HealthRequest) GetDigestIndex() uint64 {
@@ -5501,7 +5664,7 @@ type HealthResponse struct {
 
 func (x *HealthResponse) Reset() {
 	*x = HealthResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5513,7 +5676,7 @@ func (x *HealthResponse) String() string {
 func (*HealthResponse) ProtoMessage() {}
 
 func (x *HealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5526,7 +5689,7 @@ func (x *HealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthResponse.ProtoReflect.Descriptor instead.
 func (*HealthResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *HealthResponse) GetNodeId() string {
@@ -5616,7 +5779,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5628,7 +5791,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5641,7 +5804,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Issuer) GetName() string {
@@ -5693,7 +5856,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5705,7 +5868,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5718,7 +5881,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Usage) GetOf() string {
@@ -5758,7 +5921,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5770,7 +5933,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5783,7 +5946,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -5833,7 +5996,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5845,7 +6008,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5858,7 +6021,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Certificate) GetTo() string {
@@ -5883,7 +6046,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5895,7 +6058,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5908,7 +6071,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
 }
 
 type WhoAmIResponse struct {
@@ -5927,7 +6090,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5939,7 +6102,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5952,7 +6115,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -5997,7 +6160,7 @@ type Allowed struct {
 
 func (x *Allowed) Reset() {
 	*x = Allowed{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6009,7 +6172,7 @@ func (x *Allowed) String() string {
 func (*Allowed) ProtoMessage() {}
 
 func (x *Allowed) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6022,7 +6185,7 @@ func (x *Allowed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allowed.ProtoReflect.Descriptor instead.
 func (*Allowed) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Allowed) GetVerb() string {
@@ -6060,7 +6223,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6072,7 +6235,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6085,7 +6248,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AddMemberRequest) GetId() string {
@@ -6118,7 +6281,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6293,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6143,7 +6306,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AddMemberResponse) GetClusterId() string {
@@ -6162,7 +6325,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6174,7 +6337,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6187,7 +6350,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *PromoteMemberRequest) GetId() string {
@@ -6205,7 +6368,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6217,7 +6380,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6230,7 +6393,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
 }
 
 type RemoveMemberRequest struct {
@@ -6242,7 +6405,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6254,7 +6417,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6267,7 +6430,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -6285,7 +6448,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6297,7 +6460,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6310,7 +6473,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
 }
 
 type TransferLeadershipRequest struct {
@@ -6323,7 +6486,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6335,7 +6498,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6348,7 +6511,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -6367,7 +6530,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6379,7 +6542,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6392,7 +6555,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -6410,7 +6573,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6422,7 +6585,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6435,7 +6598,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
 }
 
 type BackupResponse struct {
@@ -6448,7 +6611,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6460,7 +6623,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6473,7 +6636,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *BackupResponse) GetChunk() []byte {
@@ -6504,7 +6667,7 @@ type KeepAliveResponse_Result struct {
 
 func (x *KeepAliveResponse_Result) Reset() {
 	*x = KeepAliveResponse_Result{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6516,7 +6679,7 @@ func (x *KeepAliveResponse_Result) String() string {
 func (*KeepAliveResponse_Result) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6529,7 +6692,7 @@ func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse_Result.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse_Result) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40, 0}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41, 0}
 }
 
 func (x *KeepAliveResponse_Result) GetLeaseId() uint64 {
@@ -6595,7 +6758,7 @@ type KeepAliveResponse_Request struct {
 
 func (x *KeepAliveResponse_Request) Reset() {
 	*x = KeepAliveResponse_Request{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6607,7 +6770,7 @@ func (x *KeepAliveResponse_Request) String() string {
 func (*KeepAliveResponse_Request) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6620,7 +6783,7 @@ func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse_Request.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse_Request) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40, 1}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41, 1}
 }
 
 func (x *KeepAliveResponse_Request) GetRequestId() uint64 {
@@ -6943,13 +7106,30 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\tpage_size\x18\x06 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\a \x01(\tR\tpageToken\x12:\n" +
-	"\vconsistency\x18\b \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\"\xe6\x01\n" +
+	"\vconsistency\x18\b \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\"\xaf\x02\n" +
 	"\x0fHistoryResponse\x123\n" +
 	"\aentries\x18\x01 \x03(\v2\x19.distlock.v1.HistoryEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12+\n" +
 	"\x04gaps\x18\x04 \x03(\v2\x17.distlock.v1.HistoryGapR\x04gaps\x12\x17\n" +
-	"\anode_id\x18\x05 \x01(\tR\x06nodeId\"\xea\x05\n" +
+	"\anode_id\x18\x05 \x01(\tR\x06nodeId\x12G\n" +
+	"\x0eclosed_periods\x18\x06 \x03(\v2 .distlock.v1.HistoryClosedPeriodR\rclosedPeriods\"\xd6\x03\n" +
+	"\x13HistoryClosedPeriod\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x19\n" +
+	"\blease_id\x18\x03 \x01(\x04R\aleaseId\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x1c\n" +
+	"\tprincipal\x18\x05 \x01(\tR\tprincipal\x127\n" +
+	"\tclosed_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\bclosedAt\x125\n" +
+	"\bended_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\aendedAt\x12=\n" +
+	"\rhold_at_least\x18\b \x01(\v2\x19.google.protobuf.DurationR\vholdAtLeast\x12+\n" +
+	"\x05cause\x18\t \x01(\x0e2\x15.distlock.v1.EndCauseR\x05cause\x12\x0e\n" +
+	"\x02by\x18\n" +
+	" \x01(\tR\x02by\x12!\n" +
+	"\fby_principal\x18\v \x01(\tR\vbyPrincipal\x12\x16\n" +
+	"\x06reason\x18\f \x01(\tR\x06reason\x12\x1f\n" +
+	"\vend_unknown\x18\r \x01(\bR\n" +
+	"endUnknown\"\xea\x05\n" +
 	"\fHistoryEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x19\n" +
@@ -7298,7 +7478,7 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 }
 
 var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 85)
+var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
@@ -7339,241 +7519,247 @@ var file_distlock_v1_distlock_proto_goTypes = []any{
 	(*Event)(nil),                      // 36: distlock.v1.Event
 	(*HistoryRequest)(nil),             // 37: distlock.v1.HistoryRequest
 	(*HistoryResponse)(nil),            // 38: distlock.v1.HistoryResponse
-	(*HistoryEntry)(nil),               // 39: distlock.v1.HistoryEntry
-	(*HistoryRecall)(nil),              // 40: distlock.v1.HistoryRecall
-	(*HistoryHolder)(nil),              // 41: distlock.v1.HistoryHolder
-	(*HistoryGap)(nil),                 // 42: distlock.v1.HistoryGap
-	(*GrantRequest)(nil),               // 43: distlock.v1.GrantRequest
-	(*GrantResponse)(nil),              // 44: distlock.v1.GrantResponse
-	(*KeepAliveRequest)(nil),           // 45: distlock.v1.KeepAliveRequest
-	(*KeepAliveResponse)(nil),          // 46: distlock.v1.KeepAliveResponse
-	(*Loss)(nil),                       // 47: distlock.v1.Loss
-	(*RevokeRequest)(nil),              // 48: distlock.v1.RevokeRequest
-	(*RevokeResponse)(nil),             // 49: distlock.v1.RevokeResponse
-	(*GetLeaseRequest)(nil),            // 50: distlock.v1.GetLeaseRequest
-	(*GetLeaseResponse)(nil),           // 51: distlock.v1.GetLeaseResponse
-	(*ListLeasesRequest)(nil),          // 52: distlock.v1.ListLeasesRequest
-	(*ListLeasesResponse)(nil),         // 53: distlock.v1.ListLeasesResponse
-	(*Lease)(nil),                      // 54: distlock.v1.Lease
-	(*Problem)(nil),                    // 55: distlock.v1.Problem
-	(*Obstacle)(nil),                   // 56: distlock.v1.Obstacle
-	(*Link)(nil),                       // 57: distlock.v1.Link
-	(*StatusRequest)(nil),              // 58: distlock.v1.StatusRequest
-	(*StatusResponse)(nil),             // 59: distlock.v1.StatusResponse
-	(*HistoryStatus)(nil),              // 60: distlock.v1.HistoryStatus
-	(*Term)(nil),                       // 61: distlock.v1.Term
-	(*Restored)(nil),                   // 62: distlock.v1.Restored
-	(*Member)(nil),                     // 63: distlock.v1.Member
-	(*HealthRequest)(nil),              // 64: distlock.v1.HealthRequest
-	(*HealthResponse)(nil),             // 65: distlock.v1.HealthResponse
-	(*Issuer)(nil),                     // 66: distlock.v1.Issuer
-	(*Usage)(nil),                      // 67: distlock.v1.Usage
-	(*Disk)(nil),                       // 68: distlock.v1.Disk
-	(*Certificate)(nil),                // 69: distlock.v1.Certificate
-	(*WhoAmIRequest)(nil),              // 70: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 71: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 72: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 73: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 74: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 75: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 76: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 77: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 78: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 79: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 80: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 81: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 82: distlock.v1.BackupResponse
-	nil,                                // 83: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 84: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 85: distlock.v1.Holder.MetadataEntry
-	nil,                                // 86: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 87: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 88: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 89: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 90: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 91: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 92: google.protobuf.Timestamp
+	(*HistoryClosedPeriod)(nil),        // 39: distlock.v1.HistoryClosedPeriod
+	(*HistoryEntry)(nil),               // 40: distlock.v1.HistoryEntry
+	(*HistoryRecall)(nil),              // 41: distlock.v1.HistoryRecall
+	(*HistoryHolder)(nil),              // 42: distlock.v1.HistoryHolder
+	(*HistoryGap)(nil),                 // 43: distlock.v1.HistoryGap
+	(*GrantRequest)(nil),               // 44: distlock.v1.GrantRequest
+	(*GrantResponse)(nil),              // 45: distlock.v1.GrantResponse
+	(*KeepAliveRequest)(nil),           // 46: distlock.v1.KeepAliveRequest
+	(*KeepAliveResponse)(nil),          // 47: distlock.v1.KeepAliveResponse
+	(*Loss)(nil),                       // 48: distlock.v1.Loss
+	(*RevokeRequest)(nil),              // 49: distlock.v1.RevokeRequest
+	(*RevokeResponse)(nil),             // 50: distlock.v1.RevokeResponse
+	(*GetLeaseRequest)(nil),            // 51: distlock.v1.GetLeaseRequest
+	(*GetLeaseResponse)(nil),           // 52: distlock.v1.GetLeaseResponse
+	(*ListLeasesRequest)(nil),          // 53: distlock.v1.ListLeasesRequest
+	(*ListLeasesResponse)(nil),         // 54: distlock.v1.ListLeasesResponse
+	(*Lease)(nil),                      // 55: distlock.v1.Lease
+	(*Problem)(nil),                    // 56: distlock.v1.Problem
+	(*Obstacle)(nil),                   // 57: distlock.v1.Obstacle
+	(*Link)(nil),                       // 58: distlock.v1.Link
+	(*StatusRequest)(nil),              // 59: distlock.v1.StatusRequest
+	(*StatusResponse)(nil),             // 60: distlock.v1.StatusResponse
+	(*HistoryStatus)(nil),              // 61: distlock.v1.HistoryStatus
+	(*Term)(nil),                       // 62: distlock.v1.Term
+	(*Restored)(nil),                   // 63: distlock.v1.Restored
+	(*Member)(nil),                     // 64: distlock.v1.Member
+	(*HealthRequest)(nil),              // 65: distlock.v1.HealthRequest
+	(*HealthResponse)(nil),             // 66: distlock.v1.HealthResponse
+	(*Issuer)(nil),                     // 67: distlock.v1.Issuer
+	(*Usage)(nil),                      // 68: distlock.v1.Usage
+	(*Disk)(nil),                       // 69: distlock.v1.Disk
+	(*Certificate)(nil),                // 70: distlock.v1.Certificate
+	(*WhoAmIRequest)(nil),              // 71: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 72: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 73: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 74: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 75: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 76: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 77: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 78: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 79: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 80: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 81: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 82: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 83: distlock.v1.BackupResponse
+	nil,                                // 84: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 85: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 86: distlock.v1.Holder.MetadataEntry
+	nil,                                // 87: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 88: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 89: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 90: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 91: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 92: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 93: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	91,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	91,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	91,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	83,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	91,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
-	91,  // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
+	92,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	92,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	92,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	84,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	92,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	92,  // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
 	8,   // 7: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	91,  // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	92,  // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 9: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
 	9,   // 10: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	92,  // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	91,  // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
-	84,  // 13: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	91,  // 14: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	91,  // 15: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	93,  // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	92,  // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	85,  // 13: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	92,  // 14: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	92,  // 15: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
 	0,   // 16: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
 	23,  // 17: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
 	0,   // 18: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
 	23,  // 19: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
 	24,  // 20: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
 	25,  // 21: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	91,  // 22: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
-	91,  // 23: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
+	92,  // 22: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	92,  // 23: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 24: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	92,  // 25: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	85,  // 26: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	91,  // 27: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	93,  // 25: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	86,  // 26: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	92,  // 27: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
 	16,  // 28: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	91,  // 29: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	91,  // 30: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	92,  // 29: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	92,  // 30: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 31: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	92,  // 32: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	86,  // 33: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	93,  // 32: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	87,  // 33: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
 	3,   // 34: distlock.v1.Waiter.reason:type_name -> distlock.v1.WaitReason
 	0,   // 35: distlock.v1.ExplainRequest.consistency:type_name -> distlock.v1.Consistency
 	23,  // 36: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
 	28,  // 37: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
 	1,   // 38: distlock.v1.Party.mode:type_name -> distlock.v1.Mode
-	92,  // 39: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
+	93,  // 39: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
 	4,   // 40: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
-	91,  // 41: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
+	92,  // 41: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
 	16,  // 42: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
-	91,  // 43: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
+	92,  // 43: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
 	29,  // 44: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
 	3,   // 45: distlock.v1.Blocker.reason:type_name -> distlock.v1.WaitReason
-	91,  // 46: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
-	91,  // 47: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
+	92,  // 46: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
+	92,  // 47: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
 	16,  // 48: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
 	36,  // 49: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
 	5,   // 50: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
 	1,   // 51: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
 	2,   // 52: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	92,  // 53: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	91,  // 54: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	91,  // 55: distlock.v1.Event.within:type_name -> google.protobuf.Duration
-	92,  // 56: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
-	92,  // 57: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
-	92,  // 58: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	93,  // 53: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	92,  // 54: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	92,  // 55: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	93,  // 56: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	93,  // 57: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	93,  // 58: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
 	0,   // 59: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
-	39,  // 60: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
-	92,  // 61: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
-	42,  // 62: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
-	1,   // 63: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
-	92,  // 64: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
-	92,  // 65: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
-	92,  // 66: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
-	91,  // 67: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
-	41,  // 68: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
-	2,   // 69: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
-	40,  // 70: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
-	92,  // 71: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
-	92,  // 72: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
-	92,  // 73: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	91,  // 74: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	87,  // 75: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	91,  // 76: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	88,  // 77: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	89,  // 78: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
-	2,   // 79: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
-	0,   // 80: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
-	54,  // 81: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
-	0,   // 82: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
-	54,  // 83: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	91,  // 84: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	91,  // 85: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	90,  // 86: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	92,  // 87: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
-	8,   // 88: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
-	2,   // 89: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	92,  // 90: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
-	56,  // 91: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
-	57,  // 92: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
-	24,  // 93: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
-	25,  // 94: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	91,  // 95: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	91,  // 96: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
-	63,  // 97: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	92,  // 98: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
-	62,  // 99: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
-	61,  // 100: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
-	60,  // 101: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
-	92,  // 102: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
-	92,  // 103: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	92,  // 104: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	92,  // 105: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	91,  // 106: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	91,  // 107: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
-	92,  // 108: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	67,  // 109: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	68,  // 110: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	69,  // 111: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	66,  // 112: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
-	91,  // 113: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	91,  // 114: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	92,  // 115: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	72,  // 116: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	92,  // 117: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
-	91,  // 118: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	55,  // 119: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	47,  // 120: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	16,  // 121: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	91,  // 122: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	55,  // 123: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	6,   // 124: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	10,  // 125: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	17,  // 126: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	19,  // 127: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	26,  // 128: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
-	21,  // 129: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	30,  // 130: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	32,  // 131: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	12,  // 132: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	14,  // 133: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	34,  // 134: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	37,  // 135: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	43,  // 136: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	45,  // 137: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	48,  // 138: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	50,  // 139: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	52,  // 140: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	58,  // 141: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	64,  // 142: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	70,  // 143: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	73,  // 144: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	75,  // 145: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	77,  // 146: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	79,  // 147: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	81,  // 148: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	7,   // 149: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	11,  // 150: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	18,  // 151: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	20,  // 152: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	27,  // 153: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
-	22,  // 154: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	31,  // 155: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	33,  // 156: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	13,  // 157: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	15,  // 158: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	35,  // 159: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	38,  // 160: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	44,  // 161: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	46,  // 162: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	49,  // 163: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	51,  // 164: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	53,  // 165: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	59,  // 166: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	65,  // 167: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	71,  // 168: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	74,  // 169: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	76,  // 170: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	78,  // 171: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	80,  // 172: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	82,  // 173: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	149, // [149:174] is the sub-list for method output_type
-	124, // [124:149] is the sub-list for method input_type
-	124, // [124:124] is the sub-list for extension type_name
-	124, // [124:124] is the sub-list for extension extendee
-	0,   // [0:124] is the sub-list for field type_name
+	40,  // 60: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
+	93,  // 61: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	43,  // 62: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
+	39,  // 63: distlock.v1.HistoryResponse.closed_periods:type_name -> distlock.v1.HistoryClosedPeriod
+	93,  // 64: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
+	93,  // 65: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
+	92,  // 66: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
+	2,   // 67: distlock.v1.HistoryClosedPeriod.cause:type_name -> distlock.v1.EndCause
+	1,   // 68: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
+	93,  // 69: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	93,  // 70: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	93,  // 71: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	92,  // 72: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	42,  // 73: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
+	2,   // 74: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
+	41,  // 75: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
+	93,  // 76: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
+	93,  // 77: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	93,  // 78: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	92,  // 79: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	88,  // 80: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	92,  // 81: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	89,  // 82: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	90,  // 83: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	2,   // 84: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
+	0,   // 85: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
+	55,  // 86: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
+	0,   // 87: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
+	55,  // 88: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
+	92,  // 89: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	92,  // 90: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	91,  // 91: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	93,  // 92: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	8,   // 93: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
+	2,   // 94: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
+	93,  // 95: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	57,  // 96: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
+	58,  // 97: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
+	24,  // 98: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
+	25,  // 99: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
+	92,  // 100: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	92,  // 101: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
+	64,  // 102: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
+	93,  // 103: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	63,  // 104: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
+	62,  // 105: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
+	61,  // 106: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
+	93,  // 107: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	93,  // 108: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	93,  // 109: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	93,  // 110: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	92,  // 111: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	92,  // 112: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
+	93,  // 113: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	68,  // 114: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	69,  // 115: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	70,  // 116: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	67,  // 117: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
+	92,  // 118: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	92,  // 119: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	93,  // 120: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	73,  // 121: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	93,  // 122: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
+	92,  // 123: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	56,  // 124: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	48,  // 125: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	16,  // 126: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	92,  // 127: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	56,  // 128: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	6,   // 129: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	10,  // 130: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	17,  // 131: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	19,  // 132: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	26,  // 133: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
+	21,  // 134: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	30,  // 135: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	32,  // 136: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	12,  // 137: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	14,  // 138: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	34,  // 139: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	37,  // 140: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	44,  // 141: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	46,  // 142: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	49,  // 143: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	51,  // 144: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	53,  // 145: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	59,  // 146: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	65,  // 147: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	71,  // 148: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	74,  // 149: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	76,  // 150: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	78,  // 151: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	80,  // 152: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	82,  // 153: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	7,   // 154: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	11,  // 155: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	18,  // 156: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	20,  // 157: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	27,  // 158: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
+	22,  // 159: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	31,  // 160: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	33,  // 161: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	13,  // 162: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	15,  // 163: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	35,  // 164: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	38,  // 165: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	45,  // 166: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	47,  // 167: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	50,  // 168: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	52,  // 169: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	54,  // 170: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	60,  // 171: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	66,  // 172: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	72,  // 173: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	75,  // 174: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	77,  // 175: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	79,  // 176: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	81,  // 177: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	83,  // 178: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	154, // [154:179] is the sub-list for method output_type
+	129, // [129:154] is the sub-list for method input_type
+	129, // [129:129] is the sub-list for extension type_name
+	129, // [129:129] is the sub-list for extension extendee
+	0,   // [0:129] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -7587,7 +7773,7 @@ func file_distlock_v1_distlock_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   85,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

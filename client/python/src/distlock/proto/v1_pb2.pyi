@@ -392,6 +392,36 @@ class HeldLock(_message.Message):
     slots: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, name: _Optional[str] = ..., floor: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ...) -> None: ...
 
+class HistoryClosedPeriod(_message.Message):
+    __slots__ = ["by", "by_principal", "cause", "closed_at", "end_unknown", "ended_at", "hold_at_least", "lease_id", "name", "owner", "principal", "reason", "token"]
+    BY_FIELD_NUMBER: _ClassVar[int]
+    BY_PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    CLOSED_AT_FIELD_NUMBER: _ClassVar[int]
+    ENDED_AT_FIELD_NUMBER: _ClassVar[int]
+    END_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
+    HOLD_AT_LEAST_FIELD_NUMBER: _ClassVar[int]
+    LEASE_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    by: str
+    by_principal: str
+    cause: EndCause
+    closed_at: _timestamp_pb2.Timestamp
+    end_unknown: bool
+    ended_at: _timestamp_pb2.Timestamp
+    hold_at_least: _duration_pb2.Duration
+    lease_id: int
+    name: str
+    owner: str
+    principal: str
+    reason: str
+    token: int
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., closed_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., hold_at_least: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., end_unknown: bool = ...) -> None: ...
+
 class HistoryEntry(_message.Message):
     __slots__ = ["by", "by_principal", "cause", "counted", "end_unknown", "ended_at", "granted_at", "handed_over_by", "lease_id", "mode", "name", "owner", "principal", "queued_at", "reason", "recall", "slots", "token", "waited", "waited_for"]
     BY_FIELD_NUMBER: _ClassVar[int]
@@ -491,18 +521,20 @@ class HistoryRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., prefix: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ...) -> None: ...
 
 class HistoryResponse(_message.Message):
-    __slots__ = ["entries", "gaps", "next_page_token", "node_id", "since"]
+    __slots__ = ["closed_periods", "entries", "gaps", "next_page_token", "node_id", "since"]
+    CLOSED_PERIODS_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     GAPS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
+    closed_periods: _containers.RepeatedCompositeFieldContainer[HistoryClosedPeriod]
     entries: _containers.RepeatedCompositeFieldContainer[HistoryEntry]
     gaps: _containers.RepeatedCompositeFieldContainer[HistoryGap]
     next_page_token: str
     node_id: str
     since: _timestamp_pb2.Timestamp
-    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ..., closed_periods: _Optional[_Iterable[_Union[HistoryClosedPeriod, _Mapping]]] = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
     __slots__ = ["bytes", "gaps", "recording", "since"]
