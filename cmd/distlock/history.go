@@ -25,9 +25,9 @@ func historyCommand() *cobra.Command {
 	f := &historyFlags{}
 	cmd := &cobra.Command{
 		Use: "history NAME | PREFIX/ | --at TIME [PREFIX]", Short: "Show who held and waited for a lock in the past", Args: f.check,
-		Long: `List the holds and waits on a lock, oldest first. A name that ends in / selects
-all locks under it. With --at, show who held and who waited for each lock under
-PREFIX at that time.
+		Long: `List the holds, waits and closed periods of a lock, oldest first. A name that
+ends in / selects all locks under it. With --at, show who held and who waited
+for each lock under PREFIX at that time, and which locks were closed.
 
 TIME is one of:
   90m, 1d12h, now                that long ago
@@ -110,23 +110,26 @@ func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string)
 	}
 
 	var last historyResult
+	wasClosed := false
 	for page, err := range c.HistoryPages(cmd.Context(), name, f.options(span, limit, f.prefix)...) {
 		if err != nil {
 			return err
 		}
 		if isInstant { // a holder and its successor must not both appear at the instant of the change
 			page.Entries = slices.DeleteFunc(page.Entries, func(e client.HistoryEntry) bool { return e.EndedAt.Equal(span.First) })
+			page.ClosedPeriods = slices.DeleteFunc(page.ClosedPeriods, func(p client.HistoryClosedPeriod) bool { return p.EndedAt.Equal(span.First) })
 		}
 		last = historyResult{page, !span.First.IsZero() && span.First.Before(page.Since), last.count + len(page.Entries)}
+		wasClosed = wasClosed || len(page.ClosedPeriods) > 0
 		if err := out.add(last); err != nil {
 			return err
 		}
 	}
-	last.Entries = nil
+	last.Entries, last.ClosedPeriods = nil, nil
 	if err := out.finish(last); err != nil {
 		return err
 	}
-	if last.count == 0 && !f.prefix && isTable {
+	if last.count == 0 && !wasClosed && !f.prefix && isTable {
 		f.suggestPrefix(cmd.Context(), c, name, span)
 	}
 	return nil

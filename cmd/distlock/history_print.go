@@ -28,17 +28,18 @@ func (r historyResult) MarshalJSON() ([]byte, error) {
 
 // historyPrinter streams a history.
 type historyPrinter interface {
-	// add prints or buffers a part's entries.
+	// add prints or buffers a part's entries and closed periods.
 	add(part historyResult) error
-	// finish prints the rest. It receives the last part, without its entries.
+	// finish prints the rest. It receives the last part, without those.
 	finish(summary historyResult) error
 }
 
-// historyDocument streams one JSON or YAML object, whose first key is entries.
+// historyDocument streams one JSON or YAML object. Its entries, if it has any, come first.
 type historyDocument struct {
 	w       io.Writer
 	isYAML  bool
 	started bool
+	closed  []client.HistoryClosedPeriod // held back until the entries are complete
 }
 
 func (d *historyDocument) write(w io.Writer, v any) error {
@@ -49,6 +50,7 @@ func (d *historyDocument) write(w io.Writer, v any) error {
 }
 
 func (d *historyDocument) add(part historyResult) error {
+	d.closed = append(d.closed, part.ClosedPeriods...)
 	if len(part.Entries) == 0 {
 		return nil
 	}
@@ -68,17 +70,19 @@ func (d *historyDocument) add(part historyResult) error {
 }
 
 func (d *historyDocument) finish(summary historyResult) error {
+	summary.ClosedPeriods = d.closed
 	var object bytes.Buffer
 	if err := d.write(&object, summary); err != nil {
 		return err
 	}
+	rest := object.Bytes()
 	switch {
-	case d.started && d.isYAML:
-		object.Next(len("entries: []\n"))
+	case d.started && d.isYAML: // YAML keys are sorted, so closedPeriods comes first
+		rest = bytes.Replace(rest, []byte("\nentries: []\n"), []byte("\n"), 1)
 	case d.started:
-		object.Next(len(`{"entries":[`))
+		rest = rest[len(`{"entries":[`):]
 	}
-	if _, err := object.WriteTo(d.w); err != nil {
+	if _, err := d.w.Write(rest); err != nil {
 		return err
 	}
 	if text := summary.cutWarning(); text != "" { // a script may read only the entries

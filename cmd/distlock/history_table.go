@@ -18,14 +18,29 @@ import (
 // --limit, so that only a longer list has several headers.
 const historyBatch = 10000
 
+// historyRow is an entry, or a closed period in the form of one.
+type historyRow struct {
+	client.HistoryEntry
+	minHold time.Duration // set only for a closed period
+}
+
+func closedRow(p client.HistoryClosedPeriod) historyRow {
+	return historyRow{client.HistoryEntry{
+		Name: p.Name, Token: p.Token, LeaseID: p.LeaseID, Owner: p.Owner, Principal: p.Principal, GrantedAt: p.ClosedAt, EndedAt: p.EndedAt,
+		Cause: p.Cause, By: p.By, ByPrincipal: p.ByPrincipal, Reason: p.Reason, EndUnknown: p.EndUnknown,
+	}, p.HoldAtLeast}
+}
+
+func (e historyRow) isClosed() bool { return e.minHold > 0 }
+
 // historyView is the layout of a table.
 type historyView interface {
-	compare(a, b client.HistoryEntry) int
+	compare(a, b historyRow) int
 	columns() []output.Column
 	// title returns the title of an entry's section.
-	title(e client.HistoryEntry) string
+	title(e historyRow) string
 	// row returns an entry's cells, or else a warning.
-	row(e client.HistoryEntry) (cells []string, warning string)
+	row(e historyRow) (cells []string, warning string)
 	// footer returns the lines between the table and its warnings.
 	footer(summary historyResult, isEmpty bool) string
 }
@@ -36,13 +51,18 @@ type historyTable struct {
 	w        io.Writer
 	view     historyView
 	isWide   bool // add the lease, and shorten nothing
-	pending  []client.HistoryEntry
+	pending  []historyRow
 	hasRows  bool
 	warnings []string // about entries without a row
 }
 
 func (t *historyTable) add(part historyResult) error {
-	t.pending = append(t.pending, part.Entries...)
+	for _, e := range part.Entries {
+		t.pending = append(t.pending, historyRow{HistoryEntry: e})
+	}
+	for _, p := range part.ClosedPeriods {
+		t.pending = append(t.pending, closedRow(p))
+	}
 	if len(t.pending) < 2*historyBatch {
 		return nil
 	}
@@ -114,9 +134,12 @@ type periodView struct {
 	now      time.Time
 }
 
-func startOf(e client.HistoryEntry) time.Time { return cmdline.Local(cmp.Or(e.GrantedAt, e.QueuedAt)) }
+func startOf(e historyRow) time.Time { return cmdline.Local(cmp.Or(e.GrantedAt, e.QueuedAt)) }
 
-func (periodView) compare(a, b client.HistoryEntry) int { return startOf(a).Compare(startOf(b)) }
+// compare puts a closed period after the hold that began it.
+func (periodView) compare(a, b historyRow) int {
+	return cmp.Or(startOf(a).Compare(startOf(b)), cmp.Compare(a.minHold, b.minHold))
+}
 
 func (periodView) columns() []output.Column {
 	return []output.Column{
@@ -136,18 +159,18 @@ func (v periodView) subject() string {
 	return "locks under " + output.Printable(v.name)
 }
 
-func (v periodView) title(e client.HistoryEntry) string {
+func (v periodView) title(e historyRow) string {
 	return v.subject() + " on " + startOf(e).Format(time.DateOnly+" MST")
 }
 
-func (v periodView) row(e client.HistoryEntry) (cells []string, warning string) {
+func (v periodView) row(e historyRow) (cells []string, warning string) {
 	name := ""
 	if v.isPrefix {
 		name = e.Name
 	}
 	return []string{
 		startOf(e).Format(time.TimeOnly), endCell(e), name, tokenCell(e), modeCell(e), formatSlots(e.Slots), output.OrDash(e.Owner),
-		visiblePrincipal(e.Principal), heldCell(e, v.now), outcomeCell(e), waitedCell(e, v.now),
+		visiblePrincipal(e.Principal), heldCell(e, v.now), outcomeCell(e, v.now), waitedCell(e, v.now),
 	}, ""
 }
 
@@ -161,18 +184,21 @@ func (v periodView) footer(summary historyResult, isEmpty bool) (text string) {
 	return text
 }
 
-// instantView lists each lock's holders and then its waiters during the time of --at. A request
-// that both waited and held in that time is a holder.
+// instantView lists each lock's closed period, holders and waiters during the time of --at. A
+// request that both waited and held in that time is a holder.
 type instantView struct{ cmdline.TimeSpan }
 
-func (v instantView) state(e client.HistoryEntry) string {
+func (v instantView) state(e historyRow) string {
+	if e.isClosed() {
+		return "closed"
+	}
 	if e.Token != 0 && !e.GrantedAt.After(v.Last) {
 		return "holds"
 	}
 	return "waits"
 }
 
-func (v instantView) compare(a, b client.HistoryEntry) int {
+func (v instantView) compare(a, b historyRow) int {
 	return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(v.state(a), v.state(b)))
 }
 
@@ -190,17 +216,17 @@ func (v instantView) when() string {
 	return "at " + cmdline.LocalTime(v.First)
 }
 
-func (v instantView) title(client.HistoryEntry) string { return "locks " + v.when() }
+func (v instantView) title(historyRow) string { return "locks " + v.when() }
 
 // row turns counted entries into warnings, because they do not say who held the lock. UNTIL is set
 // only for an end within the span, where it explains why an exclusive lock has several holders.
-func (v instantView) row(e client.HistoryEntry) (cells []string, warning string) {
+func (v instantView) row(e historyRow) (cells []string, warning string) {
 	if e.Counted > 0 {
 		return nil, fmt.Sprintf("%s may have had an unlisted holder (%s)", output.Printable(e.Name), countedHolds(e.Counted))
 	}
 	state, token, slots, since := v.state(e), "-", "", e.QueuedAt
-	if state == "holds" {
-		token, slots, since = e.Token.String(), formatSlots(e.Slots), e.GrantedAt
+	if state != "waits" {
+		token, slots, since = tokenCell(e), formatSlots(e.Slots), e.GrantedAt
 	}
 	var until, recalled string
 	if !e.EndedAt.IsZero() && !e.EndedAt.After(v.Last) {
@@ -289,28 +315,28 @@ func (r historyResult) cutWarning() string {
 
 func countedHolds(n uint64) string { return output.Pluralize(int(n), "short hold") + ", counted" }
 
-func endCell(e client.HistoryEntry) string {
+func endCell(e historyRow) string {
 	if e.EndedAt.IsZero() || e.EndUnknown {
 		return "-"
 	}
 	return formatBeside(e.EndedAt, time.TimeOnly, startOf(e))
 }
 
-func tokenCell(e client.HistoryEntry) string {
+func tokenCell(e historyRow) string {
 	if e.Token == 0 {
 		return "-"
 	}
 	return e.Token.String()
 }
 
-func leaseCell(e client.HistoryEntry) string {
+func leaseCell(e historyRow) string {
 	if e.LeaseID == 0 {
 		return "-"
 	}
 	return strconv.FormatUint(e.LeaseID, 10)
 }
 
-func modeCell(e client.HistoryEntry) string {
+func modeCell(e historyRow) string {
 	if e.Shared {
 		return "shared"
 	}
@@ -318,7 +344,7 @@ func modeCell(e client.HistoryEntry) string {
 }
 
 // elapsed formats the time from start to the entry's end, or to now if it has not ended.
-func elapsed(e client.HistoryEntry, start, now time.Time) string {
+func elapsed(e historyRow, start, now time.Time) string {
 	text := output.Duration(cmp.Or(e.EndedAt, now).Sub(start))
 	if e.EndUnknown {
 		return ">" + text
@@ -326,21 +352,40 @@ func elapsed(e client.HistoryEntry, start, now time.Time) string {
 	return text
 }
 
-func heldCell(e client.HistoryEntry, now time.Time) string {
-	if e.Token == 0 {
+func heldCell(e historyRow, now time.Time) string {
+	if e.Token == 0 || e.isClosed() {
 		return "-"
 	}
 	return elapsed(e, e.GrantedAt, now)
 }
 
-func outcomeCell(e client.HistoryEntry) string {
+func outcomeCell(e historyRow, now time.Time) string {
+	if e.isClosed() {
+		return describeClosed(e, now)
+	}
 	if r := e.Recall; r != nil && e.Cause != client.CauseRecalled {
 		return describeEnd(e) + "; recalled" + attribution(e, r.By, r.ByPrincipal, r.Reason)
 	}
 	return describeEnd(e)
 }
 
-func describeEnd(e client.HistoryEntry) string {
+// describeClosed says how long a lock was closed, and how that ended.
+func describeClosed(e historyRow, now time.Time) string {
+	text := "closed for " + elapsed(e, e.GrantedAt, now)
+	switch {
+	case e.EndUnknown:
+		return text + ", end unknown (gap)"
+	case e.EndedAt.IsZero():
+		return "still closed, minimum hold time " + output.Duration(e.minHold)
+	case e.Cause == client.CauseForceReleased:
+		return text + ", until broken" + attribution(e, e.By, e.ByPrincipal, e.Reason)
+	case e.Cause == client.CauseReleased:
+		return text + ", opened because the grant was not used"
+	}
+	return text + ", until its minimum hold time passed"
+}
+
+func describeEnd(e historyRow) string {
 	switch {
 	case e.Counted > 0:
 		return countedHolds(e.Counted)
@@ -362,7 +407,7 @@ func describeEnd(e client.HistoryEntry) string {
 
 // attribution says who ended or recalled an entry and why, as in " by ann: deploy". It omits what
 // is unknown.
-func attribution(e client.HistoryEntry, by, byPrincipal, reason string) (text string) {
+func attribution(e historyRow, by, byPrincipal, reason string) (text string) {
 	principal := visiblePrincipal(byPrincipal)
 	switch {
 	case by != "" && principal != "":
@@ -378,7 +423,7 @@ func attribution(e client.HistoryEntry, by, byPrincipal, reason string) (text st
 	return text
 }
 
-func waitedCell(e client.HistoryEntry, now time.Time) string {
+func waitedCell(e historyRow, now time.Time) string {
 	if e.QueuedAt.IsZero() {
 		return ""
 	}

@@ -198,8 +198,12 @@ func TestHistoryDocumentIsOneObject(t *testing.T) {
 			d := &historyDocument{w: &got, isYAML: isYAML}
 			printParts(d, r)
 			d.write(&want, r)
-			if got.String() != want.String() {
-				t.Errorf("%d streamed entries = %.500s, want %.500s", entries, got.String(), want.String())
+			wantText := want.String()
+			if closed, rest, found := strings.Cut(wantText, "entries:\n"); found { // streamed YAML starts with the entries
+				wantText = "entries:\n" + strings.Replace(rest, "\ngaps:", "\n"+closed+"gaps:", 1)
+			}
+			if got.String() != wantText {
+				t.Errorf("%d streamed entries = %.500s, want %.500s", entries, got.String(), wantText)
 			}
 		}
 	}

@@ -73,7 +73,7 @@ func showLock(w io.Writer, k client.LockInfo) {
 	for i, x := range k.Waiters {
 		blockedBy := waitReasonText[x.Reason]
 		if x.Reason == client.WaitDelay && isMinHold(k.DelayRemaining, k.MinHoldRemaining) {
-			blockedBy = "minimum hold time"
+			blockedBy = "closed lock"
 		}
 		rows = append(rows, []string{fmt.Sprintf("waits %d", i+1), "-", strconv.FormatUint(x.LeaseID, 10), output.Ago(x.Since),
 			"", "", blockedBy, output.OrDash(x.Owner), visiblePrincipal(x.Principal), metadataText(x.Metadata)})
@@ -282,11 +282,28 @@ func showHolder(w io.Writer, h client.Holder) {
 	fmt.Fprintln(w, cmdline.EventTime(time.Now()), output.State(w, what))
 }
 
-func showEvent(w io.Writer, e client.Event) {
-	what := string(e.Kind)
+// eventText names what happened.
+func eventText(e client.Event) string {
 	if e.Kind == client.EventEnded {
-		what = string(e.Cause)
+		return string(e.Cause)
 	}
+	isDelay := e.Kind == client.EventDelayStarted || e.Kind == client.EventDelayEnded
+	hasExplanation := e.Reason != "" || e.Cause == client.CauseForceReleased // the events of a lock-delay have none
+	switch {
+	case !isDelay || !hasExplanation:
+		return string(e.Kind)
+	case e.Kind == client.EventDelayStarted:
+		return "closed for " + output.Duration(e.Delay)
+	case e.Cause == client.CauseForceReleased:
+		return "opened"
+	case e.Cause == client.CauseReleased:
+		return "opened (the grant was not used)"
+	}
+	return "opened (its minimum hold time passed)"
+}
+
+func showEvent(w io.Writer, e client.Event) {
+	what := eventText(e)
 	if e.By != "" {
 		what += " by " + describeRecaller(client.Recall{By: e.By, Reason: e.Reason})
 	}
