@@ -231,7 +231,7 @@ With --limit, the output includes the hold's slots: the lowest free numbers from
 		}),
 	}
 	f.add(cmd.Flags(), client.DefaultTTL)
-	cmdline.DurationVar(cmd.Flags(), &holdAtLeast, "hold-at-least", "", 0, "minimum hold time: do not grant the lock again until this long after the grant")
+	cmdline.DurationVar(cmd.Flags(), &holdAtLeast, "hold-at-least", "", 0, "minimum hold time: keep the lock closed for this long after the grant")
 	cmd.Flags().Uint64Var(&f.leaseID, "lease", 0, "hold the lock under this lease instead of an implicit lease")
 	return r.addOutput(cmd, output.BasicFormats)
 }
@@ -262,7 +262,7 @@ const graceText = "unavailable for another %s, because the cluster was restored 
 // isMinHold reports whether a lock's remaining delay is that of its minimum hold time.
 func isMinHold(delay, minHold time.Duration) bool { return minHold > 0 && minHold >= delay }
 
-// describeDelay names the delay that keeps a lock closed the longest, and its remaining time.
+// describeDelay names the delay that blocks a lock the longest, and its remaining time.
 func describeDelay(delay, minHold time.Duration) string {
 	if isMinHold(delay, minHold) {
 		return "closed for another " + output.Duration(delay) + " by the minimum hold time of its last grant"
@@ -270,12 +270,12 @@ func describeDelay(delay, minHold time.Duration) string {
 	return "in lock-delay for another " + output.Duration(delay)
 }
 
-// heldMinHold returns a clause about a held lock's remaining minimum hold time, or "".
+// heldMinHold returns a clause about how long a held lock stays closed, or "".
 func heldMinHold(left time.Duration) string {
 	if left == 0 {
 		return ""
 	}
-	return ", minimum hold time ends in " + output.Duration(left)
+	return ", closed for another " + output.Duration(left)
 }
 
 // describeObstacle explains why a lock cannot be granted.

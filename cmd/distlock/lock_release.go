@@ -52,7 +52,7 @@ func breakCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "break NAME", Short: "End a hold immediately, without the holder's consent", Args: cmdline.ExactArgs("NAME"),
 		Long: `End a hold immediately. The holder is notified, and any lock-delay applies.
-A break also clears the minimum hold time, even if the hold has already ended.
+A break also opens a closed lock, even if the hold has already ended.
 
 The holder keeps working until it is notified, so prefer 'distlock lock recall'.
 Without --token, this also ends the lock's grace period after a restore.`,

@@ -12,6 +12,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/escape"
 )
 
@@ -20,7 +21,8 @@ func whyCommand() *cobra.Command {
 	return r.addRead(&cobra.Command{
 		Use: "why NAME", Short: "Show what a lock's waiters are waiting for", Args: cmdline.ExactArgs("NAME"),
 		Long: `Show the chain of holders and waiters that blocks a lock's waiters, and the
-command that recalls the holder at its end.
+command that recalls the holder at its end. For a closed lock, show the command
+that opens it.
 
 A holder counts as waiting if its lease or its actor is waiting. The chain stops
 at locks that you may not read.`,
@@ -33,6 +35,8 @@ at locks that you may not read.`,
 			return r.Print(cmd.OutOrStdout(), e, func(w io.Writer) {
 				writeWaitTrees(w, e)
 				writeRecallAdvice(w, e, r.connectionFlags())
+				writeOpenAdvice(w, e.Lock, r.connectionFlags())
+				writeClosedBlockers(w, e, r.connectionFlags())
 			})
 		}),
 	}, output.BasicFormats)
@@ -84,22 +88,62 @@ func writeRecallCommands(w io.Writer, holders []client.Party, flags []string) {
 		fmt.Fprintln(w, " To recall one of the holds:")
 	}
 	for _, p := range holders {
-		fmt.Fprintln(w, " ", recallCommandLine(p, flags))
+		fmt.Fprintln(w, " ", lockCommandLine("recall", p.Name, p.Token, flags))
 	}
 }
 
-// recallCommandLine names the token, so that a command pasted later cannot hit the next holder.
-func recallCommandLine(p client.Party, flags []string) string {
-	args := append([]string{"--token", p.Token.String()}, flags...)
-	if strings.HasPrefix(p.Name, "-") {
-		args = append(args, "--", p.Name)
+// writeOpenAdvice prints the command that opens a closed lock, and what else that command does.
+func writeOpenAdvice(w io.Writer, k client.LockInfo, flags []string) {
+	if k.MinHoldRemaining == 0 {
+		return
+	}
+	fmt.Fprintln(w)
+	switch {
+	case k.HolderCount > 0:
+		fmt.Fprintf(w, "%s is closed for another %s, and still held: opening it now also breaks that hold.\n",
+			output.Printable(k.Name), output.Duration(k.MinHoldRemaining))
+	case k.LastToken == 0:
+		fmt.Fprintln(w, "The grant's token is unknown, so the command also breaks any later hold, and ends a grace period.")
+	case !isMinHold(k.DelayRemaining, k.MinHoldRemaining):
+		fmt.Fprintf(w, "%s is also closed for another %s. Opening it does not end its lock-delay or grace period.\n",
+			output.Printable(k.Name), output.Duration(k.MinHoldRemaining))
+	}
+	fmt.Fprintln(w, "To open the closed lock, which lets its job run again:")
+	fmt.Fprintln(w, " ", lockCommandLine("break", k.Name, k.LastToken, flags))
+}
+
+// writeClosedBlockers names the other closed locks in the chain. The explanation lacks their tokens,
+// so it cannot give a safe command to open them.
+func writeClosedBlockers(w io.Writer, e client.Explanation, flags []string) {
+	seen := map[string]bool{e.Lock.Name: true}
+	for _, p := range e.Parties {
+		for _, k := range p.Blockers {
+			if k.MinHoldRemaining == 0 || seen[k.Name] {
+				continue
+			}
+			seen[k.Name] = true
+			fmt.Fprintf(w, "\n%s is closed. To see how to open it:\n", output.Printable(k.Name))
+			fmt.Fprintln(w, " ", lockCommandLine("why", k.Name, 0, flags))
+		}
+	}
+}
+
+// lockCommandLine names the token unless it is 0, so that a command pasted later cannot hit the next holder.
+func lockCommandLine(verb, name string, token fence.Token, flags []string) string {
+	var args []string
+	if token != 0 {
+		args = []string{"--token", token.String()}
+	}
+	args = append(args, flags...)
+	if strings.HasPrefix(name, "-") {
+		args = append(args, "--", name)
 	} else {
-		args = slices.Insert(args, 0, p.Name)
+		args = slices.Insert(args, 0, name)
 	}
 	for i := range args {
 		args[i] = pasteableWord(args[i])
 	}
-	return "distlock lock recall " + strings.Join(args, " ")
+	return "distlock lock " + verb + " " + strings.Join(args, " ")
 }
 
 // connectionFlags returns the connection flags on the command line, which a suggested command

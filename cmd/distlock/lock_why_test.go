@@ -207,7 +207,7 @@ func TestRecallCommandSurvivesAShell(t *testing.T) {
 		if strings.Contains(name, "\x00") { // no argument can contain it
 			continue
 		}
-		line := recallCommandLine(client.Party{Name: name, Token: 7}, nil)
+		line := lockCommandLine("recall", name, 7, nil)
 		if strings.ContainsFunc(line, escape.Hidden) {
 			t.Errorf("%q has a hidden character", line)
 		}

@@ -74,6 +74,7 @@ func withoutWaiters(k client.LockInfo) string {
 	switch {
 	case k.Grace:
 		return " has no waiters, and is " + fmt.Sprintf(graceText, output.Duration(k.DelayRemaining))
+	case k.HolderCount > 0 && k.MinHoldRemaining > 0: // the advice says that it is closed
 	case k.DelayRemaining > 0:
 		return " has no waiters, and is " + describeDelay(k.DelayRemaining, k.MinHoldRemaining)
 	case k.HolderCount == 0:

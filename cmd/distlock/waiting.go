@@ -139,7 +139,7 @@ func describeHolders(k client.LockInfo) (format string, names []string) {
 	case k.Grace:
 		return "grace period ends in " + output.Duration(k.DelayRemaining), nil
 	case isMinHold(k.DelayRemaining, k.MinHoldRemaining):
-		return "minimum hold time ends in " + output.Duration(k.DelayRemaining), nil
+		return "closed for another " + output.Duration(k.DelayRemaining), nil
 	case k.DelayRemaining > 0:
 		return "lock-delay ends in " + output.Duration(k.DelayRemaining), nil
 	}

@@ -435,6 +435,15 @@ func TestSessionEndReleasesEverything(t *testing.T) {
 	}
 }
 
+func TestWhoNamesClosedLock(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		if err := w.hold("job", client.AtLeast(time.Hour)).Release(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		w.agent("a").want("who", `{"prefix": "job"}`, `"job": closed for another 1h0m0s`)
+	})
+}
+
 func TestWhoQuotesAndBoundsOutput(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		a := w.agent("a")

@@ -77,6 +77,8 @@ func describeLock(k client.LockInfo, actor string) string {
 	switch more := k.HolderCount - len(parts); {
 	case more > 0:
 		parts = append(parts, fmt.Sprintf("%d more holding", more))
+	case k.MinHoldRemaining > 0 && k.MinHoldRemaining >= k.DelayRemaining:
+		parts = append(parts, fmt.Sprintf("closed for another %v", k.MinHoldRemaining.Round(time.Second)))
 	case k.DelayRemaining > 0:
 		parts = append(parts, fmt.Sprintf("unavailable for another %v", k.DelayRemaining.Round(time.Second)))
 	case k.HolderCount == 0 && len(k.Waiters) > 0 && (actor == "" || k.Waiters[0].Actor != actor):
