@@ -205,8 +205,8 @@ export async function pastEvents(name) {
  * @typedef {{token: number, owner: string, principal: string}} Party
  * @typedef {Party & {leaseId: number, mode: string, queuedAt?: string, grantedAt?: string, endedAt?: string, waited?: string,
  *   waitedFor: Party[], cause: string, by: string, byPrincipal: string, reason: string, endUnknown: boolean,
- *   handedOverBy: number, counted: number, slots?: number[],
- *   recall?: {at?: string, by: string, byPrincipal: string, reason: string}}} Entry
+ *   handedOverBy: number, counted: number, slots?: number[], holdAtLeast?: string,
+ *   recall?: {at?: string, by: string, byPrincipal: string, reason: string}}} Entry only a closed period has holdAtLeast
  * @typedef {{since: string, until?: string, counted: number, clockStep?: boolean}} Gap
  * @typedef {{entries: Entry[], gaps: Gap[], since: string, nextPageToken: string, from: number}} History from is the requested start
  */
@@ -216,6 +216,13 @@ const maxProbes = 19; // enough to bisect a week down to about a second
 
 /** @type {(entry: Entry) => number} */
 export const startOf = entry => Date.parse(entry.queuedAt ?? entry.grantedAt ?? '');
+
+/** Reads a page, and lists its closed periods among its entries. @type {(query: object) => Promise<Omit<History, 'from'>>} */
+async function historyPage(query) {
+  const { closedPeriods = [], ...page } = await read('locks/history', query);
+  const entries = [...page.entries, ...closedPeriods.map(period => ({ ...period, grantedAt: period.closedAt }))];
+  return { ...page, entries: entries.sort((a, b) => startOf(a) - startOf(b)) };
+}
 
 /**
  * Returns one page of a lock's history between two times. The server lists the oldest entries first, so if they
@@ -232,7 +239,7 @@ export async function recentHistory(name, from, to) {
   let low = from, high = Math.min(serverNow(), to);
   for (let probe = 0; probe < maxProbes; probe++) {
     /** @type {History} */
-    const page = { ...await read('locks/history', { name, since: new Date(from).toISOString(), until, pageSize: maxEntries }), from };
+    const page = { ...await historyPage({ name, since: new Date(from).toISOString(), until, pageSize: maxEntries }), from };
     const { entries } = page;
     if (page.nextPageToken) {
       full.unshift(page);

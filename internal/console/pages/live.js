@@ -1,6 +1,7 @@
 // A local copy of all locks, kept current by events. All views share one watch.
 
-import { Failure, pages, read, watch } from './api.js';
+import { Failure, pages, read, serverNow, watch } from './api.js';
+import { milliseconds } from './format.js';
 
 /** The maximum number of cached locks. Beyond that, the user must filter by prefix. */
 const maxLocks = 300_000;
@@ -8,7 +9,7 @@ const maxEvents = 2_000; // for the history of a lock
 const retryDelay = 1_000; // ms
 
 // The events of a lock-delay have neither a reason nor a cause.
-const isMinHoldEvent = e => Boolean(e.reason) || e.cause === 'force-released';
+export const isMinHoldEvent = e => Boolean(e.reason) || e.cause === 'force-released';
 
 const maxListed = 100; // holders or waiters that the API lists per lock; the counts include the rest
 
@@ -16,6 +17,15 @@ const empty = name => ({ name, holders: [], waiters: [], waiterCount: 0, holderC
 
 /** Whether a lock has holders or waiters that are not listed. */
 export const hasUnlisted = lock => lock.holderCount > lock.holders.length || lock.waiterCount > lock.waiters.length;
+
+/** Adds the fields that events keep current to a lock that was just read. opensAt is by the server's clock. */
+export const fetched = lock => Object.assign(lock, {
+  delayed: Boolean(lock.delayRemaining),
+  minHold: Boolean(lock.minHoldRemaining),
+  opensAt: serverNow() + milliseconds(lock.minHoldRemaining),
+  inLockDelay: lock.delayRemaining !== lock.minHoldRemaining,
+  fetchedAt: Date.now(),
+});
 
 /** Returns the index of name in a sorted list, or its insertion point. */
 function lowerBound(names, name) {
@@ -169,12 +179,8 @@ export class Live {
 
   #put(lock, revision) {
     if (revision < (this.locks.get(lock.name)?.revision ?? this.revision)) return; // newer events have already been applied
-    if (lock.delayRemaining) lock.delayed = true;
-    lock.minHold = Boolean(lock.minHoldRemaining);
-    lock.inLockDelay = lock.delayRemaining !== lock.minHoldRemaining;
     lock.revision = revision;
-    lock.fetchedAt = Date.now();
-    this.#store(lock);
+    this.#store(fetched(lock));
   }
 
   // Stores a lock, or removes it if it is idle. changedIn is the version in which an object was last changed, replaced or removed.
@@ -218,6 +224,7 @@ export class Live {
         if (removeWaiter()) lock.waiterCount--;
         appendIfListed(lock.holders, lock.holderCount++, { ...party, token: e.token, floor: e.floor });
         lock.permits++; // a lower bound
+        lock.lastToken = e.token;
         lock.partial = true;
         break;
       case 'ended': {
@@ -232,6 +239,7 @@ export class Live {
         break;
       case 'delay-started': case 'delay-ended':
         lock[isMinHoldEvent(e) ? 'minHold' : 'inLockDelay'] = e.kind === 'delay-started';
+        if (isMinHoldEvent(e)) lock.opensAt = Date.parse(e.time) + milliseconds(e.delay);
         lock.delayed = lock.minHold || lock.inLockDelay;
         break;
       case 'declared': lock.declared = true; break;

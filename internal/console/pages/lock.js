@@ -5,6 +5,7 @@ import { openDialog } from './dialog.js';
 import { bdi, h } from './dom.js';
 import { graph } from './graph.js';
 import { ago, command, count, milliseconds, plural, short, since, nameList } from './format.js';
+import { fetched, isMinHoldEvent } from './live.js';
 import { Timeline } from './timeline.js';
 import { delayText, facts, mark, metadata, more, emptyState, ownerLink, remaining, stateOf, to } from './views.js';
 import { conclusion, nodesOf, otherBlockers } from './waits.js';
@@ -35,14 +36,15 @@ export function lock(app, { name, ...query }) {
 
     async tick() {
       try {
-        if (!live.get(name)) uncached = { ...(await read('locks/get', { name })).lock, fetchedAt: Date.now() };
+        if (!live.get(name)) uncached = fetched((await read('locks/get', { name })).lock);
         failure = null;
       } catch (error) {
         failure = error;
       }
       explain();
       const holders = now()?.holders ?? [];
-      if (live.get(name) && holders.some(x => x.holdAtMost)) live.complete([now()]); // a failover can add hold time, without an event
+      const hasTimer = now()?.minHold || holders.some(x => x.holdAtMost);
+      if (live.get(name) && hasTimer) live.complete([now()]); // a failover can add time, without an event
       if (nextHolder >= holders.length) nextHolder = 0;
       await Promise.allSettled(holders.slice(nextHolder, nextHolder += leasesPerTick).map(async ({ leaseId }) => {
         const { lease } = await read('leases/get', { leaseId });
@@ -61,6 +63,7 @@ export function lock(app, { name, ...query }) {
         h('nav', { class: 'path', 'aria-label': 'Breadcrumb' }, h('a', { href: '#/locks' }, 'Locks')),
         h('header', { class: 'head' }, h('h1', {}, bdi(name)), h('p', { role: 'status' }, mark(state, stateText(lock)))),
         state === 'free' && emptyState('Free', 'This lock is not held. ', lock.lastToken ? `Its last token was ${lock.lastToken}.` : ''),
+        state === 'closed' && closedNotice(app, lock),
         h('div', { class: 'halves' },
           lock.holders.length + lock.waiterCount > 0 && h('div', { class: 'parties' },
             lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders (${count(lock.holderCount)})` : 'Holder', holders(app, lock, leases)),
@@ -76,12 +79,30 @@ export function lock(app, { name, ...query }) {
 export const section = (title, ...parts) => h('section', {}, h('h2', {}, title), parts);
 
 function stateText(lock) {
-  if (!lock.holderCount && lock.minHold) return 'closed by the minimum hold time of its last grant';
+  if (!lock.holderCount && lock.minHold) return delayText(lock);
   if (!lock.holderCount) return lock.delayed ? 'in lock-delay because its holder was lost' : stateOf(lock);
+  if (lock.minHold) return `held, ${delayText(lock)}`;
   return `held, ${lock.holders[0]?.mode ?? 'exclusive'}${lock.limit ? `, ${count(lock.permits)} of at most ${count(lock.limit)}` : ''}`;
 }
 
 const nameOr = (name, otherwise) => name ? bdi(name) : otherwise;
+
+/** Explains a closed lock that has no holder, and offers to open it. The token keeps the break from hitting a later holder. */
+function closedNotice(app, { name, lastToken: token, inLockDelay }) {
+  const open = () => openDialog({
+    title: ['Open ', bdi(name)], action: 'Open',
+    text: [
+      'The lock can then be granted before its minimum hold time has passed, so its job may run again.',
+      inLockDelay && ' Opening it does not end a lock-delay.', !token && ' This also breaks any hold that begins before you confirm.',
+    ],
+    fields: [['reason', 'Reason, shown in the history', '']],
+    run: ({ reason }) => change('locks/force-release', { name, token, by: app.principal, reason }),
+  });
+  return h('div', { class: 'nothing' }, h('h2', {}, 'Closed'),
+    h('p', {}, `This lock is not held, but the minimum hold time of its last grant${token ? ` (token ${token})` : ''} has not passed.`),
+    app.may('force', name) ? h('button', { type: 'button', onclick: open }, 'Open…')
+      : h('p', { class: 'quiet' }, 'To open it, ', bdi(app.principal), ' needs the force verb for ', bdi(name), '.'));
+}
 
 const holders = (app, lock, leases) => [h('ul', { class: 'cards' }, lock.holders.map(holder => {
   const { lease, fetchedAt } = leases.get(holder.leaseId) ?? {};
@@ -127,7 +148,8 @@ function actions(app, lock, holder, lease) {
       type: 'button', class: 'danger',
       onclick: () => openDialog({
         title: ['Break the hold on ', bdi(name)], action: 'Break', type: name, destructive: true,
-        text: [nameOr(holder.owner, 'The holder'), ` will lose the lock immediately, even if it is still using it. Only a guard at the resource can stop its late writes.`, otherLocksNote],
+        text: [nameOr(holder.owner, 'The holder'), ` will lose the lock immediately, even if it is still using it.`,
+          ' Only a guard at the resource can stop its late writes.', otherLocksNote, lock.minHold && ' The break also opens the closed lock.'],
         fields: [['reason', 'Reason, shown to the holder', '']],
         run: ({ reason }) => change('locks/force-release', { name, token, by, reason }),
       }),
@@ -152,10 +174,15 @@ function blockers(lock, waiter, ahead, explanation) {
   const reasons = [];
   const [first] = lock.holders;
   if (first) reasons.push(['held by ', nameOr(first.owner || first.principal, 'another client'), lock.holderCount > 1 && ` and ${count(lock.holderCount - 1)} more`]);
-  else if (lock.delayed) reasons.push(delayText(lock.minHold));
+  if (first ? lock.minHold : lock.delayed) reasons.push(delayText(lock));
   if (ahead) reasons.push(`${count(ahead)} ahead`);
   reasons.push(...otherBlockers(explanation, ahead, waiter.leaseId));
   return reasons.map((reason, i) => [i > 0 && '; ', reason]);
+}
+
+function openedText({ cause, by, reason }) {
+  if (cause === 'force-released') return ['opened', by && [' by ', bdi(by)], reason && [': ', bdi(reason)]];
+  return cause === 'released' ? 'opened: the grant was not used' : 'opened: its minimum hold time passed';
 }
 
 const eventLabels = {
@@ -164,8 +191,8 @@ const eventLabels = {
   ended: e => e.cause === 'released' ? ['free', `released, token ${e.token}`]
     : ['lost', [e.cause, e.by && [' by ', bdi(e.by)], `, token ${e.token}`, e.reason && [': ', bdi(e.reason)]]],
   abandoned: () => ['free', 'stopped waiting'],
-  'delay-started': e => ['delayed', `${e.reason || 'lock-delay'} of ${short(milliseconds(e.delay))}`],
-  'delay-ended': e => ['free', e.cause === 'force-released' ? 'minimum hold time cleared' : `${e.reason || 'lock-delay'} ended`],
+  'delay-started': e => ['delayed', `${isMinHoldEvent(e) ? 'closed for' : 'lock-delay of'} ${short(milliseconds(e.delay))}`],
+  'delay-ended': e => ['free', isMinHoldEvent(e) ? openedText(e) : 'lock-delay ended'],
   recalled: e => ['waiting', ['recalled', e.by && [' by ', bdi(e.by)], e.reason && [': ', bdi(e.reason)]]],
   changed: () => ['free', 'metadata changed'],
 };

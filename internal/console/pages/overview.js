@@ -159,7 +159,8 @@ const row = (key, name, figure, ...detail) =>
 function waitRow({ lock, waiter }) {
   const [holder] = lock.holders;
   const state = holder ? ['held by ', ownerLink(holder), lock.holderCount > 1 && ` and ${count(lock.holderCount - 1)} more`]
-    : { held: 'held by another client', delayed: mark('delayed', delayText(lock.minHold)) }[stateOf(lock)] ?? 'the lock is free';
+    : lock.holderCount ? 'held by another client'
+    : lock.delayed ? mark(stateOf(lock), delayText(lock)) : 'the lock is free';
   return row(lock.name, lock.name, mark('waiting', since(waiter.since)), ownerLink(waiter), ' is waiting; ', state);
 }
 

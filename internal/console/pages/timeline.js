@@ -1,4 +1,4 @@
-// The timeline of a lock: one row per owner, and one bar per acquisition.
+// The timeline of a lock: one row per owner, and one bar per acquisition. Closed periods have a row of their own.
 
 import { Failure, recentHistory, serverNow, startOf } from './api.js';
 import { bdi, h, visible } from './dom.js';
@@ -9,7 +9,7 @@ import { address } from './views.js';
 /**
  * @import { Entry, Gap, History, Party } from './api.js'
  * @typedef {{live: import('./live.js').Live, pulse: {status: any}, may: (verb: string, name: string) => boolean, paint: () => void}} App
- * @typedef {{lastToken?: number, holderCount: number, waiterCount: number}} Lock
+ * @typedef {{lastToken?: number, holderCount: number, waiterCount: number, minHold?: boolean}} Lock
  * @typedef {string | number | false | undefined | Node | unknown[]} Content
  * @typedef {{id: string, start: number, end: number, top: number, label: string, describe: () => Content, entry?: Entry}} Bar
  *   A bar without an entry is a gap. end is Infinity while it lasts.
@@ -22,7 +22,7 @@ const maxOwners = 12; // rows, including the one that groups the rest
 const maxLanes = 6; // per row, for bars that overlap
 const laneHeight = 18, rowPadding = 5; // px
 const tickSteps = [second, minute].flatMap(unit => [1, 2, 5, 10, 15, 30].map(n => n * unit)).concat([1, 2, 3, 6, 12].map(n => n * hour));
-const recordedKinds = ['queued', 'granted', 'recalled', 'ended', 'abandoned'];
+const recordedKinds = ['queued', 'granted', 'recalled', 'ended', 'abandoned', 'delay-ended'];
 
 export class Timeline {
   #app;
@@ -86,7 +86,7 @@ export class Timeline {
   #version(lock) {
     const { live, may } = this.#app;
     const watched = live.state !== 'polling' && this.#name.startsWith(live.prefix) && may('watch', this.#name);
-    return [live.state === 'lost', watched ? this.#events : [lock.lastToken, lock.holderCount, lock.waiterCount]].join();
+    return [live.state === 'lost', watched ? this.#events : [lock.lastToken, lock.holderCount, lock.waiterCount, lock.minHold]].join();
   }
 
   /** @param {Lock} lock @returns {Promise<void>} */
@@ -169,7 +169,9 @@ export class Timeline {
   }
 }
 
-const legend = { held: 'held', waiting: 'waiting', lost: 'hold lost', counted: 'short holds, counted but not listed', missing: 'gap in the history' };
+const legend = {
+  held: 'held', waiting: 'waiting', closed: 'closed', lost: 'hold lost', counted: 'short holds, counted but not listed', missing: 'gap in the history',
+};
 
 /** @type {(...text: (Content | null)[]) => Node} */
 const note = (...text) => h('p', { class: 'quiet' }, text);
@@ -196,6 +198,7 @@ const grantOf = bar => Date.parse(bar.entry?.grantedAt ?? '');
 function segments(bar) {
   const { entry, start, end } = bar;
   if (!entry || entry.counted) return [[entry ? 'counted' : 'missing', start, end]];
+  if (entry.holdAtLeast) return [['closed', start, end]];
   if (!entry.token) return [['waiting', start, end]];
   /** @type {[string, number, number][]} */
   const parts = [['held', grantOf(bar), end]];
@@ -214,14 +217,15 @@ function layOut({ entries, gaps }, now) {
     return { id, start, end: end ? Date.parse(end) : Infinity, top: 0, label: h('p', {}, describe()).textContent, describe, entry };
   };
   /** @type {Bar[]} */
-  const bars = [], counted = [];
+  const bars = [], counted = [], closed = [];
   /** @type {Map<string, Bar[]>} */
   const owners = new Map();
   for (const e of entries) {
-    const bar = newBar(`entry-${e.leaseId}-${e.queuedAt ?? e.grantedAt}`, startOf(e), e.endedAt, () => describeEntry(e), e);
+    const bar = newBar(`${e.holdAtLeast ? 'closed' : 'entry'}-${e.leaseId}-${e.queuedAt ?? e.grantedAt}`, startOf(e), e.endedAt, () => describeEntry(e), e);
     const owner = e.owner || e.principal;
     bars.push(bar);
     if (e.counted) counted.push(bar);
+    else if (e.holdAtLeast) closed.push(bar);
     else if (!owners.get(owner)?.push(bar)) owners.set(owner, [bar]);
   }
   bars.push(...gaps.map(gap => newBar(`gap-${gap.since}`, Date.parse(gap.since), gap.until, () => describeGap(gap))));
@@ -251,6 +255,7 @@ function layOut({ entries, gaps }, now) {
   };
   for (const [name, own] of owners) if (!rest.has(name)) addRow(name || 'no owner', name !== '', own);
   if (rest.size) addRow(`${count(rest.size)} others`, false, [...rest].flatMap(name => owners.get(name) ?? []));
+  if (closed.length) addRow('closed', false, closed);
   if (counted.length) addRow('counted', false, counted);
   return { rows, bars: bars.sort(byStart), crowded };
 }
@@ -294,6 +299,7 @@ function period(from, to) {
 function describeEntry(e) {
   const { queuedAt, grantedAt = '', endedAt, slots = [], recall } = e;
   if (e.counted) return `${plural(e.counted, 'short hold')} ${period(grantedAt, endedAt)}. The server was too busy to list them, so it only counted them. Each was released within a second of its request.`;
+  if (e.holdAtLeast) return describeClosed(e);
   const held = endedAt && Date.parse(endedAt) - Date.parse(grantedAt);
   return [
     h('b', {}, e.owner ? bdi(e.owner) : 'No owner'), e.principal && [', principal ', bdi(e.principal)], e.token > 0 && `, token ${e.token}`, `, ${e.mode}`,
@@ -305,6 +311,16 @@ function describeEntry(e) {
     grantedAt && [' Held ', endedAt && `${held ? short(held) : 'under 1ms'} `, period(grantedAt, endedAt), e.handedOverBy > 0 && `, handed over by token ${e.handedOverBy}`, '.'],
     recall && [' Recalled', recall.at && ` at ${moment(recall.at)}`, describeCaller(recall), '.'],
     endedAt && [' ', describeEnd(e), '.'],
+  ];
+}
+
+/** @type {(entry: Entry) => Content} */
+function describeClosed(e) {
+  const end = e.endUnknown ? 'A gap began then, so its end is unknown'
+    : { 'force-released': ['Broken', describeCaller(e)], released: 'Opened because the grant was not used', expired: 'That time passed' }[e.cause];
+  return [
+    h('b', {}, 'Closed'), ` ${period(e.grantedAt ?? '', e.endedAt)}`, e.token > 0 && [' by the grant to ', who(e), ` (token ${e.token})`],
+    `, with a minimum hold time of ${short(milliseconds(e.holdAtLeast))}.`, end && [' ', end, '.'],
   ];
 }
 

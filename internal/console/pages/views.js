@@ -1,5 +1,6 @@
 // Components shared by several views.
 
+import { serverNow } from './api.js';
 import { bdi, h, visible } from './dom.js';
 import { count, milliseconds, short } from './format.js';
 
@@ -27,6 +28,7 @@ export const mark = (kind, text = kind) => h('span', { class: `mark ${kind}` }, 
 
 export function stateOf(lock) {
   if (lock.holderCount) return 'held';
+  if (lock.minHold) return 'closed';
   if (lock.delayed) return 'delayed';
   return lock.waiterCount ? 'waiting' : 'free';
 }
@@ -78,5 +80,5 @@ export const facts = pairs => h('dl', { class: 'facts' }, pairs.filter(p => p).m
 
 export const metadata = values => Object.entries(values ?? {}).map(([k, v]) => h('span', { class: 'pair' }, h('b', {}, bdi(k)), ' ', bdi(v)));
 
-/** Names what keeps a lock without a holder closed. @type {(isMinHold: boolean) => string} */
-export const delayText = isMinHold => isMinHold ? 'in its minimum hold time' : 'in lock-delay';
+/** Says how long a lock stays closed, or else that it is in lock-delay. @type {(lock: {minHold: boolean, opensAt: number}) => string} */
+export const delayText = ({ minHold, opensAt }) => minHold ? `closed for another ${short(Math.max(opensAt - serverNow(), 0))}` : 'in lock-delay';

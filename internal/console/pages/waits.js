@@ -2,7 +2,7 @@
 
 import { bdi } from './dom.js';
 import { count, milliseconds, plural, short } from './format.js';
-import { delayText, to } from './views.js';
+import { to } from './views.js';
 
 /**
  * @typedef {{name: string, reason: string, parties: number[], holderCount: number, limit: number, permits: number, delayRemaining?: string, minHoldRemaining?: string}} Blocker
@@ -23,8 +23,10 @@ const isHeld = ({ reason }) => reason === 'held' || reason === 'permits';
 /** Describes a lock that is not simply held. @type {(blocker: Blocker) => string} */
 function lockDetail({ reason, holderCount, limit, permits, delayRemaining, minHoldRemaining }) {
   const left = delayRemaining ? `, ${short(milliseconds(delayRemaining))} left` : '';
+  const isClosed = Boolean(minHoldRemaining) && minHoldRemaining === delayRemaining;
   return {
-    permits: `${count(permits)} of ${count(limit)} permits taken`, delay: `${delayText(Boolean(minHoldRemaining) && minHoldRemaining === delayRemaining)}${left}`, grace: `in the grace period${left}`,
+    permits: `${count(permits)} of ${count(limit)} permits taken`,
+    delay: `${isClosed ? 'closed' : 'in lock-delay'}${left}`, grace: `in the grace period${left}`,
     queue: holderCount ? 'has room, but also a queue' : 'free, but has a queue',
   }[reason] ?? '';
 }

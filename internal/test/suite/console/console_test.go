@@ -174,9 +174,9 @@ func TestMinHold(t *testing.T) {
 	p.waitForText("This lock is not held")
 	n.call("locks/acquire", map[string]any{"names": []string{"cron"}, "ttl": "100ms", "lockDelay": "10ms", "holdAtLeast": "1h"}, "")
 	p.waitForText("lock-delay ended")
-	p.waitForText("closed by the minimum hold time")
+	p.waitForText("closed for another")
 	n.call("locks/force-release", map[string]any{"name": "cron"}, "")
-	p.waitForText("minimum hold time cleared")
+	p.waitForText("opened")
 }
 
 // TestChangesAppearPromptly logs how long changes take to appear, which is under 500 ms on an

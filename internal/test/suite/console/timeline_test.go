@@ -418,3 +418,21 @@ func TestRecentEventsSkipHistory(t *testing.T) {
 		})
 	})
 }
+
+// TestOpenClosedLock opens a lock that has no holder, and finds its closed period in the timeline.
+func TestOpenClosedLock(t *testing.T) {
+	n := serve(t, "--data-dir", filepath.Join(t.TempDir(), "data")).ready()
+	p := openPage(t, n, "#/lock/job")
+	p.waitForText("This lock is not held")
+	hold := n.call("locks/acquire", object{"names": []string{"job"}, "ttl": "1h", "owner": "ann", "holdAtLeast": "90m"}, "")["hold"].(object)
+	p.waitForText("held, closed for another 1h")
+	n.call("locks/release", object{"name": "job", "token": hold["token"]}, "")
+	p.goTo("#/locks")
+	p.waitForText("closed for another 1h")
+	p.goTo("#/lock/job")
+	p.bars(`^Closed since .* by the grant to ann \(token 1\), with a minimum hold time of 1h30m\.$`)
+	p.do(chromedp.Click(".nothing button"), chromedp.SendKeys("dialog [name=reason]", "rerun"))
+	p.do(chromedp.Click("dialog [type=submit]"))
+	p.waitForText("opened by anonymous: rerun")
+	p.bars(`^Closed from .* Broken by anonymous, reason: rerun\.$`)
+}
