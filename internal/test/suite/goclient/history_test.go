@@ -168,3 +168,26 @@ func TestHistoryMergesPages(t *testing.T) {
 		}
 	})
 }
+
+func TestHistoryOfClosedLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := connect(t, startCluster(t)), t.Context()
+		for _, owner := range []string{"ann", "bob"} {
+			if err := acquire(t, c, "job", client.Owner(owner), client.AtLeast(time.Minute)).Release(ctx); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(2 * time.Minute)
+		}
+		h, err := c.HistoryAt(ctx, time.Now().Add(-90*time.Second), "")
+		if err != nil || len(h.Entries) != 0 || len(h.ClosedPeriods) != 1 {
+			t.Fatalf("history = %+v, %v; want only a closed period", h, err)
+		}
+		if p := h.ClosedPeriods[0]; p.Owner != "bob" || p.Token == 0 || p.HoldAtLeast != time.Minute || p.Cause != client.CauseExpired {
+			t.Errorf("closed period = %+v, want bob's expired minute", p)
+		}
+		h, err = c.History(ctx, "job", client.MaxEntries(1))
+		if err != nil || owners(h) != "ann" || len(h.ClosedPeriods) != 1 || h.ClosedPeriods[0].Owner != "ann" {
+			t.Errorf("cut history = %+v, %v; want ann's hold and closed period", h, err)
+		}
+	})
+}
