@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// injection records when a fault took effect, and which clients held the locks just before.
+// injection records when a fault was in effect, and which clients held the locks just before.
 type injection struct {
-	kind    faultKind
-	start   time.Duration
-	holders []int
+	kind       faultKind
+	start, end time.Duration
+	holders    []int
 }
 
 // result is the outcome of one workload on one system.
@@ -27,6 +27,10 @@ type result struct {
 	Lost             int // acknowledged elements that the final set lacks
 	Rejected         int
 	Hits             map[faultKind]int // faults that took effect during a hold
+
+	DuringOutage     int // acknowledged updates that began and finished while all servers were down
+	AfterTTL         int // those of them that began at least one TTL into the outage
+	RejectedIsolated int // rejections of a holder that was cut off from the servers at the time
 }
 
 // check evaluates a workload's finished holds and its final set.
@@ -52,6 +56,9 @@ func check(holds []hold, injections []injection, final []string) result {
 	}
 	for _, in := range injections {
 		r.Hits[in.kind] += count(slices.ContainsFunc(holds, in.hits))
+		for _, h := range holds {
+			r.countDuringFault(h, in)
+		}
 	}
 	return r
 }

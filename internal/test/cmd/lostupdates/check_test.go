@@ -24,13 +24,13 @@ func TestCheck(t *testing.T) {
 		{"lost update", next, nil, []string{"a"}, result{Acknowledged: 2, Lost: 1, Hits: hits{}}},
 		{"rejected write", rejected, nil, []string{"a"}, result{Acknowledged: 1, Rejected: 1, Hits: hits{}}},
 		{"two holders", during, nil, both, result{Acknowledged: 2, Overlaps: 1, UnpausedOverlaps: 1, Hits: hits{}}},
-		{"two holders after a pause", during, []injection{{pauseHolder, 12, []int{3}}}, both,
+		{"two holders after a pause", during, []injection{{pauseHolder, 12, 18, []int{3}}}, both,
 			result{Acknowledged: 2, Overlaps: 1, Hits: hits{pauseHolder: 1}}},
-		{"two holders after another client's pause", during, []injection{{pauseHolder, 12, []int{5}}}, both,
+		{"two holders after another client's pause", during, []injection{{pauseHolder, 12, 18, []int{5}}}, both,
 			result{Acknowledged: 2, Overlaps: 1, UnpausedOverlaps: 1, Hits: hits{pauseHolder: 0}}},
-		{"two holders after a partition", during, []injection{{isolateHolder, 12, []int{3}}}, both,
+		{"two holders after a partition", during, []injection{{isolateHolder, 12, 18, []int{3}}}, both,
 			result{Acknowledged: 2, Overlaps: 1, UnpausedOverlaps: 1, Hits: hits{isolateHolder: 1}}},
-		{"leader killed during and after the holds", next, []injection{{killLeader, 12, nil}, {killLeader, 40, nil}}, both,
+		{"leader killed during and after the holds", next, []injection{{killLeader, 12, 18, nil}, {killLeader, 40, 50, nil}}, both,
 			result{Acknowledged: 2, Hits: hits{killLeader: 1}}},
 	} {
 		c.want.Holds = 2
@@ -61,10 +61,10 @@ func TestViolation(t *testing.T) {
 }
 
 func TestScheduleDependsOnlyOnSeed(t *testing.T) {
-	if !slices.Equal(schedule(1, 3), schedule(1, 3)) {
+	if !slices.Equal(schedule(1, 3, faultKinds), schedule(1, 3, faultKinds)) {
 		t.Error("one seed gave two schedules")
 	}
-	if slices.Equal(schedule(1, 3), schedule(2, 3)) {
+	if slices.Equal(schedule(1, 3, faultKinds), schedule(2, 3, faultKinds)) {
 		t.Error("two seeds gave the same schedule")
 	}
 }

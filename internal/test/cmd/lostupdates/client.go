@@ -23,7 +23,14 @@ const (
 	mutexOnly  workload = "mutex"       // wait
 	plainSet   workload = "set"         // read a set, wait, and write it back with a new element
 	guardedSet workload = "guarded set" // the same, behind a guard
+
+	// These long holds repeat the guarded update until the guard rejects one, or the library reports the lock lost.
+	untilDeadline workload = "stop at the deadline"
+	pastDeadline  workload = "work past the deadline" // distlock uses MaxDoubt, and etcd ignores the end of its session
 )
+
+func (w workload) isLongHold() bool { return w == untilDeadline || w == pastDeadline }
+func (w workload) isGuarded() bool  { return w == guardedSet || w.isLongHold() }
 
 var workloads = []workload{mutexOnly, plainSet, guardedSet}
 
@@ -34,6 +41,7 @@ const (
 )
 
 // hold is one client's use of the lock. The client reports it after acquiring, and again with the outcome before releasing.
+// In a long hold, the client reports each update as a hold of its own.
 type hold struct {
 	Client                        int
 	Requested, Acquired, Finished time.Duration
@@ -62,25 +70,32 @@ func runClient(cfg config) error {
 	}
 	row := setRow{db, setName(cfg.System, cfg.Workload)}
 	reports := json.NewEncoder(os.Stdout)
-	for attempt := 0; ; attempt++ {
-		h := hold{Client: cfg.Client, Requested: now()}
+	updates := 0
+	for {
+		requested := now()
 		ctx, cancel := context.WithTimeout(context.Background(), acquireTimeout)
-		g, err := locks.acquire(ctx, row.name)
+		g, err := locks.acquire(ctx, row.name, cfg.Workload)
 		cancel()
 		if err != nil {
 			log.Print("acquire: ", err)
 			time.Sleep(100 * time.Millisecond)
 			continue
 		}
-		h.Acquired = now()
-		reports.Encode(h)
-		h.Added, err = row.work(context.Background(), cfg.Workload, g, fmt.Sprintf("%d.%d", cfg.Client, attempt))
-		h.Finished = now()
-		h.Rejected = errors.Is(err, errOwnerChanged) || errors.As(err, new(*fence.StaleError))
-		if err != nil && !h.Rejected {
-			return err
+		for {
+			updates++
+			h := hold{Client: cfg.Client, Requested: requested, Acquired: now()}
+			reports.Encode(h)
+			h.Added, err = row.work(context.Background(), cfg.Workload, g, fmt.Sprintf("%d.%d", cfg.Client, updates))
+			h.Finished = now()
+			h.Rejected = errors.Is(err, errOwnerChanged) || errors.As(err, new(*fence.StaleError))
+			if err != nil && !h.Rejected {
+				return err
+			}
+			reports.Encode(h)
+			if !cfg.Workload.isLongHold() || h.Rejected || g.isLost() {
+				break
+			}
 		}
-		reports.Encode(h)
 		ctx, cancel = context.WithTimeout(context.Background(), leaseTTL)
 		if err := g.release(ctx); err != nil {
 			log.Print("release: ", err)
@@ -106,7 +121,7 @@ func (r setRow) work(ctx context.Context, w workload, g grant, element string) (
 		time.Sleep(workTime)
 		return "", nil
 	}
-	if w == guardedSet {
+	if w.isGuarded() {
 		if err := r.claim(ctx, g); err != nil {
 			return "", err
 		}
@@ -117,7 +132,7 @@ func (r setRow) work(ctx context.Context, w workload, g grant, element string) (
 	}
 	time.Sleep(workTime)
 	elements += " " + element
-	if w == guardedSet {
+	if w.isGuarded() {
 		err = r.writeGuarded(ctx, g, elements)
 	} else {
 		_, err = r.db.ExecContext(ctx, "UPDATE sets SET elements = $1 WHERE name = $2", elements, r.name)

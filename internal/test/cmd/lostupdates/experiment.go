@@ -37,7 +37,8 @@ func runExperiment(ctx context.Context, cfg config) error {
 	if err := e.startServers(ctx); err != nil {
 		return err
 	}
-	for _, w := range workloads {
+	plan := cfg.plan()
+	for _, w := range plan.workloads {
 		if _, err := db.ExecContext(ctx, "INSERT INTO sets (name) VALUES ($1)", setName(cfg.System, w)); err != nil {
 			return err
 		}
@@ -45,7 +46,7 @@ func runExperiment(ctx context.Context, cfg config) error {
 			return err
 		}
 	}
-	for _, f := range schedule(cfg.Seed, cfg.Rounds) {
+	for _, f := range schedule(cfg.Seed, cfg.Rounds, plan.faults) {
 		if err := e.apply(ctx, f); err != nil {
 			return fmt.Errorf("%s: %w", f.kind, err)
 		}
@@ -58,7 +59,7 @@ func runExperiment(ctx context.Context, cfg config) error {
 		<-h.exited
 	}
 	var results []result
-	for _, w := range workloads {
+	for _, w := range plan.workloads {
 		elements, err := setRow{db, setName(cfg.System, w)}.read(ctx)
 		if err != nil {
 			return err
@@ -135,12 +136,12 @@ func (e *experiment) awaitHolders() []int {
 	deadline := now() + acquireTimeout
 	for {
 		var holders []int
-		for _, w := range workloads {
-			if client, held := e.histories[w].holder(); held {
+		for _, history := range e.histories {
+			if client, held := history.holder(); held {
 				holders = append(holders, client)
 			}
 		}
-		if len(holders) == len(workloads) || now() > deadline {
+		if len(holders) == len(e.histories) || now() > deadline {
 			return holders
 		}
 		time.Sleep(10 * time.Millisecond)
@@ -164,8 +165,9 @@ func (e *experiment) apply(ctx context.Context, f fault) error {
 		return err
 	}
 	record.start = now()
-	e.injections = append(e.injections, record)
-	log.Printf("%s: fault %d: %s", e.System, len(e.injections), f.kind)
+	log.Printf("%s: fault %d: %s", e.System, len(e.injections)+1, f.kind)
 	time.Sleep(f.length)
+	record.end = now()
+	e.injections = append(e.injections, record)
 	return undo()
 }

@@ -16,6 +16,7 @@ const (
 	killLeader    faultKind = "kill leader"
 	pauseLeader   faultKind = "pause leader"
 	isolateLeader faultKind = "isolate leader" // together with the holders, from all other hosts
+	killServers   faultKind = "kill all servers"
 )
 
 var faultKinds = []faultKind{pauseHolder, isolateHolder, killLeader, pauseLeader, isolateLeader}
@@ -32,13 +33,13 @@ type fault struct {
 }
 
 // schedule returns rounds of faults, each with every kind in random order. A fault lasts two to three TTLs.
-func schedule(seed uint64, rounds int) []fault {
+func schedule(seed uint64, rounds int, kinds []faultKind) []fault {
 	random := rand.New(rand.NewPCG(seed, 0))
 	upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
 	var faults []fault
 	for range rounds {
-		for _, i := range random.Perm(len(faultKinds)) {
-			faults = append(faults, fault{faultKinds[i], recoveryTime + upTo(time.Second), 2*leaseTTL + upTo(leaseTTL), random.IntN(members)})
+		for _, i := range random.Perm(len(kinds)) {
+			faults = append(faults, fault{kinds[i], recoveryTime + upTo(time.Second), 2*leaseTTL + upTo(leaseTTL), random.IntN(members)})
 		}
 	}
 	return faults
@@ -55,6 +56,9 @@ func inject(kind faultKind, leader *host, holders, all []*host) (undo func() err
 		return leader.restart, leader.kill()
 	case pauseLeader:
 		return pause([]*host{leader})
+	case killServers:
+		servers := all[:members]
+		return func() error { return forEach(servers, (*host).restart) }, forEach(servers, (*host).kill)
 	default:
 		return partition(append(holders, leader), all)
 	}

@@ -16,6 +16,8 @@
 // The number of lost updates depends on how soon a system replaces a paused holder, so it does not rank the systems.
 // A hold is much shorter than the lease, so the experiment does not test how a library reports a loss. Nor does it cover
 // clock faults, disk faults, database faults or throughput.
+//
+// With -outages, the program runs a second experiment instead (outages.go), in which holders keep their locks.
 package main
 
 import (
@@ -25,6 +27,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"os/exec"
@@ -41,11 +44,27 @@ type config struct {
 	Distlock, Etcd string // the server binaries
 	Seed           uint64
 	Rounds         int
+	Outages        bool
 	Dir            string // for data directories and logs
 	DSN            string
 	System         string
 	Workload       workload // set only for a client
 	Client         int
+}
+
+// plan is what a run compares.
+type plan struct {
+	systems   []string
+	workloads []workload
+	faults    []faultKind
+	report    func(io.Writer, [][]result) error
+}
+
+func (cfg config) plan() plan {
+	if cfg.Outages {
+		return outagePlan
+	}
+	return plan{systemNames, workloads, faultKinds, report}
 }
 
 func main() {
@@ -55,6 +74,7 @@ func main() {
 	flag.StringVar(&cfg.Etcd, "etcd", "etcd", "path of the etcd binary, version 3.7 or later")
 	flag.Uint64Var(&cfg.Seed, "seed", 1, "seed of the fault schedule")
 	flag.IntVar(&cfg.Rounds, "rounds", 10, "how often to inject each kind of fault; a round takes about 45 seconds")
+	flag.BoolVar(&cfg.Outages, "outages", false, "measure guarded writes during total outages of distlock and etcd instead")
 	child := flag.String("child", "", "internal: the configuration of a child process")
 	flag.Parse()
 	run := runAll
@@ -103,9 +123,10 @@ func runAll(ctx context.Context, cfg config) error {
 		return err
 	}
 	log.Printf("logs are in %s, which is removed after a successful run", cfg.Dir)
-	results := make([][]result, len(systemNames))
+	plan := cfg.plan()
+	results := make([][]result, len(plan.systems))
 	group, ctx := errgroup.WithContext(ctx)
-	for i, name := range systemNames {
+	for i, name := range plan.systems {
 		group.Go(func() (err error) {
 			results[i], err = spawnExperiment(ctx, cfg, name)
 			return err
@@ -114,8 +135,8 @@ func runAll(ctx context.Context, cfg config) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	fmt.Printf("%s; seed %d, %d faults\n\n", versions, cfg.Seed, cfg.Rounds*len(faultKinds))
-	if err := report(os.Stdout, results); err != nil {
+	fmt.Printf("%s; seed %d, %d faults\n\n", versions, cfg.Seed, cfg.Rounds*len(plan.faults))
+	if err := plan.report(os.Stdout, results); err != nil {
 		return err
 	}
 	return os.RemoveAll(cfg.Dir)

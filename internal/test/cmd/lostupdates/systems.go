@@ -36,14 +36,24 @@ type system interface {
 	connect() error
 	// leader returns the member that leads. A system without a leader returns fallback.
 	leader(ctx context.Context, fallback int) (int, error)
-	acquire(ctx context.Context, name string) (grant, error)
+	acquire(ctx context.Context, name string, w workload) (grant, error)
 }
 
 // grant is a held lock. It has either a fencing token or a unique owner value.
 type grant struct {
 	pass    fence.Pass
 	owner   string
+	lost    <-chan struct{} // closed when a long hold must end
 	release func(context.Context) error
+}
+
+func (g grant) isLost() bool {
+	select {
+	case <-g.lost:
+		return true
+	default:
+		return false
+	}
 }
 
 var (
@@ -105,12 +115,16 @@ func (d *distlock) leader(ctx context.Context, _ int) (int, error) {
 	return member, nil
 }
 
-func (d *distlock) acquire(ctx context.Context, name string) (grant, error) {
-	lock, err := d.client.Acquire(ctx, name, client.TTL(leaseTTL))
+func (d *distlock) acquire(ctx context.Context, name string, w workload) (grant, error) {
+	var maxDoubt time.Duration
+	if w == pastDeadline {
+		maxDoubt = time.Minute // longer than any fault
+	}
+	lock, err := d.client.Acquire(ctx, name, client.TTL(leaseTTL), client.MaxDoubt(maxDoubt))
 	if err != nil {
 		return grant{}, err
 	}
-	return grant{pass: lock.Pass(), release: lock.Release}, nil
+	return grant{pass: lock.Pass(), lost: lock.Done(), release: lock.Release}, nil
 }
 
 type etcd struct{ client *clientv3.Client }
@@ -137,7 +151,7 @@ func (e *etcd) leader(ctx context.Context, _ int) (int, error) {
 }
 
 // acquire uses a new lease for each hold, as distlock does.
-func (e *etcd) acquire(ctx context.Context, name string) (grant, error) {
+func (e *etcd) acquire(ctx context.Context, name string, w workload) (grant, error) {
 	ctx = clientv3.WithRequireLeader(ctx) // fail instead of waiting on a partitioned member
 	lease, err := e.client.Grant(ctx, int64(leaseTTL.Seconds()))
 	if err != nil {
@@ -153,7 +167,11 @@ func (e *etcd) acquire(ctx context.Context, name string) (grant, error) {
 	}
 	revision := fence.Token(mutex.Header().Revision)
 	release := func(context.Context) error { return session.Close() } // revoking the lease deletes the lock's key
-	return grant{pass: fence.Pass{Token: revision, Floor: revision}, release: release}, nil
+	g := grant{pass: fence.Pass{Token: revision, Floor: revision}, release: release}
+	if w != pastDeadline {
+		g.lost = session.Done()
+	}
+	return g, nil
 }
 
 // redlock locks a majority of independent Redis servers. It never extends a lock, because a hold is much shorter than the TTL.
@@ -182,7 +200,7 @@ func (r *redlock) leader(ctx context.Context, fallback int) (int, error) {
 	return fallback, r.clients[fallback].Ping(ctx).Err()
 }
 
-func (r *redlock) acquire(ctx context.Context, name string) (grant, error) {
+func (r *redlock) acquire(ctx context.Context, name string, _ workload) (grant, error) {
 	mutex := r.locks.NewMutex(name, redsync.WithExpiry(leaseTTL), redsync.WithFailFast(true)) // do not wait for a failed minority
 	if err := mutex.LockContext(ctx); err != nil {
 		return grant{}, err
