@@ -19,8 +19,8 @@ const (
 	Asked      Kind = 1 + iota // an acquisition is sent for the first time: Request, Sent, Forever
 	Acquired                   // the grant is acknowledged: Request, Lease, Token, Locks, Sent
 	Refused                    // the acquisition is definitely refused: Request
-	Cancelling                 // the client gives up on the acquisition: Request
-	Cancelled                  // the abandonment is acknowledged: Request
+	Canceling                  // the client gives up on the acquisition: Request
+	Canceled                   // the abandonment is acknowledged: Request
 	Gone                       // client Who exited, so its requests need no response
 	Releasing                  // a release is sent for the first time: Token
 	Released                   // a release is acknowledged: Token
@@ -128,7 +128,7 @@ func (h *History) Events() []Event {
 }
 
 var kindNames = map[Kind]string{
-	Asked: "asked", Acquired: "acquired", Refused: "refused", Cancelling: "cancelling", Cancelled: "cancelled", Gone: "gone",
+	Asked: "asked", Acquired: "acquired", Refused: "refused", Canceling: "cancelling", Canceled: "cancelled", Gone: "gone",
 	Releasing: "releasing", Released: "released", Revoked: "revoked", Renewed: "renewed", Promised: "promised", Believes: "believes",
 	Doubts: "doubts", Wrote: "wrote", Read: "read", Progressed: "progressed", SawSlots: "saw slots",
 	LeaseMade: "lease made", Touched: "touched", LeaseEnded: "lease ended", Queued: "queued", Granted: "granted",

@@ -135,7 +135,7 @@ func UnusedGrantsOpenTheirLocks(h *History) []Violation {
 			if e.Cause == Cleanly && used[e.Token] {
 				v.add(e.At, "%s was opened although work started under token %d", e.Locks[0], e.Token)
 			}
-		case Cancelled:
+		case Canceled:
 			for _, lock := range slices.Sorted(maps.Keys(closedBy)) {
 				if closedBy[lock] == e.Request {
 					v.add(e.At, "%s stays closed although request %d was abandoned", lock, e.Request)

@@ -341,7 +341,7 @@ func QueuesAreFair(h *History) []Violation {
 			for _, lock := range e.Locks {
 				queues[lock] = append(queues[lock], e.Request)
 			}
-		case Cancelling:
+		case Canceling:
 			cancelling[e.Request] = true
 		case Left:
 			leave(e)
@@ -358,12 +358,12 @@ func QueuesAreFair(h *History) []Violation {
 			if at, ok := cancelled[e.Request]; ok && at < e.At {
 				v.add(e.At, "request %d was granted after its abandonment was acknowledged at %v", e.Request, at)
 			}
-		case Cancelled:
+		case Canceled:
 			cancelled[e.Request] = e.At
 		}
 	}
 	for _, e := range h.inOrder() {
-		if e.Kind == Acquired || e.Kind == Refused || e.Kind == Cancelled {
+		if e.Kind == Acquired || e.Kind == Refused || e.Kind == Canceled {
 			delete(asked, e.Request)
 		}
 	}

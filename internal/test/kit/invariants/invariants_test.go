@@ -34,7 +34,7 @@ func good() []Event {
 		{At: 11 * s, Kind: Wrote, Locks: []string{"a"}, Token: 2, Floor: 2},
 		{At: 12 * s, Kind: Left, Request: 3, Locks: []string{"a"}},
 		{At: 12 * s, Kind: LeaseEnded, Lease: 3, Cause: Cleanly},
-		{At: 13 * s, Kind: Cancelled, Who: 3, Request: 3},
+		{At: 13 * s, Kind: Canceled, Who: 3, Request: 3},
 		{At: 14 * s, Kind: Releasing, Who: 2, Token: 2},
 		{At: 14 * s, Kind: Doubts, Who: 2, Token: 2},
 		{At: 15 * s, Kind: HoldEnded, Token: 2, Cause: Cleanly},
@@ -204,7 +204,7 @@ func TestBadHistories(t *testing.T) {
 			return append(l, closedFor(4*s, 4*s)[0], opened, Event{At: 2 * s, Kind: Believes, Token: 8})
 		}},
 		{"an abandoned grant keeps its lock closed", "I12", "cron stays closed", func(l []Event) []Event {
-			return append(l, closedFor(4*s, 4*s)[0], Event{At: s, Kind: Cancelled, Request: 8})
+			return append(l, closedFor(4*s, 4*s)[0], Event{At: s, Kind: Canceled, Request: 8})
 		}},
 		{"a slot is shared", "I10", "both have slot 1 of b", func(l []Event) []Event { return append(l, slotted(8, 0, 1), slotted(9, 1)) }},
 		{"a slot changes", "I10", "changed from [0] to [1]", func(l []Event) []Event { return append(l, slotted(9, 0), saw(1, 1)) }},

@@ -450,7 +450,7 @@ func (c *client) acquire(w *acquisition) (g grantedHold, sent time.Duration, ok 
 		cause := lease.ErrDetached
 		if patience >= 0 && c.now()-start+attempt >= patience {
 			cause = context.Canceled
-			c.record(invariants.Event{Kind: invariants.Cancelling, Request: w.request})
+			c.record(invariants.Event{Kind: invariants.Canceling, Request: w.request})
 		}
 		sent = c.now()
 		worldSent := c.w.time()
@@ -508,7 +508,7 @@ func (c *client) abandon(w *acquisition) {
 		return nil, managerAPI{m}.Abandon(ctx, w.lease, w.id, w.atLeast > 0)
 	}, func(_ any, err error) {
 		if err == nil {
-			c.w.record(invariants.Event{Kind: invariants.Cancelled, Who: who, Request: w.request})
+			c.w.record(invariants.Event{Kind: invariants.Canceled, Who: who, Request: w.request})
 		}
 	})
 }
