@@ -33,8 +33,9 @@ func TestJSONMatchesGateway(t *testing.T) {
 		{&pb.HealthResponse{}, func(m proto.Message) any { return healthOf(m.(*pb.HealthResponse)) }},
 		{&pb.Obstacle{}, func(m proto.Message) any { return obstacle(m.(*pb.Obstacle)) }},
 		{&pb.HistoryResponse{}, func(m proto.Message) any {
-			h := History{Entries: mapSlice(m.(*pb.HistoryResponse).GetEntries(), historyEntry)}
-			h.addCoverage(m.(*pb.HistoryResponse))
+			resp := m.(*pb.HistoryResponse)
+			h := History{Entries: mapSlice(resp.GetEntries(), historyEntry), ClosedPeriods: mapSlice(resp.GetClosedPeriods(), historyClosedPeriod)}
+			h.addCoverage(resp)
 			return h
 		}},
 	} {

@@ -13,16 +13,6 @@ import (
 // continues them once the deadline is far enough away again. A fork can outrun SIGSTOP, so the guard makes
 // passes until one finds nothing that runs and nothing new. It then keeps polling, because anybody can send SIGCONT.
 
-// PauseFailure says why the guard killed a command that it had begun to pause.
-type PauseFailure int
-
-// The ways in which a pause can fail.
-const (
-	PauseTimedOut   PauseFailure = iota + 1 // no renewal arrived in time
-	PauseContinued                          // another process continued a paused one
-	PauseIncomplete                         // a process did not stop before the deadline
-)
-
 const (
 	// pausePoll is the shortest time between two checks that everything is still stopped.
 	pausePoll = 20 * time.Millisecond

@@ -93,6 +93,16 @@ type Result struct {
 	PauseFailure PauseFailure // why the guard killed a command that it was pausing, or 0
 }
 
+// PauseFailure says why the guard killed a command that it had begun to pause.
+type PauseFailure int
+
+// The ways in which a pause can fail.
+const (
+	PauseTimedOut   PauseFailure = iota + 1 // no renewal arrived in time
+	PauseContinued                          // another process continued a paused one
+	PauseIncomplete                         // a process did not stop before the deadline
+)
+
 // StartError reports why the command could not be started.
 type StartError struct {
 	Path string

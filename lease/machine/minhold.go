@@ -126,7 +126,9 @@ func (m *Machine) closedBy(c *Abandon) []string {
 
 // abandonOne executes an Abandon.
 func (m *Machine) abandonOne(c *Abandon) Result {
-	for _, name := range slices.Clone(m.closedBy(c)) {
+	var names []string // a copy, because removeMinHold modifies the original
+	names = append(names, m.closedBy(c)...)
+	for _, name := range names {
 		e := m.removeMinHold(name)
 		e.Cause, e.Reason = EndReleased, unusedReason
 	}

@@ -128,7 +128,7 @@ func (h *History) Events() []Event {
 }
 
 var kindNames = map[Kind]string{
-	Asked: "asked", Acquired: "acquired", Refused: "refused", Canceling: "cancelling", Canceled: "cancelled", Gone: "gone",
+	Asked: "asked", Acquired: "acquired", Refused: "refused", Canceling: "canceling", Canceled: "canceled", Gone: "gone",
 	Releasing: "releasing", Released: "released", Revoked: "revoked", Renewed: "renewed", Promised: "promised", Believes: "believes",
 	Doubts: "doubts", Wrote: "wrote", Read: "read", Progressed: "progressed", SawSlots: "saw slots",
 	LeaseMade: "lease made", Touched: "touched", LeaseEnded: "lease ended", Queued: "queued", Granted: "granted",
