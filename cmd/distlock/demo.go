@@ -18,7 +18,8 @@ func demoCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "demo", Short: "Show fencing and failover on a temporary cluster", Args: cmdline.NoArgs,
 		Long: `Start three members in a temporary directory, on free loopback ports. A guard
-rejects the write of a stalled worker, and a lock survives the leader's crash.
+rejects the write of a stalled worker, a lock survives the leader's crash, and
+guarded writes continue while all members are down.
 
 The cluster then keeps running with a small workload, for you to explore.
 Ctrl-C stops it and deletes its data.`,

@@ -1,5 +1,5 @@
 // Package demo implements `distlock demo`. It runs a three-member cluster in this process, and
-// shows what fencing tokens and failover do for a client:
+// shows how a client fares in a stall, a failover and an outage:
 //
 //	Run -> cluster.start -> playStory -> startWorkload, until the context is canceled
 //
@@ -44,12 +44,8 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if err := c.start(); err != nil {
 		return fmt.Errorf("cannot start the demo's cluster: %w", err)
 	}
-	crashed, err := playStory(ctx, c)
-	if err != nil || cfg.Once {
+	if err := playStory(ctx, c); err != nil || cfg.Once {
 		return err
-	}
-	if err := crashed.start(); err != nil {
-		return fmt.Errorf("cannot restart %s: %w", crashed.cfg.NodeID, err)
 	}
 	workload, err := startWorkload(ctx, c)
 	if err != nil {
@@ -57,16 +53,16 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	}
 	defer workload.stop()
 	_, err = fmt.Fprintf(cfg.Out, `
-%[1]s is back, and the cluster now runs a queue, a semaphore, an election and a chain of waiters.
-Open the console at http://%[2]s, or try these in another terminal:
+The cluster now runs a queue, a semaphore, an election and a chain of waiters.
+Open the console at http://%[1]s, or try these in another terminal:
 
-  export DISTLOCK_ENDPOINTS=%[3]s
-  %[4]s lock ls
-  %[4]s lock history %[5]s
-  %[4]s run %[6]s -- printenv DISTLOCK_TOKEN
+  export DISTLOCK_ENDPOINTS=%[2]s
+  %[3]s lock ls
+  %[3]s lock history %[4]s
+  %[3]s run %[5]s -- printenv DISTLOCK_TOKEN
 
 Press Ctrl-C to stop the cluster and delete its data. Then unset DISTLOCK_ENDPOINTS.
-`, crashed.cfg.NodeID, crashed.cfg.HTTPAddress, strings.Join(c.endpoints, ","), cfg.Command, storyLock, queueLock)
+`, c.members["n1"].cfg.HTTPAddress, strings.Join(c.endpoints, ","), cfg.Command, storyLock, queueLock)
 	if err != nil {
 		return err
 	}

@@ -52,8 +52,8 @@ func TestStory(t *testing.T) {
 		if err := Run(t.Context(), cfg); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(began); took > 15*time.Second {
-			t.Errorf("the story took %v, want at most 15s", took)
+		if took := time.Since(began); took >= 10*time.Second {
+			t.Errorf("the story took %v, want less than 10s", took)
 		}
 	})
 	picture, err := os.ReadFile("../../docs/demo.svg")
@@ -61,7 +61,7 @@ func TestStory(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, shown, _ := strings.Cut(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(string(picture), ""), "$ distlock demo\n")
-	varying := regexp.MustCompile(`([\d.]+m?s|n\d)\b`)
+	varying := regexp.MustCompile(`([\d.]+m?s|n\d|\d+ writes)\b`)
 	mask := func(text string) string { return fmt.Sprint(strings.Fields(varying.ReplaceAllString(text, "_"))) }
 	if mask(out) != mask(shown) {
 		t.Errorf("the demo printed\n%s\nbut docs/demo.svg shows\n%s", out, shown)
@@ -87,7 +87,7 @@ func TestStoryFailsIfGuardAcceptsStaleWrite(t *testing.T) {
 }
 
 func TestInterruptDuringStory(t *testing.T) {
-	for _, step := range []string{"is the leader", "stalls", "crashes"} {
+	for _, step := range []string{"is the leader", "stalls", "crashes", "crash too", "members restart"} {
 		var cancel context.CancelFunc
 		cfg := newConfig(t, func(text string) {
 			if strings.Contains(text, step) {

@@ -15,7 +15,9 @@ import (
 const (
 	storyLock = "reports/daily"
 	storyFile = "daily.txt"
-	stallTTL  = 3 * time.Second
+	storyTTL  = 3 * time.Second
+	// outageLength is longer than the TTL, and keeps the story under ten seconds.
+	outageLength = 4 * time.Second
 	// storyTimeout ends a story that is stuck, for example on a disk that hangs.
 	storyTimeout = 2 * time.Minute
 )
@@ -30,26 +32,26 @@ type story struct {
 	crashed      *member
 }
 
-// playStory prints a line for each step, and returns the member that it has crashed.
-func playStory(ctx context.Context, c *cluster) (crashed *member, err error) {
+// playStory prints a line for each step. If it succeeds, all members are running again.
+func playStory(ctx context.Context, c *cluster) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, storyTimeout)
 	defer cancel()
 	s := &story{cluster: c, began: time.Now()}
 	if s.guard, err = filefence.New(c.dir); err != nil {
-		return nil, err
+		return err
 	}
 	if s.a, err = c.connect("worker-a"); err != nil {
-		return nil, err
+		return err
 	}
 	if s.b, err = c.connect("worker-b"); err != nil {
-		return nil, err
+		return err
 	}
-	for _, step := range []func(context.Context) error{s.elect, s.firstWrite, s.takeOver, s.staleWrite, s.failOver} {
+	for _, step := range []func(context.Context) error{s.elect, s.firstWrite, s.takeOver, s.staleWrite, s.failOver, s.outage, s.restart} {
 		if err := step(ctx); err != nil {
-			return nil, fmt.Errorf("the demo failed: %w", err)
+			return fmt.Errorf("the demo failed: %w", err)
 		}
 	}
-	return s.crashed, nil
+	return nil
 }
 
 // say prints one line of the story. The command reports a failed write when it exits.
@@ -84,7 +86,7 @@ func (s *story) elect(ctx context.Context) error {
 }
 
 func (s *story) firstWrite(ctx context.Context) (err error) {
-	if s.lockA, err = s.a.Acquire(ctx, storyLock, client.TTL(stallTTL), client.NoRenew()); err != nil {
+	if s.lockA, err = s.a.Acquire(ctx, storyLock, client.TTL(storyTTL), client.NoRenew()); err != nil {
 		return fmt.Errorf("worker A did not get the lock: %w", err)
 	}
 	if err := s.write(ctx, s.lockA, "A's draft"); err != nil {
@@ -95,9 +97,9 @@ func (s *story) firstWrite(ctx context.Context) (err error) {
 }
 
 func (s *story) takeOver(ctx context.Context) (err error) {
-	s.say("worker A", "stalls, and does not renew its lease of %v", stallTTL)
+	s.say("worker A", "stalls, and does not renew its lease of %v", storyTTL)
 	queued := time.Now()
-	if s.lockB, err = s.b.Acquire(ctx, storyLock); err != nil {
+	if s.lockB, err = s.b.Acquire(ctx, storyLock, client.TTL(storyTTL), client.MaxDoubt(storyTimeout)); err != nil {
 		return fmt.Errorf("worker B did not get the lock: %w", err)
 	}
 	waited := time.Since(queued)
@@ -148,11 +150,47 @@ func (s *story) failOver(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("worker B could not check its token: %w", err)
 	}
-	if !check.Live || s.lockB.Err() != nil {
+	if !check.Live || s.lockB.WaitHeld(ctx) != nil {
 		return errors.New("worker B lost its lock in the failover")
 	}
 	s.say("worker B", "still holds %s with token %d", storyLock, s.lockB.Token())
-	return errors.Join(next.Release(ctx), s.lockB.Release(ctx))
+	return next.Release(ctx)
+}
+
+func (s *story) outage(ctx context.Context) error {
+	s.say("cluster", "the other members crash too, so worker B cannot renew its lease of %v", storyTTL)
+	for _, m := range s.cluster.members {
+		m.crash()
+	}
+	writes, crashedAt := 0, time.Now()
+	for time.Since(crashedAt) < outageLength {
+		if !sleep(ctx, 100*time.Millisecond) {
+			return ctx.Err()
+		}
+		if err := s.write(ctx, s.lockB, "B's update"); err != nil {
+			return fmt.Errorf("worker B could not write during the outage: %w", err)
+		}
+		writes++
+	}
+	if err := s.lockB.Err(); !errors.Is(err, client.ErrInDoubt) {
+		return fmt.Errorf("worker B's lock is not in doubt after the outage: %v", err)
+	}
+	s.say("worker B", "keeps working with MaxDoubt: the guard accepts %d writes in %.1fs", writes, time.Since(crashedAt).Seconds())
+	return nil
+}
+
+func (s *story) restart(ctx context.Context) error {
+	s.say("cluster", "all members restart")
+	for id, m := range s.cluster.members {
+		if err := m.start(); err != nil {
+			return fmt.Errorf("cannot restart %s: %w", id, err)
+		}
+	}
+	if err := s.lockB.WaitHeld(ctx); err != nil {
+		return fmt.Errorf("worker B's lock was not confirmed after the outage: %w", err)
+	}
+	s.say("worker B", "renews its lease, and still holds %s with token %d", storyLock, s.lockB.Token())
+	return s.lockB.Release(ctx)
 }
 
 // sleep returns false if ctx is canceled before d has passed.
