@@ -1,6 +1,8 @@
 // Command job is a long job that saves a checkpoint after every batch. Start it twice: one instance
 // works and the other waits. If the first dies or loses its lock, the second resumes from the
 // checkpoint. A guard keeps the first from overwriting the second's progress.
+//
+// Every write goes through the guard, so with -max-doubt the job keeps working while distlock is down.
 package main
 
 import (
@@ -31,15 +33,17 @@ type checkpoint struct {
 func main() {
 	dir := flag.String("dir", "checkpoints", "the checkpoint directory; delete it to start over")
 	batches := flag.Int("batches", 100, "the number of batches")
+	ttl := flag.Duration("ttl", 10*time.Second, "the lock's TTL")
+	maxDoubt := flag.Duration("max-doubt", 0, "how long to keep working if the lock cannot be renewed")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, *dir, *batches); err != nil {
+	if err := run(ctx, *dir, *batches, client.TTL(*ttl), client.MaxDoubt(*maxDoubt)); err != nil {
 		log.Fatal("stopped: ", err)
 	}
 }
 
-func run(ctx context.Context, dir string, batches int) error {
+func run(ctx context.Context, dir string, batches int, opts ...client.AcquireOption) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -55,16 +59,15 @@ func run(ctx context.Context, dir string, batches int) error {
 	if err != nil {
 		return err
 	}
-	defer locks.Close()
+	defer locks.Close() // also releases the lock, and waits at most two seconds if distlock is down
 
 	log.Print("waiting for the lock")
-	lock, err := locks.Acquire(ctx, name, client.TTL(10*time.Second))
+	lock, err := locks.Acquire(ctx, name, opts...)
 	if err != nil {
 		return err
 	}
-	defer lock.Release(ctx)
 
-	// Stop working on Ctrl-C, or as soon as the lock is lost.
+	// Stop working on Ctrl-C, or as soon as the lock is lost. A lock in doubt is not lost yet.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	context.AfterFunc(lock.Context(), func() { cancel(lock.Err()) })
@@ -89,11 +92,16 @@ func run(ctx context.Context, dir string, batches int) error {
 		if err != nil {
 			return err
 		}
-		// The guard also rejects an instance that has not noticed its loss yet, for example after a pause.
+		// The guard also rejects an instance that has not noticed its loss yet, for example after a pause
+		// or while its lock is in doubt.
 		if err := guard.Write(ctx, name, lock.Pass(), filefence.Bytes(data, 0o644)); err != nil {
 			return err
 		}
-		log.Printf("saved batch %d", progress.Batch)
+		if errors.Is(lock.Err(), client.ErrInDoubt) {
+			log.Printf("saved batch %d with token %d (lock in doubt)", progress.Batch, lock.Token())
+		} else {
+			log.Printf("saved batch %d with token %d", progress.Batch, lock.Token())
+		}
 	}
 	log.Printf("done: the sum is %d", progress.Sum)
 	return nil

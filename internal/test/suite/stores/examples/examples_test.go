@@ -10,6 +10,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -23,6 +24,8 @@ import (
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/fence/filefence"
 	"github.com/distlock/distlock/fence/sqlfence"
+	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/nettest"
 )
 
 // newest is a pass that makes every real grant stale.
@@ -104,6 +107,51 @@ func TestJobResumesFromCheckpoint(t *testing.T) {
 	check(t, guard.Raise(t.Context(), "sum", newest))
 	unaware.await("stopped: .* is stale")
 	unaware.exits(1)
+}
+
+// endlessJobWithMaxDoubt returns the README's command for outages, with its checkpoint in dir.
+func endlessJobWithMaxDoubt(t *testing.T, dir string) string {
+	return fmt.Sprintf("%s -dir %s -batches 1000000000", command(t, "-max-doubt"), dir)
+}
+
+func TestJobKeepsWritingDuringOutage(t *testing.T) {
+	t.Parallel()
+	cfg := server.Config{DataDir: t.TempDir()}
+	srv := startLockServerWith(t, cfg)
+	cfg.Port = srv.Addr().(*net.TCPAddr).Port
+	job := srv.start(endlessJobWithMaxDoubt(t, t.TempDir()))
+	token := job.await(`saved batch \d+ with token (\d+)$`)[1]
+
+	// A batch takes at least 300ms, so the outage lasts longer than the TTL of 3s.
+	srv.stop()
+	job.await(`(saved batch \d+ with token ` + token + ` \(lock in doubt\)\n.*){12}`)
+
+	srv = startLockServerWith(t, cfg)
+	job.await(`in doubt\)\n.*saved batch \d+ with token ` + token + `$`)
+	info, err := srv.locks.Get(t.Context(), "sum")
+	check(t, err)
+	if len(info.Holders) != 1 || fmt.Sprint(info.Holders[0].Token) != token {
+		t.Errorf("holders after the outage = %+v, want one with token %s", info.Holders, token)
+	}
+}
+
+func TestGuardStopsJobThatIsCutOff(t *testing.T) {
+	t.Parallel()
+	srv, job := startLockServer(t), endlessJobWithMaxDoubt(t, t.TempDir())
+	network := nettest.New(t, srv.Addr().String())
+	holder := srv.start("DISTLOCK_ENDPOINTS=" + network.Address(srv.Addr().String()) + " " + job)
+	holder.await("saved batch")
+
+	// The holder never reaches the server again, so only the guard can stop it.
+	network.Cut()
+	holder.await("lock in doubt")
+	successor := srv.start(job)
+	successor.await("saved batch")
+	holder.await("stopped: .* is stale")
+	saved := lastBatch(t, holder.exits(1))
+	if got := successor.await(`starting after batch (\d+)`)[1]; got != strconv.Itoa(saved) {
+		t.Errorf("the successor started after batch %s, want the holder's last batch %d", got, saved)
+	}
 }
 
 // lastBatch returns the last batch that a job reported as saved.

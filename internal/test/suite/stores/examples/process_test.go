@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -54,27 +55,34 @@ func startPostgres(t *testing.T) (url string) {
 	return postgres.DSN
 }
 
-// lockServer is a distlock server that runs until the test ends.
+// lockServer is a distlock server that runs until stop is called or the test ends.
 type lockServer struct {
 	*server.Server
 	t     *testing.T
 	locks *client.Client
+	stop  func()
 }
 
 func startLockServer(t *testing.T) *lockServer {
-	srv, err := server.New(server.Config{Address: "127.0.0.1", HTTPAddress: "127.0.0.1:0", InMemory: true})
+	return startLockServerWith(t, server.Config{InMemory: true})
+}
+
+func startLockServerWith(t *testing.T, cfg server.Config) *lockServer {
+	cfg.Address, cfg.HTTPAddress = "127.0.0.1", "127.0.0.1:0"
+	srv, err := server.New(cfg)
 	check(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- srv.Run(ctx) }()
-	t.Cleanup(func() {
+	stop := sync.OnceFunc(func() {
 		cancel()
 		check(t, <-done)
 	})
+	t.Cleanup(stop)
 	locks, err := client.New([]string{srv.Addr().String()})
 	check(t, err)
 	t.Cleanup(func() { locks.Close() })
-	return &lockServer{Server: srv, t: t, locks: locks}
+	return &lockServer{Server: srv, t: t, locks: locks, stop: stop}
 }
 
 // process is a running shell command.
