@@ -388,7 +388,8 @@ var mutants = []mutant{
 		"\t\t\tg.sweeper, g.childless = &sweeper{}, true\n", "supervise"},
 	{"a process that left the command's session outlives the lock",
 		"\t\t\tp, _ := readProcess(child)\n",
-		"\t\t\tsession, _ := unix.Getsid(child)\n\t\t\tif own, _ := unix.Getsid(0); session != own {\n\t\t\t\tcontinue\n\t\t\t}\n\t\t\tp, _ := readProcess(child)\n", "supervise"},
+		"\t\t\tsession, _ := unix.Getsid(child)\n\t\t\tif own, _ := unix.Getsid(0); session != own {\n" +
+			"\t\t\t\tcontinue\n\t\t\t}\n\t\t\tp, _ := readProcess(child)\n", "supervise"},
 	{"orphans outlive the lock",
 		"\tif err := adoptOrphans(); err != nil {\n\t\treturn 1\n\t}\n",
 		"", "supervise"},
