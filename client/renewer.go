@@ -24,8 +24,8 @@ const (
 
 // renewAfter is the interval between renewals. It is capped because a server cannot push a
 // recall or loss after the leader or connection changes, so the client learns of it only
-// from the next renewal response.
-func renewAfter(ttl time.Duration) time.Duration { return min(ttl/3, 30*time.Second) }
+// from the next renewal response. It is never zero, although a recalled grant's TTL can be 1 ns.
+func renewAfter(ttl time.Duration) time.Duration { return min(max(ttl/3, 1), 30*time.Second) }
 
 // repeatAfter is how long the client waits for a renewal response before it sends another
 // renewal concurrently. This tolerates two lost renewals in a row: the third is sent at half

@@ -10,8 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
@@ -352,5 +354,30 @@ func TestLeaseKeepsLocksAtHighLatency(t *testing.T) {
 			})
 		}
 		holders.Wait()
+	})
+}
+
+// TestShortestGrantIsNotRenewedInALoop reports a TTL of 1 ns, as a server does to a retry at a recall's deadline.
+// Virtual time would never advance if the client renewed it without a pause.
+func TestShortestGrantIsNotRenewedInALoop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var renewals atomic.Int64
+		shorten := func(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			if method == keepAliveMethod && renewals.Add(1) > 10 {
+				time.Sleep(time.Second) // ends the loop
+			}
+			err := call(ctx, method, req, resp, conn, opts...)
+			if granted, ok := resp.(*pb.AcquireResponse); ok && err == nil {
+				granted.Hold.Ttl = durationpb.New(1)
+			}
+			return err
+		}
+		address := memnet.Address()
+		serveAt(t, address, "")
+		c := clientOf(t, address, client.WithUnary(), client.WithDialOptions(grpc.WithChainUnaryInterceptor(shorten)), client.WithOnWarning(func(client.Warning) {}))
+		<-acquire(t, c, "job").Done()
+		if n := renewals.Load(); n > 1 {
+			t.Errorf("renewals = %d, want at most 1", n)
+		}
 	})
 }
