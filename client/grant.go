@@ -175,6 +175,8 @@ func (a *acquisition) newLockWithSession(g *pb.Hold) *Lock {
 func (a *acquisition) startSession(ctx context.Context, l *Lock, granted time.Duration) error {
 	r, s := &a.c.renewal, l.session
 	shortened := granted < min(l.ttl, l.AtMost()) // a retry can find less time left
+	// A recall also shortens the TTL. A lock with MaxDoubt must learn of it, or it would stay in doubt with that TTL.
+	mayBeRecalled := s.maxDoubt > 0 && l.limit == nil && granted < a.o.ttl
 	first := report{start: a.sent}
 	var err error
 	switch {
@@ -183,7 +185,7 @@ func (a *acquisition) startSession(ctx context.Context, l *Lock, granted time.Du
 		if errors.Is(err, errCheckDenied) {
 			err = a.checkStillGranted(ctx, l)
 		}
-	case shortened, l.limitNeedsConfirming(a), isLate(r.now()-a.sent, s.ttl):
+	case shortened, mayBeRecalled, l.limitNeedsConfirming(a), isLate(r.now()-a.sent, s.ttl):
 		verifyCtx, cancel := a.verifyContext(ctx)
 		defer cancel()
 		first, err = r.renewNow(verifyCtx, s)

@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
@@ -174,6 +176,31 @@ func TestOldResponseDoesNotEndDoubt(t *testing.T) {
 		s.machine.slept.Add(int64(lateTTL))
 		deliver()
 		wantDoubt(s.T, l)
+	})
+}
+
+// TestRecalledRetryIsNeverInDoubt lets a retry find a recalled hold. Only its shortened TTL shows the recall.
+func TestRecalledRetryIsNeverInDoubt(t *testing.T) {
+	runLateScene(t, func(s *lateScene) {
+		s.fail(acquireMethod, codes.Unavailable)
+		acquireJob := func() (*client.Lock, error) {
+			return s.holder.Acquire(s.Context(), "job", client.TTL(lateTTL), client.MaxDoubt(time.Hour))
+		}
+		l, err := s.acquireLate(acquireJob, func() {
+			if err := s.operator.Recall(s.Context(), "job", client.RecallRequest{}); err != nil {
+				s.Error(err)
+			}
+			time.Sleep(lateTTL / 2)
+			s.fail(acquireMethod, codes.OK)
+		})
+		if err != nil {
+			s.Fatal(err)
+		}
+		s.fail(keepAliveMethod, codes.Unavailable)
+		time.Sleep(lateTTL)
+		if _, lost := errors.AsType[*client.LostError](l.Err()); !lost {
+			s.Errorf("Err = %v, want a loss", l.Err())
+		}
 	})
 }
 
