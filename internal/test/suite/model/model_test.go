@@ -67,6 +67,21 @@ var searches = []search{{
 	reaches:  "loss_listed repeated_acquire_finds_hold repeated_acquire_finds_loss",
 	mistakes: "unlisted_loss_ignored loss_not_final",
 }, {
+	name: "doubt and failover", model: "protocol", settings: "TTL=3 IN_FLIGHT=2 IMPLICIT=1 DOUBT=1 FAILOVER=1",
+	reaches:  "resumed_after_doubt resumed_after_outage old_response_during_rival renewal_overtaken mark_cleared",
+	mistakes: "resume_on_old_response",
+}, {
+	name: "doubt and deposed leader", model: "protocol", settings: "TTL=3 IN_FLIGHT=1 IMPLICIT=1 DOUBT=1 FAILOVER=1 DEPOSED=1",
+	reaches: "resumed_after_outage old_response_during_rival deposed_leader_answers",
+}, {
+	name: "doubt and recall", model: "protocol", settings: "TTL=3 IN_FLIGHT=1 IMPLICIT=1 DOUBT=1 FAILOVER=1 RECALL=4",
+	reaches:  "resumed_after_outage resumed_with_recall recall_ends_doubt recall_resumes_from_mark",
+	mistakes: "resume_ignores_recall",
+}, {
+	name: "doubt and limit", model: "protocol", settings: "TTL=3 IN_FLIGHT=1 IMPLICIT=1 DOUBT=1 FAILOVER=1 MAX_HOLD=4",
+	reaches:  "resumed_after_outage resumed_near_limit limit_ends_doubt doubt_counts_toward_limit limit_resumes_from_mark",
+	mistakes: "resume_ignores_limit",
+}, {
 	name: "clock rates, finer ticks", model: "clocks", settings: "TTL=78", large: true,
 	reaches: "renewed released lease_expires",
 }, {
@@ -78,6 +93,12 @@ var searches = []search{{
 }, {
 	name: "recall and limit, finer ticks", model: "protocol", settings: "TTL=6 IN_FLIGHT=1 RECALL=7 MAX_HOLD=8 LOSSES=1", large: true,
 	reaches: "recall_ends_hold limit_ends_hold repeated_acquire_finds_loss",
+}, {
+	name: "doubt, deposed leader and two renewals", model: "protocol", settings: "TTL=3 IN_FLIGHT=2 IMPLICIT=1 DOUBT=1 FAILOVER=1 DEPOSED=1", large: true,
+	reaches: "resumed_after_outage old_response_during_rival deposed_leader_answers renewal_overtaken",
+}, {
+	name: "doubt, recall and limit", model: "protocol", settings: "TTL=3 IN_FLIGHT=1 IMPLICIT=1 DOUBT=1 FAILOVER=1 RECALL=4 MAX_HOLD=4", large: true,
+	reaches: "resumed_after_outage resumed_with_recall resumed_near_limit recall_ends_doubt limit_ends_doubt",
 }}
 
 func TestModels(t *testing.T) {

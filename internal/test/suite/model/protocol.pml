@@ -19,6 +19,7 @@
   X(DEPOSED)   /* 1: the previous leader keeps running; it knows only the lease, so omit RECALL and MAX_HOLD */ \
   X(RECALL)    /* if not 0, the hold can be recalled any number of times, with a time of zero or RECALL */ \
   X(MAX_HOLD)  /* the maximum hold time, or 0 */ \
+  X(DOUBT)     /* 1: the client uses MaxDoubt, which requires IMPLICIT */ \
   X(LOSSES)    /* how many other holds the lease can lose */
 SETTINGS(declare)
 
@@ -31,6 +32,9 @@ SETTINGS(declare)
   X(shortened_grant_unverified)    /* a retry assumes the full TTL, although its grant reports less */ \
   X(unlisted_loss_ignored)         /* verification trusts an incomplete list of losses */ \
   X(loss_not_final)                /* a renewal revives a hold whose deadline has passed */ \
+  X(resume_on_old_response)        /* a response that is a TTL old ends the doubt, and counts from its arrival */ \
+  X(resume_ignores_recall)         /* the client ignores a recall in the response that ends the doubt */ \
+  X(resume_ignores_limit)          /* the client ignores the maximum hold time in that response */ \
   X(no_term_confirmation)          /* a leader renews without confirming its term */ \
   X(mark_not_cleared)              /* a renewal leaves the mark in the log */ \
   X(uncommitted_mark_ignored)      /* a renewal clears only a mark that has been committed */ \
@@ -87,10 +91,12 @@ inline forgetAttempt() { attempt.stage = 0; attempt.age = 0; attempt.shortened =
 #include "server.pml"
 #include "client.pml"
 
-/* A renewal is dropped at the age of one TTL, when it can no longer extend the client's deadlines. */
+/* At the age of one TTL, a renewal can no longer extend the client's deadlines. It is dropped, unless a client in doubt could receive it. */
 inline ageRenewal(r) {
   if
-  :: r.stage && r.age + 1 < TTL -> r.age++; r.waited = (r.stage == SENT || r.stage == ANSWERED -> 0 : r.waited + 1)
+  :: r.stage && (r.age + 1 < TTL || DOUBT) ->
+    r.age = min(r.age + 1, TTL);
+    r.waited = (r.stage == SENT || r.stage == ANSWERED -> 0 : min(r.waited + 1, TTL))
   :: else -> forgetRenewal(r)
   fi
 }
@@ -102,6 +108,8 @@ inline tick() {
   tickLeader();
   tickClient()
 }
+
+inline noteOutage() { client.doubt = (client.doubt && leader.leaseLeft == 0 -> AFTER_OUTAGE : client.doubt) }
 
 inline noteResumedMarks() {
   reachedIf(clientRelies && leader.leaseLeft < TTL, lease_resumes_from_mark);
@@ -138,6 +146,7 @@ active proctype protocol() {
   :: step(attempt.stage == ANSWERED && !planted(late_grant), acceptGrant(VERIFYING))
   :: step(client.phase == CHECKING, checkStillGranted())
   :: step(client.phase == CHECKED, client.phase = HOLDING)
+  :: step(client.doubt, giveUp(); client.phase = LOST_AFTER_USE)
 
   :: step(mayRenew && !renewal[0].stage, sendRenewal(renewal[0]))
   :: step(mayRenew && renewal[0].stage && !renewal[1].stage && IN_FLIGHT > 1, moveRenewal(renewal[0], renewal[1]); sendRenewal(renewal[0]))
@@ -148,7 +157,7 @@ active proctype protocol() {
   :: step(mayPropose && leader.leaseLeft > 0 && FAILOVER, proposeMark())
   :: step(leader.proposal, commit(leader))
   :: step(deposed.proposal, commitStale())
-  :: step(FAILOVER && state.leaseLive, failOver(); noteResumedMarks())
+  :: step(FAILOVER && state.leaseLive, noteOutage(); failOver(); noteResumedMarks())
 
   :: step(RECALL && state.hold == HELD, recall(0))
   :: step(RECALL && state.hold == HELD, recall(RECALL))

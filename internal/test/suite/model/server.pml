@@ -177,7 +177,7 @@ inline strand(r) {
   fi
 }
 
-/* failOver follows changeLeadership. It takes no time, because time without a leader would only delay every expiry. */
+/* failOver follows changeLeadership, which a restart also causes. It takes no time: an outage is any number of ticks without a server step before it. */
 inline failOver() {
   if
   :: DEPOSED -> deposed.running = 1; deposed.marked = leader.marked; deposed.proposal = leader.proposal; deposed.markLeft = leader.markLeft
