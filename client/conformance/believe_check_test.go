@@ -19,8 +19,42 @@ type belief struct {
 
 	until    time.Duration // the latest deadline that a check claimed, or when the release was sent
 	lost     string        // the first error that a check reported
-	revived  bool          // a later check succeeded
+	revived  bool          // a later check reported the lock as held or in doubt
 	silenced bool          // the loss was never signaled to the caller
+
+	mayDoubt        bool          // it was acquired with MaxDoubt
+	holdLimit       time.Duration // when its maximum hold time ends at the latest; 0 if it has none
+	doubtedAt       time.Duration // when the latest check that reported doubt was sent
+	resumedUntil    time.Duration // the latest deadline that a check claimed after such a report
+	doubtedRecalled bool          // a check reported doubt after the client had reported a recall
+}
+
+// recordHeld records a check that claimed the lock until the given time.
+func (b *belief) recordHeld(until time.Duration) {
+	b.until = max(b.until, until)
+	b.revived = b.revived || b.lost != ""
+	if b.doubtedAt > 0 {
+		b.resumedUntil = max(b.resumedUntil, until)
+	}
+}
+
+// recordDoubt records a check that reported doubt. That claims nothing, and is not a loss.
+func (b *belief) recordDoubt(sent time.Duration) {
+	b.doubtedAt = sent
+	b.revived = b.revived || b.lost != ""
+}
+
+// doubtViolation returns the rule of MaxDoubt that the client broke, or "".
+func (b *belief) doubtViolation() string {
+	switch {
+	case b.doubtedAt > 0 && !b.mayDoubt:
+		return "was in doubt without MaxDoubt"
+	case b.doubtedRecalled:
+		return "was in doubt after a recall"
+	case b.holdLimit > 0 && max(b.doubtedAt, b.resumedUntil) > b.holdLimit:
+		return "did not count its time in doubt toward the maximum hold time"
+	}
+	return ""
 }
 
 // holdEnd is the first event that shows that the server has ended a hold.
@@ -36,10 +70,12 @@ type holdHistory struct {
 	beliefs []*belief
 	ends    map[uint64]holdEnd // by token
 	latest  map[string]uint64  // the latest token, by lock
+
+	successors map[uint64]time.Duration // when the lock's next grant was seen, by token
 }
 
 func newHoldHistory() *holdHistory {
-	return &holdHistory{ends: make(map[uint64]holdEnd), latest: make(map[string]uint64)}
+	return &holdHistory{ends: make(map[uint64]holdEnd), latest: make(map[string]uint64), successors: make(map[uint64]time.Duration)}
 }
 
 // observe records an event. A grant ends the previous hold, even if the server did not say so.
@@ -48,6 +84,7 @@ func (h *holdHistory) observe(seen time.Duration, event *pb.Event) {
 	switch event.GetKind() {
 	case pb.Event_KIND_GRANTED:
 		ended, h.latest[event.GetName()] = h.latest[event.GetName()], event.GetToken()
+		h.successors[ended] = seen
 	case pb.Event_KIND_ENDED:
 	default:
 		return
@@ -70,6 +107,9 @@ func (h *holdHistory) violations() (found []string) {
 		}
 		if b.silenced {
 			report("reported %q, but did not signal the loss", b.lost)
+		}
+		if violation := b.doubtViolation(); violation != "" {
+			report("%s", violation)
 		}
 		end, ended := h.ends[b.token]
 		limit, cause := end.seen, end.event.GetCause()
@@ -108,6 +148,12 @@ func TestViolationsAreFound(t *testing.T) {
 		"revoked by the client":  {belief{until: end + 1}, ended(pb.EndCause_END_CAUSE_REVOKED, "client"), "relied"},
 		"loss undone":            {belief{lost: "lost", revived: true}, granted("b", 2), "held the lock again"},
 		"loss without a signal":  {belief{lost: "lost", silenced: true}, granted("b", 2), "did not signal"},
+		"doubt after the end":    {belief{mayDoubt: true, until: end, doubtedAt: end + 1}, granted("a", 2), ""},
+		"resumed after the end":  {belief{mayDoubt: true, doubtedAt: 1, until: end + 1, resumedUntil: end + 1}, granted("a", 2), "relied"},
+		"doubt by default":       {belief{doubtedAt: 1}, granted("b", 2), "without MaxDoubt"},
+		"doubt after a recall":   {belief{mayDoubt: true, doubtedAt: 1, doubtedRecalled: true}, granted("b", 2), "after a recall"},
+		"doubt past the limit":   {belief{mayDoubt: true, holdLimit: 1, doubtedAt: 2}, granted("b", 2), "maximum hold time"},
+		"resumed past the limit": {belief{mayDoubt: true, holdLimit: 2, doubtedAt: 1, resumedUntil: 3}, granted("b", 2), "maximum hold time"},
 	} {
 		h := newHoldHistory()
 		c.belief.name, c.belief.token = "a", 1

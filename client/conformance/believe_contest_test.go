@@ -5,6 +5,7 @@ package conformance
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -15,11 +16,12 @@ const manyHolds = 90
 type contest struct {
 	name   string
 	lease  string // implicit, explicit, or crowded: explicit, and it keeps losing manyHolds other holds
-	ending string // overdue, or an operator's command
+	ending string // none, overdue, or an operator's command
 }
 
 // startContests starts two contests for each kind of lease and each way to end a hold. Only one
-// other is crowded, because it takes most of the CPU time.
+// other is crowded, because it takes most of the CPU time. A round with outages has only implicit
+// leases, because MaxDoubt requires one.
 func (r *round) startContests() (contenders []*contender) {
 	add := func(lease, ending string) {
 		c := contest{fmt.Sprintf("%s-%s-%d", lease, ending, len(contenders)/len(r.clients)), lease, ending}
@@ -28,11 +30,17 @@ func (r *round) startContests() (contenders []*contender) {
 			contenders = append(contenders, p)
 			r.group.Go(p.compete)
 		}
-		if ending != "overdue" {
+		if ending != "overdue" && ending != "none" {
 			r.group.Go(func() { r.intervene(c) })
 		}
 	}
 	endings := []string{"overdue", "recall", "force-release", "revoke"}
+	if r.hasOutages {
+		for _, ending := range slices.Concat(endings, endings, slices.Repeat([]string{"none"}, 6)) {
+			add("implicit", ending)
+		}
+		return contenders
+	}
 	for range 2 {
 		for _, ending := range endings {
 			add("implicit", ending)
@@ -46,7 +54,7 @@ func (r *round) startContests() (contenders []*contender) {
 // intervene ends the lock's current hold, if any, at random times.
 func (r *round) intervene(c contest) {
 	rng := r.random(c.name)
-	longestPause := []float64{0.5, 2}[rng.IntN(2)]
+	longestPause := []float64{0.5, 2}[rng.IntN(2)] * r.stretch()
 	for time.Sleep(ttls(rng, 0, 2)); !r.isCalm(); time.Sleep(ttls(rng, 0.1, longestPause)) {
 		r.other.do(c.ending, answer{"name": c.name, "by": operator, "within": max(0, ttls(rng, -2, 1)).Seconds()})
 	}
@@ -69,8 +77,8 @@ func (p *contender) compete() {
 		if p.hold == nil {
 			continue
 		}
-		end := p.now() + ttls(p.rng, 0, 2)
-		for p.check(p.hold) && p.now() < end {
+		end := p.now() + ttls(p.rng, 0, 2*p.stretch())
+		for p.keepsHold() && p.now() < end {
 			time.Sleep(roundTTL / 8)
 		}
 		if p.hold.lost != "" { // give a late response the time to undo the loss
@@ -84,6 +92,20 @@ func (p *contender) compete() {
 	}
 }
 
+// keepsHold reports whether the lock is held or in doubt. It checks again as soon as a doubt ends,
+// which is when an old response would show.
+func (p *contender) keepsHold() bool {
+	if !p.check(p.hold) && p.hold.lost == "" {
+		sent := p.now()
+		a := p.ask(p.client, "wait-held", answer{"name": p.name, "timeout": (roundTTL / 2).Seconds()})
+		if a["error"] == nil {
+			p.hold.recordHeld(sent)
+		}
+		p.check(p.hold)
+	}
+	return p.hold.lost == ""
+}
+
 // attempt tries to acquire the lock, and sets p.hold if it succeeds.
 func (p *contender) attempt() {
 	args := answer{"name": p.name, "wait": ttls(p.rng, 0, 4).Seconds()}
@@ -91,7 +113,10 @@ func (p *contender) attempt() {
 		args["timeout"] = float64(1+p.rng.IntN(32)) / 8 // whole milliseconds
 	}
 	if p.ending == "overdue" {
-		args["at_most"] = ttls(p.rng, 0.5, 1.5).Seconds()
+		args["at_most"] = ttls(p.rng, 0.5, 1.5*p.stretch()).Seconds()
+	}
+	if p.hasOutages && p.rng.IntN(5) > 0 {
+		args["max_doubt"] = ttls(p.rng, 0.1, 6).Seconds()
 	}
 	if p.lease == "implicit" {
 		args["ttl"] = roundTTL.Seconds()

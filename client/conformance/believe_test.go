@@ -9,9 +9,14 @@ import (
 	"hash/crc32"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -25,18 +30,26 @@ const (
 // TestDelayedResponses lets two clients compete for locks while single responses are delayed at
 // random, and holds end in every possible way. The clients must never rely on a hold that has
 // ended, a loss must be final, and afterwards they must agree with the server on what is held.
+// The Go client also plays rounds with outages, in which most locks use MaxDoubt.
 func TestDelayedResponses(t *testing.T) {
 	if *program != "" && !explore.Long() {
 		return // real processes do not replay exactly
 	}
 	for seed := range explore.Seeds(t, 1) {
 		if *program != "" {
-			t.Run(fmt.Sprint(seed), func(t *testing.T) { playRound(t, seed, testCase{}) })
+			t.Run(fmt.Sprint(seed), func(t *testing.T) { playRound(t, &round{seed: seed}, testCase{}) })
 			continue
 		}
 		for _, transport := range []string{"stream", "unary"} {
+			c := testCase{transport: transport, virtual: true}
 			t.Run(fmt.Sprint(seed, "/", transport), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { playRound(t, seed, testCase{transport: transport, virtual: true}) })
+				synctest.Test(t, func(t *testing.T) { playRound(t, &round{seed: seed}, c) })
+			})
+			if transport == "stream" && !explore.Long() {
+				continue // only unary responses can be stalled for a whole TTL
+			}
+			t.Run(fmt.Sprint(seed, "/", transport, "-outages"), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { playRound(t, &round{seed: seed, hasOutages: true}, c) })
 			})
 		}
 	}
@@ -52,18 +65,29 @@ type round struct {
 	other   *otherClient
 	group   sync.WaitGroup // the contenders and operators
 
+	hasOutages   bool
+	renewalDelay atomic.Int64 // if not 0, the delay of every renewal's response
+	renewalStall atomic.Int64 // the same, but inside the client; see stallRenewals
+
 	mu      sync.Mutex
 	history *holdHistory
 }
 
-func playRound(t *testing.T, seed uint64, c testCase) {
+func playRound(t *testing.T, r *round, c testCase) {
 	server := start(t, c.network())
-	r := &round{t: t, seed: seed, other: newOtherClient(t, server.direct), history: newHoldHistory()}
-	startClient := c.startProcess
+	r.t, r.other, r.history = t, newOtherClient(t, server.direct), newHoldHistory()
 	r.length = 10 * roundTTL
+	switch {
+	case r.hasOutages:
+		r.length = 12 * roundTTL
+		c.dialOptions = []grpc.DialOption{grpc.WithChainUnaryInterceptor(r.stallRenewals)}
+		r.inject(server, "persist")
+	case c.virtual:
+		r.length /= 2 // keeps the smallest size short
+	}
+	startClient := c.startProcess
 	if c.virtual {
 		startClient = c.startInProcess
-		r.length /= 2 // keeps the smallest size short
 	}
 	for i := range r.clients {
 		var err error
@@ -75,6 +99,9 @@ func playRound(t *testing.T, seed uint64, c testCase) {
 	stopWatching := r.watch()
 	server.late.delayEach(r.delay)
 	contenders := r.startContests()
+	if r.hasOutages {
+		r.causeOutages(server)
+	}
 	r.group.Wait()
 	if err := eventually(func() error { return r.compare(contenders) }); err != nil {
 		t.Errorf("the clients and the server still disagree %v after the last fault:\n%v", patience, err)
@@ -94,38 +121,56 @@ func playRound(t *testing.T, seed uint64, c testCase) {
 	if len(causes) == 0 {
 		t.Error("no client ever held a lock")
 	}
+	if r.hasOutages {
+		r.checkDoubtCoverage()
+	}
 }
 
 // watch adds the server's events to the history until stop is called.
 func (r *round) watch() (stop func()) {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	events, err := r.other.locks.Watch(ctx, &pb.WatchRequest{})
+	var first *pb.WatchResponse
 	if err == nil {
-		_, err = events.Recv() // the watch has started
+		first, err = events.Recv() // the watch has started
 	}
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	var group sync.WaitGroup
 	group.Go(func() {
-		for {
-			batch, err := events.Recv()
-			if err != nil {
-				if ctx.Err() == nil {
-					r.t.Errorf("the watch failed: %v", err)
-				}
-				return
+		revision, err := r.record(events, first.GetRevision())
+		for r.hasOutages && status.Code(err) == codes.Unavailable {
+			time.Sleep(10 * time.Millisecond)
+			events, err = r.other.locks.Watch(ctx, &pb.WatchRequest{FromRevision: revision + 1})
+			if err == nil {
+				revision, err = r.record(events, revision)
 			}
-			r.mu.Lock()
-			for _, event := range batch.GetEvents() {
-				r.history.observe(r.now(), event)
-			}
-			r.mu.Unlock()
+		}
+		if ctx.Err() == nil {
+			r.t.Errorf("the watch failed: %v", err)
 		}
 	})
 	return func() {
 		cancel()
 		group.Wait()
+	}
+}
+
+// record adds a watch's events to the history until the watch fails. It returns the revision up to
+// which the history is complete.
+func (r *round) record(events pb.LockService_WatchClient, revision uint64) (uint64, error) {
+	for {
+		batch, err := events.Recv()
+		if err != nil {
+			return revision, err
+		}
+		r.mu.Lock()
+		for _, event := range batch.GetEvents() {
+			r.history.observe(r.now(), event)
+		}
+		r.mu.Unlock()
+		revision = batch.GetRevision()
 	}
 }
 
@@ -152,6 +197,9 @@ func (r *round) delay(response request) time.Duration {
 	case "acquire", "push":
 		chance = 0.5
 	case "keep_alive":
+		if delay := r.renewalDelay.Load(); delay != 0 {
+			return time.Duration(delay)
+		}
 		chance = []float64{0.01, 0.03, 0.15}[r.random("renewals").IntN(3)]
 	}
 	rng := r.random(response.kind, r.now())
@@ -209,7 +257,10 @@ func (r *round) acquire(client int, args answer) (hold *belief, failure any) {
 	if !ok {
 		r.t.Errorf("the response to acquire has no token: %v", a)
 	}
-	hold = &belief{client: client, name: args["name"].(string), token: uint64(token)}
+	hold = &belief{client: client, name: args["name"].(string), token: uint64(token), mayDoubt: args["max_doubt"] != nil}
+	if atMost, ok := args["at_most"].(float64); ok {
+		hold.holdLimit = r.now() + seconds(atMost)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.history.beliefs = append(r.history.beliefs, hold)
@@ -218,13 +269,16 @@ func (r *round) acquire(client int, args answer) (hold *belief, failure any) {
 
 // check records whether a client considers its lock held, and for how long.
 func (r *round) check(hold *belief) bool {
+	recalled := hold.mayDoubt && r.ask(hold.client, "recalled", answer{"name": hold.name})["recalled"] == true
 	sent := r.now()
 	a := r.ask(hold.client, "check", answer{"name": hold.name})
 	remaining, _ := a["remaining"].(float64)
 	switch {
 	case a["error"] == nil:
-		hold.until = max(hold.until, sent+seconds(remaining))
-		hold.revived = hold.lost != ""
+		hold.recordHeld(sent + seconds(remaining))
+	case a["error"] == "in-doubt":
+		hold.recordDoubt(sent)
+		hold.doubtedRecalled = hold.doubtedRecalled || recalled
 	case hold.lost == "":
 		hold.lost = fmt.Sprint(a["error"], ": ", a["message"])
 		hold.silenced = r.ask(hold.client, "lost", answer{"name": hold.name})["error"] != "lost"

@@ -43,6 +43,7 @@ type command struct {
 	AtMost    float64  `json:"at_most"`
 	AtLeast   float64  `json:"at_least"`
 	LockDelay float64  `json:"lock_delay"`
+	MaxDoubt  float64  `json:"max_doubt"` // only the Go client has this option
 	Limit     uint32   `json:"limit"`
 	Permits   uint32   `json:"permits"`
 }
@@ -73,7 +74,7 @@ func (c command) options() (implicit []client.AcquireOption, explicit []client.L
 		add(client.Limit(c.Limit))
 		add(client.Permits(c.Permits))
 	}
-	return append(implicit, client.TTL(seconds(c.TTL))), explicit
+	return append(implicit, client.TTL(seconds(c.TTL)), client.MaxDoubt(seconds(c.MaxDoubt))), explicit
 }
 
 // state returns the response that describes a held lock.
@@ -211,6 +212,8 @@ func useLock(ctx context.Context, lock *client.Lock, c command) (answer, error) 
 	switch c.Do {
 	case "check":
 		return state(lock), lock.Err()
+	case "wait-held":
+		return nil, lock.WaitHeld(ctx)
 	case "lost": // waits until the client reports the loss
 		<-lock.Done()
 		return nil, context.Cause(lock.Context())
@@ -240,7 +243,7 @@ func errorName(err error) string {
 	for w, is := range map[string]error{
 		"not-acquired": client.ErrNotAcquired, "not-held": client.ErrNotHeld, "closed": client.ErrClosed,
 		"not-waiting": client.ErrNotWaiting, "released": client.ErrReleased, "lease-gone": client.ErrLeaseGone, "invalid": client.ErrInvalid,
-		"unknown": errUnknown,
+		"in-doubt": client.ErrInDoubt, "unknown": errUnknown,
 	} {
 		if errors.Is(err, is) {
 			return w

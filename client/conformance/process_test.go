@@ -160,7 +160,7 @@ func (c testCase) startInProcess(t testing.TB, endpoint string) (player, error) 
 	in, stdin := io.Pipe()
 	stdout, out := io.Pipe()
 	p := &process{stdin: stdin, clock: &jumpingClock{Clock: clockwork.NewRealClock()}, open: make(map[int]chan answer)}
-	opts := append(transportOptions(c.transport), client.WithClock(p.clock), client.WithDialOptions(dialer(c.network())))
+	opts := append(transportOptions(c.transport), client.WithClock(p.clock), client.WithDialOptions(append(c.dialOptions, dialer(c.network()))...))
 	var group sync.WaitGroup
 	group.Go(func() {
 		if err := goClient(context.Background(), endpoint, in, out, opts...); err != nil {

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 
 	"github.com/rogpeppe/go-internal/testscript"
+	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/nettest"
@@ -121,6 +122,8 @@ type testCase struct {
 
 	transport string // the Go client's transport; "" for another client
 	virtual   bool   // time advances only while all goroutines are blocked
+
+	dialOptions []grpc.DialOption // for the Go client in virtual time
 }
 
 var (
