@@ -129,6 +129,6 @@ transfers leadership, and waits for calls to finish.`
 		help(cmd, args)
 	})
 	root.AddCommand(serveCmd, demoCommand(), runCommand(), lockCommand(), leaseCommand(), clusterCommand(), doctorCommand(), certCommand(), policyCommand(), tokenCommand(), serve.ConfigCommand(), benchCommand(),
-		contextCommand(), whoamiCommand(), mcpCommand(), kubernetesBootstrapCommand(), versionCommand(), completion.Command())
+		contextCommand(), whoamiCommand(), fenceCommand(), mcpCommand(), kubernetesBootstrapCommand(), versionCommand(), completion.Command())
 	return root
 }

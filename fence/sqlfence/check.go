@@ -17,13 +17,19 @@ import (
 //
 // Check sees only the current settings of one session and the objects visible to its user. It cannot
 // see replicas or backups. It accepts every isolation level, because the guard is correct at all of
-// them.
+// them. If a frozen holder could block its successor, Check logs the remedy with log/slog, and still succeeds.
 func (g *Guard) Check(ctx context.Context) error {
 	columns := []string{"floor", "admission"}
 	if g.dialect == PostgreSQL {
 		columns = columns[:1]
 	}
-	return inspect(ctx, g.db, g.dialect, g.name, "id", columns, true)
+	if err := inspect(ctx, g.db, g.dialect, g.name, "id", columns, true); err != nil {
+		return err
+	}
+	if err := g.logBlocking(ctx); err != nil {
+		return fmt.Errorf("sqlfence: the check itself failed: %w", err)
+	}
+	return nil
 }
 
 // Check is like Guard.Check for the column and its table.

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/distlock/distlock/fence"
 )
@@ -51,10 +52,8 @@ var (
 	sqliteFloor string
 )
 
-// expand substitutes the guard's table name into a statement.
-func (g *Guard) expand(statement string) string {
-	return strings.ReplaceAll(strings.TrimSpace(statement), "{table}", g.table)
-}
+// expand substitutes the guard's table and its schema into a statement.
+func (g *Guard) expand(statement string) string { return g.names.Replace(strings.TrimSpace(statement)) }
 
 // Guard keeps one row per resource and raises it inside the writing transaction. All methods
 // are safe for concurrent use.
@@ -63,6 +62,9 @@ type Guard struct {
 	dialect Dialect
 	name    name
 	table   string // name as written in statements
+	names   *strings.Replacer
+
+	hasFunctions atomic.Bool // PostgreSQL had distlock's functions at the last admission
 }
 
 var _ fence.Guard[func(*sql.Tx) error] = (*Guard)(nil)
@@ -75,7 +77,8 @@ var _ fence.Guard[func(*sql.Tx) error] = (*Guard)(nil)
 // of the search path, and to the main database in SQLite. In MySQL it refers to the connection's
 // default database, so qualify the name if programs connect to different databases.
 //
-// db may be nil if only Admit, AdmitAll and Schema are used.
+// db may be nil if only Admit, AdmitAll, Schema and Functions are used. A guard remembers that it has
+// seen the functions, so do not share it between a database that has them and one that does not.
 func New(db *sql.DB, dialect Dialect, table string) (*Guard, error) {
 	if err := dialect.validate(); err != nil {
 		return nil, err
@@ -90,7 +93,7 @@ func New(db *sql.DB, dialect Dialect, table string) (*Guard, error) {
 	if n.schema == "" {
 		n.schema = map[Dialect]string{PostgreSQL: "public", SQLite: "main"}[dialect]
 	}
-	return &Guard{db: db, dialect: dialect, name: n, table: n.String()}, nil
+	return &Guard{db: db, dialect: dialect, name: n, table: n.String(), names: strings.NewReplacer("{table}", n.String(), "{schema}", n.schema)}, nil
 }
 
 // Schema returns the statement that creates the table, for use in migrations. Rows are keyed by
@@ -152,8 +155,8 @@ type Admission struct {
 // committing. A transaction may be admitted to the same resource more than once. In MySQL and
 // SQLite, Admit creates a savepoint.
 //
-// Admit requires an open transaction. Without one, it fails in SQLite and MariaDB. In PostgreSQL
-// Confirm fails instead, and in MySQL Confirm fails only if another pass has been admitted since.
+// Admit fails if no transaction is open. In PostgreSQL and MySQL, finding that out costs another
+// round trip unless tx is a *sql.Tx.
 //
 // The floor is stored when tx commits. Roll tx back after any error. Admit returns
 // *fence.StaleError and fence.ErrInvalidPass as described for fence.Guard; other errors come
@@ -213,7 +216,32 @@ func (g *Guard) AdmitAll(ctx context.Context, tx Querier, passes map[string]fenc
 			return nil, fmt.Errorf("sqlfence: %w", err)
 		}
 	}
+	if err := a.checkStillOpen(ctx); err != nil {
+		return nil, fmt.Errorf("sqlfence: %w", err)
+	}
 	return a, nil
+}
+
+// checkStillOpen returns errNoTransaction if the admission did not outlast its own statement.
+func (a *Admission) checkStillOpen(ctx context.Context) error {
+	if _, isTx := a.tx.(interface{ Commit() error }); isTx {
+		return nil
+	}
+	switch d := a.guard.dialect; d {
+	case PostgreSQL:
+		err := a.confirm(ctx)
+		if errors.Is(err, ErrAdmissionLost) {
+			return errNoTransaction
+		}
+		return err
+	case MySQL:
+		_, err := a.tx.ExecContext(ctx, "ROLLBACK TO SAVEPOINT "+a.savepoint)
+		if d.hasCode(err, "Error 1305") {
+			return errNoTransaction
+		}
+		return err
+	}
+	return nil
 }
 
 // errNoTransaction is returned by Admit outside a transaction. Each statement would autocommit,
@@ -243,27 +271,7 @@ func (a *Admission) raise(ctx context.Context, entries []entry) ([]fence.Token, 
 	floors := make([]fence.Token, len(entries))
 	switch d {
 	case PostgreSQL:
-		// Lists are sent as space-separated strings, so the driver needs no array support.
-		var ids, names, raised []string
-		for _, e := range entries {
-			ids, names, raised = append(ids, fmt.Sprintf("\\x%x", e.id)), append(names, fmt.Sprintf("\\x%x", e.resource)), append(raised, e.pass.Floor.String())
-		}
-		var all, admissions sql.NullString
-		err := scanRow(ctx, a.tx, a.guard.expand(postgresqlAdmit), []any{strings.Join(ids, " "), strings.Join(names, " "), strings.Join(raised, " "), strconv.FormatInt(a.number, 10)}, &all, &admissions)
-		if err != nil {
-			return nil, err
-		}
-		stored := strings.Fields(all.String)
-		if len(stored) != len(floors) {
-			return nil, fmt.Errorf("%s stored only %d of %d floors; drop any trigger or rule that interferes with it", table, len(stored), len(floors))
-		}
-		for i, text := range stored {
-			floor, err := strconv.ParseUint(text, 10, 64)
-			if err != nil {
-				return nil, err
-			}
-			floors[i] = fence.Token(floor)
-		}
+		return a.raiseInPostgreSQL(ctx, entries)
 	case MySQL:
 		var args []any
 		for _, e := range entries {
@@ -359,7 +367,7 @@ func (a *Admission) confirm(ctx context.Context) error {
 
 // Write begins a transaction at the database's default isolation level, admits it, runs write
 // and commits. If write returns an error or panics, the transaction is rolled back, and the error
-// is returned unchanged.
+// is returned unchanged, except as ErrorFrom converts it.
 //
 // write runs at most once and must not end the transaction. If it returns nil after the
 // transaction has ended for any reason, Write returns an error that wraps ErrAdmissionLost and
@@ -381,7 +389,7 @@ func (g *Guard) WriteAll(ctx context.Context, passes map[string]fence.Pass, writ
 	}
 	defer tx.Rollback() // no effect after Commit
 	if err := write(tx); err != nil {
-		return err
+		return ErrorFrom(err)
 	}
 	if err := admission.Confirm(ctx); err != nil {
 		return err
@@ -402,7 +410,9 @@ func (g *Guard) begin(ctx context.Context, passes map[string]fence.Pass) (*sql.T
 			return tx, admission, nil
 		}
 		tx.Rollback()
-		if n == maxAttempts || ctx.Err() != nil || !g.dialect.retryable(err) {
+		lostFunctions := n == 1 && sqlState(err) == undefinedFunction
+		canRetry := lostFunctions || g.dialect.retryable(err)
+		if n == maxAttempts || ctx.Err() != nil || !canRetry {
 			return nil, nil, err
 		}
 		if g.dialect == MySQL {

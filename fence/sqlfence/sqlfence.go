@@ -44,10 +44,16 @@
 // # Blocking
 //
 // Writers to one resource are serialized, even if they hold a shared lock: each waits for the
-// previous one to commit. A process that is paused inside its transaction keeps the row locked
-// and blocks the next holder. Limit the wait with the context, and in the database with
-// idle_in_transaction_session_timeout (PostgreSQL) or innodb_lock_wait_timeout. When the
-// database terminates a paused transaction it rolls it back, so its write cannot arrive late.
+// previous one to commit. A process that is frozen inside its transaction keeps the row locked.
+// When the database ends that session it rolls the transaction back, so its write cannot arrive late.
+//
+//   - PostgreSQL with distlock's functions (see [Guard.Functions]): a Guard that has waited half a
+//     second ends the sessions with a stale token. The functions also let tables refuse unguarded writes.
+//   - PostgreSQL without them, or with a Column: the next holder waits as long as its context and
+//     lock_timeout allow. idle_in_transaction_session_timeout ends a session that is frozen between statements.
+//   - MySQL and MariaDB: the next holder waits for innodb_lock_wait_timeout. idle_write_transaction_timeout
+//     (MariaDB) or wait_timeout ends the frozen session.
+//   - SQLite: the next holder waits for its busy timeout. Only the end of the frozen process frees the database.
 //
 // # Durability
 //
@@ -75,7 +81,7 @@
 //
 // # What is not guarded
 //
-// The guards do not cover writers that bypass them, side effects outside the database,
+// The guards do not cover writers that bypass them (unless the table is protected), side effects outside the database,
 // sequences (which a rollback does not undo), MySQL tables that do not use InnoDB, or rows
 // accessed through views whose triggers write. A holder's own late write is not stale either:
 // a statement that timed out may still commit, so wait for the transaction to end or read the
@@ -174,8 +180,7 @@ const maxAttempts = 100
 func (d Dialect) retryable(err error) bool {
 	switch d {
 	case PostgreSQL:
-		var state interface{ SQLState() string } // implemented by the drivers' errors
-		return errors.As(err, &state) && (state.SQLState() == "40001" || state.SQLState() == "40P01")
+		return sqlState(err) == "40001" || sqlState(err) == "40P01"
 	case MySQL:
 		return d.hasCode(err, "Error 1213") || d.hasCode(err, "Error 1020")
 	default:

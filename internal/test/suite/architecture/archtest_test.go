@@ -78,7 +78,7 @@ var allowedImports = map[string][]string{
 		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/completion", "cmd/distlock/internal/contexts",
 		"cmd/distlock/internal/output", "cmd/distlock/internal/serve",
 		"internal/auth", "internal/bench", "internal/demo", "internal/doctor", "internal/duration", "internal/escape", "internal/kubeboot", "internal/mcpserver",
-		"internal/pki", "internal/server", "internal/supervise", "internal/userfile", "client", "fence", "proto/reason",
+		"internal/pki", "internal/server", "internal/supervise", "internal/userfile", "client", "fence", "fence/sqlfence", "proto/reason",
 	},
 	"cmd/distlock/internal/cmdline":    {"client", "internal/connerr", "internal/duration", "internal/escape", "internal/pki", "proto/reason"},
 	"cmd/distlock/internal/completion": {"cmd/distlock/internal/cmdline"},

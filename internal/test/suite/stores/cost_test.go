@@ -61,9 +61,16 @@ func BenchmarkCost(b *testing.B) {
 				return x.column.Update(ctx, x.db, "r", p, hash("r"), "text = "+on.placeholder(1), strconv.Itoa(n))
 			})
 		})
-		for name, passes := range map[string]map[string]fence.Pass{"row": {"r": p}, "rows of 10 resources": ten} {
+		cases := map[string]map[string]fence.Pass{"row": {"r": p}, "rows of 10 resources": ten}
+		if on.name == "PostgreSQL" {
+			cases["row with functions"] = cases["row"]
+		}
+		for name, passes := range cases {
 			b.Run(on.name+"/"+name, func(b *testing.B) {
 				x := sqls(b)
+				if name == "row with functions" {
+					x.installFunctions(b)
+				}
 				compare(b, func(n int) error {
 					tx, err := x.db.BeginTx(ctx, nil)
 					if err != nil {

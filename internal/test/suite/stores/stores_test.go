@@ -64,6 +64,14 @@ var (
 	redisServer    = &lazy{start: func() (*servers.Server, error) { return servers.Redis(false) }}
 	clusterServer  = &lazy{start: func() (*servers.Server, error) { return servers.Redis(false, "--cluster-enabled", "yes") }}
 
+	poolerServer = &lazy{start: func() (*servers.Server, error) {
+		postgres, err := postgresServer.ensureStarted()
+		if err != nil {
+			return nil, err
+		}
+		return servers.PgBouncer(postgres, 40)
+	}}
+
 	// These servers sync every commit to disk before they respond.
 	durablePostgres = &lazy{start: func() (*servers.Server, error) { return servers.Postgres(true) }}
 	durableMariaDB  = &lazy{start: func() (*servers.Server, error) { return servers.MariaDB(true) }}
@@ -84,7 +92,7 @@ func TestMain(m *testing.M) {
 
 func run(m *testing.M) int {
 	code := m.Run()
-	for _, l := range []*lazy{postgresServer, mariadbServer, redisServer, clusterServer, durablePostgres, durableMariaDB, durableRedis} {
+	for _, l := range []*lazy{poolerServer, postgresServer, mariadbServer, redisServer, clusterServer, durablePostgres, durableMariaDB, durableRedis} {
 		if err := l.stop(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			code = 1

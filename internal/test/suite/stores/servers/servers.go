@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/url"
 	"os"
 	"os/exec"
 	"os/user"
@@ -109,6 +110,41 @@ func Postgres(durable Durable) (*Server, error) {
 	}
 	return s, err
 }
+
+// PgBouncer starts a pooler in transaction mode in front of a PostgreSQL server. It keeps at most poolSize connections.
+func PgBouncer(postgres *Server, poolSize int) (*Server, error) {
+	pgbouncer, err := find("pgbouncer", "pgbouncer", "/usr/sbin/pgbouncer")
+	if err != nil {
+		return nil, err
+	}
+	target, err := url.Parse(postgres.DSN)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := tempDir(postgres.as)
+	if err != nil {
+		return nil, err
+	}
+	return start(postgres.as, dir, func(port string) ([]string, string) {
+		config := filepath.Join(dir, "pgbouncer.ini")
+		_ = os.WriteFile(config, fmt.Appendf(nil, pgbouncerConfig, target.Port(), port, poolSize), 0o644) // pgbouncer reports a missing file
+		// Prepared statements do not survive transaction pooling.
+		return []string{pgbouncer, config}, "postgres://test@127.0.0.1:" + port + "/postgres?sslmode=disable&default_query_exec_mode=exec"
+	}, pingSQL("pgx"))
+}
+
+const pgbouncerConfig = `[databases]
+* = host=127.0.0.1 port=%s user=test
+[pgbouncer]
+listen_addr = 127.0.0.1
+listen_port = %s
+unix_socket_dir =
+auth_type = any
+pool_mode = transaction
+default_pool_size = %d
+log_connections = 0
+log_disconnections = 0
+`
 
 // MariaDB starts MariaDB.
 func MariaDB(durable Durable) (*Server, error) {
@@ -219,7 +255,7 @@ func find(name, debian, pattern string) (string, error) {
 type Missing struct{ Name, Debian string }
 
 func (m *Missing) Error() string {
-	return fmt.Sprintf("%s is not installed, and these tests need real servers; run apt-get install postgresql mariadb-server redis-server etcd-server (missing package: %s)", m.Name, m.Debian)
+	return fmt.Sprintf("%s is not installed, and these tests need real servers; run apt-get install postgresql pgbouncer mariadb-server redis-server etcd-server (missing package: %s)", m.Name, m.Debian)
 }
 
 // asUser returns the credentials to run a server with, or nil for the test's own. PostgreSQL refuses to

@@ -1,0 +1,39 @@
+package sqlfence
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+)
+
+// logBlocking logs how long a holder that freezes inside a transaction can block its successor, unless the
+// database ends such a transaction. That is no danger to the data, so it is not an error of Check.
+func (g *Guard) logBlocking(ctx context.Context) error {
+	const frozen = "sqlfence: a holder that freezes in a transaction blocks its successor"
+	switch g.dialect {
+	case PostgreSQL:
+		var installed bool
+		err := g.db.QueryRowContext(ctx, "SELECT pg_catalog.to_regprocedure($1::text) IS NOT NULL", g.expand(postgresqlSignature)).Scan(&installed)
+		if err == nil && !installed {
+			slog.WarnContext(ctx, fmt.Sprintf("%s, because distlock's functions are not installed; run the output of: distlock fence sql --table '%s'",
+				frozen, g.table))
+		}
+		return err
+	case MySQL:
+		var wait, idle int // MySQL treats /*M! ... */ as a comment
+		const query = "SELECT @@innodb_lock_wait_timeout, 0 /*M! + @@idle_transaction_timeout + @@idle_write_transaction_timeout */"
+		err := g.db.QueryRowContext(ctx, query).Scan(&wait, &idle)
+		if err == nil && idle == 0 {
+			slog.WarnContext(ctx, fmt.Sprintf("%s, whose writes fail after innodb_lock_wait_timeout (%d s); "+
+				"to end such a transaction, set idle_write_transaction_timeout in MariaDB, or wait_timeout in MySQL", frozen, wait))
+		}
+		return err
+	default:
+		var wait int
+		err := g.db.QueryRowContext(ctx, "PRAGMA busy_timeout").Scan(&wait)
+		if err == nil {
+			slog.InfoContext(ctx, fmt.Sprintf("%s, whose writes fail after PRAGMA busy_timeout (%d ms)", frozen, wait))
+		}
+		return err
+	}
+}
