@@ -156,7 +156,7 @@ type Admission struct {
 // SQLite, Admit creates a savepoint.
 //
 // Admit fails if no transaction is open. In PostgreSQL and MySQL, finding that out costs another
-// round trip unless tx is a *sql.Tx.
+// round trip, so a *sql.Tx is trusted: do not end its transaction with an SQL statement.
 //
 // The floor is stored when tx commits. Roll tx back after any error. Admit returns
 // *fence.StaleError and fence.ErrInvalidPass as described for fence.Guard; other errors come

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"log"
 	"net/url"
 	"strings"
 	"testing"
@@ -86,7 +87,9 @@ func (f *fenced) connect(pass string) *pgconn.PgConn {
 	return conn
 }
 
-func (f *fenced) expand(statements string) string { return strings.ReplaceAll(statements, "$s", f.schema) }
+func (f *fenced) expand(statements string) string {
+	return strings.ReplaceAll(statements, "$s", f.schema)
+}
 
 // try runs statements and returns "ok", or the SQLSTATE after rolling back.
 func (f *fenced) try(conn *pgconn.PgConn, statements string) string {
@@ -337,6 +340,29 @@ func TestGuardFollowsTheFunctions(t *testing.T) {
 	}
 }
 
+// TestCheckNamesWhatUnblocksASuccessor is not parallel, because it captures the default logger.
+func TestCheckNamesWhatUnblocksASuccessor(t *testing.T) {
+	var logged strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+	expect := func(x *texts, want string) {
+		t.Helper()
+		logged.Reset()
+		err := x.guard.Check(t.Context())
+		if got := logged.String(); err != nil || !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("Check = %v and logged %q, want success and %q", err, got, want)
+		}
+	}
+	postgres := newTexts(t, databases[0], openDSN(t, "pgx", durablePostgres.get(t).DSN))
+	expect(postgres, "distlock fence sql --table 'public."+postgres.floors+"'")
+	postgres.installFunctions(t)
+	expect(postgres, "")
+	expect(newTexts(t, databases[1], openDSN(t, "mysql", durableMariaDB.get(t).DSN)), "set idle_write_transaction_timeout")
+	expect(newTexts(t, databases[1], openDSN(t, "mysql", durableMariaDB.get(t).DSN+"?idle_write_transaction_timeout=60")), "")
+	sqlite := "file:" + t.TempDir() + "/db?_pragma=busy_timeout(7000)&_pragma=journal_mode(WAL)"
+	expect(newTexts(t, databases[2], openDSN(t, "sqlite", sqlite)), "busy_timeout (7000 ms)")
+}
+
 func TestErrorsOfTheFunctionsAreConverted(t *testing.T) {
 	t.Parallel()
 	f := newFenced(t, postgresServer.get(t).DSN)
@@ -424,6 +450,9 @@ func TestFunctionsMeetTheContract(t *testing.T) {
 	eachRoute(t, func(t *testing.T, dsn string) {
 		for _, level := range []string{"read committed", "repeatable read", "serializable"} {
 			t.Run(level, func(t *testing.T) {
+				if testing.Short() && !strings.HasSuffix(t.Name(), "pooled/repeatable_read") {
+					t.Skip("-short tries one combination")
+				}
 				t.Parallel()
 				name := fmt.Sprintf("database_%d", tables.Add(1))
 				admin := &fenced{T: t, dsn: dsn, schema: name}

@@ -332,7 +332,8 @@ func TestAdmitOutsideATransaction(t *testing.T) {
 					tx = conn
 				}
 				admission, err := x.guard.Admit(ctx, tx, "r", pass(7))
-				if on.dialect != sqlfence.PostgreSQL {
+				trustsTx := on.dialect == sqlfence.PostgreSQL && how == "ended" // checking a *sql.Tx would cost every write a round trip
+				if !trustsTx {
 					if err == nil || !strings.Contains(err.Error(), "no transaction is open") {
 						t.Errorf("Admit = %v", err)
 					}

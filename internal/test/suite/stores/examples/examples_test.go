@@ -206,26 +206,34 @@ func TestWorkersLoseNoUpdate(t *testing.T) {
 
 // buildProgram builds a program from the manual with the service example's dependencies. It
 // returns the program's working directory, and a function that runs it.
-func buildProgram(t *testing.T, source string) (dir string, run func() *process) {
+func buildProgram(t *testing.T, source string, env ...string) (dir string, run func() *process) {
 	srv, dir := startLockServer(t), t.TempDir()
 	source = strings.Replace(source, client.DefaultEndpoint, srv.Addr().String(), 1)
 	check(t, os.WriteFile(filepath.Join(dir, "main.go"), []byte(source+"\n"), 0o600))
 	srv.start(fmt.Sprintf(`test -z "$(gofmt -l %[1]s)"; go build -C docs/examples/service -o %[1]s/program %[1]s/main.go`, dir)).exits(0)
-	return dir, func() *process { return srv.start("cd " + dir + "; ./program") }
+	return dir, func() *process { return srv.start("cd " + dir + "; " + strings.Join(env, " ") + " ./program") }
 }
 
-// The page marks its program as "golang", so that the manual suite, which has no SQLite driver, does not compile it.
+// The page marks its program as "golang", so that the manual suite, which has no PostgreSQL driver, does not compile it.
 func TestFencingPageGuardsItsWrite(t *testing.T) {
 	t.Parallel()
-	dir, run := buildProgram(t, documented(t, "docs/fencing.md", "golang", "package main"))
+	url := startPostgres(t)
+	setup := documented(t, "docs/fencing.md", "sh", "distlock fence sql")
+	setup = strings.NewReplacer("distlock fence", "go run ./cmd/distlock fence", "$DATABASE_URL", url).Replace(setup)
+	startLockServer(t).start(setup).exits(0)
+	source := documented(t, "docs/fencing.md", "golang", "package main")
+	_, run := buildProgram(t, source, "DATABASE_URL='"+url+"'")
 	run().exits(0)
 
-	db, err := sql.Open("sqlite", filepath.Join(dir, "bank.db"))
+	db, err := sql.Open("pgx", url)
 	check(t, err)
 	defer db.Close()
-	guard, err := sqlfence.New(db, sqlfence.SQLite, "")
+	guard, err := sqlfence.New(db, sqlfence.PostgreSQL, "")
 	check(t, err)
-	check(t, guard.Raise(t.Context(), "account/1", newest))
+	check(t, guard.Raise(t.Context(), "billing", newest))
+	if _, err := db.Exec("INSERT INTO payments VALUES (1)"); !errors.Is(sqlfence.ErrorFrom(err), sqlfence.ErrNoPass) {
+		t.Errorf("unguarded write: %v, want ErrNoPass", err)
+	}
 	stale := run()
 	stale.await("rejected: .* is stale")
 	stale.exits(1)
