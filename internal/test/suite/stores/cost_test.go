@@ -2,6 +2,8 @@ package stores
 
 import (
 	"context"
+	"database/sql"
+	"errors"
 	"fmt"
 	"math"
 	"os"
@@ -64,6 +66,26 @@ func BenchmarkCost(b *testing.B) {
 		cases := map[string]map[string]fence.Pass{"row": {"r": p}, "rows of 10 resources": ten}
 		if on.name == "PostgreSQL" {
 			cases["row with functions"] = cases["row"]
+			b.Run(on.name+"/distlock_admit on a protected table", func(b *testing.B) {
+				bare, x := sqls(b), sqls(b)
+				schema := x.installFunctions(b)
+				if _, err := x.db.ExecContext(ctx, "SELECT "+schema+".distlock_protect($1, 'r')", x.table); err != nil {
+					b.Fatal(err)
+				}
+				compare(b, func(n int) error {
+					tx, err := bare.db.BeginTx(ctx, nil)
+					if err != nil {
+						return err
+					}
+					_, err = tx.ExecContext(ctx, update(bare), strconv.Itoa(n), hash("r"))
+					return errors.Join(err, tx.Commit())
+				}, func(n int) error {
+					return admitted{rows{x}, schema}.transact(ctx, "r", p, func(tx *sql.Tx) error {
+						_, err := tx.ExecContext(ctx, update(x), strconv.Itoa(n), hash("r"))
+						return err
+					})
+				})
+			})
 		}
 		for name, passes := range cases {
 			b.Run(on.name+"/"+name, func(b *testing.B) {
