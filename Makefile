@@ -187,7 +187,7 @@ SHORT       ?=
 SHORT_FLAGS := -short -skip '^TestBenchBeside$$|MeetsTheContract/(MariaDB|SQLite)/^Concurrent$$'
 
 .PHONY: stores
-stores: ## test the guards against real PostgreSQL, MariaDB and Redis, and the benchmark comparison with Redis and etcd (needs postgresql, pgbouncer, mariadb-server, redis-server, etcd-server, python3-grpcio, python3-psycopg2, python3-redis)
+stores: ## test the guards against real PostgreSQL, MariaDB and Redis, and the benchmark comparison with Redis and etcd (needs postgresql, pgbouncer, mariadb-server, redis-server, etcd-server, python3-grpcio, python3-psycopg2, python3-pytest, python3-redis)
 	cd internal/test/suite/stores && $(GO) mod tidy # pick up the main module's requirements
 	cd internal/test/suite/stores && $(GO) vet ./... && $(GO) test -vet=off -count=1 -timeout 15m $(if $(SHORT),$(SHORT_FLAGS)) ./...
 

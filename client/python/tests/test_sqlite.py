@@ -160,6 +160,12 @@ def test_writers_wait_for_each_other(database: Any, tmp_path: Path) -> None:
     assert (balance(database), balance(database, 2)) == (120, 120)
 
 
+def test_check_names_the_busy_timeout(database: Any, caplog: pytest.LogCaptureFixture) -> None:
+    with caplog.at_level("INFO", "distlock"):
+        guard.check(database)
+    assert "PRAGMA busy_timeout (60000 ms)" in caplog.text
+
+
 def test_check_reports_every_problem(database: Any) -> None:
     def faults(check: Callable[[Any], None]) -> List[str]:
         with pytest.raises(distlock.DistlockError) as found:

@@ -34,6 +34,7 @@ from .redisguard import RedisGuard
 from .servers import TLS
 from .sqlguard import PostgresColumn, PostgresGuard
 from .sqliteguard import SqliteColumn, SqliteGuard
+from .sqlstate import error_from
 
 __version__ = "1.0.0.dev0"
 
@@ -89,5 +90,6 @@ __all__ = [
     "UnauthenticatedError",
     "UnavailableError",
     "UnreleasableError",
+    "error_from",
     "refusal",
 ]

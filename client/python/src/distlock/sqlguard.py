@@ -5,23 +5,45 @@ the guarantees.
 """
 
 import contextlib
+import functools
 import hashlib
+import logging
 import pathlib
 import re
 import secrets
 import sys
-from typing import Any, Callable, Iterator, List, NamedTuple, Sequence, Tuple, TypeVar
+from typing import Any, Callable, Generator, Iterator, List, NamedTuple, Sequence, Tuple, TypeVar
 
 from .errors import DistlockError, InvalidError
 from .guard import Holder, stale, valid_pass
+from .sqlstate import converted_errors, sqlstate
 
 NAME = r'(?:[A-Za-z_][A-Za-z0-9_]*|"(?:[^"%\0]|"")+")'  # drivers treat % inconsistently
 _ATTEMPTS = 100  # in each round, one of the conflicting transactions succeeds
+_UNDEFINED_FUNCTION = "42883"
+FROZEN = "a holder that freezes in a transaction blocks its successor"
 _HERE = pathlib.Path(__file__).parent
 _STATEMENTS = {path.stem: path.read_text().strip() for path in _HERE.glob("postgresql_*.sql")}
 _SETS_COLUMN = (_HERE / "sets_column.regexp").read_text().strip()
 
 T = TypeVar("T")
+Rows = List[Tuple[Any, ...]]
+
+
+class Query(NamedTuple):
+    """A statement with numbered placeholders, the names to put in it, and its arguments."""
+
+    template: str
+    names: Tuple[Tuple[str, str], ...]
+    args: Tuple[object, ...]
+
+    def text(self, numbered: bool = False) -> str:
+        """Returns the statement with DB-API placeholders, or with numbered ones."""
+        return _expand(self.template, self.names, numbered)
+
+
+# Steps yield queries and receive their rows or errors. They do no I/O, so threads and asyncio share them.
+Steps = Generator[Query, Rows, T]
 
 
 class ResourcePass(NamedTuple):
@@ -33,7 +55,59 @@ class ResourcePass(NamedTuple):
     floor: int
 
 
-class PostgresGuard:
+class BasePostgresGuard:
+    """The part of a PostgreSQL guard that does no I/O."""
+
+    def __init__(self, table: str = "distlock_fence") -> None:
+        table = valid_name(table, f"(?:{NAME}\\.)?{NAME}")
+        if re.fullmatch(NAME, table):
+            table = "public." + table
+        self._names = {"table": table, "schema": re.findall(NAME, table)[0]}
+        self._signature = _query("signature", **self._names).text()
+        self._has_functions = False  # as of the last admission
+        self.schema = _query("schema", **self._names).text()
+
+    def _check_steps(self) -> Steps[None]:
+        table = self._names["table"]
+        yield from _check_table(table, "id", "floor", True)
+        rows = yield Query("SELECT pg_catalog.to_regprocedure($1::text) IS NOT NULL", (), (self._signature,))
+        if not rows[0][0]:
+            advice = "%s, because distlock's functions are not installed; run the output of: distlock fence sql --table '%s'"
+            logging.getLogger("distlock").warning(advice, FROZEN, table)
+
+    def _admit_steps(self, lock: Holder, resources: Sequence[str]) -> Steps[str]:
+        """Admits the lock's passes, and returns the admission's number."""
+        passes, number = sorted_passes(lock, resources), secrets.token_hex(8)
+        floors = yield from self._raise_floors(passes, number)
+        stored = [int(floor) for floor in floors.split()]
+        if len(stored) != len(passes):
+            raise DistlockError(f"only {len(stored)} of {len(passes)} floors were stored; remove any trigger or rule from the guard table")
+        check_floors(passes, stored)
+        return number
+
+    def _raise_floors(self, passes: Sequence[ResourcePass], number: str) -> Steps[str]:
+        """Returns the stored floors. Until the guard has seen the functions, it runs a statement
+        that does not need them, and that changes no floor if they are installed.
+        """
+        names = " ".join(_hex(p.name.encode()) for p in passes)
+        floors = " ".join(str(p.floor) for p in passes)
+        if not self._has_functions:
+            ids = " ".join(_hex(p.id) for p in passes)
+            rows = yield _query("admit", self._signature, ids, names, floors, number, **self._names)
+            if rows[0][0] != "installed":
+                return rows[0][0] or ""
+            self._has_functions = True
+        tokens = " ".join(str(p.token) for p in passes)
+        try:
+            rows = yield _query("guard", names, tokens, floors, number, **self._names)
+        except Exception as e:
+            if sqlstate(e) == _UNDEFINED_FUNCTION:
+                self._has_functions = False
+            raise
+        return rows[0][0] or ""
+
+
+class PostgresGuard(BasePostgresGuard):
     """Guards a transaction's writes by checking and raising one row per resource in that
     transaction.
 
@@ -41,23 +115,19 @@ class PostgresGuard:
     programs that write to a resource must use the same guard table, in the database that they write
     to. table uses SQL syntax, and its schema defaults to public. The schema attribute is the
     statement that creates the table, for use in your migrations.
-    """
 
-    def __init__(self, table: str = "distlock_fence") -> None:
-        table = valid_name(table, f"(?:{NAME}\\.)?{NAME}")
-        if re.fullmatch(NAME, table):
-            table = "public." + table
-        self._table = table
-        self.schema = _statement("schema", table=table)
-        self._admit = _statement("admit", table=table)
+    With the functions from 'distlock fence sql', the guard can write to protected tables, and ends
+    the session of a frozen predecessor. It remembers that it has seen them, so do not share a guard
+    between a database that has them and one that does not.
+    """
 
     def check(self, connection: Any) -> None:
         """Raises DistlockError with one line for each problem in the table, or setting that could
-        lose floors.
+        lose floors. Logs a warning if the functions are not installed.
 
         Call it at startup, because it rolls back the connection's transaction.
         """
-        _check(connection, self._table, "id", "floor", True)
+        _check(connection, self._check_steps())
 
     @contextlib.contextmanager
     def write(self, connection: Any, lock: Holder, *resources: str) -> Iterator[Any]:
@@ -65,8 +135,8 @@ class PostgresGuard:
 
         No newer holder can have written before the commit. resources must be among the lock's
         names. Before the block runs, this raises StaleError if a resource has seen a newer token,
-        and the same errors as lock.check. Any error rolls the transaction back. If the commit
-        itself fails, the outcome of the write is unknown.
+        and the same errors as lock.check. Any error rolls the transaction back, and is converted as
+        by error_from. If the commit itself fails, the outcome of the write is unknown.
 
         Serialization failures and deadlocks (SQLSTATE 40001 and 40P01) before the block runs are
         retried, unless the connection was already in a transaction.
@@ -75,8 +145,8 @@ class PostgresGuard:
             raise InvalidError("the connection is in autocommit mode; set autocommit to False")
         cursor = connection.cursor()
         try:
-            admission = _retry(connection, lambda: self.admit(cursor, lock, *resources))
-            with rollback_on_error(connection):
+            admission = _retry(connection, lambda: self.admit(cursor, lock, *resources), can_retry_admission)
+            with converted_errors(), rollback_on_error(connection):
                 valid_pass(lock, resources[0])  # the lock may have been lost while waiting for other writers
                 yield cursor
                 admission.confirm()
@@ -101,14 +171,7 @@ class PostgresGuard:
         Call it before the transaction reads anything, and call confirm on the result just before
         you commit. Roll back after any error.
         """
-        passes = sorted_passes(lock, resources)
-        number = secrets.token_hex(8)
-        ids, names, floors = (" ".join(texts) for texts in zip(*((_hex(id), _hex(name.encode()), str(floor)) for id, name, _, floor in passes)))
-        stored = [int(floor) for floor in (_rows(cursor, self._admit, ids, names, floors, number)[0][0] or "").split()]
-        if len(stored) != len(passes):
-            raise DistlockError(f"only {len(stored)} of {len(passes)} floors were stored; remove any trigger or rule from the guard table")
-        check_floors(passes, stored)
-        return Admission(cursor, number)
+        return Admission(cursor, _run(cursor, self._admit_steps(lock, resources)))
 
 
 class Admission:
@@ -120,8 +183,14 @@ class Admission:
 
     def confirm(self) -> None:
         """Raises DistlockError if the transaction was committed or rolled back after admit."""
-        if not _rows(self._cursor, _statement("confirm"), self._number)[0][0]:
+        if not _run(self._cursor, is_admitted(self._number)):
             raise admission_lost()
+
+
+def is_admitted(number: str) -> Steps[bool]:
+    """Reports whether an admission belongs to the current transaction."""
+    rows = yield _query("confirm", number)
+    return bool(rows[0][0])
 
 
 def admission_lost() -> DistlockError:
@@ -142,7 +211,7 @@ class PostgresColumn:
 
     def check(self, connection: Any) -> None:
         """Checks the column and its table, like PostgresGuard.check."""
-        _check(connection, self._table, _catalog_name(self._names["key"]), _catalog_name(self._names["floor"]), False)
+        _check(connection, _check_table(self._table, _catalog_name(self._names["key"]), _catalog_name(self._names["floor"]), False))
 
     def update(self, where: Any, lock: Holder, resource: str, key: object, set: str, *args: object) -> None:
         """Updates the row with the given key, unless the lock's token is stale.
@@ -178,8 +247,9 @@ class PostgresColumn:
         token, floor = valid_pass(lock, resource)
         if re.search(r"\$\d", set):
             raise InvalidError(f"{set!r} contains a numbered placeholder, which some drivers confuse with the guard's; use %s")
-        statement = _statement("update", **self._names, set=set and ", " + set, id="%s", raised="%s", token="%s")
-        rows = _rows(cursor, statement, key, floor, *args, key, token)
+        query = _query("update", key, floor, *args, key, token, **self._names, set=set and ", " + set, id="%s", raised="%s", token="%s")
+        with converted_errors():
+            rows = _rows(cursor, query)
         if not rows:
             raise LookupError(f"no row in {self._table} has the key {key!r}")
         seen, stored = rows[0]
@@ -189,20 +259,35 @@ class PostgresColumn:
             raise stale(resource, token, seen)
         if stored is None:
             # A trigger dropped the write. PostgreSQL's built-in trigger does that for no-op updates.
-            if _rows(cursor, _statement("triggers"), self._table)[0][0] or seen < floor:
+            if _rows(cursor, _query("triggers", self._table))[0][0] or seen < floor:
                 raise DistlockError(f"a trigger on {self._table} dropped the write, so the floor may not be stored")
         elif stored < max(seen, floor):
             raise DistlockError(f"a trigger on {self._table} prevented floor {floor} from being stored, so the write is not guarded")
 
 
-def _rows(cursor: Any, query: str, *args: object) -> List[Tuple[Any, ...]]:
+def _run(cursor: Any, steps: Steps[T]) -> T:
+    try:
+        query = next(steps)
+        while True:
+            try:
+                rows = _rows(cursor, query)
+            except Exception as e:
+                query = steps.throw(e)
+            else:
+                query = steps.send(rows)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+
+
+def _rows(cursor: Any, query: Query) -> Rows:
     """Returns a query's rows as tuples, regardless of the cursor's row factory."""
     psycopg: Any = sys.modules.get("psycopg")
     factory = cursor.row_factory if psycopg and isinstance(cursor, psycopg.Cursor) else None
     if factory:
         cursor.row_factory = psycopg.rows.tuple_row
     try:
-        cursor.execute(query, args)
+        cursor.execute(query.text(), query.args)
         return [tuple(row.values()) if isinstance(row, dict) else tuple(row) for row in cursor.fetchall()]
     finally:
         if factory:
@@ -225,13 +310,17 @@ def check_floors(passes: Sequence[ResourcePass], stored: Sequence[int]) -> None:
             raise DistlockError(f"{name}: a trigger prevented floor {floor} from being stored; drop the trigger")
 
 
-def _check(connection: Any, table: str, key: str, floor: str, own: bool) -> None:
+def _check(connection: Any, steps: Steps[None]) -> None:
     cursor = connection.cursor()
     try:
-        rows = _rows(cursor, _statement("check"), table, key, floor, own)
+        _run(cursor, steps)
     finally:
         cursor.close()
         connection.rollback()
+
+
+def _check_table(table: str, key: str, floor: str, own: bool) -> Steps[None]:
+    rows = yield _query("check", table, key, floor, own)
     problems = []
     for problem, trigger, source, tables in rows:
         if problem:
@@ -256,8 +345,19 @@ def _catalog_name(name: str) -> str:
     return name[1:-1].replace('""', '"') if name[0] == '"' else name.lower()
 
 
-def _retry(connection: Any, begin: Callable[[], T]) -> T:
-    """Runs the start of a transaction, and retries after a serialization failure or deadlock.
+def can_retry(error: Exception, attempt: int) -> bool:
+    """Reports whether to repeat a transaction: after a serialization failure or deadlock."""
+    return attempt < _ATTEMPTS and sqlstate(error) in ("40001", "40P01")
+
+
+def can_retry_admission(error: Exception, attempt: int) -> bool:
+    """Is like can_retry, and also allows one retry after the functions were dropped."""
+    lost_functions = attempt == 1 and sqlstate(error) == _UNDEFINED_FUNCTION
+    return lost_functions or can_retry(error, attempt)
+
+
+def _retry(connection: Any, begin: Callable[[], T], retryable: Callable[[Exception, int], bool] = can_retry) -> T:
+    """Runs the start of a transaction, and retries while its error is retryable.
 
     A retry would lose the earlier statements of an open transaction, so it happens only if the
     connection is known to be idle. psycopg and psycopg2 report that.
@@ -268,8 +368,7 @@ def _retry(connection: Any, begin: Callable[[], T]) -> T:
             with rollback_on_error(connection):
                 return begin()
         except Exception as e:
-            state = getattr(e, "sqlstate", None) or getattr(e, "pgcode", None)
-            if not idle or attempt == _ATTEMPTS or state not in ("40001", "40P01"):
+            if not idle or not retryable(e, attempt):
                 raise
     raise AssertionError
 
@@ -297,6 +396,13 @@ def _hex(value: bytes) -> str:
     return "\\x" + value.hex()
 
 
-def _statement(name: str, **names: str) -> str:
-    """Returns one of the Go package's statements, with DB-API placeholders."""
-    return re.sub(r"\{(\w+)\}", lambda m: names[m[1]], re.sub(r"\$\d", "%s", _STATEMENTS["postgresql_" + name]))
+def _query(name: str, *args: object, **names: str) -> Query:
+    """Returns one of the Go package's statements."""
+    return Query(_STATEMENTS["postgresql_" + name], tuple(names.items()), args)
+
+
+@functools.lru_cache(maxsize=256)
+def _expand(template: str, names: Tuple[Tuple[str, str], ...], numbered: bool) -> str:
+    if not numbered:
+        template = re.sub(r"\$\d", "%s", template)
+    return re.sub(r"\{(\w+)\}", lambda m: dict(names)[m[1]], template)

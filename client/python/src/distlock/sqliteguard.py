@@ -5,6 +5,7 @@ the guarantees.
 """
 
 import contextlib
+import logging
 import pathlib
 import re
 import secrets
@@ -12,7 +13,7 @@ from typing import Any, Iterator, List, Sequence
 
 from .errors import DistlockError, InvalidError
 from .guard import Holder, stale, valid_pass
-from .sqlguard import NAME, ResourcePass, admission_lost, sorted_passes, valid_name, check_floors, sets_column, rollback_on_error
+from .sqlguard import FROZEN, NAME, ResourcePass, admission_lost, sorted_passes, valid_name, check_floors, sets_column, rollback_on_error
 
 _STATEMENTS = {path.stem: path.read_text().strip() for path in pathlib.Path(__file__).parent.glob("sqlite_*.sql")}
 
@@ -32,7 +33,7 @@ class SqliteGuard:
 
     def check(self, connection: Any) -> None:
         """Raises DistlockError with one line for each problem in the table, or setting that could
-        lose floors.
+        lose floors. Logs how long writes wait for a frozen holder.
 
         Call it at startup, because it rolls back the connection's transaction.
         """
@@ -193,7 +194,8 @@ def _check(connection: Any, table: str, key: str, floors: List[str], own: bool) 
             problems.append(f"PRAGMA synchronous is too low, so a crash may lose acknowledged commits and their floors; set it to {full}")
         if journal in ("off", "memory"):
             problems.append("PRAGMA journal_mode keeps no journal on disk, so a crash may corrupt the file; set it to WAL or DELETE")
-        if rows("PRAGMA busy_timeout")[0][0] == 0:
+        busy_timeout = rows("PRAGMA busy_timeout")[0][0]
+        if busy_timeout == 0:
             problems.append("the connection's timeout is 0, so concurrent writes fail instead of waiting; set a timeout")
         columns = {column: (kind, notnull, pk, hidden) for column, kind, notnull, pk, hidden in rows(
             'SELECT lower(name), upper(type), "notnull", pk, hidden FROM pragma_table_xinfo(?, ?)', name, _catalog_name(schema)
@@ -222,6 +224,8 @@ def _check(connection: Any, table: str, key: str, floors: List[str], own: bool) 
         connection.rollback()
     if problems:
         raise DistlockError("\n".join(problems))
+    if own:
+        logging.getLogger("distlock").info("%s, whose writes fail after PRAGMA busy_timeout (%d ms)", FROZEN, busy_timeout)
 
 
 def _rows(cursor: Any, query: str, *args: object) -> List[Any]:

@@ -18,6 +18,7 @@ import (
 	"github.com/distlock/distlock/fence/httpfence"
 	"github.com/distlock/distlock/fence/redisfence"
 	"github.com/distlock/distlock/fence/sqlfence"
+	"github.com/distlock/distlock/internal/test/suite/stores/servers"
 )
 
 // python returns a Python command that can import the distlock client and Debian's packages.
@@ -162,6 +163,44 @@ func TestPythonGuard(t *testing.T) {
 	if got, err := readBalance(t, db); err != nil || len(programs) != 2 || got != "222" {
 		t.Errorf("the balance is %s, %v; want 100 + 2 × 10 + 2 × 1, and 50 from each of 2 programs", got, err)
 	}
+}
+
+// pytestPostgres runs files of client/python/tests directly and through a pooler. The server is durable, so that
+// the guard's check succeeds.
+func pytestPostgres(t *testing.T, interpreter string, files ...string) {
+	guard, err := sqlfence.New(nil, sqlfence.PostgreSQL, "the_schema.floors")
+	if err != nil {
+		t.Fatal(err)
+	}
+	functions, err := guard.Functions()
+	if err != nil {
+		t.Fatal(err)
+	}
+	postgres := durablePostgres.get(t)
+	pooler, err := servers.PgBouncer(postgres, 10)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = pooler.Stop() })
+	address := serve(t)
+	for route, server := range map[string]*servers.Server{"direct": postgres, "pooled": pooler} {
+		t.Run(route, func(t *testing.T) {
+			dsn, _, _ := strings.Cut(server.DSN, "?") // some parameters are for pgx only
+			cmd := exec.CommandContext(t.Context(), interpreter, append([]string{"-m", "pytest", "-q", "-p", "no:cacheprovider"}, files...)...)
+			cmd.Dir = "../../../../client/python/tests"
+			cmd.Env = append(os.Environ(), "PYTHONPATH=../src", "PYTHONDONTWRITEBYTECODE=1",
+				"POSTGRES_DSN="+dsn, "POSTGRES_FUNCTIONS="+functions, "DISTLOCK_ENDPOINTS="+address)
+			out, err := cmd.CombinedOutput()
+			t.Logf("%s", out)
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+func TestPythonGuardWithFunctions(t *testing.T) {
+	pytestPostgres(t, "/usr/bin/python3", "postgres_functions.py")
 }
 
 // TestPythonSQLiteGuard checks that Go and Python can share an account in one SQLite file.

@@ -1,0 +1,1 @@
+{schema}.distlock_guard({table}, text, text, text, text)
