@@ -92,3 +92,8 @@ def test_error_from(database: Database, connection: Any) -> None:
     cycle.__cause__ = cycle
     for unchanged in (stale, cycle, KeyError({})):
         assert distlock.error_from(unchanged) is unchanged
+
+
+def test_admit_requires_a_transaction(database: Database) -> None:
+    with pytest.raises(distlock.InvalidError, match="no transaction is open"):
+        database.guard.admit(database.observer.cursor(), Pass(7), "job")

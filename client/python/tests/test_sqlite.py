@@ -142,6 +142,16 @@ def test_admit_requires_a_transaction(tmp_path: Path) -> None:
             pay(database, 7)
 
 
+def test_failed_column_update_is_not_autocommitted(database: Any, tmp_path: Path) -> None:
+    cursor = sqlite3.connect(tmp_path / "bank", isolation_level=None).cursor()
+    accounts.update(cursor, FixedPass(7), "a", 1, "balance = 1")
+    cursor.execute("CREATE TRIGGER lower_it AFTER UPDATE ON accounts BEGIN UPDATE accounts SET fence = 0; END")
+    with pytest.raises(distlock.DistlockError, match="trigger"):
+        accounts.update(cursor, FixedPass(8), "a", 1, "balance = 2")
+    cursor.connection.close()
+    assert balance(database) == 1
+
+
 def test_writers_wait_for_each_other(database: Any, tmp_path: Path) -> None:
     """No writer fails with "database is locked"."""
 

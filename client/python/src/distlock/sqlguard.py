@@ -14,6 +14,7 @@ import secrets
 import sys
 from typing import Any, Callable, Generator, Iterator, List, NamedTuple, Sequence, Tuple, TypeVar
 
+from .connections import IDLE, IN_TRANSACTION, autocommit_mode, is_asynchronous, no_transaction, psycopg_connection, require_commit, transaction_status
 from .errors import DistlockError, InvalidError
 from .guard import Holder, stale, valid_pass
 from .sqlstate import converted_errors, sqlstate
@@ -140,11 +141,16 @@ class PostgresGuard(BasePostgresGuard):
 
         Serialization failures and deadlocks (SQLSTATE 40001 and 40P01) before the block runs are
         retried, unless the connection was already in a transaction.
+
+        It raises InvalidError in autocommit mode, and inside Django's atomic() or psycopg's
+        transaction(). Use admit there.
         """
-        if getattr(connection, "autocommit", False):
-            raise InvalidError("the connection is in autocommit mode; set autocommit to False")
-        cursor = connection.cursor()
+        _require_synchronous(connection)
+        require_commit(connection, "call admit instead")
+        cursor = connection.cursor()  # Django connects here, and only then knows its mode
         try:
+            if getattr(connection, "autocommit", False) or getattr(psycopg_connection(cursor), "autocommit", False):
+                raise autocommit_mode()
             admission = _retry(connection, lambda: self.admit(cursor, lock, *resources), can_retry_admission)
             with converted_errors(), rollback_on_error(connection):
                 valid_pass(lock, resources[0])  # the lock may have been lost while waiting for other writers
@@ -158,6 +164,7 @@ class PostgresGuard(BasePostgresGuard):
         """Fences out stale holders without writing. Call it before reading data that you will write
         back.
         """
+        _require_synchronous(connection)
 
         def empty() -> None:
             with self.write(connection, lock, *resources):
@@ -169,9 +176,15 @@ class PostgresGuard(BasePostgresGuard):
         """Checks the pass as write does, inside a transaction that you manage.
 
         Call it before the transaction reads anything, and call confirm on the result just before
-        you commit. Roll back after any error.
+        you commit. Roll back after any error. Raises InvalidError if no transaction is open; with
+        drivers other than psycopg and psycopg2, finding that out costs a round trip.
         """
-        return Admission(cursor, _run(cursor, self._admit_steps(lock, resources)))
+        _require_synchronous(cursor)
+        number = _run(cursor, self._admit_steps(lock, resources))
+        known_open = transaction_status(psycopg_connection(cursor)) == IN_TRANSACTION
+        if not known_open and not _run(cursor, is_admitted(number)):
+            raise no_transaction()
+        return Admission(cursor, number)
 
 
 class Admission:
@@ -225,9 +238,11 @@ class PostgresColumn:
         serialization failures and deadlocks (SQLSTATE 40001 and 40P01) are retried. If set reads
         other rows, call raise_floor first, because those reads may predate the check.
         """
+        _require_synchronous(where)
         if not hasattr(where, "commit"):
             self._update(where, lock, resource, key, set, args)
             return
+        require_commit(where, "pass a cursor instead")
 
         def committed() -> None:
             cursor = where.cursor()
@@ -263,6 +278,11 @@ class PostgresColumn:
                 raise DistlockError(f"a trigger on {self._table} dropped the write, so the floor may not be stored")
         elif stored < max(seen, floor):
             raise DistlockError(f"a trigger on {self._table} prevented floor {floor} from being stored, so the write is not guarded")
+
+
+def _require_synchronous(where: Any) -> None:
+    if is_asynchronous(where):
+        raise InvalidError(f"{type(where).__name__} is asynchronous; use AsyncPostgresGuard, or a synchronous connection")
 
 
 def _run(cursor: Any, steps: Steps[T]) -> T:
@@ -311,6 +331,7 @@ def check_floors(passes: Sequence[ResourcePass], stored: Sequence[int]) -> None:
 
 
 def _check(connection: Any, steps: Steps[None]) -> None:
+    _require_synchronous(connection)
     cursor = connection.cursor()
     try:
         _run(cursor, steps)
@@ -362,7 +383,7 @@ def _retry(connection: Any, begin: Callable[[], T], retryable: Callable[[Excepti
     A retry would lose the earlier statements of an open transaction, so it happens only if the
     connection is known to be idle. psycopg and psycopg2 report that.
     """
-    idle = getattr(getattr(connection, "info", None), "transaction_status", None) == 0
+    idle = transaction_status(connection) == IDLE
     for attempt in range(1, _ATTEMPTS + 1):
         try:
             with rollback_on_error(connection):

@@ -11,6 +11,7 @@ import re
 import secrets
 from typing import Any, Iterator, List, Sequence
 
+from .connections import autocommit_mode, is_asynchronous, no_transaction, require_commit
 from .errors import DistlockError, InvalidError
 from .guard import Holder, stale, valid_pass
 from .sqlguard import FROZEN, NAME, ResourcePass, admission_lost, sorted_passes, valid_name, check_floors, sets_column, rollback_on_error
@@ -49,7 +50,7 @@ class SqliteGuard:
 
         SQLite allows one writer at a time. The others wait for up to the connection's timeout.
         """
-        with _transaction(connection) as cursor:
+        with _transaction(connection, "call admit instead") as cursor:
             admission = self._admit(cursor, lock, resources, outermost=True)
             valid_pass(lock, resources[0])  # the lock may have been lost while waiting for other writers
             yield cursor
@@ -68,6 +69,7 @@ class SqliteGuard:
         Call it before the transaction reads anything, or SQLite may fail with "database is locked".
         Call confirm on the result just before you commit. Roll back after any error.
         """
+        _require_synchronous(cursor)
         return self._admit(cursor, lock, resources, outermost=False)
 
     def _admit(self, cursor: Any, lock: Holder, resources: Sequence[str], outermost: bool) -> "SqliteAdmission":
@@ -75,7 +77,7 @@ class SqliteGuard:
         for id, name, _, floor in passes:
             stored += [seen for (seen,) in _rows(cursor, _statement("admit", table=self._table), id, name.encode(), floor, number)]
         if not cursor.connection.in_transaction:
-            raise DistlockError("no transaction is open; begin one before calling admit")
+            raise no_transaction()
         check_floors(passes, stored)
         cursor.execute(f"SAVEPOINT distlock_fence_{number}")
         return SqliteAdmission(cursor, self._table, passes, number, outermost)
@@ -133,10 +135,12 @@ class SqliteColumn:
         Raises StaleError if the row has seen a newer token, LookupError if the row does not exist,
         and the same errors as lock.check.
         """
+        _require_synchronous(where)
         if not hasattr(where, "commit"):
-            self._update(where, lock, resource, key, set, args)
+            with _never_autocommit(where.connection):
+                self._update(where, lock, resource, key, set, args)
             return
-        with _transaction(where) as cursor:
+        with _transaction(where, "pass a cursor instead") as cursor:
             self._update(cursor, lock, resource, key, set, args)
 
     def raise_floor(self, where: Any, lock: Holder, resource: str, key: object) -> None:
@@ -163,14 +167,16 @@ class SqliteColumn:
 
 
 @contextlib.contextmanager
-def _transaction(connection: Any) -> Iterator[Any]:
-    """Yields a cursor in a write transaction, and commits it."""
-    if getattr(connection, "autocommit", False) is True:  # Python 3.12 and later; commit would do nothing
-        raise InvalidError("the connection is in autocommit mode; set autocommit to False")
-    cursor = connection.cursor()
+def _transaction(connection: Any, instead: str) -> Iterator[Any]:
+    """Yields a cursor in a write transaction, and commits it. instead is the advice if it cannot."""
+    _require_synchronous(connection)
+    require_commit(connection, instead)
+    cursor = connection.cursor()  # Django connects here, and only then knows its mode
     try:
+        if any(getattr(c, "autocommit", False) is True for c in (connection, cursor.connection)):  # commit would do nothing
+            raise autocommit_mode()
         with rollback_on_error(connection):
-            if not connection.in_transaction:
+            if not cursor.connection.in_transaction:
                 cursor.execute("BEGIN IMMEDIATE")
             yield cursor
             connection.commit()
@@ -178,7 +184,31 @@ def _transaction(connection: Any) -> Iterator[Any]:
         cursor.close()
 
 
+@contextlib.contextmanager
+def _never_autocommit(connection: Any) -> Iterator[None]:
+    """Runs the block in a transaction of its own if each statement would otherwise commit."""
+    mode = getattr(connection, "autocommit", None)  # from Python 3.12, True and False override isolation_level
+    autocommits = mode if isinstance(mode, bool) else connection.isolation_level is None
+    if connection.in_transaction or not autocommits:
+        yield
+        return
+    connection.execute("BEGIN IMMEDIATE")
+    try:
+        yield
+        connection.execute("COMMIT")
+    except BaseException:
+        with contextlib.suppress(Exception):
+            connection.execute("ROLLBACK")
+        raise
+
+
+def _require_synchronous(where: Any) -> None:
+    if is_asynchronous(where):
+        raise InvalidError(f"{type(where).__name__} is asynchronous; use a sqlite3 connection, for example in asyncio.to_thread")
+
+
 def _check(connection: Any, table: str, key: str, floors: List[str], own: bool) -> None:
+    _require_synchronous(connection)
     schema, last = re.fullmatch(f"({NAME})\\.({NAME})", table).groups()  # type: ignore[union-attr]
     name, problems = _catalog_name(last), []
     cursor = connection.cursor()

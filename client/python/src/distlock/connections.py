@@ -1,0 +1,42 @@
+"""Checks the connections that SQL guards receive, without importing any driver."""
+
+import inspect
+from typing import Any, Optional
+
+from .errors import InvalidError
+
+IDLE, IN_TRANSACTION = 0, 2  # libpq's transaction statuses
+
+
+def is_asynchronous(where: Any) -> bool:
+    """Reports whether a connection, cursor or pool is for asyncio."""
+    close: Any = getattr(where, "close", None)
+    return inspect.iscoroutinefunction(inspect.unwrap(close))
+
+
+def psycopg_connection(cursor: Any) -> Any:
+    """Returns the psycopg or psycopg2 connection behind a cursor, which an ORM may wrap, or None."""
+    return getattr(cursor, "connection", None) if hasattr(cursor, "statusmessage") else None  # pg8000 warns about cursor.connection
+
+
+def transaction_status(connection: Any) -> Optional[int]:
+    """Returns the status of a psycopg or psycopg2 connection, or None for any other."""
+    return getattr(getattr(connection, "info", None), "transaction_status", None)
+
+
+def no_transaction() -> InvalidError:
+    return InvalidError("no transaction is open; begin one before calling admit", "NO_TRANSACTION")
+
+
+def autocommit_mode() -> InvalidError:
+    return InvalidError("the connection is in autocommit mode; set autocommit to False, or call admit in a transaction such as Django's atomic()")
+
+
+def require_commit(connection: Any, instead: str) -> None:
+    """Raises InvalidError if a block of Django or psycopg owns the transaction.
+
+    There, commit and rollback both fail, and the block would commit a write that the guard had
+    reported as failed. psycopg has no public attribute for this.
+    """
+    if getattr(connection, "in_atomic_block", False) is True or getattr(connection, "_num_transactions", None):
+        raise InvalidError(f"the guard cannot commit inside atomic() or transaction(); {instead}")
